@@ -13,7 +13,7 @@ import { formatEnd, playTranscript } from "./cli/transcript.ts";
 import { until } from "./cluster/eventually.ts";
 import { hostileWords } from "./cmd/hostile-words.ts";
 
-test("a transcript that differs is seen", async () => {
+test("a transcript that differs is detected", async () => {
   await using folder = await emptyFolder();
   expect(await playTranscript("$ echo a; echo; echo b >&2; exit 3\nb\n", folder.path)).toBe(
     "$ echo a; echo; echo b >&2; exit 3\na\n.\n! b\n= 3\n",
@@ -57,21 +57,21 @@ describe("stdout", () => {
     expect(whole.stdout.endsWith("}\n")).toBeTrue();
   });
 
-  test("is left as it was found to whoever writes there next", async () => {
+  test("keeps its settings for the next process that writes to it", async () => {
     const { stdout, stderr } = await shell(
       "{ cairn --version; head -c 1000000 /dev/zero; } | { sleep 0.5; tail -c +1 | tr -d '[:print:]\\n' | wc -c; }",
     );
     expect([stdout.trim(), stderr]).toEqual(["1000000", ""]);
   });
 
-  test("closed by its reader is a quiet end", async () => {
+  test("ends the command quietly when its reader closes it", async () => {
     for (let i = 0; i < 5; i++)
       expect(formatEnd(await shell("cairn explain --json | head -n 0; echo $PIPESTATUS"))).toEqual([
         "0",
       ]);
   });
 
-  test("that was never open is no crash", async () =>
+  test("causes no crash if it was never open", async () =>
     expect(formatEnd(await shell("cairn --version >&-; echo $?"))).toEqual(["0"]));
 
   test("on a full disk is an error", async () => {
@@ -81,7 +81,7 @@ describe("stdout", () => {
   });
 });
 
-describe("the folder it stands in", () => {
+describe("the working directory", () => {
   test("may be empty, and stays so", async () => {
     await using folder = await emptyFolder();
     for (const words of [["--version"], ["help"], ["explain"]])
@@ -89,7 +89,7 @@ describe("the folder it stands in", () => {
     expect(await readdir(folder.path)).toEqual([]);
   });
 
-  test("is not asked for .env or bunfig.toml", async () => {
+  test("is not searched for .env or bunfig.toml", async () => {
     await using folder = await emptyFolder();
     writeFileSync(join(folder.path, ".env"), "CAIRN_TRACE=1\n");
     writeFileSync(join(folder.path, "bunfig.toml"), 'preload = ["./preload.ts"]\n');
@@ -106,7 +106,7 @@ describe("the folder it stands in", () => {
   });
 });
 
-test("what needs no store needs no temporary folder", async () => {
+test("a command that opens no store needs no temporary folder", async () => {
   const env = { TMPDIR: "/nonexistent", BUN_TMPDIR: "/nonexistent" };
   for (const words of [
     ["--version"],
@@ -121,7 +121,7 @@ test("what needs no store needs no temporary folder", async () => {
     });
 });
 
-describe("what opens the store says what is wrong with the temporary folder", () => {
+describe("a command that opens the store reports an unusable temporary folder", () => {
   const refusal = async (temporary: string): Promise<string> => {
     await using folder = await emptyFolder();
     const node = join(folder.path, "node");

@@ -129,24 +129,24 @@ describe("marks", () => {
   const inSources = marksInSources();
   const inStories = marksOfStories();
 
-  test("every mark is met by a story, or is on one of the lists", () => {
+  test("every mark is reached by a scenario, or is on one of the lists", () => {
     expect(inSources.length).toBeGreaterThan(40);
     expect(inSources.filter((name) => !inStories.has(name))).toEqual(
       [...Object.keys(BY_SEED), ...Object.keys(BY_CORE)].sort(),
     );
   });
 
-  test("stories meet no mark that the sources do not have", () => {
+  test("scenarios reach no mark that the source lacks", () => {
     expect([...inStories.keys()].filter((name) => !inSources.includes(name))).toEqual([]);
   });
 
   for (const [name, seed] of Object.entries(BY_SEED))
-    test(`${name} is met by seed ${seed}`, () => {
+    test(`${name} is reached by seed ${seed}`, () => {
       expect(runMergeSeed(seed).marks.get(name) ?? 0).toBeGreaterThan(0);
     });
 
   for (const [name, bring] of Object.entries(BY_CORE))
-    test(`${name} is met by a core alone`, () => {
+    test(`${name} is reached by a core alone`, () => {
       expect(bring()).toContain(name);
     });
 });

@@ -47,17 +47,17 @@ error[PARSE]: unknown verb fly: \`help\` lists the verbs
 `;
 
 describe("in a pipe", () => {
-  test("the transcript of a story is the story", async () => {
+  test("a scenario's transcript equals the scenario", async () => {
     expect(await run(["repl"], STORY)).toEqual({ stdout: STORY, stderr: "", status: 0 });
   });
 
-  test("expected text is skipped, verbs need no mark, line ends may be CRLF", async () => {
+  test("expected output is skipped, verbs need no separator, and line ends may be CRLF", async () => {
     const typed =
       "# Two nodes talk, and one goes down.\r\nworld toy nodes=a,b\r\n----\r\nwrong\r\n\r\n\ncrash b\nrun 15ms show=none; status\n\nfly";
     expect((await run(["repl"], typed)).stdout).toBe(STORY);
   });
 
-  test("a line that cannot be read ends it with 2, after everything before it", async () => {
+  test("an unparsable line exits with 2, after the lines before it have run", async () => {
     const { stdout, stderr, status } = await run(["repl"], 'world toy\n\nask "a\n\nask b\n');
     expect([stdout, status]).toEqual(["world toy\n----\na up: b=1\nb up: a=1\n", 2]);
     expect(stderr).toStartWith(
@@ -65,7 +65,7 @@ describe("in a pipe", () => {
     );
   });
 
-  test("a verb that is none makes it 2 in the end, and the rest is answered", async () => {
+  test("an unknown verb gives exit status 2 at the end, and the other lines still run", async () => {
     const { stdout, status } = await run(["repl"], "world toy nodes=a,b\n\nhelo\n\nask b\n");
     expect([stdout.split("\n\n").slice(1), status]).toEqual([
       ["helo\n----\nerror[PARSE]: unknown verb helo; did you mean `help`?", "ask b\n----\na=1\n"],
@@ -73,7 +73,7 @@ describe("in a pipe", () => {
     ]);
   });
 
-  test("a fixture makes the world before the first verb; --json gives an object a stanza", async () => {
+  test("a fixture creates the world before the first verb, and --json prints one object per step", async () => {
     const folder = await mkdtemp(join(tmpdir(), "cairn-test-"));
     try {
       await writeFile(join(folder, "pair.toml"), 'area = "toy"\nnodes = "a,b"\nseed = 3\n');
@@ -116,7 +116,7 @@ describe("on a terminal", () => {
     return { text: text(), status };
   }
 
-  test("answers, completion, lines that go on, Ctrl-C, a pasted story, Ctrl-D, and history in the next session", async () => {
+  test("answers, completion, continued lines, Ctrl-C, a pasted scenario, Ctrl-D, and history in the next session", async () => {
     const state = await mkdtemp(join(tmpdir(), "cairn-test-"));
     try {
       const first = await session(async (type, shown) => {
@@ -153,7 +153,7 @@ describe("on a terminal", () => {
 });
 
 describe("sim run", () => {
-  test("compares with 8, rewrites with 0", async () => {
+  test("exits with 8 on a difference, and with 0 after a rewrite", async () => {
     const folder = await mkdtemp(join(tmpdir(), "cairn-test-"));
     const file = join(folder, "story.txt");
     try {
@@ -182,7 +182,7 @@ describe("sim run", () => {
     }
   });
 
-  test("seeds: one JSON line, the same twice; a broken invariant is 8, with the command that shows it again", async () => {
+  test("seeds: print one reproducible JSON line; a broken invariant exits with 8 and prints the command that repeats it", async () => {
     const words = ["sim", "run", "--area", "toy", "--seeds", "3..7", "--events", "500", "--json"];
     const [first, second] = [await run(words), await run(words)];
     const line = JSON.parse(first.stdout);

@@ -38,7 +38,7 @@ for (const path of stories) {
 /** Stories of one area in two folders: of deciding, and of the store's synchronisation. */
 const AREA_OF: Readonly<Record<string, string>> = { paxos: "sync" };
 
-test("every story has a title and begins with the world of its folder's area", () => {
+test("every scenario has a title and begins with the world of its folder's area", () => {
   const wrong = stories.filter((path) => {
     const text = readFileSync(join(root, path), "utf8");
     const [first] =

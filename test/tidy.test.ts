@@ -188,7 +188,7 @@ describe("each rule finds a planted mistake", () => {
     });
 });
 
-test("what only looks like a mistake is left alone", () => {
+test("code that only resembles a mistake is accepted", () => {
   // biome-ignore-start lint/suspicious/noTemplateCurlyInString: it is source text
   const body = [
     "// Date.now() in a comment, Buffer too",

@@ -12,7 +12,7 @@ const isRead = (head: string): boolean => head.startsWith("GET ");
 const effects = ({ asked }: FakeNode): string[] =>
   asked.filter((request) => !request.startsWith("GET "));
 
-test("a write whose connection breaks off is sent once, and its outcome is unknown, also where the node is gone behind it", async () => {
+test("a write whose connection breaks is sent once and has an unknown outcome, also if the node then dies", async () => {
   for (const isGone of [false, true])
     for (const method of ["PUT", "DELETE", "POST"] as const) {
       using first: FakeNode = new FakeNode("a", (head) => {
@@ -43,7 +43,7 @@ test("a write whose connection breaks off is sent once, and its outcome is unkno
     }
 });
 
-test("what answers 200 and is no node's store is not believed", async () => {
+test("a 200 from a server that is not a Cairn store is rejected", async () => {
   using stranger = new FakeNode("a", () => answer('{"name":"other"}'));
   const oneRoundMs = 690; // from 700 on there is time for a pause and a second one
   const outcomeOf = (method: "GET" | "PUT"): Promise<unknown> =>
@@ -66,7 +66,7 @@ test("a node that hangs has its share of a short timeout, not all of it", async 
   expect(clock).toHaveBeenCalled();
 });
 
-test("a value that is compared before it is written has one timeout for both", async () => {
+test("a compare and its write share one timeout", async () => {
   const GIVEN_MS = 200;
   const patiencesMs: number[] = [];
   using node = new FakeNode("a", async (head) => {

@@ -29,7 +29,7 @@ const round = (beforeCheck: MergeBench["beforeCheck"] = async () => {}) =>
   });
 
 test(
-  "a round tells what it cost, and that every copy verifies",
+  "a round reports its cost, and that every copy verifies",
   async () => {
     const result = await round();
     expect(result.fsck).toEqual({
@@ -101,7 +101,7 @@ async function damage(nodes: readonly BenchNode[]): Promise<void> {
 }
 
 test(
-  "a log that does not verify has no numbers",
+  "no figures are reported for a log that does not verify",
   async () => {
     const result = await round(damage);
     expect(result).toEqual({
@@ -113,7 +113,7 @@ test(
   LIMIT_MS,
 );
 
-test("another program is told to stop with all that its shell waits for", async () => {
+test("the peer program is stopped together with the children of its shell", async () => {
   const stop = new AbortController();
   const beside = runBeside({
     command: "sleep 300.5; true",
@@ -145,7 +145,7 @@ async function kvRows(options: Partial<KvOptions>): Promise<Record<string, unkno
 }
 
 test(
-  "kv: a round tells what was measured, and how long writes were away without their leader",
+  "kv: a round reports its figures, and how long writes paused without a leader",
   async () => {
     const [round, total] = (await kvRows({ kills: 1 })) as [
       Record<string, unknown>,
@@ -164,7 +164,7 @@ test(
 );
 
 test(
-  "kv: another program loads both sides in turn, and the ratio is of medians",
+  "kv: an outside client loads both systems in turn, and the ratio is of the medians",
   async () => {
     const line = (rate: number): string =>
       JSON.stringify({
@@ -192,7 +192,7 @@ test(
 );
 
 test(
-  "sync: a node copies a store while clients write, and a round tells how fast, from whom, and what it cost",
+  "sync: a round reports the rate, provider and cost of a copy under client writes",
   async () => {
     const rows: Record<string, unknown>[] = [];
     await benchSync({

@@ -51,7 +51,7 @@ for (const [words, expected] of cases)
   test(`after ${JSON.stringify(words)}`, () =>
     expect(values(complete(words, specs))).toBe(expected));
 
-test("hostile words are compared, nothing more", () => {
+test("hostile words are only compared, never run", () => {
   for (const word of hostileWords)
     if (word !== "") expect(complete([word, word, ""], specs).candidates).toEqual([]);
 });

@@ -78,7 +78,7 @@ class DemoBench implements AsyncDisposable {
   }
 }
 
-test("demo: all acts in order on stderr, without an escape; the report on stdout; nothing left behind", async () => {
+test("demo: prints all acts in order on stderr without escape codes, the report on stdout, and leaves nothing behind", async () => {
   await using bench = await DemoBench.open();
   const child = bench.demo("--pem", CERTIFICATES, "--json");
   const [stdout, stderr, status] = await Promise.all([
@@ -110,7 +110,7 @@ test("demo: all acts in order on stderr, without an escape; the report on stdout
   expect(await bench.leftovers()).toEqual([]);
 });
 
-test("demo: SIGINT ends every process, removes the folder, and the status is the signal's", async () => {
+test("demo: SIGINT ends every process, removes the folder, and sets the signal's exit status", async () => {
   await using bench = await DemoBench.open();
   const child = bench.demo("--pem", CERTIFICATES);
   const decoder = new TextDecoder();

@@ -49,7 +49,7 @@ for (const command of ["merge status", "sync status"])
     expect([await child.exited, await child.stderr.text()]).toEqual([143, ""]);
   });
 
-test("log tail --follow: another node tells at once where the log is, and a read that hangs ends with the signal", async () => {
+test("log tail --follow: moves to another node at once, and a signal ends a read that hangs", async () => {
   using hung = new FakeNode("a", () => "");
   using next: FakeNode = new FakeNode("b", (head) => {
     if (head.startsWith("GET /status "))

@@ -18,7 +18,7 @@ function said(line: string): [number, string] {
   return [exitCode, stderr.toString().split("\n")[0] ?? ""];
 }
 
-test("a value from a closed or empty stdin is refused, an empty one is said", () => {
+test("a closed or empty stdin is refused as a value; an empty value must be explicit", () => {
   for (const from of ["< /dev/null", "<&-"])
     expect(said(`cairn kv put k ${NOWHERE} ${from}`)).toEqual([
       2,
@@ -30,14 +30,14 @@ test("a value from a closed or empty stdin is refused, an empty one is said", ()
   ]);
 });
 
-test("a stdin longer than a value may be is not read to its end", () => {
+test("a stdin longer than the largest value is not read to its end", () => {
   expect(said(`yes | cairn kv put k ${NOWHERE}`)).toEqual([
     2,
     expect.stringContaining("error[HTTP_BODY_TOO_LARGE]"),
   ]);
 });
 
-test("a key is taken back as a list printed it, whatever bytes it has", () => {
+test("a key as a list prints it is accepted as input, whatever bytes it has", () => {
   fc.assert(
     fc.property(
       fc.oneof(fc.uint8Array({ maxLength: 12 }), fc.string({ unit: "binary" }).map(utf8)),
@@ -62,7 +62,7 @@ function textOf(bytes: Uint8Array): string | null {
   }
 }
 
-test("bytes that are no UTF-8 do not become another key or value", () => {
+test("bytes that are not UTF-8 do not become another key or value", () => {
   const odd = `"$(printf '\\377')"`;
   for (const words of [
     `put ${odd} v`,
@@ -81,7 +81,7 @@ test("bytes that are no UTF-8 do not become another key or value", () => {
     ]);
 });
 
-test("a key that a URL would drop is refused: the address left is that of all keys", () => {
+test("a key that URL normalisation would drop is refused, since the URL would name all keys", () => {
   for (const words of ["get .", "put .. v", "delete ."])
     expect([words, ...said(`cairn kv ${words} ${NOWHERE}`)]).toEqual([
       words,

@@ -21,7 +21,7 @@ const stream = (...lines: readonly object[]): string => {
 };
 const change = (version: number): object => ({ key: "k", version, value: "v" });
 
-test("a node that told something and then hangs is left for the next one, though its silence was longer than the timeout", async () => {
+test("a watch moves on from a node that sent events and then hangs, even after the timeout has passed", async () => {
   using hung = new FakeNode("a", () => stream({ upTo: 5 }, change(6)));
   using next = new FakeNode("b", () => stream(change(6), change(7)));
   const notes: string[] = [];

@@ -75,7 +75,7 @@ const receipts = async (
 };
 
 describe("add", () => {
-  test("a receipt for another entry, too few of them, or none at all is not believed", async () => {
+  test("a receipt for another entry, or too few receipts, are rejected", async () => {
     const cases: [Behaviour, string][] = [
       [
         (request) =>
@@ -113,7 +113,7 @@ describe("add", () => {
       );
     };
 
-  test("a proof of another log's, of another entry, or in a head that nobody signed is not believed", async () => {
+  test("a proof for another log or entry, or under an unsigned checkpoint, is rejected", async () => {
     const good = foreignProof("entry", []);
     const believed = await add(cluster(signed(good)), "entry\n", "--wait", "signed");
     expect([believed.status, rowsOf(believed.stdout).length]).toEqual([0, 1]);
@@ -131,7 +131,7 @@ describe("add", () => {
     expect([failureOf(elsewhere), elsewhere.stdout]).toEqual(["LOG_PROOF 7", ""]);
   });
 
-  test("a proof that cannot be written takes no receipt away", async () => {
+  test("receipts are still printed if a proof cannot be written", async () => {
     mkdirSync(join(bench.folder, "proofs", `${toHex(naiveLeaf(utf8("entry")))}.tlog-proof`), {
       recursive: true,
     });
@@ -172,7 +172,7 @@ describe("add", () => {
     ]); // its stdin is still open
   });
 
-  test("lines that come all the time are sent as well, long before a batch is full", async () => {
+  test("a steady stream of lines is sent long before a batch is full", async () => {
     const child = Bun.spawn(commandWords(["log", "add", "--lines", "-"]), {
       stdin: "pipe",
       stdout: "pipe",
@@ -197,7 +197,7 @@ describe("add", () => {
     expect(written).toBeLessThan(4_096);
   });
 
-  test("busy, full and silent nodes are asked again and the next ones too, until the time is over", async () => {
+  test("busy, full and silent nodes are retried in turn until the timeout", async () => {
     let asked = 0;
     const busyTwice: Behaviour = (request) =>
       ++asked <= 2 ? refusal("LOG_BUSY", 503) : receipts(request);
@@ -223,7 +223,7 @@ describe("add", () => {
       ]).toEqual([failure, failure]);
   });
 
-  test("what is kept behind a failure is shown all the same, in order", async () => {
+  test("entries accepted after a failure are still shown, in order", async () => {
     let asked = 0;
     const second: Behaviour = async (request) =>
       ++asked === 2 ? refusal("LOG_ENCODING", 422) : receipts(request);
@@ -238,7 +238,7 @@ describe("add", () => {
 });
 
 describe("reading", () => {
-  test("tail --follow: a head that does not extend the one shown before, though signed, ends it; a smaller one is only late", async () => {
+  test("tail --follow: stops at a signed checkpoint that does not extend the last one, and ignores a smaller one", async () => {
     const abc = ["a", "b", "c"];
     for (const [next, failure] of [
       [["a", "B", "c", "d"], "LOG_HEAD_FORK 7"],
@@ -278,7 +278,7 @@ describe("reading", () => {
     }
   });
 
-  test("the newest head counts, whoever is asked first; one that hangs is asked for nothing else", async () => {
+  test("the newest checkpoint wins whichever node is asked first, and a node that hangs is not asked again", async () => {
     const behind = foreignFiles(["a", "b"]);
     const ahead = foreignFiles(["a", "b", "c"]);
     const asked: string[] = [];
@@ -301,7 +301,7 @@ describe("reading", () => {
     expect(asked).toEqual(["/log/checkpoint", "/log/checkpoint", "/log/checkpoint"]);
   });
 
-  test("of copies that are looked at one after the other, each has its share of the time", async () => {
+  test("copies that are checked in turn each get a share of the timeout", async () => {
     const silent: Behaviour = () => new Promise(() => {});
     const file = cluster(silent, silent);
     for (const words of [
@@ -313,7 +313,7 @@ describe("reading", () => {
     }
   });
 
-  test("a tile that one frontend lacks yet, and another one cannot give now, is no damage; tail --follow waits for it", async () => {
+  test("a tile that no frontend can serve yet is not damage, and tail --follow waits for it", async () => {
     const files = foreignFiles(["a", "b", "c"]);
     let tilesAsked = 0;
     const away =
@@ -348,7 +348,7 @@ describe("reading", () => {
     ]);
   });
 
-  test("proof: a node that hangs has its share of the time once", async () => {
+  test("proof: a node that hangs uses its share of the timeout only once", async () => {
     const files = foreignFiles(["a", "b", "entry", "d", "e", "f", "g"]);
     const asked: string[] = [];
     const silent: Behaviour = ({ url }) => {
@@ -367,7 +367,7 @@ describe("reading", () => {
     expect([run.status, asked]).toEqual([0, ["/log/proof"]]);
   });
 
-  test("a head of another size than the one asked for, though signed, is not taken for it", async () => {
+  test("a signed checkpoint of another size than requested is rejected", async () => {
     const files = foreignFiles(["a", "b", "entry", "d", "e", "f", "g", "h"]);
     const serve: Behaviour = (request) => {
       const path = new URL(request.url).pathname.slice("/log/".length);
@@ -388,7 +388,7 @@ describe("reading", () => {
       expect((await cairn(words, { cluster: cluster(serve) })).status).toBe(0);
   });
 
-  test("a head that its log did not sign, and a node that answers without end", async () => {
+  test("an unsigned checkpoint and an endless answer are rejected", async () => {
     const forged = foreignProof("x", [])
       .split("\n\n")
       .slice(1)

@@ -73,7 +73,7 @@ const added = (changed: (lines: string) => string): Promise<Run> => {
   });
 };
 
-test("a receipt is believed where its node signed it for this entry", async () => {
+test("a receipt is accepted if its node signed it for this entry", async () => {
   const good = await added((lines) => lines);
   expect([good.stderr, good.status, rowsOf(good.stdout).length]).toEqual(["", 0, 3]);
   const cases: [(lines: string) => string, string][] = [
@@ -88,7 +88,7 @@ test("a receipt is believed where its node signed it for this entry", async () =
   }
 });
 
-test("a node that has new keys since is believed, and that its receipts are not checked is said once", async () => {
+test("receipts of a node whose keys have changed are accepted, with one warning that they are not checked", async () => {
   signer = { ...signer, receiptSeed: new Uint8Array(32).fill(7) };
   const run = await added((lines) => lines);
   expect([run.status, rowsOf(run.stdout).length, run.stderr.trimEnd().split("\n")]).toEqual([

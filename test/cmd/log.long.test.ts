@@ -89,7 +89,7 @@ beforeAll(async () => {
 afterAll(() => bench[Symbol.asyncDispose]());
 
 describe("add", () => {
-  test("a receipt a line; the same entry gets the same receipt; --wait gives index and proof", async () => {
+  test("prints one receipt per line, the same for the same entry; --wait adds index and proof", async () => {
     write("hello", "hello");
     const [first, again] = [
       ok(await cairn(["log", "add", "hello"])),
@@ -106,7 +106,7 @@ describe("add", () => {
     expect(waited?.index).toBeGreaterThanOrEqual(LINES.length);
   });
 
-  test("files, lines, PEM and bundles: exactly their bytes become entries, also none and 65,535 of them", async () => {
+  test("files, lines, PEM and bundles become entries byte for byte, from 0 to 65,535 bytes", async () => {
     write("a.bin", Uint8Array.of(0, 255, 10, 13));
     write("none", "");
     write("most", new Uint8Array(65_535).fill(7));
@@ -139,7 +139,7 @@ describe("add", () => {
     expect(wanted.filter((each) => !found.has(each.toBase64()))).toEqual([]);
   });
 
-  test("what is no entry is refused, naming file and place; what was kept before it is said and shown", async () => {
+  test("invalid input is refused with its file and position, and the entries accepted before it are reported", async () => {
     write("big", new Uint8Array(65_536));
     write("long", `short\n${"y".repeat(65_536)}\nafter\n`);
     write("cut", Uint8Array.of(0, 2, 65, 66, 0, 9, 67));
@@ -176,7 +176,7 @@ describe("add", () => {
     expect(rowsOf(many.stdout)).toHaveLength(4_096);
   });
 
-  test("a reader that goes away does not end the adding", async () => {
+  test("adding goes on when the reader of stdout goes away", async () => {
     const words = commandWords(["log", "add", "--lines", "-"]).map((word) => `'${word}'`);
     const child = Bun.spawn(
       [
@@ -246,7 +246,7 @@ describe("proof", () => {
     ok(await cairn(["log", "verify", "line-7.tlog-proof", "--entry", "line-7"]));
   });
 
-  test("--against: the consistency proof of RFC 6962, in the form a witness is asked in", async () => {
+  test("--against: prints the consistency proof of RFC 6962 in the form that a witness takes", async () => {
     const leaves = (await allEntries())
       .slice(0, 300)
       .map(({ leafHash }) => fromHex(leafHash) as Uint8Array);
@@ -271,7 +271,7 @@ describe("proof", () => {
     }
   });
 
-  test("what is not in the log, or never was a head, is not found", async () => {
+  test("an absent entry, or a size that never had a checkpoint, is not found", async () => {
     const cases: [string[], string][] = [
       [["99999999"], "LOG_RANGE 3"],
       [["0".repeat(64)], "NOT_FOUND 3"],
@@ -291,7 +291,7 @@ describe("verify a proof", () => {
   const verify = (file: string, ...words: string[]): Promise<Run> =>
     cairn(["log", "verify", file, ...words], { cluster: null });
 
-  test("every line of it counts", async () => {
+  test("changing any line of it fails the check", async () => {
     write("entry", "entry");
     const proof = foreignProof("entry", []);
     ok(await verify(write("good.tlog-proof", proof), "--entry", "entry", "--vkey", foreignVkey));
@@ -311,7 +311,7 @@ describe("verify a proof", () => {
     expect(runs.map(({ status }) => status)).toEqual(runs.map(() => 7));
   });
 
-  test("an editor's line ends change nothing that was signed", async () => {
+  test("an editor's line endings do not change the signed text", async () => {
     write("entry", "entry");
     const proof = foreignProof("entry", [1]);
     const policy = `log ${foreignVkey}\nwitness w1 ${witnessVkey(1)}\nquorum w1\n`;
@@ -333,7 +333,7 @@ describe("verify a proof", () => {
     for (const run of await Promise.all(runs)) ok(run);
   });
 
-  test("another entry, another key, another log, no key, and what is asked wrongly", async () => {
+  test("refuses another entry, key or log, a missing key, and wrong usage", async () => {
     write("entry", "entry");
     write("other", "other");
     write("good.tlog-proof", foreignProof("entry", []));
@@ -414,7 +414,7 @@ describe("verify a proof", () => {
 describe("verify a log", () => {
   type Report = { ok: boolean; target: string; size: number; root: string; entries: number };
 
-  test("over every frontend, one address, every folder and one folder: the same root", async () => {
+  test("gives the same root over every frontend, one address, every folder and one folder", async () => {
     const node = ready.nodes[1]?.dir ?? "";
     const runs = await Promise.all(
       [[], [logs()[0] ?? ""], [bench.data], [node]].map((words) =>
@@ -435,7 +435,7 @@ describe("verify a log", () => {
       });
   });
 
-  test("an older head must be extended, and never another log's or a larger one", async () => {
+  test("an older checkpoint must be extended, and must not be larger or of another log", async () => {
     const older = ok(await cairn(["log", "checkpoint", "--size", "300"])).stdout;
     write("older", older);
     write("foreign", foreignProof("x", []).split("\n\n").slice(1).join("\n\n"));
@@ -481,7 +481,7 @@ describe("verify a log", () => {
     ok(await cairn(["log", "verify", "static", "--vkey", ready.log.vkey]));
   });
 
-  test("a damaged tile row of a frontend is found and named, with a right checksum and with a wrong one", async () => {
+  test("a frontend's damaged tile row is found and named, whether or not its checksum matches", async () => {
     cpSync(ready.nodes[2]?.dir ?? "", path("copy"), { recursive: true });
     ok(await cairn(["log", "verify", "copy"]));
     const { merge } = await loadNode(path("copy"));
@@ -546,7 +546,7 @@ describe("diff", () => {
 });
 
 describe("tail", () => {
-  test("certificates, JSON and text are readable; control characters of strangers are not", async () => {
+  test("shows certificates, JSON and text readably, and escapes control characters", async () => {
     const size = (await allEntries()).length;
     write("cert.pem", CERTIFICATE);
     write("escape", "\u001b[31mred");
@@ -600,7 +600,7 @@ describe("tail", () => {
   });
 });
 
-test("init: a log has one first head; before it there is nothing to read, and entries wait", async () => {
+test("init: a log gets one first checkpoint; until then nothing can be read, and entries wait", async () => {
   expect(failureOf(await cairn(["log", "init"]))).toBe("LOG_EXISTS 5");
   const cluster = await createCluster(path("young"), { nodeCount: 1, knobs: {} });
   const dir = cluster.nodes[0]?.dir ?? "";
@@ -626,7 +626,7 @@ test("init: a log has one first head; before it there is nothing to read, and en
   await node.exited;
 });
 
-test("a cluster known by its admin addresses only tells where its log is", async () => {
+test("the log is found from a cluster's admin addresses alone", async () => {
   const cluster = ready.nodes.map(({ admin }) => admin).join(",");
   expect(
     rowsOf(ok(await cairn(["log", "checkpoint", "--json"], { cluster })).stdout),
@@ -644,7 +644,7 @@ test("no cluster: not found", async () => {
 
 /** Last: it takes the nodes away one by one. */
 describe("nodes that are gone", () => {
-  test("the next storage node takes the entries; without a primary they are kept and not signed, and both is said", async () => {
+  test("the next storage node takes the entries; without a primary they are kept but not signed, and both facts are reported", async () => {
     process.kill(ready.nodes[0]?.pid ?? 0, "SIGKILL");
     const kept = ok(await cairn(["log", "add", "--lines", "-"], { stdin: "after a\n" }));
     expect(rowsOf(kept.stdout)).toMatchObject([{ storage: "b", bytes: 7 }]);
@@ -659,7 +659,7 @@ describe("nodes that are gone", () => {
     ok(await cairn(["log", "tail"]));
   });
 
-  test("verify: a node known by its admin address only is a copy, also where it does not tell where its log is", async () => {
+  test("verify: a node known only by its admin address counts as a copy, even if it reports no log address", async () => {
     const run = await cairn(["log", "verify", "--json"], {
       cluster: ready.nodes.map(({ admin }) => admin).join(","),
     });
@@ -668,7 +668,7 @@ describe("nodes that are gone", () => {
     expect(rowsOf(run.stdout).map(({ ok }) => ok)).toEqual([true, true, false, undefined]);
   });
 
-  test("too few storage nodes, and then none: unavailable, and nothing is said to be kept", async () => {
+  test("with too few storage nodes, or none, adding is unavailable and no entry is reported as kept", async () => {
     process.kill(ready.nodes[1]?.pid ?? 0, "SIGKILL");
     const few = await cairn(["log", "add", "--lines", "-", "--timeout", "1s"], {
       stdin: "after b\n",

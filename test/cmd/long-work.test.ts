@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { longWork } from "../../src/cmd/cli/long-work.ts";
 
-test("short work says nothing, long work a word at a time", () => {
+test("short work prints no progress, and long work prints it now and then", () => {
   const said: string[] = [];
   const young = longWork((text) => said.push(text), 60_000);
   for (let n = 0; n < 100; n++) young(() => "never made");

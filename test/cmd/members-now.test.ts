@@ -66,7 +66,7 @@ async function confirmedLate(
 }
 
 for (const spec of [nodeReplace, nodeRemove]) {
-  test(`${spec.name} goes on with the disk of its plan`, async () => {
+  test(`${spec.name} continues with the disk of its plan`, async () => {
     expect(await confirmedLate(spec, { birth: "01" }, { birth: "01" })).toEqual({
       error: undefined,
       isChanged: true,
@@ -90,7 +90,7 @@ for (const spec of [nodeReplace, nodeRemove]) {
     });
 }
 
-test("node replace refuses a member that was started while it asked", async () => {
+test("node replace refuses a member that was started during its prompt", async () => {
   expect(
     await confirmedLate(nodeReplace, { birth: "01" }, { birth: "01", runs: true }),
   ).toMatchObject({ error: { code: "NODE_RUNNING" }, isChanged: false });

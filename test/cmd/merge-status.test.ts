@@ -51,7 +51,7 @@ const primary = (of: MergeView) => {
 };
 
 describe("bar", () => {
-  test("is as wide as asked, full exactly where nothing is missing, and never shrinks", () => {
+  test("has the requested width, is full only when nothing is missing, and never shrinks", () => {
     fc.assert(
       fc.property(
         fc.nat(1_000),
@@ -73,7 +73,7 @@ describe("bar", () => {
     );
   });
 
-  test("the mark of a size stands in the last cell of that size", () => {
+  test("the marker of a size is in the last cell of that size", () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 1_000 }),
@@ -94,7 +94,7 @@ describe("bar", () => {
 });
 
 describe("picture", () => {
-  test("a bar for the primary and each secondary, then the quorum line and who is waited for", () => {
+  test("shows a bar for the primary and each secondary, the quorum line, and who is awaited", () => {
     expect(drawMerge(view, { columns: 68 })).toEqual([
       "p current   ███████████████│████████ 100  serves 70",
       "s1 position ███████████████│█████···  90  serves 70, 10 to go",
@@ -105,7 +105,7 @@ describe("picture", () => {
     ]);
   });
 
-  test("fits the columns for any sizes, and colours change no letter", () => {
+  test("fits the terminal's width for any sizes, and colours do not change the text", () => {
     fc.assert(
       fc.property(
         fc.nat(10_000_000),
@@ -133,7 +133,7 @@ describe("picture", () => {
     );
   });
 
-  test("without the primary there are no positions to show, only what each node serves", () => {
+  test("without the primary, shows only what each node serves", () => {
     expect(
       drawMerge(viewOf([answer("p", null), answer("s1", { publishedSize: 3 })]), { columns: 80 }),
     ).toEqual(["p does not answer: positions are not known", "p: UNAVAILABLE", "s1: serves 3"]);
@@ -149,7 +149,7 @@ describe("gate", () => {
       ]),
     );
 
-  test("a primary whose log is older than a secondary's will not sign, and that is said; one that just started will", () => {
+  test("reports that a primary with an older log than a secondary will not sign, unlike one that just started", () => {
     expect(lineOf(0, false)).toEndWith(
       "   gate shut, MERGE_BEHIND_SECONDARY: the log of p ends at 0, s1 has verified 24",
     );
@@ -174,7 +174,7 @@ describe("explain", () => {
     ]);
   });
 
-  test("another k is said to be one, and a file that counts for nothing is named", () => {
+  test("labels a hypothetical backupquorum as such, and names a position file that is ignored", () => {
     const noted = { ...primary(view), notes: ["position.s3 is not one complete line of format 1"] };
     const lines = explainText(explain("p", noted, 3), NOW_MS).split("\n");
     expect(lines[0]).toEndWith("backupquorum = 3 (effective: 2)");
@@ -183,7 +183,7 @@ describe("explain", () => {
   });
 });
 
-describe("burn", () => {
+describe("no signed entry is lost while one copy is left; the rest is fetched again from the storage nodes", () => {
   const three = (
     signedSize: number,
     sizes: readonly [number, number, number],
@@ -236,7 +236,7 @@ describe("burn", () => {
     );
   });
 
-  test("against every set of nodes, entry by entry", () => {
+  test("matches an entry-by-entry model for every set of nodes", () => {
     const sets = [[], ["a"], ["b"], ["c"], ["a", "b"], ["a", "c"], ["b", "c"], ["a", "b", "c"]];
     fc.assert(
       fc.property(
@@ -281,7 +281,7 @@ describe("burn", () => {
 });
 
 describe("answers", () => {
-  test("whatever a node says, a view is made of it, and only checked values are in it", () => {
+  test("any answer of a node gives a view, which holds only validated values", () => {
     fc.assert(
       fc.property(fc.jsonValue(), fc.jsonValue(), (log, standings) => {
         const node = { id: "x", admin: "http://x.example.org", log: null, dir: null, token: null };
@@ -318,13 +318,13 @@ describe("live block", () => {
     expect(read()).toBe("line\n");
   });
 
-  test("a terminal that does not know its width cuts nothing off", () => {
+  test("nothing is cut off on a terminal of unknown width", () => {
     const { block, read } = open(0);
     block.show(["size 1234"]);
     expect(read()).toContain("size 1234\n");
   });
 
-  test("on a terminal the block is taken back and drawn again below each line, never wider than it", () => {
+  test("on a terminal the block is erased and redrawn below each line, within the terminal's width", () => {
     const { block, read } = open(6);
     block.show(["abcdefgh", "x"]);
     block.say("line");

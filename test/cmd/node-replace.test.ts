@@ -51,14 +51,14 @@ async function refusal(
   return text;
 }
 
-test("nodes tell their names: two of three decide about the third", async () => {
+test("nodes report their names, and two of three decide about the third", async () => {
   expect(await refusal("c", ["a", "b"], ["a", "b", "c"])).toStartWith("error[NOT_FOUND]"); // the next thing that is looked for
   expect(await refusal("c", ["a"], ["a", "b", "c"])).toContain(
     "2 members other than c must agree to this, but b is also down",
   );
 });
 
-test("of two members one cannot decide alone, and nobody else is missing", async () => {
+test("one of two members cannot decide alone, and no other node is reported missing", async () => {
   expect(await refusal("b", ["a"], ["a", "b"])).toContain(
     "2 members other than b must agree to this, but there is only a. Start b; if its disk is lost, see",
   );
@@ -111,7 +111,7 @@ test("replacing a primary that lost its log says that it will fetch one", async 
   ]);
 });
 
-test("a replacement that one store alone has is not called done, and is finished by the same command", async () => {
+test("a replacement that only one store has is not reported as done, and the same command finishes it", async () => {
   await using bench = await UpBench.open();
   const dir = await withLostDisk(bench, 2);
   const applied = { a: 9, b: 8 };
@@ -188,7 +188,7 @@ async function besideFolders(
 const configOf = ({ data }: UpBench, id: string): string =>
   readFileSync(join(data, id, "config.toml"), "utf8");
 
-test("a replacement that is refused has told nobody its keys", async () => {
+test("a refused replacement sends its keys to no member", async () => {
   await using bench = await UpBench.open();
   await withLostDisk(bench, 2);
   const before = configOf(bench, "a");
@@ -201,7 +201,7 @@ test("a replacement that is refused has told nobody its keys", async () => {
   ]);
 });
 
-test("the config of a member that took the keys is left to it: two writers would spoil the file", async () => {
+test("a member that took the keys updates its own config, so the file has only one writer", async () => {
   await using bench = await UpBench.open();
   await withLostDisk(bench, 2);
   const [a, b] = [configOf(bench, "a"), configOf(bench, "b")];
@@ -209,7 +209,7 @@ test("the config of a member that took the keys is left to it: two writers would
   expect([configOf(bench, "a") === a, configOf(bench, "b") === b]).toEqual([true, false]);
 });
 
-test("a replacement that is decided is done, also where the config of another folder cannot be written", async () => {
+test("a decided replacement is done, even if another folder's config cannot be written", async () => {
   await using bench = await UpBench.open();
   const dir = await withLostDisk(bench, 2);
   const before = configOf(bench, "b");
@@ -221,7 +221,7 @@ test("a replacement that is decided is done, also where the config of another fo
   ]);
 });
 
-test("of those that did not take the new keys, only members are named", async () => {
+test("only members are listed as not having taken the new keys", async () => {
   await using bench = await UpBench.open();
   const dir = await withLostDisk(bench, 2);
   rmSync(join(dir, "identity"));
@@ -265,7 +265,7 @@ test("of those that did not take the new keys, only members are named", async ()
   expect(stderr.match(/\w+(?= has not received the new keys)/g)).toEqual(["e"]);
 });
 
-test("where no majority answers, that is said with the way on, whoever was asked last", async () => {
+test("a missing majority is reported with the next step, whichever node was asked last", async () => {
   await using bench = await UpBench.open();
   using a = new FakeNode("a", () =>
     answer(JSON.stringify({ error: { code: "PAXOS_NO_QUORUM", message: "b, d are silent" } })),

@@ -106,7 +106,7 @@ test("any text survives as a value and as an argument", () => {
   );
 });
 
-test("the longest command name wins, and common options may stand before it", () => {
+test("the longest command name wins, and common options may precede it", () => {
   expect(parsed("merge").name).toBe("merge");
   expect(parsed("merge", "fetch", "a").name).toBe("merge fetch");
   expect(parsed("--json", "--timeout", "2s", "merge", "fetch", "a").options).toMatchObject({
@@ -115,7 +115,7 @@ test("the longest command name wins, and common options may stand before it", ()
   });
 });
 
-test("values arrive in their form, defaults too", () => {
+test("values and defaults are converted to their option's type", () => {
   expect(parsed("merge", "fetch", "a").options).toEqual({
     storage: undefined,
     count: 3,
@@ -151,7 +151,7 @@ test("values arrive in their form, defaults too", () => {
   });
 });
 
-test("help and version are found wherever they are asked for", () => {
+test("help and version are recognised at any position", () => {
   expect(parseWords(["--version"], specs)).toEqual({ kind: "version" });
   expect(parseWords(["help", "merge", "fetch"], specs)).toEqual({
     kind: "help",
@@ -165,7 +165,7 @@ test("help and version are found wherever they are asked for", () => {
   expect(parseWords(["-h"], specs)).toEqual({ kind: "help", topic: "" });
 });
 
-test("an argument may begin with a dash behind --", () => {
+test("an argument after -- may begin with a dash", () => {
   expect(parsed("merge", "fetch", "--", "a", "-5")).toMatchObject({
     args: { first: "a", rest: ["-5"] },
   });

@@ -61,14 +61,14 @@ describe("an honest source", () => {
       }
     });
 
-  test("an index at the head's size is out of range, and an empty log has a root", async () => {
+  test("an index equal to the checkpoint's size is out of range, and an empty log has a root", async () => {
     const tiles = await ProvenTiles.open(honest, headOf(300));
     await expect(tiles.leafHash(300)).rejects.toMatchObject({ code: "LOG_RANGE" });
     const empty = await ProvenTiles.open(honest, headOf(0));
     expect(await empty.compute((each) => each.rootAt(0))).toEqual(naiveRoot([]));
   });
 
-  test("a partial tile may have grown full where it lies", async () => {
+  test("a partial tile may have become full at the source", async () => {
     const grown: LogSource = {
       read: async (path) => (path.includes(".p/") ? null : honest.read(path)),
     };
@@ -77,7 +77,7 @@ describe("an honest source", () => {
   });
 });
 
-test("a source that lies about one piece, in any way, is found at that piece", async () => {
+test("any falsified piece is detected at that piece", async () => {
   const size = LARGEST;
   const use = async (source: LogSource): Promise<void> => {
     const tiles = await ProvenTiles.open(source, headOf(size));
@@ -116,7 +116,7 @@ test("a source that lies about one piece, in any way, is found at that piece", a
     }
 });
 
-test("another log that is whole in itself is not the one that was signed", async () => {
+test("another log that is consistent in itself is rejected", async () => {
   for (const size of [1, 3, 200]) {
     const files = foreignFiles(Array.from({ length: size }, (_, i) => `other ${i}`));
     const source: LogSource = { read: async (path) => files.get(path) ?? null };

@@ -28,12 +28,12 @@ async function run(line: string, env: Record<string, string> = {}): Promise<stri
   return formatEnd({ stdout, stderr, status });
 }
 
-test("a list is one object a line, or the text", async () => {
+test("a list prints one JSON object per line, or text", async () => {
   expect(await run("rows --json")).toEqual(['{"a":1}', '{"a":2}']);
   expect(await run("rows")).toEqual(["a 1", "a 2"]);
 });
 
-test("a command that is done keeps its process no longer", async () => {
+test("the process exits as soon as its command is done", async () => {
   const startMs = performance.now();
   await run("check");
   expect(performance.now() - startMs).toBeLessThan(5_000); // for which a timer left running would keep it
@@ -44,7 +44,7 @@ test("notes go to stderr, and a command may end with a status of its own", async
   expect(await run("check --json")).toEqual(['{"equal":false}', "! looking", "= 8"]);
 });
 
-test("an error names code, detail and hint, and takes its status from the table", async () => {
+test("an error prints code, detail and hint, and exits with the status from the table", async () => {
   const [error, hint] = [
     "! error[STORE_FULL]: store/ has 1 MiB free, wants 5 MiB",
     "! hint: free some disk space; accepted data is kept, and reads still work",
@@ -55,7 +55,7 @@ test("an error names code, detail and hint, and takes its status from the table"
   expect(await run("refuse --json")).toEqual(['{"half":true}', json, error, hint, "= 6"]);
 });
 
-test("what nobody expected is one line, with a stack only when asked for", async () => {
+test("an unexpected error is one line, with a stack only on request", async () => {
   const quiet = await run("break");
   expect(quiet).toEqual([
     "! error[FAILED]: TypeError: one line; and another",
@@ -65,7 +65,7 @@ test("what nobody expected is one line, with a stack only when asked for", async
   expect((await run("break", { CAIRN_TRACE: "1" })).join("\n")).toContain("toy-cairn.ts");
 });
 
-test("an error that nobody waits for ends the process like any other", async () => {
+test("an unhandled rejection ends the process like any other error", async () => {
   expect(await run("stray")).toEqual([
     "ready",
     "! error[STORE_FULL]: nobody waits for it",
@@ -74,7 +74,7 @@ test("an error that nobody waits for ends the process like any other", async () 
   ]);
 });
 
-test("nobody to ask: the plan is shown, and the error names the flag", async () => {
+test("without a terminal, the plan is shown and the error names --yes", async () => {
   expect(await run("destroy")).toEqual([
     "! removes everything",
     "! error[NEEDS_ANSWER]: cannot prompt: stdin or stderr is not a terminal; review the plan above, then pass --yes",
@@ -128,7 +128,7 @@ for (const [signal, status] of [
   ["SIGINT", 130],
   ["SIGTERM", 143],
 ] as const) {
-  test(`${signal} lets a command that watches it finish`, async () => {
+  test(`${signal} lets a command that handles it finish`, async () => {
     const child = start("serve");
     const reader = child.stdout.pipeThrough(new TextDecoderStream()).getReader();
     expect((await reader.read()).value).toBe("ready\n");

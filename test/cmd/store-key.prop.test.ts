@@ -19,7 +19,7 @@ const textual = fc
   .filter((text) => text !== "")
   .map(utf8);
 
-test("what is described is read back to the same bytes, whatever they are", () => {
+test("every printed key parses back to the same bytes", () => {
   for (const [db, keys] of [
     ["log", fc.oneof(tagged, bytes(12))],
     [
@@ -54,7 +54,7 @@ describe("keys are readable", () => {
     test(text, () => expect([describeKey(db, key), parseKey(db, text)]).toEqual([text, key]));
 });
 
-test("what is no key is refused", () => {
+test("an invalid key is refused", () => {
   for (const text of [
     "",
     "0x",
@@ -69,7 +69,7 @@ test("what is no key is refused", () => {
   expect(() => parseKey("local", "two words")).toThrow("expected the form that");
 });
 
-test("a prefix's range holds exactly the keys that begin so", () => {
+test("a prefix's range holds exactly the keys with that prefix", () => {
   const key = fc
     .uint8Array({ minLength: 1, maxLength: 4 })
     .map((each) => each.map((byte) => (byte % 2 === 0 ? 255 : byte)));

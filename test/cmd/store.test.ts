@@ -120,7 +120,7 @@ describe("of a running node", () => {
     expect(rows).toEqual([2, 2, 2]);
   });
 
-  test("a prefix is a row's name, a log's id, or part of it; a limit says that there is more", async () => {
+  test("a prefix may be a row's name, a log's id or part of one, and a limit reports that more rows exist", async () => {
     const list = async (...words: string[]): Promise<string[]> =>
       rowsOf<{ key: string }>(
         ok(await cairn(["store", "ls", "log", "--json", ...words])).stdout,
@@ -154,7 +154,7 @@ describe("of a running node", () => {
     expect(ok(byName).stdout).toBe(ok(byFolder).stdout);
   });
 
-  test("a word that is a node's name and a folder here means neither: the wrong store might be cleared", async () => {
+  test("an argument that names both a node and a folder is refused, since the wrong store might be cleared", async () => {
     mkdirSync(path("b"));
     const word = await cairn(["store", "digest", "b"]);
     expect([failureOf(word), word.stderr]).toEqual([
@@ -165,7 +165,7 @@ describe("of a running node", () => {
     rmSync(path("b"), { recursive: true });
   });
 
-  test("what is not there", async () => {
+  test("reports what does not exist", async () => {
     const cases: [string[], string][] = [
       [["get", "log", `${logId}/order/99`], "NOT_FOUND 3"],
       [["get", "log", "no-key"], "USAGE 2"],
@@ -258,7 +258,7 @@ describe("of a stopped node", () => {
     expect(verify.stderr).toContain("tile/entries/000");
   });
 
-  test("a file that is cut off, or none at all", async () => {
+  test("reports a truncated or missing file", async () => {
     const cut = freshCopy("cut");
     truncateSync(join(cut, "log/data.mdb"), 8_192);
     expect(failureOf(await cairn(["store", "check", cut]))).toBe("STORE_TRUNCATED 7");
@@ -270,7 +270,7 @@ describe("of a stopped node", () => {
     expect(failureOf(await cairn(["store", "check", other]))).toBe("STORE_CORRUPT 7");
   });
 
-  test("a database that is lost whole is missed by check, which reads the others all the same", async () => {
+  test("check reports a missing database, and still reads the others", async () => {
     for (const lost of ["store", "log"]) {
       const dir = freshCopy(`without-${lost}`);
       rmSync(join(dir, lost), { recursive: true });
@@ -283,7 +283,7 @@ describe("of a stopped node", () => {
     }
   });
 
-  test("digest: a damaged copy does not hide what the others are", async () => {
+  test("digest: a damaged copy does not hide the digests of the others", async () => {
     cpSync(join(bench.data, "cluster.json"), path("two/cluster.json"));
     for (const [at, id] of ["a", "b"].entries())
       cpSync(node(at), path(`two/${id}`), { recursive: true });

@@ -29,7 +29,7 @@ test("a node that does not answer ends it with TIMEOUT", async () => {
   ]);
 });
 
-test("a node that answers and has nothing to tell is followed on", async () => {
+test("a node that answers without events is still followed", async () => {
   const alive = '{"what":"alive"}\n';
   using quiet = new FakeNode(
     "a",
@@ -50,7 +50,7 @@ test("a node that answers and has nothing to tell is followed on", async () => {
   ]);
 });
 
-test("sync status tells below its table what each node does for others", async () => {
+test("sync status lists below its table what each node does for others", async () => {
   const sending = {
     to: "c",
     phase: "streaming",
@@ -79,7 +79,7 @@ test("sync status tells below its table what each node does for others", async (
   ]);
 });
 
-test("sync explain --trim says of a hold in its grace that it is renewed too", async () => {
+test("sync explain --trim says that a hold in its grace period is also renewed", async () => {
   const trim = { first: 26, next: 26, by: "hold", waitMs: 0 };
   const sync = { holds: [{ for: "b", phase: "grace", lowest: 26, leftMs: 21_000 }] };
   using node = new FakeNode("a", () =>

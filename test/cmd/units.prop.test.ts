@@ -67,7 +67,7 @@ test("a fraction is exact or refused", () => {
   );
 });
 
-test("a count is its own decimal text and nothing else", () => {
+test("a count accepts only its own decimal text", () => {
   fc.assert(fc.property(whole, (value) => parseCount(String(value)) === value));
   fc.assert(
     fc.property(

@@ -20,7 +20,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true }));
 
-test("a link stays a link, also to a file that is not there yet", async () => {
+test("a symbolic link stays a link, even if its target does not exist yet", async () => {
   writeFileSync(at("old"), "old");
   for (const name of ["old", "new"]) {
     symlinkSync(name, at(`to-${name}`));

@@ -340,7 +340,7 @@ export function storeContract(title: string, make: () => Promise<StoreBench>): v
     expect(snap.get(new Uint8Array())).toBeUndefined();
   });
 
-  test(`${title}: what was committed is there after closing and opening`, async () => {
+  test(`${title}: commits survive closing and opening`, async () => {
     await using bench = await make();
     const store = await bench.open();
     await store.commit([put("a", "1"), put("b", "1")], 3);

@@ -28,7 +28,7 @@ beforeAll(async () => {
 });
 afterAll(() => cluster[Symbol.asyncDispose]());
 
-test("a node that is not there, a node of another role, a log that is not there", async () => {
+test("an unknown node, a node of another role and a missing log are refused", async () => {
   const cases: [Promise<Said>, string, number, string][] = [
     [
       cluster.merge("fetch", "--storage", "x"),
@@ -51,7 +51,7 @@ test("a node that is not there, a node of another role, a log that is not there"
   }
 });
 
-test("hostile values of options are refused as what they are, before anything is done", async () => {
+test("hostile option values are refused before anything is done", async () => {
   const before = readdirSync(cluster.path("a", "merge")).sort();
   const cases: [string[], string, number][] = [
     [["fetch", "--storage", "../../etc/passwd"], "BAD_NODE_NAME", 2],
@@ -76,7 +76,7 @@ test("hostile values of options are refused as what they are, before anything is
 });
 
 describe("hand-over files", () => {
-  test("currentsize of another cluster, and one that says more than the order: refused, not overwritten", async () => {
+  test("a currentsize of another cluster, or one larger than the order, is refused and not overwritten", async () => {
     const { origin } = cluster.ready.log;
     for (const change of [
       (text: string) => text.replace(origin, "cairn/01234567"),
@@ -91,7 +91,7 @@ describe("hand-over files", () => {
     expect((await cluster.merge("queue")).status).toBe(0);
   });
 
-  test("currentsize torn: others have nothing to do, queue writes it again from the order", async () => {
+  test("with a torn currentsize the other steps do nothing, and queue rewrites it from the order", async () => {
     const whole = JSON.parse(handOver("currentsize")) as object;
     writeFileSync(cluster.path("a", "merge/currentsize"), handOver("currentsize").slice(0, 40));
     const [backup, dist] = [await cluster.merge("backup"), await cluster.merge("dist")];
@@ -104,7 +104,7 @@ describe("hand-over files", () => {
     expect(JSON.parse(handOver("currentsize"))).toEqual({ ...whole, timeMs: expect.any(Number) });
   });
 
-  test("queue file with a torn tail: it is cut, and what was half there is listed again, once", async () => {
+  test("a queue file's torn tail is cut, and its entries are listed again once", async () => {
     const before = sizeOf();
     await cluster.add("b", "torn tail");
     writeFileSync(
@@ -117,7 +117,7 @@ describe("hand-over files", () => {
     expect(handOver("queue.b")).not.toContain('"ha{');
   });
 
-  test("queue file with a bad line: kept aside, listed again, nothing twice", async () => {
+  test("a queue file with a bad line is set aside and listed again, without duplicates", async () => {
     const before = sizeOf();
     await cluster.add("b", "bad line");
     expect((await cluster.merge("fetch", "--storage", "b")).status).toBe(0);
@@ -137,7 +137,7 @@ describe("hand-over files", () => {
     expect(aside.map((name) => handOver(name))).toEqual([bad]);
   });
 
-  test("positions that are of another log, above currentsize, of another root, torn: each counts for nothing and is named", async () => {
+  test("positions of another log or root, above currentsize, or torn are ignored and reported", async () => {
     const size = sizeOf();
     const changes: [(text: string) => string, string][] = [
       [(text) => text.replace(cluster.ready.log.origin, "cairn/01234567"), "position.b is of log"],
@@ -172,7 +172,7 @@ describe("hand-over files", () => {
   });
 });
 
-test("an entry that its listers lost is held and named, blocks no other, and comes in when it is added again", async () => {
+test("an entry that its storage nodes lost is held and reported, blocks no other, and is merged when it is added again", async () => {
   const before = sizeOf();
   const answer = await fetch(`${cluster.node("b").log}/add`, {
     method: "POST",
@@ -223,7 +223,7 @@ async function losePending(storage: string, entry: string): Promise<boolean> {
   }
 }
 
-test("a step while another instance of it runs is busy and changes nothing", async () => {
+test("a second instance of a running step reports busy and changes nothing", async () => {
   const pid = await cluster.pidOf("b");
   await cluster.add("c", "for a slow secondary");
   expect((await cluster.merge("fetch")).status).toBe(0);
@@ -253,7 +253,7 @@ test("a step while another instance of it runs is busy and changes nothing", asy
   await cluster.round();
 });
 
-test("stdin that is closed or ends: a warm step and the loop end well, a question is refused", async () => {
+test("a closed stdin ends a warm step and the loop cleanly, and a prompt is refused", async () => {
   expect(await cluster.shell('"$CAIRN" merge queue --warm --dir "$DIR" --json 0<&-')).toMatchObject(
     { status: 0, stdout: "" },
   );
@@ -278,7 +278,7 @@ test("stdin that is closed or ends: a warm step and the loop end well, a questio
   expect((await cluster.merge("dist")).status).toBe(0);
 });
 
-test("a loop that a parent feeds ends on a signal too, though its stdin stays open", async () => {
+test("a signal ends a loop whose parent keeps its stdin open", async () => {
   const loop = cluster.bench.spawn(
     "merge",
     "run",
@@ -295,7 +295,7 @@ test("a loop that a parent feeds ends on a signal too, though its stdin stays op
   expect(await loop.exited).toBe(143);
 });
 
-test("a peer's key that was replaced in one config: the link is refused by name, on either side", async () => {
+test("a peer key that was replaced in one config makes both sides refuse the link and name the peer", async () => {
   const other = toHex(crypto.getRandomValues(new Uint8Array(32)));
   const key = (text: string, name: string): string => {
     const at = text.indexOf(`name = "${name}"\nroles`);

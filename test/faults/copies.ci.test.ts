@@ -42,7 +42,7 @@ async function explained(
 }
 
 for (const k of [0, 1, 2])
-  test(`backupquorum ${k} with a slow, a wiped and a rolled-back secondary: the size that is signed, and whom it waits for`, async () => {
+  test(`backupquorum ${k} with a slow, a wiped and a rolled-back secondary signs the right size and names whom it awaits`, async () => {
     await using cluster = await HandCluster.open("--nodes", "3", "--backupquorum", String(k));
     await cluster.add("a", ...names("first", 10));
     await cluster.round();
@@ -129,7 +129,7 @@ async function emptyStore(cluster: HandCluster, name: string): Promise<void> {
   }
 }
 
-test("a primary whose folder is an old copy: the gate is shut, nothing is signed, until the newer folder is back", async () => {
+test("a primary restored from an old copy signs nothing until the newer folder is back", async () => {
   await using cluster = await HandCluster.open("--nodes", "3");
   const [old, newer] = [join(cluster.bench.folder, "old-a"), join(cluster.bench.folder, "newer-a")];
   await cluster.add("b", ...names("kept", 5));
@@ -168,7 +168,7 @@ test("a primary whose folder is an old copy: the gate is shut, nothing is signed
   expect((await cluster.cairn("log", "verify")).status).toBe(0);
 });
 
-test("a secondary that swears to another root, with the right key: its position stays, the others sign without it", async () => {
+test("a secondary that signs another root keeps its position, and the others sign without it", async () => {
   await using cluster = await HandCluster.open("--nodes", "3");
   await cluster.kill("b");
   const node = await loadNode(cluster.node("b").dir);
@@ -257,7 +257,7 @@ function flip(path: string, text: string): void {
   writeFileSync(path, bytes);
 }
 
-test("a storage node whose accepted entry is damaged lists it and cannot serve it: the other one that has it does", async () => {
+test("an entry that is damaged on one storage node is served by the other", async () => {
   await using cluster = await HandCluster.open("--nodes", "3");
   const marker = "an accepted entry with a marker";
   await cluster.add("b", marker);

@@ -38,7 +38,7 @@ const markCount = async (name: string): Promise<number> => {
 };
 
 test(
-  "a laggard fetches what differs, killed again and again, and has what the others have",
+  "a laggard that is killed repeatedly fetches the differences and ends equal to the others",
   async () => {
     for (let at = 0; at < VALUE_COUNT; at++)
       await put(`large/${at}`, new Uint8Array(VALUE_BYTES).fill(at));

@@ -38,7 +38,7 @@ function startOnTmpfs(
 }
 
 test.skipIf(!canMount)(
-  "a storage node whose disk fills up: new entries are refused with 507, reads and the merge go on, and so does it when there is space again",
+  "a storage node with a full disk refuses new entries with 507, while reads and the merge go on, and recovers with space",
   async () => {
     await using cluster = await HandCluster.open("--nodes", "3");
     await cluster.add("c", "before");
@@ -98,7 +98,7 @@ test.skipIf(!canMount)(
 );
 
 test.skipIf(!canMount)(
-  "a node starts on a full disk: it serves what it has, and names itself in its folder once there is room",
+  "a node starts on a full disk, serves what it has, and records itself in its folder once there is room",
   async () => {
     await using cluster = await HandCluster.open("--nodes", "3");
     const { dir, admin, log } = cluster.node("c");
@@ -124,7 +124,7 @@ test.skipIf(!canMount)(
 );
 
 test.skipIf(!canMount)(
-  "a watch at a node whose store is full ends with NOT_READY, and goes on from there once there is room",
+  "a watch on a node with a full store ends with NOT_READY, and resumes once there is room",
   async () => {
     await using cluster = await HandCluster.open("--nodes", "3");
     const { dir, admin } = cluster.node("c");
@@ -174,7 +174,7 @@ test.skipIf(!canMount)(
   },
 );
 
-test("an fsync that fails once under a step: it ends with STORE_SYNC_FAILED, nothing is signed from it, and the next run finishes", async () => {
+test("a step whose fsync fails once ends with STORE_SYNC_FAILED and signs nothing, and the next run finishes", async () => {
   await using cluster = await HandCluster.open("--nodes", "3");
   await cluster.add("b", "one", "two");
   const trace =
@@ -205,7 +205,7 @@ test("an fsync that fails once under a step: it ends with STORE_SYNC_FAILED, not
   expect((await cluster.cairn("log", "verify")).status).toBe(0);
 });
 
-test("an fsync that fails once under a secondary: the node ends with STORE_SYNC_FAILED although the next one would do, and comes back whole", async () => {
+test("a secondary whose fsync fails once ends with STORE_SYNC_FAILED without retrying, and restarts whole", async () => {
   await using cluster = await HandCluster.open("--nodes", "3", "--backupquorum", "2");
   await cluster.add("a", "before");
   await cluster.round();

@@ -45,7 +45,7 @@ async function asked(
   return answer.status;
 }
 
-test("with a token only who brings it may ask, whatever else the request says", async () => {
+test("with a token configured, every request needs it", async () => {
   const view = { token: "secret" };
   for (const [authorization, status] of [
     ["Bearer secret", 200],
@@ -113,7 +113,7 @@ test("details of health need a token that may read, and the log token learns onl
   expect(await get("/status", "Bearer log")).toEqual({ id: "a", addresses: { log: "there" } });
 });
 
-test("without one the Host header names this machine, in any case and with any port", async () => {
+test("without a token, the Host header must name this machine, in any case and with any port", async () => {
   for (const [host, status] of [
     ["LOCALHOST:1", 200],
     ["[::1]:65535", 200],
@@ -129,7 +129,7 @@ test("without one the Host header names this machine, in any case and with any p
     expect([host, await asked("/health", { headers: { host } })]).toEqual([host, status]);
 });
 
-test("what is read takes GET and HEAD, and a client's patience is whole milliseconds", async () => {
+test("read routes take GET and HEAD, and a client's timeout is whole milliseconds", async () => {
   expect([
     await asked("/status", { method: "HEAD" }),
     await asked("/status", { method: "PUT" }),
@@ -150,7 +150,7 @@ test("what is read takes GET and HEAD, and a client's patience is whole millisec
     expect([target, await asked(target)]).toEqual([target, 503]); // no store yet
 });
 
-test("a node that is not ready says when to ask again, between a second and half a minute", () => {
+test("a node that is not ready sends a Retry-After of 1 to 30 seconds", () => {
   const retryAfter = (...etasMs: (number | null)[]): string | undefined => {
     const missing = etasMs.map(
       (etaMs): Missing => ({ task: "store", step: "sync", percent: 0, etaMs, detail: "" }),
@@ -165,7 +165,7 @@ test("a node that is not ready says when to ask again, between a second and half
   ]);
 });
 
-test("a label of a metric is one, whatever stands in it", () => {
+test("any text in a metric's label is escaped", () => {
   const metric = {
     name: "m",
     type: "gauge",

@@ -42,7 +42,7 @@ const written = (chunks: readonly Chunk[], trailers: readonly string[]): Uint8Ar
 const trailers = fc.array(fc.constantFrom("x-sum: 7", 'etag: "1"', "x-empty:"), { maxLength: 3 });
 
 describe("a body in chunks", () => {
-  test("is its data, wherever it is cut, and leaves what comes behind it", () => {
+  test("gives its data however it is split, and leaves the bytes after it", () => {
     fc.assert(
       fc.property(
         fc.array(chunk, { maxLength: 8 }),
@@ -71,7 +71,7 @@ describe("a body in chunks", () => {
     );
   });
 
-  test("is refused where it is none, and where it is too long before its data came", () => {
+  test("is refused if it is malformed, or too long before its data arrives", () => {
     const codeOf = (text: string): string => {
       const reader = new BodyReader(null, { ...LIMIT, bytesMax: 8 });
       try {
@@ -103,7 +103,7 @@ describe("a body in chunks", () => {
   });
 });
 
-test("a body of a known length takes so many bytes and no more", () => {
+test("a body of a known length consumes exactly that many bytes", () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), piece, cuts, (body, behind, sizes) => {
       const reader = new BodyReader(body.length, LIMIT);
@@ -133,7 +133,7 @@ describe("heads", () => {
   const value = fc.stringMatching(/^[!-~]([ -~]{0,20}[!-~])?$/);
   const field = fc.tuple(name, value, fc.constantFrom("", " ", "\t ", "  "));
 
-  test("say what was written: method and target as they were, names in lower case, values without what surrounds them", () => {
+  test("keep method and target as sent, with lower-case names and trimmed values", () => {
     const target = fc.stringMatching(/^\/[!-~]{0,40}$/);
     fc.assert(
       fc.property(
@@ -195,18 +195,18 @@ describe("heads", () => {
     [417, ["POST / HTTP/1.1", "Host: a", "Content-Length: 3", "Expect: miracles"]],
     [431, ["GET / HTTP/1.1", "Host: a", ...Array.from({ length: 100 }, (_, at) => `x-${at}: 1`)]],
   ];
-  test("that are none, or could be two, have no fields but a status", () => {
+  test("that are invalid or ambiguous give only an error status", () => {
     for (const [status, lines] of refused)
       expect([lines, parseHead(lines.join("\r\n"))]).toEqual([lines, status]);
   });
 
-  test("full of blanks cost no more than others: whoever sends one holds up the whole node meanwhile", () => {
+  test("full of blanks cost no more than others, so they cannot stall the node", () => {
     const inside = `y${" \t".repeat(100_000)}y`; // more than a request may have: what looks at each blank anew takes minutes, and the test's time is over
     const head = parseHead(`GET / HTTP/1.1\r\nHost: a\r\nx-a: ${inside} `);
     expect(typeof head === "number" ? head : head.fields.headers.get("x-a")).toBe(inside);
   });
 
-  test("are read alike beside the fields of the request before, whatever those were", () => {
+  test("parse the same whatever the fields of the previous request were", () => {
     const lines = fc.constantFrom(
       "Host: a",
       "Host: b",

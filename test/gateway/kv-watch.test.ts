@@ -4,7 +4,7 @@ import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { type AppliedStore, pageBehind, watchLines } from "../../src/engine/gateway/kv-watch.ts";
 import { DiskSnapshot, emptyDisk } from "../../src/engine/sim/world/disk.ts";
 
-test("a node that changes do not come to says so, where it would say that there are none", async () => {
+test("a node that receives no changes reports that, instead of reporting that there are none", async () => {
   const reasons = [null, "its store is full"];
   const store: AppliedStore = {
     read: (work) => work(new DiskSnapshot(emptyDisk, "a")),

@@ -47,12 +47,12 @@ async function endOf(
 const both = ["cluster.change", "cluster.forget"];
 const gone = refused("UNKNOWN_NODE", "c is no member");
 
-test("it leaves the map, then the configs; what was cut off between the two is finished", async () => {
+test("a member leaves the map and then the configs, and an interrupted removal is finished", async () => {
   expect(await removal(done, true)).toEqual({ asked: both, end: 200 });
   expect(await removal(gone, true)).toEqual({ asked: both, end: 200 });
 });
 
-test("who is known to nobody, who is needed, and who the others could not decide without stays as it is", async () => {
+test("an unknown member, a needed one, and one that the majority depends on are not removed", async () => {
   expect(await removal(gone, false)).toEqual({ asked: ["cluster.change"], end: "UNKNOWN_NODE" });
   expect(await removal(refused("PAXOS_NO_QUORUM", "b is away"), true)).toEqual({
     asked: ["cluster.change"],
@@ -64,7 +64,7 @@ test("who is known to nobody, who is needed, and who the others could not decide
   });
 });
 
-test("a disk comes with its keys in one decision, and a replacement names the disk that it replaces", async () => {
+test("a disk and its keys are one decision, and a replacement names the disk that it replaces", async () => {
   const keys = publicKeyTexts(publicKeysOf(new Uint8Array(32)));
   const changed = async (fields: object): Promise<unknown[]> => {
     const asked: string[] = [];

@@ -92,7 +92,7 @@ async function opened(
   throw new Error("no root");
 }
 
-test("a tree that is asked for too long ends with its snapshot, also while its client goes on asking", async () => {
+test("a tree that outlives its time limit is closed with its snapshot, even if its client keeps asking", async () => {
   const { open, trees } = bench();
   const told: Line[] = [];
   for await (const line of linesOf(await trees.answerTree(request(`/store/tree?tree=${NAME}`)))) {
@@ -107,7 +107,7 @@ test("a tree that is asked for too long ends with its snapshot, also while its c
   expect(open.count).toBe(0);
 });
 
-test("digests and rows are asked of a tree while its answer goes on, and its snapshot is closed behind the last reader", async () => {
+test("digests and rows can be requested while a tree is streamed, and its snapshot closes after the last reader", async () => {
   const { trees, open } = bench();
   using snapshot = treeSnapshot(ROWS, "memory");
   const levels = finish(digestLevelsOf(snapshot, {}, 7));
@@ -149,7 +149,7 @@ test("digests and rows are asked of a tree while its answer goes on, and its sna
   );
 });
 
-test("rows of a few runs are those runs' alone", async () => {
+test("a request for a few runs returns only their rows", async () => {
   const { trees } = bench();
   const { lines } = await opened(trees, `&from=${utf8("k/2").toHex()}&to=${utf8("k/3").toHex()}`);
   const asked = async (nodes: string) =>
@@ -168,7 +168,7 @@ test("rows of a few runs are those runs' alone", async () => {
   await lines.return(undefined);
 });
 
-test("what is no question about a tree is refused", async () => {
+test("an invalid tree request is refused", async () => {
   const { trees, open } = bench();
   const { lines } = await opened(trees);
   const digests = (query: string) => () =>
@@ -236,7 +236,7 @@ test("a tree lasts while it is asked or read, and a while longer", async () => {
   expect(open.count).toBe(0);
 });
 
-test("a long scan says how far it is, and no question is about more nodes than an answer may have", async () => {
+test("a long scan reports progress, and no request covers more nodes than an answer can hold", async () => {
   const { trees } = bench(
     applyBatch(
       emptyTree,
@@ -258,7 +258,7 @@ test("a long scan says how far it is, and no question is about more nodes than a
   await lines.return(undefined);
 });
 
-test("a client that leaves is noticed, and a damaged row is told", async () => {
+test("a client that leaves is noticed, and a damaged row is reported", async () => {
   const { trees, open } = bench();
   const gone = new AbortController();
   const lines = linesOf(await trees.answerTree(request(`/store/tree?tree=${NAME}`, gone.signal)));
@@ -276,7 +276,7 @@ test("a client that leaves is noticed, and a damaged row is told", async () => {
   expect(damaged.open.count).toBe(0);
 });
 
-test("one digest of all rows is that of a folder", async () => {
+test("the digest of all rows equals that of the folder", async () => {
   using snapshot = treeSnapshot(ROWS, "memory");
   const { trees, open } = bench();
   expect(await allOf(trees.answerDigest())).toEqual([
@@ -286,7 +286,7 @@ test("one digest of all rows is that of a folder", async () => {
   expect(open.count).toBe(0);
 });
 
-test("keys that versions touched are not looked for any more once the client is gone: nothing else would have its turn meanwhile", async () => {
+test("the search for changed keys stops when the client leaves, so that it cannot starve other work", async () => {
   // a step to read each
   const { open, store } = bench(
     versionRows(Array.from({ length: 4 }, (_, at) => [put(`k/${at}`, new Uint8Array(1_048_576))])),
@@ -303,7 +303,7 @@ test("keys that versions touched are not looked for any more once the client is 
   expect([open.steps, open.count]).toEqual([4, 0]);
 });
 
-test("versions that are gone, are not there yet, or touch too much are refused", async () => {
+test("versions that are trimmed, in the future, or too large are refused", async () => {
   const many = (from: number): Batch =>
     Array.from({ length: 50_001 }, (_, at) => ({ op: "del", key: utf8(`k/${from + at}`) }));
   const range: Batch = [{ op: "delRange", key: utf8("a"), end: utf8("b") }];
@@ -364,7 +364,7 @@ async function movedOn(rows: Tree) {
   return { trees, earlier, openCount: () => before.open.count + now.open.count };
 }
 
-test("an earlier tree's snapshot is brought to any version that the store has passed, and outlives that tree", async () => {
+test("an earlier tree's snapshot can be advanced to any applied version, and outlives that tree", async () => {
   const states = statesBehind([
     [
       put("k/1", "changed"),
@@ -396,7 +396,7 @@ test("an earlier tree's snapshot is brought to any version that the store has pa
   }
 });
 
-test("a snapshot is not brought to a version that is not there or no later, nor over too many bytes, nor that of no tree", async () => {
+test("a snapshot is not advanced to a missing or earlier version, over too many bytes, or without a tree", async () => {
   const large = statesBehind(
     Array.from({ length: 17 }, (_, at) => [put(`k/${at}`, new Uint8Array(1_048_576))]),
   );
@@ -428,7 +428,7 @@ async function firstLine(trees: StoreTrees, query: string): Promise<Line | undef
   return undefined;
 }
 
-test("a snapshot is brought for one tree at a time, and that one's no further: the node counts snapshots alone", async () => {
+test("a snapshot is advanced for one tree at a time, and not again for that tree, since the node counts only snapshots", async () => {
   const { trees, earlier, openCount } = await movedOn(
     statesBehind([[put("a", "1")], [put("a", "2")]]).at(-1) ?? null,
   );

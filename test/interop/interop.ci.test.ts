@@ -134,7 +134,7 @@ describe("our logs", () => {
   );
 
   test(
-    "with any file changed, cut, lengthened or gone are refused",
+    "are refused if any file is changed, truncated, extended or missing",
     async () => {
       const files = filesOf(257);
       const place = await written(files);

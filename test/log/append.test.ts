@@ -65,7 +65,7 @@ test("property: any split into batches leaves the same rows as one batch", () =>
   );
 });
 
-test("a third tile level fills as it should: 65,536 + 300 entries in uneven batches", () => {
+test("a third tile level is filled correctly by 65,536 + 300 entries in uneven batches", () => {
   const snap = grown(65_836, [1, 300, 40_000, 255]);
   const reader = new LogReader(snap, LOG);
   expect(reader.tile(1, 0, 256).length).toBe(256 * 32);
@@ -75,7 +75,7 @@ test("a third tile level fills as it should: 65,536 + 300 entries in uneven batc
   expect(reader.edgeAt(65_836)).toEqual(foldEdge(EMPTY_EDGE, reader.orderHashes(0, 65_836)));
 });
 
-test("property: cut, then append, is the same as never having had the end", () => {
+test("property: truncating and then appending equals never having had the end", () => {
   fc.assert(
     fc.property(sizes, sizes, sizes, batches, (a, b, c, split) => {
       const [kept, first] = [Math.min(a, b), Math.max(a, b)];
@@ -113,7 +113,7 @@ test("property: cut and append of other entries in one batch, each from the snap
   );
 });
 
-test("a cut of a copy whose entries and tiles end before its order", () => {
+test("a copy whose entries and tiles end before its order can be truncated", () => {
   const snap = grown(300);
   const hashes = leafHashes(bundleOf(entriesOf(300, 900)));
   snap.apply(orderOps(snap, LOG, 300, hashes));
@@ -121,7 +121,7 @@ test("a cut of a copy whose entries and tiles end before its order", () => {
   expect(snap.dump()).toEqual(grown(300).dump());
 });
 
-test("a bundle longer than a value may be is stored in parts, and its cut leaves none behind", () => {
+test("a bundle longer than the largest value is stored in parts, and truncation removes all of them", () => {
   const huge = Array.from({ length: 257 }, (_, i) => new Uint8Array(65_535).fill(i));
   const snap = new MapSnapshot();
   snap.apply(growOps(snap, huge.slice(0, 100)));
@@ -134,14 +134,14 @@ test("a bundle longer than a value may be is stored in parts, and its cut leaves
   expect(snap.dump()).toEqual(want.dump());
 });
 
-test("appending behind what is not there is refused", () => {
+test("appending beyond the end is refused", () => {
   const snap = grown(10);
   const hashes = leafHashes(bundleOf(entriesOf(0, 300)));
   expect(codeOf(() => orderOps(snap, LOG, 20, hashes))).toBe("LOG_RANGE");
   expect(codeOf(() => entryOps(snap, LOG, 20, bundleOf(entriesOf(0, 300))))).toBe("LOG_RANGE");
 });
 
-test("property: the edge row comes back, and none with a damaged root or node does", () => {
+test("property: the edge row round-trips, and one with a damaged root or node is rejected", () => {
   fc.assert(
     fc.property(sizes, fc.nat(), fc.nat(254), (size, at, flip) => {
       const edge = storedEdge(grown(size));

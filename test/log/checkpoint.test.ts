@@ -25,11 +25,11 @@ test("checkpoints signed by another implementation open, and ours are the same b
   }
 });
 
-describe("what is no checkpoint", () => {
+describe("invalid checkpoints", () => {
   for (const each of invalid("checkpoint"))
     test(each.comment, () => expect(codeOf(() => parseCheckpoint(each.text))).toBe(each.code));
 
-  test("nor is it once the log has signed it", () => {
+  test("stay invalid when the log signs them", () => {
     for (const { text, code, comment } of invalid("checkpoint")) {
       if (!text.endsWith("\n") || text.includes("\r")) continue;
       const signed = utf8(signNote(text, { name: origin, type: 1, seed: seedOf(4) }));

@@ -46,7 +46,7 @@ describe("lines that another implementation accepted", () => {
   }
 });
 
-describe("a line from a stranger", () => {
+describe("a line from an untrusted source", () => {
   test("of the right key over this note is accepted", () => expect(check({})).toBe(true));
   test("over another note is not", () => {
     const other = fromUtf8(
@@ -67,7 +67,7 @@ describe("a line from a stranger", () => {
     });
     expect(check({ line: `${plain.split("\n").at(-2)}\n` })).toBe(false);
   });
-  test("with any character changed, or none, or two lines, is not, and never an exception", () => {
+  test("is rejected without an exception if a character is changed, or if there are no or two lines", () => {
     for (let at = 0; at < line.length; at++)
       expect(
         check({ line: `${line.slice(0, at)}${line[at] === "A" ? "B" : "A"}${line.slice(at + 1)}` }),
@@ -86,7 +86,7 @@ describe("a line from a stranger", () => {
 });
 
 describe("a cosigned note", () => {
-  test("is still the log's, and tells each cosigner apart", () => {
+  test("still verifies as the log's, and tells its cosigners apart", () => {
     const second = cosign({
       name: cosignerName(origin, "s2"),
       seed: seedOf(6),
@@ -99,7 +99,7 @@ describe("a cosigned note", () => {
     expect(cosignedAt(both, keyOf(cosignerName(origin, "s2"), 4, 6))).toBe(5);
     expect(cosignedAt(note, cosigner)).toBeNull();
   });
-  test("lists a key once; a line that is none is refused", () => {
+  test("lists a key once, and refuses an invalid line", () => {
     const once = addCosignature(note, line);
     expect(addCosignature(once, cosign({ name, seed: seedOf(5), note, timeSeconds: 9 }))).toBe(
       once,
@@ -115,7 +115,7 @@ describe("a cosigned note", () => {
     expect(codeOf(() => cosignedAt(note + forged, cosigner))).toBe("LOG_SIGNATURE");
     expect(codeOf(() => cosignedAt(note + line + forged, cosigner))).toBe("LOG_SIGNATURE");
   });
-  test("of several times by one key counts with the latest", () => {
+  test("uses the latest of several timestamps by one key", () => {
     const later = cosign({ name, seed: seedOf(5), note, timeSeconds: 1_700_000_100 });
     expect(cosignedAt(note + later + line, cosigner)).toBe(1_700_000_100);
   });

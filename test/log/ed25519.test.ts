@@ -68,7 +68,7 @@ test("one bit changed anywhere in key, message or signature does not verify", ()
   }
 });
 
-test("what is no key or no signature is an answer, not an exception", () => {
+test("an invalid key or signature gives false, not an exception", () => {
   const message = new Uint8Array(1);
   const signature = signEd25519(seedOf(1), message);
   for (const length of [0, 31, 33])
@@ -89,7 +89,7 @@ test("a signature has one form: S above the group order is refused (RFC 8032 sec
   expect(verifyEd25519(publicKeyOf(seedOf(2)), message, other)).toBe(false);
 });
 
-test("more keys than are kept still sign and verify, and a result belongs to its caller", () => {
+test("more keys than the cache holds still sign and verify, and results share no memory", () => {
   const message = Uint8Array.of(7);
   const made = Array.from({ length: 200 }, (_, i) => ({
     seed: seedOf(i),

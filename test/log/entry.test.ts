@@ -30,7 +30,7 @@ test("an entry may have 65,535 bytes and no more", () => {
   expect(codeOf(() => bundleOf([new Uint8Array(65_536)]))).toBe("LOG_ENTRY_TOO_LARGE");
 });
 
-test("property: entries come back, whole and from any slice", () => {
+test("property: entries round-trip, whole and from any slice", () => {
   fc.assert(
     fc.property(entries, fc.nat(30), fc.nat(30), (list, a, b) => {
       const bundle = bundleOf(list);
@@ -49,7 +49,7 @@ test("property: entries come back, whole and from any slice", () => {
   );
 });
 
-test("offsets of many short entries behind one of another length", () => {
+test("offsets are right for many short entries after one of another length", () => {
   for (const first of [0, 500]) {
     const count = 20_000;
     const entries = Array.from({ length: count }, (_, i) => new Uint8Array(i === 0 ? first : 3));

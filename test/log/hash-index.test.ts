@@ -57,7 +57,7 @@ for (const [name, make] of [
   ["runs without a cache worth the name", () => runsIndex(new FilterCache(0))],
   ["plain rows", () => treeIndex],
 ] as const) {
-  test(`${name}: property: every hash is found where it stands, and no other`, () => {
+  test(`${name}: property: every hash is found at its index, and no other hash is found`, () => {
     const counts = fc.array(
       fc.oneof(fc.nat(40), fc.constantFrom(1, RUN_RECORDS_MIN - 1, RUN_RECORDS_MIN, 3_000)),
       { minLength: 1, maxLength: 12 },
@@ -74,7 +74,7 @@ for (const [name, make] of [
     );
   });
 
-  test(`${name}: an end that was cut is not found, and what came in its place is`, () => {
+  test(`${name}: truncated hashes are not found, and their replacements are`, () => {
     const random = prng(3);
     const [index, snap, order] = [make(), new MapSnapshot(), new Order()];
     insert(index, snap, order, someHashes(random, 3_000));
@@ -94,7 +94,7 @@ for (const [name, make] of [
     expect(find(index, snap, order, cut.slice(500))).toEqual(cut.slice(500).map(() => -1));
   });
 
-  test(`${name}: hashes that share all that a record keeps of them are told apart`, () => {
+  test(`${name}: hashes with the same stored prefix are told apart`, () => {
     const random = prng(4);
     const [index, snap, order] = [make(), new MapSnapshot(), new Order()];
     const alike = Array.from({ length: 700 }, () => nextBytes(random, 32).fill(9, 0, 20)); // more than two blocks of one prefix
@@ -107,7 +107,7 @@ for (const [name, make] of [
     expect(find(index, snap, order, alike.slice(600))).toEqual(new Array(100).fill(-1));
   });
 
-  test(`${name}: spaces and logs do not see each other; nothing asked, nothing done`, () => {
+  test(`${name}: key spaces and logs are separate, and an empty request does nothing`, () => {
     const random = prng(5);
     const [index, snap, order] = [make(), new MapSnapshot(), new Order()];
     insert(index, snap, order, someHashes(random, 2_000));
@@ -155,7 +155,7 @@ test("runs: many batches of all sizes, against the plain rows, across merges of 
   expect(opCountMax).toBeLessThan(150); // 3,023 records at most, and twice as many for each of four merges, in blocks of 250
 }, 60_000);
 
-test("runs: what merges leave behind is removed", () => {
+test("runs: merged runs are removed", () => {
   const random = prng(2);
   const [snap, order, index] = [new MapSnapshot(), new Order(), runsIndex(new FilterCache())];
   for (let batch = 0; batch < 100; batch++)
@@ -166,7 +166,7 @@ test("runs: what merges leave behind is removed", () => {
   expect(bytes).toBeLessThan(order.hashes.length * 17.5 * 2.5);
 });
 
-test("runs: what is inserted again where it stands is kept once by the next merge", () => {
+test("runs: a hash inserted twice at one index is kept once by the next merge", () => {
   const random = prng(7);
   const [snap, index, order] = [new MapSnapshot(), runsIndex(new FilterCache()), new Order()];
   insert(index, snap, order, someHashes(random, 1_500));

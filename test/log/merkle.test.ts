@@ -50,7 +50,7 @@ test("leaf and node hashes have their own prefixes", () => {
   expect(edgeRoot(EMPTY_EDGE)).toEqual(EMPTY_ROOT);
 });
 
-test("a hash handed out is never written to again", () => {
+test("a returned hash is never overwritten", () => {
   const root = rootOf(concatBytes(...leavesOf(5)));
   const hashes = leafHashes(bundleOf([Uint8Array.of(1), Uint8Array.of(2)]));
   const [rootBefore, hashesBefore] = [root.toHex(), hashes.toHex()];
@@ -103,7 +103,7 @@ test("every size up to 300: root, and appending one leaf at a time ends with the
   }
 });
 
-test("property: any split into batches gives the same edge, and each level is told exactly its new nodes", () => {
+test("property: any split into batches gives the same edge, and each level gets exactly its new nodes", () => {
   const leaves = leavesOf(3_000);
   fc.assert(
     fc.property(
@@ -140,7 +140,7 @@ test("property: any split into batches gives the same edge, and each level is to
   );
 });
 
-test("an edge near the largest size there can be still folds", () => {
+test("an edge near the largest possible size still gives a root", () => {
   const size = 2 ** 53 - 2;
   const nodes = concatBytes(...leavesOf(52));
   const edge = foldEdge({ size, nodes }, naiveLeaf(Uint8Array.of(1)));

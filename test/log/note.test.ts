@@ -34,7 +34,7 @@ describe("notes made by another implementation", () => {
   }
 });
 
-describe("what is no note", () => {
+describe("invalid notes", () => {
   for (const each of invalid("note"))
     test(each.comment, () => expect(codeOf(() => parseNote(each.text))).toBe(each.code));
 
@@ -68,13 +68,13 @@ describe("signatures", () => {
     ).join("");
     expect(verifyNote(note + large, vkey)).toBe("hello\n");
   });
-  test("one by a key that shares name or id, but not both, is ignored", () => {
+  test("one by a key that matches only the name or only the id is ignored", () => {
     const sameName = line(signNote("other\n", { name: NAME, type: 1, seed: seedOf(2) }));
     const sameId = line(note).replace(NAME, "example.org/two");
     expect(verifyNote(note + sameName + sameId, vkey)).toBe("hello\n");
     expect(codeOf(() => verifyNote(`hello\n\n${sameName}${sameId}`, vkey))).toBe("LOG_SIGNATURE");
   });
-  test("one of the known key that does not verify spoils the note, wherever it stands", () => {
+  test("a bad one by the known key invalidates the note, at any position", () => {
     const bad = line(signNote("other\n", { name: NAME, type: 1, seed: seedOf(1) }));
     expect(codeOf(() => verifyNote(note + bad, vkey))).toBe("LOG_SIGNATURE");
     expect(codeOf(() => verifyNote(`hello\n\n${bad}${line(note)}`, vkey))).toBe("LOG_SIGNATURE");
@@ -93,7 +93,7 @@ describe("signatures", () => {
   });
 });
 
-test("what is signed is what is read back, for any text of whole lines", () => {
+test("any text of whole lines round-trips through signing", () => {
   const text = fc
     .string({ unit: "grapheme", maxLength: 40 })
     .map((each) => `${each.replace(/\p{Cc}/gu, "\n")}\n`);
@@ -121,7 +121,7 @@ describe("verifier keys", () => {
       });
     }
   });
-  test("an upper-case key id is another spelling, and refused", () => {
+  test("an upper-case key id is refused as non-canonical", () => {
     expect(
       codeOf(() =>
         parseVkey(

@@ -13,7 +13,7 @@ const read = (text: string): Uint8Array[] => [...certificatesOf(text)];
 test("each block gives its bytes, in order", () => {
   expect(read(block(1) + block(2) + block(3))).toEqual([der(1), der(2), der(3)]);
 });
-test("text, comments and other blocks between are passed over", () => {
+test("text, comments and other blocks in between are skipped", () => {
   const text = `# Some CA\nSubject: CN=x\n${block(1)}\n\n-----BEGIN RSA PRIVATE KEY-----\nnot base64 at all!\n-----END RSA PRIVATE KEY-----\nmore\n${block(2)}tail`;
   expect(read(text)).toEqual([der(1), der(2)]);
 });
@@ -22,9 +22,9 @@ test("either line ending, any width, blanks around a line, no line feed at the e
   expect(read(block(1, 1) + block(2, 10_000))).toEqual([der(1), der(2)]);
   expect(read(block(1).replaceAll("\n", "  \n  ").trim())).toEqual([der(1)]);
 });
-test("no certificate is no error", () => expect(read("hello\n")).toEqual([]));
+test("input without a certificate is not an error", () => expect(read("hello\n")).toEqual([]));
 
-describe("what is wrong is named with its line", () => {
+describe("an error names its line", () => {
   const cases: readonly [string, string, string][] = [
     [
       "a character that is not base64",
@@ -57,7 +57,7 @@ describe("what is wrong is named with its line", () => {
     });
   }
 });
-test("certificates before the damage were already given", () => {
+test("certificates before the damage have already been returned", () => {
   const got: Uint8Array[] = [];
   expect(
     codeOf(() => {

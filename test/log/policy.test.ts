@@ -36,7 +36,7 @@ const defined = witnesses.map((name, i) => `witness ${name} ${witnessKey(i)}\n`)
 const policy = (quorum: string): ReturnType<typeof parsePolicy> =>
   parsePolicy(`log ${text(log)}\n${defined}${quorum}`);
 
-describe("what is no policy", () => {
+describe("invalid policies", () => {
   for (const each of invalid("policy"))
     test(each.comment, () => expect(codeOf(() => parsePolicy(filled(each.text)))).toBe(each.code));
 
@@ -49,7 +49,7 @@ describe("what is no policy", () => {
       "LOG_ENCODING",
     );
   });
-  test("what would be one without its last word, or a character of its comment", () => {
+  test("a line with a trailing word, or with a bad character in its comment, is refused", () => {
     expect(parsePolicy(`# b\nwitness w ${witnessKey(0)} url\nquorum none\n`).witnesses.length).toBe(
       1,
     );
@@ -112,7 +112,7 @@ describe("quorums", () => {
       failure(() => checkPolicy(note, policy("group g 2 x1 x2\nquorum g\n"))).message,
     ).toContain("missing x1, x2");
   });
-  test("a forged cosignature is refused although others would do", () => {
+  test("a forged cosignature is refused even if the others meet the quorum", () => {
     const forged = cosign({
       name: "witness.example/x2",
       seed: seedOf(11),
@@ -126,7 +126,7 @@ describe("quorums", () => {
 });
 
 describe("logs", () => {
-  test("any listed one will do; another is refused", () => {
+  test("any listed log is accepted, and another is refused", () => {
     const other = text(keyOf("other.example", 1, 90));
     expect(
       checkPolicy(note, parsePolicy(`log ${other}\nlog ${text(log)}\nquorum none\n`)).checkpoint
@@ -136,7 +136,7 @@ describe("logs", () => {
       "LOG_SIGNATURE",
     );
   });
-  test("a signature of another listed log beside its own does no harm", () => {
+  test("an extra signature by another listed log is harmless", () => {
     const other = keyOf("other.example", 1, 90);
     const body = note.slice(0, note.indexOf("\n\n") + 1);
     const both =

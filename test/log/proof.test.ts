@@ -72,7 +72,7 @@ describe("paths made by another implementation", () => {
 });
 
 describe("inclusion", () => {
-  test("every leaf of every tree up to 20 leaves is proved, and at no other place", () => {
+  test("every leaf of every tree of up to 20 leaves verifies at its index and at no other", () => {
     for (let size = 1; size <= 20; size++) {
       for (let index = 0; index < size; index++) {
         const proof = inclusion(index, size);
@@ -112,7 +112,7 @@ describe("inclusion", () => {
       );
     }
   });
-  test("a path of another length is told apart from one that leads elsewhere", () => {
+  test("a path of the wrong length gets a different error than one with a wrong root", () => {
     const proof = inclusion(5, 11);
     expect(
       failure(() => checkInclusion({ ...proof, path: concatBytes(proof.path, new Uint8Array(32)) }))
@@ -122,7 +122,7 @@ describe("inclusion", () => {
       failure(() => checkInclusion({ ...proof, path: proof.path.slice(32) })).message,
     ).toContain("fewer than the path has");
   });
-  test("an index that is not below the size, or is no number of a leaf", () => {
+  test("an index that is invalid or not below the size is refused", () => {
     const proof = inclusion(0, 1);
     for (const index of [1, -1, 0.5, Number.NaN, 2 ** 53])
       expect(codeOf(() => checkInclusion({ ...proof, index }))).toBe("LOG_PROOF");
@@ -149,7 +149,7 @@ describe("inclusion", () => {
 });
 
 describe("consistency", () => {
-  test("every pair of sizes up to 20 is proved, and with no other root or path", () => {
+  test("every pair of sizes up to 20 verifies, and fails with any other root or path", () => {
     for (let newSize = 0; newSize <= 20; newSize++) {
       for (let oldSize = 0; oldSize <= newSize; oldSize++) {
         const proof = consistency(oldSize, newSize);
@@ -177,7 +177,7 @@ describe("consistency", () => {
       }
     }
   });
-  test("a path and a root that belong to a smaller or a larger tree", () => {
+  test("a path and root of a smaller or larger tree are refused", () => {
     expect(
       failure(() => checkConsistency({ ...consistency(4, 8), newSize: 16 })).message,
     ).toContain("fewer than the path has");
@@ -185,7 +185,7 @@ describe("consistency", () => {
       failure(() => checkConsistency({ ...consistency(4, 16), newSize: 8 })).message,
     ).toContain("more than the path has");
   });
-  test("equal sizes want equal roots and no hashes; an empty tree has one root", () => {
+  test("equal sizes need equal roots and no hashes, and an empty tree has one root", () => {
     const { oldRoot: root } = consistency(5, 5);
     const same = { oldSize: 5, newSize: 5, oldRoot: root, newRoot: root, path: new Uint8Array(0) };
     checkConsistency(same);
@@ -214,7 +214,7 @@ describe("consistency", () => {
   });
 });
 
-test("no path that fits a random tree fits another place or another root", () => {
+test("a path for a random tree fits no other index or root", () => {
   const size = fc.integer({ min: 2, max: 200 });
   fc.assert(
     fc.property(size, fc.nat(), fc.nat(), fc.nat(), (newSize, a, b, at) => {
@@ -270,7 +270,7 @@ describe(".tlog-proof", () => {
         });
     }
   });
-  test("it proves the entry to somebody who has the verifier key alone", () => {
+  test("proves the entry to a reader who has only the verifier key", () => {
     expect(openProof(parseProof(encodeProof(proof)), { vkey, leaf: leafHash(utf8("6")) })).toEqual({
       origin,
       size,

@@ -114,7 +114,7 @@ test("partial tiles and bundles are prefixes of the stored ones", () => {
   expect(codeOf(() => reader.tile(1, 0, 2))).toBe("LOG_RANGE");
 });
 
-test("what is handed out is a copy", () => {
+test("returned bytes are copies", () => {
   const reader = new LogReader(small, LOG);
   const roots = [reader.rootAt(SMALL), reader.rootAt(255)];
   for (const bytes of [
@@ -129,7 +129,7 @@ test("what is handed out is a copy", () => {
   expect([reader.rootAt(SMALL), reader.rootAt(255)]).toEqual(roots);
 });
 
-test("property: entries of any range, within the bytes allowed but never none", () => {
+test("property: any range returns entries within the byte limit, and at least one", () => {
   fc.assert(
     fc.property(
       fc.nat(SMALL - 1),
@@ -151,7 +151,7 @@ test("property: entries of any range, within the bytes allowed but never none", 
   );
 });
 
-test("beyond what is there: LOG_RANGE", () => {
+test("a read beyond the end is LOG_RANGE", () => {
   const reader = new LogReader(small, LOG);
   const beyond = [
     () => reader.orderHashes(0, 301),

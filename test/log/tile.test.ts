@@ -24,7 +24,7 @@ test("paths of the vectors, both ways (C2SP tlog-tiles, Tiles)", () => {
   }
 });
 
-test("what is not the one path of a tile is refused", () => {
+test("a non-canonical tile path is refused", () => {
   const invalid = lines.filter((line) => line.startsWith("invalid")).map((line) => line.slice(8));
   expect(invalid.length).toBeGreaterThan(20);
   for (const text of invalid) expect({ text, is: parseTilePath(text) }).toEqual({ text, is: null });

@@ -69,10 +69,10 @@ describe("a whole log", () => {
     });
   }
 
-  test("of three tile levels is whole, through its upper tiles", async () => {
+  test("of three tile levels verifies through its upper tiles", async () => {
     expect((await verify(filesOf(TILE_WIDTH * TILE_WIDTH + 300))).tiles).toBe(258 + 2 + 1);
   });
-  test("in a node's own packed rows is the same log", async () => {
+  test("verifies from a node's own packed rows", async () => {
     const snap = new MapSnapshot();
     growTo(snap, 1_000, [3, 250, 10, 300]);
     for (const size of [0, 1, 256, 700, 1_000]) {
@@ -88,7 +88,7 @@ describe("a whole log", () => {
         expect(await source.read(path)).toBeNull();
     }
   });
-  test("whose partial pieces gave way to full ones is whole up to an older head", async () => {
+  test("verifies up to an older checkpoint after its partial tiles were replaced by full ones", async () => {
     const files = filesOf(768);
     for (const width of [1, 2])
       files.set(
@@ -126,7 +126,7 @@ describe("damage", () => {
       }
     }
   });
-  test("a file that is cut, lengthened, emptied or gone is found by its length", async () => {
+  test("a truncated, extended, emptied or missing file is found by its length", async () => {
     for (const path of paths) {
       const bytes = files.get(path) as Uint8Array;
       const longer = (extra: number): Uint8Array =>
@@ -197,7 +197,7 @@ describe("damage", () => {
     );
     expect((await failureOf(forged)).message).toContain(rootOf(hashesOf(size)).toHex());
   });
-  test("the first of several differences is named, however the reads come in", async () => {
+  test("the first of several differences is reported, in whatever order the reads finish", async () => {
     let broken = files;
     for (const path of ["tile/0/002.p/88", "tile/0/001"])
       broken = changed(broken, path, flipped(broken.get(path) as Uint8Array, 8 * 32 * 7));
@@ -213,7 +213,7 @@ describe("damage", () => {
       message: expect.stringContaining("entry 263 hashes to"),
     });
   });
-  test("a read that fails ends the check with that failure, and no other is left unhandled", async () => {
+  test("a failed read ends the check with its error, and leaves no rejection unhandled", async () => {
     const failing: LogSource = {
       async read(path) {
         if (path.startsWith("tile/entries")) throw new EngineError("UNAVAILABLE", path);
@@ -322,7 +322,7 @@ describe("cosigners", () => {
   });
 });
 
-test("reads go ahead of the hashing, and no further than is bounded", async () => {
+test("reads run ahead of the hashing, up to a limit", async () => {
   const files = filesOf(20_000);
   let asked = 0;
   let most = 0;

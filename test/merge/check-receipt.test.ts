@@ -67,7 +67,7 @@ test("another node, another origin and another key are refused", () => {
   );
 });
 
-test("a longer promise, a later time and another place in the batch are not what was signed", () => {
+test("a changed deadline, time or position in the batch fails the signature", () => {
   const line = fromUtf8(linesOf(5)[2] as Uint8Array);
   const [entry] = entries(2) as [Uint8Array];
   const check = (from: string, to: string) => () => {
@@ -81,7 +81,7 @@ test("a longer promise, a later time and another place in the batch are not what
   expect(check('"index":2', '"index":3')).toThrow(expect.objectContaining({ code: "LOG_PROOF" }));
 });
 
-test("a flipped bit anywhere is an error of the table", () => {
+test("a flipped bit anywhere gives a known error code", () => {
   const line = linesOf(5)[3] as Uint8Array;
   const [entry] = entries(3) as [Uint8Array];
   fc.assert(

@@ -112,7 +112,7 @@ describe("the gate after a start", () => {
 });
 
 describe("while cosignatures are waited for", () => {
-  test("a peer that is lost does not end the run before anybody got the head", () => {
+  test("a lost peer does not end the run before some node has the checkpoint", () => {
     const bench = releasing();
     expect(sentKinds(bench)).toEqual(["backup.head s1", "backup.head s2"]);
     bench.lost(G); // its link was opened by an earlier run
@@ -124,7 +124,7 @@ describe("while cosignatures are waited for", () => {
 });
 
 describe("a crash after the swap", () => {
-  test("wherever it is, the next run writes the same `sth`", () => {
+  test("at any point, the next run writes the same `sth`", () => {
     const { log } = configWith({});
     const stage = rows.putStage(log, { epoch: 1, size: SIZE, root, timeMs: 1, counted: [S1, S2] });
     const whole = gated({}, [stage]);
@@ -142,7 +142,7 @@ describe("a crash after the swap", () => {
   });
 });
 
-test("a run that finishes an earlier one's head says that another has to look for a new size", () => {
+test("a run that finishes an earlier run's checkpoint asks for another run", () => {
   const alone = { secondaries: [], backupquorum: 0, frontends: [] };
   const { log } = configWith(alone);
   for (const staged of [
@@ -160,7 +160,7 @@ test("a run that finishes an earlier one's head says that another has to look fo
 });
 
 describe("without frontends", () => {
-  test("storage nodes are told once, however late the cosignatures are", () => {
+  test("storage nodes are notified once, however late the cosignatures are", () => {
     const bench = releasing({ frontends: [] });
     const [first, second] = bench.takeSent();
     bench.fire("cosign");
@@ -177,8 +177,8 @@ describe("without frontends", () => {
   });
 });
 
-describe("a storage node that cannot write down what is settled", () => {
-  test("for now is still owed the word; one that never will is not", () => {
+describe("a storage node that cannot record what is settled", () => {
+  test("is notified again after a temporary failure, but not after a permanent one", () => {
     for (const [retry, owed] of [
       [true, 1],
       [false, 0],
@@ -195,7 +195,7 @@ describe("a storage node that cannot write down what is settled", () => {
 });
 
 describe("a frontend that lies", () => {
-  test("about sizes that cannot be is left alone, and the next one gets the head", () => {
+  test("about its size is skipped, and the next one gets the checkpoint", () => {
     const bench = releasing({ secondaries: [], backupquorum: 0 });
     const [toF, toG] = bench.takeSent();
     const at = {

@@ -125,7 +125,7 @@ const diskWith = (bytes: Uint8Array): Disk => {
 };
 
 describe("a run", () => {
-  test("lists all there is, then all that is new, and says so", () => {
+  test("lists all entries, then only the new ones, and reports the counts", () => {
     const disk = newDisk();
     expect(finish(fetcher(disk), 5)).toEqual({
       step: "fetch",
@@ -166,7 +166,7 @@ describe("a run", () => {
     expect(first!.body).toMatchObject({ kind: "storage.list", fromSeq: 900 });
   });
 
-  test("asks ahead while it appends, and appends what has come in one write", () => {
+  test("requests ahead while it appends, and appends what has arrived in one write", () => {
     const disk = newDisk();
     const bench = fetcher(disk);
     const writes: number[] = [];
@@ -191,7 +191,7 @@ describe("a run", () => {
     expect(linesIn(disk)).toEqual(whole(0, 100));
   });
 
-  test("a real storage node is understood, and settles into the same file", () => {
+  test("works against a real storage node, and gives the same file", () => {
     const disk = newDisk();
     const node = storageWith(20);
     const bench = fetcher(disk);
@@ -215,7 +215,7 @@ describe("what can go wrong", () => {
     }
   });
 
-  test("a bad line inside: the file is kept aside, and the same range listed again in the next generation", () => {
+  test("a file with a bad line is set aside, and its range is listed again in the next generation", () => {
     const bytes = filled(6, 5, 2);
     bytes[bytes.length - 200] = bytes[bytes.length - 200]! ^ 1;
     const disk = diskWith(bytes);
@@ -229,7 +229,7 @@ describe("what can go wrong", () => {
     expect(linesIn(disk)).toEqual(whole(2, 9));
   });
 
-  test("a warm process passes over what its last run left, until the queue handler has stood still for a while", () => {
+  test("a warm process skips what its last run listed, until the queue step has made no progress for a while", () => {
     const disk = newDisk();
     finish(fetcher(disk), 4);
     const first = fetcher(disk); // the one before made the file
@@ -253,7 +253,7 @@ describe("what can go wrong", () => {
     expect(linesIn(disk)).toEqual(whole(0, 9));
   });
 
-  test("a warm process believes nothing of another generation, of a shorter file, or of a run that failed", () => {
+  test("a warm process discards its cache after a new generation, a shorter file or a failed run", () => {
     const disk = newDisk();
     finish(fetcher(disk), 4);
     const first = fetcher(disk); // the one before made the file
@@ -273,7 +273,7 @@ describe("what can go wrong", () => {
     expect(queueEnd(failed.state)).toBeNull();
   });
 
-  test("a header that does not read is a bad file too; one of another log is foreign and stays", () => {
+  test("an unreadable header makes a bad file; a file of another log is foreign and is left alone", () => {
     const disk = diskWith(utf8("{\n"));
     finish(fetcher(disk), 3);
     expect([linesIn(disk), fileOf(disk.image, "merge/queue.a.bad-0")]).toEqual([
@@ -315,7 +315,7 @@ describe("what can go wrong", () => {
     expect(linesIn(passed)).toEqual(whole(2, 3));
   });
 
-  test("a file shorter than the cursor lost what was already read: the next generation begins at the cursor", () => {
+  test("if the file is shorter than the cursor, the next generation begins at the cursor", () => {
     const disk = diskWith(filled(3));
     withCursor(disk, 1, filled(8).length, 8);
     finish(fetcher(disk), 9);
@@ -329,7 +329,7 @@ describe("what can go wrong", () => {
     ]);
   });
 
-  test("silence and a lost link end the run with what was fetched kept", () => {
+  test("silence or a lost link ends the run, and keeps what was fetched", () => {
     for (const end of [(bench: Bench) => bench.fire("ask"), (bench: Bench) => bench.lost(A)]) {
       const disk = newDisk();
       const bench = fetcher(disk);
@@ -352,7 +352,7 @@ describe("what can go wrong", () => {
     }
   });
 
-  test("a refusal, a full disk and nonsense end the run by name", () => {
+  test("a refusal, a full disk and an invalid answer each end the run with their error code", () => {
     const ask = (): [Bench, number] => {
       const bench = fetcher(diskWith(filled(0)));
       return [bench, bench.takeSent()[0]!.requestId];
@@ -427,7 +427,7 @@ describe("what can go wrong", () => {
     }
   });
 
-  test("where nothing was listed before, another disk is worth no warning", () => {
+  test("a changed disk gives no warning if nothing was listed before", () => {
     const disk = diskWith(filled(0));
     expect(finish(fetcher(disk), 2, undefined, "a.2")).toMatchObject({
       notes: [],
@@ -450,7 +450,7 @@ describe("what can go wrong", () => {
     expect(linesIn(disk)).toEqual(whole(0, 7));
   });
 
-  test("a cursor without its file goes on only on the disk it is about", () => {
+  test("a cursor without its file is used only for the disk that it names", () => {
     const disk = newDisk();
     withCursor(disk, 4, 999, 5);
     finish(fetcher(disk), 7, undefined, "a.2");
@@ -460,7 +460,7 @@ describe("what can go wrong", () => {
     ]);
   });
 
-  test("no file is begun before the node has said which disk it is for", () => {
+  test("no file is created before the node has named its disk", () => {
     const disk = newDisk();
     const bench = fetcher(disk);
     bench.fire("ask");
@@ -479,7 +479,7 @@ describe("what can go wrong", () => {
   });
 });
 
-test("whatever a crash leaves, the next runs list everything once and in order, all of it again from another disk", () => {
+test("after any crash the next runs list everything once and in order, and everything again from another disk", () => {
   const run = fc.record({
     isWiped: fc.nat(4).map((each) => each === 0),
     more: fc.nat(30),

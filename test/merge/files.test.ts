@@ -114,7 +114,7 @@ describe("replaced files", () => {
     });
   });
 
-  test("a position of another secondary, and a file of another log, are not ours", () => {
+  test("another secondary's position, and another log's file, are foreign", () => {
     expect(
       readPosition(
         snapWith("merge/position.s2", bytesOf(positionFile(config, { ...scope, secondary: "s1" }))),
@@ -205,7 +205,7 @@ describe("queue lines", () => {
     }),
   });
 
-  test("what was written is read, in steps of any size", () => {
+  test("written lines are read back, in steps of any size", () => {
     fc.assert(
       fc.property(listing, fc.integer({ min: 1, max: 7 }), ({ firstSeq, entries }, countMax) => {
         const hashes = new Uint8Array(entries.flatMap(([each]) => [...each]));
@@ -230,7 +230,7 @@ describe("queue lines", () => {
     );
   });
 
-  test("a changed byte makes its line bad, and no line behind it is read", () => {
+  test("a changed byte makes its line bad, and no later line is read", () => {
     const raw = queueLines("a", items);
     const second = raw.indexOf(0x0a) + 1;
     fc.assert(
@@ -245,7 +245,7 @@ describe("queue lines", () => {
     );
   });
 
-  test("spellings that say the same are bad lines all the same", () => {
+  test("non-canonical spellings are bad lines", () => {
     const line = fromUtf8(queueLines("a", { ...items, bytes: [200], hashes: hash(0xab) }));
     const withCrc = (before: string): string =>
       `${before},"crc":"${crc32(before).toString(16).padStart(8, "0")}"}\n`;
@@ -265,7 +265,7 @@ describe("queue lines", () => {
     expect(readAll(utf8(line.toUpperCase())).badAt).toBe(0);
   });
 
-  test("what lies behind the last LF is torn: not read, not bad", () => {
+  test("bytes after the last LF are a torn tail, not a bad line", () => {
     const raw = queueLines("a", items);
     const second = raw.indexOf(0x0a) + 1;
     for (let length = second; length < raw.length; length++)

@@ -18,7 +18,7 @@ const hash = fc.array(fc.constantFrom(0, 1, 255), { minLength: 6, maxLength: 6 }
   return full;
 });
 
-test("numbers hashes in the order they came, each once, however it grew", () => {
+test("numbers hashes once each in order of arrival, however the table grows", () => {
   fc.assert(
     fc.property(fc.array(hash, { maxLength: 400, size: "max" }), fc.nat(600), (list, hint) => {
       const table = emptyTable(hint);
@@ -34,7 +34,7 @@ test("numbers hashes in the order they came, each once, however it grew", () => 
   );
 });
 
-test("picks hashes also out of a view that begins anywhere", () => {
+test("reads hashes from a view with any offset", () => {
   const bytes = new Uint8Array(1 + 32 * 4).map((_, i) => i);
   const picked = pickHashes(bytes.subarray(1), [3, 0, 3]);
   expect(hexes(picked)).toEqual(

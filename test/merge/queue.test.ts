@@ -78,7 +78,7 @@ describe("a run", () => {
     });
   });
 
-  test("that meets a damaged hash index fails, and the next one builds it anew before it looks for repeats", () => {
+  test("that meets a damaged hash index fails, and the next one rebuilds it before it checks for duplicates", () => {
     const cluster = new QueueCluster();
     cluster.add(A, ...range(0, 12_000));
     cluster.round();
@@ -99,7 +99,7 @@ describe("a run", () => {
     checkLog(cluster);
   });
 
-  test("nothing is ordered before the first head: what was listed waits in the queue files", () => {
+  test("nothing is ordered before the first checkpoint, and listed entries wait in the queue files", () => {
     const cluster = new QueueCluster("a,b", {}, false);
     cluster.add(A, 3, 1, 2);
     const result = cluster.round();
@@ -160,7 +160,7 @@ describe("a run", () => {
     checkLog(cluster);
   });
 
-  test("does what the files held at its start", () => {
+  test("handles what the files held when it started", () => {
     const cluster = new QueueCluster("a");
     cluster.add(A, 1);
     cluster.fetchAll();
@@ -174,7 +174,7 @@ describe("a run", () => {
 });
 
 describe("listers", () => {
-  test("one that cannot serve: the other lister does", () => {
+  test("if one cannot serve an entry, the other does", () => {
     const cluster = new QueueCluster();
     cluster.add(A, 1, 2, 3);
     cluster.add(B, 3, 2, 1);
@@ -186,7 +186,7 @@ describe("listers", () => {
     checkLog(cluster);
   });
 
-  test("nobody can serve: held and named, blocks nothing, and sequenced when it is back", () => {
+  test("an entry that none can serve is held and reported, blocks nothing, and is sequenced when it is back", () => {
     const cluster = new QueueCluster("a");
     cluster.add(A, 1, 2, 3);
     const whole = cluster.storage(A).disk.image;
@@ -227,7 +227,7 @@ describe("listers", () => {
     checkLog(cluster);
   });
 
-  test("what is given up by name is held no longer; what was not named, or not asked for, is", () => {
+  test("an entry that is given up is no longer held, and the others still are", () => {
     const cluster = new QueueCluster("a");
     cluster.add(A, 1, 2, 3);
     cluster.fetchAll();
@@ -251,7 +251,7 @@ describe("listers", () => {
     ]);
   });
 
-  test("more lost entries than a cursor holds keep it where it is, and nothing behind them", () => {
+  test("more lost entries than a cursor can hold stop the cursor, but not the later entries", () => {
     const cluster = new QueueCluster("a");
     const lost = 2 * HELD_COUNT_MAX + 100; // two batches by their bytes, and some
     const large = (from: number, to: number): Uint8Array =>
@@ -279,7 +279,7 @@ describe("listers", () => {
     checkLog(cluster);
   });
 
-  test("what a lost disk held is given up when its node is listed on another one, and holds back no number of that", () => {
+  test("entries of a lost disk are given up when their node has a new one, and do not block its numbers", () => {
     const cluster = new QueueCluster("a");
     cluster.add(A, 1, 2, 3);
     cluster.fetchAll();
@@ -319,7 +319,7 @@ describe("listers", () => {
     checkLog(cluster);
   });
 
-  test("a silent one keeps its cursor; what others listed too is pulled from them; the next run goes on", () => {
+  test("a silent one keeps its cursor, shared entries are pulled from the others, and the next run resumes", () => {
     const cluster = new QueueCluster("a,b,c");
     cluster.add(A, ...range(0, 600));
     cluster.add(B, ...range(300, 700));
@@ -373,7 +373,7 @@ describe("listers", () => {
     expect(queue.done).toMatchObject({ error: { code: "MERGE_FENCED" } });
   });
 
-  test("an entry with other bytes than its hash says is not taken", () => {
+  test("an entry that does not match its hash is rejected", () => {
     const cluster = new QueueCluster("a,b");
     cluster.add(A, 1, 2);
     cluster.add(B, 2);
@@ -398,7 +398,7 @@ describe("listers", () => {
     checkLog(cluster);
   });
 
-  test("one that lists entries as shorter than they are is left out before they fill the memory", () => {
+  test("one that understates entry lengths is dropped before its entries fill the memory", () => {
     const cluster = new QueueCluster();
     for (const from of [0, 100, 200]) {
       const large = bundleOf(
@@ -439,7 +439,7 @@ describe("listers", () => {
     checkLog(cluster);
   });
 
-  test("an entry is as long as the longest that any of its listers says", () => {
+  test("an entry counts with the largest length that any node lists", () => {
     const cluster = new QueueCluster();
     cluster.add(A, 39);
     cluster.add(B, 39);
@@ -458,7 +458,7 @@ describe("listers", () => {
   });
 });
 
-describe("what is found at the start", () => {
+describe("recovery at the start", () => {
   const filled = (): QueueCluster => {
     const cluster = new QueueCluster("a");
     cluster.add(A, ...range(0, 20));
@@ -493,7 +493,7 @@ describe("what is found at the start", () => {
     }
   });
 
-  test("a whole batch whose lines are no lines is written again", () => {
+  test("a whole batch of invalid lines is rewritten", () => {
     const cluster = filled();
     cluster.add(A, ...range(20, 20 + BATCH_COUNT_MAX));
     cluster.round();
@@ -505,7 +505,7 @@ describe("what is found at the start", () => {
     checkLog(cluster);
   });
 
-  test("a currentsize behind is moved up; an order grown in another epoch is said in ours", () => {
+  test("a currentsize that lags is raised, and an order from another epoch is restated in this one", () => {
     const cluster = filled();
     const old = fileText(cluster, "currentsize");
     cluster.add(A, 50);
@@ -522,7 +522,7 @@ describe("what is found at the start", () => {
     checkLog(cluster);
   });
 
-  test("on a copy of a secondary's log, what was not verified there is ordered anew, as it is listed", () => {
+  test("on a copy of a secondary's log, unverified entries are ordered again as they are listed", () => {
     for (const [verified, ordered] of [
       [300, 1_000],
       [2_048, 4_000],
@@ -563,7 +563,7 @@ describe("what is found at the start", () => {
     }
   });
 
-  test("with an older or another node's log in the place of its own, what only the lost one had is listed again", () => {
+  test("with an older or another node's log, entries that only the lost log had are listed again", () => {
     for (const isOwn of [true, false]) {
       const cluster = filled();
       const { dbs } = cluster.primary.image;
@@ -593,7 +593,7 @@ describe("what is found at the start", () => {
     }
   });
 
-  test("what says more than LMDB, or another thing, is foreign: exit, nothing overwritten", () => {
+  test("a file that is ahead of LMDB or disagrees with it is foreign: the run exits and overwrites nothing", () => {
     const other = new QueueCluster("a");
     other.add(A, ...range(100, 125));
     other.round();

@@ -40,7 +40,7 @@ const eachK = (check: (sizes: Sizes, k: number) => void): void =>
 const sizesOf = ({ positions }: Sizes): number[] => positions.map(({ size }) => size);
 
 describe("quorum", () => {
-  test("the size in force is the largest that k secondaries verified, and none where there are fewer", () => {
+  test("the signable size is the largest that k secondaries have verified, and none with fewer than k", () => {
     eachK((sizes, k) =>
       expect(quorumSize(sizes.currentSize, sizesOf(sizes), k)).toBe(
         counted(sizes.currentSize, sizesOf(sizes), k),
@@ -48,7 +48,7 @@ describe("quorum", () => {
     );
   });
 
-  test("the other reading wants one copy more, and is never above the one in force", () => {
+  test("the stricter reading needs one more copy, and never gives a larger size", () => {
     eachK((sizes, k) => {
       const { size, otherReading } = readingOf(sizes, k);
       expect(otherReading).toBe(counted(Math.max(0, ...sizesOf(sizes)), sizesOf(sizes), k + 1));
@@ -56,7 +56,7 @@ describe("quorum", () => {
     });
   });
 
-  test("who counts has verified the size: at least k of them, unless there is nothing to sign", () => {
+  test("at least k counted secondaries have verified the size, unless there is nothing to sign", () => {
     eachK((sizes, k) => {
       const { size, counted: names } = readingOf(sizes, k);
       for (const name of names)
@@ -67,7 +67,7 @@ describe("quorum", () => {
     });
   });
 
-  test("when those that the head waits for have verified what they lack, the size can be signed; with one of them less it cannot", () => {
+  test("the size can be signed once all awaited secondaries have caught up, and not with one fewer", () => {
     eachK((sizes, k) => {
       const signable = quorumSize(sizes.currentSize, sizesOf(sizes), k);
       for (let wanted = 0; wanted <= sizes.currentSize; wanted++) {
@@ -92,7 +92,7 @@ describe("quorum", () => {
     });
   });
 
-  test("the next size is the nearest one above what can be signed, and null exactly where everything can", () => {
+  test("the next size is the smallest above the signable one, and null only if everything can be signed", () => {
     eachK((sizes, k) => {
       const signable = quorumSize(sizes.currentSize, sizesOf(sizes), k) ?? 0;
       const next = nextSize(sizes, signable);

@@ -87,7 +87,7 @@ describe("a full disk", () => {
     expect([said(bench, fourth), said(bench, fifth)]).toEqual(["STORE_FULL", "STORE_FULL"]);
   });
 
-  test("refuses a verify whose word could not be written down", () => {
+  test("refuses a verification that could not be recorded", () => {
     const bench = receiver();
     order(bench, 0, 10);
     bench.storeAll();
@@ -185,7 +185,7 @@ describe("a damaged row below what was verified", () => {
     ["a run of the hash index that is being merged", firstBlock, 0],
   ];
   for (const [what, keyOf, failedRuns] of damaged)
-    test(`${what}: it copies on as if nothing had been`, () => {
+    test(`${what}: copying goes on`, () => {
       const bench = receiver();
       for (const size of sizes) expect(copyTo(bench, size)).toBe("backup.verified");
       bench.disk.image = flipBit(bench.disk.image, "log", keyOf(bench), 99);
@@ -198,7 +198,7 @@ describe("a damaged row below what was verified", () => {
       ).toEqual(range(0, last));
     });
 
-  test("the hash index and an inner tile of the order: it copies on, and finds what stands in other tiles", () => {
+  test("the hash index and an inner tile of the order: copying goes on, and entries in other tiles are found", () => {
     const bench = receiver();
     for (const size of sizes) copyTo(bench, size);
     for (const key of [
@@ -213,7 +213,7 @@ describe("a damaged row below what was verified", () => {
     expect(() => findEntries(bench.snap, bench.state.config, hashesOf(800))).toThrow("checksum");
   });
 
-  test("nobody is told that an entry is not there while the hash index is built anew", () => {
+  test("no entry is reported absent while the hash index is rebuilt", () => {
     const bench = receiver();
     for (const size of sizes) copyTo(bench, size);
     bench.disk.image = flipBit(
@@ -237,7 +237,7 @@ describe("a damaged row below what was verified", () => {
     expect(find()).toEqual([4_129]);
   });
 
-  test("where the entries of that tile are damaged too, the error says that the rest does not suffice", () => {
+  test("if that tile's entries are damaged too, the error says that it cannot be rebuilt", () => {
     const bench = receiver();
     copyTo(bench, 300);
     for (const key of [logKeys.order(scope.log, 1), logKeys.tail(scope.log, 299)])

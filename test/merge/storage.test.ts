@@ -121,7 +121,7 @@ describe("receipts", () => {
     }
   });
 
-  test("neighbours and repeats in any order give the lines that each gives alone", () => {
+  test("entries and duplicates in any order get the same receipts as each alone", () => {
     const bench = lone();
     const asked = [0, 1, 1, 6, 3, 3, 2, 5, 4, 0, 4, 5, 6];
     const all = add(bench, ...asked);
@@ -131,7 +131,7 @@ describe("receipts", () => {
     expect(linesOf(bench, all)).toEqual(asked.map((number) => lines[number]!));
   });
 
-  test("one line a batch says the same as its entries' own lines", () => {
+  test("a batch receipt is equivalent to the receipts of its entries", () => {
     const bench = lone();
     const asked = [...range(0, 300), 7, 290, 8];
     const batched = bench.request(CLIENT, {
@@ -169,7 +169,7 @@ describe("receipts", () => {
     });
   });
 
-  test("one line a batch is one, however the entries are mixed; more of them than fit an answer are refused", () => {
+  test("each batch gets one batch receipt however the entries are mixed, and too many for one answer are refused", () => {
     const bench = lone();
     const addBatch = (...numbers: readonly number[]): number => {
       const id = bench.request(CLIENT, {
@@ -200,7 +200,7 @@ describe("receipts", () => {
     expect(linesOf(bench, id).length).toBe(1);
   });
 
-  test("a repeat gets the same bytes: within one add, in the next write, after a restart and after its bytes are gone", () => {
+  test("a duplicate gets the same receipt within one add, in the next write, after a restart and after its bytes are removed", () => {
     const disk = newDisk();
     const bench = lone({ storageKeepMs: 16 }, disk);
     const first = add(bench, 1, 2, 1);
@@ -224,7 +224,7 @@ describe("receipts", () => {
     expect(linesOf(later, third)).toEqual([one!]);
   });
 
-  test("in a copy of another node's folder an entry is stored anew: its receipt there is the other's", () => {
+  test("in a copy of another node's folder an entry is stored again, because its receipt there is the other node's", () => {
     const other = lone();
     const theirs = add(other, 1);
     other.storeAll();
@@ -247,7 +247,7 @@ describe("receipts", () => {
 });
 
 describe("storage quorum", () => {
-  test("the put leaves after our own commit, the receipt after the other's", () => {
+  test("the put is sent after the local commit, and the receipt after the peer's", () => {
     const bench = storage(A);
     const id = add(bench, 1, 2);
     expect(bench.sent).toEqual([]);
@@ -261,7 +261,7 @@ describe("storage quorum", () => {
     expect(bench.timers.size).toBe(0);
   });
 
-  test("the next by name are asked; a silent, lost or unwilling one is replaced", () => {
+  test("the next peers in name order are asked, and a silent, lost or refusing one is replaced", () => {
     const bench = storage(B);
     const id = add(bench, 1);
     bench.storeNext();
@@ -278,7 +278,7 @@ describe("storage quorum", () => {
     );
   });
 
-  test("one that failed is asked last, by name among its like, until it keeps or puts something again", () => {
+  test("peers that failed are asked last, in name order, until they store or send an entry again", () => {
     const bench = storage(A);
     let number = 0;
     const next = (): { to: NodeId; requestId: number } => {
@@ -307,7 +307,7 @@ describe("storage quorum", () => {
     expect(next().to).toBe(B);
   });
 
-  test("too few: refused by name, the entries stay, and adding again copies them again", () => {
+  test("with too few peers the add is refused, the entries stay, and a retry copies them again", () => {
     const bench = storage(A);
     const id = add(bench, 1);
     bench.storeNext();
@@ -327,7 +327,7 @@ describe("storage quorum", () => {
     expect(linesOf(bench, again).length).toBe(1);
   });
 
-  test("a repeat of what is still being copied waits for the same copy", () => {
+  test("a duplicate of an entry that is being copied waits for the same copy", () => {
     const bench = storage(A);
     add(bench, 1);
     bench.storeNext();
@@ -353,7 +353,7 @@ describe("storage quorum", () => {
     expect(linesOf(bench, id).length).toBe(1);
   });
 
-  test("what another node put here is on two disks: its receipt needs no third, unless the quorum is three", () => {
+  test("an entry that another node put here is on two disks, and needs a third only if the quorum is three", () => {
     for (const storagequorum of [2, 3]) {
       const bench = storage(A, { storagequorum });
       const put = bench.request(B, { kind: "storage.put", ...scope, bundle: bundle(1, 2) });
@@ -393,7 +393,7 @@ describe("storage quorum", () => {
 });
 
 describe("listing and serving", () => {
-  test("lists what is durable in the order it came, from any number on", () => {
+  test("lists durable entries in order of arrival, from any number", () => {
     const bench = lone();
     add(bench, 5, 6);
     bench.storeAll();
@@ -413,7 +413,7 @@ describe("listing and serving", () => {
     expect(list(bench, 9)).toMatchObject({ bytes: [], nextSeq: 9, lastSeq: 3 });
   });
 
-  test("serves by hash in asked order, says what is absent, stops at 1 MiB", () => {
+  test("serves by hash in the requested order, reports absent entries, and stops at 1 MiB", () => {
     const bench = lone();
     add(bench, ...range(0, 700));
     bench.storeAll();
@@ -431,7 +431,7 @@ describe("listing and serving", () => {
     expect([served, got.length]).toEqual([20, 20 * 50_002]);
   });
 
-  test("a row that does not read is an absent entry, not a failure", () => {
+  test("an unreadable row is an absent entry, not a failure", () => {
     const bench = lone();
     add(bench, 1, 2);
     bench.storeAll();
@@ -446,7 +446,7 @@ describe("listing and serving", () => {
     });
   });
 
-  test("an entry whose row is gone or does not read is stored anew when it comes again, from a client or a peer", () => {
+  test("an entry with a missing or unreadable row is stored again when a client or peer resends it", () => {
     const key = logKeys.pending(scope.log, 0);
     const lose = [
       (image: DiskImage) => flipBit(image, "log", key, 99),
@@ -481,7 +481,7 @@ describe("listing and serving", () => {
     }
   });
 
-  test("a settled entry is not stored anew: it is in the log", () => {
+  test("a settled entry is not stored again, since it is in the log", () => {
     const bench = lone();
     add(bench, 1, 2);
     bench.storeAll();
@@ -493,7 +493,7 @@ describe("listing and serving", () => {
     expect(list(bench, 0).lastSeq).toBe(2);
   });
 
-  test("an entry that was lost before it was settled is stored anew when it comes again: it was given up", () => {
+  test("an entry that was given up before it was settled is stored again when it is resent", () => {
     const bench = lone();
     const lost = add(bench, 1, 2);
     bench.storeAll();
@@ -524,7 +524,7 @@ describe("listing and serving", () => {
 });
 
 describe("settling and admission", () => {
-  test("settling never passes what is durable, never goes back, and is told when durable", () => {
+  test("the settled number never passes the durable one or goes back, and is acknowledged once durable", () => {
     const bench = lone();
     add(bench, ...range(0, 10));
     bench.storeAll();
@@ -541,7 +541,7 @@ describe("settling and admission", () => {
     expect(list(later, 0)).toMatchObject({ oldestPendingSeq: 6, lastSeq: 10 });
   });
 
-  test("a word about an older disk settles nothing here", () => {
+  test("a message about an older disk settles nothing", () => {
     const bench = lone();
     add(bench, 1, 2);
     bench.storeAll();
@@ -565,7 +565,7 @@ describe("settling and admission", () => {
     ]);
   });
 
-  test("bytes go whole batches at a time, storageKeepMs after they were settled, and listing starts behind them", () => {
+  test("entries are removed in whole batches, storageKeepMs after they were settled, and listing starts after them", () => {
     const bench = lone({ storageKeepMs: 1_600 });
     add(bench, 1, 2);
     bench.storeAll();
@@ -582,7 +582,7 @@ describe("settling and admission", () => {
     expect(hexes(list(bench, 0).hashes)).toEqual(hexes(hashesOf(3, 4)));
   });
 
-  test("bytes that a full disk did not let go are let go by the next try", () => {
+  test("entries that could not be removed on a full disk are removed by the next attempt", () => {
     const bench = lone({ storageKeepMs: 1_600 });
     add(bench, 1, 2);
     bench.storeAll();
@@ -599,7 +599,7 @@ describe("settling and admission", () => {
     expect(heldEntries(bench.snap, scope.log).size).toBe(0);
   });
 
-  test("a full disk refuses by name, keeps nothing of the batch, and opens again when told", () => {
+  test("a full disk refuses with its error code, keeps nothing of the batch, and accepts again once there is space", () => {
     const bench = lone();
     const id = add(bench, 1);
     bench.refuseNext();
@@ -620,7 +620,7 @@ describe("settling and admission", () => {
     expect(codeOf(bench, add(bench, 4))).toBe("STORE_FULL"); // the node knows better
   });
 
-  test("busy when half the promise has passed, until it is settled", () => {
+  test("is busy from half of an entry's merge deadline until that entry is settled", () => {
     const bench = lone();
     add(bench, 1);
     bench.storeAll();
@@ -633,7 +633,7 @@ describe("settling and admission", () => {
     expect(linesOf(bench, id).length).toBe(1);
   });
 
-  test("what waits is counted with its hashes: entries of no bytes have them too", () => {
+  test("waiting bytes include the hashes, so empty entries count too", () => {
     const bench = lone();
     const body = { kind: "add", bundle: new Uint8Array(2 * 2_048) } as const; // 2,048 entries of no bytes
     bench.request(CLIENT, body); // under way
@@ -700,7 +700,7 @@ describe("settling and admission", () => {
     expect(lone({}, disk).halted).toBe("STORE_CORRUPT");
   });
 
-  test("a damaged hash index stops it once; the next run builds it anew from the receipts, and answers when it is whole", () => {
+  test("a damaged hash index stops the role once; the next run rebuilds it from the receipts and then answers", () => {
     const disk = newDisk();
     const first = lone({}, disk);
     const all = range(0, 20_000);
@@ -747,7 +747,7 @@ describe("three storage nodes, any interleaving", () => {
   });
 
   /** I6: a receipt that leaves names an entry that is on `quorum` disks at that moment; the same entry, the same bytes. */
-  test("a receipt that left is kept by a quorum, and is always the same", () => {
+  test("an issued receipt is backed by a quorum, and never changes", () => {
     fc.assert(
       fc.property(
         fc.array(action, { maxLength: 120, size: "max" }),

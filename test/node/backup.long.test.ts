@@ -64,7 +64,7 @@ async function killed(node: ReadyNode): Promise<void> {
   );
 }
 
-test("every disk is lost: a cluster grows from one copy, with all that was acknowledged before it was begun", async () => {
+test("every disk is lost: a cluster is rebuilt from one backup, with all that was acknowledged before the backup began", async () => {
   await using bench = await UpBench.open();
   const { ready } = await bench.up();
   const [a, b, c] = ready.nodes as [ReadyNode, ReadyNode, ReadyNode];
@@ -167,7 +167,7 @@ test("every disk is lost: a cluster grows from one copy, with all that was ackno
   expect((JSON.parse(verified.stdout) as { size: number }).size).toBeGreaterThan(signed);
 });
 
-test("a copy that is put back beside the others has no vote, and is not recovered", async () => {
+test("a backup that is restored beside the other members has no vote, and is not recovered", async () => {
   await using bench = await UpBench.open();
   const { ready } = await bench.up("--no-merge");
   const [a, b, c] = ready.nodes as [ReadyNode, ReadyNode, ReadyNode];
@@ -202,7 +202,7 @@ test("a copy that is put back beside the others has no vote, and is not recovere
   expect(await (await fetch(`${a.admin}/kv/since`)).text()).toBe("value of since");
 });
 
-test("what is no backup's folder is left alone, and one that was cut off is begun anew", async () => {
+test("a folder that is not a backup is left alone, and an interrupted backup starts over", async () => {
   await using bench = await UpBench.open();
   await bench.up("--no-merge", "--run", "true").catch(() => {}); // it ends at once, without a ready line
   const [node, to] = [join(bench.data, "b"), join(bench.folder, "copy")];

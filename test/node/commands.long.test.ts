@@ -52,7 +52,7 @@ test("a cluster is found by folder, node's folder, file, ready line, URLs, and b
   }
 });
 
-test("what names no cluster is refused with its code", async () => {
+test("an argument that names no cluster is refused with its code", async () => {
   await writeFile(join(bench.folder, "other.json"), "{}");
   for (const [given, code, status] of [
     [join(bench.folder, "nowhere"), "NOT_FOUND", 3],
@@ -104,7 +104,7 @@ test("a port that answers with something else, too much, or never, is an unavail
   await server.stop(true);
 });
 
-test("a cluster whose nodes want a token is spoken to by its folder, and no message tells the token", async () => {
+test("a cluster with a token can be used through its folder, and no message reveals the token", async () => {
   const token = "a-secret-of-the-cluster";
   const asked: (string | null)[] = [];
   const server = Bun.serve({
@@ -197,7 +197,7 @@ test("config show takes a node's folder from --cluster, and asks for one where t
   );
 });
 
-test("a node runs on where nobody reads its ready line", async () => {
+test("a node keeps running if nobody reads its ready line", async () => {
   await using other = await UpBench.open();
   expect(
     (await other.run("up", "--data", other.data, "--nodes", "1", "--no-merge", "--run", "true"))
@@ -247,7 +247,7 @@ test("up makes no cluster inside a node's folder, and names the one around it", 
   expect(await readdir(dir)).toEqual(before);
 });
 
-test("new nodes get their ports from CAIRN_PORTS; a range that is none, or too small, is refused", async () => {
+test("new nodes get their ports from CAIRN_PORTS, and an invalid or too small range is refused", async () => {
   const [first = 0] = await freePorts(3);
   const upWith = async (range: string): Promise<[number, string]> => {
     const words = [
@@ -290,7 +290,7 @@ test("the ports of a member that is down are not given to another", async () => 
   }
 });
 
-test("a folder cannot be made where a file is, and the option that named it is told", async () => {
+test("a file in the place of a folder is an error that names the option", async () => {
   const file = join(bench.folder, "plain-file");
   await Bun.write(file, "mine\n");
   const refusal = (option: string): string =>
@@ -315,7 +315,7 @@ test("a folder cannot be made where a file is, and the option that named it is t
   expect(await Bun.file(file).text()).toBe("mine\n");
 });
 
-test("a folder without a name is not the one that the shell is in", async () => {
+test("an empty folder name does not mean the working directory", async () => {
   for (const words of [
     ["node", "init", "--dir", ""],
     ["node", "add", "d", "--yes", "--dir", ""],
@@ -380,7 +380,7 @@ test("a node with a token answers its bearer only, and its folder carries the to
   ).toMatchObject({ code: "NOT_ALLOWED" });
 });
 
-test("up with its stdin closed, and with its stdout closed, runs all the same", async () => {
+test("up runs with a closed stdin or stdout", async () => {
   await using other = await UpBench.open();
   for (const closed of ["0<&-", "1>&-", "0<&- 1>&- 2>&-"]) {
     const words = ["up", "--nodes", "1", "--no-merge", "--data", other.data, "--run", "exit 9"];

@@ -58,7 +58,7 @@ const add =
   (text: string): string =>
     text.replace(`[${section}]\n`, `[${section}]\n${line}\n`);
 
-describe("what is taken", () => {
+describe("valid configurations", () => {
   test("a new cluster of three has the default roles and settings", async () => {
     const { merge, self, members, settings } = await loadNode(join(data, "a"));
     expect(self.roles).toEqual(["primary", "storage", "frontend"]);
@@ -106,7 +106,7 @@ describe("what is taken", () => {
   });
 });
 
-describe("what is refused", () => {
+describe("invalid configurations", () => {
   test.each([
     [
       "an unknown key",
@@ -262,7 +262,7 @@ describe("what is refused", () => {
       expect(error.message).toStartWith(`${path()}:${lineOf(change(original), where)}: `);
   });
 
-  test("a key twice, and text that is no TOML, name the line", async () => {
+  test("a duplicate key and invalid TOML are reported with their line", async () => {
     expect((await refusal(add("merge", "promiseMs = 1\npromiseMs = 2"))).message).toContain(
       "not TOML",
     );
@@ -272,7 +272,7 @@ describe("what is refused", () => {
     );
   });
 
-  test("a token is not repeated, be it too short, no text, or without its quotes", async () => {
+  test("an error never prints the token, whether it is too short, not a string or unquoted", async () => {
     for (const token of ['"a secret"', "4242", "secret"]) {
       const { message } = await refusal(add("listen", `adminToken = ${token}`));
       expect(message).toStartWith(`${path()}:${lineOf(original, "[listen]") + 1}: `);
@@ -284,7 +284,7 @@ describe("what is refused", () => {
     expect((await refusal(add("merge", "backupquorum = 3"))).code).toBe("MERGE_QUORUM_IMPOSSIBLE");
   });
 
-  test("a folder without a node, and keys that others may read", async () => {
+  test("a folder without a node, and keys that other users can read", async () => {
     expect(loadNode(join(data, "nowhere"))).rejects.toMatchObject({ code: "NOT_FOUND" });
     await chmod(join(data, "b", "identity"), 0o640);
     await expect(loadNode(join(data, "b"))).rejects.toMatchObject({ code: "IDENTITY_MODE" });
@@ -303,7 +303,7 @@ describe("what is refused", () => {
 });
 
 describe("a member's new keys", () => {
-  test("take the place of the old ones, and of nothing else that stands there", async () => {
+  test("replace the old ones, and change nothing else in the file", async () => {
     const noted = (text: string): string =>
       text.replace(/^key = (.*)$/gm, "  key   = $1  # ask Anna");
     await writeFile(path(), noted(original));
@@ -317,7 +317,7 @@ describe("a member's new keys", () => {
     await writeFile(path(), original);
   });
 
-  test("leave the file to its owner, and to who else may read it", async () => {
+  test("keep the file's owner and permissions", async () => {
     await chmod(path(), 0o640);
     if (process.getuid?.() === 0) await chown(path(), 1, 2); // an operator writes where a service reads
     const before = await stat(path());
@@ -341,7 +341,7 @@ describe("a member's section", () => {
     ...keys,
   };
 
-  test("is added, changed and taken out, and what people wrote around it stays", async () => {
+  test("is added, changed and removed, and the text around it stays", async () => {
     const noted = original.replace(
       '\n[[member]]\nname = "c"',
       '\n# of Carol\n[[member]]\nname = "c"',
@@ -358,7 +358,7 @@ describe("a member's section", () => {
     expect(withoutMember(noted, "z")).toBe(noted);
   });
 
-  test("is found however a person wrote it", () => {
+  test("is found however it is formatted", () => {
     for (const line of ['"name" = "b"', "'name'='b'", "\tname = 'b' # the second \"a\""]) {
       const written = original
         .replace('roles = ["secondary", "storage", "frontend"]\n', "")
@@ -367,7 +367,7 @@ describe("a member's section", () => {
     }
   });
 
-  test("of a node that was added has no number: it votes by the cluster's word alone, and serves the log", async () => {
+  test("of an added node has no number, so it votes only as the cluster decides, and serves the log", async () => {
     const node = await loadNode(join(data, "a"), withMember(original, d));
     expect(votersOf(node).map(({ id }) => String(id))).toEqual(["a", "b", "c"]);
     expect([node.merge.frontends, node.merge.storages, node.merge.secondaries].map(String)).toEqual(
@@ -377,7 +377,7 @@ describe("a member's section", () => {
 });
 
 describe("cluster.json", () => {
-  test("what was made is read back, and a folder broken off while it was made is finished with the keys it has", async () => {
+  test("round-trips, and an interrupted creation is finished with the keys that it has", async () => {
     const made = await mkdtemp(join(tmpdir(), "cairn-config-"));
     const first = await createCluster(made, { nodeCount: 2, knobs: { backupquorum: 0 } });
     expect(await readCluster(made)).toEqual(first);
@@ -399,7 +399,7 @@ describe("cluster.json", () => {
 describe("running.json", () => {
   const running = { pid: process.pid, boot: "b", ports: { peer: 1, admin: 2, log: 3 } };
 
-  test("is believed for the very process that wrote it, and for no other that has its pid", async () => {
+  test("is trusted only for the process that wrote it, not for another with the same pid", async () => {
     await writeRunning(data, running);
     expect(await readRunning(data)).toMatchObject(running);
     const file = join(data, "running.json");
@@ -444,7 +444,7 @@ describe("forms", () => {
       expect(parseEndpoint(text)).toBeNull();
   });
 
-  test("a value of another section is not taken for this one's line", () => {
+  test("an error does not point to the same key in another section", () => {
     const file = new TomlFile("t.toml", "[one]\nx = 1\n[two]\ny = 2\nx = 300\n");
     file.root.table("one").take("x", countForm(0, 10));
     expect(() => file.root.table("two").take("x", countForm(0, 10))).toThrow(

@@ -97,11 +97,11 @@ const d: MemberText = {
   ...texts,
 };
 
-test("a member that was added and lost its disk keeps the roles that people gave it", async () => {
+test("an added member that lost its disk keeps its configured roles", async () => {
   expect(await rolesOfD(d)).toEqual(d.roles);
 });
 
-test("where the file cannot be written one line says why, and it is tried again", async () => {
+test("an unwritable file is reported in one line, and retried", async () => {
   const said: string[] = [];
   expect(await rolesOfD(d, said)).toEqual(d.roles);
   expect(said.filter((line) => line.startsWith("could not apply")).length).toBe(1);
@@ -110,12 +110,12 @@ test("where the file cannot be written one line says why, and it is tried again"
   );
 });
 
-test("one that was removed, and added again, begins anew", async () => {
+test("a member that is removed and added again starts from scratch", async () => {
   expect(await rolesOfD({ ...d, number: 3, birth: "03".repeat(8) })).toEqual(["frontend"]);
   expect(await rolesOfD({ ...d, peer: "127.0.0.1:9004" })).toEqual(["frontend"]);
 });
 
-test("one that comes back behind a recovery is invited at its old address: its new keys are taken without anybody telling them", async () => {
+test("a member that returns after a recovery is invited at its old address, and its new keys are adopted automatically", async () => {
   const data = await mkdtemp(join(tmpdir(), "cairn-decided-"));
   await createCluster(data, { nodeCount: 2, knobs: {} });
   const config = new LiveConfig(await loadNode(join(data, "a")));
@@ -148,7 +148,7 @@ test("one that comes back behind a recovery is invited at its old address: its n
   await rm(data, { recursive: true });
 });
 
-test("who was removed a moment ago, and is in the config still, does not count for the next removal", async () => {
+test("a member that was just removed but is still in the config does not count for the next removal", async () => {
   const data = await mkdtemp(join(tmpdir(), "cairn-decided-"));
   await createCluster(data, { nodeCount: 3, knobs: { storagequorum: 2 } });
   const config = new LiveConfig(await loadNode(join(data, "a")));

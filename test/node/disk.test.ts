@@ -166,7 +166,7 @@ test("the batch comes before the files, and the files come in the order listed",
   await disk.close();
 });
 
-test("an append cuts a torn tail, and refuses a file that lost bytes", async () => {
+test("an append cuts a torn tail, and refuses a file that has become shorter", async () => {
   const dir = folder();
   const disk = await openDisk(dir);
   await disk.write({ db: "log", batch: [], files: [append("q", 0, "whole\n")] });
@@ -228,7 +228,7 @@ test("`small` is opened when first used, and read as empty before", async () => 
   await disk.close();
 });
 
-test("a folder without a store is NOT_FOUND when none is to be made", async () => {
+test("a folder without a store is NOT_FOUND unless one is to be created", async () => {
   await expect(openDisk(folder(), { create: false })).rejects.toMatchObject({ code: "NOT_FOUND" });
 });
 
@@ -286,7 +286,7 @@ test("the n-th system call fails with EIO: the disk is dead, and each file is ol
   expect(failing).toBeGreaterThan(8);
 });
 
-test("the n-th system call fails for want of space: files alone are STORE_FULL and may be tried again", async () => {
+test("the n-th system call fails with ENOSPC: a write of files alone is STORE_FULL and can be retried", async () => {
   let failing = 1;
   for (; ; failing++) {
     const { dir, disk, outcome } = await faultRun(failing, "ENOSPC", false);
@@ -336,7 +336,7 @@ test("a first append that finds no room leaves an empty file, whose name is dura
   }
 });
 
-test("with less room than both parts ask for the batch is not stored either, and the node goes on", async () => {
+test("without room for both batch and files, neither is stored and the node goes on", async () => {
   const disk = await openDisk(folder());
   const bytes = { length: 2 ** 52 } as Uint8Array; // nobody has so much
   const both = disk.write({
@@ -353,7 +353,7 @@ test("with less room than both parts ask for the batch is not stored either, and
   await disk.close();
 });
 
-test("a stored batch whose file finds no space is final: `full` would say that nothing is there", async () => {
+test("a stored batch whose file finds no space is fatal, because `full` would mean that nothing was stored", async () => {
   const { disk, outcome } = await faultRun(2, "ENOSPC", true);
   expect(outcome).toMatchObject({ code: "STORE_SYNC_FAILED" });
   await disk.close();

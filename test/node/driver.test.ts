@@ -87,7 +87,7 @@ test("duty 2: what follows two writes waits for both, and never happens when the
   await driver.close();
 });
 
-test("duty 3: plain commits of one database go to the disk together, everything else waits for what is before it", async () => {
+test("duty 3: plain commits of one database are grouped, and all other writes wait for earlier ones", async () => {
   const { core, heard } = obedient();
   const hand = new HandDisk();
   const driver = openDriver({ core, disk: hand.disk, connect: nowhere });
@@ -117,7 +117,7 @@ test("duty 3: plain commits of one database go to the disk together, everything 
   await driver.close();
 });
 
-test("duty 3: writes of accepts wait for each other and for no other write, but for one that their own step lists before them", async () => {
+test("duty 3: writes to accepts wait only for each other and for earlier writes of their own step", async () => {
   const { core, heard } = obedient();
   const hand = new HandDisk();
   const driver = openDriver({ core, disk: hand.disk, connect: nowhere });
@@ -154,7 +154,7 @@ test("duty 3: writes of accepts wait for each other and for no other write, but 
   await driver.close();
 });
 
-test("who waited for a write goes on before the core hears that it is stored", async () => {
+test("effects that waited for a write run before the core gets `stored`", async () => {
   const { core, heard } = obedient();
   const hand = new HandDisk();
   const driver = openDriver({ core, disk: hand.disk, connect: nowhere });
@@ -216,7 +216,7 @@ test("requests that wait are bounded", async () => {
   await driver.close();
 });
 
-test("what is never answered is given up after a while, and room comes free", async () => {
+test("a request without an answer expires, and frees its slot", async () => {
   const { core } = obedient();
   const driver = openDriver({ core, disk: new HandDisk().disk, connect: nowhere, requestMs: 90 });
   const [silent, patient] = [driver.request(CLIENT, []), driver.request(CLIENT, [], 60_000)];
@@ -230,7 +230,7 @@ test("what is never answered is given up after a while, and room comes free", as
 const REQUEST: Request = { kind: "storage.ready", log: new Uint8Array(8), epoch: 1, lastSeq: 0 };
 const ANSWER: Answer = { kind: "storage.noted" };
 
-test("a peer's links: one at a time, held sends while the next one waits, one loss told for each that was tried", async () => {
+test("a peer has one link at a time, sends are held during the backoff, and each failed attempt is reported once", async () => {
   type Opened = { sent: number[]; lose(): void; answer(id: number): void };
   const opened: Opened[] = [];
   const lost: string[] = [];
@@ -270,7 +270,7 @@ test("a peer's links: one at a time, held sends while the next one waits, one lo
   expect(opened).toHaveLength(3);
 });
 
-test("a peer that nobody knows is lost, not an exception in the middle of a step", () => {
+test("an unknown peer is reported as lost, and throws nothing during a step", () => {
   const lost: string[] = [];
   const peers = openPeers({
     open: () => {
@@ -284,7 +284,7 @@ test("a peer that nobody knows is lost, not an exception in the middle of a step
   peers.close();
 });
 
-test("duty 11: requests that join wait for the end of the turn and are stepped as one, in their order with everything else", async () => {
+test("duty 11: batchable requests wait for the end of the turn and are stepped together, in order with other events", async () => {
   const heard: string[] = [];
   const core: Core<readonly ToyEffect[], never, never, string> = {
     name: "joined",
@@ -323,7 +323,7 @@ test("duty 11: requests that join wait for the end of the turn and are stepped a
   await driver.close();
 });
 
-test("behind a request that came alone the next one waits for nobody, until several come in a turn", async () => {
+test("after a request that came alone the next is not delayed, until several come in one turn", async () => {
   const heard: number[] = [];
   const core: Core<readonly ToyEffect[], never, never, string> = {
     name: "answering",

@@ -76,7 +76,7 @@ test("merge give-up names what is lost, and the log goes on without it", async (
   expect(await eventually(tail, (text) => text !== "")).toBe("0  once\n");
 });
 
-test("merge give-up goes on until all are named, also more than the queue handler remembers at once", async () => {
+test("merge give-up lists all lost entries, even more than the queue step remembers at once", async () => {
   await using bench = await UpBench.open();
   const { ready } = await bench.up("--nodes", "1", "--no-merge");
   const run = (...words: string[]): ReturnType<UpBench["run"]> =>

@@ -60,7 +60,7 @@ function writes(): () => Promise<number> {
 
 let d: ReadyNode;
 
-test("what would not be done is said before anything is made", async () => {
+test("an impossible change is refused before anything is created", async () => {
   const plan = await cairn("node", "add", "d");
   expect([plan.status, plan.stderr]).toEqual([
     2,
@@ -92,7 +92,7 @@ test("what would not be done is said before anything is made", async () => {
   expect(await members()).toBe("abc");
 });
 
-test("of two that are added at once with one name or one address, one is invited", async () => {
+test("of two nodes that are added at once with one name or address, only one is invited", async () => {
   const add = (id: string, folder: string, ...words: string[]): ReturnType<typeof cairn> =>
     cairn("node", "add", id, "--dir", join(live.bench.folder, folder), ...words, "--yes");
   const named = await Promise.all([add("x", "x1"), add("x", "x2")]);
@@ -139,7 +139,7 @@ test("three become five while clients write; a member that was away learns of it
   expect(await (await fetch(`${d.admin}/kv/counted`)).text()).toBe(String(last));
 });
 
-test("two that are lost are removed, and what is left holds the same", async () => {
+test("two lost members are removed, and the rest keep the same data", async () => {
   const plan = await cairn("node", "remove", "b");
   expect([plan.status, plan.stderr]).toEqual([
     2,
@@ -167,7 +167,7 @@ test("two that are lost are removed, and what is left holds the same", async () 
   });
 });
 
-test("a member that runs is removed, says so of itself, and counts for nothing; where the rest could not decide, nobody is", async () => {
+test("a running member that is removed reports it and no longer counts; a removal that loses the majority is refused", async () => {
   expect((await cairn("node", "add", "f", "--yes")).status).toBe(0);
   expect((await cairn("node", "remove", "f", "--yes")).status).toBe(0); // it never came
   expect(await members()).toBe("ade");
@@ -213,7 +213,7 @@ async function eOf(): Promise<ReadyNode> {
   return { ...live.node(0), id: "e", dir, admin: `http://${self.admin.host}:${self.admin.port}` };
 }
 
-test("a folder that was half made is finished with the same identity and disk; one that is another node's is left alone", async () => {
+test("a half-created folder is finished with the same identity and disk, and another node's folder is left alone", async () => {
   await using bench = await UpBench.open();
   const { nodes } = await createCluster(bench.data, { nodeCount: 2, knobs: {} });
   const [a, b] = nodes.map(({ dir }) => dir) as [string, string];
@@ -249,7 +249,7 @@ test("a folder that was half made is finished with the same identity and disk; o
   expect(await healthOf({ admin: `http://${again.member.admin}` })).toBe(0);
 });
 
-test("where each node has a machine, that of a new one is named", async () => {
+test("in a cluster on several machines, a new node's machine must be named", async () => {
   await using bench = await UpBench.open();
   const { nodes } = await createCluster(bench.data, {
     nodeCount: 2,

@@ -35,7 +35,7 @@ const well: Seen = {
 const stepsOf = (seen: Partial<Seen>): [string, string][] =>
   missingOf({ ...well, ...seen }).map(({ step, detail }) => [step, detail]);
 
-test("nothing where it serves, with a vote or without", () => {
+test("a node that serves lacks nothing, with or without a vote", () => {
   expect(stepsOf({})).toEqual([]);
   expect(stepsOf({ voteless: () => "its disk is an old copy" })).toEqual([]);
 });
@@ -48,7 +48,7 @@ test("a node that follows, and is about to copy a store, does not serve yet", ()
   expect(stepsOf({ ...behind, hasQuorum: () => false })).toEqual([["quorum", expect.any(String)]]);
 });
 
-test("each cause is named, and what only a person can mend before what passes", () => {
+test("each cause is named, and those that need an operator come first", () => {
   const silent = { hasQuorum: () => false, silent: () => [nodeId("b"), nodeId("c")] };
   const full = { facts: () => ({ ...facts, ...flags, isFull: true }) };
   const voteless = { voteless: () => "its disk is an old copy" };

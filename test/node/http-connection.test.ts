@@ -88,7 +88,7 @@ const streamed = (make: (signal: AbortSignal) => AsyncIterable<Uint8Array>): Htt
   return ({ signal }) => ({ status: 200, headers: {}, body: utf8(""), stream: make(signal) });
 };
 
-test("no line's end, and nothing but ASCII, is written as a header", () => {
+test("a header never contains a line break or non-ASCII text", () => {
   const answerWith = (etag: string): HttpAnswer => ({
     status: 200,
     headers: { etag },
@@ -104,7 +104,7 @@ test("no line's end, and nothing but ASCII, is written as a header", () => {
   );
 });
 
-test("what comes behind an unread body is no request, whenever it comes", async () => {
+test("bytes after an unread body are never parsed as a request", async () => {
   const asked: string[] = [];
   const { connection, seen, send } = open(({ target }) => {
     asked.push(target);
@@ -118,7 +118,7 @@ test("what comes behind an unread body is no request, whenever it comes", async 
   expect(seen.calls).toEqual(["shutdown", "terminate"]);
 });
 
-test("a client that closes its side is hung up on where nothing is left to answer: idle, within a body, on a stream", async () => {
+test("a half-closed client is disconnected if nothing is left to answer: when idle, within a body, or on a stream", async () => {
   const idle = open(() => plain("done"));
   idle.connection.peerEnded();
   let told = "";
@@ -146,7 +146,7 @@ test("a client that closes its side is hung up on where nothing is left to answe
   expect([reading.seen.text, told, early.seen.text]).toEqual(["", "the client disconnected", ""]);
 });
 
-test("an answer for a client that is gone costs nothing, and its handler hears of it", async () => {
+test("an answer to a client that has gone is dropped, and its handler is notified", async () => {
   const { promise, resolve } = Promise.withResolvers<void>();
   let begunCount = 0;
   const pieces = async function* (): AsyncGenerator<Uint8Array> {
@@ -173,7 +173,7 @@ test("an answer for a client that is gone costs nothing, and its handler hears o
   expect([aborted, begunCount]).toEqual([[true, true], 0]);
 });
 
-test("a stream whose client is gone ends, though it heeds no signal, and others have their turn between its pieces", async () => {
+test("a stream whose client has gone ends even if it ignores the signal, and yields between its pieces", async () => {
   let isOver = false;
   const { connection, seen, send } = open(
     streamed(async function* () {
@@ -191,7 +191,7 @@ test("a stream whose client is gone ends, though it heeds no signal, and others 
   expect([isOver, seen.unreadBytes, seen.openCount]).toEqual([true, 0, 0]);
 });
 
-test("answers leave in order, however little is taken at a time, and none of it is counted twice", async () => {
+test("answers leave in order however little the socket takes, and no byte is counted twice", async () => {
   const { connection, seen, send } = open(({ target }) => plain(target.padEnd(70_000)), {
     roomBytes: 10,
   });
@@ -212,7 +212,7 @@ test("answers leave in order, however little is taken at a time, and none of it 
   expect(seen.unreadBytes).toBe(0);
 });
 
-test("what is sent far ahead waits at the client, also where it is a body that is asked for late", async () => {
+test("input sent far ahead is not read, even if it is a body that is requested late", async () => {
   const { promise, resolve } = Promise.withResolvers<void>();
   const { seen, send } = open(async (request) => {
     await promise;
@@ -235,13 +235,13 @@ test("what is sent far ahead waits at the client, also where it is a body that i
   expect(unread.seen.calls).toEqual(["pause", "shutdown", "resume"]); // read to its end, or the client would see a reset
 });
 
-test("a head is not longer because it came at once", async () => {
+test("the size limit of a head also holds if it arrives at once", async () => {
   const { seen, send } = open(() => plain("done"));
   await send(head("GET /", `x-a: ${"y".repeat(17_000)}`));
   expect(seen.text).toStartWith("HTTP/1.1 431 ");
 });
 
-test("an answer without a body tells no length of one that it would not have", async () => {
+test("an answer without a body sends no Content-Length for a body that it could not have", async () => {
   for (const answer of [
     { ...plain(""), status: 204 },
     { ...plain(""), status: 304 },
@@ -256,7 +256,7 @@ test("an answer without a body tells no length of one that it would not have", a
   }
 });
 
-test("a stream goes on behind an empty piece, and has its time anew with each piece", async () => {
+test("a stream continues after an empty piece, and each piece renews its deadline", async () => {
   const next = Promise.withResolvers<void>();
   const { connection, seen, send } = open(
     streamed(async function* () {
@@ -280,7 +280,7 @@ test("a stream goes on behind an empty piece, and has its time anew with each pi
   expect(seen.calls).toEqual(["terminate"]);
 });
 
-test("an answer has its time anew behind the body, and the end of it when the server closes", async () => {
+test("an answer's deadline restarts after the request body, and ends when the server closes", async () => {
   let signal: AbortSignal | undefined;
   const { connection, seen, send } = open(async (request) => {
     ({ signal } = request);
@@ -294,7 +294,7 @@ test("an answer has its time anew behind the body, and the end of it when the se
   expect([seen.calls, signal?.aborted]).toEqual([[], false]);
 });
 
-test("a server that closes ends its connections with their answers, and streams as soon as they begin", async () => {
+test("a closing server ends connections after their answers, and ends streams at once", async () => {
   const answered = open(() => plain("done"), { isClosing: true });
   await answered.send(head("GET /"));
   const stream = open(

@@ -120,7 +120,7 @@ describe("targets", () => {
 });
 
 describe("slowness", () => {
-  test("headers sent a byte at a time end with the deadline, whatever each byte resets", async () => {
+  test("headers sent a byte at a time are cut off at the deadline", async () => {
     const port = await serve(echo);
     const bytes = [..."GET / HTTP/1.1\r\nHost: aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"];
     const said = await talk(port, bytes, { gapMs: 20 });
@@ -163,7 +163,7 @@ describe("slowness", () => {
     },
   );
 
-  test("a client that does not take its answer is cut off, and its place comes free", async () => {
+  test("a client that does not read its answer is cut off, and its slot is freed", async () => {
     const port = await serve(
       () => ({ status: 200, headers: {}, body: new Uint8Array(64 * 1_024 * 1_024) }),
       {
@@ -191,7 +191,7 @@ describe("slowness", () => {
     lazy.destroy();
   });
 
-  test("what nobody takes is bounded over all clients, and small answers are given all the same", async () => {
+  test("unread answers are bounded over all clients, and small answers are still sent", async () => {
     const large = 8 * 1_024 * 1_024;
     const port = await serve(
       ({ target }) => ({
@@ -224,7 +224,7 @@ describe("slowness", () => {
     expect(await ask("/")).toBe(200);
   });
 
-  test("one answer may be larger than all that may wait", async () => {
+  test("a single answer may exceed the limit on unread bytes", async () => {
     const port = await serve(
       ({ target }) => ({
         status: 200,
@@ -246,7 +246,7 @@ describe("slowness", () => {
     lazy.destroy();
   });
 
-  test("where every place is taken, a client that closed its side makes way", async () => {
+  test("when all slots are taken, a half-closed client is evicted", async () => {
     const port = await serve(
       ({ target }) =>
         target === "/now" ? echo({ method: "GET", target } as never) : new Promise(() => {}),
@@ -267,7 +267,7 @@ describe("slowness", () => {
     ).toBe(200);
   });
 
-  test("a body sent a byte at a time ends with the deadline", async () => {
+  test("a body sent a byte at a time is cut off at the deadline", async () => {
     const port = await serve(echo);
     const parts = ["POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 900\r\n\r\n", ..."x".repeat(60)];
     const said = await talk(port, parts, { gapMs: 20 });
@@ -326,7 +326,7 @@ describe("size", () => {
     expect(said.text).toContain("POST /t 5");
   });
 
-  test("bodies beyond the budget of all are refused, and the budget comes back", async () => {
+  test("bodies beyond the shared budget are refused, and the budget is released", async () => {
     let release = (): void => {};
     const held = new Promise<void>((resolve) => {
       release = resolve;
@@ -349,7 +349,7 @@ describe("size", () => {
     expect(statusOf(await post("/"))).toBe(200);
   });
 
-  test("bodies that were announced and do not come keep nobody out", async () => {
+  test("announced bodies that never arrive block no other client", async () => {
     const port = await serve(echo, { ...QUICK, bodyBytesMax: 1_000 });
     const slow = [1, 2, 3].map(() =>
       talk(port, ["POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 600\r\n\r\nx"]),
@@ -388,7 +388,7 @@ describe("framing", () => {
   });
 });
 
-describe("one after the other", () => {
+describe("pipelining", () => {
   test("requests sent ahead are answered in their order, however they are cut", async () => {
     const handle: HttpHandler = async (request) => {
       const body =
@@ -414,7 +414,7 @@ describe("one after the other", () => {
     }
   });
 
-  test("a client that closes its side behind its requests is answered, and the connection ends", async () => {
+  test("a client that half-closes after its requests is answered, and the connection ends", async () => {
     const port = await serve(async (request) => {
       await Bun.sleep(20); // the client's end is here before the answer
       if (request.target === "/a")
@@ -434,7 +434,7 @@ describe("one after the other", () => {
     expect(said.match(/GET \/[ab] 0/g)).toEqual(["GET /a 0", "GET /b 0"]);
   });
 
-  test("a client that sends ahead without end is not read without end", async () => {
+  test("read-ahead is bounded for a client that pipelines without end", async () => {
     const slow: HttpHandler = async () => {
       await Bun.sleep(1_000);
       return textAnswer(200, "text/plain", "done");
@@ -452,7 +452,7 @@ describe("one after the other", () => {
     socket.destroy();
   });
 
-  test("what is no request has a status and an end", async () => {
+  test("an invalid request gets an error status and the connection ends", async () => {
     const port = await serve(echo);
     const said = async (request: string): Promise<number> => statusOf(await talk(port, [request]));
     expect(await said("GET / HTTP/1.1\nHost: x\n\n")).toBe(400);
@@ -488,7 +488,7 @@ describe("streams", () => {
     expect(old.text.endsWith("\r\n\r\nabcabcabc")).toBe(true);
   });
 
-  test("a client that leaves ends its stream; one that does not read is cut off and holds no more than a few pieces", async () => {
+  test("a stream ends when its client leaves, and a client that does not read is cut off and holds only a few pieces", async () => {
     let ended = 0;
     let made = 0;
     const port = await serve(
@@ -518,7 +518,7 @@ describe("streams", () => {
     expect(made).toBeLessThan(50);
   });
 
-  test("streams that nobody reads make way for one that is read, and do not fill the memory", async () => {
+  test("unread streams are evicted for one that is read, and use bounded memory", async () => {
     const piece = new Uint8Array(32 * 1_024 * 1_024);
     let ended = 0;
     const port = await serve(
@@ -552,7 +552,7 @@ describe("streams", () => {
     expect(read).toBeGreaterThan(4 * piece.length);
   });
 
-  test("a stream that fails does not look like one that ended", async () => {
+  test("a failed stream does not look like a complete one", async () => {
     const port = await serve(
       streaming(async function* () {
         yield utf8("abc");
@@ -565,7 +565,7 @@ describe("streams", () => {
   });
 });
 
-describe("many", () => {
+describe("connection limits", () => {
   test("connections beyond the cap of one client, or of all, are closed at once, and a place comes free again", async () => {
     for (const cap of [{ connectionsPerClientMax: 2 }, { connectionsMax: 2 }]) {
       const port = await serve(echo, { ...QUICK, headersMs: 400, ...cap });
@@ -580,7 +580,7 @@ describe("many", () => {
     }
   });
 
-  test("a client that closed its side gives back one place, not another one when it is gone", async () => {
+  test("a half-closed client frees its slot once, not again when it disconnects", async () => {
     const port = await serve(echo, { ...HTTP_LIMITS, connectionsPerClientMax: 2 });
     const idle = (): Promise<Said> => talk(port, ["GET"], { holdMs: 1_000 });
     const first = idle();
@@ -612,7 +612,7 @@ describe("many", () => {
     await closing;
   });
 
-  test("close waits for no client that asks nothing, and not without end for one that asked", async () => {
+  test("close does not wait for idle clients, and waits a bounded time for active ones", async () => {
     for (const [request, graceMs] of [
       ["", 600_000],
       ["GET / HTTP/1.1\r\nHost: x\r\n\r\n", 10],
@@ -629,7 +629,7 @@ describe("many", () => {
     }
   });
 
-  test("a handler that throws tells a stranger nothing, and the node's log why", async () => {
+  test("a handler that throws reveals nothing to the client, and logs the cause", async () => {
     const log = spyOn(process.stderr, "write").mockReturnValue(true);
     const port = await serve(() => {
       throw new Error("secret path /var/lib");

@@ -79,8 +79,8 @@ async function churn(store: Store, from: number, to: number, bytes = 40_000): Pr
     ]);
 }
 
-describe("files take turns", () => {
-  test("and what is there stays, in bounded files", async () => {
+describe("the files rotate", () => {
+  test("and keep their rows, within bounded sizes", async () => {
     const path = await fresh();
     const store = openJournal(path);
     await store.commit([put("stays", "here")]);
@@ -93,7 +93,7 @@ describe("files take turns", () => {
     expect(await reopened(path)).toEqual(rows);
   });
 
-  test("not while many new rows would be carried over, but behind their erasure, or at twice the length", async () => {
+  test("not while many new rows would be carried over, but after they are erased, or at twice the length", async () => {
     const many = Array.from({ length: 300 }, (_, n) => put(`v/${n}`, "entry"));
     const mebibyte = put("long", new Uint8Array(2 ** 20));
     for (const [erasedAt, turnsAt] of [
@@ -123,7 +123,7 @@ describe("files take turns", () => {
     expect(await reopened(path)).toEqual(rows);
   }, 30_000);
 
-  test("a torn first record leaves the other file in force, and commits go on", async () => {
+  test("a torn first record leaves the other file current, and commits go on", async () => {
     const path = await fresh();
     const store = openJournal(path);
     await churn(store, 0, 104); // one short of the turn
@@ -139,7 +139,7 @@ describe("files take turns", () => {
   });
 });
 
-test("values made to look like records, of any number and content, are never taken for some", async () => {
+test("values crafted to look like records are never parsed as records", async () => {
   const path = await fresh();
   const store = openJournal(path);
   const records = [...Array(300).keys()].flatMap((n) => [
@@ -157,7 +157,7 @@ test("values made to look like records, of any number and content, are never tak
   expect(await reopened(path)).toEqual(rows);
 });
 
-test("a value full of headers is looked at once, not once for each of them", () => {
+test("a value full of headers is scanned once, not once for each header", () => {
   const bytes = new Uint8Array(2 ** 20);
   const header = encodeRecord(7, false, []).subarray(0, 24);
   new DataView(header.buffer).setUint32(16, 2 ** 19); // says that half a MiB belongs to it
@@ -268,7 +268,7 @@ function recordEnds(file: string): number[] {
 }
 const lastEnd = (file: string): number => recordEnds(file).at(-1) ?? 0;
 
-test("a file that was cut off is refused, and one that a crash left half grown is not", async () => {
+test("a truncated file is refused, but one that a crash left half grown is not", async () => {
   const path = await fresh();
   const store = openJournal(path);
   for (let n = 0; n < 6; n++) await store.commit([put(`k${n}`, `value ${n}`)]);
@@ -294,7 +294,7 @@ test("a file that was cut off is refused, and one that a crash left half grown i
   expect([later.length, await reopened(path)]).toEqual([rows.length + 1, later]);
 });
 
-test("a newer file that was cut off at its beginning, or is gone, is refused: the other one has forgotten what came since", async () => {
+test("a newer file that is truncated at its start or missing is refused, because the older one lacks the later records", async () => {
   const path = await fresh();
   const store = openJournal(path);
   await churn(store, 0, 250); // two turns: the newer file is the first one again
@@ -318,7 +318,7 @@ test("a newer file that was cut off at its beginning, or is gone, is refused: th
   expect(await reopened(path)).toEqual(rows);
 });
 
-test("so it is at their first turn, from the first commit on that lies in the new file", async () => {
+test("that also holds at the first rotation, from the first commit in the new file on", async () => {
   const path = await fresh();
   const store = openJournal(path);
   for (let n = 0; !existsSync(`${path}.1`); n++) await churn(store, n, n + 1);
@@ -336,7 +336,7 @@ test("so it is at their first turn, from the first commit on that lies in the ne
   expect(() => openJournal(path)).toThrow(`${path}.1 has only 0 bytes`);
 });
 
-test("power cuts in a row, each in the flush behind which the file has grown in part, leave a journal that opens", async () => {
+test("the journal opens after repeated power cuts during flushes that follow a partial growth", async () => {
   const path = await fresh();
   const cut: JournalCalls = {
     ...journalCalls,
@@ -357,7 +357,7 @@ test("power cuts in a row, each in the flush behind which the file has grown in 
   expect(await reopened(path)).toEqual(rows);
 });
 
-test("a file that a killed process let grow in memory is as long on disk before a record lies in it", async () => {
+test("growth that a killed process left unsynced is synced before a record is written there", async () => {
   const path = await fresh();
   const large = [put("large", new Uint8Array(1_500_000))];
   const store = openJournal(path);
@@ -388,7 +388,7 @@ test("a journal that is gone is never replaced by an empty one", () => {
   );
 });
 
-test("opening writes the last record once more before it flushes: a flush that failed left it in memory, as if it were written", async () => {
+test("opening rewrites the last record before it flushes, because a failed flush leaves its pages marked as clean", async () => {
   const path = await fresh();
   const store = openJournal(path);
   for (const n of [1, 2, 3]) await store.commit([put(`k${n}`, "value")]);
@@ -472,7 +472,7 @@ describe("a call that fails", () => {
     }, 30_000);
 });
 
-test("a flush that fails is final also where it ends the file that is left", async () => {
+test("a failed flush is also fatal for the file that a rotation leaves", async () => {
   let isLeaving = false;
   const store = openJournal(await fresh(), {
     ...journalCalls,
@@ -508,7 +508,7 @@ test("a record that found no room at its flush is not there after the next start
   expect(await reopened(path)).toEqual(rows);
 });
 
-test("nor after a power cut, where it had reached the disk: it is taken back durably before it is refused", async () => {
+test("nor after a power cut: it is durably erased before it is refused", async () => {
   const path = await fresh();
   let isFull = false;
   let onDisk = readFileSync(`${path}.0`);
@@ -530,7 +530,7 @@ test("nor after a power cut, where it had reached the disk: it is taken back dur
   expect(await reopened(path)).toEqual(rows);
 });
 
-test("a flush that fails otherwise while a record is taken back is final", async () => {
+test("any other flush error while a record is erased is fatal", async () => {
   const codes: string[] = [];
   const store = openJournal(await fresh(), {
     ...journalCalls,

@@ -61,7 +61,7 @@ async function follow(
 const changesOf = (lines: readonly Record<string, unknown>[]): Change[] =>
   lines.filter((line) => "key" in line) as Change[];
 
-test("many watchers of one node are each told everything, and the node keeps up", async () => {
+test("many watchers of one node each get every change, and the node keeps up", async () => {
   const stop = new AbortController();
   const seen = Array.from({ length: 120 }, () => [] as Record<string, unknown>[]);
   await Promise.all(
@@ -106,7 +106,7 @@ test("many watchers of one node are each told everything, and the node keeps up"
   await live.serves(0);
 });
 
-test("what clients of all nodes wrote is told on every node: each change once, in order, with its value", async () => {
+test("every node reports the writes of all nodes' clients, once each, in order and with their values", async () => {
   const stop = new AbortController();
   const seen = live.ready.nodes.map(() => [] as Record<string, unknown>[]);
   for (const [at, lines] of seen.entries())
@@ -158,7 +158,7 @@ test("what clients of all nodes wrote is told on every node: each change once, i
   stop.abort();
 });
 
-test("keys are watched by a prefix that is no text", async () => {
+test("keys can be watched by a binary prefix", async () => {
   const written = await fetch(`${admin(0)}/kv/%fe%01`, { method: "PUT", body: "x" });
   const version = Number(written.headers.get("x-cairn-version"));
   await fetch(`${admin(0)}/kv/%ff%01`, { method: "PUT", body: "x" });
@@ -177,14 +177,14 @@ test("keys are watched by a prefix that is no text", async () => {
   });
 });
 
-test("a watch asks for a prefix and a version, and for nothing else", async () => {
+test("a watch accepts only a prefix and a version", async () => {
   for (const query of ["watch=x", "watch=-1", "watch=0&limit=2", "watch=0&after=a"]) {
     const answer = await fetch(`${admin(0)}/kv/?${query}`);
     expect([query, answer.status]).toEqual([query, 400]);
   }
 });
 
-test("a version that nobody has is refused, one that is only not applied yet is not", async () => {
+test("a version that does not exist is refused, but one that is only not applied yet is accepted", async () => {
   const written = await fetch(`${admin(0)}/kv/newest`, { method: "PUT", body: "x" });
   const newest = Number(written.headers.get("x-cairn-version"));
   const stop = new AbortController();
@@ -315,7 +315,7 @@ const runs = fc.array(fc.uniqueArray(write, { maxLength: 4, selector: ({ key }) 
   size: "max",
 });
 
-test("pages behind any version are the changes that were made behind it", () => {
+test("pages after any version hold exactly the later changes", () => {
   fc.assert(
     fc.property(runs, fc.constantFrom("", "a", "b"), fc.nat(60), (batches, prefix, trimmed) => {
       const store = new Rows();
@@ -368,7 +368,7 @@ test("pages behind any version are the changes that were made behind it", () => 
   );
 });
 
-test("a large value is encoded once for watchers of any prefix and at any place, and only so many are kept", () => {
+test("a large value is encoded once for all watchers, and the cache is bounded", () => {
   const rows = new Rows();
   const value = "x".repeat(1_000_000);
   const putOf = (key: string, text: string): Request => ({
@@ -441,7 +441,7 @@ function largeVersions({
   };
 }
 
-test("many short lines count for more than their bytes among those kept", () => {
+test("short lines count for more than their bytes in the cache", () => {
   const { pageOf } = largeVersions({ versionCount: 200, smallCount: 1_000 }); // some 12 MB of text
   const first = pageOf("l");
   expect(pageOf("la").pieces[0] === first.pieces[0]).toBe(true);

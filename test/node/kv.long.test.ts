@@ -55,7 +55,7 @@ describe("with all nodes", () => {
     }
   });
 
-  test("a value is its bytes, a key is the bytes behind the percent signs", async () => {
+  test("a value is raw bytes, and a key is its percent-decoded bytes", async () => {
     const value = Uint8Array.from({ length: 256 }, (_, byte) => byte);
     expect((await ask(0, "a%2Fb%00%ff%25", { method: "PUT", body: value })).status).toBe(200);
     expect(new Uint8Array(await (await ask(1, "%61%2fb%00%FF%25")).arrayBuffer())).toEqual(value);
@@ -106,7 +106,7 @@ describe("with all nodes", () => {
     );
   });
 
-  test("a read heeds conditions too: 304 where the version is known, 412 where it is another one; a deletion takes only If-Match", async () => {
+  test("reads honour conditions with 304 and 412, and a deletion takes only If-Match", async () => {
     const version = versionOf(await put(0, "known", "1"));
     const read = async (headers: Record<string, string>): Promise<unknown[]> => {
       const answer = await ask(1, "known", { headers });
@@ -163,7 +163,7 @@ describe("with all nodes", () => {
     );
   });
 
-  test("keys that are no text are listed: by prefix, page by page, and by the command", async () => {
+  test("binary keys are listed by prefix, page by page, and by the command", async () => {
     const names = Array.from({ length: 0x80 }, (_, at) => `%${(0x80 + at).toString(16)}`);
     const keys = names.map((name) =>
       Uint8Array.of(Number.parseInt(name.slice(1), 16), 1).toBase64(),
@@ -192,7 +192,7 @@ describe("with all nodes", () => {
     expect([whole.status, whole.stderr, keysIn(whole.stdout)]).toEqual([0, "", keys]);
   });
 
-  test("a list tells the version to watch from where that is asked for: once, before its rows, and also without any", async () => {
+  test("on request a list reports the version to watch from, once and before its rows, even if it is empty", async () => {
     const readVersion = versionOf(await put(0, "listed", "x"));
     const paged = (await bench.run("kv", "scan", "--after", "\x7f", "--read-version", "--json"))
       .stdout; // the pages of the test before
@@ -204,7 +204,7 @@ describe("with all nodes", () => {
     );
   });
 
-  test("a byte order mark at the beginning of a key and of a value is told with them", async () => {
+  test("a leading byte order mark in a key or value is preserved", async () => {
     const [key, value] = ["\ufeffmarked", "\ufeffvalue"];
     const version = versionOf(await put(0, encodeURIComponent(key), value));
     for (const words of [
@@ -221,7 +221,7 @@ describe("with all nodes", () => {
     }
   });
 
-  test("one row a key, whatever the value holds: it neither forges rows nor reaches the terminal", async () => {
+  test("each key is one row, and no value can forge rows or control the terminal", async () => {
     const values = {
       "row/1": "a\nrow/9\t1\tforged",
       "row/2\t": "\x1b[2J\0\x9b\\n\r\u2028",
@@ -263,7 +263,7 @@ describe("with all nodes", () => {
     expect(await (await ask(1, "?after=a%3Fprefix%3Dz&limit=1")).text()).toBe(listed);
   });
 
-  test("what is asked wrongly is refused with its code, and nothing is written", async () => {
+  test("an invalid request is refused with its code, and nothing is written", async () => {
     const before = versionOf(await ask(0, "untouched"));
     const cases: [Promise<Response>, number, string][] = [
       [ask(0, "x", { method: "PUT", body: new Uint8Array(1_048_577) }), 413, "HTTP_BODY_TOO_LARGE"],
@@ -287,7 +287,7 @@ describe("with all nodes", () => {
   });
 });
 
-test("a cluster that another `up --run` makes is not what commands without --cluster mean", async () => {
+test("commands without --cluster do not pick the cluster of another `up --run`", async () => {
   const child = bench.spawn(
     "up",
     "--data",
@@ -308,7 +308,7 @@ test("a cluster that another `up --run` makes is not what commands without --clu
   expect(await child.exited).toBe(1); // as `read` says of an end
 }, 30_000);
 
-test("the leader dies: writes are back; a majority dies: the error names the silent, and old state is still told as such", async () => {
+test("writes resume after the leader dies; without a majority the error names the silent nodes, and stale reads are marked", async () => {
   const version = versionOf(await put(0, "kept", "safe"));
   process.kill(ready.nodes[0]?.pid ?? 0, "SIGKILL");
   let after = await put(1, "kept", "safer"); // what was on its way to the dead leader may have an unknown outcome

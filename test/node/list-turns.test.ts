@@ -13,7 +13,7 @@ const scan = (local: boolean): Request => ({
   minVersion: 0,
 });
 
-test("two lists at a time: others pass them, and a late one has less time left", async () => {
+test("two lists run at a time, other requests pass them, and waiting counts against the timeout", async () => {
   const asked: { readonly kind: string; readonly patienceMs: number | undefined; end(): void }[] =
     [];
   const ask = listsInTurn(

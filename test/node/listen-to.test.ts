@@ -17,7 +17,7 @@ function stream(): {
   return { readable, say: (text) => writer.write(new Uint8Array(utf8(text))) };
 }
 
-test("a node that reads its store again for minutes is waited for as long as it says so", async () => {
+test("a node that rechecks its store for minutes is awaited while it reports progress", async () => {
   const [stdout, stderr] = [stream(), stream()];
   let heard = Promise.withResolvers<string>();
   const { ready } = listenTo({ stdout: stdout.readable, stderr: stderr.readable }, (line) =>
@@ -33,13 +33,13 @@ test("a node that reads its store again for minutes is waited for as long as it 
   expect(await ready).toMatchObject({ id: "a" });
 });
 
-test("one that says nothing for a minute is given up", async () => {
+test("a node that is silent for a minute is given up", async () => {
   const { ready } = listenTo({ stdout: stream().readable, stderr: stream().readable }, () => {});
   jest.advanceTimersByTime(60_000);
   expect(await ready).toBeNull();
 });
 
-test("one that copies a large store is waited for as long as its copy goes on", async () => {
+test("a node that copies a large store is awaited while its copy advances", async () => {
   jest.useRealTimers();
   const deadline = readyDeadline();
   const untilMs = async (name: string, detail: string): Promise<number> => {

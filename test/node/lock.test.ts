@@ -61,7 +61,7 @@ test("a waiter gets the lock when it is released, and is refused when its time i
     expect(order).toEqual(["first lets go", "second has it"]);
   }));
 
-test("kill -9 of the owner gives the lock back, though a child of it lives on", () =>
+test("kill -9 of the owner releases the lock, even if its child lives on", () =>
   withFolder(async (path) => {
     const child = startChild("lock", path);
     for await (const line of lines<{ locked: boolean; child: number }>(child)) {
@@ -78,7 +78,7 @@ test("kill -9 of the owner gives the lock back, though a child of it lives on", 
     }
   }));
 
-test("a full disk has no room for the owner's name, and the lock is held all the same", () =>
+test("the lock is held even if a full disk has no room for the owner's name", () =>
   withFolder(async (path) => {
     const child = startChild("lock", path, { fileKiBMax: 0 });
     const line = (await lines<{ locked: boolean; child: number }>(child).next()).value;

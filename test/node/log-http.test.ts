@@ -83,7 +83,7 @@ describe("add", () => {
     expect(await (await post("add", entries[0] as Uint8Array)).text()).toBe(text);
   });
 
-  test("what is too long, malformed or asked for wrongly is refused with its code", async () => {
+  test("oversized, malformed and invalid requests are refused with their codes", async () => {
     const cases: [Promise<Response>, number, string][] = [
       [post("add", new Uint8Array(65_536)), 413, "LOG_ENTRY_TOO_LARGE"],
       [post("add-many", new Uint8Array(8 * 1_024 * 1_024 + 1)), 413, "HTTP_BODY_TOO_LARGE"],
@@ -109,12 +109,12 @@ describe("add", () => {
     }
   });
 
-  test("an entry of 65,535 bytes and one of none are entries", async () => {
+  test("entries of 0 and of 65,535 bytes are accepted", async () => {
     expect((await post("add", new Uint8Array(65_535))).status).toBe(202);
     expect((await post("add", new Uint8Array(0))).status).toBe(202);
   });
 
-  test("wait: not there in time is 202 again with the receipt, never an error; then 200 with index and proof", async () => {
+  test("wait: a timeout gives 202 with the receipt, never an error, and later 200 with index and proof", async () => {
     const waiting = await post("add?wait=sequenced&timeoutMs=60", entries[0] as Uint8Array);
     expect([waiting.status, waiting.headers.get("retry-after")]).toEqual([202, "1"]);
     expect(await waiting.text()).toBe(await (await post("add", entries[0] as Uint8Array)).text());
@@ -223,7 +223,7 @@ describe("read", () => {
       );
   });
 
-  test("beyond the published size, and every other spelling of a path, is 404 that nobody may cache", async () => {
+  test("a path beyond the published size, or a non-canonical one, is an uncacheable 404", async () => {
     for (const path of [
       "/log/tile/0/001",
       `/log/tile/0/001.p/${size - 255}`,
@@ -298,7 +298,7 @@ describe("read", () => {
     }
   });
 
-  test("what the log is; HEAD; and methods that it does not have", async () => {
+  test("serves the log's description and HEAD, and refuses other methods", async () => {
     for (const address of [log, `${log}/`])
       expect(await (await fetch(address)).json()).toMatchObject({
         origin: ready.log.origin,
@@ -382,7 +382,7 @@ describe("admin", () => {
       );
   });
 
-  test("a Host header of another name is refused: a page cannot make itself local by DNS", async () => {
+  test("a foreign Host header is refused, which prevents DNS rebinding", async () => {
     for (const [host, status] of [
       ["evil.example", 403],
       [`evil.example:${new URL(admin).port}`, 403],
@@ -396,7 +396,7 @@ describe("admin", () => {
       ]);
   });
 
-  test("a web page is refused: a browser would let any of them post here", async () => {
+  test("a cross-origin request from a web page is refused", async () => {
     const post = (headers: Record<string, string>): Promise<Response> =>
       fetch(`${admin}/sync/force`, { method: "POST", headers });
     expect(

@@ -47,7 +47,7 @@ async function addTo(
   return { answer, turnCount };
 }
 
-test("the proofs of a thousand entries leave the node time for others", async () => {
+test("the proofs of a thousand entries do not block the event loop", async () => {
   const cluster = new QueueCluster("a");
   const { config, primary } = cluster;
   const numbers = range(0, 1_000);
@@ -66,7 +66,7 @@ test("the proofs of a thousand entries leave the node time for others", async ()
   expect(turnCount).toBeGreaterThan(10);
 });
 
-test("so does looking for many entries, of which the last is not there yet", async () => {
+test("nor does waiting for many entries whose last is not there yet", async () => {
   const cluster = new QueueCluster("a");
   const numbers = range(0, 10_000);
   cluster.add(A, ...numbers);
@@ -92,7 +92,7 @@ test("so does looking for many entries, of which the last is not there yet", asy
   ]);
 });
 
-test("where this node's copy of the log is damaged, who waits gets the receipts all the same", async () => {
+test("waiting clients still get their receipts if this node's copy of the log is damaged", async () => {
   const cluster = new QueueCluster("a");
   cluster.add(A, 1, 2);
   cluster.round();

@@ -11,7 +11,7 @@ const fine: StepResult = {
 } as unknown as StepResult;
 const failed = (detail: string): StepResult => ({ ...fine, error: { code: "NOT_READY", detail } });
 
-test("a failure that lasts is said once, another one again, and its end", () => {
+test("a lasting failure is logged once, and so are a different one and the recovery", () => {
   const trouble = new LoopTrouble();
   const said = [
     trouble.ended("dist", failed("b is away"), 1_000),
@@ -30,7 +30,7 @@ test("a failure that lasts is said once, another one again, and its end", () => 
   ]);
 });
 
-test("a failure that passes within seconds is not said, nor is its end", () => {
+test("a failure that passes within seconds is not logged, nor is the recovery", () => {
   const trouble = new LoopTrouble();
   expect([
     trouble.ended("dist", failed("b is away"), 0),
@@ -38,7 +38,7 @@ test("a failure that passes within seconds is not said, nor is its end", () => {
   ]).toEqual([null, null]);
 });
 
-test("a run that lasts is said, and that it came to an end", () => {
+test("a long run is logged, and so is its end", () => {
   const trouble = new LoopTrouble();
   expect(trouble.lasts("queue", 31_000)).toBe("merge queue: has been running for 30 s");
   expect(trouble.ended("queue", fine, 45_000)).toBe("merge queue: recovered after 44 s");

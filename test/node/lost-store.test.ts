@@ -50,7 +50,7 @@ for (const part of ["store", "log"])
     expect(existsSync(lost)).toBe(false);
   });
 
-test("node init makes the store, and not a second time beside an identity", async () => {
+test("node init creates the store, but not again where an identity exists", async () => {
   const dir = join(folder, "new");
   await initNode(dir);
   expect(existsSync(join(dir, "store", "data.mdb"))).toBe(true);
@@ -59,7 +59,7 @@ test("node init makes the store, and not a second time beside an identity", asyn
   expect(existsSync(join(dir, "store"))).toBe(false);
 });
 
-test("a node whose log was cut off is not replaced before that is mended: nothing of its folder is changed", async () => {
+test("a node with a truncated log is not replaced until that is repaired, and its folder is unchanged", async () => {
   await truncate(join(node.dir, "log", "data.mdb"), 5_000);
   await rename(join(node.dir, "store"), join(folder, "store"));
   const before = readdirSync(node.dir);

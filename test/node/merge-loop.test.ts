@@ -70,7 +70,7 @@ test("what a step may have written is read by the next one, also where it failed
   });
 }, 30_000);
 
-test("a dist that only finished what an earlier run had staged runs once more: nobody else would ask for the rest", async () => {
+test("dist runs again after it only finished an earlier run's checkpoint, since nothing else would trigger it", async () => {
   await looping(async ({ endNext, readAfter }) => {
     const resumed = await readAfter(() => {
       endNext("dist", "resumes");

@@ -24,7 +24,7 @@ afterEach(async () => {
   for (const at of [0, 1, 2]) await live.serves(at);
 });
 
-test("a node that hangs is passed over, though it led and is asked first: no write is left with it whose outcome nobody knows", async () => {
+test("a hanging leader that is asked first is skipped, and no write is left there with an unknown outcome", async () => {
   expect((await live.bench.run("kv", "put", "known", "before")).status).toBe(0);
   const leader = live.ready.nodes.findIndex(({ id }) => id === "a");
   signal(leader, "SIGSTOP");
@@ -118,7 +118,7 @@ test("without a majority every command and every endpoint names who is silent, w
   ]);
 });
 
-test("a patience that is no number is refused", async () => {
+test("a timeout that is not a number is refused", async () => {
   for (const wrong of ["0", "-1", "1e3", "", "9999999999"]) {
     const answer = await fetch(`${admin(0)}/kv/k`, { headers: { "x-cairn-timeout-ms": wrong } });
     expect([wrong, answer.status]).toEqual([wrong, 400]);

@@ -41,14 +41,14 @@ async function ownRows(at: number): Promise<string[]> {
   }
 }
 
-test("a running node's store is not replaced, nor one by itself", async () => {
+test("a running node's store is not replaced, and a store is not copied onto itself", async () => {
   const running = await live.bench.run("sync", "offline", "a", "c", "--yes");
   expect([running.status, running.stderr]).toEqual([5, expect.stringContaining("NODE_RUNNING")]);
   const self = await live.bench.run("sync", "offline", "a", "a", "--yes");
   expect(self.status).toBe(2);
 });
 
-test("a signal ends it at its question", async () => {
+test("a signal ends it at its prompt", async () => {
   await live.kill(2);
   let shown = "";
   const data = (_: unknown, bytes: Uint8Array): void => {
@@ -70,7 +70,7 @@ test("a signal ends it at its question", async () => {
   await live.serves(2);
 });
 
-test("told to stop while it reads what it is to clear, it clears nothing", async () => {
+test("a signal during its scan leaves the store uncleared", async () => {
   await live.kill(2);
   expect((await put("one", "more")).status).toBe(200);
   await live.settled([0]);
@@ -80,7 +80,7 @@ test("told to stop while it reads what it is to clear, it clears nothing", async
   expect((await live.bench.run("store", "diff", "a", "c")).status).toBe(8);
 });
 
-test("a stopped node gets the store of a running one, keeps what is its own, and goes on in the cluster", async () => {
+test("a stopped node gets the store of a running one, keeps its local rows, and rejoins the cluster", async () => {
   live.launch(2);
   await live.serves(2);
   for (let at = 0; at < 30; at++)
@@ -163,7 +163,7 @@ test("of two stores that hardly differ only the difference is copied", async () 
   await live.serves(2);
 });
 
-test("a store that has come further than the source is not taken back", async () => {
+test("a store that is ahead of the source is not rolled back", async () => {
   await live.kill(1);
   expect((await put("newer", "than b")).status).toBe(200); // a and c are a majority
   await eventually(
@@ -177,7 +177,7 @@ test("a store that has come further than the source is not taken back", async ()
   expect([refused.status, refused.stderr]).toEqual([5, expect.stringContaining("SYNC_BEHIND")]);
 });
 
-test("a run that was ended before it cleared anything is begun again; a damaged target is copied anew, a damaged source clears nothing", async () => {
+test("an interrupted run starts over, a damaged target is copied again, and a damaged source clears nothing", async () => {
   await live.kill(0);
   const environment = await openEnvironment(join(dir(2), "store"), ["replicated", "local"]);
   const flag = syncRows.putFlag({

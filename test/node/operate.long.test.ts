@@ -26,7 +26,7 @@ const post = (
 const codeOf = async (answer: Response): Promise<string> =>
   ((await answer.json()) as { error: { code: string } }).error.code;
 
-test("a trim is asked of the leader, by POST, and says what keeps it", async () => {
+test("a trim is requested from the leader by POST, and reports what holds it back", async () => {
   expect((await live.bench.run("kv", "put", "x", "1")).status).toBe(0); // there is a leader
   const leader = (await statusOf(live.node(0)))?.paxos.leader;
   const leads = live.ready.nodes.findIndex(({ id }) => id === leader); // the one that started first, as a rule
@@ -54,7 +54,7 @@ test("a trim is asked of the leader, by POST, and says what keeps it", async () 
   );
 });
 
-test("what keeps versions is explained, of the cluster or of a node, not of both", async () => {
+test("retained versions are explained for the cluster or for a node, but not for both", async () => {
   const told = await live.bench.run("sync", "explain", "--trim");
   expect([told.status, told.stdout]).toEqual([
     0,
@@ -66,7 +66,7 @@ test("what keeps versions is explained, of the cluster or of a node, not of both
   expect((await live.bench.run("sync", "explain")).status).toBe(2);
 });
 
-test("what nothing needs is trimmed at once, and a watch behind it is told so", async () => {
+test("unneeded versions are trimmed at once, and a watch from before them is told so", async () => {
   // one at a time: each is a version of its own
   for (let at = 0; at < 520; at++)
     expect((await fetch(`${admin(0)}/kv/filler`, { method: "PUT", body: String(at) })).status).toBe(
@@ -142,7 +142,7 @@ const appliedOf = async (at: number): Promise<number> =>
   ((await (await fetch(`${admin(at)}/status`)).json()) as { paxos: { applied: number } }).paxos
     .applied;
 
-test("a node is forced to copy another one's store, is followed meanwhile, and has the same in the end", async () => {
+test("a forced synchronisation can be followed, and ends with equal stores", async () => {
   for (let at = 0; at < 20; at++)
     expect(
       (await fetch(`${admin(0)}/kv/forced%2F${at}`, { method: "PUT", body: `value ${at}` })).status,
@@ -196,7 +196,7 @@ test("a node is forced to copy another one's store, is followed meanwhile, and h
   expect([diff.status, diff.stdout]).toEqual([0, expect.stringContaining("equal")]);
 });
 
-test("a node is forced while clients write: that the others are a moment behind it is no refusal", async () => {
+test("a node can be forced to synchronise under client writes, although the others lag a little", async () => {
   let isOver = false;
   const writers = Array.from({ length: 6 }, async (_, at) => {
     while (!isOver) await fetch(`${admin(0)}/kv/busy%2F${at}`, { method: "PUT", body: "x" });
@@ -212,7 +212,7 @@ test("a node is forced while clients write: that the others are a moment behind 
   await Promise.all(writers);
 });
 
-test("a trace is filtered, and refuses what it does not know", async () => {
+test("a trace can be filtered, and refuses unknown filters", async () => {
   const leader = (await statusOf(live.node(0)))?.paxos.leader;
   const peer = leader === "c" ? "c" : "a"; // leases pass between the leader and each other member
   const leases = await live.bench.run(
@@ -243,7 +243,7 @@ test("a trace is filtered, and refuses what it does not know", async () => {
   expect((await live.bench.run("sync", "trace", "z")).status).toBe(3);
 });
 
-test("a store that may be needed is not replaced: without a majority of others that have all of it", async () => {
+test("a store is not replaced unless a majority of the others has all of it", async () => {
   process.kill(live.ready.nodes[1]?.pid ?? 0, "SIGKILL");
   const refused = await live.bench.run("sync", "force", "c", "--yes", "--timeout", "30s");
   expect([refused.status, refused.stderr]).toEqual([

@@ -39,7 +39,7 @@ function damage(value: string): void {
 
 const toNobody = (): void => {};
 
-test("nothing is read where no write failed, every row where one did, once", async () => {
+test("every row is rechecked once after a failed write, and none otherwise", async () => {
   await using disk = await opened();
   expect(await recheck(dir, disk, toNobody)).toBe(null);
   markForRecheck(dir, "planted");
@@ -47,7 +47,7 @@ test("nothing is read where no write failed, every row where one did, once", asy
   expect(await recheck(dir, disk, toNobody)).toBe(null);
 });
 
-test("how far it is can be told in between, after many rows or a few long ones", async () => {
+test("progress is reported after many rows or a few long ones", async () => {
   await using disk = await opened();
   await disk.write({
     db: "small",
@@ -63,7 +63,7 @@ test("how far it is can be told in between, after many rows or a few long ones",
   expect([...told]).toEqual([4_096, 8_192, ROWS, ROWS + 3, ROWS + 19, ROWS + 23]);
 });
 
-test("a damaged row is found, at each start until it was mended", async () => {
+test("a damaged row is found at each start until it is repaired", async () => {
   markForRecheck(dir, "planted");
   damage("value-7777-");
   for (const _ of [1, 2]) {
@@ -76,7 +76,7 @@ test("a damaged row is found, at each start until it was mended", async () => {
   }
 });
 
-test("what a copy brought so far is read at its end: a damaged row there does not keep the node from going on with it", async () => {
+test("a partial copy is checked when it ends, so a damaged row does not stop the node from resuming it", async () => {
   {
     await using disk = await opened();
     const flag = {
@@ -95,7 +95,7 @@ test("what a copy brought so far is read at its end: a damaged row there does no
   await scrub(dir, disk, stop.signal, () => stop.abort());
 });
 
-test("while a node runs a damaged row is found unasked, and nothing is served from there again before all was read", async () => {
+test("a running node finds a damaged row by itself, and rechecks the store before it serves from it again", async () => {
   const stop = new AbortController();
   {
     await using disk = await opened();

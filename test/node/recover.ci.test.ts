@@ -16,7 +16,7 @@ const live = liveCluster();
 const node = (at: number): ReadyNode => live.node(at);
 const put = (at: number, key: string, body: string): Promise<Response> =>
   fetch(`${node(at).admin}/kv/${encodeURIComponent(key)}`, { method: "PUT", body });
-test("a survivor goes on alone with everything it had, the others begin anew, and one of them may fail again", async () => {
+test("a survivor goes on alone with all its data, the others rejoin empty, and one of them may fail again", async () => {
   for (let at = 0; at < 20; at++)
     expect((await put(0, `kept/${at}`, `value ${at}`)).status).toBe(200);
   await live.kill(2);
@@ -121,7 +121,7 @@ test("a survivor goes on alone with everything it had, the others begin anew, an
   );
 });
 
-test("a given-up disk that is started all the same ends, and keeps what only it has", async () => {
+test("a node that starts on a given-up disk stops, and keeps the data that only it has", async () => {
   await using bench = await UpBench.open();
   const { nodes } = await createCluster(bench.data, { nodeCount: 3, knobs: {} });
   const [a, b, c] = nodes.map(({ dir }) => dir) as [string, string, string];

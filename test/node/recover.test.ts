@@ -88,7 +88,7 @@ test("a version that another disk holds as chosen, or accepted later, is not rep
   expect(await recovered({ accepts: "of e", round: 2 })).toMatchObject(isContested);
 });
 
-test("the other disk is looked into also where the survivor is named by its path alone", async () => {
+test("the other disk is also inspected if the survivor is named only by its path", async () => {
   expect(
     await recovered({ accepts: "of e", round: 2, chose: true }, (data) => [join(data, "a")]),
   ).toMatchObject(isContested);
@@ -100,7 +100,7 @@ test("nor where the other disk's votes are damaged and its store is whole", asyn
   );
 });
 
-test("another disk has come further by what it accepted next, not by what it accepted behind a gap", async () => {
+test("another disk counts as ahead by its next accepted version, not by versions after a gap", async () => {
   const { stderr } = await recovered({ accepts: "of a", round: 1, alsoAccepts: 3 });
   expect(stderr).toContain("e has version 3, a only 2: recover that node instead");
   expect((await recovered({ accepts: "of a", round: 1, alsoAccepts: 4 })).stderr).toContain(
@@ -108,13 +108,13 @@ test("another disk has come further by what it accepted next, not by what it acc
   );
 });
 
-test("what was accepted before, or is the same, gives way", async () => {
+test("a version that was accepted earlier, or is equal, does not block the recovery", async () => {
   const wantsAnswer = { status: 2, stderr: expect.stringContaining("NEEDS_ANSWER") };
   expect(await recovered({ accepts: "of e", round: 0 })).toMatchObject(wantsAnswer);
   expect(await recovered({ accepts: "of a", round: 2, chose: true })).toMatchObject(wantsAnswer);
 });
 
-test("nor by what it accepted behind another version than this disk's, which outweighs its own", async () => {
+test("nor by versions that follow a different one, which this disk's version outranks", async () => {
   expect((await recovered({ accepts: "of e", round: 0, alsoAccepts: 3 })).stderr).toContain(
     "NEEDS_ANSWER",
   );
@@ -160,7 +160,7 @@ test("a disk that would vote makes a majority with the survivor; a damaged one, 
   ).toContain("NEEDS_ANSWER");
 });
 
-test("what lies in a journal whose store is lost is not given up without a word", async () => {
+test("a journal whose store is lost is not discarded silently", async () => {
   const said = await recoveredBeside(async (dir, hash) => {
     await writeTo(dir, "accepts", [
       putAccepted(entryOf(2, { round: 1, member: 1 }, encodeBatch([], hash))),

@@ -39,7 +39,7 @@ const birthOf = async (id: string): Promise<string | undefined> =>
     }
   ).members.find((member) => member.id === id)?.birth;
 
-test("keys that are none, and a member's own, are refused", async () => {
+test("invalid keys, and a member's own keys, are refused", async () => {
   const tell = async (body: unknown): Promise<[number, string]> => {
     const answer = await fetch(`${node(0).admin}/members/keys`, {
       method: "POST",
@@ -65,7 +65,7 @@ test("keys that are none, and a member's own, are refused", async () => {
   expect(await tell({})).toEqual([200, '{"changed":[]}\n']);
 });
 
-test("a running member, one that is there, and one that nobody knows are not replaced", async () => {
+test("a running member, an intact one and an unknown one are not replaced", async () => {
   const running = await live.bench.run("node", "replace", "c", "--yes");
   expect([running.status, running.stderr]).toEqual([5, expect.stringContaining("NODE_RUNNING")]);
   const unknown = await live.bench.run(
@@ -82,7 +82,7 @@ test("a running member, one that is there, and one that nobody knows are not rep
   expect([whole.status, whole.stderr]).toEqual([5, expect.stringContaining("NODE_EXISTS")]);
 });
 
-test("its folder is deleted: it begins anew, is synchronised, and votes; what is left of the old disk does not", async () => {
+test("a member whose folder was deleted starts empty, synchronises and votes, and its old disk cannot", async () => {
   const { dir } = node(2);
   const old = join(live.bench.folder, "old-c");
   cpSync(dir, old, { recursive: true });
@@ -201,7 +201,7 @@ test("without a majority nothing is decided, and nothing is made", async () => {
   expect(() => readFileSync(join(node(1).dir, "identity"))).toThrow();
 });
 
-test("what was cut off is finished by the next run, with the same disk and identity", async () => {
+test("an interrupted replacement is finished by the next run, with the same disk and identity", async () => {
   const [a, b] = [node(0).dir, node(1).dir];
   const first = await replaceNode(b, nodeId("b"), [a]);
   const again = await replaceNode(b, nodeId("b"), [a]);
@@ -224,7 +224,7 @@ test("what was cut off is finished by the next run, with the same disk and ident
   });
 });
 
-test("a member whose identity was not lost has no keys that others lack", async () => {
+test("a member that kept its identity needs no new keys", async () => {
   await using bench = await UpBench.open();
   const [a, b] = (await createCluster(bench.data, { nodeCount: 2, knobs: {} })).nodes.map(
     ({ dir }) => dir,
@@ -236,7 +236,7 @@ test("a member whose identity was not lost has no keys that others lack", async 
   expect((await replaceNode(b, nodeId("b"), [a])).areKeysKnown).toBe(false);
 });
 
-test("a signer whose log key is lost is not made anew", async () => {
+test("a signer whose log key is lost is not recreated", async () => {
   const [a, b] = [node(0).dir, node(1).dir];
   await live.kill(0);
   rmSync(a, { recursive: true });

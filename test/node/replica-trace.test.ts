@@ -25,7 +25,7 @@ async function firstTold(kinds: readonly string[], isAll: boolean): Promise<unkn
   return (await lines.next()).value.kind;
 }
 
-test("the versions that a member learns under load are Paxos's alone", async () => {
+test("versions that a member learns under load are traced only as Paxos events", async () => {
   const kinds = ["paxos.recent-req", "paxos.recent", "sync.recent"];
   expect([await firstTold(kinds, false), await firstTold(kinds, true)]).toEqual([
     "sync.recent",

@@ -92,7 +92,7 @@ test("node init --hosts makes a folder a machine; once all run, the cluster is a
   expect([again.status, again.stderr]).toEqual([5, expect.stringContaining("NODE_EXISTS")]);
 });
 
-test("log init waits for a leader, and for a step that holds its lock: so it is where the nodes just started", async () => {
+test("log init waits for a leader and for a step's lock, as it must on nodes that have just started", async () => {
   await using bench = await UpBench.open();
   const [{ dir }] = (await createCluster(bench.data, { nodeCount: 1, knobs: {} }))
     .nodes as unknown as [{ dir: string }];
@@ -106,7 +106,7 @@ test("log init waits for a leader, and for a step that holds its lock: so it is 
   expect(await making).toMatchObject({ status: 0, stderr: "" });
 });
 
-test("up does not start where a node runs by hand, which it leaves alone, or where a node's folder is lost: it says how the others go on", async () => {
+test("up refuses to start if a node runs by hand or has lost its folder, and says how to run the others", async () => {
   await using bench = await UpBench.open();
   expect((await bench.run("up", "--data", bench.data, "--run", "true")).status).toBe(0);
   const byHand = bench.spawn("node", "run", "--dir", join(bench.data, "b"), "--no-merge");

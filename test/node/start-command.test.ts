@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { startCommand } from "../../src/engine/node/os/start-command.ts";
 
-test("a shell finds the folder that was meant", () => {
+test("the printed command names the right folder when a shell runs it", () => {
   for (const dir of [
     "/var/lib/cairn/a",
     "/a folder/b",

@@ -47,7 +47,7 @@ test("a step whose lock is taken is busy and changes nothing; with wait it runs 
   expect((await waiting).error).toBeUndefined();
 });
 
-test("waiting for the lock counts: a step gives up when its time is over", async () => {
+test("the wait for the lock counts against a step's timeout", async () => {
   await using _lock = await lockFile(join(node.dir, "merge", "lock.queue"), {
     busy: "MERGE_STEP_BUSY",
   });
@@ -65,7 +65,7 @@ test("a log is initialised once, under the lock of dist", async () => {
   expect((await steps.run({ step: "init" })).error).toMatchObject({ code: "MERGE_STEP_BUSY" });
 });
 
-test("runs side by side share links and never hear each other's answers; a round brings every entry to every frontend", async () => {
+test("parallel runs share links without getting each other's answers, and a round brings every entry to every frontend", async () => {
   for (let at = 0; at < 20; at++) await add(at % 2, `entry ${at}`);
   const fetched = await Promise.all([
     steps.run({ step: "fetch", storage: a }),
@@ -104,7 +104,7 @@ test("an entry damaged on a secondary's disk is copied once more when the bundle
   expect((await bench.run("log", "verify", join(bench.data, "b"))).stdout).toContain("276");
 });
 
-test("a peer that answers nothing costs a step no more than its time", async () => {
+test("a silent peer delays a step by no more than its timeout", async () => {
   // The same cluster as seen by a config in which b listens where nobody does.
   const deaf = {
     ...node,
@@ -119,7 +119,7 @@ test("a peer that answers nothing costs a step no more than its time", async () 
   expect(performance.now() - started).toBeLessThan(20_000); // a step that does not heed its own has ten minutes
 });
 
-test("a peer with another key is no peer", async () => {
+test("a peer with another key is refused", async () => {
   const fooled = {
     ...node,
     members: node.members.map((each) => (each.name === b ? { ...each, key: node.self.key } : each)),

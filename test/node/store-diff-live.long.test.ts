@@ -22,7 +22,7 @@ const put = async (key: string, body: string): Promise<number> => {
   return Number(answer.headers.get("x-cairn-version"));
 };
 
-test("nodes that are written to all the while are equal at a version that both have", async () => {
+test("nodes under constant writes are equal at a common version", async () => {
   let version = 0;
   let isOver = false;
   const writing = (async () => {
@@ -74,7 +74,7 @@ test("a folder and a node, and nodes by address, are compared", async () => {
   expect([asked.status, asked.stdout]).toEqual([0, expect.stringContaining("equal")]);
 });
 
-test("a node tells more than a MiB of keys that newer versions touched", async () => {
+test("a node reports more than 1 MiB of keys that newer versions changed", async () => {
   expect((await live.bench.run("paxos", "trim")).status).toBe(0); // none falls due among the puts: what it erases would be counted too
   const last = await put("before", "now");
   await live.stored(1, last);
@@ -132,7 +132,7 @@ test("one digest of a running node is its folder's, and a comparison leaves no s
     expect((await bench.run("store", "diff", "a", "a", "--live")).status).toBe(0); // each holds two of four
 });
 
-test("what a node can not tell is refused", async () => {
+test("invalid requests are refused", async () => {
   const ahead = await live.bench.run(
     "store",
     "diff",
@@ -158,7 +158,7 @@ test("what a node can not tell is refused", async () => {
   expect(await touched(newest + 9_999)).toMatchObject({ error: { code: "NOT_READY" } });
 });
 
-test("rows that were changed, removed or added behind a node's back are found, with the versions that wrote them", async () => {
+test("rows that were changed, removed or added outside Paxos are found, with the versions that wrote them", async () => {
   const [changed, removed] = [await put("twisted", "right"), await put("removed", "here")];
   await live.stored(2, removed);
   await live.kill(2);

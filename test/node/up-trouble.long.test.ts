@@ -16,7 +16,7 @@ import { isAlive, processesOf, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);
 
-test("up: killed before the first head is made, it makes it the next time, although its nodes are still ending", async () => {
+test("up: if killed before the first checkpoint, it creates it next time, even while its old nodes are still stopping", async () => {
   await using bench = await UpBench.open();
   await createCluster(bench.data, { nodeCount: 3, knobs: {} });
   const child = bench.spawn("up", "--data", bench.data, "--no-merge");
@@ -40,7 +40,7 @@ test("up: killed before the first head is made, it makes it the next time, altho
   );
 });
 
-test("up: a node that the primary reaches late costs time, not the start", async () => {
+test("up: a node that the primary reaches late only delays the start", async () => {
   await using bench = await UpBench.open();
   const { nodes } = await createCluster(bench.data, { nodeCount: 2, knobs: {} });
   const [a, b] = nodes;
@@ -93,7 +93,7 @@ async function createShortLived(data: string): Promise<string> {
   return dir;
 }
 
-test("up --restart: a node that ends each time it is ready is started again less and less often", async () => {
+test("up --restart: a node that keeps dying is restarted with a growing delay", async () => {
   await using bench = await UpBench.open();
   await createShortLived(bench.data);
   const child = bench.spawn("up", "--data", bench.data, "--no-merge", "--restart");
@@ -113,7 +113,7 @@ test("up --restart: a node that ends each time it is ready is started again less
   expect(await child.exited).toBe(143);
 }, 45_000);
 
-test("up: a node that ends behind its own ready line ends the start, with its error", async () => {
+test("up: a node that dies after its ready line fails the start with its error", async () => {
   await using bench = await UpBench.open();
   const dir = await createShortLived(bench.data);
   const alone = await bench.run("node", "run", "--dir", dir, "--no-merge");
@@ -126,7 +126,7 @@ test("up: a node that ends behind its own ready line ends the start, with its er
   ]);
 }, 45_000); // less than `up` waits for a node that may yet get ready
 
-test("up whose nodes have all ended waits without work", async () => {
+test("up uses no CPU after all its nodes have ended", async () => {
   await using bench = await UpBench.open();
   const { child, ready } = await bench.up("--no-merge", "--nodes", "1");
   process.kill(ready.nodes[0]?.pid ?? 0, "SIGKILL");

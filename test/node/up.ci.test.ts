@@ -89,7 +89,7 @@ test("with one secondary dead the log goes on, and the dead one catches up when 
   await eventually(published, (size) => size === "5", 30_000);
 });
 
-test("with one secondary dead a primary that starts anew signs on", async () => {
+test("with one secondary dead, a restarted primary goes on signing", async () => {
   await using bench = await UpBench.open(COMPILED);
   const { ready } = await bench.up();
   await signed(ready, 0, 1);

@@ -11,7 +11,7 @@ import { healthOf, isAlive, processesOf, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);
 
-test("up: the ready line, a second up, a killed node, a node by hand, the end of all, and again with the same names and ports", async () => {
+test("up: the ready line, a second up, a killed node, a manual start, a stop, and a restart with the same names and ports", async () => {
   await using bench = await UpBench.open();
   const first = await bench.up("--nodes", "3", "--no-merge");
   const { ready } = first;
@@ -164,7 +164,7 @@ test.skipIf(process.platform !== "linux").each([
   );
 });
 
-test("a node that cannot take back what it left in its folder ends all the same, and says why", async () => {
+test("a node that cannot clean up its folder still stops, and says why", async () => {
   await using bench = await UpBench.open();
   const { nodes } = await createCluster(bench.data, { nodeCount: 1, knobs: {} });
   const dir = nodes[0]?.dir ?? "";
@@ -178,7 +178,7 @@ test("a node that cannot take back what it left in its folder ends all the same,
   expect(await new Response(child.stderr).text()).toContain("running.json");
 });
 
-test("up --data: somebody without a place for a state folder gets a cluster, and a word about --cluster", async () => {
+test("up --data: works without a state folder, and prints a hint about --cluster", async () => {
   await using bench = await UpBench.open();
   await writeFile(join(bench.folder, "state"), "in the way");
   const run = await bench.run(
@@ -194,7 +194,7 @@ test("up --data: somebody without a place for a state folder gets a cluster, and
   expect([run.status, run.stderr]).toEqual([7, expect.stringContaining(`--cluster ${bench.data}`)]);
 });
 
-test("up --run: the command has stdout for itself, the cluster in its environment, and the last word on the status", async () => {
+test("up --run: the command gets stdout and the cluster's environment, and decides the exit status", async () => {
   await using bench = await UpBench.open();
   const run = (command: string): Promise<{ stdout: string; stderr: string; status: number }> =>
     bench.run("up", "--data", bench.data, "--nodes", "1", "--no-merge", "--run", command);
@@ -219,7 +219,7 @@ test("up --restart: a node that dies is started again, on its ports", async () =
   await eventually(pidOf, (pid) => pid !== 0 && pid !== a.pid);
 });
 
-test("up: what the command line gets wrong is said before anything runs", async () => {
+test("up: usage errors are reported before anything runs", async () => {
   await using bench = await UpBench.open();
   for (const [words, code, status] of [
     [["--nodes", "27"], "BAD_OPTION", 2],

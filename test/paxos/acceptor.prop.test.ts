@@ -27,7 +27,7 @@ function batchAt(ballot: Ballot, version: number): Uint8Array {
 }
 
 describe("an acceptor", () => {
-  test("keeps what it said, over crashes", () => {
+  test("keeps its promises and votes across crashes", () => {
     fc.assert(
       fc.property(fc.array(action, { maxLength: 80, size: "max" }), (actions) => {
         let bench = replicaOn();

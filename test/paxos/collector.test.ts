@@ -69,7 +69,7 @@ describe("a collector", () => {
     expect(bench.state.phase).toBe("leading");
   });
 
-  test("takes up what somebody knows to be chosen before it chooses: that one reports no entry of it any more", () => {
+  test("learns versions that a member knows as chosen before it proposes, since that member no longer reports their entries", () => {
     const bench = collecting();
     const one = batchOf("one", null);
     hear(bench, lastOf(B, { last: 1, hash: hashOf(one) }), B);
@@ -86,7 +86,7 @@ describe("a collector", () => {
     expect([bench.state.phase, bench.state.last]).toEqual(["leading", 1]);
   });
 
-  test("takes the highest ballot that follows, and drops what follows the other one", () => {
+  test("takes the entry with the highest ballot, and drops those that follow a losing one", () => {
     const bench = collecting();
     const [one, other] = [batchOf("one", null), batchOf("other", null)];
     const behind = batchOf("behind one", hashOf(one));
@@ -105,7 +105,7 @@ describe("a collector", () => {
     expect(begun[1]!.batch.toHex()).not.toBe(behind.toHex());
   });
 
-  test("3.7: the promise of a disk that a found value replaced does not count", () => {
+  test("the promise of a disk that a recovered value replaces does not count", () => {
     const bench = collecting();
     const map = {
       version: 1,
@@ -126,7 +126,7 @@ describe("a collector", () => {
     expect(bench.state.phase).toBe("leading");
   });
 
-  test("3.7: members that changed in a version it takes up make it collect again", () => {
+  test("collects again if a version that it learns changes the members", () => {
     const bench = collecting();
     const shrunk = encodeBatch(
       [putMap({ version: 1, lastNumber: 5, members: members.slice(0, 4) })],
@@ -152,7 +152,7 @@ describe("a collector", () => {
     ).toEqual(["b 2", "c 2", "d 2"]);
   });
 
-  test("3.7: a member that reports less than it once acked does not count", () => {
+  test("a member that reports less than it once acked does not count", () => {
     const bench = collecting();
     bench.state.memory.rows.set(2, { birth: birthOf(B), round: 1, member: 1, version: 5 });
     hear(bench, lastOf(B), B);
@@ -165,7 +165,7 @@ describe("a collector", () => {
     expect(bench.state.phase).toBe("leading");
   });
 
-  test("one that is too far behind gives up: only a sync helps it", () => {
+  test("gives up if it is too far behind, and needs a store sync", () => {
     const bench = collecting();
     hear(bench, lastOf(B, { first: 402, last: 412 }), B);
     expect([bench.state.phase, bench.state.mustSync as string]).toEqual(["looking", "b"]);

@@ -55,7 +55,7 @@ describe("a node that dies", () => {
     [LEADER, "the leader"],
     [MEMBER, "a member"],
   ] as const)
-    test(`${what}, after each of its deeds`, () => {
+    test(`${what}, after each of its effects`, () => {
       for (let n = 1; n < 40; n += 3) {
         const { cluster, clients } = open();
         cluster.world.crashAt({ node: id, nth: n, keep: n % 2 === 1 ? "none" : "all" });

@@ -44,12 +44,12 @@ function diskWith(format: number): Disk {
   return disk;
 }
 
-test("a chosen version of a newer format is not taken up: the node stops", () => {
+test("a chosen version of a newer format stops the node", () => {
   expect(after(2)).toEqual({ halted: "STORE_FORMAT", last: 0 });
   expect(after(1)).toEqual({ halted: null, last: 1 });
 });
 
-test("nor does a node start on a store of one, or serve a copy of one", () => {
+test("a node neither starts on a store of a newer format nor serves a copy of one", () => {
   expect(codeOf(() => replicaOn(diskWith(2)))).toBe("STORE_FORMAT");
   expect(replicaOn(diskWith(0)).halted).toBeNull();
   const bench = replicaOn();

@@ -89,7 +89,7 @@ const versionOf = (answer: Answer | undefined): number =>
   (answer as AnswerOf<"kv.written">).version;
 
 describe("requests that come together", () => {
-  test("are one version, and their answers are those of one version", () => {
+  test("form one version, and are answered with that version", () => {
     const bench = leader();
     const ids = ["k", "l", "m"].map((key, at) => bench.request(CLIENT, put(key), at < 2));
     expect(begun(bench)).toEqual(["2: 3"]);
@@ -98,7 +98,7 @@ describe("requests that come together", () => {
     expect(ids.map((id) => versionOf(bench.answers.get(id)))).toEqual([2, 2, 2]);
   });
 
-  test("are read from one state, and a read among writes sees none of those it came with", () => {
+  test("are read from one state, and a read sees none of the writes that came with it", () => {
     const bench = leader();
     const ids = [put("k"), read("k"), put("l"), read("l")].map((body, at) =>
       bench.request(CLIENT, body, at < 3),
@@ -110,7 +110,7 @@ describe("requests that come together", () => {
     expect(begun(bench)).toEqual(["2: 2"]);
   });
 
-  test("and write one row twice are two versions, the second on what the first makes of it", () => {
+  test("and write one row twice form two versions, the second built on the first", () => {
     const bench = leader();
     const ids = [put("k"), put("k", { ifMatch: 2 }), put("k", { ifMatch: 2 })].map((body, at) =>
       bench.request(CLIENT, body, at < 2),
@@ -128,7 +128,7 @@ describe("requests that come together", () => {
   });
 });
 
-describe("a read that wants a version which nobody has", () => {
+describe("a read that asks for a version that does not exist", () => {
   test("is refused by its deadline, with both versions", () => {
     const bench = leader();
     const ids = [true, false].map((local) =>
@@ -145,7 +145,7 @@ describe("a read that wants a version which nobody has", () => {
   });
 });
 
-test("a condition that a version in flight refuses is surely not met, whatever becomes of that version", () => {
+test("a condition that fails against a version in flight is definitely unmet, whatever happens to that version", () => {
   const bench = leader();
   bench.request(CLIENT, put("k"));
   bench.fire("gather");
@@ -156,7 +156,7 @@ test("a condition that a version in flight refuses is surely not met, whatever b
 });
 
 describe("while a version is in flight", () => {
-  test("what comes waits for its end, and is one version then", () => {
+  test("new requests wait for it, and then form one version", () => {
     const bench = leader();
     for (const key of ["k", "l", "m"]) bench.request(CLIENT, put(key));
     expect(begun(bench)).toEqual(["2: 1"]);
@@ -165,7 +165,7 @@ describe("while a version is in flight", () => {
     expect(begun(bench)).toEqual(["3: 2"]);
   });
 
-  test("what comes behind a change of members waits for its end, however long", () => {
+  test("requests after a change of members wait for it without a limit", () => {
     const bench = leader();
     bench.request(CLIENT, {
       kind: "cluster.change",
@@ -184,7 +184,7 @@ describe("while a version is in flight", () => {
     expect(begun(bench)).toEqual(["3: 2"]);
   });
 
-  test("it waits no longer than a moment, so a slow link has its window full", () => {
+  test("they wait only briefly, so a slow link keeps its window full", () => {
     const bench = leader();
     for (const key of ["k", "l", "m", "n", "o", "p"]) {
       bench.request(CLIENT, put(key));
@@ -193,7 +193,7 @@ describe("while a version is in flight", () => {
     expect(begun(bench)).toEqual(["2: 1", "3: 1", "4: 1", "5: 1"]);
   });
 
-  test("much of it does not wait", () => {
+  test("a large batch does not wait", () => {
     const bench = leader();
     const value = new Uint8Array(40_000);
     for (const key of ["k", "l", "m"]) bench.request(CLIENT, put(key, { value }));
@@ -201,7 +201,7 @@ describe("while a version is in flight", () => {
   });
 });
 
-test("a leader that accepts under a newer ballot leads no more: what it proposed next would be below its promise", () => {
+test("a leader that accepts a newer ballot steps down, since its next proposal would be below its promise", () => {
   const bench = leader();
   const batch = batchOf("other", bench.state.lastHash);
   bench.request(B, {
@@ -218,7 +218,7 @@ test("a leader that accepts under a newer ballot leads no more: what it proposed
   ]);
 });
 
-test("an ACCEPT of another disk of a member, of another ballot or of who is no member does not count", () => {
+test("an ACCEPT from another disk, another ballot or a non-member does not count", () => {
   const bench = leader();
   const id = bench.request(CLIENT, put("k"));
   bench.storeAll();
@@ -231,7 +231,7 @@ test("an ACCEPT of another disk of a member, of another ballot or of who is no m
   expect(versionOf(bench.answers.get(id))).toBe(2);
 });
 
-test("a lease that somebody gives who is no member by now does not count, and one of a newer leader deposes this one", () => {
+test("a lease from a former member does not count, and one from a newer leader deposes this one", () => {
   const bench = leader();
   bench.fire("renew");
   const [lease] = bench.takeSent().filter(({ body }) => body.kind === "paxos.lease");
@@ -256,7 +256,7 @@ test("a lease that somebody gives who is no member by now does not count, and on
   ]);
 });
 
-test("a disk that is only now taken in is not there yet: with another member away it would be missing", () => {
+test("a disk that is just being added does not count as present, or it would be missing when another member is down", () => {
   const bench = leader();
   bench.timeMs += 600;
   bench.fire("renew");
@@ -296,7 +296,7 @@ test("a disk that is only now taken in is not there yet: with another member awa
   });
 });
 
-test("all versions that one step begins leave before anything that it writes", () => {
+test("all versions that one step proposes are sent before any of its writes", () => {
   const bench = leader();
   const large = new Uint8Array(900_000);
   for (const [at, key] of ["k", "l"].entries())
@@ -304,7 +304,7 @@ test("all versions that one step begins leave before anything that it writes", (
   expect(bench.sent.filter(isBegin)).toHaveLength(2); // the bench holds back what waits for a write
 });
 
-test("a write whose version is proposed anew is in doubt: a member that was not heard may have it, and be heard next time", () => {
+test("a write whose version is proposed again has an unknown outcome, since a silent member may have accepted it", () => {
   const bench = leader();
   const id = bench.request(CLIENT, put("k"));
   bench.refuseNext(); // its own copy is not on disk: this member's COLLECT will not find it
@@ -332,7 +332,7 @@ test("a write whose version is proposed anew is in doubt: a member that was not 
   expect(bench.answers.get(id)).toMatchObject({ kind: "refused", code: "PAXOS_OUTCOME_UNKNOWN" });
 });
 
-test("large values that many want at once are read some megabytes a step, also where more comes meanwhile", () => {
+test("concurrent reads of large values take a few megabytes per step, even as more arrive", () => {
   const bench = leader();
   bench.request(CLIENT, put("k", { value: new Uint8Array(1_024 * 1_024) }));
   bench.storeAll();
@@ -344,7 +344,7 @@ test("large values that many want at once are read some megabytes a step, also w
   expect(answeredCounts).toEqual([4, 8, 10]);
 });
 
-test("they keep no local read waiting, and go on behind a vote that finds no room", () => {
+test("they delay no local read, and continue after a vote that finds no space", () => {
   const bench = leader();
   bench.request(CLIENT, put("k", { value: new Uint8Array(1_024 * 1_024) }));
   bench.storeAll();

@@ -52,7 +52,7 @@ function merged(batches: readonly Batch[], first: number): Layer {
   return layer;
 }
 
-test("one commit of a layer leaves what its versions leave in turn, and a layer over another one does too", () => {
+test("committing a layer equals committing its versions in turn, also for stacked layers", () => {
   fc.assert(
     fc.property(versions, versions, versions, (before, older, newer) => {
       const base = inTurn(emptyTree, before, 1);

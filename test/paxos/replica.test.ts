@@ -72,7 +72,7 @@ function answerTo(bench: ReplicaBench, from: typeof B, body: Request) {
 const refusal = (body: ReturnType<typeof answerTo>): string =>
   body?.kind === "paxos.refused" ? body.why : (body?.kind ?? "nothing");
 
-test("a member that was asked nothing is not silent, one that does not answer or whose leading link broke off is", () => {
+test("a member is silent if it does not answer or its link to the leader broke, but not if it was asked nothing", () => {
   const bench = replicaOn();
   answerTo(bench, B, lease(1));
   const silent = (): string[] => silentMembers(bench.state, bench.timeMs);
@@ -85,7 +85,7 @@ test("a member that was asked nothing is not silent, one that does not answer or
   expect(silent()).toEqual([B]);
 });
 
-test("a plain read of a member that does not get as far as its leader is no fault of what was asked for", () => {
+test("a read on a member that cannot catch up with its leader is not reported as a client error", () => {
   const bench = replicaOn();
   answerTo(bench, B, lease(1));
   const id = bench.request(CLIENT, {
@@ -105,7 +105,7 @@ test("a plain read of a member that does not get as far as its leader is no faul
   expect(bench.answers.get(id)).toMatchObject({ kind: "refused", code: "PAXOS_NO_QUORUM" });
 });
 
-test("a read that is asked for anew is not answered by the older answer: that may know less than its client has seen", () => {
+test("a repeated read is not answered by the earlier reply, which may be older than what its client has seen", () => {
   const bench = replicaOn();
   answerTo(bench, B, lease(1));
   const id = bench.request(CLIENT, {
@@ -126,7 +126,7 @@ test("a read that is asked for anew is not answered by the older answer: that ma
   expect(bench.answers.get(id)?.kind).toBe("kv.value");
 });
 
-test("a disk that is told to be an old copy while it is full notes that once there is room, and a start knows it", () => {
+test("a full disk that is found to be an old copy records that once there is room, and remembers it after a restart", () => {
   const bench = replicaOn();
   bench.message(B, 1_000, {
     kind: "paxos.own",
@@ -164,7 +164,7 @@ describe("leases", () => {
     ]);
   });
 
-  test("3.2: while a lease runs nobody else is promised, and after it anybody is", () => {
+  test("no other node gets a promise during a lease, and any node can after it", () => {
     const bench = replicaOn();
     expect(answerTo(bench, B, lease(1))?.kind).toBe("paxos.lease-ack");
     bench.timeMs += 999;
@@ -173,7 +173,7 @@ describe("leases", () => {
     expect(refusal(answerTo(bench, C, collect(2)))).toBe("paxos.last");
   });
 
-  test("3.2: for one lease and its margin after a start nobody is acked or promised, accepting goes on", () => {
+  test("for one lease and its margin after a start, a node gives no ack or promise but still accepts", () => {
     const bench = replicaOn(replicaOn().disk);
     bench.timeMs -= 2_000;
     const elect: Request = { kind: "paxos.elect", ...scopeOf(B, 1), rank: 0, first: 1, last: 0 };
@@ -184,7 +184,7 @@ describe("leases", () => {
     expect(refusal(answerTo(bench, B, begin(1, batchOf("x", null))))).toBe("paxos.accept");
   });
 
-  test("a lease of an older ballot than the promise is refused, and tells the promise; so is one of who is no member", () => {
+  test("a lease with a ballot below the promise, or from a non-member, is refused and the promise is reported", () => {
     const bench = replicaOn();
     expect(refusal(answerTo(bench, "d" as typeof B, lease(1)))).toBe("stranger");
     answerTo(bench, C, collect(5));
@@ -197,7 +197,7 @@ describe("leases", () => {
 });
 
 describe("numbers", () => {
-  test("a round or an epoch that no elections lead to is refused, and a majority can still be won", () => {
+  test("an implausible round or epoch is refused, and an election can still be won", () => {
     const bench = replicaOn();
     const far = Number.MAX_SAFE_INTEGER;
     const elect = (epoch: number): Request => ({
@@ -221,7 +221,7 @@ describe("versions", () => {
   const one = batchOf("one", null);
   const two = batchOf("two", hashOf(one));
 
-  test("3.4: version 2 is accepted behind version 1 of the same ballot only", () => {
+  test("version 2 is accepted only after version 1 of the same ballot", () => {
     const bench = replicaOn();
     expect(refusal(answerTo(bench, B, begin(2, two)))).toBe("gap");
     answerTo(bench, B, begin(1, one));
@@ -230,7 +230,7 @@ describe("versions", () => {
     expect(refusal(answerTo(bench, B, begin(2, two)))).toBe("paxos.accept");
   });
 
-  test("3.1: a commit covers entries of its own ballot, everything else is fetched", () => {
+  test("a commit covers entries of its own ballot, and everything else is fetched", () => {
     const bench = replicaOn();
     answerTo(bench, B, begin(1, one));
     answerTo(bench, B, { kind: "paxos.commit", ...scopeOf(B), ballot: ballot(3), reached: 1 });
@@ -242,7 +242,7 @@ describe("versions", () => {
     expect([bench.state.last, bench.state.applied]).toEqual([1, 1]);
   });
 
-  test("3.1: what is fetched and was learned in another way meanwhile is passed over", () => {
+  test("a fetched version that was learned in another way meanwhile is skipped", () => {
     const bench = replicaOn();
     answerTo(bench, B, lease(1, 2, hashOf(two)));
     const asked = bench.takeSent().find(({ body }) => body.kind === "paxos.recent-req");
@@ -258,7 +258,7 @@ describe("versions", () => {
     expect([bench.state.last, bench.halted]).toEqual([2, null]);
   });
 
-  test("3.1: a commit under a ballot below the promise is late", () => {
+  test("a commit under a ballot below the promise is late", () => {
     const bench = replicaOn();
     answerTo(bench, B, begin(1, one));
     answerTo(bench, C, collect(5));
@@ -266,7 +266,7 @@ describe("versions", () => {
     expect([bench.state.last, bench.marks.at(-1)]).toEqual([0, "paxos.late-commit"]);
   });
 
-  test("3.4: a version that is chosen here and not applied is accepted once more, on disk, for a leader that did not know", () => {
+  test("a chosen but unapplied version is durably accepted again for a leader that did not know it", () => {
     const bench = replicaOn();
     answerTo(bench, B, begin(1, one));
     answerTo(bench, B, { kind: "paxos.commit", ...scopeOf(B), ballot: ballot(1), reached: 1 });
@@ -282,7 +282,7 @@ describe("versions", () => {
     expect([promised, accepted.get(1)?.ballot]).toEqual([ballot(7), ballot(7)]);
   });
 
-  test("3.4: what is on its way to disk is not written once more for each BEGIN that repeats it", () => {
+  test("a repeated BEGIN does not repeat a write that is in progress", () => {
     const bench = replicaOn();
     const first = bench.request(B, begin(1, one));
     const count = bench.writeCount;
@@ -296,7 +296,7 @@ describe("versions", () => {
     expect(bench.writeCount).toBe(count);
   });
 
-  test("a disk that stalls is asked for 32 votes, and what comes then is refused at once", () => {
+  test("a stalled disk queues 32 votes, and further ones are refused at once", () => {
     const bench = replicaOn();
     const said: string[] = [];
     for (
@@ -309,7 +309,7 @@ describe("versions", () => {
     expect(refusal(bench.answers.get(bench.request(C, collect(2))))).toBe("busy");
   });
 
-  test("3.4: under a newer ballot it is written again, and the write under the older one does not count for that", () => {
+  test("under a newer ballot it is written again, and the older ballot's write does not count", () => {
     const bench = replicaOn();
     bench.request(B, begin(1, one));
     const newer = bench.request(B, begin(1, one, 2));
@@ -320,7 +320,7 @@ describe("versions", () => {
     expect(bench.answers.get(newer)).toMatchObject({ kind: "paxos.accept", ballot: ballot(2) });
   });
 
-  test("3.5: who had no room for a version asks its leader behind the next commit of the store", () => {
+  test("a member that had no room for a version asks its leader after the store's next commit", () => {
     const bench = replicaOn();
     bench.cloning = false;
     let [batch, version] = [one, 1];
@@ -331,7 +331,7 @@ describe("versions", () => {
     expect(bench.takeSent()).toMatchObject([{ to: B, body: { kind: "paxos.recent-req" } }]);
   });
 
-  test("3.7: a member that returns is told no more of its own entries than an answer carries, and the newest", () => {
+  test("a returning member gets the newest of its own entries that fit one answer", () => {
     const bench = replicaOn();
     bench.cloning = false;
     for (let version = ACCEPTED_COUNT_MAX + 1; version > 0; version--)
@@ -348,7 +348,7 @@ describe("versions", () => {
     ]);
   });
 
-  test("3.5: what is accepted and not applied is bounded: one LAST carries all of it after a restart", () => {
+  test("accepted but unapplied versions are bounded, so one LAST carries all of them after a restart", () => {
     const bench = replicaOn();
     bench.cloning = false; // thousands of entries at each of thousands of steps
     let [batch, version] = [one, 1];
@@ -380,7 +380,7 @@ describe("versions", () => {
     expect(refusal(answerTo(bench, C, collect(5)))).toBe("behind");
   });
 
-  test("3.7: a store that is older than the votes beside it votes no more", () => {
+  test("a node whose store is older than its journal stops voting", () => {
     const bench = replicaOn();
     const chosen = (version: number, batch: Uint8Array): void => {
       answerTo(bench, B, begin(version, batch, 1, version - 1));
@@ -405,7 +405,7 @@ describe("versions", () => {
     ]);
   });
 
-  test("3.4: two histories that meet stop the node; a deposed leader's proposal does not", () => {
+  test("conflicting histories stop the node, but a deposed leader's proposal does not", () => {
     const bench = replicaOn();
     answerTo(bench, B, begin(1, one));
     answerTo(bench, B, lease(1, 1, hashOf(one)));
@@ -426,7 +426,7 @@ describe("versions", () => {
     }
   });
 
-  test("3.4: a version that was trimmed here is refused by name, and the node goes on", () => {
+  test("a request for a trimmed version is refused with its code, and the node goes on", () => {
     const bench = replicaOn();
     const trim = encodeBatch(
       [
@@ -449,7 +449,7 @@ describe("versions", () => {
     expect(bench.state.promised).toEqual(ballot(1)); // nobody is deposed for one that cannot lead
   });
 
-  test("an entry behind one that found no space brings the promise along: applying it does not take the promise away", () => {
+  test("an entry after one that found no space carries the promise, so applying it keeps the promise", () => {
     const bench = replicaOn();
     answerTo(bench, B, lease(1));
     bench.request(B, begin(1, one));
@@ -471,7 +471,7 @@ describe("versions", () => {
     expect(bench.writeCount).toBe(count);
   });
 
-  test("3.7: of another disk than the map names nothing is accepted, acked or promised", () => {
+  test("a disk that the map does not name gets no accept, ack or promise", () => {
     const bench = replicaOn(newDisk(), { ...config, birth: birthOf("z") });
     expect([
       refusal(answerTo(bench, B, begin(1, one))),
@@ -479,13 +479,13 @@ describe("versions", () => {
     ]).toEqual(["stranger", "stranger"]);
   });
 
-  test("3.2: a disk without a vote keeps its lease too: the leader may count it, knowing a map that is not here yet", () => {
+  test("a disk without a vote keeps its lease too, since the leader may count it under a newer map", () => {
     const bench = replicaOn(newDisk(), { ...config, birth: birthOf("z") });
     expect(answerTo(bench, B, lease(1))?.kind).toBe("paxos.lease-ack");
     expect(bench.state.lease).toMatchObject({ leader: B, untilMs: bench.timeMs + 1_000 });
   });
 
-  test("3.7: a peer that was away at the start is asked what it remembers once it shows itself, until it told", () => {
+  test("a peer that was down at the start is asked what it remembers when it appears, until it answers", () => {
     const bench = replicaOn();
     bench.state.remindedMs.delete(B);
     const asked = (): unknown[] =>
@@ -510,7 +510,7 @@ describe("versions", () => {
     expect(asked()).toEqual([]);
   });
 
-  test("3.7: a disk that has less than a peer remembers is an old copy, and stays one", () => {
+  test("a disk that has less than a peer remembers is an old copy, and stays one", () => {
     const bench = replicaOn();
     answerTo(bench, B, begin(1, one));
     const own = { kind: "paxos.own", ...scopeOf(B), entries: [] } as const;
@@ -531,7 +531,7 @@ describe("versions", () => {
     expect(replicaOn(bench.disk).state.isRegressed).toBe(true);
   });
 
-  test("3.7: an ack of another disk than the map names does not count", () => {
+  test("an ack from a disk that the map does not name does not count", () => {
     const bench = replicaOn();
     bench.fire("elect");
     bench.storeAll();
@@ -540,7 +540,7 @@ describe("versions", () => {
     expect([bench.state.electing?.acks.size, bench.marks.at(-1)]).toEqual([1, "paxos.old-birth"]);
   });
 
-  test("3.7: what a peer was asked before it came back is answered by its earlier run, and does not count", () => {
+  test("an answer from a peer's earlier run does not count", () => {
     const bench = replicaOn();
     bench.fire("elect");
     bench.storeAll();
@@ -550,7 +550,7 @@ describe("versions", () => {
     expect([bench.state.phase, bench.marks.at(-1)]).toEqual(["electing", "paxos.earlier-run"]);
   });
 
-  test("3.6: trimming and a forced clear hear of what is applied, not of what is merely known to be chosen", () => {
+  test("trimming and a forced clear go by the applied version, not the chosen one", () => {
     const bench = replicaOn();
     answerTo(bench, B, lease(1));
     answerTo(bench, B, begin(1, one));
@@ -579,8 +579,8 @@ describe("versions", () => {
   });
 });
 
-describe("requests that nobody decides", () => {
-  test("end by their deadline: surely not done, and reads too", () => {
+describe("undecided requests", () => {
+  test("fail at their deadline as definitely not done, and so do reads", () => {
     const bench = replicaOn();
     const put = bench.request(A, {
       kind: "kv.put",
@@ -620,7 +620,7 @@ describe("requests that nobody decides", () => {
     ]).toEqual([16_384, 63, 16_384]);
   });
 
-  test("end by it also where a write that found no space took the timer along", () => {
+  test("also fail at their deadline if a write that found no space cancelled the timer", () => {
     const bench = replicaOn();
     const put = bench.request(A, {
       kind: "kv.put",
@@ -636,7 +636,7 @@ describe("requests that nobody decides", () => {
     expect((bench.answers.get(put) as AnswerOf<"refused">).code).toBe("PAXOS_NO_QUORUM");
   });
 
-  test("a call is taken once, and one of another run is another one, whatever the clock said when that began", () => {
+  test("a forwarded call is taken once, and calls of another run are distinct whatever its clock said", () => {
     const bench = replicaOn();
     const call = (run: number): Request => ({
       kind: "paxos.call",
@@ -653,7 +653,7 @@ describe("requests that nobody decides", () => {
     expect(said).toEqual(["not-leader", "paxos.noted", "not-leader", "paxos.noted", "paxos.noted"]);
   });
 
-  test("sent on and not answered: nobody can tell", () => {
+  test("have an unknown outcome if they were forwarded and not answered", () => {
     const bench = replicaOn();
     answerTo(bench, B, lease(1));
     const put = bench.request(A, {
@@ -668,7 +668,7 @@ describe("requests that nobody decides", () => {
     expect((bench.answers.get(put) as AnswerOf<"refused">).code).toBe("PAXOS_OUTCOME_UNKNOWN");
   });
 
-  test("sent on and refused by a leader that fell, after this member took over: it goes on leading", () => {
+  test("do not depose a new leader if the old one refuses them late", () => {
     const bench = replicaOn();
     answerTo(bench, B, lease(1));
     bench.request(A, {
@@ -746,7 +746,7 @@ describe("facts for the synchronisation", () => {
     expect(replica.state.held).toBe(7);
   });
 
-  test("a promise that is on its way to disk while the store is replaced holds behind it, and what was accepted too", () => {
+  test("a promise and votes that are being written while the store is replaced survive the replacement", () => {
     const bench = replicaOn();
     const one = batchOf("one", null);
     bench.request(C, collect(5));
@@ -766,7 +766,7 @@ describe("facts for the synchronisation", () => {
     ]).toEqual([false, ballot(5, 3), "promised"]);
   });
 
-  test("what a peer remembers is not held against votes that are on their way to a disk that stalls: it is asked again", () => {
+  test("a peer's memory is not compared with votes that wait for a stalled disk, and the peer is asked again", () => {
     const bench = replicaOn();
     const own = {
       kind: "paxos.own",
@@ -786,7 +786,7 @@ describe("facts for the synchronisation", () => {
     expect([early(), bench.state.isRegressed]).toEqual([1, false]);
   });
 
-  test("what a peer asked is remembered over a sync, written yet or not", () => {
+  test("a peer's request is remembered across a sync, whether or not it was written", () => {
     const bench = replicaOn();
     bench.request(C, collect(5));
     beginSync(bench.state, services, clocks, bench.snap);
@@ -796,7 +796,7 @@ describe("facts for the synchronisation", () => {
     );
   });
 
-  test("a start that finds the flag does not look for a leader", () => {
+  test("a node that starts with the sync flag set does not look for a leader", () => {
     const disk = newDisk();
     disk.image = applyFlush(disk.image, {
       change: "commit",

@@ -149,7 +149,7 @@ const bodyOf = (body: Request): Command => ({
   body,
 });
 
-test("a list is the rows of its prefix, as many as are wanted and as an answer holds", () => {
+test("a list returns the rows of its prefix, up to the requested count and the answer's size", () => {
   const view = new MapView();
   const put = (key: Uint8Array, bytes = 1): void =>
     void view.rows.set(toHex(replicatedKeys.kv(key)), { value: new Uint8Array(bytes), version: 1 });
@@ -252,7 +252,7 @@ test("a map holds one to 26 members, each once", () => {
   expect(told.map((body) => ask(body, 26))).toEqual(["USAGE", "NODE_EXISTS", "cluster.is"]);
 });
 
-test("who was invited and has not joined is uninvited, and nobody else is touched", () => {
+test("an invited node that has not joined can be uninvited, without affecting others", () => {
   const view = new MapView();
   const birth = new Uint8Array(8);
   const map = putMap({
@@ -336,7 +336,7 @@ test("of two that are invited together with one name, address or key, the second
     expect(decided(d, second, removal, second)).toEqual(["done", CLASH, "done", "done"]);
 });
 
-test("who is invited between the two steps of a removal keeps its address", () => {
+test("a node that is invited between the two steps of a removal keeps its address", () => {
   const addressAfter = (...between: Request[]): unknown => {
     const { view } = decide(d, removal, ...between, { kind: "cluster.forget", id: "d" });
     return memberAddressRow.decode(view.get(replicatedKeys.memberAddress("d"))!.value).address;
@@ -363,7 +363,7 @@ const renewal = (
   was: Uint8Array | null = null,
 ): Request => ({ ...node, was, kind: "cluster.renew" });
 
-test("a renewal does not alter an invitation; who comes back at its old address may lose its disk again", () => {
+test("a renewal does not change an invitation, and a member that returns at its old address can be replaced again", () => {
   for (const second of [
     { ...d, birth: e.birth },
     { ...d, key: e.key },
@@ -374,7 +374,7 @@ test("a renewal does not alter an invitation; who comes back at its old address 
   expect(decided(renewal(d), renewal({ ...e, id: "d" }))).toEqual(["done", "done"]);
 });
 
-test("of two that replace one disk the second is refused, and its keys are not written; the first may come again", () => {
+test("of two replacements of one disk the second is refused and writes no keys, while the first can be repeated", () => {
   const [first, second] = [2, 3].map((number) => renewal(inviteOf("d", number), d.birth)) as [
     Request,
     Request,
@@ -390,14 +390,14 @@ test("of two that replace one disk the second is refused, and its keys are not w
   });
 });
 
-test("no keys are written for a member that is to be invited, or a stranger that is to be replaced", () => {
+test("no keys are written when inviting a member or replacing a non-member", () => {
   expect(decided(renewal({ ...d, id: "a" }), renewal(d, e.birth))).toEqual([
     CLASH,
     "UNKNOWN_NODE, 0 rows",
   ]);
 });
 
-test("who has just joined keeps its key, as long as it has the disk that the key came with", () => {
+test("a member that has just joined keeps its key while it has the disk that the key came with", () => {
   const [join, second] = [changeOfD("join"), { ...e, key: d.key }];
   const replace: Request = {
     kind: "cluster.change",

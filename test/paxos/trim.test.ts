@@ -39,7 +39,7 @@ test("a trim leaves 500 versions, removes at most 500, and never goes back", () 
   expect(trimAt({ first: 1_000 })).toEqual([1_000, "keep"]);
 });
 
-test("what is held, not applied here or not yet taken by a member that can still catch up stays", () => {
+test("versions that are held, unapplied, or needed by a member that can still catch up are kept", () => {
   expect(trimAt({ held: 40 })).toEqual([40, "hold"]);
   expect(trimAt({ applied: 60 })).toEqual([61, "apply"]);
   expect(trimAt({ erasedCount: NUMBERED_MAX - 500 })).toEqual([501, "count"]);
@@ -63,7 +63,7 @@ test("what is held, not applied here or not yet taken by a member that can still
   expect(leftAt(699)).toEqual([501, "count"]);
 });
 
-test("a new leader leaves everything to a member that it has not heard, until it has chosen as much as a trim leaves", () => {
+test("a new leader keeps everything for a silent member until it has chosen as many versions as a trim leaves", () => {
   const ledFrom = (ownVersion: number): unknown =>
     trimAt({}, { ownVersion, reached: new Map([[B, 1_200]]) });
   expect(ledFrom(700)).toEqual([1, "c"]);
@@ -76,7 +76,7 @@ test("nothing is trimmed beside another trim, by a leader that is not settled, o
   expect(trimAt({}, { heldUntilMs: new Map([[B, NOW]]) })).toBeNull();
 });
 
-test("behind a long hold the store is written between the trims, so that no commit erases all that was held", () => {
+test("after a long hold the store is committed between trims, so that no single commit erases the whole backlog", () => {
   const bench = replicaOn(newDisk(), { ...config, members: config.members.slice(0, 1) });
   bench.cloning = false;
   while (bench.state.phase !== "leading" && bench.fire("elect")) bench.storeAll();

@@ -64,7 +64,7 @@ const op: fc.Arbitrary<Op> = fc.oneof(
 );
 const batch = fc.array(op, { maxLength: 12, size: "max" });
 
-test("a range is what the store will have there once all that waits is in it", () => {
+test("a range equals what the store will hold once all waiting versions are applied", () => {
   const layerOf = (version: number, ops: Batch): Layer => {
     const layer = emptyLayer();
     lay(layer, version, ops);

@@ -112,7 +112,7 @@ describe("reading", () => {
     expect(printStory(parseStory(text))).toBe(text);
   });
 
-  test("verbs without a mark end at an empty line, and after the mark nothing is a verb", () => {
+  test("verbs without a separator end at an empty line, and nothing after the separator is a verb", () => {
     const read = parseStory("run\n# why\nstep\n\n\nstatus\n----\nrun\n# no comment\n");
     expect(
       read.map(({ lines, answer, lineNumber }) => [
@@ -136,7 +136,7 @@ describe("reading", () => {
     expect(() => parseStory(text)).toThrow(message);
   });
 
-  test("a stanza that never ends is refused: a pipe could fill the memory with it", () => {
+  test("an endless step is refused, since a pipe could fill the memory with it", () => {
     const reader = new StanzaReader();
     const endless = (line: string) => () => {
       for (let count = 0; count < 300_000; count++) reader.take(line);

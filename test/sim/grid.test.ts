@@ -29,7 +29,7 @@ async function grid(
   return { rows: rowsOf(stdout), stderr, status };
 }
 
-test("a crash at a sample of boundaries, of the node or of all: started again, the run finishes what it promised", async () => {
+test("after a crash of one node or all at sampled boundaries, the restarted run keeps its promises", async () => {
   const { rows, status } = await grid("merge", "--every", String(EVERY));
   const [cells, summary] = [rows.slice(0, -1), rows.at(-1)];
   expect(cells.filter(({ outcome, violation }) => outcome !== "ok" || violation !== null)).toEqual(
@@ -51,7 +51,7 @@ test("a crash at a sample of boundaries, of the node or of all: started again, t
   expect(status).toBe(0);
 });
 
-test("a grid over several processes tells the same cells in the same order, each with its replay", async () => {
+test("a grid split over several processes reports the same cells in the same order, each with its replay command", async () => {
   const { rows } = await grid("merge", "--scope", "node", "--from", "101", "--to", "160");
   const boundaries = Array.from({ length: 60 }, (_, at) => 101 + at);
   expect(rows.slice(0, -1).map(({ boundary }) => boundary)).toEqual(boundaries);

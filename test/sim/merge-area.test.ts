@@ -26,7 +26,7 @@ describe("verbs", () => {
       expect(answer.length > 0 || verb.name === "space").toBe(true);
     });
 
-  test("names of the world's own verbs are taken with other forms only", () => {
+  test("verbs that share a name with the world's own verbs have different forms", () => {
     expect(
       mergeArea.verbs
         .map(({ name }) => name)
@@ -78,7 +78,7 @@ describe("verbs", () => {
     ]);
   });
 
-  test("with trace on every message is told, and the outcome is the same", () => {
+  test("tracing prints every message, and does not change the outcome", () => {
     const quiet = tell(WORLD, "add a count=30", "merge run", "merge status").answers;
     const loud = tell(WORLD, "trace on", "add a count=30", "merge run", "merge status").answers;
     expect(loud.at(-1)).toEqual(quiet.at(-1) as string[]);
@@ -132,7 +132,7 @@ describe("worlds", () => {
     },
   );
 
-  test("a story is a function of its text", () => {
+  test("a scenario's output depends only on its text", () => {
     const text = `# t\n${WORLD}\n\nadd a count=20; add b count=20 from=10\nmerge run rounds=3 mode=parallel\n\ncrash s1\nround adds=a:5\n`;
     expect(runScript(text, areas)).toBe(runScript(text, areas));
   });
@@ -162,7 +162,7 @@ describe("worlds", () => {
 });
 
 describe("seeds", () => {
-  test("run through the area are those of the merge", () => {
+  test("run through the area equal the merge's own seeds", () => {
     const direct = runMergeSeed(5, { eventsMax: 400 });
     expect(mergeArea.runSeed?.(5, { eventsMax: 400 })).toEqual(direct);
     expect(logArea.runSeed).toBeUndefined();

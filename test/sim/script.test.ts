@@ -19,7 +19,7 @@ function tell(...lines: string[]): string[][] {
 const last = (...lines: string[]): string[] => tell("world toy nodes=a,b", ...lines).at(-1) ?? [];
 
 describe("stories", () => {
-  test("a transcript is what its own check accepts, and running it twice gives the same bytes", () => {
+  test("a transcript passes its own check, and running it twice gives the same bytes", () => {
     const text =
       "# Two nodes talk.\nworld toy nodes=a,b\n\nrun 25ms; status\n\ncrash b keep=torn\nrun 300ms show=marks\n----\nold\n";
     const transcript = runScript(text, areas);
@@ -259,7 +259,7 @@ describe("verbs of the world", () => {
     ]);
   });
 
-  test("a story is played up to a break, with what is under way there", () => {
+  test("a scenario runs up to a break, and shows what is in flight there", () => {
     const text = "# t\nworld toy nodes=a,b\n\nask a\nrun 300ms show=none\nask b\n";
     const transcript = runToBreak(text, areas, "message storage.ready b→a") ?? "";
     expect(transcript).toContain(
@@ -276,7 +276,7 @@ describe("verbs of the world", () => {
     );
   });
 
-  test("a story can be told to be kept, and begun anew", () => {
+  test("a session can be saved and restarted", () => {
     const [, , , told, off, , again] = tell(
       "world toy nodes=a,b",
       'ask a; hold * "a→b"',
@@ -290,7 +290,7 @@ describe("verbs of the world", () => {
     expect([off, again]).toEqual([["no world"], ["world toy"]]);
   });
 
-  test("undo plays the past again without its last verbs", () => {
+  test("undo replays the session without its last verbs", () => {
     const forward = last("run 50ms show=none", "status");
     const back = last("run 50ms show=none", "crash a", "run 100ms show=none", "undo 2", "status");
     expect(back).toEqual(forward);

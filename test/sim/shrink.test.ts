@@ -15,7 +15,7 @@ for (const [name, mutant] of [
   ["merge", "merge.publish-before-swap"],
   ["sync", "sync.ack-before-commit"],
 ] as const)
-  test(`${mutant}: the deeds that are left break what the seed broke, and without the mistake nothing`, async () => {
+  test(`${mutant}: the remaining actions break the same invariant, and nothing without the bug`, async () => {
     const seed = recordedSeeds().get(mutant)?.seed ?? 0;
     const area = areaNamed(name, await switchedAreas([mutant]));
     using bug = switchOn(mutant);
@@ -29,7 +29,7 @@ for (const [name, mutant] of [
     expect(runDeeds(area, { seed, eventsMax: undefined }, shrunk.deeds).violation).toBeNull();
   }, 120_000);
 
-test("a tape that plays every deed is the run it recorded", () => {
+test("a tape that replays every action reproduces the recorded run", () => {
   for (const area of [mergeArea, syncArea]) {
     const tape = new Tape();
     const recorded = area.runSeed?.(3, { eventsMax: 1_500, tape });
@@ -46,7 +46,7 @@ test("a seed that breaks nothing does not shrink", async () => {
   expect(await shrinkSeed(mergeArea, { seed: 1, eventsMax: 300 }, quietly)).toBeNull();
 });
 
-test("deeds are printed as they are parsed", () => {
+test("lists of actions round-trip through text", () => {
   expect(printDeeds([0, 1, 2, 7, 9, 10])).toBe("0..2,7,9..10");
   expect(parseDeeds("0..2,7,9..10")).toEqual([0, 1, 2, 7, 9, 10]);
   expect(parseDeeds(printDeeds([]))).toEqual([]);

@@ -105,7 +105,7 @@ describe("seeds", () => {
     expect(lines().length).toBeGreaterThan(1_000);
   }, 60_000);
 
-  test("a seed runs with as many nodes as it is told, and the line that repeats it says so", () => {
+  test("a seed runs with the given number of nodes, and its reproduce command includes it", () => {
     const bounds = { nodeCount: 4, eventsMax: 300 };
     const counts: number[] = [];
     syncArea.runSeed?.(2, { ...bounds, onWorld: (world) => counts.push(world.nodeIds().length) });
@@ -127,7 +127,7 @@ describe("seeds", () => {
     );
   }, 60_000);
 
-  test("clients of a seed come together, and their requests are taken together", () => {
+  test("a seed's clients send at the same time, and their requests are batched", () => {
     const deliver = spyOn(Stepper.prototype, "deliver");
     for (const run of [runPaxosSeed, runSyncSeed]) {
       deliver.mockClear();
@@ -140,7 +140,7 @@ describe("seeds", () => {
     deliver.mockRestore();
   }, 60_000);
 
-  test("every mark of Paxos is met by a story or by these seeds, and none is met that the sources do not have", () => {
+  test("every Paxos mark is reached by a scenario or these seeds, and no unknown mark is", () => {
     const met = new Set([
       ...runs.flatMap(({ marks }) => [...marks.keys()]),
       ...marksOfStories("paxos"),
@@ -152,7 +152,7 @@ describe("seeds", () => {
   }, 60_000);
 });
 
-test("every mark of synchronisation is met by a story", () => {
+test("every synchronisation mark is reached by a scenario", () => {
   const met = marksOfStories("sync");
   const inSources = new Set(["sync.expired", "sync.drained"]);
   for (const file of new Bun.Glob("src/engine/sync/*.ts").scanSync(root))

@@ -25,7 +25,7 @@ function stateOf(story: Story): unknown {
 }
 
 test.each(["world sync spares=1", "world merge", "world table", "world node"])(
-  "%s: the examples that help shows speak of what is there",
+  "%s: the examples in help refer to things that exist",
   (line) => {
     const story = new Story(areas);
     story.answer(parseCalls(`${line}; trace off`));
@@ -41,7 +41,7 @@ test.each(["world sync spares=1", "world merge", "world table", "world node"])(
 );
 
 for (const line of WORLDS)
-  test(`${line}: every verb looks at all its words before it acts`, () => {
+  test(`${line}: every verb validates all its arguments before it acts`, () => {
     const story = new Story(areas);
     story.answer(parseCalls(line));
     let refusedCount = 0;
@@ -90,7 +90,7 @@ test("`trace of` leaves the tracing on", () => {
   expect(story.answer(parseCalls("kv put k v")).join("\n")).toContain("a → b  paxos.begin");
 });
 
-test("what a verb did before it was refused is kept: `undo` plays it again", () => {
+test("what a verb did before it was refused is kept, and `undo` replays it", () => {
   const story = new Story(areas);
   const [refused] = story
     .answer(
@@ -108,7 +108,7 @@ test("what a verb did before it was refused is kept: `undo` plays it again", () 
   ]);
 });
 
-test("a condition that asks for nobody is no break", () => {
+test("a break condition that matches no node is refused", () => {
   const story = new Story(areas);
   expect(
     story.answer(parseCalls("world sync; break LEADING(z); run 1s show=none; break")).slice(1),

@@ -46,7 +46,7 @@ describe("seeds", () => {
     expect(first.violations).toEqual([]);
   });
 
-  test("a range is one hash, however it is cut", async () => {
+  test("a range of seeds has one hash, however it is split", async () => {
     const hashes = await Promise.all(
       [
         [3, 9],
@@ -62,7 +62,7 @@ describe("seeds", () => {
     expect(new Set(hashes).size).toBe(3);
   });
 
-  test("a trace says how much it has forgotten, and who follows it misses nothing", () => {
+  test("a trace reports how many lines it has dropped, and a follower misses none", () => {
     const trace = new Trace(true);
     using seconds = trace.follow((line) => line.endsWith("1"));
     for (let i = 0; i < 100_001; i++) trace.say(`${i % 2}`);
@@ -97,7 +97,7 @@ describe("seeds", () => {
 });
 
 describe("links", () => {
-  test("a cut is one-way, silent for a while, then told; heal mends it", () => {
+  test("a cut is one-way, is reported after a delay, and is ended by heal", () => {
     const world = chatterWorld(["a", "b"], { recording: true });
     world.network.cut(a, b);
     runFor(world, 300);
@@ -217,7 +217,7 @@ describe("disks", () => {
 });
 
 describe("duty 5", () => {
-  test("a snapshot is of no use after its step", () => {
+  test("a snapshot is invalid after its step", () => {
     const world = chatterWorld(["a"]);
     let kept: Snapshot | null = null;
     world.addNode(b, {
@@ -234,7 +234,7 @@ describe("duty 5", () => {
     expect(() => (kept as Snapshot | null)?.fileSize("x")).toThrow("only during the step");
   });
 
-  test("what a core throws halts it; what is no fact about the world is a finding", () => {
+  test("an error in a core halts it, and an unexpected one is also a violation", () => {
     const world = chatterWorld(["a"]);
     for (const [id, error] of [
       [b, new EngineError("STORE_CORRUPT", "as told")] as const,

@@ -83,7 +83,7 @@ const opArb: fc.Arbitrary<Op> = fc.oneof(
 const batchArb = fc.array(opArb, { maxLength: 30, size: "max" });
 const prevArb = fc.option(fc.uint8Array({ minLength: 32, maxLength: 32 }));
 
-test("a batch comes back as it went", () => {
+test("a batch round-trips", () => {
   fc.assert(
     fc.property(batchArb, prevArb, (batch, prev) => {
       expect(decodeBatch(encodeBatch(batch, prev))).toEqual({ batch, prev });
@@ -91,7 +91,7 @@ test("a batch comes back as it went", () => {
   );
 });
 
-test("damaged bytes are refused, and what is accepted is the one encoding of what it says", () => {
+test("damaged bytes are refused, and only the canonical encoding is accepted", () => {
   fc.assert(
     fc.property(
       batchArb,
@@ -117,14 +117,14 @@ test("damaged bytes are refused, and what is accepted is the one encoding of wha
   );
 });
 
-test("what is too long is refused before it is read, and what announces more than it holds before room is made for it", () => {
+test("oversized input is refused before it is read, and false lengths before memory is allocated", () => {
   expect(() => decodeBatch(new Uint8Array(BATCH_BYTES_MAX + 1))).toThrow("at most");
   expect(() => decodeBatch(closeBatch(new Uint8Array(100), 20, 4))).toThrow(
     "4 operations announced in 10 bytes",
   );
 });
 
-test("our own side keeps the limits too", () => {
+test("the encoder enforces the limits too", () => {
   const wrong = [
     put("", "1"),
     put(new Uint8Array(KEY_BYTES_MAX + 1), "1"),

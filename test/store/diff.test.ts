@@ -8,7 +8,7 @@ import { emptyTree, treeGet, treePut } from "../../src/engine/store/tree.ts";
 import type { StoreSnapshot } from "../../src/engine/store/types.ts";
 import { del, put } from "../contract/store.ts";
 
-test("what a row of Paxos is comes from its key: only a number is a version", () => {
+test("a Paxos row's kind follows from its key, and only a number is a version", () => {
   const { version, first, last, proposer } = replicatedKeys;
   const found = [version(7), version(Number.MAX_SAFE_INTEGER), first(), last(), proposer()].map(
     (key) => keyOwner("replicated", key),
@@ -36,7 +36,7 @@ test("the digest is SHA-256 over length, key, version and checksum of each row",
   expect(digestSnapshot(snap)).toEqual(new Uint8Array(Bun.SHA256.hash(rows).buffer));
 });
 
-test("many rows digest alike however they came there", () => {
+test("the digest of many rows does not depend on how they were written", () => {
   const rows = Array.from({ length: 5_000 }, (_, n) => put(`key/${n * 7}`, `value ${n}`));
   using a = treeSnapshot(applyBatch(emptyTree, rows, 1), "memory");
   using b = treeSnapshot(applyBatch(emptyTree, rows.toReversed(), 1), "memory");

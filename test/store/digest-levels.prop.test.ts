@@ -131,7 +131,7 @@ const changesArb = fc.oneof(
 const changed = (tree: Tree, changes: readonly (readonly [number, Op])[]): Tree =>
   changes.reduce((now, [version, op]) => applyBatch(now, [op], version), tree);
 
-test("what is left of two trees tells every difference that a comparison of all rows does", async () => {
+test("comparing two pruned trees finds every difference that comparing all rows does", async () => {
   const sizeArb = fc.constantFrom(0, 1, 40, SIZE);
   const boundArb = fc.option(
     numberArb.map((n) => utf8(keyOf(n))),
@@ -173,7 +173,7 @@ test("equal stores cost a digest each, d differences about d paths, and a store 
   expect((await compared(rows, applyBatch(rows, ten, 5))).digestCount).toBeLessThan(3_000);
 });
 
-test("stores that differ everywhere are compared by their rows, and not digested to the ground", async () => {
+test("stores that differ everywhere are compared by rows instead of by ever smaller digests", async () => {
   const one = filled(20_000);
   const all = Array.from({ length: 20_000 }, (_, n) => put(keyOf(n), "x"));
   const { found, digestCount } = await compared(one, applyBatch(one, all, 6), {}, 64);

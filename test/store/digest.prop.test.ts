@@ -81,7 +81,7 @@ const filled = (count: number): Tree =>
   );
 
 describe("digest tree", () => {
-  test("is what the definition says, kept up over any history, asked at any time", () => {
+  test("matches its definition at any point of any history", () => {
     fc.assert(
       fc.property(
         batchesArb(600),

@@ -13,7 +13,7 @@ const op = fc.oneof(
   fc.tuple(key, key).map(([from, end]) => delRange(from, end)),
 );
 
-test("whenever they are looked at, they are what the batches made", () => {
+test("always equal the result of the batches", () => {
   fc.assert(
     fc.property(fc.array(fc.array(fc.array(op))), (looks) => {
       const rows = new JournalRows(emptyTree);
@@ -27,7 +27,7 @@ test("whenever they are looked at, they are what the batches made", () => {
   );
 });
 
-test("behind an erasure nothing waits but the newest of each row that is left", () => {
+test("after an erasure only the newest version of each remaining row is pending", () => {
   const rows = new JournalRows(emptyTree);
   for (let n = 0; n < 1_000; n++) rows.add([put(`v/${n}`, "entry"), put("peer", String(n))]);
   rows.add([delRange("v/", "v0")]);

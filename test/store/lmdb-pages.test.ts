@@ -52,7 +52,7 @@ const keyFor = (dice: Prng): Uint8Array =>
       "k".repeat(nextBelow(dice, 3) === 0 ? nextBelow(dice, 1_000) : 3),
   );
 
-test("from any key on and in blocks of any size they are the rows of LMDB's cursor", async () => {
+test("equal the rows of LMDB's cursor, from any key and in blocks of any size", async () => {
   const env = await openEnvironment(join(folder, "any"), ["a", "b"], { create: true });
   const dice = prng(7);
   let levels = 0;
@@ -143,7 +143,7 @@ test("a damaged page gives an error or every row, never too few", async () => {
   await env.close();
 }, 30_000);
 
-test("a branch page that leads back to rows it passed is an error, not a walk without end", async () => {
+test("a branch page that leads back to earlier rows is an error, not an endless walk", async () => {
   const dir = join(folder, "back");
   const env = await openEnvironment(dir, ["a"], { create: true });
   await env.stores.a.commit(

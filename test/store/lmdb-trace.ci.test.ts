@@ -42,7 +42,7 @@ async function present(dir: string): Promise<number[]> {
   }
 }
 
-test("a commit is said to be done after fdatasync of its pages and a durable meta page", async () => {
+test("a commit is acknowledged only after fdatasync of its pages and a durable meta page", async () => {
   const { said, trace } = await traced(["-e", "trace=openat,fdatasync,pwrite64,write"]);
   expect(said.length).toBe(1 + COMMITS);
   const metaFd = /data\.mdb", [^)]*O_DSYNC[^)]*\) = (\d+)/.exec(trace.join("\n"))?.[1];
@@ -96,7 +96,7 @@ test(
 
 /** `died`: LMDB 3.5.6 writes its message for such a failure beyond a buffer, which malloc may notice. Hence the check of room. */
 test(
-  "the n-th page write finds no space: STORE_FULL where LMDB lives on, else final; nothing acknowledged is lost",
+  "the n-th page write finds no space: STORE_FULL if LMDB survives, else fatal; nothing acknowledged is lost",
   async () => {
     const codes = await failEach("pwrite64", "ENOSPC", 2);
     expect(codes.size).toBeGreaterThan(0);
@@ -118,7 +118,7 @@ async function saidOnFullDisk(role: string, tmpfsKiB: number): Promise<unknown[]
   }
 }
 
-test("a full file system is met before LMDB meets it, and deleting makes room again", async () => {
+test("a full file system is detected before LMDB hits it, and deleting makes room again", async () => {
   const [full, reads, ...again] = (await saidOnFullDisk("fill", 24 * 1_024)) as [
     { code: string; stored: number },
     unknown,
@@ -130,14 +130,14 @@ test("a full file system is met before LMDB meets it, and deleting makes room ag
   expect(again).toEqual([{ again: 0 }, { again: 1 }, { again: 2 }]);
 });
 
-test("pages that are free in the file, but apart, are no room for long values: a full disk is STORE_FULL each time, and deleting goes on", async () => {
+test("scattered free pages are no room for long values: a full disk is STORE_FULL each time, and deletes still work", async () => {
   expect(await saidOnFullDisk("refill", 64 * 1_024)).toEqual([
     { full: ["stored", "STORE_FULL"] },
     { again: "stored" },
   ]);
 });
 
-test("what a snapshot used up on a full disk does not keep a store refused that is nearly all free pages", async () => {
+test("on a full disk, a store of mostly free pages takes writes again after a snapshot used up its reservation", async () => {
   expect(await saidOnFullDisk("unstick", 64 * 1_024)).toEqual([
     { isRefused: true },
     { deletes: "stored" },
@@ -145,7 +145,7 @@ test("what a snapshot used up on a full disk does not keep a store refused that 
   ]);
 });
 
-test("writers that each find room, and together too little, are told that the disk is full, and none that it failed", async () => {
+test("concurrent writers that together exceed the room get STORE_FULL, and none fails fatally", async () => {
   const [stored, ...full] = (await saidOnFullDisk("rivals", 50 * 1_024)) as string[][];
   expect(stored).toEqual(["stored", "stored", "stored"]);
   expect(new Set(full.flat())).toEqual(new Set(["stored", "STORE_FULL"]));

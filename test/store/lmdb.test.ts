@@ -109,7 +109,7 @@ test("a missing store is NOT_FOUND, an empty or foreign file is refused before i
   });
 });
 
-test("a store whose making was cut short, so that only its name is there, is made again", async () => {
+test("a store whose creation was interrupted is created again", async () => {
   const dir = folder();
   writeFileSync(join(dir, "data.mdb"), "");
   const env = await openEnvironment(dir, ["a"], { create: true });
@@ -138,7 +138,7 @@ test("a file cut anywhere before its last page in use is STORE_TRUNCATED, not SI
   }
 });
 
-test("a file that another process writes to is never taken for a cut one", async () => {
+test("a file that another process writes to is never mistaken for a truncated one", async () => {
   const dir = folder();
   const path = join(dir, "data.mdb");
   const child = startChild("write", dir);
@@ -151,7 +151,7 @@ test("a file that another process writes to is never taken for a cut one", async
   await child.exited;
 });
 
-test("a file that is short of pages nothing refers to opens", async () => {
+test("a file that lacks only unreferenced pages opens", async () => {
   const dir = folder();
   const path = join(dir, "data.mdb");
   const env = await openEnvironment(dir, ["a"], { create: true });
@@ -177,7 +177,7 @@ test("a file that is short of pages nothing refers to opens", async () => {
   await again.close();
 });
 
-test("a walk through rows or keys that is under way ends with its environment, and never reads closed pages", async () => {
+test("a running scan ends when its environment closes, and never reads unmapped pages", async () => {
   const env = await openEnvironment(folder(), ["a"], { create: true });
   await env.stores.a.commit(Array.from({ length: 500 }, (_, n) => put(`key/${n}`, "v")));
   const snap = env.stores.a.snapshot();
@@ -187,7 +187,7 @@ test("a walk through rows or keys that is under way ends with its environment, a
   for (const walk of walks) expect(() => walk.next()).toThrow("while it is open");
 });
 
-test("a damaged page above the rows leads lookups elsewhere: whoever looks at all keys is told", async () => {
+test("a damaged branch page that misdirects lookups is reported by a full key scan", async () => {
   const dir = folder();
   const env = await openEnvironment(dir, ["a"], { create: true });
   await env.stores.a.commit(
@@ -325,7 +325,7 @@ test("a second snapshot in one turn of the event loop is as new as the disk, and
   await env.close();
 });
 
-test("many small rows are given the room that they take, not that of a page each", async () => {
+test("many small rows reserve the space that they need, not a page each", async () => {
   const dir = folder();
   const env = await openEnvironment(dir, ["a"], { create: true });
   await env.stores.a.commit(
@@ -341,7 +341,7 @@ test("many small rows are given the room that they take, not that of a page each
   expect(blocks * 512 - size).toBeLessThan(16 * 1_024 * 1_024); // at a page each 400 MB
 });
 
-test("a full disk is STORE_FULL, leaves nothing, lets reads go on and passes", async () => {
+test("a full disk is STORE_FULL, stores nothing, allows reads, and ends when there is room", async () => {
   const dir = folder();
   const child = startChild("fill", dir, { fileKiBMax: 4_096 });
   const said: unknown[] = [];
@@ -358,7 +358,7 @@ test("a full disk is STORE_FULL, leaves nothing, lets reads go on and passes", a
   expect(await child.exited).toBe(0);
 });
 
-test("a full disk under a store copy is STORE_FULL as well, and leaves no rejection that nobody hears", async () => {
+test("a full disk during a store copy is STORE_FULL too, and leaves no unhandled rejection", async () => {
   const child = startChild("copy", folder(), { fileKiBMax: 4_096 });
   expect(await Array.fromAsync(lines(child))).toEqual([
     { code: "STORE_FULL" },

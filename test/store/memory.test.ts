@@ -32,7 +32,7 @@ storeContract("memory", async () => {
   };
 });
 
-test("the commit that fails leaves nothing, for each n until none fails", async () => {
+test("a failed commit leaves nothing, at each failure point", async () => {
   for (let failing = 1; ; failing++) {
     let calls = 0;
     const store = openMemoryStore({
@@ -60,7 +60,7 @@ test("the commit that fails leaves nothing, for each n until none fails", async 
   }
 });
 
-test("a thousand roots are kept and each is what it was", () => {
+test("a thousand old roots stay unchanged", () => {
   const roots: Tree[] = [emptyTree];
   for (let n = 1; n <= 1_000; n++)
     roots.push(applyBatch(roots[n - 1] as Tree, [put(`k${n % 50}`, String(n))], n));

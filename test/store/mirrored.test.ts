@@ -106,7 +106,7 @@ describe("mirrored store", () => {
     await expect(second.stores.a.commit([put("kv/a", "1")], 6)).rejects.toThrow("wroteAt kv/a");
   });
 
-  test("every thousand commits the digest kept up is compared with the disk", async () => {
+  test("every thousand commits the incremental digest is compared with the disk", async () => {
     const { real, env } = await differing();
     for (let n = 0; n < 999; n++) await env.stores.a.commit([put("other", "x")], n);
     await expect(env.stores.a.commit([put("other", "y")], 1_000)).rejects.toThrow(
@@ -115,7 +115,7 @@ describe("mirrored store", () => {
     await real.close();
   });
 
-  test("a store that is too large is refused, databases of others are left alone", async () => {
+  test("a store that is too large is refused, and other databases are left alone", async () => {
     const { real } = await differing();
     expect(() => mirrorEnvironment(real, ["a"], 100)).toThrow(
       expect.objectContaining({ code: "BAD_CONFIG" }),
@@ -126,7 +126,7 @@ describe("mirrored store", () => {
     expect(snap.stores.b.get(utf8("foreign"))).toEqual(utf8("1"));
   });
 
-  test("a node's disk can be opened so, local rows beside replicated ones", async () => {
+  test("a node's disk can be opened mirrored, with local and replicated rows", async () => {
     const disk = await openDisk(folder(), { paranoidBytesMax: BYTES_MAX });
     await disk.write({
       db: "replicated",

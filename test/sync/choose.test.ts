@@ -60,8 +60,8 @@ describe("the provider's order", () => {
   };
   const all = { a: {}, b: {}, d: {}, e: {} };
 
-  test("who leads comes last, the others by rank", () => expect(orderOf(all)).toBe("b d e a"));
-  test("who answers sooner comes first, whatever its rank; a few milliseconds are nothing", () => {
+  test("the leader comes last, and the others by rank", () => expect(orderOf(all)).toBe("b d e a"));
+  test("a faster node comes first whatever its rank, but a few milliseconds do not count", () => {
     expect(orderOf({ ...all, b: { tookMs: 80 }, d: { tookMs: 14 }, e: { tookMs: 2 } })).toBe(
       "e d b a",
     );
@@ -70,13 +70,13 @@ describe("the provider's order", () => {
     );
     expect(orderOf({ ...all, a: { tookMs: 0 }, b: { tookMs: 900 } })).toBe("d e b a");
   });
-  test("who has what a copy that goes on needs comes before both", () =>
+  test("a node that can continue a partial copy comes before both", () =>
     expect(orderOf({ ...all, b: { first: 35 }, d: { first: 35 }, e: { tookMs: 500 } }, 30)).toBe(
       "e a b d",
     ));
-  test("who is of another cluster is none", () =>
+  test("a node of another cluster is excluded", () =>
     expect(orderOf({ ...all, b: { cluster: CLUSTER.map((byte) => byte ^ 1) } })).toBe("d e a"));
-  test("who is below the floor, flagged or follows nobody is none", () =>
+  test("a node that is below the floor, synchronising or without a leader is excluded", () =>
     expect(orderOf({ a: {}, b: { last: 11 }, d: { synchronizing: true }, e: { leader: "" } })).toBe(
       "a",
     ));

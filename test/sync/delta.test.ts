@@ -83,7 +83,7 @@ describe("delta copies", () => {
         .map(([from, end]) => ({ op: "delRange" as const, key: from, end })),
     },
   );
-  test("whatever is here, what is there comes of it", () => {
+  test("any local content ends up equal to the provider's", () => {
     fc.assert(
       fc.property(
         fc.array(change, { maxLength: 120, size: "max" }),
@@ -104,7 +104,7 @@ describe("delta copies", () => {
     );
   }, 60_000);
 
-  test("a key put, one changed and one erased: as many rows cross, and what is deleted here only goes", () => {
+  test("for one put, one change and one deletion only those rows are sent, and extra local rows are deleted", () => {
     const cluster = clusterWith([], { keys: 300, writeMs: null, recording: true });
     spoil(cluster, [{ op: "put", key: keyOf(999), value: utf8("of nobody") }], 3);
     join(cluster);
@@ -114,7 +114,7 @@ describe("delta copies", () => {
     expect(Number(dropped)).toBeGreaterThan(0);
   });
 
-  test("own rows that make a whole run go too, where the runs beside them are equal", () => {
+  test("a whole run of extra local rows is deleted, even if the runs beside it are equal", () => {
     const cluster = clusterWith([], { keys: 300, writeMs: null });
     const tree = cluster.model.trees[cluster.last] ?? null;
     const runsOf = (changes: readonly Op[]): readonly DigestNode[] =>
@@ -145,7 +145,7 @@ describe("delta copies", () => {
     expect(marks(cluster, "sync.walked")).toBe(0);
   });
 
-  test("a newer snapshot on the way: the walk begins again, and passes what is equal already", () => {
+  test("a newer snapshot restarts the walk, which skips what is already equal", () => {
     const cluster = clusterWith([], { keys: 300, writeMs: 5_000 });
     const { network } = cluster.world;
     const held = { kind: "sync.range-want", from: "c", to: "b" };
@@ -163,7 +163,7 @@ describe("delta copies", () => {
     expect(marks(cluster, "sync.abandoned")).toBe(0);
   });
 
-  test("a forced one that is cut short does not go back into service: its store is a mixture", () => {
+  test("an interrupted forced copy does not return to service, since its store is a mixture", () => {
     const cluster = new SyncCluster({
       mode: "delta",
       limits,
@@ -231,7 +231,7 @@ describe("delta copies", () => {
     ]).toEqual([1, 1, 0, 1]);
   });
 
-  test("… and whoever dies at any step of that, no wrong row is served in the end", () => {
+  test("a crash of any node at any step of that never leaves a wrong row served", () => {
     for (const id of ["c", "b"].map(nodeId)) {
       let count = 0;
       mended(({ world }) => {
@@ -255,7 +255,7 @@ const covers = (
   at: Uint8Array,
 ): boolean => Buffer.compare(key, at) <= 0 && Buffer.compare(at, end) < 0;
 
-test("a question that is heard again when every row is here ends nothing", () => {
+test("a repeated request after the last row does not end the copy", () => {
   const cluster = new SyncCluster({ mode: "delta", limits, keys: 300, flushMs: [5, 5] });
   cluster.begin();
   const { courier, network, trace } = cluster.world;
@@ -282,7 +282,7 @@ test("a question that is heard again when every row is here ends nothing", () =>
   ]).toEqual([[], 1, 0]);
 });
 
-test("an answer that takes longer than the question is patient counts", () => {
+test("an answer that arrives after its request's timeout still counts", () => {
   const cluster = clusterWith([{ op: "put", key: keyOf(7), value: utf8("of nobody") }], {
     link: { delayMs: [3_000, 3_000] },
   });
@@ -329,7 +329,7 @@ describe("a row that is damaged on the laggard's own disk", () => {
   });
 });
 
-test("large own rows are held against the lists a megabyte a step", () => {
+test("large local rows are compared with the lists one megabyte per step", () => {
   const rows = Array.from(
     { length: 6 },
     (_, n): Op => ({ op: "put", key: keyOf(n), value: new Uint8Array(600 * 1_024) }),
@@ -350,11 +350,11 @@ test("large own rows are held against the lists a megabyte a step", () => {
   expect([...erasedCounts, walk.erasedCount]).toEqual([2, 4, 6]);
 });
 
-test("a commit may erase all that a step reads: a span is not cut, and a longer one would go in one commit", () => {
+test("a commit may erase all that one step reads, since a span is never split", () => {
   expect(ERASE_ROWS_MAX).toBeGreaterThanOrEqual(SCAN_LIMITS.keys);
 });
 
-describe("many own rows that the provider has not go in several commits", () => {
+describe("many local rows that the provider lacks are deleted in several commits", () => {
   const ROWS = 3 * ERASE_ROWS_MAX;
   const places: Record<string, (n: number) => string> = {
     "between two of its keys": (n) => `kv/007/${n}`,
@@ -387,7 +387,7 @@ describe("many own rows that the provider has not go in several commits", () => 
     });
 });
 
-describe("a provider keeps no more of its tree than it may", () => {
+describe("a provider caches a bounded part of its tree", () => {
   const nodeCount = ({ children }: DigestNode): number =>
     children.reduce((sum, child) => sum + nodeCount(child), 1);
   /** Of 30,000 rows, every hundredth is another one here. */
@@ -430,7 +430,7 @@ describe("a provider keeps no more of its tree than it may", () => {
     return seen;
   }
 
-  test("and tells the same", () => {
+  test("and gives the same answers", () => {
     const [whole, runless, top] = [copied(undefined), copied(4_096), copied(1_024)];
     expect(whole.takenCount).toBeGreaterThanOrEqual(300);
     for (const { runCount, takenCount } of [runless, top])

@@ -49,7 +49,7 @@ test("a version stored between the grant and the flag counts: it is not cleared 
   ]).toEqual([cluster.last, undefined]);
 });
 
-test("a store that was cleared is copied to without asking once more: it has nothing left, and no map that says who votes now", () => {
+test("a cleared store is copied to without asking again, since it has no data and no member map", () => {
   const cluster = new SyncCluster({ keys: 30 });
   cluster.begin({ laggard: null });
   cluster.tell(C, { kind: "sync.force" });
@@ -66,7 +66,7 @@ test("a store that was cleared is copied to without asking once more: it has not
   ]);
 });
 
-test("a majority that had it all and goes before the clear is not waited for: the store goes back into service", () => {
+test("if the majority goes away before the clear, the store returns to service", () => {
   const cluster = new SyncCluster({ keys: 30, flushMs: [20, 20] });
   cluster.begin({ laggard: null });
   cluster.restarts = false;

@@ -60,13 +60,13 @@ describe("a provider refuses", () => {
   );
 });
 
-test("a provider whose disk is full has enough to do", () => {
+test("a provider whose disk is full refuses", () => {
   const asking = new Asking();
   asking.cluster.beliefs.set(B, { isFull: true });
   expect(asking.request({})).toMatchObject({ kind: "sync.aborted", reason: "busy" });
 });
 
-test("a copy goes on only with what belongs to the same history, and is all here", () => {
+test("a copy resumes only if its rows are complete and of the same history", () => {
   const { model } = new Asking().cluster;
   const point = {
     oldest: 18,
@@ -84,7 +84,7 @@ test("a copy goes on only with what belongs to the same history, and is all here
   expect(resumes({ version: 21 })).toMatchObject({ kind: "sync.grant", resumes: false });
 });
 
-test("of two limits the smaller one holds, and none is nothing", () => {
+test("the smaller of two limits applies, and an absent one is ignored", () => {
   const own = { chunkBytes: MIB, chunkKeys: 6, windowChunks: 3, windowBytes: 8 * MIB };
   expect(
     new Asking().request({
@@ -97,7 +97,7 @@ test("of two limits the smaller one holds, and none is nothing", () => {
   });
 });
 
-test("a transfer is its requester's: nobody else asks in it, or ends it", () => {
+test("only its requester can use or end a transfer", () => {
   const asking = new Asking();
   asking.request({});
   const { id: transfer } = asking.transfer!;
@@ -111,7 +111,7 @@ test("a transfer is its requester's: nobody else asks in it, or ends it", () => 
 test.each([
   [500, 3],
   [1, 1],
-])("of a window of %i bytes so many chunks of 200 are on their way: %i", (windowBytes, chunks) => {
+])("a window of %i bytes allows this many chunks of 200 in flight: %i", (windowBytes, chunks) => {
   const cluster = new SyncCluster({
     keys: 90,
     limits: { chunkBytes: 200, chunkKeys: 6, windowChunks: 9, windowBytes },
@@ -128,7 +128,7 @@ test.each([
   expect(most).toBe(chunks);
 });
 
-test("a laggard that recovers for ever does not keep trimming back for ever", () => {
+test("a laggard that never finishes does not hold back trimming for ever", () => {
   const cluster = new SyncCluster({ keys: 30 });
   cluster.begin();
   cluster.start("c");
@@ -144,7 +144,7 @@ test.each([
   [null, true],
   [6, false],
 ])(
-  "behind a recovery that passed over 5 to 9, a disk at 4 that accepted %p is copied to: %p",
+  "after a recovery that skipped 5 to 9, a disk at 4 that accepted %p is copied to: %p",
   (version, isCopied) => {
     const cluster = new SyncCluster({ keys: 30 });
     cluster.begin();

@@ -41,7 +41,7 @@ const actionArb = fc.record({
   ms: fc.nat(40_000),
 });
 
-test("what is held is what live promises need, and a lapsed one holds nothing", () => {
+test("exactly the versions that live holds need are held", () => {
   fc.assert(
     fc.property(fc.array(actionArb, { maxLength: 120, size: "max" }), (actions) => {
       const config = {

@@ -28,7 +28,7 @@ const told = (found: FoundNode | null): string =>
     ? "none"
     : `${found.after?.toHex()} ${found.node.rowCount} ${[found.node, ...found.node.children].map(({ digest }) => digest.toHex())}`;
 
-test("what is kept tells what the whole tree does", () => {
+test("the cached part gives the same answers as the whole tree", () => {
   fc.assert(
     fc.property(
       fc.integer({ min: 1, max: rows.length }),

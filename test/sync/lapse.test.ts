@@ -45,7 +45,7 @@ test("a hold granted after a lapse and a trim is compared with its own first ver
   expect(cluster.markCount("sync.provider-aborts")).toBe(0);
 });
 
-test("no snapshot is taken under a hold that lapsed: what it says of the first version is over", () => {
+test("no snapshot is taken under a lapsed hold, whose first version may be gone", () => {
   const cluster = lapsed();
   ends(cluster);
   expect(cluster.markCount("sync.provider-aborts")).toBe(1);

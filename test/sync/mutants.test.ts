@@ -10,7 +10,7 @@ const switched = await importSwitched<{ stories: typeof stories }>(
   Object.keys(stories),
 );
 
-describe("planted mistakes", () => {
+describe("planted bugs", () => {
   for (const [name, { sees, run }] of Object.entries(stories)) {
     test(`${name} breaks ${sees}`, () => {
       using _ = switchOn(name);
@@ -21,14 +21,14 @@ describe("planted mistakes", () => {
           : (violations[0]?.invariant.split(" ", 1)[0] ?? ""),
       ).toStartWith(sees);
     });
-    test(`without ${name} the same story holds`, () => {
+    test(`without ${name} the same scenario passes`, () => {
       const cluster = run();
       expect(cluster.world.violations).toEqual([]);
       if (name !== "sync.hold-never-ends") expect(cluster.isJoined(nodeId("c"))).toBe(true);
     });
   }
 
-  test("the stories met what they are about", () => {
+  test("the scenarios reach the cases that they test", () => {
     expect(marks(resumed(), "sync.resumed")).toBeGreaterThan(0);
     const wrong = stories["sync.flag-off-unverified"]?.run() as Scene;
     expect(marks(wrong, "sync.mismatch")).toBeGreaterThan(0);

@@ -33,7 +33,7 @@ const storeArb = fc
     ),
   );
 
-test("chunks follow each other without a hole, and their rows are the store's, versions and all", () => {
+test("chunks are contiguous, and hold the store's rows with their versions", () => {
   fc.assert(
     fc.property(
       storeArb,
@@ -66,7 +66,7 @@ test("chunks follow each other without a hole, and their rows are the store's, v
   );
 });
 
-test("what is no chunk of its cover is refused", () => {
+test("a chunk that does not match its key range is refused", () => {
   const rows = (...keys: string[]): Uint8Array =>
     copied(...keys.map((key) => [key, "1", 1] as const))[0] as Uint8Array;
   const [b, d] = [new TextEncoder().encode("b"), new TextEncoder().encode("d")];
@@ -83,7 +83,7 @@ test("what is no chunk of its cover is refused", () => {
     expect(() => countRows(whole.with(at, (whole[at] as number) ^ 1), b, d)).toThrow(EngineError);
 });
 
-test("a walk that finds fewer rows than the store counts met a damaged page", () => {
+test("a walk that finds fewer rows than the store counts reports a damaged page", () => {
   const view = treeSnapshot(applyBatch(emptyTree, [put("a", "1"), put("b", "1")], 1), "memory");
   const turnOn = (rowCount: number): Turn =>
     ({

@@ -39,7 +39,7 @@ describe("progress", () => {
     expect(late.etaMs).toBeNull();
   });
 
-  test("what was here before counts, and an estimate never says that all is done", () => {
+  test("rows from an earlier attempt count, and an estimate never reaches 100 %", () => {
     const progress = newProgress(all, { keyCount: 600, liveBytes: 60_000 }, 0);
     expect(progressStatus(progress, 0).percent).toBe(60);
     count(progress, 900, 1, 500);
@@ -49,7 +49,7 @@ describe("progress", () => {
     expect(progressStatus(newProgress({ keys: 0, bytes: 0 }, nothing, 0), 1).percent).toBe(0);
   });
 
-  test("own commits that take most of the time are what limits", () => {
+  test("local commits are named as the bottleneck if they take most of the time", () => {
     const progress = newProgress(all, nothing, 0);
     beginWrite(progress, 100);
     expect(progressStatus(progress, 150).limitedBy).toBe("peer");
@@ -58,7 +58,7 @@ describe("progress", () => {
     expect(progressStatus(progress, 250).limitedBy).toBe("peer");
   });
 
-  test("a laggard knows how much is to come from its first chunk on, and in the end all came", () => {
+  test("a laggard knows the total from its first chunk on, and ends at that total", () => {
     const cluster = new SyncCluster({
       writeMs: null,
       limits: { chunkBytes: 1 << 20, chunkKeys: 6, windowChunks: 1, windowBytes: 1 << 20 },

@@ -103,7 +103,7 @@ describe("a bit flips at the provider", () => {
     );
   });
 
-  test("in such a value before the tree is made: its stamp is not believed", () => {
+  test("in such a value before the tree is built: its stored checksum is not trusted", () => {
     const copy = copyOf(EQUAL);
     copy.cluster.runUntil(() => copy.cluster.state(B).transfers.size > 0, 10_000);
     expectEnd(flip(copy, PLACES.value), EQUAL);

@@ -34,7 +34,7 @@ function second(
 }
 
 describe("rate", () => {
-  test("half when commits suffer, a tenth more a second when they are well, no limit at first", () => {
+  test("starts unlimited, halves when commits slow down, and otherwise grows by a tenth each second", () => {
     const rate = newRate();
     second(rate, 0, 1_000, false);
     expect(second(rate, 1_000, 1_200)).toBe(500 * MIB); // no limit
@@ -59,7 +59,7 @@ describe("rate", () => {
     expect(rate.bytesPerS).toBeNull();
   });
 
-  test("never below twice what the cluster writes, so that a copy is not outrun; below that, the fixed floor again", () => {
+  test("never below twice the cluster's write rate, or the fixed floor if that is higher", () => {
     const rate = newRate();
     second(rate, 0, 1_000, false);
     for (let n = 1; n < 20; n++) second(rate, n * 1_000, 1_000_000, true, 60 * MIB);
@@ -70,7 +70,7 @@ describe("rate", () => {
     expect(rate.bytesPerS).toBe(RATE_FLOOR);
   });
 
-  test("whatever the commits do, what is sent keeps to the rate, and a wait is one that ends", () => {
+  test("sending keeps to the rate whatever the commits do, and every wait ends", () => {
     fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.option(fc.integer({ min: 1, max: 100_000 })), fc.boolean()), {

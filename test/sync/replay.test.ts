@@ -50,7 +50,7 @@ function joins(cluster: SyncCluster): void {
   ]).toEqual([[], 0, 0]);
 }
 
-test("a root that is newer than the copy: it replays up to there, and no further", () => {
+test("if the root is newer than the copy, versions are replayed exactly up to it", () => {
   const cluster = copyOfTwo();
   const { courier } = cluster.world;
   const asked = held(cluster, "sync.verify-req");
@@ -68,7 +68,7 @@ test("a root that is newer than the copy: it replays up to there, and no further
   expect(cluster.markCount("sync.late-recent")).toBe(0);
 });
 
-test("versions that come again are passed over: they follow what was here before, not what is", () => {
+test("repeated versions are skipped, since they follow an earlier state", () => {
   const cluster = copyOfTwo();
   const { courier } = cluster.world;
   const [first, again] = held(cluster, "sync.recent", 2);
@@ -81,7 +81,7 @@ test("versions that come again are passed over: they follow what was here before
   expect(cluster.markCount("sync.late-recent")).toBe(1);
 });
 
-test("while versions are written the next are on their way, asked for once, and none that come again take their place", () => {
+test("the next versions are requested once while earlier ones are written, and duplicates do not replace them", () => {
   const cluster = copyOfTwo();
   const { courier } = cluster.world;
   for (let n = 0; n < 4; n++) putLarge(cluster);
@@ -98,7 +98,7 @@ test("while versions are written the next are on their way, asked for once, and 
   expect(cluster.markCount("sync.late-recent")).toBe(1);
 });
 
-test("a provider that has what follows no more: another transfer", () => {
+test("a provider that has trimmed the next versions causes a new transfer", () => {
   const cluster = copyOfTwo();
   const [frame] = held(cluster, "sync.recent");
   const body = answers.decode(frame!.bytes) as AnswerOf<"sync.recent">;
@@ -118,7 +118,7 @@ test("a root that comes again changes nothing, nor one that is older than the co
   expect(cluster.markCount("sync.late-verify")).toBe(2);
 });
 
-test("who is given up while the flag falls is not asked for more", () => {
+test("a provider that is given up while the flag is cleared gets no more requests", () => {
   const cluster = copyOfTwo();
   expect(cluster.runUntil(() => cluster.markCount("sync.verified") > 0, 60_000)).toBe(true);
   cluster.world.pauseDisk(C);
@@ -129,7 +129,7 @@ test("who is given up while the flag falls is not asked for more", () => {
   expect([cluster.world.violations, cluster.markCount("sync.abandoned")]).toEqual([[], 1]);
 });
 
-test("of two roots that overtake each other the copy is compared with the one that it has reached", () => {
+test("of two reordered roots, the copy is compared with the one that it has reached", () => {
   const cluster = copyOfTwo();
   const { courier } = cluster.world;
   const roots = held(cluster, "sync.verify-req", 2).map((frame) => {
@@ -146,7 +146,7 @@ test("of two roots that overtake each other the copy is compared with the one th
   joins(cluster);
 });
 
-test("versions that nobody waits for any more change nothing while the own root is read", () => {
+test("late versions change nothing while the local root is computed", () => {
   const cluster = copyOfTwo();
   const { courier } = cluster.world;
   expect(cluster.runUntil(() => cluster.state(C).requester.phase === "verifying", 60_000)).toBe(
@@ -160,7 +160,7 @@ test("versions that nobody waits for any more change nothing while the own root 
   expect(cluster.markCount("sync.late-recent")).toBe(1);
 });
 
-test("the trims behind a long hold are replayed in several commits", () => {
+test("the trims after a long hold are replayed in several commits", () => {
   const cluster = copyOfTwo();
   const asked = held(cluster, "sync.recent-req");
   const rowOf = (n: number): Uint8Array => replicatedKeys.history("kv", n);

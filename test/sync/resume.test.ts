@@ -35,7 +35,7 @@ test("nothing is trimmed between the hold of a resumed copy and its snapshot", (
   expect(cluster.runUntil(cluster.isWhole, 120_000) && cluster.trim()).toBe(true);
 });
 
-test("where a copy stands with an older snapshot says nothing of the newer one", () => {
+test("a position in an older snapshot does not apply to a newer one", () => {
   const cluster = new SyncCluster({ keys: 30, flushMs: [5, 5] });
   cluster.begin();
   const { courier, network, trace } = cluster.world;
@@ -60,7 +60,7 @@ test("where a copy stands with an older snapshot says nothing of the newer one",
   ]).toEqual([[], true, true]);
 });
 
-test("an acknowledgement of older chunks does not keep a newer start from being said again", () => {
+test("an acknowledgement of older chunks does not stop a newer start from being resent", () => {
   const cluster = new SyncCluster({ keys: 30, flushMs: [5, 5] });
   cluster.begin();
   const { courier, network, trace } = cluster.world;
@@ -87,7 +87,7 @@ test("an acknowledgement of older chunks does not keep a newer start from being 
   expect([cluster.world.violations, trace.marks.has("sync.start-again")]).toEqual([[], true]);
 });
 
-test("what a copy that was given up needs is held until it goes on", () => {
+test("versions that an abandoned copy needs are held until it resumes", () => {
   const cluster = new SyncCluster({ keys: 60, flushMs: [5, 5] });
   cluster.begin();
   cluster.runFor(SYNC_TIMING.holdWaitMs + 1_000);
@@ -108,7 +108,7 @@ test("what a copy that was given up needs is held until it goes on", () => {
   ]).toEqual([[], 1, 0]);
 });
 
-test("a copy that was replayed further than anybody is starts over from whoever is there, once that one had time to catch up", () => {
+test("a copy that is ahead of every provider starts over, after they had time to catch up", () => {
   const cluster = new SyncCluster({ keys: 30, flushMs: [5, 5], nodes: 3 });
   cluster.begin();
   cluster.restarts = false;
@@ -131,7 +131,7 @@ test("a copy that was replayed further than anybody is starts over from whoever 
   ]).toEqual([[], true, 0]);
 });
 
-test("a newer start that comes when every row is here ends nothing", () => {
+test("a newer start after the last row does not end the copy", () => {
   const cluster = new SyncCluster({ keys: 60, flushMs: [5, 5] });
   cluster.begin();
   const { trace } = cluster.world;
@@ -154,7 +154,7 @@ test("a newer start that comes when every row is here ends nothing", () => {
   ]).toEqual([[], true, false]);
 });
 
-test("behind a chunk that was lost a newer snapshot goes on, and no chunk of the older one is packed from it", () => {
+test("after a lost chunk a newer snapshot takes over, and no chunk of the older one is packed from it", () => {
   const cluster = new SyncCluster({
     keys: 60,
     flushMs: [5, 5],
@@ -181,7 +181,7 @@ test("behind a chunk that was lost a newer snapshot goes on, and no chunk of the
   ]).toEqual([[], true, false]);
 });
 
-test("a start that is overtaken by a newer snapshot's does not take the copy back", () => {
+test("a start that a newer one overtook does not rewind the copy", () => {
   const cluster = new SyncCluster({ keys: 30, flushMs: [5, 5] });
   cluster.begin();
   const { courier, network } = cluster.world;

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { runTrimLong } from "./trim-long.ts";
 
 for (const nodes of [3, 5] as const)
-  test(`${nodes} nodes go on, trim, and copy to whoever was away too long`, () => {
+  test(`${nodes} nodes go on, trim, and copy their store to any node that was down too long`, () => {
     const { versions, first, copies, turns } = runTrimLong(nodes, 400_000, 1);
     expect(first).toBeGreaterThan(versions - 1_300);
     expect(copies).toBeGreaterThan(0);

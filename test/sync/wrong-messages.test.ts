@@ -81,7 +81,7 @@ test("a chunk that is too far ahead is not kept, and comes again", () => {
   ]).toEqual([1, 1, undefined]);
 });
 
-test("who acknowledges what was never sent copies something else: the provider ends it", () => {
+test("the provider ends a transfer whose requester acknowledges chunks that were never sent", () => {
   const unsent = (body: AnswerOf<"sync.chunk-ack">): typeof body | null =>
     body.number === 2 ? { ...body, number: 99 } : null;
   expect(copyWith("full", "sync.chunk-ack", answers, unsent).get("sync.provider-aborts")).toBe(1);
@@ -164,7 +164,7 @@ describe("rows that differ are refused", () => {
   });
 });
 
-describe("what does not ascend is refused before anything here is erased for it", () => {
+describe("keys that do not ascend are refused before anything is erased", () => {
   const id = new Uint8Array(8);
   const walk = newWalk({ version: 1, salt: id, view: 0, seed: 0 });
 

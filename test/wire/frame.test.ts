@@ -48,7 +48,7 @@ describe("vectors", () => {
     });
 });
 
-test("any frames, cut anywhere, handed over early or late, come out as they went in", () => {
+test("frames round-trip, however the stream is split or timed", () => {
   const frames = fc.array(fc.uint8Array({ maxLength: 3_000, size: "max" }), { maxLength: 12 });
   const cuts = fc.array(
     fc.record({ length: fc.integer({ min: 1, max: 4_000 }), read: fc.boolean() }),
@@ -72,7 +72,7 @@ test("any frames, cut anywhere, handed over early or late, come out as they went
   );
 });
 
-test("an announced length allocates no more than four times what has come", () => {
+test("an announced length allocates at most four times the bytes received", () => {
   const before = process.memoryUsage().arrayBuffers;
   const decoders = Array.from({ length: 200 }, () => {
     const decoder = new FrameDecoder();

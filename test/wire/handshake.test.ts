@@ -127,7 +127,7 @@ test("a state is plain data: a copy goes on like the original", () => {
 });
 
 describe("refused", () => {
-  test("another cluster, before either side has told anything", () => {
+  test("another cluster, before either side has revealed anything", () => {
     const other = handshakeKeys(new Uint8Array(32).fill(1), new Uint8Array(32).fill(8));
     const hello = startClient(other, server.identity.publicKey, clientEphemeral).send;
     expect(
@@ -254,7 +254,7 @@ describe("refused", () => {
     ])
       expect(codeOfRun({ expects: key })).toBe("HANDSHAKE_FAILED");
   });
-  test("a message of another length is the caller's mistake", () => {
+  test("a message of the wrong length breaks an invariant", () => {
     const state = startServer(server, serverEphemeral);
     expect(() => takeHandshake(state, new Uint8Array(63), everybody)).toThrow(BrokenInvariant);
     expect(() => handshakeKeys(new Uint8Array(31), cluster)).toThrow(BrokenInvariant);
@@ -318,7 +318,7 @@ describe("what a listener learns", () => {
   });
 });
 
-test("each phase takes one length, and the last none", () => {
+test("each phase expects one length, and the last expects none", () => {
   const { states } = run();
   expect(
     [states.one, states.two, states.three, states.four, states.end].map(({ next }) => [

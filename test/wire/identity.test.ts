@@ -130,7 +130,7 @@ describe("seed file", () => {
       expect(codeOf(() => readSeedFile(path))).toBe("IDENTITY_MODE");
       expect(() => readSeedFile(path)).toThrow(`has mode 0${mode.toString(8)}, expected 0600`);
     });
-  test("a mode that is narrower than 0600 is read", () => {
+  test("a mode stricter than 0600 is accepted", () => {
     const path = fresh();
     const seed = createSeedFile(path);
     chmodSync(path, 0o400);

@@ -29,8 +29,8 @@ import {
 afterEach(cleanUp);
 const codes = (list: readonly EngineError[]) => list.map(({ code }) => code);
 
-describe("not let in", () => {
-  test("a key that is not in the allow list: PEER_UNKNOWN here, and not a word to the stranger", async () => {
+describe("refused peers", () => {
+  test("a key that is not in the allow list is PEER_UNKNOWN here, and the peer is told nothing", async () => {
     const server = await listen();
     const client = dial(server.port, { identity: identityOf("a", 77) });
     client.send(1, ask(1));
@@ -70,7 +70,7 @@ describe("not let in", () => {
     expect(codes(server.refused)).toEqual(["HANDSHAKE_FAILED"]);
     expect(server.requests).toEqual([]);
   });
-  test("an old key: taken out of the list, it ends its open link at the next request, and opens no other", async () => {
+  test("a key that is removed from the list loses its link at the next request, and cannot open another", async () => {
     const allow = new Map([[hexOf(a), a.node]]);
     const server = await listen({ allow: () => allow });
     const client = dial(server.port);
@@ -223,7 +223,7 @@ describe("an attacker on the path", () => {
   });
 });
 
-describe("a member that keeps to no rule", () => {
+describe("a member that breaks the protocol", () => {
   const payloads: Record<string, Uint8Array> = {
     "a request of an unknown kind": new Uint8Array([0, 0, 0, 0, 0, 0, 0, 1, 99]),
     "an answer where a request is due": new Uint8Array([0, 0, 0, 0, 0, 0, 0, 1, 105]),
@@ -245,7 +245,7 @@ describe("a member that keeps to no rule", () => {
       expect(codes(server.refused)).toEqual(["FRAME_CORRUPT"]);
       expect(server.requests).toEqual([]);
     });
-  test("a good request before a bad one is still carried out, one behind it is not", async () => {
+  test("a good request before a bad one is still carried out, and one after it is not", async () => {
     const server = await listen();
     const peer = await member(server.port);
     const good = (id: number) =>
@@ -256,7 +256,7 @@ describe("a member that keeps to no rule", () => {
   });
 });
 
-describe("those who never finish their handshake", () => {
+describe("peers that never finish their handshake", () => {
   test("a flood of 200 that never speak: bounded, and a good client gets in", async () => {
     const server = await listen({ limits: { halfOpenCountMax: 32 } });
     const silent = await Promise.all(Array.from({ length: 200 }, () => rawSocket(server.port)));

@@ -118,7 +118,7 @@ describe("requests and answers", () => {
     expect(await new Response(child.stderr).text()).toContain("a mistake of ours");
     expect(await child.exited).toBe(1);
   });
-  test("a request sent twice under one id is answered twice on the wire, and told once", async () => {
+  test("a request sent twice under one id is answered twice on the wire, and delivered once", async () => {
     const { waiting, onRequest, release } = gate();
     const server = await listen({ onRequest });
     const client = dial(server.port);
@@ -149,7 +149,7 @@ test("both sides change keys under way, and the link goes on", async () => {
 }, 20_000);
 
 describe("bounds", () => {
-  test("a connection has at most so many requests in work; the rest waits, and then is served", async () => {
+  test("a connection has a bounded number of requests in progress, and the rest are served later", async () => {
     const { waiting, onRequest, release } = gate();
     const server = await listen({ onRequest, limits: { inFlightCountMax: 4 } });
     const client = dial(server.port);
@@ -165,7 +165,7 @@ describe("bounds", () => {
     }
     expect(client.answers.map(([id]) => id)).toEqual(Array.from({ length: 50 }, (_, i) => i));
   });
-  test("a connection holds at most so many bytes of requests: the socket is not read, and the sender sees its queue grow", async () => {
+  test("a connection holds a bounded number of request bytes, and backpressure reaches the sender", async () => {
     const { waiting, onRequest, release } = gate();
     const server = await listen({ onRequest, limits: { heldBytesMax: 2_000_000 } });
     const client = dial(server.port);
@@ -256,7 +256,7 @@ describe("bounds", () => {
 });
 
 describe("ends", () => {
-  test("nobody listens: lost once, and what was sent is gone", async () => {
+  test("with no listener the loss is reported once, and queued requests are dropped", async () => {
     const server = await listen();
     await server.close();
     const client = dial(server.port);
@@ -272,7 +272,7 @@ describe("ends", () => {
     const server = await listen();
     await expect(listen({ port: server.port })).rejects.toMatchObject({ code: "CANNOT_LISTEN" });
   });
-  test("a link that is closed calls nobody, and its peer forgets it without a complaint", async () => {
+  test("a closed link calls no callback, and its peer reports no error", async () => {
     const server = await listen();
     const client = dial(server.port);
     await works(client);
@@ -305,7 +305,7 @@ describe("ends", () => {
     expect(client.lost[0]?.message).toBe(`b at ${HOST}:${server.port}: closed the link`);
     expect(client.answers).toEqual([]);
   });
-  test("a connection that is cut is told from one that was closed", async () => {
+  test("a cut connection is distinguished from a closed one", async () => {
     const server = await listen();
     const middle = await wire(server.port, (_, frame) => [frame]);
     const client = dial(middle.port);
@@ -321,7 +321,7 @@ describe("ends", () => {
     }
     expect(server.stats().openCount).toBe(0);
   });
-  test("a peer that vanishes, its machine still holding the connection: lost with the first request that is late", async () => {
+  test("a peer that vanishes without closing is lost when the first request times out", async () => {
     let isGone = false;
     const server = await listen();
     const middle = await wire(server.port, (_, frame) => (isGone ? [] : [frame]));
@@ -335,7 +335,7 @@ describe("ends", () => {
     expect(client.lost[0]).toMatchObject({ code: "TIMEOUT" });
     expect(client.lost[0]?.message).toContain("request 2 was not answered within 2000 ms");
   });
-  test("a question for which a whole store is read has no deadline, and its answer comes when it comes", async () => {
+  test("a request that reads a whole store has no deadline", async () => {
     const verify: Request = {
       kind: "sync.verify-req",
       cluster: new Uint8Array(8),

@@ -97,7 +97,7 @@ function inPieces<Message>(
   return whole;
 }
 
-test("long fields are pieces of their own and not copied, short ones are", () => {
+test("long fields are separate pieces and are not copied, while short ones are", () => {
   const log = new Uint8Array(8);
   for (const [length, count] of [
     [16_383, 1],
@@ -213,7 +213,7 @@ describe("damage", () => {
 
 describe("fields", () => {
   const written = (write: (to: Writer) => void) => () => write(new Writer());
-  test("a value out of its form is our own mistake", () => {
+  test("encoding an invalid value breaks an invariant", () => {
     for (const value of [-1, 256, 1.5, Number.NaN])
       expect(written((to) => u8.write(to, value))).toThrow(BrokenInvariant);
     for (const value of [-1, 2 ** 32, 0.5])

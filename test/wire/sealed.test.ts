@@ -37,7 +37,7 @@ test("vectors: the same bytes, over two changes of key", () => {
   expect(vector.frames.map(({ generation }) => generation)).toEqual([0, 0, 0, 1, 1, 2]);
 });
 
-test("whether a cipher was made ahead of its frame changes no byte of it, over changes of key too", () => {
+test("preparing a cipher in advance changes no byte, also across key changes", () => {
   fc.assert(
     fc.property(plains, fc.array(fc.boolean(), { minLength: 12 }), (list, ahead) => {
       const sealer = new Sealer(key, limits);
@@ -203,7 +203,7 @@ test("the caller's key is its own: a change of key does not wipe it", () => {
   expect(mine).toEqual(key);
 });
 
-test("the largest frame passes, one byte more is our own mistake", () => {
+test("the largest frame passes, and one more byte breaks an invariant", () => {
   const sealer = new Sealer(key);
   const plain = new Uint8Array(FRAME_BYTES_MAX - TAG_BYTES);
   expect(new Opener(key).open(bare(sealer.seal(plain))).length).toBe(plain.length);

@@ -32,7 +32,7 @@ test("a piece of a Buffer is a plain array of its bytes", () => {
   );
 });
 
-test("writers that are at work together, or later, leave each other's bytes alone", () => {
+test("concurrent and later writers do not overwrite each other's bytes", () => {
   fc.assert(
     fc.property(fc.array(bytes), (parts) => {
       const lent: Uint8Array[] = [];
