@@ -91,20 +91,20 @@ export class HandCluster extends Cluster {
   }
 
   /** Stops all, does something to the folders, starts all again. */
-  async whileDown(deed: () => Promise<void> | void): Promise<void> {
+  async whileDown(action: () => Promise<void> | void): Promise<void> {
     await this.stopUp();
-    await deed();
+    await action();
     await this.startUp();
   }
 
   /** Kills one daemon, does something to its folder, starts it again. `answers`: a node that its leader cannot reach runs, and is not ready. */
   async whileNodeIsDown(
     name: string,
-    deed: () => Promise<void> | void,
+    action: () => Promise<void> | void,
     until: "ready" | "answers" = "ready",
   ): Promise<void> {
     await this.kill(name);
-    await deed();
+    await action();
     this.launch(name);
     await eventually(
       () => healthOf(this.node(name)),

@@ -114,7 +114,7 @@ test("bytes after an unread body are never parsed as a request", async () => {
   expect(seen.text).toContain("connection: close\r\n");
   await send(head("PUT /hidden", "Content-Length: 0"));
   expect([asked, seen.calls]).toEqual([["/one"], ["shutdown"]]); // not cut off: it may still be sending, and would not read its answer
-  connection.look(performance.now() + 1_000);
+  connection.checkDeadlines(performance.now() + 1_000);
   expect(seen.calls).toEqual(["shutdown", "terminate"]);
 });
 
@@ -274,9 +274,9 @@ test("a stream continues after an empty piece, and each piece renews its deadlin
   while (performance.now() < beganMs + 20);
   next.resolve();
   await turns();
-  connection.look(beganMs + HTTP_LIMITS.answerMs + 10);
+  connection.checkDeadlines(beganMs + HTTP_LIMITS.answerMs + 10);
   expect([seen.calls, seen.text.endsWith("2\r\nde\r\n")]).toEqual([[], true]);
-  connection.look(performance.now() + HTTP_LIMITS.answerMs);
+  connection.checkDeadlines(performance.now() + HTTP_LIMITS.answerMs);
   expect(seen.calls).toEqual(["terminate"]);
 });
 
@@ -290,7 +290,7 @@ test("an answer's deadline restarts after the request body, and ends when the se
   await send(`${head("PUT /", "Content-Length: 4")}ab`);
   await send("cd");
   connection.stop();
-  connection.look(performance.now() + HTTP_LIMITS.bodyMs + 1);
+  connection.checkDeadlines(performance.now() + HTTP_LIMITS.bodyMs + 1);
   expect([seen.calls, signal?.aborted]).toEqual([[], false]);
 });
 

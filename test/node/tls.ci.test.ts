@@ -131,7 +131,7 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
   describe.each(["HTTP", "S3"] as const)("%s", (kind) => {
     async function serve(bodyBytes: number) {
       const descriptors = new ClientDescriptors(() => {}, 1_024);
-      const entrance = { places: descriptors.of("log"), certificate: () => certificate };
+      const entrance = { slots: descriptors.of("log"), certificate: () => certificate };
       const server = await servers[kind](new Uint8Array(bodyBytes), entrance);
       const at = { ...AT, port: server.port };
       return {

@@ -1,7 +1,12 @@
-/** A failing seed shrinks to the few deeds that matter, the same ones each time, and those alone break the same invariant. */
+/** A failing seed shrinks to the few actions that matter, the same ones each time, and those alone break the same invariant. */
 import { expect, test } from "bun:test";
 import { mergeArea } from "../../src/engine/sim/merge/area.ts";
-import { parseDeeds, printDeeds, runDeeds, shrinkSeed } from "../../src/engine/sim/seeds/shrink.ts";
+import {
+  parseActions,
+  printActions,
+  runActions,
+  shrinkSeed,
+} from "../../src/engine/sim/seeds/shrink.ts";
 import { areaNamed } from "../../src/engine/sim/story/area.ts";
 import { syncArea } from "../../src/engine/sim/sync/area.ts";
 import { Tape } from "../../src/engine/sim/world/tape.ts";
@@ -21,19 +26,19 @@ for (const [name, mutant] of [
     using bug = switchOn(mutant);
     const shrunk = await shrinkSeed(area, { seed, eventsMax: undefined }, quietly);
     if (shrunk === null) throw new Error("the seed sees its mistake");
-    expect(shrunk.deeds.length).toBeLessThan(shrunk.deedCount / 4);
-    expect(runDeeds(area, { seed, eventsMax: undefined }, shrunk.deeds).violation?.invariant).toBe(
-      shrunk.invariant,
-    );
+    expect(shrunk.actions.length).toBeLessThan(shrunk.actionCount / 4);
+    expect(
+      runActions(area, { seed, eventsMax: undefined }, shrunk.actions).violation?.invariant,
+    ).toBe(shrunk.invariant);
     bug[Symbol.dispose]();
-    expect(runDeeds(area, { seed, eventsMax: undefined }, shrunk.deeds).violation).toBeNull();
+    expect(runActions(area, { seed, eventsMax: undefined }, shrunk.actions).violation).toBeNull();
   }, 120_000);
 
 test("a tape that replays every action reproduces the recorded run", () => {
   for (const area of [mergeArea, syncArea]) {
     const tape = new Tape();
     const recorded = area.runSeed?.(3, { eventsMax: 1_500, tape });
-    const all = Array.from({ length: tape.deedCount }, (_, number) => number);
+    const all = Array.from({ length: tape.actionCount }, (_, number) => number);
     expect(area.runSeed?.(3, { eventsMax: 1_500, tape: tape.rewind(all) })).toEqual(recorded);
     expect(area.runSeed?.(3, { eventsMax: 1_500 })).toEqual(recorded);
     expect(area.runSeed?.(3, { eventsMax: 1_500, tape: tape.rewind([]) })?.traceHash).not.toBe(
@@ -47,9 +52,9 @@ test("a seed that breaks nothing does not shrink", async () => {
 });
 
 test("lists of actions round-trip through text", () => {
-  expect(printDeeds([0, 1, 2, 7, 9, 10])).toBe("0..2,7,9..10");
-  expect(parseDeeds("0..2,7,9..10")).toEqual([0, 1, 2, 7, 9, 10]);
-  expect(parseDeeds(printDeeds([]))).toEqual([]);
+  expect(printActions([0, 1, 2, 7, 9, 10])).toBe("0..2,7,9..10");
+  expect(parseActions("0..2,7,9..10")).toEqual([0, 1, 2, 7, 9, 10]);
+  expect(parseActions(printActions([]))).toEqual([]);
   for (const text of ["", "1,", "3..1", "x", "1..9999999", "-1"])
-    expect(codeOf(() => parseDeeds(text))).toBe("BAD_OPTION");
+    expect(codeOf(() => parseActions(text))).toBe("BAD_OPTION");
 });

@@ -274,11 +274,11 @@ class MemoryWatch implements Disposable {
   constructor(nodes: readonly BenchNode[]) {
     for (const { id, pid } of nodes)
       this.seen.set(id, { pid, firstBytes: residentBytes(pid), peakBytes: 0 });
-    this.timer = setInterval(() => this.look(), POLL_MS);
+    this.timer = setInterval(() => this.poll(), POLL_MS);
   }
 
   growthBytes(id: string): number {
-    this.look();
+    this.poll();
     const found = this.seen.get(id);
     return found === undefined ? 0 : Math.max(0, found.peakBytes - found.firstBytes);
   }
@@ -287,7 +287,7 @@ class MemoryWatch implements Disposable {
     clearInterval(this.timer);
   }
 
-  private look(): void {
+  private poll(): void {
     for (const each of this.seen.values())
       each.peakBytes = Math.max(each.peakBytes, residentBytes(each.pid));
   }

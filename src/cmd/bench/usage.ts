@@ -32,8 +32,8 @@ export class UsageWatch implements Disposable {
 
   constructor(root: number) {
     this.root = root;
-    this.look();
-    this.timer = setInterval(() => this.look(), SAMPLE_MS);
+    this.poll();
+    this.timer = setInterval(() => this.poll(), SAMPLE_MS);
   }
 
   [Symbol.dispose](): void {
@@ -42,7 +42,7 @@ export class UsageWatch implements Disposable {
 
   /** Sums by part, as of now. Memory is that of the part's largest process. */
   byPart(): ReadonlyMap<string, Usage> {
-    this.look();
+    this.poll();
     const parts = new Map<string, Usage>();
     for (const { part, cpuMicros, writtenBytes, peakBytes } of this.seen.values()) {
       const sum = parts.get(part) ?? { cpuMicros: 0, writtenBytes: 0, peakBytes: 0 };
@@ -57,7 +57,7 @@ export class UsageWatch implements Disposable {
 
   /** The process with the highest peak memory since the last call, and its part. */
   peakSinceLast(): { readonly part: string; readonly bytes: number } {
-    this.look();
+    this.poll();
     let peak = { part: "", bytes: 0 };
     for (const [pid, seen] of this.seen) {
       if (seen.lateBytes > peak.bytes) peak = { part: seen.part, bytes: seen.lateBytes };
@@ -71,7 +71,7 @@ export class UsageWatch implements Disposable {
     return peak;
   }
 
-  private look(): void {
+  private poll(): void {
     const children = childrenByParent();
     const pids = [this.root];
     for (const pid of pids) {

@@ -77,7 +77,7 @@ export class LiveBlock {
   }
 }
 
-export type Look = {
+export type Polled = {
   /** What a terminal shows. */
   readonly lines: readonly string[];
   /** Without a terminal, printed as a separate result whenever `state` changes. */
@@ -93,13 +93,13 @@ export const LOOK_MS = 1_000;
 export async function watchAnswer(
   { answer, json, signal }: Pick<Context, "answer" | "json" | "signal">,
   everyMs: number,
-  look: (columns: number) => Promise<Look>,
+  poll: (columns: number) => Promise<Polled>,
 ): Promise<void> {
   const block = new LiveBlock(process.stdout);
   const isDrawn = block.isTerminal && !json;
   try {
     for (let last = ""; !signal.aborted; await pause(everyMs, signal)) {
-      const found = await untilTold(look(block.columns), signal);
+      const found = await untilTold(poll(block.columns), signal);
       if (found === null) return;
       const { lines, row, text, state } = found;
       if (isDrawn) block.show(lines);

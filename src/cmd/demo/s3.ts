@@ -46,10 +46,10 @@ export async function showS3(show: Stage, number: number, writer: string): Promi
     if (!equalBytes(joinBytes(await Array.fromAsync(client.pieces(response))), body))
       throw new EngineError("DIFFERENCES", `${id} returned other bytes than were written`);
   };
-  const until = async <T>(what: string, look: () => Promise<T | undefined>): Promise<T> => {
+  const until = async <T>(what: string, poll: () => Promise<T | undefined>): Promise<T> => {
     for (const endMs = performance.now() + WAIT_MS; performance.now() < endMs; ) {
       signal.throwIfAborted();
-      const found = await look();
+      const found = await poll();
       if (found !== undefined) return found;
       await pause(AGAIN_MS, signal);
     }

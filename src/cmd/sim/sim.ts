@@ -123,7 +123,7 @@ export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
             shrink(ctx, { area: areaNamed(area, areas), seed, ...bounds }),
             ctx.signal,
           );
-        else await playDeeds(ctx, { area: areaNamed(area, areas), seed, ...bounds, deeds });
+        else await playActions(ctx, { area: areaNamed(area, areas), seed, ...bounds, deeds });
       } else if (stop !== undefined) {
         const [file] = files;
         if (rewrite || seeds !== undefined || files.length > 1)
@@ -227,34 +227,38 @@ async function seedToStop(ctx: Answering, { area, seed, bounds, what }: SeedToSt
 type SeedRun = SeedBounds & { readonly area: Area; readonly seed: number };
 
 async function shrink(ctx: Answering, { area, ...wanted }: SeedRun): Promise<void> {
-  const { printDeeds, shrinkSeed } = await import("../../engine/sim/seeds/shrink.ts");
+  const { printActions, shrinkSeed } = await import("../../engine/sim/seeds/shrink.ts");
   const { reproduceSeed } = await import("../../engine/sim/seeds/seeds.ts");
   const between = async (left: number, tries: number): Promise<void> => {
-    ctx.note(`${left} deeds, ${tries} tries`);
+    ctx.note(`${left} actions, ${tries} tries`);
     await turn();
     ctx.signal.throwIfAborted();
   };
   const shrunk = await shrinkSeed(area, wanted, between);
   if (shrunk === null)
     throw new EngineError("NOT_FOUND", `${area.name} seed ${wanted.seed} breaks no invariant`);
-  const { invariant, deedCount, deeds, at, tries } = shrunk;
-  const reproduce = `${reproduceSeed(area, wanted.seed, wanted)} --deeds ${printDeeds(deeds)}`;
-  const text = `seed ${wanted.seed}: ${invariant}\n  ${deeds.length} of ${deedCount} deeds are left after ${tries} tries; it breaks at event ${at.shrunk}, before at ${at.whole}\n  ${reproduce}`;
-  await ctx.answer({ event: "shrunk", area: area.name, ...shrunk, reproduce }, text);
+  const { actionCount: deedCount, actions: deeds, ...rest } = shrunk; // the released JSON keys
+  const { invariant, at, tries } = rest;
+  const reproduce = `${reproduceSeed(area, wanted.seed, wanted)} --deeds ${printActions(deeds)}`;
+  const text = `seed ${wanted.seed}: ${invariant}\n  ${deeds.length} of ${deedCount} actions are left after ${tries} tries; it breaks at event ${at.shrunk}, before at ${at.whole}\n  ${reproduce}`;
+  await ctx.answer(
+    { event: "shrunk", area: area.name, ...rest, deedCount, deeds, reproduce },
+    text,
+  );
   ctx.exitWith(8);
 }
 
-async function playDeeds(
+async function playActions(
   ctx: Answering,
   { area, deeds, ...wanted }: SeedRun & { readonly deeds: string },
 ): Promise<void> {
-  const { deedsToStop, parseDeeds } = await import("../../engine/sim/seeds/shrink.ts");
+  const { actionsToStop, parseActions } = await import("../../engine/sim/seeds/shrink.ts");
   const { seed } = wanted;
-  const stop = deedsToStop(area, wanted, parseDeeds(deeds));
+  const stop = actionsToStop(area, wanted, parseActions(deeds));
   if (stop === null) {
     await ctx.answer(
       { event: "deeds", area: area.name, seed, violation: null },
-      `${area.name} seed ${seed} with deeds ${deeds}: no violation`,
+      `${area.name} seed ${seed} with the actions ${deeds}: no violation`,
     );
     return;
   }

@@ -6,7 +6,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { assess } from "../../engine/node/overview/assess.ts";
 import { ASK_MS, gather, getFrom, isRefusal } from "../../engine/node/overview/gather.ts";
 import type { Overview, State } from "../../engine/node/overview/overview.ts";
-import { type Look, watchAnswer } from "../cli/live-block.ts";
+import { type Polled, watchAnswer } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { askNode, type ClientCluster, resolveCluster } from "../client/cluster.ts";
 import { statusLines } from "./screen.ts";
@@ -26,7 +26,7 @@ export const status = command({
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
     if (ctx.options.watch)
-      return watchAnswer(ctx, WATCH_EVERY_MS, () => look(cluster, ctx.timeoutMs));
+      return watchAnswer(ctx, WATCH_EVERY_MS, () => poll(cluster, ctx.timeoutMs));
     const overview = await overviewOf(cluster, ctx.timeoutMs);
     ctx.exitWith(EXIT[overview.state]);
     await ctx.answer(overview, statusLines(overview).join("\n"));
@@ -64,7 +64,7 @@ async function overviewOf({ nodes }: ClientCluster, timeoutMs: number): Promise<
 }
 
 /** A watch goes on while no node answers. */
-async function look(cluster: ClientCluster, timeoutMs: number): Promise<Look> {
+async function poll(cluster: ClientCluster, timeoutMs: number): Promise<Polled> {
   try {
     const overview = await overviewOf(cluster, timeoutMs);
     const lines = statusLines(overview);

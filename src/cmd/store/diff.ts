@@ -321,7 +321,7 @@ async function unequalNodes(
   seen: Seen,
   tell: Tell,
 ): Promise<readonly [NodeSet, NodeSet]> {
-  const look = setInterval(
+  const timer = setInterval(
     () => tell(() => `rows read: ${a.readCount()} of ${a.name}, ${b.readCount()} of ${b.name}`),
     LOOK_MS,
   );
@@ -330,7 +330,7 @@ async function unequalNodes(
     seen.rows = Math.max(a.readCount(), b.readCount());
     return nodes;
   } finally {
-    clearInterval(look);
+    clearInterval(timer);
   }
 }
 

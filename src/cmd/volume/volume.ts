@@ -170,17 +170,17 @@ const txns = command({
     {
       name: "follow",
       form: "flag",
-      means: "look five times a second, and print the transactions that are new or have changed",
+      means: "poll five times a second, and print the transactions that are new or have changed",
     },
   ],
   errors: ["NOT_FOUND", "VOLUME_SUSPENDED"],
   examples: ["cairn volume txns vol0", "cairn volume txns vol0 --follow --json"],
   async run(ctx) {
     const client = await clientOf(ctx);
-    const look = async (): Promise<TxnStatus[]> =>
+    const poll = async (): Promise<TxnStatus[]> =>
       (await client.get<{ txns: TxnStatus[] }>(volumePath(ctx.args.name, "txns"))).txns;
     if (!ctx.options.follow) {
-      const found = await look();
+      const found = await poll();
       const head = ["ID", "KIND", "OFFSET", "BYTES", "AGE", "CLIENT", "ANSWERED", "COPIES"];
       return ctx.answer(
         found,
@@ -189,7 +189,7 @@ const txns = command({
     }
     const stateOf = (txn: TxnStatus): string => JSON.stringify({ ...txn, ageMs: 0 });
     for (let seen = new Set<string>(); !ctx.signal.aborted; await pause(FOLLOW_MS, ctx.signal)) {
-      const found = (await untilTold(look(), ctx.signal)) ?? [];
+      const found = (await untilTold(poll(), ctx.signal)) ?? [];
       const news = found.filter((txn) => !seen.has(stateOf(txn)));
       seen = new Set(found.map(stateOf));
       if (news.length > 0) await ctx.answer(news, formatTable(news.map(txnRow)));

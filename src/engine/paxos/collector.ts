@@ -11,7 +11,7 @@ import type { AnswerOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, compareBallots, nextBallot, sameBallot } from "./ballot.ts";
 import { birthCounts, type ClusterMap, majorityOf, mapIn, memberOf } from "./cluster-map.ts";
 import { learn } from "./history.ts";
-import { compareHistory, fetchFrom, lookBehind } from "./learner.ts";
+import { checkIfBehind, compareHistory, fetchFrom } from "./learner.ts";
 import { renew } from "./lease.ts";
 import { lead } from "./proposer.ts";
 import { decodedEntry, follows, putVote } from "./records.ts";
@@ -73,7 +73,7 @@ export function onLast(turn: Turn, from: NodeId, body: AnswerOf<"paxos.last">) {
   const member = memberOf(state.map, from);
   if (collecting === null || !sameBallot(collecting.ballot, body.ballot) || member === null)
     return mark(turn, "paxos.late-last");
-  if (lookBehind(turn, from, body.first)) return fall(turn);
+  if (checkIfBehind(turn, from, body.first)) return fall(turn);
   if (!compareHistory(turn, from, body.last, body.hash)) return;
   const accepted = body.accepted.map(({ version, ballot, batch }) =>
     decodedEntry(version, ballot, batch),

@@ -15,11 +15,11 @@ import { takeUp } from "./lease.ts";
 import { putVote } from "./records.ts";
 import {
   abstains,
+  armElection,
   demote,
   ELECT_TIMER,
   fall,
   isStranger,
-  lookLater,
   probe,
   see,
 } from "./standing.ts";
@@ -82,7 +82,7 @@ export function onElectTimer(turn: Turn) {
     state.phase === "leading" ||
     state.phase === "collecting"
   )
-    return lookLater(turn);
+    return armElection(turn);
   stand(turn, nextOdd(state.epoch));
 }
 

@@ -127,14 +127,14 @@ export function onRecentRefused(
   const { state } = turn;
   if (state.fetching?.requestId !== requestId) return;
   state.fetching = null;
-  lookBehind(turn, from, body.first);
+  checkIfBehind(turn, from, body.first);
 }
 
 /**
  * Checks a peer's first version. If this node cannot catch up to it, a sync is needed and this
  * returns true.
  */
-export function lookBehind(turn: Turn, peer: NodeId, first: number): boolean {
+export function checkIfBehind(turn: Turn, peer: NodeId, first: number): boolean {
   const { state } = turn;
   if (state.last + 1 >= first) return false;
   if (state.mustSync === null)

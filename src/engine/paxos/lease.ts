@@ -12,7 +12,7 @@ import { ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
 import { unask } from "./clients.ts";
 import { birthCounts, majorityOf, memberOf } from "./cluster-map.ts";
-import { commitUpTo, compareHistory, fetchFrom, lookBehind } from "./learner.ts";
+import { checkIfBehind, commitUpTo, compareHistory, fetchFrom } from "./learner.ts";
 import { beginAgain, commitP99Us } from "./proposer.ts";
 import { putVote } from "./records.ts";
 import { firstOrRoom, hearRoom } from "./space.ts";
@@ -155,7 +155,7 @@ function follow(
     writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   }
   arm(turn, ELECT_TIMER, leaseMs, state.config.timing.electMs);
-  if (!lookBehind(turn, from, first)) {
+  if (!checkIfBehind(turn, from, first)) {
     state.mustSync = null;
     commitUpTo(turn, from, ballot, reached);
   }
@@ -214,6 +214,6 @@ export function onCommit(
 /** Fetches versions from a peer that is further ahead, unless this member leads. */
 export function takeUp(turn: Turn, peer: NodeId, first: number, last: number): void {
   const { state } = turn;
-  if (state.leading === null && !lookBehind(turn, peer, first) && last > state.last)
+  if (state.leading === null && !checkIfBehind(turn, peer, first) && last > state.last)
     fetchFrom(turn, peer);
 }

@@ -64,11 +64,11 @@ import { knownOf } from "./remembered.ts";
 import type { Service } from "./services.ts";
 import { serviceOf } from "./services.ts";
 import {
+  armElection,
   COLLECT_TIMER,
   demote,
   ELECT_TIMER,
   fall,
-  lookLater,
   probe,
   quietMs,
   RENEW_TIMER,
@@ -173,7 +173,7 @@ function onStart(turn: Turn) {
   // Sent before any other request, so that peers can discard replies from our previous process.
   announce(turn, true);
   probe(turn);
-  lookLater(turn);
+  armElection(turn);
 }
 
 /**
@@ -530,6 +530,6 @@ export function endSync(
   enter(turn, "looking");
   probe(turn);
   announce(turn, false);
-  lookLater(turn);
+  armElection(turn);
   return turn.out;
 }

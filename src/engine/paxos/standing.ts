@@ -115,7 +115,7 @@ export function fall(turn: Turn): void {
   }
   state.leader = null;
   enter(turn, "looking");
-  lookLater(turn);
+  armElection(turn);
 }
 
 /**
@@ -131,7 +131,7 @@ export function probe(turn: Turn): void {
  * Schedules the next election, which hearing from a leader cancels. It is never before the granted
  * lease expires.
  */
-export function lookLater(turn: Turn): void {
+export function armElection(turn: Turn): void {
   const { state, upMs } = turn;
   const { electMs } = state.config.timing;
   const leftMs = Math.max(0, state.quietUntilMs - upMs, (state.lease?.untilMs ?? 0) - upMs);

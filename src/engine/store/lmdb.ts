@@ -172,7 +172,7 @@ function openAlone<Name extends string>(
   }) as unknown as NativeRoot;
   if (isNew) for (const folder of [dir, dirname(dir)]) syncFolderNow(folder); // LMDB syncs the file, not its name
   try {
-    return new LmdbEnvironment(files, native, names, options).face();
+    return new LmdbEnvironment(files, native, names, options).asStore();
   } catch (error) {
     void native.close().catch(() => {}); // why it did not open is what matters
     throw pageFailure(dir, error);
@@ -239,7 +239,7 @@ class LmdbEnvironment<Name extends string> {
     this.space = new FileSpace(dataPath); // last, because nothing would close it if opening failed
   }
 
-  face(): Environment<Name> {
+  asStore(): Environment<Name> {
     const stores = Object.fromEntries(this.names.map((name) => [name, this.store(name)])) as Record<
       Name,
       Store

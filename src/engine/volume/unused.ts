@@ -30,7 +30,7 @@ export class UnusedVolumes {
   /** The volumes that a client or an operator has asked for since the last look. */
   private wanted = new Set<number>();
   private lookedMs: number;
-  private isLooking = false;
+  private isPolling = false;
 
   constructor(node: UnusedNode, tasks: Scope) {
     this.node = node;
@@ -46,7 +46,7 @@ export class UnusedVolumes {
   check(): void {
     const { host } = this.node;
     const isDue = host.upMs() - this.lookedMs >= LOOK_FACTOR * host.limits.leaseMs;
-    if (this.isLooking || (!isDue && this.wanted.size === 0)) return;
+    if (this.isPolling || (!isDue && this.wanted.size === 0)) return;
     const { wanted } = this;
     this.wanted = new Set();
     this.lookedMs = host.upMs();
@@ -60,13 +60,13 @@ export class UnusedVolumes {
       this.downMs.clear();
       return;
     }
-    this.isLooking = true;
-    this.tasks.run(this.look(ids, wanted), () => {
-      this.isLooking = false;
+    this.isPolling = true;
+    this.tasks.run(this.poll(ids, wanted), () => {
+      this.isPolling = false;
     });
   }
 
-  private *look(ids: readonly number[], wanted: ReadonlySet<number>): Task {
+  private *poll(ids: readonly number[], wanted: ReadonlySet<number>): Task {
     const { node } = this;
     const { host } = node;
     const presences = yield* node.releases.survey();

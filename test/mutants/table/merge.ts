@@ -43,7 +43,7 @@ export const mergeMutants: readonly Mutant[] = [
   {
     name: "merge.torn-line-accepted",
     area: "merge",
-    test: ["merge/files.test.ts", "what lies behind the last LF is torn"],
+    test: ["merge/files.test.ts", "bytes after the last LF are a torn tail"],
     edits: [
       [
         "merge/queue/file",

@@ -28,7 +28,7 @@ export type RepairedLog = {
   /** The current one: a promotion may change it during a run. */
   config(): MergeConfig;
   /** Looks at the current state. The snapshot ends with the call. */
-  read<T>(look: (snap: KeyedSnapshot) => T): T;
+  read<T>(work: (snap: KeyedSnapshot) => T): T;
   /** Ends when the batch is durable in the `log` database. Throws STORE_FULL. */
   write(batch: readonly Op[]): Task | Future<void>;
   isHurried(): boolean;

@@ -144,9 +144,9 @@ class Walk {
     return sources !== undefined && (isExclusive || width === TILE_WIDTH);
   }
 
-  private read(look: (reader: LogReader) => Uint8Array): Uint8Array | EngineError {
+  private read(work: (reader: LogReader) => Uint8Array): Uint8Array | EngineError {
     const { log } = this.run.config;
-    return this.run.read((snap) => attempt(() => look(new LogReader(snap, log))));
+    return this.run.read((snap) => attempt(() => work(new LogReader(snap, log))));
   }
 
   private *write(ops: readonly Op[]): Task {

@@ -32,9 +32,9 @@ export class DiskWatch {
   constructor(options: DiskWatchOptions) {
     this.options = options;
     options.disk.dropCopies();
-    this.look();
+    this.poll();
     this.timers = [
-      setInterval(() => this.look(), SPACE_EVERY_MS),
+      setInterval(() => this.poll(), SPACE_EVERY_MS),
       setInterval(() => options.disk.clearDeadReaders(), READERS_EVERY_MS),
     ];
   }
@@ -43,7 +43,7 @@ export class DiskWatch {
     for (const timer of this.timers) clearInterval(timer);
   }
 
-  private look(): void {
+  private poll(): void {
     const { dir, disk, events, onSpace } = this.options;
     this.isJournalReserved ||= reserveJournal(join(dir, JOURNAL_FILE));
     this.isCrowded = disk.isCrowded();

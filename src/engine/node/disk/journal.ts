@@ -133,7 +133,7 @@ export async function removeJournal(path: string): Promise<void> {
 export function openJournal(path: string, calls: JournalCalls = journalCalls): JournalStore {
   const found = recovered(path);
   keepLast(`${path}.${found.current}`, found, calls);
-  return new Journal(path, calls, found).face();
+  return new Journal(path, calls, found).asStore();
 }
 
 /**
@@ -143,7 +143,7 @@ export function openJournal(path: string, calls: JournalCalls = journalCalls): J
 export function readJournal(path: string): Pick<Store, "snapshot" | "stat"> {
   for (let left = READS_MAX; ; left--)
     try {
-      return new Journal(path, journalCalls, recovered(path)).face();
+      return new Journal(path, journalCalls, recovered(path)).asStore();
     } catch (error) {
       // Otherwise retry: a record may have been written during the read.
       if (left === 1) throw error;
@@ -199,7 +199,7 @@ class Journal {
   private readonly queue: Pending[] = [];
   private running: Promise<void> | null = null;
   private broken: EngineError | null = null;
-  private mustTurn = false;
+  private mustRotate = false;
   /** This process has added no rows after the last record without content. */
   private isSealed = true;
   private openCount = 0;
@@ -218,7 +218,7 @@ class Journal {
     this.end = end;
   }
 
-  face(): JournalStore {
+  asStore(): JournalStore {
     return {
       name: this.path,
       commit: (batch, wroteAt = 0, copied = []) =>
@@ -228,7 +228,7 @@ class Journal {
       close: () => this.close(),
       faultOnDisk: () => faultBefore(this.segments[this.current].path, this.end),
       rewrite: () => {
-        this.mustTurn = true;
+        this.mustRotate = true;
         return this.enqueue([]);
       },
       seal: async () => {
@@ -296,25 +296,25 @@ class Journal {
   private async write(group: readonly Pending[]): Promise<EngineError | null> {
     const parts = group.map(({ encoded }) => encoded);
     const sequence = this.sequence + 1;
-    const mayTurn = this.rows.unreadCount <= CARRIED_COUNT || this.end >= OVERDUE_BYTES;
-    const { mustTurn } = this;
-    const turns = mustTurn || (mayTurn && isLongEnough(this.end, this.rows.tree));
-    const into = turns ? (this.current === 0 ? 1 : 0) : this.current;
-    const at = turns ? 0 : this.end;
+    const mayRotate = this.rows.unreadCount <= CARRIED_COUNT || this.end >= OVERDUE_BYTES;
+    const { mustRotate } = this;
+    const rotates = mustRotate || (mayRotate && isLongEnough(this.end, this.rows.tree));
+    const into = rotates ? (this.current === 0 ? 1 : 0) : this.current;
+    const at = rotates ? 0 : this.end;
     const record = encodeRecord(
       sequence,
-      turns,
-      turns ? [...wholeParts(this.rows.tree()), ...parts] : parts,
+      rotates,
+      rotates ? [...wholeParts(this.rows.tree()), ...parts] : parts,
     );
     try {
       // A start takes a short file that was left for a truncated one.
-      if (mustTurn) await this.grow(this.segments[this.current], SEGMENT_BYTES);
+      if (mustRotate) await this.grow(this.segments[this.current], SEGMENT_BYTES);
       await this.store(this.segments[into], record, at);
-      if (turns) await this.leave(sequence);
+      if (rotates) await this.leave(sequence);
     } catch (error) {
       return this.failed(error);
     }
-    if (mustTurn) this.mustTurn = false;
+    if (mustRotate) this.mustRotate = false;
     this.current = into;
     this.sequence = sequence;
     this.end = at + record.length;

@@ -81,8 +81,8 @@ export class MappedPages {
 
   private count(count: number): void {
     this.readCount += count;
-    if (this.readCount >= READS_MAX) this.look();
-    else this.lookSoon();
+    if (this.readCount >= READS_MAX) this.poll();
+    else this.pollSoon();
   }
 
   /**
@@ -93,7 +93,7 @@ export class MappedPages {
     if (isScattered) this.scatteredCount++;
     this.keptBytes = KEPT_BYTES;
     if (isScattered) this.stopTimer();
-    this.lookSoon();
+    this.pollSoon();
     try {
       return await write();
     } finally {
@@ -113,18 +113,18 @@ export class MappedPages {
     this.timer = null;
   }
 
-  private lookSoon(): void {
+  private pollSoon(): void {
     this.timer ??= setTimeout(
       () => {
         this.timer = null;
-        this.look();
-        if (this.writingCount > 0) this.lookSoon();
+        this.poll();
+        if (this.writingCount > 0) this.pollSoon();
       },
       this.scatteredCount > 0 ? SCATTERED_LOOK_MS : LOOK_MS,
     ).unref();
   }
 
-  private look(): void {
+  private poll(): void {
     this.readCount = 0;
     const { keptBytes } = this;
     if (this.writingCount === 0) this.keptBytes = ASKED_KEPT_BYTES;

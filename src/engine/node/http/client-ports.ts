@@ -38,7 +38,7 @@ export class ClientPorts {
   }
 
   entrance(port: ClientPort): Entrance {
-    return { places: this.descriptors.of(port), certificate: () => this.certificate };
+    return { slots: this.descriptors.of(port), certificate: () => this.certificate };
   }
 
   listen(port: "admin" | "log", handle: HttpHandler): Promise<HttpServer> {

@@ -137,7 +137,7 @@ export class HttpConnection {
   }
 
   /** Closes the connection if its deadline has passed. */
-  look(nowMs: number): void {
+  checkDeadlines(nowMs: number): void {
     if (nowMs < this.deadlineMs) return;
     if (this.exchange?.isReading === true) this.exchange.tooSlow();
     // A reset would discard the part of the last response that the kernel has yet to deliver.

@@ -15,7 +15,7 @@ import {
   type HttpHandler,
   type HttpRequest,
 } from "../../gateway/http-types.ts";
-import { type Places, UNLIMITED } from "../os/descriptors.ts";
+import { type ConnectionSlots, UNLIMITED } from "../os/descriptors.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { type Certificate, startTls } from "./certificate.ts";
 import { type ConnectionHost, HttpConnection, headText } from "./connection.ts";
@@ -52,7 +52,7 @@ const SMALL_BYTES = 64 * 1_024;
 const DONE_SHARE = 4;
 
 /** Deadlines are checked this many times within the shortest timeout. */
-const LOOKS = 10;
+const CHECKS_PER_DEADLINE = 10;
 
 export type HttpServer = {
   readonly port: number;
@@ -62,12 +62,12 @@ export type HttpServer = {
 
 /** What a connection passes before it is served. */
 export type Entrance = {
-  readonly places: Places;
+  readonly slots: ConnectionSlots;
   /** Null on a port without TLS. */
   certificate(): Certificate | null;
 };
 
-export const OPEN_ENTRANCE: Entrance = { places: UNLIMITED, certificate: () => null };
+export const OPEN_ENTRANCE: Entrance = { slots: UNLIMITED, certificate: () => null };
 
 export async function listenHttp(
   at: Endpoint,
@@ -103,7 +103,7 @@ class HttpService implements HttpServer, ConnectionHost {
   private readonly listener: Bun.TCPSocketListener<Admitted>;
   private readonly connections = new Set<HttpConnection>();
   private readonly perClient = new Map<string, number>();
-  private readonly looking: NodeJS.Timeout;
+  private readonly deadlineTimer: NodeJS.Timeout;
   private bodyBytes = 0;
   private unreadBytes = 0;
   private openCount = 0;
@@ -137,7 +137,10 @@ class HttpService implements HttpServer, ConnectionHost {
     this.listener = this.listen(host, port);
     this.port = this.listener.port;
     const { headersMs, bodyMs, answerMs } = limits;
-    this.looking = setInterval(() => this.look(), Math.min(headersMs, bodyMs, answerMs) / LOOKS);
+    this.deadlineTimer = setInterval(
+      () => this.checkDeadlines(),
+      Math.min(headersMs, bodyMs, answerMs) / CHECKS_PER_DEADLINE,
+    );
   }
 
   async close(graceMs: number): Promise<void> {
@@ -152,7 +155,7 @@ class HttpService implements HttpServer, ConnectionHost {
       await idle;
       clearTimeout(timer);
     }
-    clearInterval(this.looking);
+    clearInterval(this.deadlineTimer);
     for (const connection of this.connections) connection.cut();
   }
 
@@ -270,8 +273,8 @@ class HttpService implements HttpServer, ConnectionHost {
   }
 
   private takePlace(): boolean {
-    const { places } = this.entrance;
-    return places.take() || (this.cutHalfClosed() && places.take());
+    const { slots } = this.entrance;
+    return slots.take() || (this.cutHalfClosed() && slots.take());
   }
 
   /**
@@ -289,7 +292,7 @@ class HttpService implements HttpServer, ConnectionHost {
 
   private forget({ data }: Client): void {
     if (data === null) return;
-    if (this.connections.delete(data.connection)) this.entrance.places.giveBack();
+    if (this.connections.delete(data.connection)) this.entrance.slots.giveBack();
     data.connection.over();
     this.uncount(data);
   }
@@ -309,8 +312,8 @@ class HttpService implements HttpServer, ConnectionHost {
     else this.perClient.set(of.client, left);
   }
 
-  private look(): void {
+  private checkDeadlines(): void {
     const nowMs = performance.now();
-    for (const connection of this.connections) connection.look(nowMs);
+    for (const connection of this.connections) connection.checkDeadlines(nowMs);
   }
 }

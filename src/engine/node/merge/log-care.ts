@@ -209,9 +209,9 @@ export class LogCare implements Scrubs {
     const host = new NodeHost({ config: node, folder: "log", request, mark() {}, halt });
     const run = new RepairRun(host, {
       config: () => node.merge,
-      read: (look) => {
+      read: (work) => {
         using snap = disk.keyedSnapshot();
-        return look(snap);
+        return work(snap);
       },
       write: (batch) => futureOf(disk.write({ db: "log", batch })),
       isHurried: () => this.isHurried,

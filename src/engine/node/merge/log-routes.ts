@@ -97,11 +97,11 @@ function read(port: LogPort, request: HttpRequest, path: string): HttpAnswer {
       "NOT_FOUND",
       `${port.node.self.name} is not a frontend; ask ${port.node.merge.frontends.join(", ")}`,
     );
-  const look = (): HttpAnswer => {
+  const answer = (): HttpAnswer => {
     using snap = port.disk.snapshot();
     return answerLogRead(request, path, snap, port.node.merge);
   };
-  return port.guard?.(look) ?? look();
+  return port.guard?.(answer) ?? answer();
 }
 
 type Wait = { readonly until: "kept" | "sequenced" | "signed"; readonly timeoutMs: number };

@@ -158,7 +158,7 @@ export class TermWatch implements Promoter {
     const { signal } = this.stop;
     while (!signal.aborted) {
       try {
-        if (isWhole() && !log.care.isClosed) await this.look();
+        if (isWhole() && !log.care.isClosed) await this.poll();
       } catch (error) {
         const { code, detail } = describeFailure(error);
         if (code === "STORE_SYNC_FAILED") return halt(new EngineError(code, detail));
@@ -170,7 +170,7 @@ export class TermWatch implements Promoter {
     }
   }
 
-  private async look(): Promise<void> {
+  private async poll(): Promise<void> {
     const { config, log } = this.options;
     const { merge } = config.node;
     const { term, signedSize, isEmpty } = this.read((snap) => {
@@ -237,8 +237,8 @@ export class TermWatch implements Promoter {
     );
   }
 
-  private read<T>(look: (snap: Snapshot) => T): T {
+  private read<T>(work: (snap: Snapshot) => T): T {
     using snap = this.options.disk.snapshot();
-    return look(snap);
+    return work(snap);
   }
 }

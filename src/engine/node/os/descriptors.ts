@@ -31,13 +31,13 @@ export const descriptorShare = (wanted: number): number =>
   Math.min(wanted, Math.ceil(descriptorLimit() / 8));
 
 /** What a server asks before it keeps a connection. */
-export type Places = {
+export type ConnectionSlots = {
   /** False if the connection must be refused. */
   take(): boolean;
   giveBack(): void;
 };
 
-export const UNLIMITED: Places = { take: () => true, giveBack() {} };
+export const UNLIMITED: ConnectionSlots = { take: () => true, giveBack() {} };
 
 /**
  * The clients' half. An eighth of it is set aside for each port, so a flood on one port leaves the
@@ -55,7 +55,7 @@ export class ClientDescriptors {
     this.onRefused = onRefused;
   }
 
-  of(port: ClientPort): Places {
+  of(port: ClientPort): ConnectionSlots {
     const { used, clientsMax } = this;
     const setAside = Math.floor(clientsMax / 8);
     return {

@@ -65,7 +65,7 @@ export function watchDecidedMembers(
   /** How many checks have seen each member as removed. */
   const farewells = new Map<NodeId, number>();
   let wasMember = false;
-  const look = async (): Promise<void> => {
+  const poll = async (): Promise<void> => {
     if (!hooks.isWhole()) return;
     const { isMember, taken, removed } = read(disk, (snap) => decidedIn(snap, node));
     if (wasMember && !isMember)
@@ -103,13 +103,13 @@ export function watchDecidedMembers(
     farewells.delete(id);
     hooks.note(`${id} was removed from the cluster and from config.toml`, "info");
   };
-  let isLooking = false;
+  let isPolling = false;
   let trouble = ""; // reported once, not every second
   const timer = setInterval(async () => {
-    if (isLooking) return;
-    isLooking = true;
+    if (isPolling) return;
+    isPolling = true;
     try {
-      await look();
+      await poll();
       trouble = "";
     } catch (error) {
       // for a file that cannot be written, the system's message is enough
@@ -119,7 +119,7 @@ export function watchDecidedMembers(
         hooks.note(`could not apply the cluster's membership change: ${detail}`);
       trouble = detail;
     }
-    isLooking = false;
+    isPolling = false;
   }, LOOK_EVERY_MS);
   return {
     told(id, isDecided) {

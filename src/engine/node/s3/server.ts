@@ -48,7 +48,7 @@ export async function listenS3(
   endpoint: Endpoint,
   handler: S3Handler,
   limits: S3Limits = S3_LIMITS,
-  { places, certificate }: Entrance = OPEN_ENTRANCE,
+  { slots, certificate }: Entrance = OPEN_ENTRANCE,
 ): Promise<S3Server> {
   const sockets = new Set<Socket>();
   let [activeCount, isClosing] = [0, false];
@@ -84,11 +84,11 @@ export async function listenS3(
   const tls = first && tlsListener(server, () => certificate() ?? first, limits);
   const listener: Server = tls?.listener ?? server;
   listener.on("connection", (socket) => {
-    if (sockets.size >= limits.connectionCount || !places.take()) return void socket.destroy();
+    if (sockets.size >= limits.connectionCount || !slots.take()) return void socket.destroy();
     sockets.add(socket);
     socket.once("close", () => {
       sockets.delete(socket);
-      places.giveBack();
+      slots.giveBack();
     });
   });
   await new Promise<void>((resolve, reject) => {

@@ -77,7 +77,7 @@ export class NbdServer {
 
   private accept(socket: Bun.Socket<ClientSocket | null>): void {
     socket.data = null;
-    if (this.clients.size >= CONNECTIONS_MAX || !this.entrance.places.take()) {
+    if (this.clients.size >= CONNECTIONS_MAX || !this.entrance.slots.take()) {
       socket.terminate();
       return;
     }
@@ -171,7 +171,7 @@ export class NbdServer {
   private forget(client: ClientSocket | null): void {
     if (client === null) return;
     this.setDeadline(client, null);
-    if (this.clients.delete(client)) this.entrance.places.giveBack();
+    if (this.clients.delete(client)) this.entrance.slots.giveBack();
     client.onClose();
   }
 }

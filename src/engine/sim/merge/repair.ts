@@ -46,7 +46,7 @@ class RepairHost<T> extends SimHost {
   protected override start(): void {
     const run = new RepairRun(this, {
       config: () => this.cluster.config(this.self),
-      read: (look) => look(this.keyedSnapshot()),
+      read: (work) => work(this.keyedSnapshot()),
       write: (batch) => this.write(batch),
       isHurried: () => true,
     });

@@ -9,7 +9,7 @@ import { breakOf } from "../story/breaks.ts";
 import { parseCalls } from "../story/grammar.ts";
 import { queueLines } from "../story/verbs.ts";
 import { Words } from "../story/words.ts";
-import type { WorldFace } from "../world/world-face.ts";
+import type { AnyWorld } from "../world/any-world.ts";
 
 /** `[from, to)`. */
 export type SeedRange = { readonly from: number; readonly to: number };
@@ -111,7 +111,7 @@ export function seedToBreak(
   const words = (parseCalls(`break ${what}`)[0] ?? []).slice(1);
   const known = { marks: area.marks ?? null, conditionNames: [], condition: noCondition };
   let stop: SeedStop | null = null;
-  const onWorld = (world: WorldFace): void => {
+  const onWorld = (world: AnyWorld): void => {
     const isHit = breakOf(world, new Words("break", words), known).watch();
     const { check } = world;
     world.trace.recording = true;
@@ -133,8 +133,8 @@ export function seedToViolation(
 ): (SeedStop & { readonly violation: string }) | null {
   if (area.runSeed === undefined)
     throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
-  const worlds: WorldFace[] = [];
-  const onWorld = (world: WorldFace): void => {
+  const worlds: AnyWorld[] = [];
+  const onWorld = (world: AnyWorld): void => {
     world.trace.recording = true;
     worlds.push(world);
   };
@@ -145,7 +145,7 @@ export function seedToViolation(
     : { violation: violation.invariant, ...stopOf(last) };
 }
 
-const stopOf = (world: WorldFace): SeedStop => ({
+const stopOf = (world: AnyWorld): SeedStop => ({
   at: world.eventCount,
   nowMs: world.nowMs,
   trace: world.trace.since(world.trace.position - STOP_LINES_MAX),

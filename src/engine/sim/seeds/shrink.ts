@@ -1,5 +1,5 @@
 /**
- * Shrinks a failing seed by delta debugging. It omits actions ("deeds") as long as the same
+ * Shrinks a failing seed by delta debugging. It omits actions as long as the same
  * invariant still fails: first halves, then smaller parts, down to single actions. The result is
  * one command line that reproduces the failure. The same seed always shrinks to the same actions.
  */
@@ -15,8 +15,8 @@ export type Shrunk = {
   readonly seed: number;
   readonly invariant: string;
   /** The number of actions in the full run, and those that remain. */
-  readonly deedCount: number;
-  readonly deeds: readonly number[];
+  readonly actionCount: number;
+  readonly actions: readonly number[];
   /** The event at which the invariant broke, in the full and in the shrunk run. */
   readonly at: { readonly whole: number; readonly shrunk: number };
   readonly tries: number;
@@ -37,57 +37,57 @@ export async function shrinkSeed(
   if (whole === null) return null;
   const name = firstWord(whole.invariant);
   let best = {
-    deeds: Array.from({ length: tape.deedCount }, (_, number) => number),
+    actions: Array.from({ length: tape.actionCount }, (_, number) => number),
     violation: whole,
   };
   let tries = 0;
-  for (let parts = 2; best.deeds.length > 0 && tries < TRIES_MAX; ) {
-    const size = Math.ceil(best.deeds.length / parts);
+  for (let parts = 2; best.actions.length > 0 && tries < TRIES_MAX; ) {
+    const size = Math.ceil(best.actions.length / parts);
     let smaller: typeof best | null = null;
     // try removing the last actions first: those after the violation never matter
     for (
-      let from = best.deeds.length - size;
+      let from = best.actions.length - size;
       smaller === null && from > -size && tries < TRIES_MAX;
       from -= size
     ) {
-      const deeds = best.deeds.filter((_, at) => at < from || at >= from + size);
-      const { violation } = runOn(area, wanted, tape.rewind(deeds));
+      const actions = best.actions.filter((_, at) => at < from || at >= from + size);
+      const { violation } = runOn(area, wanted, tape.rewind(actions));
       tries++;
-      await between(best.deeds.length, tries);
+      await between(best.actions.length, tries);
       if (violation !== null && firstWord(violation.invariant) === name)
-        smaller = { deeds, violation };
+        smaller = { actions, violation };
     }
     if (smaller !== null) {
       best = smaller;
       parts = Math.max(2, parts - 1);
     } else if (size <= 1) break;
-    else parts = Math.min(best.deeds.length, parts * 2);
+    else parts = Math.min(best.actions.length, parts * 2);
   }
-  const { deeds, violation } = best;
+  const { actions, violation } = best;
   return {
     seed: wanted.seed,
     invariant: violation.invariant,
-    deedCount: tape.deedCount,
-    deeds,
+    actionCount: tape.actionCount,
+    actions,
     at: { whole: whole.at, shrunk: violation.at },
     tries,
   };
 }
 
 /** Runs a seed with only these actions. */
-export function runDeeds(area: Area, wanted: Wanted, deeds: readonly number[]): SeedReport {
-  return runOn(area, wanted, tapeOf(area, wanted).rewind(deeds));
+export function runActions(area: Area, wanted: Wanted, actions: readonly number[]): SeedReport {
+  return runOn(area, wanted, tapeOf(area, wanted).rewind(actions));
 }
 
 /** The trace up to the violation, and what was in flight then. */
-export function deedsToStop(
+export function actionsToStop(
   area: Area,
   wanted: Wanted,
-  deeds: readonly number[],
+  actions: readonly number[],
 ): ReturnType<typeof seedToViolation> {
   return seedToViolation(area, wanted.seed, {
     ...wanted,
-    tape: tapeOf(area, wanted).rewind(deeds),
+    tape: tapeOf(area, wanted).rewind(actions),
   });
 }
 
@@ -104,12 +104,12 @@ function runOn(area: Area, { seed, ...bounds }: Wanted, tape: Tape): SeedReport 
 }
 
 /** `3,17..20`, as the command takes them. */
-export function printDeeds(deeds: readonly number[]): string {
+export function printActions(actions: readonly number[]): string {
   const parts: string[] = [];
-  for (let at = 0; at < deeds.length; ) {
-    const from = deeds[at] as number;
+  for (let at = 0; at < actions.length; ) {
+    const from = actions[at] as number;
     let to = from;
-    while (deeds[at + 1] === to + 1) to = deeds[++at] as number;
+    while (actions[at + 1] === to + 1) to = actions[++at] as number;
     parts.push(to === from ? `${from}` : `${from}..${to}`);
     at++;
   }
@@ -119,9 +119,9 @@ export function printDeeds(deeds: readonly number[]): string {
 const DEEDS_MAX = 100_000;
 
 /** Throws BAD_OPTION. */
-export function parseDeeds(text: string): readonly number[] {
+export function parseActions(text: string): readonly number[] {
   if (text === "none") return [];
-  const deeds = new Set<number>();
+  const actions = new Set<number>();
   for (const part of text.split(",")) {
     const [, first, last = first] = /^(\d{1,6})(?:\.\.(\d{1,6}))?$/.exec(part) ?? [];
     if (first === undefined || Number(last) < Number(first) || Number(last) >= DEEDS_MAX)
@@ -129,9 +129,9 @@ export function parseDeeds(text: string): readonly number[] {
         "BAD_OPTION",
         `--deeds ${text}: expected numbers and ranges below ${DEEDS_MAX}, like 3,17..20, or none`,
       );
-    for (let number = Number(first); number <= Number(last); number++) deeds.add(number);
+    for (let number = Number(first); number <= Number(last); number++) actions.add(number);
   }
-  return [...deeds].sort((a, b) => a - b);
+  return [...actions].sort((a, b) => a - b);
 }
 
 const firstWord = (text: string): string => text.split(" ", 1)[0] ?? "";

@@ -4,13 +4,13 @@
  * type, so that one list can hold every area.
  */
 import { EngineError } from "../../base/errors.ts";
+import type { AnyWorld, Violation } from "../world/any-world.ts";
 import type { Tape } from "../world/tape.ts";
-import type { Violation, WorldFace } from "../world/world-face.ts";
 import type { Call } from "./grammar.ts";
 import { didYouMean, Words, withTexts } from "./words.ts";
 
 /** What verbs act on; areas add what they know beside the world. */
-export type Scene = { readonly world: WorldFace };
+export type Scene = { readonly world: AnyWorld };
 
 /** A verb as help and completion see it. */
 export type VerbInfo = {
@@ -59,7 +59,7 @@ export type SeedBounds = {
 
 export type SeedOptions = SeedBounds & {
   /** Called with each world that the seed creates, before anything happens in it. */
-  readonly onWorld?: ((world: WorldFace) => void) | undefined;
+  readonly onWorld?: ((world: AnyWorld) => void) | undefined;
   /** Records the actions, or replays a subset. */
   readonly tape?: Tape | undefined;
 };
@@ -212,7 +212,7 @@ export function areaNamed(name: string, known: readonly Area[]): Area {
 }
 
 /** The trace lines produced while `act` runs. */
-export function traced(world: WorldFace, act: () => void): string[] {
+export function traced(world: AnyWorld, act: () => void): string[] {
   const before = world.trace.position;
   act();
   return world.trace.since(before);

@@ -10,9 +10,9 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nearest } from "../../base/nearest.ts";
 import { type Tree, treeGet, treeIterate } from "../../store/tree.ts";
+import type { AnyWorld } from "../world/any-world.ts";
 import { DB_NAMES } from "../world/disk.ts";
 import { type FrameMatch, matches, matchText } from "../world/network.ts";
-import type { WorldFace } from "../world/world-face.ts";
 import type { OpenScene, Scene, Verb } from "./area.ts";
 import { didYouMean, nodeAmong, type Words } from "./words.ts";
 
@@ -96,7 +96,7 @@ function remove({ byNumber }: Breaks, words: Words): string {
 /** The names that a breakpoint may use. */
 type Known = Pick<OpenScene, "marks" | "conditionNames" | "condition">;
 
-export function breakOf(world: WorldFace, words: Words, open: Known): Break {
+export function breakOf(world: AnyWorld, words: Words, open: Known): Break {
   const first = words.text("condition");
   if (first === "message") return onMessage(world, words.frames(world.nodeIds()));
   if (first === "mark") return onMark(world, knownMark(world, words, open));
@@ -108,7 +108,7 @@ export function breakOf(world: WorldFace, words: Words, open: Known): Break {
   return { text: first, watch: () => told(first, turned(holds)) };
 }
 
-function knownMark(world: WorldFace, words: Words, { marks }: Known): string {
+function knownMark(world: AnyWorld, words: Words, { marks }: Known): string {
   const name = words.text("mark");
   if (marks === null || marks.includes(name) || world.trace.marks.has(name)) return name;
   const prefixOf = (mark: string): string => mark.replace(/\..*/, "");
@@ -136,7 +136,7 @@ function turned(holds: () => boolean): () => boolean {
 }
 
 /** Stops before it arrives, once for each message. */
-function onMessage(world: WorldFace, match: FrameMatch): Break {
+function onMessage(world: AnyWorld, match: FrameMatch): Break {
   const seen = new Set<number>();
   const next = (): string | null => {
     const nextMs = world.nextMs();
@@ -153,7 +153,7 @@ function onMessage(world: WorldFace, match: FrameMatch): Break {
   return { text: `message ${matchText(match)}`, seen, watch: () => next };
 }
 
-function onMark(world: WorldFace, name: string): Break {
+function onMark(world: AnyWorld, name: string): Break {
   const count = (): number => world.trace.marks.get(name) ?? 0;
   const text = `mark ${name}`;
   return {
@@ -165,7 +165,7 @@ function onMark(world: WorldFace, name: string): Break {
   };
 }
 
-function onCommit(world: WorldFace, words: Words): Break {
+function onCommit(world: AnyWorld, words: Words): Break {
   const node = nodeAmong(world.nodeIds(), words.node("node"));
   const wanted = words.key("db");
   const key = words.key("key");
@@ -180,7 +180,7 @@ function onCommit(world: WorldFace, words: Words): Break {
 
 /** Detects a change to one of the databases; with a key or `KEY*`, only to that key or prefix. */
 function changed(
-  world: WorldFace,
+  world: AnyWorld,
   node: NodeId,
   dbs: readonly Db[],
   key: string | null,

@@ -5,9 +5,9 @@
 import { fromHex } from "../../base/bytes.ts";
 import type { Db } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { AnyWorld } from "../world/any-world.ts";
 import { DB_NAMES, DiskSnapshot, fileOf, flipBit, flipFileBit } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
-import type { WorldFace } from "../world/world-face.ts";
 import { type Scene, traced, type Verb } from "./area.ts";
 import type { Words } from "./words.ts";
 
@@ -88,7 +88,7 @@ export const diskVerbs: readonly Verb<Scene>[] = [
   },
 ];
 
-function disk(world: WorldFace, words: Words): string[] {
+function disk(world: AnyWorld, words: Words): string[] {
   const node = words.node("node");
   const what = words.text("what");
   const count = words.count("next", 1);
@@ -123,7 +123,7 @@ function disk(world: WorldFace, words: Words): string[] {
   }
 }
 
-function flip(world: WorldFace, words: Words): string[] {
+function flip(world: AnyWorld, words: Words): string[] {
   const node = words.node("node");
   const [file, db, hex] = [words.key("file"), words.key("db"), words.key("key")];
   const bit = words.count("bit", 0);
@@ -140,7 +140,7 @@ function flip(world: WorldFace, words: Words): string[] {
   return [`${node}: bit ${bit} of a value in ${name} flipped`];
 }
 
-function folder(world: WorldFace, words: Words): string[] {
+function folder(world: AnyWorld, words: Words): string[] {
   const node = words.node("node");
   const save = words.key("save");
   const restore = words.key("restore");
@@ -155,7 +155,7 @@ function folder(world: WorldFace, words: Words): string[] {
   return traced(world, () => replaceFolder(world, node, restore));
 }
 
-function replaceFolder(world: WorldFace, node: NodeId, saved: string | null): void {
+function replaceFolder(world: AnyWorld, node: NodeId, saved: string | null): void {
   const wasUp = world.runningOn(node).length > 0;
   if (wasUp) world.crashNode(node);
   world.restoreFolder(node, saved);

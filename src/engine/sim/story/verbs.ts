@@ -8,13 +8,13 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { keyOwner } from "../../store/keys.ts";
 import { keyText } from "../../store/value.ts";
+import type { AnyWorld } from "../world/any-world.ts";
 import { crashPointText } from "../world/crash-points.ts";
 import { DB_NAMES, diffDisks } from "../world/disk.ts";
 import { type Frame, type FrameMatch, matches, matchText } from "../world/network.ts";
 import type { BoundaryKind, CrashPoint } from "../world/process.ts";
 import { type RunEnd, runFor, runNow, runUntil } from "../world/steer.ts";
 import { foldMarks, isNeverHidden } from "../world/trace.ts";
-import type { WorldFace } from "../world/world-face.ts";
 import { type OpenScene, type Scene, traced, type Verb } from "./area.ts";
 import type { Breaks } from "./breaks.ts";
 import { diskVerbs } from "./disk-verbs.ts";
@@ -298,7 +298,7 @@ function isShown(show: string): (line: string) => boolean {
   };
 }
 
-export function queueLines(world: WorldFace): string[] {
+export function queueLines(world: AnyWorld): string[] {
   const whenText = (atMs: number): string =>
     atMs < world.nowMs ? "waits for a paused node" : `in ${atMs - world.nowMs}ms`;
   const frames = world.courier
@@ -322,10 +322,10 @@ export function queueLines(world: WorldFace): string[] {
   ];
 }
 
-type Queued = ReturnType<WorldFace["courier"]["frames"]>[number];
+type Queued = ReturnType<AnyWorld["courier"]["frames"]>[number];
 
 /** The message with the number that `queue` shows now. Null if the next word is no number. */
-function numbered(world: WorldFace, words: Words): Queued | null {
+function numbered(world: AnyWorld, words: Words): Queued | null {
   const number = words.next(/^#?\d+$/)?.replace("#", "");
   if (number === undefined) return null;
   const frames = world.courier.frames();
@@ -335,20 +335,20 @@ function numbered(world: WorldFace, words: Words): Queued | null {
   throw new EngineError("NOT_FOUND", `no message ${number}: the queue ${known}`);
 }
 
-function oldest(world: WorldFace, match: FrameMatch): Queued {
+function oldest(world: AnyWorld, match: FrameMatch): Queued {
   const found = world.courier.frames().find(({ frame }) => matches(match, frame));
   if (found === undefined)
     throw new EngineError("NOT_FOUND", `no message ${matchText(match)} is in flight or held`);
   return found;
 }
 
-function oneFrame(world: WorldFace, words: Words): Frame {
+function oneFrame(world: AnyWorld, words: Words): Frame {
   const picked = numbered(world, words) ?? words.frames(world.nodeIds());
   words.done();
   return ("frame" in picked ? picked : oldest(world, picked)).frame;
 }
 
-function repeatable(world: WorldFace, words: Words): Frame {
+function repeatable(world: AnyWorld, words: Words): Frame {
   const match = words.frames(world.nodeIds());
   words.done();
   const frame =
@@ -361,12 +361,12 @@ function repeatable(world: WorldFace, words: Words): Frame {
   );
 }
 
-function holdFrame(world: WorldFace, frame: Frame): void {
+function holdFrame(world: AnyWorld, frame: Frame): void {
   world.courier.pluck(frame);
   world.network.held.push(frame);
 }
 
-function delay(world: WorldFace, words: Words): string[] {
+function delay(world: AnyWorld, words: Words): string[] {
   const picked =
     words.route(world.nodeIds()) ?? numbered(world, words) ?? words.frames(world.nodeIds());
   const ms = words.duration();
@@ -387,10 +387,10 @@ function delay(world: WorldFace, words: Words): string[] {
 }
 
 /** A message that waits for a paused node is already overdue. */
-const msUntil = (world: WorldFace, atMs: number | null): number =>
+const msUntil = (world: AnyWorld, atMs: number | null): number =>
   Math.max(0, (atMs ?? 0) - world.nowMs);
 
-function partition(world: WorldFace, words: Words): string[] {
+function partition(world: AnyWorld, words: Words): string[] {
   const route = words.route(world.nodeIds());
   if (route !== null) {
     words.done();
@@ -410,9 +410,9 @@ function partition(world: WorldFace, words: Words): string[] {
   return [`${groups.map((group) => group.join(",")).join(" | ")} cannot reach each other`];
 }
 
-const knownNode = (world: WorldFace, name: string): NodeId => nodeAmong(world.nodeIds(), name);
+const knownNode = (world: AnyWorld, name: string): NodeId => nodeAmong(world.nodeIds(), name);
 
-function crash(world: WorldFace, words: Words): string[] {
+function crash(world: AnyWorld, words: Words): string[] {
   if (words.flag("off")) {
     words.done();
     world.crashPoints.clear();
@@ -470,7 +470,7 @@ function boundaryKind(words: Words, text: string): BoundaryKind {
   return kind;
 }
 
-function diff(world: WorldFace, words: Words): string[] {
+function diff(world: AnyWorld, words: Words): string[] {
   const [left, right] = [
     knownNode(world, words.text("node")),
     knownNode(world, words.text("node")),

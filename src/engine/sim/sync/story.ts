@@ -144,12 +144,12 @@ export class PaxosStory extends PaxosCluster {
   told(act: () => readonly string[]): string[] {
     const { trace } = this.world;
     const before = trace.position;
-    using deeds = trace.follow(
+    using actions = trace.follow(
       (line) =>
         (MARKED.test(line) && !ORDINARY.test(line)) || ENDINGS.test(line) || isNeverHidden(line),
     );
     const lines = act();
-    return [...(this.tracing ? trace.since(before) : foldMarks(deeds.lines)), ...lines];
+    return [...(this.tracing ? trace.since(before) : foldMarks(actions.lines)), ...lines];
   }
 
   /** `a b up at 412, leader a; c down at 12` */

@@ -2,7 +2,7 @@
  * Runs a world until it is idle, for a duration, or until a condition holds. Every loop is bounded
  * and returns why it ended.
  */
-import type { WorldFace } from "./world-face.ts";
+import type { AnyWorld } from "./any-world.ts";
 
 /** An unbounded run stops after this many events, since something is evidently looping. */
 const RUN_EVENTS_MAX = 1_000_000;
@@ -17,17 +17,17 @@ export type RunEnd = "quiet" | "met" | "time" | "bound";
 const SETTLE_MS_MAX = 10_000;
 
 /** Until nothing is in flight and every write is stored; timers stay armed, unless they come due on the way. */
-export function settle(world: WorldFace): RunEnd {
+export function settle(world: AnyWorld): RunEnd {
   const endMs = world.nowMs + SETTLE_MS_MAX;
   const end = runWhile(world, () => !world.settled && (world.nextMs() ?? endMs) < endMs);
   return world.settled ? end : "bound";
 }
 
 /** Runs everything that is due right now. */
-export const runNow = (world: WorldFace): RunEnd => runFor(world, 0);
+export const runNow = (world: AnyWorld): RunEnd => runFor(world, 0);
 
 /** Until only periodic timers are left, or the condition holds. */
-export function runUntil(world: WorldFace, met: () => boolean = () => false): RunEnd {
+export function runUntil(world: AnyWorld, met: () => boolean = () => false): RunEnd {
   if (met()) return "met";
   let isMet = false;
   const endMs = world.nowMs + RUN_MS_MAX;
@@ -39,7 +39,7 @@ export function runUntil(world: WorldFace, met: () => boolean = () => false): Ru
 }
 
 /** Runs for `ms` of virtual time, and leaves the clock at the end of that period. */
-export function runFor(world: WorldFace, ms: number, met: () => boolean = () => false): RunEnd {
+export function runFor(world: AnyWorld, ms: number, met: () => boolean = () => false): RunEnd {
   const endMs = world.nowMs + ms;
   let isMet = false;
   const end = runWhile(world, () => {
@@ -51,7 +51,7 @@ export function runFor(world: WorldFace, ms: number, met: () => boolean = () => 
   return end === "quiet" ? "time" : end;
 }
 
-function runWhile(world: WorldFace, goesOn: () => boolean): RunEnd {
+function runWhile(world: AnyWorld, goesOn: () => boolean): RunEnd {
   for (let count = 0; goesOn(); count++) {
     if (count === RUN_EVENTS_MAX) return "bound";
     if (!world.step()) return "quiet";

@@ -1,16 +1,16 @@
 /**
- * Records a seed's actions ("deeds") and the random state that each used
+ * Records a seed's actions and the random state that each used
  * (docs/design/simulator.md). A replay can omit some actions without changing the others, which
  * shrinks a failure of hundreds of actions to the few that matter. If a seed makes several runs,
  * their actions are numbered consecutively. The randomness of links and disks is not recorded.
  */
 import type { Prng } from "../../base/prng.ts";
 
-type Deed = { readonly before: Prng; readonly after: Prng };
-type Run = { readonly deeds: Deed[]; end: Prng };
+type Action = { readonly before: Prng; readonly after: Prng };
+type Run = { readonly actions: Action[]; end: Prng };
 
 /** The safety phase of one run. */
-export type Deeds = {
+export type Actions = {
   readonly dice: Prng;
   /** Whether there is time for another action. A broken invariant ends any run. */
   readonly isOpen: () => boolean;
@@ -21,14 +21,14 @@ export type Deeds = {
 };
 
 /** Performs the actions, at random or as recorded on the tape. */
-export function doDeeds(deeds: Deeds, tape: Tape | undefined): void {
+export function doActions(actions: Actions, tape: Tape | undefined): void {
   if (tape !== undefined) {
-    tape.run(deeds);
+    tape.run(actions);
     return;
   }
-  while (deeds.isOpen() && !deeds.isBroken()) {
-    deeds.act();
-    deeds.drift();
+  while (actions.isOpen() && !actions.isBroken()) {
+    actions.act();
+    actions.drift();
   }
 }
 
@@ -37,32 +37,32 @@ export class Tape {
   /** Null while recording. */
   private kept: ReadonlySet<number> | null = null;
   private runNumber = 0;
-  private deedNumber = 0;
+  private actionNumber = 0;
 
-  get deedCount(): number {
-    return this.runs.reduce((sum, { deeds }) => sum + deeds.length, 0);
+  get actionCount(): number {
+    return this.runs.reduce((sum, { actions }) => sum + actions.length, 0);
   }
 
   /** Switches to replay, with only these actions. */
   rewind(kept: Iterable<number>): this {
     this.kept = new Set(kept);
     this.runNumber = 0;
-    this.deedNumber = 0;
+    this.actionNumber = 0;
     return this;
   }
 
-  run(deeds: Deeds): void {
-    if (this.kept === null) this.record(deeds);
-    else this.play(deeds, this.kept, this.runs[this.runNumber++]);
+  run(actions: Actions): void {
+    if (this.kept === null) this.record(actions);
+    else this.play(actions, this.kept, this.runs[this.runNumber++]);
   }
 
-  private record({ dice, isOpen, isBroken, act, drift }: Deeds): void {
-    const run: Run = { deeds: [], end: dice };
+  private record({ dice, isOpen, isBroken, act, drift }: Actions): void {
+    const run: Run = { actions: [], end: dice };
     this.runs.push(run);
     while (isOpen() && !isBroken()) {
       const before = { ...dice };
       act();
-      run.deeds.push({ before, after: { ...dice } });
+      run.actions.push({ before, after: { ...dice } });
       drift();
     }
     run.end = { ...dice };
@@ -70,13 +70,13 @@ export class Tape {
 
   /** A run that the recording never reached has no actions. */
   private play(
-    { dice, isBroken, act, drift }: Deeds,
+    { dice, isBroken, act, drift }: Actions,
     kept: ReadonlySet<number>,
     run: Run | undefined,
   ): void {
     if (run === undefined) return;
-    for (const { before, after } of run.deeds) {
-      const number = this.deedNumber++;
+    for (const { before, after } of run.actions) {
+      const number = this.actionNumber++;
       if (isBroken()) continue;
       Object.assign(dice, before);
       if (kept.has(number)) act();

@@ -11,6 +11,7 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { BrokenInvariant, invariant, unreachable } from "../../base/invariant.ts";
 import { type Prng, prng } from "../../base/prng.ts";
 import { Agenda, type Entry } from "./agenda.ts";
+import type { AnyWorld, Violation } from "./any-world.ts";
 import { NO_CAUSE } from "./causes.ts";
 import { Courier, type WireCodec } from "./courier.ts";
 import { CrashPoints } from "./crash-points.ts";
@@ -33,7 +34,6 @@ import {
 } from "./process.ts";
 import { asked, Stepper } from "./stepper.ts";
 import { Trace } from "./trace.ts";
-import type { Violation, WorldFace } from "./world-face.ts";
 import { Writes } from "./writes.ts";
 
 export type WorldOptions<In, Ans, Send, Reply> = {
@@ -64,7 +64,7 @@ const ITEM_CODES = { event: 1, frame: 2, timer: 3, flush: 4, lost: 5 } as const;
 
 export class World<In, Ans, Send = In, Reply = Ans>
   extends NodeTable<In, Ans, Send, Reply>
-  implements WorldFace
+  implements AnyWorld
 {
   readonly dice: Prng;
   readonly trace: Trace;

@@ -11,7 +11,7 @@ import type { Trace } from "./trace.ts";
 
 export type Violation = { readonly invariant: string; readonly at: number };
 
-export interface WorldFace {
+export interface AnyWorld {
   readonly trace: Trace;
   readonly network: Network;
   readonly violations: readonly Violation[];
