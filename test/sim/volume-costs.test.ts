@@ -8,7 +8,7 @@ import { rot } from "../../src/engine/sim/volume/rot.ts";
 import { Workload } from "../../src/engine/sim/volume/workload.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { VOLUME_LIMITS, type VolumeLimits } from "../../src/engine/volume/host.ts";
-import { EXTENT_BLOCKS } from "../../src/engine/volume/mirror/block-table.ts";
+import { EXTENT_BLOCKS } from "../../src/engine/volume/mirror/table-page.ts";
 import { compareRegion } from "../../src/engine/volume/owner/verify.ts";
 import { BLOCK, MIB } from "../volume/raw-nbd.ts";
 

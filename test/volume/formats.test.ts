@@ -16,9 +16,11 @@ import { emptyLayer } from "../../src/engine/paxos/layer.ts";
 import { viewAt } from "../../src/engine/paxos/view.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
+import { openStore } from "../../src/engine/volume/mirror/open-store.ts";
 import { extentsOf } from "../../src/engine/volume/mirror/queries.ts";
 import { prefixOf, readState } from "../../src/engine/volume/mirror/state-file.ts";
-import { type BlockStore, openStore } from "../../src/engine/volume/mirror/store.ts";
+import type { BlockStore } from "../../src/engine/volume/mirror/store.ts";
+import { WriteQueue } from "../../src/engine/volume/mirror/write-queue.ts";
 import { volumeService } from "../../src/engine/volume/service.ts";
 import { DATA, HOLE, ZERO } from "../../src/engine/wire/volume-messages.ts";
 import { BLOCK } from "./raw-nbd.ts";
@@ -59,9 +61,13 @@ test("a mirror of format 1 opens with its checkpointed and its journalled blocks
     mark: (_, text) => opened.reject(new Error(text)),
   };
   const { volume: id, sizeBytes } = readState(files, "disk")!;
+  const writes = new WriteQueue(files, opened.reject);
   const budget = new MirrorBudget(host as VolumeHost);
   new Scope().run(
-    openStore(host as VolumeHost, budget, { id, name: "disk", sizeBytes }),
+    openStore(
+      { host: host as VolumeHost, budget, writes, folder: "disk" },
+      { id, name: "disk", sizeBytes },
+    ),
     opened.resolve,
   );
   const { store, isDamaged } = await opened.promise;

@@ -4,10 +4,12 @@ import { prng } from "../../src/engine/base/prng.ts";
 import { Scope, type Task } from "../../src/engine/host/task.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { VOLUME_LIMITS, type VolumeHost, type VolumeLimits } from "../../src/engine/volume/host.ts";
-import { PAGE_BLOCKS } from "../../src/engine/volume/mirror/block-table.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
-import { openStore, type PutStatus } from "../../src/engine/volume/mirror/store.ts";
+import { openStore } from "../../src/engine/volume/mirror/open-store.ts";
+import type { PutStatus } from "../../src/engine/volume/mirror/store.ts";
+import { PAGE_BLOCKS } from "../../src/engine/volume/mirror/table-page.ts";
 import { Upkeep } from "../../src/engine/volume/mirror/upkeep.ts";
+import { WriteQueue } from "../../src/engine/volume/mirror/write-queue.ts";
 import { fillSums } from "../../src/engine/volume/runs.ts";
 import { bodyBytes, DATA, HOLE, ZERO } from "../../src/engine/wire/volume-messages.ts";
 import { BLOCK, MIB } from "./raw-nbd.ts";
@@ -41,8 +43,9 @@ function newNode(change: Partial<VolumeLimits> = {}) {
     return results[0]!;
   };
   const open = (name: string) => {
+    const writes = new WriteQueue(files, (error) => expect(error).toBeNull());
     const { store, isDamaged } = finish(
-      openStore(host, budget, { id: 1, name, sizeBytes: 2 ** 40 }),
+      openStore({ host, budget, writes, folder: name }, { id: 1, name, sizeBytes: 2 ** 40 }),
     );
     expect(isDamaged).toBe(false);
     const upkeep = new Upkeep(store, new Scope());

@@ -26,8 +26,16 @@ export type Files = {
   /** Gives the bytes read: fewer at the end of the file, 0 without a file, -1 on a media error. */
   read(file: string, at: number, into: Uint8Array): Future<number>;
   readNow(file: string, at: number, into: Uint8Array, offset: number, length: number): number;
+  /** Like `readNow`, but null if that might wait for the disk. A `read` of the range ends that. */
+  readCached(
+    file: string,
+    at: number,
+    into: Uint8Array,
+    offset: number,
+    length: number,
+  ): number | null;
   /** Creates the file and its folders if needed. Gives false if the disk is full. */
-  write(file: string, at: number, bytes: Uint8Array): Future<boolean>;
+  write(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean>;
   writeNow(file: string, at: number, bytes: Uint8Array): boolean;
   /** Reserves space for the file's first bytes. Returns false if the disk is full. */
   allocate(file: string, bytes: number): boolean;

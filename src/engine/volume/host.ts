@@ -13,6 +13,8 @@ export type VolumeHost = Host & {
   send(to: NodeId, message: VolumeMessage): void;
   /** Whether earlier messages to this node have not left yet. */
   isBacklogged(to: NodeId): boolean;
+  /** The bytes of this message, which came from `send`, are no longer needed. */
+  release(message: VolumeMessage): void;
   /** A number that changes when this node's store has applied a change to a volume map. */
   mapCounter(): number;
 };
@@ -49,6 +51,10 @@ export const VOLUME_LIMITS = {
   inFlightBytes: 8 * MIB,
   /** Data that the resyncs of all volumes which this node owns may copy. 0: no limit. */
   resyncBytesPerSecond: 0,
+  /** A write of this size goes straight to its extent. A smaller one goes through the journal. */
+  directBytesMin: 32 * 1_024,
+  /** Pages (1 MiB of a volume each) of a node that keep the space of overwritten blocks while they are written. */
+  sparePages: 4_096,
   segmentBytes: 16 * MIB,
   /** The journal is synced at this age or size even if no client flushes. */
   syncMs: 1_000,

@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import { type Scope, type Task, until } from "../host/task.ts";
+import type { Scope, Task } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { type Calls, failed } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
@@ -12,11 +12,13 @@ import { VOLUME_NAME, wasActivated } from "./map.ts";
 import { MirrorBudget } from "./mirror/budget.ts";
 import { Mirror, type MirrorMessage } from "./mirror/mirror.ts";
 import { readState } from "./mirror/state-file.ts";
+import type { Releases } from "./releases.ts";
 import type { VolumeStatus } from "./status.ts";
 
 export type MirrorsNode = {
   readonly host: VolumeHost;
   readonly calls: Calls;
+  readonly releases: Releases;
   readonly isStopping: boolean;
   mapOf(volume: number): VolumeMap | undefined;
   refresh(): void;
@@ -30,6 +32,9 @@ export class LocalMirrors {
   private readonly mirrors = new Map<string, Mirror>();
   /** Those that no map lists, while their owner is being asked. */
   private readonly doubted = new Set<Mirror>();
+  /** The folders that are removed as soon as their last writes have ended. */
+  private readonly leaving = new Set<string>();
+  private mayUpgrade = false;
 
   constructor(node: MirrorsNode, tasks: Scope) {
     this.node = node;
@@ -74,7 +79,10 @@ export class LocalMirrors {
   }
 
   tick(nowMs: number): void {
-    for (const mirror of this.mirrors.values()) mirror.tick(nowMs);
+    for (const mirror of this.mirrors.values()) {
+      if (this.mayUpgrade) mirror.open?.upkeep.upgrade();
+      mirror.tick(nowMs);
+    }
   }
 
   removeDeleted(deleted: readonly number[]): void {
@@ -85,6 +93,7 @@ export class LocalMirrors {
   /** Looks for mirrors that their volume's map no longer lists. */
   check(): void {
     const { host } = this.node;
+    this.checkFormat();
     for (const mirror of this.mirrors.values()) {
       const map = this.node.mapOf(mirror.volume.id);
       if (map === undefined || !wasActivated(map) || this.doubted.has(mirror)) continue;
@@ -98,7 +107,18 @@ export class LocalMirrors {
   *drain(): Task {
     const mirrors = this.all();
     this.mirrors.clear();
-    yield* this.tasks.all(mirrors.map((mirror) => until((done) => mirror.drain(done))));
+    yield* this.tasks.all(mirrors.map((mirror) => mirror.drain()));
+  }
+
+  /** Format 2 is written once every member can read it. A mirror in that format shows that they could. */
+  private checkFormat(): void {
+    if (this.mayUpgrade || this.mirrors.size === 0) return;
+    const { host, releases } = this.node;
+    const isCurrent = (node: NodeId): boolean =>
+      releases.of(node, () => this.checkFormat()) === "current";
+    this.mayUpgrade =
+      this.all().some(({ open }) => open?.store.table.hasLayers === true) ||
+      host.members().filter(isCurrent).length === host.members().length;
   }
 
   /** The map alone is no evidence: this node's copy may be old, or restored from a backup. */
@@ -118,10 +138,13 @@ export class LocalMirrors {
   private remove(mirror: Mirror, why: string): void {
     const { host } = this.node;
     const { name } = mirror.volume;
-    mirror.close();
     this.mirrors.delete(name);
-    host.files.removeFolder(name);
-    host.mark("volume.removed", `${name}: ${why}; removed its mirror`);
+    this.leaving.add(name);
+    mirror.close().onDone(() => {
+      this.leaving.delete(name);
+      host.files.removeFolder(name);
+      host.mark("volume.removed", `${name}: ${why}; removed its mirror`);
+    });
   }
 
   private find(id: number): Mirror | undefined {
@@ -142,9 +165,16 @@ export class LocalMirrors {
   }): Mirror | null {
     const { node } = this;
     node.refresh(); // a folder of that name may belong to a volume that was deleted
-    if (this.mirrors.has(name) || !VOLUME_NAME.test(name) || node.isStopping) return null;
+    if (
+      this.mirrors.has(name) ||
+      this.leaving.has(name) ||
+      !VOLUME_NAME.test(name) ||
+      node.isStopping
+    )
+      return null;
     const mirror = new Mirror(node.host, this.budget, { id, name, sizeBytes });
     this.mirrors.set(name, mirror);
+    this.checkFormat();
     return mirror;
   }
 

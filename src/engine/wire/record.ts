@@ -10,21 +10,25 @@ export type RecordCodec<T> = { encode(value: T): Uint8Array; decode(raw: Uint8Ar
 export function record<Fields extends { readonly [name: string]: AnyField }>(
   what: string,
   fields: Fields,
+  format = 1,
 ): RecordCodec<Infer<Fields>> {
   const codec = struct(fields);
   return {
     encode(value) {
       const to = new Writer();
-      to.u8(1);
+      to.u8(format);
       codec.write(to, value);
       return to.done();
     },
     decode(raw) {
       try {
         const from = new Reader(raw);
-        const format = from.u8(what);
-        if (format !== 1)
-          throw new EngineError("STORE_CORRUPT", `${what}: format ${format}, this build reads 1`);
+        const found = from.u8(what);
+        if (found !== format)
+          throw new EngineError(
+            "STORE_CORRUPT",
+            `${what}: format ${found}, this build reads ${format}`,
+          );
         const value = codec.read(from, what);
         from.end(what);
         return value;

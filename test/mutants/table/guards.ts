@@ -45,7 +45,7 @@ export const guardMutants: readonly Mutant[] = [
     edits: [
       [
         "volume/mirror/checkpoint",
-        "«yield* until((done) => journal.sync(done));» const extents",
+        "«yield* until((done) => journal.sync(done));» const change",
         ";",
       ],
     ],

@@ -7,7 +7,7 @@ const FAILED_SYNC = "after any failed sync";
 
 const bug = (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
   name: `volume.${name}`,
-  test: ["volume/power-cut.test.ts", title],
+  test: ["volume/power-cut.long.test.ts", title],
   edits: [[`volume/mirror/${file}`, ...edit]],
 });
 
@@ -23,22 +23,48 @@ export const volumeSyncMutants: readonly Mutant[] = [
     "last",
   ]),
   bug("no-first-segment-sync", "while it is created", [
-    "store",
+    "open-store",
     "yield* files.sync(segment);",
     ";",
   ]),
   bug("no-state-sync", POWER_CUT, ["state-file", "yield* files.sync(file);", ";"]),
-  bug("no-sync-before-checkpoint", POWER_CUT, [
+  bug("no-sync-before-checkpoint", POWER_CUT, ["checkpoint", "yield* journal.settle()", "true"]),
+  bug("no-extent-sync", POWER_CUT, ["checkpoint", "bytes) }); «extents.unsynced.add(file);»", ";"]),
+  bug("no-table-sync", POWER_CUT, [
     "checkpoint",
-    "«yield* until((done) => journal.sync(done));» const buffer",
+    "extents.unsynced.add(table.fileOf(number));",
     ";",
   ]),
-  bug("no-extent-sync", POWER_CUT, [
-    "checkpoint",
-    "this.unsynced.add(file); if (!host.files",
-    "if (!host.files",
+  bug("no-sync-of-placed-data", POWER_CUT, ["journal", "this.placedFiles.add(file);", ";"]),
+  bug("sync-overtakes-writes", POWER_CUT, [
+    "journal",
+    "«this.commit()».onDone(() => { const syncs",
+    "lastOf([])",
   ]),
-  bug("no-table-sync", POWER_CUT, ["checkpoint", "this.unsynced.add(table.fileOf(number));", ";"]),
+  bug("checkpoint-before-vouching", POWER_CUT, ["journal", "this.vouched >= placedEnd", "true"]),
+  bug("place-reused-before-sync", POWER_CUT, ["extents", "changedAt >= synced", "false"]),
+  bug("place-taken-from-checkpoint", POWER_CUT, [
+    "extents",
+    "block >>> 8 === this.busyPage",
+    "false",
+  ]),
+  bug("sweep-before-sync", POWER_CUT, ["extents", "offset >= synced()", "false"]),
+  bug("newer-layer-stored", POWER_CUT, [
+    "block-table",
+    "stored.layers[index] = before.layers[index] as number;",
+    ";",
+  ]),
+  bug("placed-data-not-checked", POWER_CUT, [
+    "replay",
+    "!isThere || !sumsMatch(volume, { ...record, body })",
+    "false",
+  ]),
+  bug("placed-data-not-rewritten", FAILED_SYNC, [
+    "replay",
+    "yield* writes.attempt(file, at, data)",
+    "true",
+  ]),
+  bug("no-sync-of-replayed-data", KILL, ["replay", "rewritten.size > 0", "false"]),
   bug("extent-sync-not-awaited", POWER_CUT, [
     "checkpoint",
     "yield* this.startSync(); «yield* this.syncing;»",
@@ -46,18 +72,18 @@ export const volumeSyncMutants: readonly Mutant[] = [
   ]),
   bug("no-sync-before-state", POWER_CUT, [
     "checkpoint",
-    "«yield* until((done) => journal.sync(done));» const extents",
+    "«yield* until((done) => journal.sync(done));» const change",
     ";",
   ]),
   bug("no-sync-after-replay", KILL, ["replay", "yield* files.sync(tail);", ";"]),
   bug("state-not-rewritten", KILL, [
-    "store",
-    "found !== null && «!(yield* writeState(host.files, folder, found))»",
+    "open-store",
+    "found !== null && «!(yield* writeState(host.files, writes, folder, found))»",
     "false",
   ]),
   bug("tail-not-rewritten", FAILED_SYNC, [
     "replay",
-    "yield* rewrite(files, tail, Math.max(0, synced - segment * segmentBytes));",
+    "yield* spawn(budget.replayLock.hold(rewrite(context, tail, from)));",
     ";",
   ]),
 ];

@@ -42,13 +42,7 @@ export const volumeMutants: readonly Mutant[] = [
   {
     name: "volume.extent-before-sync",
     area: "volume",
-    edits: [
-      [
-        "volume/mirror/checkpoint",
-        "«yield* until((done) => journal.sync(done));» const buffer",
-        ";",
-      ],
-    ],
+    edits: [["volume/mirror/checkpoint", "yield* journal.settle()", "true"]],
   },
   {
     name: "volume.fence-per-volume",

@@ -18,8 +18,8 @@ import {
   renameSync,
   statSync,
   unlinkSync,
-  write,
   writeSync,
+  writev,
 } from "node:fs";
 import { mkdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
@@ -38,6 +38,7 @@ import {
   syncFolder,
 } from "../../store/file-system.ts";
 import { descriptorShare } from "../os/descriptors.ts";
+import { readWithoutWaiting } from "./cached-read.ts";
 import { type OpenFile, OpenFiles } from "./open-files.ts";
 import { canSyncFileSystem, syncFileSystem } from "./syncfs.ts";
 
@@ -52,12 +53,14 @@ const TRASH = ".deleted-";
 const SYNCFS_FILES_MIN = 64;
 /** Of one `syncAll`. Leaves threads of the pool to the journals. */
 const SYNCS_AT_ONCE = 2;
+/** IOV_MAX. */
+const PIECES_MAX = 1_024;
 const ZEROS_BYTES = 1_024 * 1_024;
 const CREATE = constants.O_RDWR | constants.O_CREAT;
 /** The node's directory, which holds the name of the service's folder. */
 const ABOVE = "..";
 
-const [openAsync, readAsync, writeAsync] = [promisify(open), promisify(read), promisify(write)];
+const [openAsync, readAsync, writeAsync] = [promisify(open), promisify(read), promisify(writev)];
 const datasync = promisify(fdatasync);
 const textOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
 const lineOf = (folder: string): string[] =>
@@ -127,11 +130,28 @@ export class DiskFiles implements Files {
     }
   }
 
-  write(file: string, at: number, bytes: Uint8Array): Future<boolean> {
+  readCached(
+    file: string,
+    at: number,
+    into: Uint8Array,
+    offset: number,
+    length: number,
+  ): number | null {
+    try {
+      const count = readWithoutWaiting(this.openNow(file, false).fd, at, into, offset, length);
+      return count === length || count === 0 ? count : null;
+    } catch (cause) {
+      return this.failedRead(file, cause);
+    }
+  }
+
+  write(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
     const writing = this.using(this.transfers, file, true, async (opened) => {
-      for (let done = 0; done < bytes.length; opened.writes++)
-        done += (await writeAsync(opened.fd, bytes, done, bytes.length - done, at + done))
-          .bytesWritten;
+      for (let [left, to] = [pieces, at]; left.length > 0; opened.writes++) {
+        const { bytesWritten } = await writeAsync(opened.fd, left.slice(0, PIECES_MAX), to);
+        to += bytesWritten;
+        left = without(left, bytesWritten);
+      }
       return true;
     });
     return this.futureOf(writing, (cause) => this.failedWrite(file, cause));
@@ -446,4 +466,14 @@ export class DiskFiles implements Files {
     const text = `${join(this.root, name)}: ${textOf(cause)}`;
     return new EngineError(mayPass ? "UNAVAILABLE" : "FAILED", text, { cause });
   }
+}
+
+/** The pieces without their first `bytes` bytes. */
+function without(pieces: readonly Uint8Array[], bytes: number): Uint8Array[] {
+  let skipped = 0;
+  return pieces.flatMap((piece) => {
+    const from = bytes - skipped;
+    skipped += piece.length;
+    return from >= piece.length ? [] : [from > 0 ? piece.subarray(from) : piece];
+  });
 }

@@ -30,6 +30,10 @@ export class NodeVolumeHost extends NodeHost implements VolumeHost {
     this.messages.send(to, message);
   }
 
+  release(message: VolumeMessage): void {
+    this.messages.release(message);
+  }
+
   isBacklogged(to: NodeId): boolean {
     return this.messages.isBacklogged(to);
   }

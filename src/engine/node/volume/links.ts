@@ -32,6 +32,7 @@ export class VolumeLinks {
   private readonly hooks: LinkHooks;
   private readonly outgoing: LinkPool<Channel>;
   private readonly incoming = new Map<NodeId, Channel>();
+  private readonly payloads = new WeakMap<VolumeMessage, Uint8Array>();
   private toSelf: VolumeMessage[] = [];
   private readonly beats = new Map<NodeId, Beats>();
   /** The peer whose pings are being answered. */
@@ -64,6 +65,12 @@ export class VolumeLinks {
     else this.transmit(to, message);
   }
 
+  /** Frees the frame of a write that came from a peer. */
+  release(message: VolumeMessage): void {
+    const payload = this.payloads.get(message);
+    if (payload !== undefined) letGo(payload);
+  }
+
   isBacklogged(to: NodeId): boolean {
     return (this.outgoing.existing(to)?.queuedBytes() ?? 0) > BACKLOG_BYTES;
   }
@@ -76,9 +83,9 @@ export class VolumeLinks {
     return {
       frame: (payload) => {
         const message = channel.attempt(() => volumeMessages.decode(payload));
+        if (message?.kind === "volume.write") this.payloads.set(message, payload);
         if (message?.kind === "volume.beats") this.takeBeats(from, message);
         else if (message !== null) this.hooks.receive(from, message);
-        if (message?.kind === "volume.write") letGo(payload); // its blocks are in the journal now
       },
       drained() {},
       closed: () => {

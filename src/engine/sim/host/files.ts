@@ -3,6 +3,7 @@
  * loses unsynced writes, or keeps some of their 512-byte sectors in any order, and keeps any of
  * the unsynced name changes. A failed sync leaves its pages in the cache, marked as clean.
  */
+import { concatBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { nextChance, nextOf, type Prng } from "../../base/prng.ts";
 import { type Files, folderOf } from "../../host/files.ts";
@@ -27,6 +28,8 @@ type Inode = {
   cached: Content;
   readonly durable: Content;
   unsynced: Change[];
+  /** Pages whose next read waits for the disk. */
+  readonly uncached: Set<number>;
   reservedBytes: number;
 };
 /** Names that change together. A null inode removes the name. */
@@ -43,8 +46,16 @@ const inodeOf = (content: Content): Inode => ({
   cached: copyOf(content),
   durable: copyOf(content),
   unsynced: [],
+  uncached: new Set(),
   reservedBytes: 0,
 });
+function pagesOf(at: number, bytes: number): number[] {
+  const first = Math.floor(at / PAGE_BYTES);
+  return Array.from(
+    { length: Math.ceil((at + bytes) / PAGE_BYTES) - first },
+    (_, step) => first + step,
+  );
+}
 const usedBy = ({ cached, reservedBytes }: Inode): number =>
   Math.max(reservedBytes, cached.pages.size * PAGE_BYTES);
 
@@ -82,11 +93,28 @@ export class SimFiles implements Files {
   }
 
   read(file: string, at: number, into: Uint8Array): Future<number> {
-    return this.later("read", TRANSFER_MS, () => this.readNow(file, at, into, 0, into.length));
+    return this.later("read", TRANSFER_MS, () => {
+      const inode = this.names.get(file);
+      for (const number of pagesOf(at, into.length)) inode?.uncached.delete(number);
+      return this.readNow(file, at, into, 0, into.length);
+    });
   }
 
-  write(file: string, at: number, bytes: Uint8Array): Future<boolean> {
-    return this.later("write", TRANSFER_MS, () => this.writeNow(file, at, bytes));
+  write(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
+    return this.later("write", TRANSFER_MS, () => this.writeNow(file, at, concatBytes(...pieces)));
+  }
+
+  readCached(
+    file: string,
+    at: number,
+    into: Uint8Array,
+    offset: number,
+    length: number,
+  ): number | null {
+    const uncached = this.names.get(file)?.uncached;
+    return pagesOf(at, length).some((number) => uncached?.has(number))
+      ? null
+      : this.readNow(file, at, into, offset, length);
   }
 
   readNow(file: string, at: number, into: Uint8Array, offset: number, length: number): number {
@@ -193,6 +221,12 @@ export class SimFiles implements Files {
     return Math.max(0, free);
   }
 
+  /** Makes the next read of every page wait for the disk. */
+  dropCache(): void {
+    for (const { cached, uncached } of this.names.values())
+      for (const number of cached.pages.keys()) uncached.add(number);
+  }
+
   isUnsynced(file: string): boolean {
     return (this.names.get(file)?.unsynced.length ?? 0) > 0;
   }
@@ -261,6 +295,7 @@ export class SimFiles implements Files {
   private change(inode: Inode, number: number, page: Uint8Array | null, size: number): void {
     const change = { order: ++this.order, number, page, size };
     put(inode.cached, change);
+    inode.uncached.delete(number);
     inode.unsynced.push(change);
   }
 

@@ -54,6 +54,11 @@ export class VolumeDaemon extends SimHost<VolumeMessage> implements VolumeHost {
     else this.emit({ kind: "send", to, requestId: 0, body });
   }
 
+  /** Overwrites the bytes, so that any later use of them shows. */
+  release(message: VolumeMessage): void {
+    if (message.kind === "volume.write") for (const { body } of message.runs) body.fill(0xdb);
+  }
+
   isBacklogged(): boolean {
     return false;
   }
@@ -79,6 +84,9 @@ export class VolumeDaemon extends SimHost<VolumeMessage> implements VolumeHost {
 
   private receive(from: NodeId, sent: VolumeMessage): void {
     const message = this.hooks.screen(from, sent);
-    if (message !== null) this.node?.receive(from, message);
+    if (message?.kind === "volume.write") {
+      const runs = message.runs.map((run) => ({ ...run, body: run.body.slice() }));
+      this.node?.receive(from, { ...message, runs });
+    } else if (message !== null) this.node?.receive(from, message);
   }
 }

@@ -13,7 +13,7 @@ const POWER_FAULTS = ["power", "blackout", "ambush", "flush", "takeover", "check
 const OTHER_FAULTS = [
   ...["kill", "pause", "cut", "isolate", "claim", "replay", "gap", "lag", "corrupt"],
   ...["mute", "paxos", "slow", "full", "rot", "depose", "excuse", "tops"],
-  ...["handover", "mirrors", "abandon", "strand", "fsync"],
+  ...["handover", "mirrors", "abandon", "strand", "fsync", "cold"],
 ] as const;
 type Fault = (typeof POWER_FAULTS | typeof OTHER_FAULTS)[number];
 
@@ -101,6 +101,7 @@ export class VolumeFaults {
         world.filesOf(id).syncMs = [50, nextOf(dice, [200, 1_500])];
       },
       full: () => world.filesOf(id).leaveFree(nextBelow(dice, 4) * limits.segmentBytes),
+      cold: () => world.filesOf(id).dropCache(),
       fsync: () => {
         world.filesOf(id).failsNextSync = true;
       },

@@ -2,8 +2,6 @@
  * Bit rot: flips one bit in the data of a block, wherever a running mirror keeps that block now.
  */
 
-import { kindAt } from "../../volume/mirror/block-table.ts";
-import { extentOffset } from "../../volume/mirror/store.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
 import type { SimFiles } from "../host/files.ts";
@@ -21,12 +19,8 @@ export function rot(
   const store = node.localMirror(name)?.open?.store;
   if (store === undefined) return null;
   const block = Math.floor(offset / BLOCK_BYTES);
-  const { journal, table } = store;
-  const { words, journalAt } = table.pageOf(block);
-  const recordAt = journalAt?.[block & 255] ?? 0;
-  if (kindAt(words, block & 255) !== DATA || (recordAt !== 0 && recordAt >= journal.vouched))
-    return null;
-  const file = recordAt === 0 ? store.extentFile(block) : journal.fileOf(recordAt);
-  const at = recordAt === 0 ? extentOffset(block) : recordAt % journal.segmentBytes;
+  const recordAt = store.table.pageOf(block).journalAt?.[block & 255] ?? 0;
+  const { kind, file, at } = store.stretchAt(block, block + 1);
+  if (kind !== DATA || (recordAt !== 0 && recordAt >= store.journal.vouched)) return null;
   return files.flip(file, at + (offset % BLOCK_BYTES)) ? file : null;
 }

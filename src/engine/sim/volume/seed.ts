@@ -3,7 +3,7 @@ import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
 import { ANSWER_MODES } from "../../volume/map.ts";
-import { EXTENT_BLOCKS, PAGE_BLOCKS } from "../../volume/mirror/block-table.ts";
+import { EXTENT_BLOCKS, PAGE_BLOCKS } from "../../volume/mirror/table-page.ts";
 import type { Range } from "../../volume/runs.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { FilesCopy } from "../host/files.ts";
@@ -43,6 +43,8 @@ export const drawLimits = (dice: Prng): VolumeLimits => ({
   fastReadMs: nextOf(dice, [0, VOLUME_LIMITS.fastReadMs]),
   windowBytes: nextOf(dice, [96, 512]) * KIB,
   inFlightBytes: nextOf(dice, [32, 512]) * KIB,
+  directBytesMin: nextOf(dice, [4, 8, 8, 32]) * KIB,
+  sparePages: nextOf(dice, [1, VOLUME_LIMITS.sparePages]),
   segmentBytes: 128 * KIB,
   syncMs: nextOf(dice, [200, 2_000]),
   syncBytes: nextOf(dice, [64, 1_024]) * KIB,

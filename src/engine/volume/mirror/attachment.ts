@@ -5,9 +5,10 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
-import { type Scope, type Task, until } from "../../host/task.ts";
+import { type Future, type Scope, type Task, until } from "../../host/task.ts";
 import {
   EMPTY_BLOCKS_MAX,
+  ITEMS_MAX,
   type Message,
   NO_BODY,
   type Run,
@@ -17,13 +18,15 @@ import { failed, type Reply } from "../calls.ts";
 import { validPrefix } from "../map.ts";
 import { rangeText, sumsMatch } from "../runs.ts";
 import { earlierStamp, laterStamp, NO_STAMP, type Stamp, stampText } from "../stamp.ts";
-import { compareAt, kindAt, stampAt } from "./block-table.ts";
-import { findBlocks } from "./queries.ts";
+import { findBlocks, prefetchTable } from "./queries.ts";
 import type { BlockStore } from "./store.ts";
+import { compareAt, kindAt, stampAt } from "./table-page.ts";
 import type { Upkeep } from "./upkeep.ts";
 
 export type AckStatus = "applied" | "already" | "stale" | "badsum" | "nospace";
 type AckEntry = { seq: number; count: number; status: AckStatus };
+/** Transactions whose writes end together. `applied` is the position's value before them. */
+type Unwritten = { readonly written: Future<void>; readonly entries: AckEntry[]; applied: number };
 export type OpenMirror = {
   readonly store: BlockStore;
   readonly upkeep: Upkeep;
@@ -52,6 +55,8 @@ export class Attachment {
   private readonly mirror: OpenMirror;
   /** Transactions that arrived before an earlier one. */
   private readonly ahead = new Set<number>();
+  /** Oldest first. Their acks wait until they are with the kernel. */
+  private readonly unwritten: Unwritten[] = [];
   private syncTo = 0;
   private isSyncing = false;
   private syncedMs: number;
@@ -71,22 +76,37 @@ export class Attachment {
   }
 
   receive(message: Message<"volume.write" | "volume.sync" | "volume.ping">): void {
-    const entries: AckEntry[] = [];
     this.sentMs = Math.max(this.sentMs, message.sentMs);
-    if (message.kind === "volume.write") {
-      const { position } = this.mirror.store;
-      if (!position.isJoined) position.applied = Math.max(position.applied, message.cut);
-      for (const run of message.runs) {
-        const status = this.apply(run);
-        const last = entries[entries.length - 1];
-        if (last?.status === status && last.seq + last.count === run.seq) last.count++;
-        else entries.push({ seq: run.seq, count: 1, status });
-      }
-      this.mirror.store.journal.commit();
-    }
     if (message.kind !== "volume.ping") this.syncTo = Math.max(this.syncTo, message.syncTo);
+    if (message.kind === "volume.write") this.write(message);
     this.syncIfDue();
-    this.ack(entries);
+    if (message.kind !== "volume.write") this.ack([]);
+  }
+
+  /** The messages that are written in one batch share an ack. */
+  private write(message: Message<"volume.write">): void {
+    const { position, journal, host } = this.mirror.store;
+    const { applied } = position;
+    if (!position.isJoined) position.applied = Math.max(applied, message.cut);
+    const statuses = message.runs.map((run) => this.apply(run));
+    const written = journal.commit();
+    const last = this.unwritten.at(-1);
+    const isShared =
+      last?.written === written && last.entries.length + statuses.length <= ITEMS_MAX;
+    const batch = isShared ? last : { written, entries: [], applied };
+    for (const [at, { seq }] of message.runs.entries())
+      addEntry(batch.entries, seq, statuses[at] as AckStatus);
+    if (statuses.includes("applied")) written.onDone(() => host.release(message));
+    else host.release(message);
+    if (isShared) return;
+    this.unwritten.push(batch);
+    this.mirror.tasks.run(
+      until((done) => written.onDone(done)),
+      () => {
+        this.unwritten.splice(this.unwritten.indexOf(batch), 1);
+        if (!this.isReplaced) this.ack(batch.entries);
+      },
+    );
   }
 
   /** Writes that wait for this mirror go on as soon as it has caught up a little. */
@@ -107,7 +127,7 @@ export class Attachment {
     if (
       !isWanted &&
       nowMs - this.syncedMs < host.limits.syncMs &&
-      journal.end - journal.synced < host.limits.syncBytes
+      journal.unsyncedBytes < host.limits.syncBytes
     )
       return;
     this.isSyncing = true;
@@ -133,7 +153,7 @@ export class Attachment {
       volume: store.state.volume,
       link: this.link,
       sentMs: this.sentMs,
-      applied: store.position.applied,
+      applied: Math.max(this.durable, this.unwritten[0]?.applied ?? store.position.applied),
       durable: this.durable,
       roomBytes,
       isBehind,
@@ -143,13 +163,14 @@ export class Attachment {
   }
 
   /** Writes blocks under their own stamps, for a resync or a repair. */
-  copy({ call, runs }: Message<"volume.copy">): Reply {
+  *copy({ call, runs }: Message<"volume.copy">): Task<Reply> {
     const { store } = this.mirror;
     if (!runs.every((run) => this.isValid(run))) return failed(call, "a checksum does not match");
     const { applied } = store.position;
     const isWhole = runs.every((run) => store.put(run, "equal", applied) !== "nospace");
-    store.journal.commit();
+    const written = store.journal.commit();
     this.syncIfDue();
+    yield* written;
     if (this.mirror.upkeep.pressure().isBehind) this.ack([]);
     return isWhole ? { kind: "volume.done", call } : failed(call, "no space left");
   }
@@ -171,6 +192,7 @@ export class Attachment {
     if (isFirst) {
       store.setPosition({ isJoined: false, base, applied: 0 });
       this.durable = 0;
+      for (const batch of this.unwritten) batch.applied = 0;
       const top = laterStamp(base, lower(store.position.top));
       const isDemoted = yield* this.demote(base, lower);
       if (isDemoted) store.setPosition({ top });
@@ -203,6 +225,8 @@ export class Attachment {
       );
     };
     for (let block = 0; block < store.blockCount; ) {
+      yield* prefetchTable(store, block, base);
+      if (this.isReplaced) return false;
       const { ranges, next } = findBlocks(store, block, base, isAbandoned);
       for (const { first, count } of ranges)
         for (let done = 0; done < count; done += EMPTY_BLOCKS_MAX) {
@@ -253,4 +277,10 @@ export class Attachment {
     for (let seq = run.seq + 1; seq <= applied; seq++) ahead.delete(seq);
     return status;
   }
+}
+
+function addEntry(entries: AckEntry[], seq: number, status: AckStatus): void {
+  const last = entries[entries.length - 1];
+  if (last?.status === status && last.seq + last.count === seq) last.count++;
+  else entries.push({ seq, count: 1, status });
 }

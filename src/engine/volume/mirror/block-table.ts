@@ -1,75 +1,43 @@
 /**
- * A mirror's table of blocks: kind, stamp and checksum in 16 bytes each, 256 blocks to a page.
- * Pages are loaded from `table.<extent>` on demand. A page that the journal has changed stays in
- * memory until a checkpoint stores it. On disk every entry carries a 16-bit check of its own,
- * because a page may be torn; an entry that fails it reads as unknown. Hot path.
+ * A mirror's table of blocks. Pages (`table-page.ts`) are loaded on demand. A page that the journal
+ * has changed stays in memory until a checkpoint stores it. Hot path.
  */
 import { readU32be } from "../../base/bytes.ts";
 import type { Files } from "../../host/files.ts";
-import { DATA, HOLE, type Run, SUM_BYTES, UNKNOWN, ZERO } from "../../wire/volume-messages.ts";
+import { lastOf, type Task } from "../../host/task.ts";
+import { BLOCK_BYTES, DATA, type Run, SUM_BYTES } from "../../wire/volume-messages.ts";
 import type { Range } from "../runs.ts";
 import { compareStamps, NO_STAMP, type Stamp } from "../stamp.ts";
 import type { MirrorBudget } from "./budget.ts";
+import {
+  addChecks,
+  blankPage,
+  ENTRY_WORDS,
+  EXTENT_BLOCKS,
+  hasBit,
+  kindAt,
+  PAGE_BLOCKS,
+  PAGES_PER_EXTENT,
+  type Page,
+  partsOf,
+  removeChecks,
+  setBit,
+  takesSpace,
+  WORD,
+} from "./table-page.ts";
+import type { WriteQueue } from "./write-queue.ts";
 
-export const PAGE_BLOCKS = 256;
-export const PAGES_PER_EXTENT = 1_024;
-/** An extent is 1 GiB of the volume. */
-export const EXTENT_BLOCKS = PAGE_BLOCKS * PAGES_PER_EXTENT;
-export const EXTENTS_MAX = 8_192;
-/** An entry is four little-endian words: checksum, epoch, low half of seq, high half with kind. */
-export const ENTRY_WORDS = 4;
-const PAGE_BYTES = PAGE_BLOCKS * ENTRY_WORDS * 4;
-const WORD = 2 ** 32;
-
-export const sumAt = (words: Uint32Array, index: number): number =>
-  words[index * ENTRY_WORDS] as number;
-export const kindAt = (words: Uint32Array, index: number): number =>
-  (words[index * ENTRY_WORDS + 3] as number) & 3;
-const epochAt = (words: Uint32Array, index: number): number =>
-  words[index * ENTRY_WORDS + 1] as number;
-const seqAt = (words: Uint32Array, index: number): number =>
-  ((words[index * ENTRY_WORDS + 3] as number) >>> 2) * WORD +
-  (words[index * ENTRY_WORDS + 2] as number);
-export const stampAt = (words: Uint32Array, index: number): Stamp => ({
-  epoch: epochAt(words, index),
-  seq: seqAt(words, index),
-});
-/** Positive if the entry is newer than the stamp. */
-export const compareAt = (words: Uint32Array, index: number, stamp: Stamp): number =>
-  epochAt(words, index) - stamp.epoch || seqAt(words, index) - stamp.seq;
-
-/** Whether a block of this kind has space in its extent. Zeros are provisioned, and holes are not. */
-export const takesSpace = (kind: number): boolean => kind === DATA || kind === ZERO;
-
-export const hasBit = (bits: Uint8Array, bit: number): boolean =>
-  ((bits[bit >>> 3] as number) & (1 << (bit & 7))) !== 0;
-
-function setBit(bits: Uint8Array, bit: number, isSet: boolean): void {
-  const [byte, mask] = [bits[bit >>> 3] as number, 1 << (bit & 7)];
-  bits[bit >>> 3] = isSet ? byte | mask : byte & ~mask;
-}
-
-export function setUnknown(words: Uint32Array, index: number): void {
-  const at = index * ENTRY_WORDS + 3;
-  words[at] = (words[at] as number) | UNKNOWN;
-}
-
-export type Page = {
-  readonly words: Uint32Array;
-  /** For each block, its offset in the journal, or 0 if the extent has it. Null: all are 0. */
-  journalAt: Float64Array | null;
-};
-/** `backed` has a bit for each block that has space in its extent now. */
-export type DirtyPage = {
-  readonly words: Uint32Array;
+/** `backed` has a bit for each block that has space in its layer now. */
+export type DirtyPage = Page & {
   journalAt: Float64Array;
+  readonly journaled: Uint8Array;
   readonly backed: Uint8Array;
 };
 export type ExtentRow = { readonly number: number; top: Stamp; readonly stored: Uint8Array };
 /** `touched` has a bit for each page that is stored or dirty. */
 type Extent = ExtentRow & { readonly touched: Uint8Array };
 
-const BLANK: Page = { words: new Uint32Array(PAGE_BLOCKS * ENTRY_WORDS), journalAt: null };
+const BLANK = blankPage();
 
 export class BlockTable {
   /** Pages with blocks in the journal, by page number. */
@@ -78,6 +46,10 @@ export class BlockTable {
   /** Blocks that the next checkpoint gives space to, and blocks whose space it frees. */
   owedBlocks = 0;
   freedBlocks = 0;
+  /** False in format 1, where all data is in layer 0 or in the journal. */
+  hasLayers = false;
+  /** Pages with blocks whose other layer may still take space. Least recently written first. */
+  readonly spare = new Set<number>();
   private readonly budget: MirrorBudget;
   private readonly cached = new Map<number, Page>();
   private readonly files: Files;
@@ -115,35 +87,63 @@ export class BlockTable {
     const found = this.dirty.get(number) ?? this.cached.get(number);
     if (found !== undefined) return found;
     if (!this.isStored(number)) return BLANK;
-    const page = { words: this.load(number), journalAt: null };
+    const page = this.load(number);
     this.cache(number, page);
     return page;
   }
 
+  /** Whether `pageOf` would not wait for the disk in this range. */
+  isAtHand({ first, count }: Range): boolean {
+    for (let number = first >>> 8; number * PAGE_BLOCKS < first + count; number++) {
+      if (this.dirty.has(number) || this.cached.has(number) || !this.isStored(number)) continue;
+      const page = blankPage();
+      for (const [at, bytes] of partsOf(number, page))
+        if (this.files.readCached(this.fileOf(number), at, bytes, 0, bytes.length) === null)
+          return false;
+      removeChecks(number, page);
+      this.cache(number, page);
+    }
+    return true;
+  }
+
+  /** Brings the pages of a range into the kernel's cache. */
+  *prefetch({ first, count }: Range): Task {
+    const unused = blankPage();
+    for (let block = first; block < first + count; block = ((block >>> 8) + 1) * PAGE_BLOCKS) {
+      if (this.isAtHand({ first: block, count: 1 })) continue;
+      const [file, parts] = [this.fileOf(block >>> 8), partsOf(block >>> 8, unused)];
+      yield* lastOf(parts.map(([at, bytes]) => this.files.read(file, at, bytes)));
+    }
+  }
+
   /**
-   * Enters a run whose data starts at `journalAt`; the blocks follow each other there in steps of
-   * `stepBytes`. Returns by how much the number of data blocks grew.
+   * Enters a run whose data is in `layer`, or else in the journal. `journalAt` is the offset of that
+   * data, or of the record. Returns by how much the number of data blocks grew.
    */
-  set(run: Run, journalAt: number, stepBytes: number): number {
+  set(run: Run, journalAt: number, layer: number | null): number {
     const { kind, first, count, epoch, seq, body } = run;
     const high = (Math.floor(seq / WORD) << 2) | kind;
+    const isJournaled = kind === DATA && layer === null;
     let grown = kind === DATA ? count : 0;
     for (let done = 0; done < count; ) {
-      const { words, journalAt: offsets, backed } = this.change(first + done, run);
+      const number = (first + done) >>> 8;
+      const page = this.change(first + done, run);
+      const { words } = page;
+      let leavesSpace = false;
       for (let index = (first + done) & 255; index < PAGE_BLOCKS && done < count; index++, done++) {
-        const before = kindAt(words, index);
-        if (before === DATA) grown--;
-        if (takesSpace(before) !== takesSpace(kind)) {
-          if (hasBit(backed, index)) this.freedBlocks += takesSpace(kind) ? -1 : 1;
-          else this.owe(takesSpace(kind) ? 1 : -1);
-        }
+        if (kindAt(words, index) === DATA) grown--;
+        this.count(page, index, -1);
         const at = index * ENTRY_WORDS;
         words[at] = kind === DATA ? readU32be(body, done * SUM_BYTES) : 0;
         words[at + 1] = epoch;
         words[at + 2] = seq;
         words[at + 3] = high;
-        offsets[index] = journalAt + done * stepBytes;
+        page.journalAt[index] = journalAt + (isJournaled ? done * BLOCK_BYTES : 0);
+        setBit(page.journaled, index, isJournaled);
+        if (layer !== null) leavesSpace = moveTo(page, index, layer, true) || leavesSpace;
+        this.count(page, index, 1);
       }
+      if (leavesSpace) this.addSpare(number);
     }
     return grown;
   }
@@ -174,44 +174,59 @@ export class BlockTable {
    * Writes the entries of a dirty page whose journal records lie before `cut`. The other entries
    * keep what the disk has: their records may not be durable. Returns false if the disk is full.
    */
-  store(number: number, page: DirtyPage, cut: number): boolean {
-    const offsets = page.journalAt;
-    const isPartial = offsets.some((offset) => offset >= cut);
-    const words = page.words.slice();
-    if (isPartial) {
-      const before = this.isStored(number) ? this.load(number) : BLANK.words;
+  *store(number: number, page: DirtyPage, cut: number, writes: WriteQueue): Task<boolean> {
+    const isNewer = (offset: number): boolean => offset >= cut;
+    const stored = { ...page, words: page.words.slice(), layers: page.layers.slice() };
+    if (page.journalAt.some(isNewer)) {
+      const before = this.isStored(number) ? this.load(number) : BLANK;
       for (let index = 0; index < PAGE_BLOCKS; index++) {
-        if ((offsets[index] as number) < cut) continue;
+        if (!isNewer(page.journalAt[index] as number)) continue;
+        stored.layers[index] = before.layers[index] as number;
         for (let at = index * ENTRY_WORDS; at < (index + 1) * ENTRY_WORDS; at++)
-          words[at] = before[at] as number;
+          stored.words[at] = before.words[at] as number;
       }
     }
-    for (let index = 0; index < PAGE_BLOCKS; index++) {
-      const at = index * ENTRY_WORDS + 3;
-      words[at] = (words[at] as number) | (checkOf(words, index, number) << 16);
-    }
-    if (!this.files.writeNow(this.fileOf(number), offsetOf(number), new Uint8Array(words.buffer)))
-      return false;
+    addChecks(number, stored);
+    const parts = partsOf(number, stored).slice(0, this.hasLayers ? 2 : 1);
+    const written = parts.map(([at, bytes]) => writes.attempt(this.fileOf(number), at, bytes));
+    yield* lastOf(written);
+    if (!written.every((each) => each.result())) return false;
     setBit((this.extents.get(number >>> 10) as Extent).stored, number % PAGES_PER_EXTENT, true);
-    if (isPartial) page.journalAt = offsets.map((offset) => (offset < cut ? 0 : offset));
-    else {
+    if (page.journalAt.some(isNewer)) {
+      page.journalAt = page.journalAt.map((offset) => (isNewer(offset) ? offset : 0));
+      for (let index = 0; index < PAGE_BLOCKS; index++)
+        if (page.journalAt[index] === 0) setBit(page.journaled, index, false);
+    } else {
       this.dirty.delete(number);
       this.budget.pageStored();
       if (this.dirty.size === 0) this.budget.dirtyTables--;
-      this.cache(number, { words: page.words, journalAt: null });
+      this.cache(number, {
+        words: page.words,
+        layers: page.layers,
+        journalAt: null,
+        journaled: null,
+      });
     }
     return true;
   }
 
-  /** A checkpoint has given the blocks `[from, to)` of a page their space, or has freed it. */
-  placed({ words, backed }: DirtyPage, from: number, to: number): void {
-    for (let index = from; index < to; index++) {
-      const isBacked = takesSpace(kindAt(words, index));
-      if (isBacked === hasBit(backed, index)) continue;
-      setBit(backed, index, isBacked);
-      if (isBacked) this.owe(-1);
-      else this.freedBlocks--;
+  /** A checkpoint has given the blocks of a range their space in a layer, or has freed it. */
+  placed(page: DirtyPage, { first, count }: Range, layer: number, isBacked: boolean): void {
+    for (let index = first & 255; index < (first & 255) + count; index++) {
+      this.count(page, index, -1);
+      if (moveTo(page, index, layer, isBacked)) this.addSpare(first >>> 8);
+      this.count(page, index, 1);
     }
+  }
+
+  addSpare(pageNumber: number): void {
+    this.dropSpare(pageNumber);
+    this.spare.add(pageNumber);
+    this.budget.sparePages++;
+  }
+
+  dropSpare(pageNumber: number): void {
+    if (this.spare.delete(pageNumber)) this.budget.sparePages--;
   }
 
   /** Forgets the page that has been cached the longest. */
@@ -223,9 +238,15 @@ export class BlockTable {
     return `${this.folder}/table.${pageNumber >>> 10}`;
   }
 
-  private owe(blocks: number): void {
-    this.owedBlocks += blocks;
-    this.budget.owedBlocks += blocks;
+  /** Adds a block to the space that the next checkpoint takes or frees, or with -1 takes it out. */
+  private count({ words, backed }: DirtyPage, index: number, sign: number): void {
+    const needsSpace = takesSpace(kindAt(words, index));
+    if (needsSpace === hasBit(backed, index)) return;
+    if (!needsSpace) this.freedBlocks += sign;
+    else {
+      this.owedBlocks += sign;
+      this.budget.owedBlocks += sign;
+    }
   }
 
   private change(block: number, stamp: Stamp): DirtyPage {
@@ -243,13 +264,16 @@ export class BlockTable {
     if (compareStamps(stamp, extent.top) > 0) extent.top = { epoch: stamp.epoch, seq: stamp.seq };
     let page = this.dirty.get(number);
     if (page === undefined) {
-      const { words } = this.pageOf(block);
+      const found = this.pageOf(block);
+      const { words, layers } = found === BLANK ? blankPage() : found;
       page = {
-        words: words === BLANK.words ? words.slice() : words,
+        words,
+        layers,
         journalAt: new Float64Array(PAGE_BLOCKS),
+        journaled: new Uint8Array(PAGE_BLOCKS / 8),
         backed: new Uint8Array(PAGE_BLOCKS / 8),
       };
-      for (let index = 0; words !== BLANK.words && index < PAGE_BLOCKS; index++)
+      for (let index = 0; found !== BLANK && index < PAGE_BLOCKS; index++)
         if (takesSpace(kindAt(words, index))) setBit(page.backed, index, true);
       this.uncache(number);
       if (this.dirty.size === 0) this.budget.dirtyTables++;
@@ -265,24 +289,12 @@ export class BlockTable {
     return extent !== undefined && hasBit(extent.stored, number % PAGES_PER_EXTENT);
   }
 
-  private load(number: number): Uint32Array {
-    const words = new Uint32Array(PAGE_BLOCKS * ENTRY_WORDS);
-    this.files.readNow(
-      this.fileOf(number),
-      offsetOf(number),
-      new Uint8Array(words.buffer),
-      0,
-      PAGE_BYTES,
-    );
-    for (let index = 0; index < PAGE_BLOCKS; index++) {
-      const at = index * ENTRY_WORDS;
-      const check = (words[at + 3] as number) >>> 16;
-      words[at + 3] = (words[at + 3] as number) & 0xffff;
-      if (check === checkOf(words, index, number)) continue;
-      words.fill(HOLE, at, at + ENTRY_WORDS);
-      setUnknown(words, index);
-    }
-    return words;
+  private load(number: number): Page {
+    const page = blankPage();
+    for (const [at, bytes] of partsOf(number, page))
+      this.files.readNow(this.fileOf(number), at, bytes, 0, bytes.length);
+    removeChecks(number, page);
+    return page;
   }
 
   private cache(number: number, page: Page): void {
@@ -296,14 +308,15 @@ export class BlockTable {
   }
 }
 
-const offsetOf = (pageNumber: number): number => (pageNumber % PAGES_PER_EXTENT) * PAGE_BYTES;
-
-/** Depends on the block number, and is never 0, so a zeroed sector does not read as holes. */
-function checkOf(words: Uint32Array, index: number, pageNumber: number): number {
-  let hash = pageNumber * PAGE_BLOCKS + index + 1;
-  for (let at = index * ENTRY_WORDS; at < (index + 1) * ENTRY_WORDS; at++) {
-    hash = Math.imul(hash ^ (words[at] as number), 0x9e3779b1);
-    hash ^= hash >>> 15;
-  }
-  return Math.imul(hash, 0x85ebca77) >>> 16 || 1;
+/** Returns whether the block leaves space behind in its other layer. */
+function moveTo(
+  { layers, backed }: DirtyPage,
+  index: number,
+  layer: number,
+  isBacked: boolean,
+): boolean {
+  const leavesSpace = layers[index] !== layer && hasBit(backed, index);
+  layers[index] = layer;
+  setBit(backed, index, isBacked);
+  return leavesSpace;
 }

@@ -2,13 +2,16 @@
  * What the mirrors of one node share: the free space of its disk, and the memory for block tables.
  * The tables keep the sums current, so that no ack has to visit every volume. Hot path.
  */
+import { Lock } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { VolumeHost } from "../host.ts";
+import { PAGE_BLOCKS } from "./table-page.ts";
 
 /** A mirror's block table, as far as it is counted. */
 type Table = {
   readonly owedBlocks: number;
   readonly dirty: { readonly size: number };
+  readonly spare: { readonly size: number };
   readonly cachedCount: number;
   evict(): void;
 };
@@ -19,12 +22,17 @@ const WRITER_MS = 1_000;
 const WAIT_FACTOR = 3;
 /** The headroom is used up in this many ticks. */
 const HEADROOM_STEPS = 128;
+/** Spare places may take this share of the room. */
+const SPARE_SHARE = 16;
 
 export class MirrorBudget {
   /** Blocks in journals that will take new space in an extent at their checkpoint. */
   owedBlocks = 0;
   dirtyPages = 0;
   cachedPages = 0;
+  sparePages = 0;
+  /** Recovery reads whole segments, and a node may open hundreds of mirrors at once. */
+  readonly replayLock = new Lock();
   /** Tables that have dirty pages. */
   dirtyTables = 0;
   private readonly host: Pick<VolumeHost, "files" | "limits" | "upMs">;
@@ -53,6 +61,7 @@ export class MirrorBudget {
     this.owedBlocks -= table.owedBlocks;
     this.dirtyPages -= table.dirty.size;
     this.cachedPages -= table.cachedCount;
+    this.sparePages -= table.spare.size;
     if (table.dirty.size > 0) this.dirtyTables--;
   }
 
@@ -61,6 +70,22 @@ export class MirrorBudget {
     const { files, limits } = this.host;
     const owedBytes = (this.owedBlocks + this.dirtyPages) * BLOCK_BYTES;
     return files.space().freeBytes - owedBytes - limits.reserveBytes;
+  }
+
+  /** Spare segments and spare places are then not worth their space. */
+  isDiskTight(): boolean {
+    return this.roomBytes() < 2 * this.host.limits.checkpointBytes;
+  }
+
+  /** The pages that may keep their spare places. Writing to those is faster than to new space. */
+  sparePagesMax(): number {
+    const roomPages = this.roomBytes() / (PAGE_BLOCKS * BLOCK_BYTES);
+    return this.isDiskTight() ? 0 : Math.min(this.host.limits.sparePages, roomPages / SPARE_SHARE);
+  }
+
+  /** Whether a write may take a second place for its blocks. */
+  hasRoomForPlaces(): boolean {
+    return this.sparePages < 2 * this.sparePagesMax();
   }
 
   noteWriter(folder: string): void {

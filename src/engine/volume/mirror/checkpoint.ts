@@ -1,18 +1,16 @@
 /**
- * The checkpoint of a mirror: moves the newest version of each block from the journal to the
- * extent files while writes go on. No extent byte is overwritten before a durable journal record
- * holds its new content, so a crash at any point is repaired by replay.
+ * The checkpoint of a mirror: stores the changed table pages, and moves the data that is in the
+ * journal to the extent files, while writes go on. No extent byte is overwritten before a durable
+ * journal record holds its new content, so a crash at any point is repaired by replay.
  */
-
-import { sleep } from "../../host/host.ts";
-import { Future, type Task, until } from "../../host/task.ts";
+import { Future, lastOf, type Task, until } from "../../host/task.ts";
 import { BLOCK_BYTES, DATA, ZERO } from "../../wire/volume-messages.ts";
-import { type DirtyPage, kindAt, PAGE_BLOCKS } from "./block-table.ts";
-import { writeState } from "./state-file.ts";
-import { type BlockStore, extentOffset } from "./store.ts";
+import type { Range } from "../runs.ts";
+import type { DirtyPage } from "./block-table.ts";
+import { extentOffset } from "./extents.ts";
+import type { BlockStore } from "./store.ts";
+import { hasBit, kindAt, PAGE_BLOCKS } from "./table-page.ts";
 
-/** Other work gets its turn after this many blocks (1 MiB). */
-const TURN_BLOCKS = 256;
 /** Storing a table page, and freeing or provisioning a run, each count as this many blocks. */
 const CALL_COST = 8;
 /** The extents are synced after this many blocks (32 MiB), so the kernel never has to throttle us. */
@@ -20,8 +18,6 @@ const SYNC_BLOCKS = 8_192;
 
 export class Checkpointer {
   private readonly store: BlockStore;
-  /** Files with writes of this checkpoint, or of an earlier one that ran out of space. */
-  private readonly unsynced = new Set<string>();
   /** The sync that runs while the next blocks are moved. */
   private syncing: Future<void> = new Future<void>().resolve();
 
@@ -31,88 +27,106 @@ export class Checkpointer {
 
   /** Returns false if the disk is full. The journal then stays as it is. */
   *run(): Task<boolean> {
-    const { host, journal, table, folder, state } = this.store;
+    const { journal, table, extents, writes } = this.store;
     const cut = journal.end;
     const position = { ...this.store.position };
-    yield* until((done) => journal.sync(done));
+    if (!(yield* journal.settle())) return false;
     const buffer = new Uint8Array(PAGE_BLOCKS * BLOCK_BYTES);
     let isWhole = true;
-    let [moved, pausedAt, syncedAt] = [0, 0, 0];
+    let moved = 0;
     for (const [number, page] of [...table.dirty].sort(([a], [b]) => a - b)) {
-      const blocks = this.movePage(number, page, cut, buffer);
+      extents.busyPage = number;
+      const blocks = yield* this.movePage(number, page, cut, buffer);
+      extents.busyPage = null;
       // On a full disk go on: a later page may free space.
-      if (blocks < 0 || !table.store(number, page, cut)) isWhole = false;
-      else this.unsynced.add(table.fileOf(number));
+      if (blocks < 0 || !(yield* table.store(number, page, cut, writes))) isWhole = false;
+      else extents.unsynced.add(table.fileOf(number));
       moved += Math.max(0, blocks) + CALL_COST;
-      if (moved - syncedAt >= SYNC_BLOCKS) {
-        syncedAt = moved;
-        yield* this.startSync();
-      }
-      if (moved - pausedAt >= TURN_BLOCKS) {
-        pausedAt = moved;
-        yield* sleep(host, 0, "checkpoint");
-      }
+      if (moved < SYNC_BLOCKS) continue;
+      moved = 0;
+      yield* this.startSync();
     }
     if (!isWhole) return false;
+    const spare = [...table.spare];
     yield* this.startSync();
     yield* this.syncing;
     // A block that was written again after the cut was skipped: its newer record must be durable.
     yield* until((done) => journal.sync(done));
-    const extents = [...table.extents.values()];
-    if (!(yield* writeState(host.files, folder, { ...state, replayFrom: cut, position, extents })))
+    const change = { replayFrom: cut, position, extents: [...table.extents.values()] };
+    if (!(yield* this.store.changeState(table.hasLayers ? { ...change, spare } : change)))
       return false;
     journal.release(cut);
     return true;
   }
 
   /** Moves the page's blocks whose records lie before `cut`. Returns the cost, or -1 without space. */
-  private movePage(number: number, page: DirtyPage, cut: number, buffer: Uint8Array): number {
-    const { host, journal, table } = this.store;
-    const { words, journalAt } = page;
-    const offsetAt = (index: number): number => journalAt?.[index] ?? 0;
-    const isDue = (index: number): boolean => offsetAt(index) !== 0 && offsetAt(index) < cut;
-    const file = this.store.extentFile(number * PAGE_BLOCKS);
+  private *movePage(
+    number: number,
+    page: DirtyPage,
+    cut: number,
+    buffer: Uint8Array,
+  ): Task<number> {
+    const { host, table, extents, writes } = this.store;
+    const { words, layers } = page;
+    const isDue = (index: number): boolean => {
+      const offset = page.journalAt[index] as number;
+      const isPlaced = kindAt(words, index) === DATA && !hasBit(page.journaled, index);
+      return offset !== 0 && offset < cut && !isPlaced;
+    };
+    const moves: { range: Range; layer: number; written: Future<boolean> }[] = [];
     let moved = 0;
     for (let from = 0, to = 1; from < PAGE_BLOCKS; from = to++) {
       if (!isDue(from)) continue;
-      const kind = kindAt(words, from);
-      while (to < PAGE_BLOCKS && isDue(to) && kindAt(words, to) === kind) to++;
-      const [at, bytes] = [extentOffset(number * PAGE_BLOCKS + from), (to - from) * BLOCK_BYTES];
-      if (kind !== DATA) {
-        if (kind === ZERO) this.provision(file, at, bytes);
-        else host.files.punch(file, at, bytes);
-        moved += CALL_COST;
-        table.placed(page, from, to);
-        continue;
+      const [kind, layer] = [kindAt(words, from), layers[from] as number];
+      // Data of either layer goes to that of its first block, which joins a split range again.
+      const belongs = (index: number): boolean =>
+        isDue(index) && kindAt(words, index) === kind && (kind === DATA || layers[index] === layer);
+      while (to < PAGE_BLOCKS && belongs(to)) to++;
+      const range = { first: number * PAGE_BLOCKS + from, count: to - from };
+      const [file, at] = [extents.fileOf(range.first, layer), extentOffset(range.first)];
+      const bytes = buffer.subarray(from * BLOCK_BYTES, to * BLOCK_BYTES);
+      if (kind === DATA) {
+        yield* this.readJournal(page.journalAt.slice(from, to), bytes);
+        moves.push({ range, layer, written: writes.attempt(file, at, bytes) });
+        extents.unsynced.add(file);
+      } else {
+        if (kind === ZERO) this.provision(file, at, bytes.length);
+        else host.files.punch(file, at, bytes.length);
+        table.placed(page, range, layer, kind === ZERO);
       }
-      for (let index = from, next = from + 1; index < to; index = next++) {
-        while (next < to && offsetAt(next) === offsetAt(next - 1) + BLOCK_BYTES) next++;
-        // Whatever a failed read leaves in the buffer fails the block's checksum later.
-        journal.read(
-          offsetAt(index),
-          buffer,
-          (index - from) * BLOCK_BYTES,
-          (next - index) * BLOCK_BYTES,
-        );
-      }
-      this.unsynced.add(file);
-      if (!host.files.writeNow(file, at, buffer.subarray(0, bytes))) return -1;
-      table.placed(page, from, to);
-      moved += to - from;
+      moved += kind === DATA ? range.count : CALL_COST;
     }
+    yield* lastOf(moves.map(({ written }) => written));
+    for (const { range, layer, written } of moves)
+      if (written.result()) table.placed(page, range, layer, true);
+      else moved = -1;
     return moved;
+  }
+
+  /** Whatever a failed read leaves in the buffer fails the block's checksum later. */
+  private *readJournal(offsets: Float64Array, into: Uint8Array): Task {
+    const { host, journal } = this.store;
+    for (let from = 0, to = 1; from < offsets.length; from = to++) {
+      const offset = offsets[from] as number;
+      while (offsets[to] === offset + (to - from) * BLOCK_BYTES) to++;
+      const [file, at] = [journal.fileOf(offset), offset % journal.segmentBytes];
+      const bytes = into.subarray(from * BLOCK_BYTES, to * BLOCK_BYTES);
+      if (host.files.readCached(file, at, bytes, 0, bytes.length) === null)
+        yield* host.files.read(file, at, bytes);
+    }
   }
 
   /** If other data has taken the space meanwhile, the checkpoint still goes on: zeros need none. */
   private provision(file: string, at: number, bytes: number): void {
     const { files, limits } = this.store.host;
     if (files.space().freeBytes - bytes >= limits.reserveBytes && files.provision(file, at, bytes))
-      this.unsynced.add(file);
+      this.store.extents.unsynced.add(file);
   }
 
   private *startSync(): Task {
+    const { host, extents } = this.store;
     yield* this.syncing;
-    if (this.unsynced.size > 0) this.syncing = this.store.host.files.syncAll([...this.unsynced]);
-    this.unsynced.clear();
+    if (extents.unsynced.size > 0) this.syncing = host.files.syncAll([...extents.unsynced]);
+    extents.unsynced.clear();
   }
 }

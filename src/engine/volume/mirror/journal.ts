@@ -1,15 +1,16 @@
 /**
  * A mirror's write-ahead journal: segment files `journal.<n>`, addressed by one rising offset. A
- * file is allocated ahead of its records, in growing steps. Records of one message leave in one write. One sync runs at a time, and all who
+ * file is allocated ahead of its records, in growing steps. Records are written through the
+ * mirror's queue. One sync runs at a time, and all who
  * asked meanwhile share the next. Segments are recycled, which saves allocation and makes their
  * syncs carry no file system metadata. Hot path.
  */
-import { EngineError } from "../../base/errors.ts";
 import type { Files } from "../../host/files.ts";
-import { type Future, lastOf } from "../../host/task.ts";
+import { type Future, lastOf, type Task, until } from "../../host/task.ts";
 import { HOLE, NO_BODY, type Run } from "../../wire/volume-messages.ts";
-import { END, HEADER_BYTES, RecordBuffer, recordBytes, SYNCED } from "./journal-record.ts";
+import { END, HEADER_BYTES, PLACED, RecordBuffer, recordBytes, SYNCED } from "./journal-record.ts";
 import type { MirrorState, Position } from "./state-file.ts";
+import type { WriteQueue } from "./write-queue.ts";
 
 /** A longer body is written from where it lies instead of being copied behind its header. */
 const COPIED_BYTES_MAX = 32 * 1_024;
@@ -40,7 +41,10 @@ export class Journal {
   contentEnd: number;
   /** A durable record says that everything before this offset is durable. */
   vouched = 0;
+  /** The end of the last record whose data is in an extent. */
+  placedEnd = 0;
   readonly segmentBytes: number;
+  private readonly writes: WriteQueue;
   private readonly files: Files;
   private readonly folder: string;
   private readonly salt: number;
@@ -49,8 +53,14 @@ export class Journal {
   private fileBytes: number;
   /** Segments before `start`, to be recycled. */
   private readonly spares: number[];
-  private readonly staged = new RecordBuffer(STAGED_BYTES);
+  /** Holds records until they are written. Those in `[queuedBytes, stagedBytes)` are not queued yet. */
+  private staged = new RecordBuffer(STAGED_BYTES);
+  private queuedBytes = 0;
   private stagedBytes = 0;
+  /** Extents with data of records that no sync has started on. */
+  private readonly placedFiles = new Set<string>();
+  /** The data of the records from `synced` on that is in extents. */
+  private placedBytes = 0;
   /** The `synced` of the newest record. */
   private stated = 0;
   private waiting: (() => void)[] = [];
@@ -63,6 +73,7 @@ export class Journal {
    */
   constructor(
     files: Files,
+    writes: WriteQueue,
     folder: string,
     state: MirrorState,
     end: number,
@@ -70,6 +81,7 @@ export class Journal {
   ) {
     this.roomBytes = roomBytes;
     this.files = files;
+    this.writes = writes;
     this.folder = folder;
     this.salt = state.salt;
     this.segmentBytes = state.segmentBytes;
@@ -81,6 +93,10 @@ export class Journal {
     this.spares = segmentsIn(files, folder).filter(
       (segment) => segment < this.segmentOf(this.start),
     );
+  }
+
+  get unsyncedBytes(): number {
+    return this.end - this.synced + this.placedBytes;
   }
 
   get hasSpare(): boolean {
@@ -111,14 +127,15 @@ export class Journal {
   shrink(): void {
     if (this.hasGrown && this.files.space().freeBytes >= firstFileBytes(this.segmentBytes))
       this.roll(0, false, undefined);
+    this.commit();
   }
 
-  /** Adds a record for which there is room. It is in the file after `commit`. */
+  /** Adds a record for which there is room. Its body must stay as it is until `commit` is done. */
   append(type: number, run: Run, after: Position | null): void {
     const { kind, first, count, epoch, seq, body } = run;
     const bytes = recordBytes(body.length);
     const isCopied = body.length <= COPIED_BYTES_MAX;
-    if (this.stagedBytes + (isCopied ? bytes : HEADER_BYTES) > STAGED_BYTES) this.commit();
+    this.stage(isCopied ? bytes : HEADER_BYTES);
     const header = {
       type,
       kind,
@@ -137,17 +154,47 @@ export class Journal {
     this.stagedBytes += isCopied ? bytes : HEADER_BYTES;
     this.end += isCopied ? bytes : HEADER_BYTES;
     if (!isCopied) {
-      this.commit();
-      this.write(this.end, body);
+      this.enqueue();
+      this.writes.add(this.fileOf(this.end), this.end % this.segmentBytes, body);
       this.end += bytes - HEADER_BYTES;
     }
     if (after !== null) this.contentEnd = this.end;
   }
 
-  commit(): void {
-    if (this.stagedBytes === 0) return;
-    this.write(this.end - this.stagedBytes, this.staged.bytes.subarray(0, this.stagedBytes));
-    this.stagedBytes = 0;
+  /** Writes a run's data to a free place, and adds a record that says so. */
+  place(
+    run: Run,
+    layer: number,
+    file: string,
+    at: number,
+    data: Uint8Array,
+    after: Position,
+  ): void {
+    this.writes.add(file, at, data);
+    this.placedFiles.add(file);
+    this.placedBytes += data.length;
+    this.append(PLACED, { ...run, kind: layer }, after);
+    this.placedEnd = this.end;
+  }
+
+  /** Done when a killed process would lose none of the records so far. */
+  commit(): Future<void> {
+    this.enqueue();
+    return this.writes.flush();
+  }
+
+  /**
+   * Makes the records so far durable, and recovery sure of it. Until then, recovery checks a placed
+   * record against its extent, so that place must not be used again. Returns false without space.
+   */
+  *settle(): Task<boolean> {
+    const { placedEnd } = this;
+    yield* until((done) => this.sync(done));
+    if (this.vouched >= placedEnd) return true;
+    if (!this.makeRoom(HEADER_BYTES, false)) return false;
+    this.append(SYNCED, NO_RUN, null);
+    yield* until((done) => this.sync(done));
+    return true;
   }
 
   /**
@@ -169,14 +216,6 @@ export class Journal {
       this.waiting.push(done);
       this.syncWaiting();
     }
-  }
-
-  /** Returns whether all bytes were read. */
-  read(offset: number, into: Uint8Array, at: number, length: number): boolean {
-    return (
-      this.files.readNow(this.fileOf(offset), offset % this.segmentBytes, into, at, length) ===
-      length
-    );
   }
 
   /** A checkpoint has made everything before `offset` unnecessary. */
@@ -216,7 +255,7 @@ export class Journal {
       return false;
     }
     this.append(END, NO_RUN, null);
-    this.commit();
+    this.enqueue();
     this.end = next * this.segmentBytes;
     this.fileBytes = fileBytes;
     return true;
@@ -241,28 +280,46 @@ export class Journal {
     return Math.floor(offset / this.segmentBytes);
   }
 
-  private write(offset: number, bytes: Uint8Array): void {
-    const file = this.fileOf(offset);
-    // Copy-on-write file systems can run out of space inside an allocated file.
-    if (!this.files.writeNow(file, offset % this.segmentBytes, bytes))
-      throw new EngineError("STORE_FULL", `no space left to write ${file}`);
+  /** Makes room in `staged`. Its start is used again once everything in it is written. */
+  private stage(bytes: number): void {
+    const isFree = this.queuedBytes === this.stagedBytes && this.writes.isEmpty;
+    if (!isFree && this.stagedBytes + bytes <= STAGED_BYTES) return;
+    this.enqueue();
+    if (!isFree) this.staged = new RecordBuffer(STAGED_BYTES);
+    this.queuedBytes = 0;
+    this.stagedBytes = 0;
+  }
+
+  private enqueue(): void {
+    const { queuedBytes, stagedBytes } = this;
+    if (queuedBytes === stagedBytes) return;
+    const offset = this.end - (stagedBytes - queuedBytes);
+    const bytes = this.staged.bytes.subarray(queuedBytes, stagedBytes);
+    this.writes.add(this.fileOf(offset), offset % this.segmentBytes, bytes);
+    this.queuedBytes = stagedBytes;
   }
 
   private syncWaiting(): void {
     if (this.isSyncing || this.waiting.length === 0) return;
-    const { waiting, end, stated } = this;
+    const { waiting, end, stated, placedBytes } = this;
+    const unsynced = [...this.placedFiles];
     const [first, last] = [this.segmentOf(this.synced), this.segmentOf(end)];
     this.waiting = [];
     this.isSyncing = true;
-    const syncs: Future<void>[] = [];
-    for (let segment = first; segment <= last; segment++)
-      syncs.push(this.files.sync(segmentFile(this.folder, segment)));
-    lastOf(syncs).onDone(() => {
+    this.placedFiles.clear();
+    const finish = (): void => {
       this.synced = end;
       this.vouched = stated;
+      this.placedBytes -= placedBytes;
       this.isSyncing = false;
       for (const done of waiting) done();
       this.syncWaiting();
+    };
+    this.commit().onDone(() => {
+      const syncs = unsynced.length === 0 ? [] : [this.files.syncAll(unsynced)];
+      for (let segment = first; segment <= last; segment++)
+        syncs.push(this.files.sync(segmentFile(this.folder, segment)));
+      lastOf(syncs).onDone(finish);
     });
   }
 }

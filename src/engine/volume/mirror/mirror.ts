@@ -6,20 +6,21 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
-import { Scope, type Task, until } from "../../host/task.ts";
-import { DATA_BLOCKS_MAX, type Message } from "../../wire/volume-messages.ts";
+import { Future, Scope, type Task, until } from "../../host/task.ts";
+import type { Message } from "../../wire/volume-messages.ts";
 import { clipReason, failed, type Reply } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
-import { blocksIn, type Range } from "../runs.ts";
+import type { Range } from "../runs.ts";
 import { laterStamp, NO_STAMP } from "../stamp.ts";
+import { Answers, type Query } from "./answers.ts";
 import { Attachment, type OpenMirror } from "./attachment.ts";
 import type { MirrorBudget } from "./budget.ts";
-import { entriesOf, extentsOf, runsOf, scan } from "./queries.ts";
+import { openStore } from "./open-store.ts";
 import { prefixOf } from "./state-file.ts";
-import { openStore, type VolumeIdentity } from "./store.ts";
+import type { VolumeIdentity } from "./store.ts";
 import { Upkeep } from "./upkeep.ts";
+import { WriteQueue } from "./write-queue.ts";
 
-export type Query = Message<"volume.read" | "volume.extents" | "volume.sums" | "volume.scan">;
 export type MirrorMessage =
   | Query
   | Message<
@@ -34,11 +35,6 @@ export type MirrorMessage =
       | "volume.join"
     >;
 
-/** Blocks of one `volume.sums`. */
-export const SUMS_BLOCKS_MAX = 16_384;
-/** Queries yield after this long, so that a slow disk does not stall Paxos on the same thread. */
-const TURN_MS = 5;
-const QUERIES_MAX = 32_768;
 const REOPEN_MS = 1_000;
 /** A mirror with nothing to sync or checkpoint looks for work this often. */
 const REST_MS = 1_000;
@@ -58,8 +54,8 @@ export class Mirror {
   private lease: { holder: NodeId | null; untilMs: number };
   /** An attach that arrived while the store was being opened. */
   private early: { from: NodeId; message: Message<"volume.attach"> } | null = null;
-  private readonly queries: { from: NodeId; query: Query }[] = [];
-  private isAnswering = false;
+  private readonly answers: Answers;
+  private writes: WriteQueue | null = null;
   private restUntilMs = 0;
 
   constructor(host: VolumeHost, budget: MirrorBudget, volume: VolumeIdentity) {
@@ -67,20 +63,31 @@ export class Mirror {
     this.host = host;
     this.volume = volume;
     this.lease = { holder: null, untilMs: host.upMs() + host.limits.leaseMs };
+    this.answers = new Answers(host, () => this.attachment?.link);
     this.start();
   }
 
   receive(from: NodeId, message: MirrorMessage): void {
     if (message.kind !== "volume.ping") this.restUntilMs = 0;
     if (this.failure !== null && this.host.upMs() - this.failure.atMs >= REOPEN_MS) this.start();
-    this.guard(() => this.handle(from, message));
+    this.guard(() => {
+      const table = this.open?.store.table;
+      const missing =
+        "runs" in message ? message.runs.filter((run) => table?.isAtHand(run) === false) : [];
+      // Later messages may overtake this one, as they may on the network.
+      if (table === undefined || missing.length === 0) this.handle(from, message);
+      else
+        this.tasks.run(this.tasks.all(missing.map((run) => table.prefetch(run))), () =>
+          this.handle(from, message),
+        );
+    });
   }
 
-  /** For an owner on the same node. Returns false unless every block was read and is good. */
-  readDirect(link: number, { first, count }: Range, target: Uint8Array, at: number): boolean {
+  /** For an owner on the same node. Returns false unless every block was cached and is good. */
+  readDirect(link: number, range: Range, target: Uint8Array, at: number): boolean {
     if (this.open === null || this.attachment?.link !== link) return false;
     try {
-      return this.open.store.read(first, count, target, at) === null;
+      return this.open.store.readCached(range, target, at);
     } catch (error) {
       this.fail(error);
       return false;
@@ -107,25 +114,29 @@ export class Mirror {
     });
   }
 
-  /** Takes no more transactions, and calls back when all earlier ones are durable. */
-  drain(done: () => void): void {
+  /** Takes no more transactions, and ends when all earlier ones are durable. */
+  *drain(): Task {
     const journal = this.open?.store.journal;
-    this.close();
-    if (journal === undefined) done();
-    else
-      journal.sync(() => {
-        this.guard(() => journal.vouch());
-        done();
-      });
+    this.stopWork();
+    if (journal === undefined) return;
+    yield* until((done) => journal.sync(done));
+    this.guard(() => journal.vouch());
+    yield* journal.commit();
   }
 
-  close(): void {
+  /** Done when its files are no longer being written. */
+  close(): Future<void> {
+    this.stopWork();
+    return this.writes?.stop() ?? new Future<void>().resolve();
+  }
+
+  private stopWork(): void {
     this.tasks.stop();
     this.open?.store.journal.close();
     this.budget.remove(this.volume.name);
     this.open = null;
     this.attachment = null;
-    this.isAnswering = false;
+    this.answers.use(null);
   }
 
   private start(): void {
@@ -135,8 +146,12 @@ export class Mirror {
   }
 
   private *opening(): Task {
-    const { host, tasks, volume } = this;
-    const { store, isDamaged } = yield* openStore(host, this.budget, volume);
+    const { host, tasks, volume, budget } = this;
+    if (this.writes !== null) yield* this.writes.stop();
+    const writes = new WriteQueue(host.files, (error) => this.fail(error));
+    this.writes = writes;
+    const context = { host, budget, writes, folder: volume.name };
+    const { store, isDamaged } = yield* openStore(context, volume);
     const upkeep = new Upkeep(store, tasks);
     if (isDamaged) {
       host.mark(
@@ -151,7 +166,7 @@ export class Mirror {
     const { early } = this;
     this.early = null;
     if (early !== null) this.attach(early.from, early.message);
-    this.answerQueries();
+    this.answers.use(this.open);
   }
 
   private guard(step: () => void): void {
@@ -167,8 +182,7 @@ export class Mirror {
     this.close();
     this.failure = { reason: clipReason(error.message), atMs: this.host.upMs() };
     this.host.mark("volume.mirror-failed", `${this.volume.name}: ${error.message}`);
-    for (const { from, query } of this.queries.splice(0))
-      this.host.send(from, failed(query.call, error.message));
+    this.answers.refuseAll(error.message);
   }
 
   private handle(from: NodeId, message: MirrorMessage): void {
@@ -178,12 +192,7 @@ export class Mirror {
       return;
     }
     if (isQuery(message) && this.failure === null) {
-      if (this.queries.length >= QUERIES_MAX) {
-        host.send(from, failed(message.call, "too many reads are waiting"));
-        return;
-      }
-      this.queries.push({ from, query: message });
-      this.answerQueries();
+      this.answers.add(from, message);
       return;
     }
     if (attachment?.link !== message.link) {
@@ -212,7 +221,7 @@ export class Mirror {
         this.detach();
         return;
       case "volume.copy":
-        reply(attachment.copy(message));
+        this.tasks.run(attachment.copy(message), reply);
         return;
       case "volume.reset":
       case "volume.rewind":
@@ -312,26 +321,6 @@ export class Mirror {
       ...upkeep.pressure(),
     });
   }
-
-  private answerQueries(): void {
-    if (this.isAnswering || this.open === null || this.queries.length === 0) return;
-    this.isAnswering = true;
-    this.tasks.run(this.answering(this.open));
-  }
-
-  private *answering(open: OpenMirror): Task {
-    const { host } = this;
-    let untilMs = host.upMs() + TURN_MS;
-    for (let next = this.queries.shift(); next !== undefined; next = this.queries.shift()) {
-      const { from, query } = next;
-      const isFenced = query.link !== 0 && query.link !== this.attachment?.link;
-      host.send(from, isFenced ? failed(query.call, "not attached") : answer(open, query));
-      if (host.upMs() < untilMs) continue;
-      yield* sleep(host, 0, "read");
-      untilMs = host.upMs() + TURN_MS;
-    }
-    this.isAnswering = false;
-  }
 }
 
 const OTHER_SESSION = "it follows another owner";
@@ -341,26 +330,3 @@ export const isQuery = (message: MirrorMessage): message is Query =>
   message.kind === "volume.extents" ||
   message.kind === "volume.sums" ||
   message.kind === "volume.scan";
-
-function answer({ store }: OpenMirror, query: Query): Reply {
-  const { call } = query;
-  if (query.kind === "volume.scan")
-    return { kind: "volume.ranges", call, ...scan(store, query.first, query.after, query.upTo) };
-  const ranges = query.kind === "volume.read" ? query.ranges : [query];
-  const blocksMax = {
-    "volume.read": DATA_BLOCKS_MAX,
-    "volume.sums": SUMS_BLOCKS_MAX,
-    "volume.extents": store.blockCount,
-  }[query.kind];
-  if (
-    blocksIn(ranges) > blocksMax ||
-    ranges.some(({ first, count }) => first + count > store.blockCount)
-  )
-    return failed(call, "the range is too long or ends outside the volume");
-  if (query.kind === "volume.read")
-    return { kind: "volume.data", call, runs: ranges.flatMap((range) => runsOf(store, range)) };
-  if (query.kind === "volume.extents")
-    return { kind: "volume.kinds", call, extents: extentsOf(store, query) };
-  const next = store.table.nextTouched(query.first + query.count, store.blockCount);
-  return { kind: "volume.entries", call, entries: entriesOf(store, query, query.isDeep), next };
-}

@@ -3,6 +3,7 @@
  * entries, and which of them changed. Each answer is bounded, and the caller asks again for more.
  */
 import { writeU32be } from "../../base/bytes.ts";
+import type { Task } from "../../host/task.ts";
 import {
   BLOCK_BYTES,
   bodyBytes,
@@ -16,6 +17,7 @@ import {
 } from "../../wire/volume-messages.ts";
 import { addBlock, addExtent, dataOffset, type Extent, type Range, sliceRun } from "../runs.ts";
 import type { Stamp } from "../stamp.ts";
+import type { BlockStore } from "./store.ts";
 import {
   compareAt,
   ENTRY_WORDS,
@@ -24,14 +26,27 @@ import {
   setUnknown,
   stampAt,
   sumAt,
-} from "./block-table.ts";
-import type { BlockStore } from "./store.ts";
+} from "./table-page.ts";
 
 /** Table pages that one answer looks at: 256 MiB of the volume. */
 const PAGES_MAX = 256;
 
 const pageEnd = (block: number, end: number): number =>
   Math.min(end, ((block >>> 8) + 1) * PAGE_BLOCKS);
+
+/** Brings the table pages that one answer from `first` on will look at into the page cache. */
+export function* prefetchTable(
+  { table, blockCount }: BlockStore,
+  first: number,
+  after: Stamp | null,
+  end = blockCount,
+): Task {
+  let block = table.nextTouched(first, end, after);
+  for (let pages = 0; block < end && pages < PAGES_MAX; pages++) {
+    yield* table.prefetch({ first: block, count: 1 });
+    block = table.nextTouched(pageEnd(block, end), end, after);
+  }
+}
 
 /** The blocks with their own stamps. A block that fails its checksum is returned as unknown. */
 export function runsOf(store: BlockStore, { first, count }: Range): Run[] {

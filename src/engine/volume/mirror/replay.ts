@@ -9,25 +9,31 @@ import { crc32 } from "node:zlib";
 import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Files } from "../../host/files.ts";
-import { sleep } from "../../host/host.ts";
-import type { Task } from "../../host/task.ts";
-import { SUM_BYTES } from "../../wire/volume-messages.ts";
-import type { VolumeHost } from "../host.ts";
+import { spawn, type Task } from "../../host/task.ts";
+import { DATA, bodyBytes as runBytes, SUM_BYTES } from "../../wire/volume-messages.ts";
 import { sumsMatch } from "../runs.ts";
+import { type Extents, extentOffset } from "./extents.ts";
 import { firstFileBytes, segmentFile, segmentsIn } from "./journal.ts";
 import {
   END,
   HEADER_BYTES,
   type Header,
+  PLACED,
   POSITION,
   RecordBuffer,
   RUN,
   recordBytes,
 } from "./journal-record.ts";
 import type { MirrorState } from "./state-file.ts";
+import type { MirrorContext } from "./store.ts";
 
 /** A record to apply. The body of a run is cut after its checksums. */
-export type Replayed = Header & { readonly offset: number; readonly body: Uint8Array };
+export type Replayed = Header & {
+  readonly offset: number;
+  readonly body: Uint8Array;
+  /** Null unless its data is in an extent. */
+  readonly layer: number | null;
+};
 export type ReplayEnd = {
   readonly end: number;
   /** A durable record was unreadable, so any block of the mirror may be out of date. */
@@ -43,11 +49,12 @@ type Found = {
 
 /** Applies the journal from the last checkpoint on, cuts its torn tail and syncs it. */
 export function* replay(
-  host: VolumeHost,
-  folder: string,
+  context: MirrorContext,
   state: MirrorState,
+  extents: Extents,
   apply: (record: Replayed) => void,
 ): Task<ReplayEnd> {
+  const { host, budget, folder } = context;
   const { files } = host;
   const { segmentBytes, replayFrom } = state;
   const firstSegment = Math.floor(replayFrom / segmentBytes);
@@ -58,7 +65,8 @@ export function* replay(
   /** Records that no later record has called durable so far. */
   let unsure: Found[] = [];
   for (const segment of segments) {
-    for (const found of recordsIn(files, segmentFile(folder, segment), segment, state)) {
+    const reading = recordsIn(files, segmentFile(folder, segment), segment, state);
+    for (const found of yield* spawn(budget.replayLock.hold(reading))) {
       if (found.offset !== expected)
         unsure.push({ offset: expected, record: null, isWhole: false });
       unsure.push(found);
@@ -73,15 +81,13 @@ export function* replay(
       else isDamaged = true;
     }
     unsure = unsure.filter(({ offset }) => offset >= synced);
-    yield* sleep(host, 0, "replay");
   }
-  const end = unsure.find(({ isWhole }) => !isWhole)?.offset ?? expected;
+  const end = (yield* firstTorn(context, state, extents, unsure)) ?? expected;
   for (const { offset, record } of unsure) if (record !== null && offset < end) apply(record);
   if (end !== expected)
     host.mark("volume.torn-tail", `${folder}: cut the torn tail of the journal`);
   yield* cutTail(
-    host,
-    folder,
+    context,
     state,
     { synced, end },
     unsure.filter(({ offset, record }) => offset >= end && record !== null),
@@ -89,15 +95,47 @@ export function* replay(
   return { end, isDamaged };
 }
 
+/**
+ * The offset of the first record that is not whole. The data of a placed record is checked in its
+ * extent. If it is whole, it is written and synced again, as the journal's tail is.
+ */
+function* firstTorn(
+  { host, writes }: MirrorContext,
+  { volume }: MirrorState,
+  extents: Extents,
+  tail: readonly Found[],
+): Task<number | null> {
+  const rewritten = new Set<string>();
+  let torn: number | null = null;
+  for (const { offset, record, isWhole } of tail) {
+    if (!isWhole) torn = offset;
+    else if (record !== null && record.layer !== null) {
+      const [file, at] = [extents.fileOf(record.first, record.layer), extentOffset(record.first)];
+      const body = new Uint8Array(runBytes(DATA, record.count));
+      const data = body.subarray(record.body.length);
+      body.set(record.body);
+      const isThere = (yield* host.files.read(file, at, data)) === data.length;
+      if (!isThere || !sumsMatch(volume, { ...record, body })) torn = offset;
+      else if (yield* writes.attempt(file, at, data)) rewritten.add(file);
+      else throw new EngineError("STORE_FULL", `no space left for ${file}`);
+      letGo(body);
+    }
+    if (torn !== null) break;
+  }
+  if (rewritten.size > 0) yield* host.files.syncAll([...rewritten]);
+  return torn;
+}
+
 function* recordsIn(
   files: Files,
   file: string,
   segment: number,
   { salt, replayFrom, volume, segmentBytes }: MirrorState,
-): Generator<Found & { record: Replayed }> {
+): Task<(Found & { record: Replayed })[]> {
+  const found: (Found & { record: Replayed })[] = [];
   const buffer = new RecordBuffer(segmentBytes);
   const base = segment * segmentBytes;
-  if (files.readNow(file, 0, buffer.bytes, 0, segmentBytes) < 0)
+  if ((yield* files.read(file, 0, buffer.bytes)) < 0)
     throw new EngineError("STORE_CORRUPT", `cannot read ${file}`);
   for (let at = Math.max(0, replayFrom - base); at >= 0; ) {
     const offset = base + at;
@@ -110,23 +148,26 @@ function* recordsIn(
     const isPosition = header.type === POSITION;
     const isWhole = isPosition
       ? crc32(whole) === header.first
-      : sumsMatch(volume, { ...header, body: whole });
+      : header.type === PLACED || sumsMatch(volume, { ...header, body: whole });
+    const place = header.type === PLACED ? { kind: DATA, layer: header.kind } : { layer: null };
     const body = isPosition ? whole.slice() : whole.slice(0, header.count * SUM_BYTES);
-    yield { offset, record: { ...header, offset, body }, isWhole };
+    found.push({ offset, record: { ...header, ...place, offset, body }, isWhole });
     if (header.type === END) break;
     at += recordBytes(header.bodyBytes);
   }
-  letGo(buffer.bytes); // a node may open hundreds of mirrors at once
+  letGo(buffer.bytes);
+  return found;
 }
 
 /** Erases the records after the cut, which would otherwise reappear behind new ones. */
 function* cutTail(
-  { files }: VolumeHost,
-  folder: string,
+  context: MirrorContext,
   { segmentBytes }: MirrorState,
   { synced, end }: { synced: number; end: number },
   dropped: readonly Found[],
 ): Task {
+  const { host, budget, folder } = context;
+  const { files } = host;
   const last = Math.floor(end / segmentBytes);
   const file = segmentFile(folder, last);
   for (const segment of segmentsIn(files, folder))
@@ -141,17 +182,18 @@ function* cutTail(
   for (const segment of segmentsIn(files, folder)) {
     if (segment < Math.floor(synced / segmentBytes)) continue;
     const tail = segmentFile(folder, segment);
-    yield* rewrite(files, tail, Math.max(0, synced - segment * segmentBytes));
+    const from = Math.max(0, synced - segment * segmentBytes);
+    yield* spawn(budget.replayLock.hold(rewrite(context, tail, from)));
     yield* files.sync(tail);
   }
 }
 
 /** Writes a file's bytes from `from` on again, unchanged. */
-function* rewrite(files: Files, file: string, from: number): Task {
+function* rewrite({ host: { files }, writes }: MirrorContext, file: string, from: number): Task {
   const bytes = new Uint8Array(Math.max(0, files.size(file) - from));
   if ((yield* files.read(file, from, bytes)) !== bytes.length)
     throw new EngineError("STORE_CORRUPT", `cannot read ${file}`);
-  if (!(yield* files.write(file, from, bytes)))
+  if (!(yield* writes.attempt(file, from, bytes)))
     throw new EngineError("STORE_FULL", `no space left for ${file}`);
   letGo(bytes);
 }

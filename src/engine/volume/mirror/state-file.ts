@@ -11,7 +11,8 @@ import { fixed, flag, type Infer, list, struct, u32, u53 } from "../../wire/code
 import { record } from "../../wire/record.ts";
 import { stampField } from "../../wire/volume-messages.ts";
 import type { Stamp } from "../stamp.ts";
-import { EXTENTS_MAX, PAGES_PER_EXTENT } from "./block-table.ts";
+import { EXTENTS_MAX, PAGES_PER_EXTENT } from "./table-page.ts";
+import type { WriteQueue } from "./write-queue.ts";
 
 const positionFields = {
   /** Random. A new or damaged copy gets another one, and no longer counts as the map's mirror. */
@@ -38,6 +39,8 @@ export const positionRecord = record("mirror position", positionFields);
 export const prefixOf = ({ isJoined, epoch, applied, base }: Position): Stamp =>
   isJoined && applied > 0 ? { epoch, seq: applied } : base;
 
+const SPARE_PAGES_MAX = 65_536;
+
 const stateFields = {
   volume: u53,
   sizeBytes: u53,
@@ -53,8 +56,19 @@ const stateFields = {
     EXTENTS_MAX,
   ),
 };
-export type MirrorState = Infer<typeof stateFields>;
-const stateRecord = record("mirror state", stateFields);
+/** Format 2 adds the pages whose spare places may still take space. */
+const layeredFields = { ...stateFields, spare: list(u32, SPARE_PAGES_MAX) };
+/** `spare` is null in format 1. */
+export type MirrorState = Infer<typeof stateFields> & { readonly spare: readonly number[] | null };
+const firstRecord = record("mirror state", stateFields);
+const layeredRecord = record("mirror state", layeredFields, 2);
+
+const encodeState = ({ spare, ...state }: MirrorState): Uint8Array =>
+  spare === null
+    ? firstRecord.encode(state)
+    : layeredRecord.encode({ ...state, spare: spare.slice(0, SPARE_PAGES_MAX) });
+const decodeState = (raw: Uint8Array): MirrorState =>
+  raw[0] === 1 ? { ...firstRecord.decode(raw), spare: null } : layeredRecord.decode(raw);
 
 const CRC_BYTES = 4;
 const LENGTH_BYTES = 4;
@@ -68,7 +82,7 @@ export function readState(files: Files, folder: string): MirrorState | null {
     if (files.readNow(file, 0, raw, 0, raw.length) < LENGTH_BYTES) continue;
     const end = LENGTH_BYTES + readU32be(raw, 0);
     if (end + CRC_BYTES <= raw.length && crc32(raw.subarray(0, end)) === readU32be(raw, end))
-      return stateRecord.decode(raw.subarray(LENGTH_BYTES, end));
+      return decodeState(raw.subarray(LENGTH_BYTES, end));
   }
   return null;
 }
@@ -78,17 +92,22 @@ export const hadState = (files: Files, folder: string): boolean =>
   files.size(`${folder}/state.1`) > 0;
 
 /** Returns false if the disk is full. */
-export function* writeState(files: Files, folder: string, state: MirrorState): Task<boolean> {
+export function* writeState(
+  files: Files,
+  writes: WriteQueue,
+  folder: string,
+  state: MirrorState,
+): Task<boolean> {
   const raw = concatBytes(
     new Uint8Array(LENGTH_BYTES),
-    stateRecord.encode(state),
+    encodeState(state),
     new Uint8Array(CRC_BYTES),
   );
   const end = raw.length - CRC_BYTES;
   writeU32be(raw, 0, end - LENGTH_BYTES);
   writeU32be(raw, end, crc32(raw.subarray(0, end)));
   for (const file of copiesIn(folder)) {
-    if (!files.writeNow(file, 0, raw)) return false;
+    if (!(yield* writes.attempt(file, 0, raw))) return false;
     yield* files.sync(file);
   }
   return true;

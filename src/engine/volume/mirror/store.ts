@@ -1,37 +1,40 @@
 /**
  * One mirror's copy of a volume on disk: the journal, the block table and the extent files.
- * Every change goes to the journal first; `checkpoint.ts` moves it to the extents later.
+ * Every change gets a journal record. Large writes put their data straight into free places of the
+ * extents; small ones put it into the journal, and `checkpoint.ts` moves it later.
  * The fence is here: for each block, the newer stamp wins. Hot path.
  */
 import { crc32 } from "node:zlib";
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { Task } from "../../host/task.ts";
-import { BLOCK_BYTES, DATA, type Run, SUM_BYTES, UNKNOWN } from "../../wire/volume-messages.ts";
-import type { VolumeHost } from "../host.ts";
-import { addBlock, blockSum, blocksIn, sliceRun } from "../runs.ts";
-import { compareStamps, NO_STAMP } from "../stamp.ts";
+import { type Future, lastOf, type Task } from "../../host/task.ts";
 import {
-  BlockTable,
+  BLOCK_BYTES,
+  DATA,
+  DATA_BLOCKS_MAX,
+  type Run,
+  SUM_BYTES,
+  UNKNOWN,
+} from "../../wire/volume-messages.ts";
+import type { VolumeHost } from "../host.ts";
+import { addBlock, blockSum, blocksIn, dataOffset, type Range, sliceRun } from "../runs.ts";
+import { compareStamps } from "../stamp.ts";
+import type { BlockTable } from "./block-table.ts";
+import type { MirrorBudget } from "./budget.ts";
+import { type Extents, extentOffset, type Placement } from "./extents.ts";
+import { Journal, NO_RUN } from "./journal.ts";
+import { HEADER_BYTES, POSITION, RUN, recordBytes } from "./journal-record.ts";
+import { type MirrorState, type Position, positionRecord, writeState } from "./state-file.ts";
+import {
   compareAt,
-  EXTENT_BLOCKS,
+  hasBit,
   kindAt,
   PAGE_BLOCKS,
+  type Page,
   sumAt,
   takesSpace,
-} from "./block-table.ts";
-import type { MirrorBudget } from "./budget.ts";
-import { firstFileBytes, Journal, NO_RUN, segmentFile } from "./journal.ts";
-import { HEADER_BYTES, POSITION, RUN, recordBytes } from "./journal-record.ts";
-import { replay } from "./replay.ts";
-import {
-  hadState,
-  type MirrorState,
-  type Position,
-  positionRecord,
-  readState,
-  writeState,
-} from "./state-file.ts";
+} from "./table-page.ts";
+import type { WriteQueue } from "./write-queue.ts";
 
 export type VolumeIdentity = {
   readonly id: number;
@@ -42,56 +45,106 @@ export type VolumeIdentity = {
 export type Fence = "newer" | "equal" | "any";
 export type PutStatus = "applied" | "stale" | "nospace";
 
+/** What the parts of one mirror share. */
+export type MirrorContext = {
+  readonly host: VolumeHost;
+  readonly budget: MirrorBudget;
+  readonly writes: WriteQueue;
+  readonly folder: string;
+};
+/** Blocks of one kind whose data, if they have any, follows each other in one file. */
+type Stretch = Range & { readonly kind: number; readonly file: string; readonly at: number };
+
+/** The target of reads that only fill the page cache. Nobody looks at it. */
+const UNUSED = new Uint8Array(DATA_BLOCKS_MAX * BLOCK_BYTES);
+
 export class BlockStore {
   readonly host: VolumeHost;
   readonly budget: MirrorBudget;
+  readonly writes: WriteQueue;
   readonly folder: string;
-  /** As it was when the store was opened. */
-  readonly state: MirrorState;
+  /** As it was last written. */
+  state: MirrorState;
   readonly blockCount: number;
   readonly table: BlockTable;
+  readonly extents: Extents;
   readonly journal: Journal;
   position: Position;
-  private readonly extentFiles: string[] = [];
 
   constructor(
-    host: VolumeHost,
-    budget: MirrorBudget,
-    folder: string,
+    { host, budget, writes, folder }: MirrorContext,
     state: MirrorState,
-    recovered: { table: BlockTable; position: Position; end: number },
+    recovered: { table: BlockTable; extents: Extents; position: Position; end: number },
   ) {
     this.host = host;
     this.budget = budget;
+    this.writes = writes;
     this.folder = folder;
     this.state = state;
     this.blockCount = state.sizeBytes / BLOCK_BYTES;
     this.table = recovered.table;
+    this.extents = recovered.extents;
     this.position = recovered.position;
-    this.journal = new Journal(host.files, folder, state, recovered.end, () => budget.roomBytes());
+    const roomBytes = (): number => budget.roomBytes();
+    this.journal = new Journal(host.files, writes, folder, state, recovered.end, roomBytes);
   }
 
-  /** Journals the blocks of a run that pass the fence. `applied` is the position's value after it. */
+  /**
+   * Stores the blocks of a run that pass the fence. `applied` is the position's value after it.
+   * The run's body must stay as it is until the journal's `commit` is done.
+   */
   put(run: Run, fence: Fence, applied: number): PutStatus {
     const { position, journal } = this;
     const isNewest = compareStamps(run, position.top) > 0;
     const parts = isNewest || fence === "any" ? [run] : this.winningParts(run, fence);
+    const places = parts[0] === run ? this.placesFor(run) : null;
     let bytes = HEADER_BYTES;
-    for (const part of parts) bytes += recordBytes(part.body.length);
+    for (const { count } of places ?? []) bytes += recordBytes(count * SUM_BYTES);
+    for (const part of places === null ? parts : []) bytes += recordBytes(part.body.length);
     if (!journal.makeRoom(bytes, run.kind === DATA)) return "nospace";
     if (takesSpace(run.kind) && !this.canPlace(parts)) return "nospace";
     if (isNewest) position.top = { epoch: run.epoch, seq: run.seq };
-    let left = parts.length;
-    for (const part of parts) {
-      const grown = enter(this.table, part, journal.end);
+    let left = (places ?? parts).length;
+    const enter = (part: Run, layer: number | null): void => {
+      const grown = enterRecord(this.table, part, journal.end, layer);
       position.allocatedBlocks = Math.max(0, position.allocatedBlocks + grown);
       if (--left === 0) position.applied = applied; // only the last record completes the transaction
+    };
+    for (const { first, count, layer } of places ?? []) {
+      const [from, to] = [first - run.first, first - run.first + count];
+      const sums = {
+        ...run,
+        first,
+        count,
+        body: run.body.subarray(from * SUM_BYTES, to * SUM_BYTES),
+      };
+      const data = run.body.subarray(dataOffset(run, from), dataOffset(run, to));
+      enter(sums, layer);
+      journal.place(
+        sums,
+        layer,
+        this.extents.fileOf(first, layer),
+        extentOffset(first),
+        data,
+        position,
+      );
+    }
+    for (const part of places === null ? parts : []) {
+      enter(part, null);
       journal.append(RUN, part, position);
     }
     if (parts.length > 0) return "applied";
     position.applied = applied;
     journal.append(RUN, NO_RUN, position);
     return "stale";
+  }
+
+  /** Writes the state file anew. Returns false if the disk is full. */
+  *changeState(change: Partial<MirrorState>): Task<boolean> {
+    const state = { ...this.state, ...change };
+    if (!(yield* writeState(this.host.files, this.writes, this.folder, state))) return false;
+    this.state = state;
+    return true;
   }
 
   /** Journals a change of the position. Throws STORE_FULL. */
@@ -106,71 +159,112 @@ export class BlockStore {
     this.journal.commit();
   }
 
-  /** Reads blocks to `target` at `at`. Returns the blocks that have no good copy here, or null. */
+  /**
+   * Reads blocks to `target` at `at`. Returns the blocks that have no good copy here, or null.
+   * It waits for the disk unless `prefetch` came first.
+   */
   read(first: number, count: number, target: Uint8Array, at: number): number[] | null {
     let bad: number[] | null = null;
     for (let block = first; block < first + count; ) {
-      const { words, journalAt } = this.table.pageOf(block);
-      const index = block & 255;
-      const kind = kindAt(words, index);
-      const offset = journalAt?.[index] ?? 0;
-      const lengthMax = Math.min(first + count - block, PAGE_BLOCKS - index);
-      let length = 1;
-      while (
-        length < lengthMax &&
-        kindAt(words, index + length) === kind &&
-        (kind !== DATA ||
-          (journalAt?.[index + length] ?? 0) === (offset === 0 ? 0 : offset + length * BLOCK_BYTES))
-      )
-        length++;
+      const stretch = this.stretchAt(block, first + count);
       const to = at + (block - first) * BLOCK_BYTES;
-      const isRead =
-        kind === DATA && this.readData(block, offset, target, to, length * BLOCK_BYTES);
-      if (kind !== DATA) target.fill(0, to, to + length * BLOCK_BYTES);
-      for (let step = 0; step < length && (kind === DATA || kind === UNKNOWN); step++) {
-        const from = to + step * BLOCK_BYTES;
-        // After a short or failed read, the other blocks are tried one by one.
-        const isThere =
-          isRead ||
-          (kind === DATA &&
-            this.readData(
-              block + step,
-              offset && offset + step * BLOCK_BYTES,
-              target,
-              from,
-              BLOCK_BYTES,
-            ));
-        if (
-          isThere &&
-          blockSum(this.state.volume, block + step, target, from) === sumAt(words, index + step)
-        )
-          continue;
+      const isGood = this.readStretch(stretch, target, to, false);
+      // After a short or failed read, the blocks are tried one by one.
+      for (let step = 0; !isGood && step < stretch.count; step++) {
+        const one = this.stretchAt(block + step, block + step + 1);
+        if (this.readStretch(one, target, to + step * BLOCK_BYTES, false)) continue;
         bad ??= [];
         bad.push(block + step);
       }
-      block += length;
+      block += stretch.count;
     }
     return bad;
   }
 
-  extentFile(block: number): string {
-    const extent = Math.floor(block / EXTENT_BLOCKS);
-    this.extentFiles[extent] ??= `${this.folder}/extent.${extent}`;
-    return this.extentFiles[extent];
+  /** Returns false unless every block is good and could be read without waiting for the disk. */
+  readCached(range: Range, target: Uint8Array, at: number): boolean {
+    const { first, count } = range;
+    if (!this.table.isAtHand(range)) return false;
+    for (let block = first; block < first + count; ) {
+      const stretch = this.stretchAt(block, first + count);
+      if (!this.readStretch(stretch, target, at + (block - first) * BLOCK_BYTES, true))
+        return false;
+      block += stretch.count;
+    }
+    return true;
   }
 
-  private readData(
-    block: number,
-    offset: number,
+  /** Brings the data of these ranges into the page cache, with the reads side by side. */
+  *prefetch(ranges: readonly Range[]): Task {
+    const { files } = this.host;
+    const reads: Future<number>[] = [];
+    for (const range of ranges) {
+      yield* this.table.prefetch(range);
+      for (let block = range.first; block < range.first + range.count; ) {
+        const { kind, file, at, count } = this.stretchAt(block, range.first + range.count);
+        if (kind === DATA && files.readCached(file, at, UNUSED, 0, count * BLOCK_BYTES) === null)
+          reads.push(files.read(file, at, UNUSED.subarray(0, count * BLOCK_BYTES)));
+        block += count;
+      }
+    }
+    yield* lastOf(reads);
+  }
+
+  /** The longest stretch from `first` on that ends by `end`, within one page. */
+  stretchAt(first: number, end: number): Stretch {
+    const page = this.table.pageOf(first);
+    const index = first & 255;
+    const kind = kindAt(page.words, index);
+    const [offset, layer] = [journalOffset(page, index), page.layers[index] as number];
+    const countMax = Math.min(end - first, PAGE_BLOCKS - index);
+    let count = 1;
+    while (
+      count < countMax &&
+      kindAt(page.words, index + count) === kind &&
+      (kind !== DATA ||
+        (offset === 0
+          ? journalOffset(page, index + count) === 0 && page.layers[index + count] === layer
+          : journalOffset(page, index + count) === offset + count * BLOCK_BYTES))
+    )
+      count++;
+    const file = offset === 0 ? this.extents.fileOf(first, layer) : this.journal.fileOf(offset);
+    const at = offset === 0 ? extentOffset(first) : offset % this.journal.segmentBytes;
+    return { first, count, kind, file, at };
+  }
+
+  /** Returns whether all its blocks were read and match their checksums. */
+  private readStretch(
+    stretch: Stretch,
     into: Uint8Array,
-    at: number,
-    length: number,
+    to: number,
+    isCachedOnly: boolean,
   ): boolean {
-    if (offset !== 0) return this.journal.read(offset, into, at, length);
-    return (
-      this.host.files.readNow(this.extentFile(block), extentOffset(block), into, at, length) ===
-      length
-    );
+    const { first, count, kind, file, at } = stretch;
+    const { files } = this.host;
+    const bytes = count * BLOCK_BYTES;
+    if (kind !== DATA) {
+      into.fill(0, to, to + bytes);
+      return kind !== UNKNOWN;
+    }
+    const read = isCachedOnly
+      ? files.readCached(file, at, into, to, bytes)
+      : files.readNow(file, at, into, to, bytes);
+    const isQueued = !this.writes.isEmpty && this.writes.overlay(file, at, into, to, bytes);
+    if (read !== bytes && !isQueued) return false;
+    const { words } = this.table.pageOf(first);
+    for (let step = 0; step < count; step++) {
+      const sum = blockSum(this.state.volume, first + step, into, to + step * BLOCK_BYTES);
+      if (sum !== sumAt(words, (first & 255) + step)) return false;
+    }
+    return true;
+  }
+
+  /** Null if the run's data goes to the journal. */
+  private placesFor(run: Run): Placement[] | null {
+    const isLarge = run.kind === DATA && run.count * BLOCK_BYTES >= this.host.limits.directBytesMin;
+    return isLarge && this.table.hasLayers && this.budget.hasRoomForPlaces()
+      ? this.extents.freePlaces(run, this.journal.synced)
+      : null;
   }
 
   /** Whether the extents can take these runs without the node's reserve. */
@@ -192,85 +286,17 @@ export class BlockStore {
   }
 }
 
-export const extentOffset = (block: number): number => (block % EXTENT_BLOCKS) * BLOCK_BYTES;
+/** Where the journal has a block's data, or 0 if an extent has it. */
+const journalOffset = ({ journalAt, journaled }: Page, index: number): number =>
+  journaled !== null && hasBit(journaled, index) ? (journalAt?.[index] ?? 0) : 0;
 
-/** Enters the run of the record at `offset` into the table. */
-const enter = (table: BlockTable, run: Run, offset: number): number =>
-  run.kind === DATA
-    ? table.set(run, offset + HEADER_BYTES + run.count * SUM_BYTES, BLOCK_BYTES)
-    : table.set(run, offset, 0);
-
-/** Opens the mirror's folder, or creates it. Throws STORE_FULL, STORE_CORRUPT, NOT_ALLOWED. */
-export function* openStore(
-  host: VolumeHost,
-  budget: MirrorBudget,
-  volume: VolumeIdentity,
-): Task<{ store: BlockStore; isDamaged: boolean }> {
-  const folder = volume.name;
-  const found = readState(host.files, folder);
-  const state = found ?? (yield* createState(host, budget, volume));
-  if (state.volume !== volume.id)
-    throw new EngineError(
-      "NOT_ALLOWED",
-      `volumes/${folder} on ${host.self} holds another volume of the same name; move it away`,
-    );
-  // A killed checkpoint may have left this state in the page cache, or in one copy only. Both must
-  // have it durably before the segments that it makes unnecessary are recycled.
-  if (found !== null && !(yield* writeState(host.files, folder, found)))
-    throw new EngineError("STORE_FULL", `no space left for the state of volumes/${folder}`);
-  const table = new BlockTable(host.files, budget, folder, state.extents);
-  let position: Position = { ...state.position };
-  const { end, isDamaged } = yield* replay(host, folder, state, (record) => {
-    if (record.type === POSITION) position = { ...positionRecord.decode(record.body) };
-    if (record.type !== RUN) return;
-    enter(table, record, record.offset);
-    position.applied = record.applied;
-    position.allocatedBlocks = record.allocatedBlocks;
-    if (compareStamps(record, position.top) > 0)
-      position.top = { epoch: record.epoch, seq: record.seq };
-  });
-  return {
-    store: new BlockStore(host, budget, folder, state, { table, position, end }),
-    isDamaged,
-  };
-}
-
-function* createState(
-  host: VolumeHost,
-  budget: MirrorBudget,
-  { id, name, sizeBytes }: VolumeIdentity,
-): Task<MirrorState> {
-  const { files, limits } = host;
-  if (hadState(files, name))
-    throw new EngineError(
-      "STORE_CORRUPT",
-      `both state files of volumes/${name} on ${host.self} are damaged; move the folder away to get a full copy`,
-    );
-  files.removeFolder(name); // left by a creation that was interrupted
-  const state: MirrorState = {
-    volume: id,
-    sizeBytes,
-    salt: host.random() >>> 0,
-    segmentBytes: limits.segmentBytes,
-    replayFrom: limits.segmentBytes,
-    position: {
-      incarnation: host.random(),
-      epoch: 0,
-      session: 0,
-      isJoined: true,
-      base: NO_STAMP,
-      applied: 0,
-      top: NO_STAMP,
-      allocatedBlocks: 0,
-    },
-    extents: [],
-  };
-  const segment = segmentFile(name, 1);
-  const fileBytes = firstFileBytes(limits.segmentBytes);
-  if (budget.roomBytes() >= fileBytes && files.allocate(segment, fileBytes)) {
-    yield* files.sync(segment);
-    if (yield* writeState(files, name, state)) return state;
-  }
-  files.removeFolder(name);
-  throw new EngineError("STORE_FULL", `no space left on ${host.self} for a mirror of ${name}`);
+/** Enters the run of the record at `offset` into the table. Returns what `BlockTable.set` does. */
+export function enterRecord(
+  table: BlockTable,
+  run: Run,
+  offset: number,
+  layer: number | null,
+): number {
+  const hasData = run.kind === DATA && layer === null;
+  return table.set(run, hasData ? offset + HEADER_BYTES + run.count * SUM_BYTES : offset, layer);
 }

@@ -22,6 +22,7 @@ export class Upkeep {
   private readonly tasks: Scope;
   private readonly checkpointer: Checkpointer;
   private isRunning = false;
+  private isSweeping = false;
   /** When the last checkpoint found the disk full, or null. */
   private failedMs: number | null = null;
   private idle: { end: number; sinceMs: number };
@@ -46,7 +47,7 @@ export class Upkeep {
     const shareBytes = Math.floor((nodeBytes - reserveBytes / 2) / writers);
     const bytes = journal.end - journal.start;
     const mayGainRoom =
-      table.freedBlocks > 0 ||
+      table.freedBlocks + table.spare.size > 0 ||
       (table.dirty.size > 0 && bytes >= firstFileBytes(segmentBytes) / writers);
     const needsCheckpoint =
       bytes > BEHIND_FACTOR * checkpointBytes ||
@@ -55,8 +56,7 @@ export class Upkeep {
     const isStuck = needsCheckpoint && this.failedMs !== null;
     return {
       roomBytes: isStuck || nodeBytes < firstFileBytes(segmentBytes) ? 0 : Math.max(1, shareBytes),
-      isBehind:
-        journal.end - journal.synced > BEHIND_FACTOR * syncBytes || (needsCheckpoint && !isStuck),
+      isBehind: journal.unsyncedBytes > BEHIND_FACTOR * syncBytes || (needsCheckpoint && !isStuck),
       allocatedBlocks: position.allocatedBlocks,
     };
   }
@@ -71,7 +71,8 @@ export class Upkeep {
       this.idle = { end: journal.contentEnd, sinceMs: nowMs };
     if (table.freedBlocks === 0) this.freedMs = nowMs;
     const isIdle = nowMs - this.idle.sinceMs >= checkpointIdleMs;
-    if (journal.hasSpare && (isIdle || this.isDiskTight())) journal.dropSpare();
+    if (journal.hasSpare && (isIdle || budget.isDiskTight())) journal.dropSpare();
+    this.sweepIfDue(nowMs);
     if (this.isRunning || (this.failedMs !== null && nowMs - this.failedMs < RETRY_MS)) return;
     const hasWork = (): boolean =>
       table.dirty.size > 0 || journal.spansSegments || this.failedMs !== null;
@@ -96,7 +97,7 @@ export class Upkeep {
     const { journal, table, host } = this.store;
     return (
       nowMs - this.idle.sinceMs >= host.limits.checkpointIdleMs &&
-      table.dirty.size === 0 &&
+      table.dirty.size + table.spare.size === 0 &&
       journal.synced === journal.end &&
       !journal.hasSpare &&
       !this.isRunning
@@ -105,7 +106,7 @@ export class Upkeep {
 
   *checkpoint(): Task {
     if (this.isRunning) return;
-    const { journal, host, folder } = this.store;
+    const { journal, host, folder, budget } = this.store;
     this.isRunning = true;
     const isDone = yield* this.checkpointer.run();
     if (isDone) host.mark("volume.checkpoint", `${folder}: moved the journal to the extents`);
@@ -113,13 +114,34 @@ export class Upkeep {
       host.mark("volume.checkpoint-full", `${folder}: no space left for a checkpoint`);
     this.failedMs = isDone ? null : host.upMs();
     this.freedMs = host.upMs();
-    while (this.isDiskTight() && journal.dropSpare()) yield* sleep(host, 0, "checkpoint");
+    while (budget.isDiskTight() && journal.dropSpare()) yield* sleep(host, 0, "checkpoint");
     this.isRunning = false;
   }
 
-  /** Spare segments are then not worth their space. */
-  private isDiskTight(): boolean {
-    const { budget, host } = this.store;
-    return budget.roomBytes() < 2 * host.limits.checkpointBytes;
+  /** Moves a mirror of format 1 to format 2, in which large writes are written once. */
+  upgrade(): void {
+    if (!this.isRunning && !this.store.table.hasLayers) this.tasks.run(this.upgrading());
+  }
+
+  private *upgrading(): Task {
+    this.isRunning = true;
+    this.store.table.hasLayers = yield* this.store.changeState({ spare: [] });
+    this.isRunning = false;
+  }
+
+  private sweepIfDue(nowMs: number): void {
+    const { journal, table, host, budget, extents } = this.store;
+    const { end, sinceMs } = this.idle;
+    const isIdle = nowMs - sinceMs >= host.limits.checkpointIdleMs;
+    const isWanted = (): boolean =>
+      (isIdle && journal.contentEnd === end) || budget.sparePages > budget.sparePagesMax();
+    if (this.isSweeping || table.spare.size === 0 || !isWanted()) return;
+    this.isSweeping = true;
+    this.tasks.run(
+      extents.sweep(() => journal.synced, isWanted),
+      () => {
+        this.isSweeping = false;
+      },
+    );
   }
 }

@@ -3,7 +3,7 @@
  * of table entries. Either way a call costs about as much as the blocks that were asked for.
  */
 import { DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
-import { PAGE_BLOCKS } from "../mirror/block-table.ts";
+import { PAGE_BLOCKS } from "../mirror/table-page.ts";
 import type { Range } from "../runs.ts";
 
 /** A range that covers its `parts` and the short gaps between them. */

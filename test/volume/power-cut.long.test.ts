@@ -1,5 +1,5 @@
 /** A mirror's journal and checkpoint, interrupted at every step by a power cut, a kill or a failed sync. */
-import { expect, test } from "bun:test";
+import { expect, setDefaultTimeout, test } from "bun:test";
 import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
 import { sleep } from "../../src/engine/host/host.ts";
 import { Scope, spawn, type Task, until } from "../../src/engine/host/task.ts";
@@ -7,14 +7,24 @@ import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
 import { Checkpointer } from "../../src/engine/volume/mirror/checkpoint.ts";
-import { type BlockStore, openStore } from "../../src/engine/volume/mirror/store.ts";
+import { openStore } from "../../src/engine/volume/mirror/open-store.ts";
+import type { BlockStore } from "../../src/engine/volume/mirror/store.ts";
+import { WriteQueue } from "../../src/engine/volume/mirror/write-queue.ts";
 import { dataOffset, fillSums } from "../../src/engine/volume/runs.ts";
 import { BLOCK_BYTES, bodyBytes, DATA, HOLE } from "../../src/engine/wire/volume-messages.ts";
 
-const LIMITS = { ...VOLUME_LIMITS, segmentBytes: 64 * 1_024, reserveBytes: 0 };
+setDefaultTimeout(120_000);
+
+const LIMITS = {
+  ...VOLUME_LIMITS,
+  segmentBytes: 64 * 1_024,
+  reserveBytes: 0,
+  directBytesMin: 8_192,
+};
 /** The blocks in use cross the border of two table pages. */
 const [FIRST, COUNT] = [250, 12];
 const VOLUME = { id: 1, name: "v", sizeBytes: 2 ** 21 };
+const DATA_READ = new Uint8Array(COUNT * BLOCK_BYTES);
 
 /** One disk, the process on it, and what its transactions must leave there. */
 class Machine {
@@ -38,12 +48,14 @@ class Machine {
     const timer = (_ms: number, _name: string, step: () => void) => later(step);
     const parts = { files: this.files, limits: LIMITS, timer, upMs: () => 0, random: () => 7 };
     const host = { ...parts, mark() {} } as unknown as VolumeHost;
+    const writes = new WriteQueue(this.files, (error) => expect(error).toBeNull());
+    const context = { host, budget: new MirrorBudget(host), writes, folder: VOLUME.name };
     const machine = this;
     let isOver = false;
     this.pending = [];
     this.files.process = { later: (_name, _ms, step) => later(step), halt: () => this.halt() };
     function* process(): Task {
-      const { store, isDamaged } = yield* openStore(host, new MirrorBudget(host), VOLUME);
+      const { store, isDamaged } = yield* openStore(context, VOLUME);
       expect(isDamaged).toBe(false);
       machine.recovered(store);
       yield* work(store);
@@ -63,7 +75,8 @@ class Machine {
     expect(body.length === 0 || body[dataOffset(run, 0)] === seq).toBe(true);
     this.versions.push([...this.versions[seq - 1]!].fill(kind === DATA ? seq : 0, at, at + count));
     expect(store.put(run, "newer", seq)).toBe("applied");
-    store.journal.commit();
+    store.journal.commit().onDone(() => body.fill(0xdb));
+    this.check(store);
   }
 
   *flush(store: BlockStore): Task {
@@ -77,20 +90,31 @@ class Machine {
     this.files.cutPower(keep, this.dice);
   }
 
+  private check(store: BlockStore): void {
+    const wanted = this.versions[store.position.applied]!;
+    expect(store.read(FIRST, COUNT, DATA_READ, 0)).toBeNull();
+    expect(wanted.map((_, at) => DATA_READ[at * BLOCK_BYTES])).toEqual(wanted);
+  }
+
   private halt(): void {
     this.pending = [];
   }
 
   /** The mirror holds exactly a prefix of the transactions, with all that were called durable. */
   private recovered(store: BlockStore): void {
-    const { applied } = store.position;
-    const data = new Uint8Array(COUNT * BLOCK_BYTES);
+    const { applied, top } = store.position;
     expect(applied).toBeGreaterThanOrEqual(this.durable);
-    expect(store.read(FIRST, COUNT, data, 0)).toBeNull();
-    expect(this.versions[applied]!.map((_, at) => data[at * BLOCK_BYTES])).toEqual(
-      this.versions[applied]!,
-    );
-    this.versions.length = applied + 1;
+    // A transaction that went to both layers may be there in part, which `top` tells the owner.
+    if (top.seq > applied) {
+      store.read(FIRST, COUNT, DATA_READ, 0);
+      const isOld = (at: number) => DATA_READ[at * BLOCK_BYTES] !== top.seq;
+      this.versions[top.seq] = this.versions[top.seq]!.map((each, at) =>
+        isOld(at) ? this.versions[top.seq - 1]![at]! : each,
+      );
+      store.position.applied = top.seq;
+    }
+    this.check(store);
+    this.versions.length = top.seq + 1;
     this.durable = applied; // an owner is told that all of it is durable
   }
 }
@@ -98,7 +122,9 @@ class Machine {
 /** Fills and recycles segments, and rewrites flushed blocks before and during checkpoints. */
 function* workload(machine: Machine, store: BlockStore): Task {
   const checkpointer = new Checkpointer(store);
-  for (let round = 0; round < 2; round++) {
+  for (let round = 0; round < 3; round++) {
+    if (round === 1 && !store.table.hasLayers)
+      store.table.hasLayers = yield* store.changeState({ spare: [] });
     machine.put(store, DATA, 0, 10);
     yield* machine.flush(store);
     machine.put(store, DATA, 2, 10);
@@ -114,6 +140,34 @@ function* workload(machine: Machine, store: BlockStore): Task {
     yield* machine.flush(store);
     expect(yield* checkpointer.run()).toBe(true);
   }
+  yield* overwrites(machine, store, checkpointer);
+}
+
+/** Goes back and forth between the layers, with and without flushes, sweeps and checkpoints. */
+function* overwrites(machine: Machine, store: BlockStore, checkpointer: Checkpointer): Task {
+  const sweep = () =>
+    store.extents.sweep(
+      () => store.journal.synced,
+      () => true,
+    );
+  machine.put(store, DATA, 0, 12);
+  yield* machine.flush(store);
+  expect(yield* checkpointer.run()).toBe(true);
+  machine.put(store, DATA, 0, 12);
+  yield* sweep();
+  machine.put(store, DATA, 2, 4);
+  yield* machine.flush(store);
+  yield* sweep();
+  machine.put(store, DATA, 6, 6);
+  machine.put(store, DATA, 7, 1);
+  yield* machine.flush(store);
+  const checkpoint = spawn(checkpointer.run());
+  while (!checkpoint.isDone) {
+    if (store.extents.busyPage === 0) machine.put(store, DATA, 2, 4);
+    yield* store.extents.busyPage === 0 ? machine.flush(store) : sleep(store.host, 0, "test");
+  }
+  machine.put(store, DATA, 0, 12);
+  yield* machine.flush(store);
 }
 
 function* nothing(): Task {}

@@ -1,0 +1,118 @@
+/**
+ * A mirror's queue of queries. Those that must wait for the disk do so side by side, off the event
+ * loop, and each is answered in one step once its pages are in the cache.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { DATA_BLOCKS_MAX, type Message } from "../../wire/volume-messages.ts";
+import { failed, type Reply } from "../calls.ts";
+import type { VolumeHost } from "../host.ts";
+import { blocksIn } from "../runs.ts";
+import type { OpenMirror } from "./attachment.ts";
+import { entriesOf, extentsOf, prefetchTable, runsOf, scan } from "./queries.ts";
+import type { BlockStore } from "./store.ts";
+
+export type Query = Message<"volume.read" | "volume.extents" | "volume.sums" | "volume.scan">;
+
+/** Blocks of one `volume.sums`. */
+export const SUMS_BLOCKS_MAX = 16_384;
+const WAITING_MAX = 32_768;
+const AT_ONCE_MAX = 32;
+/** Answers that need no disk let other work in after this long. */
+const TURN_MS = 5;
+
+export class Answers {
+  private readonly host: VolumeHost;
+  /** The link of the mirror's attachment. */
+  private readonly linkOf: () => number | undefined;
+  private readonly waiting: { from: NodeId; query: Query }[] = [];
+  private open: OpenMirror | null = null;
+  private runningCount = 0;
+
+  constructor(host: VolumeHost, linkOf: () => number | undefined) {
+    this.host = host;
+    this.linkOf = linkOf;
+  }
+
+  add(from: NodeId, query: Query): void {
+    if (this.waiting.length >= WAITING_MAX)
+      this.host.send(from, failed(query.call, "too many reads are waiting"));
+    else this.waiting.push({ from, query });
+    this.startMore();
+  }
+
+  /** Null once the mirror is closed, and its tasks are stopped. */
+  use(open: OpenMirror | null): void {
+    this.open = open;
+    this.runningCount = 0;
+    this.startMore();
+  }
+
+  refuseAll(reason: string): void {
+    for (const { from, query } of this.waiting.splice(0))
+      this.host.send(from, failed(query.call, reason));
+  }
+
+  private startMore(): void {
+    while (this.open !== null && this.waiting.length > 0 && this.runningCount < AT_ONCE_MAX) {
+      this.runningCount++;
+      this.open.tasks.run(this.answering(this.open.store));
+    }
+  }
+
+  private *answering(store: BlockStore): Task {
+    const { host } = this;
+    let untilMs = host.upMs() + TURN_MS;
+    for (let next = this.waiting.shift(); next !== undefined; next = this.waiting.shift()) {
+      const { from, query } = next;
+      const isValid = isWithin(store, query);
+      if (isValid) yield* prefetch(store, query);
+      const isFenced = query.link !== 0 && query.link !== this.linkOf();
+      const refusal = isFenced
+        ? "not attached"
+        : "the range is too long or ends outside the volume";
+      host.send(from, isValid && !isFenced ? answer(store, query) : failed(query.call, refusal));
+      if (host.upMs() < untilMs || this.waiting.length === 0) continue;
+      yield* sleep(host, 0, "read");
+      untilMs = host.upMs() + TURN_MS;
+    }
+    this.runningCount--;
+  }
+}
+
+function isWithin({ blockCount }: BlockStore, query: Query): boolean {
+  if (query.kind === "volume.scan") return true;
+  const ranges = query.kind === "volume.read" ? query.ranges : [query];
+  const blocksMax = {
+    "volume.read": DATA_BLOCKS_MAX,
+    "volume.sums": SUMS_BLOCKS_MAX,
+    "volume.extents": blockCount,
+  }[query.kind];
+  return (
+    blocksIn(ranges) <= blocksMax && ranges.every(({ first, count }) => first + count <= blockCount)
+  );
+}
+
+function* prefetch(store: BlockStore, query: Query): Task {
+  if (query.kind === "volume.scan") yield* prefetchTable(store, query.first, query.after);
+  else if (query.kind === "volume.read") yield* store.prefetch(query.ranges);
+  else if (query.kind === "volume.sums" && query.isDeep) yield* store.prefetch([query]);
+  else yield* prefetchTable(store, query.first, null, query.first + query.count);
+}
+
+function answer(store: BlockStore, query: Query): Reply {
+  const { call } = query;
+  if (query.kind === "volume.scan")
+    return { kind: "volume.ranges", call, ...scan(store, query.first, query.after, query.upTo) };
+  if (query.kind === "volume.read")
+    return {
+      kind: "volume.data",
+      call,
+      runs: query.ranges.flatMap((range) => runsOf(store, range)),
+    };
+  if (query.kind === "volume.extents")
+    return { kind: "volume.kinds", call, extents: extentsOf(store, query) };
+  const next = store.table.nextTouched(query.first + query.count, store.blockCount);
+  return { kind: "volume.entries", call, entries: entriesOf(store, query, query.isDeep), next };
+}

@@ -1,0 +1,99 @@
+/**
+ * Where a mirror's blocks lie, outside the journal (docs/design/volume-layout.md). Each block has
+ * a place at its own offset in each of two layers, and the table says which one holds its data. A
+ * large write goes to the other one, so it is written once and cannot tear the flushed version.
+ */
+
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
+import type { VolumeHost } from "../host.ts";
+import type { Range } from "../runs.ts";
+import type { BlockTable } from "./block-table.ts";
+import { EXTENT_BLOCKS, kindAt, PAGE_BLOCKS, takesSpace } from "./table-page.ts";
+
+export type Placement = { readonly first: number; count: number; layer: number };
+
+/** A block without data, whose places are both free. */
+const EITHER = -1;
+
+export const extentOffset = (block: number): number => (block % EXTENT_BLOCKS) * BLOCK_BYTES;
+
+export class Extents {
+  /** The page in which a checkpoint is writing, to either layer. */
+  busyPage: number | null = null;
+  /** Files that the next checkpoint must sync. */
+  readonly unsynced = new Set<string>();
+  private readonly host: VolumeHost;
+  private readonly folder: string;
+  private readonly table: BlockTable;
+  private readonly names: string[] = [];
+
+  constructor(host: VolumeHost, folder: string, table: BlockTable) {
+    this.host = host;
+    this.folder = folder;
+    this.table = table;
+  }
+
+  fileOf(block: number, layer: number): string {
+    const extent = Math.floor(block / EXTENT_BLOCKS);
+    this.names[2 * extent + layer] ??=
+      `${this.folder}/extent.${extent}${layer === 0 ? "" : `.${layer}`}`;
+    return this.names[2 * extent + layer] as string;
+  }
+
+  /**
+   * Free places for all blocks of a range, or null. A block's other layer is free once its last
+   * change is durable, which it is below the journal offset `synced`. A range that is split among
+   * the layers in short pieces gets none: it goes to the journal, and a checkpoint joins it again.
+   */
+  freePlaces({ first, count }: Range, synced: number): Placement[] | null {
+    const places: Placement[] = [];
+    let last: Placement | undefined;
+    for (let block = first; block < first + count; ) {
+      const { words, layers, journalAt } = this.table.pageOf(block);
+      if (block >>> 8 === this.busyPage) return null;
+      if (block % EXTENT_BLOCKS === 0) last = undefined;
+      for (
+        let index = block & 255;
+        index < PAGE_BLOCKS && block < first + count;
+        index++, block++
+      ) {
+        const changedAt = journalAt?.[index] ?? 0;
+        if (changedAt >= synced) return null;
+        const isEmpty = changedAt === 0 && !takesSpace(kindAt(words, index));
+        const layer = isEmpty ? EITHER : (layers[index] as number) ^ 1;
+        if (last?.layer === EITHER) last.layer = layer;
+        if (last === undefined || (layer !== EITHER && layer !== last.layer)) {
+          last = { first: block, count: 0, layer };
+          places.push(last);
+        }
+        last.count++;
+      }
+    }
+    for (const place of places) place.layer = Math.max(0, place.layer);
+    const bytesMin = this.host.limits.directBytesMin;
+    return places.every((place) => place.count * BLOCK_BYTES >= bytesMin) ? places : null;
+  }
+
+  /** Gives the space of spare places back, page by page, while `isWanted` says so. */
+  *sweep(synced: () => number, isWanted: () => boolean): Task {
+    const { table, host } = this;
+    for (const number of [...table.spare]) {
+      const first = number * PAGE_BLOCKS;
+      yield* table.prefetch({ first, count: 1 });
+      if (!isWanted()) return;
+      const { layers, journalAt } = table.pageOf(first);
+      // Until a change is durable, the spare place holds the flushed version.
+      if (number === this.busyPage || journalAt?.some((offset) => offset >= synced())) continue;
+      for (let from = 0, to = 1; from < PAGE_BLOCKS; from = to++) {
+        while (to < PAGE_BLOCKS && layers[to] === layers[from]) to++;
+        const file = this.fileOf(first, (layers[from] as number) ^ 1);
+        host.files.punch(file, extentOffset(first + from), (to - from) * BLOCK_BYTES);
+        this.unsynced.add(file);
+      }
+      table.dropSpare(number);
+      yield* sleep(host, 0, "sweep");
+    }
+  }
+}

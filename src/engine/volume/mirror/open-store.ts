@@ -1,0 +1,101 @@
+/**
+ * Opens a mirror's folder and recovers it, or creates it.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Task } from "../../host/task.ts";
+import { compareStamps, NO_STAMP } from "../stamp.ts";
+import { BlockTable } from "./block-table.ts";
+import { Extents } from "./extents.ts";
+import { firstFileBytes, segmentFile } from "./journal.ts";
+import { PLACED, POSITION, RUN } from "./journal-record.ts";
+import { replay } from "./replay.ts";
+import {
+  hadState,
+  type MirrorState,
+  type Position,
+  positionRecord,
+  readState,
+  writeState,
+} from "./state-file.ts";
+import { BlockStore, enterRecord, type MirrorContext, type VolumeIdentity } from "./store.ts";
+
+/** Throws STORE_FULL, STORE_CORRUPT, NOT_ALLOWED. */
+export function* openStore(
+  context: MirrorContext,
+  volume: VolumeIdentity,
+): Task<{ store: BlockStore; isDamaged: boolean }> {
+  const { host, budget, writes, folder } = context;
+  const found = readState(host.files, folder);
+  const state = found ?? (yield* createState(context, volume));
+  if (state.volume !== volume.id)
+    throw new EngineError(
+      "NOT_ALLOWED",
+      `volumes/${folder} on ${host.self} holds another volume of the same name; move it away`,
+    );
+  // A killed checkpoint may have left this state in the page cache, or in one copy only. Both must
+  // have it durably before the segments that it makes unnecessary are recycled.
+  if (found !== null && !(yield* writeState(host.files, writes, folder, found)))
+    throw new EngineError("STORE_FULL", `no space left for the state of volumes/${folder}`);
+  const table = new BlockTable(host.files, budget, folder, state.extents);
+  const extents = new Extents(host, folder, table);
+  let placedEnd = 0;
+  let position: Position = { ...state.position };
+  const { end, isDamaged } = yield* replay(context, state, extents, (record) => {
+    if (record.type === POSITION) position = { ...positionRecord.decode(record.body) };
+    if (record.type !== RUN && record.type !== PLACED) return;
+    if (record.type === PLACED) placedEnd = record.offset + 1;
+    enterRecord(table, record, record.offset, record.layer);
+    position.applied = record.applied;
+    position.allocatedBlocks = record.allocatedBlocks;
+    if (compareStamps(record, position.top) > 0)
+      position.top = { epoch: record.epoch, seq: record.seq };
+  });
+  table.hasLayers = state.spare !== null;
+  // A write or a checkpoint that was interrupted may have left a place behind in a changed page.
+  for (const page of state.spare === null ? [] : [...state.spare, ...table.dirty.keys()])
+    table.addSpare(page);
+  const store = new BlockStore(context, state, { table, extents, position, end });
+  store.journal.placedEnd = placedEnd;
+  return { store, isDamaged };
+}
+
+function* createState(
+  context: MirrorContext,
+  { id, name, sizeBytes }: VolumeIdentity,
+): Task<MirrorState> {
+  const { host, budget, writes } = context;
+  const { files, limits } = host;
+  if (hadState(files, name))
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `both state files of volumes/${name} on ${host.self} are damaged; move the folder away to get a full copy`,
+    );
+  files.removeFolder(name); // left by a creation that was interrupted
+  const state: MirrorState = {
+    volume: id,
+    sizeBytes,
+    salt: host.random() >>> 0,
+    segmentBytes: limits.segmentBytes,
+    replayFrom: limits.segmentBytes,
+    position: {
+      incarnation: host.random(),
+      epoch: 0,
+      session: 0,
+      isJoined: true,
+      base: NO_STAMP,
+      applied: 0,
+      top: NO_STAMP,
+      allocatedBlocks: 0,
+    },
+    extents: [],
+    spare: null,
+  };
+  const segment = segmentFile(name, 1);
+  const fileBytes = firstFileBytes(limits.segmentBytes);
+  if (budget.roomBytes() >= fileBytes && files.allocate(segment, fileBytes)) {
+    yield* files.sync(segment);
+    if (yield* writeState(files, writes, name, state)) return state;
+  }
+  files.removeFolder(name);
+  throw new EngineError("STORE_FULL", `no space left on ${host.self} for a mirror of ${name}`);
+}

@@ -1,0 +1,110 @@
+/**
+ * The writes of one mirror on their way to the page cache, off the event loop. One batch is written
+ * at a time, and whatever is queued meanwhile forms the next, with adjacent writes joined into one
+ * call. Reads see queued writes. Hot path.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Files } from "../../host/files.ts";
+import { Future, lastOf } from "../../host/task.ts";
+
+type Write = { readonly file: string; readonly at: number; end: number; pieces: Uint8Array[] };
+type Batch = { readonly writes: Write[]; readonly done: Future<void> };
+
+const NOTHING = new Future<void>().resolve();
+
+export class WriteQueue {
+  private readonly files: Files;
+  private readonly fail: (error: unknown) => void;
+  private running: Batch | null = null;
+  private next: Batch | null = null;
+  /** The newest write of `next` for each file. */
+  private readonly newest = new Map<string, Write>();
+  private readonly started = new Set<Future<boolean>>();
+  private isStopped = false;
+
+  /** `fail` gets the error of a queued write. No later write is made. */
+  constructor(files: Files, fail: (error: unknown) => void) {
+    this.files = files;
+    this.fail = fail;
+  }
+
+  get isEmpty(): boolean {
+    return this.running === null && this.next === null;
+  }
+
+  /** The bytes must stay as they are until the future of the next `flush` is done. */
+  add(file: string, at: number, bytes: Uint8Array): void {
+    this.next ??= { writes: [], done: new Future() };
+    const last = this.newest.get(file);
+    if (last?.end === at) {
+      last.pieces.push(bytes);
+      last.end += bytes.length;
+      return;
+    }
+    const write = { file, at, end: at + bytes.length, pieces: [bytes] };
+    this.next.writes.push(write);
+    this.newest.set(file, write);
+  }
+
+  /** Starts the queued writes. Done when all of them have ended. They must not overlap. */
+  flush(): Future<void> {
+    const done = (this.next ?? this.running)?.done ?? NOTHING;
+    if (this.running === null && this.next !== null && !this.isStopped) this.start(this.next);
+    return done;
+  }
+
+  /** A write beside the queue, for which a full disk is a result. */
+  attempt(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
+    if (this.isStopped) return new Future<boolean>().resolve(false);
+    const written = this.files.write(file, at, ...pieces);
+    this.started.add(written);
+    written.onDone(() => this.started.delete(written));
+    return written;
+  }
+
+  /** Corrects what a read of the file has put into `into`. Returns whether a queued write overlaps it. */
+  overlay(file: string, at: number, into: Uint8Array, offset: number, length: number): boolean {
+    let overlaps = false;
+    for (const batch of [this.running, this.next])
+      for (const write of batch?.writes ?? []) {
+        if (write.file !== file || write.end <= at || write.at >= at + length) continue;
+        overlaps = true;
+        let from = write.at - at;
+        for (const piece of write.pieces) {
+          if (from < length && from + piece.length > 0)
+            into.set(piece.subarray(Math.max(0, -from), length - from), offset + Math.max(0, from));
+          from += piece.length;
+        }
+      }
+    return overlaps;
+  }
+
+  /** Starts no further write. Done when the files are no longer being written. */
+  stop(): Future<void> {
+    this.isStopped = true;
+    return lastOf([...this.started]);
+  }
+
+  private start(batch: Batch): void {
+    this.running = batch;
+    this.next = null;
+    this.newest.clear();
+    const results = batch.writes.map(({ file, at, pieces }) => this.attempt(file, at, ...pieces));
+    lastOf(results).onDone(() => {
+      if (this.isStopped) return;
+      try {
+        // Copy-on-write file systems can run out of space inside an allocated file.
+        const refused = batch.writes[results.findIndex((each) => !each.result())];
+        if (refused !== undefined)
+          throw new EngineError("STORE_FULL", `no space left to write ${refused.file}`);
+      } catch (error) {
+        this.stop();
+        this.fail(error);
+        return;
+      }
+      this.running = null;
+      batch.done.resolve();
+      this.flush();
+    });
+  }
+}
