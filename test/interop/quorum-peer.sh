@@ -1,12 +1,16 @@
 #!/usr/bin/env bash
 # The peer of `cairn bench volume --beside`: qemu-storage-daemon's quorum driver over three nbdkit
-# memory servers, on loopback. Prints its rates as one JSON line. Needs the Debian packages
+# file servers, on loopback. Prints its rates as one JSON line; with arguments, it runs those instead,
+# with $PEER_URI and $PEER_DIR. Needs the Debian packages
 # qemu-system-common and nbdkit, and four free ports from $PEER_PORT on.
 set -eu
 cairn="$(dirname "$0")/../../dist/cairn"
 port=${PEER_PORT:-10040}
 pids=()
-trap 'kill "${pids[@]}"; wait' EXIT
+export PEER_URI="nbd://127.0.0.1:$port"
+PEER_DIR=$(mktemp -d)
+export PEER_DIR
+trap 'kill "${pids[@]}"; wait; rm -r "$PEER_DIR"' EXIT
 
 await_port() {
   for _ in $(seq 100); do
@@ -18,7 +22,8 @@ await_port() {
 
 children=()
 for n in 0 1 2; do
-  nbdkit --foreground --ipaddr 127.0.0.1 --port $((port + 1 + n)) memory "$BENCH_BYTES" &
+  truncate --size "$BENCH_BYTES" "$PEER_DIR/$n"
+  nbdkit --foreground --ipaddr 127.0.0.1 --port $((port + 1 + n)) file "$PEER_DIR/$n" &
   pids+=($!)
   await_port $((port + 1 + n))
   children+=(--blockdev "driver=nbd,node-name=m$n,server.type=inet,server.host=127.0.0.1,server.port=$((port + 1 + n))")
@@ -29,5 +34,9 @@ qemu-storage-daemon "${children[@]}" \
   --export type=nbd,id=export,node-name=quorum,name=,writable=on &
 pids=($! "${pids[@]}")
 await_port "$port"
-"$cairn" bench volume --uri "nbd://127.0.0.1:$port" --size "$BENCH_BYTES" --seconds "$BENCH_SECONDS" \
+if [ $# -gt 0 ]; then
+  "$@"
+  exit
+fi
+"$cairn" bench volume --uri "$PEER_URI" --size "$BENCH_BYTES" --seconds "$BENCH_SECONDS" \
   --client "$BENCH_CLIENT" --yes --json

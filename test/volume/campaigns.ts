@@ -4,6 +4,7 @@ import { runExt4 } from "./ext4-run.ts";
 import { runKernel } from "./kernel-run.ts";
 import { runFailovers, runVolumeKills } from "./kill-run.ts";
 import { runPostgres } from "./postgres-run.ts";
+import { runVolumeSpeed } from "./speed-run.ts";
 import { runVolumeUpgrade } from "./upgrade-run.ts";
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
@@ -46,6 +47,12 @@ export const volumeCampaigns = (
     name: "volume-upgrade",
     means: "a rolling upgrade under a volume that an earlier release wrote (volume-upgrade BINARY)",
     run: ([binary = "cairn"]) => outcomeOf(runVolumeUpgrade(binary)),
+  },
+  {
+    name: "volume-speed",
+    means:
+      "rates, bytes on disk and memory with fio, in alternating rounds (volume-speed [ROUNDS] [window] [applied] [peer] [BINARY…])",
+    run: ([rounds, ...subjects]) => outcomeOf(runVolumeSpeed(Number(rounds ?? 3), subjects, print)),
   },
   {
     name: "volume-scatter",

@@ -168,6 +168,11 @@ function* overwrites(machine: Machine, store: BlockStore, checkpointer: Checkpoi
   }
   machine.put(store, DATA, 0, 12);
   yield* machine.flush(store);
+  expect(yield* checkpointer.run()).toBe(true);
+  machine.put(store, DATA, 0, 1);
+  const last = spawn(checkpointer.run());
+  machine.put(store, DATA, 2, 4);
+  expect(yield* last).toBe(true);
 }
 
 function* nothing(): Task {}
