@@ -90,6 +90,21 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
       },
     );
 
+    check("pieces are written in order, however many they are", function* ({ files }) {
+      const texts = Array.from({ length: 2_500 }, (_, at) => (at % 7 === 0 ? "" : `${at},`));
+      expect(yield* files.write("f", 0, ...texts.map(utf8))).toBe(true);
+      expect(textOf(files, "f")).toBe(texts.join(""));
+    });
+
+    check("a cached read gives the right bytes or says that it would wait", function* ({ files }) {
+      const into = new Uint8Array(6).subarray(1);
+      files.writeNow("f", 0, utf8("abcdef"));
+      const count = files.readCached("f", 2, into, 1, 3);
+      if (count !== null) expect([count, ...into]).toEqual([3, 0, 99, 100, 101, 0]);
+      expect(files.readCached("missing", 0, into, 0, 3)).toBe(0);
+      yield* files.sync("f");
+    });
+
     check(
       "a rename replaces its target, also in a new folder or while it is open",
       function* ({ files }) {

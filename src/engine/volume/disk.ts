@@ -41,6 +41,8 @@ export type Disk = {
   readNow?(range: Range, target: Uint8Array, at: number): boolean;
   /** True only if the range is a hole and that is known without waiting. */
   isKnownHole?(range: Range): boolean;
+  /** A buffer for the body of a write. It may contain an earlier one. */
+  newBody?(length: number): Uint8Array;
   /** Returns false if the write has to wait. The client then sends no other until `resume`. */
   write(write: Write): boolean;
   flush(done: Done): void;

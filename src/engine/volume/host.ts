@@ -4,12 +4,14 @@
 import type { NodeId } from "../base/ids.ts";
 import type { Host } from "../host/host.ts";
 import type { VolumeMessage } from "../wire/volume-messages.ts";
+import type { Bodies } from "./bodies.ts";
 
 export type VolumeHost = Host & {
   readonly limits: VolumeLimits;
+  readonly bodies: Bodies;
   /** Whether marks for single transactions are wanted. They cost time in the hot path. */
   readonly isTracing: boolean;
-  /** Best effort, also to this node itself. Never calls back from within. */
+  /** Best effort, also to this node itself. Never calls back from within, and holds the bodies that it keeps. */
   send(to: NodeId, message: VolumeMessage): void;
   /** Whether earlier messages to this node have not left yet. */
   isBacklogged(to: NodeId): boolean;
@@ -41,8 +43,8 @@ export const VOLUME_LIMITS = {
   keptBytes: 64 * MIB,
   nodeKeptBytes: 192 * MIB,
   /** Writes that no client waits for are collected for this long before they are sent. */
-  batchMs: 1,
-  /** A local read that is faster than this is not worth sending to another mirror. */
+  batchMs: 5,
+  /** A read from the local disk that is faster than this is not worth sending to another mirror. */
   fastReadMs: 0.25,
   /** Bytes of transactions that an owner holds for one volume, and for all volumes together. */
   windowBytes: 64 * MIB,

@@ -377,6 +377,7 @@ export class VolumeNode {
 
   private idle(): void {
     if (this.tasks.isStopped) return;
+    this.host.bodies.trim();
     this.catalog.check();
     this.unused.check();
     this.mirrors.check();

@@ -64,6 +64,11 @@ export class FrameDecoder {
     return null;
   }
 
+  /** Whether it has read every chunk to its end. */
+  get isDrained(): boolean {
+    return this.chunks.length === 0;
+  }
+
   /** Whether the stream stopped inside a frame. */
   get isInside(): boolean {
     return this.headerUsed > 0 || this.wanted !== null;

@@ -6,7 +6,7 @@
  * close from a cut connection. It uses the runtime's own sockets, because `node:net` costs about 10
  * µs more per message on each side and copies queued data. Never authorises or reconnects.
  */
-import { concatBytes, joinBytes, letGo } from "../../base/bytes.ts";
+import { concatBytes, letGo, putBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { FRAME_BYTES_MAX, FrameDecoder } from "../../wire/frame.ts";
 import {
@@ -18,8 +18,8 @@ import {
 } from "../../wire/handshake.ts";
 import { Opener, Sealer } from "../../wire/sealed.ts";
 
-/** Pieces up to this size are joined into one write. A longer piece is written separately. */
-const JOINED_BYTES_MAX = 64 * 1_024;
+/** Pieces are gathered here for one write. Every write wakes the peer, which costs more than a copy. */
+const GATHERED = new Uint8Array(512 * 1_024);
 /** How long a socket may take to send its goodbye before it is closed. */
 const LINGER_MS = 1_000;
 /** TCP keepalive time, so that a connection to a machine that lost power ends. */
@@ -34,7 +34,9 @@ export type ChannelSocket = Pick<
 /** Socket handlers other than `open`. The socket's data is null for a refused connection. */
 export const channelHandlers = {
   binaryType: "uint8array", // a piece of a `Buffer` is always a view (see `viewOf`)
-  data: ({ data }, bytes: Uint8Array) => data?.take(bytes),
+  data: ({ data }, bytes: Uint8Array) => {
+    if (data?.take(bytes) === true) letGo(bytes);
+  },
   drain: ({ data }) => data?.drain(),
   close: ({ data }, cause) => data?.gone(cause),
   error: (_, error) => {
@@ -249,13 +251,15 @@ export class Channel {
     );
   }
 
-  take(chunk: Uint8Array): void {
+  /** Returns whether it has finished with the chunk. */
+  take(chunk: Uint8Array): boolean {
     let rest = chunk;
     while (rest.length > 0 && this.handshake !== null && !this.isOver)
       rest = this.shake(this.handshake, rest);
-    if (this.isOver) return;
+    if (this.isOver) return true;
     this.decoder.push(rest);
     this.pump();
+    return this.decoder.isDrained;
   }
 
   /**
@@ -342,14 +346,10 @@ export class Channel {
     const { socket } = this;
     if (socket === null || this.phase === "over") return;
     while (!this.isBlocked && this.outbox.length > 0) {
-      const piece = this.takePiece();
-      const taken = Math.max(0, socket.write(piece));
-      this.waitingBytes -= taken;
-      if (taken === piece.length) letGo(piece);
-      else {
-        this.outbox.unshift(piece.subarray(taken));
-        this.isBlocked = true;
-      }
+      const bytes = this.gather();
+      const taken = Math.max(0, socket.write(bytes));
+      this.isBlocked = taken < bytes.length;
+      this.forget(taken);
     }
     if (this.phase === "leaves") {
       if (this.outbox.length === 0) socket.shutdown();
@@ -360,19 +360,34 @@ export class Channel {
     else if (!this.isReading) this.hooks.drained();
   }
 
-  /** Returns the leading small pieces joined into one, or the next large piece. */
-  private takePiece(): Uint8Array {
-    let count = 0;
+  /** The first pieces of the outbox as one. Valid until the next call on any channel. */
+  private gather(): Uint8Array {
+    const [first, second] = this.outbox as [Uint8Array, Uint8Array?];
+    if (second === undefined || first.length >= GATHERED.length / 2) return first;
     let bytes = 0;
-    for (const { length } of this.outbox) {
-      if (bytes + length > JOINED_BYTES_MAX) break;
-      bytes += length;
-      count += 1;
+    for (const piece of this.outbox) {
+      if (bytes + piece.length > GATHERED.length) break;
+      putBytes(GATHERED, bytes, piece);
+      bytes += piece.length;
     }
-    const front =
-      count === this.outbox.length ? this.outbox : this.outbox.splice(0, Math.max(1, count));
-    if (front === this.outbox) this.outbox = [];
-    return front.length === 1 ? (front[0] as Uint8Array) : joinBytes(front);
+    return GATHERED.subarray(0, bytes);
+  }
+
+  /** Takes bytes that have left out of the outbox. */
+  private forget(bytes: number): void {
+    const { outbox } = this;
+    let [count, left] = [0, bytes];
+    for (let piece = outbox[0]; piece !== undefined && left > 0; piece = outbox[count]) {
+      const { length } = piece;
+      if (length > left) outbox[count] = piece.subarray(left);
+      else {
+        letGo(piece);
+        count++;
+      }
+      left -= length;
+    }
+    this.outbox = count === outbox.length ? [] : outbox.slice(count);
+    this.waitingBytes -= bytes;
   }
 
   drain(): void {

@@ -31,7 +31,7 @@ export class ClientSocket implements Transport {
   private readonly queue: Uint8Array[] = [];
   private queuedBytes = 0;
   private linger: Timer | undefined;
-  /** Ends with the last bytes that arrived. */
+  /** A copy of the last bytes that arrived. */
   private tail: Uint8Array = new Uint8Array(0);
 
   constructor(socket: Bun.Socket<unknown>) {
@@ -75,7 +75,7 @@ export class ClientSocket implements Transport {
   onData(chunk: Uint8Array): void {
     this.tail =
       chunk.length >= REQUEST_BYTES
-        ? chunk
+        ? chunk.slice(-REQUEST_BYTES)
         : concatBytes(this.tail.subarray(-REQUEST_BYTES), chunk);
     if (!this.isClosing) this.served.push(chunk);
   }

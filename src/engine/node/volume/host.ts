@@ -5,6 +5,7 @@ import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { replicatedKeys } from "../../store/keys.ts";
+import type { Bodies } from "../../volume/bodies.ts";
 import { VOLUME_LIMITS, type VolumeHost, type VolumeLimits } from "../../volume/host.ts";
 import type { VolumeMessage } from "../../wire/volume-messages.ts";
 import type { Disk } from "../disk/disk.ts";
@@ -15,6 +16,7 @@ export const VOLUMES_FOLDER = "volumes";
 
 export class NodeVolumeHost extends NodeHost implements VolumeHost {
   readonly limits: VolumeLimits;
+  readonly bodies: Bodies;
   readonly isTracing = false;
   private readonly messages: VolumeLinks;
   private readonly disk: Disk;
@@ -23,6 +25,7 @@ export class NodeVolumeHost extends NodeHost implements VolumeHost {
     super({ ...options, folder: VOLUMES_FOLDER });
     this.limits = { ...VOLUME_LIMITS, ...options.config.volumes };
     this.messages = messages;
+    this.bodies = messages.bodies;
     this.disk = disk;
   }
 

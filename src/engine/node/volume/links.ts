@@ -7,6 +7,7 @@
 import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { Bodies } from "../../volume/bodies.ts";
 import { type Message, type VolumeMessage, volumeMessages } from "../../wire/volume-messages.ts";
 import { DATA_BACKOFF_MAX_MS, LinkPool } from "../host/link-pool.ts";
 import type { Channel } from "../link/channel.ts";
@@ -28,6 +29,7 @@ export type LinkHooks = {
 type Beats = { pings: Message<"volume.ping">[]; acks: Message<"volume.ack">[] };
 
 export class VolumeLinks {
+  readonly bodies = new Bodies(false);
   private readonly self: NodeId;
   private readonly hooks: LinkHooks;
   private readonly outgoing: LinkPool<Channel>;
@@ -55,6 +57,7 @@ export class VolumeLinks {
   send(to: NodeId, message: VolumeMessage): void {
     if (this.isClosed) return;
     if (to === this.self) {
+      this.bodies.holdAll(message);
       if (this.toSelf.push(message) === 1) setImmediate(this.deliverOwn);
       return;
     }
@@ -65,10 +68,11 @@ export class VolumeLinks {
     else this.transmit(to, message);
   }
 
-  /** Frees the frame of a write that came from a peer. */
+  /** Frees the frame of a write that came from a peer, or the bodies of this node's own. */
   release(message: VolumeMessage): void {
     const payload = this.payloads.get(message);
-    if (payload !== undefined) letGo(payload);
+    if (payload === undefined) this.bodies.releaseAll(message);
+    else letGo(payload);
   }
 
   isBacklogged(to: NodeId): boolean {
@@ -108,7 +112,12 @@ export class VolumeLinks {
     const channel = this.outgoing.linkTo(to);
     if (channel instanceof EngineError) this.tellLost(to);
     else if (channel.queuedBytes() > QUEUE_BYTES_MAX) this.cut([to]);
-    else channel.send(volumeMessages.encodePieces(message));
+    else {
+      const pieces = volumeMessages.encodePieces(message);
+      // Before its handshake has ended, a channel keeps the pieces themselves.
+      if (!channel.send(pieces)) this.bodies.holdAll(message);
+      else if (pieces.length === 1) letGo(pieces[0] as Uint8Array);
+    }
   }
 
   private beatsTo(to: NodeId): Beats {

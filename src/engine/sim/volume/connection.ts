@@ -40,12 +40,13 @@ export const sectorsOf = ({ first, count }: Range): Sectors => ({
   to: (first + count) * BLOCK_SECTORS,
 });
 
-export function writeOf({ content, sectors, value }: WriteRequest, done: Done): Write {
+export function writeOf({ content, sectors, value }: WriteRequest, done: Done, disk?: Disk): Write {
   const first = Math.floor(sectors.from / BLOCK_SECTORS);
   const range = { first, count: Math.ceil(sectors.to / BLOCK_SECTORS) - first };
   const keepHead = (sectors.from - sectorsOf(range).from) * SECTOR_BYTES;
   const keepTail = (sectorsOf(range).to - sectors.to) * SECTOR_BYTES;
-  const body = new Uint8Array(bodyBytes(content, range.count));
+  const bytes = bodyBytes(content, range.count);
+  const body = disk?.newBody?.(bytes) ?? new Uint8Array(bytes);
   if (content === DATA)
     new Uint32Array(body.buffer).fill(
       value,
@@ -180,7 +181,7 @@ export class Connection implements Client {
       entered();
       if (isFua) this.flush(disk, finish);
     };
-    if (disk.write(writeOf(request, done))) onAdmitted();
+    if (disk.write(writeOf(request, done, disk))) onAdmitted();
     else this.onAdmitted = onAdmitted;
   }
 

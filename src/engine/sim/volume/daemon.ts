@@ -4,6 +4,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { replicatedKeys } from "../../store/keys.ts";
+import { Bodies } from "../../volume/bodies.ts";
 import type { VolumeHost, VolumeLimits } from "../../volume/host.ts";
 import { VolumeNode } from "../../volume/node.ts";
 import type { Request } from "../../wire/messages.ts";
@@ -32,6 +33,7 @@ export class VolumeDaemon extends SimHost<VolumeMessage> implements VolumeHost {
   /** Null until the first step. */
   node: VolumeNode | null = null;
   readonly limits: VolumeLimits;
+  readonly bodies = new Bodies(true);
   private readonly hooks: DaemonOptions;
 
   constructor(options: DaemonOptions) {
@@ -50,13 +52,13 @@ export class VolumeDaemon extends SimHost<VolumeMessage> implements VolumeHost {
   }
 
   send(to: NodeId, body: VolumeMessage): void {
+    if (to === this.self) this.bodies.holdAll(body);
     if (to === this.self) this.timer(0, "local", () => this.receive(to, body));
     else this.emit({ kind: "send", to, requestId: 0, body });
   }
 
-  /** Overwrites the bytes, so that any later use of them shows. */
   release(message: VolumeMessage): void {
-    if (message.kind === "volume.write") for (const { body } of message.runs) body.fill(0xdb);
+    this.bodies.releaseAll(message);
   }
 
   isBacklogged(): boolean {
@@ -82,10 +84,17 @@ export class VolumeDaemon extends SimHost<VolumeMessage> implements VolumeHost {
     this.node?.lost(peer);
   }
 
+  private copyOf(bytes: Uint8Array): Uint8Array {
+    const body = this.bodies.take(bytes.length);
+    body.set(bytes);
+    return body;
+  }
+
   private receive(from: NodeId, sent: VolumeMessage): void {
     const message = this.hooks.screen(from, sent);
-    if (message?.kind === "volume.write") {
-      const runs = message.runs.map((run) => ({ ...run, body: run.body.slice() }));
+    // The bodies of a peer's write count as held, so they too are spoiled when they are released.
+    if (message?.kind === "volume.write" && from !== this.self) {
+      const runs = message.runs.map((run) => ({ ...run, body: this.copyOf(run.body) }));
       this.node?.receive(from, { ...message, runs });
     } else if (message !== null) this.node?.receive(from, message);
   }

@@ -38,6 +38,7 @@ export type Operation =
 /** What a connection needs from its gateway. */
 export type ConnectionHooks = {
   submit(connection: Connection, operation: Operation): void;
+  newBody(length: number): Uint8Array;
   isFull(connection: Connection): boolean;
   /** The owner's disk for this connection, if the owner is on this node and can be read now. */
   localDisk(connection: Connection): Disk | null;
@@ -85,6 +86,10 @@ export class Connection implements Disk {
 
   isKnownHole(range: Range): boolean {
     return this.gateway.localDisk(this)?.isKnownHole?.(range) === true;
+  }
+
+  newBody(length: number): Uint8Array {
+    return this.gateway.newBody(length);
   }
 
   write(write: Write): boolean {

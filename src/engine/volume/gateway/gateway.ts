@@ -35,7 +35,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     this.node = node;
     this.volume = id;
     this.name = name;
-    this.requests = new Requests(node.kept);
+    this.requests = new Requests(node.kept, node.host.bodies);
     this.uplink = new Uplink(node, id, this);
   }
 
@@ -56,6 +56,10 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   submit(connection: Connection | null, operation: Operation): void {
     this.unsent.push(this.requests.add(connection, operation, this.clockMs));
     this.sendMore();
+  }
+
+  newBody(length: number): Uint8Array {
+    return this.node.host.bodies.take(length);
   }
 
   isFull({ unansweredBytes }: Connection): boolean {

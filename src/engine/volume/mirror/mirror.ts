@@ -6,7 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
-import { Future, Scope, type Task, until } from "../../host/task.ts";
+import { Future, Scope, spawn, type Task, until } from "../../host/task.ts";
 import type { Message } from "../../wire/volume-messages.ts";
 import { clipReason, failed, type Reply } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
@@ -83,15 +83,32 @@ export class Mirror {
     });
   }
 
-  /** For an owner on the same node. Returns false unless every block was cached and is good. */
-  readDirect(link: number, range: Range, target: Uint8Array, at: number): boolean {
+  /** For an owner on the same node. Returns false unless every block is good, and cached or prefetched. */
+  readDirect(
+    link: number,
+    range: Range,
+    target: Uint8Array,
+    at: number,
+    isPrefetched = false,
+  ): boolean {
     if (this.open === null || this.attachment?.link !== link) return false;
     try {
-      return this.open.store.readCached(range, target, at);
+      const { store } = this.open;
+      return isPrefetched
+        ? store.read(range.first, range.count, target, at) === null
+        : store.readCached(range, target, at);
     } catch (error) {
       this.fail(error);
       return false;
     }
+  }
+
+  /** Brings blocks into the page cache, for `readDirect`. Never done if the mirror closes first. */
+  prefetch(ranges: readonly Range[]): Future<void> {
+    const { open } = this;
+    return open === null
+      ? new Future<void>().resolve()
+      : spawn(open.store.prefetch(ranges), open.tasks);
   }
 
   /** For an owner on the same node: whether nothing in the range was ever written. */

@@ -2,6 +2,8 @@
  * Bytes that a client has sent and the server has not parsed yet, as the socket cut them.
  * The socket is paused while requests wait, so this holds little more than one read. Hot path.
  */
+import { letGo } from "../../base/bytes.ts";
+
 export class Input {
   bytes = 0;
   /** All bytes that have ever arrived. */
@@ -10,7 +12,7 @@ export class Input {
   /** The position in the first chunk. */
   private at = 0;
 
-  /** The caller does not change the chunk afterwards. */
+  /** The chunk belongs to the input from now on. A large one is freed once it is taken. */
   push(chunk: Uint8Array): void {
     if (chunk.length === 0) return;
     this.chunks.push(chunk);
@@ -36,6 +38,7 @@ export class Input {
       this.at += count;
       if (this.at < chunk.length) break;
       this.chunks.shift();
+      if (chunk.byteOffset === 0) letGo(chunk);
       this.at = 0;
     }
     this.bytes -= taken;

@@ -265,11 +265,15 @@ export class Session implements GatewayClient {
 
   private pieceOf(request: NbdRequest, kind: number, blocksMax: number): Write {
     const { first, count, head, length } = nextPiece(request, blocksMax);
+    const bytes = bodyBytes(kind, count);
+    // Only a payload of whole blocks replaces all that a used buffer holds.
+    const isFilled = request.type === COMMAND.write && length === count * BLOCK_BYTES;
+    const used = isFilled ? this.disk.newBody?.(bytes) : undefined;
     return {
       kind,
       first,
       count,
-      body: kind === DATA ? new Uint8Array(bodyBytes(kind, count)) : NO_BODY,
+      body: used ?? (kind === DATA ? new Uint8Array(bytes) : NO_BODY),
       keepHead: head,
       keepTail: count * BLOCK_BYTES - head - length,
       done: (error) => this.finish(request, error),

@@ -1,15 +1,16 @@
 /**
  * Reads at the owner. A block whose newest write is still in the window comes from there; every
- * clean mirror has all other blocks. A fast local mirror is read directly, and otherwise the clean
- * mirror with the fewest pending reads is asked. A damaged block is fetched from another mirror and
+ * clean mirror has all other blocks. The local mirror serves what it has cached, and the rest too
+ * while its disk is fast. Otherwise the clean mirror with the fewest pending reads is asked.
+ * A damaged block is fetched from another mirror and
  * repaired. A block with no good copy is an error, never zeros or old data. Hot path.
  */
 
-import { sleep } from "../../host/host.ts";
+import { sleep, within } from "../../host/host.ts";
 import { type Task, until } from "../../host/task.ts";
 import { BLOCK_BYTES, EMPTY_BLOCKS_MAX, type Run, UNKNOWN } from "../../wire/volume-messages.ts";
 import type { Call, Reply } from "../calls.ts";
-import type { Done } from "../disk.ts";
+import type { Done, IoError } from "../disk.ts";
 import {
   addBlock,
   addExtent,
@@ -47,11 +48,21 @@ export class Reads {
       done(null);
       return;
     }
-    this.owner.tasks.run(this.fetchRuns(missing, 0), (runs) => {
-      for (const run of runs ?? [])
-        copyBlocks(run, run.first, run.count, target, at + (run.first - range.first) * BLOCK_BYTES);
-      done(runs === null || runs.some(({ kind }) => kind === UNKNOWN) ? "EIO" : null);
-    });
+    const origin = at - range.first * BLOCK_BYTES;
+    this.owner.tasks.run(this.readMissing(missing, target, origin), done);
+  }
+
+  /** `origin` is where block 0 would be in `target`. */
+  private *readMissing(
+    ranges: readonly Range[],
+    target: Uint8Array,
+    origin: number,
+  ): Task<IoError | null> {
+    if (yield* this.readLocalDisk(ranges, target, origin)) return null;
+    const runs = yield* this.fetchRuns(ranges, 0);
+    for (const run of runs ?? [])
+      copyBlocks(run, run.first, run.count, target, origin + run.first * BLOCK_BYTES);
+    return runs === null || runs.some(({ kind }) => kind === UNKNOWN) ? "EIO" : null;
   }
 
   /** Whether the local mirror and the window show that nothing in the range was ever written. */
@@ -202,8 +213,25 @@ export class Reads {
     return best;
   }
 
-  /** `origin` is where block 0 would be in `target`. */
   private readLocally(ranges: readonly Range[], target: Uint8Array, origin: number): boolean {
+    const { host, node, map } = this.owner;
+    const peer = this.owner.peerOf(host.self);
+    const mirror = node.localMirror(map.name);
+    if (peer?.isReadable !== true || mirror === undefined || host.limits.fastReadMs === 0)
+      return false;
+    for (const range of ranges)
+      if (!mirror.readDirect(peer.link, range, target, origin + range.first * BLOCK_BYTES))
+        return false;
+    peer.reads++;
+    return true;
+  }
+
+  /** Returns false if the local disk is slow, fails, or lacks a good copy. */
+  private *readLocalDisk(
+    ranges: readonly Range[],
+    target: Uint8Array,
+    origin: number,
+  ): Task<boolean> {
     const { host, node, map } = this.owner;
     const peer = this.owner.peerOf(host.self);
     const mirror = node.localMirror(map.name);
@@ -212,15 +240,18 @@ export class Reads {
       this.localMs *= 1 - AVERAGE_WEIGHT / 4; // so that a disk that is fast again gets another try
       return false;
     }
-    const startMs = host.upMs();
-    for (const range of ranges)
-      if (!mirror.readDirect(peer.link, range, target, origin + range.first * BLOCK_BYTES))
-        return false;
-    const tookMs = (host.upMs() - startMs) / Math.max(1, blocksIn(ranges) / FAST_BLOCKS);
+    const [startMs, { link }] = [host.upMs(), peer];
+    const sharedBy = ++peer.pending * Math.max(1, blocksIn(ranges) / FAST_BLOCKS);
+    const isInTime = yield* within(host, CALL_MS, mirror.prefetch(ranges));
+    peer.pending--;
+    const tookMs = (host.upMs() - startMs) / sharedBy;
     // One long pause, such as a garbage collection, must not look like a slow disk.
     this.localMs += (Math.min(tookMs, 8 * host.limits.fastReadMs) - this.localMs) * AVERAGE_WEIGHT;
+    if (!isInTime || !peer.isReadable) return false;
     peer.reads++;
-    return true;
+    return ranges.every((range) =>
+      mirror.readDirect(link, range, target, origin + range.first * BLOCK_BYTES, true),
+    );
   }
 
   private repair(

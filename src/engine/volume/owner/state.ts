@@ -82,7 +82,7 @@ export class OwnerState {
     this.node = node;
     this.host = node.host;
     this.epoch = map.epoch;
-    this.window = new Window(node.host.limits, node.windows);
+    this.window = new Window(node.host, node.windows);
     this.isForced = isForced;
     this.startedMs = node.host.upMs();
     this.firstAttempt = node.host.random();

@@ -5,8 +5,9 @@
  * Hot path.
  */
 import { BLOCK_BYTES, type Run, SUM_BYTES, ZERO } from "../../wire/volume-messages.ts";
+import type { Bodies } from "../bodies.ts";
 import { type Client, WRITE_BLOCKS_MAX } from "../disk.ts";
-import type { VolumeLimits } from "../host.ts";
+import type { VolumeHost, VolumeLimits } from "../host.ts";
 
 export type Share = { readonly client: Client; bytes: number; isSlowed: boolean };
 
@@ -48,8 +49,10 @@ export class Window {
   private readonly limits: VolumeLimits;
   /** Shared by the windows of all volumes of this node. */
   private readonly node: { bytes: number };
+  private readonly bodies: Bodies;
 
-  constructor(limits: VolumeLimits, node: { bytes: number }) {
+  constructor({ limits, bodies }: Pick<VolumeHost, "limits" | "bodies">, node: { bytes: number }) {
+    this.bodies = bodies;
     this.limits = limits;
     this.node = node;
   }
@@ -85,6 +88,7 @@ export class Window {
       isAnswered: false,
       resent: null,
     };
+    this.bodies.hold(run.body);
     this.txns.push(txn);
     this.newest++;
     for (let block = run.first; block < run.first + run.count; block++)
@@ -122,6 +126,7 @@ export class Window {
       this.releasedBytes += bytes;
       if (run.kind === ZERO) this.zeroBytes -= run.count * BLOCK_BYTES;
       share.bytes -= bytes;
+      this.bodies.release(run.body);
       if (isAll) continue;
       for (let block = run.first; block < run.first + run.count; block++)
         if (this.byBlock.get(block) === txn) this.byBlock.delete(block);
