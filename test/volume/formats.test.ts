@@ -1,6 +1,7 @@
 /**
  * `fixtures/formats/volume-v1/` is the folder of a mirror as a stopped node left it. Six blocks were
  * written, one of them zeroed, and all checkpointed; three more writes and a trim are in the journal.
+ * `volume-v2/` has blocks in both layers, before and after a checkpoint, and one in the journal.
  * `volume-maps-v2/` is the store of a node with an exclusive volume, a plain one and a retired name.
  */
 import { expect, test } from "bun:test";
@@ -38,15 +39,14 @@ function blockOf(store: BlockStore, block: number): Buffer {
   return bytes;
 }
 
-test("a mirror of format 1 opens with its checkpointed and its journalled blocks", async () => {
-  await using undo = new AsyncDisposableStack();
+async function openFixture(fixture: string, undo: AsyncDisposableStack): Promise<BlockStore> {
   const dir = await mkdtemp(join(tmpdir(), "cairn-format-"));
   undo.defer(() => rm(dir, { recursive: true }));
   mkdirSync(join(dir, "volumes/disk"), { recursive: true });
-  for (const name of readdirSync(FIXTURE))
+  for (const name of readdirSync(fixture))
     writeFileSync(
       join(dir, "volumes/disk", basename(name, ".gz")),
-      Bun.gunzipSync(readFileSync(join(FIXTURE, name))),
+      Bun.gunzipSync(readFileSync(join(fixture, name))),
     );
   const opened = Promise.withResolvers<{ store: BlockStore; isDamaged: boolean }>();
   const files = new DiskFiles(dir, "volumes", opened.reject);
@@ -71,8 +71,30 @@ test("a mirror of format 1 opens with its checkpointed and its journalled blocks
     opened.resolve,
   );
   const { store, isDamaged } = await opened.promise;
+  expect(isDamaged).toBe(false);
+  return store;
+}
 
-  expect([isDamaged, sizeBytes]).toEqual([false, 2 ** 30 + 2 ** 20]);
+test("a mirror of format 2 opens with the blocks of both layers and of its journal", async () => {
+  await using undo = new AsyncDisposableStack();
+  const store = await openFixture(join(FIXTURE, "../volume-v2"), undo);
+  const rows = [
+    [0, "checkpointed", "extent.0.1"],
+    [1, "journalled", "journal.1"],
+    [8, "placed", "extent.0"],
+    [16, "checkpointed", "extent.0.1"],
+    [31, "placed", "extent.0.1"],
+  ] as const;
+  for (const [block, how, file] of rows) {
+    expect(blockOf(store, block)).toEqual(Buffer.alloc(BLOCK, `${how} ${block};`));
+    expect(store.stretchAt(block, block + 1).file).toBe(`disk/${file}`);
+  }
+});
+
+test("a mirror of format 1 opens with its checkpointed and its journalled blocks", async () => {
+  await using undo = new AsyncDisposableStack();
+  const store = await openFixture(FIXTURE, undo);
+  expect(store.state.sizeBytes).toBe(2 ** 30 + 2 ** 20);
   expect(prefixOf(store.state.position)).toEqual({ epoch: 1, seq: 7 });
   expect(prefixOf(store.position)).toEqual({ epoch: 1, seq: 11 });
   for (const [how, blocks] of Object.entries(WRITTEN))

@@ -60,6 +60,7 @@ function newNode(change: Partial<VolumeLimits> = {}) {
         store.journal.commit();
         return status;
       },
+      flush: () => store.journal.sync(() => {}),
       checkpoint: () => finish(upkeep.checkpoint()),
       tick(ms = tickMs): void {
         clock.nowMs += ms;
@@ -184,4 +185,80 @@ test("overwrites do not grow a journal into the reserve, and a trim still gets t
   expect(files.space().freeBytes).toBeGreaterThanOrEqual(reserveBytes);
   files.leaveFree(0);
   expect(put(HOLE, 0, 64)).toBe("applied");
+});
+
+/** A mirror of format 2, and a function that overwrites its first MiB and flushes them. */
+function layered(change: Partial<VolumeLimits> = {}) {
+  const node = newNode(change);
+  const mirror = node.open("v");
+  mirror.upkeep.upgrade();
+  const overwrite = (pages: number): void => {
+    for (let page = 0; page < pages; page++) mirror.put(DATA, page * PAGE_BLOCKS, PAGE_BLOCKS);
+    mirror.flush();
+  };
+  return { ...node, ...mirror, overwrite };
+}
+
+test("large overwrites bypass the journal, and their spare places are freed when the mirror is idle", () => {
+  const { store, overwrite, tick, usedBytes } = layered();
+  overwrite(4);
+  expect(usedBytes()).toBeLessThan(5.1 * MIB);
+  for (let round = 0; round < 3; round++) overwrite(4);
+  tick();
+  expect(store.journal.end - store.journal.start).toBeLessThan(0.01 * 16 * MIB);
+  expect(usedBytes()).toBeGreaterThan(9 * MIB);
+  tick(checkpointIdleMs);
+  expect(usedBytes()).toBeLessThan(5.1 * MIB);
+  expect(store.read(0, PAGE_BLOCKS, new Uint8Array(MIB), 0)).toBeNull();
+});
+
+test("spare places are remembered across a restart", () => {
+  const { overwrite, checkpoint, open, usedBytes } = layered();
+  overwrite(4);
+  overwrite(4);
+  checkpoint();
+  open("v").tick(checkpointIdleMs);
+  expect(usedBytes()).toBeLessThan(5.1 * MIB);
+});
+
+test("spare places are limited while the mirror is written, and all go when space is short", () => {
+  const { files, store, overwrite, tick } = layered({ sparePages: 2 });
+  overwrite(8);
+  overwrite(8);
+  expect(store.table.spare.size).toBe(4);
+  tick();
+  expect(store.table.spare.size).toBe(2);
+  files.leaveFree(512 * MIB);
+  tick();
+  overwrite(8);
+  expect(store.table.spare.size).toBe(0);
+});
+
+test("a range that is split between the layers in short pieces is joined again", () => {
+  const { store, put, flush, checkpoint } = layered();
+  for (const [first, count] of [
+    [0, 32],
+    [2, 8],
+    [12, 8],
+    [0, 32],
+  ] as const) {
+    put(DATA, first, count);
+    flush();
+  }
+  checkpoint();
+  expect(store.stretchAt(0, 32)).toMatchObject({ count: 32, file: "v/extent.0" });
+});
+
+test("a read that misses the cache does not wait for the disk, until it is prefetched", () => {
+  const { files, overwrite, checkpoint, open } = layered();
+  overwrite(1);
+  checkpoint();
+  const { store } = open("v");
+  const [range, data] = [{ first: 3, count: 2 }, new Uint8Array(2 * BLOCK)];
+  files.dropCache();
+  expect(store.table.isAtHand(range)).toBe(false);
+  new Scope().run(store.table.prefetch(range));
+  expect([store.table.isAtHand(range), store.readCached(range, data, 0)]).toEqual([true, false]);
+  new Scope().run(store.prefetch([range]));
+  expect([store.readCached(range, data, 0), data[0]]).toEqual([true, 1]);
 });

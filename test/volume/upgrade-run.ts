@@ -2,6 +2,8 @@
  * The campaign `volume-upgrade`: volumes that an earlier release wrote, while the nodes are upgraded
  * one at a time. At each stage every node serves them whole, under an old owner and under a new one.
  */
+import { readFileSync } from "node:fs";
+import { eventually } from "../cluster/eventually.ts";
 import { BlockLoad } from "./block-load.ts";
 import { unequalMirrors } from "./node-faults.ts";
 import { BLOCK, MIB } from "./raw-nbd.ts";
@@ -25,6 +27,7 @@ export async function runVolumeUpgrade(earlier: string): Promise<string[]> {
     for (const id of cluster.ids) {
       using client = await cluster.attach(id, "disk");
       const lost = load.lost(await client.read(0, SIZE_BYTES), "answered");
+      await load.fill(client);
       const running = load.run(client);
       await load.advance(200, running);
       load.stop();
@@ -49,6 +52,10 @@ export async function runVolumeUpgrade(earlier: string): Promise<string[]> {
     });
     if (exclusive.ok !== (cluster.programs.size === 0))
       throw new Error(`--exclusive after ${id} was upgraded: ${await exclusive.text()}`);
+    const formats = (): number[] =>
+      cluster.ids.map((each) => readFileSync(cluster.path(each, "volumes/disk/state.1"))[4]!);
+    const wanted = cluster.programs.size === 0 ? 2 : 1;
+    await eventually(formats, (found) => found.every((format) => format === wanted));
     for (const signal of ["SIGKILL", "SIGTERM"] as const) {
       const { owner } = await cluster.whole("disk");
       await cluster.signal(owner, signal);
@@ -60,6 +67,6 @@ export async function runVolumeUpgrade(earlier: string): Promise<string[]> {
   }
   return [
     `${load.writes} writes through old and new nodes, under ${[...owners].join(" and ")} owners: none lost, equal mirrors at each stage`,
-    "a volume became exclusive only after the last node was upgraded",
+    "the mirrors moved to format 2, and a volume became exclusive, only after the last node was upgraded",
   ];
 }

@@ -66,11 +66,11 @@ export type FilesProcess = {
   halt(error: EngineError): void;
 };
 
-const TRANSFER_MS = [0, 1] as const;
-
 export class SimFiles implements Files {
   /** Inclusive range of the time that one sync takes. */
   syncMs: readonly [min: number, max: number] = [1, 1];
+  /** The same for a read, a write or a rename. */
+  transferMs: readonly [min: number, max: number] = [0, 1];
   /** Makes the next sync of a file with unsynced writes fail. */
   failsNextSync = false;
   /** Counts the removals, power cuts and restores, after which a checker looks again. */
@@ -93,7 +93,7 @@ export class SimFiles implements Files {
   }
 
   read(file: string, at: number, into: Uint8Array): Future<number> {
-    return this.later("read", TRANSFER_MS, () => {
+    return this.later("read", this.transferMs, () => {
       const inode = this.names.get(file);
       for (const number of pagesOf(at, into.length)) inode?.uncached.delete(number);
       return this.readNow(file, at, into, 0, into.length);
@@ -101,7 +101,9 @@ export class SimFiles implements Files {
   }
 
   write(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
-    return this.later("write", TRANSFER_MS, () => this.writeNow(file, at, concatBytes(...pieces)));
+    return this.later("write", this.transferMs, () =>
+      this.writeNow(file, at, concatBytes(...pieces)),
+    );
   }
 
   readCached(
@@ -185,7 +187,7 @@ export class SimFiles implements Files {
   }
 
   rename(from: string, to: string): Future<boolean> {
-    return this.later("rename", TRANSFER_MS, () => {
+    return this.later("rename", this.transferMs, () => {
       this.renameNow(from, to);
       return true;
     });

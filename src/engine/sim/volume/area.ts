@@ -18,6 +18,7 @@ const MIB = 1_024 * 1_024;
 /** The real timeouts, with a journal that is small enough to keep in memory. */
 export const STORY_LIMITS: VolumeLimits = {
   ...VOLUME_LIMITS,
+  batchMs: 1,
   segmentBytes: MIB,
   checkpointBytes: 4 * MIB,
 };

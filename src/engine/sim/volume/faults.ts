@@ -99,6 +99,7 @@ export class VolumeFaults {
       paxos: () => network.hold({ ...ANY, kind: nextOf(dice, ["paxos.begin", "paxos.accept"]) }),
       slow: () => {
         world.filesOf(id).syncMs = [50, nextOf(dice, [200, 1_500])];
+        world.filesOf(id).transferMs = [0, nextOf(dice, [1, 30, 300])];
       },
       full: () => world.filesOf(id).leaveFree(nextBelow(dice, 4) * limits.segmentBytes),
       cold: () => world.filesOf(id).dropCache(),
@@ -160,6 +161,7 @@ export class VolumeFaults {
     const { world } = this.options.cluster;
     healNode(world, id);
     world.filesOf(id).syncMs = this.syncMs;
+    world.filesOf(id).transferMs = [0, 1];
     world.filesOf(id).failsNextSync = false;
     world.filesOf(id).leaveFree(null);
     world.startNode(id);
