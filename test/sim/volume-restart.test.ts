@@ -9,7 +9,8 @@ import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 
 test("segments are recycled only when the state that frees them is durable", () => {
-  const limits = { ...VOLUME_LIMITS, segmentBytes: 128 * 1_024, checkpointBytes: 512 * 1_024 };
+  const sizes = { segmentBytes: 128 * 1_024, checkpointBytes: 512 * 1_024, directBytesMin: 64 * 1_024 };
+  const limits = { ...VOLUME_LIMITS, ...sizes };
   const cluster = new VolumeCluster({ seed: 1, nodeCount: 1, recording: false, limits });
   const { world } = cluster;
   const [a, range] = [nodeId("a"), { first: 0, count: 8 }];

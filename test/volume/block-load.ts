@@ -6,6 +6,9 @@ import { BLOCK, type RawNbd } from "./raw-nbd.ts";
 
 const LANES = 8;
 const FLUSH_EVERY = 32;
+/** Some writes are large enough to bypass the journal. */
+const LARGE_BLOCKS = 8;
+const LARGE_EVERY = 4;
 
 function blockOf(block: number, version: number): Buffer {
   const mark = Buffer.alloc(8);
@@ -43,15 +46,21 @@ export class BlockLoad {
   async run(client: RawNbd, { stride = 1, flushes = true } = {}): Promise<void> {
     this.isStopped = false;
     const lane = async (number: number): Promise<void> => {
-      const pick = (): number =>
-        (this.random(this.sent.length / stride / LANES) * LANES + number) * stride;
+      const span = stride === 1 && this.sent.length >= LARGE_BLOCKS * LANES ? LARGE_BLOCKS : 1;
+      const pick = (): number => {
+        const group = this.random(this.sent.length / stride / span / LANES) * LANES + number;
+        return group * span * stride + this.random(span);
+      };
       while (!this.isStopped) {
         const [block, other, version] = [pick(), pick(), ++this.version];
-        this.sent[block] = version;
-        this.changed.add(block);
+        const count = this.random(LARGE_EVERY) === 0 ? span : 1;
+        const first = block - (block % count);
+        const blocks = Array.from({ length: count }, (_, at) => first + at);
+        this.sent.fill(version, first, first + count);
+        for (const each of blocks) this.changed.add(each);
         const startMs = performance.now();
-        await client.write(block * BLOCK, blockOf(block, version));
-        this.answered[block] = version;
+        await client.write(first * BLOCK, Buffer.concat(blocks.map((each) => blockOf(each, version))));
+        this.answered.fill(version, first, first + count);
         if (++this.writes % FLUSH_EVERY === 0 && flushes) await this.flush(client);
         const found = await client.read(other * BLOCK, BLOCK);
         this.longestMs = Math.max(this.longestMs, performance.now() - startMs);

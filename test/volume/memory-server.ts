@@ -47,7 +47,7 @@ export class MemoryServer {
     this.client = new RawNbd({
       write: (bytes) => {
         for (let at = 0; at < bytes.length; at += this.pieceBytes)
-          this.served.push(bytes.subarray(at, at + this.pieceBytes));
+          this.served.push(new Uint8Array(bytes.subarray(at, at + this.pieceBytes))); // a socket gives copies
       },
       setReading: (isOn) => {
         for (const bytes of this.unread ?? []) this.client.receive(bytes);

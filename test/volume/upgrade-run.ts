@@ -27,7 +27,6 @@ export async function runVolumeUpgrade(earlier: string): Promise<string[]> {
     for (const id of cluster.ids) {
       using client = await cluster.attach(id, "disk");
       const lost = load.lost(await client.read(0, SIZE_BYTES), "answered");
-      await load.fill(client);
       const running = load.run(client);
       await load.advance(200, running);
       load.stop();

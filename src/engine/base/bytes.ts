@@ -80,7 +80,7 @@ export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
 }
 
 /** Smaller arrays are left to the garbage collector. */
-const LET_GO_BYTES_MIN = 64 * 1_024;
+export const LET_GO_BYTES_MIN = 64 * 1_024;
 
 /**
  * Frees a large array that is no longer read. Left to the garbage collector, megabyte buffers pile

@@ -2,7 +2,7 @@
  * Bytes that a client has sent and the server has not parsed yet, as the socket cut them.
  * The socket is paused while requests wait, so this holds little more than one read. Hot path.
  */
-import { letGo } from "../../base/bytes.ts";
+import { LET_GO_BYTES_MIN, letGo } from "../../base/bytes.ts";
 
 export class Input {
   bytes = 0;
@@ -12,7 +12,7 @@ export class Input {
   /** The position in the first chunk. */
   private at = 0;
 
-  /** The chunk belongs to the input from now on. A large one is freed once it is taken. */
+  /** The chunk belongs to the input from now on. A large one with a buffer of its own is freed once it is taken. */
   push(chunk: Uint8Array): void {
     if (chunk.length === 0) return;
     this.chunks.push(chunk);
@@ -38,7 +38,7 @@ export class Input {
       this.at += count;
       if (this.at < chunk.length) break;
       this.chunks.shift();
-      if (chunk.byteOffset === 0) letGo(chunk);
+      if (chunk.length >= LET_GO_BYTES_MIN && chunk.length === chunk.buffer.byteLength) letGo(chunk);
       this.at = 0;
     }
     this.bytes -= taken;
