@@ -9,7 +9,11 @@ import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 
 test("segments are recycled only when the state that frees them is durable", () => {
-  const sizes = { segmentBytes: 128 * 1_024, checkpointBytes: 512 * 1_024, directBytesMin: 64 * 1_024 };
+  const sizes = {
+    segmentBytes: 128 * 1_024,
+    checkpointBytes: 512 * 1_024,
+    directBytesMin: 64 * 1_024,
+  };
   const limits = { ...VOLUME_LIMITS, ...sizes };
   const cluster = new VolumeCluster({ seed: 1, nodeCount: 1, recording: false, limits });
   const { world } = cluster;

@@ -59,7 +59,10 @@ export class BlockLoad {
         this.sent.fill(version, first, first + count);
         for (const each of blocks) this.changed.add(each);
         const startMs = performance.now();
-        await client.write(first * BLOCK, Buffer.concat(blocks.map((each) => blockOf(each, version))));
+        await client.write(
+          first * BLOCK,
+          Buffer.concat(blocks.map((each) => blockOf(each, version))),
+        );
         this.answered.fill(version, first, first + count);
         if (++this.writes % FLUSH_EVERY === 0 && flushes) await this.flush(client);
         const found = await client.read(other * BLOCK, BLOCK);

@@ -88,6 +88,13 @@ export class JsonBody {
     );
   }
 
+  /** For a number whose range the caller checks, with an error of its own. */
+  integer(name: string): number | undefined {
+    return this.take(name, "a whole number", (value): value is number =>
+      Number.isSafeInteger(value),
+    );
+  }
+
   /** False if absent. */
   flag(name: string): boolean {
     return this.choice(name) === true;

@@ -101,10 +101,10 @@ function* list({ node }: Asked): Task<object> {
 function create({ node, body, timeoutMs }: Asked): Task<object> {
   const draft = {
     name: body.text("name") ?? "",
-    sizeBytes: body.count("sizeBytes") ?? 0,
-    mirrors: body.count("mirrors"),
+    sizeBytes: body.integer("sizeBytes") ?? 0,
+    mirrors: body.integer("mirrors"),
     on: body.texts("on"),
-    writeQuorum: body.count("writeQuorum"),
+    writeQuorum: body.integer("writeQuorum"),
     answer: body.text("answer"),
     exclusive: body.flag("exclusive"),
     reusesName: body.flag("reuseName"),
@@ -118,7 +118,7 @@ function create({ node, body, timeoutMs }: Asked): Task<object> {
 function set({ node, name, body, timeoutMs }: Asked): Task<object> {
   const settings = {
     answer: body.text("answer"),
-    writeQuorum: body.count("writeQuorum"),
+    writeQuorum: body.integer("writeQuorum"),
     exclusive: body.choice("exclusive"),
     admit: body.text("admit"),
   };
@@ -146,7 +146,7 @@ function removeMirror({ node, name, body, timeoutMs }: Asked): Task<object> {
 
 function verify({ node, name, body, timeoutMs }: Asked): Task<object> {
   const how = {
-    first: body.count("first") ?? 0,
+    first: body.integer("first") ?? 0,
     isDeep: body.flag("deep"),
     repairs: body.flag("repair"),
   };

@@ -38,7 +38,8 @@ export class Input {
       this.at += count;
       if (this.at < chunk.length) break;
       this.chunks.shift();
-      if (chunk.length >= LET_GO_BYTES_MIN && chunk.length === chunk.buffer.byteLength) letGo(chunk);
+      if (chunk.length >= LET_GO_BYTES_MIN && chunk.length === chunk.buffer.byteLength)
+        letGo(chunk);
       this.at = 0;
     }
     this.bytes -= taken;
