@@ -5,6 +5,7 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { sleep } from "../../host/host.ts";
 import { commands } from "../../table/commands.ts";
 import { commit, DEFAULT_SETTINGS, type TableSettings } from "../../table/data/ports.ts";
 import type { Rows } from "../../table/rows.ts";
@@ -57,7 +58,9 @@ export class TableCluster {
     for (const id of ids) world.startNode(id);
     runFor(world, READY_MS, () => ids.every((id) => this.isGateOpen(id)));
     this.run(ids[0] as NodeId, function* ({ ports, upgrader }) {
-      if (ports.settings.inlineBytes > 0) yield* upgrader.require();
+      // Inline objects need format 3, and so an answer from every member. Some links may be new.
+      while (ports.settings.inlineBytes > 0 && (yield* upgrader.obstacle()) !== null)
+        yield* sleep(ports, QUIET_MS, "upgrade");
       yield* commit(ports, {
         kind: "create-bucket",
         by: "",
