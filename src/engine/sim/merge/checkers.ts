@@ -74,9 +74,9 @@ export class MergeCheckers {
   check(): string | null {
     // the register first: the other nodes are checked against the heads that became final there
     if (this.registerVersion !== this.cluster.registerVersion) {
-      this.registerVersion = this.cluster.registerVersion;
       const wrong = this.checkRegister();
-      if (wrong !== null) return wrong;
+      if (wrong !== null) return wrong; // its head is not final yet, so it is checked again
+      this.registerVersion = this.cluster.registerVersion;
     }
     for (const id of this.cluster.nodeIds) {
       const { disk } = this.cluster.world.node(id);

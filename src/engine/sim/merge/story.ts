@@ -7,6 +7,7 @@ import { utf8 } from "../../base/bytes.ts";
 import type { Core } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
 import { bundleOf } from "../../log/entry.ts";
 import type { MergeConfig } from "../../merge/config.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
@@ -132,6 +133,9 @@ export class StoryCluster extends MergeCluster {
         `a world of size ${size} was asked for, ${this.signedSize} entries are signed`,
       );
     this.adds.forget();
+    // The first verb may wipe a disk or change a quorum before any event has been checked.
+    const wrong = this.checkers.check();
+    invariant(wrong === null, `a new world keeps its invariants: ${wrong}`);
     world.addCheck(() => this.check());
     world.trace.recording = true;
   }
