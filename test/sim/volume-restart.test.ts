@@ -34,6 +34,7 @@ test("segments are recycled only when the state that frees them is durable", () 
   const write = (): unknown => audit.succeed({ ...workload.writeOf(range), isFua: true });
   const isWritingState = (): boolean => files.isUnsynced("v/state.0");
 
+  runFor(world, 1_000); // the move to format 2 writes the state too
   for (let count = 0; count < 30 && !isWritingState(); count++) {
     write();
     runFor(world, 100, isWritingState);
