@@ -55,6 +55,8 @@ export class Journal {
   private readonly spares: number[];
   /** Holds records until they are written. Those in `[queuedBytes, stagedBytes)` are not queued yet. */
   private staged = new RecordBuffer(STAGED_BYTES);
+  /** The last full buffer, once it is free again. */
+  private written: RecordBuffer | null = null;
   private queuedBytes = 0;
   private stagedBytes = 0;
   /** Extents with data of records that no sync has started on. */
@@ -285,7 +287,14 @@ export class Journal {
     const isFree = this.queuedBytes === this.stagedBytes && this.writes.isEmpty;
     if (!isFree && this.stagedBytes + bytes <= STAGED_BYTES) return;
     this.enqueue();
-    if (!isFree) this.staged = new RecordBuffer(STAGED_BYTES);
+    if (!isFree) {
+      const full = this.staged;
+      this.staged = this.written ?? new RecordBuffer(STAGED_BYTES);
+      this.written = null;
+      this.writes.flush().onDone(() => {
+        this.written = full;
+      });
+    }
     this.queuedBytes = 0;
     this.stagedBytes = 0;
   }
