@@ -2,6 +2,7 @@
 import type { Mutant } from "./mutant.ts";
 import { guardMutants } from "./table/guards.ts";
 import { mergeMutants } from "./table/merge.ts";
+import { nodeMutants } from "./table/node.ts";
 import { paxosMutants } from "./table/paxos.ts";
 import { s3Mutants } from "./table/s3.ts";
 import { storeMutants } from "./table/store.ts";
@@ -18,4 +19,5 @@ export const mutants: readonly Mutant[] = [
   ...volumeMutants,
   ...volumeSyncMutants,
   ...guardMutants,
+  ...nodeMutants,
 ];

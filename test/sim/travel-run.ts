@@ -52,6 +52,13 @@ export const KINDS: readonly Kind[] = [
     work: (n) => (n % 2 === 1 ? `put k${n % 100} 2500` : `get k${(n - 1) % 100}`),
     others: "put k# 3500 start|put k# 3500 cut=2200|get k#|rm k#|gc|scrub|chunks|load # 2000",
   },
+  {
+    name: "node",
+    world: "world node keep=5",
+    work: (n) => [`kv put k${n} v`, `put k${n} 2500`, "write v fua", "round adds=a:1"][n % 4] ?? "",
+    others:
+      "put k# 3500 start|get k#|gc|read v|kv get k#|paxos trim|sync force @|merge promote @|follow|merge dist start",
+  },
 ];
 
 const say = (story: Story, line: string): string[] => story.answer(parseCalls(line));

@@ -14,11 +14,14 @@ import { TableScene } from "../table/scene.ts";
 import { drawSettings, tablePart } from "../table/seed.ts";
 import { VolumeCluster } from "../volume/cluster.ts";
 import { drawLimits, FAST_PAXOS, volumePart } from "../volume/seed.ts";
+import { runFor } from "../world/steer.ts";
 import { ALL_MESSAGES, logRoles } from "./cluster.ts";
 
 const SEED_EVENTS = 15_000;
 /** Of all actions. The parts fail the syncs of their own files. */
 const STORE_FSYNC_CHANCE = 0.002;
+const BURST_COUNT = 6;
+const BURST_PAUSE_MS = 30;
 
 export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const dice = prng(seed ^ 0x40de);
@@ -48,7 +51,7 @@ function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
   const parts = [
     volumePart(volumes, dice, { isAlone: false }),
     store,
-    promotionPart(log, dice),
+    inBursts(promotionPart(log, dice), paxos, dice),
     table,
   ];
   const turns = parts.flatMap((part) => Array<SeedPart>(1 + nextBelow(dice, 4)).fill(part));
@@ -71,3 +74,14 @@ function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
     },
   };
 }
+
+/** The log signs only after four steps in a row, so it gets several actions for each turn. */
+const inBursts = (part: SeedPart, { world }: PaxosCluster, dice: Prng): SeedPart => ({
+  act() {
+    for (let left = BURST_COUNT; left > 0 && world.violations.length === 0; left--) {
+      part.act();
+      runFor(world, nextBelow(dice, BURST_PAUSE_MS), () => world.violations.length > 0);
+    }
+  },
+  recover: () => part.recover(),
+});

@@ -1,0 +1,26 @@
+/** One bug of each service again, for the seeds of whole nodes: they prove that each service's checkers run there. */
+import type { Mutant } from "../mutant.ts";
+import { mergeMutants } from "./merge.ts";
+import { paxosMutants } from "./paxos.ts";
+import { s3Mutants } from "./s3.ts";
+import { syncMutants } from "./sync.ts";
+import { volumeMutants } from "./volume.ts";
+
+const NAMES = [
+  "promotion.signed-dropped",
+  "paxos.minority-commit",
+  "sync.cover-gap",
+  "table.old-chunk-kept",
+  "volume.read-skips-window",
+];
+
+export const nodeMutants: readonly Mutant[] = [
+  mergeMutants,
+  paxosMutants,
+  syncMutants,
+  s3Mutants,
+  volumeMutants,
+]
+  .flat()
+  .filter(({ name }) => NAMES.includes(name))
+  .map(({ name, edits }) => ({ name: `node.${name}`, area: "node", edits }));
