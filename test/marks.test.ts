@@ -99,7 +99,10 @@ function marksInSources(): string[] {
     ),
   );
   const marks = new Set<string>();
-  for (const file of new Bun.Glob("src/engine/merge/**/*.ts").scanSync(root)) {
+  for (const file of [
+    ...new Bun.Glob("src/engine/merge/**/*.ts").scanSync(root),
+    "src/engine/sim/merge/register.ts",
+  ]) {
     const text = read(file);
     for (const [, name = ""] of text.matchAll(/"([a-z]+\.[a-z][a-z-]*)"/g))
       if (!messages.has(name) && !/^(merge|promotion)\./.test(name)) marks.add(name);

@@ -97,6 +97,12 @@ const storeVerbs = paxosVerbs.map((verb) =>
     : verb,
 );
 
+/** Their examples name the nodes of `world merge`. */
+const allLogVerbs = [...mergeVerbs, ...promotionVerbs, ...logVerbs].map((verb) => ({
+  ...verb,
+  example: verb.example.replace(/\bp\b/, "a").replace("s1", "b").replace(/\bf\b/, "c"),
+}));
+
 const conditions = [
   ...conditionsOf("store", syncConditions),
   ...conditionsOf("log", mergeConditions),
@@ -148,7 +154,7 @@ export const nodeArea: Area = defineArea<NodeScene>({
   verbs: [
     ...verbsOf("volumes", volumeVerbs),
     ...verbsOf("store", [...storeVerbs, ...syncVerbs]),
-    ...verbsOf("log", [...mergeVerbs, ...promotionVerbs, ...logVerbs]),
+    ...verbsOf("log", allLogVerbs),
     ...verbsOf("s3", tableVerbs),
     trace,
   ],

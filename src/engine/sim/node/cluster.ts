@@ -1,4 +1,7 @@
-/** What the scenarios and the seeds of the area `node` share: one wire for all services, and the log's roles. */
+/**
+ * What the scenarios and the seeds of the area `node` share: one wire for all services, and the
+ * log's roles.
+ */
 import type { NodeId } from "../../base/ids.ts";
 import type { MergeShape } from "../merge/world.ts";
 import type { PaxosWorldOptions } from "../paxos/world.ts";

@@ -1,3 +1,6 @@
+/**
+ * The volumes of a simulated cluster: a layer of each daemon (`daemon.ts`), and ways to act on them.
+ */
 import { concatBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";

@@ -1,3 +1,9 @@
+/**
+ * One seed run of a volume with 1 to 5 mirrors. The limits are small, so that windows fill,
+ * segments are recycled and checkpoints run. Clients work through the faults of `faults.ts`. Then
+ * the faults end and the volume is audited; one mirror is rolled back, wiped or damaged and must be
+ * copied again; and the volume is audited once more after every node has lost power.
+ */
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
