@@ -129,6 +129,19 @@ test("a failed sync of a journal stops that node, and the client goes on", async
   await expectCopy("c", "synced", data);
 });
 
+test("a failed sync of a mirror on the log's primary does not latch the log", async () => {
+  await cluster.stop("a");
+  const journal = cluster.path("a", "volumes", "unlatched", "journal.1");
+  cluster.launch("a", [...straceInject("fdatasync", "error=EIO"), "-P", journal, ...COMPILED]);
+  await cluster.serves("a");
+  await cluster.run("volume", "create", "unlatched", "--size", "1M", "--on", "b,c,a");
+  using _client = await cluster.attach("b", "unlatched");
+  expect(await cluster.process("a").exited).toBe(1);
+  expect(cluster.output("a")).toContain(`cannot sync ${journal}`);
+  expect(existsSync(cluster.path("a", "merge", "latch"))).toBe(false);
+  await cluster.start("a");
+});
+
 test.skipIf(!canMount)(
   "a full disk (unshare, tmpfs) is ENOSPC if the quorum needs it; reads and trims go on, and writes resume",
   async () => {

@@ -153,7 +153,7 @@ class NodeDaemon implements Daemon, AdminParts {
       health: () => this.health(),
       mark: (name, text) => this.mark(name, text),
       note: options.note,
-      halt: (error) => this.halt(error),
+      halt: (error) => this.stopWith(error),
     });
   }
 
@@ -306,7 +306,7 @@ class NodeDaemon implements Daemon, AdminParts {
       disk,
       replica,
       mark: (name, text) => this.mark(name, text),
-      halt: (error) => this.halt(error),
+      halt: (error) => this.stopWith(error),
     });
     this.volumes = volumes;
     this.closers.push(() => volumes.close());
@@ -330,11 +330,14 @@ class NodeDaemon implements Daemon, AdminParts {
 
   /** A halted core or disk ends the node: it stops answering, and the process reports why. */
   private halt(error: EngineError): void {
+    if (error.code === "STORE_SYNC_FAILED") void latchAfterSyncFailure(this.node, error.message); // the process exits afterwards
+    this.stopWith(error);
+  }
+
+  /** The same for the files of volumes and chunks, whose failure says nothing about the log's. */
+  private stopWith(error: EngineError): void {
     this.settle.reject(error);
-    if (error.code === "STORE_SYNC_FAILED") {
-      markForRecheck(this.node.dir, error.message);
-      void latchAfterSyncFailure(this.node, error.message); // the process exits afterwards
-    }
+    if (error.code === "STORE_SYNC_FAILED") markForRecheck(this.node.dir, error.message);
     void this.close();
   }
 
