@@ -14,6 +14,7 @@ import { loadNode } from "../../src/engine/node/config/config.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb.ts";
+import { keyText } from "../../src/engine/store/value.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { type Ready, UpBench } from "../node/up-bench.ts";
 import { failureOf, type Run, type Runner, rowsOf, runnerOf } from "./words-runner.ts";
@@ -254,7 +255,9 @@ describe("of a stopped node", () => {
     ]);
     for (const run of [check, get, diff, dump, digest, verify])
       expect(failureOf(run)).toBe("STORE_CORRUPT 7");
-    expect(get.stderr).toContain(`${dir}/log:log: key 0x${logId}62`);
+    // A random log ID may begin with printable bytes and a slash, which are shown as text.
+    const key = keyText(Uint8Array.fromHex(`${logId}62${"00".repeat(8)}`));
+    expect(get.stderr).toContain(`${dir}/log:log: key ${key}`);
     expect(verify.stderr).toContain("tile/entries/000");
   });
 
@@ -297,7 +300,7 @@ describe("of a stopped node", () => {
     ]);
   });
 
-  test("rows that a damaged page hides are missed", async () => {
+  test("a damaged page that hides rows is reported", async () => {
     const dir = path("hidden");
     mkdirSync(dir);
     const environment = await openEnvironment(join(dir, "log"), ["log"], { create: true });
@@ -326,7 +329,7 @@ describe("of a stopped node", () => {
       expect([words[0], failureOf(lossy), lossy.stderr]).toEqual([
         words[0],
         "STORE_CORRUPT 7",
-        expect.stringContaining("of 400 rows are found"),
+        expect.stringMatching(/page \d+ is damaged: its rows do not fill it/),
       ]);
     }
   });

@@ -1,6 +1,6 @@
 /** The real host, with real files, timers and links. */
 import { expect, test } from "bun:test";
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { toHex } from "../../src/engine/base/bytes.ts";
@@ -8,6 +8,7 @@ import { nodeId } from "../../src/engine/base/ids.ts";
 import { promised } from "../../src/engine/host/task.ts";
 import type { NodeConfig } from "../../src/engine/node/config/config.ts";
 import { warnOfWeakFlush } from "../../src/engine/node/daemon/weak-flush.ts";
+import { DiskFiles } from "../../src/engine/node/host/files.ts";
 import { NodeHost } from "../../src/engine/node/host/host.ts";
 import { listenLinks } from "../../src/engine/node/link/listener.ts";
 import { keyPairOf } from "../../src/engine/wire/identity.ts";
@@ -75,3 +76,28 @@ test("only a build that cannot flush the drive warns when it starts", () => {
   expect(warningsOn("linux")).toEqual([]);
   expect(warningsOn("darwin")).toEqual([expect.stringContaining("a power cut can lose")]);
 });
+
+test.each(["sync", "syncAll", "checkNames"] as const)(
+  "%s halts the node if another program has removed or replaced an open file",
+  async (call) => {
+    for (const isReplaced of [false, true]) {
+      const dir = mkdtempSync(join(tmpdir(), "cairn-host-"));
+      const ended = Promise.withResolvers<string>();
+      const files = new DiskFiles(dir, "service", ({ message }) => ended.resolve(message));
+      files.writeNow("v/f", 0, Uint8Array.of(1));
+      files.checkNames();
+      await promised(files.sync("v/f"));
+      rmSync(join(dir, "service/v/f"));
+      if (isReplaced) writeFileSync(join(dir, "service/v/f"), "other");
+      if (call === "checkNames") {
+        files.checkNames();
+        ended.resolve("not noticed");
+      } else
+        (call === "sync" ? files.sync("v/f") : files.syncAll(["v/f"])).onDone(() =>
+          ended.resolve("synced"),
+        );
+      expect(await ended.promise).toContain("removed or replaced while the node was running");
+      rmSync(dir, { recursive: true });
+    }
+  },
+);

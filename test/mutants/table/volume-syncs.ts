@@ -12,6 +12,11 @@ const bug = (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
 });
 
 export const volumeSyncMutants: readonly Mutant[] = [
+  {
+    name: "host.removed-file-synced",
+    test: ["host/real.test.ts", "has removed or replaced an open file"],
+    edits: [["node/host/files", "named?.ino !== fstatSync(opened.fd).ino", "false"]],
+  },
   bug("no-journal-sync", POWER_CUT, [
     "journal",
     "syncs.push(this.files.sync(segmentFile(this.folder, segment)));",

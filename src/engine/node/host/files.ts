@@ -9,6 +9,7 @@ import {
   existsSync,
   fdatasync,
   fdatasyncSync,
+  fstatSync,
   mkdirSync,
   open,
   openSync,
@@ -53,6 +54,7 @@ const TRASH = ".deleted-";
 const SYNCFS_FILES_MIN = 64;
 /** Of one `syncAll`. Leaves threads of the pool to the journals. */
 const SYNCS_AT_ONCE = 2;
+const CHECKED_AT_ONCE = 64;
 /** IOV_MAX. */
 const PIECES_MAX = 1_024;
 const ZEROS_BYTES = 1_024 * 1_024;
@@ -82,6 +84,7 @@ export class DiskFiles implements Files {
   /** Open since before the first write, so that syncfs reports every failed one. */
   private rootFd: number | null = null;
   private known = { space: { freeBytes: 0, totalBytes: 0 }, atMs: Number.NEGATIVE_INFINITY };
+  private unchecked: string[] = [];
   private isClosed = false;
 
   constructor(
@@ -190,7 +193,7 @@ export class DiskFiles implements Files {
   }
 
   sync(file: string): Future<void> {
-    const content = this.futureOf(this.flush(file), (cause) => this.failSync(file, cause));
+    const content = this.futureOf(this.flushNamed(file), (cause) => this.failSync(file, cause));
     return lastOf([content, this.syncNames(folderOf(file))]);
   }
 
@@ -198,7 +201,7 @@ export class DiskFiles implements Files {
     const left = [...files];
     const syncNext = async (): Promise<void> => {
       for (let file = left.pop(); file !== undefined && !this.isClosed; file = left.pop())
-        await Promise.all([this.flush(file), ...this.flushNames(folderOf(file))]);
+        await Promise.all([this.flushNamed(file), ...this.flushNames(folderOf(file))]);
     };
     const syncing = async (): Promise<void> => {
       if (files.length >= SYNCFS_FILES_MIN && (await this.flushFileSystem())) return;
@@ -284,6 +287,17 @@ export class DiskFiles implements Files {
         atMs: nowMs,
       };
     return this.known.space;
+  }
+
+  /** Halts if one of the next few open files was removed or replaced by another program. */
+  checkNames(): void {
+    if (this.unchecked.length === 0) this.unchecked = this.open.names();
+    for (const file of this.unchecked.splice(-CHECKED_AT_ONCE))
+      try {
+        this.checkName(file);
+      } catch (cause) {
+        this.failSync(file, cause);
+      }
   }
 
   /** No future is done afterwards. */
@@ -398,6 +412,20 @@ export class DiskFiles implements Files {
       opened.syncedWrites = Math.max(opened.syncedWrites, writes);
     }).catch((cause: unknown) => isMissing(cause) || Promise.reject(cause));
     if (this.evicted.has(file)) await this.flushFileSystem();
+  }
+
+  /** Writes to a file that has lost its name succeed, and are gone after the next start. */
+  private async flushNamed(file: string): Promise<void> {
+    await this.flush(file);
+    this.checkName(file);
+  }
+
+  private checkName(file: string): void {
+    const opened = this.open.get(file);
+    if (opened === undefined) return;
+    const named = statSync(join(this.root, file), { throwIfNoEntry: false });
+    if (named?.ino !== fstatSync(opened.fd).ino)
+      throw new Error("it was removed or replaced while the node was running");
   }
 
   private async flushFileSystem(): Promise<boolean> {

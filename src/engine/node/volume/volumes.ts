@@ -34,6 +34,7 @@ export type VolumesOptions = {
 };
 
 const REVIEW_MS = 100;
+const NAMES_MS = 1_000;
 /** A disk that finishes no sync must not keep the node from stopping. */
 const STOP_MS = 8_000;
 
@@ -44,6 +45,7 @@ export class Volumes {
   private readonly links: VolumeLinks;
   private readonly exports: Exports;
   private readonly reviewer: Timer;
+  private readonly nameChecker: Timer;
   private readonly halted = Promise.withResolvers<void>();
   private server: NbdServer | null = null;
 
@@ -72,6 +74,7 @@ export class Volumes {
     this.node = new VolumeNode(this.host);
     this.exports = new Exports(this.node, dial, (from) => this.addressOf(from));
     this.reviewer = setInterval(() => this.exports.review(), REVIEW_MS).unref();
+    this.nameChecker = setInterval(() => this.host.files.checkNames(), NAMES_MS).unref();
   }
 
   /** `nbd://host:port`, `nbds://` with TLS, or null without `listen.nbd`. */
@@ -126,6 +129,7 @@ export class Volumes {
   private end(): void {
     this.host.close();
     clearInterval(this.reviewer);
+    clearInterval(this.nameChecker);
     this.links.close();
   }
 }
