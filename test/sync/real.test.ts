@@ -47,7 +47,7 @@ test("a page that lost a row ends its provider: a store that lacks rows is not c
   expect(await pair.node("y").driver.ended).toMatchObject({
     kind: "halt",
     code: "STORE_CORRUPT",
-    detail: expect.stringContaining("rows are found"),
+    detail: expect.stringContaining("its rows do not fill it"),
   });
   expect(mustAbstain(pair.node("x").state)).toBe(true);
 }, 60_000);

@@ -72,7 +72,7 @@ export class DiskChunks {
     try {
       const length = Math.min(this.stride, files.size(path) - at);
       if (length <= 0) return null;
-      const block = new Uint8Array(Buffer.allocUnsafeSlow(length).buffer, 0, length);
+      const block = new Uint8Array(length);
       return (yield* files.read(path, at, block)) === length ? block : null;
     } catch (error) {
       if (error instanceof EngineError && error.code === "FAILED") return null;
