@@ -10,7 +10,7 @@ import { MIB } from "./raw-nbd.ts";
 import { tool, VolumeCluster } from "./volume-cluster.ts";
 
 const SIZE_BYTES = 512 * MIB;
-const TIMED = "--time_based --runtime=3";
+const TIMED = "--time_based --runtime=2";
 
 type Server = AsyncDisposable & { uri: string; folder: string; pids: number[] };
 type Figures = Record<string, number>;
@@ -58,11 +58,11 @@ async function measure({ uri, folder, pids }: Server): Promise<Figures> {
   const sequential = "--rw=write --bs=128k --iodepth=8";
   const random = (rw: string, depth: number) => `--rw=rand${rw} --bs=4k --iodepth=${depth}`;
   const figures: Figures = {};
-  await fio(`${sequential} --end_fsync=1`);
-  for (const depth of [1, 32])
-    figures[`4 KiB writes at depth ${depth}`] = (
-      await fio(`${random("write", depth)} ${TIMED} --end_fsync=1`)
-    ).iops;
+  for (const depth of [1, 32]) {
+    await fio(`${sequential} --end_fsync=1`);
+    const writes = await fio(`${random("write", depth)} ${TIMED}`);
+    figures[`4 KiB writes at depth ${depth}, after a fill`] = writes.iops;
+  }
   figures["4 KiB writes, each flushed"] = (
     await fio(`${random("write", 1)} ${TIMED} --fsync=1`)
   ).iops;
