@@ -50,7 +50,7 @@ test("an owner that gets SIGTERM hands its volume over before it exits", async (
   const [, heir = ""] =
     /volume=disk detail="hands the volume over to (\w)/.exec(cluster.output(owner)) ?? [];
   // On a busy machine the third node may win the epoch instead.
-  const others = expect.stringMatching(`^[^${owner}]$`);
+  const others = expect.stringMatching(new RegExp(`^[^${owner}]$`));
   expect(await cluster.status("disk", heir)).toMatchObject({ owner: others, reason: null });
 });
 
