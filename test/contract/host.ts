@@ -93,7 +93,8 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
     check("pieces are written in order, however many they are", function* ({ files }) {
       const texts = Array.from({ length: 2_500 }, (_, at) => (at % 7 === 0 ? "" : `${at},`));
       expect(yield* files.write("f", 0, ...texts.map(utf8))).toBe(true);
-      expect(textOf(files, "f")).toBe(texts.join(""));
+      expect(yield* files.writeQuickly("g", 0, ...texts.map(utf8))).toBe(true);
+      expect([textOf(files, "f"), textOf(files, "g")]).toEqual([texts.join(""), texts.join("")]);
     });
 
     check("a cached read gives the right bytes or says that it would wait", function* ({ files }) {

@@ -1,5 +1,5 @@
 /** The real host, with real files, timers and links. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
@@ -101,3 +101,23 @@ test.each(["sync", "syncAll", "checkNames"] as const)(
     }
   },
 );
+
+test("a quick write that stalls sends the next ones to the thread pool", async () => {
+  const dir = mkdtempSync(join(tmpdir(), "cairn-host-"));
+  const files = new DiskFiles(dir, "service", () => {});
+  let nowMs = 1_000;
+  using _clock = spyOn(performance, "now").mockImplementation(() => nowMs);
+  const write = () => files.writeQuickly("f", 0, Uint8Array.of(1));
+  expect(write().isDone).toBe(true);
+  spyOn(files, "writeNow").mockImplementationOnce(() => {
+    nowMs += 100;
+    return true;
+  });
+  expect(write().isDone).toBe(true);
+  const pooled = write();
+  expect([pooled.isDone, await promised(pooled)]).toEqual([false, true]);
+  nowMs += 2_000;
+  expect(write().isDone).toBe(true);
+  files.close();
+  rmSync(dir, { recursive: true });
+});

@@ -36,6 +36,11 @@ export type Files = {
   ): number | null;
   /** Creates the file and its folders if needed. Gives false if the disk is full. */
   write(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean>;
+  /**
+   * The same, but a short write is made at once while the disk keeps up. That saves a third of the
+   * time of a small request, and blocks the event loop once when the disk begins to stall.
+   */
+  writeQuickly(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean>;
   writeNow(file: string, at: number, bytes: Uint8Array): boolean;
   /** Reserves space for the file's first bytes. Returns false if the disk is full. */
   allocate(file: string, bytes: number): boolean;

@@ -54,6 +54,10 @@ const TRASH = ".deleted-";
 const SYNCFS_FILES_MIN = 64;
 /** Of one `syncAll`. Leaves threads of the pool to the journals. */
 const SYNCS_AT_ONCE = 2;
+const QUICK_BYTES_MAX = 256 * 1_024;
+/** After a short write that takes longer, none is made on the event loop for this multiple of its time. */
+const STALL_MS = 20;
+const STALL_MEMORY = 20;
 const CHECKED_AT_ONCE = 64;
 /** IOV_MAX. */
 const PIECES_MAX = 1_024;
@@ -84,6 +88,7 @@ export class DiskFiles implements Files {
   /** Open since before the first write, so that syncfs reports every failed one. */
   private rootFd: number | null = null;
   private known = { space: { freeBytes: 0, totalBytes: 0 }, atMs: Number.NEGATIVE_INFINITY };
+  private stalledUntilMs = 0;
   private unchecked: string[] = [];
   private isClosed = false;
 
@@ -158,6 +163,29 @@ export class DiskFiles implements Files {
       return true;
     });
     return this.futureOf(writing, (cause) => this.failedWrite(file, cause));
+  }
+
+  writeQuickly(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
+    const startMs = performance.now();
+    const isShort = pieces.reduce((sum, { length }) => sum + length, 0) <= QUICK_BYTES_MAX;
+    const isAtOnce = isShort && startMs >= this.stalledUntilMs && !this.isClosed;
+    const written = isAtOnce ? new Future<boolean>() : this.write(file, at, ...pieces);
+    try {
+      let to = at;
+      const writePiece = (piece: Uint8Array): boolean => {
+        to += piece.length;
+        return this.writeNow(file, to - piece.length, piece);
+      };
+      if (isAtOnce) written.resolve(pieces.every(writePiece));
+    } catch (error) {
+      written.reject(error);
+    }
+    written.onDone(() => {
+      const endMs = performance.now();
+      if (isShort && endMs - startMs > STALL_MS)
+        this.stalledUntilMs = endMs + STALL_MEMORY * (endMs - startMs);
+    });
+    return written;
   }
 
   writeNow(file: string, at: number, bytes: Uint8Array): boolean {

@@ -106,6 +106,10 @@ export class SimFiles implements Files {
     );
   }
 
+  writeQuickly(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
+    return this.write(file, at, ...pieces);
+  }
+
   readCached(
     file: string,
     at: number,

@@ -56,10 +56,7 @@ export class WriteQueue {
   /** A write beside the queue, for which a full disk is a result. */
   attempt(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
     if (this.isStopped) return new Future<boolean>().resolve(false);
-    const written = this.files.write(file, at, ...pieces);
-    this.started.add(written);
-    written.onDone(() => this.started.delete(written));
-    return written;
+    return this.track(this.files.write(file, at, ...pieces));
   }
 
   /** Corrects what a read of the file has put into `into`. Returns whether a queued write overlaps it. */
@@ -85,11 +82,22 @@ export class WriteQueue {
     return lastOf([...this.started]);
   }
 
+  private track(written: Future<boolean>): Future<boolean> {
+    this.started.add(written);
+    written.onDone(() => this.started.delete(written));
+    return written;
+  }
+
   private start(batch: Batch): void {
     this.running = batch;
     this.next = null;
     this.newest.clear();
-    const results = batch.writes.map(({ file, at, pieces }) => this.attempt(file, at, ...pieces));
+    // A batch of one write has only journal records.
+    const results = batch.writes.map(({ file, at, pieces }) =>
+      batch.writes.length === 1
+        ? this.track(this.files.writeQuickly(file, at, ...pieces))
+        : this.attempt(file, at, ...pieces),
+    );
     lastOf(results).onDone(() => {
       if (this.isStopped) return;
       try {
