@@ -20,7 +20,12 @@ export async function openChunks(dir: string, openMax?: number): Promise<Opened>
   const disk = await openDisk(dir);
   const files = new DiskFiles(dir, CHUNKS_FOLDER, halt, openMax);
   const small = smallChunksOn(disk, halt);
-  const chunks = new DiskChunks({ files, small, halt, settings: DEFAULT_SETTINGS });
+  const timer = (ms: number, _: string, work: () => void): (() => void) => {
+    const timeout = setTimeout(work, ms);
+    return () => clearTimeout(timeout);
+  };
+  const upMs = (): number => performance.now();
+  const chunks = new DiskChunks({ files, small, halt, timer, upMs, settings: DEFAULT_SETTINGS });
   const close = async (): Promise<void> => {
     files.close();
     await disk.close();

@@ -54,6 +54,25 @@ test.skipIf(!hasStrace)(
 );
 
 test.skipIf(!hasStrace || !canSyncFileSystem(tmpdir()))(
+  "a group of chunks is renamed between two syncs of the file system (strace)",
+  async () => {
+    const ids = [1, 2, 3, 4].map((at) => chunkIdOf(1, at));
+    const calls = await callsOf(`files.canSyncAtOnce = () => true; // however busy the machine is
+      const drafts = ${JSON.stringify(ids)}.map((id) => chunks.stage(id));
+      chunks.ports.upMs = () => 0;
+      chunks.ports.timer = () => () => {};
+      await Promise.all(drafts.map((draft) => promised(draft.seal(0, new Uint8Array(100_000)))));`);
+    const flush = ["syncfs DIR/chunks", "fsync DIR/chunks"];
+    const inChunks = calls.filter((call) => call.includes("chunks"));
+    expect(inChunks.map((call) => call.replace(/^rename .*/, "rename"))).toEqual([
+      ...flush,
+      ...ids.map(() => "rename"),
+      ...flush,
+    ]);
+  },
+);
+
+test.skipIf(!hasStrace || !canSyncFileSystem(tmpdir()))(
   "a sync of the whole file system ends with a flush of the drive (strace)",
   async () => {
     const calls = await callsOf(`const names = Array.from({ length: 100 }, (_, at) => "f" + at);

@@ -52,6 +52,13 @@ export type Files = {
   sync(file: string): Future<void>;
   /** The same for one or more files, at far less cost if they are many. Skips missing ones. */
   syncAll(files: readonly string[]): Future<void>;
+  /**
+   * Makes the content and the names of all files durable, at the cost of about two syncs. Gives
+   * false, having synced nothing, if the system cannot do that.
+   */
+  syncAtOnce(): Future<boolean>;
+  /** Whether `syncAtOnce` should work now, and not wait for much that others have written. */
+  canSyncAtOnce(): boolean;
   /** Only the content. Gives false if the disk had no room for it, which loses it. */
   syncData(file: string): Future<boolean>;
   /** Only the names, and those of the folders above. Costs nothing if none has changed. */

@@ -33,23 +33,57 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.chunk-data-not-synced",
     test: ["s3/power-cut.test.ts", "after a power cut at any step"],
-    edits: [["table/data/chunks", "!(yield* files.syncData(this.path))", "false"]],
+    edits: [
+      ["table/data/chunks", "!(yield* this.chunks.ports.files.syncData(this.path))", "false"],
+    ],
   },
   {
     name: "table.chunk-name-not-synced",
     test: ["s3/power-cut.test.ts", "after a power cut at any step"],
-    edits: [["table/data/chunks", "yield* files.syncNames(folderOf(sealed));", ";"]],
+    edits: [["table/data/seal-groups", "yield* seal.rename(); «yield* seal.syncName();»", ";"]],
   },
   {
     name: "table.chunk-renamed-before-sync",
     test: ["s3/power-cut.test.ts", "after a power cut at any step"],
     edits: [
       [
-        "table/data/chunks",
-        "«if (!(yield* files.syncData(this.path))) throw diskFull();» if (!(yield* files.rename",
-        "files.syncData(this.path);",
+        "table/data/seal-groups",
+        "Task { «yield* seal.syncContent();»",
+        "spawn(seal.syncContent());",
       ],
     ],
+  },
+  {
+    name: "table.group-renamed-before-sync",
+    test: ["s3/seal-groups.test.ts", "share two syncs"],
+    edits: [["table/data/seal-groups", "!(yield* contents)", "false"]],
+  },
+  {
+    name: "table.group-names-synced-before-renames",
+    test: ["s3/seal-groups.test.ts", "share two syncs"],
+    edits: [["table/data/seal-groups", "yield* lastOf(renames);", ";"]],
+  },
+  {
+    name: "table.group-names-not-awaited",
+    test: ["s3/seal-groups.test.ts", "share two syncs"],
+    edits: [["table/data/seal-groups", "!(yield* names)", "false"]],
+  },
+  {
+    name: "table.group-content-not-synced-instead",
+    test: ["s3/seal-groups.test.ts", "cannot sync at once"],
+    edits: [
+      ["table/data/seal-groups", "if (!(yield* contents)) «yield* seal.syncContent();»", ";"],
+    ],
+  },
+  {
+    name: "table.group-name-not-synced-instead",
+    test: ["s3/seal-groups.test.ts", "cannot sync at once"],
+    edits: [["table/data/seal-groups", "if (!(yield* names)) «yield* seal.syncName();»", ";"]],
+  },
+  {
+    name: "table.group-ignores-failed-rename",
+    test: ["s3/seal-groups.test.ts", "fails alone"],
+    edits: [["table/data/seal-groups", "yield* renamed;", ";"]],
   },
   {
     name: "table.chunk-not-synced-while-growing",

@@ -41,12 +41,12 @@ import {
 import { descriptorShare } from "../os/descriptors.ts";
 import { readWithoutWaiting } from "./cached-read.ts";
 import { type OpenFile, OpenFiles } from "./open-files.ts";
-import { canSyncFileSystem, syncFileSystem } from "./syncfs.ts";
+import { canSyncFileSystem, isFileSystemSyncCheap, syncFileSystem } from "./syncfs.ts";
 
 const OPEN_FILES_MAX = 1_024;
 /** Of reads and writes, and of syncs. More would only wait in the thread pool, with a descriptor each. */
 const AT_ONCE_MAX = 64;
-/** The free space is asked for at most this often. */
+/** The free space, and the amount of unwritten data, are asked for at most this often. */
 const SPACE_MS = 20;
 /** A folder is renamed to this and then removed in the background. */
 const TRASH = ".deleted-";
@@ -88,6 +88,8 @@ export class DiskFiles implements Files {
   /** Open since before the first write, so that syncfs reports every failed one. */
   private rootFd: number | null = null;
   private known = { space: { freeBytes: 0, totalBytes: 0 }, atMs: Number.NEGATIVE_INFINITY };
+  private atOnce = { isCheap: false, atMs: Number.NEGATIVE_INFINITY };
+  private lastSyncfs = Promise.resolve(true);
   private stalledUntilMs = 0;
   private unchecked: string[] = [];
   private isClosed = false;
@@ -236,6 +238,22 @@ export class DiskFiles implements Files {
       await Promise.all(Array.from({ length: SYNCS_AT_ONCE }, syncNext));
     };
     return this.futureOf(syncing(), (cause) => this.failSync("", cause));
+  }
+
+  syncAtOnce(): Future<boolean> {
+    return this.futureOf(this.flushFileSystem(), (cause) => {
+      this.failSync("", cause);
+      return false;
+    });
+  }
+
+  canSyncAtOnce(): boolean {
+    const nowMs = performance.now();
+    if (nowMs - this.atOnce.atMs >= SPACE_MS) {
+      const isCheap = this.rootFd !== null && isFileSystemSyncCheap(this.root);
+      this.atOnce = { isCheap, atMs: nowMs };
+    }
+    return this.atOnce.isCheap;
   }
 
   syncData(file: string): Future<boolean> {
@@ -456,7 +474,13 @@ export class DiskFiles implements Files {
       throw new Error("it was removed or replaced while the node was running");
   }
 
-  private async flushFileSystem(): Promise<boolean> {
+  /** One at a time: of two calls on one descriptor, only one would report a failed write. */
+  private flushFileSystem(): Promise<boolean> {
+    this.lastSyncfs = this.lastSyncfs.then(() => this.callSyncfs());
+    return this.lastSyncfs;
+  }
+
+  private async callSyncfs(): Promise<boolean> {
     const covered = [...this.evicted];
     const markSynced = this.open.coverAll();
     if (this.rootFd === null || !(await syncFileSystem(this.root, this.rootFd))) return false;

@@ -4,7 +4,7 @@
  */
 
 import { FFIType } from "bun:ffi";
-import { fsync, statfsSync } from "node:fs";
+import { fsync, readFileSync, statfsSync } from "node:fs";
 import { release } from "node:os";
 import { setTimeout } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -13,6 +13,7 @@ import { fromLibc } from "../../store/libc.ts";
 /** ext4, XFS, Btrfs and tmpfs. On others, such as FUSE, the call may do less than fsync. */
 const TRUSTED_TYPES = [0xef53, 0x5846_5342, 0x9123_683e, 0x0102_1994];
 const POLL_MS = 2;
+const CHEAP_DIRTY_BYTES_MAX = 128 * 1_024 * 1_024;
 
 const { i32, u64, ptr } = FFIType;
 const loadThreads = () =>
@@ -31,6 +32,19 @@ export function canSyncFileSystem(path: string): boolean {
     major * 1_000 + minor >= 5_008 &&
     TRUSTED_TYPES.includes(statfsSync(path).type)
   );
+}
+
+/** The call also waits for what other programs have written, so the machine must have little of that. */
+export function isFileSystemSyncCheap(path: string): boolean {
+  try {
+    const memory = readFileSync("/proc/meminfo", "latin1");
+    const bytesOf = (name: string): number =>
+      1_024 * Number(new RegExp(`^${name}: *(\\d+) kB`, "m").exec(memory)?.[1]);
+    const dirtyBytes = bytesOf("Dirty") + bytesOf("Writeback");
+    return dirtyBytes <= CHEAP_DIRTY_BYTES_MAX && canSyncFileSystem(path);
+  } catch {
+    return false; // no /proc, no free descriptor, or the folder is gone
+  }
 }
 
 /**

@@ -182,6 +182,24 @@ export class SimFiles implements Files {
     return lastOf(files.map((file) => this.sync(file)));
   }
 
+  syncAtOnce(): Future<boolean> {
+    const { order, process } = this;
+    const synced = new Future<boolean>();
+    process.later("syncfs", this.syncMs, () => {
+      if (![...this.names.values()].every((inode) => this.storeContent(inode, order))) {
+        process.halt(new EngineError("STORE_SYNC_FAILED", "cannot sync the file system: EIO"));
+        return;
+      }
+      this.storeNames((renaming) => renaming.order <= order);
+      synced.resolve(true);
+    });
+    return synced;
+  }
+
+  canSyncAtOnce(): boolean {
+    return true;
+  }
+
   syncData(file: string): Future<boolean> {
     return this.flush(file, null, true);
   }

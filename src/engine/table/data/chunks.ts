@@ -2,6 +2,7 @@
  * The chunks on a node's disk. A small chunk is one row of the database `small`, where many share an
  * fsync. A larger one is the file `v1/<2 hex digits>/<ID>`, made in this order: write a draft in
  * `tmp/`, sync its content, rename it, sync the folder. So a power cut leaves a whole chunk or none.
+ * Concurrent chunks share those syncs (`seal-groups.ts`).
  * Some space is kept free so that metadata, and with it deletes, can still be written. Any write
  * error other than a full disk or a lack of descriptors stops the node.
  */
@@ -14,6 +15,7 @@ import { after } from "../rows.ts";
 import type { ChunkId } from "../schema.ts";
 import { CHECKSUM_BYTES } from "./blocks.ts";
 import type { TablePorts } from "./ports.ts";
+import { type Seal, SealGroups } from "./seal-groups.ts";
 
 /** In the node's directory. The other two are inside it. */
 export const CHUNKS_FOLDER = "chunks";
@@ -26,7 +28,7 @@ const PAGE_COUNT = 256;
 const RESERVE_SHARE = 0.05;
 const RESERVE_BYTES = { min: 64 * 1_024 ** 2, max: 1_024 ** 3 };
 
-export type ChunkPorts = Pick<TablePorts, "files" | "small" | "halt"> & {
+export type ChunkPorts = Pick<TablePorts, "files" | "small" | "halt" | "upMs" | "timer"> & {
   readonly settings: Pick<TablePorts["settings"], "blockBytes">;
 };
 
@@ -44,12 +46,14 @@ export class DiskChunks {
   readonly ports: ChunkPorts;
   /** The bytes of a whole block on disk. */
   readonly stride: number;
+  readonly groups: SealGroups;
   private draftCount = 0;
   /** What is left of the last measurement of the free space. */
   private room: { readonly of: Space; bytes: number; readonly reusableBytes: number } | null = null;
 
   constructor(ports: ChunkPorts) {
     this.ports = ports;
+    this.groups = new SealGroups(ports);
     this.stride = ports.settings.blockBytes + CHECKSUM_BYTES;
   }
 
@@ -152,7 +156,7 @@ export class DiskChunks {
 }
 
 /** A chunk that is being written. Nobody can read it before it is sealed. */
-export class Draft {
+export class Draft implements Seal {
   private readonly chunks: DiskChunks;
   private readonly id: ChunkId;
   private readonly path: string;
@@ -169,6 +173,7 @@ export class Draft {
 
   /** Blocks may be written side by side. Rejects with CHUNK_FULL if the disk has no room. */
   write(index: number, block: Uint8Array): Future<void> {
+    if (index === 0) this.chunks.groups.expect(this);
     const written = spawn(this.guarded(this.append(index, block)));
     this.writing.add(written);
     written.onDone(() => this.writing.delete(written));
@@ -187,7 +192,7 @@ export class Draft {
     try {
       this.write(index, block);
       yield* lastOf([...this.writing]);
-      yield* this.guarded(this.publish());
+      yield* this.guarded(chunks.groups.seal(this));
     } catch (error) {
       this.discard();
       throw error;
@@ -195,6 +200,7 @@ export class Draft {
   }
 
   discard(): void {
+    this.chunks.groups.forget(this);
     lastOf([...this.writing]).onDone(() => {
       try {
         this.chunks.ports.files.remove(this.path);
@@ -202,6 +208,21 @@ export class Draft {
         if (!(error instanceof EngineError)) throw error; // the next start removes it
       }
     });
+  }
+
+  *syncContent(): Task {
+    if (!(yield* this.chunks.ports.files.syncData(this.path))) throw diskFull();
+  }
+
+  *rename(): Task {
+    const { files } = this.chunks.ports;
+    const sealed = chunkPath(this.id);
+    if (!(yield* files.rename(this.path, sealed))) throw diskFull();
+    files.release(sealed);
+  }
+
+  *syncName(): Task {
+    yield* this.chunks.ports.files.syncNames(folderOf(chunkPath(this.id)));
   }
 
   private *append(index: number, block: Uint8Array): Task {
@@ -214,15 +235,6 @@ export class Draft {
     if (!(yield* files.write(path, index * chunks.stride, block))) throw diskFull();
     this.hasData = true;
     if ((index + 1) % SYNC_EVERY_BLOCKS === 0 && !(yield* files.syncData(path))) throw diskFull();
-  }
-
-  private *publish(): Task {
-    const { files } = this.chunks.ports;
-    const sealed = chunkPath(this.id);
-    if (!(yield* files.syncData(this.path))) throw diskFull();
-    if (!(yield* files.rename(this.path, sealed))) throw diskFull();
-    files.release(sealed);
-    yield* files.syncNames(folderOf(sealed));
   }
 
   private *guarded(work: Task): Task {

@@ -1,0 +1,110 @@
+/**
+ * Group commit for chunk files. Sealing one costs two syncs, of its content and of its name. Chunks
+ * that end at about the same time form a group, which shares two syncs of the whole file system.
+ */
+import type { Host } from "../../host/host.ts";
+import { Future, lastOf, spawn, type Task } from "../../host/task.ts";
+
+/** Fewer chunks are sealed sooner one by one. */
+export const GROUP_COUNT_MIN = 4;
+/** A group of this size waits for no more. */
+export const GROUP_COUNT_FULL = 8;
+/** No chunk waits longer for others. Well below the time after which a writer drops a slow store. */
+export const GROUP_WAIT_MS = 100;
+/** A draft that began earlier is long or slow, and no group waits for it. */
+export const YOUNG_MS = 250;
+
+/** The steps that seal a chunk, in order. A group replaces the two syncs. */
+export type Seal = {
+  syncContent(): Task;
+  rename(): Task;
+  syncName(): Task;
+};
+
+export type GroupPorts = Pick<Host, "files" | "upMs" | "timer">;
+type Member = { readonly seal: Seal; readonly turn: Future<Future<void>> };
+
+export class SealGroups {
+  private readonly ports: GroupPorts;
+  /** When each draft that may still join began, oldest first. */
+  private readonly expected = new Map<Seal, number>();
+  private waiting: Member[] = [];
+  private cancelTimer: (() => void) | null = null;
+
+  constructor(ports: GroupPorts) {
+    this.ports = ports;
+  }
+
+  /** The draft has begun. `seal` or `forget` must follow. */
+  expect(draft: Seal): void {
+    this.expected.set(draft, this.ports.upMs());
+  }
+
+  forget(draft: Seal): void {
+    if (this.expected.delete(draft)) this.consider();
+  }
+
+  /** Returns when the chunk is durable under its name. */
+  *seal(seal: Seal): Task {
+    const turn = new Future<Future<void>>();
+    this.expected.delete(seal);
+    this.waiting.push({ seal, turn });
+    this.consider();
+    yield* yield* turn;
+  }
+
+  private consider(): void {
+    const { ports, expected, waiting } = this;
+    if (waiting.length === 0) return;
+    for (const [draft, sinceMs] of expected) {
+      if (ports.upMs() - sinceMs < YOUNG_MS) break;
+      expected.delete(draft);
+    }
+    const isWorthWaiting =
+      expected.size > 0 &&
+      waiting.length < GROUP_COUNT_FULL &&
+      waiting.length + expected.size >= GROUP_COUNT_MIN &&
+      ports.files.canSyncAtOnce();
+    if (isWorthWaiting)
+      this.cancelTimer ??= ports.timer(GROUP_WAIT_MS, "group", () => this.start());
+    else this.start();
+  }
+
+  private start(): void {
+    const { files } = this.ports;
+    const members = this.waiting;
+    this.waiting = [];
+    this.cancelTimer?.();
+    this.cancelTimer = null;
+    if (members.length < GROUP_COUNT_MIN || !files.canSyncAtOnce()) {
+      for (const { seal, turn } of members) turn.resolve(spawn(alone(seal)));
+      return;
+    }
+    const contents = files.syncAtOnce();
+    const renames = members.map(({ seal }) => spawn(renameAfter(contents, seal)));
+    const names = spawn(this.syncAfter(renames));
+    for (const [at, { seal, turn }] of members.entries())
+      turn.resolve(spawn(finish(renames[at] as Future<void>, names, seal)));
+  }
+
+  private *syncAfter(renames: readonly Future<void>[]): Task<boolean> {
+    yield* lastOf(renames);
+    return yield* this.ports.files.syncAtOnce();
+  }
+}
+
+function* alone(seal: Seal): Task {
+  yield* seal.syncContent();
+  yield* seal.rename();
+  yield* seal.syncName();
+}
+
+function* renameAfter(contents: Future<boolean>, seal: Seal): Task {
+  if (!(yield* contents)) yield* seal.syncContent();
+  yield* seal.rename();
+}
+
+function* finish(renamed: Future<void>, names: Future<boolean>, seal: Seal): Task {
+  yield* renamed;
+  if (!(yield* names)) yield* seal.syncName();
+}

@@ -1,0 +1,188 @@
+/** Chunks that end together on a simulated node share their syncs, and are as durable as any. */
+import { expect, test } from "bun:test";
+import type { EngineError } from "../../src/engine/base/errors.ts";
+import { prng } from "../../src/engine/base/prng.ts";
+import { Future, spawn } from "../../src/engine/host/task.ts";
+import { SimFiles } from "../../src/engine/sim/host/files.ts";
+import { makeBlock } from "../../src/engine/table/data/blocks.ts";
+import { chunkPath, DiskChunks } from "../../src/engine/table/data/chunks.ts";
+import {
+  GROUP_COUNT_FULL,
+  GROUP_COUNT_MIN,
+  GROUP_WAIT_MS,
+  YOUNG_MS,
+} from "../../src/engine/table/data/seal-groups.ts";
+import { chunkIdOf } from "../../src/engine/table/schema.ts";
+
+/** Several sectors, so that a block can be torn. */
+const BLOCK_BYTES = 3_000;
+const EVENT_MS: Record<string, number> = { write: 1, rename: 5, fsync: 3, syncfs: 3 };
+
+type Event = { readonly name: string; readonly atMs: number; readonly work: () => void };
+
+/** A chunk store on a simulated disk, run one event at a time. */
+class Bench {
+  readonly files = new SimFiles();
+  readonly chunks: DiskChunks;
+  readonly done: string[] = [];
+  readonly halts: string[] = [];
+  nowMs = 0;
+  private events: Event[] = [];
+  private count = 0;
+
+  constructor() {
+    const halt = ({ code }: EngineError): void => void this.halts.push(code);
+    const timer = (ms: number, name: string, work: () => void): (() => void) => {
+      const event = { name, atMs: this.nowMs + ms, work };
+      this.events = [...this.events, event].sort((one, other) => one.atMs - other.atMs);
+      return () => {
+        this.events = this.events.filter((each) => each !== event);
+      };
+    };
+    this.files.process = { later: (name, _, work) => timer(EVENT_MS[name]!, name, work), halt };
+    this.chunks = new DiskChunks({
+      files: this.files,
+      small: {
+        bytesMax: 0,
+        get: () => undefined,
+        keys: () => [],
+        commit: () => new Future(),
+        freePageBytes: () => 0,
+      },
+      settings: { blockBytes: BLOCK_BYTES },
+      upMs: () => this.nowMs,
+      timer,
+      halt,
+    });
+  }
+
+  step(): boolean {
+    const event = this.events.shift();
+    if (event === undefined) return false;
+    this.nowMs = event.atMs;
+    this.done.push(event.name);
+    event.work();
+    return true;
+  }
+
+  /** Returns the syncs and waits that it took. */
+  run(): string[] {
+    while (this.step());
+    return this.done.splice(0).filter((name) => name !== "write" && name !== "rename");
+  }
+
+  /** Writes the first of two blocks of each new chunk. */
+  begin(count: number) {
+    const begun = Array.from({ length: count }, () => {
+      const id = chunkIdOf(1, ++this.count);
+      const data = new Uint8Array(BLOCK_BYTES).fill(this.count);
+      const [first, last] = [0, 1].map((index) => makeBlock(id, index, [data], BLOCK_BYTES));
+      const draft = this.chunks.stage(id);
+      draft.write(0, first!);
+      return {
+        draft,
+        seal: () => spawn(draft.seal(1, last!)),
+        state: (): string => {
+          const found = Buffer.alloc(this.files.size(chunkPath(id)));
+          this.files.readNow(chunkPath(id), 0, found, 0, found.length);
+          if (!this.files.list(chunkPath(id).slice(0, 5)).includes(id)) return "absent";
+          return found.equals(Buffer.concat([first!, last!])) ? "whole" : "torn";
+        },
+      };
+    });
+    this.run();
+    return begun;
+  }
+}
+
+/** Cuts the power after each event of a group. Returns the syncs of a group that is left alone. */
+function cutAtEveryStep(prepare: (files: SimFiles) => void): string[] {
+  for (let count = 0; ; count++)
+    for (const keep of ["none", "all", "torn", "torn", "torn"] as const) {
+      const bench = new Bench();
+      prepare(bench.files);
+      const begun = bench.begin(GROUP_COUNT_MIN);
+      const seals = begun.map(({ seal }) => seal());
+      let steps = 0;
+      while (steps < count && bench.step()) steps++;
+      bench.files.cutPower(keep, prng(count + 1));
+      for (const [at, { state }] of begun.entries())
+        expect(state()).toMatch(seals[at]!.isDone ? /whole/ : /whole|absent/);
+      if (steps === count) continue;
+      expect(seals.map((seal) => seal.result())).toHaveLength(GROUP_COUNT_MIN);
+      return bench.run();
+    }
+}
+
+test("chunks that end together share two syncs, and a power cut leaves each whole or absent", () => {
+  expect(cutAtEveryStep(() => {})).toEqual(["syncfs", "syncfs"]);
+});
+
+test("where the system cannot sync at once after all, each chunk of a group syncs itself", () => {
+  const syncs = cutAtEveryStep((files) => {
+    files.syncAtOnce = () => new Future<boolean>().resolve(false);
+  });
+  expect(syncs).toEqual(Array(2 * GROUP_COUNT_MIN).fill("fsync"));
+});
+
+test("a failed shared sync stops the node, and no chunk is sealed", () => {
+  const bench = new Bench();
+  const begun = bench.begin(GROUP_COUNT_MIN);
+  bench.files.failsNextSync = true;
+  const seals = begun.map(({ seal }) => seal());
+  bench.run();
+  expect(bench.halts).toEqual(["STORE_SYNC_FAILED"]);
+  expect(seals.filter(({ isDone }) => isDone)).toEqual([]);
+  expect(new Set(begun.map(({ state }) => state()))).toEqual(new Set(["absent"]));
+});
+
+test("a chunk whose rename finds the disk full fails alone", () => {
+  const bench = new Bench();
+  const begun = bench.begin(GROUP_COUNT_MIN);
+  const rename = bench.files.rename.bind(bench.files);
+  bench.files.rename = (from, to) =>
+    from.endsWith(".1") ? new Future<boolean>().resolve(false) : rename(from, to);
+  const [first] = begun.map(({ seal }) => seal());
+  bench.run();
+  expect(() => first!.result()).toThrow("the disk is full");
+  expect(begun.map(({ state }) => state())).toEqual(["absent", "whole", "whole", "whole"]);
+  expect(bench.files.list("tmp")).toEqual([]);
+});
+
+const ALONE = ["fsync", "fsync"];
+const SHARED = ["syncfs", "syncfs"];
+
+test.each([
+  ["one chunk beside too few others does not wait", GROUP_COUNT_MIN - 1, 1, ALONE],
+  ["one chunk waits a limited time for enough others", GROUP_COUNT_MIN, 1, ["group", ...ALONE]],
+  ["a group waits a limited time for more", 9, GROUP_COUNT_MIN, ["group", ...SHARED]],
+  ["a full group does not wait", 9, GROUP_COUNT_FULL, SHARED],
+])("%s", (_, begunCount, sealedCount, events) => {
+  const bench = new Bench();
+  const begun = bench.begin(begunCount).slice(0, sealedCount);
+  const seals = begun.map(({ seal }) => seal());
+  expect(bench.run()).toEqual(events);
+  expect(seals.every(({ isDone }) => isDone)).toBe(true);
+  expect(bench.nowMs).toBeLessThan(1.5 * GROUP_WAIT_MS);
+});
+
+type Others = ReturnType<Bench["begin"]>;
+const reasons: Record<string, (bench: Bench, others: Others) => void> = {
+  "began long ago": (bench) => {
+    bench.nowMs += YOUNG_MS;
+  },
+  "were abandoned": (_, others) => {
+    for (const { draft } of others) draft.discard();
+  },
+  "could not share a sync": ({ files }) => {
+    files.canSyncAtOnce = () => false;
+  },
+};
+
+test.each(Object.entries(reasons))("nobody waits for drafts that %s", (_, prepare) => {
+  const bench = new Bench();
+  const [first, ...others] = bench.begin(GROUP_COUNT_FULL);
+  prepare(bench, others);
+  first!.seal();
+  expect(bench.run()).toEqual(ALONE);
+});
