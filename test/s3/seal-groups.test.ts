@@ -16,7 +16,6 @@ import { chunkIdOf } from "../../src/engine/table/schema.ts";
 
 /** Several sectors, so that a block can be torn. */
 const BLOCK_BYTES = 3_000;
-const EVENT_MS: Record<string, number> = { write: 1, rename: 5, fsync: 3, syncfs: 3 };
 
 type Event = { readonly name: string; readonly atMs: number; readonly work: () => void };
 
@@ -26,6 +25,7 @@ class Bench {
   readonly chunks: DiskChunks;
   readonly done: string[] = [];
   readonly halts: string[] = [];
+  readonly eventMs: Record<string, number> = { write: 1, rename: 1, fsync: 3, syncfs: 3 };
   nowMs = 0;
   private events: Event[] = [];
   private count = 0;
@@ -39,7 +39,7 @@ class Bench {
         this.events = this.events.filter((each) => each !== event);
       };
     };
-    this.files.process = { later: (name, _, work) => timer(EVENT_MS[name]!, name, work), halt };
+    this.files.process = { later: (name, _, work) => timer(this.eventMs[name]!, name, work), halt };
     this.chunks = new DiskChunks({
       files: this.files,
       small: {
@@ -96,11 +96,11 @@ class Bench {
 }
 
 /** Cuts the power after each event of a group. Returns the syncs of a group that is left alone. */
-function cutAtEveryStep(prepare: (files: SimFiles) => void): string[] {
+function cutAtEveryStep(prepare: (bench: Bench) => void): string[] {
   for (let count = 0; ; count++)
     for (const keep of ["none", "all", "torn", "torn", "torn"] as const) {
       const bench = new Bench();
-      prepare(bench.files);
+      prepare(bench);
       const begun = bench.begin(GROUP_COUNT_MIN);
       const seals = begun.map(({ seal }) => seal());
       let steps = 0;
@@ -115,11 +115,15 @@ function cutAtEveryStep(prepare: (files: SimFiles) => void): string[] {
 }
 
 test("chunks that end together share two syncs, and a power cut leaves each whole or absent", () => {
-  expect(cutAtEveryStep(() => {})).toEqual(["syncfs", "syncfs"]);
+  // A rename may be faster than a sync, or slower.
+  for (const rename of [1, 5]) {
+    const syncs = cutAtEveryStep(({ eventMs }) => Object.assign(eventMs, { rename }));
+    expect(syncs).toEqual(["syncfs", "syncfs"]);
+  }
 });
 
 test("where the system cannot sync at once after all, each chunk of a group syncs itself", () => {
-  const syncs = cutAtEveryStep((files) => {
+  const syncs = cutAtEveryStep(({ files }) => {
     files.syncAtOnce = () => new Future<boolean>().resolve(false);
   });
   expect(syncs).toEqual(Array(2 * GROUP_COUNT_MIN).fill("fsync"));

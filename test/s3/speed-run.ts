@@ -42,12 +42,19 @@ async function startCairn(program: readonly string[]): Promise<Server> {
   };
 }
 
-/** Three nodes with one drive each. */
+/**
+ * Three nodes with one drive each. In a container, MinIO's nodes need an address for each other that
+ * is not in 127.0.0.0/8. Run in a network namespace then, and name its address in MINIO_PEER_HOST.
+ */
 async function startMinio(): Promise<Server> {
   const bench = await UpBench.open();
   const key = { accessKey: "campaign", secretKey: "campaign-secret", region: "us-east-1" };
-  const urls = (await freePorts(3)).map((port) => `http://127.0.0.1:${port}`);
-  const drives = urls.map((url, at) => url + join(bench.folder, `drive${at}`));
+  const [ports, peerHost] = [await freePorts(3), process.env["MINIO_PEER_HOST"]];
+  const urls = ports.map((port) => `http://127.0.0.1:${port}`);
+  const drives = ports.map(
+    (port, at) => `http://${peerHost ?? "127.0.0.1"}:${port}${join(bench.folder, `drive${at}`)}`,
+  );
+  const listenHost = peerHost === undefined ? "127.0.0.1" : "";
   const env = {
     PATH: process.env["PATH"],
     HOME: bench.folder,
@@ -57,8 +64,8 @@ async function startMinio(): Promise<Server> {
     MINIO_BROWSER: "off",
     MINIO_CI_CD: "on", // allows drives on the root disk
   };
-  const children = urls.map((url) =>
-    Bun.spawn(["minio", "server", "--quiet", "--address", new URL(url).host, ...drives], {
+  const children = ports.map((port) =>
+    Bun.spawn(["minio", "server", "--quiet", "--address", `${listenHost}:${port}`, ...drives], {
       env,
       stdout: "ignore",
       stderr: "ignore",
