@@ -7,7 +7,7 @@ const ENGINE = join(import.meta.dir, "..", "..", "src", "engine");
 /** Names that the sources put together: `paxos.${why}`. */
 const COMPUTED: Readonly<Record<string, string>> = {
   paxos:
-    "stranger synchronizing quiet leased behind promised epoch rank gap stale trimmed not-leader busy",
+    "stranger synchronizing quiet leased behind promised epoch rank gap stale trimmed not-leader resigned unfit busy",
   storage: "open full",
   sync: "expired drained",
   volume: "applied already stale badsum nospace",

@@ -228,6 +228,7 @@ const requestRows: Rows<Request> = {
   "sync.abort": { ...transferScope, reason: name },
   "paxos.return": { ...paxosScope, isAnew: fc.boolean() },
   "paxos.trim": {},
+  "paxos.step-aside": { forMs: u32 },
   "kv.scan": {
     prefix: kvKey,
     after: fc.option(kvKey),

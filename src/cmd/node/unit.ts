@@ -51,7 +51,9 @@ After=network-online.target
 RequiresMountsFor=${quoted(words.at(-1) ?? "")}
 
 [Service]
-Type=exec
+# A start ends when the node serves, or has waited 5 s for other nodes. Copying a store takes longer.
+Type=notify
+TimeoutStartSec=infinity
 User=${user}
 # The colon stops systemd from expanding $VARIABLES in the paths.
 ExecStart=:${words.map(quoted).join(" ")}

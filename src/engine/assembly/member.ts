@@ -144,7 +144,7 @@ class Member {
 
   step(event: MemberEvent, snap: Snapshot): readonly MemberEffect[] {
     const out: Effects = [[], []];
-    if (event.kind === "request" && event.body.kind === "paxos.lease")
+    if (event.kind === "request" && event.body.kind === "paxos.lease" && event.body.leaseMs > 0)
       this.toldP99Us = event.body.commitP99Us;
     setFollowed(
       this.replica.state,

@@ -2,7 +2,8 @@
  * A node's process. It locks the directory, opens the disk, hosts the daemon core, serves links and
  * HTTP and, on the primary, runs the merge loop as a child. The admin port answers from the start,
  * so that an operator can see what the node is waiting for. Shutdown closes everything in reverse
- * order. If the core halts, the process exits with that error code.
+ * order, and on the way hands over the log, the volumes and the leadership.
+ * If the core halts, the process exits with that error code.
  */
 
 import { mkdir } from "node:fs/promises";
@@ -24,6 +25,7 @@ import { Monitor } from "./daemon/monitor.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
 import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
 import { StoreGuard, type Suspicion } from "./daemon/store-guard.ts";
+import { reportToSupervisor } from "./daemon/supervisor.ts";
 import { warnOfWeakFlush } from "./daemon/weak-flush.ts";
 import { DamageRegistry } from "./damage.ts";
 import { type Disk, openDisk } from "./disk/disk.ts";
@@ -54,6 +56,8 @@ import { Volumes } from "./volume/volumes.ts";
 
 /** Requests that are open when the node is told to stop get this long to finish. */
 const GRACE_MS = 2_000;
+/** A drained node avoids the leadership for this long, or until it restarts. */
+const ASIDE_MS = 600_000;
 
 export type DaemonOptions = {
   /** Whether the primary runs the merge loop. */
@@ -115,6 +119,8 @@ class NodeDaemon implements Daemon, AdminParts {
   /** Everything that was opened, to be closed in reverse order. */
   private readonly closers: (() => Promise<unknown> | unknown)[] = [];
   private closing: Promise<void> | null = null;
+  /** The node has started and nothing has failed, so a stop hands its duties over. */
+  private isPlanned = false;
   private missing: Missing[] = [
     step("store", "open", 0, "the store is being opened"),
     step("cluster", "listen", 50, "the peer port is not open yet"),
@@ -185,6 +191,7 @@ class NodeDaemon implements Daemon, AdminParts {
     const { node, options } = this;
     const lock = await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
     this.closers.push(() => lock.release());
+    this.closers.push(reportToSupervisor(() => this.health()));
     await removeRunning(node.dir); // left by a run that was killed
     this.closers.push(await this.clients.open());
     await mustBeOnlyOne(node);
@@ -223,6 +230,8 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(() => guard.close());
     this.s3.open(disk, replica);
     const listener = await this.listenPeers(core, replica);
+    // After the volumes, which need a leader to stop, and while the peer port still answers votes.
+    this.closers.push(() => this.isPlanned && replica.stepAside(ASIDE_MS));
     this.openVolumes(disk, replica);
     const log = await this.listenLog(disk, core);
     this.ports = { peer: listener.port, admin: admin.port, log: log.port };
@@ -255,6 +264,7 @@ class NodeDaemon implements Daemon, AdminParts {
     });
     if (this.closing !== null) return this.endEarly(this.closing);
     this.missing = [];
+    this.isPlanned = true;
     const monitor = new Monitor({ node, disk, replica, s3: this.s3, events: this.events });
     this.monitor = monitor;
     this.closers.push(() => monitor.close());
@@ -336,6 +346,7 @@ class NodeDaemon implements Daemon, AdminParts {
 
   /** The same for the files of volumes and chunks, whose failure says nothing about the log's. */
   private stopWith(error: EngineError): void {
+    this.isPlanned = false;
     this.settle.reject(error);
     if (error.code === "STORE_SYNC_FAILED") markForRecheck(this.node.dir, error.message);
     void this.close();
@@ -418,8 +429,18 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(() => terms.close());
   }
 
+  /** Hands over the volumes, the log and the leadership, and keeps serving. */
+  async drain(): Promise<void> {
+    const { replica, volumes, terms } = this;
+    if (!this.isPlanned || this.isClosing)
+      throw new EngineError("NOT_READY", "the node is starting or stopping");
+    await Promise.all([volumes?.handOver(), this.options.merge && terms?.handOver()]);
+    await replica?.stepAside(ASIDE_MS);
+  }
+
   private startMerge(log: LogHost): void {
     log.startLoop();
+    this.closers.push(() => this.isPlanned && this.terms?.handOver());
     this.closers.push(() => log.stopLoop());
   }
 

@@ -29,10 +29,13 @@ import { bytesOf, serviceOf } from "./services.ts";
 import { silenceText } from "./silence.ts";
 import {
   type Entry,
+  expectSuccessor,
+  isInSuccession,
   isSettled,
   leasesHold,
   type PaxosState,
   type Read,
+  type Refusal,
   refuse,
   scopeOf,
   send,
@@ -121,7 +124,12 @@ export function onCall(
     return answer(turn, id, { kind: "paxos.noted" });
   }
   if (leading === null || !sameBallot(leading.ballot, ballot))
-    return refuse(turn, id, "not-leader", `a call of ${peer} came to a member that does not lead`);
+    return refuse(
+      turn,
+      id,
+      notLeading(turn),
+      `a call of ${peer} came to a member that does not lead`,
+    );
   involve(turn, leading, peer);
   const call: Call = { id, isForwarded: true, deadlineMs: upMs + state.config.timing.requestMs };
   const asked = decoded(() => requests.decode(body));
@@ -130,6 +138,9 @@ export function onCall(
     return respond(turn, call, refused("USAGE", `a call of ${from} is no command of a service`), 0);
   admit(turn, { ...call, from: from as NodeId, body: asked });
 }
+
+const notLeading = ({ state, upMs }: Turn): Refusal =>
+  isInSuccession(state, upMs) ? "resigned" : "not-leader";
 
 /**
  * Whether a forwarded call is new. A number older than all remembered ones counts as a duplicate.
@@ -293,6 +304,8 @@ export function mayRead(state: PaxosState, upMs: number): boolean {
 /** Answers the reads that are ready, and sends one version request to the leader for all others. */
 export function pumpReads(turn: Turn): void {
   const { state, upMs } = turn;
+  if (state.leading !== null && state.leading.earlyAsks.length > 0)
+    for (const { id, from } of state.leading.earlyAsks.splice(0)) onVersionReq(turn, id, from);
   // Read once for both lists, or the first could starve the second.
   const mayNow = !state.isReadingLater;
   if (mayNow && state.reads.length > 0 && state.leading !== null && mayRead(state, upMs))
@@ -355,7 +368,10 @@ function readNow(turn: Turn, read: Read, view: View): number {
 export function onVersionReq(turn: Turn, id: number, from: NodeId) {
   const { state, upMs } = turn;
   if (state.leading === null)
-    return refuse(turn, id, "not-leader", "a member asks for a version here");
+    return refuse(turn, id, notLeading(turn), "a member asks for a version here");
+  // A refusal would make the follower wait for the next lease.
+  if (!mayRead(state, upMs) && isInSuccession(state, upMs))
+    return void state.leading.earlyAsks.push({ id, from });
   if (!mayRead(state, upMs))
     return refuse(
       turn,
@@ -428,7 +444,7 @@ export function onResult(
  * The receiver was not the leader and did nothing, so the request waits for the next leader, which
  * may be this member.
  */
-export function onCallRefused(turn: Turn, from: NodeId, requestId: number): void {
+export function onCallRefused(turn: Turn, from: NodeId, requestId: number, why: string): void {
   const { state } = turn;
   const command = state.forwards.get(requestId)?.command;
   if (command !== undefined) {
@@ -437,7 +453,10 @@ export function onCallRefused(turn: Turn, from: NodeId, requestId: number): void
     state.queueBytes += bytesOf(command.body);
   } else if (state.asked?.requestId === requestId) unask(state);
   else return;
-  if (state.leader === from) state.leader = null; // until its next lease
+  if (state.leader !== from) return;
+  state.leader = null; // until its next lease
+  // The release travels on another link, and may come later.
+  if (why === "resigned" && !isInSuccession(state, turn.upMs)) expectSuccessor(turn, null);
 }
 
 /** The link to a peer is lost. Forwarded commands have an unknown outcome; reads are retried. */

@@ -26,6 +26,8 @@ import {
 import {
   canVote,
   enter,
+  isInSuccession,
+  isSuccessor,
   othersOf,
   type PaxosState,
   refuse,
@@ -96,6 +98,9 @@ export function join(turn: Turn, leader: NodeId): void {
   if (invitation === null || !equalBytes(invitation.birth, birth)) return;
   send(turn, leader, { kind: "cluster.change", what: "join", id, rank: invitation.rank, birth });
 }
+
+/** The resigned leader has named this member. */
+export const standNow = (turn: Turn): void => stand(turn, nextOdd(turn.state.epoch));
 
 /** Stands for election in an epoch: writes the epoch to disk, then tells all members. */
 function stand(turn: Turn, epoch: number): void {
@@ -181,6 +186,7 @@ function yields(turn: Turn, from: NodeId, body: RequestOf<"paxos.elect">): boole
   )
     return false;
   if (state.mustSync !== null) return true; // it cannot lead itself
+  if (isSuccessor(state, member, upMs)) return true;
   const own = rankOf(state, upMs);
   return body.rank < own || (body.rank === own && member.number < self.number);
 }
@@ -195,7 +201,11 @@ export function onAck(turn: Turn, from: NodeId, body: AnswerOf<"paxos.ack">) {
     return mark(turn, "paxos.old-birth", `an ack of another disk of ${from} does not count`);
   electing.acks.set(member.number, body.birth);
   state.vainAcks++;
-  if (electing.acks.size === state.map.members.length) win(turn);
+  // After a handover clients are waiting, and no better candidate is to be expected.
+  const wanted = isInSuccession(state, turn.upMs)
+    ? majorityOf(state.map)
+    : state.map.members.length;
+  if (electing.acks.size >= wanted) win(turn);
   else if (electing.acks.size === majorityOf(state.map))
     arm(turn, ELECT_TIMER, Math.ceil(state.config.timing.electMs / LAST_CALL));
 }

@@ -99,7 +99,8 @@ function sendLease(turn: Turn, leading: Leading, to: NodeId): number {
   return send(turn, to, { kind: "paxos.lease", ...scopeOf(state), ballot, leaseMs, ...told });
 }
 
-export function onLease(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.lease">) {
+/** Whether a LEASE is of the newest leader that this member knows. If not, it has been dealt with. */
+export function admitsLease(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.lease">) {
   const { state, upMs } = turn;
   const { ballot } = body;
   see(state, ballot);
@@ -119,7 +120,13 @@ export function onLease(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
     leaseRuns(state, upMs)
   )
     return refuse(turn, id, "leased", `a lease of ${state.lease.leader} runs`);
-  if (!compareHistory(turn, from, body.reached, body.hash)) return;
+  return compareHistory(turn, from, body.reached, body.hash);
+}
+
+export function onLease(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.lease">) {
+  if (admitsLease(turn, id, from, body) !== true) return;
+  const { state } = turn;
+  const { ballot } = body;
   follow(turn, from, body);
   // Report `applied`, which trimming relies on: versions that are only in memory die with this
   // process.

@@ -33,6 +33,14 @@ import type { Member } from "./cluster-map.ts";
 import { choose as chooseFound, onCollectTimer, onLast, onPromiseStored } from "./collector.ts";
 import { join, onAck, onElect, onElectRefused, onElectTimer, onVictory } from "./elector.ts";
 import { checkFormats } from "./formats.ts";
+import {
+  advanceHandover,
+  endHandover,
+  HANDOVER_TIMER,
+  onOfferFailed,
+  onRelease,
+  onStepAside,
+} from "./handover.ts";
 import { APPLY_TIMER, apply, applySoon, onApplied, onApplyTimer } from "./history.ts";
 import {
   FETCH_TIMER,
@@ -153,6 +161,7 @@ function goOn(turn: Turn): void {
   pumpReads(turn);
   moveAhead(turn, from);
   tell(turn);
+  if (state.handover !== null) advanceHandover(turn, state.handover);
   apply(turn);
 }
 
@@ -226,7 +235,7 @@ function onRequest(turn: Turn, { id, from, body, patienceMs }: RequestEvent) {
     case "paxos.commit":
       return onCommit(turn, id, from, body);
     case "paxos.lease":
-      return onLease(turn, id, from, body);
+      return (body.leaseMs === 0 ? onRelease : onLease)(turn, id, from, body);
     case "paxos.recent-req":
       if (onRecentReq(turn, id, body)) beginBehind(turn, from);
       return;
@@ -234,6 +243,8 @@ function onRequest(turn: Turn, { id, from, body, patienceMs }: RequestEvent) {
       return onCall(turn, id, from, body);
     case "paxos.version-req":
       return onVersionReq(turn, id, from);
+    case "paxos.step-aside":
+      return onStepAside(turn, id, from, body);
     case "paxos.trim":
       return onTrim(turn, id);
     default:
@@ -318,7 +329,8 @@ function onRefused(
   requestId: number,
   body: AnswerOf<"paxos.refused">,
 ): void {
-  onCallRefused(turn, from, requestId);
+  onCallRefused(turn, from, requestId, body.why);
+  onOfferFailed(turn, from, requestId);
   onRecentRefused(turn, from, requestId, body);
   onBeginRefused(turn, from, body);
   onElectRefused(turn, from, body);
@@ -334,6 +346,7 @@ function onTimer(turn: Turn, timer: string) {
     turn.state.isReadingLater = false;
     return;
   }
+  if (timer === HANDOVER_TIMER) return endHandover(turn);
   if (timer === APPLY_TIMER) return onApplyTimer(turn);
   if (turn.state.phase === "syncing") return;
   if (timer === ELECT_TIMER) return onElectTimer(turn);
@@ -435,6 +448,7 @@ function onLost(turn: Turn, peer: NodeId): void {
   if (state.unansweredMs.has(peer) || peer === state.leader)
     state.unansweredMs.set(peer, Number.NEGATIVE_INFINITY);
   onLinkLost(turn, peer);
+  onOfferFailed(turn, peer, null);
   if (state.fetching?.peer === peer) state.fetching = null;
 }
 

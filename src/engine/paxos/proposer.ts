@@ -113,6 +113,7 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
     trimVersion: 0,
     took: [],
     histories: new Map(),
+    earlyAsks: [],
   };
   state.leading = leading;
   state.leader = state.config.self;
@@ -285,6 +286,7 @@ export function pump(turn: Turn): void {
     fall(turn);
     return;
   }
+  if (state.handover?.offer === null) return;
   while (state.queue.length > 0 && mayPropose(turn, leading) && proposeQueue(turn, leading));
   if (!hasTrimRoom(state, leading)) return;
   const trim = dueTrim(turn);

@@ -16,6 +16,7 @@ import {
   othersOf,
   type PaxosState,
   type Refusal,
+  refuse,
   scopeOf,
   send,
   type Turn,
@@ -110,6 +111,8 @@ export function fall(turn: Turn): void {
   unask(state);
   if (state.leading !== null) {
     dropHeldBack(turn);
+    for (const { id } of state.leading.earlyAsks)
+      refuse(turn, id, "not-leader", "stopped leading before it could read");
     state.leading = null;
     turn.out.push({ kind: "disarm", timer: RENEW_TIMER });
   }

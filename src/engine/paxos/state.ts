@@ -162,6 +162,16 @@ export type Leading = {
    * chosen, or the leader steps down.
    */
   readonly histories: Map<string, number>;
+  /** Followers' version requests that came during a handover, before this leader could read. */
+  readonly earlyAsks: { readonly id: number; readonly from: NodeId }[];
+};
+
+/** This node was asked to step aside (`handover.ts`). While it leads, it proposes nothing new. */
+export type Handover = {
+  /** The requests to answer at the end. */
+  readonly askers: number[];
+  /** Set once it has resigned. The first of `successors` was asked with `requestId`. */
+  offer: { readonly ballot: Ballot; readonly successors: Member[]; requestId: number } | null;
 };
 
 export type Phase = "looking" | "electing" | "collecting" | "leading" | "following" | "syncing";
@@ -262,6 +272,9 @@ export type PaxosState = {
   electing: { readonly epoch: number; readonly acks: Map<number, Uint8Array> } | null;
   collecting: Collecting | null;
   leading: Leading | null;
+  handover: Handover | null;
+  /** The leader has resigned, and the member with this number is expected to lead by `untilMs`. */
+  succession: { readonly number: number | null; readonly untilMs: number } | null;
   /** Elections won in a row whose COLLECT did not finish. */
   failedCollects: number;
   /** This member ranks itself last until then. */
@@ -384,6 +397,8 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     electing: null,
     collecting: null,
     leading: null,
+    handover: null,
+    succession: null,
     failedCollects: 0,
     demotedUntilMs: 0,
     vainAcks: 0,
@@ -442,6 +457,18 @@ export function canVote(state: PaxosState): boolean {
 
 export const leaseRuns = ({ lease }: PaxosState, upMs: number): boolean =>
   lease !== null && lease.untilMs > upMs;
+
+/** Whether a planned change of leader is under way, or has just ended. */
+export const isInSuccession = ({ succession }: PaxosState, upMs: number): boolean =>
+  succession !== null && succession.untilMs > upMs;
+
+export const isSuccessor = (state: PaxosState, { number }: Member, upMs: number): boolean =>
+  isInSuccession(state, upMs) && state.succession?.number === number;
+
+/** `number` is null if only the resignation is known. */
+export function expectSuccessor({ state, upMs }: Turn, number: number | null): void {
+  state.succession = { number, untilMs: upMs + state.config.timing.leaseMs };
+}
 
 /** The newest known cluster map: chosen, or proposed by this leader. */
 export const newestMap = ({ leading, map }: PaxosState): ClusterMap =>
@@ -523,6 +550,8 @@ export type Refusal =
   | "stale"
   | "trimmed"
   | "not-leader"
+  | "resigned"
+  | "unfit"
   | "busy";
 
 export function refuse(turn: Turn, id: number, why: Refusal, text: string): void {

@@ -1,6 +1,6 @@
 /**
- * Bindings to the system's C library, for the few file and memory calls that the runtime lacks:
- * locks, reserving disk space, and releasing pages. Never loads another library.
+ * Bindings to the system's C library, for the few calls that the runtime lacks: locks, reserving
+ * disk space, releasing pages, and Unix datagrams. Never loads another library.
  */
 import { dlopen, type FFIFunction, FFIType, type Library } from "bun:ffi";
 import { EngineError } from "../base/errors.ts";

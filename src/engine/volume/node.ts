@@ -170,6 +170,10 @@ export class VolumeNode {
     this.planTick();
   }
 
+  get isHandingOver(): boolean {
+    return this.leaving.size > 0;
+  }
+
   handOver(id: number): void {
     const owner = this.owners.get(id);
     if (owner === undefined || this.leaving.has(id)) return;

@@ -61,6 +61,10 @@ export const paxosRequests = {
   "paxos.collect": [43, { ...scope, ballot, first: u53, last: u53, hash }],
   "paxos.begin": [44, { ...scope, ballot, version: u53, batch, reached: u53 }],
   "paxos.commit": [45, { ...scope, ballot, reached: u53 }],
+  /**
+   * A lease of 0 ms is a resignation, and `commitP99Us` then holds the successor's member number.
+   * Release 0.2.0 takes it for a lease that has run out, and holds an ordinary election.
+   */
   "paxos.lease": [
     46,
     { ...scope, ballot, leaseMs: u32, reached: u53, hash, first: u53, commitP99Us: u32 },
@@ -100,6 +104,8 @@ export const paxosRequests = {
   "paxos.return": [57, { ...scope, isAnew: flag }],
   /** An operator's request to trim now. */
   "paxos.trim": [58, {}],
+  /** From the node itself, never from a peer: hand the leadership over, and rank last for `forMs`. */
+  "paxos.step-aside": [79, { forMs: u32 }],
 } as const;
 
 export const paxosAnswers = {

@@ -85,6 +85,11 @@ export const paxosMutants: readonly Mutant[] = [
     ],
   },
   {
+    name: "paxos.release-while-leading",
+    area: "sync",
+    edits: [["paxos/handover", "«fall(turn);» handover.offer = {", ""]],
+  },
+  {
     name: "paxos.commit-other-ballot",
     area: "sync",
     edits: [["paxos/learner", "!«sameBallot(next.ballot, ballot)») break", "true"]],

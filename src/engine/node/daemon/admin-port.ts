@@ -10,6 +10,13 @@ import {
   answerAdmin,
   type Health,
 } from "../../gateway/admin.ts";
+import {
+  type HttpAnswer,
+  type HttpRequest,
+  jsonAnswer,
+  methodRefused,
+} from "../../gateway/http-types.ts";
+import { readJsonBody } from "../../gateway/json-body.ts";
 import { answerPromote, type Promoter } from "../../gateway/log-promote.ts";
 import { ScrubRoute } from "../../gateway/log-scrub.ts";
 import type { LiveConfig } from "../config/live-config.ts";
@@ -48,6 +55,7 @@ export type AdminParts = {
   readonly isClosing: boolean;
   health(): Health;
   view(): NodeView;
+  drain(): Promise<void>;
   relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]>;
 };
 
@@ -76,6 +84,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
     scrub: (request) => scrubs.answer(request, parts.isClosing ? null : (parts.log?.care ?? null)),
     own: new Map([
       ["/store/compact", compactRoute(parts)],
+      ["/drain", (request) => answerDrain(request, parts)],
       ["/doctor", doctorRoute(parts.config.node)],
     ]),
     promote: (request) => answerPromote(request, parts.isClosing ? null : parts.terms),
@@ -90,6 +99,13 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
   return parts.clients.listen("admin", (request) =>
     isPage(request) ? answerPage(request) : answerAdmin(request, view),
   );
+}
+
+async function answerDrain(request: HttpRequest, parts: AdminParts): Promise<HttpAnswer> {
+  if (request.method !== "POST") return methodRefused(request.method, "POST");
+  await readJsonBody(request, () => null);
+  await parts.drain();
+  return jsonAnswer(200, { id: parts.config.node.self.name });
 }
 
 function adminReplica(parts: AdminParts, replica: Replica, disk: Disk): AdminReplica {

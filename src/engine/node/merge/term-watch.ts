@@ -8,7 +8,12 @@ import { assembleStep } from "../../assembly/assemble.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { Promoted, PromoteRequest, Promoter } from "../../gateway/log-promote.ts";
+import {
+  PROMOTE_PATH,
+  type Promoted,
+  type PromoteRequest,
+  type Promoter,
+} from "../../gateway/log-promote.ts";
 import { readLatch } from "../../merge/files.ts";
 import { Failover } from "../../merge/promotion/failover.ts";
 import { follow, promisedBy, termsAfter } from "../../merge/promotion/follow.ts";
@@ -16,13 +21,18 @@ import { objectionTo } from "../../merge/promotion/promote.ts";
 import { rows } from "../../merge/records.ts";
 import { lacksWholeLog } from "../../merge/repair/scrub.ts";
 import type { Term } from "../../paxos/register.ts";
+import type { NodeConfig } from "../config/config.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { giveLogKey, hasLogKey, mustHoldLogKey } from "../config/log-key.ts";
+import { urlOf } from "../config/security-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { describeFailure, openDriver } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
+import { fetchNode } from "../http/fetch-node.ts";
+import { fetchReason } from "../os/endpoint.ts";
 import { pause } from "../os/pause.ts";
 import { shellWord } from "../os/start-command.ts";
+import { bodyOf } from "../overview/gather.ts";
 import { removeOrderFiles } from "./log-files.ts";
 import type { LogHost } from "./log-host.ts";
 import { MemberProbe } from "./member-probe.ts";
@@ -32,6 +42,9 @@ const LOOK_MS = 200;
 const RETRY_MS = 2_000;
 /** A promoted node gets this long to take its role before the request is answered. */
 const FOLLOW_WAIT_MS = 30_000;
+
+/** For all secondaries together, when the primary hands the log over. */
+const HAND_OVER_MS = 3_000;
 
 export type TermWatchOptions = {
   readonly config: LiveConfig;
@@ -54,6 +67,28 @@ function checkKey({ config: { node }, events }: TermWatchOptions): void {
     events.warn("log failover is set, but this node cannot take over", {
       detail: describeFailure(error).detail,
     });
+  }
+}
+
+/** Returns null once the node at `admin` is the primary, and otherwise the reason. */
+async function askToPromote(
+  { adminToken }: NodeConfig,
+  admin: string,
+  body: Omit<PromoteRequest, "key">,
+  signal: AbortSignal,
+): Promise<string | null> {
+  try {
+    const answer = await fetchNode(`${admin}${PROMOTE_PATH}`, {
+      method: "POST",
+      headers: adminToken === null ? {} : { authorization: `Bearer ${adminToken}` },
+      body: JSON.stringify(body),
+      redirect: "error",
+      signal,
+    });
+    bodyOf(admin, answer.status, await answer.bytes());
+    return null;
+  } catch (error) {
+    return error instanceof EngineError ? error.message : fetchReason(error);
   }
 }
 
@@ -105,6 +140,25 @@ export class TermWatch implements Promoter {
           `${self} is promoted, but has not taken its role yet: see its output`,
         );
     return { primary: self, epoch: epoch + 1, backupquorum, size };
+  }
+
+  /**
+   * With automatic failover, the primary asks one secondary after the other to take over. If none
+   * does, the usual failover follows once this node is down.
+   */
+  async handOver(): Promise<void> {
+    const { config, events, hasQuorum, isDown } = this.options;
+    const { node } = config;
+    const { self, primary, epoch, backupquorum, secondaries, failover } = node.merge;
+    if (failover !== "auto" || self !== primary || !hasQuorum()) return;
+    const up = node.members.filter(({ name }) => secondaries.includes(name) && !isDown(name));
+    if (up.length <= backupquorum) return; // the successor could not sign without this node
+    const signal = AbortSignal.timeout(HAND_OVER_MS);
+    for (const { name: to, admin } of up) {
+      const detail = await askToPromote(node, urlOf(node, admin), { epoch, backupquorum }, signal);
+      if (detail === null) return events.info("log handed over", { to });
+      events.info("log not handed over", { to, detail });
+    }
   }
 
   /** Runs the promote step, and returns the signed size. */

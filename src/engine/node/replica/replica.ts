@@ -24,7 +24,13 @@ import { LAG_COUNT } from "../../paxos/history.ts";
 import { factsOf, type ReplicaFacts } from "../../paxos/paxos.ts";
 import { silentMembers } from "../../paxos/silence.ts";
 import { voteless } from "../../paxos/standing.ts";
-import { PAXOS_TIMING, type PaxosConfig, type PaxosState, selfOf } from "../../paxos/state.ts";
+import {
+  isInSuccession,
+  PAXOS_TIMING,
+  type PaxosConfig,
+  type PaxosState,
+  selfOf,
+} from "../../paxos/state.ts";
 import { type TrimFacts, trimFacts } from "../../paxos/trim.ts";
 import { type View, viewAt } from "../../paxos/view.ts";
 import { acceptsKeys, replicatedKeys } from "../../store/keys.ts";
@@ -58,6 +64,8 @@ const PINNED_MAX = 4;
 const STUCK_MS = 4_000;
 /** A stopping node waits this long for chosen versions to reach its store. */
 const LAST_COMMIT_MS = 2_000;
+/** The core answers sooner, unless its answer waits behind a write to a hung or full disk. */
+const STEP_ASIDE_MS = 2_500;
 
 export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close"> & {
   /** For this node's own clients. */
@@ -74,8 +82,13 @@ export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close
   sync(): SyncStatus;
   /** Lines that explain why it is or is not syncing. */
   explainSync(): readonly string[];
-  /** This node leads, or follows a leader it heard of within a lease. */
+  /** This node leads, follows a leader it heard of within a lease, or expects a resigned one's successor. */
   hasQuorum(): boolean;
+  /**
+   * Hands the leadership over if it has it, lets its clients' requests finish, and ranks itself last
+   * for `forMs`. Never throws.
+   */
+  stepAside(forMs: number): Promise<void>;
   /** Members from which nothing is heard. */
   silent(): readonly NodeId[];
   /**
@@ -163,7 +176,13 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     trim: () => trimFacts(core.state, performance.now()),
     sync: () => statusOf(core.sync, performance.now()),
     explainSync: () => explain(core.sync, facts(), performance.now()),
+    stepAside: async (forMs) => {
+      // It fails only if the core has halted, and then there is nothing to hand over.
+      const answer = request(CLIENT, { kind: "paxos.step-aside", forMs }).catch(() => {});
+      await Promise.race([answer, sleep(STEP_ASIDE_MS, undefined, { ref: false })]);
+    },
     hasQuorum: () => {
+      if (isInSuccession(core.state, performance.now())) return true;
       const { phase, leader, isSettledLeader } = facts();
       return phase === "leading" ? isSettledLeader : phase === "following" && leader !== null;
     },

@@ -108,6 +108,14 @@ export class Volumes {
     return volumeMetrics(this.node, this.server?.connectionCount ?? 0);
   }
 
+  /** Gives each volume that this node owns to another clean mirror, if it has one. */
+  async handOver(): Promise<void> {
+    const { node } = this;
+    for (const id of [...node.owners.keys()]) node.handOver(id);
+    const untilMs = performance.now() + STOP_MS;
+    while (node.isHandingOver && performance.now() < untilMs) await Bun.sleep(REVIEW_MS / 10);
+  }
+
   async close(): Promise<void> {
     const { promise, resolve } = this.halted;
     const deadline = setTimeout(resolve, STOP_MS);

@@ -27,6 +27,7 @@ import { PERFECT_LINK } from "../world/network.ts";
 import { runFor } from "../world/steer.ts";
 import { PaxosCheckers } from "./checkers.ts";
 import { drawTogether, PaxosClients, put, read, remove } from "./clients.ts";
+import { Handovers } from "./handovers.ts";
 import { stuckWrite, takenForOldCopy } from "./liveness.ts";
 import { MemberMoves } from "./member-moves.ts";
 import { lagCountOf, PaxosCluster } from "./world.ts";
@@ -82,6 +83,7 @@ class PaxosPart implements SeedPart {
   readonly cluster: PaxosCluster;
   private readonly clients: PaxosClients;
   private readonly moves: MemberMoves;
+  private readonly handovers: Handovers;
   /** The faults that this seed may use. Drawn once, so that some seeds focus on one kind. */
   private readonly allowed: ReadonlySet<(typeof FAULTS)[number]>;
   /** A node that lost its disk, until the cluster has accepted the new one. */
@@ -119,6 +121,7 @@ class PaxosPart implements SeedPart {
     const checkers = new PaxosCheckers(this.cluster);
     this.clients = new PaxosClients(this.cluster, checkers);
     this.moves = new MemberMoves(seed, this.cluster, checkers);
+    this.handovers = new Handovers(seed, this.cluster, this.clients);
     world.check = () => checkers.check() ?? this.clients.check();
     this.allowed = new Set(FAULTS.filter(() => nextChance(this.dice, 0.5)));
     this.faultShare = nextOf(this.dice, [2, 6, 12]);
@@ -137,6 +140,7 @@ class PaxosPart implements SeedPart {
 
   act(): void {
     this.moves.maybe();
+    this.handovers.maybe();
     const roll = nextBelow(this.dice, 100);
     if (this.lost !== null && roll >= 90) this.takeIn(this.lost);
     else if (roll < this.faultShare) this.fault();

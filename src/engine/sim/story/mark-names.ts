@@ -14,10 +14,10 @@ const NAMES: Readonly<Record<string, string>> = {
   hold: `active anew deposed expired follows grace late-release new-leader refused released
     stale-ack waits was-refused`,
   paxos: `bad-batch behind busy demoted deposed dropped earlier-run epoch follows foreign full
-    gap late-accept late-ack late-commit late-last late-lease-ack late-recent late-victory
+    gap hands-over late-accept late-ack late-commit late-last late-lease-ack late-recent late-victory
     leader-silent leads leased minority must-sync newer-members not-leader old-birth old-copy
-    own-early promised quiet rank removed repeated-call settled-below shows-less stale starts
-    stranger synchronizing takes-back trim trimmed uncollected unheard won`,
+    own-early promised quiet rank removed repeated-call resigned settled-below shows-less stale
+    starts stranger synchronizing takes-back trim trimmed uncollected unfit unheard won`,
   promote: `caught-up done`,
   queue: `absent bad-line given-up held index-anew late late-answer left-out recovered repeat
     replaced tail-cut uninitialised`,

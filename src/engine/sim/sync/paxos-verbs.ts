@@ -140,6 +140,18 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     },
   },
   {
+    name: "drain",
+    forms: ["[at=NODE] [start]"],
+    example: "drain",
+    summary:
+      "hand the leadership to another member as before a planned stop, and rank last for 60 s",
+    run({ story }, words) {
+      const { id, said } = nodeOf(story, words);
+      const body: Request = { kind: "paxos.step-aside", forMs: 60_000 };
+      return ask(story, words, `drain${said}`, (node) => story.request(node, body), id);
+    },
+  },
+  {
     name: "history",
     forms: ["NODE"],
     example: "history a",

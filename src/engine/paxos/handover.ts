@@ -1,0 +1,164 @@
+/**
+ * Leadership transfer before a planned stop (docs/design/paxos.md). The leader finishes the versions
+ * in flight, stops leading, and only then releases its followers with a lease of 0 ms that names a
+ * successor. The successor stands at once. Election and collect are the usual ones, so a lost or
+ * repeated message costs time, never safety.
+ */
+import { answer, arm, mark } from "../base/effect-list.ts";
+import { CLIENT, type NodeId } from "../base/ids.ts";
+import { type RequestOf, refused } from "../wire/messages.ts";
+import { setQueue } from "./clients.ts";
+import type { Member } from "./cluster-map.ts";
+import { standNow } from "./elector.ts";
+import { checkIfBehind, commitUpTo } from "./learner.ts";
+import { admitsLease } from "./lease.ts";
+import { abstains, fall } from "./standing.ts";
+import {
+  expectSuccessor,
+  type Handover,
+  type Leading,
+  leaseHolds,
+  othersOf,
+  type PaxosState,
+  refuse,
+  scopeOf,
+  selfOf,
+  send,
+  type Turn,
+} from "./state.ts";
+
+export const HANDOVER_TIMER = "handover";
+/** After this long the request is answered, whatever is unfinished. A leader then leads on. */
+const HANDOVER_MS = 2_000;
+/** A member that lacks more versions would keep clients waiting while it fetches them. */
+const BEHIND_COUNT_MAX = 256;
+
+/**
+ * Handles the node's own request to step aside. It is answered once another member leads, if one
+ * can, and the requests that this node's clients had open are answered.
+ */
+export function onStepAside(
+  turn: Turn,
+  id: number,
+  from: NodeId,
+  { forMs }: RequestOf<"paxos.step-aside">,
+): void {
+  const { state, upMs } = turn;
+  if (from !== CLIENT) {
+    answer(turn, id, refused("NOT_ALLOWED", `${from} cannot make another node step aside`));
+    return;
+  }
+  state.demotedUntilMs = Math.max(state.demotedUntilMs, upMs + forMs);
+  if (state.handover === null) arm(turn, HANDOVER_TIMER, HANDOVER_MS);
+  state.handover ??= { askers: [], offer: null };
+  state.handover.askers.push(id);
+}
+
+/** Runs after every step of a handover. */
+export function advanceHandover(turn: Turn, handover: Handover): void {
+  const { state, upMs } = turn;
+  const { leading } = state;
+  if (leading !== null && handover.offer === null) {
+    const successors = successorsOf(state, leading, upMs);
+    // Outcomes that wait for a version or a lease would be lost with the leadership.
+    const isBusy = leading.newest > state.last || state.reads.length > 0;
+    if (successors.length === 0) endHandover(turn);
+    else if (!isBusy) resign(turn, handover, leading, successors);
+    return;
+  }
+  const hasLeader = state.leader !== null;
+  const mayGetLeader = (handover.offer?.successors.length ?? 0) > 0;
+  if (hasLeader ? !hasOpenRequests(state) : !mayGetLeader) endHandover(turn);
+}
+
+export function endHandover(turn: Turn): void {
+  const { state } = turn;
+  for (const id of state.handover?.askers ?? []) answer(turn, id, { kind: "paxos.noted" });
+  state.handover = null;
+  turn.out.push({ kind: "disarm", timer: HANDOVER_TIMER });
+}
+
+const hasOpenRequests = ({ queue, forwards, reads, due, asked }: PaxosState): boolean =>
+  queue.length + forwards.size + reads.length + due.length > 0 || asked !== null;
+
+/** The best first. A bystander has yet to fetch the newest versions. */
+function successorsOf(state: PaxosState, leading: Leading, upMs: number): Member[] {
+  const lag = ({ id }: Member): number => Number(leading.bystanders.has(id));
+  return othersOf(state)
+    .filter((member) => leaseHolds(leading, member, upMs) && !leading.away.has(member.id))
+    .sort((a, b) => lag(a) - lag(b) || a.rank - b.rank || a.number - b.number);
+}
+
+function resign(turn: Turn, handover: Handover, { ballot }: Leading, successors: Member[]): void {
+  const { state } = turn;
+  state.lease = null;
+  // From here on this member serves no read under the ballot, so nobody needs its leases.
+  fall(turn);
+  handover.offer = { ballot, successors, requestId: 0 };
+  offer(turn, handover.offer);
+  for (const { id, isForwarded } of state.queue)
+    if (isForwarded) refuse(turn, id, "resigned", "a forwarded write is left to the next leader");
+  setQueue(
+    state,
+    state.queue.filter(({ isForwarded }) => !isForwarded),
+  );
+}
+
+/** The successor is told last, so that the others are free when it asks for their votes. */
+function offer(turn: Turn, offered: NonNullable<Handover["offer"]>): void {
+  const { state } = turn;
+  const [successor] = offered.successors;
+  if (successor === undefined) return;
+  mark(turn, "paxos.hands-over", `hands the leadership to ${successor.id}`);
+  expectSuccessor(turn, successor.number);
+  const release: RequestOf<"paxos.lease"> = {
+    kind: "paxos.lease",
+    ...scopeOf(state),
+    ballot: offered.ballot,
+    leaseMs: 0,
+    reached: state.last,
+    hash: state.lastHash,
+    first: state.first,
+    commitP99Us: successor.number,
+  };
+  for (const { id } of othersOf(state)) if (id !== successor.id) send(turn, id, release);
+  offered.requestId = send(turn, successor.id, release);
+}
+
+/** The successor refused this request, or its link was lost (null). The next one is asked. */
+export function onOfferFailed(turn: Turn, from: NodeId, requestId: number | null): void {
+  const { handover, leader } = turn.state;
+  const offered = handover?.offer ?? null;
+  if (offered === null || leader !== null || offered.successors[0]?.id !== from) return;
+  if (requestId !== null && requestId !== offered.requestId) return;
+  offered.successors.shift();
+  offer(turn, offered);
+}
+
+/** Handles a lease of 0 ms. A late one must not end the lease of a newer leader. */
+export function onRelease(
+  turn: Turn,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"paxos.lease">,
+): void {
+  const { state, upMs } = turn;
+  const { ballot, first, reached, commitP99Us: successor } = body;
+  if (admitsLease(turn, id, from, body) !== true) return;
+  state.lease = null;
+  if (state.phase !== "electing") fall(turn);
+  if (!checkIfBehind(turn, from, first)) commitUpTo(turn, from, ballot, reached);
+  expectSuccessor(turn, successor);
+  const isNamed = selfOf(state)?.number === successor;
+  const isFit =
+    abstains(turn) === null &&
+    upMs >= state.demotedUntilMs &&
+    state.mustSync === null &&
+    reached - state.last <= BEHIND_COUNT_MAX;
+  if (isNamed && !isFit) {
+    refuse(turn, id, "unfit", "declines the leadership");
+    return;
+  }
+  answer(turn, id, { kind: "paxos.noted" });
+  if (isNamed && state.phase === "looking") standNow(turn);
+}

@@ -1,0 +1,56 @@
+/**
+ * Planned stops during a share of the seed runs. They use a separate random generator, so other
+ * seeds are unaffected. Some handovers meet a cut link, or a successor that is leaving too.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { runFor } from "../world/steer.ts";
+import { type PaxosClients, put, read } from "./clients.ts";
+import type { PaxosCluster } from "./world.ts";
+
+const SHARE = 0.25;
+/** Percentage of such a seed's actions that are handovers. */
+const HANDOVER_PERCENT = 4;
+const ASIDE_MS = 1_500;
+const OPEN_MAX = 24;
+
+export class Handovers {
+  private readonly areDrawn: boolean;
+  private readonly dice: Prng;
+  private readonly cluster: PaxosCluster;
+  private readonly clients: PaxosClients;
+
+  constructor(seed: number, cluster: PaxosCluster, clients: PaxosClients) {
+    this.dice = prng(seed ^ 0xa51de);
+    this.areDrawn = nextChance(this.dice, SHARE);
+    this.cluster = cluster;
+    this.clients = clients;
+  }
+
+  maybe(): void {
+    const { cluster, dice } = this;
+    const { world, nodeIds } = cluster;
+    if (!this.areDrawn || nextBelow(dice, 100) >= HANDOVER_PERCENT) return;
+    const leader = cluster.leader() ?? nextOf(dice, nodeIds);
+    if (nextChance(dice, 0.3)) this.stepAside(nextOf(dice, nodeIds));
+    this.stepAside(leader);
+    // The old leader then never hears of its successor, while its leases would still run.
+    if (nextChance(dice, 0.4))
+      for (const other of nodeIds) if (other !== leader) world.network.cut(other, leader);
+    for (let left = nextBelow(dice, 10); left > 0 && world.violations.length === 0; left--) {
+      for (const id of [leader, nextOf(dice, nodeIds)])
+        if (cluster.isUp(id) && this.clients.openCount < OPEN_MAX)
+          this.clients.ask(id, id === leader ? read("a") : put("a", this.clients.nextValue()));
+      runFor(world, 40, () => world.violations.length > 0);
+    }
+    if (cluster.isUp(leader) && nextChance(dice, 0.5)) {
+      world.crashNode(leader);
+      world.startNode(leader);
+    }
+  }
+
+  private stepAside(id: NodeId): void {
+    if (this.cluster.isUp(id))
+      this.cluster.request(id, { kind: "paxos.step-aside", forMs: ASIDE_MS });
+  }
+}
