@@ -28,6 +28,8 @@ import { isRebuilding, openLog } from "./log-files.ts";
 
 /** A step that was started by hand gets this long to end before a repair gives up for now. */
 const STEP_WAIT_MS = 30_000;
+/** Entries wait at most this long for a node that takes a new role. */
+const HOLD_MS = 5_000;
 /** The core has worked around an unreadable row. */
 const DAMAGE_MARKS = new Set(["copy.index-anew", "copy.mended", "storage.unreadable"]);
 
@@ -53,6 +55,7 @@ export class LogHost implements LogService {
   private loop: MergeChild | null = null;
   /** Resolves when the previous loop has ended. */
   private loopEnded: Promise<void> = Promise.resolve();
+  private roleTaken: Promise<void> | null = null;
   private isLoopWanted = false;
   private isStopped = true;
   private isSpaceLow = false;
@@ -78,6 +81,33 @@ export class LogHost implements LogService {
 
   /** Answers a request of a member, or of this node's own log port. */
   async request(from: NodeId, body: DaemonRequest): Promise<DaemonAnswer> {
+    const mayWait = from === CLIENT || body.kind === "storage.put";
+    if (mayWait && this.core === null && this.roleTaken !== null) await this.roleTaken;
+    try {
+      return await this.answer(from, body);
+    } catch (error) {
+      if (!mayWait || this.roleTaken === null) throw error;
+      // The core was stopped under it. An entry that is added twice is kept once.
+      await this.roleTaken;
+      return this.answer(from, body);
+    }
+  }
+
+  /** While the core restarts in a new role, new entries wait for it instead of being refused. */
+  holdEntries(): Disposable {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const timer = setTimeout(resolve, HOLD_MS);
+    this.roleTaken = promise;
+    return {
+      [Symbol.dispose]: () => {
+        this.roleTaken = null;
+        clearTimeout(timer);
+        resolve();
+      },
+    };
+  }
+
+  private async answer(from: NodeId, body: DaemonRequest): Promise<DaemonAnswer> {
     const { self } = this.options.node.merge;
     const { core, care } = this;
     if (body.kind === "storage.ready") this.loop?.ready(from);

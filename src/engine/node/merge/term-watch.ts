@@ -248,6 +248,7 @@ export class TermWatch implements Promoter {
     const { node } = config;
     const was = node.merge.primary;
     await config.checkTerm(term);
+    using _held = log.holdEntries();
     await log.suspend();
     try {
       await using _ = await log.lockSteps();
