@@ -16,6 +16,7 @@ import { runSyncKills } from "../test/faults/sync-kill-run.ts";
 import { runTrimReal } from "../test/faults/trim-run.ts";
 import { runMinio } from "../test/interop/minio-run.ts";
 import { runArm64 } from "../test/node/arm64-run.ts";
+import { runLeaderRestarts, runUpgrade } from "../test/node/rolling.ts";
 import { runS3Speed } from "../test/s3/speed-run.ts";
 import { travelCampaign, undoCampaign } from "../test/sim/travel-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
@@ -33,6 +34,8 @@ const SYNC_P99_RATIO_MAX = 3;
 const KV_MEASURED = ["put1", "put64", "read1", "read64"];
 /** Throughput of the store against etcd's. */
 const KV_RATIO = 2;
+/** What a client may wait during a planned restart. */
+const PAUSE_MS_MAX = 100;
 const KILLS = 100;
 const FLIPS = 200;
 /** Another seed is another campaign: it draws other points. */
@@ -65,6 +68,25 @@ const campaigns: readonly Campaign[] = [
     name: "merge-kill",
     means: `${KILLS} kill -9 of real processes under load, in each process layout (or: merge-kill COUNT SEED LAYOUT)`,
     run: mergeKill,
+  },
+  {
+    name: "leader-restart",
+    means: "20 planned restarts of the leader under load (or: leader-restart COUNT)",
+    async run([count = "20"]) {
+      const pausesMs = (await runLeaderRestarts(Number(count))).sort((a, b) => a - b);
+      const [medianMs = 0, longestMs = 0] = [pausesMs[pausesMs.length >> 1], pausesMs.at(-1)];
+      const text = `longest KV or S3 request of each restart: median ${medianMs.toFixed(0)} ms, at most ${longestMs.toFixed(0)} ms`;
+      return { isOk: longestMs <= PAUSE_MS_MAX, says: [text] };
+    },
+  },
+  {
+    name: "upgrade",
+    means: "the manual's rolling upgrade under load: upgrade EARLIER-BINARY",
+    async run([earlier]) {
+      if (earlier === undefined)
+        return { isOk: false, says: ["name the earlier release's binary"] };
+      return { isOk: true, says: await runUpgrade(earlier) };
+    },
   },
   {
     name: "promotion-seeds",

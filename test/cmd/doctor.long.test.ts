@@ -46,8 +46,9 @@ async function findsBehindProxy(
     port: 0,
     async fetch(request) {
       const { pathname } = new URL(request.url);
-      const body = (await (await fetch(`${live.node(2).admin}${pathname}`)).json()) as Json;
-      return Response.json(change(pathname, body));
+      const answer = await fetch(`${live.node(2).admin}${pathname}`);
+      if (pathname === "/metrics") return answer;
+      return Response.json(change(pathname, (await answer.json()) as Json));
     },
   });
   await finds(wanted, [live.node(0).admin, live.node(1).admin, proxy.url.origin].join(","));
@@ -97,11 +98,11 @@ test("damage, a lost vote, clients near their limit and a certificate near its e
             damage: [{ part: "log", detail: "tile 3", repair: "cairn log scrub --repair" }],
             paxos: { voteless: "its disk is an old copy" },
             descriptors: { limit: 8_192, clientsMax: 4_096, clients: 4_000 },
-            security: { certificateExpires: new Date().toISOString() },
+            security: { certificateExpires: new Date(Date.now() + 86_400_000).toISOString() },
           },
     [
-      /^health c its log is damaged/,
-      /^health c has no vote/,
+      /^health c the log of node c is damaged/,
+      /^health c node c has no vote/,
       /^descriptors c its clients use 4000/,
       /^quorums - Paxos: 2 of 3/,
       /^ports c its certificate expires/,
@@ -126,6 +127,7 @@ test("a node that is down uses up every margin", async () => {
     /^quorums - log storage: 2 of 3/,
     /^quorums - S3: 2 of 3/,
     /^quorums - volume vol0: 2 of 3/,
+    /^volumes - volume vol0 is degraded/,
   ]);
 });
 
@@ -151,11 +153,13 @@ test("without a majority, the quorums are lost and the last node is not ready", 
   await finds([
     /^reachability b/,
     /^reachability c/,
-    /^health a is not ready/,
+    /^health a node a is waiting/,
+    /^health - no leader/,
     /^quorums - Paxos: 1 of 3 available and 2 needed, so nothing can be written/,
     /^quorums - log secondaries: 0 of 2/,
     /^quorums - log storage: 1 of 3/,
     /^quorums - S3: 1 of 3/,
+    /^log - the log cannot sign: the cluster has no quorum/,
   ]);
 });
 
@@ -182,9 +186,10 @@ test.skipIf(!canUnshare)(
     const [allowed = "", refused = ""] = stdout.split("\n");
     expect(linesOf(allowed)).toEqual(
       [
-        /^disk a only [\d.]+ (B|KiB|MiB) of 200 MiB are free/,
+        /^disk a node a is low on disk space \([\d.]+ (B|KiB|MiB) of 200 MiB free\)/,
         /^key-files a .*config\.toml holds a secret/,
         /^quorums - log storage: 0 of 1/,
+        /^log - .* run `cairn log init`/,
         /^ports a its admin port 192\.0\.2\.1:7102 .* token crosses the network in clear text/,
         /^ports a its log port .* anyone can add entries/,
         /^ports a its s3 port .* clear text/,

@@ -144,6 +144,25 @@ browserTest("the page's files need no token, and its data does", async () => {
   expect(page.url()).toBe(`${admins.b}/ui/`);
 });
 
+browserTest("the page shows disk space, missing copies and the latency of requests", async () => {
+  await pageShows("#nodes [data-name=a] [data-column='Disk free']", /^[\d.]+ \wiB of [\d.]+ \wiB$/);
+  await pageShows("#s3 dl", /Missing copies0Lost chunks0/);
+  await eventually(
+    async () => {
+      await admin("kv", "put", "k", "v");
+      return page.locator("#requests .legend").last().textContent();
+    },
+    (legend) => /kv\s*[\d.]*[1-9]/.test(legend ?? ""),
+    WAIT_MS,
+  );
+  const overview = await (await get("b", "/overview")).json();
+  const expires = new Date(Date.now() + 3.5 * 86_400_000).toISOString();
+  Object.assign((overview as { nodes: object[] }).nodes[0]!, { certificateExpires: expires });
+  await page.route("**/overview", (route) => route.fulfill({ json: overview }));
+  await pageShows("#nodes [data-name=a] .badge.warn", /^3d 1\dh left$/);
+  await page.unrouteAll({ behavior: "wait" });
+});
+
 browserTest("markup in a name is shown as text, and the page fits a phone", async () => {
   await pageShows("#merge h2", MARKUP);
   expect(await page.locator("main img").count()).toBe(0);

@@ -5,10 +5,12 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { escapeLine } from "../../engine/base/text.ts";
+import type { Problem } from "../../engine/node/overview/overview.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { resolveCluster } from "../client/cluster.ts";
 import { wholeCluster } from "../client/discover.ts";
+import type { Found } from "./machines.ts";
 import { type Finding, type Survey, survey } from "./survey.ts";
 
 const FOUND_PROBLEMS = 8;
@@ -26,7 +28,7 @@ export const doctor = command({
   name: "doctor",
   summary: "Check the nodes and their machines, and say what to fix",
   details:
-    "Checks reachability between each pair of nodes, health, clocks, versions, disk space, descriptor limits, key file modes, quorum margins and unprotected ports.\nExits with 0 if it finds nothing, and 8 otherwise. A read-only token is enough.",
+    "Reports every problem that `cairn status` lists. Also checks the links between each pair of nodes, clocks, versions, descriptor limits, key file modes, quorum margins and unprotected ports.\nExits with 0 if it finds nothing, and 8 otherwise. A read-only token is enough.",
   args: [],
   options: [],
   errors: ["NOT_FOUND"],
@@ -40,7 +42,8 @@ export const doctor = command({
 
 async function examine(given: string | undefined, timeoutMs: number): Promise<Report> {
   const machines = await import("./machines.ts");
-  const { quorums, quorumsOf } = await import("./quorums.ts");
+  const { plainQuorum } = await import("../../engine/node/overview/assess.ts");
+  const { quorums } = await import("./quorums.ts");
   const { answerModes } = await import("./volumes.ts");
   let surveyed: Survey;
   try {
@@ -54,26 +57,35 @@ async function examine(given: string | undefined, timeoutMs: number): Promise<Re
     const findings = [{ check, node: null, problem: error.message, fix: error.row.hint }];
     return { ok: false, nodes: [], checks: [check], quorums: [], findings };
   }
+  const { health } = surveyed;
+  const shared = (name: Problem["check"]): Found[] =>
+    health.problems
+      .filter(({ check }) => check === name)
+      .map(({ node, text, fix }) => ({ node, problem: text, fix }));
+  // The nodes' own probes name addresses and causes. The margins include the lost quorums.
+  const unreached = machines.reachability(surveyed);
   const checks = {
-    reachability: machines.reachability,
-    health: machines.health,
-    clocks: machines.clocks,
-    versions: machines.versions,
-    disk: machines.disk,
-    descriptors: machines.descriptors,
-    "key-files": machines.keyFiles,
-    quorums,
-    volumes: answerModes,
-    ports: machines.ports,
+    reachability: unreached.length > 0 ? unreached : shared("reachability"),
+    health: shared("health"),
+    clocks: machines.clocks(surveyed),
+    versions: machines.versions(surveyed),
+    disk: shared("disk"),
+    descriptors: machines.descriptors(surveyed),
+    "key-files": machines.keyFiles(surveyed),
+    quorums: quorums(surveyed),
+    log: shared("log"),
+    volumes: [...shared("volumes"), ...answerModes(surveyed)],
+    s3: shared("s3"),
+    ports: [...machines.ports(surveyed), ...shared("ports")],
   };
-  const findings = Object.entries(checks).flatMap(([check, run]) =>
-    run(surveyed).map((found) => ({ check, ...found })),
+  const findings = Object.entries(checks).flatMap(([check, all]) =>
+    all.map((found) => ({ check, ...found })),
   );
   return {
     ok: findings.length === 0,
     nodes: surveyed.nodes.filter(({ status }) => status !== null).map(({ id }) => id),
     checks: Object.keys(checks),
-    quorums: quorumsOf(surveyed).map(({ loss: _loss, grow: _grow, ...quorum }) => quorum),
+    quorums: health.quorums.map(plainQuorum),
     findings,
   };
 }

@@ -1,9 +1,9 @@
 /**
  * The checks of `cairn doctor` that concern the nodes' machines and settings (docs/operations.md).
  */
-import { sizeText } from "../../engine/base/text.ts";
 import { exposedFiles } from "../../engine/node/config/key-files.ts";
 import { shellWord } from "../../engine/node/os/start-command.ts";
+import { CERTIFICATE_MS_MIN } from "../../engine/node/overview/overview.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { type Finding, listOf, type Survey, type Surveyed } from "./survey.ts";
 
@@ -15,7 +15,6 @@ const SKEW_MS_MAX = 1_000;
 /** With fewer, a node admits only a few hundred clients. */
 const DESCRIPTORS_MIN = 4_096;
 const CLIENTS_SHARE_MAX = 0.8;
-const CERTIFICATE_MS_MIN = 14 * 86_400_000;
 const TLS_FIX = "set cert and key in [tls] on every node (docs/security.md)";
 
 export const isOlder = ({ status, error }: Surveyed): boolean =>
@@ -49,26 +48,6 @@ export function reachability({ nodes }: Survey): Found[] {
       fix: `compare the [[member]] ${id} in ${from}'s config.toml with listen.peer in ${id}'s, and check name resolution and firewalls between them`,
     }));
   return [...silent, ...broken];
-}
-
-export function health({ nodes }: Survey): Found[] {
-  return nodes.flatMap(({ id: node, status }) => {
-    const { voteless } = fieldsOf(status?.["paxos"]);
-    return [
-      ...listOf(status?.["damage"]).map(({ part, detail, repair, isRepairing }) => ({
-        node,
-        problem: `its ${part} is damaged: ${detail}`,
-        fix: isRepairing === true ? "it is repairing itself; check its disk" : `run \`${repair}\``,
-      })),
-      ...(typeof voteless === "string"
-        ? [{ node, problem: `has no vote: ${voteless}`, fix: "see Recovery in docs/operations.md" }]
-        : listOf(status?.["missing"]).map(({ detail }) => ({
-            node,
-            problem: `is not ready: ${detail}`,
-            fix: "deal with the other findings first, then follow it with `cairn status --watch`",
-          }))),
-    ];
-  });
 }
 
 /** Each clock is compared with the median. Among fewer than three, this machine's decides. */
@@ -112,18 +91,6 @@ export function versions({ nodes }: Survey): Found[] {
   return found;
 }
 
-export function disk({ nodes }: Survey): Found[] {
-  return nodes.flatMap(({ id, facts }) => {
-    const { freeBytes, totalBytes, isLow } = fieldsOf(facts?.["disk"]);
-    if (isLow !== true) return [];
-    return {
-      node: id,
-      problem: `only ${sizeText(Number(freeBytes))} of ${sizeText(Number(totalBytes))} are free on its disk, so it refuses log entries, and other writes when the rest is used`,
-      fix: `free at least 5% and 1 GiB: enlarge the disk, or delete data and run \`cairn store compact ${shellWord(id)}\``,
-    };
-  });
-}
-
 export function descriptors({ nodes }: Survey): Found[] {
   return nodes.flatMap(({ id, status }) => {
     const { limit, clients, clientsMax } = fieldsOf(status?.["descriptors"]);
@@ -160,7 +127,9 @@ export function ports({ nodes }: Survey): Found[] {
       })),
     );
     const { certificateExpires } = fieldsOf(status?.["security"]);
-    if (Date.parse(String(certificateExpires)) - Date.now() < CERTIFICATE_MS_MIN)
+    // One that has expired is a problem of the health model.
+    const leftMs = Date.parse(String(certificateExpires)) - Date.now();
+    if (leftMs > 0 && leftMs < CERTIFICATE_MS_MIN)
       found.push({
         node,
         problem: `its certificate expires at ${certificateExpires}`,

@@ -1,9 +1,12 @@
 /**
- * Collects what `cairn doctor` judges: each node's `/status` and `/doctor`, and the members and
- * volumes from one of them. It judges nothing. Nodes may run other releases, so no field is trusted.
+ * Collects what `cairn doctor` judges: each node's `/status` and `/doctor`, and the health
+ * model that `cairn status` shows too. Nodes may run other releases, so no field is trusted.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { type Assessment, examine } from "../../engine/node/overview/assess.ts";
+import type { Reported } from "../../engine/node/overview/reported.ts";
 import { askNode, type ClientCluster, type ClientNode } from "../client/cluster.ts";
+import { gatherFrom } from "../client/health.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 
 export type Surveyed = {
@@ -22,10 +25,8 @@ export type Surveyed = {
 
 export type Survey = {
   readonly nodes: readonly Surveyed[];
-  /** The voting members. Null if no quorum could confirm them. */
-  readonly voters: readonly string[] | null;
-  /** Null if no node could list them. */
-  readonly volumes: readonly Fields[] | null;
+  readonly health: Assessment;
+  readonly volumes: readonly Reported[];
 };
 
 export type Finding = {
@@ -36,25 +37,19 @@ export type Finding = {
   readonly fix: string;
 };
 
-/** A node without a quorum takes as long to say so as it is given. */
-const QUORUM_MS = 3_000;
-
 export const listOf = (value: unknown): Fields[] =>
   Array.isArray(value) ? value.map(fieldsOf) : [];
 
 export async function survey(cluster: ClientCluster, timeoutMs: number): Promise<Survey> {
-  const nodes = await Promise.all(cluster.nodes.map((node) => surveyNode(node, timeoutMs)));
-  const asked = cluster.nodes.find((_, at) => nodes[at]?.status?.["ready"] === true);
-  const ask = async (path: string, key: string): Promise<Fields[] | null> => {
-    if (asked === undefined) return null;
-    const answer = await tryAsking(asked, path, Math.min(timeoutMs, QUORUM_MS));
-    return answer instanceof EngineError ? null : listOf(answer[key]);
-  };
-  const [members, volumes] = await Promise.all([
-    ask("/members", "members"),
-    ask("/volumes", "volumes"),
+  const [nodes, gathered] = await Promise.all([
+    Promise.all(cluster.nodes.map((node) => surveyNode(node, timeoutMs))),
+    gatherFrom(cluster, timeoutMs),
   ]);
-  return { nodes, voters: members?.map(({ id }) => String(id)) ?? null, volumes };
+  return {
+    nodes,
+    health: examine(gathered, new Date()),
+    volumes: gathered.volumes.at("volumes").list,
+  };
 }
 
 async function surveyNode(node: ClientNode, timeoutMs: number): Promise<Surveyed> {

@@ -5,16 +5,18 @@
 
 import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
+import { Reported } from "../../engine/node/overview/reported.ts";
 import { makeFolder, namedFolder } from "../cli/make-folder.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { aborted, inputEnd } from "../cli/until-told.ts";
 import { versionLine } from "../cli/version.ts";
-import { askNodes, mustHaveAnswered, resolveCluster } from "../client/cluster.ts";
+import { askNode, askNodes, mustHaveAnswered, resolveCluster } from "../client/cluster.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { tellVoteless } from "../sync/paxos.ts";
 import { nodeAdd } from "./add.ts";
 import { nodeBackup } from "./backup.ts";
+import { nodeDrain } from "./drain.ts";
 import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
 import { machineName } from "./machine-name.ts";
 import { nodeRecover } from "./recover.ts";
@@ -190,6 +192,7 @@ const nodeRun = command({
 const nodeStatus = command({
   name: "node status",
   summary: "Show whether each node is ready and how much of the log it has",
+  details: "READY is `resyncing` if the node serves, but one of its mirrors is not clean yet.",
   args: [],
   options: [],
   errors: ["UNAVAILABLE", "NOT_FOUND"],
@@ -202,9 +205,10 @@ const nodeStatus = command({
         ? value
         : { id: node.id, ready: false, error: { code: error.code, message: error.message } },
     );
+    const behind = await resyncingNodes(answers, ctx.timeoutMs);
     const text = formatTable([
       ["NODE", "READY", "ROLES", "ORDER", "VERIFIED", "PUBLISHED", "ADMIN"],
-      ...answers.map(statusRow),
+      ...answers.map((row) => statusRow(row, behind)),
     ]);
     await ctx.answer(rows, text);
     for (const { node, value } of answers) {
@@ -222,14 +226,25 @@ const missingIn = (status: Fields | null): unknown[] =>
 
 type Row = Awaited<ReturnType<typeof askNodes>>[number];
 
-function statusRow({ node, value, error }: Row): (string | number)[] {
+/** The nodes with a mirror that is not clean. Empty if the volumes cannot be listed. */
+async function resyncingNodes(answers: readonly Row[], timeoutMs: number): Promise<unknown[]> {
+  const ready = answers.find(({ value }) => value?.["ready"] === true);
+  const listed = ready && (await askNode(ready.node, "/volumes", timeoutMs).catch(() => null));
+  return new Reported(listed)
+    .at("volumes")
+    .list.flatMap((volume) => volume.at("mirrors").list)
+    .filter((mirror) => mirror.at("state").text !== "clean")
+    .map((mirror) => mirror.at("node").text);
+}
+
+function statusRow({ node, value, error }: Row, behind: readonly unknown[]): (string | number)[] {
   if (error !== null) return [node.id, error.code, "", "", "", "", node.admin];
   const log = fieldsOf(value["log"]);
   const cell = (name: string): string => String(log[name] ?? "-");
   const roles = Array.isArray(value["roles"]) ? value["roles"].join(",") : "";
   return [
     String(value["id"]),
-    value["ready"] === true ? "yes" : "no",
+    value["ready"] !== true ? "no" : behind.includes(value["id"]) ? "resyncing" : "yes",
     roles,
     cell("orderSize"),
     cell("verifiedSize"),
@@ -242,6 +257,7 @@ export const nodeCommands = [
   nodeInit,
   nodeRun,
   nodeStatus,
+  nodeDrain,
   nodeAdd,
   nodeRemove,
   nodeReplace,

@@ -4,9 +4,10 @@
  */
 
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
-import { sizeText } from "../../engine/base/text.ts";
+import { escapeLine, sizeText } from "../../engine/base/text.ts";
 import type { CollectReport } from "../../engine/table/data/collector.ts";
 import type { ExpiryReport } from "../../engine/table/data/expiry.ts";
+import type { LostObjects } from "../../engine/table/data/lost.ts";
 import type { RepairReport } from "../../engine/table/data/repair.ts";
 import { longWork } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -239,20 +240,36 @@ export const s3Gc = command({
   },
 });
 
+/** Several nodes find the same objects. */
+function lostLines(reports: readonly Partial<LostObjects>[]): string[] {
+  const lines = reports
+    .flatMap(({ lost = [] }) => lost)
+    .map(({ bucket, key, versionId, isCurrent }) =>
+      escapeLine(`lost: ${bucket}/${key}${isCurrent ? "" : ` (version ${versionId})`}`),
+    );
+  const isCut = reports.some(({ lost = [], lostCount = 0 }) => lostCount > lost.length);
+  const more = isCut ? ["more objects are lost: delete or replace these, and scrub again"] : [];
+  return [...new Set(lines.sort()), ...more];
+}
+
 export const s3Scrub = command({
   name: "s3 scrub",
   summary: "Verify every chunk on every node, and repair bad or missing copies",
+  details:
+    "Names each object that has lost every copy of some part, up to 1,000 for each node, and then exits with 7.",
   args: [],
   options: [],
   errors: [...errors, "CHUNK_UNREADABLE", "LOG_BUSY"],
   examples: ["cairn s3 scrub"],
   async run(ctx) {
-    const ran = await runJob<RepairReport>(
+    const ran = await runJob<RepairReport & Partial<LostObjects>>(
       ctx,
       await wholeCluster(ctx.cluster),
       { name: "scrub" },
       (report) => `${tallyText(report)} read, ${report.damaged} damaged so far`,
     );
+    const reports = ran.flatMap(({ result }) => (result instanceof EngineError ? [] : result));
+    for (const line of lostLines(reports)) ctx.note(line);
     await answerJobs(ctx, ran, ["CHUNKS", "DAMAGED", "REPAIRED", "COPIED", "FAILED"], (report) => [
       tallyText(report),
       report.damaged,
@@ -260,7 +277,7 @@ export const s3Scrub = command({
       report.copied,
       report.failed,
     ]);
-    if (!ran.some(({ result }) => !(result instanceof EngineError) && result.failed > 0)) return;
+    if (!reports.some(({ failed }) => failed > 0)) return;
     ctx.note("some copies could not be made: no intact source was reachable, or a disk is full");
     ctx.exitWith(errorTable.CHUNK_UNREADABLE.exit);
   },

@@ -4,11 +4,12 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { assess } from "../../engine/node/overview/assess.ts";
-import { ASK_MS, gather, getFrom, isRefusal } from "../../engine/node/overview/gather.ts";
+import { isRefusal } from "../../engine/node/overview/gather.ts";
 import type { Overview, State } from "../../engine/node/overview/overview.ts";
 import { type Polled, watchAnswer } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { askNode, type ClientCluster, resolveCluster } from "../client/cluster.ts";
+import { gatherFrom } from "../client/health.ts";
 import { statusLines } from "./screen.ts";
 
 const EXIT: Readonly<Record<State, number>> = { healthy: 0, degraded: 8, unavailable: 6 };
@@ -34,11 +35,9 @@ export const status = command({
 });
 
 /** Throws if no node answers: a node's own error, or UNAVAILABLE. */
-async function overviewOf({ nodes }: ClientCluster, timeoutMs: number): Promise<Overview> {
-  const askMs = Math.min(ASK_MS, timeoutMs);
-  const gathered = await gather(
-    nodes.map((node) => ({ ...node, get: (path) => getFrom(node, path, askMs) })),
-  );
+async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<Overview> {
+  const { nodes } = cluster;
+  const gathered = await gatherFrom(cluster, timeoutMs);
   const errors = gathered.reports.flatMap(({ error }) => error ?? []);
   if (errors.length === nodes.length)
     throw (

@@ -55,9 +55,11 @@ export type Health = {
 
 export type Metric = {
   readonly name: string;
-  readonly type: "counter" | "gauge";
+  readonly type: "counter" | "gauge" | "histogram";
   readonly help: string;
   readonly samples: readonly {
+    /** In a histogram: `_bucket`, `_sum` or `_count`. */
+    readonly suffix?: string;
     readonly labels?: Readonly<Record<string, string>>;
     readonly value: number;
   }[];
@@ -170,11 +172,7 @@ const routes = new Map<string, (view: AdminView, request: HttpRequest) => Return
   ["/status", (view) => jsonAnswer(200, view.status())],
   ["/events", (view) => jsonAnswer(200, view.events?.() ?? {})],
   ["/overview", async (view, request) => jsonAnswer(200, (await view.overview?.(request)) ?? {})],
-  [
-    "/metrics",
-    (view) =>
-      textAnswer(200, "text/plain; version=0.0.4; charset=utf-8", metricsText(view.metrics())),
-  ],
+  ["/metrics", (view) => metricsAnswer(view.metrics())],
 ]);
 
 /** Read-only routes that need the replica. */
@@ -215,12 +213,17 @@ function submitterStatus(status: object): object {
   return { id, addresses: { log: addresses?.log } };
 }
 
+export const metricsAnswer = (metrics: readonly Metric[]): HttpAnswer =>
+  textAnswer(200, "text/plain; version=0.0.4; charset=utf-8", metricsText(metrics));
+
 /** Prometheus text format. */
 export function metricsText(metrics: readonly Metric[]): string {
   const lines = metrics.flatMap(({ name, type, help, samples }) => [
     `# HELP ${name} ${help}`,
     `# TYPE ${name} ${type}`,
-    ...samples.map(({ labels = {}, value }) => `${name}${labelText(labels)} ${value}`),
+    ...samples.map(
+      ({ suffix = "", labels = {}, value }) => `${name}${suffix}${labelText(labels)} ${value}`,
+    ),
   ]);
   return `${lines.join("\n")}\n`;
 }

@@ -25,6 +25,8 @@ const READ_PATHS = new Set([
   "/metrics",
   "/members",
   "/overview",
+  "/overview/metrics",
+  "/peers",
   "/events",
   "/doctor",
   "/volumes",

@@ -264,6 +264,15 @@ export function s3Metrics(table: TableNode, gateway: Gateway, isListening: boole
       "Chunk bytes on this node by state, as of the last garbage collection.",
       states.map(([state, { bytes }]) => ({ labels: { state }, value: bytes })),
     ),
+    metric("gauge", "cairn_chunk_store_full", "1 while this node has no room for a new chunk.", [
+      { value: Number(!table.store.chunks.hasRoom(table.ports.settings.blockBytes)) },
+    ]),
+    metric("gauge", "cairn_chunks_lost", "Chunks of which this node found no intact copy.", [
+      { value: table.repairer.failures(true).length },
+    ]),
+    metric("gauge", "cairn_chunk_copies_missing", "Other copies that it could not restore.", [
+      { value: table.repairer.failures(false).length },
+    ]),
     metric("gauge", "cairn_chunk_suspects", "Copies reported as bad and not checked yet.", [
       { value: suspects.size },
     ]),

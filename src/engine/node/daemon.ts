@@ -156,6 +156,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.clients = new ClientPorts(this.node, this.events, (name) => this.mark(name));
     this.s3 = new S3Host(this.node, {
       entrance: this.clients.entrance("s3"),
+      times: this.clients.times,
       health: () => this.health(),
       mark: (name, text) => this.mark(name, text),
       note: options.note,
@@ -361,7 +362,11 @@ class NodeDaemon implements Daemon, AdminParts {
         throw new EngineError("NOT_READY", `${node.self.name} is not a member of the cluster`);
       return core.request(CLIENT, body);
     };
-    return this.serve(await this.clients.listen("log", answerLog({ node, disk, ask, guard })));
+    const answer = answerLog({ node, disk, ask, guard });
+    const { clients } = this;
+    return this.serve(
+      await clients.listen("log", (request) => clients.times.timed("log", () => answer(request))),
+    );
   }
 
   private serve(server: HttpServer): HttpServer {
@@ -472,6 +477,7 @@ class NodeDaemon implements Daemon, AdminParts {
       marks: this.marks.counts,
       damage: this.damage,
       isSpaceLow: this.diskWatch?.isSpaceLow === true,
+      space: this.diskWatch?.space ?? null,
     };
   }
 }

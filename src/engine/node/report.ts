@@ -10,6 +10,7 @@ import type { LogStatus } from "../gateway/log-status.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
 import type { NodeConfig } from "./config/config.ts";
 import { urlOf } from "./config/security-config.ts";
+import type { DiskSpace } from "./daemon/disk-watch.ts";
 import type { DamageRegistry } from "./damage.ts";
 import type { Listener } from "./link/listener.ts";
 import type { Replica } from "./replica/replica.ts";
@@ -33,6 +34,7 @@ export type NodeView = {
   /** How often each mark occurred. */
   readonly marks: ReadonlyMap<string, number>;
   readonly isSpaceLow: boolean;
+  readonly space: DiskSpace | null;
   readonly damage: DamageRegistry;
 };
 
@@ -101,6 +103,7 @@ export function metricsOf({
   replica,
   marks,
   isSpaceLow,
+  space,
   damage,
 }: NodeView): readonly Metric[] {
   const sizes =
@@ -117,6 +120,7 @@ export function metricsOf({
       process.memoryUsage.rss(),
     ),
     gauge("cairn_disk_low", "1 while new entries are refused for lack of space.", isSpaceLow),
+    ...(space === null ? [] : spaceMetrics(space)),
     ...damage.metrics(),
     {
       name: "cairn_log_size_entries",
@@ -139,6 +143,14 @@ export function metricsOf({
     },
   ];
 }
+
+const spaceMetrics = (space: DiskSpace): readonly Metric[] => [
+  gauge("cairn_disk_full", "1 while the store has no room for puts.", space.isFull),
+  gauge("cairn_disk_free_bytes", "Free space for the node's directory.", space.freeBytes),
+  gauge("cairn_disk_size_bytes", "Size of that file system.", space.totalBytes),
+  gauge("cairn_disk_free_inodes", "Its free inodes.", space.freeInodes),
+  gauge("cairn_disk_inodes", "All its inodes; 0 if it has no fixed number.", space.totalInodes),
+];
 
 function paxosMetrics(replica: Replica): readonly Metric[] {
   const facts = factsOf(replica);

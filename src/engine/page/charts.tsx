@@ -67,7 +67,8 @@ export function S3Panel({ overview: { s3, nodes }, history }: Shown): JSX.Elemen
         figures={{
           Buckets: count(s3?.buckets ?? null),
           "Open uploads": count(s3?.uploads ?? null),
-          "Under-replicated": count(s3?.underReplicated ?? null),
+          "Missing copies": count(s3 && s3.underReplicated + s3.missingCopies),
+          "Lost chunks": count(s3?.lostChunks ?? null),
           Garbage: garbage.length === 0 ? "–" : sizeText(garbage.reduce((a, b) => a + b)),
         }}
       />

@@ -8,6 +8,7 @@ import "./page.css";
 import { MergePanel, S3Panel } from "./charts.tsx";
 import { type Feed, useFeed } from "./feed.ts";
 import { Badge, clockTime, Events, Nodes, Problems, Services, Volumes } from "./panels.tsx";
+import { RequestsPanel } from "./requests.tsx";
 
 function Page(): JSX.Element {
   const feed = useFeed();
@@ -42,6 +43,7 @@ function Page(): JSX.Element {
           <Nodes overview={overview} />
           <MergePanel overview={overview} history={history} />
           <S3Panel overview={overview} history={history} />
+          <RequestsPanel history={history} />
           <Volumes overview={overview} />
           <Events overview={overview} />
         </main>

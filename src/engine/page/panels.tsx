@@ -5,6 +5,7 @@
 import type { ComponentChildren, JSX } from "preact";
 import { sizeText } from "../base/text.ts";
 import {
+  CERTIFICATE_MS_MIN,
   type NodeOverview,
   type Overview,
   roughDuration,
@@ -113,11 +114,22 @@ function Table(props: {
   );
 }
 
-export function Nodes({ overview: { nodes, leader } }: Shown): JSX.Element {
+export function Nodes({ overview: { nodes, leader, time } }: Shown): JSX.Element {
+  const hasTls = nodes.some(({ certificateExpires }) => certificateExpires !== null);
   return (
     <Panel id="nodes" title="Nodes">
       <Table
-        columns={["Node", "State", "Roles", "KV version", "Log size", "Uptime", "Admin port"]}
+        columns={[
+          "Node",
+          "State",
+          "Roles",
+          "KV version",
+          "Log size",
+          "Uptime",
+          "Disk free",
+          "Admin port",
+          ...(hasTls ? ["Certificate"] : []),
+        ]}
         rows={nodes.map((node) => [
           node.id,
           <NodeState key="state" node={node} />,
@@ -127,17 +139,29 @@ export function Nodes({ overview: { nodes, leader } }: Shown): JSX.Element {
           count(node.applied),
           count(node.logSize),
           node.uptimeMs === null ? "–" : roughDuration(node.uptimeMs),
+          node.disk === null
+            ? "–"
+            : `${sizeText(node.disk.freeBytes)} of ${sizeText(node.disk.totalBytes)}`,
           node.admin ?? "–",
+          <Certificate key="certificate" expires={node.certificateExpires} time={time} />,
         ])}
       />
     </Panel>
   );
 }
 
-function NodeState({ node: { state, sync } }: { node: NodeOverview }): JSX.Element {
+function Certificate({ expires, time }: { expires: string | null; time: string }): JSX.Element {
+  if (expires === null) return <>–</>;
+  const leftMs = Date.parse(expires) - Date.parse(time);
+  if (leftMs <= 0) return <Badge state="error" text="expired" />;
+  const state = leftMs < CERTIFICATE_MS_MIN ? "warn" : "ok";
+  return <Badge state={state} text={`${roughDuration(leftMs)} left`} />;
+}
+
+function NodeState({ node: { state, sync, isReached } }: { node: NodeOverview }): JSX.Element {
   return (
     <>
-      <Badge state={state} />
+      <Badge state={state === "ready" && !isReached ? "cut off" : state} />
       {sync !== null && (
         <span class="progress">
           <progress max={100} value={sync.percent} aria-label="Sync progress" /> {sync.percent}%

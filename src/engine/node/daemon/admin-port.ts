@@ -9,14 +9,17 @@ import {
   type AdminView,
   answerAdmin,
   type Health,
+  metricsAnswer,
 } from "../../gateway/admin.ts";
 import {
   type HttpAnswer,
+  type HttpHandler,
   type HttpRequest,
   jsonAnswer,
   methodRefused,
 } from "../../gateway/http-types.ts";
-import { readJsonBody } from "../../gateway/json-body.ts";
+import { readEmptyBody } from "../../gateway/json-body.ts";
+import { KV_PATH } from "../../gateway/kvhttp.ts";
 import { answerPromote, type Promoter } from "../../gateway/log-promote.ts";
 import { ScrubRoute } from "../../gateway/log-scrub.ts";
 import type { LiveConfig } from "../config/live-config.ts";
@@ -27,6 +30,7 @@ import type { EventLog } from "../events/event-log.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import type { HttpServer } from "../http/server.ts";
 import type { LogHost } from "../merge/log-host.ts";
+import { overviewMetrics } from "../overview/metrics.ts";
 import { overviewRoute } from "../overview/route.ts";
 import { answerPage, isPage } from "../page/files.ts";
 import type { DecidedMembers } from "../replica/decided-members.ts";
@@ -63,6 +67,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
   const { listen, adminToken, readToken, logToken } = parts.config.node;
   let asked: AdminReplica | null = null;
   const scrubs = new ScrubRoute(parts.boot);
+  const overview = overviewRoute(parts.config.node, (request) => answerAdmin(request, view));
   const view: AdminView = {
     token: adminToken,
     readToken,
@@ -74,16 +79,22 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
       ...metricsOf(parts.view()),
       ...(parts.volumes?.metrics() ?? []),
       ...parts.s3.metrics(),
+      ...parts.clients.metrics(),
       ...(parts.isClosing ? [] : (parts.monitor?.metrics() ?? [])),
     ],
     events: () => ({
       events: parts.events.recent().map((each) => ({ ...each, text: describeEvent(each) })),
     }),
-    overview: overviewRoute(parts.config.node, (request) => answerAdmin(request, view)),
+    overview,
     volumes: () => (parts.isClosing ? null : (parts.volumes?.node ?? null)),
     scrub: (request) => scrubs.answer(request, parts.isClosing ? null : (parts.log?.care ?? null)),
     own: new Map([
       ["/store/compact", compactRoute(parts)],
+      ["/peers", readOnly(async () => jsonAnswer(200, { unreached: await parts.s3.unreached() }))],
+      [
+        "/overview/metrics",
+        readOnly(async (request) => metricsAnswer(overviewMetrics(await overview(request)))),
+      ],
       ["/drain", (request) => answerDrain(request, parts)],
       ["/doctor", doctorRoute(parts.config.node)],
     ]),
@@ -96,14 +107,23 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
       return asked;
     },
   };
-  return parts.clients.listen("admin", (request) =>
-    isPage(request) ? answerPage(request) : answerAdmin(request, view),
-  );
+  return parts.clients.listen("admin", (request) => {
+    if (request.target.startsWith(KV_PATH))
+      return parts.clients.times.timed("kv", () => answerAdmin(request, view));
+    return isPage(request) ? answerPage(request) : answerAdmin(request, view);
+  });
 }
+
+const readOnly =
+  (answer: HttpHandler): HttpHandler =>
+  (request) =>
+    ["GET", "HEAD"].includes(request.method)
+      ? answer(request)
+      : methodRefused(request.method, "GET, HEAD");
 
 async function answerDrain(request: HttpRequest, parts: AdminParts): Promise<HttpAnswer> {
   if (request.method !== "POST") return methodRefused(request.method, "POST");
-  await readJsonBody(request, () => null);
+  await readEmptyBody(request);
   await parts.drain();
   return jsonAnswer(200, { id: parts.config.node.self.name });
 }

@@ -2,7 +2,9 @@
  * Watches a running node's disk: notices when it becomes too full to accept entries and when it has
  * room again, and releases the store snapshots of dead processes.
  */
+import { statfsSync } from "node:fs";
 import { join } from "node:path";
+import { type Space, spaceIn } from "../../store/file-system.ts";
 import type { Disk } from "../disk/disk.ts";
 import { JOURNAL_FILE } from "../disk/journal.ts";
 import { reserveJournal } from "../disk/room.ts";
@@ -21,7 +23,16 @@ export type DiskWatchOptions = {
   readonly onSpace: (isLow: boolean) => void;
 };
 
+export type DiskSpace = Space & {
+  readonly freeInodes: number;
+  readonly totalInodes: number;
+  /** The store refuses puts. */
+  readonly isFull: boolean;
+};
+
 export class DiskWatch {
+  /** As of the last check. */
+  space: DiskSpace | null = null;
   /** Null before the first check. */
   isSpaceLow: boolean | null = null;
   isCrowded = false;
@@ -47,6 +58,9 @@ export class DiskWatch {
     const { dir, disk, events, onSpace } = this.options;
     this.isJournalReserved ||= reserveJournal(join(dir, JOURNAL_FILE));
     this.isCrowded = disk.isCrowded();
+    const found = statfsSync(dir);
+    const inodes = { freeInodes: found.ffree, totalInodes: found.files };
+    this.space = { ...spaceIn(found), ...inodes, isFull: disk.storeRoomBytes() <= 0 };
     const low = disk.isNearlyFull();
     if (low === this.isSpaceLow) return;
     if (low)

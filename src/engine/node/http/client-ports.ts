@@ -3,17 +3,21 @@
  * descriptors, and one TLS certificate, which SIGHUP reloads.
  */
 import { EngineError } from "../../base/errors.ts";
+import type { Metric } from "../../gateway/admin.ts";
 import type { HttpHandler } from "../../gateway/http-types.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { ClientDescriptors, type ClientPort } from "../os/descriptors.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { bindable } from "../os/own-name.ts";
+import { gauge } from "../report.ts";
 import { type Certificate, readCertificate } from "./certificate.ts";
 import { trustCluster } from "./fetch-node.ts";
+import { RequestTimes } from "./request-times.ts";
 import { type Entrance, HTTP_LIMITS, type HttpServer, listenHttp } from "./server.ts";
 
 export class ClientPorts {
+  readonly times = new RequestTimes();
   private readonly node: NodeConfig;
   private readonly events: EventLog;
   private readonly descriptors: ClientDescriptors;
@@ -43,6 +47,19 @@ export class ClientPorts {
 
   listen(port: "admin" | "log", handle: HttpHandler): Promise<HttpServer> {
     return listenHttp(bindable(this.node.listen[port]), handle, HTTP_LIMITS, this.entrance(port));
+  }
+
+  metrics(): Metric[] {
+    const expiry = (date: Date): Metric =>
+      gauge(
+        "cairn_certificate_expiry_timestamp_seconds",
+        "When the TLS certificate expires.",
+        date.getTime() / 1_000,
+      );
+    return [
+      ...this.times.metrics(),
+      ...(this.certificate ? [expiry(this.certificate.expires)] : []),
+    ];
   }
 
   /** Its keys of `/status`. */

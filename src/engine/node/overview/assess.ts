@@ -1,16 +1,29 @@
 /**
- * Turns the nodes' reports into an overview: the state of each node and service, and the problems
- * that an operator should look at (docs/monitoring.md). Pure.
+ * The health model (docs/monitoring.md): turns the nodes' reports into the state of each service
+ * and the problems that an operator should look at. `cairn status`, `doctor`, `node drain`, the page
+ * and the cluster's metrics all show its result. Pure.
  */
-import { type Gathered, isRefusal, type NodeReport } from "./gather.ts";
+import type { Gathered } from "./gather.ts";
+import { isSet, nodeProblems, type Seen, type SeenNode, seenIn } from "./members.ts";
 import type {
   EventOverview,
   LogOverview,
-  NodeOverview,
   Overview,
+  Problem,
+  S3Overview,
+  Service,
   State,
   VolumeOverview,
 } from "./overview.ts";
+import {
+  type JudgedQuorum,
+  LOG_PRIMARY,
+  LOG_SECONDARIES,
+  LOG_STORAGE,
+  quorumFix,
+  quorumsOf,
+  quorumText,
+} from "./quorums.ts";
 import { metricSum, NOTHING, type Reported } from "./reported.ts";
 import { signingOf } from "./signing.ts";
 
@@ -19,58 +32,46 @@ const EVENTS_MAX = 100;
 /** More unhealthy volumes than this are counted, not named. */
 const VOLUME_PROBLEMS_MAX = 5;
 
+/** An overview, and the details that commands need beside it. */
+export type Assessment = Pick<Seen, "brokenLinks"> & {
+  readonly overview: Overview;
+  readonly problems: readonly Problem[];
+  /** With those of all volumes. */
+  readonly quorums: readonly JudgedQuorum[];
+};
+
 type Verdict = {
   readonly state: State;
   readonly summary: string;
-  readonly problems: readonly string[];
+  readonly problems: readonly Problem[];
 };
 
-/** What the verdicts on the services start from. */
-type Seen = {
-  /** The reports of the members that answered. */
-  readonly answers: readonly NodeReport[];
-  readonly nodes: readonly NodeOverview[];
-  readonly leader: string | null;
-};
+export const assess = (gathered: Gathered, time: Date): Overview =>
+  examine(gathered, time).overview;
 
-export function assess({ reports, volumes, s3 }: Gathered, time: Date): Overview {
-  const witness = witnessOf(reports);
-  const cluster = witness.at("cluster").text;
-  const members = witness.at("members").list;
-  const answers = members.flatMap(
-    (member) =>
-      reports.find(
-        ({ id, status }) =>
-          id === member.at("id").text && status.isPresent && status.at("cluster").text === cluster,
-      ) ?? [],
-  );
-  const leader = hasQuorum(witness) ? witness.at("paxos", "leader").text : null;
-  const nodes = members.map((member) => {
-    const id = member.at("id").text ?? "";
-    const answer = answers.find((each) => each.id === id);
-    const failed = reports.find((each) => each.id === id);
-    const isHeard = leader !== null && hears(witness.at("paxos"), id);
-    const node = answer === undefined ? absentNode(failed, isHeard) : answeringNode(answer);
-    return { id, roles: member.at("roles").texts, ...node };
-  });
-  const seen = { answers, nodes, leader };
-  const all = volumes.at("volumes").isPresent ? volumesOf(volumes.at("volumes")) : null;
-  const log = assessLog(seen);
+export function examine(gathered: Gathered, time: Date): Assessment {
+  const seen = seenIn(gathered.reports);
+  const { cluster, leader, nodes, brokenLinks } = seen;
+  const listed = gathered.volumes.at("volumes");
+  const volumes = listed.isPresent ? volumesOf(listed) : null;
+  const s3 = s3Of(seen, gathered.s3);
+  const logStatus = logStatusOf(seen);
+  const quorums = quorumsOf(seen, logStatus, volumes ?? []);
+  const of = (service: Service): JudgedQuorum[] =>
+    quorums.filter((each) => each.service === service);
+  const log = assessLog(seen, logStatus, of("log"));
   const verdicts = {
-    kv: assessKv(seen),
+    kv: assessKv(seen, of("kv")),
     log,
-    volumes: assessVolumes(seen, all),
-    s3: assessS3(seen, s3),
+    volumes: assessVolumes(seen, volumes, of("volumes")),
+    s3: assessS3(seen, s3, of("s3")),
   };
   const problems = [
-    ...nodes.flatMap(({ id, state, detail }) =>
-      detail === null ? [] : `node ${id} is ${state}: ${detail}`,
-    ),
-    ...answers.flatMap(localProblems),
+    ...nodeProblems(seen, time),
     ...Object.values(verdicts).flatMap((verdict) => verdict.problems),
   ];
   const brief = ({ state, summary }: Verdict): Omit<Verdict, "problems"> => ({ state, summary });
-  return {
+  const overview: Overview = {
     state: leader === null ? "unavailable" : problems.length > 0 ? "degraded" : "healthy",
     time: time.toISOString(),
     cluster,
@@ -81,138 +82,95 @@ export function assess({ reports, volumes, s3 }: Gathered, time: Date): Overview
       volumes: brief(verdicts.volumes),
       s3: brief(verdicts.s3),
     },
-    problems,
-    nodes,
+    problems: problems.map(({ text }) => text),
+    nodes: nodes.map(({ status: _status, metrics: _metrics, events: _events, ...node }) => node),
+    quorums: quorums.filter(({ service }) => service !== "volumes").map(plainQuorum),
     log: log.overview,
-    volumes: all?.slice(0, VOLUMES_MAX) ?? null,
-    volumeCount: all?.length ?? 0,
-    s3: s3.at("buckets").isPresent
-      ? {
-          buckets: s3.at("buckets").number ?? 0,
-          uploads: s3.at("uploads").number ?? 0,
-          underReplicated: s3.at("underReplicated").number ?? 0,
-        }
-      : null,
-    events: eventsOf(answers),
+    volumes: volumes?.slice(0, VOLUMES_MAX) ?? null,
+    volumeCount: volumes?.length ?? 0,
+    s3,
+    events: eventsOf(nodes),
   };
+  return { overview, problems, quorums, brokenLinks };
 }
 
-/**
- * Only a member of Paxos can be silent. A config also lists nodes that are invited, or that await
- * replacement after a recovery. Release 0.1.0 does not report the members.
- */
-const hears = (paxos: Reported, id: string): boolean =>
-  !paxos.at("silent").texts.includes(id) &&
-  (!paxos.at("members").isPresent || paxos.at("members").texts.includes(id));
-
-/** A node may wait for the S3 secret and still have a quorum. */
-const hasQuorum = (status: Reported): boolean =>
-  status.at("paxos", "leader").isPresent &&
-  status.at("missing").list.every((each) => each.at("step").text === "secret");
-
-/** The status whose view of the cluster counts: the leader's, or else that of one of its followers. */
-function witnessOf(reports: readonly NodeReport[]): Reported {
-  const statuses = reports.map(({ status }) => status).filter(({ isPresent }) => isPresent);
-  const leading = statuses.find((status) => status.at("paxos", "isSettledLeader").isTrue);
-  return [leading ?? NOTHING, ...statuses].find(hasQuorum) ?? statuses[0] ?? NOTHING;
+export function plainQuorum(quorum: JudgedQuorum): Overview["quorums"][number] {
+  const { name, members, available, needed, margin } = quorum;
+  return { name, members, available, needed, margin };
 }
-
-type NodeFacts = Omit<NodeOverview, "id" | "roles">;
-
-function absentNode(report: NodeReport | undefined, isHeard: boolean): NodeFacts {
-  const unknown = { version: null, uptimeMs: null, applied: null, logSize: null };
-  const rest = { admin: report?.admin ?? null, ...unknown, sync: null, s3: null };
-  if (report === undefined)
-    return isHeard
-      ? { state: "up", detail: null, ...rest }
-      : { state: "down", detail: "the other nodes do not hear from it", ...rest };
-  const detail = report.error?.message ?? `${report.admin} belongs to another cluster`;
-  return { state: isHeard || isRefusal(report.error) ? "unreachable" : "down", detail, ...rest };
-}
-
-function answeringNode({ admin, status, metrics }: NodeReport): NodeFacts {
-  const missing = status.at("missing").list;
-  const sync = missing.find((each) => each.at("step").text === "sync");
-  const isReady = status.at("ready").isTrue;
-  const sum = (name: string, labels?: string): number => metricSum(metrics, name, labels) ?? 0;
-  return {
-    state: isReady ? "ready" : sync === undefined ? "waiting" : "syncing",
-    detail: isReady ? null : missing.map((each) => each.at("detail").text).join("; "),
-    admin,
-    version: status.at("version").text,
-    uptimeMs: status.at("uptimeMs").number,
-    applied: status.at("paxos", "applied").number,
-    logSize: status.at("log", "verifiedSize").number,
-    sync:
-      sync === undefined
-        ? null
-        : { percent: sync.at("percent").number ?? 0, etaMs: sync.at("etaMs").number },
-    s3: {
-      isServing: isReady && sum("cairn_s3_listening") === 1,
-      requests: sum("cairn_s3_requests_total"),
-      failedRequests: sum("cairn_s3_requests_total", 'status="5'),
-      writtenBytes: sum("cairn_chunk_io_bytes_total", '"written"'),
-      readBytes: sum("cairn_chunk_io_bytes_total", '"read"'),
-      garbageBytes: metricSum(metrics, "cairn_chunk_bytes", '"waiting"'),
-    },
-  };
-}
-
-/** Problems of a node that do not show in its readiness. */
-function localProblems({ id, status, metrics }: NodeReport): string[] {
-  const problems = status.at("damage").list.map((damage) => {
-    const next = damage.at("isRepairing").isTrue
-      ? "it is being repaired"
-      : `run \`${damage.at("repair").text}\``;
-    return `the ${damage.at("part").text} of node ${id} is damaged: ${damage.at("detail").text}; ${next}`;
-  });
-  const voteless = status.at("paxos", "voteless").text;
-  if (voteless !== null && status.at("ready").isTrue)
-    problems.push(`node ${id} has no vote: ${voteless}; see \`cairn node replace\``);
-  if (metricSum(metrics, "cairn_disk_low") === 1)
-    problems.push(`node ${id} is low on disk space, and rejects new log entries`);
-  return problems;
-}
-
-const isServing = ({ state }: NodeOverview): boolean =>
-  state === "ready" || state === "up" || state === "unreachable";
 
 const counted = (count: number, noun: string, plural = `${noun}s`): string =>
   `${count} ${count === 1 ? noun : plural}`;
 
 const NO_QUORUM: Verdict = { state: "unavailable", summary: "no quorum", problems: [] };
 
-function assessKv({ answers, nodes, leader }: Seen): Verdict {
-  if (leader === null)
-    return { ...NO_QUORUM, problems: ["no leader has a majority of the nodes behind it"] };
-  const voteless = answers.filter(({ status }) => status.at("paxos", "voteless").isPresent);
-  const voting = nodes.filter(
-    (node) => isServing(node) && !voteless.some(({ id }) => id === node.id),
-  );
+const isShort = ({ available, members }: JudgedQuorum): boolean =>
+  available.length < members.length;
+
+/** What its quorums say of a service. `hasFault`: something else degrades it. */
+function stateOf(quorums: readonly JudgedQuorum[], hasFault: boolean): State {
+  if (quorums.some(({ margin }) => margin < 0)) return "unavailable";
+  return hasFault || quorums.some(isShort) ? "degraded" : "healthy";
+}
+
+const lostQuorums = (quorums: readonly JudgedQuorum[]): Problem[] =>
+  quorums
+    .filter(({ margin }) => margin < 0)
+    .map((quorum) => ({
+      check: "quorums",
+      node: null,
+      text: `${quorumText(quorum)}, so ${quorum.loss}`,
+      fix: quorumFix(quorum),
+    }));
+
+/** Whether a member is missing that no quorum lists, such as one that awaits its replacement. */
+const lacksNode = ({ nodes }: Seen): boolean => nodes.some(({ isReached }) => !isReached);
+
+function assessKv(seen: Seen, quorums: readonly JudgedQuorum[]): Verdict {
+  const { nodes, leader, voters } = seen;
+  if (leader === null) {
+    const text = "no leader has a majority of the nodes behind it";
+    const fix = "start the nodes that are down, and mend the links between them";
+    return { ...NO_QUORUM, problems: [{ check: "health", node: null, text, fix }] };
+  }
   const version = Math.max(0, ...nodes.map(({ applied }) => applied ?? 0));
   return {
-    state: voting.length < nodes.length ? "degraded" : "healthy",
-    summary: `leader ${leader}, version ${version}, ${voting.length} of ${nodes.length} nodes voting`,
-    problems: [],
+    state: stateOf(quorums, lacksNode(seen)),
+    summary: `leader ${leader}, version ${version}, ${quorums[0]?.available.length} of ${voters.length} nodes voting`,
+    problems: lostQuorums(quorums),
   };
 }
 
-function assessLog({ answers, nodes, leader }: Seen): Verdict & { overview: LogOverview | null } {
-  const logs = answers.map(({ status }) => status.at("log")).filter(({ isPresent }) => isPresent);
-  // A deposed primary may not know it yet.
+const logsOf = ({ nodes }: Seen): Reported[] =>
+  nodes.map(({ status }) => status.at("log")).filter(({ isPresent }) => isPresent);
+
+/** The primary's, if it answered. A deposed primary may not know it yet. */
+function logStatusOf(seen: Seen): Reported {
+  const logs = logsOf(seen);
   const epochOf = (each: Reported): number => each.at("epoch").number ?? 0;
   const newest = logs.filter((each) => epochOf(each) === Math.max(...logs.map(epochOf)));
-  const log = newest.find((each) => each.at("merge").isPresent) ?? newest[0];
-  if (log === undefined)
+  return newest.find((each) => each.at("merge").isPresent) ?? newest[0] ?? NOTHING;
+}
+
+function assessLog(
+  seen: Seen,
+  log: Reported,
+  quorums: readonly JudgedQuorum[],
+): Verdict & { overview: LogOverview | null } {
+  const { nodes, leader } = seen;
+  if (!log.isPresent)
     return { state: "unavailable", summary: "no node has opened it", problems: [], overview: null };
   const merge = log.at("merge");
-  const sizes = logs.flatMap((each) => each.at("publishedSize").number ?? []);
+  const sizes = logsOf(seen).flatMap((each) => each.at("publishedSize").number ?? []);
   const publishedSize = sizes.length === 0 ? null : Math.max(...sizes);
   const signedSize = merge.at("signedSize").number;
   const primary = log.at("primary").text ?? "";
   const backupquorum = log.at("backupquorum").number ?? 0;
   const secondaries = nodes.filter(({ roles }) => roles.includes("secondary")).map(({ id }) => id);
-  const down = nodes.filter(({ state }) => state === "down").map(({ id }) => id);
+  const unusable = quorums
+    .filter(({ name }) => name === LOG_PRIMARY || name === LOG_SECONDARIES)
+    .flatMap(({ members, available }) => members.filter((id) => !available.includes(id)));
+  const down = [...unusable, ...nodes.filter(({ isReached }) => !isReached).map(({ id }) => id)];
   const signing = signingOf({
     primary,
     backupquorum,
@@ -221,7 +179,7 @@ function assessLog({ answers, nodes, leader }: Seen): Verdict & { overview: LogO
     hasQuorum: leader !== null,
     needsInit: merge.isPresent && signedSize === null && publishedSize === null,
     latch: merge.at("latch", "code").text,
-    isStalled: answers.some(({ metrics }) => metricSum(metrics, "cairn_log_stalled") === 1),
+    isStalled: nodes.some((node) => node.isReached && isSet(node, "cairn_log_stalled")),
   });
   const positions = merge.at("positions").entries.map(([id, size]) => [id, size.number ?? 0]);
   const overview: LogOverview = {
@@ -240,21 +198,23 @@ function assessLog({ answers, nodes, leader }: Seen): Verdict & { overview: LogO
       : null,
   };
   const signed = `${counted(signedSize ?? publishedSize ?? 0, "entry", "entries")} signed`;
-  if (signing.state !== "ok")
+  const problems = lostQuorums(quorums.filter(({ name }) => name === LOG_STORAGE));
+  if (signing.state !== "ok") {
+    const text = `the log cannot sign: ${signing.reason}`;
+    const fix = 'see "The log is stuck" in docs/operations.md';
     return {
       state: "unavailable",
       summary: signing.state === "needs-init" ? "needs `cairn log init`" : `cannot sign; ${signed}`,
-      problems: [`the log cannot sign: ${signing.reason}`],
+      problems: [...problems, { check: "log", node: null, text, fix }],
       overview,
     };
+  }
   const upCount = secondaries.filter((id) => !down.includes(id)).length;
-  const isDamaged = answers.some(
-    ({ metrics }) => metricSum(metrics, "cairn_damaged", '"log"') === 1,
-  );
+  const isDamaged = nodes.some((node) => isSet(node, "cairn_damaged", '"log"'));
   return {
-    state: down.length > 0 || isDamaged ? "degraded" : "healthy",
+    state: stateOf(quorums, down.length > 0 || isDamaged),
     summary: `${signed}, primary ${primary}, ${upCount} of ${secondaries.length} secondaries up`,
-    problems: [],
+    problems,
     overview,
   };
 }
@@ -263,6 +223,7 @@ function volumesOf(volumes: Reported): VolumeOverview[] {
   const mirrorOf = (mirror: Reported): VolumeOverview["mirrors"][number] => ({
     node: mirror.at("node").text ?? "",
     state: mirror.at("state").text ?? "",
+    reason: mirror.at("reason").text,
     resync:
       mirror.at("state").text === "resyncing"
         ? {
@@ -280,29 +241,46 @@ function volumesOf(volumes: Reported): VolumeOverview[] {
       sizeBytes: volume.at("sizeBytes").number ?? 0,
       allocatedBytes: volume.at("allocatedBytes").number,
       owner: volume.at("owner").text ?? "",
+      writeQuorum: volume.at("writeQuorum").number ?? 0,
       mirrors: volume.at("mirrors").list.map(mirrorOf),
     }))
     .sort((a, b) => rank(a) - rank(b));
 }
 
-function assessVolumes({ leader }: Seen, volumes: readonly VolumeOverview[] | null): Verdict {
+function assessVolumes(
+  { leader }: Seen,
+  volumes: readonly VolumeOverview[] | null,
+  quorums: readonly JudgedQuorum[],
+): Verdict {
   if (leader === null) return NO_QUORUM;
-  if (volumes === null)
-    return { state: "degraded", summary: "unknown", problems: ["no node could list the volumes"] };
+  const problem = (text: string, name = ""): Problem => {
+    const fix = `see \`cairn volume ${name === "" ? "list" : `status ${name}`}\` and Failures in docs/volumes.md`;
+    return { check: "volumes", node: null, text, fix };
+  };
+  if (volumes === null) {
+    const problems = [problem("no node could list the volumes")];
+    return { state: "degraded", summary: "unknown", problems };
+  }
   const unhealthy = volumes.filter(({ state }) => state !== "ok");
   const problems = unhealthy.slice(0, VOLUME_PROBLEMS_MAX).map((volume) => {
     const mirrors = volume.mirrors
       .filter(({ state }) => state !== "clean")
       .map(({ node, state }) => `the mirror on ${node} is ${state}`);
     const why = volume.reason ?? (mirrors.join(", ") || "a mirror does not answer");
-    return `volume ${volume.name} is ${volume.state}: ${why}`;
+    return problem(`volume ${volume.name} is ${volume.state}: ${why}`, volume.name);
   });
-  if (unhealthy.length > problems.length)
-    problems.push(`${counted(unhealthy.length - problems.length, "more volume")} with problems`);
+  const moreCount = unhealthy.length - problems.length;
+  if (moreCount > 0) problems.push(problem(`${counted(moreCount, "more volume")} with problems`));
   const states = [...Map.groupBy(volumes, ({ state }) => state)];
-  const isSuspended = volumes.length > 0 && volumes.every(({ state }) => state === "suspended");
+  // A volume that is not in use may not know yet.
+  const unnoticed = quorums.filter(
+    ({ name }) => !unhealthy.some((each) => name === `volume ${each.name}`),
+  );
+  problems.push(...lostQuorums(unnoticed).slice(0, VOLUME_PROBLEMS_MAX));
+  const isSuspended = quorums.length > 0 && quorums.every(({ margin }) => margin < 0);
+  const isDegraded = unhealthy.length > 0 || quorums.some(isShort);
   return {
-    state: isSuspended ? "unavailable" : unhealthy.length > 0 ? "degraded" : "healthy",
+    state: isSuspended ? "unavailable" : isDegraded ? "degraded" : "healthy",
     summary: [
       counted(volumes.length, "volume"),
       ...states.filter(([state]) => state !== "ok").map(([state, all]) => `${all.length} ${state}`),
@@ -311,23 +289,50 @@ function assessVolumes({ leader }: Seen, volumes: readonly VolumeOverview[] | nu
   };
 }
 
-function assessS3({ nodes, leader }: Seen, s3: Reported): Verdict {
-  if (leader === null) return NO_QUORUM;
-  const owed = s3.at("underReplicated").number ?? 0;
-  const gateways = nodes.filter((node) => node.s3?.isServing === true).length;
-  const buckets = s3.at("buckets").number;
+function s3Of({ nodes }: Seen, s3: Reported): S3Overview | null {
+  if (!s3.at("buckets").isPresent) return null;
+  const perNode = (name: string): number[] =>
+    nodes.map(({ metrics }) => metricSum(metrics, name) ?? 0);
   return {
-    state: owed > 0 || !nodes.every(isServing) ? "degraded" : "healthy",
-    summary: [
-      ...(buckets === null ? [] : [counted(buckets, "bucket")]),
-      `${counted(gateways, "gateway")} serving`,
-    ].join(", "),
-    problems: owed === 0 ? [] : [`S3 has ${counted(owed, "chunk")} with too few copies`],
+    buckets: s3.at("buckets").number ?? 0,
+    uploads: s3.at("uploads").number ?? 0,
+    underReplicated: s3.at("underReplicated").number ?? 0,
+    missingCopies: perNode("cairn_chunk_copies_missing").reduce((sum, each) => sum + each, 0),
+    // Several nodes find the same chunks lost.
+    lostChunks: Math.max(0, ...perNode("cairn_chunks_lost")),
   };
 }
 
-function eventsOf(answers: readonly NodeReport[]): EventOverview[] {
-  return answers
+function assessS3(seen: Seen, s3: S3Overview | null, quorums: readonly JudgedQuorum[]): Verdict {
+  if (seen.leader === null) return NO_QUORUM;
+  const { lostChunks = 0, missingCopies = 0, underReplicated = 0 } = s3 ?? {};
+  const problems = lostQuorums(quorums);
+  const add = (text: string, fix: string): void =>
+    void problems.push({ check: "s3", node: null, text, fix });
+  if (lostChunks > 0)
+    add(
+      `S3 has lost objects: no intact copy is left of at least ${counted(lostChunks, "chunk")}; \`cairn s3 scrub\` names them`,
+      "upload the objects that `cairn s3 scrub` names again, or delete them",
+    );
+  const fix = "bring back the nodes that are down or full, then run `cairn s3 scrub`";
+  if (underReplicated > 0)
+    add(`S3 has ${counted(underReplicated, "chunk")} with too few copies`, fix);
+  if (missingCopies > 0)
+    add(`S3 could not restore ${counted(missingCopies, "copy", "copies")} of its chunks`, fix);
+  const gateways = seen.nodes.filter((node) => node.s3?.isServing === true).length;
+  return {
+    state: stateOf(quorums, problems.length > 0 || lacksNode(seen)),
+    summary: [
+      ...(s3 === null ? [] : [counted(s3.buckets, "bucket")]),
+      `${counted(gateways, "gateway")} serving`,
+      ...(lostChunks > 0 ? ["objects lost"] : []),
+    ].join(", "),
+    problems,
+  };
+}
+
+function eventsOf(nodes: readonly SeenNode[]): EventOverview[] {
+  return nodes
     .flatMap(({ id, events }) =>
       events.at("events").list.map((event) => ({
         time: event.at("time").text ?? "",

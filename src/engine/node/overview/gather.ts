@@ -32,6 +32,8 @@ export type NodeReport = {
   readonly status: Reported;
   readonly metrics: string;
   readonly events: Reported;
+  /** Whom it cannot reach. Empty for an older release. */
+  readonly peers: Reported;
 };
 
 export type Gathered = {
@@ -65,17 +67,18 @@ export async function gather(sources: readonly Source[]): Promise<Gathered> {
 async function reportOf(source: Source): Promise<NodeReport> {
   const { id, admin } = source;
   try {
-    const [status, metrics, events] = await Promise.all([
+    const [status, metrics, events, peers] = await Promise.all([
       source.get("/status").then(parse),
       source.get("/metrics"),
       fromFirst([source], "/events", {}),
+      fromFirst([source], "/peers", null),
     ]);
     const name = status.at("id").text;
     if (name === null) throw new EngineError("UNAVAILABLE", `${admin} is not a node's admin port`);
-    return { id: name, admin, error: null, status, metrics, events };
+    return { id: name, admin, error: null, status, metrics, events, peers };
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
-    return { id, admin, error, status: NOTHING, metrics: "", events: NOTHING };
+    return { id, admin, error, status: NOTHING, metrics: "", events: NOTHING, peers: NOTHING };
   }
 }
 
@@ -86,7 +89,7 @@ async function reportOf(source: Source): Promise<NodeReport> {
 async function fromFirst(
   sources: readonly Source[],
   path: string,
-  absent: object,
+  absent: object | null,
 ): Promise<Reported> {
   for (const source of sources) {
     try {

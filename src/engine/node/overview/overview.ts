@@ -6,6 +6,39 @@
 export type State = "healthy" | "degraded" | "unavailable";
 export type Service = "kv" | "log" | "volumes" | "s3";
 
+/** The services whose requests are counted and timed. */
+export const REQUEST_SERVICES = ["kv", "log", "s3"] as const;
+export type RequestService = (typeof REQUEST_SERVICES)[number];
+
+/** A certificate that expires sooner is due for renewal. */
+export const CERTIFICATE_MS_MIN = 14 * 86_400_000;
+
+export type Problem = {
+  /** The check of `cairn doctor` that reports it. */
+  readonly check:
+    | "reachability"
+    | "health"
+    | "disk"
+    | "quorums"
+    | "log"
+    | "volumes"
+    | "s3"
+    | "ports";
+  /** Null for the cluster as a whole. */
+  readonly node: string | null;
+  readonly text: string;
+  readonly fix: string;
+};
+
+export type Quorum = {
+  readonly name: string;
+  readonly members: readonly string[];
+  readonly available: readonly string[];
+  readonly needed: number;
+  /** How many more nodes it can lose. Below 0, the service is stopped. */
+  readonly margin: number;
+};
+
 export type Overview = {
   /** `unavailable` only without a quorum. Any other problem makes the cluster `degraded`. */
   readonly state: State;
@@ -16,6 +49,8 @@ export type Overview = {
   readonly services: Readonly<Record<Service, { readonly state: State; readonly summary: string }>>;
   readonly problems: readonly string[];
   readonly nodes: readonly NodeOverview[];
+  /** Of Paxos, the log and S3. */
+  readonly quorums: readonly Quorum[];
   /** Null if no node reported on the log. */
   readonly log: LogOverview | null;
   /** Unhealthy ones first, and cut off after a limit. Null if no node could list them. */
@@ -33,6 +68,8 @@ export type NodeOverview = {
    * but its address is not known, so it was not asked.
    */
   readonly state: "ready" | "syncing" | "waiting" | "up" | "unreachable" | "down";
+  /** It and the leader reach each other. Only then does it count towards a quorum. */
+  readonly isReached: boolean;
   /** Why it is not ready. */
   readonly detail: string | null;
   readonly roles: readonly string[];
@@ -44,6 +81,16 @@ export type NodeOverview = {
   /** Log entries that it has verified. */
   readonly logSize: number | null;
   readonly sync: { readonly percent: number; readonly etaMs: number | null } | null;
+  /** The file system of its directory. One without a fixed number of inodes has 0 of 0. */
+  readonly disk: Readonly<
+    Record<"freeBytes" | "totalBytes" | "freeInodes" | "totalInodes", number>
+  > | null;
+  /** In ISO 8601. Null without TLS. */
+  readonly certificateExpires: string | null;
+  /** Since the node started. `seconds` is the sum of their durations. */
+  readonly requests: Readonly<
+    Record<RequestService, Readonly<Record<"count" | "failed" | "seconds", number>>>
+  > | null;
   /** Counted since the node started. `garbageBytes` is null before its first collection. */
   readonly s3: {
     readonly isServing: boolean;
@@ -79,10 +126,13 @@ export type VolumeOverview = {
   readonly sizeBytes: number;
   readonly allocatedBytes: number | null;
   readonly owner: string;
+  readonly writeQuorum: number;
   readonly mirrors: readonly {
     readonly node: string;
     /** `clean`, `stale` or `resyncing`. */
     readonly state: string;
+    /** Why it cannot be read. */
+    readonly reason: string | null;
     /** Only while it is resyncing. */
     readonly resync: { readonly changedBytes: number; readonly sentBytes: number } | null;
   }[];
@@ -93,6 +143,10 @@ export type S3Overview = {
   readonly buckets: number;
   readonly uploads: number;
   readonly underReplicated: number;
+  /** Copies that a node should have and could not restore, although the chunk is not known to be lost. */
+  readonly missingCopies: number;
+  /** Chunks without any intact copy, as found by the node that has found the most. */
+  readonly lostChunks: number;
 };
 
 export type EventOverview = {

@@ -22,6 +22,7 @@ import { keepSecret, readSecret } from "../config/cluster-secret.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
 import type { Disk } from "../disk/disk.ts";
+import type { RequestTimes } from "../http/request-times.ts";
 import type { Entrance } from "../http/server.ts";
 import { bindable } from "../os/own-name.ts";
 import { step } from "../replica/health.ts";
@@ -29,6 +30,8 @@ import type { Replica } from "../replica/replica.ts";
 import { NodeTablePorts } from "./ports.ts";
 import { listenS3, S3_LIMITS, type S3Server } from "./server.ts";
 
+/** Less than an overview waits for a node. */
+const PING_MS = 2_000;
 const SECRET_RETRY_MS = 500;
 const UPGRADE_RETRY_MS = 5_000;
 /** Requests in progress get this long when the node stops, and when a new master withdraws. */
@@ -39,6 +42,7 @@ const random = (length: number): Uint8Array => crypto.getRandomValues(new Uint8A
 
 export type S3Hooks = {
   readonly entrance: Entrance;
+  readonly times: RequestTimes;
   health(): Health;
   mark(name: string, text?: string): void;
   note(text: string): void;
@@ -160,6 +164,20 @@ export class S3Host {
     return this.table?.placement.isDown(member) === true;
   }
 
+  /** The members that do not answer a ping now. A store without room answers too. */
+  async unreached(): Promise<NodeId[]> {
+    const { ports, node } = this;
+    if (ports === null || this.table === null) return [];
+    const others = node.members.map(({ name }) => name).filter((name) => name !== node.self.name);
+    const late = sleep(PING_MS, null, { ref: false });
+    const answers = await Promise.all(
+      others.map((to) => Promise.race([promised(ports.call(to, { kind: "chunk.ping" })), late])),
+    );
+    const isSilent = (answer?: Answer | null): boolean =>
+      answer == null || (answer.kind === "refused" && answer.code === "UNAVAILABLE");
+    return others.filter((_, at) => isSilent(answers[at]));
+  }
+
   get lastCollect(): TableNode["lastCollect"] {
     return this.table?.lastCollect ?? null;
   }
@@ -182,7 +200,10 @@ export class S3Host {
     const host = this.node.listen.s3?.host ?? "";
     this.server = await listenS3(
       bindable({ host, port: this.port }),
-      { answer: (request) => this.gateway.answer(request), failed: (error) => this.failed(error) },
+      {
+        answer: (request) => this.hooks.times.timed("s3", () => this.gateway.answer(request)),
+        failed: (error) => this.failed(error),
+      },
       S3_LIMITS,
       this.hooks.entrance,
     );

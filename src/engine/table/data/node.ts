@@ -15,6 +15,7 @@ import type { Chunk, ChunkId } from "../schema.ts";
 import type { Done } from "../service.ts";
 import { type CollectOptions, Collector, type CollectReport, emptyCollect } from "./collector.ts";
 import { type ExpiryReport, expire } from "./expiry.ts";
+import { findLostObjects } from "./lost.ts";
 import { Placement } from "./placement.ts";
 import { catchUp, commit, type TablePorts } from "./ports.ts";
 import { ChunkReader, type Span } from "./reader.ts";
@@ -69,7 +70,8 @@ export class TableNode {
   /** This node is the master of a slaves-only cluster, and has closed its S3 port. */
   isWithdrawn = false;
   private leadsSinceMs = 0;
-  private readonly repairer: Repairer;
+  readonly repairer: Repairer;
+  private reviewedMs = 0;
   private audited = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
 
   constructor(ports: TablePorts) {
@@ -167,11 +169,17 @@ export class TableNode {
     if (!options.isDryRun) this.lastCollect = report;
   }
 
-  /** Reads all of this node's copies at full speed, and repairs what is damaged or lacking. */
+  /**
+   * Reads all of this node's copies at full speed, and repairs what is damaged or lacking. If
+   * chunks are lost, it adds `LostObjects` to the report.
+   */
   *scrub(report: RepairReport): Task<void> {
     yield* catchUp(this.ports);
     yield* this.placement.probe(this.ports.members());
     yield* this.repairer.pass(report, { reads: true });
+    yield* this.repairer.review(null);
+    const lost = new Set(this.repairer.failures(true));
+    if (lost.size > 0) Object.assign(report, yield* findLostObjects(this.ports, lost));
   }
 
   /** Starts the background work. The futures end only with an error that is a bug. */
@@ -273,6 +281,9 @@ export class TableNode {
   private *repair(): Task<void> {
     const { ports, repairer } = this;
     const report = emptyRepair();
+    const isReviewDue = ports.upMs() - this.reviewedMs >= RETRY_MS;
+    if (isReviewDue) this.reviewedMs = ports.upMs();
+    yield* repairer.review(isReviewDue ? emptyRepair() : null);
     yield* repairer.checkSuspects(report);
     yield* repairer.payOwed(report);
     const usable = ports.members().filter((node) => !this.isGone(node));

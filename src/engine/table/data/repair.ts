@@ -5,6 +5,7 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { eachOf, Lock, type Task } from "../../host/task.ts";
 import { isAboveFloor } from "../change.ts";
@@ -27,6 +28,8 @@ import type { ChunkStore } from "./store.ts";
 
 /** Chunks that are copied at the same time. */
 const COPY_WIDTH = 8;
+/** Further failed copies are not remembered. Each pass finds them again. */
+const UNRESTORED_MAX = 10_000;
 
 export type RepairReport = {
   /** Chunks that this node is listed for, and their size. */
@@ -60,6 +63,8 @@ export class Repairer {
   private readonly placement: Placement;
   private readonly sessions: Sessions;
   private readonly store: ChunkStore;
+  /** Copies that this node should have and could not make. True: no holder has an intact one. */
+  private readonly unrestored = new Map<ChunkId, boolean>();
   /** Of the newest `placed` command that this process sent. */
   private lastGuard: ChunkId | null = null;
 
@@ -78,6 +83,18 @@ export class Repairer {
     const boot = this.sessions.bootNumber;
     if (boot === null || !rows.has(rowKeys.boot(boot))) return true;
     return this.lastGuard !== null && isAboveFloor(rows, this.lastGuard);
+  }
+
+  /** The chunks that this node failed to copy: those that are lost, or else the others. */
+  failures(isLost: boolean): ChunkId[] {
+    return [...this.unrestored].filter(([, lost]) => lost === isLost).map(([id]) => id);
+  }
+
+  /** Forgets the failed copies of deleted chunks. With `report`, tries the others again. */
+  *review(report: RepairReport | null): Task<void> {
+    for (const id of [...this.unrestored.keys()])
+      if (this.chunkOf(id) === null) this.unrestored.delete(id);
+      else if (report !== null) yield* this.visitChunk(id, report, { reads: true });
   }
 
   /** Adds the copies that PUTs could not make. */
@@ -130,12 +147,16 @@ export class Repairer {
     if (chunk === null) return;
     if (!chunk.holders.includes(this.ports.self)) {
       if (this.shouldCopy(chunk)) wanted.push(id);
+      else this.unrestored.delete(id);
       return;
     }
     if (depth === null) return;
     report.chunks++;
     report.bytes += chunk.size;
-    if ((yield* this.isWhole(chunk, depth)) || this.chunkOf(id) === null) return;
+    if ((yield* this.isWhole(chunk, depth)) || this.chunkOf(id) === null) {
+      if (depth.reads) this.unrestored.delete(id);
+      return;
+    }
     report.damaged++;
     this.ports.mark("table.bad-copy", `the copy of ${chunkName(id)} is damaged or missing`);
     wanted.push(id);
@@ -175,6 +196,7 @@ export class Repairer {
     try {
       if (chunk.holders.includes(ports.self)) {
         yield* this.copy(chunk);
+        this.unrestored.delete(id);
         report.repaired++;
         ports.mark("table.repaired", `the copy of ${chunkName(id)} is replaced`);
         return;
@@ -182,13 +204,20 @@ export class Repairer {
       if (yield* this.isWhole(chunk, { reads: true })) yield* this.store.chunks.adopt(id);
       else yield* this.copy(chunk);
       yield* this.list(chunk);
+      this.unrestored.delete(id);
       report.copied++;
       ports.mark("table.copied", `${chunkName(id)} has a new copy here`);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       report.failed++;
+      this.remember(id, error.code === "CHUNK_UNREADABLE");
       ports.mark("table.repair-failed", error.message);
     }
+  }
+
+  private remember(id: ChunkId, isLost: boolean): void {
+    if (this.unrestored.size < UNRESTORED_MAX || this.unrestored.has(id))
+      this.unrestored.set(id, isLost);
   }
 
   private *copy(chunk: Chunk): Task<void> {
@@ -196,7 +225,9 @@ export class Repairer {
     if (!this.store.chunks.hasRoom(storedBytesOf(chunk.size, ports.settings.blockBytes)))
       throw new EngineError("CHUNK_FULL", "the disk is full");
     // This node's own copy comes last: it may have the only intact version of some block.
-    const others = placement.sources(chunk.holders.filter((node) => node !== ports.self));
+    const isOther = (node: NodeId): boolean =>
+      node !== ports.self && ports.members().includes(node);
+    const others = placement.sources(chunk.holders.filter(isOther));
     const sources = chunk.holders.includes(ports.self) ? [...others, ports.self] : others;
     const last = blockCountOf(chunk.size, ports.settings.blockBytes) - 1;
     const staged = this.store.chunks.stage(chunk.id);

@@ -1,0 +1,98 @@
+# Prometheus alert rules for Cairn. monitoring.md shows how to scrape the nodes.
+groups:
+  - name: cairn-cluster
+    # Every node reports on the whole cluster, and one that is cut off reports it unavailable.
+    # These rules therefore take the best view. Give each cluster a job name of its own.
+    rules:
+      - alert: CairnServiceUnavailable
+        expr: min by (job, service) (cairn_cluster_service_state) == 2
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.service }} is unavailable. Run `cairn status`."
+      - alert: CairnClusterDegraded
+        expr: min by (job) (cairn_cluster_state) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster has problems. Run `cairn doctor`."
+      - alert: CairnNodeCutOff
+        expr: min by (job, node) (cairn_cluster_node_reached and on (job, instance) cairn_cluster_state < 2) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The other nodes do not reach {{ $labels.node }}."
+      - alert: CairnChunksUnderReplicated
+        expr: min by (job) (cairn_cluster_chunks_under_replicated) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "S3 has chunks with too few copies."
+
+  - name: cairn-node
+    rules:
+      - alert: CairnNodeNotServing
+        expr: cairn_ready == 0 or up{job=~"cairn.*"} == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} is down or not ready."
+      - alert: CairnNodeHasNoVote
+        expr: cairn_paxos_voteless == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has no vote. See `cairn node replace`."
+      - alert: CairnDataDamaged
+        expr: cairn_damaged == 1
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "The {{ $labels.part }} of {{ $labels.instance }} is damaged and not repaired."
+      - alert: CairnObjectsLost
+        expr: cairn_chunks_lost > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "S3 has lost objects. `cairn s3 scrub` names them."
+      - alert: CairnChunkCopiesMissing
+        expr: cairn_chunk_copies_missing > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot restore its copies of some chunks."
+      - alert: CairnDiskFilling
+        expr: cairn_disk_free_bytes / cairn_disk_size_bytes < 0.15
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has less than 15% of its disk free."
+      - alert: CairnDiskLow
+        expr: cairn_disk_low == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} refuses log entries for lack of space."
+      - alert: CairnInodesLow
+        expr: cairn_disk_free_inodes / (cairn_disk_inodes > 0) < 0.05
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has less than 5% of its inodes free."
+      - alert: CairnCertificateExpires
+        expr: cairn_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 14 days."
+      - alert: CairnRequestsFail
+        expr: rate(cairn_request_errors_total[5m]) / rate(cairn_request_duration_seconds_count[5m]) > 0.05
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 5% of the {{ $labels.service }} requests at {{ $labels.instance }} fail."
+      # Uploads and waits for a signature take long by design, so this covers only the KV store.
+      - alert: CairnKvSlow
+        expr: histogram_quantile(0.99, rate(cairn_request_duration_seconds_bucket{service="kv"}[5m])) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 1% of the KV requests at {{ $labels.instance }} take more than 500 ms."

@@ -1,0 +1,121 @@
+/**
+ * `cairn node drain`: waits until the cluster can do without a node, and has that node hand over
+ * its duties (docs/operations.md). It never stops the node.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { escapeLine } from "../../engine/base/text.ts";
+import { type Assessment, examine } from "../../engine/node/overview/assess.ts";
+import { ASK_MS } from "../../engine/node/overview/gather.ts";
+import { LOG_PRIMARY } from "../../engine/node/overview/quorums.ts";
+import { command } from "../cli/spec.ts";
+import { askNodes, type ClientCluster, type ClientNode, namedNode } from "../client/cluster.ts";
+import { wholeCluster } from "../client/discover.ts";
+import { gatherFrom } from "../client/health.ts";
+import { postNode } from "../client/operate.ts";
+
+const POLL_MS = 250;
+/** A node votes in no election for 1.1 s after its start. */
+const STARTING_MS = 2_000;
+/** The node's own deadlines for its volumes, the log and the leadership add up to less. */
+const HAND_OVER_MS = 15_000;
+/** More reasons than this are counted, not named. */
+const REASONS_MAX = 5;
+
+export const nodeDrain = command({
+  name: "node drain",
+  summary: "Prepare a node for a stop, and wait until the others can do without it",
+  details:
+    "Exits with 0 once every service and every volume would keep its quorum without the node. Until then it reports what it waits for, and exits with 6 at the timeout.\nThe node hands over the leadership, its volumes and, with automatic failover, the log. It keeps serving, and avoids the leadership for ten minutes.",
+  args: [{ name: "node", means: "the node that is to be stopped" }],
+  options: [],
+  errors: ["UNKNOWN_NODE", "TIMEOUT", "NOT_ALLOWED", "NOT_FOUND"],
+  examples: ["cairn node drain b", "cairn node drain b --timeout 10m"],
+  async run(ctx) {
+    const cluster = await wholeCluster(ctx.cluster);
+    const node = namedNode(cluster, ctx.args.node);
+    const { id } = node;
+    const untilMs = performance.now() + ctx.timeoutMs;
+    let told = "";
+    const awaitSpare = async (): Promise<Assessment> => {
+      for (; ; await Bun.sleep(POLL_MS)) {
+        const health = examine(await gatherFrom(cluster, ASK_MS), new Date());
+        const reasons = [...obstacles(health, id), ...(await avoidedStores(cluster, health, id))];
+        if (reasons.length === 0) return health;
+        const more = reasons.length > REASONS_MAX ? [`${reasons.length - REASONS_MAX} more`] : [];
+        const text = [...reasons.slice(0, REASONS_MAX), ...more].join("; ");
+        if (performance.now() >= untilMs || ctx.signal.aborted)
+          throw new EngineError("TIMEOUT", `${id} cannot be stopped yet: ${text}`);
+        if (text !== told) ctx.note(escapeLine(`waiting: ${text}`));
+        told = text;
+      }
+    };
+    const before = await awaitSpare();
+    const isDown = before.overview.nodes.some((each) => each.id === id && each.state === "down");
+    if (!isDown && !(await handOver(node)))
+      ctx.note(`${id} runs an older release, which hands nothing over: clients will see a pause`);
+    // The log's roles may have changed.
+    const { overview } = await awaitSpare();
+    const isPrimary = overview.log?.primary === id;
+    if (isPrimary)
+      ctx.note(
+        `${id} is the log's primary: while it is down, entries get receipts but are not signed`,
+      );
+    await ctx.answer({ id, leader: overview.leader, isPrimary }, `${id} can be stopped`);
+  },
+});
+
+/** False if the node's release cannot. */
+async function handOver(node: ClientNode): Promise<boolean> {
+  try {
+    await postNode(node, "/drain", {}, HAND_OVER_MS);
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    if (error.code === "NOT_FOUND") return false;
+    // A node that is starting or stopping has no duties to hand over.
+    if (error.code !== "NOT_READY") throw error;
+  }
+  return true;
+}
+
+/** Why the others cannot do without the node now. */
+export function obstacles({ overview, quorums, brokenLinks }: Assessment, id: string): string[] {
+  const { leader, nodes, volumes, s3 } = overview;
+  if (nodes.length === 0) return ["no node answers"];
+  if (leader === null) return ["the cluster has no leader"];
+  const reasons = quorums.flatMap(({ name, members, available, needed }) => {
+    const left = available.filter((each) => each !== id).length;
+    if (name === LOG_PRIMARY || !members.includes(id) || left >= needed) return [];
+    const missing = members.filter((each) => each !== id && !available.includes(each));
+    const why =
+      missing.length === 0 ? "it has no other member" : `${missing.join(", ")} not available`;
+    return `${name} needs ${needed} and would have ${left} (${why})`;
+  });
+  for (const node of nodes.filter((each) => each.id !== id && each.isReached)) {
+    if (node.state === "unreachable") reasons.push(`${node.id} gives no report: ${node.detail}`);
+    if ((node.uptimeMs ?? STARTING_MS) < STARTING_MS) reasons.push(`${node.id} has just started`);
+  }
+  for (const { from, to } of brokenLinks)
+    if (from !== id && to !== id) reasons.push(`${from} cannot reach ${to}`);
+  if (volumes === null) reasons.push("no node could list the volumes");
+  // The copies that a node lacks while it is down cannot be made before it returns.
+  const isUp = nodes.some((node) => node.id === id && node.isReached);
+  if (isUp && (s3?.underReplicated ?? 0) + (s3?.missingCopies ?? 0) > 0)
+    reasons.push("S3 has chunks with too few copies");
+  return reasons;
+}
+
+/** A gateway avoids a chunk store that has failed until its next probe, even if the node is back. */
+async function avoidedStores(
+  cluster: ClientCluster,
+  { overview }: Assessment,
+  id: string,
+): Promise<string[]> {
+  const others = overview.nodes.filter((node) => node.id !== id && node.isReached);
+  const nodes = cluster.nodes.filter((node) => others.some((other) => other.id === node.id));
+  const answers = await askNodes({ ...cluster, nodes }, "/s3/status", ASK_MS);
+  return answers.flatMap(({ node, value }) =>
+    others
+      .filter((other) => Array.isArray(value?.["down"]) && value["down"].includes(other.id))
+      .map((other) => `${node.id} does not use the chunk store of ${other.id} yet`),
+  );
+}

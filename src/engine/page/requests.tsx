@@ -1,0 +1,57 @@
+/**
+ * The page's charts of client requests: the rate and the mean latency of each service.
+ */
+import type { JSX } from "preact";
+import { REQUEST_SERVICES, type RequestService } from "../node/overview/overview.ts";
+import type { Point } from "./feed.ts";
+import { count, Panel } from "./panels.tsx";
+import { COLOURS, type Line, Plot } from "./plot.tsx";
+
+type Step = { count: number; seconds: number; readonly elapsedMs: number };
+
+export function RequestsPanel({ history }: { readonly history: readonly Point[] }): JSX.Element {
+  const linesOf = (value: (step: Step) => number | null): Line[] =>
+    REQUEST_SERVICES.map((service, at) => ({
+      label: service,
+      colour: COLOURS.series[at] ?? "",
+      values: stepsOf(history, service).map((step) => step && value(step)),
+    }));
+  const format = (value: number): string => count(Number(value.toFixed(1)));
+  return (
+    <Panel id="requests" title="Requests" note="all nodes">
+      <h3>Requests per second</h3>
+      <Plot
+        history={history}
+        lines={linesOf((step) => (step.count * 1_000) / step.elapsedMs)}
+        height={108}
+        format={format}
+        isFromZero
+      />
+      <h3>Mean time to the start of the response, in milliseconds</h3>
+      <Plot
+        history={history}
+        lines={linesOf((step) => (step.count === 0 ? null : (step.seconds * 1_000) / step.count))}
+        height={108}
+        format={format}
+        isFromZero
+      />
+    </Panel>
+  );
+}
+
+/** What was added since the point before. A node that was away or has restarted adds nothing. */
+function stepsOf(history: readonly Point[], service: RequestService): (Step | null)[] {
+  return history.map((point, at) => {
+    const before = history[at - 1];
+    if (before === undefined || before.nodes.length === 0 || point.nodes.length === 0) return null;
+    const step = { count: 0, seconds: 0, elapsedMs: point.timeMs - before.timeMs };
+    for (const { id, requests } of point.nodes) {
+      const old = before.nodes.find((each) => each.id === id)?.requests?.[service];
+      const now = requests?.[service];
+      if (old === undefined || now === undefined || now.count < old.count) continue;
+      step.count += now.count - old.count;
+      step.seconds += now.seconds - old.seconds;
+    }
+    return step;
+  });
+}

@@ -1,0 +1,46 @@
+/** The shipped alert rules, run by promtool, and the metrics of a real node that they rely on. */
+import { expect, test } from "bun:test";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { shell } from "../cli/run-cairn.ts";
+import { Cluster } from "../cluster/cluster.ts";
+import { tool } from "../volume/volume-cluster.ts";
+
+const RULES = join(import.meta.dir, "../../docs/alerts.yml");
+const RULE_TESTS = join(import.meta.dir, "alerts.test.yml");
+const promtoolTest = test.skipIf(Bun.which("promtool") === null);
+const namesIn = (path: string, pattern: RegExp): string[] =>
+  [...new Set(readFileSync(path, "utf8").match(pattern))].sort();
+
+promtoolTest("every alert fires when it should, and only then (promtool)", async () => {
+  expect(await tool("promtool", "test", "rules", RULE_TESTS)).toContain("SUCCESS");
+  expect(namesIn(RULE_TESTS, /Cairn[A-Z]\w+/g)).toEqual(namesIn(RULES, /Cairn[A-Z]\w+/g));
+});
+
+promtoolTest(
+  "a node's metrics are well formed, and have every name that the rules use (promtool)",
+  async () => {
+    await using cluster = await new Cluster().open(["--nodes", "1"]);
+    const get = async (path: string): Promise<string> =>
+      (await fetch(cluster.admin(0) + path)).text();
+    await get("/kv/absent");
+    const metrics = (await get("/metrics")) + (await get("/overview/metrics"));
+    expect(metrics).toContain(
+      '\ncairn_request_duration_seconds_bucket{service="kv",le="+Inf"} 1\n',
+    );
+    expect(metrics).toContain('\ncairn_request_errors_total{service="kv"} 0\n');
+    const absent = namesIn(RULES, /cairn_\w+/g).filter(
+      (name) => !new RegExp(`^${name}[ {]`, "m").test(metrics),
+    );
+    expect(absent).toEqual(["cairn_certificate_expiry_timestamp_seconds"]); // it has no TLS
+    const { folder } = cluster.bench;
+    writeFileSync(join(folder, "metrics"), metrics);
+    expect(
+      await shell(`"${Bun.which("promtool")}" check metrics < metrics`, { folder }),
+    ).toMatchObject({
+      status: 0,
+      stderr: "",
+    });
+  },
+  60_000,
+);
