@@ -128,9 +128,10 @@ const lacksNode = ({ nodes }: Seen): boolean => nodes.some(({ isReached }) => !i
 
 function assessKv(seen: Seen, quorums: readonly JudgedQuorum[]): Verdict {
   const { nodes, leader, voters } = seen;
+  if (nodes.length === 0) return NO_QUORUM; // nothing is known
   if (leader === null) {
     const text = "no leader has a majority of the nodes behind it";
-    const fix = "start the nodes that are down, and mend the links between them";
+    const fix = "start the nodes that are down, and repair the links between them";
     return { ...NO_QUORUM, problems: [{ check: "health", node: null, text, fix }] };
   }
   const version = Math.max(0, ...nodes.map(({ applied }) => applied ?? 0));
