@@ -74,8 +74,10 @@ export class MergeCheckers {
   check(): string | null {
     // the register first: the other nodes are checked against the heads that became final there
     if (this.registerVersion !== this.cluster.registerVersion) {
-      const wrong = this.checkRegister();
-      if (wrong !== null) return wrong; // its head is not final yet, so it is checked again
+      for (const row of this.cluster.registerRowsAfter(this.registerVersion)) {
+        const wrong = this.checkRegister(row);
+        if (wrong !== null) return wrong; // its head is not final yet, so it is checked again
+      }
       this.registerVersion = this.cluster.registerVersion;
     }
     for (const id of this.cluster.nodeIds) {
@@ -298,9 +300,7 @@ export class MergeCheckers {
   }
 
   /** I1, I2, I3 and I8 at the moment a head becomes final. */
-  private checkRegister(): string | null {
-    const row = this.cluster.register();
-    if (row === null) return null;
+  private checkRegister(row: RegisterRow): string | null {
     const { head } = row;
     if (head === null || this.final.get(head.size) === toHex(head.root)) return this.checkTerm(row);
     if (head.epoch !== row.epoch)

@@ -169,6 +169,20 @@ export class MergeCluster {
     return value === null ? null : registerRecord.decode(value);
   }
 
+  /** Its rows after an earlier `registerVersion`, oldest first. One event can decide several versions. */
+  registerRowsAfter(seen: unknown): RegisterRow[] {
+    const { replicas, common } = this;
+    if (replicas === undefined) return [this.register() ?? []].flat();
+    const key = replicatedKeys.register(common.log);
+    const found: RegisterRow[] = [];
+    let { version, value } = replicas.checkers.valueAt(key, Number.POSITIVE_INFINITY);
+    while (value !== null && version > Number(seen)) {
+      found.unshift(registerRecord.decode(value));
+      ({ version, value } = replicas.checkers.valueAt(key, version - 1));
+    }
+    return found;
+  }
+
   /** The steps that run now. */
   steps(): MergeProcess[] {
     return [...this.world.live()].filter(
