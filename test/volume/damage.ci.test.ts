@@ -56,9 +56,8 @@ function journalPlace(id: string, name: string, block: number): [path: string, a
 beforeAll(async () => {
   cluster = await VolumeCluster.open();
   await cluster.create("big", 5 * GIB, "abc");
-  const states = (): string[] =>
-    cluster.ids.map((id) => readFileSync(fileOf(id, "big", "state.1"), "hex"));
-  const before = states();
+  const states = () => Promise.all(cluster.ids.map((id) => cluster.stateFile(id, "big")));
+  const before = await states();
   using client = await cluster.attach("a", "big");
   await client.write(0, data);
   await client.write(ACROSS_AT, across);

@@ -74,8 +74,8 @@ test.skipIf(!hasStrace)(
     cluster.launch("a", [...tracer, "-e", "trace=fsync,fdatasync,syncfs", ...COMPILED]);
     await cluster.serves("a");
     await cluster.create("scattered", EXTENTS * GIB, "a");
-    const state = (): string => readFileSync(cluster.path("a", "volumes/scattered/state.1"), "hex");
-    const before = state();
+    const state = () => cluster.stateFile("a", "scattered");
+    const before = await state();
     await scatter("scattered");
     await eventually(state, (now) => now !== before, 90_000);
     await cluster.stop("a");

@@ -1,4 +1,5 @@
 /** A real cluster for the volume tests. Each node is a child of the test, which can pause it too. */
+import { readFileSync } from "node:fs";
 import type { VolumeStatus } from "../../src/engine/volume/status.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -6,6 +7,7 @@ import { COMPILED } from "../node/up-bench.ts";
 import { RawNbd } from "./raw-nbd.ts";
 
 const WAIT_MS = 60_000;
+const FORMAT_AT = 4;
 
 export class VolumeCluster extends Cluster {
   /** The nodes that run another program than this build, such as an earlier release. */
@@ -62,6 +64,12 @@ export class VolumeCluster extends Cluster {
       ([status]) => status !== 503 && status !== 504,
     );
     return this.whole(name, on[0]);
+  }
+
+  /** A mirror's state file, once it has format 2. From then on only a checkpoint changes it. */
+  async stateFile(id: string, name: string): Promise<string> {
+    const read = () => readFileSync(this.path(id, "volumes", name, "state.1"));
+    return (await eventually(read, (bytes) => bytes[FORMAT_AT] === 2)).toString("hex");
   }
 
   async deleteAll(): Promise<void> {

@@ -71,6 +71,8 @@ export type Files = {
   removeFolder(folder: string): void;
   /** Says that the file is not needed soon. Its descriptor is given back once it is synced. */
   release(file: string): void;
+  /** The same for each file in the folder. */
+  releaseFolder(folder: string): void;
   /** May be a few milliseconds old. It is the same object until the disk is asked again. */
   space(): Space;
 };

@@ -324,6 +324,10 @@ export class DiskFiles implements Files {
     this.open.dropIfIdle(file);
   }
 
+  releaseFolder(folder: string): void {
+    for (const file of this.open.names()) if (folderOf(file) === folder) this.release(file);
+  }
+
   /** The folder may be a disk of its own. */
   space(): Space {
     const nowMs = performance.now();

@@ -235,6 +235,8 @@ export class SimFiles implements Files {
     this.name(...files, [folder, null]);
   }
 
+  releaseFolder(): void {}
+
   space(): Space {
     return { freeBytes: this.freeBytes(), totalBytes: CAPACITY_BYTES };
   }

@@ -196,7 +196,8 @@ export class Mirror {
 
   private fail(error: unknown): void {
     if (!(error instanceof EngineError)) throw error;
-    this.close();
+    // The operator may move the folder away now, which must not look like the loss of open files.
+    this.close().onDone(() => this.host.files.releaseFolder(this.volume.name));
     this.failure = { reason: clipReason(error.message), atMs: this.host.upMs() };
     this.host.mark("volume.mirror-failed", `${this.volume.name}: ${error.message}`);
     this.answers.refuseAll(error.message);
