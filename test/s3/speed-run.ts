@@ -135,11 +135,10 @@ async function measure({ accesses, folder, pids, admin }: Server): Promise<Figur
     () => failureOf(send("PUT", "")),
     (failure) => failure === null,
   );
-  for (const _ of gateways)
-    await eventually(
-      () => failureOf(send("PUT", "/ready")),
-      (failure) => failure === null,
-    );
+  await eventually(
+    () => Promise.all(gateways.map(() => failureOf(send("PUT", "/ready")))),
+    (failures) => failures.every((failure) => failure === null),
+  );
   const kvP99Ms = async (): Promise<number> => {
     const put = () => bodyOf(`${admin}/kv/speed`, { method: "PUT", body: "x" });
     return waitsOf((await repeat(1, put, KV_PAUSE_MS)).waits).p99Ms;
