@@ -15,6 +15,8 @@ import { randomBytes } from "./cluster.ts";
 const MIB = 2 ** 20;
 const LOAD_MS = 3_000;
 const KV_PAUSE_MS = 5;
+const TRIES_MAX = 50;
+const RETRY_MS = 100;
 const LOADS = [
   { name: "4 KiB", bytes: 4_096, clients: 16 },
   { name: "1 MiB", bytes: MIB, clients: 16 },
@@ -111,10 +113,15 @@ async function repeat(clients: number, work: () => Promise<unknown>, pauseMs = 0
   return { waits, perSecond: (waits.length * 1_000) / (performance.now() - startMs) };
 }
 
-async function bodyOf(url: string, init: RequestInit): Promise<Uint8Array> {
+/** A new MinIO cluster asks for some writes to be repeated. Their time counts. */
+async function bodyOf(url: string, init: RequestInit, tries = TRIES_MAX): Promise<Uint8Array> {
   const answer = await fetch(url, init);
   if (answer.ok) return answer.bytes();
-  throw new Error(`${init.method} ${url}: ${answer.status} ${await answer.text()}`);
+  const text = await answer.text();
+  if (tries === 1 || !text.includes("SlowDownWrite"))
+    throw new Error(`${init.method} ${url}: ${answer.status} ${text}`);
+  await Bun.sleep(RETRY_MS);
+  return bodyOf(url, init, tries - 1);
 }
 
 async function measure({ accesses, folder, pids, admin }: Server): Promise<Figures> {
