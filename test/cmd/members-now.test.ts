@@ -30,9 +30,23 @@ async function confirmedLate(
     const births = Object.entries({ a: "aa", b: "bb", c: state.birth }).filter(
       ([, birth]) => birth !== null,
     );
-    const members = births.map(([id, birth], at) => ({ id, number: at + 1, rank: at + 1, birth }));
+    const census = { name: "census", isDone: true, report: { chunks: 0, last: 0 } };
+    const members = births.map(([id, birth], at) => ({
+      id,
+      number: at + 1,
+      rank: at + 1,
+      birth,
+      roles: [],
+    }));
     return answer(
-      JSON.stringify({ id, members, version: 9, paxos: { phase: "following", applied: 9 } }),
+      JSON.stringify({
+        id,
+        members,
+        version: 9,
+        paxos: { phase: "following", applied: 9 },
+        ...census,
+        obstacle: "c is down",
+      }),
     );
   };
   using a = new FakeNode("a", () => said("a"));
@@ -61,7 +75,7 @@ async function confirmedLate(
     error,
     isChanged:
       existsSync(join(dir, "store")) ||
-      [...a.asked, ...b.asked].some((request) => request.startsWith("POST")),
+      [...a.asked, ...b.asked].some((request) => request.startsWith("POST /members")),
   };
 }
 

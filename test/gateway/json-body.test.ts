@@ -74,7 +74,7 @@ test.each([
   ["/s3/job", { name: "collect", isDryRun: "true" }, '"isDryRun" must be true or false'],
   ["/s3/job", { name: "expire", isDryRun: true }, 'unknown field "isDryRun"'],
   ["/s3/job", { name: "collect", graceMs: -1 }, '"graceMs" must be a whole number, 0 or more'],
-  ["/s3/job", { name: "all" }, '"name" must be one of expire, collect, scrub'],
+  ["/s3/job", { name: "all" }, '"name" must be one of expire, collect, scrub, census, relieve'],
   ["/s3/quota", { bucket: "docs" }, 'the field "quotaBytes" is missing'],
   ["/s3/keys", "", 'the field "grants" is missing'],
   ["/s3/keys", "[]", "the body is not a JSON object"],

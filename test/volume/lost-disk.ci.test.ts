@@ -200,5 +200,5 @@ test("a replaced node gets its mirrors back, and those of a removed node move to
   expect(await cluster.json("node", "remove", "c", "--yes")).toMatchObject({ exit: 0 });
   cluster.ids = ["a", "b", "d"];
   await expectCopy("d", "moved", data);
-  expect((await cluster.status("moved")).mirrors.map(({ id }) => id)).toEqual(["d", "a", "b"]);
+  expect((await cluster.status("moved")).mirrors.map(({ id }) => id)).toEqual(["a", "b", "d"]);
 });

@@ -102,11 +102,13 @@ test("a change that would leave too few clean mirrors is refused", async () => {
 });
 
 test("a running node is not removed while a volume cannot do without its mirror", async () => {
-  await cluster.create("pair", MIB, "eb");
+  await cluster.create("pair", MIB, "abcde"); // so the mirror has nowhere to go
+  await volume("set", "pair", "--write-quorum", "5");
   expect(await cluster.json("node", "remove", "e", "--yes")).toMatchObject({
     exit: 5,
     error: { message: expect.stringContaining("cairn volume mirror move pair e NODE") },
   });
+  await volume("set", "pair", "--write-quorum", "3");
 });
 
 test("a volume that was never used is placed on nodes that are up, and moves when it is needed", async () => {

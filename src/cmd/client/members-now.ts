@@ -2,7 +2,10 @@
  * Asks the running nodes for the current members, for the commands that change membership. It
  * returns only an answer that a majority backs. Read-only.
  */
+import { fromHex } from "../../engine/base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
+import type { NodeId } from "../../engine/base/ids.ts";
+import type { Member } from "../../engine/paxos/cluster-map.ts";
 import { told } from "./ask-in-turn.ts";
 import { askNode, type ClientCluster } from "./cluster.ts";
 import { type Fields, fieldsOf } from "./http-answer.ts";
@@ -16,7 +19,7 @@ const NO_MAJORITY: readonly ErrorCode[] = [
 
 /**
  * The newest cluster map, confirmed by a majority. Without one nothing can be decided, so nothing
- * should be created.
+ * should be created. A member that does not vote has `votes: false`.
  */
 export async function membersNow(
   { nodes, name }: ClientCluster,
@@ -26,8 +29,8 @@ export async function membersNow(
   const failed: EngineError[] = [];
   for (const node of nodes) {
     try {
-      const { members } = await askNode(node, "/members", timeoutMs);
-      return Array.isArray(members) ? members.map(fieldsOf) : [];
+      const { members, nonVoters } = await askNode(node, "/members", timeoutMs);
+      return [...listOf(members), ...listOf(nonVoters).map((each) => ({ ...each, votes: false }))];
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       failed.push(error);
@@ -64,6 +67,20 @@ export async function mustBeAsPlanned(
       `${id} was ${memberText(was)} when the plan was made, and is ${memberText(is)} now`,
     );
 }
+
+const listOf = (value: unknown): Fields[] => (Array.isArray(value) ? value.map(fieldsOf) : []);
+
+export const votersIn = (members: readonly Fields[]): Fields[] =>
+  members.filter(({ votes }) => votes !== false);
+
+/** The voters, as a new node's config lists them. */
+export const mapVoters = (members: readonly Fields[]): Member[] =>
+  votersIn(members).map(({ id, number, rank, birth }) => ({
+    id: String(id) as NodeId,
+    number: Number(number),
+    rank: Number(rank),
+    birth: fromHex(String(birth)) ?? new Uint8Array(0),
+  }));
 
 const memberText = (birth: unknown): string =>
   birth === undefined ? "not a member" : `a member with disk ${birth}`;

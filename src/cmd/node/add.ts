@@ -1,27 +1,29 @@
 /**
- * `cairn node add`: adds a member to a running cluster (docs/operations.md). It creates the node's
+ * `cairn node add`: adds a member to a running cluster (docs/members.md). It creates the node's
  * directory, with an identity and an empty store. The cluster commits the node's address and keys,
  * which every member reads from its store, and invites it. Once started, the node copies the store
  * and joins automatically. This command never starts it.
  */
 import { dirname, join } from "node:path";
-import { fromHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import type { NodeId } from "../../engine/base/ids.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
+import { lackingRoles } from "../../engine/node/config/roles.ts";
 import type { AddPlan } from "../../engine/node/folder/add.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { makeFolder, namedFolder } from "../cli/make-folder.ts";
 import { command } from "../cli/spec.ts";
 import { resolveCluster } from "../client/cluster.ts";
 import type { Fields } from "../client/http-answer.ts";
-import { membersNow, namesOf, nextRank } from "../client/members-now.ts";
+import { mapVoters, membersNow, namesOf, nextRank, votersIn } from "../client/members-now.ts";
 import { postCluster } from "../client/operate.ts";
+import { amend, amendable, layoutOf, obstacleIn } from "./log-roles.ts";
 import { machineName } from "./machine-name.ts";
 
 export const nodeAdd = command({
   name: "node add",
   summary: "Add a member to a running cluster and create its directory",
+  details:
+    "The new member serves the log. If it votes, it also becomes a secondary or a storage node where the cluster could not lose one. It takes over its share of the S3 chunks in the background.",
   args: [{ name: "node", means: "the new node's name, which must be unused" }],
   options: [
     {
@@ -37,8 +39,14 @@ export const nodeAdd = command({
       means:
         "the machine that it will run on, in a multi-machine cluster; move the directory there afterwards",
     },
+    {
+      name: "no-vote",
+      form: "flag",
+      means: "it serves clients and holds chunks and mirrors, but does not enlarge the quorum",
+    },
   ],
   errors: [
+    "NOT_READY",
     "NODE_EXISTS",
     "NODE_RUNNING",
     "NEEDS_ANSWER",
@@ -50,6 +58,7 @@ export const nodeAdd = command({
   ],
   examples: [
     "cairn node add d",
+    "cairn node add gateway1 --no-vote",
     "cairn node add d --host delta --cluster /var/lib/cairn/a --dir ./d --yes",
   ],
   async run(ctx) {
@@ -80,37 +89,50 @@ export const nodeAdd = command({
     const host =
       ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
     const plan = await planAdded(id, dir, sibling, host);
-    if (!(await ctx.confirm(planText(plan, members)))) return;
+    const votes = !ctx.options["no-vote"];
+    const layout = await layoutOf(cluster, ctx.timeoutMs);
+    if (!votes) amendable(layout);
+    const staying = layout?.members.filter(({ isLeaving }) => !isLeaving) ?? [];
+    const lacking = votes && layout !== null ? lackingRoles(staying, layout) : [];
+    const obstacle = obstacleIn(layout);
+    const roles = [...(obstacle === null ? lacking : []), "frontend"];
+    if (!(await ctx.confirm(planText(plan, votersIn(members), votes, roles)))) return;
 
     await makeFolder("--dir", dir);
-    const { member: added, birth, done } = await makeAdded(plan, members.map(voterOf));
+    const { member: added, birth, done } = await makeAdded(plan, mapVoters(members));
+    // Before the invitation, so that it cannot join without them.
+    if (obstacle === null) await amend(cluster, { id, votes, roles }, ctx.timeoutMs);
+    else if (lacking.length > 0)
+      ctx.note(
+        `${id} does not get the roles ${lacking.join(", ")}, which the cluster lacks: ${obstacle}. Use \`cairn node role\` later`,
+      );
     const invitation = { what: "add", rank: nextRank(members), birth: birth.toHex(), ...added };
     const { version } = await postCluster(cluster, "/members/change", invitation, ctx.timeoutMs);
     await done();
     const where = plan.host === null ? "" : `move ${dir} to ${plan.host}, and there `;
     await ctx.answer(
-      { ...added, dir, birth: birth.toHex(), version },
-      `${id} is invited, and votes once it has the store; ${where}start it: ${startCommand(dir)}`,
+      { ...added, dir, birth: birth.toHex(), version, votes, roles },
+      `${id} is invited, and ${votes ? "votes" : "serves"} once it has the store; ${where}start it: ${startCommand(dir)}`,
     );
   },
 });
 
-function planText({ id, dir, host }: AddPlan, members: readonly Fields[]): string {
+function planText(
+  { id, dir, host }: AddPlan,
+  members: readonly Fields[],
+  votes: boolean,
+  roles: readonly string[],
+): string {
   const count = members.length + 1;
   const where = host === null ? "" : `, to run on ${host}`;
   const even =
     count % 2 === 0 ? `; ${count} members tolerate no more failures than ${count - 1}` : "";
-  return `${id} joins ${namesOf(members)}, in ${dir}${where}. Once it has copied the store, a majority is ${majorityAmong(count)} of ${count}${even}. It also serves the log, but does not order entries or store them for others.`;
+  const majority = votes
+    ? `Once it has copied the store, a majority is ${majorityAmong(count)} of ${count}${even}.`
+    : `It does not vote, so a majority is still ${majorityAmong(count - 1)} of ${count - 1}.`;
+  const log =
+    roles.length === 1
+      ? "It also serves the log, but does not order entries or store them for others."
+      : `In the log it has the roles ${roles.join(", ")}.`;
+  return `${id} joins ${namesOf(members)}, in ${dir}${where}. ${majority} ${log}`;
 }
-
-const voterOf = ({
-  id,
-  number,
-  rank,
-  birth,
-}: Fields): { id: NodeId; number: number; rank: number; birth: Uint8Array } => ({
-  id: String(id) as NodeId,
-  number: Number(number),
-  rank: Number(rank),
-  birth: fromHex(String(birth)) ?? new Uint8Array(0),
-});

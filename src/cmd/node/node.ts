@@ -22,6 +22,7 @@ import { machineName } from "./machine-name.ts";
 import { nodeRecover } from "./recover.ts";
 import { nodeRemove } from "./remove.ts";
 import { nodeReplace } from "./replace.ts";
+import { nodeRole } from "./role.ts";
 import { nodeUnit } from "./unit.ts";
 
 const nodeInit = command({
@@ -260,6 +261,7 @@ export const nodeCommands = [
   nodeDrain,
   nodeAdd,
   nodeRemove,
+  nodeRole,
   nodeReplace,
   nodeRecover,
   nodeBackup,

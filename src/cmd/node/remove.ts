@@ -1,126 +1,154 @@
 /**
- * `cairn node remove`: permanently removes a member from a running cluster (docs/operations.md).
- * The others commit the change, drop the node from their configs and stop linking to it. If it is
- * running, it reports that it is no longer a member. Never stops its process or touches its
- * directory.
+ * `cairn node remove`: permanently removes a member from a running cluster (docs/members.md).
+ * Its roles, chunks and mirrors go to the other members first. They then commit the removal, drop
+ * the node from their configs and stop linking to it. If it is running, it reports that it is no
+ * longer a member. Never stops its process or touches its directory.
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
-import { majorityAmong } from "../../engine/base/majority.ts";
 import { command } from "../cli/spec.ts";
-import { askNodes, type NodeAnswer } from "../client/cluster.ts";
+import { askNodes, type ClientCluster } from "../client/cluster.ts";
 import { wholeCluster } from "../client/discover.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
-import { membersNow, mustBeAsPlanned, namesOf } from "../client/members-now.ts";
+import { mustBeAsPlanned } from "../client/members-now.ts";
 import { postCluster } from "../client/operate.ts";
-import { mirrorsText, mustBeSpare, volumesOn } from "../volume/held-volumes.ts";
-
-/** A hung node delays the plan by at most this long. */
-const STATUS_MS = 1_000;
+import { mustBeSpare } from "../volume/held-volumes.ts";
+import {
+  amend,
+  lowerQuorumsOption,
+  recorded,
+  untilApplied,
+  untilBackedUp,
+  untilSigned,
+  type Waiter,
+} from "./log-roles.ts";
+import {
+  chunksText,
+  hasMirrorOn,
+  lastCopiesText,
+  moveChunks,
+  moveMirrors,
+  volumesIn,
+} from "./move-data.ts";
+import { planRemoval, planText, type Removal } from "./removal-plan.ts";
 
 export const nodeRemove = command({
   name: "node remove",
-  summary: "Permanently remove a member from a running cluster",
+  summary: "Move a member's data to the other members, and remove it permanently",
   details:
-    "The other nodes then copy its S3 chunks from the remaining copies. Run `cairn s3 scrub` before you remove another node: it waits for that.",
+    "It hands the member's roles in the log to other members where they would be lacking, and moves its S3 chunks and volume mirrors. It refuses to drop the last copy of anything. --timeout limits the time without progress. If it is interrupted, run it again, or with --cancel.",
   args: [{ name: "node", means: "the member; it may be running, stopped or lost" }],
-  options: [],
+  options: [
+    {
+      name: "accept-loss",
+      form: "flag",
+      means: "remove it even if it holds data that cannot be moved",
+    },
+    lowerQuorumsOption,
+    { name: "cancel", form: "flag", means: "keep a member whose removal was interrupted" },
+  ],
   errors: [
     "UNKNOWN_NODE",
     "NODE_CHANGED",
+    "NODE_HAS_DATA",
     "MERGE_PRIMARY_STAYS",
     "NEEDS_ANSWER",
     "PAXOS_NO_QUORUM",
     "PAXOS_OUTCOME_UNKNOWN",
     "MERGE_QUORUM_IMPOSSIBLE",
     "VOLUME_CONFLICT",
+    "VOLUME_SUSPENDED",
     "BAD_CONFIG",
+    "NOT_READY",
+    "TIMEOUT",
     "UNAVAILABLE",
   ],
   examples: ["cairn node remove d", "cairn node remove d --yes"],
   async run(ctx) {
     const { nodeId } = await import("../../engine/base/ids.ts");
+    const { timeoutMs } = ctx;
     const cluster = await wholeCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
-    const answers = await askNodes(cluster, "/status", ctx.timeoutMs, ctx.note);
-    // a node known only by address reports its name; a node must not decide its own removal
-    const others = {
-      ...cluster,
-      nodes: answers.flatMap(({ node, value }) =>
-        (value?.["id"] ?? node.id) === id ? [] : [node],
-      ),
-    };
-    const roles = rolesOf(answers);
-    if (roles.get(id)?.includes("primary") === true)
-      throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
-    const members = await membersNow(others, ctx.timeoutMs);
-    const isListed = cluster.nodes.some((node) => node.id === id);
-    if (!members.some((each) => each["id"] === id) && !roles.has(id) && !isListed)
-      throw new EngineError(
-        "UNKNOWN_NODE",
-        `${id} is not a member; the members are ${namesOf(members)}`,
-      );
-    const volumes = await volumesOn(others, id, ctx.timeoutMs);
-    mustBeSpare(id, volumes);
-    const mirrors = mirrorsText(
-      id,
-      volumes,
-      "move to members without one, or stay stale until there is such a member",
-    );
-    const hasBuckets = (
-      await askNodes(others, "/s3/status", Math.min(ctx.timeoutMs, STATUS_MS))
-    ).some(({ value }) => Number(value?.["buckets"]) > 0);
-    const objects = hasBuckets
-      ? " S3 objects with no copy on another node are lost: run `cairn s3 scrub` first if a node was recently added, removed or down."
-      : "";
-    if (!(await ctx.confirm(planText(id, members, roles) + mirrors + objects))) return;
-    await mustBeAsPlanned(others, members, id, ctx.timeoutMs);
+    if (ctx.options.cancel) {
+      const { version } = await keep(cluster, id, timeoutMs);
+      return ctx.answer({ id, version }, `${id} stays a member, and takes new data again`);
+    }
+    const answers = await askNodes(cluster, "/status", timeoutMs, ctx.note);
+    const { "accept-loss": acceptsLoss, "lower-quorums": lowerQuorums } = ctx.options;
+    const removal = await planRemoval(ctx, cluster, answers, { id, acceptsLoss, lowerQuorums });
+    const { others, members } = removal;
+    if (!(await ctx.confirm(planText(removal)))) return;
+    await mustBeAsPlanned(others, members, id, timeoutMs);
 
-    const map = await postCluster(others, "/members/remove", { id }, ctx.timeoutMs).catch(
-      (error: unknown) => {
-        if (isListed && error instanceof EngineError && error.code === "UNKNOWN_NODE")
-          return { version: null }; // an earlier run already got this far
-        throw error;
-      },
-    );
+    const isMarked = await markLeaving(ctx, removal);
+    let version: unknown = null;
+    try {
+      if (isMarked) await handOver(ctx, removal);
+      await mustBeAsPlanned(others, members, id, timeoutMs);
+      const body = lowerQuorums && removal.layout !== null ? { id, lowerQuorums } : { id };
+      ({ version } = await postCluster(others, "/members/remove", body, timeoutMs));
+    } catch (error) {
+      // A listed node that is unknown to the cluster was removed by an earlier run.
+      const isGone = error instanceof EngineError && error.code === "UNKNOWN_NODE";
+      if (isMarked && !isGone)
+        await keep(others, id, timeoutMs).catch(() =>
+          ctx.note(`${id} may still be marked as leaving: run this again, or with --cancel`),
+        );
+      if (!isGone || !cluster.nodes.some((node) => node.id === id)) throw error;
+    }
     const { putClusterNode } = await import("../../engine/node/folder/cluster-folder.ts");
-    for (const { dir } of others.nodes) if (dir !== null) await putClusterNode(dir, id, null); // the next `cairn up` does not start it
+    for (const { dir } of cluster.nodes) if (dir !== null) await putClusterNode(dir, id, null); // the next `cairn up` does not start it
+    const isChecked = isMarked || removal.census?.chunks === 0;
     await ctx.answer(
-      { id, version: map["version"] },
-      `${id} is no longer a member; stop it if it is running. You can delete its directory${hasBuckets ? " once `cairn s3 scrub` succeeds" : ""}`,
+      { id, version },
+      `${id} is no longer a member; stop it if it is running. You can delete its directory${isChecked ? "" : " once `cairn s3 scrub` succeeds"}`,
     );
   },
 });
 
-type Roles = ReadonlyMap<unknown, readonly unknown[]>;
+const keep = (cluster: ClientCluster, id: string, timeoutMs: number) =>
+  amend(cluster, { id, isLeaving: false, refusesEntries: false }, timeoutMs);
 
-/** The roles of all nodes, from the configs of those that answered. */
-const rolesOf = (answers: readonly NodeAnswer[]): Roles =>
-  new Map(
-    answers.flatMap(({ value }) => {
-      const members: readonly Fields[] = Array.isArray(value?.["members"])
-        ? value["members"].map(fieldsOf)
-        : [];
-      return members.map(({ id, roles }) => [id, Array.isArray(roles) ? roles : []] as const);
-    }),
-  );
-
-function planText(id: string, members: readonly Fields[], roles: Roles): string {
-  const rest = members.filter((each) => each["id"] !== id);
-  const wanted = majorityAmong(rest.length);
-  const spare = rest.length - wanted;
-  const away = spare === 0 ? "none may be down" : `${spare} may be down`;
-  return `${id} will be removed permanently, and its disk can never rejoin. A majority is then ${wanted} of ${namesOf(rest)}: ${away}.${logText(id, rest, roles)}`;
+/** Gives its roles to the heirs, and stops new data from going to it. False if it cannot be marked. */
+async function markLeaving(waiter: Waiter, removal: Removal): Promise<boolean> {
+  const { id, others, member, heirs, obstacle, lowerQuorums } = removal;
+  if (member === null || obstacle !== null) return false;
+  const change = (fields: object): Promise<unknown> =>
+    amend(others, { ...fields, mayBeDown: id }, waiter.timeoutMs);
+  for (const heir of heirs)
+    await change({
+      id: heir.id,
+      roles: recorded(heir.roles),
+      ...(heir.roles.includes("storage") && { refusesEntries: false }),
+    });
+  await untilApplied(waiter, others, heirs);
+  await change({ id, isLeaving: true, refusesEntries: true, lowerQuorums });
+  return true;
 }
 
-/** Describes what the log loses with this node. */
-function logText(id: string, rest: readonly Fields[], roles: Roles): string {
-  const lost = (role: string): boolean => roles.get(id)?.includes(role) === true;
-  if (!lost("storage") && !lost("secondary")) return "";
-  const keeps = rest.filter((other) => roles.get(other["id"])?.includes("secondary") === true);
-  const left =
-    keeps.length === 0
-      ? "is signed without a copy on any other node"
-      : `has its copies on ${namesOf(keeps)}`;
-  return ` The log ${left}; unmerged entries stored only on ${id} are lost.`;
+/** Throws NODE_HAS_DATA, or whatever keeps a mirror or the log from moving. */
+async function handOver(waiter: Waiter, removal: Removal): Promise<void> {
+  const { id, cluster, others, member, layout, census, isRunning, acceptsLoss } = removal;
+  const refuse = (why: string | null): void => {
+    if (why === null) return;
+    if (!acceptsLoss) throw new EngineError("NODE_HAS_DATA", `${id} stays a member: ${why}`);
+    waiter.note(`going ahead, although ${why}`);
+  };
+  const attempt = (work: Promise<void>): Promise<void> =>
+    work.catch((error: unknown) => {
+      if (!acceptsLoss || !(error instanceof EngineError)) throw error;
+      refuse(error.message);
+    });
+  if (census !== null && census.short > 0)
+    waiter.note(`copying ${chunksText(census.short, census.shortBytes)} to the other members`);
+  refuse(await moveChunks(waiter, others, removal));
+  if (isRunning) {
+    await attempt(moveMirrors(waiter, others, id, removal.candidates));
+    if (layout !== null && member?.roles.includes("secondary") === true)
+      await attempt(untilBackedUp(waiter, cluster, removal.staying, layout.backupquorum));
+    if (member?.roles.includes("storage") === true) await attempt(untilSigned(waiter, cluster, id));
+  }
+  const volumes = await volumesIn(others, waiter.timeoutMs);
+  const left = volumes.filter((volume) => volume.epoch > 0 && hasMirrorOn(volume, id));
+  if (!acceptsLoss) mustBeSpare(id, left);
+  refuse(lastCopiesText(id, null, left));
 }

@@ -9,6 +9,7 @@
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
+import { endpointText } from "../../engine/node/os/endpoint.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { makeFolder, namedFolder } from "../cli/make-folder.ts";
 import { command } from "../cli/spec.ts";
@@ -20,9 +21,18 @@ import {
   resolveCluster,
 } from "../client/cluster.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
-import { membersNow, mustBeAsPlanned, namesOf, nextRank } from "../client/members-now.ts";
+import {
+  mapVoters,
+  membersNow,
+  mustBeAsPlanned,
+  namesOf,
+  nextRank,
+  votersIn,
+} from "../client/members-now.ts";
 import { postCluster, postNode } from "../client/operate.ts";
 import { mirrorsText, volumesOn } from "../volume/held-volumes.ts";
+import { amend, amendable, layoutOf, recorded } from "./log-roles.ts";
+import { machineName } from "./machine-name.ts";
 
 /** A hung node delays the others' answers by at most this long. */
 const STATUS_MS = 1_000;
@@ -32,7 +42,7 @@ export const nodeReplace = command({
   name: "node replace",
   summary: "Rebuild a member whose disk is lost, with an empty store",
   details:
-    "The node copies its S3 chunks back from the other nodes after it has started. Run `cairn s3 scrub` before you replace another node: it waits for that.",
+    "A config that is lost is derived from another member's, and listens as that one does. The node copies its S3 chunks back from the other nodes after it has started. Run `cairn s3 scrub` before you replace another node: it waits for that.",
   args: [{ name: "node", means: "the member; its process must be stopped" }],
   options: [
     {
@@ -40,6 +50,12 @@ export const nodeReplace = command({
       form: "string",
       value: "DIR",
       means: "its directory (default: its previous one in the cluster's data directory)",
+    },
+    {
+      name: "host",
+      form: "string",
+      value: "HOST",
+      means: "another machine for it to run on; move the directory there afterwards",
     },
   ],
   errors: [
@@ -56,11 +72,16 @@ export const nodeReplace = command({
     "NOT_READY",
     "TIMEOUT",
   ],
-  examples: ["cairn node replace c", "cairn node replace c --dir ./cluster/c --yes"],
+  examples: [
+    "cairn node replace c",
+    "cairn node replace c --dir ./cluster/c --yes",
+    "cairn node replace c --host delta --cluster /var/lib/cairn/a --dir ./c",
+  ],
   async run(ctx) {
     const { checkReplaceable, hasConfig, replaceNode } = await import(
       "../../engine/node/folder/replace.ts"
     );
+    const { putClusterNode } = await import("../../engine/node/folder/cluster-folder.ts");
     const { nodeId } = await import("../../engine/base/ids.ts");
     const cluster = await resolveCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
@@ -80,9 +101,13 @@ export const nodeReplace = command({
         "UNKNOWN_NODE",
         `${id} is not a member; the members are ${namesOf(members)}`,
       );
-    await mustBeMajority(others, members, id, ctx.timeoutMs);
+    await mustBeMajority(others, votersIn(members), id, ctx.timeoutMs);
     const siblings = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
-    const { isNewIdentity, isDamaged } = await checkReplaceable(dir, id, siblings);
+    const host =
+      ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
+    const options = { host, voters: mapVoters(members) };
+    const { isNewIdentity, isDamaged } = await checkReplaceable(dir, id, siblings, options);
+    if (host !== undefined) amendable(await layoutOf(others, ctx.timeoutMs, id));
     const volumes = await volumesOn(others, id, ctx.timeoutMs);
     const mirrors = mirrorsText(
       id,
@@ -92,24 +117,38 @@ export const nodeReplace = command({
     const kept = isDamaged
       ? ` Its damaged store is kept as ${join(dir, "store", "replaced.mdb")}; delete that once ${id} is ready.`
       : "";
-    const plan = planText(id, dir, member ?? null, isNewIdentity) + kept + mirrors;
+    const moves = host === undefined ? "" : ` It moves to ${host}.`;
+    const plan = planText(id, dir, member ?? null, isNewIdentity) + moves + kept + mirrors;
     if (!(await ctx.confirm(plan))) return;
     await mustBeAsPlanned(others, members, id, ctx.timeoutMs);
     if (known !== undefined) await mustBeStopped(known, ctx.timeoutMs); // it may have been started while the question waited
 
     await makeFolder("--dir", dir);
-    const { birth, keys, areKeysKnown, lacksLog, done } = await replaceNode(dir, id, siblings);
+    const replacement = await replaceNode(dir, id, siblings, options);
+    const { node, birth, keys, areKeysKnown, lacksLog, done } = replacement;
+    const { peer, log, admin, roles } = node.self;
+    const address = {
+      peer: endpointText(peer),
+      log: endpointText(log),
+      admin: endpointText(admin),
+    };
+    // The other members rewrite its section in their configs, and take its roles from the cluster.
+    if (host !== undefined)
+      await amend(others, { id, roles: recorded(roles), mayBeDown: id }, ctx.timeoutMs);
+    const moved = host === undefined ? {} : { ...address, isMoved: true };
     const map = await postCluster(
       others,
       "/members/change",
-      { ...changeOf(members, member ?? null), id, birth: birth.toHex(), ...keys },
+      { ...changeOf(members, member ?? null), id, birth: birth.toHex(), ...keys, ...moved },
       ctx.timeoutMs,
     );
     if (member !== undefined)
-      await untilStored(others, members, id, Number(map["version"]), ctx.timeoutMs);
-    // Afterwards they compare the keys with their stores.
-    const deaf = await tellKeys(others, { id, ...keys, isDecided: true }, ctx.timeoutMs);
-    await done(deaf.flatMap((node) => node.dir ?? []));
+      await untilStored(others, votersIn(members), id, Number(map["version"]), ctx.timeoutMs);
+    // Afterwards they compare the keys with their stores. New addresses come from there alone.
+    const told = { id, ...keys, isDecided: true };
+    const deaf = host === undefined ? await tellKeys(others, told, ctx.timeoutMs) : [];
+    await done(deaf.flatMap((each) => each.dir ?? []));
+    if (host !== undefined) for (const sibling of siblings) await putClusterNode(sibling, id, null); // `cairn up` no longer runs it
     if (lacksLog)
       ctx.note(
         `${id} signs the log but has no copy of it: once started, it fetches one from the other nodes`,
@@ -122,7 +161,11 @@ export const nodeReplace = command({
       );
     const votes =
       member === undefined ? "once it has the store" : `from version ${map["version"]} on`;
-    const text = `${id} votes with disk ${birth.toHex()} ${votes}; start it: ${startCommand(dir)}`;
+    const [nbd, s3] = [node.listen.nbd, node.listen.s3].map((at) => at && endpointText(at));
+    if (isNewIdentity)
+      ctx.note(`${id} listens for NBD on ${nbd ?? "no port"}, and for S3 on ${s3 ?? "no port"}`);
+    const where = host === undefined ? "" : `move ${dir} to ${host}, and there `;
+    const text = `${id} ${member?.["votes"] === false ? "serves" : "votes"} with disk ${birth.toHex()} ${votes}; ${where}start it: ${startCommand(dir)}`;
     await ctx.answer(
       {
         id,
@@ -132,6 +175,8 @@ export const nodeReplace = command({
         version: map["version"],
         isNewIdentity,
         ...keys,
+        nbd,
+        s3,
       },
       text,
     );

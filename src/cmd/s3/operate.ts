@@ -1,6 +1,6 @@
 /**
  * `cairn s3 key`, `status`, `gc` and `scrub`: the commands that use the nodes' admin ports. `gc` and
- * `scrub` start a job on every node and poll it. A job goes on if the command is interrupted.
+ * `scrub` start a job on every node and poll it.
  */
 
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
@@ -9,7 +9,6 @@ import type { CollectReport } from "../../engine/table/data/collector.ts";
 import type { ExpiryReport } from "../../engine/table/data/expiry.ts";
 import type { LostObjects } from "../../engine/table/data/lost.ts";
 import type { RepairReport } from "../../engine/table/data/repair.ts";
-import { longWork } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { formatDuration } from "../cli/units.ts";
@@ -17,16 +16,15 @@ import { askInTurn } from "../client/ask-in-turn.ts";
 import {
   askNode,
   askNodes,
-  type ClientCluster,
   type ClientNode,
   mustHaveAnswered,
   resolveCluster,
 } from "../client/cluster.ts";
 import { wholeCluster } from "../client/discover.ts";
-import { postCluster, postNode } from "../client/operate.ts";
+import { postCluster } from "../client/operate.ts";
 import { shown } from "./address.ts";
+import { type Ran, runJob } from "./jobs.ts";
 
-const POLL_MS = 50;
 const KEYS_BYTES_MAX = 64 * 1_024 * 1_024;
 const errors = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
 
@@ -132,41 +130,6 @@ const failureOf = ({ id }: ClientNode, { code, message }: EngineError): object =
   error: { code, message },
 });
 
-type Ran<Report> = { readonly node: ClientNode; readonly result: Report | EngineError };
-type Job = {
-  readonly name: string;
-  readonly graceMs?: number | undefined;
-  readonly isDryRun?: boolean;
-};
-
-/** Runs a job on every node at once, and waits for all of them. */
-function runJob<Report>(
-  { timeoutMs, note }: Pick<Context, "timeoutMs" | "note">,
-  cluster: ClientCluster,
-  job: Job,
-  progress: (report: Report) => string,
-): Promise<Ran<Report>[]> {
-  return Promise.all(
-    cluster.nodes.map(async (node): Promise<Ran<Report>> => {
-      const tell = longWork(note);
-      try {
-        let state = await postNode(node, "/s3/job", job, timeoutMs);
-        while (state["isDone"] !== true) {
-          await Bun.sleep(POLL_MS);
-          state = await askNode(node, "/s3/job", timeoutMs);
-          if (state["name"] !== job.name)
-            throw new EngineError("LOG_BUSY", `${node.id} has begun another job`);
-          tell(() => `${node.id}: ${progress(state["report"] as Report)}`);
-        }
-        return { node, result: state["report"] as Report };
-      } catch (error) {
-        if (!(error instanceof EngineError)) throw error;
-        return { node, result: error };
-      }
-    }),
-  );
-}
-
 /** Prints one row per node. A node that failed decides the exit status. */
 async function answerJobs<Report extends object>(
   ctx: Pick<Context, "answer">,
@@ -192,7 +155,7 @@ export const s3Gc = command({
   name: "s3 gc",
   summary: "Apply expiry rules and delete unreferenced chunks now",
   details:
-    "Nodes do this on their own too. LIVE chunks are referenced, PENDING ones may still be committed, and WAITING ones are garbage within the grace period. No grace period can lose an object, but a short one may break a download of a deleted object. A dry run changes nothing, so recent garbage shows as PENDING.",
+    "Nodes do this on their own too. LIVE chunks are referenced, PENDING ones may still be committed, WAITING ones are garbage within the grace period, and HELD ones are kept because the store was restored or recovered and may be older than they are. No grace period can lose an object, but a short one may break a download of a deleted object. A dry run changes nothing, so recent garbage shows as PENDING.",
   args: [],
   options: [
     {
@@ -203,17 +166,28 @@ export const s3Gc = command({
       means: "keep garbage that was first seen less than this ago (default: s3.gcGraceMs)",
     },
     { name: "dry-run", form: "flag", means: "count what would be deleted, and delete nothing" },
+    {
+      name: "release",
+      form: "flag",
+      means: "give up the HELD chunks: from now on they are garbage like any other",
+    },
   ],
-  errors: [...errors, "NEEDS_ANSWER", "LOG_BUSY"],
+  errors: [...errors, "NEEDS_ANSWER", "LOG_BUSY", "BAD_OPTION"],
   examples: ["cairn s3 gc --dry-run", "cairn s3 gc --grace 0 --yes"],
   async run(ctx) {
-    const { grace: graceMs, "dry-run": isDryRun } = ctx.options;
+    const { grace: graceMs, "dry-run": isDryRun, release } = ctx.options;
+    if (release && isDryRun)
+      throw new EngineError("BAD_OPTION", "--release cannot be undone, so it has no --dry-run");
     const cluster = await wholeCluster(ctx.cluster);
     let failures: readonly Ran<unknown>[] = [];
     if (!isDryRun) {
       const grace = graceMs === undefined ? "the grace period" : formatDuration(graceMs);
       const plan = `On ${cluster.nodes.length} nodes: expire objects and uploads that are due, and delete chunks that have been garbage for at least ${grace}.`;
-      if (!(await ctx.confirm(plan))) return;
+      const released = release
+        ? " That includes the chunks that the restored store does not know: a newer store, if one is found, can no longer use them."
+        : "";
+      if (!(await ctx.confirm(plan + released))) return;
+      if (release) await postCluster(cluster, "/s3/release-gc", {}, ctx.timeoutMs);
       const text = ({ versions, uploads }: ExpiryReport): string =>
         `${versions} versions and ${uploads} uploads expired`;
       const ran = await runJob(ctx, cluster, { name: "expire" }, text);
@@ -232,10 +206,17 @@ export const s3Gc = command({
       { name: "collect", graceMs, isDryRun },
       ({ live, deleted }) => `${tallyText(live)} live, ${tallyText(deleted)} garbage so far`,
     );
+    // An older release reports no held chunks.
+    const isHeld = ran.some(({ result }) => "held" in result && result.held.chunks > 0);
     const header = ["LIVE", "PENDING", "WAITING", isDryRun ? "WOULD DELETE" : "DELETED"];
-    await answerJobs(ctx, ran, header, ({ live, pending, waiting, deleted }) =>
-      [live, pending, waiting, deleted].map(tallyText),
-    );
+    if (isHeld)
+      ctx.note(
+        "the store was restored, and the HELD chunks may belong to a newer one; once you have given that up, run `cairn s3 gc --release`",
+      );
+    await answerJobs(ctx, ran, isHeld ? [...header, "HELD"] : header, (report) => {
+      const { live, pending, waiting, deleted, held = { chunks: 0, bytes: 0 } } = report;
+      return [live, pending, waiting, deleted, ...(isHeld ? [held] : [])].map(tallyText);
+    });
     if (failures[0] !== undefined) throw failures[0].result;
   },
 });

@@ -40,6 +40,7 @@ const status = command({
       const isVoteless =
         typeof facts["voteless"] === "string" ||
         facts["isMember"] === false ||
+        [facts["nonVoters"]].flat().includes(value["id"]) ||
         facts["phase"] === "syncing";
       return [
         String(value["id"]),

@@ -59,14 +59,21 @@ export function mustBeSpare(id: string, volumes: readonly VolumeStatus[]): void 
     );
 }
 
+/** Whether a flushed write may be on this member's mirror and on no other. */
+export function mayHoldLastCopy(
+  { epoch, mirrors, writeQuorum }: VolumeStatus,
+  id: string,
+): boolean {
+  const clean = mirrors.filter(({ state }) => state === "clean");
+  const isAlone = writeQuorum === 1 || clean.length === 1;
+  return epoch > 0 && isAlone && clean.some(({ node }) => node === id);
+}
+
 /** A sentence for the plan of `node remove` or `node replace`, with a leading space; or nothing. */
 export function mirrorsText(id: string, volumes: readonly VolumeStatus[], fate: string): string {
   if (volumes.length === 0) return "";
   const names = (list: readonly VolumeStatus[]): string => list.map(({ name }) => name).join(", ");
-  const needed = volumes.filter(({ mirrors, writeQuorum }) => {
-    const clean = mirrors.filter(({ state }) => state === "clean");
-    return clean.some(({ node }) => node === id) && (writeQuorum === 1 || clean.length === 1);
-  });
+  const needed = volumes.filter((volume) => mayHoldLastCopy(volume, id));
   const risk =
     needed.length === 0
       ? ""

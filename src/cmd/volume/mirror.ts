@@ -41,6 +41,17 @@ function report(ctx: Pick<Context, "answer">, status: VolumeStatus): Promise<voi
   );
 }
 
+/** Removes the old mirror only once the new one is clean. */
+export async function moveMirror(
+  client: VolumeClient,
+  { name, from, to }: Readonly<Record<"name" | "from" | "to", string>>,
+  how: Pick<Context, "timeoutMs" | "note">,
+): Promise<VolumeStatus> {
+  const added = await change(client, name, "add", { node: to });
+  if (!isFilled(added, to)) await awaitResync(client, name, to, how);
+  return change(client, name, "remove", { node: from, keepWriteQuorum: true });
+}
+
 const add = command({
   name: "volume mirror add",
   summary: "Add a mirror to a volume",
@@ -112,9 +123,7 @@ const move = command({
         "BAD_OPTION",
         `${name} has a mirror on ${to} already; if a move was interrupted, add --resume`,
       );
-    const added = await change(client, name, "add", { node: to });
-    if (!isFilled(added, to)) await awaitResync(client, name, to, ctx);
-    await report(ctx, await change(client, name, "remove", { node: from, keepWriteQuorum: true }));
+    await report(ctx, await moveMirror(client, { name, from, to }, ctx));
   },
 });
 

@@ -101,8 +101,8 @@ export const errorTable = {
     2,
     400,
     false,
-    "backupquorum is larger than the number of secondaries",
-    "lower backupquorum or add a secondary",
+    "backupquorum is larger than the number of secondaries, or a change would leave too few nodes for a quorum of the log",
+    "give another member the role with `cairn node role`, or lower the quorum",
   ),
   LOG_ENTRY_TOO_LARGE: row(
     2,
@@ -239,6 +239,13 @@ export const errorTable = {
     false,
     "a member has changed since the plan was confirmed",
     "the cluster was not changed; run the command again for a new plan",
+  ),
+  NODE_HAS_DATA: row(
+    5,
+    409,
+    false,
+    "a member holds data that the other members lack",
+    "start the members that are down and run the command again; --accept-loss gives up those objects and blocks",
   ),
   MERGE_FENCED: row(
     5,

@@ -185,7 +185,7 @@ const readers = new Map<
   [DIGESTS_PATH, (request, { trees }) => trees.answerDigests(request)],
   [ROWS_PATH, (request, { trees }) => trees.answerRows(request)],
   [DIGEST_PATH, (_, { trees }) => trees.answerDigest()],
-  ["/members", (_, { ask }) => answerMembers(ask)],
+  ["/members", (_, replica) => answerMembers(replica)],
   [TOUCHED_PATH, (request, { store }) => answerTouched(request, store)],
 ]);
 

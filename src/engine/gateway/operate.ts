@@ -8,6 +8,7 @@ import { fromHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { type NodeId, nodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
+import type { Member } from "../paxos/cluster-map.ts";
 import { type PublicKeys, parsePublicKey, publicKeyTexts } from "../wire/identity.ts";
 import type { Answer, AnswerOf } from "../wire/messages.ts";
 import {
@@ -31,11 +32,15 @@ export type Operator = {
   takeKeys(told: MemberKeys | null, isDecided: boolean): Promise<readonly string[]>;
   /** Throws if this node's config cannot accept the new member. */
   checkAdded(member: NewMember): Promise<void>;
+  /** Throws if the member cannot be given these addresses. */
+  checkMoved(member: NewMember): Promise<void>;
   /**
-   * Throws if this node cannot do without the member. Returns whether the config lists it. `voters`
-   * are the current members.
+   * Throws if this node cannot do without the member. Returns whether the config lists it.
+   * `mayLower`: the log's quorums may fall.
    */
-  checkRemoved(id: string, voters: readonly string[]): Promise<boolean>;
+  checkRemoved(id: string, mayLower: boolean): Promise<boolean>;
+  /** In the newest cluster map that this node knows. */
+  nonVoters(): readonly Member[];
 };
 /** A member's public keys, as `config.toml` has them. */
 export type MemberKeys = PublicKeys<string> & { readonly id: string };
@@ -63,19 +68,28 @@ const operations: Readonly<Record<string, Operation>> = {
 };
 
 /** The members and their disks, from the newest cluster map (a linearizable read). */
-export async function answerMembers(ask: AskReplica): Promise<HttpAnswer> {
-  return jsonAnswer(200, shownMap(mustBe(await ask({ kind: "cluster.read" }), "cluster.is")));
+export async function answerMembers({ ask, nonVoters }: Operator): Promise<HttpAnswer> {
+  const map = shownMap(mustBe(await ask({ kind: "cluster.read" }), "cluster.is"));
+  const others = nonVoters().map(shownMember);
+  return jsonAnswer(200, others.length === 0 ? map : { ...map, nonVoters: others });
 }
 
 /**
  * Takes `{"what", "id", "rank", "birth"}` and the node's keys, which are decided together in their
  * own proposal. A new node also gives its addresses; a replacement names the old disk in `"was"`.
+ * With `"isMoved": true`, a node that the configs know gives the addresses of another machine.
  */
-async function change({ ask, checkAdded }: Operator, request: HttpRequest): Promise<object> {
-  const { node, was, address } = await readJsonBody(request, parseChange);
+async function change(operator: Operator, request: HttpRequest): Promise<object> {
+  const { ask, checkAdded, checkMoved } = operator;
+  const { node, was, address, isMoved } = await readJsonBody(request, parseChange);
   if (address === null)
     return shownMap(mustBe(await ask({ kind: "cluster.renew", ...node, was }), "cluster.is"));
-  await checkAdded({ id: node.id, ...publicKeyTexts(node), ...address });
+  const member = { id: node.id, ...publicKeyTexts(node), ...address };
+  await (isMoved ? checkMoved : checkAdded)(member);
+  if (isMoved)
+    return shownMap(
+      mustBe(await ask({ kind: "cluster.move", ...node, was, address }), "cluster.is"),
+    );
   return shownMap(mustBe(await ask({ kind: "cluster.invite", ...node, address }), "cluster.is"));
 }
 
@@ -83,6 +97,7 @@ type Change = {
   readonly node: PublicKeys<Uint8Array> & { id: NodeId; rank: number; birth: Uint8Array };
   readonly was: Uint8Array | null;
   readonly address: Pick<NewMember, "peer" | "log" | "admin"> | null;
+  readonly isMoved: boolean;
 };
 
 function parseChange(body: JsonBody): Change {
@@ -93,15 +108,16 @@ function parseChange(body: JsonBody): Change {
     throw new EngineError("USAGE", `"rank" is ${rank}, expected 0 to ${RANK_MAX}`);
   const node = { id, rank, birth: diskOf(body, "birth"), ...publicKeys(body) };
   const peer = body.text("peer");
-  if (peer === undefined)
-    return { node, was: what === "add" ? null : diskOf(body, "was"), address: null };
-  if (what !== "add")
+  const isMoved = body.flag("isMoved");
+  if (peer !== undefined && what !== "add" && !isMoved)
     throw new EngineError(
       "USAGE",
-      `${id} keeps its addresses when replaced: addresses apply only to a node that is added`,
+      `${id} keeps its addresses when replaced: addresses apply only to a node that is added or moved`,
     );
+  const was = what === "add" ? null : diskOf(body, "was");
+  if (peer === undefined) return { node, was, address: null, isMoved: false };
   const address = { peer, log: required(body, "log"), admin: required(body, "admin") };
-  return { node, was: null, address };
+  return { node, was, address, isMoved };
 }
 
 const required = (body: JsonBody, field: string): string => body.text(field) ?? missingField(field);
@@ -118,16 +134,16 @@ function diskOf(body: JsonBody, field: string): Uint8Array {
 }
 
 /**
- * Takes `{"id"}`. First the member stops voting, then the others stop connecting to it. If
+ * Takes `{"id", "lowerQuorums"}`. First the member stops voting, then the others stop connecting to it. If
  * interrupted in between, a repeated request finishes the job.
  */
 async function remove({ ask, checkRemoved }: Operator, request: HttpRequest): Promise<object> {
-  const id = nodeId(await readJsonBody(request, (body) => required(body, "id")));
-  const { members } = mustBe(await ask({ kind: "cluster.read" }), "cluster.is");
-  const isKnown = await checkRemoved(
-    id,
-    members.map((member) => member.id),
-  );
+  const { id, mayLower } = await readJsonBody(request, (body) => ({
+    id: nodeId(required(body, "id")),
+    mayLower: body.flag("lowerQuorums"),
+  }));
+  mustBe(await ask({ kind: "cluster.read" }), "cluster.is"); // the check needs the newest map
+  const isKnown = await checkRemoved(id, mayLower);
   const said = await ask({
     kind: "cluster.change",
     what: "remove",
@@ -165,7 +181,12 @@ function publicKeys(body: JsonBody): PublicKeys<Uint8Array> {
 
 const shownMap = ({ version, members: all }: AnswerOf<"cluster.is">): object => ({
   version,
-  members: all.map(({ birth, ...member }) => ({ ...member, birth: birth.toHex() })),
+  members: all.map(shownMember),
+});
+
+const shownMember = ({ birth, ...member }: { readonly birth: Uint8Array }): object => ({
+  ...member,
+  birth: birth.toHex(),
 });
 
 export const OPERATE_PATHS = Object.keys(operations);

@@ -1,14 +1,16 @@
 /**
  * The S3 routes of the admin port (docs/http-api.md): access keys, status, usage, and the long-running
- * jobs behind `cairn s3 gc` and `cairn s3 scrub`. A job is started by a POST and polled by GET.
+ * jobs behind `cairn s3 gc`, `s3 scrub` and `node remove`. A job is started by a POST and polled by GET.
  * Also the metrics of the S3 service.
  */
 
 import { EngineError } from "../base/errors.ts";
+import { type NodeId, nodeId } from "../base/ids.ts";
 import { type Future, promised, spawn, type Task } from "../host/task.ts";
 import { emptyCollect } from "../table/data/collector.ts";
 import type { TableNode } from "../table/data/node.ts";
 import { catchUp, commit, scanPages } from "../table/data/ports.ts";
+import { emptyCensus } from "../table/data/rebalance.ts";
 import { emptyRepair } from "../table/data/repair.ts";
 import type { Rows } from "../table/rows.ts";
 import { GRANT_COUNT_MAX, keyParts, keyRow, prefixes, rowKeys } from "../table/schema.ts";
@@ -20,7 +22,13 @@ import {
   methodRefused,
   splitTarget,
 } from "./http-types.ts";
-import { type BodyLimit, type JsonBody, missingField, readJsonBody } from "./json-body.ts";
+import {
+  type BodyLimit,
+  type JsonBody,
+  missingField,
+  readEmptyBody,
+  readJsonBody,
+} from "./json-body.ts";
 import type { Gateway } from "./s3/gateway.ts";
 import {
   ALL_RIGHTS,
@@ -33,6 +41,7 @@ import {
 import { bucketNames, type QuotaRequest, readUsage, setQuota } from "./s3-usage.ts";
 
 const BODY_LIMIT: BodyLimit = { bytesMax: 256 * 1_024, tooLarge: "USAGE" };
+const JOB_NAMES = ["expire", "collect", "scrub", "census", "relieve"] as const;
 const NONCE_BYTES = 12;
 /** `/s3/status` counts rows of each kind up to this many. */
 const COUNTED_MAX = 10_000;
@@ -46,7 +55,9 @@ export type S3View = {
 };
 
 type JobRequest = {
-  readonly name: "expire" | "collect" | "scrub";
+  readonly name: (typeof JOB_NAMES)[number];
+  /** The member that `census` and `relieve` are about. */
+  readonly node?: NodeId;
   readonly graceMs?: number | undefined;
   readonly isDryRun?: boolean;
 };
@@ -70,6 +81,14 @@ export class S3Admin {
     [
       "POST /s3/quota",
       async (request) => promised(setQuota(this.table, await read(request, quotaOf))),
+    ],
+    [
+      "POST /s3/release-gc",
+      async (request) => {
+        await readEmptyBody(request);
+        await promised(commit(this.table.ports, { kind: "release-gc" }));
+        return { isGcHeld: false };
+      },
     ],
     ["GET /s3/job", () => this.jobStatus()],
     ["POST /s3/job", async (request) => this.startJob(await read(request, jobOf))],
@@ -110,6 +129,7 @@ export class S3Admin {
       buckets: count(rows, prefixes.bucket),
       uploads: count(rows, prefixes.upload),
       underReplicated: count(rows, prefixes.owed),
+      isGcHeld: rows.has(rowKeys.gcHold()),
     });
     const url = this.view.url();
     return {
@@ -120,6 +140,7 @@ export class S3Admin {
       isMaster: ports.leader() === ports.self,
       ...(ready ? ports.read(counts) : {}),
       transfers: transferCount,
+      heldChunks: this.table.lastCollect?.held.chunks ?? 0,
       suspects: store.suspects.size,
       down: ports.members().filter((node) => placement.isDown(node)),
     };
@@ -168,7 +189,7 @@ export class S3Admin {
     return { accessKey, isRevoked: true };
   }
 
-  private startJob({ name, graceMs, isDryRun }: JobRequest): object {
+  private startJob({ name, node, graceMs, isDryRun }: JobRequest): object {
     const { table } = this;
     if (this.job?.done.isDone === false)
       throw new EngineError("LOG_BUSY", `${table.ports.self} is still running ${this.job.name}`);
@@ -185,6 +206,10 @@ export class S3Admin {
       this.job = run({ versions: 0, uploads: 0 }, (report) => table.prepareCollect(report));
     else if (name === "collect")
       this.job = run(emptyCollect(), (report) => table.collect(report, options));
+    else if (node !== undefined && name === "census")
+      this.job = run(emptyCensus(), (report) => table.census(node, report));
+    else if (node !== undefined)
+      this.job = run(emptyRepair(), (report) => table.relieve(node, report));
     else this.job = run(emptyRepair(), (report) => table.scrub(report));
     return this.jobStatus();
   }
@@ -223,7 +248,9 @@ function quotaOf(body: JsonBody): QuotaRequest {
 
 /** Only `collect` has a dry run, so the other jobs refuse the field. */
 function jobOf(body: JsonBody): JobRequest {
-  const name = body.oneOf("name", ["expire", "collect", "scrub"]) ?? missingField("name");
+  const name = body.oneOf("name", JOB_NAMES) ?? missingField("name");
+  if (name === "census" || name === "relieve")
+    return { name, node: nodeId(body.text("node") ?? missingField("node")) };
   if (name !== "collect") return { name };
   return { name, graceMs: body.count("graceMs"), isDryRun: body.flag("isDryRun") };
 }

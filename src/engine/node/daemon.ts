@@ -13,6 +13,7 @@ import { toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
 import type { Health, Missing } from "../gateway/admin.ts";
+import { settingsOf } from "../paxos/cluster-map.ts";
 import type { Answer } from "../wire/messages.ts";
 import type { NodeConfig } from "./config/config.ts";
 import { LiveConfig } from "./config/live-config.ts";
@@ -360,6 +361,9 @@ class NodeDaemon implements Daemon, AdminParts {
       // no one would fetch the entries for which it issues receipts
       if (body.kind === "add" && this.replica?.isMember() === false)
         throw new EngineError("NOT_READY", `${node.self.name} is not a member of the cluster`);
+      const map = body.kind === "add" ? this.replica?.map() : undefined;
+      if (map !== undefined && settingsOf(map, node.self.name).refusesEntries)
+        throw new EngineError("NOT_READY", `${node.self.name} is giving up the storage role`);
       return core.request(CLIENT, body);
     };
     const answer = answerLog({ node, disk, ask, guard });

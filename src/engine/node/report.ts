@@ -7,6 +7,7 @@
 import { toHex } from "../base/bytes.ts";
 import type { Health, Metric } from "../gateway/admin.ts";
 import type { LogStatus } from "../gateway/log-status.ts";
+import { isNonVoter, leavingOf, nonVotersOf } from "../paxos/cluster-map.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
 import type { NodeConfig } from "./config/config.ts";
 import { urlOf } from "./config/security-config.ts";
@@ -77,6 +78,7 @@ export function statusOf({
       id: name,
       roles,
       admin: urlOf(node, admin),
+      ...(replica !== null && isNonVoter(replica.map(), name) ? { votes: false } : {}),
     })),
     log,
     paxos: replica === null ? null : paxosOf(replica),
@@ -89,6 +91,8 @@ function paxosOf(replica: Replica): object {
   return {
     ...factsOf(replica),
     members: replica.memberIds(),
+    nonVoters: nonVotersOf(replica.map()).map(({ id }) => id),
+    leaving: leavingOf(replica.map()),
     silent: replica.silent(),
     isMember: replica.isMember(),
     voteless: replica.voteless(),

@@ -386,6 +386,7 @@ export function onVersionReq(turn: Turn, id: number, from: NodeId) {
 
 export function onVersion({ state }: Turn, requestId: number, version: number): void {
   if (state.asked?.requestId !== requestId) return;
+  state.awaited = Math.max(state.awaited, version);
   for (const read of state.asked.reads)
     state.due.push({ ...read, onVersion: Math.max(read.onVersion, version) });
   state.asked = null;
@@ -428,6 +429,7 @@ export function onResult(
   const command = state.forwards.get(requestId)?.command;
   if (command === undefined) return; // its client was already told that the outcome is unknown
   state.forwards.delete(requestId);
+  state.awaited = Math.max(state.awaited, version);
   const outcome = decoded(() => answers.decode(body));
   if (outcome === null) return giveUp(turn, command, "PAXOS_OUTCOME_UNKNOWN");
   state.due.push({

@@ -1,15 +1,20 @@
 /**
- * The cluster map: the voting members, each with its number, rank and disk ID. It is a row of the
- * `cluster` service and changes through Paxos like any other. Before the first version, it comes
- * from the node's config.
+ * The cluster map: the members, each with its number, rank and disk ID, and what the operator has set
+ * for them. It is a row of the `cluster` service and changes through Paxos like any other. Before the
+ * first version, it comes from the node's config.
  */
 import { equalBytes } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { majorityAmong } from "../base/majority.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { fixed, list, nullable, struct, text, u32, u53 } from "../wire/codec.ts";
-import { MEMBERS_COUNT_MAX, memberAddress, memberKeys } from "../wire/paxos-messages.ts";
+import { added, fixed, list, nullable, struct, text, u32, u53 } from "../wire/codec.ts";
+import {
+  MEMBERS_COUNT_MAX,
+  memberAddress,
+  memberKeys,
+  memberSettings,
+} from "../wire/paxos-messages.ts";
 import { record } from "../wire/record.ts";
 
 /**
@@ -23,6 +28,24 @@ export type Member = {
   readonly birth: Uint8Array;
 };
 
+/** They may be set before a node is invited, and take effect when it joins. */
+export type MemberSettings = {
+  readonly id: string;
+  /** Read only when the node joins. */
+  readonly votes: boolean;
+  /** Its roles in the log, with `secondary` for the primary too. Null leaves them to the configs. */
+  readonly roles: readonly string[] | null;
+  /** It is being removed: it gets no new chunks, and the others copy those that it has. */
+  readonly isLeaving: boolean;
+  /** It is about to lose the storage role, and takes no more log entries from clients. */
+  readonly refusesEntries: boolean;
+};
+
+/** Format 2 added the map's non-voters and settings. A map without them is encoded as before. */
+export const CLUSTER_FORMAT = 2;
+/** Room for every member, and for nodes that are only invited. */
+export const SETTINGS_COUNT_MAX = 64;
+
 /**
  * `version` is the version that set this map, or 0 for the config's map. `lastNumber` is the
  * highest member number ever assigned.
@@ -30,18 +53,25 @@ export type Member = {
 export type ClusterMap = {
   readonly version: number;
   readonly lastNumber: number;
+  /** The voters. */
   readonly members: readonly Member[];
+  /** Members that learn what is chosen and serve clients, but count towards no majority. */
+  readonly nonVoters?: readonly Member[];
+  readonly settings?: readonly MemberSettings[];
 };
 
 const MAP_KEY = replicatedKeys.clusterMap();
 
+const memberList = list(
+  struct({ id: text(32), number: u32, rank: u32, birth: fixed(8) }),
+  MEMBERS_COUNT_MAX,
+);
 const row = record("cluster map", {
   version: u53,
   lastNumber: u32,
-  members: list(
-    struct({ id: text(32), number: u32, rank: u32, birth: fixed(8) }),
-    MEMBERS_COUNT_MAX,
-  ),
+  members: memberList,
+  nonVoters: added(1, memberList),
+  settings: added(2, list(struct(memberSettings), SETTINGS_COUNT_MAX)),
 });
 
 export const memberKeysRow = record("member keys", memberKeys);
@@ -58,15 +88,20 @@ export const invitationRow = record("cluster invitation", { rank: u32, birth: fi
 export const putMap = (map: ClusterMap): Op => ({
   op: "put",
   key: MAP_KEY,
-  value: row.encode(map),
+  value: row.encode({ ...map, nonVoters: orNull(map.nonVoters), settings: orNull(map.settings) }),
 });
 
+const orNull = <T>(items: readonly T[] = []): readonly T[] | null =>
+  items.length === 0 ? null : items;
+
 export function decodeMap(raw: Uint8Array): ClusterMap {
-  const { version, lastNumber, members } = row.decode(raw);
+  const { version, lastNumber, members, nonVoters, settings } = row.decode(raw);
   return {
     version,
     lastNumber,
-    members: members.map((member) => ({ ...member, id: member.id as NodeId })),
+    members: members as readonly Member[],
+    ...(nonVoters === null ? {} : { nonVoters: nonVoters as readonly Member[] }),
+    ...(settings === null ? {} : { settings }),
   };
 }
 
@@ -87,6 +122,31 @@ export function memberOf({ members }: ClusterMap, id: string): Member | null {
   for (const member of members) if (member.id === id) return member;
   return null;
 }
+
+export const nonVotersOf = ({ nonVoters }: ClusterMap): readonly Member[] => nonVoters ?? [];
+
+export const isNonVoter = ({ nonVoters }: ClusterMap, id: string): boolean =>
+  nonVoters?.some((member) => member.id === id) === true;
+
+/** Voters and non-voters: the nodes that serve clients and hold data. */
+export const allMembers = ({ members, nonVoters }: ClusterMap): readonly Member[] =>
+  nonVoters === undefined ? members : [...members, ...nonVoters];
+
+export const anyMemberOf = (map: ClusterMap, id: string): Member | null =>
+  allMembers(map).find((member) => member.id === id) ?? null;
+
+export const settingsOf = ({ settings }: ClusterMap, id: string): MemberSettings =>
+  settings?.find((each) => each.id === id) ?? {
+    id,
+    votes: true,
+    roles: null,
+    isLeaving: false,
+    refusesEntries: false,
+  };
+
+/** The members whose data is being moved to the others. */
+export const leavingOf = ({ settings = [] }: ClusterMap): NodeId[] =>
+  settings.flatMap(({ id, isLeaving }) => (isLeaving ? [id as NodeId] : []));
 
 /** A majority of all voting members, including those that are down. */
 export const majorityOf = (map: ClusterMap): number => majorityAmong(map.members.length);

@@ -9,7 +9,7 @@ import { answer, arm, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
-import { birthCounts, invitationRow, majorityOf, memberOf } from "./cluster-map.ts";
+import { anyMemberOf, birthCounts, invitationRow, majorityOf, memberOf } from "./cluster-map.ts";
 import { startCollect } from "./collector.ts";
 import { takeUp } from "./lease.ts";
 import { putVote } from "./records.ts";
@@ -93,7 +93,9 @@ export function join(turn: Turn, leader: NodeId): void {
   const { state, snap } = turn;
   const { self: id, birth } = state.config;
   const found =
-    selfOf(state) === null ? snap.get("replicated", replicatedKeys.invitation(id)) : undefined;
+    anyMemberOf(state.map, id) === null
+      ? snap.get("replicated", replicatedKeys.invitation(id))
+      : undefined;
   const invitation = found === undefined ? null : invitationRow.decode(found);
   if (invitation === null || !equalBytes(invitation.birth, birth)) return;
   send(turn, leader, { kind: "cluster.change", what: "join", id, rank: invitation.rank, birth });

@@ -11,6 +11,7 @@ import { batchOf, recentBatches, replicatedOf } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { RECENT_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, NO_BALLOT, sameBallot } from "./ballot.ts";
+import { isNonVoter } from "./cluster-map.ts";
 import { hasLagRoom, learn } from "./history.ts";
 import { decodedEntry, heldHash } from "./records.ts";
 import { moveAhead, refuse, scopeOf, send, type Turn, unappliedAt } from "./state.ts";
@@ -51,6 +52,15 @@ export function fetchFrom(turn: Turn, peer: NodeId): void {
   state.fetching = { peer, requestId };
   arm(turn, FETCH_TIMER, FETCH_MS);
   moveAhead(turn, from);
+}
+
+/** A non-voter's clients do not wait for the leader's next COMMIT. */
+export function fetchAwaited(turn: Turn): void {
+  const { state } = turn;
+  if (state.awaited === 0 || state.fetching !== null) return;
+  const { awaited, leader, last, map, config } = state;
+  state.awaited = 0;
+  if (awaited > last && leader !== null && isNonVoter(map, config.self)) fetchFrom(turn, leader);
 }
 
 /** Resumes a catch-up that was waiting for a store commit. */

@@ -11,7 +11,7 @@ import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
 import { unask } from "./clients.ts";
-import { birthCounts, majorityOf, memberOf } from "./cluster-map.ts";
+import { birthCounts, isNonVoter, majorityOf, memberOf, nonVotersOf } from "./cluster-map.ts";
 import { checkIfBehind, commitUpTo, compareHistory, fetchFrom } from "./learner.ts";
 import { beginAgain, commitP99Us } from "./proposer.ts";
 import { putVote } from "./records.ts";
@@ -75,6 +75,7 @@ export function renew(turn: Turn) {
   leading.bystandersTold = state.last;
   pickBystanders(turn, leading);
   for (const { id } of othersOf(state)) leading.leases.set(sendLease(turn, leading, id), upMs);
+  for (const { id } of nonVotersOf(state.map)) sendLease(turn, leading, id); // it only names the leader
   arm(turn, RENEW_TIMER, renewMs);
 }
 
@@ -176,6 +177,7 @@ export function onLeaseAck(
 ) {
   const { state } = turn;
   const { leading } = state;
+  if (isNonVoter(state.map, from)) return;
   const sentMs = leading?.leases.get(requestId);
   const map = mapOf(state, from);
   const member = memberOf(map, from);

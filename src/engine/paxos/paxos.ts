@@ -44,6 +44,7 @@ import {
 import { APPLY_TIMER, apply, applySoon, onApplied, onApplyTimer } from "./history.ts";
 import {
   FETCH_TIMER,
+  fetchAwaited,
   fetchOn,
   onFetchTimer,
   onRecent,
@@ -155,6 +156,7 @@ function goOn(turn: Turn): void {
   if (state.leading !== null) choose(turn, state.leading);
   if (state.collecting !== null) chooseFound(turn, state.collecting);
   pump(turn);
+  fetchAwaited(turn);
   const from = turn.out.length;
   if (state.phase === "following" && state.leader !== null && state.queue.length > 0)
     forward(turn, state.leader);

@@ -12,7 +12,7 @@ import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { accept } from "./acceptor.ts";
 import { ballotText, compareBallots } from "./ballot.ts";
-import { memberOf } from "./cluster-map.ts";
+import { isNonVoter, memberOf } from "./cluster-map.ts";
 import { decodedEntry } from "./records.ts";
 import { knownOf } from "./remembered.ts";
 import { fall } from "./standing.ts";
@@ -49,6 +49,7 @@ function announceTo(turn: Turn, to: NodeId, isAnew: boolean): void {
  */
 export function askAnew(turn: Turn, from: NodeId): void {
   const { state, upMs } = turn;
+  if (isNonVoter(state.map, state.config.self)) return; // it has no votes to be reminded of
   if (upMs - (state.remindedMs.get(from) ?? Number.NEGATIVE_INFINITY) < state.config.timing.renewMs)
     return;
   if (state.phase !== "syncing" && othersOf(state).some(({ id }) => id === from))

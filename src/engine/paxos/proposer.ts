@@ -22,6 +22,7 @@ import {
   majorityOf,
   mapIn,
   memberOf,
+  nonVotersOf,
   putMap,
 } from "./cluster-map.ts";
 import type { Outcome } from "./command.ts";
@@ -244,7 +245,7 @@ function passBy(turn: Turn, leading: Leading): void {
 }
 
 /**
- * Tells bystanders what is chosen. If a version is still not chosen by now, all followers are
+ * Tells bystanders and non-voters what is chosen. If a version is still not chosen by now, all followers are
  * asked, and stay active.
  */
 export function onBystanderTimer(turn: Turn): void {
@@ -264,6 +265,7 @@ export function onBystanderTimer(turn: Turn): void {
     leading.bystandersTold = state.last;
     for (const { id } of othersOf(state))
       if (leading.bystanders.has(id)) sendCommit(turn, leading, id);
+    for (const { id } of nonVotersOf(state.map)) sendCommit(turn, leading, id);
   }
   if (leading.passedBy > state.last) passBy(turn, leading);
 }
@@ -481,6 +483,7 @@ export function choose(turn: Turn, leading: Leading): void {
     // even if this leader dies now or was just removed.
     if (mapIn(next.ops) !== null)
       for (const { id } of othersOf(state)) sendCommit(turn, leading, id);
+    if (state.map.nonVoters !== undefined) passBy(turn, leading);
     leading.accepts.delete(version);
     leading.sentAtMs.delete(version);
     while (leading.maps[0] !== undefined && leading.maps[0].version <= version)

@@ -4,7 +4,8 @@
  * increase at each process start. Each proposal makes at most one membership change, effective from
  * the next version. A replacement disk is admitted by a proposal that is decided without its vote.
  * A new node is first invited: it copies the store without voting, finds the invitation there, and
- * asks to join.
+ * asks to join. `cluster.amend` and `cluster.move` raise the service's format, so their sender first
+ * makes sure that every member reads it.
  */
 import { equalBytes, fromUtf8, readU64be } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
@@ -15,13 +16,19 @@ import { putNumber } from "../store/versions.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../wire/messages.ts";
 import { MEMBERS_COUNT_MAX } from "../wire/paxos-messages.ts";
 import {
+  allMembers,
+  anyMemberOf,
+  CLUSTER_FORMAT,
   type ClusterMap,
   decodeMap,
   invitationRow,
+  type Member,
   memberAddressRow,
   memberKeysRow,
-  memberOf,
+  nonVotersOf,
   putMap,
+  SETTINGS_COUNT_MAX,
+  settingsOf,
 } from "./cluster-map.ts";
 import type { Command } from "./command.ts";
 import { behind, type Effected, type Service } from "./services.ts";
@@ -29,13 +36,16 @@ import type { View } from "./view.ts";
 
 type Change = RequestOf<"cluster.change">;
 type Invite = RequestOf<"cluster.invite">;
-type Renew = RequestOf<"cluster.renew">;
+type Renew = RequestOf<"cluster.renew" | "cluster.move">;
+type Amend = RequestOf<"cluster.amend">;
 type Address = Invite["address"];
 type Disk = Pick<Invite, "id" | "birth">;
-type Write = Change | Invite | Renew | RequestOf<"cluster.boot" | "cluster.forget">;
+type Write = Amend | Change | Invite | Renew | RequestOf<"cluster.boot" | "cluster.forget">;
 
 const isWrite = (body: Request): body is Write =>
   body.kind === "cluster.change" ||
+  body.kind === "cluster.amend" ||
+  body.kind === "cluster.move" ||
   body.kind === "cluster.boot" ||
   body.kind === "cluster.renew" ||
   body.kind === "cluster.forget" ||
@@ -43,11 +53,14 @@ const isWrite = (body: Request): body is Write =>
 
 export const clusterService: Service = {
   name: "cluster",
-  format: 1,
+  format: CLUSTER_FORMAT,
+  formatAt: () => 1,
   handles: (body) => isWrite(body) || body.kind === "cluster.read",
   keysOf: (body) => (isWrite(body) ? keysOf(body) : []),
   isAlone: (body) =>
     body.kind === "cluster.change" ||
+    body.kind === "cluster.amend" ||
+    body.kind === "cluster.move" ||
     body.kind === "cluster.invite" ||
     body.kind === "cluster.renew", // two in one proposal would not see each other
   evaluate: ({ body }: Command, view, version) => {
@@ -57,6 +70,8 @@ export const clusterService: Service = {
     if (body.kind === "cluster.change") return change(body, map, view, version);
     if (body.kind === "cluster.invite") return invite(body, map, view, version);
     if (body.kind === "cluster.renew") return renew(body, map, view, version);
+    if (body.kind === "cluster.move") return move(body, map, view, version);
+    if (body.kind === "cluster.amend") return amend(body, map, version);
     return forget(body.id, map, view);
   },
   read: (_, view) => said(mapOf(view)),
@@ -67,6 +82,14 @@ function keysOf(body: Write): Uint8Array[] {
   switch (body.kind) {
     case "cluster.change":
       return [replicatedKeys.clusterMap()];
+    case "cluster.amend":
+      return [replicatedKeys.clusterMap(), RAISE_FORMAT.key];
+    case "cluster.move":
+      return [
+        ...keysOf({ ...body, kind: "cluster.renew" }),
+        replicatedKeys.memberAddress(body.id),
+        RAISE_FORMAT.key,
+      ];
     case "cluster.boot":
       return [replicatedKeys.boot(body.id)];
     case "cluster.renew":
@@ -85,6 +108,12 @@ function keysOf(body: Write): Uint8Array[] {
       ];
   }
 }
+
+const RAISE_FORMAT: Op = {
+  op: "put",
+  key: replicatedKeys.serviceFormat("cluster"),
+  value: Uint8Array.of(CLUSTER_FORMAT),
+};
 
 const putKeys = (body: Invite | Renew): Op => ({
   op: "put",
@@ -122,7 +151,7 @@ function boot(id: string, view: View, version: number): Effected {
 
 /** The second step of a removal. It does nothing if the name was invited again since the first. */
 function forget(id: string, map: ClusterMap, view: View): Effected {
-  const isBack = memberOf(map, id) !== null || view.get(replicatedKeys.invitation(id)) !== null;
+  const isBack = anyMemberOf(map, id) !== null || view.get(replicatedKeys.invitation(id)) !== null;
   return { ops: isBack ? [] : [putAddress(id, null)], outcome: said(map) };
 }
 
@@ -140,7 +169,7 @@ function invite(body: Invite, map: ClusterMap, view: View, version: number): Eff
  */
 function renew(body: Renew, map: ClusterMap, view: View, version: number): Effected {
   const { id, was, birth } = body;
-  const is = memberOf(map, id)?.birth;
+  const is = anyMemberOf(map, id)?.birth;
   if (was !== null && is !== undefined && !equalBytes(is, was) && !equalBytes(is, birth))
     return {
       ops: [],
@@ -150,6 +179,37 @@ function renew(body: Renew, map: ClusterMap, view: View, version: number): Effec
       ),
     };
   return changeWithKeys(was === null ? "add" : "replace", body, map, view, version);
+}
+
+function move(
+  body: RequestOf<"cluster.move">,
+  map: ClusterMap,
+  view: View,
+  version: number,
+): Effected {
+  const { ops, outcome } = renew(body, map, view, version);
+  return {
+    ops:
+      outcome.kind === "refused" ? [] : [putAddress(body.id, body.address), ...ops, RAISE_FORMAT],
+    outcome,
+  };
+}
+
+function amend(
+  { kind: _, ifVersion, ...settings }: Amend,
+  map: ClusterMap,
+  version: number,
+): Effected {
+  if (ifVersion !== null && ifVersion !== map.version) {
+    const text = `the members were changed by version ${map.version}, after version ${ifVersion} was read`;
+    return { ops: [], outcome: refused("NODE_CHANGED", text) };
+  }
+  const others = (map.settings ?? []).filter(({ id }) => id !== settings.id);
+  // At the limit, the oldest settings of a node that never joined make room.
+  const unused = others.find(({ id }) => anyMemberOf(map, id) === null);
+  const kept = others.filter((each) => others.length < SETTINGS_COUNT_MAX || each !== unused);
+  const next = { ...map, version, settings: [...kept, settings] };
+  return { ops: [putMap(next), RAISE_FORMAT], outcome: said(next) };
 }
 
 /**
@@ -198,7 +258,7 @@ function clashOf(body: Invite | Renew, map: ClusterMap, view: View): Answer | nu
         `${other} is already invited, ${how}: to cancel that, run \`cairn node remove ${other}\``,
       );
   }
-  const owner = map.members.find(
+  const owner = allMembers(map).find(
     (member) => member.id !== body.id && hasKey(member, body.key, view),
   );
   return owner === undefined
@@ -222,7 +282,7 @@ function differenceOf(body: Invite | Renew, invited: Uint8Array, view: View): st
   const address = addressOf(id, view);
   // Invited by `node replace`, which must be able to give it yet another disk, because the primary
   // cannot be removed.
-  if (body.kind === "cluster.renew" && address === null) return null;
+  if (body.kind !== "cluster.invite" && address === null) return null;
   if (!equalBytes(invited, birth)) return `with disk ${invited.toHex()}, not ${birth.toHex()}`;
   if (body.kind === "cluster.invite" && addressText(address) !== addressText(body.address))
     return `at ${addressText(address)}, not ${addressText(body.address)}`;
@@ -252,7 +312,7 @@ function change(body: Change, map: ClusterMap, view: View, version: number): Eff
   const { what, id, rank, birth } = body;
   const key = replicatedKeys.invitation(id);
   // Removing a node that has not joined yet cancels its invitation.
-  if (what === "remove" && memberOf(map, id) === null && view.get(key) !== null)
+  if (what === "remove" && anyMemberOf(map, id) === null && view.get(key) !== null)
     return { ops: [{ op: "del", key }], outcome: said(map) };
   const next = changed(body, map, version);
   if ("kind" in next) return { ops: [], outcome: next };
@@ -276,41 +336,55 @@ function changed(
   map: ClusterMap,
   version: number,
 ): ClusterMap | Answer {
-  const known = memberOf(map, id);
-  const others = map.members.filter((member) => member.id !== id);
+  const known = anyMemberOf(map, id);
+  const isOther = (member: { readonly id: string }): boolean => member.id !== id;
+  const others = map.members.filter(isOther);
   switch (what) {
     case "add":
     case "join": {
       if (known !== null)
         return refused("NODE_EXISTS", `${id} is already a member (number ${known.number})`);
-      if (map.members.length === MEMBERS_COUNT_MAX)
+      if (allMembers(map).length === MEMBERS_COUNT_MAX)
         return refused(
           "USAGE",
           `the cluster already has the maximum of ${MEMBERS_COUNT_MAX} members`,
         );
       const number = map.lastNumber + 1;
-      return {
-        version,
-        lastNumber: number,
-        members: [...map.members, { id: id as NodeId, number, rank, birth }],
-      };
+      const member = { id: id as NodeId, number, rank, birth };
+      const next = { ...map, version, lastNumber: number };
+      return settingsOf(map, id).votes
+        ? { ...next, members: [...map.members, member] }
+        : { ...next, nonVoters: [...nonVotersOf(map), member] };
     }
     case "remove":
       if (known === null)
         return refused("UNKNOWN_NODE", `${id} is not a member; the members are ${names(map)}`);
-      if (others.length === 0) return refused("USAGE", `${id} is the last member`);
-      return { ...map, version, members: others };
-    case "replace":
-      if (known === null)
-        return refused("UNKNOWN_NODE", `${id} is not a member; the members are ${names(map)}`);
+      if (others.length === 0)
+        return refused("USAGE", `${id} is the last member${map.nonVoters ? " that votes" : ""}`);
       return {
         ...map,
         version,
-        members: map.members.map((member) => (member.id === id ? { ...member, birth } : member)),
+        members: others,
+        nonVoters: nonVotersOf(map).filter(isOther),
+        settings: map.settings?.filter(isOther) ?? [],
       };
+    case "replace": {
+      if (known === null)
+        return refused("UNKNOWN_NODE", `${id} is not a member; the members are ${names(map)}`);
+      const renewed = (member: Member): Member => (isOther(member) ? member : { ...member, birth });
+      return {
+        ...map,
+        version,
+        members: map.members.map(renewed),
+        nonVoters: nonVotersOf(map).map(renewed),
+      };
+    }
     default:
       return refused("USAGE", `unknown membership change ${what}: expected add, remove or replace`);
   }
 }
 
-const names = ({ members }: ClusterMap): string => members.map(({ id }) => id).join(", ");
+const names = (map: ClusterMap): string =>
+  allMembers(map)
+    .map(({ id }) => id)
+    .join(", ");

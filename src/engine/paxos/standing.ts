@@ -7,7 +7,7 @@ import { arm, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import { type Ballot, compareBallots } from "./ballot.ts";
 import { dropHeldBack, unask } from "./clients.ts";
-import { memberOf } from "./cluster-map.ts";
+import { anyMemberOf, memberOf } from "./cluster-map.ts";
 import {
   canVote,
   enter,
@@ -77,7 +77,7 @@ export function voteless(state: PaxosState, isInvited: () => boolean): string | 
     return "its disk is missing data that it acknowledged, so it is an old copy (PAXOS_REGRESSED)";
   if (config.isBackup === true)
     return "its disk is a backup (if the other disks are lost, stop it and run `cairn node recover`)";
-  const self = memberOf(map, config.self);
+  const self = anyMemberOf(map, config.self);
   // Before the first version the map is the config's, which lacks nodes added since.
   if (self === null)
     return map.version === 0 || isInvited() ? null : "it is no longer a member of the cluster";

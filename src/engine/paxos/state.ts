@@ -287,6 +287,11 @@ export type PaxosState = {
   fetching: { readonly peer: NodeId; readonly requestId: number } | null;
   /** The peer to fetch from once the backlog is in the store. */
   fetchNext: NodeId | null;
+  /**
+   * The newest version that the leader has named in answer to this node's clients. A non-voter gets
+   * no proposals, so it fetches that far.
+   */
+  awaited: number;
   /** A peer whose first version is too new for this node to catch up. */
   mustSync: NodeId | null;
   /** The lowest version that a hold protects from trimming. */
@@ -405,6 +410,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     shunned: null,
     fetching: null,
     fetchNext: null,
+    awaited: 0,
     mustSync: null,
     held: null,
     memory: { rows: new Map(), unwritten: new Set() },

@@ -4,7 +4,7 @@
  * A copy adds a reference to a chunk or manifest that has its row, and the last reference takes it away.
  */
 import type { NodeId } from "../base/ids.ts";
-import { decodeMap } from "../paxos/cluster-map.ts";
+import { allMembers, decodeMap, leavingOf } from "../paxos/cluster-map.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { NO_VALUE, type Rows } from "./rows.ts";
 import {
@@ -67,7 +67,7 @@ export class Change {
 
   putChunk(chunk: Chunk): void {
     this.rows.put(rowKeys.chunk(chunk.id), chunkRow.encode(chunk));
-    if (chunk.holders.length < COPY_COUNT && chunk.holders.length < this.members().length)
+    if (chunk.holders.length < COPY_COUNT && chunk.holders.length < this.stayingCount())
       this.rows.put(rowKeys.owed(chunk.id), NO_VALUE);
   }
 
@@ -112,7 +112,13 @@ export class Change {
   }
 
   members(): readonly NodeId[] {
-    return this.rows.get(replicatedKeys.clusterMap(), mapRow)?.members.map(({ id }) => id) ?? [];
+    const map = this.rows.get(replicatedKeys.clusterMap(), mapRow);
+    return map === null ? [] : allMembers(map).map(({ id }) => id);
+  }
+
+  private stayingCount(): number {
+    const map = this.rows.get(replicatedKeys.clusterMap(), mapRow);
+    return map === null ? 0 : allMembers(map).length - leavingOf(map).length;
   }
 
   /** Returns false, and changes nothing, if there is no share to take away. */

@@ -130,6 +130,8 @@ export const commands = messages({
   count: [23, inBucket],
   /** Only once the bucket is counted. Null removes the counts too. */
   "set-quota": [24, { ...inBucket, quotaBytes: nullable(u53) }],
+  /** Ends the hold that a recovery put on garbage collection. */
+  "release-gc": [25, {}],
 });
 
 export type TableCommand = MessageOf<typeof commands>;

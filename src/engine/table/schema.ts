@@ -180,6 +180,9 @@ export type Usage = ReturnType<typeof usageRow.decode>;
 export const bootRow = record("boot", { node: nodeName, floor: u53 });
 export const stampRow = record("stamp", { stamp: u53 });
 
+/** Written by the recovery at `version`. While it exists, no chunk from before then is deleted. */
+export const gcHoldRow = record("garbage collection hold", { version: u53 });
+
 export const grants = list(text(1_200), GRANT_COUNT_MAX);
 export const keyRow = record("access key", {
   sealed: bytes(256),
@@ -223,6 +226,7 @@ export const prefixes = {
   boot: prefixOf("g"),
   node: prefixOf("n"),
   accessKey: prefixOf("k"),
+  gcHold: prefixOf("h"),
   tail: prefixOf("t"),
 } as const;
 
@@ -266,6 +270,7 @@ export const rowKeys = {
   boot: (boot: number) => concatBytes(prefixes.boot, u64be(boot)),
   /** The newest boot number of a node. */
   node: (node: string) => concatBytes(prefixes.node, utf8(node)),
+  gcHold: () => prefixes.gcHold,
   accessKey: (id: string) => concatBytes(prefixes.accessKey, utf8(id)),
 } as const;
 

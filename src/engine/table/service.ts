@@ -109,6 +109,9 @@ function apply(change: Change, command: TableCommand): Outcome {
     case "fence":
       rows.delete(rowKeys.boot(command.boot));
       return {};
+    case "release-gc":
+      if (rows.has(rowKeys.gcHold())) rows.delete(rowKeys.gcHold());
+      return {};
     case "placed":
       place(change, command);
       return {};
@@ -230,7 +233,7 @@ function configure(
   else rows.put(key, settingRow.encode({ json: setting.json }));
 }
 
-/** Lists a node as a holder. A holder that is gone makes room for it if the chunk has enough. */
+/** Lists a node as a holder. One of `replaces` makes room for it if the chunk has enough. */
 function place(change: Change, { guard, chunk: id, node, replaces }: CommandOf<"placed">): void {
   if (!isAboveFloor(change.rows, guard)) throw new Refusal("SessionOver");
   const chunk = change.rows.get(rowKeys.chunk(id), chunkRow);

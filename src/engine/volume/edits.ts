@@ -30,6 +30,9 @@ export type Edit =
   /** `keepsQuorum`: it is the second half of a move. */
   | { readonly kind: "remove"; readonly node: string; readonly keepsQuorum: boolean };
 
+/** Why a mirror that an operator added is stale, until it has been filled. */
+export const ADDED_REASON = "it was just added";
+
 /** An edit that was made before changes nothing. Throws BAD_OPTION, VOLUME_CONFLICT. */
 export function edited(map: VolumeMap, edit: Edit): VolumeMap {
   if (edit.kind === "set") return withSettings(withQuorum(map, edit.writeQuorum), edit);
@@ -37,7 +40,7 @@ export function edited(map: VolumeMap, edit: Edit): VolumeMap {
   const others = map.mirrors.filter(({ node }) => node !== edit.node);
   if (others.length < map.mirrors.length === (edit.kind === "add")) return map;
   const mirrors =
-    edit.kind === "add" ? [...others, newMirror(map, edit.node, "it was just added")] : others;
+    edit.kind === "add" ? [...others, newMirror(map, edit.node, ADDED_REASON)] : others;
   if (mirrors.length < 1 || mirrors.length > MIRRORS_MAX)
     throw new EngineError("VOLUME_CONFLICT", `a volume has 1 to ${MIRRORS_MAX} mirrors`);
   const isDefault =

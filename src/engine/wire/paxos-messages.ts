@@ -1,5 +1,5 @@
 /**
- * The Paxos messages as field tables: wire tags 40–59, 80 and 140–159 (docs/design/paxos.md). BEGIN
+ * The Paxos messages as field tables: wire tags 40–59, 80–83 and 140–159 (docs/design/paxos.md). BEGIN
  * is answered by ACCEPT, COLLECT by LAST, LEASE by LEASE_ACK, ELECT by ACK, PROBE by PROBE_REPLY
  * and RECENT_REQ by RECENT; any of them may get `paxos.refused` instead. The client messages
  * follow. A follower forwards a write as `paxos.call`, and requests the leader's version once for
@@ -43,6 +43,14 @@ export const memberKeys = {
   key: fixed(32),
   cosignerKey: fixed(32),
   receiptKey: fixed(32),
+};
+/** What the operator has set for a member (`MemberSettings` in paxos/cluster-map.ts). */
+export const memberSettings = {
+  id: name,
+  votes: flag,
+  roles: nullable(list(name, 8)),
+  isLeaving: flag,
+  refusesEntries: flag,
 };
 const kvKey = bytes(KV_KEY_BYTES_MAX);
 const kvValue = bytes(KV_VALUE_BYTES_MAX);
@@ -97,6 +105,13 @@ export const paxosRequests = {
   "cluster.forget": [80, { id: name }],
   /** Adds a new node: its address, keys and invitation are committed together. */
   "cluster.invite": [81, { id: name, rank: u32, address: memberAddress, ...memberKeys }],
+  /** Sets a member's settings, unless the map has changed since `ifVersion`. Needs format 2. */
+  "cluster.amend": [82, { ...memberSettings, ifVersion: nullable(u53) }],
+  /** A `cluster.renew` for a node that continues on another machine. Needs format 2. */
+  "cluster.move": [
+    83,
+    { id: name, rank: u32, was: nullable(fixed(8)), address: memberAddress, ...memberKeys },
+  ],
   /**
    * Asks what the receiver remembers of the sender's disk. `isAnew`: the sender's process has just
    * started.

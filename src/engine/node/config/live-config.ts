@@ -1,5 +1,5 @@
 /**
- * The config of a running node. Only the members, their keys, the log's primary and its quorums can
+ * The config of a running node. Only the members, their keys and roles, and the log's quorums can
  * change: `config.toml` is updated when a member is added, removed, promoted or given a new
  * identity (docs/operations.md). Links and allow lists look them up here on every use. Other edits
  * to the file take effect at the next start. Never writes a config that a start would reject.
@@ -16,7 +16,8 @@ import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
 import { CONFIG_FILE, loadNode, type Member, type NodeConfig } from "./config.ts";
 import { ADDED_ROLES, withKeys, withMember, withoutMember } from "./member-text.ts";
-import { type Roles, withTerm } from "./term-text.ts";
+import { areSameRoles, checkRoleChange } from "./roles.ts";
+import { type Roles, withReachableQuorums, withTerm } from "./term-text.ts";
 
 /** Transforms the text of `config.toml`. */
 export type EditConfig = (text: string) => string;
@@ -130,16 +131,17 @@ export class LiveConfig {
 
   /** Throws whatever a start with this member would throw. */
   async checkAdded({ id: name, ...texts }: NewMember): Promise<void> {
-    await this.check((text) => withMember(text, { name, roles: ADDED_ROLES, ...texts }));
+    const roles = this.node.members.find((each) => each.name === name)?.roles ?? ADDED_ROLES;
+    await this.check((text) => withMember(text, { name, roles, ...texts }));
   }
 
   /**
    * Throws whatever a start without this member would throw, and returns whether the member exists.
-   * A node that no longer votes is also on its way out of the config, so a role that only those two
+   * A node that is not among the `current` members is also on its way out of the config, so a role that only those two
    * have would be left empty. Or that node awaits replacement after `node recover`, which must then
    * come first.
    */
-  async checkRemoved(id: string, voters: readonly string[]): Promise<boolean> {
+  async checkRemoved(id: string, current: readonly string[], mayLower = false): Promise<boolean> {
     const { members, self } = this.node;
     if (id === self.name)
       throw new EngineError("NOT_ALLOWED", `${id} is this node: ask another one to remove it`);
@@ -147,9 +149,16 @@ export class LiveConfig {
     if (member?.roles.includes("primary") === true)
       throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
     const stays = ({ name, roles }: Member): boolean =>
-      name !== id && (voters.includes(name) || name === self.name || roles.includes("primary"));
+      name !== id && (current.includes(name) || name === self.name || roles.includes("primary"));
     const leaving = members.filter((each) => !stays(each));
-    await this.check((text) => leaving.reduce((rest, { name }) => withoutMember(rest, name), text));
+    const holders = members.map(({ name, roles }) => ({ id: name, roles }));
+    const after = holders.filter((each) => !leaving.some(({ name }) => name === each.id));
+    const before = [...after, ...holders.filter((each) => each.id === id)];
+    await this.check((text) => {
+      const rest = leaving.reduce((edited, { name }) => withoutMember(edited, name), text);
+      return mayLower ? withReachableQuorums(rest) : rest;
+    });
+    checkRoleChange({ before, after, quorums: this.node.merge, mayLower });
     return member !== undefined;
   }
 
@@ -172,7 +181,9 @@ export class LiveConfig {
     now.members = members.map((member) => {
       const before = known.get(member.name);
       if (before !== undefined && (member.name === node.self.name || sameKeys(before, member)))
-        return before;
+        return areSameRoles(before.roles, member.roles)
+          ? before
+          : { ...before, roles: member.roles };
       changed.push(member.name);
       return member;
     });

@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import { publicKeyTexts } from "../../wire/identity.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
 import { checkedEdit, type Table, tableIn } from "./checked-edit.ts";
-import { type Member, type Role, SERVICE_PORTS, type ServicePort } from "./config.ts";
+import { type Member, type NodeConfig, type Role, SERVICE_PORTS } from "./config.ts";
 import { headerIn, keyIn } from "./toml-section.ts";
 
 /** A section's values as written in the file. */
@@ -26,8 +26,8 @@ export type MemberText = {
 };
 
 /**
- * An added node serves the log and has no other role in it. The ordering, backup and storage roles
- * count towards quorums, which the operator sets.
+ * An invited node serves the log and has no other role in it. The roles that count towards quorums
+ * come from the cluster map, once it has joined.
  */
 export const ADDED_ROLES: readonly Role[] = ["frontend"];
 
@@ -134,13 +134,22 @@ export function textFor(text: string, name: string): string {
   });
 }
 
-/** Adds a service port to `[listen]`, after the `log` port. */
-export function withListen(text: string, service: ServicePort, at: Endpoint): string {
+/** Sets a port in `[listen]`. A service port that is not there yet goes after the `log` port. */
+export function withListen(
+  text: string,
+  service: keyof NodeConfig["listen"],
+  at: Endpoint,
+): string {
   const lines = text.split("\n");
   const header = lines.findIndex((line) => headerIn(line) === "listen");
   const log = lines.findIndex((line, index) => index > header && keyIn(line) === "log");
   const after = keyIn(lines[log + 1] ?? "") === "nbd" ? log + 1 : Math.max(header, log);
-  const edited = lines.toSpliced(after + 1, 0, pair(service, endpointText(at))).join("\n");
+  const end = lines.findIndex((line, index) => index > header && headerIn(line) !== null);
+  const own = lines.findIndex(
+    (line, index) => index > header && (end < 0 || index < end) && keyIn(line) === service,
+  );
+  const line = pair(service, endpointText(at));
+  const edited = (own < 0 ? lines.toSpliced(after + 1, 0, line) : lines.with(own, line)).join("\n");
   return checkedEdit(text, edited, (root) => {
     tableIn(root, "listen")[service] = endpointText(at);
   });

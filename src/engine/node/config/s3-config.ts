@@ -29,6 +29,11 @@ export function readS3(section: TomlSection): S3Config {
       countForm(0, INLINE_BYTES_MAX),
       DEFAULT_SETTINGS.inlineBytes,
     ),
+    rebalanceBytesPerSecond: section.takeOr(
+      "rebalanceBytesPerSecond",
+      countForm(0, Number.MAX_SAFE_INTEGER),
+      DEFAULT_SETTINGS.rebalanceBytesPerSecond,
+    ),
     gcGraceMs: duration("gcGraceMs", 0),
     goneAfterMs: duration("goneAfterMs", 1_000),
     uploadExpiryMs: duration("uploadExpiryMs", 1_000),

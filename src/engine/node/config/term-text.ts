@@ -1,12 +1,13 @@
 /**
  * Writes a promotion into the text of `config.toml`: the epoch, who is the primary, and
- * `backupquorum` if it has changed. Does no I/O.
+ * `backupquorum` if it has changed. Also lowers the quorums after a change of roles. Does no I/O.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Term } from "../../paxos/register.ts";
 import { checkedEdit, tableIn } from "./checked-edit.ts";
 import type { NodeConfig, Role } from "./config.ts";
 import { pair, withRoles } from "./member-text.ts";
+import { QUORUMS } from "./roles.ts";
 import { headerIn, keyIn } from "./toml-section.ts";
 
 export type Roles = Pick<Term, "epoch" | "primary" | "backupquorum">;
@@ -25,6 +26,18 @@ export function withTerm(text: string, node: NodeConfig, term: Roles): string {
   return term.backupquorum === node.merge.backupquorum
     ? edited
     : withNumber(edited, "merge", "backupquorum", term.backupquorum);
+}
+
+/** Lowers the quorums that the file sets to the number of members that have their roles. */
+export function withReachableQuorums(text: string): string {
+  const { member = [], merge = {} } = Bun.TOML.parse(text) as {
+    member?: { roles?: string[] }[];
+    merge?: Record<string, unknown>;
+  };
+  return QUORUMS.reduce((before, { role, setting }) => {
+    const count = member.filter(({ roles }) => roles?.includes(role)).length;
+    return Number(merge[setting]) > count ? withNumber(before, "merge", setting, count) : before;
+  }, text);
 }
 
 function withNumber(text: string, table: string, key: string, value: number): string {

@@ -3,6 +3,7 @@
  * the store, so each part is looked up when a request needs it.
  */
 
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
   type AdminReplica,
@@ -22,6 +23,7 @@ import { readEmptyBody } from "../../gateway/json-body.ts";
 import { KV_PATH } from "../../gateway/kvhttp.ts";
 import { answerPromote, type Promoter } from "../../gateway/log-promote.ts";
 import { ScrubRoute } from "../../gateway/log-scrub.ts";
+import { allMembers, nonVotersOf } from "../../paxos/cluster-map.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { mustBeClearable } from "../disk/recheck.ts";
@@ -40,6 +42,7 @@ import type { S3Host } from "../s3/host.ts";
 import type { Volumes } from "../volume/volumes.ts";
 import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
+import { formatObstacle, memberRoutes } from "./member-routes.ts";
 import type { Monitor } from "./monitor.ts";
 
 /** What the admin port needs of the daemon. Null parts are not open yet. */
@@ -96,6 +99,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
         readOnly(async (request) => metricsAnswer(overviewMetrics(await overview(request)))),
       ],
       ["/drain", (request) => answerDrain(request, parts)],
+      ...memberRoutes(parts),
       ["/doctor", doctorRoute(parts.config.node)],
     ]),
     promote: (request) => answerPromote(request, parts.isClosing ? null : parts.terms),
@@ -140,7 +144,16 @@ function adminReplica(parts: AdminParts, replica: Replica, disk: Disk): AdminRep
       return changed;
     },
     checkAdded: (member) => config.checkAdded(member),
-    checkRemoved: (id, voters) => config.checkRemoved(id, voters),
+    checkRemoved: (id, mayLower) => {
+      const members = allMembers(replica.map()).map((member) => member.id);
+      return config.checkRemoved(id, members, mayLower);
+    },
+    checkMoved: async (member) => {
+      const obstacle = await formatObstacle(parts, member.id);
+      if (obstacle !== null) throw new EngineError("NOT_READY", obstacle);
+      await config.checkAdded(member);
+    },
+    nonVoters: () => nonVotersOf(replica.map()),
     store,
     trees,
     trace,

@@ -1,5 +1,5 @@
 /**
- * Creates the directory of a node that joins a running cluster (docs/operations.md): a new
+ * Creates the directory of a node that joins a running cluster (docs/members.md): a new
  * identity, an empty store with a disk ID, and a member's config rewritten for this node. The
  * config gives it no vote; it asks for one after it has copied the store. The config is written
  * last, so rerunning after an interruption finishes with the same identity and disk ID.
@@ -14,19 +14,13 @@ import type { NodeId } from "../../base/ids.ts";
 import type { NewMember } from "../../gateway/operate.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
-import {
-  CONFIG_FILE,
-  IDENTITY_FILE,
-  loadNode,
-  type Member,
-  type NodeConfig,
-} from "../config/config.ts";
-import { ADDED_ROLES, textFor, textOf, withMember } from "../config/member-text.ts";
-import { type Endpoint, endpointText, isLoopback } from "../os/endpoint.ts";
+import { CONFIG_FILE, IDENTITY_FILE, loadNode, type Member } from "../config/config.ts";
+import { ADDED_ROLES, textOf } from "../config/member-text.ts";
+import { isLoopback } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
-import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { freePorts, HOST_PORTS, keptSeed, putClusterNode } from "./cluster-folder.ts";
+import { derivedConfig, mustBeFreeFor, portsOn } from "./derived-config.ts";
 import { createStore } from "./init.ts";
 import { wasUsed } from "./replace.ts";
 import { servicePortsBeside, withServicePorts } from "./service-ports.ts";
@@ -79,20 +73,7 @@ export async function planAdded(
       "BAD_OPTION",
       `${self.name} runs on ${self.peer.host}, others elsewhere: name the machine of ${id} with --host`,
     );
-  if (host !== undefined && isHere && !isLoopback(host))
-    throw new EngineError(
-      "BAD_OPTION",
-      `--host ${host}: ${self.name} is on ${self.peer.host}, which cannot be reached from there`,
-    );
-  const taken = members.find(
-    ({ name, peer }) =>
-      host !== undefined && name !== id && peer.host === host && peer.port === HOST_PORTS[0],
-  );
-  if (taken !== undefined)
-    throw new EngineError(
-      "BAD_OPTION",
-      `--host ${host}: ${taken.name} runs there, at ${endpointText(taken.peer)}`,
-    );
+  if (host !== undefined) mustBeFreeFor({ self, members }, id, host);
   return { id, dir, sibling, host: host ?? null };
 }
 
@@ -138,13 +119,7 @@ export async function makeAdded(
         ? portsOn(known.self.peer.host, await freePorts(HOST_PORTS.length, taken))
         : portsOn(host, HOST_PORTS);
     const own: Member = { name: id, roles: ADDED_ROLES, ...addresses, ...keys, voter: null };
-    const text = textFor(
-      withMembers(await readText(join(sibling, CONFIG_FILE), CONFIG_LIMIT), [
-        ...membersNow(known, voters),
-        own,
-      ]),
-      id,
-    );
+    const text = await derivedConfig(known, own, voters);
     // Validate now, so that a mistake does not surface only at the first start.
     const served = await withServicePorts(dir, text);
     await replaceFile(join(dir, CONFIG_FILE), served ?? text, 0o600);
@@ -155,28 +130,4 @@ export async function makeAdded(
     if (host === null) await putClusterNode(sibling, id, { ...self, id, dir });
   };
   return { member: { id, peer, log, admin, key, cosignerKey, receiptKey }, birth, done };
-}
-
-const withMembers = (text: string, members: readonly Member[]): string =>
-  members.reduce((before, member) => withMember(before, textOf(member)), text);
-
-/**
- * The members with the numbers and disks of the cluster map. Those in the config may be long
- * outdated.
- */
-const membersNow = ({ members }: NodeConfig, voters: readonly Voter[]): Member[] =>
-  members.map((member) => {
-    const voter = voters.find(({ id }) => id === member.name);
-    return {
-      ...member,
-      voter: voter === undefined ? null : { number: voter.number, birth: voter.birth },
-    };
-  });
-
-function portsOn(
-  host: string,
-  [peer = 0, admin = 0, log = 0]: readonly number[],
-): Pick<Member, "peer" | "admin" | "log"> {
-  const on = (port: number): Endpoint => ({ host, port });
-  return { peer: on(peer), admin: on(admin), log: on(log) };
 }

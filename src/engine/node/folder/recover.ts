@@ -15,11 +15,13 @@ import { EngineError } from "../../base/errors.ts";
 import type { Hash, NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import {
+  anyMemberOf,
   type ClusterMap,
   configMap,
   decodeMap,
   type Member,
   memberOf,
+  nonVotersOf,
   putMap,
 } from "../../paxos/cluster-map.ts";
 import { emptyLayer, lay, opsOf } from "../../paxos/layer.ts";
@@ -44,6 +46,7 @@ import {
   ZERO_HASH,
 } from "../../store/versions.ts";
 import { isFlagged } from "../../sync/records.ts";
+import { gcHoldRow, rowKeys } from "../../table/schema.ts";
 import { tableService } from "../../table/service.ts";
 import type { RequestOf } from "../../wire/messages.ts";
 import { type NodeConfig, votersOf } from "../config/config.ts";
@@ -131,7 +134,7 @@ function planned(
   if (isOldCopy(snap, last))
     throw new EngineError("PAXOS_REGRESSED", `${node.dir} is an old copy of its disk`);
   const stored = mapOf(node, replicatedOf(snap));
-  const self = memberOf(stored, id);
+  const self = anyMemberOf(stored, id);
   if (self === null)
     throw new EngineError(
       "UNKNOWN_NODE",
@@ -151,6 +154,7 @@ function planned(
     ...(rewindsLog && logGap !== null ? [rewindOp(snap, draft.rows, node.merge)] : []),
     ...settledMap(map, { ...self, birth }, version),
     ...formatOps(tableService, draft.view, version),
+    { op: "put", key: rowKeys.gcHold(), value: gcHoldRow.encode({ version }) },
   ]);
   for (const other of leaving)
     draft.decide(from, (version) => removal(draft.view, id, other, version));
@@ -201,8 +205,8 @@ function mapOf(node: NodeConfig, rows: Reads): ClusterMap {
 }
 
 /**
- * Makes the map name this disk, even if nothing was decided yet, another disk had its place, or its
- * removal was accepted.
+ * Makes the map name this disk, even if nothing was decided yet, another disk had its place, it had
+ * no vote, or its removal was accepted.
  */
 function settledMap(map: ClusterMap, self: Member, version: number): Op[] {
   const known = memberOf(map, self.id);
@@ -218,7 +222,9 @@ function settledMap(map: ClusterMap, self: Member, version: number): Op[] {
       }),
     ];
   const number = map.lastNumber + 1;
-  return [putMap({ version, lastNumber: number, members: [...map.members, { ...self, number }] })];
+  const members = [...map.members, { ...self, number }];
+  const nonVoters = nonVotersOf(map).filter(({ id }) => id !== self.id);
+  return [putMap({ ...map, version, lastNumber: number, members, nonVoters })];
 }
 
 function removal(view: View, from: NodeId, id: NodeId, version: number): readonly Op[] {

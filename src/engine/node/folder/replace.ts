@@ -12,6 +12,7 @@ import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { readEdge } from "../../merge/records.ts";
+import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { openEnvironment } from "../../store/lmdb.ts";
 import { auditDataFile } from "../../store/lmdb-audit.ts";
 import { historyOf } from "../../store/versions.ts";
@@ -22,21 +23,33 @@ import {
   LOG_KEY_FILE,
   loadNode,
   type NodeConfig,
+  votersOf,
 } from "../config/config.ts";
 import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
-import { textFor, withKeys } from "../config/member-text.ts";
+import { withKeys } from "../config/member-text.ts";
 import { openDisk } from "../disk/disk.ts";
 import { JOURNAL_FILE, removeJournal } from "../disk/journal.ts";
 import { hasDamage, retireStore, storeFile } from "../disk/store-repair.ts";
 import { lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile, rewriteFile } from "../os/replace-file.ts";
+import { HOST_PORTS } from "./cluster-folder.ts";
+import { derivedConfig, mustBeFreeFor, portsOn } from "./derived-config.ts";
 import { createStore, type NodeKeys } from "./init.ts";
 import { withServicePorts } from "./service-ports.ts";
 
 const MARK_FILE = "replacing";
 
+export type ReplaceOptions = {
+  /** Another machine for the node to run on. */
+  readonly host?: string | undefined;
+  /** The voters in the cluster map. By default, those that a sibling's config lists. */
+  readonly voters?: readonly Voter[];
+};
+
 export type Replacement = {
+  /** As the node will start. */
+  readonly node: NodeConfig;
   readonly birth: Uint8Array;
   readonly keys: Pick<NodeKeys, "key" | "cosignerKey" | "receiptKey">;
   /** This run generated the keys. */
@@ -63,6 +76,7 @@ export async function checkReplaceable(
   dir: string,
   id: NodeId,
   siblings: readonly string[],
+  { host }: ReplaceOptions = {},
 ): Promise<{ readonly isNewIdentity: boolean; readonly isDamaged: boolean }> {
   const isBegun = existsSync(join(dir, MARK_FILE));
   const hasStore = existsSync(storeFile(dir));
@@ -81,7 +95,17 @@ export async function checkReplaceable(
       `${join(dir, CONFIG_FILE)} is missing, and there is no other member's directory here to recreate it from`,
     );
   const [sibling] = siblings;
-  const { merge } = await loadNode(sibling ?? dir);
+  const { merge, ...known } = await loadNode(sibling ?? dir);
+  if (host !== undefined) {
+    mustBeFreeFor(known, id, host);
+    // The other members take a new address together with new keys.
+    const isOwn = isBegun && (!hasConfig(dir) || (await loadNode(dir)).self.peer.host === host);
+    if (!isOwn && (hasConfig(dir) || existsSync(join(dir, IDENTITY_FILE))))
+      throw new EngineError(
+        "BAD_OPTION",
+        `--host ${host}: ${dir} has the config or the identity of the old machine; choose a new directory with --dir`,
+      );
+  }
   if (merge.primary === id && !existsSync(join(dir, LOG_KEY_FILE)))
     throw new EngineError(
       "NOT_FOUND",
@@ -120,8 +144,9 @@ export async function replaceNode(
   dir: string,
   id: NodeId,
   siblings: readonly string[],
+  options: ReplaceOptions = {},
 ): Promise<Replacement> {
-  const { isNewIdentity, isDamaged } = await checkReplaceable(dir, id, siblings);
+  const { isNewIdentity, isDamaged } = await checkReplaceable(dir, id, siblings, options);
   await mkdir(dir, { recursive: true, mode: 0o700 });
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
   const areKeysKnown = !isNewIdentity && !existsSync(join(dir, MARK_FILE));
@@ -136,7 +161,7 @@ export async function replaceNode(
   );
   const [sibling] = siblings;
   if (!hasConfig(dir) && sibling !== undefined)
-    await replaceFile(join(dir, CONFIG_FILE), await configFrom(sibling, id), 0o600);
+    await replaceFile(join(dir, CONFIG_FILE), await configFrom(sibling, id, options), 0o600);
   await putKeys(join(dir, CONFIG_FILE), id, keys);
   const text = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT);
   const served = await withServicePorts(dir, text);
@@ -150,21 +175,22 @@ export async function replaceNode(
     await Promise.allSettled(untold.map((each) => putKeys(join(each, CONFIG_FILE), id, keys)));
     await rm(join(dir, MARK_FILE), { force: true });
   };
-  return { birth, keys, isNewIdentity, areKeysKnown, lacksLog, done };
+  return { node, birth, keys, isNewIdentity, areKeysKnown, lacksLog, done };
 }
 
-/**
- * Derives this node's config from another member's. The node listens on the addresses listed for it
- * there.
- */
-async function configFrom(sibling: string, id: NodeId): Promise<string> {
-  const { members } = await loadNode(sibling);
-  if (!members.some(({ name }) => name === id))
+/** Derives this node's config from another member's, which has its addresses unless it moves. */
+async function configFrom(sibling: string, id: NodeId, options: ReplaceOptions): Promise<string> {
+  const known = await loadNode(sibling);
+  const { members } = known;
+  const own = members.find(({ name }) => name === id);
+  if (own === undefined)
     throw new EngineError(
       "UNKNOWN_NODE",
       `${id} is not a member in ${join(sibling, CONFIG_FILE)}: ${members.map(({ name }) => name).join(", ")}`,
     );
-  return textFor(await readText(join(sibling, CONFIG_FILE), CONFIG_LIMIT), id);
+  const { host, voters = votersOf(known) } = options;
+  const moved = host === undefined ? own : { ...own, ...portsOn(host, HOST_PORTS) };
+  return derivedConfig(known, moved, voters);
 }
 
 /**

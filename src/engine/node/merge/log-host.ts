@@ -56,6 +56,8 @@ export class LogHost implements LogService {
   /** Resolves when the previous loop has ended. */
   private loopEnded: Promise<void> = Promise.resolve();
   private roleTaken: Promise<void> | null = null;
+  /** The roles that the loop was started with. */
+  private loopRoles = "";
   private isLoopWanted = false;
   private isStopped = true;
   private isSpaceLow = false;
@@ -158,14 +160,16 @@ export class LogHost implements LogService {
     const { node, events } = this.options;
     this.isLoopWanted = true;
     if (this.isStopped || this.loop !== null || node.merge.self !== node.merge.primary) return;
+    this.loopRoles = this.roles();
     this.loop = startMergeChild(node.dir, events);
   }
 
-  /** Members or keys have changed. The loop reads the config at startup, so it is restarted. */
+  /** Members, keys or roles have changed. The loop reads the config at startup, so it is restarted. */
   cutLinks(changed: readonly NodeId[]): void {
     this.links.cut(changed);
+    const areRolesNew = this.loopRoles !== this.roles();
     // A concurrent change starts no second loop: the restarted one reads those keys too.
-    if (changed.length > 0 && this.loop !== null)
+    if ((changed.length > 0 || areRolesNew) && this.loop !== null)
       void this.endLoop().then(() => this.isLoopWanted && this.startLoop());
   }
 
@@ -226,6 +230,11 @@ export class LogHost implements LogService {
     await this.suspend();
   }
 
+  private roles(): string {
+    const { secondaries, storages, frontends } = this.options.node.merge;
+    return JSON.stringify([secondaries, storages, frontends]);
+  }
+
   private endLoop(): Promise<void> {
     const { loop, loopEnded } = this;
     this.loop = null;
@@ -253,6 +262,9 @@ export class LogHost implements LogService {
       boot: toHex(crypto.getRandomValues(new Uint8Array(16))),
       get storages() {
         return node.merge.storages; // the current ones: a removed node stores nothing for others
+      },
+      get secondaries() {
+        return node.merge.secondaries;
       },
       get storagequorum() {
         return node.merge.storagequorum;

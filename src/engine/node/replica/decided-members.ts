@@ -1,6 +1,6 @@
 /**
  * Finds membership changes that the cluster has committed and this node's `config.toml` still
- * lacks: added members, removed members, and new keys of members that lost their identity. Every
+ * lacks: added and removed members, their roles, and new keys of members that lost their identity. Every
  * member reads them from its replicated store, even one that was down. Only keys of the disk that
  * the cluster map names, or of an invited disk, count. Makes no decisions itself.
  */
@@ -11,17 +11,26 @@ import type { Snapshot } from "../../base/effects.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 import type { MemberKeys, NewMember } from "../../gateway/operate.ts";
 import {
+  anyMemberOf,
+  type ClusterMap,
   decodeMap,
   memberAddressRow,
   memberKeysRow,
-  memberOf,
-  type Member as Voter,
+  settingsOf,
 } from "../../paxos/cluster-map.ts";
 import { BEHIND_NAMES, replicatedKeys } from "../../store/keys.ts";
 import { publicKeyText, publicKeyTexts } from "../../wire/identity.ts";
 import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";
 import { type EditConfig, sameKeys } from "../config/live-config.ts";
-import { ADDED_ROLES, withKeys, withMember, withoutMember } from "../config/member-text.ts";
+import {
+  ADDED_ROLES,
+  withKeys,
+  withMember,
+  withoutMember,
+  withRoles,
+} from "../config/member-text.ts";
+import { areSameRoles, decidedRoles } from "../config/roles.ts";
+import { withReachableQuorums } from "../config/term-text.ts";
 import type { Disk } from "../disk/disk.ts";
 import { describeFailure } from "../driver.ts";
 import type { Note } from "../events/event-log.ts";
@@ -53,7 +62,7 @@ export type DecidedMembers = {
   close(): void;
 };
 
-type Watched = Pick<NodeConfig, "members" | "self" | "dir">;
+type Watched = Pick<NodeConfig, "members" | "self" | "dir" | "merge">;
 
 export function watchDecidedMembers(
   disk: Pick<Disk, "snapshot">,
@@ -67,7 +76,7 @@ export function watchDecidedMembers(
   let wasMember = false;
   const poll = async (): Promise<void> => {
     if (!hooks.isWhole()) return;
-    const { isMember, taken, removed } = read(disk, (snap) => decidedIn(snap, node));
+    const { map, isMember, taken, removed } = read(disk, (snap) => decidedIn(snap, node));
     if (wasMember && !isMember)
       hooks.note(`${node.self.name} is no longer a member of the cluster: stop it`);
     wasMember = isMember;
@@ -79,7 +88,10 @@ export function watchDecidedMembers(
     const attempt = (work: Promise<void>): Promise<void> =>
       work.catch((error: unknown) => void failures.push(error));
     for (const each of taken) await attempt(take(each));
-    for (const id of removed) await attempt(letGo(id));
+    // A quorum is lowered only to fit the roles as they were decided, never a part of them.
+    if (map !== null && failures.length === 0) await attempt(takeRoles(map));
+    const isComplete = failures.length === 0;
+    for (const id of removed) await attempt(letGo(id, isComplete));
     if (failures.length > 0) throw failures[0];
   };
   const take = async ({ member, isNew, edit }: Taken): Promise<void> => {
@@ -93,13 +105,32 @@ export function watchDecidedMembers(
       "info",
     );
   };
-  const letGo = async (id: NodeId): Promise<void> => {
+  const takeRoles = async (map: ClusterMap): Promise<void> => {
+    const changed = node.members.flatMap(({ name, roles: configured }) => {
+      const decided = anyMemberOf(map, name) && settingsOf(map, name).roles;
+      const roles = decided === null ? configured : decidedRoles(configured, decided);
+      return areSameRoles(roles, configured) ? [] : [{ name, roles }];
+    });
+    if (changed.length === 0) return;
+    const { epoch } = node.merge;
+    await hooks.take((text) => {
+      if (node.merge.epoch !== epoch) return text; // a promotion came first: look again
+      const edited = changed.reduce((all, { name, roles }) => withRoles(all, name, roles), text);
+      return withReachableQuorums(edited);
+    });
+    for (const { name, roles } of changed)
+      hooks.note(`the roles of ${name} are now: ${roles.join(", ") || "none"}`, "info");
+  };
+  const letGo = async (id: NodeId, mayLower: boolean): Promise<void> => {
     const looks = (farewells.get(id) ?? 0) + 1;
     farewells.set(id, looks);
     if (looks < FAREWELL_LOOKS) return;
     // The remover may not have known this directory, or was interrupted.
     await putClusterNode(node.dir, id, null);
-    await hooks.take((text) => withoutMember(text, id)); // last, because this ends the retries
+    // Last, because this ends the retries.
+    await hooks.take((text) =>
+      mayLower ? withReachableQuorums(withoutMember(text, id)) : withoutMember(text, id),
+    );
     farewells.delete(id);
     hooks.note(`${id} was removed from the cluster and from config.toml`, "info");
   };
@@ -140,6 +171,7 @@ function read<T>(disk: Pick<Disk, "snapshot">, work: (snap: Snapshot) => T): T {
 
 type Taken = { readonly member: MemberKeys; readonly isNew: boolean; readonly edit: EditConfig };
 type Decided = {
+  readonly map: ClusterMap | null;
   readonly isMember: boolean;
   readonly taken: readonly Taken[];
   readonly removed: readonly NodeId[];
@@ -148,15 +180,16 @@ type Decided = {
 /** How the decided members differ from the config. Throws STORE_CORRUPT. */
 function decidedIn(snap: Snapshot, node: Watched): Decided {
   const raw = snap.get("replicated", replicatedKeys.clusterMap());
-  if (raw === undefined) return { isMember: false, taken: [], removed: [] };
+  if (raw === undefined) return { map: null, isMember: false, taken: [], removed: [] };
   const map = decodeMap(raw);
   const known = node.members.map(({ name }) => name);
   const others = [...new Set([...known, ...addressed(snap)])].filter((id) => id !== node.self.name);
   const isRemoved = (id: NodeId): boolean =>
-    known.includes(id) && memberOf(map, id) === null && addressOf(snap, id) === null;
+    known.includes(id) && anyMemberOf(map, id) === null && addressOf(snap, id) === null;
   return {
-    isMember: memberOf(map, node.self.name) !== null,
-    taken: others.flatMap((id) => takenOf(snap, node, id, memberOf(map, id)) ?? []),
+    map,
+    isMember: anyMemberOf(map, node.self.name) !== null,
+    taken: others.flatMap((id) => takenOf(snap, node, id, map) ?? []),
     removed: others.filter(isRemoved),
   };
 }
@@ -166,8 +199,9 @@ function takenOf(
   snap: Snapshot,
   { members, dir }: Watched,
   id: NodeId,
-  voter: Voter | null,
+  map: ClusterMap,
 ): Taken | null {
+  const voter = anyMemberOf(map, id);
   const row = snap.get("replicated", replicatedKeys.memberKeys(id));
   const address = addressOf(snap, id) ?? null;
   const isWanted =
@@ -185,10 +219,12 @@ function takenOf(
   // starts afresh
   const isReplaced =
     address === null || (known?.voter === null && endpointText(known.peer) === address.peer);
+  // One that moved to another machine has its roles in the map, which does not say who is primary.
+  const roles = (settingsOf(map, id).roles && known?.roles) ?? ADDED_ROLES;
   const edit: EditConfig = (text) =>
     isReplaced
       ? withKeys(text, id, texts, join(dir, CONFIG_FILE))
-      : withMember(text, { name: id, roles: ADDED_ROLES, ...address, ...texts });
+      : withMember(text, { name: id, roles, ...address, ...texts });
   return { member: { id, ...texts }, isNew: known === undefined, edit };
 }
 

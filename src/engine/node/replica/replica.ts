@@ -19,7 +19,7 @@ import type { AskReplica } from "../../gateway/kvhttp.ts";
 import type { Pinned, PinnedStore } from "../../gateway/store-rows.ts";
 import { StoreTrees } from "../../gateway/store-trees.ts";
 import type { Tracer } from "../../gateway/trace.ts";
-import { invitationRow } from "../../paxos/cluster-map.ts";
+import { anyMemberOf, type ClusterMap, invitationRow } from "../../paxos/cluster-map.ts";
 import { LAG_COUNT } from "../../paxos/history.ts";
 import { factsOf, type ReplicaFacts } from "../../paxos/paxos.ts";
 import { silentMembers } from "../../paxos/silence.ts";
@@ -29,7 +29,6 @@ import {
   PAXOS_TIMING,
   type PaxosConfig,
   type PaxosState,
-  selfOf,
 } from "../../paxos/state.ts";
 import { type TrimFacts, trimFacts } from "../../paxos/trim.ts";
 import { type View, viewAt } from "../../paxos/view.ts";
@@ -75,7 +74,9 @@ export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close
   facts(): ReplicaFacts;
   /** Reads the newest chosen state, which may be ahead of the store. Throws NOT_READY during a sync. */
   chosen<T>(work: (view: View, version: number) => T): T;
-  /** The members in the newest cluster map. */
+  /** The newest cluster map that is known to be chosen. */
+  map(): ClusterMap;
+  /** The voters in that map. */
   memberIds(): readonly NodeId[];
   /** How far trimming could go, where this node leads; else null. */
   trim(): TrimFacts | null;
@@ -172,6 +173,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
         const { state } = core;
         return work(viewAt({ state, snap }, state.last), state.last);
       }),
+    map: () => core.state.map,
     memberIds: () => core.state.map.members.map(({ id }) => id),
     trim: () => trimFacts(core.state, performance.now()),
     sync: () => statusOf(core.sync, performance.now()),
@@ -188,7 +190,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     },
     silent: () => silentMembers(core.state, performance.now()),
     refusalOf: (member) => links.refusalOf(member),
-    isMember: () => selfOf(core.state) !== null,
+    isMember: () => anyMemberOf(core.state.map, paxos.self) !== null,
     // The disk is closed once the driver has ended.
     voteless: () => (isRunning ? voteless(core.state, () => isInvited(disk, paxos)) : null),
     cutLinks: (members) => links.cut(members),

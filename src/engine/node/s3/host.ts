@@ -178,6 +178,12 @@ export class S3Host {
     return others.filter((_, at) => isSilent(answers[at]));
   }
 
+  /** Why these members are not all known to run this release, or null. */
+  async doubtAbout(members: readonly NodeId[], mayBeDown: string | null): Promise<string | null> {
+    if (this.table === null) throw new EngineError("NOT_READY", "the chunk store is not open");
+    return promised(this.table.upgrader.doubtAbout(members, mayBeDown));
+  }
+
   get lastCollect(): TableNode["lastCollect"] {
     return this.table?.lastCollect ?? null;
   }

@@ -4,6 +4,7 @@
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type Future, futureOf } from "../../host/task.ts";
+import { allMembers, leavingOf } from "../../paxos/cluster-map.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import { CHUNKS_FOLDER } from "../../table/data/chunks.ts";
 import type { SmallChunks, TablePorts, TableSettings } from "../../table/data/ports.ts";
@@ -41,9 +42,13 @@ export class NodeTablePorts extends NodeHost implements TablePorts {
     this.answer = options.answer;
   }
 
-  /** The voters. The config also lists nodes that are only invited. */
+  /** Voters and non-voters. The config also lists nodes that are only invited. */
   override members(): readonly NodeId[] {
-    return this.replica.memberIds();
+    return allMembers(this.replica.map()).map(({ id }) => id);
+  }
+
+  leaving(): readonly NodeId[] {
+    return leavingOf(this.replica.map());
   }
 
   override call(to: NodeId, request: Request): Future<Answer> {

@@ -1,11 +1,11 @@
 /**
  * Membership changes during a small share of seed runs. They use a separate random generator, so
  * other seeds are unaffected. A change is sent to any node, as by an operator who does not know the
- * leader, and is retried later if rejected.
+ * leader, and is retried later if rejected. A node may return as a non-voter, whose clients go on.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
-import type { Member } from "../../paxos/cluster-map.ts";
+import { isNonVoter, type Member, nonVotersOf, settingsOf } from "../../paxos/cluster-map.ts";
 import { runFor } from "../world/steer.ts";
 import type { PaxosCheckers } from "./checkers.ts";
 import type { PaxosCluster } from "./world.ts";
@@ -15,6 +15,8 @@ const SHARE = 0.12;
 const MOVES_PERCENT = 3;
 /** With fewer members, one more fault would stop all decisions. */
 const MEMBERS_MIN = 2;
+/** Share of the additions that are without a vote. */
+const NON_VOTER_SHARE = 0.5;
 const AGAIN_MS = 500;
 /** Longer than a client's call waits. */
 const SETTLE_MS = 5_000;
@@ -42,7 +44,7 @@ export class MemberMoves {
     return this.members.some((member) => member.id === id);
   }
 
-  /** Adds back every member that left. False if that takes longer than `withinMs`. */
+  /** Adds back every member that left, as a voter. False if that takes longer than `withinMs`. */
   bringBack(withinMs: number): boolean {
     const { cluster } = this;
     const { world } = cluster;
@@ -54,7 +56,10 @@ export class MemberMoves {
     ) {
       const at = cluster.leader();
       const [id] = missing();
-      if (at !== null && id !== undefined) this.ask(at, "add", id);
+      if (at !== null && id !== undefined) {
+        if (this.isNonVoter(id)) this.ask(at, "remove", id);
+        else this.add(at, id, true);
+      }
       runFor(world, AGAIN_MS, () => world.violations.length > 0);
     }
     this.settle();
@@ -76,13 +81,28 @@ export class MemberMoves {
   maybe(): void {
     if (!this.areDrawn || nextBelow(this.dice, 100) >= MOVES_PERCENT) return;
     const { cluster, dice } = this;
-    const outside = cluster.nodeIds.filter((id) => !this.isMember(id));
+    const outside = cluster.nodeIds.filter((id) => !this.isMember(id) && !this.isNonVoter(id));
     const joins =
       outside.length > 0 && (this.members.length <= MEMBERS_MIN || nextChance(dice, 0.6));
-    const id = joins ? nextOf(dice, outside) : nextOf(dice, this.members).id;
+    const nonVoters = this.checkers.map === null ? [] : nonVotersOf(this.checkers.map);
+    const id = joins ? nextOf(dice, outside) : nextOf(dice, [...this.members, ...nonVoters]).id;
     const at = nextOf(dice, cluster.nodeIds);
-    if (cluster.isUp(at) && (joins || this.mayLeave(id)))
-      this.ask(at, joins ? "add" : "remove", id);
+    if (!cluster.isUp(at)) return;
+    if (joins) this.add(at, id, !nextChance(dice, NON_VOTER_SHARE));
+    else if (this.mayLeave(id)) this.ask(at, "remove", id);
+  }
+
+  private isNonVoter(id: NodeId): boolean {
+    return this.checkers.map !== null && isNonVoter(this.checkers.map, id);
+  }
+
+  private add(at: NodeId, id: NodeId, votes: boolean): void {
+    const { map } = this.checkers;
+    if (map !== null && settingsOf(map, id).votes !== votes) {
+      const settings = { ...settingsOf(map, id), votes };
+      this.cluster.request(at, { kind: "cluster.amend", ...settings, ifVersion: null });
+    }
+    this.ask(at, "add", id);
   }
 
   /**

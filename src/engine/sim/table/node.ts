@@ -7,6 +7,7 @@ import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { Future, Scope, type Task } from "../../host/task.ts";
+import { allMembers, leavingOf } from "../../paxos/cluster-map.ts";
 import { viewAt } from "../../paxos/view.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import { TableNode } from "../../table/data/node.ts";
@@ -39,7 +40,10 @@ export class SimulatedNode extends SimHost<Job> implements TablePorts {
   private readonly tasks = new Scope();
 
   constructor({ settings, replica, ...options }: NodeOptions) {
-    super("table", { ...options, members: () => replica.state.map.members.map(({ id }) => id) });
+    super("table", {
+      ...options,
+      members: () => allMembers(replica.state.map).map(({ id }) => id),
+    });
     this.settings = settings;
     this.replica = replica;
     this.small = {
@@ -75,6 +79,10 @@ export class SimulatedNode extends SimHost<Job> implements TablePorts {
 
   leader(): NodeId | null {
     return this.replica.state.leader;
+  }
+
+  leaving(): readonly NodeId[] {
+    return leavingOf(this.replica.state.map);
   }
 
   isGateOpen(): boolean {

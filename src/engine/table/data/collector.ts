@@ -2,7 +2,9 @@
  * The garbage collector of one chunk store. A stored chunk is garbage if it has no row and is below
  * its writer's commit floor, or if enough other nodes are listed as its holders. Both facts come
  * from this node's own replica: a stale replica collects too little, never too much. The grace
- * period only protects downloads in progress; safety does not depend on it.
+ * period only protects downloads in progress; safety does not depend on it. A recovered store may be
+ * older than the chunks, so their garbage from before the recovery is held until the operator
+ * releases it.
  */
 
 import { sleep } from "../../host/host.ts";
@@ -15,6 +17,7 @@ import {
   COPY_COUNT,
   chunkName,
   chunkRow,
+  gcHoldRow,
   rowKeys,
   versionOf,
 } from "../schema.ts";
@@ -29,7 +32,7 @@ const WAITING_COUNT_MAX = 1_000_000;
 export type ChunkState = "live" | "pending" | "dead" | "surplus";
 
 type Tally = { chunks: number; bytes: number };
-export type CollectReport = Record<"live" | "pending" | "waiting" | "deleted", Tally>;
+export type CollectReport = Record<"live" | "pending" | "waiting" | "held" | "deleted", Tally>;
 
 export type CollectOptions = {
   readonly graceMs: number;
@@ -39,7 +42,7 @@ export type CollectOptions = {
 
 export function emptyCollect(): CollectReport {
   const tally = (): Tally => ({ chunks: 0, bytes: 0 });
-  return { live: tally(), pending: tally(), waiting: tally(), deleted: tally() };
+  return { live: tally(), pending: tally(), waiting: tally(), held: tally(), deleted: tally() };
 }
 
 export class Collector {
@@ -94,15 +97,18 @@ export class Collector {
     const { ports } = this;
     const nowMs = ports.upMs();
     const states = ports.read((rows) => page.map((id) => [id, this.stateOf(rows, id)] as const));
+    const heldBelow = ports.read((rows) => rows.get(rowKeys.gcHold(), gcHoldRow)?.version ?? 0);
     const doomed: ChunkId[] = [];
     for (const [id, state] of states) {
       const sinceMs = this.garbageSinceMs.get(id) ?? nowMs;
       const isGarbage = state === "dead" || state === "surplus";
       const isDue = nowMs - sinceMs >= graceMs;
-      const tally = report[isGarbage ? (isDue ? "deleted" : "waiting") : state];
+      const isHeld = versionOf(bootOf(id)) < heldBelow;
+      const fate = isHeld ? "held" : isDue ? "deleted" : "waiting";
+      const tally = report[isGarbage ? fate : state];
       tally.chunks++;
       tally.bytes += this.store.chunks.bytesOf(id);
-      if (!isGarbage) continue;
+      if (!isGarbage || isHeld) continue;
       if (isDue && !isDryRun) {
         doomed.push(id);
         ports.mark("table.collected", `${state} chunk ${chunkName(id)} is deleted`);

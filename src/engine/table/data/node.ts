@@ -11,7 +11,7 @@ import { Future, spawnQueued, type Task } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { TableCommand } from "../commands.ts";
 import { isUpgraded, isUsed, needsUpgrade, TABLE_FORMAT } from "../format.ts";
-import type { Chunk, ChunkId } from "../schema.ts";
+import { type Chunk, type ChunkId, COPY_COUNT } from "../schema.ts";
 import type { Done } from "../service.ts";
 import { type CollectOptions, Collector, type CollectReport, emptyCollect } from "./collector.ts";
 import { type ExpiryReport, expire } from "./expiry.ts";
@@ -19,6 +19,7 @@ import { findLostObjects } from "./lost.ts";
 import { Placement } from "./placement.ts";
 import { catchUp, commit, type TablePorts } from "./ports.ts";
 import { ChunkReader, type Span } from "./reader.ts";
+import { type Census, rebalance, takeCensus } from "./rebalance.ts";
 import { emptyRepair, Repairer, type RepairReport } from "./repair.ts";
 import { Sessions } from "./sessions.ts";
 import { ChunkStore } from "./store.ts";
@@ -32,6 +33,7 @@ const WITHDRAW_AFTER_MS = 5_000;
 const REPAIR_MS = 2_000;
 /** A pass that could not repair everything is repeated after this long. */
 const RETRY_MS = 30_000;
+const REBALANCE_MS = 5_000;
 const FLOOR_MS = 60_000;
 const COLLECT_MS = 600_000;
 const EXPIRE_MS = 600_000;
@@ -73,6 +75,7 @@ export class TableNode {
   readonly repairer: Repairer;
   private reviewedMs = 0;
   private audited = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
+  private balanced = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
 
   constructor(ports: TablePorts) {
     this.ports = ports;
@@ -182,6 +185,20 @@ export class TableNode {
     if (lost.size > 0) Object.assign(report, yield* findLostObjects(this.ports, lost));
   }
 
+  /** Counts the chunks that depend on a node. */
+  *census(node: NodeId, census: Census): Task<void> {
+    yield* catchUp(this.ports);
+    yield* this.placement.probe(this.ports.members());
+    yield* takeCensus(this, node, census);
+  }
+
+  /** Copies this node's share of a leaving node's chunks, and checks its own copies of the others. */
+  *relieve(node: NodeId, report: RepairReport): Task<void> {
+    yield* catchUp(this.ports);
+    yield* this.placement.probe(this.ports.members());
+    yield* this.repairer.passOver(node, report);
+  }
+
   /** Starts the background work. The futures end only with an error that is a bug. */
   start(): Future<void>[] {
     const { ports, placement, repairer } = this;
@@ -197,6 +214,7 @@ export class TableNode {
       this.every(PROBE_DOWN_MS, () => placement.probe(down())),
       this.every(PROBE_ALL_MS, () => placement.probe(ports.members())),
       this.every(REPAIR_MS, () => this.repair()),
+      this.every(REBALANCE_MS, () => this.rebalance()),
       this.every(FLOOR_MS, () => this.sessions.raiseFloor()),
       this.every(collectMs, () => this.collect(emptyCollect(), { graceMs, isDryRun: false })),
       this.every(EXPIRE_MS, () => this.expireAtMaster()),
@@ -277,6 +295,19 @@ export class TableNode {
     yield* expire(this.ports, this.isGone, { versions: 0, uploads: 0 });
   }
 
+  /** Runs after a start, when the members change, and every few hours. */
+  private *rebalance(): Task<void> {
+    const { ports, placement, repairer, store, balanced } = this;
+    const staying = placement.staying();
+    const nodes = staying.join();
+    if (staying.length <= COPY_COUNT || ports.settings.rebalanceBytesPerSecond === 0) return;
+    if (nodes === balanced.nodes && ports.upMs() - balanced.atMs < AUDIT_MS) return;
+    if (!placement.isSettled || !store.isRoomy) return;
+    yield* catchUp(ports);
+    const isComplete = yield* rebalance({ ports, placement, repairer, store });
+    this.balanced = { nodes, atMs: ports.upMs() - (isComplete ? 0 : AUDIT_MS - RETRY_MS) };
+  }
+
   /** Walks all chunks after a start, when the set of usable nodes changes, and every few hours. */
   private *repair(): Task<void> {
     const { ports, repairer } = this;
@@ -287,7 +318,7 @@ export class TableNode {
     yield* repairer.checkSuspects(report);
     yield* repairer.payOwed(report);
     const usable = ports.members().filter((node) => !this.isGone(node));
-    const nodes = usable.join();
+    const nodes = `${usable} ${ports.leaving()}`;
     if (nodes === this.audited.nodes && ports.upMs() - this.audited.atMs < AUDIT_MS) return;
     yield* catchUp(ports);
     yield* repairer.pass(report, { reads: false });

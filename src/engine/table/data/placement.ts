@@ -11,6 +11,8 @@ import type { TablePorts } from "./ports.ts";
 /** Durable copies before a PUT is committed, in a cluster with at least that many members. */
 const ACK_COUNT = 2;
 
+const scoreOf = (id: ChunkId, node: NodeId): number => Bun.hash.xxHash32(`${id}/${node}`);
+
 export class Placement {
   private readonly ports: TablePorts;
   /** Stores that failed or were slow, with the time of the first failure. */
@@ -23,15 +25,43 @@ export class Placement {
   }
 
   get copyCount(): number {
-    return Math.min(COPY_COUNT, this.ports.members().length);
+    return Math.min(COPY_COUNT, this.staying().length);
   }
 
   get ackCount(): number {
-    return Math.min(ACK_COUNT, this.ports.members().length);
+    return Math.min(ACK_COUNT, this.staying().length);
   }
 
   get isAnyCrowded(): boolean {
     return this.crowded.size > 0 && this.ports.members().some((node) => this.crowded.has(node));
+  }
+
+  /** The members that are not being removed, or all of them if none would be left. */
+  staying(): readonly NodeId[] {
+    const [members, leaving] = [this.ports.members(), this.ports.leaving()];
+    if (leaving.length === 0) return members;
+    const staying = members.filter((node) => !leaving.includes(node));
+    return staying.length > 0 ? staying : members;
+  }
+
+  /** Whether a copy on this node counts towards the copies that a chunk should have. */
+  counts(node: NodeId): boolean {
+    return !this.isGone(node) && this.staying().includes(node);
+  }
+
+  /** Where a chunk belongs while every member is up and has room. */
+  homes(id: ChunkId): NodeId[] {
+    return this.staying()
+      .toSorted((a, b) => scoreOf(id, a) - scoreOf(id, b))
+      .slice(0, COPY_COUNT);
+  }
+
+  /** Whether this node may take over chunks that have all their copies elsewhere. */
+  get isSettled(): boolean {
+    const { ports } = this;
+    return (
+      this.dedicatedMaster() !== ports.self && !ports.members().some((node) => this.isDown(node))
+    );
   }
 
   /** The store is avoided until it answers a probe. */
@@ -55,15 +85,14 @@ export class Placement {
     yield* eachOf(nodes, nodes.length, (node) => this.ping(node));
   }
 
-  /** All members, the best place for this chunk first. */
+  /** The members that stay, the best place for this chunk first. */
   order(id: ChunkId): NodeId[] {
     const master = this.dedicatedMaster();
-    return this.ports
-      .members()
+    return this.staying()
       .map((node) => ({
         node,
         rank: (this.isDown(node) ? 4 : this.crowded.has(node) ? 2 : 0) + (node === master ? 1 : 0),
-        score: Bun.hash.xxHash32(`${id}/${node}`),
+        score: scoreOf(id, node),
       }))
       .sort((a, b) => a.rank - b.rank || a.score - b.score)
       .map(({ node }) => node);

@@ -25,6 +25,8 @@ export type TableSettings = {
   readonly uploadExpiryMs: number;
   /** An object of up to this size travels in its metadata commit, and every member stores it. */
   readonly inlineBytes: number;
+  /** The rate at which a node takes over its share of existing chunks. 0: it takes none. */
+  readonly rebalanceBytesPerSecond: number;
   readonly blockBytes: number;
 };
 
@@ -34,6 +36,7 @@ export const DEFAULT_SETTINGS: TableSettings = {
   goneAfterMs: 600_000,
   uploadExpiryMs: 7 * 86_400_000,
   inlineBytes: 4_096,
+  rebalanceBytesPerSecond: 16 * 1_024 * 1_024,
   blockBytes: 256 * 1_024,
 };
 
@@ -57,6 +60,8 @@ export type TablePorts = Host & {
   /** Reads the newest chosen state that this node knows. Throws NOT_READY during a store sync. */
   read<T>(work: (rows: Rows) => T): T;
   leader(): NodeId | null;
+  /** The members that are being removed. */
+  leaving(): readonly NodeId[];
   /** Whether this node's gateway listens and is ready. */
   isGateOpen(): boolean;
   /** Opens or closes the gateway's port. */

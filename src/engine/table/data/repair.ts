@@ -115,6 +115,19 @@ export class Repairer {
     yield* scanPages(this.ports, prefixes.chunk, (page) => this.visit(page, report, depth));
   }
 
+  /** The same for the chunks that are listed on one node, whose copies are about to go. */
+  *passOver(node: NodeId, report: RepairReport): Task<void> {
+    const isListed = ({ value }: Row): boolean => chunkRow.decode(value).holders.includes(node);
+    yield* scanPages(this.ports, prefixes.chunk, (page) =>
+      this.visit(page.filter(isListed), report, { reads: false }),
+    );
+  }
+
+  /** Copies a chunk to this node, in the place of a holder where it does not belong. */
+  *takeOver(id: ChunkId, report: RepairReport): Task<void> {
+    yield* this.lock.hold(this.restore(id, report, true));
+  }
+
   private visit(page: readonly Row[], report: RepairReport, depth: Depth | null): Task<void> {
     const width = depth?.bytesPerMs === undefined ? COPY_WIDTH : 1;
     const ids = page.map(({ key }) => keyParts.chunk(key));
@@ -170,7 +183,7 @@ export class Repairer {
   /** Whether the chunk lacks copies, and this node is among the best places for them. */
   private shouldCopy({ id, holders }: Chunk): boolean {
     const { placement, ports } = this;
-    const lacking = placement.copyCount - holders.filter((node) => !placement.isGone(node)).length;
+    const lacking = placement.copyCount - holders.filter((node) => placement.counts(node)).length;
     if (lacking <= 0) return false;
     const others = placement.order(id).filter((node) => !holders.includes(node));
     return others.slice(0, lacking).includes(ports.self);
@@ -189,12 +202,13 @@ export class Repairer {
     return true;
   }
 
-  private *restore(id: ChunkId, report: RepairReport): Task<void> {
+  private *restore(id: ChunkId, report: RepairReport, isMove = false): Task<void> {
     const { ports } = this;
     const chunk = this.chunkOf(id);
     if (chunk === null) return;
     try {
       if (chunk.holders.includes(ports.self)) {
+        if (isMove) return;
         yield* this.copy(chunk);
         this.unrestored.delete(id);
         report.repaired++;
@@ -203,14 +217,14 @@ export class Repairer {
       }
       if (yield* this.isWhole(chunk, { reads: true })) yield* this.store.chunks.adopt(id);
       else yield* this.copy(chunk);
-      yield* this.list(chunk);
+      yield* this.list(chunk, isMove);
       this.unrestored.delete(id);
       report.copied++;
       ports.mark("table.copied", `${chunkName(id)} has a new copy here`);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       report.failed++;
-      this.remember(id, error.code === "CHUNK_UNREADABLE");
+      if (!isMove) this.remember(id, error.code === "CHUNK_UNREADABLE");
       ports.mark("table.repair-failed", error.message);
     }
   }
@@ -242,10 +256,14 @@ export class Repairer {
     }
   }
 
-  private *list({ id, holders }: Chunk): Task<void> {
+  private *list({ id, holders }: Chunk, isMove: boolean): Task<void> {
     const guard = yield* this.sessions.open();
     this.lastGuard = guard;
-    const replaces = holders.filter((node) => this.placement.isGone(node));
+    const { placement } = this;
+    const gone = holders.filter((node) => placement.isGone(node));
+    const kept = isMove ? placement.homes(id) : placement.staying();
+    // A copy that can still be read is given up last.
+    const replaces = gone.length > 0 ? gone : holders.filter((node) => !kept.includes(node));
     const node = this.ports.self;
     yield* this.sessions.commit(guard, { kind: "placed", guard, chunk: id, node, replaces });
   }

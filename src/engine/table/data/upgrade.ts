@@ -47,6 +47,14 @@ export class Upgrader {
       );
   }
 
+  /** Why these nodes are not all known to run this release, or null. It changes nothing. */
+  *doubtAbout(nodes: readonly NodeId[], mayBeDown: string | null): Task<string | null> {
+    if (this.ports.read(isUpgraded)) return null;
+    const faults: string[] = [];
+    yield* eachOf(nodes, nodes.length, (node) => this.ask(node, faults, node === mayBeDown));
+    return faults.sort().join(", and ") || null;
+  }
+
   private *upgrade(): Task<string | null> {
     const { ports } = this;
     const readers = ports.members();
@@ -61,10 +69,11 @@ export class Upgrader {
     return faults.sort().join(", and ");
   }
 
-  private *ask(node: NodeId, faults: string[]): Task<void> {
+  private *ask(node: NodeId, faults: string[], mayBeDown = false): Task<void> {
     const call = this.ports.call(node, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
     const answer = (yield* within(this.ports, ANSWER_MS, call)) ? call.result() : null;
-    if (answer?.kind !== "chunk.block") faults.push(`${node} does not answer`);
-    else if ((answer.block?.[0] ?? 0) < TABLE_FORMAT) faults.push(`${node} runs an older one`);
+    if (answer?.kind !== "chunk.block") {
+      if (!mayBeDown) faults.push(`${node} does not answer`);
+    } else if ((answer.block?.[0] ?? 0) < TABLE_FORMAT) faults.push(`${node} runs an older one`);
   }
 }

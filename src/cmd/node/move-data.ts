@@ -1,0 +1,131 @@
+/**
+ * The data side of `cairn node remove`: finds what depends on a member, and moves its S3 chunks and
+ * volume mirrors to the members that stay. The nodes do the copying; this starts it and watches.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
+import type { Census } from "../../engine/table/data/rebalance.ts";
+import type { RepairReport } from "../../engine/table/data/repair.ts";
+import { ADDED_REASON } from "../../engine/volume/edits.ts";
+import type { VolumeStatus } from "../../engine/volume/status.ts";
+import type { ClientCluster } from "../client/cluster.ts";
+import { runJob } from "../s3/jobs.ts";
+import { VolumeClient } from "../volume/client.ts";
+import { mayHoldLastCopy } from "../volume/held-volumes.ts";
+import { moveMirror } from "../volume/mirror.ts";
+import type { Waiter } from "./log-roles.ts";
+
+const AGAIN_MS = 200;
+
+export const chunksText = (count: number, bytes: number): string =>
+  `${count} S3 ${count === 1 ? "chunk" : "chunks"} (${sizeText(bytes)})`;
+
+/** By the first node that can tell. Null if all that answer run an older release. */
+export async function censusOf(
+  waiter: Waiter,
+  others: ClientCluster,
+  id: string,
+): Promise<Census | null> {
+  const failures: EngineError[] = [];
+  for (const node of others.nodes) {
+    const one = { ...others, nodes: [node] };
+    const progress = ({ chunks }: Census): string => `${chunks} chunks of ${id} counted`;
+    for (const { result } of await runJob(waiter, one, { name: "census", node: id }, progress))
+      if (result instanceof EngineError) failures.push(result);
+      else return result;
+  }
+  if (failures.some(({ code }) => code === "USAGE")) return null;
+  throw failures[0] ?? new EngineError("UNAVAILABLE", "no other member is serving");
+}
+
+/** All volumes. A release without volumes has none. */
+export const volumesIn = (cluster: ClientCluster, timeoutMs: number): Promise<VolumeStatus[]> =>
+  new VolumeClient(cluster, timeoutMs).list().catch((error: unknown) => {
+    if (error instanceof EngineError && error.message.includes("without volumes")) return [];
+    throw error;
+  });
+
+export const hasMirrorOn = ({ mirrors }: VolumeStatus, id: string): boolean =>
+  mirrors.some(({ node }) => node === id);
+
+/** What may exist only on this member, or null. */
+export function lastCopiesText(
+  id: string,
+  census: Census | null,
+  volumes: readonly VolumeStatus[],
+): string | null {
+  const names = volumes.filter((each) => mayHoldLastCopy(each, id)).map(({ name }) => name);
+  const lost = [
+    ...(census !== null && census.last > 0 ? [chunksText(census.last, census.lastBytes)] : []),
+    ...(names.length > 0 ? [`the flushed writes to ${names.join(", ")}`] : []),
+  ];
+  return lost.length === 0 ? null : `no other running member is sure to have ${lost.join(" or ")}`;
+}
+
+/**
+ * Has the other members copy the chunks of a leaving one, for as long as that makes progress.
+ * Returns what could not be done, or null. A member that is down adds no copy by staying, so its
+ * chunks only need one elsewhere.
+ */
+export async function moveChunks(
+  waiter: Waiter,
+  others: ClientCluster,
+  { id, isRunning }: { readonly id: string; readonly isRunning: boolean },
+): Promise<string | null> {
+  let [untilMs, leastCount] = [0, Number.POSITIVE_INFINITY];
+  for (;;) {
+    const progress = ({ copied }: RepairReport): string => `${copied} chunks of ${id} copied`;
+    const ran = await runJob(waiter, others, { name: "relieve", node: id }, progress);
+    const failing = ran.flatMap(({ node, result }) => {
+      if (result instanceof EngineError) return [`${node.id}: ${result.message}`];
+      return result.failed > 0 ? [`${node.id} could not copy ${result.failed} chunks`] : [];
+    });
+    const census = await censusOf(waiter, others, id);
+    if (census === null) return null;
+    const { short, shortBytes, last } = census;
+    if (failing.length === 0 && last === 0 && (short === 0 || !isRunning)) return null;
+    if (short < leastCount) [untilMs, leastCount] = [performance.now() + waiter.timeoutMs, short];
+    if (performance.now() >= untilMs) {
+      const why = failing.join("; ") || "a member that should have them is down or full";
+      const count = short > 0 ? `${chunksText(short, shortBytes)} would have too few copies` : null;
+      return `${lastCopiesText(id, census, []) ?? count ?? "some of its chunks have no intact copy elsewhere"} (${why})`;
+    }
+    await Bun.sleep(AGAIN_MS);
+  }
+}
+
+/** Where a mirror goes: to where an interrupted move took it, or to the member with the fewest. */
+export function mirrorTarget(
+  volume: VolumeStatus,
+  volumes: readonly VolumeStatus[],
+  candidates: readonly string[],
+): string | undefined {
+  const begun = volume.mirrors.find(
+    ({ node, state, reason }) =>
+      state !== "clean" && reason === ADDED_REASON && candidates.includes(node),
+  );
+  const countOn = (id: string): number => volumes.filter((each) => hasMirrorOn(each, id)).length;
+  const spares = candidates.filter((id) => !hasMirrorOn(volume, id));
+  return begun?.node ?? spares.sort((a, b) => countOn(a) - countOn(b))[0];
+}
+
+/** Moves each mirror that has somewhere to go, also of volumes that are created meanwhile. */
+export async function moveMirrors(
+  waiter: Waiter,
+  cluster: ClientCluster,
+  id: string,
+  candidates: readonly string[],
+): Promise<void> {
+  const client = new VolumeClient(cluster, waiter.timeoutMs);
+  for (let isMoved = true; isMoved; ) {
+    isMoved = false;
+    const volumes = await volumesIn(cluster, waiter.timeoutMs);
+    for (const [at, volume] of volumes.entries()) {
+      const to = hasMirrorOn(volume, id) ? mirrorTarget(volume, volumes, candidates) : undefined;
+      if (to === undefined) continue;
+      waiter.note(`moving the mirror of ${volume.name} from ${id} to ${to}`);
+      volumes[at] = await moveMirror(client, { name: volume.name, from: id, to }, waiter);
+      isMoved = true;
+    }
+  }
+}

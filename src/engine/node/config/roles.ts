@@ -1,0 +1,68 @@
+/**
+ * The rules for changing the log's roles (docs/members.md): which roles a cluster lacks, and which
+ * changes would lower a quorum. Pure; shared by the nodes and the membership commands.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Role } from "./config.ts";
+
+export type Quorums = { readonly backupquorum: number; readonly storagequorum: number };
+export type RoleHolder = { readonly id: string; readonly roles: readonly Role[] };
+
+/** The roles that an operator gives and takes. The primary changes by promotion. */
+export const CHANGEABLE_ROLES = ["secondary", "storage", "frontend"] as const;
+export type ChangeableRole = (typeof CHANGEABLE_ROLES)[number];
+
+/** Each quorum, the role that it counts, and its default in a cluster with enough nodes. */
+export const QUORUMS = [
+  { role: "secondary", setting: "backupquorum", usual: 1 },
+  { role: "storage", setting: "storagequorum", usual: 2 },
+] as const;
+
+export const withRole = (members: readonly RoleHolder[], role: Role): string[] =>
+  members.flatMap(({ id, roles }) => (roles.includes(role) ? [id] : []));
+
+/** The roles that have too few members for the log to lose one and go on. */
+export const lackingRoles = (members: readonly RoleHolder[], quorums: Quorums): ChangeableRole[] =>
+  QUORUMS.flatMap(({ role, setting, usual }) =>
+    withRole(members, role).length <= Math.max(usual, quorums[setting]) ? [role] : [],
+  );
+
+/** A member's roles under those that the cluster decided. The primary stays what it is. */
+export const decidedRoles = (configured: readonly Role[], decided: readonly string[]): Role[] =>
+  CHANGEABLE_ROLES.flatMap((role): Role[] => {
+    if (role === "secondary" && configured.includes("primary")) return ["primary"];
+    return decided.includes(role) ? [role] : [];
+  });
+
+export const areSameRoles = (a: readonly Role[], b: readonly Role[]): boolean =>
+  a.length === b.length && a.every((role) => b.includes(role));
+
+export type RoleChange = {
+  readonly before: readonly RoleHolder[];
+  readonly after: readonly RoleHolder[];
+  readonly quorums: Quorums;
+  readonly mayLower: boolean;
+};
+
+/**
+ * Describes the quorums that a change lowers, as in `backupquorum from 1 to 0`. Throws
+ * MERGE_QUORUM_IMPOSSIBLE if it may not, and if it takes away the last storage node or frontend.
+ */
+export function checkRoleChange({ before, after, quorums, mayLower }: RoleChange): string[] {
+  const countIn = (members: readonly RoleHolder[], role: Role): number =>
+    withRole(members, role).length;
+  for (const role of ["storage", "frontend"] as const)
+    if (countIn(after, role) === 0 && countIn(before, role) > 0)
+      throw new EngineError("MERGE_QUORUM_IMPOSSIBLE", `no member would have the role ${role}`);
+  const lowered = QUORUMS.flatMap(({ role, setting }) => {
+    const count = countIn(after, role);
+    const isLowered = count < countIn(before, role) && count < quorums[setting];
+    return isLowered ? [`${setting} from ${quorums[setting]} to ${count}`] : [];
+  });
+  if (lowered.length > 0 && !mayLower)
+    throw new EngineError(
+      "MERGE_QUORUM_IMPOSSIBLE",
+      `this would lower ${lowered.join(" and ")}; pass --lower-quorums if that is intended`,
+    );
+  return lowered;
+}

@@ -1,0 +1,191 @@
+/**
+ * `GET /members/roles` and `POST /members/amend` on the admin port (docs/http-api.md): the members
+ * with their roles in the log, and changes to their settings in the cluster map. A change is checked
+ * against the newest map, and is committed only if that map is still the newest.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { nodeId } from "../../base/ids.ts";
+import {
+  type HttpHandler,
+  jsonAnswer,
+  methodRefused,
+  splitTarget,
+} from "../../gateway/http-types.ts";
+import { type JsonBody, missingField, readJsonBody } from "../../gateway/json-body.ts";
+import { mustBe } from "../../gateway/kvhttp.ts";
+import { readCounters } from "../../merge/storage/state.ts";
+import {
+  allMembers,
+  CLUSTER_FORMAT,
+  type ClusterMap,
+  isNonVoter,
+  type MemberSettings,
+  settingsOf,
+} from "../../paxos/cluster-map.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import type { NodeConfig } from "../config/config.ts";
+import type { LiveConfig } from "../config/live-config.ts";
+import { ADDED_ROLES } from "../config/member-text.ts";
+import {
+  CHANGEABLE_ROLES,
+  checkRoleChange,
+  decidedRoles,
+  type Quorums,
+  type RoleHolder,
+} from "../config/roles.ts";
+import type { Disk } from "../disk/disk.ts";
+import type { LogHost } from "../merge/log-host.ts";
+import type { Replica } from "../replica/replica.ts";
+import type { S3Host } from "../s3/host.ts";
+
+/** Null parts are not open yet. */
+type Parts = {
+  readonly config: LiveConfig;
+  readonly s3: S3Host;
+  readonly disk: Disk | null;
+  readonly log: LogHost | null;
+  readonly replica: Replica | null;
+  readonly isClosing: boolean;
+};
+
+export type MemberRoles = RoleHolder & Omit<MemberSettings, "roles">;
+
+export type Layout = Quorums & {
+  /** Of the cluster map. */
+  readonly version: number;
+  readonly members: readonly MemberRoles[];
+  /** Why no setting can be changed now, or null. */
+  readonly obstacle: string | null;
+  /** The log entries that this node has taken, and how many of them are signed. Null if unreadable. */
+  readonly entries: { readonly stored: number; readonly signed: number } | null;
+};
+
+export const memberRoutes = (parts: Parts): [string, HttpHandler][] => [
+  [
+    "/members/roles",
+    async (request) => {
+      if (request.method !== "GET") return methodRefused(request.method, "GET");
+      const mayBeDown = new Map(splitTarget(request.target).query).get("mayBeDown") ?? null;
+      return jsonAnswer(200, await layoutOf(parts, mayBeDown));
+    },
+  ],
+  [
+    "/members/amend",
+    async (request) => {
+      if (request.method !== "POST") return methodRefused(request.method, "POST");
+      return jsonAnswer(200, await amend(parts, await readJsonBody(request, parseAmendment)));
+    },
+  ],
+];
+
+function replicaOf({ replica, isClosing }: Parts): Replica {
+  if (replica === null || isClosing)
+    throw new EngineError("NOT_READY", "the node's store is not open");
+  return replica;
+}
+
+/** A linearizable read. */
+async function newestMap(parts: Parts): Promise<ClusterMap> {
+  mustBe(await replicaOf(parts).ask({ kind: "cluster.read" }), "cluster.is");
+  return replicaOf(parts).map();
+}
+
+/** A config follows the map a second later, so the map comes first. */
+const membersOf = (map: ClusterMap, { members }: NodeConfig): MemberRoles[] =>
+  allMembers(map).map(({ id }) => {
+    const settings = settingsOf(map, id);
+    const configured = members.find(({ name }) => name === id)?.roles ?? ADDED_ROLES;
+    const roles = decidedRoles(configured, settings.roles ?? configured);
+    return { ...settings, votes: !isNonVoter(map, id), roles };
+  });
+
+/** An older release cannot read a map with settings. */
+export async function formatObstacle(
+  parts: Parts,
+  mayBeDown: string | null,
+): Promise<string | null> {
+  const replica = replicaOf(parts);
+  const key = replicatedKeys.serviceFormat("cluster");
+  if (replica.chosen((view) => view.get(key)?.value[0] ?? 0) >= CLUSTER_FORMAT) return null;
+  const ids = allMembers(replica.map()).map(({ id }) => id);
+  const doubt = await parts.s3.doubtAbout(ids, mayBeDown);
+  return doubt && `every member must be known to run this release, but ${doubt}`;
+}
+
+async function layoutOf(parts: Parts, mayBeDown: string | null): Promise<Layout> {
+  const map = await newestMap(parts);
+  const { node } = parts.config;
+  const { backupquorum, storagequorum } = node.merge;
+  return {
+    version: map.version,
+    members: membersOf(map, node),
+    backupquorum,
+    storagequorum,
+    entries: entriesOf(parts),
+    obstacle: await formatObstacle(parts, mayBeDown),
+  };
+}
+
+function entriesOf({ disk, log, config }: Parts): Layout["entries"] {
+  if (disk === null || log === null || log.care.isClosed) return null;
+  return log.guard(() => {
+    using snap = disk.snapshot();
+    const { nextSeq, settledSeq } = readCounters(snap, config.node.merge);
+    return { stored: nextSeq, signed: settledSeq };
+  });
+}
+
+type Amendment = ReturnType<typeof parseAmendment>;
+
+function parseAmendment(body: JsonBody) {
+  const roles = body.texts("roles");
+  const unknown = roles?.find((role) => !CHANGEABLE_ROLES.some((each) => each === role));
+  if (unknown !== undefined)
+    throw new EngineError(
+      "USAGE",
+      `"roles" has ${JSON.stringify(unknown)}, expected some of ${CHANGEABLE_ROLES.join(", ")}`,
+    );
+  return {
+    id: nodeId(body.text("id") ?? missingField("id")),
+    roles: roles && [...new Set(roles)],
+    votes: body.choice("votes"),
+    isLeaving: body.choice("isLeaving"),
+    refusesEntries: body.choice("refusesEntries"),
+    ifVersion: body.count("ifVersion"),
+    mayLower: body.flag("lowerQuorums"),
+    mayBeDown: body.text("mayBeDown") ?? null,
+  };
+}
+
+async function amend(parts: Parts, asked: Amendment): Promise<object> {
+  const { id, mayLower } = asked;
+  const map = await newestMap(parts);
+  const obstacle = await formatObstacle(parts, asked.mayBeDown);
+  if (obstacle !== null) throw new EngineError("NOT_READY", obstacle);
+  const { node } = parts.config;
+  const members = membersOf(map, node);
+  const member = members.find((each) => each.id === id);
+  if (member !== undefined && asked.votes !== undefined)
+    throw new EngineError("NODE_EXISTS", `${id} is already a member, so its vote cannot change`);
+  if (member === undefined && (asked.isLeaving ?? asked.refusesEntries) !== undefined)
+    throw new EngineError("UNKNOWN_NODE", `${id} is not a member`);
+  if (asked.isLeaving === true && member?.roles.includes("primary") === true)
+    throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
+  const known = settingsOf(map, id);
+  const settings: MemberSettings = {
+    id,
+    votes: asked.votes ?? known.votes,
+    roles: asked.roles ?? known.roles,
+    isLeaving: asked.isLeaving ?? known.isLeaving,
+    refusesEntries: asked.refusesEntries ?? known.refusesEntries,
+  };
+  const others = map.settings?.filter((each) => each.id !== id) ?? [];
+  const next = membersOf({ ...map, settings: [...others, settings] }, node);
+  const stays = ({ isLeaving }: MemberRoles): boolean => !isLeaving;
+  const [before, after] = [members.filter(stays), next.filter(stays)];
+  checkRoleChange({ before, after, quorums: node.merge, mayLower });
+  // The settings of a node that has not joined affect no other.
+  const ifVersion = asked.ifVersion ?? (member === undefined ? null : map.version);
+  const answer = await replicaOf(parts).ask({ kind: "cluster.amend", ...settings, ifVersion });
+  return { version: mustBe(answer, "cluster.is").version };
+}

@@ -1,0 +1,85 @@
+/**
+ * Derives the config of a node that is added or replaced from that of another member, its sibling.
+ * The cluster's settings and the way that it listens carry over.
+ */
+import { join } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { Member as Voter } from "../../paxos/cluster-map.ts";
+import { CONFIG_FILE, type Member, type NodeConfig, SERVICE_PORTS } from "../config/config.ts";
+import { textFor, textOf, withListen, withMember } from "../config/member-text.ts";
+import { type Endpoint, endpointText, isLoopback } from "../os/endpoint.ts";
+import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
+import { HOST_PORTS } from "./cluster-folder.ts";
+
+/** Throws BAD_OPTION if the node `id` cannot run on this machine. */
+export function mustBeFreeFor(
+  { self, members }: Pick<NodeConfig, "self" | "members">,
+  id: NodeId,
+  host: string,
+): void {
+  if (isLoopback(self.peer.host) && !isLoopback(host))
+    throw new EngineError(
+      "BAD_OPTION",
+      `--host ${host}: ${self.name} is on ${self.peer.host}, which cannot be reached from there`,
+    );
+  const taken = members.find(
+    ({ name, peer }) => name !== id && peer.host === host && peer.port === HOST_PORTS[0],
+  );
+  if (taken !== undefined)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--host ${host}: ${taken.name} runs there, at ${endpointText(taken.peer)}`,
+    );
+}
+
+export function portsOn(
+  host: string,
+  [peer = 0, admin = 0, log = 0]: readonly number[],
+): Pick<Member, "peer" | "admin" | "log"> {
+  const on = (port: number): Endpoint => ({ host, port });
+  return { peer: on(peer), admin: on(admin), log: on(log) };
+}
+
+/**
+ * The config text of `own`. It lists `voters` with their numbers and disks, since a node with an empty
+ * store knows no other map, and those in the sibling's config may be long outdated.
+ */
+export async function derivedConfig(
+  sibling: NodeConfig,
+  own: Member,
+  voters: readonly Voter[],
+): Promise<string> {
+  let text = await readText(join(sibling.dir, CONFIG_FILE), CONFIG_LIMIT);
+  for (const member of [...sibling.members.filter(({ name }) => name !== own.name), own]) {
+    const voter = voters.find(({ id }) => id === member.name) ?? null;
+    text = withMember(text, textOf({ ...member, voter }));
+  }
+  return configLike(sibling, text, own);
+}
+
+/**
+ * Turns the text of `sibling`'s config into that of `own`, which it lists. On a machine of its own,
+ * the node listens as the sibling does: on all addresses, on loopback, or on its own address, and for
+ * NBD and S3 on the same ports.
+ */
+function configLike(
+  { listen, self }: NodeConfig,
+  text: string,
+  own: Pick<Member, "name" | "peer" | "admin" | "log">,
+): string {
+  let edited = textFor(text, own.name);
+  if (own.peer.host === self.peer.host) return edited;
+  // Loopback addresses stand for one machine, where two nodes cannot share an address.
+  const isShared = (host: string): boolean =>
+    !isLoopback(own.peer.host) && (host === "0.0.0.0" || host === "::" || isLoopback(host));
+  for (const port of ["peer", "admin", "log"] as const)
+    if (isShared(listen[port].host))
+      edited = withListen(edited, port, { host: listen[port].host, port: own[port].port });
+  for (const service of SERVICE_PORTS) {
+    const at = listen[service];
+    if (at === null || (isLoopback(own.peer.host) && at.host !== self.peer.host)) continue;
+    edited = withListen(edited, service, isShared(at.host) ? at : { ...at, host: own.peer.host });
+  }
+  return edited;
+}
