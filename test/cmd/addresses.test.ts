@@ -21,7 +21,13 @@ test("HOST:PORT is probed without the token, which then comes from CAIRN_TOKEN u
   const env = { CAIRN_TOKEN: "from-file\n" };
   for (const cluster of [`127.0.0.1:${node.port}`, `http://:in-url@127.0.0.1:${node.port}`])
     expect((await cairn(["node", "status", "--cluster", cluster], { env })).status).toBe(0);
-  expect(node.seen).toEqual(["/health null", "/status Bearer from-file", "/status Bearer in-url"]);
+  expect(node.seen).toEqual([
+    "/health null",
+    "/status Bearer from-file",
+    "/volumes Bearer from-file",
+    "/status Bearer in-url",
+    "/volumes Bearer in-url",
+  ]);
 });
 
 test("with CAIRN_CA, HOST:PORT never falls back to plain HTTP", async () => {
@@ -40,7 +46,10 @@ test("a request with a token bypasses the HTTP proxy", async () => {
   const env = { http_proxy: `http://127.0.0.1:${proxy.port}` };
   await cairn(words, { env });
   await cairn(words, { env: { ...env, CAIRN_TOKEN: "secret" } });
-  expect([proxy.seen, node.seen]).toEqual([["/status null"], ["/status Bearer secret"]]);
+  expect([proxy.seen, node.seen]).toEqual([
+    ["/status null", "/volumes null"],
+    ["/status Bearer secret", "/volumes Bearer secret"],
+  ]);
 });
 
 test("a token that cannot be a header is refused without being shown", async () => {
