@@ -189,7 +189,9 @@ test.skipIf(!canUnshare)("disks without space or inodes (unshare, nsenter)", asy
       provoke: () => onOwnDisk(cluster, "use up inodes", "a"),
       failing: ["log"],
       named: /node a has 0 of 2000 inodes free/,
+      mend: () => onOwnDisk(cluster, "free", "a"),
     },
+    { fault: "inodes are free again", provoke() {}, failing: [], named: null },
   ]);
 });
 

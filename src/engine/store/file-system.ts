@@ -59,6 +59,12 @@ export const roomBytesOf = (dir: string): number => spaceOf(dir).freeBytes;
 
 export const spaceOf = (dir: string): Space => spaceIn(statfsSync(dir));
 
+/** A file system that has no fixed number of inodes reports 0 of 0. */
+export function canCreateFiles(dir: string, count: number): boolean {
+  const { files, ffree } = statfsSync(dir);
+  return files === 0 || ffree >= count;
+}
+
 /**
  * Blocks are counted in units of `frsize`. `bsize` is only the preferred size of a transfer, and is
  * hundreds of times larger on NFS and virtiofs. Systems without `frsize` count in `bsize`.

@@ -14,7 +14,7 @@ import type { Batch, CopiedRows, Db, FileChange, Row, Snapshot } from "../../bas
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
 import type { KeyedSnapshot } from "../../merge/repair/run.ts";
-import { roomBytesOf, type Space, spaceOf } from "../../store/file-system.ts";
+import { canCreateFiles, roomBytesOf, type Space, spaceOf } from "../../store/file-system.ts";
 import {
   type Environment,
   type EnvironmentSnapshot,
@@ -154,6 +154,7 @@ const RANGE_READS = 4;
  * after the batch is stored.
  */
 const SPARE_BYTES = 4 * 1_024 * 1_024;
+const SPARE_INODES = 16;
 
 export const isNearlyFull = ({ freeBytes, totalBytes }: Space): boolean =>
   freeBytes < NEARLY_FULL_BYTES || freeBytes < totalBytes * NEARLY_FULL_SHARE;
@@ -369,6 +370,8 @@ class RealDisk implements Disk {
         "STORE_FULL",
         `${this.dir}: ${freeBytes} bytes are free, a write asks for ${wantBytes}`,
       );
+    if (!canCreateFiles(this.dir, files.length + SPARE_INODES))
+      throw new EngineError("STORE_FULL", `${this.dir}: too few inodes are free`);
   }
 
   environmentStat(): Readonly<Partial<Record<EnvironmentName, EnvironmentStat>>> {

@@ -216,7 +216,7 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
     add(
       "disk",
       `node ${node} has ${freeInodes} of ${totalInodes} inodes free; without any it cannot create files`,
-      "delete files on that file system, or move the node to one with more inodes; restart a primary whose log is then not signed",
+      "delete files on that file system, or move the node to one with more inodes",
     );
   if (Date.parse(certificateExpires ?? "") <= time.getTime()) {
     const text = `the certificate of node ${node} expired at ${certificateExpires}`;
