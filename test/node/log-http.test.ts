@@ -378,7 +378,7 @@ describe("admin", () => {
     expect(metrics).toContain(`cairn_log_size_entries{state="published"} ${COUNT + 3}\n`);
     for (const line of metrics.trimEnd().split("\n"))
       expect(line).toMatch(
-        /^(# (HELP|TYPE) cairn_\w+ .+|cairn_\w+(\{\w+="[^"]*"\})? -?[0-9.e+-]+)$/,
+        /^(# (HELP|TYPE) cairn_\w+ .+|cairn_\w+(\{\w+="[^"]*"(,\w+="[^"]*")*\})? -?[0-9.e+-]+)$/,
       );
   });
 

@@ -183,7 +183,7 @@ test("kill -9 of each node, the master first, loses no acknowledged PUT and mixe
   const { inChunks, inFiles } = await objectCount();
   const left = await s3Json<CollectReport>(live, "gc", "--grace", "0", "--dry-run");
   expect(left.map((each) => Object.values(each).flatMap(({ chunks }) => chunks ?? []))).toEqual(
-    NODES.map(() => [inChunks, 0, 0, 0]),
+    NODES.map(() => [inChunks, 0, 0, 0, 0]),
   );
   expect(NODES.map((at) => chunkFiles(live.node(at).dir).length)).toEqual(NODES.map(() => inFiles));
 
