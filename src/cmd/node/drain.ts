@@ -51,7 +51,7 @@ export const nodeDrain = command({
     };
     const before = await awaitSpare();
     const isDown = before.overview.nodes.some((each) => each.id === id && each.state === "down");
-    if (!isDown && !(await handOver(node)))
+    if (!isDown && !(await handOverDuties(node)))
       ctx.note(`${id} runs an older release, which hands nothing over: clients will see a pause`);
     // The log's roles may have changed.
     const { overview } = await awaitSpare();
@@ -65,7 +65,7 @@ export const nodeDrain = command({
 });
 
 /** False if the node's release cannot. */
-async function handOver(node: ClientNode): Promise<boolean> {
+export async function handOverDuties(node: ClientNode): Promise<boolean> {
   try {
     await postNode(node, "/drain", {}, HAND_OVER_MS);
   } catch (error) {

@@ -12,6 +12,7 @@ import { wholeCluster } from "../client/discover.ts";
 import { mustBeAsPlanned } from "../client/members-now.ts";
 import { postCluster } from "../client/operate.ts";
 import { mustBeSpare } from "../volume/held-volumes.ts";
+import { handOverDuties } from "./drain.ts";
 import {
   amend,
   lowerQuorumsOption,
@@ -151,4 +152,11 @@ async function handOver(waiter: Waiter, removal: Removal): Promise<void> {
   const left = volumes.filter((volume) => volume.epoch > 0 && hasMirrorOn(volume, id));
   if (!acceptsLoss) mustBeSpare(id, left);
   refuse(lastCopiesText(id, null, left));
+  // A leader that removes itself leaves the cluster without one until the next election.
+  const node = cluster.nodes.find((each) => each.id === id);
+  if (isRunning && node !== undefined)
+    await handOverDuties(node).catch((error: unknown) => {
+      if (!(error instanceof EngineError)) throw error;
+      waiter.note(`${id} handed nothing over, so clients may see a pause: ${error.message}`);
+    });
 }
