@@ -24,6 +24,7 @@ import {
 } from "node:fs";
 import { mkdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { promisify } from "node:util";
 import { EngineError } from "../../base/errors.ts";
 import { Slots } from "../../base/slots.ts";
@@ -54,6 +55,8 @@ const TRASH = ".deleted-";
 const SYNCFS_FILES_MIN = 64;
 /** Of one `syncAll`. Leaves threads of the pool to the journals. */
 const SYNCS_AT_ONCE = 2;
+/** A longer read goes to the thread pool even if it is cached. */
+const CACHED_BYTES_MAX = 2 * 1_024 * 1_024;
 const QUICK_BYTES_MAX = 256 * 1_024;
 /** After a short write that takes longer, none is made on the event loop for this multiple of its time. */
 const STALL_MS = 20;
@@ -121,6 +124,11 @@ export class DiskFiles implements Files {
   read(file: string, at: number, into: Uint8Array): Future<number> {
     const reading = this.using(this.transfers, file, false, async ({ fd }) => {
       let done = 0;
+      if (into.length <= CACHED_BYTES_MAX) {
+        // A `readCached` that missed has started the disk, which is often done one turn later.
+        await nextTurn();
+        done = Math.max(0, readWithoutWaiting(fd, at, into, 0, into.length));
+      }
       for (let count = 1; done < into.length && count > 0; done += count)
         count = (await readAsync(fd, into, done, into.length - done, at + done)).bytesRead;
       return done;
