@@ -1,5 +1,5 @@
 /**
- * Runs the commands of "Deploy with TLS and tokens" in docs/operations.md on three machines, which
+ * Runs the commands of "Deploy with TLS and tokens" in docs/deployment.md on three machines, which
  * are namespaces (machines.sh). Then it checks who gets in and who does not.
  */
 import { expect, test } from "bun:test";
@@ -94,7 +94,7 @@ const quoted = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`;
 test.skipIf(!canRun)(
   "a cluster set up from the manual serves over TLS, and refuses wrong tokens and certificates (needs unshare, ip, openssl, curl, aws, nbdinfo)",
   async () => {
-    const page = readFileSync(join(ROOT, "docs/operations.md"), "utf8");
+    const page = readFileSync(join(ROOT, "docs/deployment.md"), "utf8");
     const section = page.split(/^## /m).find((each) => each.startsWith("Deploy with TLS")) ?? "";
     await using folder = await emptyFolder();
     const script = [
