@@ -201,6 +201,34 @@ describe("invalid configurations", () => {
       "[tls]",
     ],
     [
+      "plain NBD beside client certificates",
+      (text: string) =>
+        `${add("listen", "nbdAllowPlain = true")(text)}[tls]\ncert = "c"\nkey = "k"\nclientCa = "ca"\n`,
+      "would admit NBD clients without the certificate",
+      "nbdAllowPlain",
+    ],
+    [
+      "ports for client certificates without their authority",
+      (text: string) => `${text}[tls]\ncert = "c"\nkey = "k"\nclientCaPorts = ["nbd"]\n`,
+      "needs tls.clientCa",
+      "clientCaPorts",
+    ],
+    [
+      "an old token without a new one",
+      add("listen", 'oldAdminToken = "0123456789abcdef"'),
+      "needs listen.adminToken",
+      "oldAdminToken",
+    ],
+    [
+      "a read token that is the old admin token",
+      add(
+        "listen",
+        'adminToken = "0123456789abcdefg"\noldAdminToken = "0123456789abcdef"\nreadToken = "0123456789abcdef"',
+      ),
+      "would not be read-only",
+      "readToken",
+    ],
+    [
       "a node that is no member",
       (text: string) => text.replace('name = "a"', 'name = "z"'),
       "node.name is z, which is not a member",

@@ -45,6 +45,10 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
     cert: join(folder.path, cert),
     key: join(folder.path, key),
     ca: null,
+    clientCert: join(folder.path, cert),
+    clientKey: join(folder.path, key),
+    clientCa: null,
+    clientCaPorts: [],
   });
   beforeAll(async () => {
     folder = await emptyFolder();

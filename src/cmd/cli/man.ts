@@ -15,6 +15,8 @@ const ENVIRONMENT = [
   ["CAIRN_CLUSTER", "default for --cluster"],
   ["CAIRN_TOKEN", "the token for a cluster that is given by address"],
   ["CAIRN_CA", "PEM file of the authority that signed the nodes' TLS certificates"],
+  ["CAIRN_CERT", "PEM file of the client certificate, for nodes that require one"],
+  ["CAIRN_KEY", "PEM file of its key, unless that is in CAIRN_CERT"],
   ["CAIRN_PORTS", "port range for new local nodes, such as 20000-20099"],
   ["CAIRN_TRACE", "if set, errors include a stack trace"],
   ["NO_COLOR", "turns colour off"],

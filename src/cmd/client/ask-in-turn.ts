@@ -33,11 +33,13 @@ export async function askInTurn<T>(
   const leftMs = (): number => Math.max(1, untilMs - performance.now());
   for (;;) {
     const failed: EngineError[] = [];
+    let isAdmitted = false;
     for (const [at, node] of nodes.entries()) {
       const silence = await givesSign(
         node,
         Math.min(SIGN_MS, Math.ceil(leftMs() / (nodes.length - at))),
       );
+      isAdmitted ||= silence === null;
       if (silence !== null) failed.push(silence);
       else
         try {
@@ -47,20 +49,24 @@ export async function askInTurn<T>(
           failed.push(error);
         }
     }
-    const isHopeless = failed.every(({ code }) => code === "TLS_UNTRUSTED");
+    const isHopeless =
+      failed.every(({ code }) => code === "TLS_UNTRUSTED") ||
+      (!isAdmitted && failed.some(({ code }) => code === "NOT_ALLOWED"));
     if (isHopeless || leftMs() < AGAIN_MS + ROUND_MS_MIN) throw told(failed, name);
     await Bun.sleep(AGAIN_MS);
   }
 }
 
-/** Null if the node responds at all, even to say that it is not ready. */
+/** Null if the node responds and knows the token, even if it is not ready. */
 async function givesSign(node: ClientNode, withinMs: number): Promise<EngineError | null> {
   try {
     await askNode(node, "/health", withinMs);
     return null;
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
-    return ["UNAVAILABLE", "TIMEOUT", "TLS_UNTRUSTED"].includes(error.code) ? error : null;
+    return ["UNAVAILABLE", "TIMEOUT", "TLS_UNTRUSTED", "NOT_ALLOWED"].includes(error.code)
+      ? error
+      : null;
   }
 }
 

@@ -10,8 +10,8 @@ import { dirname, join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { PATIENCE_HEADER, PATIENCE_MS_MAX } from "../../engine/gateway/admin.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
-import { urlOf } from "../../engine/node/config/security-config.ts";
-import { fetchNode, trustCluster } from "../../engine/node/http/fetch-node.ts";
+import { tokenChanges, urlOf } from "../../engine/node/config/security-config.ts";
+import { type ClusterAccess, fetchNode, trustCluster } from "../../engine/node/http/fetch-node.ts";
 import { fetchReason } from "../../engine/node/os/endpoint.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../../engine/node/os/read-whole.ts";
 import { environmentToken, fromAddresses, isAddressList } from "./addresses.ts";
@@ -272,7 +272,9 @@ async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
   const secured = await Promise.all(
     cluster.nodes.map(async (node) => ({ ...node, ...(await securityIn(node.dir)) })),
   );
-  trustCluster(secured.find(({ tls }) => tls?.ca)?.tls?.ca ?? null);
+  const changing = secured.find((node) => tokenChanges(node).length > 0);
+  const trusting = secured.find(({ tls }) => tls?.ca) ?? secured.find(({ tls }) => tls);
+  trustCluster({ ...changing, tls: trusting?.tls ?? null });
   const nodes = secured.map((node) => ({
     id: node.id,
     admin: urlOf(node, node.admin),
@@ -290,7 +292,7 @@ async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
  */
 async function securityIn(
   dir: string,
-): Promise<Pick<NodeConfig, "adminToken" | "logToken" | "tls">> {
+): Promise<ClusterAccess & Pick<NodeConfig, "adminToken" | "logToken">> {
   const { CONFIG_FILE } = await import("../../engine/node/config/config.ts");
   const config = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT)
     .then((text) => fieldsOf(Bun.TOML.parse(text)))
@@ -299,11 +301,19 @@ async function securityIn(
     const value = fieldsOf(config[section])[key];
     return typeof value === "string" ? value : null;
   };
-  const [cert, key, ca] = [setting("tls", "cert"), setting("tls", "key"), setting("tls", "ca")];
+  const path = (key: string): string | null => {
+    const value = setting("tls", key);
+    return value && resolve(dir, value);
+  };
+  const clientCert = path("clientCert") ?? path("cert");
+  const clientKey = path("clientKey") ?? path("key");
   return {
     adminToken: setting("listen", "adminToken"),
     logToken: setting("listen", "logToken"),
-    tls: cert === null || key === null ? null : { cert, key, ca: ca && resolve(dir, ca) },
+    oldAdminToken: setting("listen", "oldAdminToken"),
+    oldLogToken: setting("listen", "oldLogToken"),
+    tls:
+      clientCert === null || clientKey === null ? null : { clientCert, clientKey, ca: path("ca") },
   };
 }
 
@@ -322,7 +332,7 @@ async function fromNodeFolder(dir: string): Promise<ClientCluster> {
     dir: name === node.self.name ? dir : null,
     token: node.adminToken ?? environmentToken(),
   }));
-  trustCluster(node.tls?.ca ?? null);
+  trustCluster(node);
   return {
     name: dir,
     vkey: logVkey(node.merge),

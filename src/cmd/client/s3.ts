@@ -67,18 +67,20 @@ export async function findGateway(
   const nodes = node === undefined ? cluster.nodes : [namedNode(cluster, node)];
   const reasons: string[] = [];
   let untrustedCount = 0;
+  let refusal: EngineError | null = null;
   for (const each of nodes) {
     try {
       const access = await askNode(each, "/s3/access", shareMs(timeoutMs, nodes));
       if (typeof access["url"] === "string") return access as S3Access;
       reasons.push(`${each.id} is not ready or has no S3 port`);
     } catch (error) {
-      if (!(error instanceof EngineError) || error.code === "NOT_ALLOWED") throw error;
+      if (!(error instanceof EngineError)) throw error;
+      if (error.code === "NOT_ALLOWED") refusal = error;
       if (error.code === "TLS_UNTRUSTED" && ++untrustedCount === nodes.length) throw error;
       reasons.push(error.message);
     }
   }
-  throw new EngineError("UNAVAILABLE", `no node serves S3: ${reasons.join("; ")}`);
+  throw refusal ?? new EngineError("UNAVAILABLE", `no node serves S3: ${reasons.join("; ")}`);
 }
 
 export class S3Client {

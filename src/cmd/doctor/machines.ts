@@ -119,14 +119,23 @@ export function keyFiles({ nodes }: Survey): Found[] {
 
 export function ports({ nodes }: Survey): Found[] {
   return nodes.flatMap(({ id: node, facts, status }) => {
-    const found = listOf(facts?.["openPorts"]).flatMap(({ name, address }) =>
+    const { certificateExpires, clientCaPorts, oldTokens } = fieldsOf(status?.["security"]);
+    const open = listOf(facts?.["openPorts"]).filter(
+      ({ name }) => !(Array.isArray(clientCaPorts) && clientCaPorts.includes(name)),
+    );
+    const found = open.flatMap(({ name, address }) =>
       weaknesses(String(name), facts ?? {}).map(([weakness, fix]) => ({
         node,
         problem: `its ${name} port ${address} is open to other machines, and ${weakness}`,
         fix: `${fix}, or listen on 127.0.0.1`,
       })),
     );
-    const { certificateExpires } = fieldsOf(status?.["security"]);
+    for (const setting of Array.isArray(oldTokens) ? oldTokens : [])
+      found.push({
+        node,
+        problem: `it still accepts listen.${setting}`,
+        fix: "once every client has the new token, remove that setting and restart the node",
+      });
     // One that has expired is a problem of the health model.
     const leftMs = Date.parse(String(certificateExpires)) - Date.now();
     if (leftMs > 0 && leftMs < CERTIFICATE_MS_MIN)
@@ -143,9 +152,9 @@ export function ports({ nodes }: Survey): Found[] {
 function weaknesses(port: string, facts: Fields): (readonly [string, string])[] {
   const isPlain = facts["hasTls"] !== true;
   if (port === "nbd") {
-    // TLS hides the data, but keeps nobody out.
+    // Without client certificates, TLS hides the data but keeps nobody out.
     const open = "anyone can read and write volumes";
-    const fix = "NBD has no authentication: make sure that a firewall admits only your clients";
+    const fix = "set tls.clientCa, or make sure that a firewall admits only your clients";
     return isPlain || facts["allowsPlainNbd"] === true
       ? [[`${open}, in clear text`, `${fix}; remove nbdAllowPlain and ${TLS_FIX}`]]
       : [[open, fix]];

@@ -76,6 +76,7 @@ export async function* changes(
   { prefix, from, timeoutMs, silenceMs, signal, note }: Watch,
 ): AsyncGenerator<Fields> {
   const told = new Told(from);
+  const refusing = new Set<object>();
   let last = new EngineError("UNAVAILABLE", `${name}: the cluster has no nodes`);
   /** When the nodes started failing. The time taken to notice a silence is not counted. */
   let failingMs: number | null = performance.now();
@@ -96,7 +97,10 @@ export async function* changes(
       }
       last = new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: the connection was lost`);
     } catch (error) {
-      if (!(error instanceof EngineError) || !TRY_NEXT.includes(error.code)) throw error;
+      if (!(error instanceof EngineError)) throw error;
+      // While a token is being changed, another node may know it.
+      const mayGoOn = error.code === "NOT_ALLOWED" && refusing.add(node).size < nodes.length;
+      if (!mayGoOn && !TRY_NEXT.includes(error.code)) throw error;
       last = error;
     }
     if (signal.aborted) return;

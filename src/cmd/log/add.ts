@@ -284,8 +284,9 @@ class Sender {
           break; // this node has the entries, so keep waiting at it
         } catch (error) {
           if (!(error instanceof EngineError)) throw error;
-          if (error.code === "NOT_FOUND")
-            this.addresses = this.addresses.filter((each) => each !== address); // not a storage node
+          // It is not a storage node, or does not know this token.
+          if (error.code === "NOT_FOUND" || error.code === "NOT_ALLOWED")
+            this.addresses = this.addresses.filter((each) => each !== address);
           else if (!errorTable[error.code].retryable) return { lines: kept, failure: error };
           failures.push(error);
         }

@@ -154,7 +154,11 @@ const nodeRun = command({
         write: ctx.note,
         level: logLevelOf(ctx.options["log-level"]),
         format: ctx.options["log-format"],
-        secrets: [node.adminToken, node.readToken, node.logToken],
+        secrets: [node.adminToken, node.readToken, node.logToken].concat(
+          node.oldAdminToken,
+          node.oldReadToken,
+          node.oldLogToken,
+        ),
       });
       const stop = new AbortController();
       void Promise.race([stdinEnd, aborted(signal)]).then(() => stop.abort());

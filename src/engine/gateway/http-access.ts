@@ -11,6 +11,8 @@ export type AdminAccess = {
   readonly token: string | null;
   readonly readToken?: string | null;
   readonly logToken?: string | null;
+  /** Their former values, while they are being changed. */
+  readonly old?: Pick<AdminAccess, "token" | "readToken" | "logToken">;
   /** Host names accepted by a port without a token, besides the loopback ones. */
   readonly hosts: readonly string[];
 };
@@ -42,17 +44,17 @@ export function admitCaller(request: Asking, path: string, access: AdminAccess):
     return "admin";
   }
   const given = bearerOf(request);
-  if (isToken(given, access.token)) return "admin";
+  if (isToken(given, access.token, access.old?.token)) return "admin";
   const isRead = request.method === "GET" || request.method === "HEAD";
   if (given === null) {
     if (isRead && path === "/health") return "anonymous";
     throw refusal("the admin port requires `Authorization: Bearer` with the node's token");
   }
-  if (isToken(given, access.readToken)) {
+  if (isToken(given, access.readToken, access.old?.readToken)) {
     if (isRead && (READ_PATHS.has(path) || VOLUME_STATUS.test(path))) return "reader";
     throw refusal("this token allows only status and metrics: use the admin token");
   }
-  if (isToken(given, access.logToken)) {
+  if (isToken(given, access.logToken, access.old?.logToken)) {
     if (isRead && (path === "/health" || path === "/status")) return "submitter";
     throw refusal("this token allows only adding log entries: use the admin token");
   }
@@ -64,10 +66,10 @@ export const bearerOf = (request: Pick<HttpRequest, "header">): string | null =>
   /^bearer +(.+)$/i.exec(request.header("authorization") ?? "")?.[1] ?? null;
 
 /** Compares digests, so that timing reveals neither the token's length nor its prefix. */
-export function isToken(given: string | null, wanted: string | null | undefined): boolean {
-  if (given === null || wanted == null) return false;
+export function isToken(given: string | null, ...wanted: (string | null | undefined)[]): boolean {
+  if (given === null) return false;
   const digest = (text: string): Uint8Array => createHash("sha256").update(text).digest();
-  return timingSafeEqual(digest(given), digest(wanted));
+  return wanted.some((each) => each != null && timingSafeEqual(digest(given), digest(each)));
 }
 
 function mustBeLocal(request: Asking, hosts: readonly string[]): void {

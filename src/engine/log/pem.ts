@@ -25,18 +25,21 @@ type Block = { readonly label: string; readonly line: number; readonly base64: s
 
 /**
  * Yields the certificates in order. `onSkip` is told of every other block, and of anything that
- * resembles a certificate but is not read as one. Throws LOG_ENCODING with the line number.
+ * resembles a certificate but is not read as one. `allows` judges the DER of the trust settings that
+ * follow a certificate. Throws LOG_ENCODING with the line number.
  */
 export function* certificatesOf(
   pem: string,
   onSkip: (line: number, what: string) => void = () => {},
+  allows: (settings: Uint8Array) => boolean = () => true,
 ): Generator<Uint8Array> {
   let block: Block | null = null;
   for (const { line, text } of piecesOf(pem)) {
     const [, edge, label = ""] = BOUNDARY.exec(text) ?? [];
     if (block !== null) {
       if (edge === "END" && CERTIFICATE_LABELS.includes(label)) {
-        yield decoded(block);
+        const [der, settings] = decoded(block);
+        if (settings === undefined || allows(settings)) yield der;
         block = null;
       } else block.base64.push(base64Of(text, line, block));
     } else if (edge === "BEGIN") {
@@ -71,14 +74,14 @@ function base64Of(text: string, line: number, block: Block): string {
   );
 }
 
-function decoded({ label, line, base64 }: Block): Uint8Array {
+function decoded({ label, line, base64 }: Block): [der: Uint8Array, settings?: Uint8Array] {
   const der = fromBase64(base64.join(""));
   if (der === null || der.length === 0)
     throw malformed(line, "the certificate that starts here is empty or not base64");
-  if (label !== TRUSTED) return der;
+  if (label !== TRUSTED) return [der];
   const end = sequenceEnd(der);
   if (end > der.length) throw malformed(line, "the certificate that starts here is not DER");
-  return der.slice(0, end);
+  return [der.slice(0, end), der.subarray(end)];
 }
 
 /** Where the DER sequence at the start ends; infinite if there is none. */

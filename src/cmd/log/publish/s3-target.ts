@@ -6,6 +6,7 @@
  */
 
 import { unescape as unescapePath } from "node:querystring";
+import { getCACertificates } from "node:tls";
 import { EngineError } from "../../../engine/base/errors.ts";
 import type { Credentials } from "../../../engine/gateway/s3/keys.ts";
 import { parseXml } from "../../../engine/gateway/s3/xml.ts";
@@ -14,6 +15,7 @@ import {
   type PublishTarget,
   type S3Access,
 } from "../../../engine/node/config/publish-config.ts";
+import { clientTls } from "../../../engine/node/http/fetch-node.ts";
 import { fetchReason, isLoopback } from "../../../engine/node/os/endpoint.ts";
 import { readStream } from "../../../engine/node/os/read-whole.ts";
 import { S3Client } from "../../client/s3.ts";
@@ -138,6 +140,7 @@ export class S3Target implements Target {
         body: init.body === undefined ? null : new Uint8Array(init.body),
         redirect: "manual",
         signal: this.deadline(),
+        ...(url.protocol === "https:" ? { tls: await targetTls() } : {}),
         ...(isLoopback(url.hostname.replace(/^\[|\]$/g, "")) ? { proxy: false } : {}),
       });
       const body =
@@ -199,4 +202,10 @@ function resolveAccess(name: string, access: S3Access): Resolved {
     secretKey,
     sessionToken,
   };
+}
+
+/** The target may be a public service, so the cluster's authority is trusted beside the public ones. */
+async function targetTls(): Promise<Bun.TLSOptions> {
+  const tls = await clientTls();
+  return tls.ca === undefined ? tls : { ...tls, ca: [tls.ca, ...getCACertificates()] };
 }

@@ -253,7 +253,12 @@ function readListen(
   if (listen.nbd !== null && !isLoopback(listen.nbd.host) && !nbdAllowPlain && tls === null)
     section.refuse(
       "nbd",
-      `is ${endpointText(listen.nbd)}, but NBD has no authentication or encryption: listen on 127.0.0.1, set up [tls], or set listen.nbdAllowPlain = true`,
+      `is ${endpointText(listen.nbd)}, but without TLS, NBD has no authentication or encryption: listen on 127.0.0.1, set up [tls], or set listen.nbdAllowPlain = true`,
+    );
+  if (nbdAllowPlain && tls?.clientCaPorts.includes("nbd") === true)
+    section.refuse(
+      "nbdAllowPlain",
+      "would admit NBD clients without the certificate of tls.clientCa",
     );
   const tokens = readTokens(section);
   if (!isLoopback(listen.admin.host) && tokens.adminToken === null)

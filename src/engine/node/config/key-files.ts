@@ -21,7 +21,8 @@ export function exposedFiles(dir: string, node: NodeConfig | null): ExposedFile[
   }));
   if ((node?.adminToken ?? node?.logToken ?? node?.publish.s3.secretKey ?? null) !== null)
     files.push({ path: join(dir, CONFIG_FILE), forbidden: OTHERS });
-  if (node !== null && node.tls !== null) files.push({ path: node.tls.key, forbidden: OTHERS });
+  for (const path of new Set(node?.tls ? [node.tls.key, node.tls.clientKey] : []))
+    files.push({ path, forbidden: OTHERS });
   return files.flatMap(({ path, forbidden }) => {
     const mode = modeOf(path);
     return (mode & forbidden) === 0 ? [] : { path, mode: mode.toString(8).padStart(4, "0") };

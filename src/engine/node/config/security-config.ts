@@ -4,8 +4,9 @@
  * before it has them.
  */
 import { resolve } from "node:path";
+import type { ClientPort } from "../os/descriptors.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
-import { type TomlSection, textForm } from "./toml-section.ts";
+import { choiceForm, listForm, type TomlSection, textForm } from "./toml-section.ts";
 
 export type Tokens = {
   /** Allows everything. Required if the admin port is not on loopback. */
@@ -14,10 +15,27 @@ export type Tokens = {
   readonly readToken: string | null;
   /** Allows adding log entries. Without it, anyone may. */
   readonly logToken: string | null;
+  /** While a token is being changed, its former value allows the same. */
+  readonly oldAdminToken: string | null;
+  readonly oldReadToken: string | null;
+  readonly oldLogToken: string | null;
 };
 
-/** Absolute paths of PEM files. `ca` is what this node trusts when it calls the others. */
-export type TlsFiles = { readonly cert: string; readonly key: string; readonly ca: string | null };
+export const CLIENT_PORTS = ["admin", "log", "s3", "nbd"] as const;
+
+/** Absolute paths of PEM files. */
+export type TlsFiles = {
+  readonly cert: string;
+  readonly key: string;
+  /** What this node trusts when it calls the others. */
+  readonly ca: string | null;
+  /** What it shows to them: `cert` and `key`, unless the config names others. */
+  readonly clientCert: string;
+  readonly clientKey: string;
+  /** Signs the certificates that clients must have on `clientCaPorts`, which is empty without it. */
+  readonly clientCa: string | null;
+  readonly clientCaPorts: readonly ClientPort[];
+};
 
 const tokenForm = {
   ...textForm("16 to 256 visible characters", /^[\x21-\x7e]{16,256}$/),
@@ -25,32 +43,67 @@ const tokenForm = {
 };
 const pathForm = textForm("the path of a PEM file", /^\P{Cc}{1,4096}$/u);
 
+const OLD_NAMES = {
+  adminToken: "oldAdminToken",
+  readToken: "oldReadToken",
+  logToken: "oldLogToken",
+} as const;
+const TOKEN_NAMES = ["adminToken", "readToken", "logToken"] as const;
+
 export function readTokens(listen: TomlSection): Tokens {
-  const adminToken = listen.maybe("adminToken", tokenForm);
-  const readToken = listen.maybe("readToken", tokenForm);
-  const logToken = listen.maybe("logToken", tokenForm);
-  if (readToken !== null && adminToken === null)
+  const names = [...TOKEN_NAMES, ...Object.values(OLD_NAMES)];
+  const tokens = Object.fromEntries(
+    names.map((name) => [name, listen.maybe(name, tokenForm)]),
+  ) as Tokens;
+  for (const name of TOKEN_NAMES)
+    if (tokens[name] === null && tokens[OLD_NAMES[name]] !== null)
+      listen.refuse(OLD_NAMES[name], `needs listen.${name}`);
+  if (tokens.readToken !== null && tokens.adminToken === null)
     listen.refuse("readToken", "needs listen.adminToken, without which everything is allowed");
-  if (readToken !== null && readToken === adminToken)
-    listen.refuse("readToken", "equals listen.adminToken, so it would not be read-only");
-  if (logToken !== null && logToken === readToken)
-    listen.refuse("logToken", "equals listen.readToken, which would then not be read-only");
-  return { adminToken, readToken, logToken };
+  for (const read of ["readToken", "oldReadToken"] as const) {
+    if (tokens[read] === null) continue;
+    for (const admin of ["adminToken", "oldAdminToken"] as const)
+      if (tokens[admin] === tokens[read])
+        listen.refuse(read, `equals listen.${admin}, so it would not be read-only`);
+    for (const log of ["logToken", "oldLogToken"] as const)
+      if (tokens[log] === tokens[read])
+        listen.refuse(log, `equals listen.${read}, which would then not be read-only`);
+  }
+  return tokens;
 }
+
+/** The tokens that are being changed. */
+export const tokenChanges = (tokens: Partial<Tokens>) =>
+  TOKEN_NAMES.flatMap((name) => {
+    const [token, old] = [tokens[name], tokens[OLD_NAMES[name]]];
+    return token == null || old == null ? [] : { setting: OLD_NAMES[name], token, old };
+  });
 
 /** Null if the section is missing or empty. */
 export function readTls(section: TomlSection, dir: string): TlsFiles | null {
-  const [cert = null, key = null, ca = null] = ["cert", "key", "ca"].map((name) => {
+  const pathOf = (name: string): string | null => {
     const path = section.maybe(name, pathForm);
     return path === null ? null : resolve(dir, path);
-  });
+  };
+  const [cert, key, ca] = [pathOf("cert"), pathOf("key"), pathOf("ca")];
+  const [clientCert, clientKey] = [pathOf("clientCert"), pathOf("clientKey")];
+  const clientCa = pathOf("clientCa");
+  const ports = section.maybe("clientCaPorts", listForm(choiceForm(...CLIENT_PORTS)));
   section.end();
-  if (cert === null && key === null && ca === null) return null;
+  if (ports !== null && clientCa === null) section.refuse("clientCaPorts", "needs tls.clientCa");
+  if ((clientCert === null) !== (clientKey === null))
+    section.refuse(
+      clientCert === null ? "clientCert" : "clientKey",
+      "is missing: set both or none",
+    );
+  if ((cert ?? key ?? ca ?? clientCert ?? clientCa) === null) return null;
   if (cert === null || key === null)
     return section.refuse(cert === null ? "cert" : "key", "is missing: TLS needs cert and key");
-  return { cert, key, ca };
+  const client = { clientCert: clientCert ?? cert, clientKey: clientKey ?? key };
+  const clientCaPorts = clientCa === null ? [] : (ports ?? CLIENT_PORTS);
+  return { cert, key, ca, ...client, clientCa, clientCaPorts };
 }
 
 /** The URL of an HTTP port of any member. A cluster uses TLS on all nodes or on none. */
-export const urlOf = (node: { readonly tls: TlsFiles | null }, at: Endpoint): string =>
+export const urlOf = (node: { readonly tls: object | null }, at: Endpoint): string =>
   `${node.tls === null ? "http" : "https"}://${endpointText(at)}`;

@@ -68,6 +68,7 @@ export type AdminParts = {
 
 export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
   const { listen, adminToken, readToken, logToken } = parts.config.node;
+  const { oldAdminToken, oldReadToken, oldLogToken } = parts.config.node;
   let asked: AdminReplica | null = null;
   const scrubs = new ScrubRoute(parts.boot);
   const overview = overviewRoute(parts.config.node, (request) => answerAdmin(request, view));
@@ -75,6 +76,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
     token: adminToken,
     readToken,
     logToken,
+    old: { token: oldAdminToken, readToken: oldReadToken, logToken: oldLogToken },
     hosts: [listen.admin.host.includes(":") ? `[${listen.admin.host}]` : listen.admin.host],
     health: () => parts.health(),
     status: () => ({ ...statusOf(parts.view()), ...parts.clients.status() }),

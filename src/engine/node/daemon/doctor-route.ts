@@ -7,13 +7,13 @@ import { type HttpHandler, jsonAnswer, methodRefused } from "../../gateway/http-
 import { spaceOf } from "../../store/file-system.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { type ExposedFile, exposedFiles } from "../config/key-files.ts";
+import { CLIENT_PORTS } from "../config/security-config.ts";
 import { isNearlyFull } from "../disk/disk.ts";
 import { endpointText, isLoopback } from "../os/endpoint.ts";
 import { probeMember } from "../replica/twin.ts";
 
 /** A connection, a handshake and one answer, on a busy machine. */
 const PROBE_MS = 4_000;
-const CLIENT_PORTS = ["admin", "log", "s3", "nbd"] as const;
 
 type Peer = { readonly id: string; readonly address: string; readonly error: string | null };
 

@@ -3,36 +3,103 @@
  * current one, so a reload closes no port and no connection.
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
+import { isIP } from "node:net";
 import { createSecureContext } from "node:tls";
 import { EngineError } from "../../base/errors.ts";
+import { certificatesOf } from "../../log/pem.ts";
 import type { TlsFiles } from "../config/security-config.ts";
 import { readText } from "../os/read-whole.ts";
-import { PEM_LIMIT } from "./fetch-node.ts";
+import { authoritiesIn, NO_BUNDLE, PEM_LIMIT, pemOf } from "./authorities.ts";
+
+const CLIENT_USAGE = "1.3.6.1.5.5.7.3.2";
+
+type Chain = readonly [X509Certificate, ...X509Certificate[]];
+/** PEM texts: the chain, starting with the holder's own certificate, and the private key. */
+type Pem = { readonly cert: string; readonly key: string };
 
 export type Certificate = {
-  /** PEM texts: the chain, starting with the node's own certificate, and the private key. */
-  readonly pem: { readonly cert: string; readonly key: string };
+  /** The options of a TLS server. */
+  readonly pem: Pem;
   readonly expires: Date;
+  readonly leaf: X509Certificate;
+  /** False if `tls.ca` did not sign it. */
+  readonly isTrusted: boolean;
+  /** Its form for the ports that require client certificates. */
+  readonly mutual?: Certificate;
 };
 
 /** Throws BAD_CONFIG. Its message never quotes a file's contents. */
 export async function readCertificate(files: TlsFiles): Promise<Certificate> {
-  const [cert, leaf] = await readPem("cert", files.cert, (text) => new X509Certificate(text));
-  const [key, secret] = await readPem("key", files.key, (text) => createPrivateKey(text));
-  if (files.ca !== null) await readPem("ca", files.ca, (text) => new X509Certificate(text));
-  if (!leaf.checkPrivateKey(secret))
+  const { pem, chain } = await readPair(files, "cert", "key");
+  const client = await readPair(files, "clientCert", "clientKey");
+  const [ca, clientCa] = [await readCa(files, "ca"), await readCa(files, "clientCa")];
+  const [leaf] = chain;
+  const isTrusted = ca === null || isSigned(chain, ca);
+  const certificate = { pem, expires: leaf.validToDate, leaf, isTrusted };
+  if (clientCa === null) return certificate;
+  const isForClients = client.chain[0].keyUsage?.includes(CLIENT_USAGE) !== false;
+  if (files.clientCaPorts.includes("admin") && !(isForClients && isSigned(client.chain, clientCa)))
     throw new EngineError(
       "BAD_CONFIG",
-      `tls.key ${files.key} is not the key of the first certificate in tls.cert ${files.cert}`,
+      `the other nodes would refuse ${files.clientCert}, which ${isForClients ? "tls.clientCa did not sign" : "is not for clients"}: set tls.clientCert and tls.clientKey`,
+    );
+  const asking = {
+    ...pem,
+    ca: pemOf(clientCa),
+    allowPartialTrustChain: true,
+    requestCert: true,
+    rejectUnauthorized: true,
+  };
+  return { ...certificate, mutual: { ...certificate, pem: asking } };
+}
+
+/** Why clients that connect to these hosts would refuse it. */
+export function faultsOf({ leaf, isTrusted }: Certificate, hosts: readonly string[]): string[] {
+  const names = (host: string): boolean =>
+    (isIP(host) === 0 ? leaf.checkHost(host) : leaf.checkIP(host)) !== undefined;
+  return [
+    ...(leaf.validToDate <= new Date() ? ["it has expired"] : []),
+    ...(leaf.validFromDate > new Date() ? ["it is not valid yet"] : []),
+    ...[...new Set(hosts)].filter((host) => !names(host)).map((host) => `it is not for ${host}`),
+    ...(isTrusted ? [] : ["tls.ca did not sign it"]),
+  ];
+}
+
+const isSigned = (chain: Chain, authorities: readonly X509Certificate[]): boolean =>
+  chain.some((each) =>
+    authorities.some(
+      (by) => by.raw.equals(each.raw) || (each.checkIssued(by) && each.verify(by.publicKey)),
+    ),
+  );
+
+async function readPair(
+  files: TlsFiles,
+  certName: "cert" | "clientCert",
+  keyName: "key" | "clientKey",
+): Promise<{ pem: Pem; chain: Chain }> {
+  const [certPath, keyPath] = [files[certName], files[keyName]];
+  const [cert, chain] = await readPem(certName, certPath, (text): Chain => {
+    const [, ...rest] = certificatesOf(text);
+    return [new X509Certificate(text), ...rest.map((der) => new X509Certificate(der))];
+  });
+  const [key, secret] = await readPem(keyName, keyPath, (text) => createPrivateKey(text));
+  if (!chain[0].checkPrivateKey(secret))
+    throw new EngineError(
+      "BAD_CONFIG",
+      `tls.${keyName} ${keyPath} is not the key of the first certificate in tls.${certName} ${certPath}`,
     );
   try {
     createSecureContext({ cert, key });
   } catch (cause) {
-    throw new EngineError("BAD_CONFIG", `tls.cert ${files.cert} cannot be used: ${cause}`, {
-      cause,
-    });
+    const text = `tls.${certName} ${certPath} cannot be used: ${cause}`;
+    throw new EngineError("BAD_CONFIG", text, { cause });
   }
-  return { pem: { cert, key }, expires: leaf.validToDate };
+  return { pem: { cert, key }, chain };
+}
+
+async function readCa(files: TlsFiles, name: "ca" | "clientCa"): Promise<X509Certificate[] | null> {
+  const [path, side] = [files[name], name === "ca" ? "server" : "client"] as const;
+  return path === null ? null : (await readPem(name, path, (text) => authoritiesIn(text, side)))[1];
 }
 
 async function readPem<T>(
@@ -48,8 +115,8 @@ async function readPem<T>(
   try {
     return [text, parse(text)];
   } catch (cause) {
-    const wanted = setting === "key" ? "an unencrypted PEM private key" : "a PEM certificate";
-    throw refusal(`is not ${wanted}`, cause);
+    if (/key$/i.test(setting)) throw refusal("is not an unencrypted PEM private key", cause);
+    throw refusal(/ca$/i.test(setting) ? NO_BUNDLE : "is not a PEM certificate", cause);
   }
 }
 

@@ -6,13 +6,14 @@ import { EngineError } from "../../base/errors.ts";
 import type { Metric } from "../../gateway/admin.ts";
 import type { HttpHandler } from "../../gateway/http-types.ts";
 import type { NodeConfig } from "../config/config.ts";
+import { tokenChanges } from "../config/security-config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { ClientDescriptors, type ClientPort } from "../os/descriptors.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { bindable } from "../os/own-name.ts";
 import { gauge } from "../report.ts";
-import { type Certificate, readCertificate } from "./certificate.ts";
-import { trustCluster } from "./fetch-node.ts";
+import { type Certificate, faultsOf, readCertificate } from "./certificate.ts";
+import { clientTls, trustCluster } from "./fetch-node.ts";
 import { RequestTimes } from "./request-times.ts";
 import { type Entrance, HTTP_LIMITS, type HttpServer, listenHttp } from "./server.ts";
 
@@ -21,6 +22,7 @@ export class ClientPorts {
   private readonly node: NodeConfig;
   private readonly events: EventLog;
   private readonly descriptors: ClientDescriptors;
+  private readonly renewals = new Set<() => void>();
   private certificate: Certificate | null = null;
   /** Reloads run in turn, so that the last one decides. */
   private reloading = Promise.resolve();
@@ -33,6 +35,7 @@ export class ClientPorts {
 
   /** Before any port listens. Returns what undoes it. Throws BAD_CONFIG. */
   async open(): Promise<() => void> {
+    trustCluster(this.node);
     await this.load();
     const reload = (): void => {
       this.reloading = this.reloading.then(() => this.reload());
@@ -42,7 +45,12 @@ export class ClientPorts {
   }
 
   entrance(port: ClientPort): Entrance {
-    return { slots: this.descriptors.of(port), certificate: () => this.certificate };
+    const isMutual = this.node.tls?.clientCaPorts.includes(port) === true;
+    return {
+      slots: this.descriptors.of(port),
+      certificate: () => (isMutual ? this.certificate?.mutual : null) ?? this.certificate,
+      renewals: this.renewals,
+    };
   }
 
   listen(port: "admin" | "log", handle: HttpHandler): Promise<HttpServer> {
@@ -72,6 +80,8 @@ export class ClientPorts {
       adminToken: adminToken !== null,
       readToken: readToken !== null,
       logToken: logToken !== null,
+      oldTokens: tokenChanges(this.node).map(({ setting }) => setting),
+      clientCaPorts: tls?.clientCaPorts ?? [],
       listen: {
         admin: endpointText(admin),
         log: endpointText(log),
@@ -83,14 +93,26 @@ export class ClientPorts {
     return { security, descriptors: this.descriptors.status() };
   }
 
+  /** At the start any certificate is taken. Later, only one without a fault that the old one lacks. */
   private async load(): Promise<void> {
-    const { tls } = this.node;
+    const { tls, self } = this.node;
     if (tls === null) return;
-    this.certificate = await readCertificate(tls);
-    trustCluster(tls.ca);
-    const fields = { cert: tls.cert, expires: this.certificate.expires.toISOString() };
-    if (this.certificate.expires > new Date()) this.events.info("certificate loaded", fields);
-    else this.events.warn("certificate loaded, but it has expired", fields);
+    const [old, next] = [this.certificate, await readCertificate(tls)];
+    const hosts = [self.admin.host, self.log.host];
+    const faults = faultsOf(next, hosts);
+    if (old !== null && old.expires > new Date()) {
+      const added = faults.filter((fault) => !faultsOf(old, hosts).includes(fault));
+      if (added.length > 0)
+        throw new EngineError("BAD_CONFIG", `tls.cert ${tls.cert}: ${added.join(", and ")}`);
+    }
+    this.certificate = next;
+    for (const renew of this.renewals) renew();
+    trustCluster(this.node);
+    // Read now, since the files may next hold a certificate that is refused.
+    await clientTls().catch(() => {});
+    const fields = { cert: tls.cert, expires: next.expires.toISOString() };
+    if (faults.length === 0) this.events.info("certificate loaded", fields);
+    else this.events.warn(`certificate loaded, but ${faults.join(", and ")}`, fields);
   }
 
   private async reload(): Promise<void> {

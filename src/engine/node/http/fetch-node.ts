@@ -1,55 +1,98 @@
 /**
  * `fetch` for requests to Cairn's ports, from commands and from nodes. It verifies certificates
- * against CAIRN_CA or the cluster's `tls.ca`, and keeps tokens away from HTTP proxies.
+ * against CAIRN_CA or the cluster's `tls.ca`, shows a client certificate to a port that asks for one,
+ * and keeps tokens away from HTTP proxies.
  */
-import { X509Certificate } from "node:crypto";
+import { createSecureContext } from "node:tls";
 import { EngineError } from "../../base/errors.ts";
+import { type TlsFiles, type Tokens, tokenChanges } from "../config/security-config.ts";
 import { isLoopback } from "../os/endpoint.ts";
 import { readText } from "../os/read-whole.ts";
+import { authoritiesIn, NO_BUNDLE, PEM_LIMIT, pemOf } from "./authorities.ts";
 
-export const PEM_LIMIT = { of: "a certificate or key file", bytesMax: 1_024 * 1_024 };
 /** The codes of X.509 verification errors, such as CERT_HAS_EXPIRED. */
 const UNTRUSTED = /CERT|^UNABLE_TO_|^INVALID_(?:CA|PURPOSE)$|^PATH_LENGTH_EXCEEDED$/;
+const NEEDS_CERTIFICATE = "a client certificate: set CAIRN_CERT and CAIRN_KEY";
 
-let clusterCa: string | null = null;
-let loaded: { readonly path: string; readonly text: Promise<string> } | null = null;
+export type ClusterAccess = Partial<Tokens> & {
+  readonly tls: Pick<TlsFiles, "ca" | "clientCert" | "clientKey"> | null;
+};
+type Identity = { cert?: string; key?: string };
+type ClientTls = Identity & {
+  ca?: string;
+  allowPartialTrustChain?: true;
+  rejectUnauthorized: true;
+};
 
-/** Names the file to trust where CAIRN_CA is not set. Either file is read again after this. */
-export function trustCluster(path: string | null): void {
-  clusterCa = path;
+let cluster: ClusterAccess = { tls: null };
+let loaded: { readonly paths: string; readonly tls: Promise<ClientTls> } | null = null;
+
+/** A node's settings, for what the environment does not name. All files are read again after this. */
+export function trustCluster(access: ClusterAccess): void {
+  cluster = access;
   loaded = null;
 }
 
-export const caPath = (): string | null => process.env["CAIRN_CA"] || clusterCa;
+export const caPath = (): string | null => process.env["CAIRN_CA"] || (cluster.tls?.ca ?? null);
 
-/** The TLS options of a client. Without a file, the public authorities are trusted. */
-export async function clientTls(): Promise<{ ca?: string; rejectUnauthorized: true }> {
-  const path = caPath();
-  if (path === null) return { rejectUnauthorized: true };
-  if (loaded?.path !== path) loaded = { path, text: readCa(path) };
-  return { ca: await loaded.text, rejectUnauthorized: true };
+/** The TLS options of a client. Any certificate in the file ends a chain. Without a file, the public authorities do. */
+export function clientTls(): Promise<ClientTls> {
+  const [ca, cert, key] = [caPath(), process.env["CAIRN_CERT"], process.env["CAIRN_KEY"]];
+  const paths = JSON.stringify([ca, cert, key]);
+  const load = async (): Promise<ClientTls> => ({
+    ...(ca === null ? {} : { ca: await readCa(ca), allowPartialTrustChain: true }),
+    ...(await (cert ? readIdentity(cert, key || cert) : nodeIdentity())),
+    rejectUnauthorized: true,
+  });
+  if (loaded?.paths !== paths) loaded = { paths, tls: load() };
+  return loaded.tls;
 }
 
 async function readCa(path: string): Promise<string> {
   try {
-    const text = await readText(path, PEM_LIMIT);
-    new X509Certificate(text);
-    return text;
+    return pemOf(authoritiesIn(await readText(path, PEM_LIMIT), "server"));
   } catch (cause) {
-    const why =
-      cause instanceof Error && "syscall" in cause ? cause.message : "not a PEM certificate";
-    throw new EngineError(
-      "TLS_UNTRUSTED",
-      `cannot use ${path} as the certificate authority: ${why}`,
-      {
-        cause,
-      },
-    );
+    const why = cause instanceof Error && "syscall" in cause ? cause.message : `it ${NO_BUNDLE}`;
+    const text = `cannot use ${path} as the certificate authority: ${why}`;
+    throw new EngineError("TLS_UNTRUSTED", text, { cause });
   }
 }
 
-/** Throws TLS_UNTRUSTED, in which case nothing was sent, or what `fetch` throws. */
+async function readIdentity(certPath: string, keyPath: string): Promise<Identity> {
+  try {
+    const cert = await readText(certPath, PEM_LIMIT);
+    const identity = { cert, key: await readText(keyPath, PEM_LIMIT) };
+    createSecureContext(identity);
+    return identity;
+  } catch (cause) {
+    const text = `cannot use the client certificate ${certPath} with the key ${keyPath}: ${cause}`;
+    throw new EngineError("TLS_UNTRUSTED", text, { cause });
+  }
+}
+
+/** A user who may not read the node's key can still use the ports that ask for no certificate. */
+async function nodeIdentity(): Promise<Identity> {
+  const { tls } = cluster;
+  return tls === null ? {} : readIdentity(tls.clientCert, tls.clientKey).catch(() => ({}));
+}
+
+/**
+ * Throws TLS_UNTRUSTED, in which case nothing was sent, or what `fetch` throws. While a token is being
+ * changed, a node that refuses the new value is asked again with the old one.
+ */
 export async function fetchNode(url: string, init: BunFetchRequestInit = {}): Promise<Response> {
+  const answer = await fetchOnce(url, init);
+  if (answer.status !== 403) return answer;
+  const headers = new Headers(init.headers);
+  const sent = headers.get("authorization");
+  const change = tokenChanges(cluster).find(({ token }) => sent === `Bearer ${token}`);
+  if (change === undefined) return answer;
+  await answer.body?.cancel();
+  headers.set("authorization", `Bearer ${change.old}`);
+  return fetchOnce(url, { ...init, headers });
+}
+
+async function fetchOnce(url: string, init: BunFetchRequestInit): Promise<Response> {
   if (!url.startsWith("https:")) {
     // A proxy can read plain HTTP. It cannot read TLS, for which it only opens a tunnel.
     const isDirect =
@@ -61,6 +104,14 @@ export async function fetchNode(url: string, init: BunFetchRequestInit = {}): Pr
   try {
     return await fetch(url, { ...init, tls });
   } catch (cause) {
+    // The runtime reports a port that refuses the client like one that is broken.
+    if (cause instanceof Error && "code" in cause) {
+      if (cause.code === "EPROTO")
+        cause.message = `the port does not speak TLS, or requires ${NEEDS_CERTIFICATE}`;
+      if (cause.code === "ECONNRESET" && process.env["CAIRN_CERT"])
+        cause.message =
+          "the connection was closed; is CAIRN_CERT valid, and signed by tls.clientCa?";
+    }
     throw untrusted(url, cause) ?? cause;
   }
 }
@@ -70,6 +121,8 @@ export function untrusted(url: string, cause: unknown): EngineError | null {
   if (!(cause instanceof Error && "code" in cause && UNTRUSTED.test(String(cause.code))))
     return null;
   const { origin, hostname } = new URL(url);
+  if (String(cause.code).endsWith("CERTIFICATE_REQUIRED"))
+    return new EngineError("TLS_UNTRUSTED", `${origin} requires ${NEEDS_CERTIFICATE}`, { cause });
   const why =
     cause.code === "ERR_TLS_CERT_ALTNAME_INVALID"
       ? `is not for ${hostname}`

@@ -65,6 +65,8 @@ export type Entrance = {
   readonly slots: ConnectionSlots;
   /** Null on a port without TLS. */
   certificate(): Certificate | null;
+  /** Each is called when the certificate has changed. */
+  readonly renewals?: Set<() => void>;
 };
 
 export const OPEN_ENTRANCE: Entrance = { slots: UNLIMITED, certificate: () => null };

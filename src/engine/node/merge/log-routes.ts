@@ -147,10 +147,10 @@ async function add(
   return waited(port, request, answer, wait, type);
 }
 
-function mustBeSubmitter(request: HttpRequest, { logToken, adminToken }: NodeConfig): void {
+function mustBeSubmitter(request: HttpRequest, node: NodeConfig): void {
+  const { logToken, adminToken, oldLogToken, oldAdminToken } = node;
   if (typeof logToken !== "string") return;
-  const given = bearerOf(request);
-  if (isToken(given, logToken) || isToken(given, adminToken)) return;
+  if (isToken(bearerOf(request), logToken, adminToken, oldLogToken, oldAdminToken)) return;
   throw new EngineError(
     "NOT_ALLOWED",
     "adding entries requires `Authorization: Bearer` with the log token or the admin token",

@@ -48,7 +48,7 @@ export async function listenS3(
   endpoint: Endpoint,
   handler: S3Handler,
   limits: S3Limits = S3_LIMITS,
-  { slots, certificate }: Entrance = OPEN_ENTRANCE,
+  { slots, certificate, renewals }: Entrance = OPEN_ENTRANCE,
 ): Promise<S3Server> {
   const sockets = new Set<Socket>();
   let [activeCount, isClosing] = [0, false];
@@ -81,7 +81,7 @@ export async function listenS3(
   server.on("checkExpectation", (req, res) => void serve(req, res, false));
   server.on("checkContinue", (req, res) => void serve(req, res, true));
   const first = certificate();
-  const tls = first && tlsListener(server, () => certificate() ?? first, limits);
+  const tls = first && tlsListener(server, () => certificate() ?? first, limits, renewals);
   const listener: Server = tls?.listener ?? server;
   listener.on("connection", (socket) => {
     if (sockets.size >= limits.connectionCount || !slots.take()) return void socket.destroy();

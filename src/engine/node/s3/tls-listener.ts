@@ -7,6 +7,7 @@ import type { Server as HttpServer, IncomingMessage, ServerResponse } from "node
 import type { Server, Socket } from "node:net";
 import { createServer } from "node:tls";
 import type { Certificate } from "../http/certificate.ts";
+import type { Entrance } from "../http/server.ts";
 
 /** The socket is not read while this much of a body waits for its handler. */
 const UNREAD_BYTES_MAX = 256 * 1_024;
@@ -23,18 +24,17 @@ export function tlsListener(
   http: HttpServer,
   certificate: () => Certificate,
   deadlines: Deadlines,
+  renewals: Entrance["renewals"],
 ): TlsListener {
-  let current = certificate();
   const listener = createServer({
-    ...current.pem,
+    ...certificate().pem,
     handshakeTimeout: deadlines.headMs,
     noDelay: true,
   });
-  listener.prependListener("connection", () => {
-    if (certificate() === current) return;
-    current = certificate();
-    listener.setSecureContext(current.pem);
-  });
+  // By the time that a connection is reported, it already has its certificate.
+  const renew = (): void => listener.setSecureContext(certificate().pem);
+  renewals?.add(renew);
+  listener.once("close", () => renewals?.delete(renew));
   listener.on("tlsClientError", (_, socket) => socket.destroy());
 
   const connections = new WeakMap<Socket, Connection>();

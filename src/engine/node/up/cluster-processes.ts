@@ -128,7 +128,7 @@ export class ClusterProcesses {
    */
   private async awaitReady(node: ClusterNode): Promise<void> {
     const config = await loadNode(node.dir);
-    trustCluster(config.tls?.ca ?? null);
+    trustCluster(config);
     this.logUrls.set(node.id, urlOf(config, node.log));
     for (const deadline = readyDeadline(); ; ) {
       const missing = await missingOf(urlOf(config, node.admin), config.adminToken);

@@ -1,7 +1,7 @@
 /**
  * The NBD port of a node. It bounds the connections, and those that have not finished their
- * handshake in number and in time. With a certificate it offers STARTTLS. It does not
- * authenticate clients: see docs/security.md.
+ * handshake in number and in time. With a certificate it offers STARTTLS. Only TLS
+ * authenticates clients: see docs/security.md.
  */
 
 import { Scope, type Task, until } from "../../host/task.ts";

@@ -1,0 +1,173 @@
+/** Certificates and tokens of real nodes: client certificates, reloads, CA bundles, and a token's old value. */
+
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { readFileSync, writeFileSync } from "node:fs";
+import { shell } from "../cli/run-cairn.ts";
+import { Cluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+
+const CERTIFY = `
+key="-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+certify() { # NAME AUTHORITY DAYS EXTENSIONS
+  openssl req -new $key -subj /CN=$1 -keyout $1.key |
+    openssl x509 -req -CA $2.crt -CAkey $2.key -days $3 -extfile <(printf "$4") -out $1.crt
+}
+for ca in root other; do openssl req -x509 $key -subj /CN=$ca -keyout $ca.key -out $ca.crt; done
+certify ca root 30 basicConstraints=CA:true
+here=subjectAltName=IP:127.0.0.1
+certify node ca 30 $here; certify renewed ca 60 $here; certify expired ca -1 $here
+certify elsewhere ca 30 subjectAltName=DNS:elsewhere.example; certify foreign other 30 $here
+certify server ca 30 "$here\\nextendedKeyUsage=serverAuth"
+certify user ca 30 extendedKeyUsage=clientAuth; certify lapsed ca -1 extendedKeyUsage=clientAuth
+for who in nobody user foreign lapsed; do mkdir $who; cat ca.crt root.crt > $who/ca-cert.pem; done
+for who in user foreign lapsed; do cp $who.crt $who/client-cert.pem; cp $who.key $who/client-key.pem; done
+for id in a b; do cp node.crt $id/tls.crt; cp node.key $id/tls.key; done
+`;
+
+function edit(cluster: Cluster, id: string, change: (text: string) => string): void {
+  const path = cluster.path(id, "config.toml");
+  writeFileSync(path, change(readFileSync(path, "utf8")));
+}
+
+const hasTools = ["openssl", "curl", "nbdinfo"].every((tool) => Bun.which(tool) !== null);
+
+describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)", () => {
+  const cluster = new Cluster();
+  const sh = (line: string) =>
+    shell(line, { folder: cluster.bench.data, env: { CAIRN_CLUSTER: cluster.path("a") } });
+  const at = (port: string): string =>
+    new RegExp(`^${port} = "(.*)"`, "m").exec(
+      readFileSync(cluster.path("a", "config.toml"), "utf8"),
+    )?.[1] ?? "";
+  const USER = "CAIRN_CERT=user.crt CAIRN_KEY=user.key";
+  const byAddress = (env: string, words: string) =>
+    sh(`CAIRN_CA=ca.crt ${env} cairn ${words} --cluster https://${at("admin")}`);
+
+  beforeAll(async () => {
+    await cluster.open(["--nodes", "2"]);
+    await cluster.stopUp();
+    expect((await sh(`set -e; ${CERTIFY}`)).status).toBe(0);
+    const tls = `cert = "tls.crt"\nkey = "tls.key"\nca = "../ca.crt"\nclientCa = "../ca.crt"`;
+    cluster.runsMerge = true;
+    for (const id of cluster.ids) {
+      edit(cluster, id, (text) => `${text}\n[tls]\n${tls}\n`);
+      cluster.launch(id);
+    }
+    const ready = await sh("cairn kv put k v --timeout 60s && cairn volume create disk --size 1M");
+    expect(ready).toMatchObject({ status: 0 });
+  }, 90_000);
+  afterAll(() => cluster[Symbol.asyncDispose]());
+
+  test.each(["admin", "log", "s3", "nbd"])(
+    "the %s port serves only a client with a valid certificate of that authority",
+    async (port) => {
+      const served: string[] = [];
+      for (const who of ["nobody", "user", "foreign", "lapsed"]) {
+        const shown = who === "nobody" ? "" : `--cert ${who}.crt --key ${who}.key`;
+        const { status } = await sh(
+          port === "nbd"
+            ? `nbdinfo --size "nbds://${at(port)}/disk?tls-certificates=$PWD/${who}"`
+            : `curl -s --cacert ca.crt ${shown} https://${at(port)}/health`,
+        );
+        if (status === 0) served.push(who);
+      }
+      expect(served).toEqual(["user"]);
+    },
+  );
+
+  test("commands show the certificate of CAIRN_CERT or of a directory, and nodes show their own", async () => {
+    expect((await byAddress(USER, "kv get k")).stdout).toBe("v");
+    expect((await sh("cairn kv get k --cluster .")).stdout).toBe("v");
+    expect(await byAddress(USER, "s3 bucket create docs")).toMatchObject({ status: 0 });
+    expect((await byAddress("", "kv get k --timeout 1s")).stderr).toContain("set CAIRN_CERT");
+    expect((await byAddress("CAIRN_CERT=user.crt", "kv get k")).stderr).toContain("cannot use");
+    const overview = `curl -s --cacert ca.crt --cert user.crt --key user.key https://${at("admin")}/overview`;
+    await eventually(
+      async () => JSON.parse((await sh(overview)).stdout).nodes,
+      (nodes: { state: string }[]) => nodes.map(({ state }) => state).join() === "ready,ready",
+    );
+  });
+
+  test("log publish trusts CAIRN_CA for its S3 target", async () => {
+    const published = await sh(`set -e
+      cairn s3 bucket create site; echo entry | cairn log add - --wait signed --timeout 60s
+      eval "$(cairn s3 key create)"; export AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY
+      CAIRN_CA=ca.crt ${USER} AWS_ENDPOINT_URL=https://${at("s3")} cairn log publish s3://site/log --cluster https://${at("admin")}
+      cairn s3 get site/log/checkpoint`);
+    expect(published).toMatchObject({ status: 0, stdout: expect.stringContaining("cairn/") });
+  }, 90_000);
+
+  test.each([
+    ["cat other.crt; openssl x509 -in ca.crt -trustout -addtrust serverAuth -setalias ours", true],
+    ["openssl x509 -in ca.crt -trustout", true],
+    ["cat other.key; echo comment; sed 's/ CERT/ X509 CERT/; s/$/\\r/' ca.crt", true],
+    ["cat node.crt", true],
+    ["cat other.crt; openssl x509 -in ca.crt -trustout -addreject serverAuth", false],
+    ["cat other.crt; openssl x509 -in ca.crt -trustout -addtrust emailProtection", false],
+    ["cat ca.crt; sed 3d other.crt", false],
+  ])("the bundle of `%s` is read as by curl", async (make, isTrusted) => {
+    await sh(`{ ${make}; } > bundle.pem`);
+    const curl = await sh(
+      `curl -s --cacert bundle.pem --cert user.crt --key user.key https://${at("admin")}/health`,
+    );
+    const ours = await byAddress(`${USER} CAIRN_CA=bundle.pem`, "kv get k");
+    expect([curl.status === 0, ours.status]).toEqual([isTrusted, isTrusted ? 0 : 4]);
+  });
+
+  test.each([
+    ["expired", "it has expired", "node"],
+    ["elsewhere", "it is not for 127.0.0.1", "node"],
+    ["foreign", "tls.clientCa did not sign", "node"],
+    ["server", "is not for clients", "node"],
+    ["renewed", "certificate loaded", "renewed"],
+  ])("SIGHUP with the certificate %s says that %s", async (name, said, served) => {
+    const before = cluster.output("a").length;
+    await sh(`cp ${name}.crt a/tls.crt; cp ${name}.key a/tls.key`);
+    cluster.process("a").kill("SIGHUP");
+    await eventually(
+      () => cluster.output("a").slice(before),
+      (text) => text.includes(said),
+    );
+    for (const port of ["admin", "s3"]) {
+      const curl = `curl -sv --cacert ca.crt https://${at(port)}/health`;
+      const { stderr, status } = await sh(`${curl} --cert user.crt --key user.key`);
+      expect([port, status, /subject: CN=(\w+)/.exec(stderr)?.[1]]).toEqual([port, 0, served]);
+      expect((await sh(curl)).status).not.toBe(0);
+    }
+  });
+});
+
+test("a token is changed node by node, and commands work with either value meanwhile", async () => {
+  const [OLD, NEW] = ["old-admin-token-0123", "new-admin-token-0123"];
+  await using cluster = await new Cluster().open();
+  await cluster.stopUp();
+  const tokens = {
+    a: `adminToken = "${NEW}"\nlogToken = "log-${NEW}"`,
+    b: `adminToken = "${NEW}"\noldAdminToken = "${OLD}"\nlogToken = "log-${NEW}"\noldLogToken = "log-${OLD}"\nreadToken = "read-${NEW}"\noldReadToken = "read-${OLD}"`,
+    c: `adminToken = "${OLD}"\nlogToken = "log-${OLD}"`,
+  };
+  for (const [id, lines] of Object.entries(tokens))
+    edit(cluster, id, (text) => text.replace("[listen]\n", `[listen]\n${lines}\n`));
+  cluster.runsMerge = true;
+  await cluster.startAll();
+  const run = (token: string, ids: string, words: string) =>
+    shell(`echo x | cairn ${words} --cluster ${[...ids].map((id) => cluster.admin(id)).join()}`, {
+      env: { CAIRN_TOKEN: token },
+    });
+
+  for (const words of ["kv put k v", "volume list", "s3 ls", "log add -"])
+    expect(await run(OLD, "ab", words)).toMatchObject({ status: 0 });
+  expect(await run(NEW, "cb", "kv get k")).toMatchObject({ stdout: "v" });
+  expect(await run(`log-${OLD}`, "b", "log add -")).toMatchObject({ status: 0 });
+  expect(await run(`read-${OLD}`, "b", "volume list")).toMatchObject({ status: 0 });
+  expect(await run(`read-${OLD}`, "b", "kv get k")).toMatchObject({ status: 4 });
+  expect(await run(OLD, "a", "kv get k")).toMatchObject({ status: 4 });
+  // The node b asks a with the new value, and c with the old one.
+  const headers = { authorization: `Bearer ${NEW}` };
+  const overview = await fetch(`${cluster.admin("b")}/overview`, { headers });
+  const { nodes } = (await overview.json()) as { nodes: { state: string }[] };
+  expect(nodes.map(({ state }) => state)).toEqual(["ready", "ready", "ready"]);
+  const doctor = await shell(`cairn doctor --cluster ${cluster.path("b")}`);
+  expect(doctor.stdout).toContain("still accepts listen.oldAdminToken");
+  expect((await shell(`cairn config show --dir ${cluster.path("b")}`)).stdout).not.toContain(OLD);
+}, 120_000);
