@@ -19,6 +19,7 @@ import { configShow } from "./node/config.ts";
 import { nodeCommands } from "./node/node.ts";
 import { up } from "./node/up.ts";
 import { s3Commands } from "./s3/s3.ts";
+import { secretRotate } from "./s3/secret.ts";
 import { simGrid } from "./sim/grid.ts";
 import { withLive } from "./sim/live.ts";
 import { repl } from "./sim/repl.ts";
@@ -49,6 +50,7 @@ export const registry: readonly CommandSpec[] = [
   ...storeCommands,
   ...volumeCommands,
   configShow,
+  secretRotate,
   withLive(repl, () => registry),
   simRun,
   simGrid,

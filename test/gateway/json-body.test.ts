@@ -21,7 +21,7 @@ const part: never = new Proxy(() => {}, {
 
 const operate: HttpHandler = (request) => answerOperate(request, () => part);
 const s3: HttpHandler = (request) =>
-  new S3Admin({ url: part, health: part, table: () => part, keyring: part, random: part }).answer(
+  new S3Admin({ url: part, health: part, table: () => part, secret: part, random: part }).answer(
     request,
   );
 const scrub: HttpHandler = (request) => new ScrubRoute("boot").answer(request, part);
@@ -57,6 +57,7 @@ const SENT: [string, object, HttpHandler][] = [
   ["/log/promote", { epoch: 1, backupquorum: 1, key: null }, promote],
   ["/log/promote", { epoch: 1, backupquorum: 1, key: "ab".repeat(32) }, promote],
   ["/s3/keys", { grants: [] }, s3],
+  ["/s3/rotate-secret", { acceptsLoss: true }, s3],
   ["/s3/revoke", { accessKey: "KEY" }, s3],
   ["/s3/quota", { bucket: "docs", quotaBytes: null }, s3],
   ["/s3/job", { name: "collect", graceMs: 0, isDryRun: false }, s3],
@@ -74,7 +75,11 @@ test.each([
   ["/s3/job", { name: "collect", isDryRun: "true" }, '"isDryRun" must be true or false'],
   ["/s3/job", { name: "expire", isDryRun: true }, 'unknown field "isDryRun"'],
   ["/s3/job", { name: "collect", graceMs: -1 }, '"graceMs" must be a whole number, 0 or more'],
-  ["/s3/job", { name: "all" }, '"name" must be one of expire, collect, scrub, census, relieve'],
+  [
+    "/s3/job",
+    { name: "all" },
+    '"name" must be one of expire, collect, scrub, census, relieve, reseal',
+  ],
   ["/s3/quota", { bucket: "docs" }, 'the field "quotaBytes" is missing'],
   ["/s3/keys", "", 'the field "grants" is missing'],
   ["/s3/keys", "[]", "the body is not a JSON object"],

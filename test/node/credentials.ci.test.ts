@@ -2,6 +2,7 @@
 
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
+import { ports } from "../../src/cmd/doctor/machines.ts";
 import { shell } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -135,6 +136,13 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
       expect((await sh(curl)).status).not.toBe(0);
     }
   });
+});
+
+test("doctor warns of an open NBD port only if it requires no certificate", () => {
+  const facts = { hasTls: true, openPorts: [{ name: "nbd", address: "0.0.0.0:7104" }] };
+  const found = (clientCaPorts: string[]) =>
+    ports({ nodes: [{ id: "a", facts, status: { security: { clientCaPorts } } }] } as never);
+  expect([found(["admin"]).length, found(["nbd"]).length]).toEqual([1, 0]);
 });
 
 test("a token is changed node by node, and commands work with either value meanwhile", async () => {

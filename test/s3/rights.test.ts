@@ -38,7 +38,7 @@ test("a presigned URL expires after its own X-Amz-Expires", () => {
 
 test("a revoked key is refused although it was used before", () => {
   const [master, keyring] = [new Master(), new Keyring(new Uint8Array(32))];
-  const sealed = keyring.seal(credentials, new Uint8Array(12));
+  const sealed = keyring.seal(credentials, (length) => new Uint8Array(length));
   master.run({ kind: "create-key", accessKey: "KEY", sealed, grants: ["docs:r"] });
   expect(keyring.find(master.rows, "KEY")?.secretKey).toBe("secret");
   master.run({ kind: "revoke-key", accessKey: "KEY" });

@@ -21,6 +21,7 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     status: "Show the nodes and all four services on one screen",
     node: "Manage nodes",
     config: "Read a node's settings",
+    secret: "Replace the cluster secret",
   },
   "Use it": {
     log: "Transparency log",

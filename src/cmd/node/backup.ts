@@ -69,6 +69,7 @@ export const nodeBackup = command({
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
     const { beginBackup, finishBackup } = await import("../../engine/node/folder/backup.ts");
+    const { readSecret } = await import("../../engine/node/config/cluster-secret.ts");
     const { isRebuilding } = await import("../../engine/node/merge/log-files.ts");
     if (ctx.options.to === undefined)
       throw new EngineError("USAGE", "--to is required: the directory for the backup");
@@ -76,6 +77,7 @@ export const nodeBackup = command({
     const to = namedFolder("--to", ctx.options.to);
     const node = await loadNode(await nodeFolder(ctx.args.node, ctx.cluster));
     await makeFolder("--to", to);
+    const secret = readSecret(node.dir);
     const { mark, copied } = await atOneMoment(node, ctx, async (databases) => {
       if (isRebuilding(node.dir))
         throw new EngineError(
@@ -99,7 +101,7 @@ export const nodeBackup = command({
       ctx.note(
         `copied ${chunkFiles} S3 chunk files; objects with no copy on ${node.self.name} are not in this backup`,
       );
-    const secrets = await finishBackup(node, to, mark);
+    const secrets = await finishBackup(node, to, mark, secret);
     await mark.release();
     const id = node.self.name;
     const ms = Math.round(performance.now() - startMs);

@@ -55,7 +55,19 @@ export const keyCreate = command({
   },
 });
 
-type ListedKey = { accessKey: string; grants: string[]; isRoot: boolean; isRevoked: boolean };
+type ListedKey = {
+  accessKey: string;
+  grants: string[];
+  isRoot: boolean;
+  isRevoked: boolean;
+  wasRoot?: true;
+  isUnreadable?: true;
+};
+
+function stateOf({ isRevoked, isRoot, isUnreadable, wasRoot }: ListedKey): string {
+  if (isRevoked) return "revoked";
+  return isRoot ? "root" : isUnreadable ? "unreadable" : wasRoot ? "old-root" : "active";
+}
 
 export const keyList = command({
   name: "s3 key list",
@@ -71,11 +83,7 @@ export const keyList = command({
       ask: (node, leftMs) => askNode(node, "/s3/keys", leftMs, KEYS_BYTES_MAX),
     });
     const keys = listed["keys"] as readonly ListedKey[];
-    const rows = keys.map(({ accessKey, grants, isRoot, isRevoked }) => [
-      accessKey,
-      isRevoked ? "revoked" : isRoot ? "root" : "active",
-      grants.map(shown).join(" "),
-    ]);
+    const rows = keys.map((key) => [key.accessKey, stateOf(key), key.grants.map(shown).join(" ")]);
     await ctx.answer(keys, formatTable([["KEY", "STATE", "GRANTS"], ...rows]));
   },
 });
@@ -93,6 +101,10 @@ export const keyRevoke = command({
     if (!(await ctx.confirm(`Revoke ${shown(accessKey)}. This cannot be undone.`))) return;
     const revoked = await postCluster(cluster, "/s3/revoke", { accessKey }, ctx.timeoutMs);
     await ctx.answer(revoked, `revoked ${accessKey}`);
+    if (revoked["isRoot"] === true)
+      ctx.note(
+        "that was the root key, which the s3 commands use: `cairn secret rotate` makes a new one",
+      );
   },
 });
 

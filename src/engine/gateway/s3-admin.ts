@@ -29,6 +29,7 @@ import {
   readEmptyBody,
   readJsonBody,
 } from "./json-body.ts";
+import { reseal } from "./s3/data/reseal.ts";
 import type { Gateway } from "./s3/gateway.ts";
 import {
   ALL_RIGHTS,
@@ -41,16 +42,30 @@ import {
 import { bucketNames, type QuotaRequest, readUsage, setQuota } from "./s3-usage.ts";
 
 const BODY_LIMIT: BodyLimit = { bytesMax: 256 * 1_024, tooLarge: "USAGE" };
-const JOB_NAMES = ["expire", "collect", "scrub", "census", "relieve"] as const;
-const NONCE_BYTES = 12;
+const JOB_NAMES = ["expire", "collect", "scrub", "census", "relieve", "reseal"] as const;
 /** `/s3/status` counts rows of each kind up to this many. */
 const COUNTED_MAX = 10_000;
+
+export type Rotated = {
+  readonly secretId: string;
+  readonly rootKey: string;
+  /** Those that are not revoked yet, also of earlier rotations. */
+  readonly oldRootKeys: readonly string[];
+};
+
+export type SecretView = {
+  /** Null unless the node has the cluster's current secret. */
+  keyring(): Keyring | null;
+  /** Whether the store names a secret that this node does not have. */
+  isWrong(): boolean;
+  rotate(table: TableNode, acceptsLoss: boolean): Promise<Rotated>;
+};
 
 export type S3View = {
   url(): string | null;
   health(): Health;
   table(): TableNode | null;
-  keyring(): Keyring | null;
+  readonly secret: SecretView;
   random(length: number): Uint8Array;
 };
 
@@ -75,6 +90,13 @@ export class S3Admin {
     [
       "POST /s3/revoke",
       async (request) => promised(this.revokeKey(await read(request, accessKeyOf))),
+    ],
+    [
+      "POST /s3/rotate-secret",
+      async (request) => {
+        const acceptsLoss = await read(request, (body) => body.flag("acceptsLoss") === true);
+        return this.view.secret.rotate(this.table, acceptsLoss);
+      },
     ],
     ["GET /s3/buckets", (request) => promised(bucketNames(this.table, queryOf(request)))],
     ["GET /s3/usage", (request) => promised(readUsage(this.table, queryOf(request)))],
@@ -114,8 +136,9 @@ export class S3Admin {
   }
 
   private get keyring(): Keyring {
-    const keyring = this.view.keyring();
-    if (keyring === null) throw new EngineError("NOT_READY", "this node has no cluster secret");
+    const keyring = this.view.secret.keyring();
+    if (keyring === null)
+      throw new EngineError("NOT_READY", "this node does not have the cluster's secret");
     return keyring;
   }
 
@@ -135,7 +158,14 @@ export class S3Admin {
     return {
       id: ports.self,
       url,
-      gate: url === null ? "off" : isWithdrawn ? "withdrawn" : ready ? "open" : "shut",
+      gate:
+        url === null
+          ? "off"
+          : isWithdrawn
+            ? "withdrawn"
+            : ready && !this.view.secret.isWrong()
+              ? "open"
+              : "shut",
       missing,
       isMaster: ports.leader() === ports.self,
       ...(ready ? ports.read(counts) : {}),
@@ -154,15 +184,24 @@ export class S3Admin {
 
   private *listKeys(): Task<object> {
     const { ports } = this.table;
-    const { accessKey: root } = this.keyring.root;
     yield* catchUp(ports);
-    const keys = [{ accessKey: root, grants: [ALL_RIGHTS], isRoot: true, isRevoked: false }];
+    const keyring = this.view.secret.isWrong() ? null : this.keyring;
+    const root = keyring?.root.accessKey;
+    const oldRoots = new Set(keyring?.oldRootKeys());
+    const keys: object[] =
+      root === undefined
+        ? []
+        : [{ accessKey: root, grants: [ALL_RIGHTS], isRoot: true, isRevoked: false }];
     // biome-ignore lint/correctness/useYield: a page needs no waiting
     yield* scanPages(ports, prefixes.accessKey, function* (page) {
       for (const { key, value } of page) {
-        const [accessKey, { grants, isRevoked }] = [keyParts.name(key), keyRow.decode(value)];
+        const [accessKey, row] = [keyParts.name(key), keyRow.decode(value)];
+        const { grants, isRevoked } = row;
+        const isUnreadable = keyring?.isUnreadable(accessKey, row) ?? !isRevoked;
+        const fault = isUnreadable ? { isUnreadable } : {};
+        const former = oldRoots.has(accessKey) ? { wasRoot: true } : {};
         if (accessKey === root) Object.assign(keys[0] ?? {}, { isRevoked });
-        else keys.push({ accessKey, grants: [...grants], isRoot: false, isRevoked });
+        else keys.push({ accessKey, grants, isRoot: false, isRevoked, ...fault, ...former });
       }
     });
     return { keys };
@@ -170,7 +209,7 @@ export class S3Admin {
 
   private *createKey(grants: string[]): Task<object> {
     const credentials = credentialsOf(this.view.random(KEY_RANDOM_BYTES));
-    const sealed = this.keyring.seal(credentials, this.view.random(NONCE_BYTES));
+    const sealed = this.keyring.seal(credentials, this.view.random);
     const { accessKey } = credentials;
     const done = yield* commit(this.table.ports, { kind: "create-key", accessKey, sealed, grants });
     if (done.error !== "") throw new EngineError("FAILED", `the key ${accessKey} exists already`);
@@ -182,11 +221,12 @@ export class S3Admin {
     yield* catchUp(ports);
     const isKnown =
       /^\w{1,128}$/.test(accessKey) &&
-      (accessKey === this.keyring.root.accessKey ||
-        ports.read((rows) => rows.has(rowKeys.accessKey(accessKey))));
+      (ports.read((rows) => rows.has(rowKeys.accessKey(accessKey))) ||
+        accessKey === this.keyring.root.accessKey);
     if (!isKnown) throw new EngineError("NOT_FOUND", `no access key ${JSON.stringify(accessKey)}`);
     yield* commit(ports, { kind: "revoke-key", accessKey });
-    return { accessKey, isRevoked: true };
+    const isRoot = accessKey === this.view.secret.keyring()?.root.accessKey;
+    return { accessKey, isRevoked: true, ...(isRoot ? { isRoot } : {}) };
   }
 
   private startJob({ name, node, graceMs, isDryRun }: JobRequest): object {
@@ -206,6 +246,10 @@ export class S3Admin {
       this.job = run({ versions: 0, uploads: 0 }, (report) => table.prepareCollect(report));
     else if (name === "collect")
       this.job = run(emptyCollect(), (report) => table.collect(report, options));
+    else if (name === "reseal")
+      this.job = run({ keys: 0, objects: 0 }, (report) =>
+        reseal(table.ports, () => this.keyring, this.view.random, report),
+      );
     else if (node !== undefined && name === "census")
       this.job = run(emptyCensus(), (report) => table.census(node, report));
     else if (node !== undefined)

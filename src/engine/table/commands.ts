@@ -28,16 +28,20 @@ import {
   holders,
   inlineData,
   nodeName,
+  OBJECT_KEY_BYTES_MAX,
   objectKey,
   pairs,
   parts,
   SETTING_NAMES,
+  secretFields,
+  secretId,
   settingJson,
   uploadFields,
   versioning,
 } from "./schema.ts";
 
 const accessKey = text(128);
+const sealed = bytes(256);
 const settingName = text(32);
 const etag = text(64);
 const versionId = nullable(text(16));
@@ -80,7 +84,7 @@ export const commands = messages({
   "drop-manifest": [5, { upload: u53 }],
   "forget-completed": [6, { uploads: list(u53, DELETE_COUNT_MAX) }],
   "expire-upload": [7, { bucketId: u53, key: objectKey, upload: u53, activeMs: u53 }],
-  "create-key": [8, { accessKey, sealed: bytes(256), grants }],
+  "create-key": [8, { accessKey, sealed, grants }],
   "revoke-key": [9, { accessKey }],
   "create-bucket": [
     10,
@@ -132,6 +136,24 @@ export const commands = messages({
   "set-quota": [24, { ...inBucket, quotaBytes: nullable(u53) }],
   /** Ends the hold that a recovery put on garbage collection. */
   "release-gc": [25, {}],
+  /** Only if `replaces` is the current secret, or null while the store names none. */
+  "set-secret": [
+    26,
+    {
+      replaces: nullable(secretId),
+      ...secretFields,
+      oldRoot: nullable(struct({ accessKey, sealed, grants })),
+    },
+  ],
+  reseal: [
+    27,
+    {
+      items: list(
+        struct({ key: bytes(2 * OBJECT_KEY_BYTES_MAX), was: sealed, now: sealed }),
+        DELETE_COUNT_MAX,
+      ),
+    },
+  ],
 });
 
 export type TableCommand = MessageOf<typeof commands>;

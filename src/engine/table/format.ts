@@ -42,6 +42,8 @@ export function needsUpgrade(command: TableCommand): boolean {
     case "set-acl":
     case "count":
     case "set-quota":
+    case "set-secret":
+    case "reseal":
       return true;
     case "create-bucket":
       return command.settings !== null;

@@ -11,6 +11,7 @@ import {
   added,
   bytes,
   type Field,
+  fixed,
   flag,
   type Infer,
   list,
@@ -190,6 +191,17 @@ export const keyRow = record("access key", {
   createdMs: u53,
   isRevoked: flag,
 });
+/** Each rotation of the cluster secret adds one. */
+export const OLDER_SECRETS_MAX = 1_000;
+export const secretId = text(32);
+export const secretFields = {
+  id: secretId,
+  older: bytes(sealedSizeOf(32 * OLDER_SECRETS_MAX)),
+  copies: list(struct({ node: nodeName, ephemeral: fixed(32), sealed: bytes(64) }), 256),
+};
+export const secretRow = record("cluster secret", secretFields);
+export type SecretRow = Infer<typeof secretFields>;
+
 export const FIRST_SETTING_NAMES = ["cors", "lifecycle", "tagging"] as const;
 /** The further names need format 3. */
 export const SETTING_NAMES = [
@@ -226,6 +238,7 @@ export const prefixes = {
   boot: prefixOf("g"),
   node: prefixOf("n"),
   accessKey: prefixOf("k"),
+  secret: prefixOf("e"),
   gcHold: prefixOf("h"),
   tail: prefixOf("t"),
 } as const;
@@ -270,6 +283,7 @@ export const rowKeys = {
   boot: (boot: number) => concatBytes(prefixes.boot, u64be(boot)),
   /** The newest boot number of a node. */
   node: (node: string) => concatBytes(prefixes.node, utf8(node)),
+  secret: () => prefixes.secret,
   gcHold: () => prefixes.gcHold,
   accessKey: (id: string) => concatBytes(prefixes.accessKey, utf8(id)),
 } as const;

@@ -29,6 +29,7 @@ import {
   stampRow,
   usageRow,
 } from "./schema.ts";
+import { resealRows, setSecret } from "./sealed.ts";
 import { abortUpload, beginUpload, completeUpload, putPart } from "./uploads.ts";
 import { countMore, usageOf } from "./usage.ts";
 
@@ -137,6 +138,12 @@ function apply(change: Change, command: TableCommand): Outcome {
       rows.put(key, keyRow.encode({ ...found, sealed: NO_VALUE, isRevoked: true }));
       return {};
     }
+    case "set-secret":
+      setSecret(change, command);
+      return {};
+    case "reseal":
+      resealRows(change, command);
+      return {};
     case "create-bucket": {
       const key = rowKeys.bucket(command.bucket);
       if (rows.has(key)) throw new Refusal("BucketAlreadyOwnedByYou");

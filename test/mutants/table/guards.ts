@@ -20,6 +20,22 @@ export const guardMutants: readonly Mutant[] = [
     edits: [["gateway/s3/keys", "if («row.isRevoked»)", "$& && !this.opened.has(accessKey)"]],
   },
   {
+    name: "table.secret-set-over-another",
+    test: ["s3/secret.test.ts", "a secret is set only"],
+    edits: [
+      [
+        "table/sealed",
+        "?? null) !== «replaces»",
+        "(rows.get(rowKeys.secret(), secretRow)?.id ?? null)",
+      ],
+    ],
+  },
+  {
+    name: "table.replaced-object-resealed",
+    test: ["s3/secret.test.ts", "resealing shuts"],
+    edits: [["table/sealed", "equalBytes(found.sealed, was)", "true"]],
+  },
+  {
     name: "admin.read-token-writes",
     test: ["gateway/admin.test.ts", "each token reaches"],
     edits: [["gateway/http-access", "«isRead» && (READ_PATHS", "true"]],

@@ -38,8 +38,10 @@ export type GatewayOptions = {
   readonly name: string;
   readonly random: Services["random"];
   health(): Health;
-  /** Null until the node's store is open and it has the cluster secret. */
-  parts(): { readonly table: TableNode; readonly keyring: Keyring } | null;
+  /** Null until the node's store is open. */
+  table(): TableNode | null;
+  /** Null unless the node has the cluster's current secret. */
+  keyring(): Keyring | null;
   onBug(error: unknown): void;
 };
 
@@ -86,13 +88,20 @@ export class Gateway {
 
   private openServices(): Services {
     const health = this.options.health();
-    const parts = this.options.parts();
-    if (health.ready && parts !== null) {
+    const { options } = this;
+    const table = options.table();
+    if (health.ready && table !== null) {
       this.services ??= {
-        ...parts,
-        signatureV2: this.options.signatureV2,
-        random: this.options.random,
-        transfers: new Transfers(parts.table),
+        table,
+        // A rotation of the secret replaces it.
+        get keyring(): Keyring {
+          const keyring = options.keyring();
+          if (keyring !== null) return keyring;
+          throw new S3Error("ServiceUnavailable", "This node does not have the cluster's secret.");
+        },
+        signatureV2: options.signatureV2,
+        random: options.random,
+        transfers: new Transfers(table),
       };
       return this.services;
     }

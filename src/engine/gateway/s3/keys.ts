@@ -1,13 +1,14 @@
 /**
  * Access keys and their grants. The root key is derived from the cluster secret and has every
  * right. The secrets of other keys are stored sealed with AES-256-GCM under the cluster secret, which
- * is never in the store, so a dump or a sync of the store reveals none of them.
+ * is never in the store in the clear, so a dump or a sync of the store reveals none of them.
  */
-import { createCipheriv, createDecipheriv, hkdfSync } from "node:crypto";
-import { concatBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
+import { hkdfSync } from "node:crypto";
+import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Rows } from "../../table/rows.ts";
 import { keyRow, rowKeys } from "../../table/schema.ts";
+import { KEY_BYTES, type Random, seal, unseal } from "./data/cipher.ts";
 import { isBucketName } from "./request.ts";
 import { signingKey } from "./sigv4.ts";
 
@@ -26,8 +27,8 @@ export const ALL_RIGHTS = "*:rwlda";
 /** Signatures are accepted for any region. This one is reported to clients. */
 export const REGION = "us-east-1";
 export const KEY_RANDOM_BYTES = 42;
-const NONCE_BYTES = 12;
-const TAG_BYTES = 16;
+export const DATA_KEY_CONTEXT = "cairn s3 data key";
+const SECRET_ID_BYTES = 8;
 const CACHED_COUNT_MAX = 4_096;
 
 /** `BUCKET[/PREFIX*]:RIGHTS`, where the bucket may be `*`. Throws USAGE. */
@@ -66,31 +67,76 @@ export const credentialsOf = (random: Uint8Array): Credentials => ({
     .replace(/[-_]/g, "x"),
 });
 
-const derive = (secret: Uint8Array, purpose: string, length: number): Uint8Array =>
+export const derive = (secret: Uint8Array, purpose: string, length: number): Uint8Array =>
   new Uint8Array(hkdfSync("sha256", secret, new Uint8Array(0), utf8(purpose), length));
 
 export const rootCredentials = (clusterSecret: Uint8Array): Credentials =>
   credentialsOf(derive(clusterSecret, "cairn s3 root key", KEY_RANDOM_BYTES));
 
+/** Names a secret without revealing it. */
+export const secretIdOf = (clusterSecret: Uint8Array): string =>
+  derive(clusterSecret, "cairn secret id", SECRET_ID_BYTES).toHex();
+
+/** What is sealed: the secret of an access key, or the key of an encrypted object. */
+export type Purpose = "access" | "data";
+const SEALING = { access: "cairn s3 key sealing", data: "cairn s3 data key sealing" } as const;
+
+/** Seals with the current cluster secret, and also opens what the older ones sealed. */
 export class Keyring {
+  readonly id: string;
+  readonly secret: Uint8Array;
+  /** Newest first. */
+  readonly older: readonly Uint8Array[];
   readonly root: AccessKey;
-  /** Seals the keys of encrypted objects. */
-  readonly dataSealingKey: Uint8Array;
-  private readonly sealingKey: Uint8Array;
   /** A key's secret and grants never change. Whether it is revoked is read on every request. */
   private readonly opened = new Map<string, AccessKey>();
   private readonly signingKeys = new Map<string, Uint8Array>();
+  private readonly sealingKeys = new Map<string, Uint8Array>();
 
-  constructor(clusterSecret: Uint8Array) {
-    this.root = { ...rootCredentials(clusterSecret), grants: [parseGrant(ALL_RIGHTS)] };
-    this.dataSealingKey = derive(clusterSecret, "cairn s3 data key sealing", 32);
-    this.sealingKey = derive(clusterSecret, "cairn s3 key sealing", 32);
+  constructor(secret: Uint8Array, older: readonly Uint8Array[] = []) {
+    this.id = secretIdOf(secret);
+    this.secret = secret;
+    this.older = older;
+    this.root = { ...rootCredentials(secret), grants: [parseGrant(ALL_RIGHTS)] };
   }
 
-  /** `nonce` must be 12 random bytes. */
-  seal({ accessKey, secretKey }: Credentials, nonce: Uint8Array): Uint8Array {
-    const cipher = createCipheriv("aes-256-gcm", this.sealingKey, nonce).setAAD(utf8(accessKey));
-    return concatBytes(nonce, cipher.update(utf8(secretKey)), cipher.final(), cipher.getAuthTag());
+  oldRootKeys(): string[] {
+    return this.older.map((secret) => rootCredentials(secret).accessKey);
+  }
+
+  /** `age` 0 is the current secret. */
+  sealingKey(purpose: Purpose, age = 0): Uint8Array {
+    return cached(this.sealingKeys, `${purpose} ${age}`, () =>
+      derive(this.older[age - 1] ?? this.secret, SEALING[purpose], KEY_BYTES),
+    );
+  }
+
+  seal({ accessKey, secretKey }: Credentials, random: Random): Uint8Array {
+    return seal(this.sealingKey("access"), accessKey, utf8(secretKey), random);
+  }
+
+  /** Null if none of the secrets sealed it. */
+  open(purpose: Purpose, context: string, sealed: Uint8Array, fromAge = 0): Uint8Array | null {
+    for (let age = fromAge; age <= this.older.length; age++) {
+      const plain = unseal(this.sealingKey(purpose, age), context, sealed);
+      if (plain !== null) return plain;
+    }
+    return null;
+  }
+
+  /** Null unless an older secret sealed it. */
+  resealed(
+    purpose: Purpose,
+    context: string,
+    sealed: Uint8Array,
+    random: Random,
+  ): Uint8Array | null {
+    const plain = this.open(purpose, context, sealed, 1);
+    return plain && seal(this.sealingKey(purpose), context, plain, random);
+  }
+
+  isUnreadable(accessKey: string, row: { sealed: Uint8Array; isRevoked: boolean }): boolean {
+    return !row.isRevoked && this.open("access", accessKey, row.sealed) === null;
   }
 
   /** Null if the key is unknown or revoked. */
@@ -110,15 +156,10 @@ export class Keyring {
   }
 
   private unseal(accessKey: string, sealed: Uint8Array): string {
-    try {
-      const cipher = createDecipheriv("aes-256-gcm", this.sealingKey, sealed.slice(0, NONCE_BYTES));
-      cipher.setAAD(utf8(accessKey)).setAuthTag(sealed.slice(-TAG_BYTES));
-      const plain = cipher.update(sealed.slice(NONCE_BYTES, -TAG_BYTES));
-      return fromUtf8(concatBytes(plain, cipher.final()));
-    } catch (cause) {
-      const detail = `key ${accessKey} was sealed with another cluster.secret than this node has`;
-      throw new EngineError("BAD_CONFIG", detail, { cause });
-    }
+    const plain = this.open("access", accessKey, sealed);
+    if (plain !== null) return fromUtf8(plain);
+    const detail = `key ${accessKey} was sealed with another cluster.secret than this node has`;
+    throw new EngineError("BAD_CONFIG", detail);
   }
 }
 

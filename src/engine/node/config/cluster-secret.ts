@@ -5,7 +5,10 @@
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { createSeedFile, readSeedFile } from "./identity-file.ts";
+import { equalBytes } from "../../base/bytes.ts";
+import { secretIdOf } from "../../gateway/s3/keys.ts";
+import { replaceFile } from "../os/replace-file.ts";
+import { createSeedFile, fileText, readSeedFile } from "./identity-file.ts";
 
 export const SECRET_FILE = "cluster.secret";
 
@@ -17,6 +20,23 @@ export function readSecret(dir: string): Uint8Array | null {
 /** Keeps the node's secret if it has one. Otherwise stores `secret`, or a new one. */
 export const keepSecret = (dir: string, secret?: Uint8Array): Uint8Array =>
   readSecret(dir) ?? createSeedFile(join(dir, SECRET_FILE), secret);
+
+export const writeSecret = (path: string, secret: Uint8Array): Promise<void> =>
+  replaceFile(path, fileText(secret), 0o600);
+
+/** A secret that is not among `older` may exist nowhere else, so it is kept. Returns its new path. */
+export async function replaceSecret(
+  dir: string,
+  secret: Uint8Array,
+  older: readonly Uint8Array[],
+): Promise<string | null> {
+  const [path, found] = [join(dir, SECRET_FILE), readSecret(dir)];
+  const isUnknown = found !== null && ![secret, ...older].some((each) => equalBytes(each, found));
+  const aside = isUnknown ? `${path}.${secretIdOf(found)}` : null;
+  if (found !== null && aside !== null) await writeSecret(aside, found);
+  await writeSecret(path, secret);
+  return aside;
+}
 
 /** Gives the nodes in these folders the same secret: the one that one of them has, or a new one. */
 export function shareSecret(dirs: readonly string[]): Uint8Array | undefined {

@@ -24,7 +24,7 @@ import { keyPairOf, publicKeyText, SEED_BYTES } from "../../wire/identity.ts";
 
 const OTHERS_MODE = 0o077;
 
-const fileText = (seed: Uint8Array): string =>
+export const fileText = (seed: Uint8Array): string =>
   `${toHex(seed)}\n${publicKeyText(keyPairOf(seed).publicKey)}\n`;
 const FILE_BYTES = fileText(new Uint8Array(SEED_BYTES)).length;
 

@@ -79,7 +79,11 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
     old: { token: oldAdminToken, readToken: oldReadToken, logToken: oldLogToken },
     hosts: [listen.admin.host.includes(":") ? `[${listen.admin.host}]` : listen.admin.host],
     health: () => parts.health(),
-    status: () => ({ ...statusOf(parts.view()), ...parts.clients.status() }),
+    status: () => ({
+      ...statusOf(parts.view()),
+      ...parts.clients.status(),
+      secret: parts.s3.secret.status(),
+    }),
     metrics: () => [
       ...metricsOf(parts.view()),
       ...(parts.volumes?.metrics() ?? []),

@@ -12,7 +12,7 @@ import { EngineError } from "../../base/errors.ts";
 import { filePath } from "../../merge/files.ts";
 import { roomBytesOf, syncFolderNow } from "../../store/file-system.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
-import { SECRET_FILE } from "../config/cluster-secret.ts";
+import { SECRET_FILE, writeSecret } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
 import { markAsBackup } from "../disk/backup-mark.ts";
 import { copyChunks } from "../disk/compact.ts";
@@ -88,18 +88,21 @@ export function copyRows(
 
 /**
  * Copies a node's files other than its databases. Of the merge's files only the latch is needed,
- * since the rest are rebuilt from the log. Returns the names of the secret files.
+ * since the rest are rebuilt from the log. Returns the names of the secret files. `secret` is the cluster
+ * secret from before the databases were read: one from a later rotation would not open them.
  */
 export async function finishBackup(
   { dir, merge }: NodeConfig,
   to: string,
   mark: Lock,
+  secret: Uint8Array | null,
 ): Promise<readonly string[]> {
   const isThere = (name: string): boolean => existsSync(join(dir, name));
   const copy = async (name: string): Promise<void> =>
     replaceFile(join(to, name), await readBytes(join(dir, name), CONFIG_LIMIT), 0o600);
   const secrets = SECRETS.filter(isThere);
   for (const name of secrets) await copy(name);
+  if (secret !== null) await writeSecret(join(to, SECRET_FILE), secret);
   const latch = filePath(merge, "latch");
   if (isThere(latch)) {
     await mkdir(join(to, merge.folder), { recursive: true });

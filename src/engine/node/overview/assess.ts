@@ -304,10 +304,46 @@ function s3Of({ nodes }: Seen, s3: Reported): S3Overview | null {
   };
 }
 
+function secretProblems({ nodes }: Seen): Problem[] {
+  const putBack = "copy the right cluster.secret into the node's directory";
+  const problems: Problem[] = [];
+  const add = (node: string | null, text: string, fix: string): void =>
+    void problems.push({ check: "s3", node, text, fix });
+  const secrets = nodes.map(({ id, status }) => ({ id, secret: status.at("secret") }));
+  for (const { id, secret } of secrets) {
+    const count = secret.at("unreadableKeys").number ?? 0;
+    if (secret.at("isWrong").isTrue)
+      add(
+        id,
+        `node ${id} has the wrong cluster.secret, and serves no S3`,
+        `start a node that has the right one, or ${putBack}; if it is lost, run \`cairn secret rotate --accept-loss\``,
+      );
+    else if (count > 0)
+      add(
+        id,
+        `the cluster.secret of node ${id} does not open ${counted(count, "access key")}`,
+        `${putBack} and restart it, or revoke what \`cairn s3 key list\` calls unreadable`,
+      );
+  }
+  // Until the store names the right one, the nodes can only be compared.
+  const alone = secrets.filter(
+    ({ secret }) => secret.at("id").text !== null && !secret.at("isAgreed").isTrue,
+  );
+  const groups = [...Map.groupBy(alone, ({ secret }) => secret.at("id").text).values()];
+  const names = groups.map((group) => group.map(({ id }) => id).join(", "));
+  if (groups.length > 1)
+    add(
+      null,
+      `the nodes differ in cluster.secret: ${names.join(" against ")}`,
+      `${putBack} and restart it`,
+    );
+  return problems;
+}
+
 function assessS3(seen: Seen, s3: S3Overview | null, quorums: readonly JudgedQuorum[]): Verdict {
   if (seen.leader === null) return NO_QUORUM;
   const { lostChunks = 0, missingCopies = 0, underReplicated = 0 } = s3 ?? {};
-  const problems = lostQuorums(quorums);
+  const problems = [...lostQuorums(quorums), ...secretProblems(seen)];
   const add = (text: string, fix: string): void =>
     void problems.push({ check: "s3", node: null, text, fix });
   if (lostChunks > 0)

@@ -145,7 +145,8 @@ function answeringNode({ admin, status, metrics }: NodeReport): NodeFacts {
     certificateExpires: status.at("security", "certificateExpires").text,
     requests: Object.fromEntries(requests),
     s3: {
-      isServing: isReady && sum("cairn_s3_listening") === 1,
+      isServing:
+        isReady && sum("cairn_s3_listening") === 1 && !status.at("secret", "isWrong").isTrue,
       requests: sum("cairn_s3_requests_total"),
       failedRequests: sum("cairn_s3_requests_total", 'status="5'),
       writtenBytes: sum("cairn_chunk_io_bytes_total", '"written"'),

@@ -1,7 +1,6 @@
 /**
  * Hosts the S3 service in a running node: the chunk store, which every node has, and the gateway on
- * `listen.s3`. The port listens from the first moment and answers 503 until the node is ready. A
- * node without the cluster secret fetches it from the other members.
+ * `listen.s3`. The port listens from the first moment and answers 503 until the node is ready.
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
@@ -12,13 +11,11 @@ import type { Health, Metric, Missing } from "../../gateway/admin.ts";
 import type { HttpAnswer, HttpRequest } from "../../gateway/http-types.ts";
 import { loadChecksums } from "../../gateway/s3/checksums.ts";
 import { Gateway } from "../../gateway/s3/gateway.ts";
-import { Keyring } from "../../gateway/s3/keys.ts";
 import { S3Admin, s3Metrics } from "../../gateway/s3-admin.ts";
 import { futureOf, promised, spawn } from "../../host/task.ts";
 import { TableNode } from "../../table/data/node.ts";
 import { isUpgraded, isUsed } from "../../table/format.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
-import { keepSecret, readSecret } from "../config/cluster-secret.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
 import type { Disk } from "../disk/disk.ts";
@@ -28,11 +25,11 @@ import { bindable } from "../os/own-name.ts";
 import { step } from "../replica/health.ts";
 import type { Replica } from "../replica/replica.ts";
 import { NodeTablePorts } from "./ports.ts";
+import { ClusterSecret } from "./secret.ts";
 import { listenS3, S3_LIMITS, type S3Server } from "./server.ts";
 
 /** Less than an overview waits for a node. */
 const PING_MS = 2_000;
-const SECRET_RETRY_MS = 500;
 const UPGRADE_RETRY_MS = 5_000;
 /** Requests in progress get this long when the node stops, and when a new master withdraws. */
 const STOP_GRACE_MS = 2_000;
@@ -52,6 +49,7 @@ export type S3Hooks = {
 export class S3Host {
   /** `http://HOST:PORT`; null if this node has no S3 port. */
   url: string | null = null;
+  readonly secret: ClusterSecret;
   private readonly node: NodeConfig;
   private readonly hooks: S3Hooks;
   private readonly gateway: Gateway;
@@ -61,20 +59,18 @@ export class S3Host {
   private port = 0;
   private ports: NodeTablePorts | null = null;
   private table: TableNode | null = null;
-  private keyring: Keyring | null = null;
-  private lacking = "no member has been asked yet";
   private isClosed = false;
 
   constructor(node: NodeConfig, hooks: S3Hooks) {
     this.node = node;
     this.hooks = hooks;
-    const parts = (): { table: TableNode; keyring: Keyring } | null =>
-      this.table && this.keyring && { table: this.table, keyring: this.keyring };
+    this.secret = new ClusterSecret(node, random, (text) => hooks.note(text));
     this.gateway = new Gateway({
       ...node.s3,
       name: `${node.self.name}-${Date.now().toString(36)}`,
       health: () => hooks.health(),
-      parts,
+      table: () => this.table,
+      keyring: () => this.secret.keyring(),
       random,
       onBug: (error) => this.failed(error),
     });
@@ -82,15 +78,14 @@ export class S3Host {
       url: () => this.url,
       health: () => hooks.health(),
       table: () => this.table,
-      keyring: () => this.keyring,
+      secret: this.secret,
       random,
     });
   }
 
   /** Opens the S3 port, before the store is open. */
   async listen(): Promise<void> {
-    const secret = readSecret(this.node.dir);
-    if (secret !== null) this.keyring = new Keyring(secret);
+    this.secret.load();
     const at = this.node.listen.s3;
     if (at === null) return;
     this.port = at.port;
@@ -109,7 +104,7 @@ export class S3Host {
       mark: hooks.mark,
       halt: hooks.halt,
       answer: (request) => spawn(table.answer(request)),
-      isGateOpen: () => this.server !== null && hooks.health().ready,
+      isGateOpen: () => this.server !== null && hooks.health().ready && !this.secret.isWrong(),
       setServing: (isServing) => futureOf(this.setServing(isServing)),
     });
     const table: TableNode = new TableNode(ports);
@@ -125,13 +120,15 @@ export class S3Host {
         }
       });
     this.upgradeRows(table).catch((error) => this.failed(error));
-    if (this.node.listen.s3 !== null) this.fetchSecret(ports).catch((error) => this.failed(error));
+    this.secret.follow(table).catch((error) => this.failed(error));
   }
 
   /** The steps that the gateway waits for, beside those of the node. */
   missing(): Missing[] {
-    if (this.node.listen.s3 === null || this.keyring !== null) return [];
-    return [step("cluster", "secret", 90, `S3 waits for the cluster secret: ${this.lacking}`)];
+    if (this.node.listen.s3 === null || !this.secret.isMissing) return [];
+    return [
+      step("cluster", "secret", 90, `S3 waits for the cluster secret: ${this.secret.lacking}`),
+    ];
   }
 
   handles({ kind }: Request): boolean {
@@ -147,8 +144,7 @@ export class S3Host {
       if (body.kind === "chunk.write" && answer.kind === "chunk.ack") letGo(body.block);
       return answer;
     }
-    const { dir } = this.node;
-    return { kind: "chunk.secret-is", secret: body.create ? keepSecret(dir) : readSecret(dir) };
+    return this.secret.answer(body.create);
   }
 
   answerAdmin(request: HttpRequest): Promise<HttpAnswer> {
@@ -198,6 +194,7 @@ export class S3Host {
     this.server = null;
     await Promise.all(servers.map((server) => server.close(STOP_GRACE_MS)));
     this.isClosed = true;
+    this.secret.close();
     this.table = null;
     this.ports?.close();
   }
@@ -242,34 +239,6 @@ export class S3Host {
           await promised(upgrader.obstacle());
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
-      }
-    }
-  }
-
-  /**
-   * If every member says that it has no secret, the first member by name generates it. No other
-   * node ever does, so a cluster cannot end up with two.
-   */
-  private async fetchSecret(ports: NodeTablePorts): Promise<void> {
-    const { node } = this;
-    const ask = (to: NodeId, create: boolean): Promise<Answer> => {
-      const body = { kind: "chunk.secret", create } as const;
-      if (to === node.self.name) return this.request(body);
-      return promised(ports.call(to, body));
-    };
-    const secretIn = (answer: Answer): Uint8Array | null =>
-      answer.kind === "chunk.secret-is" ? answer.secret : null;
-    while (this.keyring === null && !this.isClosed) {
-      const names = node.members.map(({ name }) => name).sort();
-      const answers = await Promise.all(names.map((name) => ask(name, false)));
-      const silent = names.filter((_, at) => answers[at]?.kind !== "chunk.secret-is");
-      let secret = answers.map(secretIn).find((each) => each !== null) ?? null;
-      if (secret === null && silent.length === 0 && names[0] !== undefined)
-        secret = secretIn(await ask(names[0], true));
-      if (secret !== null) this.keyring = new Keyring(keepSecret(node.dir, secret));
-      else {
-        this.lacking = `no answer from ${silent.join(", ")} (down, or an older release)`;
-        await sleep(SECRET_RETRY_MS, undefined, { ref: false });
       }
     }
   }

@@ -10,6 +10,7 @@ import { settingOf } from "../../../table/lifecycle.ts";
 import type { Encryption } from "../../../table/schema.ts";
 import type { Call } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
+import { DATA_KEY_CONTEXT } from "../keys.ts";
 import type { S3Response } from "../request.ts";
 import { element, leaf, malformed, xmlResponse } from "../xml.ts";
 import { KEY_BYTES, type Random, seal, unseal } from "./cipher.ts";
@@ -17,7 +18,6 @@ import { KEY_BYTES, type Random, seal, unseal } from "./cipher.ts";
 const SSE = "x-amz-server-side-encryption";
 const SOURCE_SSE = "x-amz-copy-source-server-side-encryption";
 const AES256 = "AES256";
-const KEY_CONTEXT = "cairn s3 data key";
 
 type Headers = Call["headers"];
 /** What seals a data key. */
@@ -29,7 +29,7 @@ const invalid = (text: string): S3Error => new S3Error("InvalidArgument", text);
 const md5Of = (key: Uint8Array): string => Bun.MD5.hash(key, "base64");
 const clusterSealer = ({ services }: Call): Sealer => ({
   isCustomer: false,
-  key: services.keyring.dataSealingKey,
+  key: services.keyring.sealingKey("data"),
 });
 const defaultOf = (call: Call): BucketDefault | null =>
   call.services.table.ports.read((rows) => settingOf(rows, call.bucket.id, "encryption"));
@@ -80,7 +80,7 @@ export const newDataKey = (sealer: Sealer | null, random: Random): DataKey | nul
 export const encryptionOf = (data: DataKey | null, random: Random): Encryption | null =>
   data && {
     isCustomer: data.sealer.isCustomer,
-    sealedKey: seal(data.sealer.key, KEY_CONTEXT, data.key, random),
+    sealedKey: seal(data.sealer.key, DATA_KEY_CONTEXT, data.key, random),
   };
 
 /** The key of stored data. The request must bring a customer key if, and only if, the data has one. */
@@ -105,7 +105,10 @@ export function dataKeyOf(
       "The data is encrypted with a customer key, which the request must provide.",
     );
   const sealer = customer ?? clusterSealer(call);
-  const key = unseal(sealer.key, KEY_CONTEXT, encryption.sealedKey);
+  const key =
+    customer === null
+      ? call.services.keyring.open("data", DATA_KEY_CONTEXT, encryption.sealedKey)
+      : unseal(customer.key, DATA_KEY_CONTEXT, encryption.sealedKey);
   if (key !== null) return { sealer, key };
   if (customer === null)
     throw new EngineError(

@@ -1,0 +1,68 @@
+/**
+ * `cairn secret rotate`: one node commits a new cluster secret, and then seals the stored keys with it.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import type { ResealReport } from "../../engine/gateway/s3/data/reseal.ts";
+import type { Rotated } from "../../engine/gateway/s3-admin.ts";
+import { command } from "../cli/spec.ts";
+import { askInTurn } from "../client/ask-in-turn.ts";
+import { resolveCluster } from "../client/cluster.ts";
+import { postNode } from "../client/operate.ts";
+import { runJob } from "./jobs.ts";
+
+const TRY_NEXT = ["NOT_READY", "UNAVAILABLE", "PAXOS_NO_QUORUM"] as const;
+
+export const secretRotate = command({
+  name: "secret rotate",
+  summary: "Replace the cluster secret, and with it the root key of S3",
+  details:
+    "Access keys and encrypted objects keep working. The old root key becomes an ordinary key, until you revoke it. A node that is down takes up the new secret when it returns. If the command is interrupted, nothing is lost: run it again.",
+  args: [],
+  options: [
+    {
+      name: "accept-loss",
+      form: "flag",
+      means: "if no node has the secret any more, give up the keys and objects that it sealed",
+    },
+  ],
+  errors: [...TRY_NEXT, "TIMEOUT", "PAXOS_OUTCOME_UNKNOWN", "LOG_BUSY", "NEEDS_ANSWER"],
+  examples: ["cairn secret rotate --yes"],
+  async run(ctx) {
+    const acceptsLoss = ctx.options["accept-loss"];
+    const cluster = await resolveCluster(ctx.cluster);
+    const loss = acceptsLoss
+      ? " If the old secret is lost, its access keys and encrypted objects stay unreadable for good."
+      : "";
+    if (!(await ctx.confirm(`Replace the cluster secret and the root key of S3.${loss}`))) return;
+    const [node, rotated] = await askInTurn(cluster, {
+      timeoutMs: ctx.timeoutMs,
+      tryNext: TRY_NEXT,
+      async ask(to, leftMs) {
+        try {
+          return [to, await postNode(to, "/s3/rotate-secret", { acceptsLoss }, leftMs)] as const;
+        } catch (cause) {
+          if (!(cause instanceof EngineError) || cause.code !== "NOT_FOUND") throw cause;
+          throw new EngineError("NOT_READY", `${to.id} runs an older release; upgrade every node`);
+        }
+      },
+    });
+    const { rootKey, oldRootKeys } = rotated as Rotated;
+    ctx.note(`the secret is replaced, and the root key is now ${rootKey}`);
+    for (const oldRootKey of oldRootKeys)
+      ctx.note(
+        `an old root key still works, and its secret yields it: once its users have another, run \`cairn s3 key revoke ${oldRootKey}\``,
+      );
+    const text = ({ keys, objects }: ResealReport): string =>
+      `sealed with the new secret: access keys ${keys}, encrypted objects and uploads ${objects}`;
+    const ran = await runJob(ctx, { ...cluster, nodes: [node] }, { name: "reseal" }, text);
+    for (const { result } of ran) {
+      if (result instanceof EngineError) {
+        ctx.note(
+          "everything stays readable, but some of it with the old secret too: run this again",
+        );
+        throw result;
+      }
+      await ctx.answer({ ...rotated, resealed: result }, text(result));
+    }
+  },
+});

@@ -1,0 +1,249 @@
+/**
+ * Keeps a node's cluster secret in step with the cluster's (docs/design/s3.md), and rotates it. Once
+ * the store names the current secret, a node that has another one serves no S3 request until it has
+ * found the right one: in the store, on another member, or in its file again.
+ */
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { KEY_BYTES, type Random } from "../../gateway/s3/data/cipher.ts";
+import { keyringFor, secretFor, secretRowOf } from "../../gateway/s3/data/secret-row.ts";
+import { ALL_RIGHTS, Keyring, secretIdOf } from "../../gateway/s3/keys.ts";
+import type { Rotated, SecretView } from "../../gateway/s3-admin.ts";
+import { promised } from "../../host/task.ts";
+import type { TableNode } from "../../table/data/node.ts";
+import { catchUp, commit, scanPages } from "../../table/data/ports.ts";
+import { isUpgraded } from "../../table/format.ts";
+import {
+  keyParts,
+  keyRow,
+  OLDER_SECRETS_MAX,
+  prefixes,
+  rowKeys,
+  type SecretRow,
+  secretRow,
+} from "../../table/schema.ts";
+import type { Answer } from "../../wire/messages.ts";
+import { keepSecret, readSecret, replaceSecret } from "../config/cluster-secret.ts";
+import type { NodeConfig } from "../config/config.ts";
+
+const ROUND_MS = 500;
+/** While a key may be unreadable, the keys are counted again after this many rounds. */
+const COUNT_ROUNDS = 4;
+
+export class ClusterSecret implements SecretView {
+  /** Why a node without any secret has not got one yet. */
+  lacking = "no member has been asked yet";
+  private readonly node: NodeConfig;
+  private readonly random: Random;
+  private readonly note: (text: string) => void;
+  private table: TableNode | null = null;
+  /** Of the newest secret that this node has, right or wrong. */
+  private held: Keyring | null = null;
+  /** What its file is known to hold. */
+  private storedId: string | null = null;
+  private row: SecretRow | null = null;
+  private seenVersion = -1;
+  private counted: { readonly by: Keyring; readonly unreadable: number } | null = null;
+
+  constructor(node: NodeConfig, random: Random, note: (text: string) => void) {
+    this.node = node;
+    this.random = random;
+    this.note = note;
+  }
+
+  load(): void {
+    const secret = readSecret(this.node.dir);
+    this.held = secret && new Keyring(secret);
+    this.storedId = this.held?.id ?? null;
+  }
+
+  get isMissing(): boolean {
+    return this.held === null;
+  }
+
+  keyring(): Keyring | null {
+    return this.isWrong() ? null : this.held;
+  }
+
+  isWrong(): boolean {
+    this.readRow();
+    return this.row !== null && this.row.id !== this.held?.id;
+  }
+
+  /** Its key of `/status`. */
+  status(): object {
+    const isWrong = this.isWrong() && this.held !== null;
+    const unreadableKeys = this.counted?.by === this.held ? this.counted.unreadable : 0;
+    return { id: this.held?.id ?? null, isAgreed: this.row !== null, isWrong, unreadableKeys };
+  }
+
+  /** The answer to `chunk.secret`. */
+  answer(create: boolean): Answer {
+    const { dir } = this.node;
+    return { kind: "chunk.secret-is", secret: create ? keepSecret(dir) : readSecret(dir) };
+  }
+
+  /** Runs until `close`. */
+  async follow(table: TableNode): Promise<void> {
+    this.table = table;
+    for (let round = 0; this.table !== null; round++) {
+      try {
+        await this.step(table, round);
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+      }
+      await sleep(ROUND_MS, undefined, { ref: false });
+    }
+  }
+
+  close(): void {
+    this.table = null;
+  }
+
+  async rotate(table: TableNode, acceptsLoss: boolean): Promise<Rotated> {
+    const { node, random } = this;
+    await promised(table.upgrader.require());
+    await promised(catchUp(table.ports));
+    const silent = this.isWrong() ? await this.search(table) : [];
+    const [old, replaces] = [this.keyring(), this.row?.id ?? null];
+    if (old === null && (replaces === null || !acceptsLoss))
+      throw new EngineError("NOT_READY", `${node.self.name} does not have the cluster's secret`);
+    if (old === null && silent.length > 0)
+      throw new EngineError("NOT_READY", `${silent.join(", ")} may have the secret, but is down`);
+    if (old !== null && replaces === null && !acceptsLoss && (await this.count(table, old)) > 0)
+      throw new EngineError("NOT_READY", `the secret of ${node.self.name} does not open every key`);
+    const older = old === null ? [] : [old.secret, ...old.older];
+    if (older.length > OLDER_SECRETS_MAX)
+      throw new EngineError("NOT_ALLOWED", `the secret was rotated ${OLDER_SECRETS_MAX} times`);
+    const next = new Keyring(random(KEY_BYTES), older);
+    const oldRoot = old && {
+      ...old.root,
+      sealed: next.seal(old.root, random),
+      grants: [ALL_RIGHTS],
+    };
+    const row = secretRowOf(next, node.members, random);
+    const done = await promised(
+      commit(table.ports, { kind: "set-secret", replaces, ...row, oldRoot }),
+    );
+    if (done.error !== "") throw new EngineError("NOT_READY", "the secret has just changed");
+    const isValid = (accessKey: string): boolean =>
+      table.ports.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow))?.isRevoked ===
+      false;
+    const oldRootKeys = next.oldRootKeys().filter(isValid);
+    return { secretId: next.id, rootKey: next.root.accessKey, oldRootKeys };
+  }
+
+  /** Takes up a rotation at once, so that no request meets rows that are newer than its keyring. */
+  private readRow(): void {
+    try {
+      this.table?.ports.read((rows) => {
+        if (rows.version === this.seenVersion) return;
+        const row = rows.get(rowKeys.secret(), secretRow);
+        const isNew = row?.id !== this.row?.id;
+        [this.row, this.seenVersion] = [row, rows.version];
+        if (row === null || !isNew) return;
+        this.take([this.held?.secret ?? null, secretFor(row, this.node.self.name, this.node.seed)]);
+      });
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+    }
+  }
+
+  private take(secrets: readonly (Uint8Array | null)[]): void {
+    this.held = (this.row && keyringFor(this.row, secrets)) ?? this.held;
+  }
+
+  private async step(table: TableNode, round: number): Promise<void> {
+    const { ports } = table;
+    if (this.isWrong()) await this.search(table);
+    if (this.held === null && this.node.listen.s3 !== null) await this.fetchFirst(table);
+    const keyring = this.keyring();
+    if (keyring === null) return;
+    if (keyring.id !== this.storedId) {
+      // A replica that lags must not put an older secret in the place of the current one.
+      await promised(catchUp(ports));
+      if (this.keyring() === keyring) await this.store(keyring);
+    }
+    const isInDoubt = this.row === null || this.counted?.unreadable !== 0;
+    if (this.counted?.by !== keyring || (isInDoubt && round % COUNT_ROUNDS === 0))
+      await this.count(table, keyring);
+    if (this.row === null && this.counted?.unreadable === 0 && ports.read(isUpgraded))
+      await this.agree(table, keyring);
+  }
+
+  /** Looks for the secret that the store names. Returns the members that did not answer. */
+  private async search(table: TableNode): Promise<NodeId[]> {
+    const { secrets, silent } = await this.askMembers(table);
+    this.take(secrets);
+    return silent;
+  }
+
+  private async store({ id, secret, older }: Keyring): Promise<void> {
+    const aside = await replaceSecret(this.node.dir, secret, older);
+    if (aside !== null) this.note(`cluster.secret was not this cluster's, and is now ${aside}`);
+    this.storedId = id;
+  }
+
+  /** Records a secret as the cluster's, if it opens every access key and most members do not have another. */
+  private async agree(table: TableNode, keyring: Keyring): Promise<void> {
+    const ids = (await this.askMembers(table)).secrets.map(secretIdOf);
+    if (2 * ids.filter((id) => id === keyring.id).length < ids.length) return;
+    await promised(catchUp(table.ports));
+    if (this.keyring() !== keyring || this.row !== null) return;
+    if ((await this.count(table, keyring)) > 0) return;
+    const row = secretRowOf(keyring, [], this.random);
+    await promised(
+      commit(table.ports, { kind: "set-secret", replaces: null, ...row, oldRoot: null }),
+    );
+  }
+
+  /** The access keys that the keyring cannot open. */
+  private async count({ ports }: TableNode, keyring: Keyring): Promise<number> {
+    let unreadable = 0;
+    await promised(
+      // biome-ignore lint/correctness/useYield: a page needs no waiting
+      scanPages(ports, prefixes.accessKey, function* (page) {
+        for (const { key, value } of page)
+          if (keyring.isUnreadable(keyParts.name(key), keyRow.decode(value))) unreadable++;
+      }),
+    );
+    this.counted = { by: keyring, unreadable };
+    return unreadable;
+  }
+
+  /**
+   * If every member says that it has no secret, the first member by name generates it. No other
+   * node ever does, so a cluster cannot end up with two.
+   */
+  private async fetchFirst(table: TableNode): Promise<void> {
+    const { secrets, silent, first } = await this.askMembers(table);
+    let [secret = null] = secrets;
+    if (secret === null && silent.length === 0 && first !== undefined)
+      secret = secretIn(await this.ask(table, first, true));
+    this.lacking = `no answer from ${silent.join(", ")} (down, or an older release)`;
+    if (secret === null || this.held !== null) return;
+    keepSecret(this.node.dir, secret);
+    this.load();
+    this.take([secret]);
+  }
+
+  private async askMembers(table: TableNode) {
+    const names = this.node.members.map(({ name }) => name).sort();
+    const answers = await Promise.all(names.map((name) => this.ask(table, name, false)));
+    return {
+      first: names[0],
+      secrets: answers.flatMap((answer) => [secretIn(answer)].filter((each) => each !== null)),
+      silent: names.filter((_, at) => answers[at]?.kind !== "chunk.secret-is"),
+    };
+  }
+
+  private async ask({ ports }: TableNode, to: NodeId, create: boolean): Promise<Answer> {
+    if (to === this.node.self.name) return this.answer(create);
+    return promised(ports.call(to, { kind: "chunk.secret", create }));
+  }
+}
+
+const secretIn = (answer: Answer): Uint8Array | null =>
+  answer.kind === "chunk.secret-is" ? answer.secret : null;

@@ -1,0 +1,74 @@
+/**
+ * The row of the cluster secret, and the commands that change it. `fixtures/formats/s3-v3-secret` is
+ * that row after one rotation. Its keys protect nothing.
+ */
+import { expect, test } from "bun:test";
+import fixture from "../../fixtures/formats/s3-v3-secret/row.json";
+import { seal } from "../../src/engine/gateway/s3/data/cipher.ts";
+import { reseal } from "../../src/engine/gateway/s3/data/reseal.ts";
+import { keyringFor, secretFor, secretRowOf } from "../../src/engine/gateway/s3/data/secret-row.ts";
+import { DATA_KEY_CONTEXT, Keyring } from "../../src/engine/gateway/s3/keys.ts";
+import { futureOf, promised } from "../../src/engine/host/task.ts";
+import type { TablePorts } from "../../src/engine/table/data/ports.ts";
+import type { Rows } from "../../src/engine/table/rows.ts";
+import { objectRow, rowKeys, secretRow } from "../../src/engine/table/schema.ts";
+import type { Request } from "../../src/engine/wire/messages.ts";
+import { randomBytes } from "./cluster.ts";
+import { inBucket, Master, MEMBERS } from "./master.ts";
+
+const old = new Keyring(randomBytes(32));
+const next = new Keyring(randomBytes(32), [old.secret]);
+
+test("a member's identity opens the stored row, and the old secret does not", () => {
+  const row = secretRow.decode(Uint8Array.fromHex(fixture.row));
+  const oldSecret = Uint8Array.fromHex(fixture.oldSecret);
+  const secret = secretFor(row, MEMBERS[0]!, Uint8Array.fromHex(fixture.identity));
+  const keyring = keyringFor(row, [oldSecret, secret]);
+  expect([keyring?.root.accessKey, keyring?.older]).toEqual([fixture.rootKey, [oldSecret]]);
+  expect(keyringFor(row, [oldSecret, secretFor(row, MEMBERS[0]!, oldSecret)])).toBeNull();
+});
+
+test("a secret is set only once every member reads it, and only in place of the current one", () => {
+  const master = new Master();
+  const set = (keyring: Keyring, replaces: string | null): string => {
+    const row = secretRowOf(keyring, [], randomBytes);
+    return master.run({ kind: "set-secret", replaces, ...row, oldRoot: null }).error;
+  };
+  expect(set(old, null)).toBe("ServiceUnavailable");
+  master.upgrade();
+  expect([set(old, null), set(next, null), set(next, old.id), set(old, old.id)]).toEqual([
+    "",
+    "PreconditionFailed",
+    "",
+    "PreconditionFailed",
+  ]);
+});
+
+test("resealing shuts the old secret out, and leaves an object alone that is replaced meanwhile", async () => {
+  const master = new Master();
+  master.upgrade();
+  const put = (name: string, sealingKey: Uint8Array): Uint8Array => {
+    const dataKey = randomBytes(32);
+    const sealedKey = seal(sealingKey, DATA_KEY_CONTEXT, dataKey, randomBytes);
+    master.put(name, { encryption: { isCustomer: false, sealedKey } });
+    return dataKey;
+  };
+  const opened = (name: string, keyring: Keyring): Uint8Array | null => {
+    const row = master.rows.get(rowKeys.current(inBucket.bucketId, name), objectRow);
+    return keyring.open("data", DATA_KEY_CONTEXT, row!.encryption!.sealedKey);
+  };
+  const kept = put("kept", old.sealingKey("data"));
+  let replaced = put("replaced", old.sealingKey("data"));
+  const ports = {
+    read: (work: (rows: Rows) => unknown) => work(master.rows),
+    ask(body: Request) {
+      if (body.kind === "table.read") return futureOf(Promise.resolve({ kind: "table.version" }));
+      replaced = put("replaced", next.sealingKey("data"));
+      return futureOf(Promise.resolve(master.ask(body)));
+    },
+  } as unknown as TablePorts;
+  await promised(reseal(ports, () => next, randomBytes, { keys: 0, objects: 0 }));
+  expect(opened("kept", old)).toBeNull();
+  expect(opened("kept", new Keyring(next.secret))?.toHex()).toBe(kept.toHex());
+  expect(opened("replaced", next)?.toHex()).toBe(replaced.toHex());
+});
