@@ -106,7 +106,7 @@ function programHelp(specs: readonly CommandSpec[]): string {
     `cairn: ${TAGLINE}\nUsage: cairn COMMAND ${commonOptions.map(({ name }) => `[--${name}]`).join(" ")}`,
     lines.join("\n"),
     `More: cairn help COMMAND, cairn help ${OPTIONS_TOPIC}, cairn help ${EXIT_TOPIC}`,
-  ].join("\n\n");
+  ].join("\n");
 }
 
 /** Appends as many of the group's verbs as fit. */
