@@ -77,7 +77,20 @@ test.skipIf(!hasStrace || !canSyncFileSystem(tmpdir()))(
   async () => {
     const calls = await callsOf(`const names = Array.from({ length: 100 }, (_, at) => "f" + at);
       for (const name of names) files.writeNow(name, 0, new Uint8Array(1));
+      files.canSyncAtOnce = () => true;
       await promised(files.syncAll(names));`);
     expect(calls.slice(0, 2)).toEqual(["syncfs DIR/chunks", "fsync DIR/chunks"]);
+  },
+);
+
+test.skipIf(!hasStrace)(
+  "many files are synced one by one while other programs have much unwritten data (strace)",
+  async () => {
+    const calls = await callsOf(`const names = Array.from({ length: 64 }, (_, at) => "f" + at);
+      for (const name of names) files.writeNow(name, 0, new Uint8Array(1));
+      files.canSyncAtOnce = () => false;
+      await promised(files.syncAll(names));`);
+    const countOf = (name: string): number => calls.filter((call) => call.startsWith(name)).length;
+    expect([countOf("syncfs"), countOf("fdatasync DIR/chunks/f")]).toEqual([0, 64]);
   },
 );

@@ -242,7 +242,8 @@ export class DiskFiles implements Files {
         await Promise.all([this.flushNamed(file), ...this.flushNames(folderOf(file))]);
     };
     const syncing = async (): Promise<void> => {
-      if (files.length >= SYNCFS_FILES_MIN && (await this.flushFileSystem())) return;
+      const isAtOnce = files.length >= SYNCFS_FILES_MIN && this.canSyncAtOnce();
+      if (isAtOnce && (await this.flushFileSystem())) return;
       await Promise.all(Array.from({ length: SYNCS_AT_ONCE }, syncNext));
     };
     return this.futureOf(syncing(), (cause) => this.failSync("", cause));
