@@ -11,9 +11,9 @@ import type { LocalMirrors } from "./local-mirrors.ts";
 import { cleanNodes } from "./map.ts";
 import type { Mirror } from "./mirror/mirror.ts";
 import type { Attachments } from "./names.ts";
+import { lacksFlush } from "./owner/flush-record.ts";
 import type { Owner } from "./owner/owner.ts";
 import { swapMap } from "./owner/swap.ts";
-import { compareStamps } from "./stamp.ts";
 
 export type StoppingNode = HandoverNode & {
   readonly gateways: ReadonlyMap<number, Gateway>;
@@ -67,10 +67,8 @@ function* stopGateways(node: StoppingNode, untilMs: number): Task {
 
 /** The map then tells a mirror that was put back from an old copy from the others. */
 function recordFlush({ state }: Owner): void {
-  const flushed = state.stampOf(state.flushed);
-  const isDue = state.map.mirrors.length > 1 && compareStamps(flushed, state.map.flushed) > 0;
-  if (isDue && state.phase === "active" && state.proposed === null)
-    state.tasks.run(swapMap(state, { flushed }));
+  if (lacksFlush(state) && state.phase === "active" && state.proposed === null)
+    state.tasks.run(swapMap(state, { flushed: state.stampOf(state.flushed) }));
 }
 
 /**

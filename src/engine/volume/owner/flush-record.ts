@@ -6,9 +6,8 @@
 import { compareStamps } from "../stamp.ts";
 import type { OwnerState } from "./state.ts";
 
-/** Whether the map should learn of a flush. A lone mirror has no other one to overwrite. */
+/** Whether the map should learn of a flush. Only that shows when a lone mirror has lost its journal. */
 export const lacksFlush = (owner: OwnerState): boolean =>
-  owner.map.mirrors.length > 1 &&
   compareStamps(owner.stampOf(owner.flushed), owner.map.flushed) > 0;
 
 export class FlushRecord {
