@@ -87,6 +87,7 @@ test("a member whose folder was deleted starts empty, synchronises and votes, an
   const old = join(live.bench.folder, "old-c");
   cpSync(dir, old, { recursive: true });
   rmSync(dir, { recursive: true });
+  await written(0, "filler", "first"); // c may have been the leader
   // what it would need next is trimmed away: only a copy of a store helps
   for (let at = 0; at < 520; at++) expect((await put(0, "filler", String(at))).status).toBe(200);
   expect((await live.bench.run("paxos", "trim")).stdout).toContain("trimmed [1, ");
