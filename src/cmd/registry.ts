@@ -2,7 +2,6 @@
  * The list of all commands, in the order that help shows them. Each command group's file exports
  * its specs; adding a group takes one import and one line here.
  */
-
 import { benchCommands } from "./bench/bench.ts";
 import { completeCommand } from "./cli/complete.ts";
 import { completion } from "./cli/completion.ts";
@@ -17,7 +16,6 @@ import { logCommands } from "./log/log.ts";
 import { mergeCommands } from "./merge/merge.ts";
 import { mergeExplain, mergeStatus } from "./merge/status.ts";
 import { configShow } from "./node/config.ts";
-import { env } from "./node/env.ts";
 import { nodeCommands } from "./node/node.ts";
 import { up } from "./node/up.ts";
 import { s3Commands } from "./s3/s3.ts";
@@ -36,7 +34,6 @@ import { volumeCommands } from "./volume/volume.ts";
 
 export const registry: readonly CommandSpec[] = [
   up,
-  env,
   demo,
   status,
   tour,
