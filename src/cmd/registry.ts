@@ -2,6 +2,7 @@
  * The list of all commands, in the order that help shows them. Each command group's file exports
  * its specs; adding a group takes one import and one line here.
  */
+
 import { benchCommands } from "./bench/bench.ts";
 import { completeCommand } from "./cli/complete.ts";
 import { completion } from "./cli/completion.ts";
@@ -16,6 +17,7 @@ import { logCommands } from "./log/log.ts";
 import { mergeCommands } from "./merge/merge.ts";
 import { mergeExplain, mergeStatus } from "./merge/status.ts";
 import { configShow } from "./node/config.ts";
+import { env } from "./node/env.ts";
 import { nodeCommands } from "./node/node.ts";
 import { up } from "./node/up.ts";
 import { s3Commands } from "./s3/s3.ts";
@@ -34,6 +36,7 @@ import { volumeCommands } from "./volume/volume.ts";
 
 export const registry: readonly CommandSpec[] = [
   up,
+  env,
   demo,
   status,
   tour,

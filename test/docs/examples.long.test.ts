@@ -17,8 +17,8 @@ const PAGE_SECONDS_MAX = 100;
 /** ASCII record separator: no example prints it. */
 const SEPARATOR = "\x1e";
 const STOP_JOBS = "trap 'kill $(jobs -p) 2> /dev/null; wait' EXIT";
-/** `ADMIN_URL` is the first node's admin address. `up --run` sets the other variables that the pages use. */
-const SET_ADMIN_URL = `ADMIN_URL=$(grep -o '"admin":"[^"]*' <<< "$CAIRN_READY" | head -n 1 | cut -d '"' -f 4)`;
+/** `up --run` sets the variables that the pages use. One that shows `cairn env` must do without. */
+const UNSET = "unset ADMIN_URL LOG_URL LOG_VKEY NBD_URI S3_ENDPOINT";
 
 function stepsOf(block: string): Step[] {
   return block
@@ -33,9 +33,8 @@ function stepsOf(block: string): Step[] {
 async function play(steps: readonly Step[], needsCluster: boolean): Promise<Step[]> {
   await using folder = await emptyFolder();
   const lines = steps.map(({ command }) => `${command}\nprintf '${SEPARATOR}%s${SEPARATOR}' $?`);
-  const script = ["exec 2>&1", "unset CAIRN_CLUSTER", STOP_JOBS, SET_ADMIN_URL, ...lines].join(
-    "\n",
-  );
+  const unset = steps.some(({ command }) => command.includes("cairn env")) ? [UNSET] : [];
+  const script = ["exec 2>&1", "unset CAIRN_CLUSTER", STOP_JOBS, ...unset, ...lines].join("\n");
   writeFileSync(join(folder.path, "page.sh"), script);
   const run = `timeout ${PAGE_SECONDS_MAX} bash page.sh`;
   const { stdout } = await shell(needsCluster ? `${UP} --run '${run}'` : run, {

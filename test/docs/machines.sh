@@ -1,6 +1,6 @@
-# Three machines and a workstation, for secure-cluster.ci.test.ts. It runs in new user, network, mount
-# and PID namespaces, so everything ends with it. Each machine has its own network and /var/lib.
-# `ssh` enters a machine, and `systemctl` runs the commands of the unit file.
+# Three machines and a workstation, for secure-cluster.ci.test.ts. It runs as root in new network, mount
+# and PID namespaces, so everything ends with it. Each machine has its own network, /var/lib and users.
+# `ssh` enters a machine, `useradd` adds to its users, and `systemctl` runs the commands of the unit file.
 set -euo pipefail
 mkdir bin machines
 export MACHINES=$PWD/machines PATH=$PWD/bin:$PATH
@@ -18,11 +18,19 @@ line() { sed -n "s/^$1=:\?//p" /etc/systemd/system/cairn.service; }
 if [ "$1" = reload ]; then
   MAINPID=$(cat "$MACHINE.pid") bash -c "$(line ExecReload)"
 else
-  bash -c "exec $(line ExecStart)" < /dev/null > "$MACHINE.log" 2>&1 &
+  setpriv --reuid "$(line User)" --regid "$(line User)" --init-groups \
+    bash -c "cd / && exec $(line ExecStart)" < /dev/null > "$MACHINE.log" 2>&1 &
   echo $! > "$MACHINE.pid"
 fi
 SCRIPT
-chmod +x bin/*
+cat > bin/useradd <<'SCRIPT'
+#!/bin/bash
+echo "${!#}:x:54321:54321::/var/lib/cairn:/usr/sbin/nologin" >> /etc/passwd
+echo "${!#}:x:54321:" >> /etc/group
+SCRIPT
+# The service's user may have no access to the checkout.
+cp "$(command -v cairn)" bin/
+chmod +x . bin/*
 
 printf '127.0.0.1 localhost\n10.9.0.1 alpha\n10.9.0.2 beta\n10.9.0.3 gamma\n' > hosts
 mount --bind hosts /etc/hosts
@@ -34,7 +42,9 @@ number=0
 for host in alpha beta gamma; do
   number=$((number + 1))
   mkdir "machines/$host"
+  cp /etc/passwd /etc/group "machines/$host"
   unshare --net --mount sh -c "mount --bind machines/$host /var/lib &&
+    mount --bind /var/lib/passwd /etc/passwd && mount --bind /var/lib/group /etc/group &&
     mount -t tmpfs none /etc/systemd/system && echo \$\$ > machines/$host.holder && exec sleep 600" &
   until [ -s "machines/$host.holder" ]; do kill -0 $!; sleep 0.02; done
   ip link add "$host" type veth peer name eth0 netns "$(cat "machines/$host.holder")"

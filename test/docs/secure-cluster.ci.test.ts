@@ -8,7 +8,7 @@ import { dirname, join } from "node:path";
 import { fencedBlocks, ROOT } from "../../scripts/docs/pages.ts";
 import { BINARY, emptyFolder, shell } from "../cli/run-cairn.ts";
 
-const UNSHARE = "unshare --map-root-user --net --mount --pid --fork --kill-child --mount-proc";
+const UNSHARE = "unshare --net --mount --pid --fork --kill-child --mount-proc";
 const canRun =
   ["aws", "curl", "ip", "nbdinfo", "openssl"].every((tool) => Bun.which(tool) !== null) &&
   Bun.spawnSync([...UNSHARE.split(" "), "ip", "link", "add", "type", "veth"]).success;
@@ -34,6 +34,9 @@ const CHECKS: readonly (readonly [string, number | null, string])[] = [
   // At least one of these two is not the leader.
   ["cairn paxos trim --cluster beta:7102 && cairn paxos trim --cluster gamma:7102", 0, "trimmed"],
   ["ssh gamma cairn kv get motd --cluster /var/lib/cairn/c", 0, "hello"],
+  // The service has its own user, whom root's commands have left every file.
+  ["stat -c %u /proc/$(cat machines/alpha.pid)", 0, "54321"],
+  ["find machines/*/cairn ! -uid 54321 | grep .", 1, ""],
   // Large transfers in both directions, and through a node that relays.
   [
     `${AWS} https://alpha:7105 s3 cp data s3://docs/data && ${AWS} https://gamma:7105 s3 cp s3://docs/data - | cmp - data`,
@@ -92,7 +95,7 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=o
 const quoted = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`;
 
 test.skipIf(!canRun)(
-  "a cluster set up from the manual serves over TLS, and refuses wrong tokens and certificates (needs unshare, ip, openssl, curl, aws, nbdinfo)",
+  "a cluster set up from the manual serves over TLS, and refuses wrong tokens and certificates (needs root, unshare, ip, openssl, curl, aws, nbdinfo)",
   async () => {
     const page = readFileSync(join(ROOT, "docs/deployment.md"), "utf8");
     const section = page.split(/^## /m).find((each) => each.startsWith("Deploy with TLS")) ?? "";

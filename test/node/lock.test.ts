@@ -1,10 +1,12 @@
 /** Locks between processes: refused, waited for, and given back by death. */
 import { expect, test } from "bun:test";
-import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { lockFile } from "../../src/engine/node/os/lock.ts";
+import { replaceFile } from "../../src/engine/node/os/replace-file.ts";
+import { emptyFolder } from "../cli/run-cairn.ts";
 import { lines, startChild } from "../store/children.ts";
 
 async function withFolder(run: (path: string) => Promise<void>): Promise<void> {
@@ -90,3 +92,13 @@ test("the lock is held even if a full disk has no room for the owner's name", ()
     process.kill(line?.child as number, "SIGKILL");
     await child.exited;
   }));
+
+test("neither a lock nor a file's replacement writes through a link", async () => {
+  await using folder = await emptyFolder();
+  const at = (name: string): string => join(folder.path, name);
+  writeFileSync(at("victim"), "precious");
+  for (const name of ["lock", ".file.tmp"]) symlinkSync(at("victim"), at(name));
+  await expect(lockFile(at("lock"), { busy: "NODE_RUNNING" })).rejects.toThrow("ELOOP");
+  await expect(replaceFile(at("file"), "new", 0o600)).rejects.toThrow("ELOOP");
+  expect(readFileSync(at("victim"), "utf8")).toBe("precious");
+});

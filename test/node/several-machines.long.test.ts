@@ -1,7 +1,7 @@
 /** A cluster made for several machines, each of which is an address here: made, started and used as the README says; and one whose folder is lost. */
 
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { existsSync, mkdirSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { lockFile } from "../../src/engine/node/os/lock.ts";
@@ -43,6 +43,21 @@ test("node init --hosts makes a folder a machine; once all run, the cluster is a
   });
   expect((await ask("kv", "put", "k", "v")).status).toBe(0);
   expect((await bench.run("kv", "get", "k", "--cluster", "http://127.0.0.73:7102")).status).toBe(4); // without the token
+  const config = readFileSync(join(bench.data, "a", "config.toml"), "utf8");
+  const token = /^adminToken = "(.*)"/m.exec(config)?.[1];
+  // Each node has the same service ports, on its own address.
+  for (const [at, { admin }] of nodes.entries()) {
+    const { stdout } = await bench.run(
+      "env",
+      "--json",
+      "--cluster",
+      `http://:${token}@${new URL(admin).host}`,
+    );
+    expect(JSON.parse(stdout)).toMatchObject({
+      NBD_URI: `nbd://127.0.0.${71 + at}:7104`,
+      S3_ENDPOINT: `http://127.0.0.${71 + at}:7105`,
+    });
+  }
   const digest = await ask("store", "digest", "--db", "replicated");
   expect([digest.status, digest.stdout.trim().split("\n").length, digest.stderr]).toEqual([
     0,

@@ -33,7 +33,7 @@ const NOT_FOR_SIM = /^src\/engine\/node\//;
 /** Computation only: these built-ins know no clock, socket, file or process. */
 const PURE_BUILTINS: readonly string[] = ["node:crypto", "node:zlib", "node:path"];
 /** The store on disk is LMDB, its data file and their bytes, and the system's calls for them; all else in store/ is computation. */
-const STORE_ON_DISK = /^src\/engine\/store\/(lmdb(-\w+)*|libc|file-system)\.ts$/;
+const STORE_ON_DISK = /^src\/engine\/store\/(lmdb(-\w+)*|libc|file-system|owner)\.ts$/;
 const PAGE = /^src\/engine\/page\//;
 /** Files, the calls for them that node:fs lacks, and the system's error numbers. */
 const FOR_STORE_ON_DISK: readonly string[] = ["node:fs", "node:fs/promises", "bun:ffi", "node:os"];

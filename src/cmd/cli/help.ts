@@ -18,6 +18,7 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   "Run a cluster": {
     demo: "See a cluster lose a node, recover and verify itself",
     up: "Run a cluster on this machine",
+    env: "Print the exports that lead clients to a cluster",
     status: "Show the nodes and all four services on one screen",
     node: "Manage nodes",
     config: "Read a node's settings",

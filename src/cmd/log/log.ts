@@ -3,7 +3,9 @@
  * first head. Adding is in add.ts, reading in proof.ts, tail.ts and head.ts, and verification in
  * verify.ts.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
+import { becomeOwnerOf } from "../../engine/store/owner.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { primaryDir } from "../client/cluster.ts";
 import { logOption, mustBeMain } from "../client/log.ts";
@@ -49,6 +51,7 @@ const logInit = command({
         "NOT_ALLOWED",
         `${self} in ${dir} is not the primary; only ${primary} can sign`,
       );
+    becomeOwnerOf(dir);
     const result = await makeFirstHead(node, ctx.timeoutMs);
     const failure = failureOf(result);
     if (failure !== null) throw failure;

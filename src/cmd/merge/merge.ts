@@ -12,6 +12,7 @@ import { HASH_BYTES, type NodeId, nodeId } from "../../engine/base/ids.ts";
 import type { MergeConfig, StepResult } from "../../engine/merge/config.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
 import { LAYOUTS } from "../../engine/node/merge/layout.ts";
+import { becomeOwnerOf } from "../../engine/store/owner.ts";
 import { type CommandSpec, type Context, command, type OptionSpec } from "../cli/spec.ts";
 import { primaryDir } from "../client/cluster.ts";
 import { mergePromote } from "./promote.ts";
@@ -63,6 +64,7 @@ type DirContext = Pick<StepContext, "cluster"> & {
 async function openNode(ctx: DirContext): Promise<NodeConfig> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const dir = ctx.options.dir ?? (await primaryDir(ctx.cluster));
+  becomeOwnerOf(dir, process.execPath);
   const node = await loadNode(dir);
   const { merge } = node;
   if (ctx.options.log !== merge.logName)

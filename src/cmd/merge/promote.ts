@@ -2,13 +2,13 @@
  * `cairn merge promote`: shows the plan, gives a secondary the log's key and asks it to take over
  * (docs/operations.md). The node does the work, and the other nodes follow by themselves.
  */
-import { chown, stat } from "node:fs/promises";
-import { join } from "node:path";
+
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { PROMOTE_PATH } from "../../engine/gateway/log-promote.ts";
 import { isLoopback } from "../../engine/node/os/endpoint.ts";
 import { pause } from "../../engine/node/os/pause.ts";
+import { asOwnerOf } from "../../engine/store/owner.ts";
 import { command } from "../cli/spec.ts";
 import {
   askNodes,
@@ -196,11 +196,10 @@ function isPrivate({ admin }: ClientNode): boolean {
 
 /** The node may run as another user than this command. */
 async function putKey(dir: string, seed: Uint8Array): Promise<void> {
-  const { LOG_KEY_FILE, loadNode } = await import("../../engine/node/config/config.ts");
+  const { loadNode } = await import("../../engine/node/config/config.ts");
   const { giveLogKey } = await import("../../engine/node/config/log-key.ts");
-  const { uid, gid } = await stat(dir);
-  if (giveLogKey(await loadNode(dir), seed) && uid !== process.getuid?.())
-    await chown(join(dir, LOG_KEY_FILE), uid, gid);
+  const node = await loadNode(dir);
+  asOwnerOf(dir, () => giveLogKey(node, seed));
 }
 
 /**

@@ -4,12 +4,14 @@
  * which every member reads from its store, and invites it. Once started, the node copies the store
  * and joins automatically. This command never starts it.
  */
+
 import { dirname, join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
 import { lackingRoles } from "../../engine/node/config/roles.ts";
 import type { AddPlan } from "../../engine/node/folder/add.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
+import { becomeOwnerFor } from "../../engine/store/owner.ts";
 import { makeFolder, namedFolder } from "../cli/make-folder.ts";
 import { command } from "../cli/spec.ts";
 import { resolveCluster } from "../client/cluster.ts";
@@ -88,6 +90,7 @@ export const nodeAdd = command({
         : namedFolder("--dir", ctx.options.dir);
     const host =
       ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
+    becomeOwnerFor(dir, sibling);
     const plan = await planAdded(id, dir, sibling, host);
     const votes = !ctx.options["no-vote"];
     const layout = await layoutOf(cluster, ctx.timeoutMs);

@@ -6,6 +6,7 @@
 import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { Reported } from "../../engine/node/overview/reported.ts";
+import { becomeOwnerOf } from "../../engine/store/owner.ts";
 import { makeFolder, namedFolder } from "../cli/make-folder.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -51,6 +52,7 @@ const nodeInit = command({
   ],
   async run(ctx) {
     const dir = namedFolder("--dir", ctx.options.dir);
+    becomeOwnerOf(dir);
     await makeFolder("--dir", dir);
     if (ctx.options.hosts !== undefined) return initCluster(ctx, dir, ctx.options.hosts);
     const { initNode } = await import("../../engine/node/folder/init.ts");
@@ -149,6 +151,7 @@ const nodeRun = command({
     const { signal } = ctx;
     const stdinEnd = ctx.options.stdin ? inputEnd() : new Promise<null>(() => {});
     try {
+      becomeOwnerOf(resolve(ctx.options.dir), process.execPath);
       const node = await loadNode(resolve(ctx.options.dir));
       const events = new EventLog({
         write: ctx.note,

@@ -14,6 +14,7 @@ import { isBackup } from "../../engine/node/disk/backup-mark.ts";
 import type { Recovery, RecoveryPlan } from "../../engine/node/folder/recover.ts";
 import { shellWord, startCommand } from "../../engine/node/os/start-command.ts";
 import { acceptsKeys, localKeys } from "../../engine/store/keys.ts";
+import { becomeOwnerOf } from "../../engine/store/owner.ts";
 import type { StoreSnapshot } from "../../engine/store/types.ts";
 import { command } from "../cli/spec.ts";
 import { askNodes, type ClientCluster, resolveCluster } from "../client/cluster.ts";
@@ -54,6 +55,7 @@ export const nodeRecover = command({
     const dir = await nodeFolder(ctx.args.node, ctx.cluster);
     const node = await loadNode(dir);
     const cluster = await clusterOf(dir, ctx.cluster);
+    becomeOwnerOf(dir);
     await using recovery = await openRecovery(node, ctx.options["rewind-log"]);
     const { plan } = recovery;
     const unseen = await mustBeNewest(dir, cluster, recovery, ctx.timeoutMs);

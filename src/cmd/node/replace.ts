@@ -11,6 +11,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
 import { endpointText } from "../../engine/node/os/endpoint.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
+import { becomeOwnerFor, becomeOwnerOf } from "../../engine/store/owner.ts";
 import { makeFolder, namedFolder } from "../cli/make-folder.ts";
 import { command } from "../cli/spec.ts";
 import {
@@ -105,6 +106,8 @@ export const nodeReplace = command({
     const siblings = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
     const host =
       ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
+    becomeOwnerOf(dir);
+    becomeOwnerFor(dir, siblings[0] ?? dir);
     const options = { host, voters: mapVoters(members) };
     const { isNewIdentity, isDamaged } = await checkReplaceable(dir, id, siblings, options);
     if (host !== undefined) amendable(await layoutOf(others, ctx.timeoutMs, id));

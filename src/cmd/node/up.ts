@@ -13,11 +13,14 @@ import type { Cluster, ClusterDraft } from "../../engine/node/folder/cluster-fol
 import { LAYOUTS, type Layout } from "../../engine/node/merge/layout.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { ownLine } from "../../engine/node/up/node-lines.ts";
+import { becomeOwnerOf } from "../../engine/store/owner.ts";
 import { makeFolder, namedFolder } from "../cli/make-folder.ts";
 import { command } from "../cli/spec.ts";
 import { stopCommand } from "../cli/stop-command.ts";
+import { formatTable } from "../cli/table.ts";
 import { aborted, inputEnd } from "../cli/until-told.ts";
 import { createFirstVolumes, parseVolumes } from "../volume/first-volumes.ts";
+import { clientVariables } from "./env.ts";
 import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
 import { paranoidMaxOption } from "./node.ts";
 
@@ -29,6 +32,8 @@ export const up = command({
   name: "up",
   finishesUnread: true,
   summary: "Run a cluster of real nodes on this machine",
+  details:
+    "When all nodes are ready, it prints a summary on a terminal, and otherwise one line of JSON.",
   args: [],
   options: [
     {
@@ -110,6 +115,7 @@ export const up = command({
     "cairn up --run 'cairn log add README.md'",
   ],
   async run(ctx) {
+    const { CLUSTER_FILE } = await import("../../engine/node/folder/cluster-folder.ts");
     const { lockFile } = await import("../../engine/node/os/lock.ts");
     const { ClusterProcesses } = await import("../../engine/node/up/cluster-processes.ts");
     const { registerCluster } = await import("../../engine/node/up/running-clusters.ts");
@@ -129,6 +135,7 @@ export const up = command({
     await using closers = new AsyncDisposableStack();
     // Reading stdin keeps the process alive.
     if (ctx.options.stdin) closers.defer(() => void process.stdin.pause());
+    if (existsSync(join(dir, CLUSTER_FILE))) becomeOwnerOf(dir, process.execPath);
     const lock = await lockFile(join(dir, "lock.up"), { busy: "NODE_RUNNING" });
     closers.defer(() => lock.release());
     const cluster = await openCluster(dir, ctx.options);
@@ -160,11 +167,14 @@ export const up = command({
     const ready = readyLine(cluster, nodes, s3);
     if (ctx.options.run !== undefined)
       return ctx.exitWith(await runCommand(ctx.options.run, { dir, ready }, ctx.signal));
-    await ctx.answer(ready, JSON.stringify(ready));
-    note(
-      `${nodes.length} nodes are running in ${dir} until Ctrl-C; in another shell, try: cairn status, cairn kv put motd hello, cairn log add FILE`,
-    );
-    note(`the status page is at ${nodes[0]?.admin}/ui/`);
+    if (process.stdout.isTTY && !ctx.json) await ctx.answer(ready, summaryOf(dir, ready));
+    else {
+      await ctx.answer(ready, JSON.stringify(ready));
+      note(
+        `${nodes.length} nodes are running in ${dir} until Ctrl-C; in another shell, try: cairn status, cairn kv put motd hello, cairn log add FILE`,
+      );
+      note(`the status page is at ${nodes[0]?.admin}/ui/`);
+    }
     const awake = setInterval(() => {}, AWAKE_MS);
     closers.defer(() => clearInterval(awake));
     await told;
@@ -183,7 +193,7 @@ async function rootKeyOf({ nodes }: Cluster): Promise<S3Access | null> {
 
 type ClusterReady = {
   readonly event: "ready";
-  readonly nodes: readonly object[];
+  readonly nodes: readonly Pick<ReadyLine, "id" | "admin" | "s3" | "nbd" | "log">[];
   /** The root key of S3. */
   readonly s3: S3Access | null;
   readonly log: { readonly origin: string; readonly vkey: string };
@@ -193,7 +203,7 @@ function readyLine(
   { origin, vkey }: Cluster,
   nodes: readonly ReadyLine[],
   access: S3Access | null,
-): ClusterReady & { nodes: readonly Pick<ReadyLine, "s3" | "nbd" | "log">[] } {
+): ClusterReady {
   const rows = nodes.map(({ id, pid, dir, admin, peer, s3, nbd, log }) => ({
     id,
     pid,
@@ -205,6 +215,22 @@ function readyLine(
     log,
   }));
   return { event: "ready", nodes: rows, s3: access, log: { origin, vkey } };
+}
+
+/** For a terminal, where the secret key is better not shown. */
+function summaryOf(dir: string, { nodes, log }: ClusterReady): string {
+  const rows = nodes.map(({ id, admin, log, s3, nbd }) => [id, admin, log, s3 ?? "-", nbd ?? "-"]);
+  return `
+${formatTable([["NODE", "ADMIN AND KEYS", "LOG", "S3", "NBD"], ...rows])}
+
+Directory     ${dir}
+Status page   ${nodes[0]?.admin}/ui/
+Verifier key  ${log.vkey}
+
+The cluster is ready, and runs until Ctrl-C. In another shell:
+  eval "$(cairn env)"   # its addresses and S3 keys, for other clients
+  cairn status
+  cairn kv put motd hello`;
 }
 
 async function dataFolder({
@@ -325,7 +351,7 @@ async function checkSettings(cluster: Cluster, asked: Settings): Promise<void> {
   }
 }
 
-type Running = { readonly dir: string; readonly ready: ReturnType<typeof readyLine> };
+type Running = { readonly dir: string; readonly ready: ClusterReady };
 
 /** Runs the command with our stdin and stdout; resolves with its exit status. */
 async function runCommand(
@@ -333,18 +359,11 @@ async function runCommand(
   { dir, ready }: Running,
   signal: AbortSignal,
 ): Promise<number> {
-  const [first] = ready.nodes;
   // point the command at this cluster, not another that is running or named in the environment
   const env = {
     ...process.env,
-    CAIRN_CLUSTER: dir,
+    ...clientVariables(dir, ready.nodes[0] ?? {}, { ...ready.s3, ...ready.log }),
     CAIRN_READY: JSON.stringify(ready),
-    NBD_URI: first?.nbd ?? "",
-    LOG_URL: first?.log ?? "",
-    LOG_VKEY: ready.log.vkey,
-    S3_ENDPOINT: first?.s3 ?? "",
-    AWS_ACCESS_KEY_ID: ready.s3?.accessKey ?? "",
-    AWS_SECRET_ACCESS_KEY: ready.s3?.secretKey ?? "",
   };
   const child = Bun.spawn(["/bin/sh", "-c", text], {
     stdin: "inherit",

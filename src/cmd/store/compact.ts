@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import type { Compacted } from "../../engine/node/disk/compact.ts";
+import { becomeOwnerOf } from "../../engine/store/owner.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { type ClientNode, namedNode, resolveCluster } from "../client/cluster.ts";
@@ -79,6 +80,7 @@ async function nodeNamed(given: string, cluster: string | undefined): Promise<Cl
 async function compactStopped(dir: string): Promise<readonly Compacted[] | null> {
   const { lockFile } = await import("../../engine/node/os/lock.ts");
   const { openDisk } = await import("../../engine/node/disk/disk.ts");
+  becomeOwnerOf(dir);
   await using lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" }).catch(
     (error: unknown) => {
       if (error instanceof EngineError && error.code === "NODE_RUNNING") return null;

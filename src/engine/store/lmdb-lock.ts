@@ -42,6 +42,12 @@ export class OpenLock {
     openCounts.set(this.name, (openCounts.get(this.name) ?? 0) + 1);
   }
 
+  /** The data file's size. A process that has given up root may no longer reach it by its path. */
+  fileBytes(): number {
+    invariant(this.gate !== null, "the environment is open");
+    return fstatSync(this.gate).size;
+  }
+
   /**
    * Blocks this process for one commit of each other process, like LMDB's own lock. Throws what
    * `open` throws.

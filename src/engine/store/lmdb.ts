@@ -8,6 +8,7 @@
  * A full disk is STORE_FULL, which leaves nothing behind and may be temporary. Any other failed
  * commit is STORE_SYNC_FAILED and fatal, because a later successful fsync would prove nothing.
  */
+
 import { existsSync, mkdirSync, truncateSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { open } from "lmdb";
@@ -31,6 +32,7 @@ import {
 } from "./lmdb-read.ts";
 import { FileSpace } from "./lmdb-space.ts";
 import { type EncodedOps, goesBehind, type Part, partsOf } from "./lmdb-write.ts";
+import { asOwnerOf } from "./owner.ts";
 import type { Store, StoreSnapshot, StoreStat } from "./types.ts";
 
 export type EnvironmentOptions = {
@@ -134,14 +136,20 @@ export function openEnvironmentSync<Name extends string>(
   if (isNew && !create) throw new EngineError("NOT_FOUND", `${dir}: there is no store`);
   mkdirSync(dir, { recursive: true });
   const mapBytes = Math.max(options.mapBytes ?? MAP_BYTES, isNew ? 0 : 2 * fileBytesOf(dataPath));
-  mustBeOpenable(dir, mapBytes);
-  const lock = new OpenLock(dataPath);
-  try {
-    return lock.opening(() => openAlone({ dir, dataPath, lock, isNew, mapBytes }, names, options));
-  } catch (error) {
-    lock.close();
-    throw error;
-  }
+  const openNow = (): Environment<Name> => {
+    mustBeOpenable(dir, mapBytes);
+    const lock = new OpenLock(dataPath);
+    try {
+      return lock.opening(() =>
+        openAlone({ dir, dataPath, lock, isNew, mapBytes }, names, options),
+      );
+    } catch (error) {
+      lock.close();
+      throw error;
+    }
+  };
+  // Even a reader creates and writes `lock.mdb`.
+  return isNew ? openNow() : asOwnerOf(dirname(dir), openNow);
 }
 
 type Files = {
@@ -314,7 +322,7 @@ class LmdbEnvironment<Name extends string> {
     const found = this.numbers(db);
     return {
       keyCount: found.entryCount,
-      fileBytes: fileBytesOf(this.dataPath),
+      fileBytes: this.lock.fileBytes(),
       liveBytes: pagesOf(found) * found.pageSize,
       openSnapshotCount,
     };
@@ -328,7 +336,7 @@ class LmdbEnvironment<Name extends string> {
       liveBytes,
       freeBytes,
       pageBytes: this.pageBytes,
-      fileBytes: fileBytesOf(this.dataPath),
+      fileBytes: this.lock.fileBytes(),
       openSnapshotCount: this.reading.size,
       lastCommit: lastTxnId,
     };

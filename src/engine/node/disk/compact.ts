@@ -4,7 +4,7 @@
  * leaves either file, complete, and perhaps a `compacting/` to be removed. The caller keeps writes
  * away from the copy's start until the rename.
  */
-import { chmodSync, chownSync, closeSync, openSync, renameSync, rmSync, statSync } from "node:fs";
+import { chmodSync, closeSync, openSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { roomBytesOf, syncFolderNow } from "../../store/file-system.ts";
@@ -92,7 +92,7 @@ export function replaceByCopy(folder: string): boolean {
   const fd = openSync(folder, "r");
   try {
     if (!flock(fd, "exclusive")) return false;
-    keepOwner(from, to);
+    chmodSync(from, statSync(to).mode);
     rmSync(join(folder, "lock.mdb"), { force: true });
     renameSync(from, to);
     syncFolderNow(folder);
@@ -100,13 +100,6 @@ export function replaceByCopy(folder: string): boolean {
   } finally {
     closeSync(fd);
   }
-}
-
-/** An operator may compact a stopped node as root. */
-export function keepOwner(path: string, like: string): void {
-  const { uid, gid, mode } = statSync(like);
-  chmodSync(path, mode);
-  if (process.getuid?.() === 0) chownSync(path, uid, gid);
 }
 
 export const removeCopy = (folder: string): void =>

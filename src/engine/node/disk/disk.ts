@@ -8,7 +8,7 @@
  * durable. A caller that needs writes ordered awaits each in turn. Lack of space is STORE_FULL. Any
  * other failure is STORE_SYNC_FAILED, after which every write is rejected.
  */
-import { existsSync, mkdirSync } from "node:fs";
+import { chmodSync, existsSync, mkdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import type { Batch, CopiedRows, Db, FileChange, Row, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -25,7 +25,7 @@ import { fileBytesOf } from "../../store/lmdb-file.ts";
 import { mirrorEnvironment } from "../../store/mirrored.ts";
 import type { RangeOptions, StoreSnapshot } from "../../store/types.ts";
 import type { Views } from "../../sync/state.ts";
-import { type Compacted, keepOwner, removeCopy, replaceByCopy, writeCopy } from "./compact.ts";
+import { type Compacted, removeCopy, replaceByCopy, writeCopy } from "./compact.ts";
 import {
   changeFile,
   type FileCalls,
@@ -292,7 +292,7 @@ class RealDisk implements Disk {
         this.checkOpen();
         return this.environment("store").stores.replicated.stat();
       },
-      fileBytes: () => fileBytesOf(this.dataPath("store")),
+      fileBytes: () => this.environment("store").stores.replicated.stat().fileBytes,
     };
   }
 
@@ -460,7 +460,7 @@ class RealDisk implements Disk {
       this.environments.delete(name);
       this.room = null;
       this.environment(name);
-      keepOwner(join(folder, "lock.mdb"), path);
+      chmodSync(join(folder, "lock.mdb"), statSync(path).mode);
       return true;
     } catch (error) {
       // It is unknown which file a restart would find, so neither may be written.

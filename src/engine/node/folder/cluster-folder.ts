@@ -6,7 +6,7 @@
  * file.
  */
 
-import { existsSync } from "node:fs";
+import { appendFileSync, existsSync } from "node:fs";
 import { mkdir, rm } from "node:fs/promises";
 import { createServer, type Server } from "node:net";
 import { dirname, join, relative } from "node:path";
@@ -14,6 +14,7 @@ import { fromHex, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 import { vkeyOf } from "../../log/note.ts";
+import { asOwnerOf } from "../../store/owner.ts";
 import { keyPairOf, publicKeysOf } from "../../wire/identity.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { shareSecret } from "../config/cluster-secret.ts";
@@ -37,7 +38,7 @@ import {
 } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { CLUSTER_FILE_LIMIT, readText } from "../os/read-whole.ts";
-import { replaceFile } from "../os/replace-file.ts";
+import { replaceFile, rewriteFile } from "../os/replace-file.ts";
 import { startCommand } from "../os/start-command.ts";
 import { createStore } from "./init.ts";
 
@@ -188,7 +189,9 @@ export async function putClusterNode(
 ): Promise<void> {
   const dir = await clusterAround(memberDir);
   if (dir === null) return;
-  await using _lock = await lockFile(join(dir, "lock.cluster"), {
+  const lockPath = join(dir, "lock.cluster");
+  asOwnerOf(dir, () => appendFileSync(lockPath, ""));
+  await using _lock = await lockFile(lockPath, {
     busy: "NODE_RUNNING",
     wait: true,
   });
@@ -198,7 +201,7 @@ export async function putClusterNode(
     ...cluster.nodes.filter((each) => each.id !== id),
     ...(node === null ? [] : [node]),
   ];
-  await replaceFile(join(dir, CLUSTER_FILE), clusterText({ ...cluster, nodes }), 0o644);
+  await rewriteFile(join(dir, CLUSTER_FILE), clusterText({ ...cluster, nodes }));
 }
 
 function memberOf(

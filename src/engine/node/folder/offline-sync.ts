@@ -5,6 +5,7 @@
  * `replicated` database is replaced; it keeps its identity, promises and accepted values. The usual
  * sync flag, floor and cursor apply, so the next run or the cluster finishes an interrupted one.
  */
+
 import { join } from "node:path";
 import { assembleSync } from "../../assembly/assemble.ts";
 import { equalBytes } from "../../base/bytes.ts";
@@ -13,6 +14,7 @@ import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { digestSnapshot } from "../../store/diff.ts";
 import { acceptsKeys } from "../../store/keys.ts";
+import { becomeOwnerOf } from "../../store/owner.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import {
   type History,
@@ -110,10 +112,11 @@ export async function openOfflineSync(
         "BAD_OPTION",
         `${from.dir} and ${to.dir} both belong to node ${to.self.name}`,
       );
-    const lock = await lockFile(join(to.dir, "lock.node"), { busy: "NODE_RUNNING" });
-    closers.defer(() => lock.release());
     const source = await openDisk(from.dir, { create: false });
     closers.defer(() => source.close());
+    becomeOwnerOf(to.dir); // only now, since the source may be root's
+    const lock = await lockFile(join(to.dir, "lock.node"), { busy: "NODE_RUNNING" });
+    closers.defer(() => lock.release());
     const target = await openDisk(to.dir, { create: false });
     closers.defer(() => target.close());
     const copy = new OfflineCopy(new Source(from, source), { node: to, disk: target }, mode);

@@ -246,7 +246,9 @@ export class HttpConnection {
     exchange.isLast ||= !isChunked;
     exchange.isStream = true;
     if (this.host.isClosing) exchange.stopStream();
-    this.write(headWith(headText(answer, isChunked ? "chunked" : null, exchange.isLast), NOTHING));
+    // Otherwise nginx holds the pieces back until its buffer is full.
+    const head = { ...answer, headers: { ...answer.headers, "x-accel-buffering": "no" } };
+    this.write(headWith(headText(head, isChunked ? "chunked" : null, exchange.isLast), NOTHING));
     try {
       for await (const bytes of pieces) {
         if (this.exchange !== exchange) break;

@@ -3,7 +3,7 @@
  * pid. The kernel releases the lock however the process dies. The file is never deleted, since
  * another process may already have it open. A waiter polls, so the event loop never blocks.
  */
-import { mkdirSync } from "node:fs";
+import { constants, mkdirSync } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
 import { dirname } from "node:path";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
@@ -39,7 +39,9 @@ const OWNER_BYTES_MAX = 32;
 
 export async function lockFile(path: string, options: LockOptions): Promise<Lock> {
   mkdirSync(dirname(path), { recursive: true });
-  const file = await open(path, "a+", 0o644);
+  // The file is truncated, so a link in its place is refused.
+  const { O_RDWR, O_CREAT, O_APPEND, O_NOFOLLOW } = constants;
+  const file = await open(path, O_RDWR | O_CREAT | O_APPEND | O_NOFOLLOW, 0o644);
   try {
     const untilMs = performance.now() + (options.wait === true ? (options.waitMs ?? WAIT_MS) : 0);
     while (!flock(file.fd, "exclusive")) {

@@ -2,7 +2,7 @@
  * Replaces a small file atomically: write a temporary file, fsync, rename, fsync the directory. A
  * reader sees the old or the new contents, even after a power cut.
  */
-import type { Stats } from "node:fs";
+import { constants, type Stats } from "node:fs";
 import { type FileHandle, open, rename, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
@@ -43,7 +43,9 @@ async function replaced(
   old: Stats | null,
 ): Promise<void> {
   const temp = join(dirname(path), `.${basename(path)}.tmp`);
-  const file = await open(temp, "w", mode);
+  // Root may write in another user's directory, where this name could be a link to any file.
+  const { O_WRONLY, O_CREAT, O_TRUNC, O_NOFOLLOW } = constants;
+  const file = await open(temp, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW, mode);
   try {
     await file.writeFile(bytes);
     if (old !== null) await takeAfter(file, old);

@@ -61,7 +61,9 @@ const wantsKind = ({ forms }: VerbInfo, words: readonly string[]): boolean =>
 /** Values that no form spells out: conditions, and points to crash at. */
 function valuesOf(verb: string, area: Area | null): string[] {
   if (verb === "crash") return BOUNDARY_KINDS.map((kind) => `at=${kind}`);
-  return verb === "run" ? conditionTexts(area).map((text) => `until=${text}`) : [];
+  return verb === "run" || verb === "continue"
+    ? conditionTexts(area).map((text) => `until=${text}`)
+    : [];
 }
 
 /** Condition names: `LEADING(` if it takes an argument, otherwise like `ANSWERED`. */

@@ -22,7 +22,7 @@ export type Offered = {
 const GROUPS: Readonly<Record<string, string>> = {
   service: "",
   look: "status queue trace why events diagram diff ls cat",
-  time: "step run break undo redo goto commands",
+  time: "step run continue break undo redo goto commands",
   messages: "deliver drop dup delay hold release",
   faults:
     "crash start pause resume partition heal clock disk flip folder file forge liar lose-disk mirror corrupt damage space",

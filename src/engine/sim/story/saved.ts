@@ -9,7 +9,7 @@ const RUN_LINES_MAX = 2_000;
 const ALWAYS_SHOWN = /^(break: |error\[)/;
 
 export function savedStanza(call: Call, answer: readonly string[]): Stanza {
-  if (call[0]?.value !== "run" || answer.length <= RUN_LINES_MAX) {
+  if (!["run", "continue"].includes(call[0]?.value ?? "") || answer.length <= RUN_LINES_MAX) {
     const line = { kind: "verbs", text: printCalls([call]), calls: [call] } as const;
     return { lineNumber: 0, lines: [line], answer };
   }

@@ -66,6 +66,13 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     run: (scene, words) => run(scene, words),
   },
   {
+    name: "continue",
+    forms: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
+    example: "continue 50ms",
+    summary: "go on after a breakpoint; the same as `run`",
+    run: (scene, words) => run(scene, words),
+  },
+  {
     name: "deliver",
     forms: ["KIND b→a", "NUMBER"],
     example: "deliver copy.where p→s1",
@@ -153,7 +160,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
   },
   {
     name: "partition",
-    forms: ["b→a", "a,b c [d …]"],
+    forms: ["b→a", "a,b c [d …]", "a,b | c [| d …]"],
     example: "partition a b",
     summary: "cut one direction of a link, or all links between groups of nodes",
     run: ({ world }, words) => partition(world, words),
@@ -175,13 +182,13 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
   {
     name: "crash",
     forms: [
-      "NODE [process=NAME] [keep=none|torn|all|random]",
+      "NODE [NODE …] [process=NAME] [keep=none|torn|all|random]",
       "NODE at=KIND[:WHAT] [when=before|after] [nth=N] [process=NAME] [keep=none|torn|all|random]",
       "off",
     ],
     example: "crash p at=commit:log when=after",
     summary:
-      "cut a node's power or kill one process, now or at a point (send, answer, commit, append, replace, mark, …); off clears such points",
+      "cut the power of nodes or kill one process, now or at a point (send, answer, commit, append, replace, mark, …); off clears such points",
     run: ({ world }, words) => crash(world, words),
   },
   {
@@ -393,12 +400,18 @@ const msUntil = (world: AnyWorld, atMs: number | null): number =>
 function partition(world: AnyWorld, words: Words): string[] {
   const route = words.route(world.nodeIds());
   if (route !== null) {
+    if (words.flag("is") && !words.flag("cut")) throw words.refuse('unexpected argument "is"');
     words.done();
     world.network.cut(route.from, route.to);
     return [`${route.from}→${route.to} is cut`];
   }
+  // The answer below is accepted too.
   const groups = words
     .rest()
+    .join(" ")
+    .replace(/ cannot reach each other$/, "")
+    .split(/[ |]+/)
+    .filter(Boolean)
     .map((group) => group.split(",").map((name) => knownNode(world, name)));
   words.done();
   if (groups.length < 2)
@@ -420,6 +433,7 @@ function crash(world: AnyWorld, words: Words): string[] {
   }
   const node = knownNode(world, words.text("node"));
   const at = words.key("at");
+  const others = at === null ? words.rest().map((name) => knownNode(world, name)) : [];
   const process = words.key("process");
   const keep = words.oneOf("keep", KEEPS, "none");
   const when = words.oneOf("when", ["before", "after"], "after");
@@ -427,8 +441,9 @@ function crash(world: AnyWorld, words: Words): string[] {
   words.done();
   if (at === null) {
     return traced(world, () => {
-      if (process === null) world.crashNode(node, keep);
-      else world.killByName(node, process, keep);
+      for (const each of new Set([node, ...others]))
+        if (process === null) world.crashNode(each, keep);
+        else world.killByName(each, process, keep);
     });
   }
   const [kind = "", ...what] = at.split(":");

@@ -65,6 +65,23 @@ export class Words {
     return true;
   }
 
+  /** Whether `--name` is among the bare words, as on the command line. If so, it is consumed. */
+  option(name: string): boolean {
+    const at = this.bare.indexOf(`--${name}`);
+    if (at >= 0) this.bare.splice(at, 1);
+    return at >= 0;
+  }
+
+  /** The value of `name=VALUE`, `--name VALUE` or `--name=VALUE`. */
+  optionValue(name: string): string | null {
+    const at = this.bare.findIndex((word) => word.split("=", 1)[0] === `--${name}`);
+    if (at < 0) return this.key(name);
+    const [word = ""] = this.bare.splice(at, 1);
+    const value = word.includes("=") ? word.slice(name.length + 3) : this.bare.splice(at, 1)[0];
+    if (value === undefined) throw this.refuse(`--${name} needs a value`);
+    return value;
+  }
+
   /** Whether the next bare word is `yes` rather than `no`. Throws if it is neither. */
   either(yes: string, no: string): boolean {
     const isYes = this.flag(yes);

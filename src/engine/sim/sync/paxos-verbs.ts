@@ -3,7 +3,7 @@
  * status. Each prints the client's result and the marks that were hit meanwhile.
  */
 
-import { utf8 } from "../../base/bytes.ts";
+import { equalBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { historyVersion } from "../../paxos/services.ts";
@@ -27,14 +27,20 @@ const U32_MAX = 0xffff_ffff;
 export const paxosVerbs: readonly Verb<PaxosScene>[] = [
   {
     name: "kv put",
-    forms: ["KEY VALUE [at=NODE] [if=VERSION|*|absent] [start]"],
+    forms: [
+      "KEY VALUE [at=NODE] [if=VERSION|*|absent] [start]",
+      "KEY VALUE --if-absent|--if-version VERSION [at=NODE] [start]",
+    ],
     example: "kv put k v",
     summary:
       "write a key, at the leader or another node; with `start`, do not wait, and read the result with `answers`",
     run({ story }, words) {
+      const [condition = null, ...more] = [words.key("if"), ...versionOptions(words, "if")].filter(
+        (each) => each !== null,
+      );
+      if (more.length > 0) throw words.refuse("expected one condition at most");
       const [key, value] = [words.text("key"), words.text("value")];
       const at = nodeOf(story, words);
-      const condition = words.key("if");
       const body = put(key, utf8(value), conditionOf(words, condition));
       return ask(
         story,
@@ -44,6 +50,18 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
         at.id,
       );
     },
+  },
+  {
+    name: "kv cas",
+    forms: [
+      "KEY VALUE --expect VALUE [at=NODE] [start]",
+      "KEY VALUE --expect-absent|--expect-version VERSION [at=NODE] [start]",
+      "KEY VALUE expect=VALUE [at=NODE] [start]",
+    ],
+    example: "kv cas lock held --expect-absent",
+    summary:
+      "compare and swap; an expected value is read first, and then the write requires the version that was read",
+    run: ({ story }, words) => compareAndSwap(story, words),
   },
   {
     name: "kv get",
@@ -346,6 +364,40 @@ function conditionOf(
   return { ifMatch: text === "*" ? 0 : Number(text), ifNoneMatch: false };
 }
 
+/** `--NAME-absent` and `--NAME-version V`, each as `if=` would say it, or null. */
+const versionOptions = (words: Words, name: string): (string | null)[] => [
+  words.option(`${name}-absent`) ? "absent" : null,
+  words.optionValue(`${name}-version`),
+];
+
+function compareAndSwap(story: PaxosStory, words: Words): string[] {
+  const expected = words.optionValue("expect");
+  const conditions = versionOptions(words, "expect").filter((each) => each !== null);
+  if (conditions.length !== (expected === null ? 1 : 0))
+    throw words.refuse("expected exactly one of --expect, --expect-version and --expect-absent");
+  const [key, value] = [words.text("key"), words.text("value")];
+  const { id, said } = nodeOf(story, words);
+  const isWaiting = !words.flag("start");
+  words.done();
+  const text = `kv cas ${key}${said}`;
+  const write = (condition: string | null): string[] => {
+    const body = put(key, utf8(value), conditionOf(words, condition));
+    return outcome(story, text, story.clients.ask(id, body), isWaiting);
+  };
+  return story.told(() => {
+    if (expected === null) return write(conditions[0] ?? null);
+    const read = story.wait(
+      story.clients.ask(id, { kind: "kv.read", key: utf8(key), local: false, minVersion: 0 }),
+    );
+    const { body } = read;
+    if (body?.kind !== "kv.value") return [answerText(text, read)];
+    if (body.value === null) return [`${text}: refused, there is no such key`];
+    return equalBytes(body.value, utf8(expected))
+      ? write(String(body.version))
+      : [`${text}: refused, it is ${fromUtf8(body.value)} at version ${body.version}`];
+  });
+}
+
 function ask(
   story: PaxosStory,
   words: Words,
@@ -355,13 +407,14 @@ function ask(
 ): string[] {
   const isWaiting = !words.flag("start");
   words.done();
-  return story.told(() => {
-    const call = send(id);
-    if (isWaiting) return [answerText(text, story.wait(call))];
-    story.asked.push({ text, call });
-    runNow(story.world);
-    return [];
-  });
+  return story.told(() => outcome(story, text, send(id), isWaiting));
+}
+
+function outcome(story: PaxosStory, text: string, call: PaxosCall, isWaiting: boolean): string[] {
+  if (isWaiting) return [answerText(text, story.wait(call))];
+  story.asked.push({ text, call });
+  runNow(story.world);
+  return [];
 }
 
 function writeMany(story: PaxosStory, words: Words): string[] {

@@ -1,0 +1,75 @@
+/**
+ * `cairn env`: prints the shell variables that lead clients to a running cluster. `cairn up --run`
+ * sets the same ones. A node's answers are quoted, since a shell evaluates the output.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { shellWord } from "../../engine/node/os/start-command.ts";
+import { Reported } from "../../engine/node/overview/reported.ts";
+import { command } from "../cli/spec.ts";
+import { askNode, askNodes, mustHaveAnswered, resolveCluster } from "../client/cluster.ts";
+
+/** A node that runs answers within milliseconds. */
+const ASK_MS = 2_000;
+
+type Text = string | null | undefined;
+type Ports = Readonly<Partial<Record<"admin" | "log" | "nbd" | "s3", Text>>>;
+type Keys = Readonly<Partial<Record<"vkey" | "accessKey" | "secretKey", Text>>>;
+
+/** What is unknown is empty, so that no value of another cluster stays in effect. */
+export const clientVariables = (
+  cluster: string,
+  node: Ports,
+  keys: Keys,
+): Record<string, string> => ({
+  CAIRN_CLUSTER: cluster,
+  ADMIN_URL: node.admin ?? "",
+  LOG_URL: node.log ?? "",
+  LOG_VKEY: keys.vkey ?? "",
+  NBD_URI: node.nbd ?? "",
+  S3_ENDPOINT: node.s3 ?? "",
+  AWS_ACCESS_KEY_ID: keys.accessKey ?? "",
+  AWS_SECRET_ACCESS_KEY: keys.secretKey ?? "",
+});
+
+export const env = command({
+  name: "env",
+  summary: "Print a cluster's addresses and keys as exports for a shell",
+  details:
+    'Run `eval "$(cairn env)"`. The addresses are those of the first node that is ready. The S3 key is the root key, so keep the output secret.',
+  args: [],
+  options: [],
+  errors: ["NOT_FOUND", "NOT_READY", "NOT_ALLOWED", "UNAVAILABLE"],
+  examples: ["cairn env", "cairn env --cluster /var/lib/cairn/a --json"],
+  async run(ctx) {
+    const cluster = await resolveCluster(ctx.cluster);
+    const answers = await askNodes(cluster, "/status", Math.min(ctx.timeoutMs, ASK_MS));
+    mustHaveAnswered(answers);
+    const ready = answers.find(({ value }) => value?.["ready"] === true);
+    if (ready === undefined)
+      throw new EngineError("NOT_READY", `no node of ${cluster.name} is ready`);
+    const { node } = ready;
+    const status = new Reported(ready.value);
+    const s3 = new Reported(await askNode(node, "/s3/access", ctx.timeoutMs));
+    const addresses = status.at("addresses");
+    const variables = clientVariables(
+      cluster.name,
+      {
+        admin: node.admin,
+        log: node.log ?? addresses.at("log").text,
+        nbd: addresses.at("nbd").text,
+        s3: s3.at("url").text,
+      },
+      {
+        vkey: cluster.vkey ?? status.at("log").at("vkey").text,
+        accessKey: s3.at("accessKey").text,
+        secretKey: s3.at("secretKey").text,
+      },
+    );
+    // The cluster's name leaves out a token that was given in a URL.
+    if (cluster.isPartial === true && node.token !== null) variables["CAIRN_TOKEN"] = node.token;
+    const lines = Object.entries(variables).map(
+      ([name, value]) => `export ${name}=${shellWord(value)}`,
+    );
+    await ctx.answer(variables, lines.join("\n"));
+  },
+});

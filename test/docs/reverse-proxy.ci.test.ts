@@ -1,0 +1,74 @@
+/**
+ * A node behind a real nginx, with the configuration of "Reverse proxies" in docs/deployment.md.
+ */
+import { expect, test } from "bun:test";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { fencedBlocks, ROOT } from "../../scripts/docs/pages.ts";
+import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { UpBench } from "../node/up-bench.ts";
+
+test.skipIf(Bun.which("nginx") === null)(
+  "streams, large values and S3 pass through nginx (needs nginx)",
+  async () => {
+    await using bench = await UpBench.open();
+    const { ready } = await bench.up("--nodes", "1", "--no-merge");
+    const node = ready.nodes[0]!;
+    const [admin, s3] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+    const [servers] = fencedBlocks(readFileSync(join(ROOT, "docs/deployment.md"), "utf8"), "nginx");
+    const temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    writeFileSync(
+      join(bench.folder, "nginx.conf"),
+      `daemon off; master_process off; pid pid; events {}
+      http { access_log off; ${temporary.map((name) => `${name}_temp_path ${name};`).join(" ")}
+      ${servers!
+        .replace("listen 8102", `listen ${admin}`)
+        .replace("listen 8105", `listen ${s3}`)
+        .replace("http://127.0.0.1:7102", node.admin)
+        .replace("http://127.0.0.1:7105", node.s3)} }`,
+    );
+    await using _nginx = Bun.spawn(["nginx", "-p", bench.folder, "-c", "nginx.conf"]);
+    const proxy = `http://${admin}`;
+    await eventually(
+      () =>
+        fetch(`${proxy}/health`).then(
+          ({ ok }) => ok,
+          () => false,
+        ),
+      Boolean,
+    );
+
+    // A stream never ends, so a line that nginx holds back does not come at all.
+    const firstPiece = async (path: string): Promise<string> => {
+      const reader = (await fetch(`${proxy}${path}`)).body!.getReader();
+      const { value } = await reader.read();
+      await reader.cancel();
+      return new TextDecoder().decode(value);
+    };
+    const put = await bench.run("kv", "put", "w/1", "one", "--cluster", proxy);
+    const watch = bench.spawn("kv", "watch", "w/", "--from", put.stdout.trim(), "--cluster", proxy);
+    await bench.run("kv", "put", "w/2", "two", "--cluster", proxy);
+    const { value } = await watch.stdout.getReader().read();
+    expect(new TextDecoder().decode(value)).toContain("w/2");
+    expect(await firstPiece("/sync/trace")).toStartWith("{");
+    expect(await bench.run("store", "diff", proxy, node.admin)).toMatchObject({ status: 0 });
+
+    const largest = Buffer.alloc(1_024 * 1_024, "v");
+    await fetch(`${proxy}/kv/large`, { method: "PUT", body: largest });
+    expect(largest.equals(await (await fetch(`${proxy}/kv/large`)).bytes())).toBe(true);
+
+    await bench.run("s3", "bucket", "create", "docs");
+    const { accessKey: accessKeyId, secretKey: secretAccessKey } = ready.s3;
+    const client = new Bun.S3Client({
+      endpoint: `http://${s3}`,
+      bucket: "docs",
+      accessKeyId,
+      secretAccessKey,
+    });
+    const object = Buffer.concat([largest, largest, largest]);
+    await client.write("a b//c+d", object);
+    expect(object.equals(await client.file("a b//c+d").bytes())).toBe(true);
+  },
+  60_000,
+);

@@ -1,0 +1,78 @@
+/**
+ * Commands that root runs on the directories of another user leave them to that user, and do not
+ * follow that user's links to root's files.
+ */
+import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { BINARY, emptyFolder, shell } from "../cli/run-cairn.ts";
+
+setDefaultTimeout(90_000);
+const asRoot = test.skipIf(process.getuid?.() !== 0);
+const USER = 54_321;
+/** Tests work in `home`, which only root may enter. `$C` is a copy of the user's cluster. */
+const SET_UP = `rm -rf ../srv; cp -a ../made ../srv; chown -R ${USER}:${USER} ../srv; C=$(realpath ../srv/c)`;
+
+let folder: Awaited<ReturnType<typeof emptyFolder>>;
+const run = (line: string) =>
+  shell(line, { folder: `${folder.path}/home`, env: { PATH: `${folder.path}:/usr/bin:/bin` } });
+
+beforeAll(async () => {
+  folder = await emptyFolder();
+  const made = await shell(
+    `chmod 755 . && mkdir -m 700 home && cp ${BINARY} . && echo precious > victim &&
+    cairn up --data made/c --run 'cairn kv put k v && echo entry | cairn log add - --wait signed' &&
+    cairn node backup made/c/a --to home/backup`,
+    { folder: folder.path },
+  );
+  expect(made.status, made.stderr).toBe(0);
+});
+afterAll(() => folder[Symbol.asyncDispose]());
+
+/** Files that a restored directory lacks, and that a command therefore creates. */
+const RESTORED = "rm -f $C/lock.* $C/*/lock.* $C/*/*/lock.*";
+const RUN_TWO = `for id in a b; do cairn node run --dir $C/$id > $id.log 2>&1 & done; trap 'kill $(jobs -p); wait' EXIT
+  cairn kv get k --cluster $C --timeout 40s`;
+
+for (const [name, line] of Object.entries({
+  readers: "cairn store check $C/a; cairn store diff $C/a $C/b --at 1; cairn log verify $C/c",
+  "node backup": "cairn node backup $C/a --to new; cairn node backup $C/b --to ../srv/new",
+  "node recover": "rm -r $C/b $C/c; cairn node recover $C/a --yes",
+  "node init": `install -d -o ${USER} ../srv/n; cairn node init --dir ../srv/n`,
+  "store compact": "cairn store compact $C/a",
+  "sync offline": "cairn sync offline ./backup $C/c --yes",
+  "merge and log init": "cairn merge queue --dir $C/a; ! cairn log init --dir $C/a --timeout 1s",
+  up: "cairn up --data $C --run 'cairn kv put k w'",
+  "node run, replace and add": `${RUN_TWO}
+    rm -r $C/c; cairn node replace c --cluster $C --yes
+    cairn node run --dir $C/c > c.log 2>&1 &
+    until cairn status --cluster $C > /dev/null; do sleep 0.2; done
+    echo more | cairn log add - --cluster $C --wait signed
+    cairn node add d --no-vote --dir ./d --cluster $C --yes
+    cairn node add e --no-vote --cluster $C --yes`,
+}))
+  asRoot(`${name}: every file stays the user's (needs root)`, async () => {
+    const ran = await run(`set -e; ${SET_UP}; ${RESTORED}\n${line}`);
+    expect(ran.status, ran.stderr).toBe(0);
+    expect((await run(`find ../srv ! -uid ${USER}`)).stdout).toBe("");
+  });
+
+for (const [link, line] of [
+  ["a/store/lock.mdb", "cairn store ls $C/a"],
+  ["a/lock.node", "cairn store compact $C/a"],
+  ["a/merge/lock.queue", "cairn merge queue --dir $C/a"],
+] as const)
+  asRoot(`a link at ${link} does not lead root to its own file (needs root)`, async () => {
+    const plant = `ln -sf $(realpath ../victim) $C/${link}; chown -h ${USER} $C/${link}`;
+    const ran = await run(`${SET_UP}; ${plant}; ${line}`);
+    expect(ran.status).not.toBe(0);
+    expect((await run("stat -c %u ../victim; cat ../victim")).stdout).toBe("0\nprecious\n");
+  });
+
+asRoot("a directory that its owner cannot reach is refused (needs root)", async () => {
+  const ran = await run(`${SET_UP}; cp -a $C/a hidden; cairn store compact ./hidden`);
+  expect([ran.status, ran.stderr]).toEqual([4, expect.stringContaining(`belongs to user ${USER}`)]);
+});
+
+asRoot("a node that root has been running stays root's (needs root)", async () => {
+  const ran = await run(`${SET_UP}; chown 0 $C/a/lock.node; cairn store compact $C/a`);
+  expect(ran.status, ran.stderr).toBe(0);
+});

@@ -1,0 +1,45 @@
+/**
+ * What a person gets from `cairn up` on a terminal, and from `cairn env` in a shell.
+ */
+import { expect, test } from "bun:test";
+import { cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
+import { openScreen } from "../repl/screen.ts";
+
+test("on a terminal `up` prints a summary, and `env` the variables of `up --run`", async () => {
+  const up = ["up", "--nodes", "1", "--no-merge", "--data", "it's here"];
+  await using screen = await openScreen(up);
+  const shown = await screen.type("", "cairn kv put motd hello");
+  const options = { folder: screen.folder };
+  const { stdout } = await cairn(["env", "--json"], options);
+  const variables = JSON.parse(stdout) as Record<string, string>;
+  const names = Object.keys(variables);
+  for (const name of names) expect(shown.includes(variables[name]!), name).toBe(!/^AWS/.test(name));
+  expect(shown).not.toContain('"event"');
+
+  const print = `printenv ${names.join(" ")}`;
+  const values = `${Object.values(variables).join("\n")}\n`;
+  expect((await shell(`eval "$(cairn env)" && ${print}`, options)).stdout).toBe(values);
+  await screen.type("\x03");
+  await screen.exited;
+  expect((await cairn([...up, "--run", print], options)).stdout).toBe(values);
+  expect(await cairn(["env"], options)).toMatchObject({ status: 3, stdout: "" });
+}, 60_000);
+
+test("on a terminal `up --json` prints the ready line", async () => {
+  await using screen = await openScreen(["up", "--nodes", "1", "--no-merge", "--json"]);
+  await screen.type("", '{"event":"ready"', "status page");
+  await screen.type("\x03");
+  expect(await screen.exited).toBe(130);
+}, 60_000);
+
+test("what a node answers stays text in the shell, and a token in the URL is kept", async () => {
+  const text = "$(touch made) `touch made` '; touch made\n";
+  await using node = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    fetch: () => Response.json({ ready: true, log: { vkey: text } }),
+  });
+  await using folder = await emptyFolder();
+  const line = `eval "$(cairn env --cluster http://:sesame@${node.url.host})"; printenv LOG_VKEY CAIRN_TOKEN; ls`;
+  expect((await shell(line, { folder: folder.path })).stdout).toBe(`${text}\nsesame\n`);
+});
