@@ -3,6 +3,7 @@
  * follow that user's links to root's files.
  */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { dirname } from "node:path";
 import { BINARY, emptyFolder, shell } from "../cli/run-cairn.ts";
 
 setDefaultTimeout(90_000);
@@ -66,6 +67,53 @@ for (const [link, line] of [
     expect(ran.status).not.toBe(0);
     expect((await run("stat -c %u ../victim; cat ../victim")).stdout).toBe("0\nprecious\n");
   });
+
+/** A chunk's file, which a backup copies without looking into it. */
+const CHUNK = "chunks/v1/00/chunk";
+const WITH_CHUNK = `mkdir -p $C/a/${dirname(CHUNK)}; head -c 5000000 /dev/urandom > $C/a/${CHUNK}; chown -R ${USER} $C/a`;
+
+for (const [name, plant] of Object.entries({
+  "a chunk": `ln -sf $PWD/private/file $C/a/${CHUNK}`,
+  "a folder of chunks": "ln -s $PWD/private $C/a/chunks/v1/01",
+  "the latch": "ln -s $PWD/private/file $C/a/merge/latch",
+  "a chunk, with a file of root's as a lock": `ln -sf $PWD/private/file $C/a/${CHUNK}; touch $C/a/lock.up`,
+  "the node's directory": `ln -sf $PWD/private/file $C/a/${CHUNK}; mv $C/a $C/x; chown 0 $C/x; ln -s x $C/a; chown -h ${USER} $C/a`,
+}))
+  asRoot(`a link as ${name} does not put root's file into a backup (needs root)`, async () => {
+    const ran = await run(`set -e; ${SET_UP}; ${WITH_CHUNK}
+      rm -rf copy; mkdir -p private; echo confidential > private/file; ${plant}
+      cairn node backup $C/a --to copy`);
+    expect(ran.stderr).toMatch(/EACCES|leads out of/);
+    expect((await run("grep -rl confidential copy; ls copy/config.toml")).stdout).toBe("");
+  });
+
+asRoot("a backup follows the user's links to the user's files (needs root)", async () => {
+  const ran = await run(`set -e; ${SET_UP}; ${WITH_CHUNK}; rm -rf copy
+    mv $C/a/chunks $C/disk; ln -s ../disk $C/a/chunks
+    cairn node backup $C/a --to copy; cmp $C/a/${CHUNK} copy/${CHUNK}`);
+  expect(ran.status, ran.stderr).toBe(0);
+});
+
+for (const [roots, line] of [
+  ["a/accepts.1", "rm -r $C/b $C/c; cairn node recover $C/a --yes"],
+  ["b", "rm -r $C/c; cairn node recover $C/a --yes"],
+  ["c/config.toml", "cairn sync offline ./backup $C/c --yes"],
+  ["a/merge/sth", "cairn merge queue --dir $C/a"],
+] as const)
+  asRoot(`a command is refused at once if ${roots} is root's (needs root)`, async () => {
+    const ran = await run(`${SET_UP}; chown 0 $C/${roots}; ${line}`);
+    expect([ran.status, ran.stderr]).toEqual([4, expect.stringContaining(`/srv/c/${roots}'`)]);
+    for (const id of ["a", ...(line.includes("rm") ? [] : ["c"])])
+      expect((await run(`diff -r ../made/c/${id} ../srv/c/${id}`)).stdout).toBe("");
+  });
+
+asRoot("no member is changed if the list of nodes is root's (needs root)", async () => {
+  const ran =
+    await run(`${SET_UP}; chown 0 $C; chmod 755 $C; install -d -o ${USER} $C/d\n${RUN_TWO} > /dev/null
+    cairn node add d --no-vote --cluster $C --yes; echo $?
+    cairn node replace c --host 127.0.0.9 --dir $C/d --cluster $C --yes; echo $?; ls $C/d`);
+  expect(ran.stdout, ran.stderr).toBe("4\n4\n");
+});
 
 asRoot("a directory that its owner cannot reach is refused (needs root)", async () => {
   const ran = await run(`${SET_UP}; cp -a $C/a hidden; cairn store compact ./hidden`);

@@ -90,7 +90,9 @@ export const nodeAdd = command({
         : namedFolder("--dir", ctx.options.dir);
     const host =
       ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
-    becomeOwnerFor(dir, sibling);
+    const { clusterAround } = await import("../../engine/node/folder/cluster-folder.ts");
+    const listedIn = host === undefined ? await clusterAround(sibling) : null;
+    becomeOwnerFor(dir, sibling, ...(listedIn === null ? [] : [listedIn]));
     const plan = await planAdded(id, dir, sibling, host);
     const votes = !ctx.options["no-vote"];
     const layout = await layoutOf(cluster, ctx.timeoutMs);

@@ -11,7 +11,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
 import { localKeys } from "../../engine/store/keys.ts";
-import { becomeOwnerFor } from "../../engine/store/owner.ts";
+import { asOwnerOf, becomeOwnerFor } from "../../engine/store/owner.ts";
 import { longWork } from "../cli/long-work.ts";
 import { makeFolder, namedFolder } from "../cli/make-folder.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -79,7 +79,7 @@ export const nodeBackup = command({
     const node = await loadNode(await nodeFolder(ctx.args.node, ctx.cluster));
     becomeOwnerFor(to, node.dir, process.execPath);
     await makeFolder("--to", to);
-    const secret = readSecret(node.dir);
+    const secret = asOwnerOf(node.dir, () => readSecret(node.dir));
     const { mark, copied } = await atOneMoment(node, ctx, async (databases) => {
       if (isRebuilding(node.dir))
         throw new EngineError(

@@ -5,6 +5,7 @@
  * node replace`.
  */
 
+import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { equalBytes } from "../../engine/base/bytes.ts";
 import type { Db } from "../../engine/base/effects.ts";
@@ -55,7 +56,9 @@ export const nodeRecover = command({
     const dir = await nodeFolder(ctx.args.node, ctx.cluster);
     const node = await loadNode(dir);
     const cluster = await clusterOf(dir, ctx.cluster);
-    becomeOwnerOf(dir);
+    // A directory that the owner cannot open would look like a lost one.
+    const dirs = cluster.nodes.flatMap((each) => each.dir ?? []);
+    becomeOwnerOf(dir, ...dirs.filter((each) => existsSync(join(each, "store"))));
     await using recovery = await openRecovery(node, ctx.options["rewind-log"]);
     const { plan } = recovery;
     const unseen = await mustBeNewest(dir, cluster, recovery, ctx.timeoutMs);

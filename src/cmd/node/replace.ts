@@ -82,7 +82,9 @@ export const nodeReplace = command({
     const { checkReplaceable, hasConfig, replaceNode } = await import(
       "../../engine/node/folder/replace.ts"
     );
-    const { putClusterNode } = await import("../../engine/node/folder/cluster-folder.ts");
+    const { clusterAround, putClusterNode } = await import(
+      "../../engine/node/folder/cluster-folder.ts"
+    );
     const { nodeId } = await import("../../engine/base/ids.ts");
     const cluster = await resolveCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
@@ -106,8 +108,10 @@ export const nodeReplace = command({
     const siblings = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
     const host =
       ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
-    becomeOwnerOf(dir);
-    becomeOwnerFor(dir, siblings[0] ?? dir);
+    const listedIn = host === undefined ? [] : await Promise.all(siblings.map(clusterAround));
+    const changed = listedIn.filter((each) => each !== null);
+    becomeOwnerOf(dir, ...changed);
+    becomeOwnerFor(dir, siblings[0] ?? dir, ...changed);
     const options = { host, voters: mapVoters(members) };
     const { isNewIdentity, isDamaged } = await checkReplaceable(dir, id, siblings, options);
     if (host !== undefined) amendable(await layoutOf(others, ctx.timeoutMs, id));

@@ -4,11 +4,13 @@
  * that were complete when it was read. Also resolves a path, a node name or no argument to
  * directories. Never creates a store.
  */
+
 import { existsSync } from "node:fs";
 import { stat } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { BrokenInvariant } from "../../engine/base/invariant.ts";
+import { asOwnerOf } from "../../engine/store/owner.ts";
 import type { Bounds } from "../../engine/store/steps.ts";
 import type { RangeOptions, Store, StoreSnapshot } from "../../engine/store/types.ts";
 import type { AnyContext } from "../cli/spec.ts";
@@ -101,7 +103,7 @@ async function acceptsIn(dir: string): Promise<OpenDatabase[]> {
       `${file}.0 is missing: it was created with ${join(dir, "store")} and held the node's Paxos promises`,
     );
   }
-  const journal = readJournal(file);
+  const journal = asOwnerOf(dir, () => readJournal(file));
   return [
     {
       db: "accepts",

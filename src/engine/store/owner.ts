@@ -4,9 +4,21 @@
  * here has an effect unless the process runs as root.
  */
 import { FFIType } from "bun:ffi";
-import { accessSync, constants, existsSync, lstatSync, statSync } from "node:fs";
-import { dirname, join } from "node:path";
+import {
+  accessSync,
+  closeSync,
+  constants,
+  existsSync,
+  fstatSync,
+  lstatSync,
+  openSync,
+  readdirSync,
+  realpathSync,
+  statSync,
+} from "node:fs";
+import { dirname, join, resolve } from "node:path";
 import { EngineError } from "../base/errors.ts";
+import { isMissing } from "./file-system.ts";
 import { fromLibc } from "./libc.ts";
 
 type Owner = { readonly uid: number; readonly gid: number };
@@ -16,41 +28,104 @@ const SERVICE_FILES = ["store", "lock.node", "lock.up"];
 /** Takes the place of root's group, which a directory keeps after `chown USER`. */
 const NO_GROUP = 65_534;
 
+/** What commands change in a directory, along with the entries of these … */
+const WRITTEN = /^(store|log|small|merge|chunks|volumes|accepts\.\d|lock\..+|\..+\.tmp)$/;
+/** … and what they read, or replace as a whole. */
+const READ = /^(config\.toml|identity|log\.key|cluster\.secret|cluster\.json)$/;
+const { R_OK, W_OK, X_OK, O_RDONLY, O_NONBLOCK } = constants;
+
+/** The other user whose directory root is working on, if any. */
+function userOf(dir: string): Owner | null {
+  if (process.geteuid?.() !== 0 || !existsSync(dir)) return null;
+  const target = statSync(dir);
+  // A user who may replace the directory could put a link to one of root's in its place.
+  const { uid, gid } = target.uid === 0 ? lstatSync(resolve(dir)) : target;
+  return uid === 0 || !target.isDirectory() ? null : { uid, gid: gid || NO_GROUP };
+}
+
 /** The user to act as. Null if there is no need to. */
 function ownerOf(dir: string): Owner | null {
-  if (process.geteuid?.() !== 0 || !existsSync(dir)) return null;
-  const found = statSync(dir);
+  const user = userOf(dir);
   const isRoots = (name: string): boolean =>
     lstatSync(join(dir, name), { throwIfNoEntry: false })?.uid === 0;
-  if (found.uid === 0 || !found.isDirectory() || SERVICE_FILES.some(isRoots)) return null;
-  return { uid: found.uid, gid: found.gid || NO_GROUP };
+  return user === null || SERVICE_FILES.some(isRoots) ? null : user;
 }
 
 /**
- * Gives up root for the rest of the process. Call it before the first write to `dir`. Throws
- * NOT_ALLOWED if the owner cannot enter `dir`, or cannot run one of `programs`.
+ * Gives up root for the rest of the process. Call it before the first write to `dir`. `others` are
+ * the programs that the command runs later, and the other directories that it opens. Throws
+ * NOT_ALLOWED if the owner lacks access to any of this, so that no command stops halfway for that.
  */
-export function becomeOwnerOf(dir: string, ...programs: readonly string[]): void {
+export function becomeOwnerOf(dir: string, ...others: readonly string[]): void {
   const owner = ownerOf(dir);
   if (owner === null) return;
-  enter(dir, owner, programs, () => {
+  const needed = [dir, ...others.filter((path) => existsSync(path))];
+  enter(dir, owner, () => {
     process.setgid?.(owner.gid);
     process.setuid?.(owner.uid);
+    for (const path of needed) mustBeUsable(path);
   });
+}
+
+function mustBeUsable(path: string): void {
+  accessSync(path, X_OK);
+  if (!statSync(path).isDirectory()) return;
+  accessSync(path, R_OK | W_OK);
+  for (const name of readdirSync(path)) {
+    const entry = join(path, name);
+    if (READ.test(name)) mustAllow(entry, R_OK);
+    if (!WRITTEN.test(name)) continue;
+    mustAllow(entry, R_OK | W_OK);
+    if (statSync(entry, { throwIfNoEntry: false })?.isDirectory() !== true) continue;
+    for (const inner of readdirSync(entry))
+      if (inner !== "lost+found") mustAllow(join(entry, inner), R_OK | W_OK);
+  }
+}
+
+function mustAllow(path: string, mode: number): void {
+  try {
+    accessSync(path, mode);
+  } catch (error) {
+    if (!isMissing(error)) throw error; // a running node removes files
+  }
 }
 
 /**
  * For a directory that is filled from the node in `source`, and may not exist yet. Among that
  * node's user's files it becomes that user's too. Anywhere else it is root's.
  */
-export function becomeOwnerFor(dir: string, source: string, ...programs: readonly string[]): void {
+export function becomeOwnerFor(dir: string, source: string, ...others: readonly string[]): void {
   let at = dir;
   while (!existsSync(at)) at = dirname(at);
-  if (ownerOf(at)?.uid === ownerOf(source)?.uid) becomeOwnerOf(at, ...programs);
+  if (ownerOf(at)?.uid === ownerOf(source)?.uid) becomeOwnerOf(at, ...others);
+}
+
+/**
+ * Opens a file in `dir` to copy it. A link leads only to what the directory's owner may read, or,
+ * where root has been running the node, not out of the directory. Throws NOT_ALLOWED, or what
+ * `open` does.
+ */
+export function openAsOwner(dir: string, path: string): { readonly fd: number } & Disposable {
+  const [fd, mayLeave] = asOwnerOf(
+    dir,
+    () => [openSync(path, O_RDONLY | O_NONBLOCK), userOf(dir) === null] as const,
+  );
+  try {
+    if (!fstatSync(fd).isFile())
+      throw new EngineError("NOT_ALLOWED", `${path} is not a regular file`);
+    if (!mayLeave && !realpathSync(`/dev/fd/${fd}`).startsWith(`${realpathSync(dir)}/`))
+      throw new EngineError("NOT_ALLOWED", `${path} leads out of ${dir}, which is not root's`);
+  } catch (error) {
+    closeSync(fd);
+    throw error;
+  }
+  return { fd, [Symbol.dispose]: () => closeSync(fd) };
 }
 
 const ID = FFIType.u32;
 const SET_IDS = { args: [ID, ID, ID], returns: FFIType.i32 } as const;
+const bindSetIds = () => fromLibc({ setresuid: SET_IDS, setresgid: SET_IDS });
+let setIds: ReturnType<typeof bindSetIds> | undefined;
 
 /**
  * Runs `work` as the owner, and then is root again. Every thread changes its user meanwhile. On
@@ -58,16 +133,19 @@ const SET_IDS = { args: [ID, ID, ID], returns: FFIType.i32 } as const;
  */
 export function asOwnerOf<T>(dir: string, work: () => T): T {
   const owner = ownerOf(dir);
-  const libc = owner && fromLibc({ setresuid: SET_IDS, setresgid: SET_IDS });
-  if (owner === null || libc === null) return work();
+  if (owner === null) return work();
+  setIds ??= bindSetIds();
+  const libc = setIds;
+  if (libc === null) return work();
   const [gid, groups] = [process.getegid?.() ?? 0, process.getgroups?.() ?? []];
   let isEntered = false;
   try {
-    enter(dir, owner, [], () => {
+    enter(dir, owner, () => {
       isEntered = true;
       // The real IDs change too, since access(2) goes by them.
       if (libc.setresgid(owner.gid, owner.gid, gid) || libc.setresuid(owner.uid, owner.uid, 0))
         throw new Error("the system refuses the change of user");
+      accessSync(dir, X_OK);
     });
     return work();
   } finally {
@@ -79,15 +157,14 @@ export function asOwnerOf<T>(dir: string, work: () => T): T {
   }
 }
 
-function enter(dir: string, owner: Owner, programs: readonly string[], setIds: () => void): void {
+function enter(dir: string, owner: Owner, change: () => void): void {
   try {
     setGroups(owner);
-    setIds();
-    for (const path of [dir, ...programs]) accessSync(path, constants.X_OK);
+    change();
   } catch (cause) {
     throw new EngineError(
       "NOT_ALLOWED",
-      `${dir} belongs to user ${owner.uid}, and root cannot work on it as that user (${cause instanceof Error ? cause.message : cause}); give that user access, or give the directory to root with \`chown -R\``,
+      `${dir} belongs to user ${owner.uid}, and root cannot work on it as that user (${cause instanceof Error ? cause.message : cause}); give that user access, or give everything to one user with \`chown -R\``,
       { cause },
     );
   }

@@ -137,8 +137,10 @@ export class MappedPages {
   /** Looks for a longer mapping once the file has outgrown the known ones. */
   private currentOf(file: string): readonly Mapping[] {
     const known = this.mappings.get(file) ?? [];
+    // A process that has given up root may no longer reach the file.
+    if (known.length === 0 || !existsSync(file)) return known;
     const fileBytes = statSync(file, { throwIfNoEntry: false })?.size ?? 0;
-    if (known.length === 0 || known.some(({ bytes }) => bytes >= fileBytes)) return known;
+    if (known.some(({ bytes }) => bytes >= fileBytes)) return known;
     // Another file may have taken the name, and its mappings may go at any time.
     const found = mappingsOf(file).filter(({ inode }) => inode === known[0]?.inode);
     this.mappings.set(file, found);

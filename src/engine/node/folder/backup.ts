@@ -4,13 +4,14 @@
  * file flags it as unfinished: no node starts from it, and the next backup starts over. Never
  * writes to the node's own directory, and overwrites only what a backup left behind.
  */
-import { existsSync } from "node:fs";
+import { createReadStream, existsSync } from "node:fs";
 import { mkdir, readdir, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { filePath } from "../../merge/files.ts";
 import { roomBytesOf, syncFolderNow } from "../../store/file-system.ts";
+import { openAsOwner } from "../../store/owner.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import { SECRET_FILE, writeSecret } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
@@ -18,7 +19,7 @@ import { markAsBackup } from "../disk/backup-mark.ts";
 import { copyChunks } from "../disk/compact.ts";
 import type { Disk } from "../disk/disk.ts";
 import { type Lock, lockFile } from "../os/lock.ts";
-import { CONFIG_LIMIT, readBytes } from "../os/read-whole.ts";
+import { CONFIG_LIMIT, readStream } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
 const MARK_FILE = "unfinished-backup";
@@ -98,8 +99,12 @@ export async function finishBackup(
   secret: Uint8Array | null,
 ): Promise<readonly string[]> {
   const isThere = (name: string): boolean => existsSync(join(dir, name));
-  const copy = async (name: string): Promise<void> =>
-    replaceFile(join(to, name), await readBytes(join(dir, name), CONFIG_LIMIT), 0o600);
+  const copy = async (name: string): Promise<void> => {
+    const path = join(dir, name);
+    using source = openAsOwner(dir, path);
+    const parts = createReadStream(path, { fd: source.fd, autoClose: false });
+    await replaceFile(join(to, name), await readStream(parts, path, CONFIG_LIMIT), 0o600);
+  };
   const secrets = SECRETS.filter(isThere);
   for (const name of secrets) await copy(name);
   if (secret !== null) await writeSecret(join(to, SECRET_FILE), secret);

@@ -173,7 +173,7 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
 }
 
 /** The data directory that a node's directory belongs to, or null. */
-async function clusterAround(nodeDir: string): Promise<string | null> {
+export async function clusterAround(nodeDir: string): Promise<string | null> {
   const cluster = await readCluster(dirname(nodeDir));
   return cluster?.nodes.some(({ dir }) => dir === nodeDir) === true ? cluster.dir : null;
 }

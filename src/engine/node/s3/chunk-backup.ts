@@ -3,11 +3,12 @@
  * sealed before any row names it, and sealed files never change, so the copy has every file that
  * its rows name, unless that object was deleted and collected meanwhile.
  */
-import { constants } from "node:fs";
-import { copyFile, mkdir, open, readdir } from "node:fs/promises";
+import { existsSync, fstatSync } from "node:fs";
+import { mkdir, open, readdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { isMissing, isNoSpace, syncFolder } from "../../store/file-system.ts";
+import { openAsOwner } from "../../store/owner.ts";
 import { CHUNKS_FOLDER, SEALED_FOLDER } from "../../table/data/chunks.ts";
 
 /** Returns the number of files. Throws STORE_FULL. */
@@ -24,7 +25,8 @@ export async function copyChunkFiles(
     for (const shard of shards) {
       await mkdir(join(into, shard), { recursive: true, mode: 0o700 });
       for (const name of await namesIn(join(from, shard))) {
-        if (await copyIfThere(join(from, shard, name), join(into, shard, name))) progress(++count);
+        if (await copyIfThere(dir, join(from, shard, name), join(into, shard, name)))
+          progress(++count);
       }
       await syncFolder(join(into, shard));
     }
@@ -40,14 +42,15 @@ export async function copyChunkFiles(
 const namesIn = (folder: string): Promise<string[]> =>
   readdir(folder).catch((error: unknown) => (isMissing(error) ? [] : Promise.reject(error)));
 
-async function copyIfThere(from: string, to: string): Promise<boolean> {
+async function copyIfThere(dir: string, from: string, to: string): Promise<boolean> {
   try {
-    await copyFile(from, to, constants.COPYFILE_FICLONE);
+    using source = openAsOwner(dir, from);
+    await using copy = await open(to, "w", fstatSync(source.fd).mode & 0o666);
+    await Bun.write(Bun.file(copy.fd), Bun.file(source.fd));
+    await copy.sync();
+    return true;
   } catch (error) {
-    if (isMissing(error)) return false;
+    if (isMissing(error) && !existsSync(from)) return false;
     throw error;
   }
-  await using copy = await open(to, "r");
-  await copy.sync();
-  return true;
 }
