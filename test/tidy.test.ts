@@ -26,7 +26,7 @@ test("no reference to a document is dead, and no page is too long", () => {
 
 test("the tree is tidy", () => {
   expect(tidy(readTree()).map(formatFinding).join("\n")).toBe("");
-});
+}, 60_000);
 
 const HEADER = "/**\n * What this is.\n */\n";
 const file = (path: string, body: string): Source => ({ path, text: HEADER + body });
