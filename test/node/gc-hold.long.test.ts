@@ -31,6 +31,9 @@ test("chunks that a restored store does not know are kept until they are release
   await s3("PUT", "/since", 100_000);
   await s3("DELETE", "/since");
   expect(await filesAfterGc()).toBe(2);
+  const warning = "garbage collection is held";
+  expect((await cluster.run("doctor")).stdout).toContain(warning);
   expect(await filesAfterGc("--release")).toBe(1);
+  expect((await cluster.run("doctor")).stdout).toMatch(/^s3 +ok$/m);
   await s3("GET", "/old");
 }, 60_000);

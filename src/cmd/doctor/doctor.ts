@@ -45,6 +45,7 @@ async function examine(given: string | undefined, timeoutMs: number): Promise<Re
   const { plainQuorum } = await import("../../engine/node/overview/assess.ts");
   const { quorums } = await import("./quorums.ts");
   const { answerModes } = await import("./volumes.ts");
+  const { heldGarbage } = await import("./s3.ts");
   let surveyed: Survey;
   try {
     // If the given nodes refuse to name the others, the survey finds out why.
@@ -75,7 +76,7 @@ async function examine(given: string | undefined, timeoutMs: number): Promise<Re
     quorums: quorums(surveyed),
     log: shared("log"),
     volumes: [...shared("volumes"), ...answerModes(surveyed)],
-    s3: shared("s3"),
+    s3: [...shared("s3"), ...heldGarbage(surveyed)],
     ports: [...machines.ports(surveyed), ...shared("ports")],
   };
   const findings = Object.entries(checks).flatMap(([check, all]) =>

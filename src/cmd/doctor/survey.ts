@@ -27,6 +27,7 @@ export type Survey = {
   readonly nodes: readonly Surveyed[];
   readonly health: Assessment;
   readonly volumes: readonly Reported[];
+  readonly s3: Reported;
 };
 
 export type Finding = {
@@ -49,6 +50,7 @@ export async function survey(cluster: ClientCluster, timeoutMs: number): Promise
     nodes,
     health: examine(gathered, new Date()),
     volumes: gathered.volumes.at("volumes").list,
+    s3: gathered.s3,
   };
 }
 
