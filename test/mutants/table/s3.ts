@@ -96,6 +96,21 @@ export const s3Mutants: readonly Mutant[] = [
     edits: [["table/data/repair", "yield* this.store.chunks.adopt(id);", ";"]],
   },
   {
+    name: "table.damage-forgotten",
+    test: ["s3/background.test.ts", "a lost chunk"],
+    edits: [["table/data/node", "repairer.recall();", ";"]],
+  },
+  {
+    name: "table.damage-mark-not-synced",
+    test: ["s3/background.test.ts", "a lost chunk"],
+    edits: [["table/data/chunks", "yield* files.sync(path);", ";"]],
+  },
+  {
+    name: "table.rebalance-unlimited",
+    test: ["s3/background.test.ts", "its rate"],
+    edits: [["table/data/rebalance", "Math.ceil(1_000 * seconds)", "0"]],
+  },
+  {
     name: "table.chunk-row-not-awaited",
     test: ["s3/power-cut.test.ts", "whose disk hangs"],
     edits: [

@@ -17,10 +17,11 @@ import { CHECKSUM_BYTES } from "./blocks.ts";
 import type { TablePorts } from "./ports.ts";
 import { type Seal, SealGroups } from "./seal-groups.ts";
 
-/** In the node's directory. The other two are inside it. */
+/** In the node's directory. The others are inside it. */
 export const CHUNKS_FOLDER = "chunks";
 export const SEALED_FOLDER = "v1";
 export const DRAFTS_FOLDER = "tmp";
+const DAMAGED_FOLDER = "damaged";
 /** A long chunk is synced as it grows, so that its last fsync stays short. */
 export const SYNC_EVERY_BLOCKS = 128;
 const PAGE_COUNT = 256;
@@ -39,6 +40,8 @@ export function chunkPath(id: ChunkId): string {
   const shard = (Bun.hash.crc32(id) & 0xff).toString(16).padStart(2, "0");
   return `${SEALED_FOLDER}/${shard}/${id}`;
 }
+
+const isChunkId = (name: string): boolean => /^[0-9a-f]{32}$/.test(name);
 
 const diskFull = (): EngineError => new EngineError("CHUNK_FULL", "the disk is full");
 
@@ -61,6 +64,27 @@ export class DiskChunks {
   removeDrafts(): void {
     const { files } = this.ports;
     for (const name of files.list(DRAFTS_FOLDER)) files.remove(`${DRAFTS_FOLDER}/${name}`);
+  }
+
+  /** The chunks that `markDamaged` has named, in any process. */
+  markedDamaged(): ChunkId[] {
+    return this.ports.files.list(DAMAGED_FOLDER).filter(isChunkId);
+  }
+
+  /** Only the name counts. A disk that takes none leaves the damage for the next scrub to find. */
+  *markDamaged(id: ChunkId): Task {
+    const [{ files }, path] = [this.ports, `${DAMAGED_FOLDER}/${id}`];
+    try {
+      if (yield* files.write(path, 0, new Uint8Array(1))) yield* files.sync(path);
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+    } finally {
+      files.release(path);
+    }
+  }
+
+  unmarkDamaged(id: ChunkId): void {
+    this.ports.files.remove(`${DAMAGED_FOLDER}/${id}`);
   }
 
   stage(id: ChunkId): Draft {
@@ -104,7 +128,7 @@ export class DiskChunks {
     }
     for (const shard of files.list(SEALED_FOLDER).filter((name) => /^[0-9a-f]{2}$/.test(name))) {
       const names = files.list(`${SEALED_FOLDER}/${shard}`);
-      const ids = names.filter((name) => /^[0-9a-f]{32}$/.test(name));
+      const ids = names.filter(isChunkId);
       for (let at = 0; at < ids.length; at += PAGE_COUNT) yield ids.slice(at, at + PAGE_COUNT);
     }
   }

@@ -205,6 +205,7 @@ export class TableNode {
     const down = (): NodeId[] => ports.members().filter((node) => placement.isDown(node));
     const { gcGraceMs: graceMs } = ports.settings;
     this.store.chunks.removeDrafts();
+    repairer.recall();
     this.leadsSinceMs = ports.upMs();
     const collectMs = Math.min(COLLECT_MS, Math.max(graceMs, FLOOR_MS));
     return [

@@ -90,10 +90,18 @@ export class Repairer {
     return [...this.unrestored].filter(([, lost]) => lost === isLost).map(([id]) => id);
   }
 
+  /** Takes up the damage that earlier processes found. The pass after a start checks only sizes. */
+  recall(): void {
+    for (const id of this.store.chunks.markedDamaged()) {
+      this.unrestored.set(id, false);
+      this.store.suspect(id);
+    }
+  }
+
   /** Forgets the failed copies of deleted chunks. With `report`, tries the others again. */
   *review(report: RepairReport | null): Task<void> {
     for (const id of [...this.unrestored.keys()])
-      if (this.chunkOf(id) === null) this.unrestored.delete(id);
+      if (this.chunkOf(id) === null) this.forget(id);
       else if (report !== null) yield* this.visitChunk(id, report, { reads: true });
   }
 
@@ -160,14 +168,14 @@ export class Repairer {
     if (chunk === null) return;
     if (!chunk.holders.includes(this.ports.self)) {
       if (this.shouldCopy(chunk)) wanted.push(id);
-      else this.unrestored.delete(id);
+      else this.forget(id);
       return;
     }
     if (depth === null) return;
     report.chunks++;
     report.bytes += chunk.size;
     if ((yield* this.isWhole(chunk, depth)) || this.chunkOf(id) === null) {
-      if (depth.reads) this.unrestored.delete(id);
+      if (depth.reads) this.forget(id);
       return;
     }
     report.damaged++;
@@ -210,7 +218,7 @@ export class Repairer {
       if (chunk.holders.includes(ports.self)) {
         if (isMove) return;
         yield* this.copy(chunk);
-        this.unrestored.delete(id);
+        this.forget(id);
         report.repaired++;
         ports.mark("table.repaired", `the copy of ${chunkName(id)} is replaced`);
         return;
@@ -218,20 +226,26 @@ export class Repairer {
       if (yield* this.isWhole(chunk, { reads: true })) yield* this.store.chunks.adopt(id);
       else yield* this.copy(chunk);
       yield* this.list(chunk, isMove);
-      this.unrestored.delete(id);
+      this.forget(id);
       report.copied++;
       ports.mark("table.copied", `${chunkName(id)} has a new copy here`);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       report.failed++;
-      if (!isMove) this.remember(id, error.code === "CHUNK_UNREADABLE");
+      if (!isMove) yield* this.remember(chunk, error.code === "CHUNK_UNREADABLE");
       ports.mark("table.repair-failed", error.message);
     }
   }
 
-  private remember(id: ChunkId, isLost: boolean): void {
-    if (this.unrestored.size < UNRESTORED_MAX || this.unrestored.has(id))
-      this.unrestored.set(id, isLost);
+  private *remember({ id, holders }: Chunk, isLost: boolean): Task<void> {
+    const isNew = !this.unrestored.has(id);
+    if (isNew && this.unrestored.size >= UNRESTORED_MAX) return;
+    this.unrestored.set(id, isLost);
+    if (isNew && holders.includes(this.ports.self)) yield* this.store.chunks.markDamaged(id);
+  }
+
+  private forget(id: ChunkId): void {
+    if (this.unrestored.delete(id)) this.store.chunks.unmarkDamaged(id);
   }
 
   private *copy(chunk: Chunk): Task<void> {

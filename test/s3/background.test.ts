@@ -1,0 +1,62 @@
+/** The background work of simulated S3 nodes: damage outlives a restart, and rebalancing keeps its rate. */
+import { expect, test } from "bun:test";
+import type { NodeId } from "../../src/engine/base/ids.ts";
+import { TableScene } from "../../src/engine/sim/table/scene.ts";
+import { runFor } from "../../src/engine/sim/world/steer.ts";
+import type { TableSettings } from "../../src/engine/table/data/ports.ts";
+
+const [A, D] = ["a", "d"] as [NodeId, NodeId];
+
+function begun(nodeCount: number, settings: Partial<TableSettings>): TableScene {
+  const scene = new TableScene({ seed: 1, nodeCount, settings });
+  scene.cluster.begin();
+  return scene;
+}
+
+test("a lost chunk is still known after a power cut, until its object is deleted", () => {
+  const scene = begun(3, { blockBytes: 1_000 });
+  const { cluster, clients, checkers, world } = scene;
+  const known = (isLost: boolean) =>
+    cluster.ids.map((id) => cluster.nodeAt(id)?.table.repairer.failures(isLost).length);
+  scene.wait([clients.put(A, "x", 2_500)]);
+  runFor(world, 1_000);
+  const [chunk = ""] = cluster.chunksAt(A).ids();
+  for (const id of cluster.ids) checkers.harm(id, chunk, 1);
+  scene.wait(cluster.ids.map((id) => scene.scrub(id)));
+  expect(known(true)).toEqual([1, 1, 1]);
+
+  for (const id of cluster.ids) world.crashNode(id, "none");
+  for (const id of cluster.ids) world.startNode(id);
+  runFor(world, 500);
+  expect(known(false)).toEqual([1, 1, 1]);
+  runFor(world, 10_000);
+  expect(known(true)).toEqual([1, 1, 1]);
+
+  scene.wait([clients.remove(A, "x")]);
+  runFor(world, 5_000);
+  expect(known(true)).toEqual([0, 0, 0]);
+  expect(cluster.nodeAt(A)?.table.store.chunks.markedDamaged()).toEqual([]);
+});
+
+/** The times at which a node that missed all writes takes over chunks of 128 KiB. */
+function takenAtMs(rebalanceBytesPerSecond: number): number[] {
+  const scene = begun(4, { rebalanceBytesPerSecond });
+  const { cluster, clients, world } = scene;
+  world.crashNode(D);
+  runFor(world, 20_000);
+  for (let at = 0; at < 8; at++) scene.wait([clients.put(A, `k${at}`, 128 * 1_024)]);
+  world.startNode(D);
+  const times: number[] = [];
+  runFor(world, 60_000, () => {
+    while (times.length < cluster.chunksAt(D).ids().length) times.push(world.nowMs);
+    return false;
+  });
+  return times;
+}
+
+test("a node takes over its share of chunks no faster than its rate, and none at rate 0", () => {
+  const times = takenAtMs(64 * 1_024);
+  expect(times.length).toBeGreaterThan(3);
+  for (const [at, ms] of times.slice(1).entries()) expect(ms - times[at]!).toBeWithin(2_000, 2_500);
+  expect(takenAtMs(0)).toEqual([]);
+});
