@@ -3,6 +3,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { ports } from "../../src/cmd/doctor/machines.ts";
+import { faultsOf } from "../../src/engine/node/http/certificate.ts";
 import { shell } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -136,6 +137,15 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
       expect((await sh(curl)).status).not.toBe(0);
     }
   });
+});
+
+test("a certificate that is not valid yet, or that tls.ca did not sign, has a fault", () => {
+  const soon = new Date(Date.now() + 3_600_000);
+  const leaf = { validFromDate: soon, validToDate: soon };
+  expect(faultsOf({ leaf, isTrusted: false } as never, [])).toEqual([
+    "it is not valid yet",
+    "tls.ca did not sign it",
+  ]);
 });
 
 test("doctor warns of an open NBD port only if it requires no certificate", () => {

@@ -88,6 +88,24 @@ test("a storage node keeps its role, and takes entries again, while those that i
   await clients.log("POST", "/add", "another");
 });
 
+test("a removal that was interrupted is cancelled, and the member takes data again", async () => {
+  const isLeaving = async (): Promise<boolean | undefined> =>
+    (await layoutAt(cluster, "c")).members.find(({ id }) => id === "c")?.isLeaving;
+  // The first step of a removal.
+  const body = JSON.stringify({ id: "c", isLeaving: true, refusesEntries: true });
+  await fetch(`${cluster.admin("a")}/members/amend`, { method: "POST", body });
+  expect(await isLeaving()).toBe(true);
+  using clients = new NodeClients(cluster, "c");
+  const storedAtC = async (entry: string): Promise<number | undefined> => {
+    await clients.log("POST", "/add", entry).catch(() => {});
+    return (await layoutAt(cluster, "c")).entries?.stored;
+  };
+  const before = await storedAtC("while leaving");
+  expect(await must(cluster, "node", "remove", "c", "--cancel")).toContain("c stays a member");
+  expect(await isLeaving()).toBe(false);
+  expect(await storedAtC("after staying")).toBeGreaterThan(before ?? Number.NaN);
+});
+
 test("non-voters serve, get their share of existing chunks, and leave the majority as it is", async () => {
   {
     using clients = new NodeClients(cluster, "a");
@@ -123,7 +141,7 @@ test("a non-voter is replaced on another host, and stays one", async () => {
   expect(members.filter(({ votes }) => !votes).map(({ id }) => id)).toEqual(["x", "y", "z"]);
 });
 
-test("the last copies of chunks are not dropped, and a running member's are moved first", async () => {
+test("the last copies of chunks are dropped only on request, and a running member's are moved first", async () => {
   {
     // Some of these have all their copies on the three non-voters.
     using clients = new NodeClients(cluster, "a");
@@ -137,9 +155,26 @@ test("the last copies of chunks are not dropped, and a running member's are move
     };
     while (!(await isOnlyThere()));
   }
-  expect(await refusal("remove", "x", "--yes")).toMatch(/^5 .*NODE_HAS_DATA.* \d+ S3 chunk/);
+  for (const words of [[], ["--yes"]])
+    expect(await refusal("remove", "x", ...words)).toMatch(/^5 .*NODE_HAS_DATA.* \d+ S3 chunk/);
+  const forced = await cluster.run("node", "remove", "z", "--accept-loss", "--yes", "--timeout=2s");
+  expect(forced).toMatchObject({
+    status: 0,
+    stdout: expect.stringContaining("z is no longer a member"),
+    stderr: expect.stringMatching(/WARNING: .* S3 chunk.*going ahead, although/s),
+  });
   await cluster.start("x");
-  for (const id of ["y", "z", "x"]) await must(cluster, "node", "remove", id, "--yes");
+  await must(cluster, "node", "remove", "y", "--yes");
+  // The only member that could take its chunks is down.
+  await cluster.stop("c");
+  {
+    using clients = new NodeClients(cluster, "a");
+    await clients.s3("PUT", "/docs/not-on-c", objectOf(0));
+  }
+  expect(await refusal("remove", "x", "--yes", "--timeout=2s")).toMatch(/^5 .*too few copies/);
+  expect((await layoutAt(cluster, "a")).members.filter(({ isLeaving }) => isLeaving)).toEqual([]);
+  await cluster.start("c");
+  await must(cluster, "node", "remove", "x", "--yes");
   await cluster.stop("x", "c");
   expect(await chunksOn("c")).toMatchObject({ short: 0, last: 0 });
   expect(await chunksOn("x")).toMatchObject({ chunks: 0 });
@@ -152,4 +187,13 @@ test("a removal that lowers a quorum must be asked for", async () => {
   const body = JSON.stringify({ id: "b" });
   const direct = await fetch(`${cluster.admin("a")}/members/remove`, { method: "POST", body });
   expect(await direct.text()).toContain("MERGE_QUORUM_IMPOSSIBLE");
+});
+
+test("the last storage node keeps its role, even if quorums may be lowered", async () => {
+  const amend = async (id: string): Promise<string> => {
+    const body = JSON.stringify({ id, roles: ["frontend"], lowerQuorums: true });
+    return (await fetch(`${cluster.admin("a")}/members/amend`, { method: "POST", body })).text();
+  };
+  expect(await amend("b")).toContain("version");
+  expect(await amend("a")).toContain("no member would have the role storage");
 });

@@ -109,6 +109,11 @@ test("keys, versions and uploads outlive rotations, also on a node that was down
   expect(await outcomeOf(c.listBuckets())).toContain("InvalidAccessKeyId");
 });
 
+const refusalOf = async (cluster: Cluster, asked: object): Promise<string> => {
+  const body = JSON.stringify(asked);
+  return (await fetch(`${cluster.admin("a")}/s3/rotate-secret`, { method: "POST", body })).text();
+};
+
 const agreed = (cluster: Cluster, id: string) =>
   eventually(
     () => getJson<{ secret: { isAgreed: boolean } }>(`${cluster.admin(id)}/status`),
@@ -129,6 +134,13 @@ test("nodes with different secrets are reported, and the odd one follows the oth
     (secret) => secret === secretOf(cluster, "a"),
   );
   expect(await bytesAt(sdkWith(cluster, 2, key), Bucket, "large")).toEqual(BODY);
+
+  // The secret is not given up while a node that is down may have it.
+  for (const id of ["a", "b"]) await agreed(cluster, id);
+  await cluster.stop("a", "b", "c");
+  for (const id of ["a", "b"]) spoilSecret(cluster, id);
+  await cluster.start("a", "b");
+  expect(await refusalOf(cluster, { acceptsLoss: true })).toContain("c may have the secret");
 });
 
 test("a lost secret is reported, can be put back, and is given up only on request", async () => {
@@ -164,4 +176,13 @@ test("a lost secret is reported, can be put back, and is given up only on reques
   await says(true);
   await adminPost(cluster, "/s3/revoke", { accessKey: key.accessKey });
   await says(false);
+});
+
+test("a secret that the cluster has not recorded is not rotated unless it opens every key", async () => {
+  await using cluster = await new Cluster().open(["--nodes", "1"]);
+  await adminPost(cluster, "/s3/keys", { grants: ["docs:rw"] });
+  await cluster.stopUp();
+  spoilSecret(cluster, "a");
+  await cluster.start("a");
+  expect(await refusalOf(cluster, {})).toContain("does not open every key");
 });
