@@ -54,7 +54,7 @@ export const logOption = {
   form: "string",
   value: "NAME",
   default: "main",
-  means: "name of the log",
+  means: "the log; a cluster has only one",
 } as const satisfies OptionSpec;
 
 /** A cluster's log: where it is served, and the key it is verified with. */

@@ -33,7 +33,7 @@ const logInit = command({
     {
       name: "wait",
       form: "flag",
-      means: "has no effect: init always waits for a running dist step",
+      means: "ignored: init always waits",
     },
     logOption,
   ],

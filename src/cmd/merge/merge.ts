@@ -28,7 +28,7 @@ const logOption = {
   form: "string",
   value: "NAME",
   default: "main",
-  means: "name of the log",
+  means: "the log; a cluster has only one",
 } as const satisfies OptionSpec;
 const waitOption = {
   name: "wait",
