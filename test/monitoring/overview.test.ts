@@ -1,7 +1,11 @@
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
+import { obstacles } from "../../src/cmd/node/drain.ts";
 import { statusLines } from "../../src/cmd/status/screen.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { assess } from "../../src/engine/node/overview/assess.ts";
+import { metricsText } from "../../src/engine/gateway/admin.ts";
+import { Monitor, type MonitorOptions } from "../../src/engine/node/daemon/monitor.ts";
+import { EventLog } from "../../src/engine/node/events/event-log.ts";
+import { assess, examine } from "../../src/engine/node/overview/assess.ts";
 import { gather, type Source } from "../../src/engine/node/overview/gather.ts";
 import type { Overview } from "../../src/engine/node/overview/overview.ts";
 
@@ -137,4 +141,67 @@ test("a leader whose release has no volumes is healthy, and another node lists t
   expect(await overviewOf(old)).toMatchObject({ state: "healthy", volumes: [], s3: null });
   const newer = node("b", { volumes: [{ name: "data", state: "ok" }] });
   expect(await overviewOf(old, newer)).toMatchObject({ state: "healthy", volumeCount: 1 });
+});
+
+const obstaclesTo = async (id: string, ...sources: Source[]): Promise<string[]> =>
+  obstacles(examine(await gather(sources), new Date()), id);
+
+test("a half-removed member is a problem, and S3 cannot count on it", async () => {
+  const cluster = (leaving: string[]): Source[] =>
+    MEMBERS.map(({ id }) => {
+      const paxos = { leader: "a", isSettledLeader: id === "a", leaving };
+      return node(id, { status: { paxos, security: { listen: { s3: "127.0.0.1:7105" } } } });
+    });
+  expect(await obstaclesTo("b", ...cluster([]))).toEqual([]);
+  expect(await obstaclesTo("b", ...cluster(["c"]))).toEqual([
+    expect.stringContaining("S3 needs 2 and would have 1"),
+  ]);
+  expect((await overviewOf(...cluster(["c"]))).problems).toEqual([
+    expect.stringMatching(/^node c is being removed.* --cancel$/),
+  ]);
+});
+
+test("a node whose disk is stalled counts towards no quorum", async () => {
+  const clock = spyOn(performance, "now").mockReturnValue(0);
+  const facts = { last: 9, applied: 9, isFull: false };
+  const replica = {
+    facts: () => facts,
+    sync: () => ({}),
+    memberIds: () => [],
+    silent: () => [],
+    hasQuorum: () => false,
+    voteless: () => null,
+  };
+  const snapshot = (): never => {
+    throw new EngineError("STORE_CORRUPT", "no log");
+  };
+  const monitor = new Monitor({
+    node: { members: [], self: { name: "c" }, merge: {} },
+    disk: { snapshot },
+    replica,
+    s3: { lastCollect: null },
+    events: new EventLog({ write: () => {} }),
+  } as unknown as MonitorOptions);
+  const clusterAt = (nowMs: number, change: Partial<typeof facts> = {}): Source[] => {
+    clock.mockReturnValue(nowMs);
+    Object.assign(facts, change);
+    return [node("a"), node("b"), node("c", { metrics: metricsText(monitor.metrics()) })];
+  };
+  const [idle, behind, moving, stalled, recovered] = [
+    clusterAt(60_000),
+    clusterAt(70_000, { last: 20 }),
+    clusterAt(80_000, { applied: 10 }),
+    clusterAt(90_000, { last: 30 }),
+    clusterAt(91_000, { applied: 30 }),
+  ] as const;
+  monitor.close();
+  clock.mockRestore();
+  for (const sources of [idle, behind, moving, recovered])
+    expect(await obstaclesTo("b", ...sources)).toEqual([]);
+  expect(await obstaclesTo("b", ...stalled)).toContain(
+    "Paxos needs 2 and would have 1 (c not available)",
+  );
+  expect((await overviewOf(...stalled)).problems).toEqual([
+    expect.stringContaining("the disk of node c is stalled"),
+  ]);
 });

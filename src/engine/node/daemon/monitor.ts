@@ -1,6 +1,6 @@
 /**
- * Samples a running node's state twice a second, for the event log. It also keeps the one fact that
- * needs a clock: whether entries have been waiting for the merge for too long.
+ * Samples a running node's state twice a second, for the event log. It also keeps the facts that
+ * need a clock: whether entries have waited too long for the merge, or versions for the disk.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Metric } from "../../gateway/admin.ts";
@@ -19,6 +19,17 @@ import type { S3Host } from "../s3/host.ts";
 const SAMPLE_EVERY_MS = 500;
 /** A small store is copied between two samples, so these marks cause an extra one. */
 const SYNC_MARKS = new Set(["sync.cleared", "sync.kept", "sync.verified"]);
+/** A chosen version reaches the store within two seconds. */
+const DISK_STALLED_MS = 10_000;
+
+/** Tells whether work has stood at one point for too long. A null point means that none waits. */
+function stallAfter(limitMs: number): (point: string | null, upMs: number) => boolean {
+  let [last, sinceMs]: [string | null, number] = [null, 0];
+  return (point, upMs) => {
+    if (point !== last) [last, sinceMs] = [point, upMs];
+    return point !== null && upMs - sinceMs >= limitMs;
+  };
+}
 
 export type MonitorOptions = {
   readonly node: NodeConfig;
@@ -33,10 +44,11 @@ export class Monitor {
   private readonly changes: Changes;
   private readonly timer: Timer;
   private readonly startedMs = performance.now();
-  /** The merge's progress as this node sees it, and since when entries have waited at that point. */
-  private waiting = { progress: "", sinceMs: 0 };
+  private readonly mergeStall = stallAfter(STALLED_MS);
+  private readonly diskStall = stallAfter(DISK_STALLED_MS);
   private isClosed = false;
   private isStalled = false;
+  private isDiskStalled = false;
   private signing: Signing | null = null;
 
   constructor(options: MonitorOptions) {
@@ -73,7 +85,13 @@ export class Monitor {
       "On the primary: 0 until `cairn log init` has made the first checkpoint.",
       signing?.state !== "needs-init",
     );
-    return [stalled, canSign, ...(node.self.name === node.merge.primary ? [initialised] : [])];
+    const disk = gauge(
+      "cairn_disk_stalled",
+      "1 while a write to the store has not finished for 10 seconds.",
+      this.isDiskStalled,
+    );
+    const isPrimary = node.self.name === node.merge.primary;
+    return [disk, stalled, canSign, ...(isPrimary ? [initialised] : [])];
   }
 
   private sample(): void {
@@ -82,6 +100,9 @@ export class Monitor {
     const upMs = performance.now() - this.startedMs;
     const facts = replica.facts();
     const sync = replica.sync();
+    const isFull = facts.isFull || sync.isFull;
+    const isWriting = facts.applied < facts.last && !isFull && !sync.synchronizing;
+    this.isDiskStalled = this.diskStall(isWriting ? `${facts.applied}` : null, upMs);
     const members = replica.memberIds();
     const silent = replica.silent();
     // Followers exchange no Paxos messages, but their chunk stores ping each other.
@@ -101,7 +122,7 @@ export class Monitor {
           : null,
         applied: facts.applied,
         voteless: replica.voteless(),
-        isFull: facts.isFull || sync.isFull,
+        isFull,
         cannotSign: node.self.name === node.merge.primary ? (this.signing?.reason ?? null) : null,
         isStalled: this.isStalled,
         collected: s3.lastCollect,
@@ -120,9 +141,7 @@ export class Monitor {
       const signedSize = merge?.signedSize ?? publishedSize;
       const isWaiting =
         nextSeq > settledSeq || (merge !== undefined && orderSize > (signedSize ?? 0));
-      const progress = isWaiting ? `${settledSeq} ${signedSize}` : "";
-      if (progress !== this.waiting.progress) this.waiting = { progress, sinceMs: upMs };
-      this.isStalled = isWaiting && upMs - this.waiting.sinceMs >= STALLED_MS;
+      this.isStalled = this.mergeStall(isWaiting ? `${settledSeq} ${signedSize}` : null, upMs);
       return signingOf({
         ...node.merge,
         down,

@@ -17,6 +17,8 @@ export type Seen = {
   readonly nodes: readonly SeenNode[];
   /** The members of Paxos. */
   readonly voters: readonly string[];
+  /** The members that `node remove` has marked. They get no new chunks. */
+  readonly leaving: readonly string[];
   /** Between nodes that are reached otherwise. */
   readonly brokenLinks: readonly { readonly from: string; readonly to: string }[];
 };
@@ -63,6 +65,7 @@ export function seenIn(reports: readonly NodeReport[]): Seen {
     leader,
     nodes,
     voters: paxos.at("members").isPresent ? paxos.at("members").texts : nodes.map(({ id }) => id),
+    leaving: paxos.at("leaving").texts,
     brokenLinks: reached.flatMap((from) =>
       reached.filter((to) => isBroken(from, to)).map((to) => ({ from, to })),
     ),
@@ -166,7 +169,7 @@ export const hasNoInodes = ({ disk }: SeenNode): boolean =>
 
 const FIREWALL_FIX = "run `cairn doctor`, and check the peer addresses and firewalls between them";
 
-export function nodeProblems({ nodes, leader, brokenLinks }: Seen, time: Date): Problem[] {
+export function nodeProblems({ nodes, leader, leaving, brokenLinks }: Seen, time: Date): Problem[] {
   const states = nodes.flatMap(({ id: node, state, detail, isReached, status }): Problem[] => {
     if (detail !== null) {
       const text = `node ${node} is ${state}: ${detail}`;
@@ -183,7 +186,12 @@ export function nodeProblems({ nodes, leader, brokenLinks }: Seen, time: Date): 
     const text = `node ${from} cannot reach node ${to}`;
     return { check: "reachability", node: from, text, fix: FIREWALL_FIX };
   });
-  return [...states, ...links, ...nodes.flatMap((node) => localProblems(node, time))];
+  const removals = leaving.map((node): Problem => {
+    const fix = `if \`cairn node remove ${shellWord(node)}\` was interrupted, run it again, or with --cancel`;
+    const text = `node ${node} is being removed, and takes no new objects or log entries; ${fix}`;
+    return { check: "health", node, text, fix };
+  });
+  return [...states, ...links, ...removals, ...nodes.flatMap((node) => localProblems(node, time))];
 }
 
 /** Problems of a node that do not show in its readiness. */
@@ -204,6 +212,12 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
     const text = `node ${node} has no vote: ${voteless}; see \`cairn node replace\``;
     add("health", text, "see Recovery in docs/operations.md");
   }
+  if (isSet(seen, "cairn_disk_stalled"))
+    add(
+      "disk",
+      `the disk of node ${node} is stalled: writes to its store do not finish`,
+      "check the disk and the kernel's log, or wait for `cairn store compact` if that is running",
+    );
   if (isSet(seen, "cairn_disk_low")) {
     const free = disk && ` (${sizeText(disk.freeBytes)} of ${sizeText(disk.totalBytes)} free)`;
     add(

@@ -1,6 +1,6 @@
 /**
  * The second part of the health model (docs/monitoring.md): which nodes each service needs, and how
- * many more it can lose. A node counts only if the others reach it. Pure.
+ * many more it can lose. A node counts only if the others reach it and its disk works. Pure.
  */
 import { majorityAmong } from "../../base/majority.ts";
 import { hasNoInodes, isSet, type Seen, type SeenNode } from "./members.ts";
@@ -24,20 +24,19 @@ export type JudgedQuorum = Quorum & {
 
 /** `log` is the log's status on the node that knows it best. Empty if no node answered. */
 export function quorumsOf(
-  { nodes, voters, brokenLinks }: Seen,
+  { nodes, voters, leaving, brokenLinks }: Seen,
   log: Reported,
   volumes: readonly VolumeOverview[],
 ): JudgedQuorum[] {
   if (nodes.length === 0) return [];
+  const usable = nodes.filter((node) => node.isReached && !isSet(node, "cairn_disk_stalled"));
   const judge = (
     rest: Pick<JudgedQuorum, "name" | "service" | "loss" | "grow">,
     members: readonly string[],
     needed: number,
     works: (node: SeenNode) => boolean,
   ): JudgedQuorum => {
-    const available = members.filter((id) =>
-      nodes.some((node) => node.id === id && node.isReached && works(node)),
-    );
+    const available = members.filter((id) => usable.some((node) => node.id === id && works(node)));
     return { ...rest, members, available, needed, margin: available.length - needed };
   };
   const withRole = (role: string): string[] =>
@@ -46,7 +45,8 @@ export function quorumsOf(
   const hasS3 = nodes.some(({ status }) => status.at("security", "listen", "s3").isPresent);
   const stores = nodes
     .filter(({ id, status }) => voters.includes(id) || status.at("paxos", "isMember").isTrue)
-    .map(({ id }) => id);
+    .map(({ id }) => id)
+    .filter((id) => !leaving.includes(id));
   const grow = "add a member with `cairn node add`";
   const ofLog = (name: string, loss: string, role: string) =>
     ({ name, service: "log", loss, grow: `give one more member the role ${role}` }) as const;
