@@ -205,3 +205,14 @@ test("a node whose disk is stalled counts towards no quorum", async () => {
     expect.stringContaining("the disk of node c is stalled"),
   ]);
 });
+
+test("the leader of another cluster at a member's address does not speak for this one", async () => {
+  const stranger = node("a", {
+    status: { cluster: "x", members: MEMBERS.slice(0, 1) },
+    volumes: [{ name: "theirs", state: "ok" }],
+  });
+  const paxos = { leader: "b", isSettledLeader: true, silent: ["a"] };
+  const overview = await overviewOf(stranger, node("b", { status: { paxos } }), node("c"));
+  expect(overview).toMatchObject({ cluster: "c0ffee", state: "degraded", volumeCount: 0 });
+  expect(overview.problems[0]).toBe("node a is down: http://a belongs to another cluster");
+});

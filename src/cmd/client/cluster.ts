@@ -11,14 +11,20 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { PATIENCE_HEADER, PATIENCE_MS_MAX } from "../../engine/gateway/admin.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
 import { tokenChanges, urlOf } from "../../engine/node/config/security-config.ts";
-import { type ClusterAccess, fetchNode, trustCluster } from "../../engine/node/http/fetch-node.ts";
+import {
+  type ClusterAccess,
+  type Credentials,
+  fetchNode,
+  headersOf,
+  trustCluster,
+} from "../../engine/node/http/fetch-node.ts";
 import { fetchReason } from "../../engine/node/os/endpoint.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../../engine/node/os/read-whole.ts";
 import { environmentToken, fromAddresses, isAddressList } from "./addresses.ts";
 import { boundedBody, type Fields, fieldsOf, parseObject, toldError } from "./http-answer.ts";
 
 /** A node as a client sees it. Unknown fields are null. */
-export type ClientNode = {
+export type ClientNode = Credentials & {
   /** Its name, or its address if the name is unknown. */
   readonly id: string;
   /** `http://host:port` */
@@ -26,7 +32,6 @@ export type ClientNode = {
   /** `http://host:port/log` */
   readonly log: string | null;
   readonly dir: string | null;
-  readonly token: string | null;
 };
 export type ClientCluster = {
   /** How the cluster was specified, for messages. */
@@ -203,19 +208,15 @@ export function submitterOf(
 ): Record<string, string> {
   const isDowngrade =
     address.startsWith("http:") && nodes.every(({ admin }) => admin.startsWith("https:"));
-  return tokenOf({ token: isDowngrade ? null : logToken });
+  return headersOf({ token: isDowngrade ? null : logToken });
 }
-
-/** The authorization header for a node that has an admin token. */
-export const tokenOf = ({ token }: Pick<ClientNode, "token">): Record<string, string> =>
-  token === null ? {} : { authorization: `Bearer ${token}` };
 
 /**
  * Headers for a request to a node's replica. Its deadline is early enough for the response to
  * arrive before the client gives up.
  */
 export const patienceFor = (node: ClientNode, leftMs: number): Record<string, string> => ({
-  ...tokenOf(node),
+  ...headersOf(node),
   [PATIENCE_HEADER]: String(
     Math.min(PATIENCE_MS_MAX, Math.max(1, Math.floor(Math.max(leftMs - MARGIN_MS, leftMs / 2)))),
   ),
@@ -280,6 +281,7 @@ async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
     admin: urlOf(node, node.admin),
     log: `${urlOf(node, node.log)}/log`,
     dir: node.dir,
+    clusterId: cluster.id,
     token: node.adminToken ?? environmentToken(),
   }));
   const logToken = secured.find((node) => node.logToken !== null)?.logToken ?? environmentToken();
@@ -330,6 +332,7 @@ async function fromNodeFolder(dir: string): Promise<ClientCluster> {
     admin: urlOf(node, admin),
     log: `${urlOf(node, log)}/log`,
     dir: name === node.self.name ? dir : null,
+    clusterId: node.clusterId,
     token: node.adminToken ?? environmentToken(),
   }));
   trustCluster(node);

@@ -7,10 +7,10 @@
 
 import { concatBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { fetchNode } from "../../engine/node/http/fetch-node.ts";
+import { fetchNode, headersOf } from "../../engine/node/http/fetch-node.ts";
 import { fetchReason } from "../../engine/node/os/endpoint.ts";
 import { Silence } from "../../engine/node/os/silence.ts";
-import { type ClientNode, tokenOf } from "./cluster.ts";
+import type { ClientNode } from "./cluster.ts";
 import { boundedBody, type Fields, parseObject, toldError } from "./http-answer.ts";
 
 /** Maximum size of an error response. */
@@ -43,7 +43,7 @@ export async function* streamLines(
   const aborted = AbortSignal.any([signal, late.signal]);
   try {
     const answer = await fetchNode(`${node.admin}${path}`, {
-      headers: tokenOf(node),
+      headers: headersOf(node),
       signal: aborted,
       redirect: "error",
     });

@@ -75,8 +75,12 @@ export type AdminReplica = Operator & {
 /** Request header: the client gives up after this many milliseconds. */
 export const PATIENCE_HEADER = "x-cairn-timeout-ms";
 export const PATIENCE_MS_MAX = 999_999_999;
+/** Request header: the ID of the cluster that the client means, in hex. */
+export const CLUSTER_HEADER = "x-cairn-cluster";
 
 export type AdminView = AdminAccess & {
+  /** The ID of the node's cluster, in hex. */
+  readonly cluster?: string;
   health(): Health;
   status(): object;
   metrics(): readonly Metric[];
@@ -106,6 +110,9 @@ export function answerAdmin(
 ): HttpAnswer | Promise<HttpAnswer> {
   const { path } = splitTarget(request.target);
   const caller = admitCaller(request, path, view);
+  // Not a refusal of the request, so the client goes on to its other nodes.
+  if ((request.header(CLUSTER_HEADER) ?? view.cluster) !== view.cluster)
+    throw new EngineError("UNAVAILABLE", "the node at this address belongs to another cluster");
   if (caller === "anonymous" || caller === "submitter")
     return path === "/health"
       ? healthAnswer(publicHealth(view.health()))

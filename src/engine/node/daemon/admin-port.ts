@@ -3,6 +3,7 @@
  * the store, so each part is looked up when a request needs it.
  */
 
+import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
@@ -73,6 +74,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
   const scrubs = new ScrubRoute(parts.boot);
   const overview = overviewRoute(parts.config.node, (request) => answerAdmin(request, view));
   const view: AdminView = {
+    cluster: toHex(parts.config.node.clusterId),
     token: adminToken,
     readToken,
     logToken,

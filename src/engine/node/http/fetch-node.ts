@@ -4,7 +4,9 @@
  * and keeps tokens away from HTTP proxies.
  */
 import { createSecureContext } from "node:tls";
+import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { CLUSTER_HEADER } from "../../gateway/admin.ts";
 import { type TlsFiles, type Tokens, tokenChanges } from "../config/security-config.ts";
 import { isLoopback } from "../os/endpoint.ts";
 import { readText } from "../os/read-whole.ts";
@@ -23,6 +25,14 @@ type ClientTls = Identity & {
   allowPartialTrustChain?: true;
   rejectUnauthorized: true;
 };
+
+/** How a request identifies itself to an admin port. A node of another cluster refuses it. */
+export type Credentials = { readonly token: string | null; readonly clusterId?: Uint8Array };
+
+export const headersOf = ({ token, clusterId }: Credentials): Record<string, string> => ({
+  ...(token !== null && { authorization: `Bearer ${token}` }),
+  ...(clusterId && { [CLUSTER_HEADER]: toHex(clusterId) }),
+});
 
 let cluster: ClusterAccess = { tls: null };
 let loaded: { readonly paths: string; readonly tls: Promise<ClientTls> } | null = null;

@@ -6,7 +6,7 @@
 
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import { PATIENCE_HEADER } from "../../gateway/admin.ts";
-import { fetchNode } from "../http/fetch-node.ts";
+import { type Credentials, fetchNode, headersOf } from "../http/fetch-node.ts";
 import { fetchReason } from "../os/endpoint.ts";
 import { readStream } from "../os/read-whole.ts";
 import { NOTHING, Reported } from "./reported.ts";
@@ -48,12 +48,21 @@ export const isRefusal = (error: EngineError | null): boolean =>
   error?.code === "NOT_ALLOWED" || error?.code === "TLS_UNTRUSTED";
 
 export async function gather(sources: readonly Source[]): Promise<Gathered> {
-  const asked = await Promise.all(
+  const answers = await Promise.all(
     sources.map(async (source) => ({ source, report: await reportOf(source) })),
   );
+  // Nodes that are given by address may be of several clusters. The one with the most counts.
+  const answering = answers.filter(({ report }) => report.error === null);
+  const groups = Map.groupBy(answering, ({ report }) => report.status.at("cluster").text);
+  const [own = []] = [...groups.values()].sort((a, b) => b.length - a.length);
+  const reports = answers.map((each) => {
+    if (each.report.error !== null || own.includes(each)) return each.report;
+    const text = `${each.source.admin} belongs to another cluster`;
+    return failed(each.source, new EngineError("UNAVAILABLE", text));
+  });
   const isLeader = ({ report }: { report: NodeReport }): number =>
     Number(report.status.at("paxos", "isSettledLeader").isTrue);
-  const ready = asked
+  const ready = own
     .filter(({ report }) => report.status.at("ready").isTrue)
     .sort((a, b) => isLeader(b) - isLeader(a))
     .map(({ source }) => source);
@@ -61,11 +70,15 @@ export async function gather(sources: readonly Source[]): Promise<Gathered> {
     fromFirst(ready, "/volumes", { volumes: [] }),
     fromFirst(ready, "/s3/status", {}),
   ]);
-  return { reports: asked.map(({ report }) => report), volumes, s3 };
+  return { reports, volumes, s3 };
+}
+
+function failed({ id, admin }: Source, error: EngineError): NodeReport {
+  return { id, admin, error, status: NOTHING, metrics: "", events: NOTHING, peers: NOTHING };
 }
 
 async function reportOf(source: Source): Promise<NodeReport> {
-  const { id, admin } = source;
+  const { admin } = source;
   try {
     const [status, metrics, events, peers] = await Promise.all([
       source.get("/status").then(parse),
@@ -78,7 +91,7 @@ async function reportOf(source: Source): Promise<NodeReport> {
     return { id: name, admin, error: null, status, metrics, events, peers };
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
-    return { id, admin, error, status: NOTHING, metrics: "", events: NOTHING, peers: NOTHING };
+    return failed(source, error);
   }
 }
 
@@ -123,16 +136,13 @@ export function bodyOf(admin: string, status: number, body: Uint8Array): string 
 
 /** A GET from a node's admin port. Throws UNAVAILABLE, TIMEOUT or the node's own error. */
 export async function getFrom(
-  { admin, token }: { readonly admin: string; readonly token: string | null },
+  { admin, ...credentials }: Credentials & { readonly admin: string },
   path: string,
   timeoutMs: number,
 ): Promise<string> {
   try {
     const answer = await fetchNode(`${admin}${path}`, {
-      headers: {
-        [PATIENCE_HEADER]: String(Math.ceil(timeoutMs)),
-        ...(token === null ? {} : { authorization: `Bearer ${token}` }),
-      },
+      headers: { [PATIENCE_HEADER]: String(Math.ceil(timeoutMs)), ...headersOf(credentials) },
       signal: AbortSignal.timeout(timeoutMs),
       redirect: "error",
     });

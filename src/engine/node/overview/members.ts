@@ -33,10 +33,7 @@ export function seenIn(reports: readonly NodeReport[]): Seen {
   const paxos = witness.at("paxos");
   const leader = hasQuorum(witness) ? paxos.at("leader").text : null;
   const answerOf = (id: string | null): NodeReport | undefined =>
-    reports.find(
-      (each) =>
-        each.id === id && each.status.isPresent && each.status.at("cluster").text === cluster,
-    );
+    reports.find((each) => each.id === id && each.status.isPresent);
   // A release without `/peers` may not know the ping either.
   const isBroken = (from: string | null, to: string): boolean =>
     answerOf(to)?.peers.isPresent !== false &&
@@ -106,7 +103,7 @@ function absentNode(report: NodeReport | undefined, isHeard: boolean): NodeFacts
     return isHeard
       ? { state: "up", detail: null, ...rest }
       : { state: "down", detail: "the other nodes do not hear from it", ...rest };
-  const detail = report.error?.message ?? `${report.admin} belongs to another cluster`;
+  const detail = report.error?.message ?? null;
   return { state: isHeard || isRefusal(report.error) ? "unreachable" : "down", detail, ...rest };
 }
 

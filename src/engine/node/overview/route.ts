@@ -57,11 +57,12 @@ const getRequest = (caller: HttpRequest, target: string): HttpRequest => ({
 
 /** Sends the admin token only to a member that does not know the read-only one. */
 async function askMember(node: NodeConfig, admin: string, path: string): Promise<string> {
-  const { readToken, adminToken } = node;
+  const { readToken, adminToken, clusterId } = node;
   try {
-    if (readToken !== null) return await getFrom({ admin, token: readToken }, path, ASK_MS);
+    if (readToken !== null)
+      return await getFrom({ admin, clusterId, token: readToken }, path, ASK_MS);
   } catch (error) {
     if (!(error instanceof EngineError) || error.code !== "NOT_ALLOWED") throw error;
   }
-  return getFrom({ admin, token: adminToken }, path, ASK_MS);
+  return getFrom({ admin, clusterId, token: adminToken }, path, ASK_MS);
 }
