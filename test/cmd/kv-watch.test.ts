@@ -1,7 +1,9 @@
 /** `kv watch` beside a node that hangs: it goes on at the next one, however long the silence was. The clock is the test's. */
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
+import { askKv } from "../../src/cmd/client/kv.ts";
+import { postCluster } from "../../src/cmd/client/operate.ts";
 import { changes } from "../../src/cmd/kv/watch.ts";
-import { clusterOf, FakeNode } from "./fake-node.ts";
+import { answer, clusterOf, FakeNode } from "./fake-node.ts";
 
 const SILENCE_MS = 50;
 const TIMEOUT_MS = 10_000;
@@ -63,4 +65,24 @@ test("a node that hangs from the start has its share of the timeout, not all of 
   }
   expect(notes[0]).toContain("a at");
   expect(notes[0]).toContain("sent nothing for 500 ms");
+});
+
+test("after a proxy's 502, a watch or a read goes on, and a write has an unknown outcome", async () => {
+  const lost = "HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n";
+  using proxy = new FakeNode("a", (head) => (head.includes("/health") ? answer("{}") : lost));
+  using next = new FakeNode("b", (head) =>
+    head.includes("watch") ? stream(change(6)) : answer("{}", { "x-cairn-read-version": 6 }),
+  );
+  const cluster = clusterOf(proxy, next);
+  const { signal } = new AbortController();
+  const watch = { prefix: new Uint8Array(0), from: 5, timeoutMs: TIMEOUT_MS, signal, note() {} };
+  const watching = changes(cluster, watch);
+  expect((await watching.next()).value).toEqual(change(6));
+  await watching.return(undefined);
+  expect((await askKv(cluster, { method: "GET", path: "k" }, TIMEOUT_MS)).status).toBe(200);
+  const unknown = { code: "PAXOS_OUTCOME_UNKNOWN", message: expect.stringContaining("HTTP 502") };
+  await expect(askKv(cluster, { method: "PUT", path: "k" }, TIMEOUT_MS)).rejects.toMatchObject(
+    unknown,
+  );
+  await expect(postCluster(cluster, "/drain", {}, TIMEOUT_MS)).rejects.toMatchObject(unknown);
 });

@@ -90,6 +90,14 @@ export function told(failed: readonly EngineError[], name: string): EngineError 
  */
 export const SENT_ONCE = { keepalive: false } as const;
 
+/** For an answer that carries no error of ours. A proxy sends 502 to 504 when it has lost its node. */
+export function statusError(at: string, method: string, status: number): EngineError {
+  const text = `HTTP ${status}`;
+  return status >= 502 && status <= 504
+    ? brokenOff(at, method, text)
+    : new EngineError("FAILED", `${at}: ${text}`);
+}
+
 /** A request that was never received had no effect. For any other, the outcome is unknown. */
 export function brokenOff(at: string, method: string, cause: unknown): EngineError {
   if (cause instanceof EngineError && (method === "GET" || cause.code === "TLS_UNTRUSTED"))

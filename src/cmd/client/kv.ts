@@ -7,7 +7,7 @@
 import { fromBase64 } from "../../engine/base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
 import { fetchNode } from "../../engine/node/http/fetch-node.ts";
-import { askInTurn, brokenOff, SENT_ONCE } from "./ask-in-turn.ts";
+import { askInTurn, brokenOff, SENT_ONCE, statusError } from "./ask-in-turn.ts";
 import { type ClientCluster, type ClientNode, patienceFor } from "./cluster.ts";
 import { boundedBody, parseObject, toldError } from "./http-answer.ts";
 
@@ -140,9 +140,7 @@ async function askOne(
     throw brokenOff(at, method, cause);
   }
   if (!answer.ok && !(answer.status === 404 && answer.headers.has("x-cairn-read-version")))
-    throw (
-      toldError(parseObject(bytes)) ?? new EngineError("FAILED", `${at}: HTTP ${answer.status}`)
-    );
+    throw toldError(parseObject(bytes)) ?? statusError(at, method, answer.status);
   if (!answer.headers.has("x-cairn-read-version"))
     throw new EngineError(
       method === "GET" ? "UNAVAILABLE" : "PAXOS_OUTCOME_UNKNOWN",

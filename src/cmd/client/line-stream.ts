@@ -10,6 +10,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { fetchNode, headersOf } from "../../engine/node/http/fetch-node.ts";
 import { fetchReason } from "../../engine/node/os/endpoint.ts";
 import { Silence } from "../../engine/node/os/silence.ts";
+import { statusError } from "./ask-in-turn.ts";
 import type { ClientNode } from "./cluster.ts";
 import { boundedBody, type Fields, parseObject, toldError } from "./http-answer.ts";
 
@@ -51,7 +52,7 @@ export async function* streamLines(
     if (!answer.ok)
       throw (
         toldError(parseObject(await boundedBody(answer, at, ERROR_BYTES_MAX))) ??
-        new EngineError("FAILED", `${at}: HTTP ${answer.status}`)
+        statusError(at, "GET", answer.status)
       );
     for await (const line of linesOf(answer.body ?? new ReadableStream(), () =>
       silence.heard(silenceMs),

@@ -4,9 +4,9 @@
  * last one certainly did nothing.
  */
 
-import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
+import type { ErrorCode } from "../../engine/base/errors.ts";
 import { fetchNode } from "../../engine/node/http/fetch-node.ts";
-import { askInTurn, brokenOff, SENT_ONCE } from "./ask-in-turn.ts";
+import { askInTurn, brokenOff, SENT_ONCE, statusError } from "./ask-in-turn.ts";
 import { type ClientCluster, type ClientNode, patienceFor } from "./cluster.ts";
 import { boundedBody, type Fields, parseObject, toldError } from "./http-answer.ts";
 
@@ -44,7 +44,7 @@ export async function postNode(
   const said = parseObject(bytes);
   const told = toldError(said);
   if (told !== null) throw told;
-  if (!answer.ok || said === null) throw new EngineError("FAILED", `${at}: HTTP ${answer.status}`);
+  if (!answer.ok || said === null) throw statusError(at, method, answer.status);
   return said;
 }
 
