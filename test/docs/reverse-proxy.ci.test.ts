@@ -9,8 +9,8 @@ import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { UpBench } from "../node/up-bench.ts";
 
-test.skipIf(Bun.which("nginx") === null)(
-  "streams, large values and S3 pass through nginx (needs nginx)",
+test.skipIf(!Bun.which("nginx") || !Bun.which("curl"))(
+  "streams, large values and S3 pass through nginx (needs nginx and curl)",
   async () => {
     await using bench = await UpBench.open();
     const { ready } = await bench.up("--nodes", "1", "--no-merge");
@@ -69,6 +69,13 @@ test.skipIf(Bun.which("nginx") === null)(
     const object = Buffer.concat([largest, largest, largest]);
     await client.write("a b//c+d", object);
     expect(object.equals(await client.file("a b//c+d").bytes())).toBe(true);
+
+    const sign = ["--aws-sigv4", "aws:amz:us-east-1:s3", "-u", `${accessKeyId}:${secretAccessKey}`];
+    const headers = ["x-amz-content-sha256: UNSIGNED-PAYLOAD", "x-amz-meta-my_name.x: kept"];
+    const words = [...sign, ...headers.flatMap((each) => ["-H", each]), "--noproxy", "*"];
+    await Bun.$`curl -fsS -X PUT -d x ${words} ${`http://${s3}/docs/named`}`;
+    const stored = await fetch(client.presign("named"));
+    expect(stored.headers.get("x-amz-meta-my_name.x")).toBe("kept");
   },
   60_000,
 );
