@@ -10,7 +10,7 @@ import {
   type MemberCore,
   type MemberRequest,
 } from "../../assembly/member.ts";
-import { equalBytes } from "../../base/bytes.ts";
+import { equalBytes, utf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
@@ -45,6 +45,7 @@ import type { Disk } from "../disk/disk.ts";
 import { type Driver, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
 import { listsInTurn } from "./list-turns.ts";
+import { withRecentRows } from "./recent-rows.ts";
 import { ReplicaTrace } from "./trace.ts";
 
 /** Number of versions that a trim keeps. */
@@ -136,7 +137,8 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     isWatched,
   });
   const links = new MemberLinks(node, hooks.linkLost);
-  const applied = new AppliedReplica(core, disk);
+  const stepDisk = withRecentRows(disk, utf8("table/"));
+  const applied = new AppliedReplica(core, { ...stepDisk, views: () => disk.views() });
   const trace = new ReplicaTrace();
   /**
    * An unanswered write may have reached other nodes, so it must not be reported as definitely not
@@ -148,7 +150,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
       : cause;
   const driver = openDriver({
     core: trace.watch(applied.watched),
-    disk,
+    disk: stepDisk,
     connect: links.connect,
     mark: hooks.mark,
     joins: joinsOthers,
@@ -217,7 +219,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
   /** The core, wrapped so that every step is observed. */
   readonly watched: MemberCore;
   private readonly core: MemberCore;
-  private readonly disk: Disk;
+  private readonly disk: Pick<Disk, "snapshot" | "views">;
   private readonly waiting = new Set<{ behind: number; resolve(): void }>();
   /** One group of watchers was woken, and the next is waiting for its turn. */
   private isWaking = false;
@@ -226,7 +228,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
   private pinned = 0;
   private isClosed = false;
 
-  constructor(core: MemberCore, disk: Disk) {
+  constructor(core: MemberCore, disk: Pick<Disk, "snapshot" | "views">) {
     this.core = core;
     this.disk = disk;
     this.watched = { ...core, step: (event, snap) => this.step(event, snap) };
