@@ -193,6 +193,23 @@ describe("while a version is in flight", () => {
     expect(begun(bench)).toEqual(["2: 1", "3: 1", "4: 1", "5: 1"]);
   });
 
+  test.each([
+    ["steady and long", [40, 40, 40], 2],
+    ["longer than before", [1, 1, 6], 12],
+    ["much longer than before", [1, 1, 200], 32],
+  ])("their wait follows the time in flight: %s", (_, times, waitMs) => {
+    const bench = leader();
+    bench.state.leading!.shortestMs = null;
+    for (const [at, tookMs] of times.entries()) {
+      bench.request(CLIENT, put("k"));
+      bench.storeAll();
+      bench.timeMs += tookMs;
+      accepted(bench, at + 2);
+    }
+    for (const key of ["l", "m"]) bench.request(CLIENT, put(key));
+    expect(bench.timers.get("gather")).toBe(waitMs);
+  });
+
   test("a large batch does not wait", () => {
     const bench = leader();
     const value = new Uint8Array(40_000);

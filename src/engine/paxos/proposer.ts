@@ -65,6 +65,13 @@ const AHEAD_COUNT_MAX = WRITING_MAX / 2;
  * more operation in it. On a link slower than this, the window still fills.
  */
 const GATHER_MS = 2;
+/**
+ * A version that takes longer than the shortest recent one has waited for a processor or a disk,
+ * and more versions would only add to that queue. The wait grows by twice the difference, up to this.
+ */
+const GATHER_MORE_MS_MAX = 30;
+/** With each version, the shortest time moves this far towards the newest, to follow a new route. */
+const SHORTEST_DRIFT = 0.002;
 /** A queue of this many bytes is proposed without waiting. */
 const GATHER_BYTES = 64 * 1_024;
 export const GATHER_TIMER = "gather";
@@ -113,6 +120,8 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
     isGathering: false,
     trimVersion: 0,
     took: [],
+    shortestMs: null,
+    queuedMs: 0,
     histories: new Map(),
     earlyAsks: [],
   };
@@ -436,8 +445,8 @@ function mayPropose(turn: Turn, leading: Leading): boolean {
 
 function mustGather(turn: Turn, leading: Leading): boolean {
   const { state, upMs } = turn;
-  const leftMs =
-    (leading.sentAtMs.get(leading.newest) ?? Number.NEGATIVE_INFINITY) + GATHER_MS - upMs;
+  const sentAtMs = leading.sentAtMs.get(leading.newest) ?? Number.NEGATIVE_INFINITY;
+  const leftMs = sentAtMs + GATHER_MS + leading.queuedMs - upMs;
   if (leading.newest === state.last || state.queueBytes >= GATHER_BYTES || leftMs <= 0)
     return false;
   if (!leading.isGathering) arm(turn, GATHER_TIMER, Math.ceil(leftMs));
@@ -507,10 +516,14 @@ function isChosen({ state }: Turn, leading: Leading, entry: Entry): boolean {
 }
 
 function note({ upMs }: Turn, leading: Leading, version: number): void {
-  leading.took[version % TOOK_COUNT] = {
-    atMs: upMs,
-    tookMs: upMs - (leading.sentAtMs.get(version) ?? upMs),
-  };
+  const tookMs = upMs - (leading.sentAtMs.get(version) ?? upMs);
+  leading.took[version % TOOK_COUNT] = { atMs: upMs, tookMs };
+  const shortestMs = Math.min(leading.shortestMs ?? tookMs, tookMs);
+  leading.shortestMs = shortestMs + (tookMs - shortestMs) * SHORTEST_DRIFT;
+  leading.queuedMs = Math.min(
+    GATHER_MORE_MS_MAX,
+    Math.max(2 * (tookMs - shortestMs), leading.queuedMs / 2),
+  );
 }
 
 /**

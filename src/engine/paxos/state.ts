@@ -154,6 +154,9 @@ export type Leading = {
   telling: "never" | "soon" | "now";
   /** Whether the timer for batching queued writes is armed. */
   isGathering: boolean;
+  /** The shortest recent time in flight, and how much longer than usual writes are gathered. */
+  shortestMs: number | null;
+  queuedMs: number;
   trimVersion: number;
   /** Recent versions: when each was chosen, and how long it was in flight. */
   readonly took: { readonly atMs: number; readonly tookMs: number }[];

@@ -89,6 +89,7 @@ export class Channel {
   private outbox: Uint8Array[] = [];
   private waitingBytes = 0;
   private isFlushPlanned = false;
+  private hadSeveral = false;
   private isBlocked = false;
   private isReading = true;
   private isPumping = false;
@@ -325,13 +326,15 @@ export class Channel {
   }
 
   /**
-   * The first piece of a turn is sent at once, since a put waits for it. Later pieces are sent
-   * together.
+   * The first frame of a turn is sent at once, since a put waits for it, unless the last turn had
+   * several. Later frames are sent together.
    */
   private planFlush(): void {
+    if (this.isFlushPlanned) this.hadSeveral = true;
     if (this.isFlushPlanned || this.isBlocked) return;
     this.isFlushPlanned = true;
-    this.flush();
+    if (!this.hadSeveral) this.flush();
+    this.hadSeveral = false;
     queueMicrotask(this.flushRest);
   }
 
