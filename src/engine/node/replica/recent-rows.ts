@@ -4,13 +4,14 @@
  * walks the tree. Only the replica writes the store, and its snapshots last for one step.
  */
 import { comparePieces, toHex } from "../../base/bytes.ts";
-import type { Row } from "../../base/effects.ts";
+import type { Db, Row, Snapshot } from "../../base/effects.ts";
 import type { Disk } from "../disk/disk.ts";
 
 const ROWS_MAX = 2_048;
 const VALUE_BYTES_MAX = 1_024;
 
 export type StepDisk = Pick<Disk, "snapshot" | "write">;
+type LookUp = (snap: Snapshot, key: Uint8Array) => Row | undefined;
 
 const copyOf = (row: Row | undefined): Row | undefined =>
   row && { value: row.value.slice(), wroteAt: row.wroteAt };
@@ -22,6 +23,15 @@ export function withRecentRows(disk: StepDisk, prefix: Uint8Array): StepDisk {
   const committed = (): void => void commitCount--;
   const hasPrefix = (key: Uint8Array): boolean =>
     key.length >= prefix.length && comparePieces(key, 0, prefix.length, prefix) === 0;
+  const lookUp: LookUp = (snap, key) => {
+    if (commitCount > 0 || !hasPrefix(key)) return snap.row("replicated", key);
+    const name = toHex(key);
+    if (rows.has(name)) return copyOf(rows.get(name));
+    const row = snap.row("replicated", key);
+    if (rows.size >= ROWS_MAX) rows.clear();
+    if ((row?.value.length ?? 0) <= VALUE_BYTES_MAX) rows.set(name, copyOf(row));
+    return row;
+  };
   return {
     write(write) {
       const done = disk.write(write);
@@ -32,28 +42,53 @@ export function withRecentRows(disk: StepDisk, prefix: Uint8Array): StepDisk {
       }
       return done;
     },
-    snapshot() {
-      const snap = disk.snapshot();
-      return {
-        row(db, key) {
-          const isKept = db === "replicated" && hasPrefix(key);
-          if (!isKept || commitCount > 0) return snap.row(db, key);
-          const name = toHex(key);
-          if (rows.has(name)) return copyOf(rows.get(name));
-          const row = snap.row(db, key);
-          if (rows.size >= ROWS_MAX) rows.clear();
-          if ((row?.value.length ?? 0) <= VALUE_BYTES_MAX) rows.set(name, copyOf(row));
-          return row;
-        },
-        get: (db, key) => snap.get(db, key),
-        peek: (db, key) => snap.peek(db, key),
-        wroteAt: (db, key) => snap.wroteAt(db, key),
-        range: (db, from, to, options) => snap.range(db, from, to, options),
-        fileSize: (file) => snap.fileSize(file),
-        fileRead: (file, from, to) => snap.fileRead(file, from, to),
-        fileList: (folder) => snap.fileList(folder),
-        [Symbol.dispose]: () => snap[Symbol.dispose](),
-      };
-    },
+    snapshot: () => new RecentSnapshot(disk.snapshot(), lookUp),
   };
+}
+
+/** A class, because one is made for every step. */
+class RecentSnapshot implements Snapshot, Disposable {
+  private readonly snap: Snapshot & Disposable;
+  private readonly lookUp: LookUp;
+
+  constructor(snap: Snapshot & Disposable, lookUp: LookUp) {
+    this.snap = snap;
+    this.lookUp = lookUp;
+  }
+
+  row(db: Db, key: Uint8Array): Row | undefined {
+    return db === "replicated" ? this.lookUp(this.snap, key) : this.snap.row(db, key);
+  }
+
+  get(db: Db, key: Uint8Array): Uint8Array | undefined {
+    return this.snap.get(db, key);
+  }
+
+  peek(db: Db, key: Uint8Array): Uint8Array | undefined {
+    return this.snap.peek(db, key);
+  }
+
+  wroteAt(db: Db, key: Uint8Array): number | undefined {
+    return this.snap.wroteAt(db, key);
+  }
+
+  range(...asked: Parameters<Snapshot["range"]>): ReturnType<Snapshot["range"]> {
+    return this.snap.range(...asked);
+  }
+
+  fileSize(file: string): number | null {
+    return this.snap.fileSize(file);
+  }
+
+  fileRead(file: string, from: number, to: number): Uint8Array | null {
+    return this.snap.fileRead(file, from, to);
+  }
+
+  fileList(folder: string): readonly string[] {
+    return this.snap.fileList(folder);
+  }
+
+  [Symbol.dispose](): void {
+    this.snap[Symbol.dispose]();
+  }
 }
