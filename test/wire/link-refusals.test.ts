@@ -142,7 +142,8 @@ describe("an attacker on the path", () => {
       says: "modified, replayed, dropped or reordered",
     },
     "a truncated frame, and the next behind it": {
-      act: (frame) => [frame.subarray(0, frame.length - 1)],
+      // One byte would not do: in 1 of 256 runs the next frame begins with the same byte.
+      act: (frame) => [frame.subarray(0, frame.length - 8)],
       says: "modified, replayed, dropped or reordered",
     },
     "an oversize frame announced": {
