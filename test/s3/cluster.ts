@@ -147,6 +147,7 @@ export async function s3Json<T>(live: Pick<Cluster, "bench">, ...words: string[]
 export function chunkFiles(dir: string): string[] {
   return readdirSync(dir, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile() && entry.parentPath.startsWith(join(dir, "chunks")))
+    .filter((entry) => entry.parentPath !== join(dir, "chunks", "damaged")) // marks, not chunks
     .map((entry) => join(entry.parentPath, entry.name));
 }
 
