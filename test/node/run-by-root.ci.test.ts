@@ -42,6 +42,7 @@ for (const [name, line] of Object.entries({
   "sync offline": "cairn sync offline ./backup $C/c --yes",
   "merge and log init": "cairn merge queue --dir $C/a; ! cairn log init --dir $C/a --timeout 1s",
   up: "cairn up --data $C --run 'cairn kv put k w'",
+  "up in an empty directory": `install -d -o ${USER} ../srv/n; cairn up --data ../srv/n --nodes 1 --run true`,
   "node run, replace and add": `${RUN_TWO}
     rm -r $C/c; cairn node replace c --cluster $C --yes
     cairn node run --dir $C/c > c.log 2>&1 &
@@ -57,7 +58,7 @@ for (const [name, line] of Object.entries({
   });
 
 for (const [link, line] of [
-  ["a/store/lock.mdb", "cairn store ls $C/a"],
+  ["a/store/lock.mdb", "cairn store check $C/a"],
   ["a/lock.node", "cairn store compact $C/a"],
   ["a/merge/lock.queue", "cairn merge queue --dir $C/a"],
 ] as const)
@@ -83,7 +84,7 @@ for (const [name, plant] of Object.entries({
     const ran = await run(`set -e; ${SET_UP}; ${WITH_CHUNK}
       rm -rf copy; mkdir -p private; echo confidential > private/file; ${plant}
       cairn node backup $C/a --to copy`);
-    expect(ran.stderr).toMatch(/EACCES|leads out of/);
+    expect(ran.stderr).toMatch(/EACCES|chown -R/);
     expect((await run("grep -rl confidential copy; ls copy/config.toml")).stdout).toBe("");
   });
 
@@ -120,7 +121,39 @@ asRoot("a directory that its owner cannot reach is refused (needs root)", async 
   expect([ran.status, ran.stderr]).toEqual([4, expect.stringContaining(`belongs to user ${USER}`)]);
 });
 
-asRoot("a node that root has been running stays root's (needs root)", async () => {
-  const ran = await run(`${SET_UP}; chown 0 $C/a/lock.node; cairn store compact $C/a`);
+/** The user cannot make a file of root's, but can rename one. `own` is a node of root's. */
+const OWN = "rm -rf own copy; cp -a ../made/c/a own";
+for (const name of ["lock.node", "lock.up"])
+  for (const line of [
+    "node backup $C/a --to copy",
+    "store check $C/a",
+    "store compact $C/a",
+    "node run --dir $C/a --stdin < /dev/null",
+  ])
+    asRoot(`${line}: root's file as ${name} does not open root's store (needs root)`, async () => {
+      const ran = await run(`${SET_UP}; ${OWN}; touch $C/a/note; mv $C/a/note $C/a/${name}
+        rm -r $C/a/store; ln -s $PWD/own/store $C/a/store; chown -h ${USER} $C/a/store
+        cairn ${line}`);
+      expect([ran.status, ran.stdout]).toEqual([4, ""]);
+      expect(ran.stderr).toMatch(new RegExp(`chown -R ${USER} \\S+/srv/c/a`));
+      expect((await run("diff -r ../made/c/a own; ls copy")).stdout).toBe("");
+    });
+
+asRoot("a link further up the path does not lead root to its own node (needs root)", async () => {
+  const ran = await run(`${SET_UP}; ${OWN}; ln -s $PWD ../srv/l; chown -h ${USER} ../srv/l
+    ln -sfn ../srv/l via; cairn store check ../srv/l/own; echo $?; cairn store check via/own; echo $?`);
+  expect(ran.stdout).toBe("4\n4\n");
+});
+
+asRoot("root does not fill a directory of a user from its own node (needs root)", async () => {
+  const ran = await run(`${SET_UP}; ${OWN}; install -d -o ${USER} ../srv/n
+    cairn node backup ./own --to ../srv/n; echo $?; ls ../srv/n`);
+  expect(ran.stdout).toBe("4\n");
+});
+
+asRoot("a node that root has been running starts after the named chown (needs root)", async () => {
+  const ran = await run(`${SET_UP}; chown -R 0 $C/a/store $C/a/lock.node
+    start="cairn node run --dir $C/a --stdin"
+    $($start 2>&1 < /dev/null | grep -o 'chown -R ${USER} [^ ]*/c/a') && $start < /dev/null`);
   expect(ran.status, ran.stderr).toBe(0);
 });

@@ -115,7 +115,6 @@ export const up = command({
     "cairn up --run 'cairn log add README.md'",
   ],
   async run(ctx) {
-    const { CLUSTER_FILE } = await import("../../engine/node/folder/cluster-folder.ts");
     const { lockFile } = await import("../../engine/node/os/lock.ts");
     const { ClusterProcesses } = await import("../../engine/node/up/cluster-processes.ts");
     const { registerCluster } = await import("../../engine/node/up/running-clusters.ts");
@@ -135,7 +134,7 @@ export const up = command({
     await using closers = new AsyncDisposableStack();
     // Reading stdin keeps the process alive.
     if (ctx.options.stdin) closers.defer(() => void process.stdin.pause());
-    if (existsSync(join(dir, CLUSTER_FILE))) becomeOwnerOf(dir, process.execPath);
+    becomeOwnerOf(dir, process.execPath);
     const lock = await lockFile(join(dir, "lock.up"), { busy: "NODE_RUNNING" });
     closers.defer(() => lock.release());
     const cluster = await openCluster(dir, ctx.options);

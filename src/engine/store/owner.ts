@@ -13,6 +13,7 @@ import {
   lstatSync,
   openSync,
   readdirSync,
+  readlinkSync,
   realpathSync,
   statSync,
 } from "node:fs";
@@ -23,7 +24,7 @@ import { fromLibc } from "./libc.ts";
 
 type Owner = { readonly uid: number; readonly gid: number };
 
-/** If one of these is root's, then root runs the node, and the directory's owner could not. */
+/** If one of these is root's, the directory's owner can neither run the node nor read its store. */
 const SERVICE_FILES = ["store", "lock.node", "lock.up"];
 /** Takes the place of root's group, which a directory keeps after `chown USER`. */
 const NO_GROUP = 65_534;
@@ -38,18 +39,39 @@ const { R_OK, W_OK, X_OK, O_RDONLY, O_NONBLOCK } = constants;
 function userOf(dir: string): Owner | null {
   if (process.geteuid?.() !== 0 || !existsSync(dir)) return null;
   const target = statSync(dir);
-  // A user who may replace the directory could put a link to one of root's in its place.
-  const { uid, gid } = target.uid === 0 ? lstatSync(resolve(dir)) : target;
+  const { uid, gid } = target.uid === 0 ? (usersLinkIn(resolve(dir)) ?? target) : target;
   return uid === 0 || !target.isDirectory() ? null : { uid, gid: gid || NO_GROUP };
 }
 
-/** The user to act as. Null if there is no need to. */
+/** A link on the way to `path` that is not root's. Its owner chooses where the path leads. */
+function usersLinkIn(path: string): Owner | null {
+  const parent = dirname(path);
+  if (parent === path) return null;
+  const above = usersLinkIn(parent);
+  const entry = lstatSync(path);
+  if (above !== null || !entry.isSymbolicLink()) return above;
+  return entry.uid !== 0 ? entry : usersLinkIn(resolve(realpathSync(parent), readlinkSync(path)));
+}
+
+/**
+ * The user to act as. Null if there is no need to. Nothing in the directory can keep root's rights,
+ * since its owner may give any file there any name. Throws NOT_ALLOWED.
+ */
 function ownerOf(dir: string): Owner | null {
   const user = userOf(dir);
-  const isRoots = (name: string): boolean =>
-    lstatSync(join(dir, name), { throwIfNoEntry: false })?.uid === 0;
-  return user === null || SERVICE_FILES.some(isRoots) ? null : user;
+  if (user === null) return null;
+  for (const name of SERVICE_FILES)
+    if (lstatSync(join(dir, name), { throwIfNoEntry: false })?.uid === 0)
+      throw refusal(dir, user, `${join(dir, name)} is root's`);
+  return user;
 }
+
+const refusal = (dir: string, { uid }: Owner, why: string, cause?: unknown): EngineError =>
+  new EngineError(
+    "NOT_ALLOWED",
+    `${dir} belongs to user ${uid}, and root cannot work on it as that user (${why}); give that user access, or stop the node and run \`chown -R ${uid} ${dir}\``,
+    { cause },
+  );
 
 /**
  * Gives up root for the rest of the process. Call it before the first write to `dir`. `others` are
@@ -92,32 +114,30 @@ function mustAllow(path: string, mode: number): void {
 
 /**
  * For a directory that is filled from the node in `source`, and may not exist yet. Among that
- * node's user's files it becomes that user's too. Anywhere else it is root's.
+ * node's user's files it becomes that user's too. Anywhere else root creates it, and it is root's.
+ * Throws NOT_ALLOWED if it exists as a third user's, who could redirect what root writes there.
  */
 export function becomeOwnerFor(dir: string, source: string, ...others: readonly string[]): void {
   let at = dir;
   while (!existsSync(at)) at = dirname(at);
-  if (ownerOf(at)?.uid === ownerOf(source)?.uid) becomeOwnerOf(at, ...others);
+  const user = userOf(at);
+  if (user?.uid === ownerOf(source)?.uid) becomeOwnerOf(at, ...others);
+  else if (user !== null && at === dir)
+    throw new EngineError(
+      "NOT_ALLOWED",
+      `${dir} belongs to user ${user.uid}, and ${source} does not; name a directory of root's, or one that does not exist yet`,
+    );
 }
 
 /**
- * Opens a file in `dir` to copy it. A link leads only to what the directory's owner may read, or,
- * where root has been running the node, not out of the directory. Throws NOT_ALLOWED, or what
- * `open` does.
+ * Opens a file in `dir` to copy it. A link leads only to what the directory's owner may read. Throws
+ * NOT_ALLOWED, or what `open` does.
  */
 export function openAsOwner(dir: string, path: string): { readonly fd: number } & Disposable {
-  const [fd, mayLeave] = asOwnerOf(
-    dir,
-    () => [openSync(path, O_RDONLY | O_NONBLOCK), userOf(dir) === null] as const,
-  );
-  try {
-    if (!fstatSync(fd).isFile())
-      throw new EngineError("NOT_ALLOWED", `${path} is not a regular file`);
-    if (!mayLeave && !realpathSync(`/dev/fd/${fd}`).startsWith(`${realpathSync(dir)}/`))
-      throw new EngineError("NOT_ALLOWED", `${path} leads out of ${dir}, which is not root's`);
-  } catch (error) {
+  const fd = asOwnerOf(dir, () => openSync(path, O_RDONLY | O_NONBLOCK));
+  if (!fstatSync(fd).isFile()) {
     closeSync(fd);
-    throw error;
+    throw new EngineError("NOT_ALLOWED", `${path} is not a regular file`);
   }
   return { fd, [Symbol.dispose]: () => closeSync(fd) };
 }
@@ -129,29 +149,38 @@ let setIds: ReturnType<typeof bindSetIds> | undefined;
 
 /**
  * Runs `work` as the owner, and then is root again. Every thread changes its user meanwhile. On
- * macOS, which lacks setresuid(2), `work` runs as root.
+ * macOS, which lacks setresuid(2), only the effective IDs change.
  */
 export function asOwnerOf<T>(dir: string, work: () => T): T {
   const owner = ownerOf(dir);
   if (owner === null) return work();
   setIds ??= bindSetIds();
   const libc = setIds;
-  if (libc === null) return work();
   const [gid, groups] = [process.getegid?.() ?? 0, process.getgroups?.() ?? []];
   let isEntered = false;
   try {
     enter(dir, owner, () => {
       isEntered = true;
       // The real IDs change too, since access(2) goes by them.
-      if (libc.setresgid(owner.gid, owner.gid, gid) || libc.setresuid(owner.uid, owner.uid, 0))
+      if (libc === null) {
+        process.setegid?.(owner.gid);
+        process.seteuid?.(owner.uid);
+      } else if (libc.setresgid(owner.gid, owner.gid, gid) === 0)
+        libc.setresuid(owner.uid, owner.uid, 0);
+      if (process.geteuid?.() !== owner.uid)
         throw new Error("the system refuses the change of user");
       accessSync(dir, X_OK);
     });
     return work();
   } finally {
     if (isEntered) {
-      libc.setresuid(0, 0, 0);
-      libc.setresgid(gid, gid, gid);
+      if (libc === null) {
+        process.seteuid?.(0);
+        process.setegid?.(gid);
+      } else {
+        libc.setresuid(0, 0, 0);
+        libc.setresgid(gid, gid, gid);
+      }
       process.setgroups?.(groups);
     }
   }
@@ -162,11 +191,7 @@ function enter(dir: string, owner: Owner, change: () => void): void {
     setGroups(owner);
     change();
   } catch (cause) {
-    throw new EngineError(
-      "NOT_ALLOWED",
-      `${dir} belongs to user ${owner.uid}, and root cannot work on it as that user (${cause instanceof Error ? cause.message : cause}); give that user access, or give everything to one user with \`chown -R\``,
-      { cause },
-    );
+    throw refusal(dir, owner, cause instanceof Error ? cause.message : String(cause), cause);
   }
 }
 
