@@ -25,7 +25,7 @@ import {
   putMap,
 } from "../../paxos/cluster-map.ts";
 import { emptyLayer, lay, opsOf } from "../../paxos/layer.ts";
-import { leapFrom } from "../../paxos/leap.ts";
+import { type Leap, leapFrom } from "../../paxos/leap.ts";
 import { entryOf, follows, isOldCopy, storedAccepted } from "../../paxos/records.ts";
 import { clusterService } from "../../paxos/service-cluster.ts";
 import { evaluate, formatOps } from "../../paxos/services.ts";
@@ -147,17 +147,13 @@ function planned(
   const { hash } = draft;
   const map = mapOf(node, draft.rows);
   const leaving = map.members.flatMap((each) => (each.id === id ? [] : [each.id]));
-  const hasStamps = draft.rows.get(replicatedKeys.serviceLast(tableService.name)) !== undefined;
-  const { version: from, isFromClock } = leapFrom(last + entries.length, Date.now(), hasStamps);
   const logGap = logGapOf(snap, draft.rows, node.merge);
-  draft.decide(from, (version) => [
+  const { isFromClock } = draft.leap((version) => [
     ...(rewindsLog && logGap !== null ? [rewindOp(snap, draft.rows, node.merge)] : []),
     ...settledMap(map, { ...self, birth }, version),
-    ...formatOps(tableService, draft.view, version),
     { op: "put", key: rowKeys.gcHold(), value: gcHoldRow.encode({ version }) },
   ]);
-  for (const other of leaving)
-    draft.decide(from, (version) => removal(draft.view, id, other, version));
+  for (const other of leaving) draft.decide((version) => removal(draft.view, id, other, version));
   const [batch, version] = [opsOf(draft.layer), historyOf(draft.rows).last];
   const plan = { id, last, accepted: entries.map((each) => each.version), leaving };
   return {
@@ -271,8 +267,19 @@ class Draft {
     lay(this.layer, version, [...versionOps(version, batch, ops), lastOp(version)]);
   }
 
+  /** Adds the first version after a recovery or a restore, above any that was used before. */
+  leap(changesOf: (version: number) => readonly Op[]): Leap {
+    const hasStamps = this.rows.get(replicatedKeys.serviceLast(tableService.name)) !== undefined;
+    const leap = leapFrom(historyOf(this.rows).last, Date.now(), hasStamps);
+    this.decide(
+      (version) => [...changesOf(version), ...formatOps(tableService, this.view, version)],
+      leap.version,
+    );
+    return leap;
+  }
+
   /** Adds one version, numbered at least `from`, as a leader would have proposed it. */
-  decide(from: number, changesOf: (version: number) => readonly Op[]): void {
+  decide(changesOf: (version: number) => readonly Op[], from = 0): void {
     const history = historyOf(this.rows);
     const version = Math.max(history.last + 1, from);
     const changes = changesOf(version);
