@@ -1,4 +1,4 @@
-/** `cairn demo` as a process of the source tree: a whole run off a terminal, and one that is stopped half-way. */
+/** `cairn demo` of the compiled binary: a whole run off a terminal, and one that is stopped half-way. */
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { mkdir, mkdtemp, readdir, rm } from "node:fs/promises";
@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { demoEntries } from "../../src/cmd/demo/entries.ts";
 import { selfEnvironment } from "../../src/engine/node/os/self.ts";
+import { BINARY } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
 
 /** Where the leader changes on a busy machine, the demo waits for a minute until versions are trimmed. */
@@ -13,7 +14,6 @@ const WHOLE_MS = 150_000;
 
 setDefaultTimeout(WHOLE_MS + 30_000);
 
-const MAIN = join(import.meta.dir, "../../src/cmd/main.ts");
 const CERTIFICATES = join(import.meta.dir, "../../fixtures/certificates.pem");
 
 class DemoBench implements AsyncDisposable {
@@ -39,7 +39,7 @@ class DemoBench implements AsyncDisposable {
   }
 
   demo(...words: string[]): Bun.Subprocess<"ignore", "pipe", "pipe"> {
-    const child = Bun.spawn([process.execPath, MAIN, "demo", ...words], {
+    const child = Bun.spawn([BINARY, "demo", ...words], {
       stdin: "ignore",
       stdout: "pipe",
       stderr: "pipe",
@@ -54,7 +54,7 @@ class DemoBench implements AsyncDisposable {
     const decoder = new TextDecoder();
     const data = (_: unknown, bytes: Uint8Array): void =>
       show(decoder.decode(bytes, { stream: true }));
-    const child = Bun.spawn([process.execPath, MAIN, "demo", "--pem", pem], {
+    const child = Bun.spawn([BINARY, "demo", "--pem", pem], {
       env: { ...this.env, TERM: "xterm", NO_COLOR: undefined },
       terminal: { cols: 100, rows: 40, data },
     });
