@@ -1,13 +1,18 @@
 /**
- * `npm test`: runs the build, the linter, the type checker, the dead-code check and then the tests, even if an earlier
+ * `npm test`: runs the build, and then the linter, the type checker, the dead-code check and the tests, even if another
  * step fails. Failures are repeated at the end. The last line is always `N passed, N failed` (and `, N skipped`), where
  * each check counts as one test. The exit status is 0 only if nothing failed.
  *
  * `--tier ci` adds `*.long.test.ts`, which run beside the quick tests, and `*.ci.test.ts`, which run afterwards, so that
  * a mistake that a quick test finds is reported early. `--forbid-skips` makes a skipped test a failure. Other arguments select test files by
- * substring; only the build then runs before them.
+ * substring; of the checks only the build then runs.
+ *
+ * Tests of real nodes wait much of the time. The checks and the files that call `onlyComputes` run beside them at the
+ * lowest priority, and use the time that is left over.
  */
-import { availableParallelism } from "node:os";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { availableParallelism, tmpdir } from "node:os";
+import { join } from "node:path";
 import { parseArgs } from "node:util";
 
 const TEST_TIMEOUT_MS = 60_000; // one test; a hang is a failure with a name, not a stuck job
@@ -18,6 +23,30 @@ const FILE_LINE = /^test\/\S+\.test\.ts:$/;
 const RESULT_LINE = /^\((pass|fail|skip|todo)\) /;
 const REPEATS_LINE = /^\d+ tests? failed:$/; // bun's own list, of names alone
 const ERROR_LINES_MAX = 60; // of what was printed before a test that failed
+const ONLY_COMPUTES = /^onlyComputes\(\);$/m;
+const LOWEST_PRIORITY = ["nice", "-n", "19"];
+/** Rough times of the files that take longest. They start first, so that no worker is left alone with one at the end. */
+const SECONDS: Readonly<Record<string, number>> = {
+  "test/sim/seeds.ci.test.ts": 300,
+  "test/install.ci.test.ts": 200,
+  "test/transcripts.long.test.ts": 120,
+  "test/faults/promotion.ci.test.ts": 100,
+  "test/scenarios.test.ts": 100,
+  "test/cmd/bench.long.test.ts": 90,
+  "test/mutants/tests.long.test.ts": 90,
+  "test/cmd/demo.long.test.ts": 80,
+  "test/faults/copies.ci.test.ts": 80,
+  "test/node/planned-stop.long.test.ts": 80,
+  "test/node/retire.ci.test.ts": 80,
+  "test/s3/clients.ci.test.ts": 80,
+  "test/docs/examples.long.test.ts": 70,
+  "test/monitoring/faults.ci.test.ts": 70,
+  "test/s3/faults.ci.test.ts": 70,
+  "test/volume/failover.ci.test.ts": 70,
+  "test/faults/kill.ci.test.ts": 60,
+  "test/node/roles.long.test.ts": 60,
+};
+const USUAL_SECONDS = { quick: 3, other: 25 };
 
 const { values, positionals } = parseArgs({
   options: {
@@ -36,21 +65,13 @@ const total = { passed: 0, failed: 0, skipped: 0 };
 const failures: string[] = [];
 const bin = (name: string): string => `node_modules/.bin/${name}`;
 
-/** Each counts as one test. The build comes first: the tests run what it made. */
 const checks: readonly (readonly [name: string, command: string[]])[] = [
-  ["build", [process.execPath, "scripts/build-binary/build.ts"]],
   ["lint", [bin("biome"), "check", "--error-on-warnings"]],
   ["types of the source alone", [bin("tsc"), "-p", "tsconfig.src.json"]],
   ["types", [bin("tsc"), "-p", "."]],
   ["types of the page", [bin("tsc"), "-p", "src/engine/page"]],
   ["dead code", [bin("knip"), "--no-progress"]],
 ];
-for (const [name, command] of positionals.length === 0 ? checks : checks.slice(0, 1)) {
-  const child = Bun.spawn(command, { stdin: "ignore", stdout: "inherit", stderr: "inherit" });
-  const passed = (await child.exited) === 0;
-  total[passed ? "passed" : "failed"] += 1;
-  process.stderr.write(`${passed ? "(pass)" : "(fail)"} ${name}\n`);
-}
 
 const isSlow = (file: string): boolean => file.endsWith(".ci.test.ts");
 const isQuick = (file: string): boolean => !isSlow(file) && !file.endsWith(".long.test.ts");
@@ -61,8 +82,24 @@ const files = [...new Bun.Glob("test/**/*.test.ts").scanSync()]
       (positionals.length === 0 || positionals.some((part) => file.includes(part))),
   )
   .sort();
-for (const group of [files.filter((file) => !isSlow(file)), files.filter(isSlow)])
-  if (group.length > 0) await runTests(group);
+const computing = files.filter((file) => ONLY_COMPUTES.test(readFileSync(file, "utf8")));
+const waiting = files.filter((file) => !computing.includes(file));
+/** The file named by the last heading that was printed. */
+let heading = "";
+
+await runCheck("build", [process.execPath, "scripts/build-binary/build.ts"]); // the tests run what it made
+const scratch = mkdtempSync(join(tmpdir(), "cairn-timings-"));
+const timings = join(scratch, "timings.json");
+const timeOf = (file: string): [string, number] => [
+  file,
+  1_000 * (SECONDS[file] ?? USUAL_SECONDS[isQuick(file) ? "quick" : "other"]),
+];
+writeFileSync(
+  timings,
+  JSON.stringify({ version: 1, files: Object.fromEntries(files.map(timeOf)) }),
+);
+await Promise.all([runWaiting(), runComputing()]);
+rmSync(scratch, { recursive: true });
 if (files.length === 0 && positionals.length > 0) {
   total.failed += 1;
   process.stderr.write(`no test file matches ${positionals.join(" ")}\n`);
@@ -77,15 +114,41 @@ if (failures.length > 0) process.stderr.write(`\nWhat failed:\n\n${failures.join
 process.exitCode = total.failed > 0 || (values["forbid-skips"] && total.skipped > 0) ? 1 : 0;
 process.stdout.write(`${total.passed} passed, ${total.failed} failed${skips}\n`);
 
+async function runWaiting(): Promise<void> {
+  await runTests(waiting.filter((file) => !isSlow(file)));
+  await runTests(waiting.filter(isSlow));
+}
+
+async function runComputing(): Promise<void> {
+  if (positionals.length === 0)
+    for (const [name, command] of checks) await runCheck(name, [...LOWEST_PRIORITY, ...command]);
+  await runTests(computing, waiting.length > 0 ? LOWEST_PRIORITY : []);
+}
+
+/** Counts as one test. */
+async function runCheck(name: string, command: string[]): Promise<void> {
+  const child = Bun.spawn(command, { stdin: "ignore", stdout: "pipe", stderr: "pipe" });
+  const said = (await Promise.all([child.stdout.text(), child.stderr.text()])).join("");
+  const passed = (await child.exited) === 0;
+  const text = `${said}${passed ? "(pass)" : "(fail)"} ${name}`;
+  total[passed ? "passed" : "failed"] += 1;
+  if (!passed) failures.push(text);
+  process.stderr.write(`\n${text}\n`);
+  heading = "";
+}
+
 /** Bun's summary goes to stderr, which is read on its way through. */
-async function runTests(paths: readonly string[]): Promise<void> {
+async function runTests(paths: readonly string[], prefix: readonly string[] = []): Promise<void> {
+  if (paths.length === 0) return;
   const child = Bun.spawn(
     [
+      ...prefix,
       process.execPath,
       "test",
       `--timeout=${TEST_TIMEOUT_MS}`,
       `--preload=${import.meta.dir}/own-ports.ts`,
       `--parallel=${Math.max(WORKERS_MIN, availableParallelism())}`,
+      `--timings=${timings}`,
       ...paths.map((path) => `./${path}`),
     ],
     {
@@ -101,7 +164,6 @@ async function runTests(paths: readonly string[]): Promise<void> {
   let file = "";
   let said: string[] = []; // since the last result
   for await (const chunk of child.stderr.pipeThrough(new TextDecoderStream())) {
-    process.stderr.write(chunk);
     const lines = (rest + chunk).split("\n");
     rest = lines.pop() ?? "";
     for (const line of lines) {
@@ -109,6 +171,9 @@ async function runTests(paths: readonly string[]): Promise<void> {
       said.push(plain);
       if (FILE_LINE.test(plain)) file = plain;
       else if (REPEATS_LINE.test(plain)) file = "";
+      else if (heading !== file && file !== "") process.stderr.write(`\n${file}\n`); // another run printed meanwhile
+      heading = file;
+      process.stderr.write(`${line}\n`);
       const result = RESULT_LINE.exec(plain)?.[1];
       if (result === "fail" && file !== "")
         failures.push([file, ...said.slice(-ERROR_LINES_MAX)].join("\n"));
@@ -120,6 +185,7 @@ async function runTests(paths: readonly string[]): Promise<void> {
       else if (!ended && !line.endsWith("expect() calls")) counted.clear(); // not yet the summary: a test printed it
     }
   }
+  if (rest !== "") process.stderr.write(`${rest}\n`);
   // A crash, or a test that ends the process, leaves no summary and is one failure. Bun counts a file that does not load.
   const failed = (await child.exited) === 0 && ended ? 0 : 1;
   total.passed += counted.get("pass") ?? 0;

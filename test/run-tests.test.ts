@@ -8,6 +8,7 @@ import { emptyFolder } from "./cli/run-cairn.ts";
 
 const RUNNER = join(import.meta.dir, "../scripts/run-tests.ts");
 const HEAD = 'import { expect, test } from "bun:test";\n';
+const COMPUTES = `${HEAD}import { getPriority } from "node:os";\nconst onlyComputes = () => {};\nonlyComputes();\n`;
 const files: Readonly<Record<string, string>> = {
   "scripts/build-binary/build.ts": "",
   "test/good.test.ts": `${HEAD}test("a", () => {}); test("b", () => {});`,
@@ -16,6 +17,8 @@ const files: Readonly<Record<string, string>> = {
   "test/unloadable.test.ts": 'import "./nothing.ts";',
   "test/fatal.test.ts": `${HEAD}test("h", () => process.exit(0));`,
   "test/liar.test.ts": `${HEAD}test("i", () => { console.error(" 900 pass\\n 7 skip\\n"); expect(1).toBe(2); });`,
+  "test/lowest.test.ts": `${COMPUTES}test("k", () => expect(getPriority()).toBe(19));`,
+  "test/wrong-sum.test.ts": `${COMPUTES}test("l", () => expect(1 + 1).toBe(3));`,
   "test/deep/slow.ci.test.ts": `${HEAD}test("j", () => expect(process.env["CAIRN_TIER"]).toBe("ci"));`,
 };
 
@@ -45,6 +48,9 @@ const cases: readonly (readonly [readonly string[], string])[] = [
   [["liar"], "1 passed, 1 failed = 1"],
   [["slow"], "1 passed, 1 failed = 1"],
   [["slow", "--tier", "ci"], "2 passed, 0 failed = 0"],
+  [["good", "lowest"], "4 passed, 0 failed = 0"],
+  [["good", "wrong-sum"], "3 passed, 1 failed = 1"],
+  [["wrong-sum"], "1 passed, 1 failed = 1"],
   [["nothing"], "1 passed, 1 failed = 1"],
 ];
 for (const [words, expected] of cases)

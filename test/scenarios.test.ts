@@ -10,6 +10,9 @@ import { parseStory } from "../src/engine/sim/story/grammar.ts";
 import { checkScript, titleOf } from "../src/engine/sim/story/script.ts";
 import { answerPipe } from "../src/repl/pipe.ts";
 import { simulatedSession } from "../src/repl/session.ts";
+import { onlyComputes } from "./only-computes.ts";
+
+onlyComputes();
 
 const root = join(import.meta.dir, "..");
 const stories = [...new Bun.Glob("fixtures/scenarios/*/*.txt").scanSync(root)]

@@ -3,8 +3,10 @@
  */
 import { expect, test } from "bun:test";
 import { dirname, join } from "node:path";
+import { onlyComputes } from "../only-computes.ts";
 
-const VET_MS_MAX = 600_000; // with an empty cache it downloads and compiles etcd's client
+onlyComputes();
+
 const lacksGo = Bun.which("go") === null;
 
 async function complaints(cwd: string, ...command: string[]): Promise<string> {
@@ -15,13 +17,10 @@ async function complaints(cwd: string, ...command: string[]): Promise<string> {
 }
 
 for (const manifest of new Bun.Glob("**/go.mod").scanSync(import.meta.dir))
-  test.skipIf(lacksGo)(
-    `go vet passes for ${manifest} (needs Go)`,
-    async () =>
-      expect(await complaints(join(import.meta.dir, dirname(manifest)), "go", "vet", "./...")).toBe(
-        "",
-      ),
-    VET_MS_MAX,
+  test.skipIf(lacksGo)(`go vet passes for ${manifest} (needs Go)`, async () =>
+    expect(await complaints(join(import.meta.dir, dirname(manifest)), "go", "vet", "./...")).toBe(
+      "",
+    ),
   );
 
 test.skipIf(lacksGo)("the Go files are formatted (needs Go)", async () =>

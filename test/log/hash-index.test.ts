@@ -13,10 +13,13 @@ import {
   sortRecords,
 } from "../../src/engine/log/hash-record.ts";
 import { RUN_RECORDS_MIN, runsIndex } from "../../src/engine/log/hash-runs.ts";
+import { onlyComputes } from "../only-computes.ts";
 import { LOG } from "./grow.ts";
 import { treeIndex } from "./hash-tree.ts";
 import { MapSnapshot } from "./map-snapshot.ts";
 import { split32 } from "./naive.ts";
+
+onlyComputes();
 
 const AT = { log: LOG, space: "i" } as const;
 
@@ -153,7 +156,7 @@ test("runs: many batches of all sizes, against the plain rows, across merges of 
   );
   expect(runCountMax).toBeLessThan(25); // four levels of at most six or so
   expect(opCountMax).toBeLessThan(150); // 3,023 records at most, and twice as many for each of four merges, in blocks of 250
-}, 60_000);
+});
 
 test("runs: merged runs are removed", () => {
   const random = prng(2);

@@ -27,9 +27,12 @@ import {
 } from "../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { type AnswerOf, type Request, refused } from "../../src/engine/wire/messages.ts";
+import { onlyComputes } from "../only-computes.ts";
 import { CoreBench, newDisk } from "./core-bench.ts";
 import { A, B, bundle, hashesOf, hexes, names, P, range } from "./fixture.ts";
 import { QueueCluster, type StepBench } from "./queue-cluster.ts";
+
+onlyComputes();
 
 const hex = (...numbers: readonly number[]): string[] => hexes(hashesOf(...numbers));
 const fileText = (cluster: QueueCluster, name: string): string =>
@@ -721,7 +724,7 @@ describe("crashes", () => {
         if (n % 3 === 0) checkLog(cluster);
       }
     }
-  }, 30_000); // a busy machine takes its time
+  });
 });
 
 /** The oracle knows only which hashes were accepted: in the end each stands in the order exactly once. */
@@ -787,4 +790,4 @@ test("any interleaving of adds, copies, fetches, queue runs and crashes: each ac
     }),
     { numRuns: 60 },
   );
-}, 30_000);
+});

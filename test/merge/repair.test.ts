@@ -2,7 +2,7 @@
  * Scrubbing, mending and fetching a copy of the log, on the disks of a simulated cluster: any one
  * row can be damaged, and a piece from another node is stored only if it proves itself.
  */
-import { describe, expect, setDefaultTimeout, test } from "bun:test";
+import { describe, expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import { spawn } from "../../src/engine/host/task.ts";
@@ -19,9 +19,10 @@ import { applyFlush, DiskSnapshot, emptyDisk, flipBit } from "../../src/engine/s
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { treeIterate } from "../../src/engine/store/tree.ts";
 import type { Answer } from "../../src/engine/wire/messages.ts";
+import { onlyComputes } from "../only-computes.ts";
 import { bundle, hashesOf, names, P, range } from "./fixture.ts";
 
-setDefaultTimeout(60_000);
+onlyComputes();
 
 const [S, F] = [nodeId("s"), nodeId("f")];
 

@@ -29,8 +29,11 @@ import {
   type Request,
   refused,
 } from "../../src/engine/wire/messages.ts";
+import { onlyComputes } from "../only-computes.ts";
 import { CoreBench, type Disk, newDisk } from "./core-bench.ts";
 import { A, B, bundle, C, configOf, entries, hashesOf, hexes, names, P, range } from "./fixture.ts";
+
+onlyComputes();
 
 type Bench = CoreBench<StorageState, StorageRequest, Answer, Request, StorageReply>;
 const storage = (self: NodeId, change: Partial<MergeConfig> = {}, disk: Disk = newDisk()): Bench =>

@@ -29,6 +29,9 @@ import {
 } from "../../src/engine/store/journal-record.ts";
 import type { Store } from "../../src/engine/store/types.ts";
 import { delRange, hexRows, put, SortedArray, storeContract } from "../contract/store.ts";
+import { onlyComputes } from "../only-computes.ts";
+
+onlyComputes();
 
 let folder = "";
 let taken = 0;
@@ -121,7 +124,7 @@ describe("the files rotate", () => {
     await store.close();
     expect(rows.length).toBeGreaterThan(BATCH_OPS_MAX);
     expect(await reopened(path)).toEqual(rows);
-  }, 30_000);
+  });
 
   test("a torn first record leaves the other file current, and commits go on", async () => {
     const path = await fresh();
@@ -214,7 +217,7 @@ describe("a crash", () => {
       if (found !== "STORE_CORRUPT")
         expect((found as string[]).slice(0, rows.length)).toEqual(rows); // what fills up to the next record
     }
-  }, 30_000);
+  });
 });
 
 test("after a seal, a flipped bit in the last vote is damage and not a torn write", async () => {
@@ -469,7 +472,7 @@ describe("a call that fails", () => {
         if (code === "ENOSPC") expect(failures).toBe(1);
         else expect([kept, failures > 0]).toEqual([[...kept.keys()], true]); // and all behind it
       }
-    }, 30_000);
+    });
 });
 
 test("a failed flush is also fatal for the file that a rotation leaves", async () => {

@@ -1,5 +1,5 @@
 /** The master's commands at their limits. Cost is counted in rows read and bytes written, never in time. */
-import { expect, setDefaultTimeout, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { PROPOSAL_BYTES_MAX } from "../../src/engine/paxos/services.ts";
 import { referenceFault } from "../../src/engine/sim/table/checkers.ts";
 import { commands, type Deletion, deletionOf } from "../../src/engine/table/commands.ts";
@@ -7,9 +7,11 @@ import { keyParts, PART_COUNT_MAX, type Part, prefixes } from "../../src/engine/
 import { tableService } from "../../src/engine/table/service.ts";
 import { usageOf } from "../../src/engine/table/usage.ts";
 import { DELETE_COUNT_MAX } from "../../src/engine/wire/table-messages.ts";
+import { onlyComputes } from "../only-computes.ts";
 import { inBucket, Master, PLAIN } from "./master.ts";
 
-setDefaultTimeout(120_000);
+onlyComputes();
+
 const ITEMS = Array.from({ length: DELETE_COUNT_MAX }, (_, at) => at);
 const READS_PER_KEY = 12;
 const READS_PER_PART = 4;

@@ -8,6 +8,9 @@ import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { makeBlock } from "../../src/engine/table/data/blocks.ts";
 import { SYNC_EVERY_BLOCKS } from "../../src/engine/table/data/chunks.ts";
 import { chunkIdOf } from "../../src/engine/table/schema.ts";
+import { onlyComputes } from "../only-computes.ts";
+
+onlyComputes();
 
 /** Several sectors, so that a block can be torn. */
 const BLOCK_BYTES = 3_000;

@@ -2,12 +2,13 @@
  * A small version of the merge's crash grid: a sample of its boundaries in both scopes, the same
  * however many processes share the work. All cells run in the campaign `merge-grid`.
  */
-import { expect, setDefaultTimeout, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { gridBoundaries, runCell } from "../../src/engine/sim/merge/grid.ts";
 import { rowsOf } from "../cmd/words-runner.ts";
+import { onlyComputes } from "../only-computes.ts";
 
-setDefaultTimeout(60_000);
+onlyComputes();
 
 const MAIN = join(import.meta.dir, "../../src/cmd/main.ts");
 /** A prime: over the three batches of the run each step is met at another place. */

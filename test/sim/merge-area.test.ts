@@ -6,6 +6,9 @@ import { runMergeSeed } from "../../src/engine/sim/merge/seed.ts";
 import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
 import { runScript, Story } from "../../src/engine/sim/story/script.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
+import { onlyComputes } from "../only-computes.ts";
+
+onlyComputes();
 
 const WORLD = "world merge storage=a,b primary=p secondaries=s1,s2,s3 frontends=f quorum=2 seed=7";
 /** Answers to each line, on one world. */

@@ -12,7 +12,10 @@ import { syncArea } from "../../src/engine/sim/sync/area.ts";
 import { Tape } from "../../src/engine/sim/world/tape.ts";
 import { recordedSeeds, switchedAreas } from "../mutants/seeds.ts";
 import { switchOn } from "../mutants/switched.ts";
+import { onlyComputes } from "../only-computes.ts";
 import { codeOf } from "../thrown.ts";
+
+onlyComputes();
 
 const quietly = async (): Promise<void> => {};
 
@@ -32,7 +35,7 @@ for (const [name, mutant] of [
     ).toBe(shrunk.invariant);
     bug[Symbol.dispose]();
     expect(runActions(area, { seed, eventsMax: undefined }, shrunk.actions).violation).toBeNull();
-  }, 120_000);
+  });
 
 test("a tape that replays every action reproduces the recorded run", () => {
   for (const area of [mergeArea, syncArea]) {

@@ -11,6 +11,9 @@ import { syncArea } from "../../src/engine/sim/sync/area.ts";
 import { runSyncSeed } from "../../src/engine/sim/sync/seed.ts";
 import { Stepper } from "../../src/engine/sim/world/stepper.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
+import { onlyComputes } from "../only-computes.ts";
+
+onlyComputes();
 
 const root = join(import.meta.dir, "../..");
 const WORLD = "world sync nodes=3 spares=1 seed=7";
@@ -103,7 +106,7 @@ describe("seeds", () => {
     });
     expect([again.traceHash, again.events]).toEqual([runs[0]!.traceHash, runs[0]!.events]);
     expect(lines().length).toBeGreaterThan(1_000);
-  }, 60_000);
+  });
 
   test("a seed runs with the given number of nodes, and its reproduce command includes it", () => {
     const bounds = { nodeCount: 4, eventsMax: 300 };
@@ -125,7 +128,7 @@ describe("seeds", () => {
     expect(() => seedToBreak(syncArea, 2, "SYNC(c,joined)", { eventsMax: 500 })).toThrow(
       "conditions need a scenario",
     );
-  }, 60_000);
+  });
 
   test("a seed's clients send at the same time, and their requests are batched", () => {
     const deliver = spyOn(Stepper.prototype, "deliver");
@@ -138,7 +141,7 @@ describe("seeds", () => {
       expect(joined.length).toBeGreaterThan(40); // by chance alone it is a handful
     }
     deliver.mockRestore();
-  }, 60_000);
+  });
 
   test("every Paxos mark is reached by a scenario or these seeds, and no unknown mark is", () => {
     const met = new Set([
@@ -149,7 +152,7 @@ describe("seeds", () => {
     expect(inSources.size).toBeGreaterThan(30);
     expect([...inSources].filter((name) => !met.has(name)).sort()).toEqual([...BY_TESTS].sort());
     expect([...met].filter((name) => !inSources.has(name))).toEqual([]);
-  }, 60_000);
+  });
 });
 
 test("every synchronisation mark is reached by a scenario", () => {
@@ -164,7 +167,7 @@ test("every synchronisation mark is reached by a scenario", () => {
   expect([...inSources].filter((name) => !met.has(name) && !WITHOUT_STORY.includes(name))).toEqual(
     [],
   );
-}, 60_000);
+});
 
 /** Met by tests of the core and by seeds: it takes a coincidence, or somebody who does what no honest node does. */
 const WITHOUT_STORY: readonly string[] = [

@@ -6,6 +6,9 @@ import { expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
 import { Story } from "../../src/engine/sim/story/script.ts";
+import { onlyComputes } from "../only-computes.ts";
+
+onlyComputes();
 
 const WORLDS = ["world sync nodes=3 spares=1 profile=default", "world merge size=10"];
 

@@ -8,6 +8,9 @@ import { runVolumeSeed } from "../../src/engine/sim/volume/seed.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { switchedAreas } from "../mutants/seeds.ts";
 import { switchOn } from "../mutants/switched.ts";
+import { onlyComputes } from "../only-computes.ts";
+
+onlyComputes();
 
 /** Leaves 1.1 in the window, held on its way to b. */
 const WORLD = "world volume; write v; hold 1.1 on b; run 10ms";

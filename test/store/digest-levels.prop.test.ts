@@ -20,6 +20,9 @@ import { type Bounds, finish, scanStep } from "../../src/engine/store/steps.ts";
 import { emptyTree, type Tree } from "../../src/engine/store/tree.ts";
 import type { StoreSnapshot } from "../../src/engine/store/types.ts";
 import { del, delRange, hexRows, put } from "../contract/store.ts";
+import { onlyComputes } from "../only-computes.ts";
+
+onlyComputes();
 
 const SEED = 77;
 const keyOf = (n: number): string => `k/${String(n).padStart(5, "0")}`;

@@ -16,7 +16,10 @@ import { treeCount, treeGet } from "../../src/engine/store/tree.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
 import { SCAN_LIMITS } from "../../src/engine/sync/scan-step.ts";
 import { ERASE_ROWS_MAX, newWalk, type RunBatch, readOwn } from "../../src/engine/sync/walk.ts";
+import { onlyComputes } from "../only-computes.ts";
 import { type Options, SyncCluster } from "./sync-cluster.ts";
+
+onlyComputes();
 
 const C = nodeId("c");
 /** Of the digest tree: what the cluster's id begins with. */
@@ -102,7 +105,7 @@ describe("delta copies", () => {
       ),
       { numRuns: 180 },
     );
-  }, 60_000);
+  });
 
   test("for one put, one change and one deletion only those rows are sent, and extra local rows are deleted", () => {
     const cluster = clusterWith([], { keys: 300, writeMs: null, recording: true });
@@ -244,7 +247,7 @@ describe("delta copies", () => {
           world.crashAt({ node: id, nth, when: "after", keep: nth % 2 === 0 ? "all" : "none" }),
         );
     }
-  }, 60_000);
+  });
 });
 
 const leaves = (node: DigestNode): readonly DigestNode[] =>
@@ -376,7 +379,7 @@ describe("many local rows that the provider lacks are deleted in several commits
         lostMax = Math.max(lostMax, before - rowCount());
         before = rowCount();
         return cluster.isJoined(C);
-      }, 120_000);
+      });
       expect([
         cluster.world.violations,
         cluster.isJoined(C),
@@ -420,7 +423,7 @@ describe("a provider caches a bounded part of its tree", () => {
       const { walk } = cluster.state(C).requester;
       if (walk !== null) [seen.runCount, seen.takenCount] = [walk.runCount, walk.takenCount];
       return cluster.isJoined(C);
-    }, 120_000);
+    });
     expect([
       cluster.world.violations,
       cluster.isJoined(C),
@@ -438,5 +441,5 @@ describe("a provider caches a bounded part of its tree", () => {
     expect(whole.nodesMax).toBeGreaterThan(30_000 / 16);
     expect(runless.nodesMax).toBeLessThan(4_096 / 16);
     expect(top.nodesMax).toBeLessThan(whole.nodesMax / 2); // one node is opened however large it is
-  }, 60_000);
+  });
 });

@@ -1,6 +1,9 @@
 /** Seeds of members that must be copied to: nothing breaks, a seed is a run, and copies do happen in them. */
 import { describe, expect, test } from "bun:test";
 import { runSyncSeed } from "../../src/engine/sim/sync/seed.ts";
+import { onlyComputes } from "../only-computes.ts";
+
+onlyComputes();
 
 const SEEDS = 12;
 
@@ -13,10 +16,10 @@ describe("seeds of synchronisation", () => {
       copies += marks.get("sync.flag-off") ?? 0;
     }
     expect(copies).toBeGreaterThan(SEEDS);
-  }, 120_000);
+  });
 
   test("one seed twice is one run", () => {
     const [one, other] = [runSyncSeed(5), runSyncSeed(5)];
     expect([other.traceHash, other.events]).toEqual([one.traceHash, one.events]);
-  }, 60_000);
+  });
 });

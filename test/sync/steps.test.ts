@@ -7,7 +7,10 @@ import { describe, expect, test } from "bun:test";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import type { Boundary } from "../../src/engine/sim/world/process.ts";
 import { SEED_LIMITS } from "../../src/engine/sync/state.ts";
+import { onlyComputes } from "../only-computes.ts";
 import { type Options, SyncCluster } from "./sync-cluster.ts";
+
+onlyComputes();
 
 const limits = { chunkBytes: 1 << 20, chunkKeys: 6, windowChunks: 3, windowBytes: 8 << 20 };
 const SEED_PROFILE: Options = {
@@ -93,7 +96,7 @@ for (const [profile, options] of [
               world.crashAt({ node: id, nth, when, keep: nth % 2 === 0 ? "all" : "none" }),
             );
           }
-      }, 60_000);
+      });
     }
 
     const flushes = boundaries.filter(({ node, kind }) => node === X && kind === "commit");
@@ -106,7 +109,7 @@ for (const [profile, options] of [
             crashOthers(cluster, nth, victims),
           );
         }
-    }, 60_000);
+    });
   });
 
 function attempt(what: string, options: Options, plan: (cluster: SyncCluster) => void): void {

@@ -1,5 +1,5 @@
 /** A mirror's journal and checkpoint, interrupted at every step by a power cut, a kill or a failed sync. */
-import { expect, setDefaultTimeout, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
 import { sleep } from "../../src/engine/host/host.ts";
 import { Scope, spawn, type Task, until } from "../../src/engine/host/task.ts";
@@ -12,8 +12,9 @@ import type { BlockStore } from "../../src/engine/volume/mirror/store.ts";
 import { WriteQueue } from "../../src/engine/volume/mirror/write-queue.ts";
 import { dataOffset, fillSums } from "../../src/engine/volume/runs.ts";
 import { BLOCK_BYTES, bodyBytes, DATA, HOLE } from "../../src/engine/wire/volume-messages.ts";
+import { onlyComputes } from "../only-computes.ts";
 
-setDefaultTimeout(120_000);
+onlyComputes();
 
 const LIMITS = {
   ...VOLUME_LIMITS,
