@@ -15,7 +15,7 @@ import { availableParallelism, tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 
-const TEST_TIMEOUT_MS = 60_000; // one test; a hang is a failure with a name, not a stuck job
+const TEST_TIMEOUT_MS = 120_000; // one test; a hang is a failure with a name, not a stuck job
 const WORKERS_MIN = 2; // on one core too: half of the time tests wait
 const END_LINE = /^Ran \d+ tests? across/;
 const COUNT_LINE = /^\s*(\d+) (pass|fail|skip|todo|errors?)$/;

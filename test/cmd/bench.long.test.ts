@@ -13,7 +13,7 @@ import { logKeys } from "../../src/engine/store/keys.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { processesOf } from "../node/up-bench.ts";
 
-const LIMIT_MS = 60_000;
+const LIMIT_MS = 180_000;
 const round = (beforeCheck: MergeBench["beforeCheck"] = async () => {}) =>
   runMergeRound({
     entries: 1_500,
