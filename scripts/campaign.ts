@@ -110,6 +110,11 @@ const campaigns: readonly Campaign[] = [
     run: ([seeds]) => runSeeds("sync", seeds ?? String(SYNC_SEEDS)),
   },
   {
+    name: "snapshot-seeds",
+    means: "1000 seeds of snapshots and clones (or: snapshot-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("snapshot", seeds ?? "1000"),
+  },
+  {
     name: "node-seeds",
     means: "1000 seeds of whole nodes with every service (or: node-seeds N|A..B)",
     run: ([seeds]) => runSeeds("node", seeds ?? "1000"),

@@ -7,6 +7,7 @@ import merge from "../../fixtures/tours/merge.txt";
 import paxosWrite from "../../fixtures/tours/paxos-write.txt";
 import s3MasterDies from "../../fixtures/tours/s3-master-dies.txt";
 import slowSecondary from "../../fixtures/tours/slow-secondary.txt";
+import snapshot from "../../fixtures/tours/snapshot.txt";
 import staleMirror from "../../fixtures/tours/stale-mirror.txt";
 import storeSync from "../../fixtures/tours/store-sync.txt";
 import volumeResend from "../../fixtures/tours/volume-resend.txt";
@@ -39,6 +40,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   "slow-secondary": slowSecondary,
   "volume-resend": volumeResend,
   "stale-mirror": staleMirror,
+  snapshot,
   "s3-master-dies": s3MasterDies,
 };
 

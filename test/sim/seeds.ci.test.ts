@@ -11,7 +11,15 @@ onlyComputes();
 
 const MAIN = join(import.meta.dir, "../../src/cmd/main.ts");
 /** By area. One of the store has five times the events of one of the merge. */
-const SEEDS = { merge: 100, promotion: 50, sync: 50, table: 30, volume: 250, node: 40 };
+const SEEDS = {
+  merge: 100,
+  promotion: 50,
+  sync: 50,
+  table: 30,
+  volume: 250,
+  snapshot: 30,
+  node: 40,
+};
 
 async function seeds(
   area: string,

@@ -1,7 +1,7 @@
 /** How much of a volume block status and comparisons look at. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { firstExtent } from "../../src/engine/volume/first-extent.ts";
+import { firstExtent } from "../../src/engine/volume/nbd/first-extent.ts";
 import { spansOf } from "../../src/engine/volume/owner/spans.ts";
 import type { Extent, Range } from "../../src/engine/volume/runs.ts";
 import { DATA, HOLE } from "../../src/engine/wire/volume-messages.ts";

@@ -4,6 +4,7 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import type { CompareResult } from "../../engine/volume/commands.ts";
+import { AREA_BLOCKS } from "../../engine/wire/volume-layers.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { resolveCluster } from "../client/cluster.ts";
@@ -54,12 +55,13 @@ export async function compareMirrors(
     skipped: [],
   };
   using shown = progress(note);
-  for (let first = 0; first < total.blocks; ) {
-    shown.show(`comparing ${name}`, first * BLOCK_BYTES, sizeBytes);
+  for (let [first, end] = [0, total.blocks]; first < end; ) {
+    const done = Math.min(sizeBytes, (first % AREA_BLOCKS) * BLOCK_BYTES);
+    shown.show(`comparing ${name}`, done, sizeBytes);
     const region = await client.post<CompareResult>(volumePath(name, "verify"), { ...how, first });
     for (const range of region.differing) {
       const [offset, bytes, last] = [
-        range.first * BLOCK_BYTES,
+        (range.first % AREA_BLOCKS) * BLOCK_BYTES,
         range.count * BLOCK_BYTES,
         total.ranges.at(-1),
       ];
@@ -71,7 +73,7 @@ export async function compareMirrors(
     total.lost += region.lost;
     total.skipped = [...new Set([...total.skipped, ...region.skipped])];
     total.mirrors = region.mirrors.filter((mirror) => !total.skipped.includes(mirror));
-    first = region.next;
+    [first, end] = [region.next, region.end ?? end]; // an older release does not say
   }
   return total;
 }

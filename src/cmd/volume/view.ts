@@ -45,6 +45,8 @@ export function statusText(status: VolumeStatus): string {
   return [
     `${name}: ${state}${reason === null ? "" : `: ${reason}`}`,
     `size ${sizeText(status.sizeBytes)}, ${sizeOrDash(status.allocatedBytes)} used; owner ${status.owner}, epoch ${status.epoch}; write quorum ${status.writeQuorum}, answer mode ${status.answer}`,
+    ...(status.origin == null ? [] : [`a clone of ${status.origin}`]),
+    ...(status.snapshotCount > 0 ? [`snapshots: ${status.snapshotCount}`] : []),
     ...(status.exclusive == null ? [] : [exclusiveText(status.exclusive)]),
     formatTable([["MIRROR", "STATE", "PREFIX", "DIRTY", "PENDING", "READS", "REASON"], ...mirrors]),
     `window: ${window.count} transactions, ${sizeText(window.bytes)} of ${sizeText(window.bytesMax)}; ${sizeText(window.notDurableBytes)} not durable yet`,

@@ -5,15 +5,17 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { pause } from "../../engine/node/os/pause.ts";
-import { checkNameAndSize, DEFAULT_ANSWER } from "../../engine/volume/map.ts";
+import { checkNameAndSize } from "../../engine/volume/map.ts";
 import type { TxnStatus, VolumeStatus } from "../../engine/volume/status.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { untilTold } from "../cli/until-told.ts";
 import { clientOf, nameArg, VolumeClient, volumePath } from "./client.ts";
 import { volumeMirrorCommands } from "./mirror.ts";
+import { draftOf, NAME_FORM, placementOptions, reportCreated } from "./new-volume.ts";
 import { volumeResync } from "./resync.ts";
-import { answerOption, exclusiveOption, volumeDetach, volumeSet, WINDOW_RISK } from "./settings.ts";
+import { volumeDetach, volumeSet } from "./settings.ts";
+import { deleteSnapshot, snapshotCommands } from "./snapshots.ts";
 import { volumeDiff, volumeVerify } from "./verify.ts";
 import { listText, sizeOrDash, statusText } from "./view.ts";
 
@@ -37,34 +39,10 @@ const create = command({
   summary: "Create a mirrored block volume",
   details:
     "The volume is thin: it takes disk space only as it is written. Every node serves it as nbd://HOST:PORT/NAME.",
-  args: [{ name: "name", means: 'up to 64 lower-case letters, digits, ".", "_" and "-"' }],
+  args: [{ name: "name", means: NAME_FORM }],
   options: [
     { name: "size", form: "size", value: "SIZE", means: "its size, a multiple of 4K (required)" },
-    {
-      name: "mirrors",
-      form: "count",
-      value: "N",
-      means: "number of mirrors (default: 3, or every node of a smaller cluster)",
-    },
-    {
-      name: "on",
-      form: "string",
-      value: "NODE,…",
-      means: "the nodes that hold the mirrors; the first is the first owner",
-    },
-    {
-      name: "write-quorum",
-      form: "count",
-      value: "W",
-      means: "mirrors that must sync before a flush is answered (default: half, rounded up)",
-    },
-    { ...answerOption, default: DEFAULT_ANSWER },
-    exclusiveOption,
-    {
-      name: "reuse-name",
-      form: "flag",
-      means: "take the name of a volume that was deleted while a client may have been attached",
-    },
+    ...placementOptions,
   ],
   errors: [
     "VOLUME_EXISTS",
@@ -81,31 +59,12 @@ const create = command({
     "cairn volume create vm1 --size 40G --on b,c,a --exclusive",
   ],
   async run(ctx) {
-    const { size: sizeBytes, mirrors, on, answer } = ctx.options;
+    const [{ name }, { size: sizeBytes }] = [ctx.args, ctx.options];
     if (sizeBytes === undefined)
       throw new EngineError("USAGE", "volume create: --size is required, as in --size 1G");
-    const draft = {
-      name: ctx.args.name,
-      sizeBytes,
-      mirrors,
-      on: on?.split(","),
-      writeQuorum: ctx.options["write-quorum"],
-      answer,
-      // An older node refuses a field that it does not know.
-      exclusive: ctx.options.exclusive || undefined,
-      reuseName: ctx.options["reuse-name"] || undefined,
-    };
-    checkNameAndSize(draft);
-    const status = await (await clientOf(ctx)).post<VolumeStatus>("/volumes", draft);
-    const nodes = status.mirrors.map(({ id }) => id).join(", ");
-    await ctx.answer(
-      status,
-      `created ${status.name}: ${sizeText(sizeBytes)}, mirrors on ${nodes}, write quorum ${status.writeQuorum}`,
-    );
-    if (answer === "window") ctx.note(WINDOW_RISK);
-    const down = status.mirrors.filter(({ reason }) => reason !== null).map(({ id }) => id);
-    if (down.length > 0)
-      ctx.note(`${down.join(", ")} did not answer, so the volume starts degraded`);
+    checkNameAndSize({ name, sizeBytes });
+    const draft = { ...draftOf(name, ctx.options), sizeBytes };
+    await reportCreated(ctx, await (await clientOf(ctx)).post<VolumeStatus>("/volumes", draft));
   },
 });
 
@@ -199,25 +158,66 @@ const txns = command({
 
 const remove = command({
   name: "volume delete",
-  summary: "Delete a volume and all its data",
-  args: [nameArg],
-  options: [],
-  errors: ["NOT_FOUND", "NEEDS_ANSWER", "PAXOS_NO_QUORUM", "PAXOS_OUTCOME_UNKNOWN"],
-  examples: ["cairn volume delete data --yes"],
+  summary: "Delete a volume and all its data, or one snapshot",
+  details:
+    "The space of a snapshot is given back in the background. A volume or snapshot that has a clone cannot be deleted.",
+  args: [{ name: "name", means: "the volume, or VOLUME:SNAPSHOT" }],
+  options: [{ name: "snapshots", form: "flag", means: "delete the volume's snapshots with it" }],
+  errors: [
+    "NOT_FOUND",
+    "NEEDS_ANSWER",
+    "VOLUME_CONFLICT",
+    "VOLUME_SUSPENDED",
+    "PAXOS_NO_QUORUM",
+    "PAXOS_OUTCOME_UNKNOWN",
+  ],
+  examples: ["cairn volume delete data --yes", "cairn volume delete data:monday --yes"],
   async run(ctx) {
     const { name } = ctx.args;
+    if (name.includes(":")) return deleteSnapshot(ctx, name);
     const client = await clientOf(ctx);
     const found =
       (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
     const plan = [
       `Delete ${name} (${sizeText(found.sizeBytes)}, ${sizeOrDash(found.allocatedBytes)} used) from ${found.mirrors.map(({ id }) => id).join(", ")}. This cannot be undone.`,
+      ...(ctx.options.snapshots && found.snapshotCount > 0
+        ? [`Its snapshots (${found.snapshotCount}) are deleted too.`]
+        : []),
       ...found.clients.map(({ id }) => `The client ${id} is connected, and will get errors.`),
     ];
     if (!(await ctx.confirm(plan.join("\n")))) return;
-    const done = await client.post<{ retired?: string[] }>(volumePath(name), {}, "DELETE");
+    const path = volumePath(name) + (ctx.options.snapshots ? "?snapshots=true" : "");
+    const done = await client.post<{ retired?: string[] }>(path, {}, "DELETE");
     await ctx.answer(done, `deleted ${name}`);
     if (done.retired?.includes(name) === true)
       ctx.note(`a client may still try to reconnect, so a new ${name} needs --reuse-name`);
+  },
+});
+
+const resize = command({
+  name: "volume resize",
+  summary: "Make a volume larger, even while it is in use",
+  details:
+    "NBD cannot tell a connected client, which goes on with the old size until it connects again. A volume cannot shrink.",
+  args: [nameArg],
+  options: [
+    {
+      name: "size",
+      form: "size",
+      value: "SIZE",
+      means: "the new size, a multiple of 4K (required)",
+    },
+  ],
+  errors: ["NOT_FOUND", "BAD_OPTION", "VOLUME_CONFLICT", "VOLUME_SUSPENDED", "UNAVAILABLE"],
+  examples: ["cairn volume resize vol0 --size 20G"],
+  async run(ctx) {
+    const [{ name }, { size: sizeBytes }] = [ctx.args, ctx.options];
+    if (sizeBytes === undefined)
+      throw new EngineError("USAGE", "volume resize: --size is required, as in --size 20G");
+    const client = await clientOf(ctx);
+    const after = await client.post<VolumeStatus>(volumePath(name, "resize"), { sizeBytes });
+    await ctx.answer(after, `${name} has ${sizeText(after.sizeBytes)}`);
+    if (after.clients.length > 0) ctx.note("its clients see the new size when they connect again");
   },
 });
 
@@ -265,6 +265,8 @@ export const volumeCommands: readonly CommandSpec[] = [
   list,
   status,
   volumeSet,
+  resize,
+  ...snapshotCommands,
   volumeDetach,
   ...volumeMirrorCommands,
   volumeResync,

@@ -279,8 +279,8 @@ export const errorTable = {
     5,
     409,
     false,
-    "the volume's mirrors or settings do not allow this change",
-    "`cairn volume status` shows them",
+    "the volume's mirrors, settings, clients or snapshots do not allow this change",
+    "`cairn volume status` and `cairn volume snapshots` show them",
   ),
   VOLUME_NAME_RETIRED: row(
     5,
@@ -293,7 +293,7 @@ export const errorTable = {
     5,
     409,
     false,
-    "a volume of this name exists already",
+    "a volume or snapshot of this name exists already",
     "choose another name, or remove it with `cairn volume delete`",
   ),
   KV_CONDITION: row(

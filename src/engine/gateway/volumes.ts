@@ -5,9 +5,23 @@
 
 import { EngineError } from "../base/errors.ts";
 import { promised, type Task } from "../host/task.ts";
+import { commandOwner } from "../volume/asking.ts";
+import {
+  cloneSnapshot,
+  deleteSnapshot,
+  listSnapshots,
+  rollBack,
+  takeSnapshot,
+} from "../volume/layers/operator.ts";
+import {
+  changedRanges,
+  readBytes,
+  TRANSFER_BYTES_MAX,
+  writeBytes,
+} from "../volume/layers/transfer.ts";
+import type { VolumeDraft } from "../volume/map.ts";
 import type { VolumeNode } from "../volume/node.ts";
 import {
-  commandOwner,
   createVolume,
   deleteVolume,
   editVolume,
@@ -20,6 +34,7 @@ import {
   type HttpRequest,
   jsonAnswer,
   methodRefused,
+  NO_STORE,
   splitTarget,
 } from "./http-types.ts";
 import { type JsonBody, readJsonBody } from "./json-body.ts";
@@ -33,19 +48,25 @@ const TIMEOUT_MS_MAX = 30_000;
 type Asked = {
   readonly node: VolumeNode;
   readonly name: string;
+  readonly snapshot: string;
   readonly body: JsonBody;
+  readonly query: URLSearchParams;
+  /** The body of a PUT. */
+  readonly data: Uint8Array;
   readonly timeoutMs: number;
 };
+/** Bytes are answered as they are. */
 type Route = (asked: Asked) => Task<object>;
 
-/** By the path after `/volumes`, with `NAME` for the volume, and by method. */
+/** By the path after `/volumes`, with `NAME` for the volume and `SNAPSHOT` for a snapshot, and by method. */
 const routes = new Map<string, Readonly<Record<string, Route>>>([
   ["", { GET: list, POST: create }],
   [
     "/NAME",
     {
       GET: ({ node, name, timeoutMs }) => volumeStatus(node, name, timeoutMs),
-      DELETE: ({ node, name, timeoutMs }) => deleteVolume(node, name, timeoutMs),
+      DELETE: ({ node, name, query, timeoutMs }) =>
+        deleteVolume(node, name, timeoutMs, query.get("snapshots") === "true"),
     },
   ],
   [
@@ -70,6 +91,29 @@ const routes = new Map<string, Readonly<Record<string, Route>>>([
   ["/NAME/remove-mirror", { POST: removeMirror }],
   ["/NAME/verify", { POST: verify }],
   ["/NAME/recover", { POST: recover }],
+  ["/NAME/resize", { POST: resize }],
+  ["/NAME/data", { PUT: (asked) => writeBytes(asked, numberIn(asked, "offset"), asked.data) }],
+  [
+    "/NAME/snapshots",
+    {
+      GET: (asked) => listSnapshots(asked, asked.query.get("space") === "true"),
+      POST: (asked) => takeSnapshot({ ...asked, snapshot: asked.body.text("name") ?? "" }),
+    },
+  ],
+  ["/NAME/snapshots/SNAPSHOT", { DELETE: deleteSnapshot }],
+  ["/NAME/snapshots/SNAPSHOT/rollback", { POST: rollBack }],
+  [
+    "/NAME/snapshots/SNAPSHOT/clone",
+    { POST: (asked) => cloneSnapshot(asked, draftOf(asked.body)) },
+  ],
+  [
+    "/NAME/snapshots/SNAPSHOT/changes",
+    { GET: (asked) => changedRanges(asked, numberIn(asked, "offset"), asked.query.get("since")) },
+  ],
+  [
+    "/NAME/snapshots/SNAPSHOT/data",
+    { GET: (asked) => readBytes(asked, numberIn(asked, "offset"), numberIn(asked, "length")) },
+  ],
 ]);
 
 export async function answerVolumes(
@@ -77,8 +121,10 @@ export async function answerVolumes(
   node: VolumeNode,
   patienceMs: number = DEFAULT_MS,
 ): Promise<HttpAnswer> {
-  const { path } = splitTarget(request.target);
+  const { path, query } = splitTarget(request.target);
   const [name, ...rest] = path.split("/").slice(2);
+  const [snapshot = ""] =
+    rest[0] === "snapshots" && rest.length > 1 ? rest.splice(1, 1, "SNAPSHOT") : [];
   const methods = routes.get(name === undefined ? "" : ["/NAME", ...rest].join("/"));
   if (methods === undefined)
     throw new EngineError(
@@ -88,28 +134,42 @@ export async function answerVolumes(
   const route = Object.hasOwn(methods, request.method) ? methods[request.method] : undefined;
   if (route === undefined) return methodRefused(request.method, Object.keys(methods).join(", "));
   const timeoutMs = Math.min(patienceMs, TIMEOUT_MS_MAX);
+  const data =
+    request.method === "PUT"
+      ? await request.body(TRANSFER_BYTES_MAX, "HTTP_BODY_TOO_LARGE")
+      : new Uint8Array(0);
   const task = await readJsonBody(request, (body) =>
-    route({ node, name: name ?? "", body, timeoutMs }),
+    route({ node, name: name ?? "", snapshot, body, query, data, timeoutMs }),
   );
-  return jsonAnswer(200, await promised(task));
+  const result = await promised(task);
+  if (!(result instanceof Uint8Array)) return jsonAnswer(200, result);
+  const headers = { "content-type": "application/octet-stream", ...NO_STORE };
+  return { status: 200, headers, body: result };
+}
+
+function numberIn({ query }: Asked, name: string): number {
+  const text = query.get(name) ?? "";
+  if (/^\d{1,15}$/.test(text)) return Number(text);
+  throw new EngineError("USAGE", `the query needs ${name}=BYTES`);
 }
 
 function* list({ node }: Asked): Task<object> {
   return { volumes: yield* listVolumes(node) };
 }
 
+const draftOf = (body: JsonBody): Omit<VolumeDraft, "sizeBytes"> & { reusesName: boolean } => ({
+  name: body.text("name") ?? "",
+  mirrors: body.integer("mirrors"),
+  on: body.texts("on"),
+  writeQuorum: body.integer("writeQuorum"),
+  answer: body.text("answer"),
+  exclusive: body.flag("exclusive"),
+  reusesName: body.flag("reuseName"),
+});
+
 function create({ node, body, timeoutMs }: Asked): Task<object> {
-  const draft = {
-    name: body.text("name") ?? "",
-    sizeBytes: body.integer("sizeBytes") ?? 0,
-    mirrors: body.integer("mirrors"),
-    on: body.texts("on"),
-    writeQuorum: body.integer("writeQuorum"),
-    answer: body.text("answer"),
-    exclusive: body.flag("exclusive"),
-    reusesName: body.flag("reuseName"),
-    ifUnused: body.flag("ifUnused"),
-  };
+  const sizeBytes = body.integer("sizeBytes") ?? 0;
+  const draft = { ...draftOf(body), sizeBytes, ifUnused: body.flag("ifUnused") };
   return (function* (): Task<object> {
     return (yield* createVolume(node, draft, timeoutMs)) ?? {};
   })();
@@ -123,6 +183,11 @@ function set({ node, name, body, timeoutMs }: Asked): Task<object> {
     admit: body.text("admit"),
   };
   return editVolume(node, name, { kind: "set", ...settings }, timeoutMs);
+}
+
+function resize({ node, name, body, timeoutMs }: Asked): Task<object> {
+  const sizeBytes = body.integer("sizeBytes") ?? 0;
+  return editVolume(node, name, { kind: "resize", sizeBytes }, timeoutMs);
 }
 
 function detach({ node, name, body, timeoutMs }: Asked): Task<object> {

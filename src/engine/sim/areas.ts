@@ -8,7 +8,7 @@ import { nodeArea } from "./node/area.ts";
 import type { Area } from "./story/area.ts";
 import { syncArea } from "./sync/area.ts";
 import { tableArea } from "./table/area.ts";
-import { volumeArea } from "./volume/area.ts";
+import { snapshotArea, volumeArea } from "./volume/area.ts";
 
 export const areas: readonly Area[] = [
   mergeArea,
@@ -17,5 +17,6 @@ export const areas: readonly Area[] = [
   syncArea,
   tableArea,
   volumeArea,
+  snapshotArea,
   nodeArea,
 ];

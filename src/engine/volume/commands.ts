@@ -7,6 +7,8 @@ import { sleep } from "../host/host.ts";
 import { type Task, until } from "../host/task.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
 import type { Edit } from "./edits.ts";
+import { type LayerCommand, runLayerCommand } from "./layers/commands.ts";
+import { endOf } from "./layers/tree.ts";
 import { validPrefix } from "./map.ts";
 import { commitEdit } from "./owner/editing.ts";
 import type { Owner } from "./owner/owner.ts";
@@ -17,6 +19,7 @@ import { type Compared, type Comparison, compareRegion } from "./owner/verify.ts
 import { ownerStatus, txnStatus } from "./status.ts";
 
 export type OwnerCommand =
+  | LayerCommand
   | { readonly kind: "status"; readonly countsDirty: boolean }
   | { readonly kind: "txns" }
   | { readonly kind: "edit"; readonly edit: Edit }
@@ -25,6 +28,8 @@ export type OwnerCommand =
   | ({ readonly kind: "compare"; readonly mirrors: readonly string[] | null } & Comparison);
 
 export type CompareResult = Compared & {
+  /** The comparison is complete once `next` has reached this. */
+  readonly end: number;
   readonly mirrors: readonly string[];
   readonly skipped: readonly string[];
 };
@@ -61,6 +66,8 @@ export function* runCommand(owner: Owner, command: OwnerCommand): Task<object> {
       return ownerStatus(state);
     case "compare":
       return yield* compare(state, command);
+    default:
+      return yield* runLayerCommand(owner, command);
   }
 }
 
@@ -79,11 +86,7 @@ function* compare(
   command: Extract<OwnerCommand, { kind: "compare" }>,
 ): Task<CompareResult> {
   const { map, host, window } = state;
-  if (
-    !Number.isInteger(command.first) ||
-    command.first < 0 ||
-    command.first * BLOCK_BYTES >= map.sizeBytes
-  )
+  if (!Number.isInteger(command.first) || command.first < 0 || command.first >= endOf(map))
     throw new EngineError("BAD_OPTION", `block ${command.first} is outside ${map.name}`);
   if (command.mirrors !== null && new Set(command.mirrors).size < 2)
     throw new EngineError("BAD_OPTION", "a comparison needs two different mirrors");
@@ -101,6 +104,7 @@ function* compare(
   const compared = yield* compareRegion(state, peers, command);
   return {
     ...compared,
+    end: endOf(map),
     mirrors: peers.map(({ node }) => node),
     skipped: skipped.map(({ node }) => node),
   };

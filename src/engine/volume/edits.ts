@@ -4,8 +4,10 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { DETACHED_MAX, MIRRORS_MAX, type VolumeMap } from "../wire/volume-messages.ts";
+import { changed, treeOf } from "./layers/tree.ts";
 import {
   checkAnswerMode,
+  checkNameAndSize,
   checkWriteQuorum,
   defaultQuorum,
   NO_HOLDER,
@@ -23,6 +25,7 @@ export type Settings = {
 
 export type Edit =
   | ({ readonly kind: "set" } & Settings)
+  | { readonly kind: "resize"; readonly sizeBytes: number }
   /** Names the host, so that a repeated command cannot cut off the next one. */
   | { readonly kind: "detach"; readonly host: string }
   /** The write quorum stays: an empty mirror cannot help to meet a higher one. */
@@ -37,6 +40,7 @@ export const ADDED_REASON = "it was just added";
 export function edited(map: VolumeMap, edit: Edit): VolumeMap {
   if (edit.kind === "set") return withSettings(withQuorum(map, edit.writeQuorum), edit);
   if (edit.kind === "detach") return withoutHost(map, edit.host);
+  if (edit.kind === "resize") return withSize(map, edit.sizeBytes);
   const others = map.mirrors.filter(({ node }) => node !== edit.node);
   if (others.length < map.mirrors.length === (edit.kind === "add")) return map;
   const mirrors =
@@ -57,6 +61,16 @@ export function edited(map: VolumeMap, edit: Edit): VolumeMap {
     writeQuorum,
     owner: isOwnerGone ? (mirrors[0]?.node ?? "") : map.owner,
   };
+}
+
+function withSize(map: VolumeMap, sizeBytes: number): VolumeMap {
+  checkNameAndSize({ name: map.name, sizeBytes });
+  if (sizeBytes < map.sizeBytes)
+    throw new EngineError(
+      "VOLUME_CONFLICT",
+      `${map.name} has ${map.sizeBytes} bytes, and cannot shrink to ${sizeBytes}`,
+    );
+  return sizeBytes === map.sizeBytes ? map : { ...map, sizeBytes, tree: changed(treeOf(map), {}) };
 }
 
 function withQuorum(map: VolumeMap, writeQuorum = map.writeQuorum): VolumeMap {

@@ -25,6 +25,8 @@ export type MirrorsNode = {
 };
 
 export class LocalMirrors {
+  /** Whether every member has been seen to run this release. */
+  mayUpgrade = false;
   private readonly node: MirrorsNode;
   private readonly tasks: Scope;
   private readonly budget: MirrorBudget;
@@ -34,7 +36,6 @@ export class LocalMirrors {
   private readonly doubted = new Set<Mirror>();
   /** The folders that are removed as soon as their last writes have ended. */
   private readonly leaving = new Set<string>();
-  private mayUpgrade = false;
 
   constructor(node: MirrorsNode, tasks: Scope) {
     this.node = node;

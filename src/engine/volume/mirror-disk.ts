@@ -3,40 +3,79 @@
  * It needs no owner, and neither fails over nor repairs. An unknown or damaged block is EIO.
  */
 import type { NodeId } from "../base/ids.ts";
-import { BLOCK_BYTES, HOLE, UNKNOWN, type VolumeMap } from "../wire/volume-messages.ts";
-import type { Calls } from "./calls.ts";
+import { Scope, type Task } from "../host/task.ts";
+import { DATA, HOLE, type VolumeMap } from "../wire/volume-messages.ts";
 import type { Disk } from "./disk.ts";
+import { locate, NO_ENTRIES, type Piece, placeOf } from "./layers/locate.ts";
+import { copyRuns, kindsOf, readPieces } from "./layers/pieces.ts";
+import { readRecord } from "./layers/record.ts";
+import type { Reader } from "./layers/snapshot-disk.ts";
+import { headChain, PLAIN, treeOf } from "./layers/tree.ts";
 import { wasActivated } from "./map.ts";
-import { copyBlocks } from "./runs.ts";
+import { PAGE_BLOCKS } from "./mirror/table-page.ts";
+import { wordsOf } from "./owner/spans.ts";
+import type { Extent, Range } from "./runs.ts";
 
 const CALL_MS = 10_000;
+const TRIES_MAX = 32;
 
-export function mirrorDisk(calls: Calls, mapNow: () => VolumeMap, node: NodeId): Disk {
+export function mirrorDisk(node: Reader, mapNow: () => VolumeMap, mirror: NodeId): Disk {
+  const { calls } = node;
   const unfenced = { volume: mapNow().id, link: 0 };
+  const { origin } = treeOf(mapNow());
+  const tasks = new Scope();
+
+  function* entries(range: Range): Task<Uint32Array | null> {
+    const call = { kind: "volume.sums", ...unfenced, ...range, isDeep: false } as const;
+    const reply = yield* calls.reply(mirror, call, CALL_MS);
+    if (reply.kind === "volume.entries") return wordsOf(reply.entries);
+    return wasActivated(mapNow()) ? null : NO_ENTRIES; // a volume has no files before its first use
+  }
+
+  /** By the mirror's own tree. Blocks may move between its layers, so it looks before and after. */
+  function* steadily<T>(range: Range, use: (pieces: Piece[]) => Task<T>): Task<T | null> {
+    function* look(): Task<Piece[] | null> {
+      const map = mapNow();
+      const found = wasActivated(map) ? yield* readRecord(calls, mirror, 0, map) : { tree: PLAIN };
+      return found && (yield* locate(headChain(found.tree), range, entries));
+    }
+    let pieces = yield* look();
+    for (let tries = 0; pieces !== null && tries < TRIES_MAX; tries++) {
+      const [result, before] = [yield* use(pieces), JSON.stringify(pieces)];
+      pieces = yield* look();
+      if (JSON.stringify(pieces) === before) return result;
+    }
+    return null;
+  }
+
+  function* read(range: Range, target: Uint8Array, at: number): Task<boolean | null> {
+    function* readPiece(piece: Piece, to: number): Task<boolean> {
+      const call = { kind: "volume.read", ...unfenced, ranges: [placeOf(piece)] } as const;
+      const reply = yield* calls.reply(mirror, call, CALL_MS);
+      return reply.kind === "volume.data" && copyRuns(reply.runs, placeOf(piece), target, to);
+    }
+    if (mapNow().tree === undefined && wasActivated(mapNow()))
+      return yield* readPiece({ ...range, layer: headChain(PLAIN)[0], kind: DATA }, at);
+    return yield* steadily(range, (pieces) =>
+      readPieces(node, origin, pieces, { target, at, readPiece }),
+    );
+  }
+
+  function* extents({ first, count }: Range): Task<readonly Extent[] | null> {
+    if (mapNow().tree !== undefined) {
+      const range = { first, count: Math.min(count, PAGE_BLOCKS) };
+      return yield* steadily(range, (pieces) => kindsOf(node, origin, pieces));
+    }
+    const call = { kind: "volume.extents", ...unfenced, first, count } as const;
+    const reply = yield* calls.reply(mirror, call, CALL_MS);
+    if (reply.kind === "volume.kinds") return reply.extents;
+    return wasActivated(mapNow()) ? null : [{ kind: HOLE, count }];
+  }
+
   return {
-    read(range, target, at, done) {
-      calls.ask(node, { kind: "volume.read", ...unfenced, ranges: [range] }, CALL_MS, (reply) => {
-        if (reply.kind !== "volume.data") {
-          target.fill(0, at, at + range.count * BLOCK_BYTES); // a volume has no files before its first use
-          return done(wasActivated(mapNow()) ? "EIO" : null);
-        }
-        for (const run of reply.runs)
-          copyBlocks(
-            run,
-            run.first,
-            run.count,
-            target,
-            at + (run.first - range.first) * BLOCK_BYTES,
-          );
-        done(reply.runs.some(({ kind }) => kind === UNKNOWN) ? "EIO" : null);
-      });
-    },
-    extents(range, done) {
-      calls.ask(node, { kind: "volume.extents", ...unfenced, ...range }, CALL_MS, (reply) => {
-        if (reply.kind === "volume.kinds") done(reply.extents);
-        else done(wasActivated(mapNow()) ? null : [{ kind: HOLE, count: range.count }]);
-      });
-    },
+    read: (range, target, at, done) =>
+      tasks.run(read(range, target, at), (isRead) => done(isRead ? null : "EIO")),
+    extents: (range, done) => tasks.run(extents(range), done),
     write({ done }) {
       done("EIO");
       return true;

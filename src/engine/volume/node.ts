@@ -15,6 +15,7 @@ import type { Disk } from "./disk.ts";
 import { Gateway } from "./gateway/gateway.ts";
 import { handOver } from "./handover.ts";
 import type { VolumeHost } from "./host.ts";
+import { answerSnapshotRead } from "./layers/commands.ts";
 import { LocalMirrors } from "./local-mirrors.ts";
 import { cleanNodes, wasActivated } from "./map.ts";
 import type { Mirror, MirrorMessage } from "./mirror/mirror.ts";
@@ -263,9 +264,13 @@ export class VolumeNode {
             probeReply(message, {
               isStopping: this.isStopping,
               freeBytes: this.host.files.space().freeBytes,
+              mayUpgrade: this.mirrors.mayUpgrade,
             }),
           );
         else this.onCommand(from, message);
+        return;
+      case "volume.snapshot-read":
+        answerSnapshotRead(this.host, this.owners.get(message.volume), from, message);
         return;
       case "volume.beats":
         return; // the links unpack it

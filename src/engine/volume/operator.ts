@@ -2,15 +2,23 @@
  * What an operator can ask any node about volumes. Maps are created and deleted through Paxos,
  * and changed there until their first use. Everything else is sent to the volume's owner, waiting through a takeover if there is one.
  */
-import { EngineError, errorCodeOf } from "../base/errors.ts";
+import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { sleep } from "../host/host.ts";
 import { allOf, type Task, until } from "../host/task.ts";
-import { type Answer, type AnswerOf, type Request, refusalError } from "../wire/messages.ts";
+import type { Tree } from "../wire/volume-layers.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
-import { reasonOf } from "./calls.ts";
-import type { OwnerCommand } from "./commands.ts";
+import {
+  askOwner,
+  askPaxos,
+  checkLayersKnown,
+  checkUpgraded,
+  findMap,
+  QUICK_MS,
+  RETRY_MS,
+} from "./asking.ts";
 import { type Edit, edited } from "./edits.ts";
+import { clonesOf, treeOf } from "./layers/tree.ts";
 import { checkMember, cleanNodes, newMap, type VolumeDraft, wasActivated } from "./map.ts";
 import { clearAttachments, hasAttachments, isRetired } from "./names.ts";
 import type { VolumeNode } from "./node.ts";
@@ -18,17 +26,15 @@ import { byMirrors, byOwners, obstacleTo, type Presences } from "./placement.ts"
 import { isUp } from "./releases.ts";
 import { mapStatus, unusedStatus, type VolumeStatus } from "./status.ts";
 
-const RETRY_MS = 50;
 /** Longer than a takeover: a volume that is suspended only for that is not reported as such. */
 const STATUS_MS = 4_000;
-const QUICK_MS = 1_000;
 /** For the record of a client that has just left to be cleared. */
 const LEAVE_MS = 500;
 
 /** Throws VOLUME_EXISTS, VOLUME_NAME_RETIRED, UNAVAILABLE. With `ifUnused`, returns null instead if any volume was ever created. */
 export function* createVolume(
   node: VolumeNode,
-  draft: VolumeDraft & { ifUnused?: boolean; reusesName?: boolean },
+  draft: VolumeDraft & { ifUnused?: boolean; reusesName?: boolean; tree?: Tree },
   timeoutMs: number,
 ): Task<VolumeStatus | null> {
   const { host } = node;
@@ -41,7 +47,7 @@ export function* createVolume(
   if (draft.ifUnused === true && isUsed) return null;
   const presences = yield* node.releases.survey();
   const map = placed(
-    newMap(host.random(), draft, byMirrors(maps, presences)),
+    { ...newMap(host.random(), draft, byMirrors(maps, presences)), tree: draft.tree },
     draft,
     maps,
     presences,
@@ -88,19 +94,25 @@ function placed(
   return { ...map, owner };
 }
 
-/** Throws UNAVAILABLE unless these nodes are known to run this release. */
-function checkUpgraded(presences: Presences, what: string): void {
-  for (const [node, presence] of presences)
-    if (presence === "old" || presence === "down")
-      throw new EngineError(
-        "UNAVAILABLE",
-        `${what} needs this release on ${node}, which ${presence === "old" ? "runs an older one" : "does not answer"}`,
-      );
-}
-
 /** `retired` lists the export names that no other volume gets (names.ts). */
-export function* deleteVolume(node: VolumeNode, name: string, timeoutMs: number): Task<object> {
+export function* deleteVolume(
+  node: VolumeNode,
+  name: string,
+  timeoutMs: number,
+  withSnapshots = false,
+): Task<object> {
   const map = yield* findMap(node, name);
+  const [clones, { snapshots }] = [clonesOf(node.maps(), map.id), treeOf(map)];
+  if (clones.length > 0)
+    throw new EngineError(
+      "VOLUME_CONFLICT",
+      `${name} has clones; delete them first: ${clones.join(", ")}`,
+    );
+  if (snapshots.length > 0 && !withSnapshots)
+    throw new EngineError(
+      "VOLUME_CONFLICT",
+      `${name} has snapshots; delete them first, or add --snapshots to delete them too`,
+    );
   const retired = yield* namesInUse(node, map);
   for (const each of retired)
     yield* askPaxos(
@@ -146,6 +158,7 @@ export function* editVolume(
   const first = yield* findMap(node, name);
   const presences = yield* node.releases.survey();
   checkEdit(node, first, edit, presences);
+  if (edit.kind === "resize") yield* checkLayersKnown(node, "a larger size");
   for (let map = first; ; map = yield* findMap(node, name)) {
     if (map.id !== first.id) throw new EngineError("NOT_FOUND", `${name} was deleted`);
     let why = "its map keeps changing";
@@ -244,27 +257,6 @@ export function* volumeStatus(
   }
 }
 
-/** Throws what the owner throws, or VOLUME_SUSPENDED. */
-export function* commandOwner(
-  node: VolumeNode,
-  name: string,
-  command: OwnerCommand,
-  timeoutMs: number,
-): Task<object> {
-  const { host } = node;
-  const untilMs = host.upMs() + timeoutMs;
-  for (;;) {
-    const map = node.maps().find((each) => each.name === name) ?? (yield* findMap(node, name));
-    node.wake(map);
-    const said = yield* askOwner(node, map, command, Math.max(QUICK_MS, untilMs - host.upMs()));
-    if (typeof said !== "string") return said;
-    if (host.upMs() + QUICK_MS >= untilMs)
-      throw new EngineError("VOLUME_SUSPENDED", `${name}: ${said}`);
-    yield* sleep(host, RETRY_MS, "command");
-    yield* until((done) => node.refresh(done));
-  }
-}
-
 /** Starts an epoch from the best mirror that answers, whatever it lacks. Only for a suspended volume. */
 export function* recoverVolume(
   node: VolumeNode,
@@ -291,66 +283,4 @@ export function* recoverVolume(
     yield* sleep(host, RETRY_MS, "recover");
   }
   return yield* volumeStatus(node, name, 0);
-}
-
-/** Throws NOT_FOUND. */
-function* findMap(node: VolumeNode, name: string): Task<VolumeMap> {
-  yield* until((done) => node.refresh(done));
-  const maps = node.maps();
-  const found = maps.find((map) => map.name === name);
-  if (found !== undefined) return found;
-  // Only a quorum can say that it does not exist.
-  const listed = yield* askPaxos(
-    node,
-    { kind: "volume.list", local: false, stored: [] },
-    "volume.maps",
-    QUICK_MS,
-  );
-  const map = listed.maps.find((each) => each.name === name);
-  if (map !== undefined) return map;
-  const others =
-    maps.length === 0
-      ? "there are none"
-      : `there are ${maps
-          .slice(0, 16)
-          .map((each) => each.name)
-          .join(", ")}`;
-  throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}; ${others}`);
-}
-
-/** The owner's result, or why there is none. Throws the owner's error. */
-function* askOwner(
-  { calls }: VolumeNode,
-  map: VolumeMap,
-  command: OwnerCommand,
-  timeoutMs: number,
-): Task<object | string> {
-  const call = { kind: "volume.command", volume: map.id, json: JSON.stringify(command) } as const;
-  const reply = yield* calls.reply(map.owner as NodeId, call, timeoutMs);
-  if (reply.kind !== "volume.result")
-    return `it has no owner (${reasonOf(reply)}); a takeover needs a Paxos quorum and the clean mirrors (${cleanNodes(map).join(", ")})`;
-  const said = JSON.parse(reply.json) as { value?: object; code?: string; message?: string }; // made by a member
-  if (said.code === "VOLUME_SUSPENDED") return said.message ?? "";
-  if (said.value === undefined)
-    throw new EngineError(errorCodeOf(said.code ?? ""), said.message ?? "");
-  return said.value;
-}
-
-function* askPaxos<Kind extends Answer["kind"]>(
-  { host }: VolumeNode,
-  request: Request,
-  kind: Kind,
-  timeoutMs: number,
-): Task<AnswerOf<Kind>> {
-  const answer = yield* host.ask(request, timeoutMs);
-  if (answer.kind === kind) return answer as AnswerOf<Kind>;
-  if (answer.kind !== "refused")
-    throw new EngineError("FAILED", `unexpected answer ${answer.kind}`);
-  // A leader of an older release does not know the command.
-  if (answer.code === "USAGE")
-    throw new EngineError(
-      "UNAVAILABLE",
-      "the leader runs a release without volumes; upgrade every node first",
-    );
-  throw refusalError(answer);
 }

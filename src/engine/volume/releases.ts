@@ -19,7 +19,12 @@ const OLD_REFUSAL = "does not own the volume now";
 export const isUp = (presence: Presence | undefined): boolean =>
   presence === "current" || presence === "old";
 
-type Probed = { readonly isStopping: boolean; readonly freeBytes: number };
+type Probed = {
+  readonly isStopping: boolean;
+  readonly freeBytes: number;
+  /** It has seen every member run this release. */
+  readonly mayUpgrade: boolean;
+};
 
 export const probeReply = ({ call }: Message<"volume.command">, said: Probed): VolumeMessage => ({
   kind: "volume.result",
@@ -30,6 +35,8 @@ export const probeReply = ({ call }: Message<"volume.command">, said: Probed): V
 export class Releases {
   /** When another member last answered a probe. */
   heardMs = 0;
+  /** Some member has seen every member run this release. */
+  hasHeardOfUpgrade = false;
   private readonly host: VolumeHost;
   private readonly calls: Calls;
   private readonly tasks = new Scope();
@@ -68,6 +75,7 @@ export class Releases {
       this.known.set(node, "current");
       const said = JSON.parse(reply.json) as Probed; // made by a member
       this.freeBytes.set(node, said.freeBytes);
+      this.hasHeardOfUpgrade ||= said.mayUpgrade;
       return said.isStopping ? "stopping" : "current";
     }
     if (!isOld) return "down";

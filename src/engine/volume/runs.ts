@@ -5,6 +5,7 @@
  */
 import { crc32 } from "node:zlib";
 import { readU32be, writeU32be } from "../base/bytes.ts";
+import { AREA_BLOCKS } from "../wire/volume-layers.ts";
 import { BLOCK_BYTES, bodyBytes, DATA, type Run, SUM_BYTES } from "../wire/volume-messages.ts";
 
 /** Blocks `[first, first + count)`. */
@@ -84,5 +85,7 @@ export const overlaps = (a: Range, b: Range): boolean =>
   a.first < b.first + b.count && b.first < a.first + a.count;
 
 /** `[4096, 8192)`, in bytes. */
-export const rangeText = ({ first, count }: Range): string =>
-  `[${first * BLOCK_BYTES}, ${(first + count) * BLOCK_BYTES})`;
+export function rangeText({ first, count }: Range): string {
+  const [area, offset] = [Math.floor(first / AREA_BLOCKS), (first % AREA_BLOCKS) * BLOCK_BYTES];
+  return `[${offset}, ${offset + count * BLOCK_BYTES})${area === 0 ? "" : ` of area ${area}`}`;
+}

@@ -10,11 +10,12 @@ import type { View } from "../paxos/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type Request, type RequestOf, refused } from "../wire/messages.ts";
 import { record } from "../wire/record.ts";
-import { VOLUMES_MAX, type VolumeMap, volumeMapField } from "../wire/volume-messages.ts";
+import { formatOf, VOLUMES_MAX, type VolumeMap, volumeMapField } from "../wire/volume-messages.ts";
+import { clonesOf, snapshotOf, treeOf } from "./layers/tree.ts";
 
 const mapRow = record("volume map", { map: volumeMapField });
-/** Format 2 adds exclusive volumes. A store has it from the first of those on. */
-const FORMAT = 2;
+/** A store has a format from the first map on that needs it. */
+const FORMAT = 3;
 const FORMAT_KEY = replicatedKeys.serviceFormat("volume");
 const ALL_MAPS = replicatedKeys.volumeMap("");
 const AFTER_ALL_MAPS = concatBytes(ALL_MAPS, Uint8Array.of(0xff));
@@ -37,7 +38,10 @@ export const volumeService: Service = {
       replicatedKeys.volumeMap(nameIn(body)),
       // Creations share a key, so that each one counts the volumes created before it.
       ...(body.kind === "volume.create" ? [ALL_MAPS] : []),
-      ...("map" in body && body.map.exclusive !== undefined ? [FORMAT_KEY] : []),
+      ...("map" in body && formatOf(body.map) > 1 ? [FORMAT_KEY] : []),
+      ...(body.kind === "volume.create" && body.map.tree?.origin != null
+        ? [replicatedKeys.volumeMap(body.map.tree.origin.volumeName)]
+        : []),
     ];
   },
   isAlone: () => false,
@@ -78,6 +82,22 @@ function retire({ name, isRetired }: RequestOf<"volume.retire">): Effected {
   };
 }
 
+function hasOrigin({ tree }: VolumeMap, view: View): boolean {
+  if (tree?.origin == null) return true;
+  const { volumeName, snapshot } = tree.origin;
+  const row = view.get(replicatedKeys.volumeMap(volumeName));
+  return row !== null && snapshotOf(mapRow.decode(row.value).map, snapshot) !== undefined;
+}
+
+/** Whether a change deletes the snapshot of a clone. A new epoch may have to: its source lacks it. */
+function leavesClone(before: VolumeMap, after: VolumeMap, view: View): boolean {
+  if (before.history.at(-1)?.epoch !== after.history.at(-1)?.epoch) return false;
+  return treeOf(before).snapshots.some(
+    ({ id }) =>
+      snapshotOf(after, id) === undefined && clonesOf(allMaps(view), before.id, id).length > 0,
+  );
+}
+
 function change(body: Change, view: View, version: number): Effected {
   const key = replicatedKeys.volumeMap(nameIn(body));
   const row = view.get(key);
@@ -86,8 +106,8 @@ function change(body: Change, view: View, version: number): Effected {
   const put = (map: VolumeMap): Effected => ({
     ops: [
       { op: "put", key, value: mapRow.encode({ map }) },
-      ...(map.exclusive !== undefined && view.get(FORMAT_KEY)?.value[0] !== FORMAT
-        ? [{ op: "put", key: FORMAT_KEY, value: Uint8Array.of(FORMAT) } as const]
+      ...(formatOf(map) > (view.get(FORMAT_KEY)?.value[0] ?? 1)
+        ? [{ op: "put", key: FORMAT_KEY, value: Uint8Array.of(formatOf(map)) } as const]
         : []),
     ],
     outcome: { kind: "volume.map", map },
@@ -95,17 +115,20 @@ function change(body: Change, view: View, version: number): Effected {
   switch (body.kind) {
     case "volume.create":
       if (found !== null) return unchanged;
+      if (!hasOrigin(body.map, view))
+        return { ops: [], outcome: refused("NOT_FOUND", "the snapshot was deleted") };
       if (allMaps(view).length < VOLUMES_MAX) return put({ ...body.map, created: version });
       return {
         ops: [],
         outcome: refused("NOT_ALLOWED", `a cluster can have at most ${VOLUMES_MAX} volumes`),
       };
     case "volume.swap":
-      return found?.id === body.map.id && found.version + 1 === body.map.version
-        ? put(body.map)
-        : unchanged;
+      if (found?.id !== body.map.id || found.version + 1 !== body.map.version) return unchanged;
+      return leavesClone(found, body.map, view) ? unchanged : put(body.map);
     case "volume.delete":
       if (found?.id !== body.id) return unchanged;
+      if (clonesOf(allMaps(view), found.id).length > 0)
+        return { ops: [], outcome: refused("VOLUME_CONFLICT", `${found.name} has a clone`) };
       return {
         ops: [
           { op: "del", key },

@@ -3,6 +3,7 @@
  */
 import { type Access, BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
 import type { VolumeLimits } from "./host.ts";
+import { treeOf } from "./layers/tree.ts";
 import { cleanNodes } from "./map.ts";
 import type { Peer, ResyncFigures } from "./owner/peer.ts";
 import type { OwnerState } from "./owner/state.ts";
@@ -39,6 +40,9 @@ export type VolumeStatus = {
   readonly answer: string;
   /** Null unless the volume is exclusive. */
   readonly exclusive: Access | null;
+  readonly snapshotCount: number;
+  /** For a clone: `VOLUME:SNAPSHOT`. */
+  readonly origin: string | null;
   /** Why it is suspended. */
   readonly reason: string | null;
   readonly window: { bytes: number; bytesMax: number; count: number; notDurableBytes: number };
@@ -68,6 +72,7 @@ export function mapStatus(
   reason: string | null,
 ): VolumeStatus {
   const { name, sizeBytes, epoch, owner, writeQuorum, answer } = map;
+  const { snapshots, origin } = treeOf(map);
   return {
     name,
     sizeBytes,
@@ -78,6 +83,8 @@ export function mapStatus(
     state: reason === null ? "ok" : "suspended",
     answer,
     exclusive: map.exclusive ?? null,
+    snapshotCount: snapshots.length,
+    origin: origin && `${origin.volumeName}:${origin.snapshotName}`,
     reason,
     window: { bytes: 0, bytesMax: limits.windowBytes, count: 0, notDurableBytes: 0 },
     mirrors: map.mirrors.map((row) => ({

@@ -21,6 +21,7 @@ import {
   u53,
 } from "./codec.ts";
 import { clientMessages } from "./volume-client-messages.ts";
+import { blockField, stampField, type Tree, treeField } from "./volume-layers.ts";
 
 export const BLOCK_BYTES = 4_096;
 export const SUM_BYTES = 4;
@@ -60,7 +61,7 @@ export const bodyBytes = (kind: number, count: number): number =>
 const run: Field<Run> = {
   write(to, { kind, first, count, epoch, seq, body }) {
     to.u8(kind);
-    to.u32(first);
+    blockField.write(to, first);
     to.u32(count);
     to.u32(epoch);
     to.u53(seq);
@@ -68,7 +69,7 @@ const run: Field<Run> = {
   },
   read(from, what) {
     const kind = from.u8(what);
-    const first = from.u32(what);
+    const first = blockField.read(from, what);
     const count = from.u32(what);
     if (kind > UNKNOWN || count > (kind === DATA ? DATA_BLOCKS_MAX : EMPTY_BLOCKS_MAX))
       throw new EngineError("FRAME_CORRUPT", `${what}: a run of kind ${kind} with ${count} blocks`);
@@ -78,7 +79,6 @@ const run: Field<Run> = {
   },
 };
 
-export const stampField = struct({ epoch: u32, seq: u53 });
 const node = text(32);
 const name = text(64);
 const reason = text(1_024);
@@ -92,7 +92,7 @@ const runs: Field<readonly Run[]> = {
   },
   read: runList.read,
 };
-const ranges = list(struct({ first: u32, count: u32 }), ITEMS_MAX);
+const ranges = list(struct({ first: blockField, count: u32 }), ITEMS_MAX);
 
 const extents = list(struct({ kind: u8, count: u32 }), ITEMS_MAX);
 
@@ -130,22 +130,34 @@ const accessFields = {
   detached: list(clientHost, DETACHED_MAX),
 };
 export type Access = Infer<typeof accessFields>;
-/** Only an exclusive volume has `exclusive`. */
-export type VolumeMap = Infer<typeof mapFields> & { readonly exclusive?: Access | undefined };
+/** Only an exclusive volume has `exclusive`, and only one that had a snapshot, grew or is a clone has `tree`. */
+export type VolumeMap = Infer<typeof mapFields> & {
+  readonly exclusive?: Access | undefined;
+  readonly tree?: Tree | undefined;
+};
 
-/** Begins a map of format 2, which has `exclusive`. Format 1 begins with a zero byte of its id. */
-const FORMAT_2 = 2;
+/** Format 2 adds `exclusive`, and format 3 `tree`. */
+export const formatOf = ({ tree, exclusive }: VolumeMap): number =>
+  tree !== undefined ? 3 : exclusive !== undefined ? 2 : 1;
+
 const [plainMap, access] = [struct(mapFields), struct(accessFields)];
+const anyAccess = nullable(access);
+/** A map begins with its format, or in format 1 with a zero byte of its id. */
 export const volumeMapField: Field<VolumeMap> = {
   write(to, value) {
-    if (value.exclusive !== undefined) to.u8(FORMAT_2);
+    if (formatOf(value) > 1) to.u8(formatOf(value));
     plainMap.write(to, value);
-    if (value.exclusive !== undefined) access.write(to, value.exclusive);
+    if (value.tree !== undefined) {
+      anyAccess.write(to, value.exclusive ?? null);
+      treeField.write(to, value.tree);
+    } else if (value.exclusive !== undefined) access.write(to, value.exclusive);
   },
   read(from, what) {
-    if (from.peek() !== FORMAT_2) return plainMap.read(from, what);
-    from.u8(what);
-    return { ...plainMap.read(from, what), exclusive: access.read(from, what) };
+    if (from.peek() !== 2 && from.peek() !== 3) return plainMap.read(from, what);
+    const [format, plain] = [from.u8(what), plainMap.read(from, what)];
+    if (format === 2) return { ...plain, exclusive: access.read(from, what) };
+    const exclusive = anyAccess.read(from, what) ?? undefined;
+    return { ...plain, exclusive, tree: treeField.read(from, what) };
   },
 };
 const map = volumeMapField;
@@ -225,10 +237,13 @@ export const volumeMessages = messages({
 
   // Calls to a mirror. Those that only read also take link 0, which skips the fence.
   "volume.read": [20, { ...call, ...linked, ranges }],
-  "volume.extents": [21, { ...call, ...linked, first: u32, count: u32 }],
-  "volume.sums": [22, { ...call, ...linked, first: u32, count: u32, isDeep: flag }],
+  "volume.extents": [21, { ...call, ...linked, first: blockField, count: u32 }],
+  "volume.sums": [22, { ...call, ...linked, first: blockField, count: u32, isDeep: flag }],
   /** Blocks from `first` on that are unknown or have a stamp in `(after, upTo]`. */
-  "volume.scan": [23, { ...call, ...linked, first: u32, after: stampField, upTo: stampField }],
+  "volume.scan": [
+    23,
+    { ...call, ...linked, first: blockField, after: stampField, upTo: stampField },
+  ],
   "volume.copy": [24, { ...call, ...linked, runs }],
   /** Starts a resync: forget what is newer than `base`. */
   "volume.reset": [25, { ...call, ...linked, base: stampField }],
@@ -243,6 +258,8 @@ export const volumeMessages = messages({
   "volume.command": [31, { ...call, volume: u53, json: text(JSON_BYTES_MAX) }],
   "volume.wake": [32, { volume: u53 }],
   "volume.changed": [33, {}],
+  /** A call to the owner. */
+  "volume.snapshot-read": [34, { ...call, volume: u53, snapshot: u53, first: u32, count: u32 }],
 
   // Replies to calls.
   "volume.done": [40, { ...call }],
@@ -250,10 +267,12 @@ export const volumeMessages = messages({
   "volume.data": [42, { ...call, runs }],
   "volume.kinds": [43, { ...call, extents }],
   /** `next`: the first block after these that may ever have been written. */
-  "volume.entries": [44, { ...call, entries: bytes(ENTRIES_BYTES_MAX), next: u32 }],
-  "volume.ranges": [45, { ...call, ranges, next: u32 }],
+  "volume.entries": [44, { ...call, entries: bytes(ENTRIES_BYTES_MAX), next: blockField }],
+  "volume.ranges": [45, { ...call, ranges, next: blockField }],
   "volume.polled": [46, { ...call, hearsOwner: flag }],
   "volume.result": [47, { ...call, json: text(JSON_BYTES_MAX) }],
+  /** `data` is empty if the blocks cannot be read. */
+  "volume.blocks": [48, { ...call, data: bytes(DATA_BLOCKS_MAX * BLOCK_BYTES) }],
 
   ...clientMessages({ stamp: stampField, history: mapFields.history, extents }),
 });

@@ -50,7 +50,7 @@ export const volumeSyncMutants: readonly Mutant[] = [
   bug("place-reused-before-sync", POWER_CUT, ["extents", "changedAt >= synced", "false"]),
   bug("place-taken-from-checkpoint", POWER_CUT, [
     "extents",
-    "block >>> 8 === this.busyPage",
+    "pageNumberOf(block) === this.busyPage",
     "false",
   ]),
   bug("sweep-before-sync", POWER_CUT, ["extents", "offset >= synced()", "false"]),

@@ -1,14 +1,18 @@
 /**
- * The NBD exports of a node: every volume by its name, and `NAME@MIRROR` for one mirror alone.
+ * The NBD exports of a node: every volume by its name, `NAME:SNAPSHOT`, and `NAME@MIRROR` for one
+ * mirror alone.
  * Opening a volume waits for its owner, through a takeover if there is one. This node's gateway then
  * serves the client, unless the owner runs a release that needs a relay.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
-import { type Task, until } from "../../host/task.ts";
+import { Scope, type Task, until } from "../../host/task.ts";
 import type { Connection } from "../../volume/gateway/connection.ts";
+import { askExtents, snapshotDisk } from "../../volume/layers/snapshot-disk.ts";
+import { readySnapshots } from "../../volume/layers/tree.ts";
 import { mirrorDisk } from "../../volume/mirror-disk.ts";
 import { isRetired } from "../../volume/names.ts";
+import type { Changes } from "../../volume/nbd/block-status.ts";
 import type { Export, Refusal, Terms } from "../../volume/nbd/handshake.ts";
 import type { Transport } from "../../volume/nbd/output.ts";
 import { Session, type SessionOptions } from "../../volume/nbd/session.ts";
@@ -29,7 +33,15 @@ const REFRESH_MS = 250;
 const RELAYED_MAX = 256;
 const ID_CHARS_MAX = 128;
 
-export type VolumeExport = Export & { readonly map: VolumeMap; readonly mirror: NodeId | null };
+/** The name that qemu and the backup tools for it know. */
+const CHANGES = "qemu:dirty-bitmap:";
+
+export type VolumeExport = Export & {
+  readonly map: VolumeMap;
+  readonly mirror: NodeId | null;
+  /** Its id, or 0. */
+  readonly snapshot: number;
+};
 /** Starts serving a client whose handshake has ended. */
 export type Opened = {
   readonly served: Export;
@@ -67,7 +79,8 @@ export class Exports {
 
   /** The empty name is the oldest volume, until a volume that it has meant is deleted. */
   *find(name: string): Task<VolumeExport | Refusal> {
-    const [volume = "", mirror = null, ...rest] = name.split("@");
+    const [path = "", mirror = null, ...rest] = name.split("@");
+    const [, volume = "", snapshot] = /^([^:]*)(?::(.*))?$/s.exec(path) ?? [];
     const { host } = this.node;
     const untilMs = host.upMs() + OPEN_MS / 2;
     while (!this.isStopping) {
@@ -77,6 +90,10 @@ export class Exports {
         // The name is retired before the volume is deleted, so it is looked up after the maps.
         if (volume === "" && (yield* isRetired(this.node, "")))
           return unknown("the default volume was deleted; name the volume that you want");
+        if (snapshot !== undefined)
+          return mirror === null
+            ? snapshotExport(map, snapshot)
+            : unknown("a snapshot cannot be read from one mirror alone");
         const isKnown = mirror === null || map.mirrors.some(({ node }) => node === mirror);
         return isKnown
           ? exportOf(map, mirror as NodeId | null)
@@ -96,8 +113,11 @@ export class Exports {
     const { host } = node;
     const { id, name } = served.map;
     if (this.isStopping) return STOPPING;
-    if (served.mirror !== null) {
-      const disk = mirrorDisk(node.calls, () => node.mapOf(id) ?? served.map, served.mirror);
+    if (served.isReadOnly) {
+      const disk =
+        served.mirror === null
+          ? snapshotDisk(node, id, served.snapshot)
+          : mirrorDisk(node, () => node.mapOf(id) ?? served.map, served.mirror);
       const serve = (socket: ClientSocket): Served =>
         this.session(socket.id, socket, served, terms, () => disk);
       return { served, serve, cancel() {} };
@@ -183,11 +203,18 @@ export class Exports {
   private session(
     id: string,
     transport: Transport,
-    served: Export,
+    served: VolumeExport,
     terms: Terms,
     connect: SessionOptions["connect"],
   ): Session {
-    return new Session({ host: this.node.host, id, transport, served, terms, connect });
+    const { node } = this;
+    const { map, snapshot } = served;
+    const changes: Changes = (context, range, done) => {
+      const since = readySnapshots(map).find(({ name }) => CHANGES + name === context);
+      if (since === undefined) done(null);
+      else new Scope().run(askExtents(node, { volume: map.id, snapshot, range }, since.id), done);
+    };
+    return new Session({ host: node.host, id, transport, served, terms, changes, connect });
   }
 
   private *relay(
@@ -238,7 +265,23 @@ function exportOf(map: VolumeMap, mirror: NodeId | null): VolumeExport {
         : `read-only view of the mirror on ${mirror}`,
     sizeBytes: map.sizeBytes,
     isReadOnly: mirror !== null,
+    changeContexts: mirror === null ? readySnapshots(map).map(({ name }) => CHANGES + name) : [],
     map,
     mirror,
+    snapshot: 0,
+  };
+}
+
+function snapshotExport(map: VolumeMap, name: string): VolumeExport | Refusal {
+  const found = readySnapshots(map).find((each) => each.name === name);
+  if (found === undefined)
+    return unknown(`no such snapshot; \`cairn volume snapshots ${map.name}\` shows them`);
+  return {
+    ...exportOf(map, null),
+    name: `${map.name}:${name}`,
+    description: `snapshot of ${new Date(found.takenMs).toISOString()}`,
+    sizeBytes: found.sizeBytes,
+    isReadOnly: true,
+    snapshot: found.id,
   };
 }

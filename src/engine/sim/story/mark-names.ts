@@ -39,7 +39,8 @@ const NAMES: Readonly<Record<string, string>> = {
     checkpoint-full claimed client-failed client-gone client-resumed client-superseded
     deposed edited handover holder journal-damaged late-answer mirror-failed mirror-moved
     mirror-stale nospace old-epoch released removed repaired resend restart resync-done
-    resync-failed resync-start short-prefix stale torn-tail`,
+    resync-failed resync-start short-prefix stale torn-tail
+    layer-removed rolled-back snapshot snapshot-deleted`,
 };
 
 export const markNames = (prefixes: readonly string[] = Object.keys(NAMES)): string[] =>

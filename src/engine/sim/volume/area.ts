@@ -2,6 +2,7 @@
  * The area `volume` for scenarios and seed runs: mirrored block volumes on a simulated cluster.
  */
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
+import { isUntidy, treeOf } from "../../volume/layers/tree.ts";
 import { NODES_MAX } from "../paxos/world.ts";
 import { type Area, type Condition, defineArea } from "../story/area.ts";
 import { markNames } from "../story/mark-names.ts";
@@ -10,7 +11,8 @@ import { clientVerbs } from "./client-verbs.ts";
 import { bytesOf, ioVerbs } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
 import { DRAFT_FORM, draftOf, operatorVerbs } from "./operator-verbs.ts";
-import { runVolumeSeed } from "./seed.ts";
+import { runSnapshotSeed, runVolumeSeed } from "./seed.ts";
+import { snapshotVerbs } from "./snapshot-verbs.ts";
 import { type VolumeScene, VolumeStory } from "./story.ts";
 import { txnVerbs } from "./txn-verbs.ts";
 
@@ -77,13 +79,26 @@ export const volumeConditions: readonly Condition<VolumeScene>[] = [
     holds: ({ story }, name) => story.cluster.isWhole(story.volume(name || null).map.id),
   },
   {
+    name: "MERGED",
+    summary:
+      "MERGED or MERGED(v): the layers of deleted snapshots are merged, and their space is free",
+    holds: ({ story }, name) => !isUntidy(treeOf(story.mapOf(story.volume(name || null)))),
+  },
+  {
     name: "ANSWERED",
     summary: "ANSWERED: no client waits",
     holds: ({ story }) => !story.isWaiting,
   },
 ];
 
-export const volumeVerbs = [...ioVerbs, ...txnVerbs, mirrorVerb, ...operatorVerbs, ...clientVerbs];
+export const volumeVerbs = [
+  ...ioVerbs,
+  ...txnVerbs,
+  mirrorVerb,
+  ...operatorVerbs,
+  ...clientVerbs,
+  ...snapshotVerbs,
+];
 
 export const volumeArea: Area = defineArea<VolumeScene>({
   name: "volume",
@@ -113,3 +128,11 @@ export const volumeArea: Area = defineArea<VolumeScene>({
   runSeed: runVolumeSeed,
   nodeCounts: { min: 1, max: 7 },
 });
+
+export const snapshotArea: Area = {
+  ...volumeArea,
+  name: "snapshot",
+  summary: "the same volumes; its seeds also take, clone, roll back and delete snapshots",
+  example: "world snapshot nodes=3 volume=v:64M",
+  runSeed: runSnapshotSeed,
+};

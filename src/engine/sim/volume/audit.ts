@@ -9,6 +9,7 @@ import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextOf, type Prng } from "../../base/prng.ts";
 import { until } from "../../host/task.ts";
 import { runCommand } from "../../volume/commands.ts";
+import { isUntidy, startOf, treeOf } from "../../volume/layers/tree.ts";
 import type { BlockStore } from "../../volume/mirror/store.ts";
 import { hasBit, kindAt, PAGE_BLOCKS, takesSpace } from "../../volume/mirror/table-page.ts";
 import { mirrorDisk } from "../../volume/mirror-disk.ts";
@@ -34,7 +35,7 @@ export function readMirror(
 ): Uint8Array | null {
   const data = new Uint8Array(range.count * BLOCK_BYTES);
   const error = cluster.finish(cluster.awakeNode(), WHOLE_MS, (node) => {
-    const disk = mirrorDisk(node.calls, () => node.watches.get(map.id)?.map ?? map, mirror);
+    const disk = mirrorDisk(node, () => node.watches.get(map.id)?.map ?? map, mirror);
     return until<string | null>((done) => disk.read(range, data, 0, done));
   });
   return error === null ? data : null;
@@ -80,7 +81,8 @@ export class Audit {
   awaitWhole(): void {
     const { cluster, map, workload } = this;
     cluster.wake(cluster.awakeNode(), map);
-    if (this.wait(() => cluster.isWhole(map.id) && workload.openCount === 0)) return;
+    const isTidy = (): boolean => !isUntidy(treeOf(cluster.activeOwner(map.id)?.state.map ?? map));
+    if (this.wait(() => cluster.isWhole(map.id) && workload.openCount === 0 && isTidy())) return;
     const owners = cluster.ownersOf(map.id).map(({ state }) => {
       const { owner, reason, mirrors, window } = ownerStatus(state);
       const states = mirrors.map((each) => `${each.node} ${each.state} (${each.reason ?? "ok"})`);
@@ -107,8 +109,9 @@ export class Audit {
     }
     this.visit();
     for (const id of cluster.nodeIds) {
-      const store = cluster.nodeOf(id)?.localMirror(map.name)?.open?.store;
-      if (store !== undefined) checkAccounts(store);
+      const node = cluster.nodeOf(id);
+      const store = node?.localMirror(map.name)?.open?.store;
+      if (store !== undefined && node?.mirrors.count === 1) checkAccounts(store);
     }
   }
 
@@ -164,7 +167,11 @@ export class Audit {
       const range = { first, count: 1 };
       if (this.ask({ kind: "read", range }).error !== null) this.succeed(workload.writeOf(range));
     }
-    for (const { first } of workload.regions) {
+    const { layers } = treeOf(cluster.activeOwner(map.id)?.state.map ?? map);
+    const starts = layers.flatMap((layer) =>
+      workload.regions.map(({ first }) => startOf(layer) + first),
+    );
+    for (const first of starts) {
       this.awaitWhole();
       const owner = cluster.activeOwner(map.id);
       const command = {

@@ -4,6 +4,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf } from "../../base/prng.ts";
+import { startOf } from "../../volume/layers/tree.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { healLinks, healNode, replayOne } from "../seeds/seed-run.ts";
 import { rot } from "./rot.ts";
@@ -141,7 +142,9 @@ export class VolumeFaults {
     const node = cluster.nodeOf(id);
     for (let tries = 0; node !== null && tries < 4; tries++) {
       const { first } = workload.drawRange(1);
-      const offset = first * BLOCK_BYTES + nextBelow(dice, BLOCK_BYTES);
+      const layers = node.mapOf(map.id)?.tree?.layers;
+      const start = layers === undefined ? 0 : startOf(nextOf(dice, layers));
+      const offset = (start + first) * BLOCK_BYTES + nextBelow(dice, BLOCK_BYTES);
       if (rot(node, cluster.world.filesOf(id), map.name, offset) !== null) this.rotted.add(first);
     }
     if (node === null || nextChance(dice, 0.7)) return;

@@ -43,6 +43,8 @@ export class History {
   private readonly sectors = new Map<number, Sector>();
   /** Answered writes that no answered flush has covered. */
   private unflushed: Written[] = [];
+  /** For each copy that is being taken, the writes that were admitted meanwhile. */
+  private readonly copies = new Set<Written[]>();
   private writeCount = 0;
   private answeringEpoch = 0;
 
@@ -54,6 +56,7 @@ export class History {
   admitted(epoch: number, sectors: Sectors, value: number): Written {
     const written = { ...sectors, value, rank: epoch * RANKS_PER_EPOCH + ++this.writeCount };
     for (const sector of this.each(written)) sector.writes.push(written);
+    for (const later of this.copies) later.push(written);
     return written;
   }
 
@@ -86,6 +89,26 @@ export class History {
       epochOf(seen) === epoch ? seen : kept,
     );
     return { ...sectors, epoch, ranks };
+  }
+
+  /**
+   * A copy of these sectors is taken between now and the call of the result, which gives the values
+   * that each may hold. Unless it is taken within `epoch`, it may lack writes that were not flushed.
+   */
+  copyFromNow(epoch: number, sectors: Sectors): (isWithinEpoch: boolean) => Set<number>[] {
+    const before = this.each(sectors).map((sector) => ({ ...sector, writes: [...sector.writes] }));
+    const later: Written[] = [];
+    this.copies.add(later);
+    return (isWithinEpoch) => {
+      this.copies.delete(later);
+      return before.map(({ writes, kept, seen }, index) => {
+        const least = isWithinEpoch && epochOf(seen) === epoch ? seen : kept;
+        const number = sectors.from + index;
+        const since = later.filter(({ from, to }) => from <= number && number < to);
+        const possible = [...writes.filter(({ rank }) => rank >= least), ...since];
+        return new Set(possible.map(({ value }) => value));
+      });
+    };
   }
 
   /** Judges the data that a read returned. */

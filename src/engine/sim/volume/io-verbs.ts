@@ -46,7 +46,7 @@ function checkSpan(words: Words, map: VolumeMap, at: number, bytes: number, unit
     );
 }
 
-function rangeOf(words: Words, map: VolumeMap, blocksMax: number): Range {
+export function rangeOf(words: Words, map: VolumeMap, blocksMax: number): Range {
   const at = bytesOf(words, "at", words.key("at") ?? "0");
   const count = words.count("count", 1, blocksMax);
   checkSpan(words, map, at, count * BLOCK_BYTES, BLOCK_BYTES);
@@ -68,7 +68,7 @@ function clientOf({ cluster }: VolumeStory, words: Words): Omit<Asker, "label"> 
 }
 
 /** `aa x 4096, 00 x 8192` */
-function contentText(data: Uint8Array): string {
+export function contentText(data: Uint8Array): string {
   const runs: string[] = [];
   for (let from = 0, to = 1; from < data.length; from = to++) {
     while (to < data.length && data[to] === data[from]) to++;

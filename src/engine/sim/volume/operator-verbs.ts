@@ -4,10 +4,11 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
+import { commandOwner } from "../../volume/asking.ts";
 import type { CompareResult } from "../../volume/commands.ts";
 import { ANSWER_MODES, type VolumeDraft } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
-import { commandOwner, recoverVolume } from "../../volume/operator.ts";
+import { recoverVolume } from "../../volume/operator.ts";
 import { blocksIn, type Range, rangeText } from "../../volume/runs.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { Verb } from "../story/area.ts";
@@ -34,14 +35,14 @@ type Comparing = { readonly mirrors: readonly string[] | null; readonly repairs:
 function* compare(node: VolumeNode, map: VolumeMap, how: Comparing): Task<string> {
   const differing: Range[] = [];
   let [repaired, lost, mirrors] = [0, 0, ""];
-  for (let first = 0; first < map.sizeBytes / BLOCK_BYTES; ) {
+  for (let [first, end] = [0, 1]; first < end; ) {
     const command = { kind: "compare", first, isDeep: true, ...how } as const;
     const part = (yield* commandOwner(node, map.name, command, SETTLE_MS / 2)) as CompareResult;
     differing.push(...part.differing);
     repaired += part.repaired;
     lost += part.lost;
     mirrors = part.mirrors.join(" ");
-    first = part.next;
+    [first, end] = [part.next, part.end];
   }
   if (differing.length === 0) return `${mirrors}: equal`;
   const counts = [

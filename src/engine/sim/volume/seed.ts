@@ -21,6 +21,7 @@ import { Audit } from "./audit.ts";
 import { checkDamage, checkOwners } from "./checkers.ts";
 import { VolumeCluster } from "./cluster.ts";
 import { VolumeFaults } from "./faults.ts";
+import { Keeper } from "./keeper.ts";
 import { Workload } from "./workload.ts";
 
 const SEED_EVENTS = 5_000;
@@ -74,7 +75,14 @@ function drawRegions(dice: Prng): Range[] {
   ];
 }
 
-export function runVolumeSeed(seed: number, how: SeedOptions = {}): SeedReport {
+export const runSnapshotSeed = (seed: number, how: SeedOptions = {}): SeedReport =>
+  runVolumeSeed(seed, how, true);
+
+export function runVolumeSeed(
+  seed: number,
+  how: SeedOptions = {},
+  hasSnapshots = false,
+): SeedReport {
   const dice = prng(seed ^ 0x701);
   const drawnCount = nextChance(dice, 0.8) ? 3 : 5;
   const cluster = new VolumeCluster({
@@ -87,15 +95,21 @@ export function runVolumeSeed(seed: number, how: SeedOptions = {}): SeedReport {
     keep: "random",
   });
   drawClockRates(cluster.world, dice);
-  const begin = (): SeedPart => volumePart(cluster, dice, { isAlone: true });
-  return runSeed(cluster.world, how, { seed, dice, events: SEED_EVENTS, driftMax: 30, begin });
+  const begin = (): SeedPart => volumePart(cluster, dice, { isAlone: true, hasSnapshots });
+  return runSeed(cluster.world, how, {
+    seed,
+    dice,
+    events: SEED_EVENTS * (hasSnapshots ? 2 : 1),
+    driftMax: 30,
+    begin,
+  });
 }
 
 /** Starts the nodes and creates a volume. Beside other services, the power may always fail. */
 export function volumePart(
   cluster: VolumeCluster,
   dice: Prng,
-  { isAlone }: { readonly isAlone: boolean },
+  { isAlone, hasSnapshots = false }: { readonly isAlone: boolean; readonly hasSnapshots?: boolean },
 ): SeedPart {
   const { nodeIds } = cluster;
   const regions = drawRegions(dice);
@@ -109,7 +123,7 @@ export function volumePart(
     answer: nextOf(dice, ["window", ...ANSWER_MODES]),
   });
   const losesPower = !isAlone || nextChance(dice, 0.8);
-  return new VolumePart({ cluster, dice, map, regions, losesPower });
+  return new VolumePart({ cluster, dice, map, regions, losesPower, hasSnapshots });
 }
 
 type Setting = {
@@ -118,6 +132,7 @@ type Setting = {
   readonly map: VolumeMap;
   readonly regions: readonly Range[];
   readonly losesPower: boolean;
+  readonly hasSnapshots: boolean;
 };
 
 class VolumePart implements SeedPart {
@@ -125,6 +140,7 @@ class VolumePart implements SeedPart {
   private readonly workload: Workload;
   private readonly faults: VolumeFaults;
   private readonly audit: Audit;
+  private readonly keeper: Keeper | null;
   /** In percent of all actions. */
   private readonly faultShare: number;
   private readonly repairShare: number;
@@ -140,6 +156,8 @@ class VolumePart implements SeedPart {
     this.workload = new Workload({ ...setting, visited: VISITED, keepsAnswered });
     this.faults = new VolumeFaults({ ...setting, workload: this.workload });
     this.audit = new Audit(cluster, map, this.workload, this.faults.rotted);
+    const { workload, audit, faults } = this;
+    this.keeper = setting.hasSnapshots ? new Keeper({ ...setting, workload, audit, faults }) : null;
     this.faultShare = nextOf(dice, [3, 6, 12]);
     this.repairShare = this.faultShare * nextOf(dice, [1.5, 3]);
     cluster.world.addCheck(() => this.check());
@@ -159,6 +177,7 @@ class VolumePart implements SeedPart {
     runFor(world, QUIET_MS, () => world.violations.length > 0);
     this.audit.checkContent();
     this.workload.visitors.end();
+    this.keeper?.endClones();
     if (this.spoilOneMirror()) this.audit.checkContent();
     if (nextChance(dice, 0.3)) {
       this.audit.rollBackOthers(dice);
@@ -167,6 +186,7 @@ class VolumePart implements SeedPart {
     this.faults.cutAllPower();
     this.faults.endAll();
     this.audit.checkContent();
+    this.keeper?.end();
     for (const { node, name, end } of world.processes.values())
       if (name === DAEMON && end?.kind === "halted" && end.code !== "STORE_SYNC_FAILED")
         return `L1 ${node} halted: ${end.detail}`;
@@ -184,6 +204,7 @@ class VolumePart implements SeedPart {
     const roll = nextBelow(dice, 100);
     if (roll < this.faultShare) this.faults.make();
     else if (roll < this.faultShare + this.repairShare) this.faults.endOne();
+    else if (this.keeper !== null && nextChance(dice, 0.35)) this.keeper.act();
     else if (roll < 99) this.workload.act();
     else for (const id of cluster.nodeIds) this.copies.set(id, cluster.world.filesOf(id).copy());
   }

@@ -29,13 +29,14 @@ export type WorkloadOptions = {
 export class Workload {
   readonly regions: readonly Range[];
   readonly visitors: Visitors;
+  readonly history: History;
   private readonly options: WorkloadOptions;
-  private readonly history: History;
   private readonly clients: (Connection | undefined)[] = [];
+  private readonly opened: Connection[] = [];
   /** In percent of all requests. */
   private readonly flushShare: number;
   /** Of all actions. */
-  private readonly visitorShare: number;
+  readonly visitorShare: number;
   private connectionCount = 0;
   private lastValue = 0;
 
@@ -63,7 +64,14 @@ export class Workload {
   connect(owner: Owner): Connection {
     const { cluster, keepsAnswered } = this.options;
     const id = String(++this.connectionCount);
-    return new Connection({ id, cluster, history: this.history, owner, keepsAnswered });
+    const client = new Connection({ id, cluster, history: this.history, owner, keepsAnswered });
+    this.opened.push(client);
+    return client;
+  }
+
+  disconnect(): void {
+    for (const client of this.opened.splice(0))
+      if (client.isAlive) this.options.cluster.act(client.node, () => client.close());
   }
 
   /** One client sends a few requests, or disconnects. */

@@ -5,6 +5,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
+import { END_BLOCK } from "../../wire/volume-layers.ts";
 import { DATA_BLOCKS_MAX, type Message } from "../../wire/volume-messages.ts";
 import { failed, type Reply } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
@@ -66,7 +67,7 @@ export class Answers {
     let untilMs = host.upMs() + TURN_MS;
     for (let next = this.waiting.shift(); next !== undefined; next = this.waiting.shift()) {
       const { from, query } = next;
-      const isValid = isWithin(store, query);
+      const isValid = isWithin(query);
       if (isValid) yield* prefetch(store, query);
       const isFenced = query.link !== 0 && query.link !== this.linkOf();
       const refusal = isFenced
@@ -81,16 +82,16 @@ export class Answers {
   }
 }
 
-function isWithin({ blockCount }: BlockStore, query: Query): boolean {
+function isWithin(query: Query): boolean {
   if (query.kind === "volume.scan") return true;
   const ranges = query.kind === "volume.read" ? query.ranges : [query];
   const blocksMax = {
     "volume.read": DATA_BLOCKS_MAX,
     "volume.sums": SUMS_BLOCKS_MAX,
-    "volume.extents": blockCount,
+    "volume.extents": END_BLOCK,
   }[query.kind];
   return (
-    blocksIn(ranges) <= blocksMax && ranges.every(({ first, count }) => first + count <= blockCount)
+    blocksIn(ranges) <= blocksMax && ranges.every(({ first, count }) => first + count <= END_BLOCK)
   );
 }
 
@@ -113,6 +114,6 @@ function answer(store: BlockStore, query: Query): Reply {
     };
   if (query.kind === "volume.extents")
     return { kind: "volume.kinds", call, extents: extentsOf(store, query) };
-  const next = store.table.nextTouched(query.first + query.count, store.blockCount);
+  const next = store.table.nextTouched(query.first + query.count, END_BLOCK);
   return { kind: "volume.entries", call, entries: entriesOf(store, query, query.isDeep), next };
 }

@@ -6,6 +6,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { type Future, type Scope, type Task, until } from "../../host/task.ts";
+import { END_BLOCK } from "../../wire/volume-layers.ts";
 import {
   EMPTY_BLOCKS_MAX,
   ITEMS_MAX,
@@ -224,7 +225,7 @@ export class Attachment {
         compareAt(words, index, lower(stampAt(words, index))) > 0
       );
     };
-    for (let block = 0; block < store.blockCount; ) {
+    for (let block = 0; block < END_BLOCK; ) {
       yield* prefetchTable(store, block, base);
       if (this.isReplaced) return false;
       const { ranges, next } = findBlocks(store, block, base, isAbandoned);
@@ -251,7 +252,7 @@ export class Attachment {
 
   private isValid(run: Run): boolean {
     const { store } = this.mirror;
-    return run.first + run.count <= store.blockCount && sumsMatch(store.state.volume, run);
+    return run.first + run.count <= END_BLOCK && sumsMatch(store.state.volume, run);
   }
 
   private apply(run: Run): AckStatus {

@@ -19,6 +19,7 @@ import {
   PAGE_BLOCKS,
   PAGES_PER_EXTENT,
   type Page,
+  pageNumberOf,
   partsOf,
   removeChecks,
   setBit,
@@ -83,7 +84,7 @@ export class BlockTable {
 
   /** The page that holds this block. Not to be changed. */
   pageOf(block: number): Page {
-    const number = block >>> 8;
+    const number = pageNumberOf(block);
     const found = this.dirty.get(number) ?? this.cached.get(number);
     if (found !== undefined) return found;
     if (!this.isStored(number)) return BLANK;
@@ -94,7 +95,7 @@ export class BlockTable {
 
   /** Whether `pageOf` would not wait for the disk in this range. */
   isAtHand({ first, count }: Range): boolean {
-    for (let number = first >>> 8; number * PAGE_BLOCKS < first + count; number++) {
+    for (let number = pageNumberOf(first); number * PAGE_BLOCKS < first + count; number++) {
       if (this.dirty.has(number) || this.cached.has(number) || !this.isStored(number)) continue;
       const page = blankPage();
       for (const [at, bytes] of partsOf(number, page))
@@ -109,9 +110,16 @@ export class BlockTable {
   /** Brings the pages of a range into the kernel's cache. */
   *prefetch({ first, count }: Range): Task {
     const unused = blankPage();
-    for (let block = first; block < first + count; block = ((block >>> 8) + 1) * PAGE_BLOCKS) {
+    for (
+      let block = first;
+      block < first + count;
+      block = (pageNumberOf(block) + 1) * PAGE_BLOCKS
+    ) {
       if (this.isAtHand({ first: block, count: 1 })) continue;
-      const [file, parts] = [this.fileOf(block >>> 8), partsOf(block >>> 8, unused)];
+      const [file, parts] = [
+        this.fileOf(pageNumberOf(block)),
+        partsOf(pageNumberOf(block), unused),
+      ];
       yield* lastOf(parts.map(([at, bytes]) => this.files.read(file, at, bytes)));
     }
   }
@@ -126,7 +134,7 @@ export class BlockTable {
     const isJournaled = kind === DATA && layer === null;
     let grown = kind === DATA ? count : 0;
     for (let done = 0; done < count; ) {
-      const number = (first + done) >>> 8;
+      const number = pageNumberOf(first + done);
       const page = this.change(first + done, run);
       const { words } = page;
       let leavesSpace = false;
@@ -156,11 +164,12 @@ export class BlockTable {
     let at = block;
     while (at < end) {
       const extent = this.extents.get(Math.floor(at / EXTENT_BLOCKS));
-      if (extent === undefined || (after !== null && compareStamps(extent.top, after) <= 0))
+      if (extent === undefined) at = this.nextExtent(at, end);
+      else if (after !== null && compareStamps(extent.top, after) <= 0)
         at = (Math.floor(at / EXTENT_BLOCKS) + 1) * EXTENT_BLOCKS;
       else {
         const { number, touched } = extent;
-        let page = (at >>> 8) % PAGES_PER_EXTENT;
+        let page = pageNumberOf(at) % PAGES_PER_EXTENT;
         if (hasBit(touched, page)) return at;
         while (page < PAGES_PER_EXTENT && !hasBit(touched, page))
           page = touched[page >>> 3] === 0 ? (page | 7) + 1 : page + 1;
@@ -214,7 +223,7 @@ export class BlockTable {
   placed(page: DirtyPage, { first, count }: Range, layer: number, isBacked: boolean): void {
     for (let index = first & 255; index < (first & 255) + count; index++) {
       this.count(page, index, -1);
-      if (moveTo(page, index, layer, isBacked)) this.addSpare(first >>> 8);
+      if (moveTo(page, index, layer, isBacked)) this.addSpare(pageNumberOf(first));
       this.count(page, index, 1);
     }
   }
@@ -238,6 +247,20 @@ export class BlockTable {
     return `${this.folder}/table.${pageNumber >>> 10}`;
   }
 
+  /** The start of the first extent after this block's that may have been written, or `end`. */
+  private nextExtent(block: number, end: number): number {
+    const after = Math.floor(block / EXTENT_BLOCKS) + 1;
+    const last = Math.min(end / EXTENT_BLOCKS, after + this.extents.size);
+    for (let number = after; number < last; number++)
+      if (this.extents.has(number)) return number * EXTENT_BLOCKS;
+    let next = end;
+    // The gap is longer than the list of extents.
+    if (last * EXTENT_BLOCKS < end)
+      for (const number of this.extents.keys())
+        if (number >= after) next = Math.min(next, number * EXTENT_BLOCKS);
+    return next;
+  }
+
   /** Adds a block to the space that the next checkpoint takes or frees, or with -1 takes it out. */
   private count({ words, backed }: DirtyPage, index: number, sign: number): void {
     const needsSpace = takesSpace(kindAt(words, index));
@@ -250,7 +273,7 @@ export class BlockTable {
   }
 
   private change(block: number, stamp: Stamp): DirtyPage {
-    const number = block >>> 8;
+    const number = pageNumberOf(block);
     let extent = this.extents.get(number >>> 10);
     if (extent === undefined) {
       extent = {

@@ -10,7 +10,7 @@ import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { VolumeHost } from "../host.ts";
 import type { Range } from "../runs.ts";
 import type { BlockTable } from "./block-table.ts";
-import { EXTENT_BLOCKS, kindAt, PAGE_BLOCKS, takesSpace } from "./table-page.ts";
+import { EXTENT_BLOCKS, kindAt, PAGE_BLOCKS, pageNumberOf, takesSpace } from "./table-page.ts";
 
 export type Placement = { readonly first: number; count: number; layer: number };
 
@@ -27,7 +27,7 @@ export class Extents {
   private readonly host: VolumeHost;
   private readonly folder: string;
   private readonly table: BlockTable;
-  private readonly names: string[] = [];
+  private readonly names = new Map<number, string>();
 
   constructor(host: VolumeHost, folder: string, table: BlockTable) {
     this.host = host;
@@ -37,9 +37,12 @@ export class Extents {
 
   fileOf(block: number, layer: number): string {
     const extent = Math.floor(block / EXTENT_BLOCKS);
-    this.names[2 * extent + layer] ??=
-      `${this.folder}/extent.${extent}${layer === 0 ? "" : `.${layer}`}`;
-    return this.names[2 * extent + layer] as string;
+    let name = this.names.get(2 * extent + layer);
+    if (name === undefined) {
+      name = `${this.folder}/extent.${extent}${layer === 0 ? "" : `.${layer}`}`;
+      this.names.set(2 * extent + layer, name);
+    }
+    return name;
   }
 
   /**
@@ -52,7 +55,7 @@ export class Extents {
     let last: Placement | undefined;
     for (let block = first; block < first + count; ) {
       const { words, layers, journalAt } = this.table.pageOf(block);
-      if (block >>> 8 === this.busyPage) return null;
+      if (pageNumberOf(block) === this.busyPage) return null;
       if (block % EXTENT_BLOCKS === 0) last = undefined;
       for (
         let index = block & 255;

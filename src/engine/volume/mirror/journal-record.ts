@@ -52,7 +52,8 @@ export class RecordBuffer {
     const { view } = this;
     view.setUint32(at, MAGIC, true);
     view.setUint16(at + 8, header.type, true);
-    view.setUint16(at + 10, header.kind, true);
+    view.setUint8(at + 10, header.kind);
+    view.setUint8(at + 11, header.first / 2 ** 32);
     view.setUint32(at + 12, header.first, true);
     view.setUint32(at + 16, header.count, true);
     view.setUint32(at + 20, header.epoch, true);
@@ -71,8 +72,8 @@ export class RecordBuffer {
     if (view.getUint32(at + 4, true) !== this.crcAt(at, salt, offset)) return null;
     return {
       type: view.getUint16(at + 8, true),
-      kind: view.getUint16(at + 10, true),
-      first: view.getUint32(at + 12, true),
+      kind: view.getUint8(at + 10),
+      first: view.getUint8(at + 11) * 2 ** 32 + view.getUint32(at + 12, true),
       count: view.getUint32(at + 16, true),
       epoch: view.getUint32(at + 20, true),
       seq: view.getFloat64(at + 24, true),

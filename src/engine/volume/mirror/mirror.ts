@@ -16,6 +16,7 @@ import { Answers, type Query } from "./answers.ts";
 import { Attachment, type OpenMirror } from "./attachment.ts";
 import type { MirrorBudget } from "./budget.ts";
 import { openStore } from "./open-store.ts";
+import { entriesOf } from "./queries.ts";
 import { prefixOf } from "./state-file.ts";
 import type { VolumeIdentity } from "./store.ts";
 import { Upkeep } from "./upkeep.ts";
@@ -117,6 +118,19 @@ export class Mirror {
       this.attachment?.link === link &&
       this.open?.store.table.nextTouched(first, first + count) === first + count
     );
+  }
+
+  /** For an owner on the same node: the table entries of a range, unless they need the disk. */
+  entriesDirect(link: number, range: Range): Uint32Array | null {
+    const store = this.attachment?.link === link ? this.open?.store : undefined;
+    try {
+      return store?.table.isAtHand(range) === true
+        ? new Uint32Array(entriesOf(store, range, false).buffer)
+        : null;
+    } catch (error) {
+      this.fail(error);
+      return null;
+    }
   }
 
   tick(nowMs: number): void {

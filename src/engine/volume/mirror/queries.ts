@@ -4,6 +4,7 @@
  */
 import { writeU32be } from "../../base/bytes.ts";
 import type { Task } from "../../host/task.ts";
+import { END_BLOCK } from "../../wire/volume-layers.ts";
 import {
   BLOCK_BYTES,
   bodyBytes,
@@ -23,6 +24,7 @@ import {
   ENTRY_WORDS,
   kindAt,
   PAGE_BLOCKS,
+  pageNumberOf,
   setUnknown,
   stampAt,
   sumAt,
@@ -32,14 +34,14 @@ import {
 const PAGES_MAX = 256;
 
 const pageEnd = (block: number, end: number): number =>
-  Math.min(end, ((block >>> 8) + 1) * PAGE_BLOCKS);
+  Math.min(end, (pageNumberOf(block) + 1) * PAGE_BLOCKS);
 
 /** Brings the table pages that one answer from `first` on will look at into the page cache. */
 export function* prefetchTable(
-  { table, blockCount }: BlockStore,
+  { table }: BlockStore,
   first: number,
   after: Stamp | null,
-  end = blockCount,
+  end = END_BLOCK,
 ): Task {
   let block = table.nextTouched(first, end, after);
   for (let pages = 0; block < end && pages < PAGES_MAX; pages++) {
@@ -134,22 +136,22 @@ type Found = { readonly ranges: Range[]; readonly next: number };
 
 /** The wanted blocks from `first` on, in the extents that have had a stamp newer than `after`. */
 export function findBlocks(
-  { table, blockCount }: BlockStore,
+  { table }: BlockStore,
   first: number,
   after: Stamp,
   isWanted: (words: Uint32Array, index: number) => boolean,
 ): Found {
   const ranges: { first: number; count: number }[] = [];
-  let block = table.nextTouched(first, blockCount, after);
+  let block = table.nextTouched(first, END_BLOCK, after);
   for (
     let pages = 0;
-    block < blockCount && pages < PAGES_MAX && ranges.length < ITEMS_MAX - PAGE_BLOCKS;
+    block < END_BLOCK && pages < PAGES_MAX && ranges.length < ITEMS_MAX - PAGE_BLOCKS;
     pages++
   ) {
     const { words } = table.pageOf(block);
-    for (const end = pageEnd(block, blockCount); block < end; block++)
+    for (const end = pageEnd(block, END_BLOCK); block < end; block++)
       if (isWanted(words, block & 255)) addBlock(ranges, block);
-    block = table.nextTouched(block, blockCount, after);
+    block = table.nextTouched(block, END_BLOCK, after);
   }
   return { ranges, next: block };
 }

@@ -9,7 +9,7 @@ import type { Files } from "../../host/files.ts";
 import type { Task } from "../../host/task.ts";
 import { fixed, flag, type Infer, list, struct, u32, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
-import { stampField } from "../../wire/volume-messages.ts";
+import { stampField } from "../../wire/volume-layers.ts";
 import type { Stamp } from "../stamp.ts";
 import { EXTENTS_MAX, PAGES_PER_EXTENT } from "./table-page.ts";
 import type { WriteQueue } from "./write-queue.ts";
@@ -43,6 +43,7 @@ const SPARE_PAGES_MAX = 65_536;
 
 const stateFields = {
   volume: u53,
+  /** When the mirror was made. The map has the present size. */
   sizeBytes: u53,
   /** Seeds the checksums of journal headers, so that client data cannot pass for a record. */
   salt: u32,
@@ -72,7 +73,7 @@ const decodeState = (raw: Uint8Array): MirrorState =>
 
 const CRC_BYTES = 4;
 const LENGTH_BYTES = 4;
-const FILE_BYTES_MAX = 4 * 1_024 * 1_024;
+const FILE_BYTES_MAX = 256 * 1_024 * 1_024;
 const copiesIn = (folder: string): string[] => [`${folder}/state.0`, `${folder}/state.1`];
 
 /** Null if neither copy is whole. Throws STORE_CORRUPT for a format that this build cannot read. */

@@ -33,6 +33,7 @@ import {
   type Page,
   sumAt,
   takesSpace,
+  WORD,
 } from "./table-page.ts";
 import type { WriteQueue } from "./write-queue.ts";
 
@@ -65,7 +66,6 @@ export class BlockStore {
   readonly folder: string;
   /** As it was last written. */
   state: MirrorState;
-  readonly blockCount: number;
   readonly table: BlockTable;
   readonly extents: Extents;
   readonly journal: Journal;
@@ -81,7 +81,6 @@ export class BlockStore {
     this.writes = writes;
     this.folder = folder;
     this.state = state;
-    this.blockCount = state.sizeBytes / BLOCK_BYTES;
     this.table = recovered.table;
     this.extents = recovered.extents;
     this.position = recovered.position;
@@ -107,7 +106,7 @@ export class BlockStore {
     let left = (places ?? parts).length;
     const enter = (part: Run, layer: number | null): void => {
       const grown = enterRecord(this.table, part, journal.end, layer);
-      position.allocatedBlocks = Math.max(0, position.allocatedBlocks + grown);
+      position.allocatedBlocks = Math.max(0, Math.min(WORD - 1, position.allocatedBlocks + grown));
       if (--left === 0) position.applied = applied; // only the last record completes the transaction
     };
     for (const { first, count, layer } of places ?? []) {

@@ -5,6 +5,7 @@
  * as 0. A page may be torn, so every stored entry carries a 16-bit check of its own; an entry that
  * fails it reads as unknown. A wrong layer fails the block's checksum. Hot path.
  */
+import { END_BLOCK } from "../../wire/volume-layers.ts";
 import { DATA, HOLE, UNKNOWN, ZERO } from "../../wire/volume-messages.ts";
 import type { Stamp } from "../stamp.ts";
 
@@ -12,11 +13,13 @@ export const PAGE_BLOCKS = 256;
 export const PAGES_PER_EXTENT = 1_024;
 /** An extent is 1 GiB of the volume. */
 export const EXTENT_BLOCKS = PAGE_BLOCKS * PAGES_PER_EXTENT;
-export const EXTENTS_MAX = 8_192;
+export const EXTENTS_MAX = END_BLOCK / EXTENT_BLOCKS;
 /** An entry is four little-endian words: checksum, epoch, low half of seq, high half with kind. */
 export const ENTRY_WORDS = 4;
 const PAGE_BYTES = PAGE_BLOCKS * ENTRY_WORDS * 4;
 export const WORD = 2 ** 32;
+
+export const pageNumberOf = (block: number): number => Math.floor(block / PAGE_BLOCKS);
 
 export const sumAt = (words: Uint32Array, index: number): number =>
   words[index * ENTRY_WORDS] as number;
@@ -44,6 +47,14 @@ export const hasBit = (bits: Uint8Array, bit: number): boolean =>
 export function setBit(bits: Uint8Array, bit: number, isSet: boolean): void {
   const [byte, mask] = [bits[bit >>> 3] as number, 1 << (bit & 7)];
   bits[bit >>> 3] = isSet ? byte | mask : byte & ~mask;
+}
+
+/** Without the checksum. */
+export function setEntry(words: Uint32Array, index: number, run: Stamp & { kind: number }): void {
+  const at = index * ENTRY_WORDS;
+  words[at + 1] = run.epoch;
+  words[at + 2] = run.seq;
+  words[at + 3] = (Math.floor(run.seq / WORD) << 2) | run.kind;
 }
 
 export function setUnknown(words: Uint32Array, index: number): void {

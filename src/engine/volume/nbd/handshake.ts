@@ -34,9 +34,17 @@ export type Export = {
   readonly description: string;
   readonly sizeBytes: number;
   readonly isReadOnly: boolean;
+  /** The meta contexts that tell which blocks have changed. */
+  readonly changeContexts?: readonly string[];
 };
 /** What the client has negotiated. */
-export type Terms = { readonly isStructured: boolean; readonly hasContext: boolean };
+export type Terms = {
+  readonly isStructured: boolean;
+  /** `base:allocation`. */
+  readonly hasContext: boolean;
+  /** Their ids follow that of `base:allocation`. */
+  readonly changeContexts?: readonly string[];
+};
 
 /** Why a client gets no export. `isTemporary`: the export may exist, and a later try may succeed. */
 export type Refusal = { readonly refused: string; readonly isTemporary: boolean };
@@ -74,8 +82,8 @@ export class Handshake<E extends Export> {
   private wantsZeroes = true;
   private isStructured = false;
   private isEncrypted = false;
-  /** The export name for which `base:allocation` was chosen. */
-  private contextFor: string | null = null;
+  /** The meta contexts that were chosen, and for which export. */
+  private chosen: { readonly name: string; readonly contexts: readonly string[] } | null = null;
 
   constructor(hooks: HandshakeHooks<E>) {
     this.hooks = hooks;
@@ -176,7 +184,7 @@ export class Handshake<E extends Export> {
     if (this.input.bytes > 0) return false;
     this.isEncrypted = true;
     this.isStructured = false;
-    this.contextFor = null;
+    this.chosen = null;
     this.reply(OPTION.startTls, OPTION_REPLY.ack);
     tls.start();
     return null;
@@ -223,25 +231,26 @@ export class Handshake<E extends Export> {
 
   private *contexts(option: number, data: Uint8Array): Task<null> {
     const isSet = option === OPTION.setContexts;
-    if (isSet) this.contextFor = null;
+    if (isSet) this.chosen = null;
     if (!this.isStructured)
       return this.refuse(option, OPTION_REPLY.invalid, "negotiate structured replies first");
     const name = stringAt(data, 0);
     const queries = name === null ? null : stringsAt(data, name.end);
     if (name === null || queries === null)
       return this.refuse(option, OPTION_REPLY.invalid, "malformed option data");
-    if ((yield* this.find(option, name)) === null) return null;
-    const isWanted =
-      queries.includes(ALLOCATION.name) ||
-      (!isSet && (queries.length === 0 || queries.includes("base:")));
-    if (isWanted)
-      this.reply(
-        option,
-        OPTION_REPLY.context,
-        u32(isSet ? ALLOCATION.id : 0),
-        utf8(ALLOCATION.name),
-      );
-    if (isWanted && isSet) this.contextFor = name.text;
+    const found = yield* this.find(option, name);
+    if (found === null) return null;
+    // A list may ask for everything, or for all names that begin with a part up to a colon.
+    const isWanted = (context: string): boolean =>
+      queries.includes(context) ||
+      (!isSet &&
+        (queries.length === 0 ||
+          queries.some((query) => query.endsWith(":") && context.startsWith(query))));
+    const contexts = [ALLOCATION.name, ...(found.changeContexts ?? [])].filter(isWanted);
+    const firstId = ALLOCATION.id + (contexts[0] === ALLOCATION.name ? 0 : 1);
+    for (const [at, context] of contexts.entries())
+      this.reply(option, OPTION_REPLY.context, u32(isSet ? firstId + at : 0), utf8(context));
+    if (isSet) this.chosen = { name: name.text, contexts };
     return this.reply(option, OPTION_REPLY.ack);
   }
 
@@ -263,7 +272,10 @@ export class Handshake<E extends Export> {
   }
 
   private termsFor(name: string): Terms {
-    return { isStructured: this.isStructured, hasContext: this.contextFor === name };
+    const contexts = this.chosen?.name === name ? this.chosen.contexts : [];
+    const changeContexts = contexts.filter((context) => context !== ALLOCATION.name);
+    const terms = { isStructured: this.isStructured, hasContext: contexts[0] === ALLOCATION.name };
+    return changeContexts.length === 0 ? terms : { ...terms, changeContexts };
   }
 
   private sizeAndFlags({ sizeBytes, isReadOnly }: Export): Uint8Array {

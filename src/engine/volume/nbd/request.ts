@@ -83,7 +83,8 @@ export function refusalOf(
     case COMMAND.flush:
       return offset !== 0 || length !== 0 ? "EINVAL" : null;
     case COMMAND.blockStatus:
-      return isOutside || length === 0 || !terms.hasContext ? "EINVAL" : null;
+      if (!terms.hasContext && terms.changeContexts === undefined) return "EINVAL";
+      return isOutside || length === 0 ? "EINVAL" : null;
     default:
       return isOutside ? "EINVAL" : null;
   }

@@ -3,7 +3,7 @@
  * The socket is not read while a write waits, too many requests are open, or the client leaves its
  * replies unread, so a client can slow only itself and holds a bounded amount of memory. Hot path.
  */
-import { readU32be, writeU32be } from "../../base/bytes.ts";
+import { readU32be } from "../../base/bytes.ts";
 import {
   BLOCK_BYTES,
   bodyBytes,
@@ -16,18 +16,15 @@ import {
   ZERO,
 } from "../../wire/volume-messages.ts";
 import { type Disk, type IoError, WRITE_BLOCKS_MAX, type Write } from "../disk.ts";
-import { firstExtent } from "../first-extent.ts";
 import type { GatewayClient } from "../gateway/connection.ts";
 import type { VolumeHost } from "../host.ts";
-import type { Extent, Range } from "../runs.ts";
+import type { Range } from "../runs.ts";
+import { blockStatus, type Changes } from "./block-status.ts";
 import { confirmClient, READ_AHEAD_BYTES } from "./confirm.ts";
 import type { Export, Terms } from "./handshake.ts";
 import { Input } from "./input.ts";
 import { Output, type Transport } from "./output.ts";
 import {
-  ALLOCATION,
-  CHUNK,
-  CHUNK_BYTES,
   COMMAND,
   COMMAND_FLAG,
   DATA_CHUNK_BYTES,
@@ -35,7 +32,6 @@ import {
   endChunk,
   holeChunk,
   PAYLOAD_BYTES_MAX,
-  putChunk,
   putDataChunk,
   putSimple,
   REQUEST_BYTES,
@@ -59,6 +55,7 @@ export type SessionOptions = {
   readonly transport: Transport;
   readonly served: Export;
   readonly terms: Terms;
+  readonly changes?: Changes | undefined;
   connect(client: GatewayClient): Disk;
 };
 
@@ -381,14 +378,12 @@ export class Session implements GatewayClient {
   }
 
   private blockStatus(request: NbdRequest): void {
-    const { first, count, head } = nextPiece(request, Number.POSITIVE_INFINITY);
+    const { terms, changes } = this.options;
+    const { first, count } = nextPiece(request, Number.POSITIVE_INFINITY);
     this.turnBytes += TURN_BYTES / 8;
-    const done = (extents: readonly Extent[] | null): void => {
-      if (extents === null) this.finish(request, "EIO");
-      else this.send(statusChunk(request, extents, head));
-    };
-    if ((request.flags & COMMAND_FLAG.reqOne) === 0) this.disk.extents({ first, count }, done);
-    else firstExtent(this.disk, { first, count }, done);
+    blockStatus(request, { first, count }, { terms, disk: this.disk, changes }, (reply) =>
+      reply === null ? this.finish(request, "EIO") : this.send(reply),
+    );
   }
 
   /** One piece of the request has ended. After the last, the request is answered. */
@@ -429,22 +424,4 @@ function nextPiece(
   const head = offset + started - first * BLOCK_BYTES;
   const length = Math.min(total - started, blocksMax * BLOCK_BYTES - head);
   return { first, count: Math.ceil((head + length) / BLOCK_BYTES), head, length };
-}
-
-function statusChunk(request: NbdRequest, extents: readonly Extent[], head: number): Uint8Array {
-  const chunk = new Uint8Array(CHUNK_BYTES + 4 + 8 * extents.length);
-  putChunk(chunk, 0, request, CHUNK.blockStatus, chunk.length - CHUNK_BYTES, true);
-  writeU32be(chunk, CHUNK_BYTES, ALLOCATION.id);
-  let left = request.length;
-  for (const [at, { kind, count }] of extents.entries()) {
-    const length = Math.min(left, count * BLOCK_BYTES - (at === 0 ? head : 0));
-    left -= length;
-    writeU32be(chunk, CHUNK_BYTES + 4 + 8 * at, length);
-    writeU32be(
-      chunk,
-      CHUNK_BYTES + 8 + 8 * at,
-      kind === HOLE ? ALLOCATION.hole | ALLOCATION.zero : kind === ZERO ? ALLOCATION.zero : 0,
-    );
-  }
-  return chunk;
 }

@@ -104,6 +104,7 @@ function* settled(owner: Owner, edit: Edit): Task {
 
 function textOf(edit: Edit, { answer, exclusive, writeQuorum }: VolumeMap): string {
   if (edit.kind === "detach") return `detached ${edit.host}`;
+  if (edit.kind === "resize") return `grew to ${edit.sizeBytes} bytes`;
   if (edit.kind === "set")
     return `answer mode ${answer}, write quorum ${writeQuorum}${exclusive ? ", exclusive" : ""}`;
   const done = edit.kind === "add" ? "added a mirror" : "removed the mirror";

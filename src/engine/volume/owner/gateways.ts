@@ -32,6 +32,8 @@ type Known = {
   replayer: Guest | null;
 };
 
+const NO_GATEWAY = "" as NodeId;
+
 export type GatewaysParts = { connect(client: Client): Disk; flush: Disk["flush"] };
 
 export class Gateways {
@@ -129,6 +131,12 @@ export class Gateways {
       this.say(guest, "volume.client-detached");
       this.remove(guest);
     }
+  }
+
+  /** The newest transaction counts as another client's write, for each gateway that is not in touch now. */
+  supersede(): void {
+    this.writers.set(NO_GATEWAY, this.owner.window.newest);
+    for (const known of this.known.values()) known.wasAway ||= known.stream === null;
   }
 
   close(): void {

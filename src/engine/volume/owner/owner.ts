@@ -7,6 +7,8 @@
 import type { NodeId } from "../../base/ids.ts";
 import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
 import type { Client, Disk, Done } from "../disk.ts";
+import { Cleanup } from "../layers/cleanup.ts";
+import { Views } from "../layers/views.ts";
 import { Answers } from "./answers.ts";
 import { lacksFlush } from "./flush-record.ts";
 import { Gateways } from "./gateways.ts";
@@ -27,8 +29,10 @@ export class Owner {
   readonly reads: Reads;
   readonly replicator: Replicator;
   readonly gateways: Gateways;
+  readonly views: Views;
+  readonly writes: Writes;
+  readonly cleanup: Cleanup;
   private readonly answers: Answers;
-  private readonly writes: Writes;
   private readonly changes: MapChanges;
 
   /** `map` must be the committed map that names this node and its new epoch. */
@@ -36,11 +40,13 @@ export class Owner {
     const state = new OwnerState(node, map, isForced);
     this.state = state;
     this.reads = new Reads(state);
+    this.views = new Views(state, this.reads);
     this.replicator = new Replicator(state);
     this.answers = new Answers(state);
     this.writes = new Writes(state, {
       answers: this.answers,
       reads: this.reads,
+      views: this.views,
       replicator: this.replicator,
     });
     this.changes = new MapChanges(state, this.replicator, this.changed);
@@ -48,6 +54,7 @@ export class Owner {
       connect: (client) => this.connect(client),
       flush: (done) => this.flush(done),
     });
+    this.cleanup = new Cleanup(this);
     for (const peer of state.peers) this.replicator.tick(peer, state.startedMs, 0);
     state.tasks.run(takeOver(state), (clean) => {
       if (clean === null) return;
@@ -65,21 +72,20 @@ export class Owner {
 
   /** The epoch must be active. */
   connect(client: Client): Disk {
-    const { state, answers, reads, writes } = this;
+    const { state, answers, views, writes } = this;
     const share: Share = { client, bytes: 0, isSlowed: false };
     state.shares.add(share);
     return {
       read: (range, target, at, done) =>
-        reads.read(range, target, at, (error) =>
+        views.read(range, target, at, (error) =>
           error === null ? answers.when("lease", 0, done) : done(error),
         ),
-      readNow: (range, target, at) =>
-        reads.readHere(range, target, at) === null && state.hasLease(),
-      isKnownHole: (range) => reads.isUntouched(range) && state.hasLease(),
+      readNow: (range, target, at) => views.readNow(range, target, at) && state.hasLease(),
+      isKnownHole: (range) => views.isUntouched(range) && state.hasLease(),
       write: (write) => writes.submit(share, write),
       flush: (done) => this.flush(done),
       extents: (range, done) =>
-        state.tasks.run(reads.extents(range), (extents) =>
+        state.tasks.run(views.extents(range), (extents) =>
           answers.when("lease", 0, (error) => done(error === null ? extents : null)),
         ),
       close() {
@@ -128,6 +134,7 @@ export class Owner {
     const { state } = this;
     for (const peer of state.peers) this.replicator.tick(peer, nowMs, elapsedMs);
     this.gateways.tick(elapsedMs);
+    this.cleanup.wake();
     if (this.isAtRest(nowMs)) {
       this.gateways.guests.pumpHeld();
       return;

@@ -53,11 +53,7 @@ export class Reads {
   }
 
   /** `origin` is where block 0 would be in `target`. */
-  private *readMissing(
-    ranges: readonly Range[],
-    target: Uint8Array,
-    origin: number,
-  ): Task<IoError | null> {
+  *readMissing(ranges: readonly Range[], target: Uint8Array, origin: number): Task<IoError | null> {
     if (yield* this.readLocalDisk(ranges, target, origin)) return null;
     const runs = yield* this.fetchRuns(ranges, 0);
     for (const run of runs ?? [])

@@ -10,6 +10,7 @@ import { sleep } from "../../host/host.ts";
 import { Scope, type Task } from "../../host/task.ts";
 import { BLOCK_BYTES, DATA, HOLE, UNKNOWN } from "../../wire/volume-messages.ts";
 import { type Call, type Reply, reasonOf } from "../calls.ts";
+import { endOf } from "../layers/tree.ts";
 import { validPrefix } from "../map.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
 import { compareAt, kindAt, stampAt, takesSpace } from "../mirror/table-page.ts";
@@ -94,7 +95,7 @@ export function* countChanged(
   upTo: number,
 ): Task<number | null> {
   let blocks = 0;
-  for (let first = 0; first < owner.map.sizeBytes / BLOCK_BYTES; ) {
+  for (let first = 0; first < endOf(owner.map); ) {
     const found = yield* scanClean(owner, reads, first, after, upTo);
     if (found === null) return null;
     blocks += blocksIn(found.ranges);
@@ -238,7 +239,7 @@ class Resyncing {
   }
 
   private *copyAll(scan: (first: number) => Task<Scanned | null>): Task {
-    for (let first = 0; first < this.owner.map.sizeBytes / BLOCK_BYTES; ) {
+    for (let first = 0; first < endOf(this.owner.map); ) {
       const found = yield* scan(first);
       if (found === null) throw unavailable("no clean mirror answers");
       const batches = batchesOf(found.ranges).reverse();

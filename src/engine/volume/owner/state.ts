@@ -8,6 +8,7 @@ import { Scope } from "../../host/task.ts";
 import { BLOCK_BYTES, type VolumeMap, type VolumeMessage } from "../../wire/volume-messages.ts";
 import type { Calls } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
+import { type Chain, headChain, PLAIN, treeOf } from "../layers/tree.ts";
 import { cleanNodes } from "../map.ts";
 import type { Mirror } from "../mirror/mirror.ts";
 import type { Releases } from "../releases.ts";
@@ -24,6 +25,7 @@ export type OwnerNode = {
   readonly windows: { bytes: number };
   localMirror(name: string): Mirror | undefined;
   maps(): VolumeMap[];
+  mapOf(volume: number): VolumeMap | undefined;
   /** Like `host.send`, but a message to this node itself is handled at once. */
   tell(to: NodeId, message: VolumeMessage): void;
   /** Starts to give the volume to another clean mirror. */
@@ -61,6 +63,8 @@ export class OwnerState {
   /** The committed map, and the one that is in flight. */
   map: VolumeMap;
   proposed: VolumeMap | null = null;
+  /** The layers that clients read, from the one that they write to downwards. */
+  chain: Chain = headChain(PLAIN);
   peers: Peer[] = [];
   /** The prefix that this epoch started from. */
   start: Stamp = NO_STAMP;
@@ -94,6 +98,7 @@ export class OwnerState {
   adopt(map: VolumeMap): void {
     this.map = map;
     this.proposed = null;
+    this.chain = headChain(treeOf(map));
     // A mirror ignores an attempt below the last one, also if it was removed and added in between.
     const attempt = this.firstAttempt + map.version * ATTEMPTS_PER_VERSION;
     this.peers = map.mirrors.map(({ node, isClean, prefix, reason }) => {

@@ -6,7 +6,8 @@
 
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import type { Message } from "../../wire/volume-messages.ts";
+import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
+import { layersAt } from "../layers/record.ts";
 import { answersNeeded, type MirrorRow, wasActivated, withEpoch } from "../map.ts";
 import { compareStamps, earlierStamp, NO_STAMP, stampText } from "../stamp.ts";
 import type { Peer } from "./peer.ts";
@@ -40,7 +41,8 @@ export function* takeOver(owner: OwnerState): Task<readonly Answered[] | null> {
     const graceMs = owner.isForced ? host.limits.leaseMs + STRAGGLER_MS : STRAGGLER_MS;
     if (owner.peers.some(isAwaited) && host.upMs() - enoughMs < graceMs) continue;
     if (owner.isForced && !(yield* joined(owner, source))) continue;
-    return yield* activate(owner, answers, source);
+    const layers = yield* layersAt(owner, source.peer.node, source.report.link);
+    if (layers !== null) return yield* activate(owner, answers, source, layers);
   }
 }
 
@@ -96,6 +98,7 @@ function* activate(
   owner: OwnerState,
   answers: readonly Answered[],
   source: Answered,
+  layers: Partial<VolumeMap>,
 ): Task<readonly Answered[] | null> {
   const { map, isForced, epoch } = owner;
   const { prefix: start, top } = source.report;
@@ -119,7 +122,7 @@ function* activate(
   const history = withEpoch(map.history, epoch, isForced ? NO_STAMP : start);
   owner.start = start;
   owner.inherited = top;
-  if (!(yield* swapMap(owner, { mirrors, history, flushed: start }))) return null;
+  if (!(yield* swapMap(owner, { ...layers, mirrors, history, flushed: start }))) return null;
   const stale = mirrors.filter(({ isClean }) => !isClean).map(({ node }) => node);
   owner.host.mark(
     "volume.activated",

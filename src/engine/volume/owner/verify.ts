@@ -7,6 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { DATA, UNKNOWN } from "../../wire/volume-messages.ts";
 import { type Call, type Reply, reasonOf } from "../calls.ts";
+import { endOf } from "../layers/tree.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
 import { compareAt, kindAt, stampAt, sumAt } from "../mirror/table-page.ts";
 import { addBlock, blocksIn, type Range, sumsMatch } from "../runs.ts";
@@ -48,7 +49,7 @@ export function* compareRegion(
   const scan = { ...unfenced, first, after: NO_STAMP, upTo: LAST_STAMP };
   const scanned = yield* callAll(owner, peers, { kind: "volume.scan", ...scan });
   const scans = checked(owner, peers, scanned, "volume.ranges");
-  let next = Math.min(...scans.map((each) => each.next));
+  let next = Math.min(endOf(owner.map), ...scans.map((each) => each.next));
   const written = scans
     .flatMap(({ ranges }) => ranges)
     .map((range) => ({ first: range.first, count: Math.min(range.count, next - range.first) }));

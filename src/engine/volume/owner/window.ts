@@ -8,6 +8,7 @@ import { BLOCK_BYTES, type Run, SUM_BYTES, ZERO } from "../../wire/volume-messag
 import type { Bodies } from "../bodies.ts";
 import { type Client, WRITE_BLOCKS_MAX } from "../disk.ts";
 import type { VolumeHost, VolumeLimits } from "../host.ts";
+import { overlaps, type Range } from "../runs.ts";
 
 export type Share = { readonly client: Client; bytes: number; isSlowed: boolean };
 
@@ -103,6 +104,18 @@ export class Window {
 
   newestOf(block: number): Txn | undefined {
     return this.byBlock.get(block);
+  }
+
+  /** The transactions that overlap a range, in no order. Some may be left out or repeated if others replace them. */
+  runsIn(range: Range): Run[] {
+    if (this.count <= range.count)
+      return this.all().flatMap(({ run }) => (overlaps(run, range) ? [run] : []));
+    const runs: Run[] = [];
+    for (let block = range.first; block < range.first + range.count; block++) {
+      const run = this.byBlock.get(block)?.run;
+      if (run !== undefined && run !== runs.at(-1)) runs.push(run);
+    }
+    return runs;
   }
 
   /** The bytes of the transactions up to and including `seq`, counting from the epoch's start. */

@@ -3,8 +3,12 @@
  * have space and keep up, and its partial blocks are merged with their current content. Until then
  * it waits, and its connection is not read. Mirrors only ever see whole blocks. Hot path.
  */
-import { BLOCK_BYTES, DATA, HOLE, ZERO } from "../../wire/volume-messages.ts";
+import type { Tree } from "../../wire/volume-layers.ts";
+import { BLOCK_BYTES, DATA, HOLE, type Run, ZERO } from "../../wire/volume-messages.ts";
 import type { IoError, Write } from "../disk.ts";
+import { recordRun } from "../layers/record.ts";
+import { startOf } from "../layers/tree.ts";
+import type { Views } from "../layers/views.ts";
 import { dataOffset, fillSums, overlaps, rangeText } from "../runs.ts";
 import { stampText } from "../stamp.ts";
 import { type Answers, isOverdue, type Need } from "./answers.ts";
@@ -17,20 +21,31 @@ import { costOf, type Share } from "./window.ts";
 type Waiting = {
   readonly share: Share;
   readonly write: Write;
+  /** Null for a client's write. The owner's own have the mirrors' block numbers, and may be given up. */
+  readonly isWanted: (() => boolean) | null;
   readonly sinceMs: number;
   /** Of its partial blocks. Another write to them sets it back to `unread`. */
   edges: "unread" | "reading" | "overtaken" | "merged" | "failed";
 };
-type Parts = { readonly answers: Answers; readonly reads: Reads; readonly replicator: Replicator };
+type Parts = {
+  readonly answers: Answers;
+  readonly reads: Reads;
+  readonly views: Views;
+  readonly replicator: Replicator;
+};
 
 const roomOf = (peer: Peer): number => peer.roomBytes;
 
 export class Writes {
+  /** Told of each transaction of a client. */
+  watcher: ((run: Run) => void) | null = null;
   private readonly owner: OwnerState;
   private readonly parts: Parts;
   /** At most one for each client, oldest first. */
   private waiting: Waiting[] = [];
   private isRetrying = false;
+  /** The newest tree that this epoch has written into the volume. */
+  private recorded: Tree | undefined;
 
   constructor(owner: OwnerState, parts: Parts) {
     this.owner = owner;
@@ -38,11 +53,12 @@ export class Writes {
   }
 
   /** Returns false if the write has to wait. */
-  submit(share: Share, write: Write): boolean {
+  submit(share: Share, write: Write, isWanted: Waiting["isWanted"] = null): boolean {
     const hasEdges = write.keepHead + write.keepTail > 0;
     const entry: Waiting = {
       share,
       write,
+      isWanted,
       sinceMs: this.owner.host.upMs(),
       edges: hasEdges ? "unread" : "merged",
     };
@@ -50,6 +66,23 @@ export class Writes {
     share.isSlowed = true;
     this.waiting.push(entry);
     return false;
+  }
+
+  /**
+   * Writes the map's tree into the volume, unless that was done. On a full disk it is left for
+   * later, because it would hold up the trims behind it. Returns false if the window has no room.
+   */
+  record(share: Share, isRepeated = false): boolean {
+    const { owner } = this;
+    const { map, window, host } = owner;
+    if (map.tree === undefined || (map.tree === this.recorded && !isRepeated)) return true;
+    if (owner.quorumOf(roomOf) <= 0) return true;
+    const run = recordRun(map, map.tree, { epoch: owner.epoch, seq: window.newest + 1 });
+    if (!window.fits(share, costOf(run.count, run.body))) return false;
+    this.recorded = map.tree;
+    window.add(run, share, host.upMs()).isAnswered = true;
+    this.parts.replicator.plan(false);
+    return true;
   }
 
   /** Tries the waiting writes again. */
@@ -87,9 +120,11 @@ export class Writes {
     const { window } = owner;
     const bytes = costOf(write.count, write.body);
     const roomBytes = owner.quorumOf(roomOf);
-    if (owner.phase !== "active" || roomBytes < 0 || !window.fits(share, bytes)) return false;
+    if (entry.isWanted?.() === false) return fail(write, "EPERM");
+    if (owner.phase !== "active" || roomBytes < 0) return false;
+    if (!this.record(share) || !window.fits(share, bytes)) return false;
     for (const peer of owner.peers) if (peer.isBehind && peer.holds) return false;
-    if (write.kind !== HOLE && !this.hasRoom(write, bytes, roomBytes)) {
+    if (write.kind !== HOLE && !this.hasRoom(entry, bytes, roomBytes)) {
       const isStuck = owner.quorumOf((peer) => (peer.isFull ? -1 : 0)) < 0;
       return (window.count === 0 || isStuck) && fail(write, "ENOSPC");
     }
@@ -101,12 +136,19 @@ export class Writes {
   }
 
   /** Mirrors that report any room at all can overwrite what they have, one write at a time. */
-  private hasRoom(write: Write, bytes: number, roomBytes: number): boolean {
+  private hasRoom(entry: Waiting, bytes: number, roomBytes: number): boolean {
     const { window } = this.owner;
+    const { write } = entry;
     const zeroBytes = window.zeroBytes + (write.kind === ZERO ? write.count * BLOCK_BYTES : 0);
     // Until a checkpoint, data takes space twice: in the journal and in an extent.
     if (roomBytes >= 2 * (window.bytes + bytes) + zeroBytes) return true;
-    return roomBytes > 0 && window.count === 0 && this.parts.reads.isPlaced(write);
+    const range = { first: this.firstOf(entry), count: write.count };
+    return roomBytes > 0 && window.count === 0 && this.parts.reads.isPlaced(range);
+  }
+
+  /** Where the mirrors put the write's first block, if it is admitted now. */
+  private firstOf({ write, isWanted }: Waiting): number {
+    return write.first + (isWanted === null ? startOf(this.owner.chain[0]) : 0);
   }
 
   /** On a nearly full disk a write is answered only when it is applied, so ENOSPC reaches its client. */
@@ -122,9 +164,10 @@ export class Writes {
     const { owner } = this;
     const { window, host, map } = owner;
     const { answers, replicator } = this.parts;
-    const { kind, first, count, body, done } = entry.write;
+    const { kind, count, body, done } = entry.write;
+    const [first, isClients] = [this.firstOf(entry), entry.isWanted === null];
     // Trimming blocks that were never written changes nothing, and mkfs trims the whole volume.
-    if (kind === HOLE && this.parts.reads.isUntouched(entry.write)) {
+    if (kind === HOLE && isClients && this.parts.views.isUntouched(entry.write)) {
       answers.when("lease", 0, done);
       return;
     }
@@ -132,11 +175,12 @@ export class Writes {
     if (kind === DATA) fillSums(map.id, run);
     const txn = window.add(run, entry.share, entry.sinceMs);
     owner.counters.transactions++;
-    for (const other of this.waiting) {
+    if (isClients) this.watcher?.(run);
+    for (const other of isClients ? this.waiting : []) {
       if (
         other === entry ||
         other.write.keepHead + other.write.keepTail === 0 ||
-        !overlaps(other.write, run)
+        !overlaps(other.write, entry.write)
       )
         continue;
       if (other.edges === "reading") other.edges = "overtaken";
@@ -164,7 +208,7 @@ export class Writes {
     entry.edges = "reading";
     for (const { index, from, to } of edges) {
       const block = new Uint8Array(BLOCK_BYTES);
-      this.parts.reads.read({ first: first + index, count: 1 }, block, 0, (error) => {
+      this.parts.views.read({ first: first + index, count: 1 }, block, 0, (error) => {
         body.set(block.subarray(from, to), dataOffset(entry.write, index) + from);
         isFailed ||= error !== null;
         if (--left > 0) return;

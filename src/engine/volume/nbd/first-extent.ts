@@ -2,8 +2,8 @@
  * Block status for a client that wants only the first extent of a range. It looks at a short piece
  * first, and at longer ones while the extent goes on, so the cost follows the answer's length.
  */
-import type { Disk } from "./disk.ts";
-import type { Extent, Range } from "./runs.ts";
+import type { Disk } from "../disk.ts";
+import type { Extent, Range } from "../runs.ts";
 
 /** One page of the block table. */
 const FIRST_BLOCKS = 256;

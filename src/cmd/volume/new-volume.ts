@@ -1,0 +1,72 @@
+/**
+ * What `volume create` and `volume clone` share: the options of a new volume, and the report on it.
+ */
+import { sizeText } from "../../engine/base/text.ts";
+import { DEFAULT_ANSWER } from "../../engine/volume/map.ts";
+import type { VolumeStatus } from "../../engine/volume/status.ts";
+import type { Context } from "../cli/spec.ts";
+import { answerOption, exclusiveOption, WINDOW_RISK } from "./settings.ts";
+
+export const NAME_FORM = 'up to 64 lower-case letters, digits, ".", "_" and "-"';
+
+export const placementOptions = [
+  {
+    name: "mirrors",
+    form: "count",
+    value: "N",
+    means: "number of mirrors (default: 3, or every node of a smaller cluster)",
+  },
+  {
+    name: "on",
+    form: "string",
+    value: "NODE,…",
+    means: "the nodes that hold the mirrors; the first is the first owner",
+  },
+  {
+    name: "write-quorum",
+    form: "count",
+    value: "W",
+    means: "mirrors that must sync before a flush is answered (default: half, rounded up)",
+  },
+  { ...answerOption, default: DEFAULT_ANSWER },
+  exclusiveOption,
+  {
+    name: "reuse-name",
+    form: "flag",
+    means: "take the name of a volume that was deleted while a client may have been attached",
+  },
+] as const;
+
+type Chosen = {
+  readonly mirrors: number | undefined;
+  readonly on: string | undefined;
+  readonly "write-quorum": number | undefined;
+  readonly answer: string | undefined;
+  readonly exclusive: boolean;
+  readonly "reuse-name": boolean;
+};
+
+export const draftOf = (name: string, options: Chosen): object => ({
+  name,
+  mirrors: options.mirrors,
+  on: options.on?.split(","),
+  writeQuorum: options["write-quorum"],
+  answer: options.answer,
+  // An older node refuses a field that it does not know.
+  exclusive: options.exclusive || undefined,
+  reuseName: options["reuse-name"] || undefined,
+});
+
+export async function reportCreated(
+  ctx: Pick<Context, "answer" | "note">,
+  status: VolumeStatus,
+): Promise<void> {
+  const nodes = status.mirrors.map(({ id }) => id).join(", ");
+  await ctx.answer(
+    status,
+    `created ${status.name}: ${sizeText(status.sizeBytes)}, mirrors on ${nodes}, write quorum ${status.writeQuorum}`,
+  );
+  if (status.answer === "window") ctx.note(WINDOW_RISK);
+  const down = status.mirrors.filter(({ reason }) => reason !== null).map(({ id }) => id);
+  if (down.length > 0) ctx.note(`${down.join(", ")} did not answer, so the volume starts degraded`);
+}

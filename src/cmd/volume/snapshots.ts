@@ -1,0 +1,151 @@
+/**
+ * The commands for snapshots and clones of volumes (docs/snapshots.md).
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import type { SnapshotList, SnapshotStatus } from "../../engine/volume/layers/operator.ts";
+import { VOLUME_NAME } from "../../engine/volume/map.ts";
+import type { VolumeStatus } from "../../engine/volume/status.ts";
+import { type CommandSpec, type Context, command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import { clientOf, nameArg, type VolumeClient, volumePath } from "./client.ts";
+import { draftOf, NAME_FORM, placementOptions, reportCreated } from "./new-volume.ts";
+import { sizeOrDash } from "./view.ts";
+
+const snapshotArg = { name: "snapshot", means: "VOLUME:SNAPSHOT" } as const;
+
+/** Throws USAGE, NOT_FOUND. */
+function parsed(text: string): { volume: string; name: string; path: string } {
+  const [, volume, name = ""] = /^([^:]+):(.+)$/s.exec(text) ?? [];
+  if (volume === undefined)
+    throw new EngineError("USAGE", `expected VOLUME:SNAPSHOT, got ${JSON.stringify(text)}`);
+  if (!VOLUME_NAME.test(name))
+    throw new EngineError("NOT_FOUND", `no snapshot named ${JSON.stringify(name)}`);
+  return { volume, name, path: volumePath(volume, `snapshots/${name}`) };
+}
+
+/** Throws NOT_FOUND. */
+async function find(client: VolumeClient, text: string): Promise<SnapshotStatus> {
+  const { volume, name } = parsed(text);
+  const { snapshots } = await client.get<SnapshotList>(volumePath(volume, "snapshots"));
+  const found = snapshots.find((each) => each.name === name);
+  if (found !== undefined) return found;
+  throw new EngineError(
+    "NOT_FOUND",
+    `${volume} has no snapshot named ${name}; \`cairn volume snapshots ${volume}\` lists them`,
+  );
+}
+
+const take = command({
+  name: "volume snapshot",
+  summary: "Take a snapshot of a volume while it is in use",
+  details:
+    "The snapshot has every write that was answered before the command, and is as consistent as the volume after a crash. Every node serves it read-only as nbd://HOST:PORT/VOLUME:SNAPSHOT.",
+  args: [nameArg, { name: "snapshot", means: NAME_FORM }],
+  options: [],
+  errors: [
+    "NOT_FOUND",
+    "BAD_OPTION",
+    "VOLUME_EXISTS",
+    "VOLUME_CONFLICT",
+    "VOLUME_SUSPENDED",
+    "UNAVAILABLE",
+  ],
+  examples: ["cairn volume snapshot vol0 monday"],
+  async run(ctx) {
+    const { name, snapshot } = ctx.args;
+    const client = await clientOf(ctx);
+    const taken = await client.post(volumePath(name, "snapshots"), { name: snapshot });
+    await ctx.answer(taken as SnapshotStatus, `took ${name}:${snapshot}`);
+  },
+});
+
+const list = command({
+  name: "volume snapshots",
+  summary: "List the snapshots of a volume, with the space that each holds",
+  details:
+    "HELD is what deleting that snapshot alone would free on each mirror. It is a dash if counting took too long; raise --timeout then.",
+  args: [nameArg],
+  options: [],
+  errors: ["NOT_FOUND", "UNAVAILABLE"],
+  examples: ["cairn volume snapshots vol0"],
+  async run(ctx) {
+    const path = volumePath(ctx.args.name, "snapshots?space=true");
+    const { snapshots, isFreeing } = await (await clientOf(ctx)).get<SnapshotList>(path);
+    const rows = snapshots.map(({ name, takenAt, sizeBytes, heldBytes, clones }) => [
+      name,
+      takenAt.replace(/\.\d+/, ""),
+      sizeOrDash(sizeBytes),
+      sizeOrDash(heldBytes),
+      clones.join(" "),
+    ]);
+    await ctx.answer(
+      snapshots,
+      formatTable([["NAME", "TAKEN", "SIZE", "HELD", "CLONES"], ...rows]),
+    );
+    if (isFreeing) ctx.note("the space of deleted snapshots is still being given back");
+  },
+});
+
+const rollback = command({
+  name: "volume rollback",
+  summary: "Put a volume back to one of its snapshots",
+  details:
+    "No client may have the volume open. All its snapshots stay, the later ones too, and so does its size.",
+  args: [snapshotArg],
+  options: [],
+  errors: ["NOT_FOUND", "NEEDS_ANSWER", "VOLUME_CONFLICT", "VOLUME_SUSPENDED"],
+  examples: ["cairn volume rollback vol0:monday --yes"],
+  async run(ctx) {
+    const { path } = parsed(ctx.args.snapshot);
+    const client = await clientOf(ctx);
+    const { volume, name, takenAt } = await find(client, ctx.args.snapshot);
+    const plan = `Put ${volume} back to ${name}, taken at ${takenAt}. Whatever was written since, and is in no snapshot, is lost.`;
+    if (!(await ctx.confirm(plan))) return;
+    await ctx.answer(
+      await client.post<object>(`${path}/rollback`, {}),
+      `${volume} is back at ${name}`,
+    );
+  },
+});
+
+const clone = command({
+  name: "volume clone",
+  summary: "Create a volume that starts as a snapshot of another",
+  details:
+    "The clone is usable at once, and takes space only for what is written to it. It reads everything else from the snapshot, which cannot be deleted while the clone exists.",
+  args: [snapshotArg, { name: "name", means: `the new volume: ${NAME_FORM}` }],
+  options: placementOptions,
+  errors: [
+    "NOT_FOUND",
+    "VOLUME_EXISTS",
+    "VOLUME_NAME_RETIRED",
+    "VOLUME_CONFLICT",
+    "UNAVAILABLE",
+    "BAD_OPTION",
+    "UNKNOWN_NODE",
+    "NOT_ALLOWED",
+  ],
+  examples: ["cairn volume clone vol0:monday test"],
+  async run(ctx) {
+    const { path } = parsed(ctx.args.snapshot);
+    const draft = draftOf(ctx.args.name, ctx.options);
+    await reportCreated(
+      ctx,
+      await (await clientOf(ctx)).post<VolumeStatus>(`${path}/clone`, draft),
+    );
+  },
+});
+
+export async function deleteSnapshot(
+  ctx: Pick<Context, "cluster" | "timeoutMs" | "confirm" | "answer">,
+  text: string,
+): Promise<void> {
+  const { path } = parsed(text);
+  const client = await clientOf(ctx);
+  const { takenAt } = await find(client, text);
+  const plan = `Delete the snapshot ${text}, taken at ${takenAt}. This cannot be undone, and a client that reads it will get errors.`;
+  if (await ctx.confirm(plan))
+    await ctx.answer(await client.post<object>(path, {}, "DELETE"), `deleted ${text}`);
+}
+
+export const snapshotCommands: readonly CommandSpec[] = [take, list, rollback, clone];

@@ -1,0 +1,292 @@
+/**
+ * The operator of a snapshot seed. Through all faults it takes, reads and deletes snapshots, makes
+ * clones with clients of their own, grows volumes and rolls them back. In the end every snapshot
+ * must be whole, name every block that differs from another, and leave no space behind.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { BrokenInvariant } from "../../base/invariant.ts";
+import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { Scope, type Task } from "../../host/task.ts";
+import {
+  type Asking,
+  cloneSnapshot,
+  deleteSnapshot,
+  rollBack,
+  takeSnapshot,
+} from "../../volume/layers/operator.ts";
+import { askExtents, readSnapshot, type Since } from "../../volume/layers/snapshot-disk.ts";
+import { readySnapshots, treeOf } from "../../volume/layers/tree.ts";
+import type { VolumeNode } from "../../volume/node.ts";
+import { deleteVolume, editVolume } from "../../volume/operator.ts";
+import { blocksIn, type Range, rangeText } from "../../volume/runs.ts";
+import { BLOCK_BYTES, DATA, type VolumeMap } from "../../wire/volume-messages.ts";
+import { runFor } from "../world/steer.ts";
+import { Audit } from "./audit.ts";
+import type { VolumeCluster } from "./cluster.ts";
+import { BLOCK_SECTORS, sectorsOf } from "./connection.ts";
+import type { VolumeFaults } from "./faults.ts";
+import { Taken } from "./taken.ts";
+import { Workload } from "./workload.ts";
+
+type Subject = {
+  readonly map: VolumeMap;
+  readonly workload: Workload;
+  readonly audit: Audit;
+  readonly taken: Taken[];
+};
+export type KeeperOptions = Omit<Subject, "taken"> & {
+  readonly cluster: VolumeCluster;
+  readonly dice: Prng;
+  readonly faults: VolumeFaults;
+};
+
+const KEPT_MAX = 4;
+const CLONES_MAX = 2;
+const COMMAND_MS = 3_000;
+const SURE_MS = 30_000;
+/** Beside the region of the first volume's attached clients. */
+const visitedOf = (clone: number): Range => ({ first: 100 + 4 * clone, count: 4 });
+
+export class Keeper {
+  private readonly options: KeeperOptions;
+  /** The first volume, and then its clones. */
+  private readonly subjects: Subject[];
+  /** The content of the clones that may be about to appear, by name. */
+  private readonly wanted = new Map<string, Map<number, number>>();
+  private nameCount = 0;
+
+  constructor(options: KeeperOptions) {
+    this.options = options;
+    this.subjects = [{ ...options, taken: [] }];
+  }
+
+  act(): void {
+    const { dice } = this.options;
+    this.observe();
+    const subject = nextOf(dice, this.subjects);
+    const kept = subject.taken.filter(({ row, fate }) => row !== null && fate !== "deleted");
+    const one = kept.length === 0 ? null : nextOf(dice, kept);
+    const roll = nextBelow(dice, 100);
+    if (subject !== this.subjects[0] && nextChance(dice, 0.7)) subject.workload.act();
+    else if (one === null || (roll < 20 && kept.length < KEPT_MAX)) this.take(subject);
+    else if (roll < 38) this.start((node) => this.deleting(node, subject, one));
+    else if (roll < 44) this.clone(subject, one);
+    else if (roll < 46) this.start((node) => this.growing(node, subject));
+    else if (roll < 50) this.rollBack(subject, one);
+    else
+      for (const range of subject.workload.regions)
+        this.start((node) => this.reading(node, subject, one, range));
+  }
+
+  /** Checks the clones, also after a node has lost its disk, and deletes them. */
+  endClones(): void {
+    const { cluster, dice, map } = this.options;
+    runFor(cluster.world, 2 * COMMAND_MS);
+    this.observe();
+    const owner = cluster.activeOwner(map.id)?.state.host.self;
+    const others = cluster.nodeIds.filter((id) => id !== owner);
+    for (const { audit } of this.subjects) audit.checkContent();
+    if (this.subjects.length > 1 && others.length > 1) {
+      const id = nextOf(dice, others);
+      cluster.world.trace.say(`fault: wipe ${id}`);
+      cluster.kill(id);
+      cluster.world.filesOf(id).restore(new Map());
+      cluster.world.startNode(id);
+    }
+    for (const subject of this.subjects) this.check(subject);
+    for (const clone of this.subjects.splice(1).reverse()) {
+      clone.workload.visitors.end();
+      this.sure((node) => deleteVolume(node, clone.map.name, SURE_MS, true));
+    }
+  }
+
+  end(): void {
+    const { cluster, map, audit, workload } = this.options;
+    const [subject] = this.subjects as [Subject];
+    this.check(subject);
+    for (const { name } of readySnapshots(this.mapOf(subject)))
+      this.sure((node) => deleteSnapshot(askingOf(node, subject, name, SURE_MS)));
+    audit.checkContent();
+    const { layers } = treeOf(this.mapOf(subject));
+    const usedBytes = cluster.activeOwner(map.id)?.state.allocatedBytes() ?? 0;
+    const dataBlocks = [...workload.regions, workload.visitors.region]
+      .flatMap((range) => audit.succeed({ kind: "extents", range }).extents ?? [])
+      .reduce((sum, { kind, count }) => sum + (kind === DATA ? count : 0), 0);
+    // One more block is the copy of the tree.
+    if (layers.length > 1 || usedBytes > (dataBlocks + 1) * BLOCK_BYTES)
+      throw new BrokenInvariant(
+        `V14 without snapshots, ${dataBlocks} blocks take ${usedBytes} bytes in ${layers.length} layers`,
+      );
+  }
+
+  private mapOf({ map }: Subject): VolumeMap {
+    return this.options.cluster.activeOwner(map.id)?.state.map ?? map;
+  }
+
+  /** Notes the snapshots and clones that have appeared, whatever their commands were told. */
+  private observe(): void {
+    const { cluster, dice, faults, workload: first } = this.options;
+    for (const subject of this.subjects) {
+      const map = this.mapOf(subject);
+      for (const row of readySnapshots(map))
+        subject.taken.find((each) => each.name === row.name && !each.row)?.appeared(row, map.epoch);
+    }
+    for (const map of cluster.nodeIds.flatMap((id) => cluster.nodeOf(id)?.maps() ?? [])) {
+      const content = this.wanted.get(map.name);
+      if (content === undefined) continue;
+      this.wanted.delete(map.name);
+      const how = { regions: first.regions, visited: visitedOf(this.subjects.length) };
+      const workload = new Workload({ cluster, dice, map, ...how, keepsAnswered: false });
+      fill(workload, 0, content);
+      const audit = new Audit(cluster, map, workload, faults.rotted);
+      this.subjects.push({ map, workload, audit, taken: [] });
+    }
+  }
+
+  private take(subject: Subject): void {
+    const { history, regions } = subject.workload;
+    const name = `s${++this.nameCount}`;
+    subject.taken.push(new Taken(name, history, this.mapOf(subject).epoch, regions));
+    const observe = (): void => this.observe();
+    this.start(function* (node) {
+      yield* takeSnapshot(askingOf(node, subject, name));
+      observe();
+    });
+  }
+
+  private *deleting(node: VolumeNode, subject: Subject, taken: Taken): Task {
+    if (taken.fate === "kept") taken.fate = "doomed";
+    yield* deleteSnapshot(askingOf(node, subject, taken.name));
+    taken.fate = "deleted";
+  }
+
+  private *growing(node: VolumeNode, subject: Subject): Task {
+    const sizeBytes = this.mapOf(subject).sizeBytes + 20_000 * BLOCK_BYTES;
+    yield* editVolume(node, subject.map.name, { kind: "resize", sizeBytes }, COMMAND_MS);
+  }
+
+  private *reading(node: VolumeNode, { map }: Subject, taken: Taken, range: Range): Task<boolean> {
+    const { world } = this.options.cluster;
+    const data = new Uint8Array(blocksIn([range]) * BLOCK_BYTES).fill(0xee);
+    const part = { volume: map.id, snapshot: taken.row?.id ?? 0, range };
+    if (!(yield* readSnapshot(node, part, data, 0))) return false;
+    const invariant = taken.judge(range, data);
+    if (invariant !== null) world.violations.push({ invariant, at: world.eventCount });
+    return true;
+  }
+
+  private clone(subject: Subject, { name: snapshot, content }: Taken): void {
+    const mirrors = this.options.cluster.nodeIds.length;
+    if (content === null || this.subjects.length + this.wanted.size > CLONES_MAX) return;
+    const name = `c${++this.nameCount}`;
+    this.wanted.set(name, content);
+    this.start((node) => cloneSnapshot(askingOf(node, subject, snapshot), { name, mirrors }));
+  }
+
+  /** Its clients must know when it took effect, so the faults end for it. Half the time the owner dies. */
+  private rollBack(subject: Subject, { name, content, fate }: Taken): void {
+    const { cluster, dice, faults } = this.options;
+    const { workload, audit, map } = subject;
+    if (content === null || fate !== "kept" || workload.visitorShare > 0) return;
+    faults.endAll();
+    audit.awaitWhole();
+    workload.disconnect();
+    const { branch } = treeOf(this.mapOf(subject));
+    const owner = cluster.activeOwner(map.id)?.state.host.self;
+    const asker = cluster.nodeIds.find((id) => id !== owner);
+    if (owner !== undefined && asker !== undefined && nextChance(dice, 0.5)) {
+      cluster.act(asker, (node) => run(rollBack(askingOf(node, subject, name))));
+      runFor(cluster.world, nextBelow(dice, 60));
+      cluster.kill(owner);
+      cluster.world.startNode(owner);
+      runFor(cluster.world, 2 * COMMAND_MS);
+      audit.awaitWhole();
+    } else this.sure((node) => rollBack(askingOf(node, subject, name, SURE_MS)));
+    const after = this.mapOf(subject);
+    if (treeOf(after).branch !== branch) fill(workload, after.epoch, content);
+  }
+
+  /** The faults must have ended. */
+  private check(subject: Subject): void {
+    const { rotted } = this.options.faults;
+    subject.audit.checkContent();
+    this.observe();
+    const { snapshots } = treeOf(this.mapOf(subject));
+    const seen = subject.taken.filter(({ row }) => row !== null);
+    const isThere = ({ name }: Taken): boolean => snapshots.some((each) => each.name === name);
+    for (const taken of seen) {
+      if (taken.fate === (isThere(taken) ? "deleted" : "kept"))
+        throw new BrokenInvariant(`V13 the snapshot ${taken.name} was ${taken.fate}, and is not`);
+      for (const range of isThere(taken) ? subject.workload.regions : []) {
+        const mayFail = [...rotted].some(
+          (block) => block >= range.first && block < range.first + range.count,
+        );
+        if (!this.sure((node) => this.reading(node, subject, taken, range)) && !mayFail)
+          throw new BrokenInvariant(`L1 the snapshot ${taken.name} cannot be read`);
+      }
+    }
+    for (const newer of seen.filter(isThere))
+      for (const older of seen.slice(-2 * KEPT_MAX)) {
+        if (older.row === null) continue;
+        this.checkChanges(subject, newer, older, {
+          branch: older.row.branch,
+          stamp: older.row.stamp,
+        });
+        if (isThere(older)) this.checkChanges(subject, newer, older, older.row.id);
+      }
+  }
+
+  private checkChanges({ map, workload }: Subject, newer: Taken, older: Taken, since: Since): void {
+    const [one, other] = [newer.content, older.content];
+    if (one === null || other === null) return;
+    for (const range of workload.regions) {
+      const part = { volume: map.id, snapshot: newer.row?.id ?? 0, range };
+      const extents = this.sure((node) => askExtents(node, part, since)) ?? [];
+      const flags = extents.flatMap(({ kind, count }) => new Array<number>(count).fill(kind));
+      const { from, to } = sectorsOf(range);
+      for (let sector = from; sector < to; sector++)
+        if (
+          one.get(sector) !== other.get(sector) &&
+          flags[Math.floor((sector - from) / BLOCK_SECTORS)] !== 1
+        )
+          throw new BrokenInvariant(
+            `V15 ${newer.name} and ${older.name} differ in ${rangeText(range)}, and sector ${sector} is not reported`,
+          );
+    }
+  }
+
+  /** Starts a command on any node, and ignores how it ends. */
+  private start(task: (node: VolumeNode) => Task<unknown>): void {
+    const { cluster, dice } = this.options;
+    cluster.act(nextOf(dice, cluster.nodeIds), (node) => run(task(node)));
+  }
+
+  private sure<T>(task: (node: VolumeNode) => Task<T>): T {
+    const { cluster } = this.options;
+    return cluster.finish(cluster.awakeNode(), 2 * SURE_MS, task);
+  }
+}
+
+const askingOf = (
+  node: VolumeNode,
+  { map }: Subject,
+  snapshot: string,
+  timeoutMs = COMMAND_MS,
+): Asking => ({ node, name: map.name, snapshot, timeoutMs });
+
+function run(task: Task<unknown>): void {
+  function* attempt(): Task {
+    try {
+      yield* task;
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+    }
+  }
+  new Scope().run(attempt());
+}
+
+/** Tells the history that the volume now has this content, durably. */
+function fill({ history }: Workload, epoch: number, content: ReadonlyMap<number, number>): void {
+  for (const [sector, value] of content)
+    history.wrote(history.admitted(epoch, { from: sector, to: sector + 1 }, value), true);
+}

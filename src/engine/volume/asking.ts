@@ -1,0 +1,118 @@
+/**
+ * How an operator's command finds a volume's map, and reaches Paxos or the volume's owner.
+ */
+import { EngineError, errorCodeOf } from "../base/errors.ts";
+import type { NodeId } from "../base/ids.ts";
+import { sleep } from "../host/host.ts";
+import { type Task, until } from "../host/task.ts";
+import { type Answer, type AnswerOf, type Request, refusalError } from "../wire/messages.ts";
+import type { VolumeMap } from "../wire/volume-messages.ts";
+import { reasonOf } from "./calls.ts";
+import type { OwnerCommand } from "./commands.ts";
+import { cleanNodes } from "./map.ts";
+import type { VolumeNode } from "./node.ts";
+import type { Presences } from "./placement.ts";
+
+export const RETRY_MS = 50;
+export const QUICK_MS = 1_000;
+
+/** Throws what the owner throws, or VOLUME_SUSPENDED. */
+export function* commandOwner(
+  node: VolumeNode,
+  name: string,
+  command: OwnerCommand,
+  timeoutMs: number,
+): Task<object> {
+  const { host } = node;
+  const untilMs = host.upMs() + timeoutMs;
+  for (;;) {
+    const map = node.maps().find((each) => each.name === name) ?? (yield* findMap(node, name));
+    node.wake(map);
+    const said = yield* askOwner(node, map, command, Math.max(QUICK_MS, untilMs - host.upMs()));
+    if (typeof said !== "string") return said;
+    if (host.upMs() + QUICK_MS >= untilMs)
+      throw new EngineError("VOLUME_SUSPENDED", `${name}: ${said}`);
+    yield* sleep(host, RETRY_MS, "command");
+    yield* until((done) => node.refresh(done));
+  }
+}
+
+/** Throws NOT_FOUND. */
+export function* findMap(node: VolumeNode, name: string): Task<VolumeMap> {
+  yield* until((done) => node.refresh(done));
+  const maps = node.maps();
+  const found = maps.find((map) => map.name === name);
+  if (found !== undefined) return found;
+  // Only a quorum can say that it does not exist.
+  const listed = yield* askPaxos(
+    node,
+    { kind: "volume.list", local: false, stored: [] },
+    "volume.maps",
+    QUICK_MS,
+  );
+  const map = listed.maps.find((each) => each.name === name);
+  if (map !== undefined) return map;
+  const others =
+    maps.length === 0
+      ? "there are none"
+      : `there are ${maps
+          .slice(0, 16)
+          .map((each) => each.name)
+          .join(", ")}`;
+  throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}; ${others}`);
+}
+
+/** The owner's result, or why there is none. Throws the owner's error. */
+export function* askOwner(
+  { calls }: VolumeNode,
+  map: VolumeMap,
+  command: OwnerCommand,
+  timeoutMs: number,
+): Task<object | string> {
+  const call = { kind: "volume.command", volume: map.id, json: JSON.stringify(command) } as const;
+  const reply = yield* calls.reply(map.owner as NodeId, call, timeoutMs);
+  if (reply.kind !== "volume.result")
+    return `it has no owner (${reasonOf(reply)}); a takeover needs a Paxos quorum and the clean mirrors (${cleanNodes(map).join(", ")})`;
+  const said = JSON.parse(reply.json) as { value?: object; code?: string; message?: string }; // made by a member
+  if (said.code === "VOLUME_SUSPENDED") return said.message ?? "";
+  if (said.value === undefined)
+    throw new EngineError(errorCodeOf(said.code ?? ""), said.message ?? "");
+  return said.value;
+}
+
+export function* askPaxos<Kind extends Answer["kind"]>(
+  { host }: VolumeNode,
+  request: Request,
+  kind: Kind,
+  timeoutMs: number,
+): Task<AnswerOf<Kind>> {
+  const answer = yield* host.ask(request, timeoutMs);
+  if (answer.kind === kind) return answer as AnswerOf<Kind>;
+  if (answer.kind !== "refused")
+    throw new EngineError("FAILED", `unexpected answer ${answer.kind}`);
+  // A leader of an older release does not know the command.
+  if (answer.code === "USAGE")
+    throw new EngineError(
+      "UNAVAILABLE",
+      "the leader runs a release without volumes; upgrade every node first",
+    );
+  throw refusalError(answer);
+}
+
+/** Throws UNAVAILABLE unless these nodes are known to run this release. */
+export function checkUpgraded(presences: Presences, what: string): void {
+  for (const [node, presence] of presences)
+    if (presence === "old" || presence === "down")
+      throw new EngineError(
+        "UNAVAILABLE",
+        `${what} needs this release on ${node}, which ${presence === "old" ? "runs an older one" : "does not answer"}`,
+      );
+}
+
+/** Throws UNAVAILABLE unless every member can read layers. One that is down may have shown that before. */
+export function* checkLayersKnown(node: VolumeNode, what: string): Task {
+  if (node.maps().some(({ tree }) => tree !== undefined)) return;
+  const presences = [...(yield* node.releases.survey())];
+  const isKnown = node.releases.hasHeardOfUpgrade;
+  checkUpgraded(new Map(presences.filter(([, each]) => !isKnown || each !== "down")), what);
+}

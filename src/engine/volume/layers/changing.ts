@@ -1,0 +1,79 @@
+/**
+ * The steps that every change of a volume's tree is made of, at its owner. Each throws
+ * VOLUME_SUSPENDED if it cannot be done now.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { sleep } from "../../host/host.ts";
+import { type Task, until } from "../../host/task.ts";
+import type { Tree } from "../../wire/volume-layers.ts";
+import type { Done, IoError } from "../disk.ts";
+import type { Gateways } from "../owner/gateways.ts";
+import type { Reads } from "../owner/reads.ts";
+import type { OwnerState } from "../owner/state.ts";
+import { idleMap, swapMap } from "../owner/swap.ts";
+import type { Share } from "../owner/window.ts";
+import type { Writes } from "../owner/writes.ts";
+import type { Stamp } from "../stamp.ts";
+import { changed, snapshotOf, treeOf } from "./tree.ts";
+import type { Views } from "./views.ts";
+
+/** The parts of an owner that these steps use. */
+export type OwnerParts = {
+  readonly state: OwnerState;
+  readonly reads: Reads;
+  readonly views: Views;
+  readonly writes: Writes;
+  readonly gateways: Gateways;
+  readonly cleanup: { readonly share: Share };
+  flush(done: Done): void;
+  changed(): void;
+};
+
+export const POLL_MS = 2;
+
+export const notNow = (why: string): EngineError => new EngineError("VOLUME_SUSPENDED", why);
+
+export function answered<T>(result: T | null): T {
+  if (result === null) throw notNow("no clean mirror answers");
+  return result;
+}
+
+/** `change` gets the present tree, and a stamp that no block exceeds. It may return that tree. */
+export function* commitTree(owner: OwnerParts, change: (tree: Tree, newest: Stamp) => Tree): Task {
+  const { state } = owner;
+  yield* idleMap(state);
+  const before = treeOf(state.map);
+  const tree = change(before, { epoch: state.epoch, seq: state.window.newest });
+  if (tree === before) return;
+  if (!(yield* swapMap(state, { tree, flushed: state.stampOf(state.flushed) })))
+    throw notNow("its owner has changed");
+  owner.changed();
+}
+
+/** Makes every transaction so far durable, and the mirrors' copy of the tree with them. */
+export function* flushAll(owner: OwnerParts, repeatsRecord = false): Task {
+  const { state, writes, cleanup } = owner;
+  const { host } = state;
+  const untilMs = host.upMs() + host.limits.requestMs;
+  while (!writes.record(cleanup.share, repeatsRecord)) {
+    if (host.upMs() >= untilMs) throw notNow("its mirrors take no writes");
+    yield* sleep(host, POLL_MS, "layers");
+  }
+  const error = yield* until<IoError | null>((done) => owner.flush(done));
+  if (error !== null) throw notNow(`a flush failed with ${error}`);
+}
+
+/** No write reaches the snapshot's layer any more, so it is whole once it is durable. */
+export function* completeSnapshot(owner: OwnerParts, id: number): Task {
+  const { state } = owner;
+  if (snapshotOf(state.map, id)?.isReady !== false) return;
+  yield* flushAll(owner);
+  yield* commitTree(owner, (tree) => {
+    const found = tree.snapshots.find((each) => each.id === id && !each.isReady);
+    if (found === undefined) return tree;
+    state.host.mark("volume.snapshot", `${state.map.name}: the snapshot ${found.name} is durable`);
+    return changed(tree, {
+      snapshots: tree.snapshots.map((each) => (each === found ? { ...each, isReady: true } : each)),
+    });
+  });
+}

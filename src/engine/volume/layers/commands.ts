@@ -1,0 +1,201 @@
+/**
+ * The operator commands about snapshots that a volume's owner carries out, and its answers to those
+ * who read one. A command that is repeated after a takeover changes nothing more.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { SNAPSHOTS_MAX, type Snapshot } from "../../wire/volume-layers.ts";
+import {
+  BLOCK_BYTES,
+  DATA,
+  DATA_BLOCKS_MAX,
+  type Message,
+  NO_BODY,
+} from "../../wire/volume-messages.ts";
+import { failed } from "../calls.ts";
+import type { VolumeHost } from "../host.ts";
+import type { Owner } from "../owner/owner.ts";
+import type { Extent, Range } from "../runs.ts";
+import { laterStamp } from "../stamp.ts";
+import { answered, commitTree, completeSnapshot, flushAll, notNow } from "./changing.ts";
+import type { Level } from "./locate.ts";
+import type { Since } from "./snapshot-disk.ts";
+import {
+  chainOf,
+  changed,
+  childrenOf,
+  clonesOf,
+  descendsFrom,
+  snapshotOf,
+  treeOf,
+  withHead,
+} from "./tree.ts";
+import { CHANGED, REGION_BLOCKS } from "./views.ts";
+
+export type LayerCommand =
+  | { readonly kind: "snapshot"; readonly id: number; readonly name: string }
+  | { readonly kind: "forget"; readonly id: number }
+  | { readonly kind: "rollback"; readonly id: number; readonly branch: number }
+  /** Counts one region of the space that only this snapshot holds. */
+  | { readonly kind: "held"; readonly id: number; readonly first: number }
+  | ({ readonly kind: "extents"; readonly snapshot: number; readonly since: Since | null } & Range);
+
+/** For a client that has just left to be gone at the owner too. */
+const LEAVE_MS = 500;
+
+export type Held = { readonly blocks: number; readonly next: number };
+
+/** Throws NOT_FOUND, VOLUME_EXISTS, VOLUME_CONFLICT, VOLUME_SUSPENDED. The last one means: ask again. */
+export function* runLayerCommand(owner: Owner, command: LayerCommand): Task<object> {
+  if (owner.state.phase !== "active") throw notNow("it has no active owner yet");
+  if (command.kind === "extents") return { extents: yield* extents(owner, command) };
+  if (command.kind === "held") return yield* countHeld(owner, command.id, command.first);
+  // Writes that the last owner answered and lost come first.
+  if (!owner.gateways.guests.isOpen || !owner.state.isServing()) throw notNow("it is not serving");
+  if (command.kind === "snapshot") yield* takeSnapshot(owner, command.id, command.name);
+  else if (command.kind === "forget") yield* forget(owner, command.id);
+  else yield* rollBack(owner, command.id, command.branch);
+  yield* flushAll(owner);
+  owner.cleanup.wake();
+  return {};
+}
+
+function readySnapshot({ state: { map } }: Owner, id: number): Snapshot {
+  const found = snapshotOf(map, id);
+  if (found?.isReady === true) return found;
+  throw new EngineError("NOT_FOUND", `the snapshot of ${map.name} was deleted`);
+}
+
+/** Clients do not wait: their writes go to the old head until the owner knows of the new one. */
+function* takeSnapshot(owner: Owner, id: number, name: string): Task {
+  const { state } = owner;
+  yield* commitTree(owner, (tree, stamp) => {
+    const { map, host } = state;
+    const { snapshots, head: layer, branch } = tree;
+    if (snapshotOf(map, id) !== undefined) return tree;
+    if (snapshots.some((each) => each.name === name))
+      throw new EngineError("VOLUME_EXISTS", `${map.name} has a snapshot named ${name} already`);
+    if (snapshots.length >= SNAPSHOTS_MAX)
+      throw new EngineError(
+        "VOLUME_CONFLICT",
+        `${map.name} has ${SNAPSHOTS_MAX} snapshots, the most that a volume can have; delete one`,
+      );
+    const [{ sizeBytes }, takenMs] = [map, Math.floor(host.timeMs())];
+    const snapshot = { id, name, layer, sizeBytes, takenMs, isReady: false, branch, stamp };
+    return { ...withHead(tree, layer, stamp), snapshots: [...snapshots, snapshot] };
+  });
+  yield* completeSnapshot(owner, id);
+}
+
+function* forget(owner: Owner, id: number): Task {
+  const { state } = owner;
+  yield* commitTree(owner, (tree) => {
+    const { map, node, host } = state;
+    const [found, clones] = [snapshotOf(map, id), clonesOf(node.maps(), map.id, id)];
+    if (found === undefined) return tree;
+    if (clones.length > 0)
+      throw new EngineError(
+        "VOLUME_CONFLICT",
+        `${map.name}:${found.name} has clones; delete them first: ${clones.join(", ")}`,
+      );
+    host.mark("volume.snapshot-deleted", `${map.name}: deletes the snapshot ${found.name}`);
+    return changed(tree, { snapshots: tree.snapshots.filter((each) => each !== found) });
+  });
+}
+
+function* rollBack(owner: Owner, id: number, branch: number): Task {
+  const { state, gateways } = owner;
+  if (treeOf(state.map).branch === branch) return;
+  const { name } = readySnapshot(owner, id);
+  const untilMs = state.host.upMs() + LEAVE_MS;
+  while (state.shares.size > 0 && state.host.upMs() < untilMs)
+    yield* sleep(state.host, state.host.limits.tickMs, "layers");
+  if (!gateways.guests.isOpen) throw notNow("it is not serving");
+  const clients = Array.from(state.shares, ({ client }) => client.id);
+  if (clients.length > 0)
+    throw new EngineError(
+      "VOLUME_CONFLICT",
+      `${state.map.name} is open, by ${clients.slice(0, 8).join(", ")}; disconnect its clients first`,
+    );
+  gateways.pauseCount++;
+  try {
+    // A client whose node is cut off must not go on writing, as if nothing had happened.
+    yield* flushAll(owner, true);
+    gateways.supersede();
+    yield* commitTree(owner, (tree, newest) => ({
+      ...withHead(tree, readySnapshot(owner, id).layer, newest),
+      branch,
+    }));
+    state.host.mark("volume.rolled-back", `${state.map.name}: is back at the snapshot ${name}`);
+  } finally {
+    gateways.pauseCount--;
+  }
+}
+
+/** Data in the snapshot's layer that no layer above still shows. */
+function* countHeld(owner: Owner, id: number, from: number): Task<Held> {
+  const { views, state } = owner;
+  const tree = treeOf(state.map);
+  const { layer: top, sizeBytes } = readySnapshot(owner, id);
+  const [layer] = chainOf(tree, top);
+  const [children, end] = [childrenOf(tree, layer), sizeBytes / BLOCK_BYTES];
+  const rest = { first: from, count: end - from };
+  const first = answered(yield* views.firstHeld([children[0] ?? layer], rest));
+  const range = { first, count: Math.min(REGION_BLOCKS, end - first) };
+  const isHeld = new Uint8Array(range.count).fill(1);
+  for (const each of range.count === 0 ? [] : [layer, ...children])
+    for (const piece of answered(yield* views.locate([each], range)))
+      if (each === layer ? piece.kind !== DATA : piece.layer === null)
+        isHeld.fill(0, piece.first - first, piece.first - first + piece.count);
+  return { blocks: isHeld.reduce((sum, one) => sum + one, 0), next: first + range.count };
+}
+
+function* extents(
+  owner: Owner,
+  { snapshot, since, first, count }: Extract<LayerCommand, { kind: "extents" }>,
+): Task<readonly Extent[]> {
+  const { views, state } = owner;
+  const tree = treeOf(state.map);
+  const shown = snapshot === 0 ? null : readySnapshot(owner, snapshot);
+  const chain = chainOf(tree, shown?.layer ?? tree.head);
+  const range = { first, count };
+  if (since === null) return answered(yield* views.extentsThrough(chain, range));
+  if (typeof since !== "number" && (shown === null || !descendsFrom(shown, since)))
+    return [{ kind: CHANGED, count }];
+  const layers =
+    typeof since === "number"
+      ? difference(chain, chainOf(tree, readySnapshot(owner, since).layer))
+      : chain.map(({ area, born }) => ({ area, born: laterStamp(born, since.stamp) }));
+  const found = answered(yield* views.changesIn(layers, range));
+  if (shown === null && !state.hasLease()) throw notNow("it is not serving");
+  return found;
+}
+
+const difference = (a: readonly Level[], b: readonly Level[]): Level[] => [
+  ...a.filter((layer) => !b.includes(layer)),
+  ...b.filter((layer) => !a.includes(layer)),
+];
+
+export function answerSnapshotRead(
+  host: VolumeHost,
+  owner: Owner | undefined,
+  from: NodeId,
+  { call, snapshot, first, count }: Message<"volume.snapshot-read">,
+): void {
+  if (owner?.state.phase !== "active") {
+    host.send(from, failed(call, `${host.self} does not own the volume now`));
+    return;
+  }
+  const { map, tasks } = owner.state;
+  const [found, range] = [snapshotOf(map, snapshot), { first, count }];
+  const reply = (data: Uint8Array): void => host.send(from, { kind: "volume.blocks", call, data });
+  if (found?.isReady !== true || count > DATA_BLOCKS_MAX) {
+    reply(NO_BODY);
+    return;
+  }
+  const data = new Uint8Array(count * BLOCK_BYTES);
+  const reading = owner.views.readThrough(chainOf(treeOf(map), found.layer), range, data, 0);
+  tasks.run(reading, (error) => reply(error === null ? data : NO_BODY));
+}

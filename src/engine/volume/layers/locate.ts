@@ -1,0 +1,58 @@
+/**
+ * Finds the layer that holds each block of a range, from the mirrors' table entries.
+ */
+import type { Task } from "../../host/task.ts";
+import type { Layer } from "../../wire/volume-layers.ts";
+import { HOLE, UNKNOWN } from "../../wire/volume-messages.ts";
+import { compareAt, kindAt } from "../mirror/table-page.ts";
+import type { Range } from "../runs.ts";
+import { NO_STAMP } from "../stamp.ts";
+import { startOf } from "./tree.ts";
+
+export type Level = Pick<Layer, "area" | "born">;
+/** Blocks of one kind in one layer. A null layer: none of them holds these blocks. */
+export type Piece = Range & { readonly layer: Level | null; readonly kind: number };
+/** Gives the entries of the mirrors' blocks: none at all if nothing was written there, null on an error. */
+export type Entries = (range: Range) => Task<Uint32Array | null>;
+
+export const NO_ENTRIES = new Uint32Array(0);
+
+/** A damaged entry has lost its stamp, so no layer below it can be trusted for that block. */
+export const isDamaged = (words: Uint32Array, index: number): boolean =>
+  kindAt(words, index) === UNKNOWN && compareAt(words, index, NO_STAMP) === 0;
+
+/** The pieces cover the range in order. For each block, the first of the layers counts. */
+export function* locate(
+  layers: readonly Level[],
+  { first, count }: Range,
+  entries: Entries,
+): Task<Piece[] | null> {
+  /** For each block: its layer's place in the list, counted from 1, times 4, plus its kind. */
+  const found = new Uint16Array(count).fill(HOLE);
+  let left = count;
+  for (const [at, layer] of layers.entries()) {
+    const words = yield* entries({ first: startOf(layer) + first, count });
+    if (words === null) return null;
+    for (let index = 0; words.length > 0 && index < count; index++) {
+      if (found[index] !== HOLE) continue;
+      if (compareAt(words, index, layer.born) <= 0 && !isDamaged(words, index)) continue;
+      found[index] = 4 * (at + 1) + kindAt(words, index);
+      left--;
+    }
+    if (left === 0) break;
+  }
+  const pieces: Piece[] = [];
+  for (let from = 0, to = 1; from < count; from = to++) {
+    const place = found[from] as number;
+    while (found[to] === place) to++;
+    const layer = place === HOLE ? null : (layers[(place >> 2) - 1] as Level);
+    pieces.push({ first: first + from, count: to - from, layer, kind: place & 3 });
+  }
+  return pieces;
+}
+
+/** A piece as the mirrors number it. It must have a layer. */
+export const placeOf = ({ first, count, layer }: Piece): Range => ({
+  first: startOf(layer as Level) + first,
+  count,
+});

@@ -1,0 +1,99 @@
+/**
+ * Turns located blocks into data, or into their kinds. Those that no layer holds are holes, or in a
+ * clone whatever its origin has.
+ */
+import { allOf, type Task } from "../../host/task.ts";
+import { BLOCK_BYTES, DATA, ITEMS_MAX, type Run, UNKNOWN } from "../../wire/volume-messages.ts";
+import { addExtent, copyBlocks, type Extent, type Range } from "../runs.ts";
+import type { Piece } from "./locate.ts";
+import { askExtents, type Part, type Reader, readSnapshot } from "./snapshot-disk.ts";
+
+export type Origin = Omit<Part, "range"> | null;
+type Reading = {
+  readonly target: Uint8Array;
+  readonly at: number;
+  /** Reads a piece that has data, or whose kind the first mirror did not know. */
+  readPiece(piece: Piece, at: number): Task<boolean>;
+};
+
+/** Returns false if a block cannot be read. */
+export function* readPieces(
+  node: Reader,
+  origin: Origin,
+  pieces: readonly Piece[],
+  { target, at, readPiece }: Reading,
+): Task<boolean> {
+  const placeOf = ({ first }: Range): number =>
+    at + (first - (pieces[0]?.first ?? 0)) * BLOCK_BYTES;
+  const inherit = (from: NonNullable<Origin>, range: Range): Task<boolean> =>
+    readSnapshot(node, { ...from, range }, target, placeOf(range));
+  const gap = gapOf(pieces);
+  if (origin !== null && gap !== null && !(yield* inherit(origin, gap))) {
+    // The origin may have lost a block that the clone no longer needs.
+    const needed = pieces.filter(({ layer }) => layer === null);
+    if (needed.length === 1) return false;
+    for (const piece of needed) if (!(yield* inherit(origin, piece))) return false;
+  }
+  const reads: Task<boolean>[] = [];
+  for (const piece of pieces) {
+    const to = placeOf(piece);
+    if (piece.kind === DATA || piece.kind === UNKNOWN) reads.push(readPiece(piece, to));
+    else if (piece.layer !== null || origin === null)
+      target.fill(0, to, to + piece.count * BLOCK_BYTES);
+  }
+  return !(yield* allOf(reads)).includes(false);
+}
+
+/** Copies a mirror's answer for a range. Returns false unless it has every block. */
+export function copyRuns(
+  runs: readonly Run[] | null,
+  { first }: Range,
+  target: Uint8Array,
+  at: number,
+): boolean {
+  for (const run of runs ?? [])
+    copyBlocks(run, run.first, run.count, target, at + (run.first - first) * BLOCK_BYTES);
+  return runs?.every(({ kind }) => kind !== UNKNOWN) === true;
+}
+
+/** May cover less than the pieces. Null on an error. */
+export function* kindsOf(
+  node: Reader,
+  origin: Origin,
+  pieces: readonly Piece[],
+): Task<readonly Extent[] | null> {
+  const gap = gapOf(pieces);
+  if (origin === null || gap === null) return extentsOf(pieces, 0, null);
+  const below = yield* askExtents(node, { ...origin, range: gap });
+  return below && extentsOf(pieces, gap.first, below);
+}
+
+/** The shortest range around the pieces without a layer, or null. */
+function gapOf(pieces: readonly Piece[]): Range | null {
+  const isGap = ({ layer }: Piece): boolean => layer === null;
+  const [from, to] = [pieces.find(isGap), pieces.findLast(isGap)];
+  return from && to ? { first: from.first, count: to.first + to.count - from.first } : null;
+}
+
+/** The kinds of the pieces. Those without a layer take theirs from `below`, which starts at `first`. */
+function extentsOf(
+  pieces: readonly Piece[],
+  first: number,
+  below: readonly Extent[] | null,
+): Extent[] {
+  const extents: { kind: number; count: number }[] = [];
+  let [at, end] = [0, first + (below?.[0]?.count ?? 0)];
+  for (const piece of pieces)
+    for (let block = piece.first; block < piece.first + piece.count; ) {
+      let [kind, count] = [piece.kind, piece.first + piece.count - block];
+      if (piece.layer === null && below !== null) {
+        while (end <= block && at < below.length) end += below[++at]?.count ?? 0;
+        if (at === below.length) return extents;
+        [kind, count] = [(below[at] as Extent).kind, Math.min(count, end - block)];
+      }
+      if (extents.length === ITEMS_MAX) return extents;
+      addExtent(extents, kind, count);
+      block += count;
+    }
+  return extents;
+}

@@ -1,0 +1,93 @@
+/**
+ * Reads a snapshot from any node. It never changes, so each read is one call to the volume's owner,
+ * which is repeated through a takeover.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { sleep } from "../../host/host.ts";
+import { Scope, type Task } from "../../host/task.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
+import type { Call, Calls, Reply } from "../calls.ts";
+import type { Disk } from "../disk.ts";
+import type { VolumeHost } from "../host.ts";
+import type { Extent, Range } from "../runs.ts";
+import type { Moment } from "./tree.ts";
+
+export type Reader = {
+  readonly host: VolumeHost;
+  readonly calls: Calls;
+  mapOf(volume: number): VolumeMap | undefined;
+  refresh(): void;
+};
+/** Snapshot 0 is the volume itself, which only `askExtents` takes. */
+export type Part = { readonly volume: number; readonly snapshot: number; readonly range: Range };
+/** A snapshot by its id, or a moment that stays known after its snapshot is deleted. */
+export type Since = number | Moment;
+
+function* callOwner(node: Reader, volume: number, call: Call): Task<Reply | null> {
+  const { host, calls } = node;
+  const { requestMs, leaseMs, tickMs } = host.limits;
+  const startMs = host.upMs();
+  for (let spentMs = 0; spentMs < requestMs; spentMs = host.upMs() - startMs) {
+    const owner = node.mapOf(volume)?.owner as NodeId | undefined;
+    if (owner === undefined && spentMs >= leaseMs) break;
+    // An owner that hangs is given up soon, and one with a slow disk gets longer with each try.
+    const reply = owner && (yield* calls.reply(owner, call, Math.max(leaseMs, spentMs)));
+    if (reply !== undefined && reply.kind !== "volume.failed") return reply;
+    node.refresh();
+    yield* sleep(host, tickMs, "snapshot");
+  }
+  return null;
+}
+
+/** At most 256 blocks. Returns false if they cannot be read, or the snapshot was deleted. */
+export function* readSnapshot(
+  node: Reader,
+  { volume, snapshot, range }: Part,
+  target: Uint8Array,
+  at: number,
+): Task<boolean> {
+  const { first, count } = range;
+  const call = { kind: "volume.snapshot-read", volume, snapshot, first, count } as const;
+  const reply = yield* callOwner(node, volume, call);
+  if (reply?.kind !== "volume.blocks" || reply.data.length === 0) return false;
+  target.set(reply.data, at);
+  return true;
+}
+
+/** The kinds of the blocks, or with `since` which of them changed. May cover less than the range. */
+export function* askExtents(
+  node: Reader,
+  { volume, snapshot, range }: Part,
+  since: Since | null = null,
+): Task<readonly Extent[] | null> {
+  const { first, count } = range;
+  const json = JSON.stringify({ kind: "extents", snapshot, since, first, count });
+  const { host } = node;
+  const untilMs = host.upMs() + host.limits.requestMs;
+  while (host.upMs() < untilMs) {
+    const reply = yield* callOwner(node, volume, { kind: "volume.command", volume, json });
+    if (reply?.kind !== "volume.result") break;
+    const said = JSON.parse(reply.json) as { value?: { extents: Extent[] }; code?: string }; // made by a member
+    if (said.code !== "VOLUME_SUSPENDED") return said.value?.extents ?? null;
+    yield* sleep(host, host.limits.tickMs, "snapshot");
+  }
+  return null;
+}
+
+/** The read-only export `VOLUME:SNAPSHOT`. */
+export function snapshotDisk(node: Reader, volume: number, snapshot: number): Disk {
+  const tasks = new Scope();
+  return {
+    read: (range, target, at, done) =>
+      tasks.run(readSnapshot(node, { volume, snapshot, range }, target, at), (isRead) =>
+        done(isRead ? null : "EIO"),
+      ),
+    extents: (range, done) => tasks.run(askExtents(node, { volume, snapshot, range }), done),
+    write({ done }) {
+      done("EPERM");
+      return true;
+    },
+    flush: (done) => done(null),
+    close: () => tasks.stop(),
+  };
+}

@@ -1,0 +1,161 @@
+/**
+ * Blocks for a backup, which has no NBD port: those of a snapshot to save, which of them have
+ * changed, and writes to put them back.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { sleep } from "../../host/host.ts";
+import { allOf, type Task, until } from "../../host/task.ts";
+import type { Snapshot } from "../../wire/volume-layers.ts";
+import {
+  BLOCK_BYTES,
+  bodyBytes,
+  DATA,
+  DATA_BLOCKS_MAX,
+  ITEMS_MAX,
+  UNKNOWN,
+} from "../../wire/volume-messages.ts";
+import { findMap } from "../asking.ts";
+import { type IoError, WRITE_BLOCKS_MAX } from "../disk.ts";
+import { dataOffset, type Range } from "../runs.ts";
+import { type Asking, findSnapshot } from "./operator.ts";
+import { askExtents, readSnapshot, type Since } from "./snapshot-disk.ts";
+import { descendsFrom, readySnapshots } from "./tree.ts";
+import { CHANGED } from "./views.ts";
+
+export const TRANSFER_BYTES_MAX = 4 * 1_024 * 1_024;
+/** One answer about changes is complete after this long. */
+const CHANGES_MS = 500;
+
+export type ChangedRanges = {
+  readonly ranges: readonly { offset: number; bytes: number }[];
+  /** These are the ranges that hold data, and not those that changed. */
+  readonly isFull: boolean;
+  /** The offset to ask for next. The snapshot's size at the end. */
+  readonly next: number;
+};
+
+/** Throws BAD_OPTION. */
+function piecesOf(offset: number, bytes: number, sizeBytes: number, blocksMax: number): Range[] {
+  if (offset % BLOCK_BYTES !== 0 || bytes % BLOCK_BYTES !== 0 || offset + bytes > sizeBytes)
+    throw new EngineError(
+      "BAD_OPTION",
+      `[${offset}, ${offset + bytes}) is not made of whole blocks of ${BLOCK_BYTES} bytes below ${sizeBytes}`,
+    );
+  const [first, count] = [offset / BLOCK_BYTES, bytes / BLOCK_BYTES];
+  return Array.from({ length: Math.ceil(count / blocksMax) }, (_, at) => ({
+    first: first + at * blocksMax,
+    count: Math.min(blocksMax, count - at * blocksMax),
+  }));
+}
+
+const unreadable = ({ name, snapshot }: Asking, offset: number): EngineError =>
+  new EngineError(
+    "VOLUME_SUSPENDED",
+    `${name}:${snapshot} cannot be read at ${offset}; see \`cairn volume status ${name}\` and \`cairn volume verify ${name} --deep\``,
+  );
+
+/** Asks Paxos only if this node does not know the snapshot. The owner refuses one that was deleted. */
+function* known(asking: Asking): Task<{ volume: number; found: Snapshot }> {
+  const { node, name, snapshot } = asking;
+  const map = node.maps().find((each) => each.name === name);
+  const found = map && readySnapshots(map).find((each) => each.name === snapshot);
+  const [{ id }, sure] = map && found ? [map, found] : yield* findSnapshot(asking);
+  return { volume: id, found: sure };
+}
+
+export function* readBytes(asking: Asking, offset: number, bytes: number): Task<Uint8Array> {
+  if (bytes > TRANSFER_BYTES_MAX)
+    throw new EngineError("BAD_OPTION", `at most ${TRANSFER_BYTES_MAX} bytes are read at once`);
+  const { volume, found } = yield* known(asking);
+  const data = new Uint8Array(bytes);
+  const reads = piecesOf(offset, bytes, found.sizeBytes, DATA_BLOCKS_MAX).map((range) => {
+    const at = range.first * BLOCK_BYTES - offset;
+    return readSnapshot(asking.node, { volume, snapshot: found.id, range }, data, at);
+  });
+  if (!(yield* allOf(reads)).includes(false)) return data;
+  yield* findSnapshot(asking);
+  throw unreadable(asking, offset);
+}
+
+/** The ranges that hold data, unless `mark` is that of an earlier snapshot on the same branch. */
+export function* changedRanges(
+  asking: Asking,
+  offset: number,
+  mark: string | null,
+): Task<ChangedRanges> {
+  const { node } = asking;
+  const [{ id: volume }, found] = yield* findSnapshot(asking);
+  const { id: snapshot, sizeBytes } = found;
+  piecesOf(offset, 0, sizeBytes, 1);
+  const since = mark === null ? null : sinceOf(mark, volume, found);
+  const ranges: { offset: number; bytes: number }[] = [];
+  const untilMs = node.host.upMs() + CHANGES_MS;
+  let next = offset;
+  while (
+    next < sizeBytes &&
+    ranges.length < ITEMS_MAX &&
+    (next === offset || node.host.upMs() < untilMs)
+  ) {
+    const range = { first: next / BLOCK_BYTES, count: (sizeBytes - next) / BLOCK_BYTES };
+    const extents = yield* askExtents(node, { volume, snapshot, range }, since);
+    if (extents === null) throw unreadable(asking, next);
+    for (const { kind, count } of extents) {
+      const [bytes, last] = [count * BLOCK_BYTES, ranges.at(-1)];
+      if (since === null ? kind === DATA || kind === UNKNOWN : kind === CHANGED) {
+        if (last !== undefined && last.offset + last.bytes === next) last.bytes += bytes;
+        else ranges.push({ offset: next, bytes });
+      }
+      next += bytes;
+    }
+  }
+  return { ranges, isFull: since === null, next };
+}
+
+function sinceOf(mark: string, volume: number, snapshot: Snapshot): Since | null {
+  if (!/^\d{1,15}(\.\d{1,15}){3}$/.test(mark))
+    throw new EngineError("BAD_OPTION", `${JSON.stringify(mark)} is not the mark of a snapshot`);
+  const [id, branch = 0, epoch = 0, seq = 0] = mark.split(".").map(Number);
+  const since = { branch, stamp: { epoch, seq } };
+  return id === volume && descendsFrom(snapshot, since) ? since : null;
+}
+
+/** Writes as a client of its own, and flushes. */
+export function* writeBytes(asking: Asking, offset: number, data: Uint8Array): Task<object> {
+  const { node, name, timeoutMs } = asking;
+  const { host } = node;
+  const map = yield* findMap(node, name);
+  const pieces = piecesOf(offset, data.length, map.sizeBytes, WRITE_BLOCKS_MAX);
+  const gateway = node.gatewayOf(map);
+  const connection = gateway.join("admin port", "admin");
+  for (const untilMs = host.upMs() + timeoutMs; connection.state === "joining"; ) {
+    if (host.upMs() >= untilMs) connection.close();
+    yield* sleep(host, 1, "transfer");
+    gateway.uplink.open();
+  }
+  const error = yield* until<IoError | null>((done) => {
+    let [left, failure] = [pieces.length + 1, null as IoError | null];
+    const end = (found: IoError | null): void => {
+      failure ??= found;
+      if (--left === 0) done(failure);
+    };
+    connection.client = {
+      id: connection.id,
+      unreadBytes: () => 0,
+      resume() {},
+      close: () => done("EIO"),
+      confirm: (confirmed) => confirmed(),
+    };
+    for (const range of pieces) {
+      const body = new Uint8Array(bodyBytes(DATA, range.count));
+      const from = range.first * BLOCK_BYTES - offset;
+      body.set(data.subarray(from, from + range.count * BLOCK_BYTES), dataOffset(range, 0));
+      connection.write({ kind: DATA, ...range, body, keepHead: 0, keepTail: 0, done: end });
+    }
+    connection.flush(end);
+  });
+  connection.close(true);
+  if (error === null) return { offset, bytes: data.length };
+  if (error === "ENOSPC") throw new EngineError("STORE_FULL", `the mirrors of ${name} are full`);
+  if (error === "EPERM") throw new EngineError("VOLUME_CONFLICT", `another host holds ${name}`);
+  throw new EngineError("VOLUME_SUSPENDED", `${name}: a write at ${offset} failed`);
+}

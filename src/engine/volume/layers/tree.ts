@@ -1,0 +1,128 @@
+/**
+ * The tree of a volume's layers, and its changes as pure functions (docs/design/snapshots.md).
+ * A snapshot names a layer that is no longer written. What it shows, and what the volume shows, is
+ * the chain from that layer down: for each block, the first layer that holds it.
+ */
+import { EngineError } from "../../base/errors.ts";
+import {
+  AREA_BLOCKS,
+  AREAS_MAX,
+  END_BLOCK,
+  type Layer,
+  type Snapshot,
+  type Tree,
+} from "../../wire/volume-layers.ts";
+import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
+import { compareStamps, NO_STAMP, type Stamp } from "../stamp.ts";
+
+export type Chain = readonly [Layer, ...Layer[]];
+
+/** When a snapshot was taken. */
+export type Moment = Pick<Snapshot, "branch" | "stamp">;
+
+export const PLAIN: Tree = {
+  serial: 1,
+  head: 1,
+  branch: 0,
+  layers: [{ id: 1, parent: 0, area: 0, born: NO_STAMP }],
+  freed: [],
+  snapshots: [],
+  origin: null,
+};
+
+export const treeOf = ({ tree }: VolumeMap): Tree => tree ?? PLAIN;
+export const startOf = ({ area }: Pick<Layer, "area">): number => area * AREA_BLOCKS;
+/** No mirror has a block from here on. */
+export const endOf = ({ tree, sizeBytes }: VolumeMap): number =>
+  tree === undefined ? sizeBytes / BLOCK_BYTES : END_BLOCK;
+
+export const snapshotOf = (map: VolumeMap, id: number): Snapshot | undefined =>
+  map.tree?.snapshots.find((each) => each.id === id);
+
+export const readySnapshots = (map: VolumeMap): Snapshot[] =>
+  treeOf(map).snapshots.filter(({ isReady }) => isReady);
+
+/** Of two snapshots with the same stamp, either may be the later one. */
+export const descendsFrom = (later: Moment, earlier: Moment): boolean =>
+  later.branch === earlier.branch && compareStamps(later.stamp, earlier.stamp) > 0;
+
+/** The clones of a volume, or of one of its snapshots. */
+export const clonesOf = (maps: readonly VolumeMap[], volume: number, snapshot?: number): string[] =>
+  maps.flatMap(({ name, tree }) =>
+    tree?.origin?.volume === volume && (snapshot ?? tree.origin.snapshot) === tree.origin.snapshot
+      ? name
+      : [],
+  );
+
+export const layerOf = ({ layers }: Tree, id: number): Layer | undefined =>
+  layers.find((each) => each.id === id);
+export const childrenOf = ({ layers }: Tree, { id }: Layer): Layer[] =>
+  layers.filter(({ parent }) => parent === id);
+
+/** The layer must exist. */
+export function chainOf(tree: Tree, id: number): Chain {
+  const byId = new Map(tree.layers.map((layer) => [layer.id, layer]));
+  const chain: Layer[] = [];
+  for (let layer = byId.get(id); layer !== undefined; layer = byId.get(layer.parent))
+    chain.push(layer);
+  return chain as unknown as Chain;
+}
+
+export const headChain = (tree: Tree): Chain => chainOf(tree, tree.head);
+
+/** Whether the volume or a snapshot shows this layer as it is. */
+export const isHeld = ({ head, snapshots }: Tree, { id }: Layer): boolean =>
+  id === head || snapshots.some(({ layer }) => layer === id);
+
+export const changed = (tree: Tree, change: Partial<Tree>): Tree => ({
+  ...tree,
+  ...change,
+  serial: tree.serial + 1,
+});
+
+/** Puts an empty head on a layer. `born` is the newest stamp so far. Throws VOLUME_CONFLICT. */
+export function withHead(tree: Tree, parent: number, born: Stamp): Tree {
+  const taken = new Set([...tree.freed, ...tree.layers.map(({ area }) => area)]);
+  let area = 0;
+  while (taken.has(area)) area++;
+  if (area >= AREAS_MAX - 1)
+    throw new EngineError(
+      "VOLUME_CONFLICT",
+      `the volume has ${taken.size} layers; wait until those of deleted snapshots are merged, or delete more`,
+    );
+  const head = tree.serial + 1;
+  return changed(tree, { head, layers: [...tree.layers, { id: head, parent, area, born }] });
+}
+
+/** Removes a layer that nothing needs any more. Its child, if it has one, takes its parent. */
+export function withoutLayer(tree: Tree, gone: Layer): Tree {
+  const layers = tree.layers.flatMap((layer) => {
+    if (layer.parent !== gone.id) return layer.id === gone.id ? [] : layer;
+    const born = layer.area === gone.area ? gone.born : layer.born;
+    return { ...layer, parent: gone.parent, born };
+  });
+  const isFreed = !layers.some(({ area }) => area === gone.area);
+  return changed(tree, { layers, freed: isFreed ? [...tree.freed, gone.area] : tree.freed });
+}
+
+/**
+ * Puts an empty layer on `upper` that takes its place, and lies in the area of the one below.
+ * Merging `upper` into it then moves the blocks of `upper` instead of those below.
+ */
+export function withLayerAbove(tree: Tree, upper: Layer, area: number, born: Stamp): Tree {
+  const id = tree.serial + 1;
+  const moved = (layer: number): number => (layer === upper.id ? id : layer);
+  return changed(tree, {
+    head: moved(tree.head),
+    layers: [
+      ...tree.layers.map((layer) => ({ ...layer, parent: moved(layer.parent) })),
+      { id, parent: upper.id, area, born },
+    ],
+    snapshots: tree.snapshots.map((each) => ({ ...each, layer: moved(each.layer) })),
+  });
+}
+
+/** Whether the space of deleted snapshots is still being given back. */
+export const isUntidy = (tree: Tree): boolean =>
+  tree.freed.length > 0 ||
+  tree.layers.some((layer) => !isHeld(tree, layer) && childrenOf(tree, layer).length < 2);

@@ -1,0 +1,240 @@
+/**
+ * What the volume and its snapshots show, read at the owner through their chains of layers.
+ * A volume of one layer skips all of that. Nothing here checks the lease. Hot path.
+ */
+import { Future, lastOf, type Task, until } from "../../host/task.ts";
+import { AREA_BLOCKS } from "../../wire/volume-layers.ts";
+import { BLOCK_BYTES, DATA, HOLE, type Run, UNKNOWN } from "../../wire/volume-messages.ts";
+import type { Done, IoError } from "../disk.ts";
+import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
+import { compareAt, ENTRY_WORDS, setEntry } from "../mirror/table-page.ts";
+import type { Reads } from "../owner/reads.ts";
+import { batchesOf, wordsOf } from "../owner/spans.ts";
+import type { OwnerState } from "../owner/state.ts";
+import { addBlock, type Extent, type Range } from "../runs.ts";
+import { LAST_STAMP } from "../stamp.ts";
+import { isDamaged, type Level, locate, NO_ENTRIES, type Piece, placeOf } from "./locate.ts";
+import { copyRuns, kindsOf, type Origin, readPieces } from "./pieces.ts";
+import { startOf } from "./tree.ts";
+
+/** Blocks that are located in one step: 64 MiB. */
+export const REGION_BLOCKS = SUMS_BLOCKS_MAX;
+/** As the kind of an extent. */
+export const [SAME, CHANGED] = [0, 1];
+
+export class Views {
+  private readonly owner: OwnerState;
+  private readonly reads: Reads;
+  /** The reads that are under way. */
+  private readonly open = new Set<Future<void>>();
+
+  constructor(owner: OwnerState, reads: Reads) {
+    this.owner = owner;
+    this.reads = reads;
+  }
+
+  read(range: Range, target: Uint8Array, at: number, done: Done): void {
+    const { chain, tasks } = this.owner;
+    const flat = this.flat(range);
+    const missing = flat === null ? [] : this.reads.readHere(flat, target, at);
+    if (missing === null) done(null);
+    else if (flat === null) tasks.run(this.readThrough(chain, range, target, at), done);
+    else
+      tasks.run(
+        this.counted(this.reads.readMissing(missing, target, at - flat.first * BLOCK_BYTES)),
+        done,
+      );
+  }
+
+  /** Returns false if the read would have to wait. */
+  readNow(range: Range, target: Uint8Array, at: number): boolean {
+    const { owner, reads } = this;
+    const flat = this.flat(range);
+    if (flat !== null) return reads.readHere(flat, target, at) === null;
+    const pieces = locate(owner.chain, range, (each) => this.entriesAtHand(each)).next().value;
+    const isHere = (piece: Piece): boolean => {
+      const to = at + (piece.first - range.first) * BLOCK_BYTES;
+      if (piece.kind === DATA) return reads.readHere(placeOf(piece), target, to) === null;
+      target.fill(0, to, to + piece.count * BLOCK_BYTES);
+      return piece.kind !== UNKNOWN && (piece.layer !== null || this.origin === null);
+    };
+    return Array.isArray(pieces) && pieces.every(isHere);
+  }
+
+  /** Whether nothing in the range was ever written, as far as that is known without waiting. */
+  isUntouched({ first, count }: Range): boolean {
+    if (this.origin !== null) return false;
+    for (const layer of this.owner.chain)
+      if (!this.reads.isUntouched({ first: startOf(layer) + first, count })) return false;
+    return true;
+  }
+
+  /** The kinds of the volume's blocks from the range's start on. */
+  extents(range: Range): Task<readonly Extent[] | null> {
+    const flat = this.flat(range);
+    return flat === null
+      ? this.extentsThrough(this.owner.chain, range)
+      : this.counted(this.reads.extents(flat));
+  }
+
+  readThrough(
+    chain: readonly Level[],
+    range: Range,
+    target: Uint8Array,
+    at: number,
+  ): Task<IoError | null> {
+    return this.counted(this.reading(chain, range, target, at));
+  }
+
+  /** May cover less than the range. */
+  *extentsThrough(chain: readonly Level[], range: Range): Task<readonly Extent[] | null> {
+    const pieces = yield* this.counted(this.survey(chain, range));
+    return pieces && (yield* kindsOf(this.owner.node, this.origin, pieces));
+  }
+
+  /** Which blocks any of these layers holds. May cover less than the range. */
+  *changesIn(layers: readonly Level[], range: Range): Task<readonly Extent[] | null> {
+    const pieces = yield* this.counted(this.survey(layers, range));
+    const changes = pieces?.map((each) => ({ ...each, kind: each.layer ? CHANGED : SAME }));
+    return changes === undefined ? null : yield* kindsOf(this.owner.node, null, changes);
+  }
+
+  /** Done when the reads that are under way have ended. They may go by an older tree. */
+  drained(): Future<void> {
+    return lastOf([...this.open]);
+  }
+
+  locate(layers: readonly Level[], range: Range): Task<Piece[] | null> {
+    return locate(layers, range, (each) => this.entries(each));
+  }
+
+  /** The first block of the range that one of the layers may hold, or its end. Null on an error. */
+  *firstHeld(layers: readonly Level[], { first, count }: Range): Task<number | null> {
+    const { window, map } = this.owner;
+    let found = first + count;
+    for (const layer of layers) {
+      const start = startOf(layer);
+      for (const run of window.runsIn({ first: start + first, count: found - first }))
+        found = Math.min(found, Math.max(first, run.first - start));
+      if (found === first) break;
+      const scan = { volume: map.id, first: start + first, after: layer.born, upTo: LAST_STAMP };
+      const answer = yield* this.reads.ask(
+        () => true,
+        (link) => ({ kind: "volume.scan", link, ...scan }),
+      );
+      if (answer?.reply.kind !== "volume.ranges") return null;
+      found = Math.min(found, (answer.reply.ranges[0]?.first ?? answer.reply.next) - start);
+    }
+    return found;
+  }
+
+  private get origin(): Origin {
+    return this.owner.map.tree?.origin ?? null;
+  }
+
+  /** The range as the mirrors number it, if one layer has everything. */
+  private flat(range: Range): Range | null {
+    const { chain } = this.owner;
+    if (chain.length > 1 || this.origin !== null) return null;
+    const { area } = chain[0];
+    return area === 0 ? range : { first: area * AREA_BLOCKS + range.first, count: range.count };
+  }
+
+  private *counted<T>(task: Task<T>): Task<T> {
+    const ended = new Future<void>();
+    this.open.add(ended);
+    const result = yield* task;
+    this.open.delete(ended);
+    ended.resolve();
+    return result;
+  }
+
+  /** The pieces of one region, or a longer one that no layer holds. */
+  private *survey(layers: readonly Level[], range: Range): Task<Piece[] | null> {
+    const { first, count } = range;
+    const held = count <= REGION_BLOCKS ? first : yield* this.firstHeld(layers, range);
+    if (held === null) return null;
+    if (held - first >= REGION_BLOCKS)
+      return [{ first, count: held - first, layer: null, kind: HOLE }];
+    return yield* this.locate(layers, { first, count: Math.min(count, REGION_BLOCKS) });
+  }
+
+  private *reading(
+    chain: readonly Level[],
+    range: Range,
+    target: Uint8Array,
+    at: number,
+  ): Task<IoError | null> {
+    const { owner, reads, origin } = this;
+    function* readPiece(piece: Piece, at: number): Task<boolean> {
+      const place = placeOf(piece);
+      if (piece.kind === DATA)
+        return (
+          (yield* until<IoError | null>((done) => reads.read(place, target, at, done))) === null
+        );
+      return copyRuns(yield* reads.fetchRuns([place], owner.window.newest), place, target, at);
+    }
+    const pieces = yield* this.locate(chain, range);
+    const isRead =
+      pieces && (yield* readPieces(owner.node, origin, pieces, { target, at, readPiece }));
+    return isRead === true ? null : "EIO";
+  }
+
+  // biome-ignore lint/correctness/useYield: it has the form of a task, so that `locate` can call it
+  private *entriesAtHand(range: Range): Task<Uint32Array | null> {
+    const words = this.localEntries(range);
+    return words && overlaid(words, range, this.owner.window.runsIn(range));
+  }
+
+  private localEntries(range: Range): Uint32Array | null {
+    const { host, node, map } = this.owner;
+    const peer = this.owner.peerOf(host.self);
+    const mirror = node.localMirror(map.name);
+    if (peer?.isReadable !== true || mirror === undefined) return null;
+    return mirror.isUntouched(peer.link, range)
+      ? NO_ENTRIES
+      : mirror.entriesDirect(peer.link, range);
+  }
+
+  private *entries(range: Range): Task<Uint32Array | null> {
+    const { reads } = this;
+    const { window, map } = this.owner;
+    // A transaction may leave the window while a mirror is being asked.
+    const newer = window.runsIn(range);
+    let words = this.localEntries(range);
+    if (words === null) {
+      const answer = yield* reads.ask(
+        () => true,
+        (link) => ({ kind: "volume.sums", volume: map.id, link, ...range, isDeep: false }),
+      );
+      if (answer?.reply.kind !== "volume.entries") return null;
+      words = wordsOf(answer.reply.entries);
+    }
+    words = overlaid(words, range, newer);
+    const damaged: { first: number; count: number }[] = [];
+    for (let index = 0; index < words.length / ENTRY_WORDS; index++)
+      if (isDamaged(words, index)) addBlock(damaged, range.first + index);
+    for (const batch of batchesOf(damaged)) {
+      const runs = yield* reads.fetchRuns(batch, 0);
+      if (runs === null) return null;
+      words = overlaid(words, range, runs);
+    }
+    return words;
+  }
+}
+
+/** Enters the runs into the entries of a range, unless those are newer. */
+function overlaid(
+  entries: Uint32Array,
+  { first, count }: Range,
+  runs: readonly Run[],
+): Uint32Array {
+  if (runs.length === 0) return entries;
+  const words = entries.length === 0 ? new Uint32Array(count * ENTRY_WORDS) : entries;
+  for (const run of runs) {
+    const end = Math.min(count, run.first + run.count - first);
+    for (let index = Math.max(0, run.first - first); index < end; index++)
+      if (compareAt(words, index, run) <= 0) setEntry(words, index, run);
+  }
+  return words;
+}

@@ -1,0 +1,85 @@
+/**
+ * The layers of a volume, as its map stores them (docs/design/snapshots.md), and the block numbers
+ * of the mirrors. Each layer lies in an area of its own, which has room for the largest volume.
+ */
+import { EngineError } from "../base/errors.ts";
+import {
+  type Field,
+  flag,
+  type Infer,
+  list,
+  nullable,
+  struct,
+  text,
+  u8,
+  u32,
+  u53,
+} from "./codec.ts";
+
+export const AREA_BLOCKS = 2 ** 31;
+/** The last area holds no layer, but a copy of the tree. */
+export const AREAS_MAX = 256;
+export const END_BLOCK = AREAS_MAX * AREA_BLOCKS;
+export const SNAPSHOTS_MAX = 128;
+
+/** Release 0.2.0 knows only area 0, and takes `END` for a block after it. */
+const [WIDE, END] = [0xffff_fffe, 0xffff_ffff];
+
+export const blockField: Field<number> = {
+  write(to, block) {
+    to.u32(block === END_BLOCK ? END : Math.min(block, WIDE));
+    if (block >= WIDE && block !== END_BLOCK) to.u53(block);
+  },
+  read(from, what) {
+    const short = from.u32(what);
+    if (short !== WIDE) return short === END ? END_BLOCK : short;
+    const block = from.u53(what);
+    if (block >= WIDE && block < END_BLOCK) return block;
+    throw new EngineError("FRAME_CORRUPT", `${what}: ${block} is not a long block number`);
+  },
+};
+
+export const stampField = struct({ epoch: u32, seq: u53 });
+const name = text(64);
+
+const layerFields = {
+  id: u53,
+  /** The layer below it, or 0. */
+  parent: u53,
+  area: u8,
+  /** It holds the blocks of its area that have a newer stamp. */
+  born: stampField,
+};
+const snapshotFields = {
+  /** Random. */
+  id: u53,
+  name,
+  layer: u53,
+  sizeBytes: u53,
+  takenMs: u53,
+  /** False until a write quorum has synced all of it. */
+  isReady: flag,
+  /** Every later write on the same branch has a newer stamp. */
+  branch: u53,
+  stamp: stampField,
+};
+const treeFields = {
+  /** Rises with each change. */
+  serial: u53,
+  /** The layer that clients write to. */
+  head: u53,
+  /** Random for each rollback and recovery. */
+  branch: u53,
+  layers: list(struct(layerFields), AREAS_MAX),
+  /** Areas without a layer that still take space. */
+  freed: list(u8, AREAS_MAX),
+  /** Oldest first. */
+  snapshots: list(struct(snapshotFields), SNAPSHOTS_MAX),
+  /** For a clone: the snapshot below its lowest layer. */
+  origin: nullable(struct({ volume: u53, volumeName: name, snapshot: u53, snapshotName: name })),
+};
+
+export const treeField = struct(treeFields);
+export type Tree = Infer<typeof treeFields>;
+export type Layer = Infer<typeof layerFields>;
+export type Snapshot = Infer<typeof snapshotFields>;
