@@ -16,7 +16,7 @@ import {
   splitTarget,
   textAnswer,
 } from "./http-types.ts";
-import { mustUnderstand, PLAIN_WRITE } from "./http-writes.ts";
+import { mustUnderstand } from "./http-writes.ts";
 import type { AppliedStore } from "./kv-watch.ts";
 import { type AskReplica, answerKv, KV_PATH, KV_WRITE } from "./kvhttp.ts";
 import { PROMOTE_PATH } from "./log-promote.ts";
@@ -25,7 +25,7 @@ import { answerMembers, answerOperate, OPERATE_PATHS, type Operator } from "./op
 import { answerTouched, type PinnedStore, TOUCHED_PATH } from "./store-rows.ts";
 import { DIGEST_PATH, DIGESTS_PATH, ROWS_PATH, type StoreTrees, TREE_PATH } from "./store-trees.ts";
 import { answerTrace, TRACE_PATH, type Tracer } from "./trace.ts";
-import { answerVolumes, VOLUMES_PATH } from "./volumes.ts";
+import { answerVolumes, VOLUMES_PATH, writeRouteOf } from "./volumes.ts";
 
 /** One step that a node still waits for; `etaMs` is null until it is known. */
 export type Missing = {
@@ -119,7 +119,10 @@ export function answerAdmin(
       : jsonAnswer(200, submitterStatus(view.status()));
   const patienceMs = patienceOf(request);
   if (request.method !== "GET" && request.method !== "HEAD")
-    mustUnderstand(request, path.startsWith(KV_PATH) ? KV_WRITE : PLAIN_WRITE);
+    mustUnderstand(
+      request,
+      path.startsWith(KV_PATH) ? KV_WRITE : writeRouteOf(request.method, path),
+    );
   const own = view.own?.get(path);
   if (own !== undefined) return own(request);
   if (path.startsWith("/s3/") && view.s3 !== undefined) return view.s3(request);

@@ -37,6 +37,7 @@ import {
   NO_STORE,
   splitTarget,
 } from "./http-types.ts";
+import { PLAIN_WRITE, type WriteRoute } from "./http-writes.ts";
 import { type JsonBody, readJsonBody } from "./json-body.ts";
 
 export const VOLUMES_PATH = "/volumes";
@@ -115,6 +116,13 @@ const routes = new Map<string, Readonly<Record<string, Route>>>([
     { GET: (asked) => readBytes(asked, numberIn(asked, "offset"), numberIn(asked, "length")) },
   ],
 ]);
+
+/** Two writes of volumes take a query parameter. */
+export function writeRouteOf(method: string, path: string): WriteRoute {
+  const route = `${method} ${path.replace(/^\/volumes\/[^/]+/, "NAME")}`;
+  if (route === "PUT NAME/data") return { ...PLAIN_WRITE, parameters: ["offset"] };
+  return route === "DELETE NAME" ? { ...PLAIN_WRITE, parameters: ["snapshots"] } : PLAIN_WRITE;
+}
 
 export async function answerVolumes(
   request: HttpRequest,
