@@ -5,6 +5,7 @@ import { mergeMutants } from "./table/merge.ts";
 import { nodeMutants } from "./table/node.ts";
 import { paxosMutants } from "./table/paxos.ts";
 import { s3Mutants } from "./table/s3.ts";
+import { snapshotMutants } from "./table/snapshot.ts";
 import { storeMutants } from "./table/store.ts";
 import { syncMutants } from "./table/sync.ts";
 import { volumeMutants } from "./table/volume.ts";
@@ -18,6 +19,7 @@ export const mutants: readonly Mutant[] = [
   ...s3Mutants,
   ...volumeMutants,
   ...volumeSyncMutants,
+  ...snapshotMutants,
   ...guardMutants,
   ...nodeMutants,
 ];

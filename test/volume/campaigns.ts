@@ -4,6 +4,7 @@ import { runExt4 } from "./ext4-run.ts";
 import { runKernel } from "./kernel-run.ts";
 import { runFailovers, runVolumeKills } from "./kill-run.ts";
 import { runPostgres } from "./postgres-run.ts";
+import { runSnapshotExt4, runSnapshotSpeed } from "./snapshot-run.ts";
 import { runVolumeSpeed } from "./speed-run.ts";
 import { runVolumeUpgrade } from "./upgrade-run.ts";
 
@@ -31,6 +32,16 @@ export const volumeCampaigns = (
     name: "volume-ext4",
     means: "ext4 on a volume while a mirror is killed; needs root, nbdfuse and a loop device",
     run: () => outcomeOf(runExt4()),
+  },
+  {
+    name: "snapshot-ext4",
+    means: "ext4 in snapshots that were taken under fsync load; needs what volume-ext4 needs",
+    run: () => outcomeOf(runSnapshotExt4()),
+  },
+  {
+    name: "snapshot-speed",
+    means: "the pause for a snapshot, and rates with ten of them (or: snapshot-speed ROUNDS)",
+    run: ([rounds]) => outcomeOf(runSnapshotSpeed(Number(rounds ?? 3))),
   },
   {
     name: "volume-kernel",

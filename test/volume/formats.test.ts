@@ -3,27 +3,31 @@
  * written, one of them zeroed, and all checkpointed; three more writes and a trim are in the journal.
  * `volume-v2/` has blocks in both layers, before and after a checkpoint, and one in the journal.
  * `volume-maps-v2/` is the store of a node with an exclusive volume, a plain one and a retired name.
+ * `volume-v3/` and `volume-maps-v3/` are a mirror with two snapshots, and its store with a clone.
  */
 import { expect, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
-import { Scope } from "../../src/engine/host/task.ts";
+import { promised, Scope, until } from "../../src/engine/host/task.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
 import { checkFormats } from "../../src/engine/paxos/formats.ts";
 import { emptyLayer } from "../../src/engine/paxos/layer.ts";
 import { viewAt } from "../../src/engine/paxos/view.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
+import { readRecord } from "../../src/engine/volume/layers/record.ts";
+import { headChain, startOf } from "../../src/engine/volume/layers/tree.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
 import { openStore } from "../../src/engine/volume/mirror/open-store.ts";
-import { extentsOf } from "../../src/engine/volume/mirror/queries.ts";
+import { extentsOf, runsOf } from "../../src/engine/volume/mirror/queries.ts";
 import { prefixOf, readState } from "../../src/engine/volume/mirror/state-file.ts";
 import type { BlockStore } from "../../src/engine/volume/mirror/store.ts";
 import { WriteQueue } from "../../src/engine/volume/mirror/write-queue.ts";
+import type { Range } from "../../src/engine/volume/runs.ts";
 import { volumeService } from "../../src/engine/volume/service.ts";
-import { DATA, HOLE, ZERO } from "../../src/engine/wire/volume-messages.ts";
+import { DATA, HOLE, type VolumeMap, ZERO } from "../../src/engine/wire/volume-messages.ts";
 import { BLOCK } from "./raw-nbd.ts";
 
 const FIXTURE = join(import.meta.dir, "../../fixtures/formats/volume-v1");
@@ -106,16 +110,15 @@ test("a mirror of format 1 opens with its checkpointed and its journalled blocks
   ]);
 });
 
-test("maps of format 2 open beside those of format 1, and stop a build that reads only format 1", async () => {
-  await using undo = new AsyncDisposableStack();
+async function openMaps(fixture: string, undo: AsyncDisposableStack) {
   const dir = await mkdtemp(join(tmpdir(), "cairn-format-"));
   undo.defer(() => rm(dir, { recursive: true }));
   mkdirSync(join(dir, "store"));
-  const stored = readFileSync(join(FIXTURE, "../volume-maps-v2/store/data.mdb.gz"));
+  const stored = readFileSync(join(FIXTURE, "..", fixture, "store/data.mdb.gz"));
   writeFileSync(join(dir, "store/data.mdb"), Bun.gunzipSync(stored));
   const disk = await openDisk(dir);
   undo.defer(() => disk.close());
-  using snap = disk.snapshot();
+  const snap = undo.use(disk.snapshot());
   const state = {
     last: 0,
     accepted: new Map(),
@@ -123,7 +126,12 @@ test("maps of format 2 open beside those of format 1, and stop a build that read
     waiting: emptyLayer(),
     unlaid: [],
   };
-  const view = viewAt({ state, snap }, 0);
+  return { snap, view: viewAt({ state, snap }, 0) };
+}
+
+test("maps of format 2 open beside those of format 1, and stop a build that reads only format 1", async () => {
+  await using undo = new AsyncDisposableStack();
+  const { snap, view } = await openMaps("volume-maps-v2", undo);
   expect(
     volumeService.read({ kind: "volume.list", local: true, stored: [] }, view, 0),
   ).toMatchObject({
@@ -136,4 +144,24 @@ test("maps of format 2 open beside those of format 1, and stop a build that read
   expect(volumeService.read(asked, view, 0)).toEqual({ kind: "volume.name", isRetired: true });
   checkFormats([volumeService], snap);
   expect(() => checkFormats([{ ...volumeService, format: 1 }], snap)).toThrow("have format 2");
+});
+
+test("maps of format 3 open with their layers, and the mirror has those and the same tree", async () => {
+  await using undo = new AsyncDisposableStack();
+  const { snap, view } = await openMaps("volume-maps-v3", undo);
+  const listed = volumeService.read({ kind: "volume.list", local: true, stored: [] }, view, 0);
+  const [clone, disk] = (listed as unknown as { maps: VolumeMap[] }).maps as [VolumeMap, VolumeMap];
+  expect(clone.tree?.origin).toMatchObject({ volumeName: "disk", snapshotName: "one" });
+  expect(() => checkFormats([{ ...volumeService, format: 2 }], snap)).toThrow("have format 3");
+  const tree = disk.tree!;
+  expect(tree.snapshots.map(({ name }) => name)).toEqual(["one", "two"]);
+  const store = await openFixture(join(FIXTURE, "../volume-v3"), undo);
+  const firstBytes = headChain(tree).map((layer) => blockOf(store, startOf(layer))[0]);
+  expect(firstBytes).toEqual([3, 2, 1]);
+  const calls = {
+    reply: (_: string, { ranges }: { ranges: Range[] }) =>
+      until<object>((done) => done({ kind: "volume.data", runs: runsOf(store, ranges[0]!) })),
+  };
+  const recorded = readRecord(calls as never, "a" as never, 0, { ...disk, tree: undefined });
+  expect((await promised(recorded))?.tree).toEqual(tree);
 });

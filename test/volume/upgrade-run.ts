@@ -51,6 +51,12 @@ export async function runVolumeUpgrade(earlier: string): Promise<string[]> {
     });
     if (exclusive.ok !== (cluster.programs.size === 0))
       throw new Error(`--exclusive after ${id} was upgraded: ${await exclusive.text()}`);
+    const snapshot = await fetch(`${cluster.admin(id)}/volumes/disk/snapshots`, {
+      method: "POST",
+      body: '{"name":"upgraded"}',
+    });
+    if (snapshot.ok !== (cluster.programs.size === 0))
+      throw new Error(`a snapshot after ${id} was upgraded: ${await snapshot.text()}`);
     const formats = (): number[] =>
       cluster.ids.map((each) => readFileSync(cluster.path(each, "volumes/disk/state.1"))[4]!);
     const wanted = cluster.programs.size === 0 ? 2 : 1;
@@ -66,6 +72,6 @@ export async function runVolumeUpgrade(earlier: string): Promise<string[]> {
   }
   return [
     `${load.writes} writes through old and new nodes, under ${[...owners].join(" and ")} owners: none lost, equal mirrors at each stage`,
-    "the mirrors moved to format 2, and a volume became exclusive, only after the last node was upgraded",
+    "the mirrors moved to format 2, and a volume became exclusive and got a snapshot, only after the last node was upgraded",
   ];
 }

@@ -1,0 +1,74 @@
+/** Deliberate bugs in snapshots. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const bySeed = (name: string, [file, ...edit]: Edit): Mutant => ({
+  name: `snapshot.${name}`,
+  area: "snapshot",
+  edits: [[`volume/${file}`, ...edit]],
+});
+
+const byTest = (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
+  name: `snapshot.${name}`,
+  test: ["sim/volume-snapshots.test.ts", title],
+  edits: [[`volume/${file}`, ...edit]],
+});
+
+export const snapshotMutants: readonly Mutant[] = [
+  byTest("copy-beats-client", "beats the copy", [
+    "layers/cleanup",
+    "() => «isWanted(copy)»",
+    "true",
+  ]),
+  byTest("trim-before-flush", "is trimmed only after", [
+    "layers/cleanup",
+    "length === 0) return; «yield* flushAll(this.owner);»",
+    ";",
+  ]),
+  byTest("trim-under-read", "has located its block", [
+    "layers/cleanup",
+    "«yield* this.owner.views.drained();» for",
+    ";",
+  ]),
+  byTest("ready-before-flush", "is listed only once", [
+    "layers/changing",
+    "false) return; «yield* flushAll(owner);»",
+    ";",
+  ]),
+  byTest("shared-area-trimmed", "goes on with a merge", [
+    "layers/cleanup",
+    "!isShared(pair.lower)",
+    "true",
+  ]),
+  byTest("merge-under-read", "of the deleted snapshot", [
+    "layers/cleanup",
+    "this.drained !== tree",
+    "false",
+  ]),
+  bySeed("window-overlooked", ["layers/views", "const newer = «window.runsIn(range)»", "[]"]),
+  byTest("clone-loses-snapshot", "Paxos refuses", [
+    "service",
+    "return «leavesClone(found, body.map, view)»",
+    "false",
+  ]),
+  byTest("clone-loses-volume", "Paxos refuses", [
+    "service",
+    "clonesOf(allMaps(view), found.id).length > 0",
+    "false",
+  ]),
+  byTest("clone-of-nothing", "Paxos refuses", ["service", "!hasOrigin(body.map, view)", "false"]),
+  byTest("old-map-trusted", "a map from before", [
+    "layers/record",
+    "found.tree.serial > tree.serial",
+    "false",
+  ]),
+  byTest("record-on-full-disk", "the disks are full", [
+    "owner/writes",
+    "owner.quorumOf(roomOf) <= 0",
+    "false",
+  ]),
+  byTest("rollback-unnoticed", "a rollback is refused", [
+    "layers/commands",
+    "gateways.supersede();",
+    ";",
+  ]),
+];
