@@ -3,6 +3,7 @@
  * its specs; adding a group takes one import and one line here.
  */
 
+import { backupCommands } from "./backup/backup.ts";
 import { benchCommands } from "./bench/bench.ts";
 import { completeCommand } from "./cli/complete.ts";
 import { completion } from "./cli/completion.ts";
@@ -42,6 +43,7 @@ export const registry: readonly CommandSpec[] = [
   tour,
   doctor,
   ...nodeCommands,
+  ...backupCommands,
   ...mergeCommands,
   mergeStatus,
   mergeExplain,

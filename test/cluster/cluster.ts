@@ -33,6 +33,7 @@ export class Cluster implements AsyncDisposable {
   ids: string[] = [];
   /** Whether the nodes that this class starts run the merge. */
   runsMerge = false;
+  protected readonly upWords: readonly string[] = ["--no-merge"];
   private opened: UpBench | null = null;
   private up: { readonly child: Bun.Subprocess; readonly ready: Ready } | null = null;
   /** By node ID, or by the name given to `spawn`. */
@@ -40,7 +41,12 @@ export class Cluster implements AsyncDisposable {
 
   /** `words` are options of `cairn up`, which goes on running the nodes. */
   async open(words: readonly string[] = [], program = COMPILED): Promise<this> {
-    this.opened = await UpBench.open(program);
+    return this.openIn(await UpBench.open(program), words);
+  }
+
+  /** The same for a bench whose data folder may hold a cluster already. */
+  async openIn(bench: UpBench, words: readonly string[] = []): Promise<this> {
+    this.opened = bench;
     await this.startUp(...words);
     this.ids = this.ready.nodes.map(({ id }) => id);
     return this;
@@ -76,9 +82,9 @@ export class Cluster implements AsyncDisposable {
     return this.bench.run(...words, "--cluster", this.bench.data);
   }
 
-  /** Runs all nodes under `cairn up`, without the merge. */
+  /** Runs all nodes under `cairn up`, by default without the merge. */
   async startUp(...words: string[]): Promise<void> {
-    this.up = await this.bench.up("--no-merge", ...words);
+    this.up = await this.bench.up(...this.upWords, ...words);
   }
 
   async stopUp(): Promise<void> {

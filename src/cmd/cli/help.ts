@@ -21,6 +21,7 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     env: "Print the exports that lead clients to a cluster",
     status: "Show the nodes and all four services on one screen",
     node: "Manage nodes",
+    backup: "Back up and restore the whole cluster",
     config: "Read a node's settings",
     secret: "Replace the cluster secret",
   },
@@ -37,13 +38,11 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     sync: "Store synchronisation",
     store: "A node's databases",
   },
-  "Simulate and measure": {
+  "Learn, measure and look up": {
     tour: "Guided tours of the protocols: start here",
     repl: "Step a simulated cluster by hand",
     sim: "Scenarios and random runs",
     bench: "Benchmarks",
-  },
-  Reference: {
     explain: "Explain an error code",
     completion: "Print the completion script for bash, zsh or fish",
     man: "Print the manual page",

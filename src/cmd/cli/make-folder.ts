@@ -3,8 +3,9 @@
  * fix it. Never changes what already exists.
  */
 import { mkdir, stat } from "node:fs/promises";
-import { resolve } from "node:path";
+import { dirname, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
+import { syncFolder } from "../../engine/store/file-system.ts";
 
 /**
  * Resolves a directory option. Throws BAD_OPTION if it is empty, which would mean the current
@@ -30,4 +31,12 @@ export async function makeFolder(option: string, dir: string): Promise<void> {
       : `cannot be created: ${cause instanceof Error ? cause.message : String(cause)}`;
     throw new EngineError("BAD_OPTION", `${option} ${dir} ${what}`, { cause });
   }
+}
+
+/** Syncs the parent of each new folder, or a power cut could lose the files in it. */
+export async function makeDurableFolder(path: string, mode = 0o777): Promise<void> {
+  const first = await mkdir(path, { recursive: true, mode });
+  if (first === undefined) return;
+  for (let made = path; made.length >= first.length; made = dirname(made))
+    await syncFolder(dirname(made));
 }

@@ -6,6 +6,7 @@
 
 import { type IncomingMessage, request } from "node:http";
 import { request as requestTls } from "node:https";
+import { pipeline } from "node:stream/promises";
 import { joinBytes, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
 import type { Credentials } from "../../engine/gateway/s3/keys.ts";
@@ -45,6 +46,9 @@ export type S3Access = Credentials & {
   readonly region: string;
 };
 
+/** A body that is not signed. An error of `parts` ends the request. */
+export type S3Stream = { readonly length: number; readonly parts: AsyncIterable<Uint8Array> };
+
 export type S3Ask = {
   readonly method: string;
   /** `bucket` or `bucket/key`, not encoded. */
@@ -52,6 +56,7 @@ export type S3Ask = {
   readonly query?: Readonly<Record<string, string>>;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: Uint8Array | string;
+  readonly stream?: S3Stream;
   /** The SHA-256 of the body in hex, if the caller has it. */
   readonly payloadHash?: string;
   /** How much longer than usual the server may stay silent. */
@@ -129,9 +134,10 @@ export class S3Client {
 
   /** Resolves when the head of a successful response has arrived. Throws the server's error. */
   async send(ask: S3Ask): Promise<IncomingMessage> {
-    const { target, headers } = this.sign(ask);
+    const { stream } = ask;
+    const { target, headers } = this.sign(stream ? { ...ask, payloadHash: UNSIGNED_PAYLOAD } : ask);
     const body = typeof ask.body === "string" ? utf8(ask.body) : ask.body;
-    const length = { "content-length": String(body?.length ?? 0) };
+    const length = { "content-length": String((stream ?? body)?.length ?? 0) };
     const options = { method: ask.method, path: target, headers: { ...headers, ...length } };
     const { url } = this.access;
     const tls = url.startsWith("https:") ? await clientTls() : null;
@@ -142,7 +148,17 @@ export class S3Client {
           : requestTls(url, { ...options, ...tls }, resolve);
       const idleMs = Math.min(this.idleMs + (ask.workMs ?? 0), TIMER_MS_MAX);
       sent.setTimeout(idleMs, () => sent.destroy(new Error(`silent for ${idleMs} ms`)));
-      sent.on("error", (cause) => reject(untrusted(url, cause) ?? this.broken(cause))).end(body);
+      sent.on("error", (cause) => reject(untrusted(url, cause) ?? this.broken(cause)));
+      if (stream === undefined) return void sent.end(body);
+      async function* parts(): AsyncGenerator<Uint8Array> {
+        try {
+          yield* stream?.parts ?? [];
+        } catch (error) {
+          reject(error);
+          throw error;
+        }
+      }
+      pipeline(parts, sent).catch((cause: unknown) => reject(this.broken(cause)));
     });
     const status = response.statusCode ?? 0;
     if (status < 300) return response;

@@ -10,6 +10,7 @@ import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
+import type { LeftOut } from "../../engine/node/folder/backup.ts";
 import { localKeys } from "../../engine/store/keys.ts";
 import { asOwnerOf, becomeOwnerFor } from "../../engine/store/owner.ts";
 import { longWork } from "../cli/long-work.ts";
@@ -19,7 +20,6 @@ import { resolveCluster } from "../client/cluster.ts";
 import { askKv } from "../client/kv.ts";
 import { checkApart } from "../store/check.ts";
 import { mustBeWhole, nodeFolder, type OpenDatabase, withDatabases } from "../store/open.ts";
-import { mirrorsIn } from "../volume/held-volumes.ts";
 
 /** Polling interval. A running node applies decided versions within two seconds. */
 const AGAIN_MS = 20;
@@ -29,13 +29,14 @@ type Copied = {
   readonly logSize: number;
   readonly rows: number;
   readonly bytes: number;
+  readonly leftOut: LeftOut;
 };
 
 export const nodeBackup = command({
   name: "node backup",
-  summary: "Back up a running or stopped node, to restore after all disks are lost",
+  summary: "Copy the directory of one running or stopped node",
   details:
-    "The copy has the S3 data that this node holds. With more than three nodes, that is only a part of it: back up every node.",
+    "The copy lacks the blocks of volumes, and the S3 data that only other nodes hold. `cairn backup create` saves the whole cluster.",
   args: [
     {
       name: "node",
@@ -96,13 +97,7 @@ export const nodeBackup = command({
       return ctx.note(`interrupted: ${to} is not a usable backup; the next run starts over`);
     const { copyChunkFiles } = await import("../../engine/node/s3/chunk-backup.ts");
     const tell = longWork(ctx.note);
-    const chunkFiles = await copyChunkFiles(node.dir, to, (count) =>
-      tell(() => `${count} S3 chunk files copied`),
-    );
-    if (chunkFiles > 0)
-      ctx.note(
-        `copied ${chunkFiles} S3 chunk files; objects with no copy on ${node.self.name} are not in this backup`,
-      );
+    await copyChunkFiles(node.dir, to, (count) => tell(() => `${count} S3 chunk files copied`));
     const secrets = await finishBackup(node, to, mark, secret);
     await mark.release();
     const id = node.self.name;
@@ -115,10 +110,14 @@ export const nodeBackup = command({
       ctx.note(
         `${primary} is the log's primary: back it up too. A log cannot sign again from a copy that lacks its key or its newest signed entries`,
       );
-    const mirrors = mirrorsIn(node.dir);
-    if (mirrors !== null)
+    const { volumes, chunks, chunkBytes } = copied.leftOut;
+    const parts = [
+      ...(volumes.length === 0 ? [] : [`the blocks of the volumes ${volumes.join(", ")}`]),
+      ...(chunks === 0 ? [] : [`${sizeText(chunkBytes)} of objects that have no copy on ${id}`]),
+    ];
+    if (parts.length > 0)
       ctx.note(
-        `the blocks of ${mirrors} are not in the backup; copy each volume with an NBD client such as nbdcopy`,
+        `not in this copy: ${parts.join("; ")}. \`cairn backup create\` saves the whole cluster`,
       );
   },
 });
@@ -215,7 +214,7 @@ async function copyAll(
   databases: readonly OpenDatabase[],
   note: (text: string) => void,
 ): Promise<Copied> {
-  const { copyRows } = await import("../../engine/node/folder/backup.ts");
+  const { copyRows, leftOutOf } = await import("../../engine/node/folder/backup.ts");
   const { openDisk } = await import("../../engine/node/disk/disk.ts");
   const { readEdge } = await import("../../engine/merge/records.ts");
   const { historyIn } = await import("../../engine/store/versions.ts");
@@ -234,6 +233,7 @@ async function copyAll(
       logSize: readEdge(snap, node.merge.log).size,
       rows,
       bytes,
+      leftOut: leftOutOf(snap, node.self.name),
     };
   } finally {
     await disk.close();

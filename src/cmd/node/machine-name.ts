@@ -19,3 +19,14 @@ export function machineName(option: string, text: string): string {
     );
   return host;
 }
+
+/** The value of `--hosts`. Throws BAD_OPTION. */
+export function machineNames(text: string, countMax: number): string[] {
+  const hosts = text.split(",").map((host) => machineName("--hosts", host));
+  if (new Set(hosts).size < hosts.length || hosts.length > countMax)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--hosts ${text}: expected up to ${countMax} different machines`,
+    );
+  return hosts;
+}

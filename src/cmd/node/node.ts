@@ -19,7 +19,7 @@ import { nodeAdd } from "./add.ts";
 import { nodeBackup } from "./backup.ts";
 import { nodeDrain } from "./drain.ts";
 import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
-import { machineName } from "./machine-name.ts";
+import { machineNames } from "./machine-name.ts";
 import { nodeRecover } from "./recover.ts";
 import { nodeRemove } from "./remove.ts";
 import { nodeReplace } from "./replace.ts";
@@ -75,12 +75,7 @@ async function initCluster(
     "../../engine/node/folder/cluster-folder.ts"
   );
   const { endpointText } = await import("../../engine/node/os/endpoint.ts");
-  const hosts = text.split(",").map((host) => machineName("--hosts", host));
-  if (new Set(hosts).size < hosts.length || hosts.length > CLUSTER_NODES_MAX)
-    throw new EngineError(
-      "BAD_OPTION",
-      `--hosts ${text}: expected up to ${CLUSTER_NODES_MAX} different machines`,
-    );
+  const hosts = machineNames(text, CLUSTER_NODES_MAX);
   const { nodes, origin, vkey } = await createCluster(dir, {
     nodeCount: hosts.length,
     knobs: {},

@@ -26,10 +26,18 @@ export function statusLines(overview: Overview): string[] {
       ["NODE", "STATE", "ROLE", "KV VERSION", "LOG SIZE", "UPTIME", "ADMIN"],
       ...nodes.map((node) => nodeRow(node, leader)),
     ]),
+    "",
+    `last backup: ${backupAge(overview)}`,
     ...(problems.length === 0 ? [] : ["", "PROBLEMS"]),
     ...problems.map((problem) => `- ${escapeLine(problem)}`),
   ];
 }
+
+/** An older release does not report it. */
+const backupAge = ({ lastBackup, time }: Overview): string =>
+  lastBackup
+    ? `${roughDuration(Math.max(0, Date.parse(time) - Date.parse(lastBackup)))} ago`
+    : "none";
 
 function nodeRow(node: NodeOverview, leader: string | null): unknown[] {
   const { id, state, sync, roles, applied, logSize, uptimeMs, admin } = node;

@@ -204,6 +204,13 @@ export const errorTable = {
     "the caller is not permitted to do this",
     "if the node has a token, set CAIRN_TOKEN or send `authorization: Bearer TOKEN` with the token from its config.toml, or use `--cluster DIR`; for a file, run as its owner",
   ),
+  BACKUP_PASSPHRASE: row(
+    4,
+    403,
+    false,
+    "the passphrase is not the one that these backups were made with",
+    "check CAIRN_BACKUP_PASSPHRASE; nothing can be restored without the passphrase",
+  ),
   IDENTITY_MODE: row(
     4,
     403,
@@ -239,6 +246,13 @@ export const errorTable = {
     false,
     "a member has changed since the plan was confirmed",
     "the cluster was not changed; run the command again for a new plan",
+  ),
+  BACKUP_LOCKED: row(
+    5,
+    409,
+    true,
+    "another backup command is using the target",
+    "wait for it to end; the lock of a command that died on another machine expires after two minutes",
   ),
   NODE_HAS_DATA: row(
     5,
@@ -415,6 +429,13 @@ export const errorTable = {
     true,
     "the disk is full, or too nearly full to accept more writes",
     "free some disk space; accepted data is kept, and reads still work",
+  ),
+  BACKUP_FULL: row(
+    6,
+    507,
+    true,
+    "the target of the backup has no room left",
+    "add space or run `cairn backup prune`; earlier backups are unharmed",
   ),
   LOG_BUSY: row(
     6,
@@ -612,6 +633,13 @@ export const errorTable = {
     false,
     "two nodes hold different data for the same version",
     "one of them ran from an old copy of a disk. Stop all nodes and keep their directories. Run `cairn node recover` for the node that has the acknowledged writes, then `cairn node replace` for each of the others",
+  ),
+  BACKUP_DAMAGED: row(
+    7,
+    500,
+    false,
+    "a file of the backups is damaged or missing",
+    "`cairn backup verify` shows which backups are intact; docs/backup.md says how to go on",
   ),
   CHUNK_UNREADABLE: row(
     7,

@@ -2,15 +2,16 @@
  * A directory as the target of publishing, for any web server to serve. Files appear whole, and are
  * on disk before a write returns. A lock file keeps a second publisher waiting.
  */
-import { mkdir, rm } from "node:fs/promises";
+import { rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { BUNDLE_BYTES_MAX } from "../../../engine/log/verify.ts";
 import { lockFile } from "../../../engine/node/os/lock.ts";
 import { readBytes, type SizeLimit } from "../../../engine/node/os/read-whole.ts";
 import { replaceFile } from "../../../engine/node/os/replace-file.ts";
-import { syncFolder } from "../../../engine/store/file-system.ts";
+import { makeDurableFolder } from "../../cli/make-folder.ts";
 import { fileError } from "../../cli/write-file.ts";
+import type { Patience } from "../../client/s3-prefix.ts";
 import type { Target } from "./copy.ts";
 
 const LOCK_FILE = ".publish.lock";
@@ -20,8 +21,6 @@ export const PUBLISHED_LIMIT: SizeLimit = {
   bytesMax: BUNDLE_BYTES_MAX,
   code: "LOG_PUBLISH_CONFLICT",
 };
-
-export type Patience = { readonly timeoutMs: number; readonly signal?: AbortSignal | undefined };
 
 export function dirTarget(name: string, root: string, { timeoutMs, signal }: Patience): Target {
   const at = async <T>(path: string, work: (file: string) => Promise<T>): Promise<T> => {
@@ -36,7 +35,7 @@ export function dirTarget(name: string, root: string, { timeoutMs, signal }: Pat
     name,
     lock: () =>
       at(LOCK_FILE, async (file) => {
-        await makeFolder(root);
+        await makeDurableFolder(root);
         return lockFile(file, { wait: true, waitMs: timeoutMs, signal, busy: "MERGE_STEP_BUSY" });
       }),
     read: (path) =>
@@ -50,18 +49,10 @@ export function dirTarget(name: string, root: string, { timeoutMs, signal }: Pat
       }),
     replace: (path, bytes) =>
       at(path, async (file) => {
-        await makeFolder(dirname(file));
+        await makeDurableFolder(dirname(file));
         await replaceFile(file, bytes, FILE_MODE);
         return true; // the lock keeps other publishers out
       }),
     removeFolder: (path) => at(path, (folder) => rm(folder, { recursive: true, force: true })),
   };
-}
-
-/** Syncs the parent of each new folder, or a power cut could lose tiles that a checkpoint needs. */
-async function makeFolder(path: string): Promise<void> {
-  const first = await mkdir(path, { recursive: true });
-  if (first === undefined) return;
-  for (let made = path; made.length >= first.length; made = dirname(made))
-    await syncFolder(dirname(made));
 }

@@ -2,8 +2,9 @@
  * Opens a target of publishing by its kind.
  */
 import type { PublishTarget, S3Access } from "../../../engine/node/config/publish-config.ts";
+import type { Patience } from "../../client/s3-prefix.ts";
 import type { Target } from "./copy.ts";
-import { dirTarget, type Patience } from "./dir-target.ts";
+import { dirTarget } from "./dir-target.ts";
 import { S3Target } from "./s3-target.ts";
 
 export const openTarget = (target: PublishTarget, s3: S3Access, patience: Patience): Target =>

@@ -5,7 +5,7 @@
 import { expiryOf, lifecycleOf, settingOf } from "../../table/lifecycle.ts";
 import type { Attributes, Bucket, ObjectVersion, Pairs } from "../../table/schema.ts";
 import { aclIn, storedAcl } from "./access/settings.ts";
-import type { Call } from "./call.ts";
+import type { BucketRead, Call } from "./call.ts";
 import { notImplemented, S3Error } from "./errors.ts";
 import { encode, type S3Response } from "./request.ts";
 import { OWNER_ID } from "./unsupported.ts";
@@ -138,7 +138,7 @@ export const taggingResponse = (tags: Pairs): S3Response =>
 export const bucketTagsIn = (tags: XmlElement): Pairs =>
   checkedTags(tags.all("Tag").map(tagIn), BUCKET_TAGS_MAX);
 
-export function getBucketTagging(call: Call): S3Response {
+export function getBucketTagging(call: BucketRead): S3Response {
   const tags = call.read((rows) => settingOf<Pairs>(rows, call.bucket.id, "tagging"));
   if (tags === null) throw new S3Error("NoSuchTagSet");
   return taggingResponse(tags);

@@ -14,7 +14,7 @@ import { element, isoTime, leaf, malformed, parseXml, xmlResponse } from "./xml.
 const BUCKETS_PAGE = 10_000;
 const NAME_LENGTH_MAX = 63;
 /** With `x-amz-acl: public-read` in CreateBucket: objects without an ACL are public too. */
-const PUBLIC_OBJECTS_HEADER = "x-cairn-public-objects";
+export const PUBLIC_OBJECTS_HEADER = "x-cairn-public-objects";
 
 /** The buckets on which the caller has any grant. */
 export function listBuckets(call: Call): S3Response {

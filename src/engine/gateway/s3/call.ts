@@ -46,6 +46,9 @@ export const ANONYMOUS: Caller = { key: null, payloadHash: UNSIGNED_PAYLOAD, sig
 export const bucketIn = (rows: Rows, name: string): Bucket | null =>
   isBucketName(name) ? rows.get(rowKeys.bucket(name), bucketRow) : null;
 
+/** What it takes to show a setting of a bucket. */
+export type BucketRead = Pick<Call, "bucket" | "read" | "responseHeaders">;
+
 export class Call {
   readonly services: Services;
   readonly request: S3Request;

@@ -4,7 +4,7 @@
  */
 import { settingOf } from "../../table/lifecycle.ts";
 import { ok } from "./attributes.ts";
-import type { Call } from "./call.ts";
+import type { BucketRead, Call } from "./call.ts";
 import { S3Error } from "./errors.ts";
 import { countOf, type S3Response } from "./request.ts";
 import { element, leaf, malformed, type XmlElement, xmlResponse } from "./xml.ts";
@@ -50,10 +50,10 @@ export async function putCors(call: Call): Promise<S3Response> {
   return ok();
 }
 
-const rulesOf = (call: Call): readonly CorsRule[] | null =>
+const rulesOf = (call: BucketRead): readonly CorsRule[] | null =>
   call.read((rows) => settingOf<CorsRule[]>(rows, call.bucket.id, "cors"));
 
-export function getCors(call: Call): S3Response {
+export function getCors(call: BucketRead): S3Response {
   const rules = rulesOf(call);
   if (rules === null) throw new S3Error("NoSuchCORSConfiguration");
   const leaves = (name: string, values: readonly string[]): string =>

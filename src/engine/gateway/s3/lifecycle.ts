@@ -4,7 +4,7 @@
  */
 import { DAY_MS, type LifecycleRule, settingOf } from "../../table/lifecycle.ts";
 import { ok, tagIn, tagXml } from "./attributes.ts";
-import type { Call } from "./call.ts";
+import type { BucketRead, Call } from "./call.ts";
 import { S3Error } from "./errors.ts";
 import { countOf, type S3Response } from "./request.ts";
 import { element, isoTime, leaf, malformed, type XmlElement, xmlResponse } from "./xml.ts";
@@ -139,7 +139,7 @@ const ruleXml = (rule: StoredRule): string =>
     unlessEmpty("AbortIncompleteMultipartUpload", leaf("DaysAfterInitiation", rule.abortDays)),
   );
 
-export function getLifecycle(call: Call): S3Response {
+export function getLifecycle(call: BucketRead): S3Response {
   const rules = call.read((rows) => settingOf<StoredRule[]>(rows, call.bucket.id, "lifecycle"));
   if (rules === null) throw new S3Error("NoSuchLifecycleConfiguration");
   call.responseHeaders[MINIMUM_HEADER] = rules[0]?.minimum ?? MINIMUMS[0];

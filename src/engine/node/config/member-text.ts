@@ -44,10 +44,10 @@ export const textOf = ({ name, roles, voter, ...member }: Member): MemberText =>
 /**
  * A JSON string without control characters is a valid TOML basic string, and our values have none.
  */
-const valueText = (value: string | number | readonly string[]): string =>
+const valueText = (value: string | number | boolean | readonly string[]): string =>
   Array.isArray(value) ? `[${value.map(valueText).join(", ")}]` : JSON.stringify(value);
 
-export const pair = (key: string, value: string | number | readonly string[]): string =>
+export const pair = (key: string, value: string | number | boolean | readonly string[]): string =>
   `${key} = ${valueText(value)}`;
 
 export const memberLines = (member: MemberText): string[] => [

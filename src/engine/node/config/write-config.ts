@@ -26,13 +26,22 @@ export type ConfigDraft = {
   readonly members: readonly Member[];
   /** `[merge]` settings that differ from their defaults. */
   readonly knobs: Readonly<Record<string, number | string>>;
+  readonly settings?: Settings | undefined;
 };
+
+/** Further settings, by section. */
+export type Settings = Readonly<
+  Record<string, Readonly<Record<string, number | string | boolean>>>
+>;
 
 /** Mode 0600, because the file may later hold a token. */
 export const writeConfig = (dir: string, draft: ConfigDraft): Promise<void> =>
   replaceFile(join(dir, CONFIG_FILE), configText(draft), 0o600);
 
 function configText(draft: ConfigDraft): string {
+  const { listen = {}, ...others } = draft.settings ?? {};
+  const pairs = (settings: Settings[string]): string[] =>
+    Object.entries(settings).map(([key, value]) => pair(key, value));
   const sections = [
     [
       "# Settings of one node. `cairn config show --origin` prints every effective setting and where it comes from.",
@@ -50,9 +59,10 @@ function configText(draft: ConfigDraft): string {
         const at = draft.listen[port];
         return at === undefined ? [] : [pair(port, endpointText(at))];
       }),
-      ...(draft.adminToken === null ? [] : [pair("adminToken", draft.adminToken)]),
+      ...pairs({ ...(draft.adminToken !== null && { adminToken: draft.adminToken }), ...listen }),
     ],
-    ["[merge]", ...Object.entries(draft.knobs).map(([key, value]) => pair(key, value))],
+    ["[merge]", ...pairs(draft.knobs)],
+    ...Object.entries(others).map(([name, settings]) => [`[${name}]`, ...pairs(settings)]),
     ...draft.members.map((member) => memberLines(textOf(member))),
   ];
   return `${sections.map((lines) => lines.join("\n")).join("\n\n")}\n`;

@@ -41,6 +41,7 @@ import type { Replica } from "../replica/replica.ts";
 import { metricsOf, type NodeView, statusOf } from "../report.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Volumes } from "../volume/volumes.ts";
+import { BackupRoutes } from "./backup-routes.ts";
 import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
 import { formatObstacle, memberRoutes } from "./member-routes.ts";
@@ -72,6 +73,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
   const { oldAdminToken, oldReadToken, oldLogToken } = parts.config.node;
   let asked: AdminReplica | null = null;
   const scrubs = new ScrubRoute(parts.boot);
+  const backups = new BackupRoutes(parts);
   const overview = overviewRoute(parts.config.node, (request) => answerAdmin(request, view));
   const view: AdminView = {
     cluster: toHex(parts.config.node.clusterId),
@@ -85,12 +87,14 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
       ...statusOf(parts.view()),
       ...parts.clients.status(),
       secret: parts.s3.secret.status(),
+      backup: backups.status(),
     }),
     metrics: () => [
       ...metricsOf(parts.view()),
       ...(parts.volumes?.metrics() ?? []),
       ...parts.s3.metrics(),
       ...parts.clients.metrics(),
+      ...backups.metrics(),
       ...(parts.isClosing ? [] : (parts.monitor?.metrics() ?? [])),
     ],
     events: () => ({
@@ -108,6 +112,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
       ],
       ["/drain", (request) => answerDrain(request, parts)],
       ...memberRoutes(parts),
+      ...backups.routes(),
       ["/doctor", doctorRoute(parts.config.node)],
     ]),
     promote: (request) => answerPromote(request, parts.isClosing ? null : parts.terms),

@@ -1,5 +1,5 @@
 /**
- * Writes a node's backup directory (docs/operations.md): the rows of the caller's snapshots, then
+ * Writes a node's backup directory (docs/backup.md): the rows of the caller's snapshots, then
  * the secrets, and `config.toml` last, so a backup with that file is complete. Until then a marker
  * file flags it as unfinished: no node starts from it, and the next backup starts over. Never
  * writes to the node's own directory, and overwrites only what a backup left behind.
@@ -7,12 +7,17 @@
 import { createReadStream, existsSync } from "node:fs";
 import { mkdir, readdir, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import type { Db } from "../../base/effects.ts";
+import type { Db, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
 import { filePath } from "../../merge/files.ts";
 import { roomBytesOf, syncFolderNow } from "../../store/file-system.ts";
+import { replicatedKeys } from "../../store/keys.ts";
 import { openAsOwner } from "../../store/owner.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
+import { endOf } from "../../table/rows.ts";
+import { chunkRow, prefixes } from "../../table/schema.ts";
+import { mapRow, mayHoldData } from "../../volume/stored-map.ts";
 import { SECRET_FILE, writeSecret } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
 import { markAsBackup } from "../disk/backup-mark.ts";
@@ -26,7 +31,7 @@ const MARK_FILE = "unfinished-backup";
 /** What the databases reserve ahead of what they write. */
 const SPARE_BYTES = 64 * 1_024 * 1_024;
 /** What file systems and storage servers keep in the root of an empty volume. */
-const SYSTEM_NAMES = [
+export const SYSTEM_NAMES = [
   "lost+found",
   ".snapshot",
   ".snapshots",
@@ -118,4 +123,28 @@ export async function finishBackup(
   await rm(mark.path);
   for (const folder of [to, dirname(to)]) syncFolderNow(folder);
   return secrets;
+}
+
+/** The cluster's data that a copy of one node lacks. */
+export type LeftOut = {
+  /** Those that have been used. */
+  readonly volumes: readonly string[];
+  readonly chunks: number;
+  readonly chunkBytes: number;
+};
+
+export function leftOutOf(snap: Snapshot, self: NodeId): LeftOut {
+  const below = (prefix: Uint8Array) => snap.range("replicated", prefix, endOf(prefix));
+  let [chunks, chunkBytes] = [0, 0];
+  for (const [, value] of below(prefixes.chunk)) {
+    const { holders, size } = chunkRow.decode(value);
+    if (holders.includes(self)) continue;
+    chunks++;
+    chunkBytes += size;
+  }
+  const maps = Array.from(
+    below(replicatedKeys.volumeMap("")),
+    ([, value]) => mapRow.decode(value).map,
+  );
+  return { volumes: maps.filter(mayHoldData).map(({ name }) => name), chunks, chunkBytes };
 }

@@ -28,7 +28,7 @@ import {
   type ServicePort,
 } from "../config/config.ts";
 import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
-import { writeConfig } from "../config/write-config.ts";
+import { type Settings, writeConfig } from "../config/write-config.ts";
 import {
   type Endpoint,
   endpointText,
@@ -77,6 +77,9 @@ export type ClusterDraft = {
    * machine.
    */
   readonly hosts?: readonly string[];
+  /** Of a log that exists. Its key is then in the first node's directory. */
+  readonly origin?: string;
+  readonly settings?: Settings;
 };
 /** The ports of a node that has a machine to itself. */
 export const HOST_PORTS = [7_101, 7_102, 7_103];
@@ -114,7 +117,7 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
     nodeId(String.fromCharCode(97 + at)),
   );
   const id = crypto.getRandomValues(new Uint8Array(32));
-  const origin = defaultOrigin(id);
+  const origin = draft.origin ?? defaultOrigin(id);
   const ports =
     hosts === undefined ? await freePorts(names.length * 3) : names.flatMap(() => HOST_PORTS);
   const adminToken =
@@ -157,6 +160,7 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
       adminToken,
       members,
       knobs: draft.knobs,
+      settings: draft.settings,
     });
   const nodes = members.map(({ name, peer, admin, log }) => ({
     id: name,

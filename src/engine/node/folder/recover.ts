@@ -172,6 +172,21 @@ function planned(
 }
 
 /**
+ * The first version of a new cluster whose store was filled from a backup. Every node writes the same
+ * batch. `changes` are further rows of that version.
+ */
+export function afterRestore(
+  node: NodeConfig,
+  snap: Snapshot,
+  changes: readonly Op[],
+): Leap & { readonly batch: readonly Op[] } {
+  const draft = new Draft(snap, `restored as cluster ${node.clusterId.toHex()}`);
+  const map = configMap(votersOf(node));
+  const leap = draft.leap((version) => [putMap({ ...map, version }), ...changes]);
+  return { ...leap, batch: opsOf(draft.layer) };
+}
+
+/**
  * The accepted entries that follow the newest version without a gap. No others can have been
  * chosen.
  */

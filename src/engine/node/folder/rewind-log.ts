@@ -40,6 +40,10 @@ export function logGapOf(snap: Snapshot, store: Reads, config: MergeConfig): Log
   return gap ?? null;
 }
 
+/** The log's own signature comes first. Cosignatures are collected again. */
+export const withoutCosignatures = (note: string): Uint8Array =>
+  utf8(note.slice(0, note.indexOf("\n", note.indexOf("\n\n") + 2) + 1));
+
 /** Puts the survivor's newest checkpoint into the register. Throws NOT_FOUND if it has none. */
 export function rewindOp(snap: Snapshot, store: Reads, config: MergeConfig): Op {
   const [register, held] = [registerIn(store, config), heldHead(snap, config)];
@@ -48,9 +52,7 @@ export function rewindOp(snap: Snapshot, store: Reads, config: MergeConfig): Op 
       "NOT_FOUND",
       `${config.self} has no checkpoint for the log to go back to`,
     );
-  // The log's own signature comes first. Cosignatures are collected again.
-  const text = fromUtf8(held.note);
-  const note = utf8(text.slice(0, text.indexOf("\n", text.indexOf("\n\n") + 2) + 1));
+  const note = withoutCosignatures(fromUtf8(held.note));
   const value = registerRecord.encode({
     ...register,
     head: { ...held, epoch: register.epoch, note },

@@ -89,6 +89,11 @@ export function examine(gathered: Gathered, time: Date): Assessment {
     volumes: volumes?.slice(0, VOLUMES_MAX) ?? null,
     volumeCount: volumes?.length ?? 0,
     s3,
+    lastBackup:
+      nodes
+        .flatMap(({ status }) => status.at("backup", "time").text ?? [])
+        .sort()
+        .at(-1) ?? null,
     events: eventsOf(nodes),
   };
   return { overview, problems, quorums, brokenLinks };

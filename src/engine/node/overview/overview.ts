@@ -57,6 +57,8 @@ export type Overview = {
   readonly volumes: readonly VolumeOverview[] | null;
   readonly volumeCount: number;
   readonly s3: S3Overview | null;
+  /** When the newest finished backup began, in ISO 8601. Null if no node that answered knows of one. */
+  readonly lastBackup: string | null;
   /** The newest events of all nodes, oldest first. */
   readonly events: readonly EventOverview[];
 };

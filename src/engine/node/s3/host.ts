@@ -176,8 +176,13 @@ export class S3Host {
 
   /** Why these members are not all known to run this release, or null. */
   async doubtAbout(members: readonly NodeId[], mayBeDown: string | null): Promise<string | null> {
+    return promised(this.openTable().upgrader.doubtAbout(members, mayBeDown));
+  }
+
+  /** Throws NOT_READY while the node is starting or stopping. */
+  openTable(): TableNode {
     if (this.table === null) throw new EngineError("NOT_READY", "the chunk store is not open");
-    return promised(this.table.upgrader.doubtAbout(members, mayBeDown));
+    return this.table;
   }
 
   get lastCollect(): TableNode["lastCollect"] {

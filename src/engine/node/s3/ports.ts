@@ -14,7 +14,7 @@ import type { Disk } from "../disk/disk.ts";
 import { type HostOptions, NodeHost } from "../host/host.ts";
 import type { Replica } from "../replica/replica.ts";
 
-const SMALL_BYTES_MAX = 64 * 1_024;
+export const SMALL_BYTES_MAX = 64 * 1_024;
 
 type Options = Pick<HostOptions, "config" | "mark" | "halt"> &
   Pick<TablePorts, "isGateOpen" | "setServing"> & {

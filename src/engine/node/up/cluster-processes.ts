@@ -80,9 +80,9 @@ export class ClusterProcesses {
     this.options = options;
   }
 
-  /** Resolves when every node is ready and serves a head; on any failure nothing is left running. */
-  async start(): Promise<readonly ReadyLine[]> {
-    this.starting = this.startAll();
+  /** Resolves when every node is ready and with `needsLog` serves a head; on any failure nothing is left running. */
+  async start({ needsLog } = { needsLog: true }): Promise<readonly ReadyLine[]> {
+    this.starting = this.startAll(needsLog);
     try {
       await this.starting;
       this.wasReady = true;
@@ -114,13 +114,13 @@ export class ClusterProcesses {
     this.options.note(ownLine(this.options.log, "warn", text));
   }
 
-  private async startAll(): Promise<void> {
+  private async startAll(needsLog: boolean): Promise<void> {
     const started = await Promise.allSettled(
       this.cluster.nodes.map((node) => this.startNode(node)),
     );
     for (const each of started) if (each.status === "rejected") throw each.reason;
     await Promise.all(this.cluster.nodes.map((node) => this.awaitReady(node)));
-    await this.initialise();
+    if (needsLog) await this.initialise();
   }
 
   /**

@@ -4,9 +4,10 @@
  * from this node's own replica: a stale replica collects too little, never too much. The grace
  * period only protects downloads in progress; safety does not depend on it. A recovered store may be
  * older than the chunks, so their garbage from before the recovery is held until the operator
- * releases it.
+ * releases it. A backup holds whatever becomes garbage while it runs.
  */
 
+import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { isAboveFloor } from "../change.ts";
@@ -27,6 +28,7 @@ import type { ChunkStore } from "./store.ts";
 
 /** Garbage that waits for its grace period is tracked in memory. The rest waits for room. */
 const WAITING_COUNT_MAX = 1_000_000;
+const HOLD_COUNT_MAX = 64;
 
 /** `pending`: not referenced, but a command that is on its way could still reference it. */
 export type ChunkState = "live" | "pending" | "dead" | "surplus";
@@ -52,11 +54,30 @@ export class Collector {
   private readonly repairer: Repairer;
   private readonly store: ChunkStore;
   private garbageSinceMs = new Map<ChunkId, number>();
+  /** Of the backups that are running, by their IDs. */
+  private readonly holds = new Map<
+    string,
+    { readonly sinceMs: number; readonly untilMs: number }
+  >();
 
   constructor(ports: TablePorts, repairer: Repairer, store: ChunkStore) {
     this.ports = ports;
     this.repairer = repairer;
     this.store = store;
+  }
+
+  /** Keeps the chunks that are not yet known to be garbage, until `forMs` after the last call. */
+  hold(id: string, forMs: number): void {
+    const nowMs = this.ports.upMs();
+    this.endHolds();
+    if (!this.holds.has(id) && this.holds.size >= HOLD_COUNT_MAX)
+      throw new EngineError("LOG_BUSY", `${HOLD_COUNT_MAX} backups are running`);
+    this.holds.set(id, { sinceMs: this.holds.get(id)?.sinceMs ?? nowMs, untilMs: nowMs + forMs });
+  }
+
+  private endHolds(): void {
+    for (const [id, { untilMs }] of this.holds)
+      if (untilMs <= this.ports.upMs()) this.holds.delete(id);
   }
 
   stateOf(rows: Rows, id: ChunkId): ChunkState {
@@ -98,11 +119,13 @@ export class Collector {
     const nowMs = ports.upMs();
     const states = ports.read((rows) => page.map((id) => [id, this.stateOf(rows, id)] as const));
     const heldBelow = ports.read((rows) => rows.get(rowKeys.gcHold(), gcHoldRow)?.version ?? 0);
+    this.endHolds();
+    const backupSinceMs = Math.min(...Array.from(this.holds.values(), ({ sinceMs }) => sinceMs));
     const doomed: ChunkId[] = [];
     for (const [id, state] of states) {
       const sinceMs = this.garbageSinceMs.get(id) ?? nowMs;
       const isGarbage = state === "dead" || state === "surplus";
-      const isDue = nowMs - sinceMs >= graceMs;
+      const isDue = nowMs - sinceMs >= graceMs && sinceMs < backupSinceMs;
       const isHeld = versionOf(bootOf(id)) < heldBelow;
       const fate = isHeld ? "held" : isDue ? "deleted" : "waiting";
       const tally = report[isGarbage ? fate : state];

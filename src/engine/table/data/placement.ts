@@ -13,6 +13,10 @@ const ACK_COUNT = 2;
 
 const scoreOf = (id: ChunkId, node: NodeId): number => Bun.hash.xxHash32(`${id}/${node}`);
 
+/** Where a chunk belongs among these nodes. */
+export const homesAmong = (nodes: readonly NodeId[], id: ChunkId): NodeId[] =>
+  nodes.toSorted((a, b) => scoreOf(id, a) - scoreOf(id, b)).slice(0, COPY_COUNT);
+
 export class Placement {
   private readonly ports: TablePorts;
   /** Stores that failed or were slow, with the time of the first failure. */
@@ -51,9 +55,7 @@ export class Placement {
 
   /** Where a chunk belongs while every member is up and has room. */
   homes(id: ChunkId): NodeId[] {
-    return this.staying()
-      .toSorted((a, b) => scoreOf(id, a) - scoreOf(id, b))
-      .slice(0, COPY_COUNT);
+    return homesAmong(this.staying(), id);
   }
 
   /** Whether this node may take over chunks that have all their copies elsewhere. */

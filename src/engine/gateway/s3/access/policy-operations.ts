@@ -4,7 +4,7 @@
 import { fromUtf8 } from "../../../base/bytes.ts";
 import { rowKeys } from "../../../table/schema.ts";
 import { NO_CONTENT, ok } from "../attributes.ts";
-import type { Call } from "../call.ts";
+import type { BucketRead, Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import type { S3Response } from "../request.ts";
 import { element, leaf, malformed, xmlResponse } from "../xml.ts";
@@ -61,7 +61,7 @@ export function getPolicyStatus(call: Call): S3Response {
   return xmlResponse("PolicyStatus", leaf("IsPublic", isPublic));
 }
 
-export function getPublicAccessBlock(call: Call): S3Response {
+export function getPublicAccessBlock(call: BucketRead): S3Response {
   const blocks = call.read((rows) => blocksOf(rows, call.bucket));
   if (blocks === null) throw new S3Error("NoSuchPublicAccessBlockConfiguration");
   const flags = BLOCK_NAMES.map((name) => leaf(name, blocks.includes(name)));
@@ -75,7 +75,7 @@ export async function putPublicAccessBlock(call: Call): Promise<S3Response> {
   return ok();
 }
 
-export function getOwnership(call: Call): S3Response {
+export function getOwnership(call: BucketRead): S3Response {
   const ownership = call.read((rows) => ownershipOf(rows, call.bucket));
   if (ownership === null) throw new S3Error("OwnershipControlsNotFoundError");
   return xmlResponse("OwnershipControls", element("Rule", leaf("ObjectOwnership", ownership)));

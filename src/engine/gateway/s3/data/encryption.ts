@@ -8,7 +8,7 @@ import { fromBase64 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { settingOf } from "../../../table/lifecycle.ts";
 import type { Encryption } from "../../../table/schema.ts";
-import type { Call } from "../call.ts";
+import type { BucketRead, Call } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
 import { DATA_KEY_CONTEXT } from "../keys.ts";
 import type { S3Response } from "../request.ts";
@@ -143,8 +143,8 @@ export function announce(
     responseHeaders[`${SSE}-customer-key-md5`] = md5Of(sealer.key);
 }
 
-export function getBucketEncryption(call: Call): S3Response {
-  const setting = defaultOf(call);
+export function getBucketEncryption(call: BucketRead): S3Response {
+  const setting = call.read((rows) => settingOf<BucketDefault>(rows, call.bucket.id, "encryption"));
   if (setting === null) throw new S3Error("ServerSideEncryptionConfigurationNotFoundError");
   return xmlResponse(
     "ServerSideEncryptionConfiguration",

@@ -1,0 +1,166 @@
+/**
+ * `cairn backup`: encrypted, incremental backups of a whole cluster (docs/backup.md).
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
+import { command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import {
+  fromOption,
+  openRepository,
+  summaryOf,
+  summaryText,
+  TARGET_ERRORS,
+  targetIn,
+  untilStopped,
+} from "./options.ts";
+import { progressOf } from "./progress.ts";
+import { backupRestore } from "./restore.ts";
+
+const backupCreate = command({
+  name: "backup create",
+  finishesUnread: true,
+  summary: "Back up the whole cluster while it serves",
+  details:
+    "Saves keys, the log and its key, objects, volumes and settings. Only what the target lacks is stored.\nThe passphrase comes from CAIRN_BACKUP_PASSPHRASE or a prompt. An s3: target takes its endpoint and key from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
+  args: [],
+  options: [
+    { ...fromOption, name: "to", means: `where to store it: ${fromOption.means.split(": ")[1]}` },
+    {
+      name: "skip-volume",
+      form: "string",
+      value: "NAME",
+      many: true,
+      means: "leave this volume out",
+    },
+  ],
+  errors: [
+    ...TARGET_ERRORS,
+    "BACKUP_FULL",
+    "NOT_READY",
+    "PAXOS_NO_QUORUM",
+    "CHUNK_UNREADABLE",
+    "VOLUME_SUSPENDED",
+  ],
+  examples: [
+    "cairn backup create --to dir:/mnt/backup",
+    "cairn backup create --to s3:backups/cairn --json",
+  ],
+  run: (ctx) =>
+    untilStopped(ctx, async () => {
+      const { Source } = await import("./source.ts");
+      const { createBackup } = await import("./create.ts");
+      const startMs = performance.now();
+      const target = await targetIn(ctx, "to");
+      await using source = await Source.open(ctx);
+      await using repository = await openRepository(target, "create");
+      const options = {
+        skipped: ctx.options["skip-volume"],
+        progress: progressOf(ctx),
+        note: ctx.note,
+      };
+      const { number, manifest, writtenBytes } = await createBackup(source, repository, options);
+      const [summary, ms] = [summaryOf(number, manifest), Math.round(performance.now() - startMs)];
+      await ctx.answer(
+        { ...summary, writtenBytes, ms },
+        `backup ${number} is in ${target.name}: ${summaryText(summary)}; wrote ${sizeText(writtenBytes)} in ${(ms / 1_000).toFixed(1)} s`,
+      );
+    }),
+});
+
+const backupList = command({
+  name: "backup list",
+  summary: "List the backups in a target, oldest first",
+  args: [],
+  options: [fromOption],
+  errors: TARGET_ERRORS.filter((code) => code !== "BACKUP_LOCKED"),
+  examples: ["cairn backup list --from dir:/mnt/backup"],
+  async run(ctx) {
+    const { damageIn } = await import("./repository/repository.ts");
+    const repository = await openRepository(await targetIn(ctx, "from"), null);
+    const [rows, faults] = [[] as ReturnType<typeof summaryOf>[], [] as string[]];
+    for (const number of repository.numbers)
+      await repository.manifest(number).then(
+        (manifest) => rows.push(summaryOf(number, manifest)),
+        (error: unknown) => faults.push(damageIn(error).message),
+      );
+    await ctx.answer(
+      rows,
+      formatTable([
+        ["BACKUP", "TIME", "VERSION", "KEYS", "LOG SIZE", "OBJECTS", "VOLUMES"],
+        ...rows.map((row) => [
+          row.backup,
+          `${row.time.slice(0, 19)}Z`,
+          row.version,
+          row.keys,
+          row.logSize,
+          row.objects,
+          row.volumes.join(",") || "-",
+        ]),
+      ]),
+    );
+    if (faults.length > 0) throw new EngineError("BACKUP_DAMAGED", faults.join("; "));
+  },
+});
+
+const backupVerify = command({
+  name: "backup verify",
+  summary: "Read every file in a target, and check that each backup is complete",
+  args: [],
+  options: [fromOption],
+  errors: TARGET_ERRORS,
+  examples: ["cairn backup verify --from dir:/mnt/backup"],
+  run: (ctx) =>
+    untilStopped(ctx, async () => {
+      const { verify } = await import("./repository/verify.ts");
+      await using repository = await openRepository(await targetIn(ctx, "from"), "read");
+      if (repository.numbers.length === 0)
+        throw new EngineError("NOT_FOUND", `${repository.target.name} has no finished backup`);
+      const found = await verify(repository, progressOf(ctx));
+      const { files, bytes, faults, intact, damaged } = found;
+      const lines = [
+        ...faults,
+        `read ${files} files, ${sizeText(bytes)}`,
+        `intact backups: ${intact.join(", ") || "none"}`,
+        ...(damaged.length === 0 ? [] : [`damaged backups: ${damaged.join(", ")}`]),
+      ];
+      await ctx.answer(found, lines.join("\n"));
+      if (faults.length > 0)
+        throw new EngineError(
+          "BACKUP_DAMAGED",
+          faults[0] + (faults.length > 1 ? `, and ${faults.length - 1} more` : ""),
+        );
+    }),
+});
+
+const backupPrune = command({
+  name: "backup prune",
+  finishesUnread: true,
+  summary: "Remove all but the newest backups, and the data that only they need",
+  args: [],
+  options: [
+    fromOption,
+    { name: "keep", form: "count", value: "N", means: "how many backups stay: at least 1" },
+  ],
+  errors: [...TARGET_ERRORS, "BACKUP_FULL", "NEEDS_ANSWER"],
+  examples: ["cairn backup prune --from dir:/mnt/backup --keep 7 --yes"],
+  async run(ctx) {
+    const { prune } = await import("./repository/prune.ts");
+    const { keep } = ctx.options;
+    if (keep === undefined)
+      throw new EngineError("USAGE", "--keep is required: how many backups stay");
+    if (keep < 1) throw new EngineError("BAD_OPTION", `--keep ${keep}: expected at least 1`);
+    await using repository = await openRepository(await targetIn(ctx, "from"), "prune");
+    const { numbers, target } = repository;
+    const [removed, kept] = [numbers.slice(0, -keep), numbers.slice(-keep)];
+    const plan = `This removes ${removed.length} of the ${numbers.length} backups in ${target.name}: those before number ${kept[0]}.`;
+    if (removed.length > 0 && !(await ctx.confirm(plan))) return;
+    const freedBytes = await prune(repository, removed);
+    await ctx.answer(
+      { removed, kept, freedBytes },
+      `removed ${removed.length} and kept ${kept.length} of the backups; freed ${sizeText(freedBytes)}`,
+    );
+  },
+});
+
+export const backupCommands = [backupCreate, backupList, backupVerify, backupPrune, backupRestore];

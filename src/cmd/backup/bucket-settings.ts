@@ -1,0 +1,96 @@
+/**
+ * Gives a restored bucket the settings of the saved one. They are sent as any S3 client would send
+ * them, and only after the objects, which they might otherwise refuse, expire or expose.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import {
+  getOwnership,
+  getPublicAccessBlock,
+} from "../../engine/gateway/s3/access/policy-operations.ts";
+import { bucketAclOf, policyTextOf } from "../../engine/gateway/s3/access/settings.ts";
+import { getBucketTagging } from "../../engine/gateway/s3/attributes.ts";
+import { PUBLIC_OBJECTS_HEADER } from "../../engine/gateway/s3/bucket.ts";
+import { getCors } from "../../engine/gateway/s3/cors.ts";
+import { getBucketEncryption } from "../../engine/gateway/s3/data/encryption.ts";
+import { getLifecycle } from "../../engine/gateway/s3/lifecycle.ts";
+import { element, leaf } from "../../engine/gateway/s3/xml.ts";
+import { rowKeys } from "../../engine/table/schema.ts";
+import { usageOf } from "../../engine/table/usage.ts";
+import { postCluster } from "../client/operate.ts";
+import type { S3Ask, S3Client } from "../client/s3.ts";
+import type { Destination } from "./restore-volume.ts";
+import type { SavedBucket } from "./saved-bucket.ts";
+
+/** Each with its name in a request, and what renders it. The block of public access comes last. */
+const SETTINGS = [
+  ["cors", "cors", getCors],
+  ["lifecycle", "lifecycle", getLifecycle],
+  ["tagging", "tagging", getBucketTagging],
+  ["encryption", "encryption", getBucketEncryption],
+  ["ownership", "ownershipControls", getOwnership],
+] as const;
+const BLOCK = ["publicAccessBlock", "publicAccessBlock", getPublicAccessBlock] as const;
+const PRIVATE = element(
+  "PublicAccessBlockConfiguration",
+  leaf("IgnorePublicAcls", true),
+  leaf("RestrictPublicBuckets", true),
+);
+
+export type BucketCopy = Destination & {
+  readonly client: S3Client;
+  readonly name: string;
+  /** Whether it gets the policy and the ACLs. */
+  readonly keepsAccess: boolean;
+};
+
+const put = ({ client, name }: BucketCopy, setting: string, ask: Pick<S3Ask, "body" | "headers">) =>
+  client.headersOf({ ...ask, method: "PUT", path: name, query: { [setting]: "" } });
+
+const setVersioning = (copy: BucketCopy, status: string) =>
+  put(copy, "versioning", { body: element("VersioningConfiguration", leaf("Status", status)) });
+
+/** Throws S3_CONFLICT if the bucket exists. */
+export async function createLike({ bucket }: SavedBucket, copy: BucketCopy): Promise<void> {
+  const isPublic = bucket.isPublic && copy.keepsAccess;
+  const headers = isPublic ? { "x-amz-acl": "public-read", [PUBLIC_OBJECTS_HEADER]: "true" } : {};
+  // Without a body, a request for a bucket that exists succeeds.
+  const body = element("CreateBucketConfiguration");
+  await copy.client
+    .headersOf({ method: "PUT", path: copy.name, headers, body })
+    .catch((error: unknown) => {
+      if (!(error instanceof EngineError) || error.code !== "S3_CONFLICT") throw error;
+      throw new EngineError(
+        error.code,
+        `the bucket ${copy.name} exists: delete it, or name another with --as`,
+      );
+    });
+  await put(copy, BLOCK[1], { body: PRIVATE });
+  if (bucket.versioning !== "") await setVersioning(copy, "Enabled");
+}
+
+export async function finishLike({ bucket, read }: SavedBucket, copy: BucketCopy): Promise<void> {
+  const { client, cluster, name, timeoutMs, keepsAccess } = copy;
+  const restore = async ([setting, query, render]:
+    | (typeof SETTINGS)[number]
+    | typeof BLOCK): Promise<boolean> => {
+    if (!read((rows) => rows.has(rowKeys.setting(bucket.id, setting)))) return false;
+    const headers = {};
+    const { body = "" } = render({ bucket, read, responseHeaders: headers });
+    await put(copy, query, { body, headers });
+    return true;
+  };
+  if (bucket.versioning === "Suspended") await setVersioning(copy, bucket.versioning);
+  if (keepsAccess)
+    await put(copy, "acl", { headers: { "x-amz-acl": read((rows) => bucketAclOf(rows, bucket)) } });
+  for (const setting of SETTINGS) await restore(setting);
+  const quotaBytes = read((rows) => usageOf(rows, bucket.id))?.quotaBytes ?? null;
+  for (let isSet = quotaBytes === null; !isSet; )
+    isSet =
+      (await postCluster(cluster, "/s3/quota", { bucket: name, quotaBytes }, timeoutMs))[
+        "isSet"
+      ] === true;
+  const policy = keepsAccess ? read((rows) => policyTextOf(rows, bucket)) : null;
+  if (policy !== null) await put(copy, "policy", { body: policy });
+  if (!(await restore(BLOCK)))
+    await client.headersOf({ method: "DELETE", path: name, query: { [BLOCK[1]]: "" } });
+}

@@ -1,0 +1,124 @@
+/**
+ * What the `backup` commands share: the option that names a target, the passphrase, and how a backup
+ * is described.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { parseTarget, TARGET_FORMS } from "../../engine/node/config/publish-config.ts";
+import type { Context, OptionSpec } from "../cli/spec.ts";
+import type { Purpose } from "./repository/lock.ts";
+import type { Manifest } from "./repository/manifest.ts";
+import type { Repository } from "./repository/repository.ts";
+import type { Target } from "./repository/target.ts";
+
+const PASSPHRASE_VARIABLE = "CAIRN_BACKUP_PASSPHRASE";
+
+export const fromOption = {
+  name: "from",
+  form: "string",
+  value: "TARGET",
+  means: `where the backups are: ${TARGET_FORMS}`,
+} as const satisfies OptionSpec;
+
+export const TARGET_ERRORS = [
+  "BACKUP_PASSPHRASE",
+  "BACKUP_DAMAGED",
+  "BACKUP_LOCKED",
+  "BAD_OPTION",
+  "NOT_FOUND",
+  "NOT_ALLOWED",
+  "S3_DENIED",
+  "UNAVAILABLE",
+  "STORE_FORMAT",
+];
+
+export async function targetIn<Name extends string>(
+  {
+    options,
+    timeoutMs,
+  }: { readonly options: Readonly<Record<Name, string | undefined>>; readonly timeoutMs: number },
+  option: Name,
+): Promise<Target> {
+  const name = options[option];
+  if (name === undefined)
+    throw new EngineError("USAGE", `--${option} is required: ${TARGET_FORMS}`);
+  const target = parseTarget(name, process.cwd());
+  if (target === null)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--${option} ${JSON.stringify(name)}: expected ${TARGET_FORMS}`,
+    );
+  if (target.kind === "dir")
+    return new (await import("./repository/dir-target.ts")).DirTarget(name, target.path);
+  return new (await import("./repository/s3-target.ts")).S3Target(target, timeoutMs);
+}
+
+export async function openRepository(target: Target, purpose: Purpose | null): Promise<Repository> {
+  const { Repository } = await import("./repository/repository.ts");
+  return Repository.open(target, purpose, passphrase);
+}
+
+async function passphrase(isNew: boolean): Promise<string> {
+  const given = process.env[PASSPHRASE_VARIABLE];
+  if (given) return given;
+  if (!process.stdin.isTTY || !process.stderr.isTTY)
+    throw new EngineError("USAGE", `cannot prompt for the passphrase: set ${PASSPHRASE_VARIABLE}`);
+  const { password, isCancel } = await import("@clack/prompts");
+  const ask = async (message: string): Promise<string> => {
+    const answer = await password({ message, output: process.stderr });
+    if (isCancel(answer) || !answer) throw new EngineError("USAGE", "no passphrase was given");
+    return answer;
+  };
+  if (!isNew) return ask("Passphrase of the backups");
+  const first = await ask("New passphrase. Nothing can be restored without it");
+  if (first !== (await ask("The same again")))
+    throw new EngineError("USAGE", "the two passphrases differ");
+  return first;
+}
+
+/** Work that a signal stops has cleaned up by now. The signal decides the exit status. */
+export async function untilStopped(
+  ctx: Pick<Context, "signal" | "note">,
+  work: () => Promise<void>,
+): Promise<void> {
+  const { signal } = ctx;
+  try {
+    await work();
+  } catch (error) {
+    if (!signal.aborted) throw error;
+    ctx.note("interrupted");
+  }
+}
+
+export type Summary = Readonly<
+  Record<"backup" | "version" | "keys" | "logSize" | "buckets" | "objects", number>
+> & {
+  readonly time: string;
+  readonly volumes: readonly string[];
+  readonly skippedVolumes: readonly string[];
+};
+
+export const summaryOf = (
+  backup: number,
+  { time, store, log, objects, volumes, skipped }: Manifest,
+): Summary => ({
+  backup,
+  time,
+  version: store.version,
+  keys: store.keys,
+  logSize: log.size,
+  buckets: objects.buckets,
+  objects: objects.count,
+  volumes: volumes.map(({ name }) => name),
+  skippedVolumes: skipped,
+});
+
+export const counted = (count: number, noun: string, plural = `${noun}s`): string =>
+  `${count} ${count === 1 ? noun : plural}`;
+
+export const summaryText = ({ keys, logSize, objects, volumes, skippedVolumes }: Summary): string =>
+  [
+    counted(keys, "key"),
+    counted(logSize, "log entry", "log entries"),
+    counted(objects, "object"),
+    counted(volumes.length, "volume"),
+  ].join(", ") + (skippedVolumes.length === 0 ? "" : ` (without ${skippedVolumes.join(", ")})`);

@@ -1,0 +1,25 @@
+/**
+ * The progress lines of a backup command. Each step of its work passes through here, so this is also
+ * where a signal stops it.
+ */
+import { sizeText } from "../../engine/base/text.ts";
+import { longWork } from "../cli/long-work.ts";
+import type { Context } from "../cli/spec.ts";
+
+/** Called with the bytes that were just done. Throws if the command was told to stop. */
+export type Advance = (bytes: number) => void;
+/** Begins a part of the work. */
+export type Progress = (part: string, totalBytes?: number) => Advance;
+
+export function progressOf({ note, signal }: Pick<Context, "note" | "signal">): Progress {
+  const tell = longWork(note);
+  return (part, totalBytes) => {
+    let doneBytes = 0;
+    const total = totalBytes === undefined ? "" : ` of ${sizeText(totalBytes)}`;
+    return (bytes) => {
+      signal.throwIfAborted();
+      doneBytes += bytes;
+      tell(() => `${part}: ${sizeText(doneBytes)}${total}`);
+    };
+  };
+}

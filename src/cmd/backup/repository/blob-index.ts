@@ -1,0 +1,94 @@
+/**
+ * Where each blob of a repository is: its pack, and its bytes there. A repository may have millions
+ * of blobs, so they are kept in typed arrays, at about 40 bytes each. Entries are numbered in the order
+ * in which they were added, and those of one pack are consecutive.
+ */
+import { type BlobId, ID_BYTES } from "./keys.ts";
+
+const ID_WORDS = ID_BYTES / 4;
+/** The ID, then the pack's number, the offset and the length. */
+const ENTRY_WORDS = ID_WORDS + 3;
+const SEGMENT_ENTRIES = 16_384;
+
+export type Pack = {
+  /** Empty until the pack is full. */
+  name: string;
+  /** Its entries are `[first, first + count)`. */
+  readonly first: number;
+  count: number;
+  size: number;
+};
+export type Place = { readonly pack: Pack; readonly from: number; readonly to: number };
+
+const asked = new Uint32Array(ID_WORDS);
+const askedBytes = new Uint8Array(asked.buffer);
+
+export class BlobIndex {
+  readonly packs: Pack[] = [];
+  count = 0;
+  private readonly segments: Uint32Array[] = [];
+  /** An open hash table of entry numbers plus one. At most half full. */
+  private slots = new Uint32Array(1_024);
+
+  beginPack(name: string): Pack {
+    const pack = { name, first: this.count, count: 0, size: 0 };
+    this.packs.push(pack);
+    return pack;
+  }
+
+  /** Appends a blob to the newest pack. Of two copies of a blob, the later one is found. */
+  add(id: BlobId, length: number): void {
+    const pack = this.packs.at(-1) as Pack;
+    if (this.count % SEGMENT_ENTRIES === 0)
+      this.segments.push(new Uint32Array(SEGMENT_ENTRIES * ENTRY_WORDS));
+    if (2 * this.count >= this.slots.length) this.grow();
+    askedBytes.setFromHex(id);
+    this.entry(this.count).set([...asked, this.packs.length - 1, pack.size, length]);
+    this.slots[this.slotOf(asked)] = ++this.count;
+    pack.count++;
+    pack.size += length;
+  }
+
+  /** The blob's entry, or -1. */
+  find(id: BlobId): number {
+    askedBytes.setFromHex(id);
+    return (this.slots[this.slotOf(asked)] as number) - 1;
+  }
+
+  idAt(entry: number): BlobId {
+    const { buffer, byteOffset } = this.entry(entry);
+    return new Uint8Array(buffer, byteOffset, ID_BYTES).toHex();
+  }
+
+  placeAt(entry: number): Place {
+    const [pack = 0, from = 0, length = 0] = this.entry(entry).subarray(ID_WORDS);
+    return { pack: this.packs[pack] as Pack, from, to: from + length };
+  }
+
+  private entry(entry: number): Uint32Array {
+    const at = (entry % SEGMENT_ENTRIES) * ENTRY_WORDS;
+    const segment = this.segments[Math.floor(entry / SEGMENT_ENTRIES)] as Uint32Array;
+    return segment.subarray(at, at + ENTRY_WORDS);
+  }
+
+  /** The slot that has this ID, or the free one where it belongs. IDs are evenly spread. */
+  private slotOf(id: Uint32Array): number {
+    const mask = this.slots.length - 1;
+    for (let slot = (id[0] as number) & mask; ; slot = (slot + 1) & mask) {
+      const found = this.slots[slot] as number;
+      if (found === 0) return slot;
+      const other = this.entry(found - 1);
+      if (other[0] === id[0] && other[1] === id[1] && other[2] === id[2] && other[3] === id[3])
+        return slot;
+    }
+  }
+
+  private grow(): void {
+    this.slots = new Uint32Array(2 * this.slots.length);
+    for (let entry = 0; entry < this.count; entry++)
+      this.slots[this.slotOf(this.entry(entry))] = entry + 1;
+  }
+}
+
+export const entriesOf = ({ first, count }: Pack): number[] =>
+  Array.from({ length: count }, (_, at) => first + at);

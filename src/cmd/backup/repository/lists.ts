@@ -1,0 +1,39 @@
+/**
+ * A list of blobs, of any length. It is stored in pages that are blobs themselves, and a manifest
+ * names the pages.
+ */
+import type { Blobs } from "./blobs.ts";
+import { type BlobId, ID_BYTES } from "./keys.ts";
+
+const PAGE_IDS = 4_096;
+
+export type BlobList = readonly BlobId[];
+
+export async function writeList(
+  blobs: Blobs,
+  ids: Iterable<BlobId> | AsyncIterable<BlobId>,
+): Promise<BlobList> {
+  const pages: BlobId[] = [];
+  const page: BlobId[] = [];
+  const close = async (): Promise<void> => {
+    pages.push(await blobs.putContent(Uint8Array.fromHex(page.splice(0).join(""))));
+  };
+  for await (const id of ids) if (page.push(id) === PAGE_IDS) await close();
+  if (page.length > 0) await close();
+  return pages;
+}
+
+/** Throws BACKUP_DAMAGED. */
+export async function* readList(blobs: Blobs, list: BlobList): AsyncGenerator<BlobId> {
+  for await (const page of blobs.read(list, 1))
+    for (let at = 0; at < page.length; at += ID_BYTES)
+      yield page.subarray(at, at + ID_BYTES).toHex();
+}
+
+/** The entry of each blob that these lists need. Throws BACKUP_DAMAGED if one is missing. */
+export async function* entriesIn(blobs: Blobs, lists: readonly BlobList[]): AsyncGenerator<number> {
+  for (const list of lists) {
+    for (const id of list) yield blobs.entryOf(id);
+    for await (const id of readList(blobs, list)) yield blobs.entryOf(id);
+  }
+}

@@ -1,0 +1,60 @@
+/**
+ * The manifest of one backup (docs/design/backup.md). It is written last, so a backup exists exactly
+ * when its manifest does. Keys and secrets are in hex.
+ */
+import type { BlobList } from "./lists.ts";
+
+export type SavedVolume = {
+  readonly name: string;
+  readonly sizeBytes: number;
+  readonly mirrors: number;
+  readonly writeQuorum: number;
+  readonly answer: string;
+  readonly exclusive: boolean;
+  /** Of the snapshot that was saved. The next backup asks for the changes since. Null if it was never used. */
+  readonly mark: string | null;
+  /** The whole volume, and then the changes that each later backup found. */
+  readonly layers: readonly { readonly bytes: number; readonly list: BlobList }[];
+};
+
+export type Manifest = {
+  /** When the backup began, in ISO 8601. */
+  readonly time: string;
+  readonly cluster: string;
+  /** The `config.toml` of one node. */
+  readonly config: string;
+  readonly secret: string | null;
+  readonly store: {
+    readonly version: number;
+    readonly keys: number;
+    readonly bytes: number;
+    readonly list: BlobList;
+  };
+  readonly objects: {
+    readonly buckets: number;
+    /** Current versions. */
+    readonly count: number;
+    /** Of all chunks. */
+    readonly bytes: number;
+    readonly list: BlobList;
+  };
+  readonly log: {
+    readonly origin: string;
+    readonly key: string;
+    readonly seed: string;
+    /** Null before `log init`. */
+    readonly checkpoint: string | null;
+    readonly size: number;
+    readonly list: BlobList;
+  };
+  readonly volumes: readonly SavedVolume[];
+  /** The volumes that were left out on request. */
+  readonly skipped: readonly string[];
+};
+
+export const listsOf = ({ store, objects, log, volumes }: Manifest): BlobList[] => [
+  store.list,
+  objects.list,
+  log.list,
+  ...volumes.flatMap(({ layers }) => layers.map(({ list }) => list)),
+];

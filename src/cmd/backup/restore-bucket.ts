@@ -1,0 +1,238 @@
+/**
+ * Restores a saved bucket into a running cluster, as a new one, through its S3 port. Every version is
+ * written again, oldest first and in the same parts. The bucket stays private until it is complete.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { headerOf, isCrc, parseAlgorithm, typeOf } from "../../engine/gateway/s3/checksums.ts";
+import { Decryptor, openInline } from "../../engine/gateway/s3/data/cipher.ts";
+import { DATA_KEY_CONTEXT } from "../../engine/gateway/s3/keys.ts";
+import { encode, isBucketName } from "../../engine/gateway/s3/request.ts";
+import { partsOf } from "../../engine/table/data/reader.ts";
+import { inlineOf } from "../../engine/table/objects.ts";
+import { after, endOf } from "../../engine/table/rows.ts";
+import {
+  type Checksum,
+  decodeHead,
+  keyParts,
+  type ObjectVersion,
+  objectRow,
+  type Part,
+  rowKeys,
+} from "../../engine/table/schema.ts";
+import { sealedSizeOf } from "../../engine/table/segments.ts";
+import { findGateway, S3Client, type S3Stream } from "../client/s3.ts";
+import { uploadInParts } from "../s3/multipart.ts";
+import { type BucketCopy, createLike, finishLike } from "./bucket-settings.ts";
+import { piecesOf, readPieces } from "./chunks.ts";
+import { inLanes } from "./in-order.ts";
+import { counted } from "./options.ts";
+import type { Advance } from "./progress.ts";
+import type { OpenBackup } from "./repository/repository.ts";
+import type { Destination } from "./restore-volume.ts";
+import { openSavedBucket, type SavedBucket } from "./saved-bucket.ts";
+
+const UPLOADS_MAX = 8;
+const PAGE_ROWS = 256;
+const NAMED_MAX = 5;
+
+/** Returns the number of versions. Throws S3_CONFLICT if the bucket exists, and DIFFERENCES if some cannot be restored. */
+export async function restoreBucket(
+  backup: OpenBackup,
+  name: string,
+  into: Destination & { readonly name: string },
+): Promise<number> {
+  const { cluster, timeoutMs, progress, note } = into;
+  if (!isBucketName(into.name))
+    throw new EngineError("BAD_OPTION", `${JSON.stringify(into.name)} is not a valid bucket name`);
+  const client = new S3Client(await findGateway(cluster, undefined, timeoutMs), timeoutMs);
+  await using saved = await openSavedBucket(backup, name, progress);
+  const copy = { ...into, client, keepsAccess: into.name === name };
+  await createLike(saved, copy);
+  const writer = new VersionWriter(backup, saved, copy, progress("objects"));
+  try {
+    await inLanes(keysWithOlder(saved), UPLOADS_MAX, (key) => writer.writeOlder(key));
+    await inLanes(currentVersions(saved), UPLOADS_MAX, ({ key, version }) =>
+      writer.write(key, version),
+    );
+    await finishLike(saved, copy);
+  } catch (error) {
+    note(`the bucket ${into.name} is incomplete: delete it before you try again`);
+    throw error;
+  }
+  if (!copy.keepsAccess)
+    note(`${into.name} is private: a policy and ACLs are restored only under the same name`);
+  const { count, leftOut } = writer;
+  if (leftOut.count === 0) return count;
+  throw new EngineError(
+    "DIFFERENCES",
+    `${into.name} has ${counted(count, "version")}, and lacks ${leftOut.count} that a customer key encrypts (${leftOut.keys.join(", ")}); only a restore of the whole cluster brings those back`,
+  );
+}
+
+function* keysWithOlder({ read, bucket }: SavedBucket): Generator<string> {
+  const prefix = rowKeys.olderFrom(bucket.id, "");
+  for (let from = prefix; ; ) {
+    const row = read((rows) => rows.first(prefix, from));
+    if (row === null) return;
+    const key = keyParts.stampedKey(row.key);
+    yield key;
+    from = endOf(rowKeys.olderOf(bucket.id, key));
+  }
+}
+
+function* currentVersions({
+  read,
+  bucket,
+}: SavedBucket): Generator<{ key: string; version: ObjectVersion }> {
+  const prefix = rowKeys.current(bucket.id, "");
+  for (let from = prefix; ; ) {
+    const page = read((rows) => rows.page(prefix, from, PAGE_ROWS));
+    yield* page.map(({ key, value }) => ({
+      key: keyParts.currentKey(key),
+      version: objectRow.decode(value),
+    }));
+    const last = page[PAGE_ROWS - 1];
+    if (last === undefined) return;
+    from = after(last.key);
+  }
+}
+
+const checksumHeader = (checksum: Checksum | null): Record<string, string> =>
+  checksum === null || typeOf(checksum) !== "FULL_OBJECT"
+    ? {}
+    : { [headerOf(checksum.algorithm)]: checksum.value };
+
+class VersionWriter {
+  count = 0;
+  readonly leftOut = { count: 0, keys: [] as string[] };
+  private readonly backup: OpenBackup;
+  private readonly saved: SavedBucket;
+  private readonly copy: BucketCopy;
+  private readonly advance: Advance;
+
+  constructor(backup: OpenBackup, saved: SavedBucket, copy: BucketCopy, advance: Advance) {
+    this.backup = backup;
+    this.saved = saved;
+    this.copy = copy;
+    this.advance = advance;
+  }
+
+  async writeOlder(key: string): Promise<void> {
+    const { read, bucket } = this.saved;
+    const stamps = read((rows) =>
+      Array.from(
+        rows.scan(rowKeys.olderOf(bucket.id, key)),
+        ({ value }) => decodeHead(value).stamp,
+      ),
+    );
+    for (const stamp of stamps.reverse())
+      await this.write(
+        key,
+        read((rows) => rows.get(rowKeys.older(bucket.id, key, stamp), objectRow)) as ObjectVersion,
+      );
+  }
+
+  async write(key: string, version: ObjectVersion): Promise<void> {
+    const { client, name } = this.copy;
+    const path = `${name}/${key}`;
+    this.advance(0);
+    if (version.encryption?.isCustomer === true) {
+      if (++this.leftOut.count <= NAMED_MAX) this.leftOut.keys.push(JSON.stringify(key));
+      return;
+    }
+    const parts = this.saved.read((rows) => partsOf(rows, version));
+    if (version.isMarker) await client.headersOf({ method: "DELETE", path });
+    else if (parts !== null) await this.writeParts(path, version, parts);
+    else {
+      const headers = { ...this.headersOf(version), ...checksumHeader(version.checksum) };
+      await client.headersOf({
+        method: "PUT",
+        path,
+        headers,
+        stream: this.bodyOf(version, version),
+      });
+    }
+    this.count++;
+  }
+
+  private async writeParts(
+    path: string,
+    version: ObjectVersion,
+    parts: readonly Part[],
+  ): Promise<void> {
+    const { client } = this.copy;
+    const { checksum } = version;
+    const isPossible =
+      checksum !== null &&
+      (typeOf(checksum) !== "FULL_OBJECT" || isCrc(parseAlgorithm(checksum.algorithm)));
+    const headers = {
+      ...this.headersOf(version),
+      ...(isPossible && {
+        [headerOf("algorithm")]: checksum.algorithm,
+        [headerOf("type")]: typeOf(checksum),
+      }),
+    };
+    const target = { path, headers, conditions: {}, signal: new AbortController().signal };
+    await uploadInParts(client, target, parts, async (part, query) => {
+      const headers =
+        part.checksum?.algorithm === checksum?.algorithm ? checksumHeader(part.checksum) : {};
+      return (
+        await client.headersOf({
+          method: "PUT",
+          path,
+          query,
+          headers,
+          stream: this.bodyOf(version, part),
+        })
+      ).etag;
+    });
+  }
+
+  private headersOf({
+    headers,
+    tags,
+    acl,
+    isReduced,
+    encryption,
+  }: ObjectVersion): Record<string, string> {
+    const tagging = tags.map(({ name, value }) => `${encode(name)}=${encode(value)}`).join("&");
+    return {
+      ...Object.fromEntries(headers.map(({ name, value }) => [name, value])),
+      ...(tagging !== "" && { "x-amz-tagging": tagging }),
+      ...(acl !== null && this.copy.keepsAccess && { "x-amz-acl": acl }),
+      ...(isReduced && { "x-amz-storage-class": "REDUCED_REDUNDANCY" }),
+      ...(encryption !== null && { "x-amz-server-side-encryption": "AES256" }),
+    };
+  }
+
+  /** The plain data of a version, or of one of its parts. */
+  private bodyOf(
+    version: ObjectVersion,
+    { chunk: id, size }: Pick<Part, "chunk" | "size">,
+  ): S3Stream {
+    const { saved, advance } = this;
+    const { blobs, keys, manifest } = this.backup;
+    const dataKey =
+      version.encryption &&
+      saved.keyring?.open("data", DATA_KEY_CONTEXT, version.encryption.sealedKey);
+    if (version.encryption !== null && !dataKey)
+      throw new EngineError(
+        "BACKUP_DAMAGED",
+        "the saved cluster secret does not open an encrypted object",
+      );
+    async function* parts(): AsyncGenerator<Uint8Array> {
+      const inline = saved.read((rows) => inlineOf(rows, version));
+      if (inline !== null) yield dataKey ? openInline(dataKey, inline) : inline;
+      if (id === null) return;
+      const decryptor = dataKey && new Decryptor(dataKey, [{ id, size, from: 0, to: size }]);
+      const pieces = piecesOf(keys, manifest.cluster, [
+        { id, size: dataKey ? sealedSizeOf(size) : size },
+      ]);
+      for await (const { data } of readPieces(blobs, pieces, 1)) {
+        advance(data.length);
+        yield decryptor ? decryptor.open(data) : data;
+      }
+    }
+    return { length: size, parts: parts() };
+  }
+}

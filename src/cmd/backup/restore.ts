@@ -1,0 +1,206 @@
+/**
+ * `cairn backup restore`: a whole cluster into new directories, or one volume or bucket into a cluster
+ * that runs (docs/backup.md).
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { shellWord } from "../../engine/node/os/start-command.ts";
+import { becomeOwnerOf } from "../../engine/store/owner.ts";
+import { namedFolder } from "../cli/make-folder.ts";
+import { type Context, command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import { fileError } from "../cli/write-file.ts";
+import { wholeCluster } from "../client/discover.ts";
+import { machineNames } from "../node/machine-name.ts";
+import {
+  counted,
+  fromOption,
+  openRepository,
+  summaryOf,
+  summaryText,
+  TARGET_ERRORS,
+  targetIn,
+  untilStopped,
+} from "./options.ts";
+import { progressOf } from "./progress.ts";
+import type { Manifest } from "./repository/manifest.ts";
+
+const NODES = 3;
+const CHECKPOINT_LIMIT = { of: "a checkpoint", bytesMax: 64 * 1_024 };
+
+const options = [
+  fromOption,
+  {
+    name: "backup",
+    form: "count",
+    value: "N",
+    means: "the number of the backup (default: the newest)",
+  },
+  {
+    name: "dir",
+    form: "string",
+    value: "DIR",
+    means: "a new or empty directory for the nodes' directories",
+  },
+  {
+    name: "nodes",
+    form: "count",
+    value: "N",
+    means: `restore as this many nodes on this machine (default: ${NODES})`,
+  },
+  {
+    name: "hosts",
+    form: "string",
+    value: "HOST,…",
+    means: "restore as one node for each of these machines",
+  },
+  {
+    name: "checkpoint",
+    form: "string",
+    value: "FILE",
+    means: "a newer checkpoint of the log, to say how many entries are lost",
+  },
+  {
+    name: "only",
+    form: "string",
+    value: "KIND:NAME",
+    means: "restore only volume:NAME or bucket:NAME, into the running cluster",
+  },
+  { name: "as", form: "string", value: "NAME", means: "with --only: the name that it gets" },
+] as const;
+type Restoring = Context<typeof options>;
+
+export const backupRestore = command({
+  name: "backup restore",
+  finishesUnread: true,
+  summary: "Restore a whole cluster, or one volume or bucket",
+  details:
+    "With --dir, it creates a new cluster of any size, and needs no running one. With --only, it adds to the running cluster. Neither overwrites anything.",
+  args: [],
+  options,
+  errors: [
+    ...TARGET_ERRORS,
+    "NODE_EXISTS",
+    "STORE_FULL",
+    "VOLUME_EXISTS",
+    "S3_CONFLICT",
+    "LOG_SIGNATURE",
+    "DIFFERENCES",
+  ],
+  examples: [
+    "cairn backup restore --from dir:/mnt/backup --dir ./restored",
+    "cairn backup restore --from s3:backups/cairn --dir ./restored --hosts alpha,beta,gamma",
+    "cairn backup restore --from dir:/mnt/backup --only volume:data --as data-monday",
+  ],
+  async run(ctx) {
+    const { only } = ctx.options;
+    for (const name of only === undefined
+      ? (["as"] as const)
+      : (["dir", "nodes", "hosts", "checkpoint"] as const))
+      if (ctx.options[name] !== undefined)
+        throw new EngineError(
+          "USAGE",
+          `--${name} ${only === undefined ? "needs" : "cannot be used with"} --only`,
+        );
+    await untilStopped(ctx, () => (only === undefined ? restoreAll(ctx) : restoreOne(ctx, only)));
+  },
+});
+
+async function restoreAll(ctx: Restoring): Promise<void> {
+  const { CLUSTER_NODES_MAX } = await import("../../engine/node/folder/cluster-folder.ts");
+  const { mustBeFree, OLD_CONFIG_FILE, restoreCluster } = await import("./restore-cluster.ts");
+  if (ctx.options.dir === undefined)
+    throw new EngineError("USAGE", "--dir or --only is required: where to restore to");
+  const dir = namedFolder("--dir", ctx.options.dir);
+  const hosts =
+    ctx.options.hosts === undefined
+      ? undefined
+      : machineNames(ctx.options.hosts, CLUSTER_NODES_MAX);
+  if (hosts !== undefined && ctx.options.nodes !== undefined)
+    throw new EngineError("USAGE", "--nodes cannot be used with --hosts");
+  const nodeCount = hosts?.length ?? ctx.options.nodes ?? NODES;
+  if (nodeCount < 1 || nodeCount > CLUSTER_NODES_MAX)
+    throw new EngineError("BAD_OPTION", `--nodes ${nodeCount}: expected 1 to ${CLUSTER_NODES_MAX}`);
+  await mustBeFree(dir);
+  becomeOwnerOf(dir, process.execPath);
+  await using repository = await openRepository(await targetIn(ctx, "from"), "read");
+  const backup = await repository.openBackup(ctx.options.backup);
+  const lostEntries = await entriesLost(backup.manifest, ctx.options.checkpoint);
+  const { timeoutMs, note } = ctx;
+  const restored = await restoreCluster(backup, {
+    dir,
+    nodeCount,
+    hosts,
+    timeoutMs,
+    note,
+    progress: progressOf(ctx),
+  });
+  const summary = summaryOf(backup.number, backup.manifest);
+  const nodes = restored.nodes.map(({ id, peer, dir }) => ({ id, host: peer.host, dir }));
+  await ctx.answer(
+    { ...summary, firstVersion: restored.version, nodes, vkey: restored.vkey, lostEntries },
+    `restored backup ${backup.number} of ${summary.time.slice(0, 19)}Z: ${summaryText(summary)}\n${formatTable([["NODE", "HOST", "FOLDER"], ...nodes.map(Object.values)])}`,
+  );
+  note(forkText(backup.manifest.log.size, lostEntries));
+  note(`the old settings are in ${OLD_CONFIG_FILE}, for comparison`);
+  note(
+    hosts === undefined
+      ? `start it with: cairn up --data ${shellWord(dir)}`
+      : "move each directory to its machine and run `cairn node run --dir DIR` there",
+  );
+}
+
+/** Null without a checkpoint. Throws LOG_SIGNATURE if it is not of the saved log. */
+async function entriesLost({ log }: Manifest, path: string | undefined): Promise<number | null> {
+  if (path === undefined) return null;
+  const { verifyCheckpoint } = await import("../../engine/log/log-key.ts");
+  const { readBytes } = await import("../../engine/node/os/read-whole.ts");
+  const { vkeyIn } = await import("./log.ts");
+  const note = await readBytes(path, CHECKPOINT_LIMIT).catch((cause: unknown) => {
+    throw cause instanceof EngineError ? cause : fileError(path, cause);
+  });
+  return Math.max(0, verifyCheckpoint(note, vkeyIn(log)).size - log.size);
+}
+
+function forkText(size: number, lost: number | null): string {
+  const outcome =
+    "other entries will get their indexes, and clients that saw them will reject the log";
+  if (lost === null || lost === 0)
+    return `warning: the log may fork. It goes on from size ${size}${lost === 0 ? ", which the given checkpoint does not exceed" : ""}. If more entries were signed, ${outcome}`;
+  return `warning: the log will fork by ${counted(lost, "entry", "entries")}. It goes on from size ${size}, but ${size + lost} were signed: ${outcome}`;
+}
+
+async function restoreOne(ctx: Restoring, only: string): Promise<void> {
+  const [, kind, name] = /^(volume|bucket):(.+)$/s.exec(only) ?? [];
+  if (name === undefined)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--only ${JSON.stringify(only)}: expected volume:NAME or bucket:NAME`,
+    );
+  const target = await targetIn(ctx, "from");
+  const into = {
+    cluster: await wholeCluster(ctx.cluster),
+    name: ctx.options.as ?? name,
+    timeoutMs: ctx.timeoutMs,
+    progress: progressOf(ctx),
+    note: ctx.note,
+  };
+  await using repository = await openRepository(target, "read");
+  const backup = await repository.openBackup(ctx.options.backup);
+  const done = { backup: backup.number, kind, name, as: into.name };
+  const text = `restored the ${kind} ${name} of backup ${backup.number}${into.name === name ? "" : ` as ${into.name}`}`;
+  if (kind === "bucket") {
+    const { restoreBucket } = await import("./restore-bucket.ts");
+    const versions = await restoreBucket(backup, name, into);
+    return ctx.answer({ ...done, versions }, `${text}: ${counted(versions, "object version")}`);
+  }
+  const { restoreVolume } = await import("./restore-volume.ts");
+  const { volumes } = backup.manifest;
+  const volume = volumes.find((each) => each.name === name);
+  if (volume === undefined)
+    throw new EngineError(
+      "NOT_FOUND",
+      `backup ${backup.number} has no volume ${JSON.stringify(name)}; it has ${volumes.map((each) => each.name).join(", ") || "none"}`,
+    );
+  await restoreVolume(backup.blobs, { ...volume, name: into.name }, into);
+  await ctx.answer(done, text);
+}

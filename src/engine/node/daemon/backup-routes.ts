@@ -1,0 +1,241 @@
+/**
+ * The admin routes that `cairn backup` reads a cluster through (docs/design/backup.md): the store's
+ * rows at one version, object data, the secrets, and a hold on garbage collection. The node also
+ * remembers when a backup last finished.
+ */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { concatBytes, joinBytes, utf8, writeU32be } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { Metric } from "../../gateway/admin.ts";
+import {
+  type HttpAnswer,
+  type HttpHandler,
+  type HttpRequest,
+  jsonAnswer,
+  methodRefused,
+  NO_STORE,
+} from "../../gateway/http-types.ts";
+import {
+  type JsonBody,
+  missingField,
+  readEmptyBody,
+  readJsonBody,
+} from "../../gateway/json-body.ts";
+import { errorLine } from "../../gateway/kv-line.ts";
+import type { PinnedStore } from "../../gateway/store-rows.ts";
+import { eachOf, promised, type Task } from "../../host/task.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import { RowBlock } from "../../store/row-block.ts";
+import { scanStep } from "../../store/steps.ts";
+import { historyOf } from "../../store/versions.ts";
+import type { TableNode } from "../../table/data/node.ts";
+import { catchUp } from "../../table/data/ports.ts";
+import type { Span } from "../../table/data/reader.ts";
+import { CONFIG_FILE, type NodeConfig, readLogSeed } from "../config/config.ts";
+import { hasLogKey } from "../config/log-key.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
+import { replaceFile } from "../os/replace-file.ts";
+import type { Replica } from "../replica/replica.ts";
+import { gauge } from "../report.ts";
+import type { S3Host } from "../s3/host.ts";
+
+/** A hold ends this long after it was last renewed. */
+export const HOLD_MS = 60_000;
+/** Limits of one request for object data. */
+export const SPAN_COUNT_MAX = 256;
+export const SPAN_BYTES_MAX = 1_024 * 1_024;
+const SPAN_WIDTH = 8;
+const SPANS_LIMIT = { bytesMax: 64 * 1_024, tooLarge: "HTTP_BODY_TOO_LARGE" } as const;
+/** A decided version reaches the store within two seconds. */
+const APPLIED_MS = 10_000;
+const LAST_FILE = "last-backup";
+const BINARY = { ...NO_STORE, "content-type": "application/octet-stream" };
+
+/** The node that takes a snapshot for a backup also deletes it, if it is still there when the hold ends. */
+export const snapshotNameOf = (hold: string, node: string): string => `backup-${hold}-${node}`;
+
+type Parts = {
+  readonly config: { readonly node: NodeConfig };
+  readonly s3: S3Host;
+  readonly replica: Replica | null;
+  readonly events: EventLog;
+};
+
+export class BackupRoutes {
+  private readonly parts: Parts;
+  /** When the last backup that finished began, in milliseconds since 1970. */
+  private lastMs: number | null;
+  private noting: Promise<unknown> = Promise.resolve();
+
+  constructor(parts: Parts) {
+    this.parts = parts;
+    this.lastMs = readLast(parts.config.node.dir);
+  }
+
+  routes(): [string, HttpHandler][] {
+    const only =
+      (method: string, answer: HttpHandler): HttpHandler =>
+      (request) =>
+        request.method === method ? answer(request) : methodRefused(request.method, method);
+    return [
+      ["/backup/hold", only("POST", (request) => this.hold(request))],
+      ["/backup/rows", only("GET", (request) => this.rows(request))],
+      ["/backup/chunks", only("POST", (request) => this.chunks(request))],
+      ["/backup/secrets", only("POST", (request) => this.secrets(request))],
+      ["/backup/done", only("POST", (request) => this.done(request))],
+    ];
+  }
+
+  /** Its key of `/status`. */
+  status(): object | null {
+    return this.lastMs === null ? null : { time: new Date(this.lastMs).toISOString() };
+  }
+
+  metrics(): Metric[] {
+    if (this.lastMs === null) return [];
+    const help = "Time since the last finished backup that this node was told of began.";
+    const seconds = Math.max(0, Math.floor((Date.now() - this.lastMs) / 1_000));
+    return [gauge("cairn_backup_age_seconds", help, seconds)];
+  }
+
+  private async hold(request: HttpRequest): Promise<HttpAnswer> {
+    const { id, ms } = await readJsonBody(request, (body) => ({
+      id: holdIdOf(body),
+      ms: body.flag("release") ? 0 : HOLD_MS,
+    }));
+    this.parts.s3.openTable().collector.hold(id, ms);
+    const { clusterId, self } = this.parts.config.node;
+    return jsonAnswer(200, { cluster: clusterId.toHex(), node: self.name, ms });
+  }
+
+  private async rows({ signal }: HttpRequest): Promise<HttpAnswer> {
+    const { ports } = this.parts.s3.openTable();
+    await promised(catchUp(ports));
+    const version = ports.read((rows) => rows.version);
+    const store = this.parts.replica?.store;
+    if (store === undefined) throw new EngineError("NOT_READY", "the node's store is not open");
+    await store.moved(version - 1, APPLIED_MS, signal);
+    const stream = rowFrames(store, version);
+    return { status: 200, headers: BINARY, body: new Uint8Array(0), stream };
+  }
+
+  private async chunks(request: HttpRequest): Promise<HttpAnswer> {
+    const spans = await readJsonBody(request, spansOf, SPANS_LIMIT);
+    const body = await promised(readSpans(this.parts.s3.openTable(), spans));
+    return { status: 200, headers: BINARY, body };
+  }
+
+  private async secrets(request: HttpRequest): Promise<HttpAnswer> {
+    await readEmptyBody(request);
+    const { config, s3, events } = this.parts;
+    const { dir, merge } = config.node;
+    const keyring = s3.secret.keyring();
+    events.info("secrets read for a backup", {});
+    return jsonAnswer(200, {
+      origin: merge.origin,
+      logKey: merge.logPublicKey.toHex(),
+      logSeed: hasLogKey({ dir }) ? readLogSeed(dir, merge.logPublicKey).toHex() : null,
+      secrets: (keyring ? [keyring.secret, ...keyring.older] : []).map((each) => each.toHex()),
+      config: await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT),
+    });
+  }
+
+  /** The age is given as a duration, so that the client's clock does not matter. */
+  private async done(request: HttpRequest): Promise<HttpAnswer> {
+    const ageMs = await readJsonBody(
+      request,
+      (body) => body.count("ageMs") ?? missingField("ageMs"),
+    );
+    const lastMs = Math.max(0, Date.now() - ageMs);
+    const path = join(this.parts.config.node.dir, LAST_FILE);
+    const noted = this.noting.then(() => replaceFile(path, `${lastMs}\n`, 0o644));
+    this.noting = noted.catch(() => {});
+    await noted;
+    this.lastMs = lastMs;
+    return jsonAnswer(200, this.status());
+  }
+}
+
+function readLast(dir: string): number | null {
+  try {
+    const text = readFileSync(join(dir, LAST_FILE), "latin1");
+    return /^\d{1,15}\n$/.test(text) ? Number(text) : null;
+  } catch {
+    return null;
+  }
+}
+
+function holdIdOf(body: JsonBody): string {
+  const id = body.text("id") ?? missingField("id");
+  if (!/^[0-9a-f]{8}$/.test(id)) throw new EngineError("USAGE", '"id" must be 8 hex digits');
+  return id;
+}
+
+function frame(bytes: Uint8Array): Uint8Array {
+  const framed = concatBytes(new Uint8Array(4), bytes);
+  writeU32be(framed, 0, bytes.length);
+  return framed;
+}
+
+/**
+ * Every row but the history of versions, a step at a time. A frame is a length and then a batch of
+ * rows. The last one is JSON instead: the version, or an error.
+ */
+async function* rowFrames(store: PinnedStore, wanted: number): AsyncGenerator<Uint8Array> {
+  try {
+    const pinned = store.pin();
+    try {
+      const version = historyOf(pinned.rows).last;
+      if (version < wanted)
+        throw new EngineError(
+          "NOT_READY",
+          `version ${wanted} is decided, but ${version} is stored`,
+        );
+      const block = new RowBlock();
+      for (const [start, to] of [
+        [new Uint8Array(0), replicatedKeys.version(0)],
+        [replicatedKeys.version(Number.MAX_SAFE_INTEGER), undefined],
+      ] as const)
+        for (let from: Uint8Array | null = start; from !== null; pinned.stepped()) {
+          from = scanStep(pinned.rows, block, { from, to }, () => {});
+          yield frame(block.encode());
+        }
+      yield frame(utf8(JSON.stringify({ version })));
+    } finally {
+      pinned.close();
+    }
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    yield frame(errorLine(error));
+  }
+}
+
+/** Each span is `CHUNK:SIZE:FROM:TO`. */
+function spansOf(body: JsonBody): Span[] {
+  const spans = (body.texts("spans") ?? missingField("spans")).map((text) => {
+    const [, id, ...numbers] = /^([0-9a-f]{32}):(\d{1,15}):(\d{1,15}):(\d{1,15})$/.exec(text) ?? [];
+    const [size = 0, from = 0, to = 0] = numbers.map(Number);
+    if (id === undefined || from >= to || to > size)
+      throw new EngineError("USAGE", `${JSON.stringify(text)} is not a span CHUNK:SIZE:FROM:TO`);
+    return { id, size, from, to };
+  });
+  const bytes = spans.reduce((sum, { from, to }) => sum + to - from, 0);
+  if (spans.length > SPAN_COUNT_MAX || bytes > SPAN_BYTES_MAX)
+    throw new EngineError(
+      "USAGE",
+      `${spans.length} spans of ${bytes} bytes: at most ${SPAN_COUNT_MAX} of ${SPAN_BYTES_MAX}`,
+    );
+  return spans;
+}
+
+function* readSpans(table: TableNode, spans: readonly Span[]): Task<Uint8Array> {
+  const reads = spans.map((span) => ({ span, pieces: [] as Uint8Array[] }));
+  yield* eachOf(reads, SPAN_WIDTH, function* ({ span, pieces }) {
+    const reader = table.openReader([span]);
+    for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next())
+      pieces.push(piece);
+  });
+  return joinBytes(reads.flatMap(({ pieces }) => pieces));
+}

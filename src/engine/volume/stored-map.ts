@@ -1,0 +1,12 @@
+/**
+ * A volume's map as a row of the store, for backups, which read the rows themselves.
+ */
+import { record } from "../wire/record.ts";
+import { type VolumeMap, volumeMapField } from "../wire/volume-messages.ts";
+import { wasActivated } from "./map.ts";
+
+export const mapRow = record("volume map", { map: volumeMapField });
+
+/** False if the volume is known to be all zeros. */
+export const mayHoldData = (map: VolumeMap): boolean =>
+  wasActivated(map) || ("tree" in map && map.tree !== undefined);

@@ -1,0 +1,267 @@
+import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { join } from "node:path";
+import { BINARY } from "../cli/run-cairn.ts";
+import { Cluster } from "../cluster/cluster.ts";
+import { adminPost, flipBit, outcomeOf, randomBytes, s3Json, sdkAt } from "../s3/cluster.ts";
+import {
+  awsOf,
+  backup,
+  backupJson,
+  create,
+  failureOf,
+  filesIn,
+  PASSPHRASE,
+  quickRepository,
+  SigningCluster,
+} from "./backups.ts";
+import { bucketContents, CUSTOMER_KEY, fillBucket, must } from "./contents.ts";
+
+setDefaultTimeout(90_000);
+const live = new SigningCluster();
+/** A second cluster: a stranger, a target, and a place to restore to. */
+const other = new Cluster();
+const path = (...names: string[]): string => join(live.bench.folder, ...names);
+const dir = (name: string): string => `dir:${path(name)}`;
+const failure = async (...words: string[]): Promise<string> =>
+  failureOf(await backup([...words, "--cluster", live.bench.data]));
+/** A copy of the first backup, for a test to spoil. */
+const copyOf = (name: string): string => {
+  cpSync(path("first"), path(name), { recursive: true });
+  return dir(name);
+};
+
+beforeAll(async () => {
+  await Promise.all([live, other].map((cluster) => cluster.open(["--nodes", "1"])));
+  const s3 = sdkAt(live, 0);
+  await fillBucket(s3, "docs");
+  await s3.createBucket({ Bucket: "mixed" });
+  await s3.putObject({ Bucket: "mixed", Key: "customer", Body: "secret", ...CUSTOMER_KEY });
+  await s3.putObject({ Bucket: "mixed", Key: "plain", Body: "a recognisable text" });
+  await must(live, "s3", "bucket", "quota", "docs", "1G");
+  await create(live, await quickRepository(path("first")));
+}, 90_000);
+afterAll(() => Promise.all([live, other].map((cluster) => cluster[Symbol.asyncDispose]())));
+
+test("status and the metrics show the age of the last backup, and no file shows any data", async () => {
+  expect(await must(live, "status")).toMatch(/\nlast backup: \d+s ago\n/);
+  expect(await (await fetch(`${live.admin(0)}/metrics`)).text()).toMatch(
+    /\ncairn_backup_age_seconds \d{1,2}\n/,
+  );
+  const secret = readFileSync(live.path(0, "log.key"), "latin1").slice(0, 64);
+  for (const file of filesIn(path("first")))
+    expect(readFileSync(path("first", file), "latin1")).not.toMatch(
+      new RegExp(`recognisable|mixed|${secret}`),
+    );
+});
+
+test("bad input gets an error that names its cause", async () => {
+  const from = ["--from", dir("first")];
+  mkdirSync(path("used"));
+  writeFileSync(path("used", "file"), "mine");
+  const found: string[] = await Promise.all([
+    backup(["list", ...from], { CAIRN_BACKUP_PASSPHRASE: "wrong" }).then(failureOf),
+    backup(["list", ...from], { CAIRN_BACKUP_PASSPHRASE: "" }).then(failureOf),
+    backup(["create", "--to", copyOf("foreign"), "--cluster", other.bench.data]).then(failureOf),
+    failure("create", "--to", dir("used")),
+    failure("create", "--to", "/no/kind"),
+    failure("verify", "--from", dir("absent")),
+    failure("prune", ...from, "--keep", "0"),
+    failure("restore", ...from, "--dir", live.bench.data),
+    failure("restore", ...from, "--dir", path("new"), "--backup", "9"),
+    failure("restore", ...from, "--dir", path("new"), "--checkpoint", path("used", "file")),
+    failure("restore", ...from, "--only", "bucket:docs"),
+    failure("restore", ...from, "--only", "bucket:none"),
+    failure("restore", ...from, "--only", "volume:vol0"),
+  ]);
+  expect(found).toEqual(
+    [
+      /^4 BACKUP_PASSPHRASE: the passphrase does not open dir:/,
+      /^2 USAGE: cannot prompt for the passphrase: set CAIRN_BACKUP_PASSPHRASE/,
+      /^2 BAD_OPTION: .* holds the backups of cairn\//,
+      /^2 BAD_OPTION: .* is not empty: it contains "file"/,
+      /^2 BAD_OPTION: --to "\/no\/kind": expected dir:PATH/,
+      /^3 NOT_FOUND: .* has no backups/,
+      /^2 BAD_OPTION: --keep 0/,
+      /^5 NODE_EXISTS: .* is not empty/,
+      /^3 NOT_FOUND: .* has no backup 9; the newest is 1/,
+      /^7 LOG_/,
+      /^5 S3_CONFLICT: the bucket docs exists/,
+      /^3 NOT_FOUND: backup 1 has no bucket "none"/,
+      /^5 VOLUME_EXISTS/,
+    ].map((pattern) => expect.stringMatching(pattern)),
+  );
+  expect([readdirSync(path("used")), existsSync(path("new")), existsSync(path("absent"))]).toEqual([
+    ["file"],
+    false,
+    false,
+  ]);
+  expect(await must(live, "volume", "list")).toContain("vol0");
+});
+
+test("a flipped bit in any file is found by verify, and a restore that meets it leaves nothing", async () => {
+  const files = filesIn(path("first"));
+  expect(new Set(files.map((file) => file.split("/")[0]))).toEqual(
+    new Set(["backups", "index", "key", "packs"]),
+  );
+  const check = async (file: string, at: number): Promise<void> => {
+    const from = copyOf(`flipped-${at}`);
+    flipBit(
+      path(`flipped-${at}`, file),
+      Math.floor(Math.random() * Bun.file(path("first", file)).size),
+    );
+    expect(await failure("verify", "--from", from)).toMatch(
+      new RegExp(`^7 BACKUP_DAMAGED: .*${file} is damaged`),
+    );
+    expect(
+      await failure("restore", "--from", from, "--dir", path(`broken-${at}`), "--nodes", "1"),
+    ).toStartWith("7 BACKUP_DAMAGED");
+    expect(existsSync(path(`broken-${at}`)) ? readdirSync(path(`broken-${at}`)) : []).toEqual([]);
+  };
+  await Promise.all(files.map(check));
+  const keyless = copyOf("keyless");
+  rmSync(path("keyless", "key"));
+  expect(await failure("create", "--to", keyless)).toMatch(
+    /^7 BACKUP_DAMAGED: .* the file key is missing/,
+  );
+});
+
+test("a bucket comes back with its versions and settings, and under a new name stays private", async () => {
+  const s3 = sdkAt(live, 0);
+  const expected = await bucketContents(s3, "docs", false);
+  await backupJson([
+    "restore",
+    "--from",
+    dir("first"),
+    "--only",
+    "bucket:docs",
+    "--as",
+    "renamed",
+    "--cluster",
+    live.bench.data,
+  ]);
+  expect(await bucketContents(s3, "renamed", false)).toEqual({
+    ...expected,
+    policy: "NoSuchBucketPolicy",
+  });
+  await backupJson([
+    "restore",
+    "--from",
+    dir("first"),
+    "--only",
+    "bucket:docs",
+    "--cluster",
+    other.bench.data,
+  ]);
+  expect(await bucketContents(sdkAt(other, 0), "docs", false)).toEqual(expected);
+  expect(await s3Json(other, "du", "docs")).toEqual(await s3Json(live, "du", "docs"));
+  const grantsIn = async (cluster: Cluster, Bucket: string) =>
+    (await sdkAt(cluster, 0).getObjectAcl({ Bucket, Key: "a/../é ?#%" })).Grants?.length;
+  expect([await grantsIn(other, "docs"), await grantsIn(live, "renamed")]).toEqual([2, 1]);
+});
+
+test("a bucket with a customer's key is not reported as restored", async () => {
+  expect(
+    await failure("restore", "--from", dir("first"), "--only", "bucket:mixed", "--as", "part"),
+  ).toMatch(
+    /^8 DIFFERENCES: part has 1 version, and lacks 1 that a customer key encrypts \("customer"\)/,
+  );
+  expect(await outcomeOf(sdkAt(live, 0).headObject({ Bucket: "part", Key: "plain" }))).toBe("ok");
+});
+
+test("a bucket that is full as a target fails the backup, which succeeds once there is room", async () => {
+  const [env, to] = [awsOf(other.ready), "s3:backups/of/a"];
+  await must(other, "s3", "bucket", "create", "backups");
+  await must(other, "s3", "bucket", "quota", "backups", "10M");
+  await sdkAt(other, 0).putObject({
+    Bucket: "backups",
+    Key: "of/a/key",
+    Body: readFileSync(path("first", "key")),
+  });
+  const full = await backup(["create", "--to", to, "--cluster", live.bench.data], env);
+  expect(failureOf(full)).toMatch(/^6 BACKUP_FULL: s3:backups\/of\/a has no room for packs\//);
+  await must(other, "s3", "bucket", "quota", "backups", "1G");
+  await create(live, to, env);
+  await create(live, to, env);
+  await backupJson(["prune", "--from", to, "--keep", "1", "--yes"], env);
+  expect(await backupJson(["verify", "--from", to], env)).toMatchObject({ intact: [2] });
+});
+
+test("garbage collection keeps what is deleted while a backup holds it", async () => {
+  const s3 = sdkAt(live, 0);
+  const deleted = async (): Promise<number> => {
+    const [report] = await s3Json<{ deleted: { chunks: number } }>(
+      live,
+      "gc",
+      "--grace",
+      "0",
+      "--yes",
+    );
+    return report?.deleted.chunks ?? -1;
+  };
+  await deleted();
+  await s3.putObject({ Bucket: "mixed", Key: "held", Body: randomBytes(100_000) });
+  await adminPost(live, "/backup/hold", { id: "0123abcd" });
+  await s3.deleteObject({ Bucket: "mixed", Key: "held" });
+  expect([await deleted(), await deleted()]).toEqual([0, 0]);
+  await adminPost(live, "/backup/hold", { id: "0123abcd", release: true });
+  expect(await deleted()).toBe(1);
+});
+
+test("kill -9 at 20 random moments of create and prune leaves every finished backup restorable", async () => {
+  const [s3, to] = [sdkAt(live, 0), copyOf("killed")];
+  const locks = (): string[] => readdirSync(path("killed", "locks"));
+  /** Kills it at a random moment after it has taken its lock. False if it finished first. */
+  const run = async (
+    words: readonly string[],
+    withinMs: number,
+  ): Promise<{ isKilled: boolean; ms: number }> => {
+    const child = Bun.spawn([BINARY, "backup", ...words], {
+      env: { CAIRN_BACKUP_PASSPHRASE: PASSPHRASE },
+      stdout: "ignore",
+      stderr: "pipe",
+    });
+    while (child.exitCode === null && !locks().some((name) => name.includes(`.${child.pid}.`)))
+      await Bun.sleep(1);
+    const startMs = performance.now();
+    const timer = setTimeout(() => child.kill("SIGKILL"), withinMs);
+    await child.exited;
+    clearTimeout(timer);
+    if (child.signalCode === null) expect(child.exitCode, await child.stderr.text()).toBe(0);
+    return { isKilled: child.signalCode !== null, ms: performance.now() - startMs };
+  };
+  const steps = [
+    { words: ["create", "--to", to, "--cluster", live.bench.data], ms: 0, kills: 0 },
+    { words: ["prune", "--from", to, "--keep", "2", "--yes"], ms: 0, kills: 0 },
+  ];
+  for (let round = 0; steps.some(({ kills }) => kills < 10); round++) {
+    for (const Key of ["a", "b"])
+      await s3.putObject({
+        Bucket: "mixed",
+        Key: `${Key}${round % 2}`,
+        Body: randomBytes(700_000),
+      });
+    for (const step of steps) {
+      const { isKilled, ms } = await run(
+        step.words,
+        step.ms === 0 || step.kills === 10 ? 60_000 : Math.random() * step.ms,
+      );
+      if (isKilled) step.kills++;
+      else step.ms = ms;
+    }
+    expect(await backupJson(["verify", "--from", to])).toMatchObject({ faults: [] });
+  }
+  await using restored = await SigningCluster.restored(["--from", to, "--nodes", "1"]);
+  expect(await bucketContents(sdkAt(restored, 0), "docs", true)).toEqual(
+    await bucketContents(s3, "docs", true),
+  );
+  await must(restored, "s3", "scrub");
+});

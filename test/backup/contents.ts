@@ -1,0 +1,142 @@
+/** Fills a cluster with every kind of data, and reads all of it back as its clients would. */
+import type { S3 } from "@aws-sdk/client-s3";
+import type { Cluster } from "../cluster/cluster.ts";
+import { md5, randomBytes } from "../s3/cluster.ts";
+import { MIB } from "../volume/raw-nbd.ts";
+
+export const CUSTOMER_KEY = {
+  SSECustomerAlgorithm: "AES256",
+  SSECustomerKey: Buffer.alloc(32, 7).toString("base64"),
+  SSECustomerKeyMD5: Bun.MD5.hash(Buffer.alloc(32, 7), "base64"),
+};
+const SSE = { ServerSideEncryption: "AES256" } as const;
+
+/** The output of a command that must succeed. */
+export async function must(cluster: Cluster, ...words: string[]): Promise<string> {
+  const { stdout, stderr, status } = await cluster.run(...words);
+  if (status !== 0) throw new Error(`${words.join(" ")}: ${status} ${stdout}${stderr}`);
+  return stdout;
+}
+
+export const policyFor = (bucket: string): string =>
+  JSON.stringify({
+    Version: "2012-10-17",
+    Statement: [
+      {
+        Effect: "Deny",
+        Principal: "*",
+        Action: "s3:DeleteObject",
+        Resource: `arn:aws:s3:::${bucket}/kept/*`,
+      },
+    ],
+  });
+
+async function upload(
+  s3: S3,
+  target: { Bucket: string; Key: string },
+  sizes: readonly number[],
+  completes: boolean,
+) {
+  const { UploadId } = await s3.createMultipartUpload({
+    ...target,
+    ...SSE,
+    ChecksumAlgorithm: "CRC32",
+  });
+  const Parts = [];
+  for (const size of sizes) {
+    const PartNumber: number = Parts.length + 1;
+    const { ETag } = await s3.uploadPart({
+      ...target,
+      UploadId,
+      PartNumber,
+      Body: randomBytes(size),
+    });
+    Parts.push({ PartNumber, ETag });
+  }
+  if (completes)
+    await s3.completeMultipartUpload({ ...target, UploadId, MultipartUpload: { Parts } });
+}
+
+/** A bucket with versions, a delete marker, parts, shared, inline and encrypted data, and every setting. */
+export async function fillBucket(s3: S3, Bucket: string): Promise<void> {
+  await s3.createBucket({ Bucket });
+  await s3.putBucketVersioning({ Bucket, VersioningConfiguration: { Status: "Enabled" } });
+  for (const size of [0, 100, 20_000, 65_536, 65_537, MIB + 300_000]) {
+    await s3.putObject({ Bucket, Key: "versions", Body: randomBytes(size) });
+    await s3.putObject({ Bucket, Key: `encrypted/${size}`, Body: randomBytes(size), ...SSE });
+  }
+  const described = {
+    ContentType: "text/x-note",
+    Metadata: { by: "me" },
+    Tagging: "a=1&b%20c=2%2B",
+    ACL: "public-read",
+  } as const;
+  await s3.putObject({ Bucket, Key: "a/../é ?#%", Body: "described", ...described });
+  await s3.putObject({ Bucket, Key: "k".repeat(1_020), Body: "a long key" });
+  await s3.putObject({ Bucket, Key: "deleted", Body: randomBytes(9_000) });
+  await s3.deleteObject({ Bucket, Key: "deleted" });
+  await s3.copyObject({ Bucket, Key: "copy", CopySource: `${Bucket}/versions` });
+  await upload(s3, { Bucket, Key: "parts" }, [5 * MIB, 70_000], true);
+  await s3.putBucketPolicy({ Bucket, Policy: policyFor(Bucket) });
+  await s3.putBucketCors({
+    Bucket,
+    CORSConfiguration: { CORSRules: [{ AllowedMethods: ["GET"], AllowedOrigins: ["*"] }] },
+  });
+  await s3.putBucketTagging({ Bucket, Tagging: { TagSet: [{ Key: "team", Value: "x" }] } });
+  const Rules = [
+    { ID: "old", Status: "Enabled" as const, Filter: { Prefix: "tmp/" }, Expiration: { Days: 3 } },
+  ];
+  await s3.putBucketLifecycleConfiguration({ Bucket, LifecycleConfiguration: { Rules } });
+  const byDefault = { ApplyServerSideEncryptionByDefault: { SSEAlgorithm: "AES256" as const } };
+  await s3.putBucketEncryption({
+    Bucket,
+    ServerSideEncryptionConfiguration: { Rules: [byDefault] },
+  });
+}
+
+const plain = (call: Promise<object>): Promise<unknown> =>
+  call.then(
+    (answer) => ({ ...answer, $metadata: null }),
+    (error: Error) => error.name,
+  );
+
+/** `isExact` adds what only a restore of the whole cluster keeps: IDs, times and open uploads. */
+export async function bucketContents(s3: S3, Bucket: string, isExact: boolean) {
+  const versions: Record<string, unknown>[] = [];
+  for (let from = {}; ; ) {
+    const page = await s3.listObjectVersions({ Bucket, ...from });
+    for (const { Key, VersionId, IsLatest } of page.DeleteMarkers ?? [])
+      versions.push({ Key, IsLatest, isMarker: true, ...(isExact && { VersionId }) });
+    for (const { Key = "", VersionId, IsLatest } of page.Versions ?? []) {
+      const named = { Bucket, Key, VersionId };
+      const {
+        Body,
+        $metadata: _,
+        LastModified,
+        VersionId: id,
+        ...head
+      } = await s3.getObject({
+        ...named,
+        ChecksumMode: "ENABLED",
+        ...(Key === "customer" && CUSTOMER_KEY),
+      });
+      const tags = head.TagCount ? (await s3.getObjectTagging(named)).TagSet : [];
+      const body = md5((await Body?.transformToByteArray()) ?? new Uint8Array());
+      versions.push({ Key, IsLatest, body, head, tags, ...(isExact && { LastModified, id }) });
+    }
+    if (page.IsTruncated !== true) break;
+    from = { KeyMarker: page.NextKeyMarker, VersionIdMarker: page.NextVersionIdMarker };
+  }
+  const settings = await Promise.all(
+    [
+      s3.getBucketVersioning({ Bucket }),
+      s3.getBucketCors({ Bucket }),
+      s3.getBucketTagging({ Bucket }),
+      s3.getBucketLifecycleConfiguration({ Bucket }),
+      s3.getBucketEncryption({ Bucket }),
+      s3.getPublicAccessBlock({ Bucket }),
+      ...(isExact ? [s3.listMultipartUploads({ Bucket })] : []),
+    ].map(plain),
+  );
+  return { versions, settings, policy: await plain(s3.getBucketPolicy({ Bucket })) };
+}

@@ -1,0 +1,77 @@
+/** A target in memory that can stop working after some changes, and backups of plain blobs in it. */
+
+import { readList, writeList } from "../../src/cmd/backup/repository/lists.ts";
+import type { Manifest } from "../../src/cmd/backup/repository/manifest.ts";
+import type { Repository } from "../../src/cmd/backup/repository/repository.ts";
+import type { Range, StoredFile, Target } from "../../src/cmd/backup/repository/target.ts";
+import { joinBytes } from "../../src/engine/base/bytes.ts";
+import { EngineError } from "../../src/engine/base/errors.ts";
+
+export class MemoryTarget implements Target {
+  readonly name = "memory";
+  files = new Map<string, { readonly bytes: Uint8Array; readonly modifiedMs: number }>();
+  nowMs = 0;
+  /** Writes and removals, other than of locks, that still succeed. */
+  changesLeft = Number.POSITIVE_INFINITY;
+  roomBytes = Number.POSITIVE_INFINITY;
+
+  get bytes(): number {
+    return [...this.files.values()].reduce((sum, { bytes }) => sum + bytes.length, 0);
+  }
+
+  paths(folder: string): string[] {
+    return [...this.files.keys()].filter((path) => path.startsWith(folder));
+  }
+
+  async *list(folder: string): AsyncGenerator<StoredFile> {
+    for (const [path, { bytes, modifiedMs }] of [...this.files])
+      if (path.startsWith(folder)) yield { path, size: bytes.length, modifiedMs };
+  }
+
+  async read(path: string, range?: Range): Promise<Uint8Array | null> {
+    return this.files.get(path)?.bytes.slice(range?.from, range?.to) ?? null;
+  }
+
+  async write(path: string, parts: readonly Uint8Array[]): Promise<void> {
+    const bytes = joinBytes(parts).slice();
+    // A large file takes longer, so one that is not waited for is overtaken.
+    if (path.startsWith("packs/")) await Bun.sleep(1);
+    if (this.bytes + bytes.length > this.roomBytes) throw new EngineError("BACKUP_FULL", path);
+    this.change(path);
+    this.files.set(path, { bytes, modifiedMs: this.nowMs });
+  }
+
+  async remove(path: string): Promise<void> {
+    this.change(path);
+    this.files.delete(path);
+  }
+
+  private change(path: string): void {
+    if (!path.startsWith("locks/") && this.changesLeft-- <= 0)
+      throw new EngineError("UNAVAILABLE", "cut");
+  }
+}
+
+export async function saveBlobs(
+  repository: Repository,
+  data: readonly Uint8Array[],
+): Promise<number> {
+  const blobs = await repository.openBlobs();
+  const ids = [];
+  for (const each of data) ids.push(await blobs.putContent(each));
+  const list = await writeList(blobs, ids);
+  await blobs.flush();
+  const none = { list: [] };
+  await repository.commit({
+    store: { list },
+    objects: none,
+    log: none,
+    volumes: [],
+  } as unknown as Manifest);
+  return blobs.writtenBytes;
+}
+
+export async function readBlobs(repository: Repository, number: number): Promise<Uint8Array[]> {
+  const { blobs, manifest } = await repository.openBackup(number);
+  return Array.fromAsync(blobs.read(readList(blobs, manifest.store.list)));
+}

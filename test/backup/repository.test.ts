@@ -1,0 +1,202 @@
+import { expect, setDefaultTimeout, test } from "bun:test";
+import { BlobIndex } from "../../src/cmd/backup/repository/blob-index.ts";
+import { Keys } from "../../src/cmd/backup/repository/keys.ts";
+import { type Purpose, RepositoryLock } from "../../src/cmd/backup/repository/lock.ts";
+import { prune } from "../../src/cmd/backup/repository/prune.ts";
+import { Repository } from "../../src/cmd/backup/repository/repository.ts";
+import { verify } from "../../src/cmd/backup/repository/verify.ts";
+import { randomBytes } from "../s3/cluster.ts";
+import { MemoryTarget, readBlobs, saveBlobs } from "./memory-target.ts";
+
+setDefaultTimeout(60_000);
+const keys = new Keys(new Uint8Array(32));
+const open = (target: MemoryTarget, purpose: Purpose): Promise<Repository> =>
+  Repository.withKeys(target, keys, purpose);
+const faultOf = (work: Promise<unknown>): Promise<string> =>
+  work.then(
+    () => "ok",
+    (error: { code: string; message: string }) => `${error.code}: ${error.message}`,
+  );
+
+async function save(target: MemoryTarget, data: readonly Uint8Array[]): Promise<number> {
+  await using repository = await open(target, "create");
+  return await saveBlobs(repository, data);
+}
+
+async function pruneTo(target: MemoryTarget, keep: number): Promise<number> {
+  await using repository = await open(target, "prune");
+  return await prune(repository, repository.numbers.slice(0, -keep));
+}
+
+async function verified(target: MemoryTarget) {
+  await using repository = await open(target, "read");
+  return await verify(repository, () => () => {});
+}
+
+const blobsOf = (count: number, bytes = 2_000): Uint8Array[] =>
+  Array.from({ length: count }, () => randomBytes(bytes));
+
+/** Three backups. The last needs a few blobs of the first, and none of the second. */
+async function threeBackups() {
+  const [target, first] = [new MemoryTarget(), blobsOf(10)];
+  const contents = [first, blobsOf(10), [...first.slice(0, 3), ...blobsOf(4)]];
+  for (const data of contents) await save(target, data);
+  return { target, contents };
+}
+
+async function mustHold(
+  target: MemoryTarget,
+  contents: readonly Uint8Array[][],
+): Promise<readonly number[]> {
+  expect(await verified(target)).toMatchObject({ faults: [], damaged: [] });
+  await using repository = await open(target, "read");
+  for (const number of repository.numbers)
+    expect(await readBlobs(repository, number)).toEqual(contents[number - 1]!);
+  return repository.numbers;
+}
+
+test("a prune that is cut off at any step harms no backup, and the next one finishes it", async () => {
+  const { target, contents } = await threeBackups();
+  const before = target.files;
+  let steps = 0;
+  for (let outcome = ""; outcome !== "ok"; steps++) {
+    Object.assign(target, { files: new Map(before), changesLeft: steps });
+    outcome = await faultOf(pruneTo(target, 1));
+    target.changesLeft = Number.POSITIVE_INFINITY;
+    expect(await mustHold(target, contents)).toContain(3);
+    await pruneTo(target, 1);
+    expect(await mustHold(target, contents)).toEqual([3]);
+    expect(target.bytes).toBeLessThan(8 * 2_000);
+  }
+  expect(steps).toBeGreaterThan(8);
+});
+
+test("a backup that is cut off at any step does not exist, and the next one is complete", async () => {
+  const { target, contents } = await threeBackups();
+  const [before, data] = [target.files, blobsOf(3)];
+  for (let steps = 0; steps < 3; steps++) {
+    Object.assign(target, { files: new Map(before), changesLeft: steps });
+    expect(await faultOf(save(target, data))).toBe("UNAVAILABLE: cut");
+    target.changesLeft = Number.POSITIVE_INFINITY;
+    expect(await mustHold(target, contents)).toEqual([1, 2, 3]);
+    await save(target, data);
+    expect(await mustHold(target, [...contents, data])).toEqual([1, 2, 3, 4]);
+  }
+});
+
+test("a long backup that is cut off is not begun again", async () => {
+  const [target, data] = [new MemoryTarget(), blobsOf(12, 8 * 2 ** 20)];
+  target.changesLeft = 11;
+  expect(await faultOf(save(target, data))).toBe("UNAVAILABLE: cut");
+  target.changesLeft = Number.POSITIVE_INFINITY;
+  expect(await save(target, data)).toBeLessThan(5 * 8 * 2 ** 20);
+});
+
+test("verify names any file that has a flipped bit, is cut short or is missing", async () => {
+  const { target } = await threeBackups();
+  target.changesLeft = 1; // leaves a pack that no index lists
+  await faultOf(save(target, blobsOf(1)));
+  const [unlisted] = target.paths("packs/").slice(-1);
+  for (const [path, file] of [...target.files]) {
+    const flips = [0, 12, file.bytes.length >> 1, file.bytes.length - 1].map((at) =>
+      file.bytes.with(at, file.bytes[at]! ^ 4),
+    );
+    for (const bytes of [...flips, file.bytes.slice(0, -1), new Uint8Array(0)]) {
+      target.files.set(path, { ...file, bytes });
+      expect((await verified(target)).faults).toContain(`memory: ${path} is damaged`);
+    }
+    target.files.delete(path);
+    if (![unlisted, "backups/1", "backups/3"].includes(path))
+      expect((await verified(target)).faults.join()).toContain(
+        `${path.startsWith("index/") ? "an index file" : path} is missing`,
+      );
+    target.files.set(path, file);
+  }
+});
+
+test("damage is traced to the backups that need it, stops a prune, and heals once the file is deleted", async () => {
+  const { target, contents } = await threeBackups();
+  const [path = ""] = target.paths("packs/");
+  const file = target.files.get(path)!;
+  target.files.set(path, { ...file, bytes: file.bytes.with(20, file.bytes[20]! ^ 1) });
+  expect(await verified(target)).toMatchObject({ intact: [2], damaged: [1, 3] });
+  {
+    await using repository = await open(target, "read");
+    expect(await faultOf(readBlobs(repository, 3))).toBe(
+      `BACKUP_DAMAGED: memory: ${path} is damaged`,
+    );
+  }
+  target.files.delete(path);
+  const before = [...target.files.keys()];
+  expect(await faultOf(pruneTo(target, 1))).toMatch(
+    /^BACKUP_DAMAGED: nothing was removed, because backup 3/,
+  );
+  expect([...target.files.keys()]).toEqual(before);
+  await save(target, contents[2]!);
+  await pruneTo(target, 2);
+  expect(await mustHold(target, [...contents, contents[2]!])).toEqual([3, 4]);
+});
+
+test("a prune makes room in a full target", async () => {
+  const { target, contents } = await threeBackups();
+  target.roomBytes = target.bytes;
+  expect(await faultOf(save(target, blobsOf(1)))).toMatch(/^BACKUP_FULL/);
+  expect(await pruneTo(target, 1)).toBeGreaterThan(16 * 2_000);
+  expect(await mustHold(target, contents)).toEqual([3]);
+});
+
+test("a prune excludes every other command, and a backup another backup", async () => {
+  const target = new MemoryTarget();
+  const allowed: string[] = [];
+  for (const first of ["create", "prune", "read"] as const)
+    for (const second of ["create", "prune", "read"] as const) {
+      await using _held = await RepositoryLock.take(target, first);
+      const outcome = await faultOf(
+        RepositoryLock.take(target, second).then((lock) => lock?.[Symbol.asyncDispose]()),
+      );
+      if (outcome === "ok") allowed.push(`${first} ${second}`);
+      else
+        expect(outcome).toStartWith(
+          `BACKUP_LOCKED: memory is locked to ${first} by process ${process.pid}`,
+        );
+    }
+  expect([allowed, target.paths("")]).toEqual([["create read", "read create", "read read"], []]);
+});
+
+test("a backup that was paused until a prune took its lock and its data writes no manifest", async () => {
+  const { target, contents } = await threeBackups();
+  await using paused = await open(target, "create");
+  const blobs = await paused.openBlobs();
+  const manifest = await paused.manifest(2);
+  target.nowMs += 121_000;
+  await pruneTo(target, 1);
+  await blobs.flush();
+  expect(await faultOf(paused.commit(manifest))).toBe(
+    "BACKUP_LOCKED: memory: this command has lost its lock",
+  );
+  expect(await mustHold(target, contents)).toEqual([3]);
+});
+
+test("a prune that was paused until a backup took its lock removes nothing", async () => {
+  const { target, contents } = await threeBackups();
+  await using paused = await open(target, "prune");
+  target.nowMs += 121_000;
+  await save(target, contents[1]!);
+  expect(await faultOf(prune(paused, [1, 2]))).toStartWith("BACKUP_LOCKED");
+  expect(await mustHold(target, [...contents, contents[1]!])).toEqual([1, 2, 3, 4]);
+});
+
+test("the index finds each of many blobs, and no other", () => {
+  const index = new BlobIndex();
+  const idOf = (n: number): string => Bun.MD5.hash(String(n), "hex");
+  for (let n = 0; n < 40_000; n++) {
+    if (n % 1_000 === 0) index.beginPack(String(n));
+    index.add(idOf(n), 10);
+  }
+  const found = Array.from({ length: 41_000 }, (_, n) => index.find(idOf(n)));
+  expect(found).toEqual(found.map((_, n) => (n < 40_000 ? n : -1)));
+  expect([index.idAt(39_999), index.placeAt(39_999)]).toMatchObject([
+    idOf(39_999),
+    { pack: { name: "39000" }, from: 9_990, to: 10_000 },
+  ]);
+});
