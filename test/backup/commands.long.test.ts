@@ -195,7 +195,7 @@ test("a bucket that is full as a target fails the backup, which succeeds once th
   expect(await backupJson(["verify", "--from", to], env)).toMatchObject({ intact: [2] });
 });
 
-test("garbage collection keeps what is deleted while a backup holds it", async () => {
+test("garbage collection keeps what is deleted until the hold of a backup expires", async () => {
   const s3 = sdkAt(live, 0);
   const deleted = async (): Promise<number> => {
     const [report] = await s3Json<{ deleted: { chunks: number } }>(
@@ -212,7 +212,7 @@ test("garbage collection keeps what is deleted while a backup holds it", async (
   await adminPost(live, "/backup/hold", { id: "0123abcd" });
   await s3.deleteObject({ Bucket: "mixed", Key: "held" });
   expect([await deleted(), await deleted()]).toEqual([0, 0]);
-  await adminPost(live, "/backup/hold", { id: "0123abcd", release: true });
+  await adminPost(live, "/backup/hold", { id: "0123abcd", ms: 1 });
   expect(await deleted()).toBe(1);
 });
 

@@ -1,8 +1,9 @@
 /** Fills a cluster with every kind of data, and reads all of it back as its clients would. */
 import type { S3 } from "@aws-sdk/client-s3";
 import type { Cluster } from "../cluster/cluster.ts";
-import { md5, randomBytes } from "../s3/cluster.ts";
-import { MIB } from "../volume/raw-nbd.ts";
+import { NodeClients } from "../cluster/service-load.ts";
+import { md5, randomBytes, sdkAt } from "../s3/cluster.ts";
+import { BLOCK, MIB } from "../volume/raw-nbd.ts";
 
 export const CUSTOMER_KEY = {
   SSECustomerAlgorithm: "AES256",
@@ -94,6 +95,38 @@ export async function fillBucket(s3: S3, Bucket: string): Promise<void> {
   });
 }
 
+export async function fill(cluster: Cluster): Promise<void> {
+  const s3 = sdkAt(cluster, 0);
+  using clients = new NodeClients(cluster, "a");
+  await fillBucket(s3, "docs");
+  await s3.putObject({
+    Bucket: "docs",
+    Key: "customer",
+    Body: randomBytes(90_000),
+    ...CUSTOMER_KEY,
+  });
+  await upload(s3, { Bucket: "docs", Key: "unfinished" }, [80_000], false);
+  await must(cluster, "s3", "key", "create", "--grant", "docs:r");
+  for (let n = 0; n < 40; n++) await clients.admin("PUT", `/kv/key-${n}`, "v".repeat(n * n * 20));
+  await clients.admin("DELETE", "/kv/key-7");
+  const entries = `${cluster.bench.folder}/entries`;
+  await Bun.write(entries, Array.from({ length: 700 }, (_, n) => `entry ${n}\n`).join(""));
+  await must(cluster, "log", "add", "--lines", entries, "--wait", "signed");
+}
+
+export async function fillVolume(cluster: Cluster, name: string): Promise<void> {
+  using clients = new NodeClients(cluster, "a");
+  await clients.admin(
+    "POST",
+    "/volumes",
+    JSON.stringify({ name, sizeBytes: 16 * MIB, answer: "durable" }),
+  );
+  using disk = await clients.attach(name);
+  await disk.write(MIB - BLOCK, randomBytes(3 * MIB));
+  await disk.write(16 * MIB - BLOCK, randomBytes(BLOCK));
+  await disk.flush();
+}
+
 const plain = (call: Promise<object>): Promise<unknown> =>
   call.then(
     (answer) => ({ ...answer, $metadata: null }),
@@ -139,4 +172,49 @@ export async function bucketContents(s3: S3, Bucket: string, isExact: boolean) {
     ].map(plain),
   );
   return { versions, settings, policy: await plain(s3.getBucketPolicy({ Bucket })) };
+}
+
+/** The hash of each block. */
+export async function volumeContents(
+  cluster: Cluster,
+  name: string,
+  sizeBytes: number,
+): Promise<string[]> {
+  using clients = new NodeClients(cluster, "a");
+  using disk = await clients.attach(name);
+  const blocks: string[] = [];
+  for (let offset = 0; offset < sizeBytes; offset += 4 * MIB) {
+    const data = await disk.read(offset, Math.min(4 * MIB, sizeBytes - offset));
+    for (let at = 0; at < data.length; at += BLOCK)
+      blocks.push(Bun.hash(data.subarray(at, at + BLOCK)).toString(36));
+  }
+  return blocks;
+}
+
+const linesOf = <Line>(text: string): Line[] =>
+  text.split("\n").flatMap((line) => (line === "" ? [] : [JSON.parse(line) as Line]));
+
+/** Every key, entry, object and block. Volumes of more than 64 MiB are only listed. */
+export async function contentsOf(cluster: Cluster) {
+  const s3 = sdkAt(cluster, cluster.ids.length - 1);
+  const buckets: Record<string, Awaited<ReturnType<typeof bucketContents>>> = {};
+  for (const { Name = "" } of (await s3.listBuckets()).Buckets ?? [])
+    buckets[Name] = await bucketContents(s3, Name, true);
+  const volumes: Record<string, object> = {};
+  type Volume = { name: string; sizeBytes: number; answer: string };
+  for (const { name, sizeBytes, answer } of linesOf<Volume>(
+    await must(cluster, "volume", "list", "--json"),
+  ))
+    volumes[name] = {
+      sizeBytes,
+      answer,
+      blocks: sizeBytes > 64 * MIB ? null : await volumeContents(cluster, name, sizeBytes),
+    };
+  const keys = linesOf<{ key: string; version: number }>(
+    await must(cluster, "kv", "scan", "--json"),
+  );
+  const [origin, size, root] = (await must(cluster, "log", "checkpoint")).split("\n");
+  const entries = linesOf<object>(await must(cluster, "log", "tail", "--from", "0", "--json"));
+  const accessKeys = await must(cluster, "s3", "key", "list", "--json");
+  return { keys, log: { origin, size, root, entries }, buckets, volumes, accessKeys };
 }

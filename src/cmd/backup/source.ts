@@ -82,7 +82,7 @@ export class Source implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     clearInterval(this.timer);
-    await this.postToAll("/backup/hold", { id: this.holdId, release: true });
+    await this.postToAll("/backup/hold", { id: this.holdId, ms: 0 });
   }
 
   /** Returns why the other nodes are not usable. */

@@ -4,7 +4,7 @@
  */
 import { letGo } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { snapshotNameOf } from "../../engine/node/daemon/backup-routes.ts";
+import { snapshotNameOf } from "../../engine/node/volume/backup-snapshots.ts";
 import { mayHoldData } from "../../engine/volume/stored-map.ts";
 import type { VolumeMap } from "../../engine/wire/volume-messages.ts";
 import { askNode } from "../client/cluster.ts";

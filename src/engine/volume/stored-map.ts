@@ -9,4 +9,4 @@ export const mapRow = record("volume map", { map: volumeMapField });
 
 /** False if the volume is known to be all zeros. */
 export const mayHoldData = (map: VolumeMap): boolean =>
-  wasActivated(map) || ("tree" in map && map.tree !== undefined);
+  wasActivated(map) || map.tree?.origin != null;

@@ -40,6 +40,8 @@ import { replaceFile } from "../os/replace-file.ts";
 import type { Replica } from "../replica/replica.ts";
 import { gauge } from "../report.ts";
 import type { S3Host } from "../s3/host.ts";
+import { deleteLeftSnapshots } from "../volume/backup-snapshots.ts";
+import type { Volumes } from "../volume/volumes.ts";
 
 /** A hold ends this long after it was last renewed. */
 export const HOLD_MS = 60_000;
@@ -53,14 +55,13 @@ const APPLIED_MS = 10_000;
 const LAST_FILE = "last-backup";
 const BINARY = { ...NO_STORE, "content-type": "application/octet-stream" };
 
-/** The node that takes a snapshot for a backup also deletes it, if it is still there when the hold ends. */
-export const snapshotNameOf = (hold: string, node: string): string => `backup-${hold}-${node}`;
-
 type Parts = {
   readonly config: { readonly node: NodeConfig };
   readonly s3: S3Host;
   readonly replica: Replica | null;
+  readonly volumes: Volumes | null;
   readonly events: EventLog;
+  readonly isClosing: boolean;
 };
 
 export class BackupRoutes {
@@ -72,6 +73,8 @@ export class BackupRoutes {
   constructor(parts: Parts) {
     this.parts = parts;
     this.lastMs = readLast(parts.config.node.dir);
+    // Not sooner: after a restart, a backup that is running must first renew its hold.
+    const timer = setInterval(() => (parts.isClosing ? clearInterval(timer) : void this.sweep(null)), HOLD_MS).unref();
   }
 
   routes(): [string, HttpHandler][] {
@@ -103,11 +106,24 @@ export class BackupRoutes {
   private async hold(request: HttpRequest): Promise<HttpAnswer> {
     const { id, ms } = await readJsonBody(request, (body) => ({
       id: holdIdOf(body),
-      ms: body.flag("release") ? 0 : HOLD_MS,
+      ms: Math.min(body.count("ms") ?? HOLD_MS, HOLD_MS),
     }));
     this.parts.s3.openTable().collector.hold(id, ms);
+    if (ms === 0) await this.sweep(id);
     const { clusterId, self } = this.parts.config.node;
     return jsonAnswer(200, { cluster: clusterId.toHex(), node: self.name, ms });
+  }
+
+  /** Deletes the snapshots of one hold, or of all that have ended. Any node does so for a former member. */
+  private async sweep(only: string | null): Promise<void> {
+    const { volumes, s3, config } = this.parts;
+    if (volumes === null) return;
+    const isLeft = (hold: string, taker: string): boolean =>
+      (taker === config.node.self.name || !config.node.members.some(({ name }) => name === taker)) &&
+      (only ?? hold) === hold &&
+      !this.parts.isClosing &&
+      !s3.openTable().collector.isHeldBy(hold);
+    await promised(deleteLeftSnapshots(volumes.node, isLeft));
   }
 
   private async rows({ signal }: HttpRequest): Promise<HttpAnswer> {

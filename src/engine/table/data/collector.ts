@@ -75,6 +75,11 @@ export class Collector {
     this.holds.set(id, { sinceMs: this.holds.get(id)?.sinceMs ?? nowMs, untilMs: nowMs + forMs });
   }
 
+  isHeldBy(id: string): boolean {
+    this.endHolds();
+    return this.holds.has(id);
+  }
+
   private endHolds(): void {
     for (const [id, { untilMs }] of this.holds)
       if (untilMs <= this.ports.upMs()) this.holds.delete(id);

@@ -1,0 +1,73 @@
+import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { join } from "node:path";
+import { NodeClients } from "../cluster/service-load.ts";
+import { adminPost, randomBytes } from "../s3/cluster.ts";
+import { BLOCK, CMD, MIB } from "../volume/raw-nbd.ts";
+import { backup, backupJson, create, failureOf, quickRepository, SigningCluster } from "./backups.ts";
+import { fillVolume, must, volumeContents } from "./contents.ts";
+
+setDefaultTimeout(90_000);
+const live = new SigningCluster();
+beforeAll(() => live.open(), 60_000);
+afterAll(() => live[Symbol.asyncDispose]());
+
+const repository = (name: string): Promise<string> => quickRepository(join(live.bench.folder, name));
+const blocksOf = (name: string, sizeBytes = 16 * MIB): Promise<string[]> => volumeContents(live, name, sizeBytes);
+const snapshotsOf = async (name: string): Promise<string[]> =>
+  [...(await must(live, "volume", "snapshots", name, "--json")).matchAll(/"name":"(.*?)"/g)].map(([, each]) => each!);
+const restore = (from: string, volume: string, as: string, ...words: string[]) =>
+  backupJson(["restore", "--from", from, "--only", `volume:${volume}`, "--as", as, ...words, "--cluster", live.bench.data]);
+
+test("each backup stores a volume's changes, through trims, growth and a rollback, and restores its own moment", async () => {
+  const to = await repository("changes");
+  using clients = new NodeClients(live, "a");
+  await fillVolume(live, "data");
+  await must(live, "volume", "snapshot", "data", "mine");
+  const moments = [await blocksOf("data")];
+  expect((await create(live, to)).writtenBytes).toBeGreaterThan(3 * MIB);
+  await must(live, "volume", "resize", "data", "--size", "20M");
+  {
+    using disk = await clients.attach("data");
+    for (const offset of [0, 2 * MIB - BLOCK, 19 * MIB]) await disk.write(offset, randomBytes(2 * BLOCK));
+    await disk.ask({ type: CMD.trim, offset: 3 * MIB, length: 8 * BLOCK });
+    await disk.flush();
+  }
+  moments.push(await blocksOf("data", 20 * MIB));
+  expect((await create(live, to)).writtenBytes).toBeLessThan(16 * BLOCK);
+  await must(live, "volume", "rollback", "data:mine", "--yes");
+  await must(live, "volume", "clone", "data:mine", "clone");
+  moments.push(await blocksOf("data", 20 * MIB));
+  expect((await create(live, to)).writtenBytes).toBeLessThan(16 * BLOCK);
+  expect(await snapshotsOf("data")).toEqual(["mine"]);
+  for (const [at, expected] of moments.entries()) {
+    await restore(to, "data", `moment-${at}`, "--backup", String(at + 1));
+    expect(await blocksOf(`moment-${at}`, expected.length * BLOCK)).toEqual(expected);
+  }
+  await restore(to, "clone", "was-a-clone");
+  expect(await blocksOf("was-a-clone")).toEqual(moments[0]!);
+});
+
+test("the snapshot of a backup is deleted when its hold ends, and no other is", async () => {
+  const names = ["cairn-backup.0000000a.a", "cairn-backup.0000000b.a", "backup-0000000a-a"];
+  for (const id of ["0000000a", "0000000b"]) await adminPost(live, "/backup/hold", { id });
+  for (const name of names) await adminPost(live, "/volumes/vol0/snapshots", { name });
+  await adminPost(live, "/backup/hold", { id: "0000000a", ms: 0 });
+  expect(await snapshotsOf("vol0")).toEqual(names.slice(1));
+});
+
+test("with the log's primary down, only a first backup fails, and a suspended volume must be skipped", async () => {
+  const to = await repository("down");
+  await must(live, "volume", "create", "lone", "--size", "1M", "--on", "c");
+  await must(live, "volume", "snapshot", "lone", "used");
+  await create(live, to);
+  await live.kill("a");
+  const tried = async (target: string, ...words: string[]) =>
+    backup(["create", "--to", target, ...words, "--cluster", live.bench.data]);
+  expect(failureOf(await tried(await repository("first")))).toMatch(/^6 UNAVAILABLE: no node that has log.key/);
+  expect(await tried(to)).toMatchObject({ status: 0, stderr: expect.stringContaining("going on without a node: a ") });
+  await live.start("a");
+  await live.kill("c");
+  expect(failureOf(await tried(to, "--timeout", "2s"))).toMatch(/cannot save the volume lone: .*--skip-volume lone/);
+  expect((await tried(to, "--skip-volume", "lone")).stdout).toContain("(without lone)");
+  expect(await snapshotsOf("vol0")).toHaveLength(2);
+});
