@@ -9,6 +9,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { cpus, loadavg, tmpdir, totalmem } from "node:os";
 import { join } from "node:path";
 import { LAYOUTS, type Layout } from "../src/engine/node/merge/layout.ts";
+import { backupCampaigns } from "../test/backup/campaigns.ts";
 import { flipCampaign } from "../test/faults/flip-campaign.ts";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
 import { runPromotions } from "../test/faults/promotion-run.ts";
@@ -140,6 +141,7 @@ const campaigns: readonly Campaign[] = [
     run: syncTrim,
   },
   ...volumeCampaigns(outcomeOf),
+  ...backupCampaigns(outcomeOf),
   {
     name: "arm64",
     means:

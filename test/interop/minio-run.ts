@@ -3,15 +3,13 @@
  * Needs Go, curl, and `minio` on the PATH.
  */
 
-import { join } from "node:path";
-import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
 import { shell } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { COMPILED, UpBench } from "../node/up-bench.ts";
 import { buildLogcheck } from "./logcheck.ts";
+import { PASSWORD, startMinio, USER } from "./minio.ts";
 
 const SIZES = [200, 1_000, 70_000];
-const [USER, PASSWORD] = ["campaign", "campaign-secret"];
 const PUBLIC_READ = JSON.stringify({
   Version: "2012-10-17",
   Statement: [
@@ -22,37 +20,10 @@ const PUBLIC_READ = JSON.stringify({
 export async function runMinio(): Promise<{ isOk: boolean; says: string[] }> {
   await using bench = await UpBench.open(COMPILED);
   const judge = buildLogcheck(bench.folder);
-  const [port] = await freePorts(1);
-  const endpoint = `http://127.0.0.1:${port}`;
-  await using _minio = Bun.spawn(
-    ["minio", "server", "--quiet", "--address", `127.0.0.1:${port}`, join(bench.folder, "minio")],
-    {
-      env: {
-        PATH: process.env["PATH"],
-        HOME: bench.folder,
-        MINIO_ROOT_USER: USER,
-        MINIO_ROOT_PASSWORD: PASSWORD,
-        MINIO_UPDATE: "off",
-        MINIO_BROWSER: "off",
-      },
-      stdout: "ignore",
-    },
-  );
+  await using minio = await startMinio(bench.folder);
+  const { endpoint } = minio;
   const { ready } = await bench.up();
-  await eventually(
-    () =>
-      fetch(`${endpoint}/minio/health/cluster`).then(
-        ({ ok }) => ok,
-        () => false,
-      ),
-    (ok) => ok,
-  );
-  const env = {
-    CAIRN_CLUSTER: bench.data,
-    AWS_ENDPOINT_URL: endpoint,
-    AWS_ACCESS_KEY_ID: USER,
-    AWS_SECRET_ACCESS_KEY: PASSWORD,
-  };
+  const env = { ...minio.env, CAIRN_CLUSTER: bench.data };
   const run = async (line: string): Promise<string> => {
     const { status, stdout, stderr } = await shell(line, { folder: bench.folder, env });
     if (status !== 0) throw new Error(`${line}: ${stderr}`);

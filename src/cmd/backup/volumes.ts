@@ -5,6 +5,7 @@
 import { letGo } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { snapshotNameOf } from "../../engine/node/volume/backup-snapshots.ts";
+import type { ChangedRanges } from "../../engine/volume/layers/transfer.ts";
 import { mayHoldData } from "../../engine/volume/stored-map.ts";
 import type { VolumeMap } from "../../engine/wire/volume-messages.ts";
 import { askNode } from "../client/cluster.ts";
@@ -128,12 +129,12 @@ class VolumeSaver {
 
   async save(before: SavedVolume | undefined): Promise<Layers> {
     const changes = before && (await this.changesSince(before));
-    if (!changes) return [await this.layerOf(this.ranges(null), 0)];
+    if (!changes) return [await this.layerOf(this.ranges(), 0)];
     if (changes.length === 0) return before.layers;
     return [...before.layers, await this.layerOf(changes, CHANGES_BLOB_BYTES)];
   }
 
-  /** Null if it is better to save all: the earlier layers are incomplete or many, or the changes outweigh the first. */
+  /** Null if it is better to save all: the earlier layers are incomplete, many or of another history, or the changes outweigh the first. */
   private async changesSince({ mark, layers, sizeBytes }: SavedVolume): Promise<Range[] | null> {
     const [first, ...later] = layers;
     if (mark === null || first === undefined || layers.length >= LAYERS_MAX) return null;
@@ -149,22 +150,27 @@ class VolumeSaver {
     }
     let roomBytes = later.reduce((left, { bytes }) => left - bytes, first.bytes);
     const changes: Range[] = [];
-    for await (const range of this.ranges(mark)) {
-      roomBytes -= range.bytes;
-      if (roomBytes <= 0 || changes.push(range) > CHANGED_RANGES_MAX) return null;
+    for await (const { ranges, isFull } of this.pages(mark)) {
+      for (const range of ranges) {
+        roomBytes -= range.bytes;
+        changes.push(range);
+      }
+      if (isFull || roomBytes <= 0 || changes.length > CHANGED_RANGES_MAX) return null;
     }
     return changes;
   }
 
-  private async *ranges(since: string | null): AsyncGenerator<Range> {
+  private async *ranges(): AsyncGenerator<Range> {
+    for await (const { ranges } of this.pages(null)) yield* ranges;
+  }
+
+  private async *pages(since: string | null): AsyncGenerator<ChangedRanges> {
     const { source, snapshot } = this;
     for (let offset = 0; offset < snapshot.sizeBytes; this.advance(0)) {
       const path = `${snapshot.path}/changes?offset=${offset}${since === null ? "" : `&since=${since}`}`;
-      const page = await source.onAny((node) =>
-        askNode(node, path, source.timeoutMs, ANSWER_BYTES_MAX),
-      );
-      yield* page["ranges"] as Range[];
-      offset = Number(page["next"]);
+      const page = (await source.onAny((node) => askNode(node, path, source.timeoutMs, ANSWER_BYTES_MAX))) as ChangedRanges;
+      yield page;
+      offset = page.next;
     }
   }
 

@@ -1,0 +1,68 @@
+/** The campaigns of backups, for `scripts/campaign.ts`. */
+import { join } from "node:path";
+import { S3Client } from "../../src/cmd/client/s3.ts";
+import { BINARY, emptyFolder } from "../cli/run-cairn.ts";
+import { Cluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { NodeClients } from "../cluster/service-load.ts";
+import { PASSWORD, startMinio, USER } from "../interop/minio.ts";
+import { randomBytes } from "../s3/cluster.ts";
+import { MIB } from "../volume/raw-nbd.ts";
+import { awsOf, PASSPHRASE } from "./backups.ts";
+import { must } from "./contents.ts";
+import { runBackupSpeed } from "./speed-run.ts";
+import { loseAndRestore } from "./whole-run.ts";
+
+type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
+type Campaign = { name: string; means: string; run(words: readonly string[]): Promise<Outcome> };
+
+const RESTORED = "five nodes were restored as three, with every key, entry, object and block";
+
+async function toCairn(): Promise<string[]> {
+  await using target = await new Cluster().open(["--nodes", "1"]);
+  await must(target, "s3", "bucket", "create", "backups");
+  await loseAndRestore("s3:backups/five", awsOf(target.ready));
+  return [`from another Cairn: ${RESTORED}`];
+}
+
+async function toMinio(): Promise<string[]> {
+  await using folder = await emptyFolder();
+  await using minio = await startMinio(folder.path);
+  const access = { url: minio.endpoint, region: "us-east-1", accessKey: USER, secretKey: PASSWORD };
+  await new S3Client(access, 10_000).headersOf({ method: "PUT", path: "backups" });
+  await loseAndRestore("s3:backups/five", minio.env);
+  return [`from MinIO: ${RESTORED}`];
+}
+
+async function killedBackup(): Promise<string[]> {
+  await using cluster = await new Cluster().open();
+  using clients = new NodeClients(cluster, "a");
+  using disk = await clients.attach("vol0");
+  for (let at = 0; at < 64; at++) await disk.write(at * 4 * MIB, randomBytes(4 * MIB));
+  const words = ["create", "--to", `dir:${join(cluster.bench.folder, "backups")}`, "--cluster", cluster.bench.data];
+  await using child = Bun.spawn([BINARY, "backup", ...words], { env: { CAIRN_BACKUP_PASSPHRASE: PASSPHRASE } });
+  const isThere = async (): Promise<boolean> => (await clients.admin("GET", "/volumes/vol0/snapshots")).includes("cairn-backup");
+  await eventually(isThere, (is) => is);
+  child.kill("SIGKILL");
+  const startMs = performance.now();
+  await eventually(isThere, (is) => !is, 125_000);
+  return [`the snapshot was gone ${Math.round((performance.now() - startMs) / 1_000)} s after the kill`];
+}
+
+export const backupCampaigns = (outcomeOf: (run: Promise<readonly string[]>) => Promise<Outcome>): Campaign[] => [
+  {
+    name: "backup-s3",
+    means: "five nodes backed up under load to another Cairn, and restored as three (or, with minio: backup-s3 minio)",
+    run: ([target]) => outcomeOf(target === "minio" ? toMinio() : toCairn()),
+  },
+  {
+    name: "backup-killed",
+    means: "the nodes delete the snapshot of a backup that was killed",
+    run: () => outcomeOf(killedBackup()),
+  },
+  {
+    name: "backup-speed",
+    means: "full and incremental backups and a restore of 2 GiB beside restic (or: backup-speed MIB ROUNDS)",
+    run: ([mebibytes = "2048", rounds = "3"]) => runBackupSpeed(Number(mebibytes), Number(rounds)),
+  },
+];

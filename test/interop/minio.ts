@@ -1,0 +1,36 @@
+/** A MinIO of a campaign's own, on loopback. Needs `minio` on the PATH. */
+import { join } from "node:path";
+import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { eventually } from "../cluster/eventually.ts";
+
+export const [USER, PASSWORD] = ["campaign", "campaign-secret"];
+
+export async function startMinio(folder: string) {
+  const [port] = await freePorts(1);
+  const endpoint = `http://127.0.0.1:${port}`;
+  await using closers = new AsyncDisposableStack();
+  closers.use(Bun.spawn(
+    ["minio", "server", "--quiet", "--address", `127.0.0.1:${port}`, join(folder, "minio")],
+    {
+      env: {
+        PATH: process.env["PATH"],
+        HOME: folder,
+        MINIO_ROOT_USER: USER,
+        MINIO_ROOT_PASSWORD: PASSWORD,
+        MINIO_UPDATE: "off",
+        MINIO_BROWSER: "off",
+      },
+      stdout: "ignore",
+    },
+  ));
+  await eventually(
+    () =>
+      fetch(`${endpoint}/minio/health/cluster`).then(
+        ({ ok }) => ok,
+        () => false,
+      ),
+    (ok) => ok,
+  );
+  const env = { AWS_ENDPOINT_URL: endpoint, AWS_ACCESS_KEY_ID: USER, AWS_SECRET_ACCESS_KEY: PASSWORD };
+  return Object.assign(closers.move(), { endpoint, env });
+}
