@@ -19,7 +19,7 @@ export type Answer = Readonly<
 
 /** The answer of a command that must succeed. */
 export async function backupJson(words: readonly string[], env: Environment = {}): Promise<Answer> {
-  const { stdout, stderr, status } = await backup([...words, "--json"], env);
+  const { stdout, stderr, status } = await backup([...words, "--json", "--timeout", "60s"], env);
   if (status !== 0) throw new Error(`backup ${words.join(" ")}: ${status} ${stderr}`);
   return JSON.parse(stdout) as Answer;
 }

@@ -14,7 +14,7 @@ const SSE = { ServerSideEncryption: "AES256" } as const;
 
 /** The output of a command that must succeed. */
 export async function must(cluster: Cluster, ...words: string[]): Promise<string> {
-  const { stdout, stderr, status } = await cluster.run(...words);
+  const { stdout, stderr, status } = await cluster.run(...words, "--timeout", "60s");
   if (status !== 0) throw new Error(`${words.join(" ")}: ${status} ${stdout}${stderr}`);
   return stdout;
 }
