@@ -39,20 +39,34 @@ async function killedBackup(): Promise<string[]> {
   using clients = new NodeClients(cluster, "a");
   using disk = await clients.attach("vol0");
   for (let at = 0; at < 64; at++) await disk.write(at * 4 * MIB, randomBytes(4 * MIB));
-  const words = ["create", "--to", `dir:${join(cluster.bench.folder, "backups")}`, "--cluster", cluster.bench.data];
-  await using child = Bun.spawn([BINARY, "backup", ...words], { env: { CAIRN_BACKUP_PASSPHRASE: PASSPHRASE } });
-  const isThere = async (): Promise<boolean> => (await clients.admin("GET", "/volumes/vol0/snapshots")).includes("cairn-backup");
+  const words = [
+    "create",
+    "--to",
+    `dir:${join(cluster.bench.folder, "backups")}`,
+    "--cluster",
+    cluster.bench.data,
+  ];
+  await using child = Bun.spawn([BINARY, "backup", ...words], {
+    env: { CAIRN_BACKUP_PASSPHRASE: PASSPHRASE },
+  });
+  const isThere = async (): Promise<boolean> =>
+    (await clients.admin("GET", "/volumes/vol0/snapshots")).includes("cairn-backup");
   await eventually(isThere, (is) => is);
   child.kill("SIGKILL");
   const startMs = performance.now();
   await eventually(isThere, (is) => !is, 125_000);
-  return [`the snapshot was gone ${Math.round((performance.now() - startMs) / 1_000)} s after the kill`];
+  return [
+    `the snapshot was gone ${Math.round((performance.now() - startMs) / 1_000)} s after the kill`,
+  ];
 }
 
-export const backupCampaigns = (outcomeOf: (run: Promise<readonly string[]>) => Promise<Outcome>): Campaign[] => [
+export const backupCampaigns = (
+  outcomeOf: (run: Promise<readonly string[]>) => Promise<Outcome>,
+): Campaign[] => [
   {
     name: "backup-s3",
-    means: "five nodes backed up under load to another Cairn, and restored as three (or, with minio: backup-s3 minio)",
+    means:
+      "five nodes backed up under load to another Cairn, and restored as three (or, with minio: backup-s3 minio)",
     run: ([target]) => outcomeOf(target === "minio" ? toMinio() : toCairn()),
   },
   {
@@ -62,7 +76,8 @@ export const backupCampaigns = (outcomeOf: (run: Promise<readonly string[]>) => 
   },
   {
     name: "backup-speed",
-    means: "full and incremental backups and a restore of 2 GiB beside restic (or: backup-speed MIB ROUNDS)",
+    means:
+      "full and incremental backups and a restore of 2 GiB beside restic (or: backup-speed MIB ROUNDS)",
     run: ([mebibytes = "2048", rounds = "3"]) => runBackupSpeed(Number(mebibytes), Number(rounds)),
   },
 ];

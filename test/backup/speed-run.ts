@@ -19,11 +19,20 @@ type Timed = { readonly seconds: number; readonly memoryMiB: number; readonly st
 
 /** Until what it wrote is on disk. The memory is that of its largest process. */
 async function timed(folder: string, ...command: string[]): Promise<Timed> {
-  const env = { CAIRN_BACKUP_PASSPHRASE: PASSPHRASE, RESTIC_PASSWORD: PASSPHRASE, HOME: folder, PATH: process.env["PATH"] };
+  const env = {
+    CAIRN_BACKUP_PASSPHRASE: PASSPHRASE,
+    RESTIC_PASSWORD: PASSPHRASE,
+    HOME: folder,
+    PATH: process.env["PATH"],
+  };
   Bun.spawnSync(["sync", "-f", folder]);
   const startMs = performance.now();
   const child = Bun.spawn(command, { cwd: folder, env, stdout: "pipe", stderr: "pipe" });
-  const [stdout, stderr, status] = await Promise.all([child.stdout.text(), child.stderr.text(), child.exited]);
+  const [stdout, stderr, status] = await Promise.all([
+    child.stdout.text(),
+    child.stderr.text(),
+    child.exited,
+  ]);
   if (status !== 0) throw new Error(`${command.join(" ")}: ${stderr}`);
   Bun.spawnSync(["sync", "-f", folder]);
   const memoryMiB = (child.resourceUsage()?.maxRSS ?? 0) / 1_024;
@@ -34,8 +43,13 @@ async function timed(folder: string, ...command: string[]): Promise<Timed> {
 async function write(cluster: SigningCluster, bytes: number, share: number): Promise<void> {
   const files = join(cluster.bench.folder, "files");
   const picks = (count: number): number[] =>
-    Array.from({ length: Math.round(count * share) }, (_, at) => (share === 1 ? at : Math.floor(Math.random() * count)));
-  for (const [total, size] of [[bytes / 2, 4 * MIB], [bytes / 4, 64 * 1_024]] as const) {
+    Array.from({ length: Math.round(count * share) }, (_, at) =>
+      share === 1 ? at : Math.floor(Math.random() * count),
+    );
+  for (const [total, size] of [
+    [bytes / 2, 4 * MIB],
+    [bytes / 4, 64 * 1_024],
+  ] as const) {
     const left = picks(total / size);
     await inLanes(Array(8), 8, async () => {
       using clients = new NodeClients(cluster, "a");
@@ -57,22 +71,40 @@ async function write(cluster: SigningCluster, bytes: number, share: number): Pro
   await disk.flush();
 }
 
-export async function runBackupSpeed(mebibytes: number, rounds: number): Promise<{ isOk: boolean; says: string[] }> {
-  await using cluster = await new SigningCluster().open(["--nodes", "1", "--volume", `data=${mebibytes / 4}M`]);
+export async function runBackupSpeed(
+  mebibytes: number,
+  rounds: number,
+): Promise<{ isOk: boolean; says: string[] }> {
+  await using cluster = await new SigningCluster().open([
+    "--nodes",
+    "1",
+    "--volume",
+    `data=${mebibytes / 4}M`,
+  ]);
   const { folder, data } = cluster.bench;
   await cluster.run("s3", "bucket", "create", "data");
   await write(cluster, mebibytes * MIB, 1);
   const cairn = (...words: string[]) => timed(folder, BINARY, "backup", ...words, "--json");
-  const restic = (...words: string[]) => timed(folder, "restic", "--repo", "theirs", "--quiet", ...words);
+  const restic = (...words: string[]) =>
+    timed(folder, "restic", "--repo", "theirs", "--quiet", ...words);
   const create = () => cairn("create", "--to", "dir:ours", "--cluster", data);
   const writtenBy = ({ stdout }: Timed): number => (JSON.parse(stdout) as Answer).writtenBytes;
-  const shown = ({ seconds, memoryMiB }: Timed): string => `${seconds.toFixed(2)} s and ${Math.round(memoryMiB)} MiB`;
+  const shown = ({ seconds, memoryMiB }: Timed): string =>
+    `${seconds.toFixed(2)} s and ${Math.round(memoryMiB)} MiB`;
   const says: string[] = [];
   const figures: Record<"backup" | "restore" | "bytes" | "time" | "memory", number>[] = [];
   for (let round = 1; round <= rounds; round++) {
     await restic("init");
     const [full, theirFull] = [await create(), await restic("backup", "files")];
-    const restore = await cairn("restore", "--from", "dir:ours", "--dir", "restored", "--nodes", "1");
+    const restore = await cairn(
+      "restore",
+      "--from",
+      "dir:ours",
+      "--dir",
+      "restored",
+      "--nodes",
+      "1",
+    );
     const theirRestore = await restic("restore", "latest", "--target", "restored-files");
     await write(cluster, mebibytes * MIB, CHANGED_SHARE);
     const next = await create();
@@ -86,13 +118,17 @@ export async function runBackupSpeed(mebibytes: number, rounds: number): Promise
     says.push(
       `round ${round}: backup ${shown(full)}, restic ${shown(theirFull)}; restore ${shown(restore)}, restic ${shown(theirRestore)}; after a change of 1%: ${shown(next)}`,
     );
-    for (const name of ["ours", "theirs", "restored", "restored-files"]) rmSync(join(folder, name), { recursive: true });
+    for (const name of ["ours", "theirs", "restored", "restored-files"])
+      rmSync(join(folder, name), { recursive: true });
   }
-  const [backup = 0, restore = 0, bytes = 0, time = 0, memory = 0] = (["backup", "restore", "bytes", "time", "memory"] as const).map(
-    (name) => figures.map((each) => each[name]).sort((a, b) => a - b)[rounds >> 1] ?? 0,
-  );
+  const [backup = 0, restore = 0, bytes = 0, time = 0, memory = 0] = (
+    ["backup", "restore", "bytes", "time", "memory"] as const
+  ).map((name) => figures.map((each) => each[name]).sort((a, b) => a - b)[rounds >> 1] ?? 0);
   says.push(
     `at the median: ${backup.toFixed(2)} of restic's time to back up and ${restore.toFixed(2)} to restore, in ${Math.round(memory)} MiB; a change of 1% takes ${(100 * bytes).toFixed(1)}% of the bytes and ${(100 * time).toFixed(0)}% of the time`,
   );
-  return { isOk: backup <= 1 && restore <= 1 && memory < MEMORY_MIB_MAX && bytes <= 0.03 && time <= 0.1, says };
+  return {
+    isOk: backup <= 1 && restore <= 1 && memory < MEMORY_MIB_MAX && bytes <= 0.03 && time <= 0.1,
+    says,
+  };
 }

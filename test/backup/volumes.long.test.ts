@@ -3,7 +3,14 @@ import { join } from "node:path";
 import { NodeClients } from "../cluster/service-load.ts";
 import { adminPost, randomBytes } from "../s3/cluster.ts";
 import { BLOCK, CMD, MIB } from "../volume/raw-nbd.ts";
-import { backup, backupJson, create, failureOf, quickRepository, SigningCluster } from "./backups.ts";
+import {
+  backup,
+  backupJson,
+  create,
+  failureOf,
+  quickRepository,
+  SigningCluster,
+} from "./backups.ts";
 import { fillVolume, must, volumeContents } from "./contents.ts";
 
 setDefaultTimeout(90_000);
@@ -11,12 +18,27 @@ const live = new SigningCluster();
 beforeAll(() => live.open(), 60_000);
 afterAll(() => live[Symbol.asyncDispose]());
 
-const repository = (name: string): Promise<string> => quickRepository(join(live.bench.folder, name));
-const blocksOf = (name: string, sizeBytes = 16 * MIB): Promise<string[]> => volumeContents(live, name, sizeBytes);
+const repository = (name: string): Promise<string> =>
+  quickRepository(join(live.bench.folder, name));
+const blocksOf = (name: string, sizeBytes = 16 * MIB): Promise<string[]> =>
+  volumeContents(live, name, sizeBytes);
 const snapshotsOf = async (name: string): Promise<string[]> =>
-  [...(await must(live, "volume", "snapshots", name, "--json")).matchAll(/"name":"(.*?)"/g)].map(([, each]) => each!);
+  [...(await must(live, "volume", "snapshots", name, "--json")).matchAll(/"name":"(.*?)"/g)].map(
+    ([, each]) => each!,
+  );
 const restore = (from: string, volume: string, as: string, ...words: string[]) =>
-  backupJson(["restore", "--from", from, "--only", `volume:${volume}`, "--as", as, ...words, "--cluster", live.bench.data]);
+  backupJson([
+    "restore",
+    "--from",
+    from,
+    "--only",
+    `volume:${volume}`,
+    "--as",
+    as,
+    ...words,
+    "--cluster",
+    live.bench.data,
+  ]);
 
 test("each backup stores a volume's changes, through trims, growth and a rollback, and restores its own moment", async () => {
   const to = await repository("changes");
@@ -28,7 +50,8 @@ test("each backup stores a volume's changes, through trims, growth and a rollbac
   await must(live, "volume", "resize", "data", "--size", "20M");
   {
     using disk = await clients.attach("data");
-    for (const offset of [0, 2 * MIB - BLOCK, 19 * MIB]) await disk.write(offset, randomBytes(2 * BLOCK));
+    for (const offset of [0, 2 * MIB - BLOCK, 19 * MIB])
+      await disk.write(offset, randomBytes(2 * BLOCK));
     await disk.ask({ type: CMD.trim, offset: 3 * MIB, length: 8 * BLOCK });
     await disk.flush();
   }
@@ -63,11 +86,18 @@ test("with the log's primary down, only a first backup fails, and a suspended vo
   await live.kill("a");
   const tried = async (target: string, ...words: string[]) =>
     backup(["create", "--to", target, ...words, "--cluster", live.bench.data]);
-  expect(failureOf(await tried(await repository("first")))).toMatch(/^6 UNAVAILABLE: no node that has log.key/);
-  expect(await tried(to)).toMatchObject({ status: 0, stderr: expect.stringContaining("going on without a node: a ") });
+  expect(failureOf(await tried(await repository("first")))).toMatch(
+    /^6 UNAVAILABLE: no node that has log.key/,
+  );
+  expect(await tried(to)).toMatchObject({
+    status: 0,
+    stderr: expect.stringContaining("going on without a node: a "),
+  });
   await live.start("a");
   await live.kill("c");
-  expect(failureOf(await tried(to, "--timeout", "2s"))).toMatch(/cannot save the volume lone: .*--skip-volume lone/);
+  expect(failureOf(await tried(to, "--timeout", "2s"))).toMatch(
+    /cannot save the volume lone: .*--skip-volume lone/,
+  );
   expect((await tried(to, "--skip-volume", "lone")).stdout).toContain("(without lone)");
   expect(await snapshotsOf("vol0")).toHaveLength(2);
 });

@@ -18,17 +18,22 @@ export async function loseAndRestore(target: string, env: Environment = {}): Pro
     expect(await contentsOf(cluster)).toEqual(expected);
     await goesOn(cluster, quiet.version);
   }
-  await using cluster = await SigningCluster.restored(["--from", target, "--backup", "1"], env);
+  await using cluster = await SigningCluster.restored(
+    ["--from", target, "--backup", "1", "--nodes", "1"],
+    env,
+  );
   const found = await contentsOf(cluster);
   // The load only adds keys, entries and objects, so those of the busy backup are a prefix.
   expect(found.keys).toEqual(expected.keys.filter(({ version }) => version <= busy.version));
   expect(found.log.entries).toEqual(expected.log.entries.slice(0, busy.logSize));
-  const [objects = [], all = []] = [found, expected].map(({ buckets }) => buckets[LOAD_BUCKET]?.versions);
+  const [objects = [], all = []] = [found, expected].map(
+    ({ buckets }) => buckets[LOAD_BUCKET]?.versions,
+  );
   expect(objects).toEqual(all.filter(({ Key }) => objects.some((each) => each["Key"] === Key)));
   expect(objects.length).toBeGreaterThanOrEqual(countBefore);
   const unchanged = ({ buckets, volumes }: Contents) => [buckets["docs"], volumes["data"]];
   expect(unchanged(found)).toEqual(unchanged(expected));
-  using clients = new NodeClients(cluster, "b");
+  using clients = new NodeClients(cluster, "a");
   using disk = await clients.attach(LOAD_VOLUME);
   // Each block of the load's volume names its own number.
   const blocks = await disk.read(0, 1_024 * 4_096);
@@ -43,13 +48,20 @@ async function backUpFive(target: string, env: Environment) {
   await cluster.readKeys();
   const load = await ServiceLoad.prepare(cluster);
   await load.start("b");
-  const countBefore = (await sdkAt(cluster, 0).listObjectsV2({ Bucket: LOAD_BUCKET })).KeyCount ?? 0;
+  const countBefore =
+    (await sdkAt(cluster, 0).listObjectsV2({ Bucket: LOAD_BUCKET })).KeyCount ?? 0;
   const busy = await create(cluster, target, env);
   await load.advance();
   await load.stop();
   expect([load.errors, await load.lost("c")]).toEqual([[], []]);
   const quiet = await create(cluster, target, env);
-  return { busy, quiet, countBefore, expected: await contentsOf(cluster), vkey: cluster.ready.log.vkey };
+  return {
+    busy,
+    quiet,
+    countBefore,
+    expected: await contentsOf(cluster),
+    vkey: cluster.ready.log.vkey,
+  };
 }
 
 /** The restored cluster is healthy, takes writes in every service, and uses no version twice. */
@@ -67,7 +79,10 @@ async function goesOn(cluster: SigningCluster, oldVersion: number): Promise<void
   for (const line of scrubbed) expect(JSON.parse(line)).toMatchObject({ damaged: 0, failed: 0 });
   await must(cluster, "log", "scrub");
   await must(cluster, "volume", "verify", "data");
-  await eventually(() => cluster.run("status"), ({ status }) => status === 0);
+  await eventually(
+    () => cluster.run("status"),
+    ({ status }) => status === 0,
+  );
   await cluster.settled();
   expect(await cluster.bench.differences(cluster.ready.nodes)).toEqual([]);
 }

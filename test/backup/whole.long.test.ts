@@ -5,4 +5,4 @@ import { loseAndRestore } from "./whole-run.ts";
 test("five nodes are backed up under load, lost, and restored as three with everything they had", async () => {
   await using folder = await emptyFolder();
   await loseAndRestore(`dir:${folder.path}`);
-}, 180_000);
+}, 300_000);

@@ -9,20 +9,22 @@ export async function startMinio(folder: string) {
   const [port] = await freePorts(1);
   const endpoint = `http://127.0.0.1:${port}`;
   await using closers = new AsyncDisposableStack();
-  closers.use(Bun.spawn(
-    ["minio", "server", "--quiet", "--address", `127.0.0.1:${port}`, join(folder, "minio")],
-    {
-      env: {
-        PATH: process.env["PATH"],
-        HOME: folder,
-        MINIO_ROOT_USER: USER,
-        MINIO_ROOT_PASSWORD: PASSWORD,
-        MINIO_UPDATE: "off",
-        MINIO_BROWSER: "off",
+  closers.use(
+    Bun.spawn(
+      ["minio", "server", "--quiet", "--address", `127.0.0.1:${port}`, join(folder, "minio")],
+      {
+        env: {
+          PATH: process.env["PATH"],
+          HOME: folder,
+          MINIO_ROOT_USER: USER,
+          MINIO_ROOT_PASSWORD: PASSWORD,
+          MINIO_UPDATE: "off",
+          MINIO_BROWSER: "off",
+        },
+        stdout: "ignore",
       },
-      stdout: "ignore",
-    },
-  ));
+    ),
+  );
   await eventually(
     () =>
       fetch(`${endpoint}/minio/health/cluster`).then(
@@ -31,6 +33,10 @@ export async function startMinio(folder: string) {
       ),
     (ok) => ok,
   );
-  const env = { AWS_ENDPOINT_URL: endpoint, AWS_ACCESS_KEY_ID: USER, AWS_SECRET_ACCESS_KEY: PASSWORD };
+  const env = {
+    AWS_ENDPOINT_URL: endpoint,
+    AWS_ACCESS_KEY_ID: USER,
+    AWS_SECRET_ACCESS_KEY: PASSWORD,
+  };
   return Object.assign(closers.move(), { endpoint, env });
 }

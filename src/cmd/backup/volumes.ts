@@ -168,7 +168,9 @@ class VolumeSaver {
     const { source, snapshot } = this;
     for (let offset = 0; offset < snapshot.sizeBytes; this.advance(0)) {
       const path = `${snapshot.path}/changes?offset=${offset}${since === null ? "" : `&since=${since}`}`;
-      const page = (await source.onAny((node) => askNode(node, path, source.timeoutMs, ANSWER_BYTES_MAX))) as ChangedRanges;
+      const page = (await source.onAny((node) =>
+        askNode(node, path, source.timeoutMs, ANSWER_BYTES_MAX),
+      )) as ChangedRanges;
       yield page;
       offset = page.next;
     }

@@ -74,7 +74,10 @@ export class BackupRoutes {
     this.parts = parts;
     this.lastMs = readLast(parts.config.node.dir);
     // Not sooner: after a restart, a backup that is running must first renew its hold.
-    const timer = setInterval(() => (parts.isClosing ? clearInterval(timer) : void this.sweep(null)), HOLD_MS).unref();
+    const timer = setInterval(
+      () => (parts.isClosing ? clearInterval(timer) : void this.sweep(null)),
+      HOLD_MS,
+    ).unref();
   }
 
   routes(): [string, HttpHandler][] {
@@ -119,7 +122,8 @@ export class BackupRoutes {
     const { volumes, s3, config } = this.parts;
     if (volumes === null) return;
     const isLeft = (hold: string, taker: string): boolean =>
-      (taker === config.node.self.name || !config.node.members.some(({ name }) => name === taker)) &&
+      (taker === config.node.self.name ||
+        !config.node.members.some(({ name }) => name === taker)) &&
       (only ?? hold) === hold &&
       !this.parts.isClosing &&
       !s3.openTable().collector.isHeldBy(hold);

@@ -12,10 +12,14 @@ import type { VolumeNode } from "../../volume/node.ts";
 const NAME = /^cairn-backup\.([0-9a-f]{8})\.(.+)$/;
 const DELETE_MS = 2_000;
 
-export const snapshotNameOf = (hold: string, node: string): string => `cairn-backup.${hold}.${node}`;
+export const snapshotNameOf = (hold: string, node: string): string =>
+  `cairn-backup.${hold}.${node}`;
 
 /** One that cannot be deleted now is left for the next call. */
-export function* deleteLeftSnapshots(node: VolumeNode, isLeft: (hold: string, taker: string) => boolean): Task {
+export function* deleteLeftSnapshots(
+  node: VolumeNode,
+  isLeft: (hold: string, taker: string) => boolean,
+): Task {
   for (const map of node.maps())
     for (const { name: snapshot } of readySnapshots(map)) {
       const [, hold, taker = ""] = NAME.exec(snapshot) ?? [];
