@@ -7,6 +7,8 @@ import { type IoRequest, sectorsOf } from "../../src/engine/sim/volume/connectio
 import { rot } from "../../src/engine/sim/volume/rot.ts";
 import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
+import { commandOwner } from "../../src/engine/volume/asking.ts";
+import type { LayerCommand } from "../../src/engine/volume/layers/commands.ts";
 import {
   type Asking,
   cloneSnapshot,
@@ -268,4 +270,24 @@ test("a snapshot is listed only once it is durable", () => {
   runFor(world, 5_000, () => readySnapshots(map()).length === 2);
   expect(readySnapshots(map())).toHaveLength(2);
   expect(state.quorumOf((peer) => peer.durable)).toBeGreaterThanOrEqual(newest);
+});
+
+test("a late repeat of a command neither brings a snapshot back nor rolls back again", () => {
+  const { on, map, write, volume, world } = served();
+  const send = (command: LayerCommand) =>
+    on("", ({ node }) => commandOwner(node, "v", command, 5_000));
+  const take = { kind: "snapshot", id: 7, name: "one" } as const;
+  const back = { kind: "rollback", id: 7, branch: 8 } as const;
+  send(take);
+  send(back);
+  send({ ...back, branch: 9 });
+  write(0, 1, 0xaa);
+  volume.clients.get(a)!.giveUp("closed");
+  runFor(world, 1_000);
+  send(back);
+  on("one", deleteSnapshot);
+  send(take);
+  expect(map().tree?.snapshots).toEqual([]);
+  on("two", takeSnapshot);
+  expect(on("two", byteAt(0))).toBe(0xaa);
 });

@@ -178,9 +178,14 @@ const remove = command({
     const client = await clientOf(ctx);
     const found =
       (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
+    if (found.snapshotCount > 0 && !ctx.options.snapshots)
+      throw new EngineError(
+        "VOLUME_CONFLICT",
+        `${name} has snapshots; delete them first, or add --snapshots to delete them too`,
+      );
     const plan = [
       `Delete ${name} (${sizeText(found.sizeBytes)}, ${sizeOrDash(found.allocatedBytes)} used) from ${found.mirrors.map(({ id }) => id).join(", ")}. This cannot be undone.`,
-      ...(ctx.options.snapshots && found.snapshotCount > 0
+      ...(found.snapshotCount > 0
         ? [`Its snapshots (${found.snapshotCount}) are deleted too.`]
         : []),
       ...found.clients.map(({ id }) => `The client ${id} is connected, and will get errors.`),

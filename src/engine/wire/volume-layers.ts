@@ -21,6 +21,7 @@ export const AREA_BLOCKS = 2 ** 31;
 export const AREAS_MAX = 256;
 export const END_BLOCK = AREAS_MAX * AREA_BLOCKS;
 export const SNAPSHOTS_MAX = 128;
+export const SPENT_MAX = 32;
 
 /** Release 0.2.0 knows only area 0, and takes `END` for a block after it. */
 const [WIDE, END] = [0xffff_fffe, 0xffff_ffff];
@@ -75,6 +76,8 @@ const treeFields = {
   freed: list(u8, AREAS_MAX),
   /** Oldest first. */
   snapshots: list(struct(snapshotFields), SNAPSHOTS_MAX),
+  /** The newest ids of deleted snapshots and of branches, so that a late repeat of their commands does nothing. */
+  spent: list(u53, SPENT_MAX),
   /** For a clone: the snapshot below its lowest layer. */
   origin: nullable(struct({ volume: u53, volumeName: name, snapshot: u53, snapshotName: name })),
 };

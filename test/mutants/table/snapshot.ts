@@ -44,6 +44,7 @@ export const snapshotMutants: readonly Mutant[] = [
     "this.drained !== tree",
     "false",
   ]),
+  byTest("taken-again", "a late repeat", ["layers/commands", "tree.spent.includes(id)", "false"]),
   bySeed("window-overlooked", ["layers/views", "const newer = «window.runsIn(range)»", "[]"]),
   byTest("clone-loses-snapshot", "Paxos refuses", [
     "service",

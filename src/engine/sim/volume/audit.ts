@@ -35,7 +35,8 @@ export function readMirror(
 ): Uint8Array | null {
   const data = new Uint8Array(range.count * BLOCK_BYTES);
   const error = cluster.finish(cluster.awakeNode(), WHOLE_MS, (node) => {
-    const disk = mirrorDisk(node, () => node.watches.get(map.id)?.map ?? map, mirror);
+    const newest = cluster.activeOwner(map.id)?.state.map;
+    const disk = mirrorDisk(node, () => newest ?? node.mapOf(map.id) ?? map, mirror);
     return until<string | null>((done) => disk.read(range, data, 0, done));
   });
   return error === null ? data : null;

@@ -40,7 +40,8 @@ export type KeeperOptions = Omit<Subject, "taken"> & {
   readonly faults: VolumeFaults;
 };
 
-const KEPT_MAX = 4;
+/** Snapshots of a volume that exist, and that exist or were asked for. */
+const [KEPT_MAX, WANTED_MAX] = [4, 10];
 const CLONES_MAX = 2;
 const COMMAND_MS = 3_000;
 const SURE_MS = 30_000;
@@ -83,9 +84,9 @@ export class Keeper {
     const { cluster, dice, map } = this.options;
     runFor(cluster.world, 2 * COMMAND_MS);
     this.observe();
-    const owner = cluster.activeOwner(map.id)?.state.host.self;
-    const others = cluster.nodeIds.filter((id) => id !== owner);
     for (const { audit } of this.subjects) audit.checkContent();
+    const spared = cluster.activeOwner(map.id)?.state.peers[0]?.node;
+    const others = cluster.nodeIds.filter((id) => id !== spared);
     if (this.subjects.length > 1 && others.length > 1) {
       const id = nextOf(dice, others);
       cluster.world.trace.say(`fault: wipe ${id}`);
@@ -145,6 +146,7 @@ export class Keeper {
 
   private take(subject: Subject): void {
     const { history, regions } = subject.workload;
+    if (subject.taken.filter(({ fate }) => fate === "kept").length >= WANTED_MAX) return;
     const name = `s${++this.nameCount}`;
     subject.taken.push(new Taken(name, history, this.mapOf(subject).epoch, regions));
     const observe = (): void => this.observe();

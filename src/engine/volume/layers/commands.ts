@@ -31,6 +31,7 @@ import {
   snapshotOf,
   treeOf,
   withHead,
+  withSpent,
 } from "./tree.ts";
 import { CHANGED, REGION_BLOCKS } from "./views.ts";
 
@@ -74,7 +75,7 @@ function* takeSnapshot(owner: Owner, id: number, name: string): Task {
   yield* commitTree(owner, (tree, stamp) => {
     const { map, host } = state;
     const { snapshots, head: layer, branch } = tree;
-    if (snapshotOf(map, id) !== undefined) return tree;
+    if (snapshotOf(map, id) !== undefined || tree.spent.includes(id)) return tree;
     if (snapshots.some((each) => each.name === name))
       throw new EngineError("VOLUME_EXISTS", `${map.name} has a snapshot named ${name} already`);
     if (snapshots.length >= SNAPSHOTS_MAX)
@@ -101,13 +102,15 @@ function* forget(owner: Owner, id: number): Task {
         `${map.name}:${found.name} has clones; delete them first: ${clones.join(", ")}`,
       );
     host.mark("volume.snapshot-deleted", `${map.name}: deletes the snapshot ${found.name}`);
-    return changed(tree, { snapshots: tree.snapshots.filter((each) => each !== found) });
+    return changed(withSpent(tree, id), {
+      snapshots: tree.snapshots.filter((each) => each !== found),
+    });
   });
 }
 
 function* rollBack(owner: Owner, id: number, branch: number): Task {
   const { state, gateways } = owner;
-  if (treeOf(state.map).branch === branch) return;
+  if (treeOf(state.map).spent.includes(branch)) return;
   const { name } = readySnapshot(owner, id);
   const untilMs = state.host.upMs() + LEAVE_MS;
   while (state.shares.size > 0 && state.host.upMs() < untilMs)
@@ -124,10 +127,11 @@ function* rollBack(owner: Owner, id: number, branch: number): Task {
     // A client whose node is cut off must not go on writing, as if nothing had happened.
     yield* flushAll(owner, true);
     gateways.supersede();
-    yield* commitTree(owner, (tree, newest) => ({
-      ...withHead(tree, readySnapshot(owner, id).layer, newest),
-      branch,
-    }));
+    yield* commitTree(owner, (tree, newest) =>
+      tree.spent.includes(branch)
+        ? tree
+        : { ...withHead(withSpent(tree, branch), readySnapshot(owner, id).layer, newest), branch },
+    );
     state.host.mark("volume.rolled-back", `${state.map.name}: is back at the snapshot ${name}`);
   } finally {
     gateways.pauseCount--;

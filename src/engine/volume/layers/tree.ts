@@ -10,6 +10,7 @@ import {
   END_BLOCK,
   type Layer,
   type Snapshot,
+  SPENT_MAX,
   type Tree,
 } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
@@ -27,6 +28,7 @@ export const PLAIN: Tree = {
   layers: [{ id: 1, parent: 0, area: 0, born: NO_STAMP }],
   freed: [],
   snapshots: [],
+  spent: [],
   origin: null,
 };
 
@@ -78,6 +80,11 @@ export const changed = (tree: Tree, change: Partial<Tree>): Tree => ({
   ...tree,
   ...change,
   serial: tree.serial + 1,
+});
+
+export const withSpent = (tree: Tree, id: number): Tree => ({
+  ...tree,
+  spent: [...tree.spent, id].slice(-SPENT_MAX),
 });
 
 /** Puts an empty head on a layer. `born` is the newest stamp so far. Throws VOLUME_CONFLICT. */
