@@ -84,7 +84,7 @@ export class Keeper {
     const { cluster, dice, map } = this.options;
     runFor(cluster.world, 2 * COMMAND_MS);
     this.observe();
-    for (const { audit } of this.subjects) audit.checkContent();
+    for (const { audit } of this.subjects) audit.awaitWhole();
     const spared = cluster.activeOwner(map.id)?.state.peers[0]?.node;
     const others = cluster.nodeIds.filter((id) => id !== spared);
     if (this.subjects.length > 1 && others.length > 1) {
@@ -94,7 +94,11 @@ export class Keeper {
       cluster.world.filesOf(id).restore(new Map());
       cluster.world.startNode(id);
     }
-    for (const subject of this.subjects) this.check(subject);
+    this.options.audit.awaitWhole();
+    for (const clone of this.subjects.slice(1)) {
+      clone.audit.checkContent();
+      this.check(clone);
+    }
     for (const clone of this.subjects.splice(1).reverse()) {
       clone.workload.visitors.end();
       this.sure((node) => deleteVolume(node, clone.map.name, SURE_MS, true));
@@ -186,12 +190,16 @@ export class Keeper {
   }
 
   /** Its clients must know when it took effect, so the faults end for it. Half the time the owner dies. */
-  private rollBack(subject: Subject, { name, content, fate }: Taken): void {
+  private rollBack(subject: Subject, taken: Taken): void {
     const { cluster, dice, faults } = this.options;
     const { workload, audit, map } = subject;
-    if (content === null || fate !== "kept" || workload.visitorShare > 0) return;
+    if (taken.fate !== "kept" || workload.visitorShare > 0) return;
     faults.endAll();
     audit.awaitWhole();
+    for (const range of workload.regions)
+      this.sure((node) => this.reading(node, subject, taken, range));
+    const { name, content } = taken;
+    if (content === null) return;
     workload.disconnect();
     const { branch } = treeOf(this.mapOf(subject));
     const owner = cluster.activeOwner(map.id)?.state.host.self;
@@ -208,10 +216,9 @@ export class Keeper {
     if (treeOf(after).branch !== branch) fill(workload, after.epoch, content);
   }
 
-  /** The faults must have ended. */
+  /** The volume must be whole. */
   private check(subject: Subject): void {
     const { rotted } = this.options.faults;
-    subject.audit.checkContent();
     this.observe();
     const { snapshots } = treeOf(this.mapOf(subject));
     const seen = subject.taken.filter(({ row }) => row !== null);

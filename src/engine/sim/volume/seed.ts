@@ -99,7 +99,7 @@ export function runVolumeSeed(
   return runSeed(cluster.world, how, {
     seed,
     dice,
-    events: SEED_EVENTS * (hasSnapshots ? 2 : 1),
+    events: SEED_EVENTS,
     driftMax: 30,
     begin,
   });
