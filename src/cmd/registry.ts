@@ -14,6 +14,8 @@ import { versionCommand } from "./cli/version.ts";
 import { demo } from "./demo/demo.ts";
 import { doctor } from "./doctor/doctor.ts";
 import { kvCommands } from "./kv/kv.ts";
+import { lock } from "./kv/lock.ts";
+import { tokenCommands } from "./kv/token.ts";
 import { logCommands } from "./log/log.ts";
 import { mergeCommands } from "./merge/merge.ts";
 import { mergeExplain, mergeStatus } from "./merge/status.ts";
@@ -51,6 +53,8 @@ export const registry: readonly CommandSpec[] = [
   ...paxosCommands,
   ...syncCommands,
   ...kvCommands,
+  lock,
+  ...tokenCommands,
   ...s3Commands,
   ...storeCommands,
   ...volumeCommands,

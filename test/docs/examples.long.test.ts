@@ -18,7 +18,7 @@ const PAGE_SECONDS_MAX = 100;
 const SEPARATOR = "\x1e";
 const STOP_JOBS = "trap 'kill $(jobs -p) 2> /dev/null; wait' EXIT";
 /** `up --run` sets the variables that the pages use. One that shows `cairn env` must do without. */
-const UNSET = "unset ADMIN_URL LOG_URL LOG_VKEY NBD_URI S3_ENDPOINT";
+const UNSET = "unset ADMIN_URL LOG_URL LOG_VKEY NBD_URI S3_ENDPOINT ETCDCTL_ENDPOINTS";
 
 function stepsOf(block: string): Step[] {
   return block

@@ -1,6 +1,7 @@
 /** Every deliberate bug. */
 import type { Mutant } from "./mutant.ts";
 import { guardMutants } from "./table/guards.ts";
+import { kvMutants } from "./table/kv.ts";
 import { mergeMutants } from "./table/merge.ts";
 import { nodeMutants } from "./table/node.ts";
 import { paxosMutants } from "./table/paxos.ts";
@@ -22,4 +23,5 @@ export const mutants: readonly Mutant[] = [
   ...snapshotMutants,
   ...guardMutants,
   ...nodeMutants,
+  ...kvMutants,
 ];

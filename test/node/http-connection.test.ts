@@ -63,6 +63,7 @@ function open(
       seen.unreadBytes += bytes;
     },
     makeRoom: () => {},
+    mustHaveRoom: () => {},
     reserve: (bytes) => {
       seen.heldBytes += bytes;
     },

@@ -13,6 +13,7 @@ export type ReadyNode = {
   peer: string;
   s3: string;
   nbd: null;
+  etcd: string;
   log: string;
 };
 export type Ready = {

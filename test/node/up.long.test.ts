@@ -21,7 +21,17 @@ test("up: the ready line, a second up, a killed node, a manual start, a stop, an
   expect(Object.keys(ready.log)).toEqual(["origin", "vkey"]);
   expect(ready.log.vkey).toStartWith(`${ready.log.origin}+`);
   for (const [at, node] of ready.nodes.entries()) {
-    expect(Object.keys(node)).toEqual(["id", "pid", "dir", "admin", "peer", "s3", "nbd", "log"]);
+    expect(Object.keys(node)).toEqual([
+      "id",
+      "pid",
+      "dir",
+      "admin",
+      "peer",
+      "s3",
+      "nbd",
+      "etcd",
+      "log",
+    ]);
     expect(node).toMatchObject({
       id: ["a", "b", "c"][at] as string,
       dir: join(bench.data, ["a", "b", "c"][at] as string),

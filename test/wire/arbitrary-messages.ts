@@ -247,6 +247,12 @@ const requestRows: Rows<Request> = {
   "paxos.return": { ...paxosScope, isAnew: fc.boolean() },
   "paxos.trim": {},
   "paxos.step-aside": { forMs: u32 },
+  "kv.command": {
+    caller: fc.string({ maxLength: 64 }),
+    needsRoom: fc.boolean(),
+    body: bytes(1_000),
+  },
+  "kv.upgrade": { readers: list(fc.string({ maxLength: 32 }), 52) },
   "kv.scan": {
     prefix: kvKey,
     after: fc.option(kvKey),
@@ -423,6 +429,7 @@ const answerRows: Rows<Answer> = {
   "kv.written": { version: u53 },
   "kv.conflict": { version: u53, readVersion: u53 },
   "kv.value": { value: fc.option(bytes(1_000)), version: u53, readVersion: u53 },
+  "kv.done": { body: bytes(1_000) },
   "kv.rows": {
     rows: list(fc.record({ key: kvKey, value: bytes(1_000), version: u53 }), 1_024),
     readVersion: u53,

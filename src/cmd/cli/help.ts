@@ -15,7 +15,7 @@ const EXIT_TOPIC = "exit-status";
 
 /** The top-level help, by each command's first word. A word that is not listed appears under "Other". */
 const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
-  "Run a cluster": {
+  "Run and use a cluster": {
     demo: "See a cluster lose a node, recover and verify itself",
     up: "Run a cluster on this machine",
     env: "Print the exports that lead clients to a cluster",
@@ -24,10 +24,10 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     backup: "Back up and restore the whole cluster",
     config: "Read a node's settings",
     secret: "Replace the cluster secret",
-  },
-  "Use it": {
     log: "Transparency log",
     kv: "Key-value store",
+    lock: "Run a command while holding a lock",
+    token: "Give an application access to some keys",
     volume: "Block volumes",
     s3: "S3 objects",
   },
@@ -103,9 +103,9 @@ function programHelp(specs: readonly CommandSpec[]): string {
     return rows.length === 0 ? [] : [`${title}:`, ...rows];
   });
   return [
-    `cairn: ${TAGLINE}\nUsage: cairn COMMAND ${commonOptions.map(({ name }) => `[--${name}]`).join(" ")}`,
+    `cairn: ${TAGLINE}`,
     lines.join("\n"),
-    `More: cairn help COMMAND, cairn help ${OPTIONS_TOPIC}, cairn help ${EXIT_TOPIC}`,
+    `Usage: cairn COMMAND [options]. More: cairn help COMMAND, cairn help ${OPTIONS_TOPIC}, cairn help ${EXIT_TOPIC}`,
   ].join("\n");
 }
 

@@ -1,5 +1,5 @@
 /**
- * Stops a shell command started for the user (`up --run`, `bench --beside`), together with
+ * Stops a shell command started for the user (`up --run`, `lock`, `bench --beside`), together with
  * everything that it started, since a signalled shell leaves its children running. Whatever
  * survives SIGTERM is killed later, even if the shell has exited.
  */
@@ -10,14 +10,14 @@ const STOP_MS = 5_000;
 const LOOK_EVERY_MS = 25;
 
 /** Resolves when the command and its descendants have exited, as far as the system shows. */
-export async function stopCommand(child: Bun.Subprocess): Promise<void> {
+export async function stopCommand(child: Bun.Subprocess, withinMs = STOP_MS): Promise<void> {
   const told = withChildren(child.pid).map((pid) => ({ pid, start: startOf(pid) }));
   const left = (): number[] =>
     told.flatMap(({ pid, start }) => (start !== null && startOf(pid) === start ? [pid] : []));
   for (const { pid } of told) signal(pid, "SIGTERM");
-  const killer = setTimeout(() => child.kill("SIGKILL"), STOP_MS); // also works without /proc
+  const killer = setTimeout(() => child.kill("SIGKILL"), withinMs); // also works without /proc
   for (
-    const untilMs = performance.now() + STOP_MS;
+    const untilMs = performance.now() + withinMs;
     left().length > 0 && performance.now() < untilMs;
   )
     await Bun.sleep(LOOK_EVERY_MS);

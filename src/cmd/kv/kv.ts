@@ -7,6 +7,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { resolveCluster } from "../client/cluster.ts";
+import { UPGRADE_TOLD } from "../client/etcd.ts";
 import {
   askKv,
   bytesOf,
@@ -16,6 +17,7 @@ import {
   type KvReply,
   keyOfCell,
 } from "../client/kv.ts";
+import { deletePrefix, kvExport, kvImport, kvTxn } from "./many.ts";
 import { kvWatch } from "./watch.ts";
 
 const errors = [
@@ -92,6 +94,7 @@ function valueField(
 const put = command({
   name: "kv put",
   summary: "Write a value and print its version",
+  details: `--ttl counts whole seconds. ${UPGRADE_TOLD}`,
   args: [
     keyArg,
     {
@@ -103,18 +106,24 @@ const put = command({
   options: [
     ifVersionOption,
     { name: "if-absent", form: "flag", means: "only if the key does not exist" },
+    {
+      name: "ttl",
+      form: "duration",
+      value: "TIME",
+      means: "delete the key after this time, at least 2s, unless it is written again",
+    },
   ],
   errors: [...errors, "KV_CONDITION", "HTTP_BODY_TOO_LARGE"],
   examples: ["cairn kv put motd 'all is well'", "cairn kv put motd --if-version 12 < motd.txt"],
   async run(ctx) {
     const { key, value } = ctx.args;
-    const { "if-version": version, "if-absent": isAbsent } = ctx.options;
+    const { "if-version": version, "if-absent": isAbsent, ttl } = ctx.options;
     if (version !== undefined && isAbsent)
       throw new EngineError("USAGE", "--if-version and --if-absent are mutually exclusive");
     const headers = isAbsent ? { "if-none-match": "*" } : matching(version);
     const reply = await ask(ctx, {
       method: "PUT",
-      path: pathOf(key),
+      path: pathOf(key) + (ttl === undefined ? "" : `?ttl=${Math.ceil(ttl / 1_000)}`),
       headers,
       body: await inputOf(value),
     });
@@ -233,12 +242,23 @@ async function inputOf(given: string | undefined): Promise<Uint8Array<ArrayBuffe
 const remove = command({
   name: "kv delete",
   summary: "Delete a key; succeeds even if it does not exist",
+  details: `--prefix deletes in one step, or in several if there are more than some thousand keys or 3 MiB. ${UPGRADE_TOLD}`,
   args: [keyArg],
-  options: [ifVersionOption],
-  errors: [...errors, "KV_CONDITION"],
-  examples: ["cairn kv delete motd"],
+  options: [
+    ifVersionOption,
+    {
+      name: "prefix",
+      form: "flag",
+      means: "delete every key that begins with KEY, and print how many",
+    },
+  ],
+  errors: [...errors, "KV_CONDITION", "NEEDS_ANSWER"],
+  examples: ["cairn kv delete motd", "cairn kv delete --prefix sessions/"],
   async run(ctx) {
     const { key } = ctx.args;
+    if (ctx.options.prefix && ctx.options["if-version"] !== undefined)
+      throw new EngineError("USAGE", "--prefix and --if-version are mutually exclusive");
+    if (ctx.options.prefix) return deletePrefix(ctx, key);
     const reply = await ask(ctx, {
       method: "DELETE",
       path: pathOf(key),
@@ -285,6 +305,7 @@ const scan = command({
       means: "start after this key, written as an earlier scan printed it",
     },
     { name: "limit", form: "count", value: "N", means: "list at most N keys (default: all)" },
+    { name: "keys-only", form: "flag", means: "print only the keys" },
     {
       name: "read-version",
       form: "flag",
@@ -319,11 +340,13 @@ const scan = command({
         headers = { "x-cairn-min-version": String(readVersion) };
       }
       const page = parseRows(body);
+      const isBrief = ctx.options["keys-only"];
       const text = page.map(
         ({ key, keyBase64, version, value, valueBase64 }) =>
-          `${cellOf(key, keyBase64)}\t${version}\t${cellOf(value, valueBase64)}`,
+          cellOf(key, keyBase64) + (isBrief ? "" : `\t${version}\t${cellOf(value, valueBase64)}`),
       );
-      await ctx.answer(page, text.join("\n"));
+      const rows = isBrief ? page.map(({ key, keyBase64 }) => ({ key, keyBase64 })) : page;
+      await ctx.answer(rows, text.join("\n"));
       left -= page.length;
       const last = page.at(-1);
       if (!hasMore || last === undefined) return;
@@ -343,4 +366,4 @@ const parseRows = (body: Uint8Array): Row[] =>
     .filter((line) => line !== "")
     .map((line) => JSON.parse(line) as Row);
 
-export const kvCommands = [get, put, cas, remove, scan, kvWatch];
+export const kvCommands = [get, put, cas, kvTxn, remove, scan, kvWatch, kvExport, kvImport];

@@ -20,6 +20,7 @@ export const clientVariables = (
   cluster: string,
   node: Ports,
   keys: Keys,
+  etcd: readonly Text[],
 ): Record<string, string> => ({
   CAIRN_CLUSTER: cluster,
   ADMIN_URL: node.admin ?? "",
@@ -27,6 +28,8 @@ export const clientVariables = (
   LOG_VKEY: keys.vkey ?? "",
   NBD_URI: node.nbd ?? "",
   S3_ENDPOINT: node.s3 ?? "",
+  // With a scheme, etcdctl 3.4 sends some requests that are not valid HTTP/2.
+  ETCDCTL_ENDPOINTS: etcd.filter(Boolean).join(",").replaceAll("http://", ""),
   AWS_ACCESS_KEY_ID: keys.accessKey ?? "",
   AWS_SECRET_ACCESS_KEY: keys.secretKey ?? "",
 });
@@ -64,6 +67,7 @@ export const env = command({
         accessKey: s3.at("accessKey").text,
         secretKey: s3.at("secretKey").text,
       },
+      answers.map(({ value }) => new Reported(value).at("addresses").at("etcd").text),
     );
     // The cluster's name leaves out a token that was given in a URL.
     if (cluster.isPartial === true && node.token !== null) variables["CAIRN_TOKEN"] = node.token;

@@ -192,7 +192,7 @@ async function rootKeyOf({ nodes }: Cluster): Promise<S3Access | null> {
 
 type ClusterReady = {
   readonly event: "ready";
-  readonly nodes: readonly Pick<ReadyLine, "id" | "admin" | "s3" | "nbd" | "log">[];
+  readonly nodes: readonly Pick<ReadyLine, "id" | "admin" | "s3" | "nbd" | "etcd" | "log">[];
   /** The root key of S3. */
   readonly s3: S3Access | null;
   readonly log: { readonly origin: string; readonly vkey: string };
@@ -203,7 +203,7 @@ function readyLine(
   nodes: readonly ReadyLine[],
   access: S3Access | null,
 ): ClusterReady {
-  const rows = nodes.map(({ id, pid, dir, admin, peer, s3, nbd, log }) => ({
+  const rows = nodes.map(({ id, pid, dir, admin, peer, s3, nbd, etcd, log }) => ({
     id,
     pid,
     dir,
@@ -211,6 +211,7 @@ function readyLine(
     peer,
     s3,
     nbd,
+    etcd,
     log,
   }));
   return { event: "ready", nodes: rows, s3: access, log: { origin, vkey } };
@@ -218,9 +219,14 @@ function readyLine(
 
 /** For a terminal, where the secret key is better not shown. */
 function summaryOf(dir: string, { nodes, log }: ClusterReady): string {
-  const rows = nodes.map(({ id, admin, log, s3, nbd }) => [id, admin, log, s3 ?? "-", nbd ?? "-"]);
+  const rows = nodes.map(({ id, admin, log, s3, nbd, etcd }) => [
+    id,
+    admin,
+    log,
+    ...[s3, nbd, etcd].map((url) => url ?? "-"),
+  ]);
   return `
-${formatTable([["NODE", "ADMIN AND KEYS", "LOG", "S3", "NBD"], ...rows])}
+${formatTable([["NODE", "ADMIN AND KEYS", "LOG", "S3", "NBD", "ETCD"], ...rows])}
 
 Directory     ${dir}
 Status page   ${nodes[0]?.admin}/ui/
@@ -361,7 +367,12 @@ async function runCommand(
   // point the command at this cluster, not another that is running or named in the environment
   const env = {
     ...process.env,
-    ...clientVariables(dir, ready.nodes[0] ?? {}, { ...ready.s3, ...ready.log }),
+    ...clientVariables(
+      dir,
+      ready.nodes[0] ?? {},
+      { ...ready.s3, ...ready.log },
+      ready.nodes.map(({ etcd }) => etcd),
+    ),
     CAIRN_READY: JSON.stringify(ready),
   };
   const child = Bun.spawn(["/bin/sh", "-c", text], {

@@ -7,6 +7,7 @@
 import type { Clocks, Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
+import { storeService } from "../kv/service.ts";
 import type {
   AddAnswer,
   AddRequest,
@@ -35,7 +36,6 @@ import {
   stepPaxos,
 } from "../paxos/paxos.ts";
 import { clusterService } from "../paxos/service-cluster.ts";
-import { kvService } from "../paxos/service-kv.ts";
 import { logService, type RegisterOwner } from "../paxos/service-log.ts";
 import { serviceOf } from "../paxos/services.ts";
 import { initialPaxos, type PaxosConfig, type PaxosState } from "../paxos/state.ts";
@@ -233,7 +233,13 @@ export function assembleReplica(
   registers: readonly RegisterOwner[],
 ): ReplicaCore {
   const state = initialPaxos(config);
-  const services = [clusterService, kvService, logService(registers), volumeService, tableService];
+  const services = [
+    clusterService,
+    storeService,
+    logService(registers),
+    volumeService,
+    tableService,
+  ];
   return {
     name: "replica",
     state,

@@ -317,6 +317,13 @@ export const errorTable = {
     "the key does not match the request's condition",
     "read the key, then retry with its current version",
   ),
+  KV_LOCK_LOST: row(
+    5,
+    409,
+    false,
+    "a lock's lease ended or could not be renewed, so its command was stopped",
+    "check what the command left undone; a longer --ttl outlasts longer outages",
+  ),
   S3_DENIED: row(
     4,
     403,

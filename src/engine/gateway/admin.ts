@@ -5,8 +5,12 @@
 
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
+import { ADMINISTRATOR, type Caller } from "../kv/tokens.ts";
 import type { VolumeNode } from "../volume/node.ts";
-import { type AdminAccess, admitCaller } from "./http-access.ts";
+import { callerOf, isApplicationToken } from "./etcd/access.ts";
+import type { RevisionStore } from "./etcd/store.ts";
+import { REVOKE_PATH, TOKENS_PATH } from "./etcd/token-routes.ts";
+import { type AdminAccess, admitCaller, bearerOf, isToken } from "./http-access.ts";
 import {
   type HttpAnswer,
   type HttpHandler,
@@ -18,7 +22,7 @@ import {
 } from "./http-types.ts";
 import { mustUnderstand } from "./http-writes.ts";
 import type { AppliedStore } from "./kv-watch.ts";
-import { type AskReplica, answerKv, KV_PATH, KV_WRITE } from "./kvhttp.ts";
+import { type AskReplica, answerKv, KV_PATH, kvWriteOf } from "./kvhttp.ts";
 import { PROMOTE_PATH } from "./log-promote.ts";
 import { SCRUB_PATH } from "./log-scrub.ts";
 import { answerMembers, answerOperate, OPERATE_PATHS, type Operator } from "./operate.ts";
@@ -72,6 +76,11 @@ export type AdminReplica = Operator & {
   readonly trace: Tracer;
 };
 
+export type AdminEtcd = {
+  readonly store: RevisionStore;
+  answerAdmin(request: HttpRequest, path: string): Promise<HttpAnswer>;
+};
+
 /** Request header: the client gives up after this many milliseconds. */
 export const PATIENCE_HEADER = "x-cairn-timeout-ms";
 export const PATIENCE_MS_MAX = 999_999_999;
@@ -96,12 +105,15 @@ export type AdminView = AdminAccess & {
   readonly own?: ReadonlyMap<string, HttpHandler>;
   /** Answers the paths below `/s3/`. */
   readonly s3?: HttpHandler;
+  /** Revisions, leases and tokens. Null while the node is starting or stopping. */
+  etcd?(): AdminEtcd | null;
   /** Answers `/log/scrub`. */
   readonly scrub?: HttpHandler;
   /** Answers `/log/promote`. */
   readonly promote?: HttpHandler;
 };
 
+const JSON_PATH = "/v3/";
 const RETRY_AFTER_S_MAX = 30;
 
 export function answerAdmin(
@@ -109,10 +121,15 @@ export function answerAdmin(
   view: AdminView,
 ): HttpAnswer | Promise<HttpAnswer> {
   const { path } = splitTarget(request.target);
+  const secret = bearerOf(request);
+  if (
+    secret !== null &&
+    isApplicationToken(secret) &&
+    !isToken(secret, view.token, view.old?.token)
+  )
+    return answerApplication(request, secret, view);
   const caller = admitCaller(request, path, view);
-  // Not a refusal of the request, so the client goes on to its other nodes.
-  if ((request.header(CLUSTER_HEADER) ?? view.cluster) !== view.cluster)
-    throw new EngineError("UNAVAILABLE", "the node at this address belongs to another cluster");
+  mustBeOwnCluster(request, view);
   if (caller === "anonymous" || caller === "submitter")
     return path === "/health"
       ? healthAnswer(publicHealth(view.health()))
@@ -121,17 +138,16 @@ export function answerAdmin(
   if (request.method !== "GET" && request.method !== "HEAD")
     mustUnderstand(
       request,
-      path.startsWith(KV_PATH) ? KV_WRITE : writeRouteOf(request.method, path),
+      path.startsWith(KV_PATH) ? kvWriteOf(request.method) : writeRouteOf(request.method, path),
     );
   const own = view.own?.get(path);
   if (own !== undefined) return own(request);
   if (path.startsWith("/s3/") && view.s3 !== undefined) return view.s3(request);
   if (path === SCRUB_PATH && view.scrub !== undefined) return view.scrub(request);
   if (path === PROMOTE_PATH && view.promote !== undefined) return view.promote(request);
-  if (path.startsWith(KV_PATH)) {
-    const { ask, store } = openReplica(view);
-    return answerKv(request, patiently(ask, patienceMs), store);
-  }
+  if (path.startsWith(KV_PATH)) return answerKeys(request, view, patienceMs, ADMINISTRATOR);
+  if (path.startsWith(JSON_PATH) || path === TOKENS_PATH || path === REVOKE_PATH)
+    return openEtcd(view).answerAdmin(request, path);
   if (path === VOLUMES_PATH || path.startsWith(`${VOLUMES_PATH}/`)) {
     const volumes = view.volumes?.() ?? null;
     if (volumes === null) throw new EngineError("NOT_READY", "the node's volumes are not open");
@@ -153,6 +169,48 @@ export function answerAdmin(
   if (answer !== undefined) return answer(view, request);
   invariant(reader !== undefined, `${path} is a path of the admin port`);
   return reader(request, patient());
+}
+
+/** Not a refusal of the request, so the client goes on to its other nodes. */
+function mustBeOwnCluster(request: HttpRequest, { cluster }: AdminView): void {
+  if ((request.header(CLUSTER_HEADER) ?? cluster) !== cluster)
+    throw new EngineError("UNAVAILABLE", "the node at this address belongs to another cluster");
+}
+
+async function answerApplication(
+  request: HttpRequest,
+  secret: string,
+  view: AdminView,
+): Promise<HttpAnswer> {
+  const { path } = splitTarget(request.target);
+  const isRead = request.method === "GET" || request.method === "HEAD";
+  mustBeOwnCluster(request, view);
+  if (isRead && path === "/health") return healthAnswer(publicHealth(view.health()));
+  const etcd = openEtcd(view);
+  const caller = await callerOf({ secret, certificateName: null }, view, etcd.store);
+  if (caller === null) throw new EngineError("NOT_ALLOWED", "the token is wrong");
+  if (path.startsWith(JSON_PATH)) return etcd.answerAdmin(request, path);
+  if (!path.startsWith(KV_PATH))
+    throw new EngineError("NOT_ALLOWED", "this token allows only keys: use the admin token");
+  if (!isRead) mustUnderstand(request, kvWriteOf(request.method));
+  return answerKeys(request, view, patienceOf(request), caller);
+}
+
+function answerKeys(
+  request: HttpRequest,
+  view: AdminView,
+  patienceMs: number | undefined,
+  caller: Caller,
+): HttpAnswer | Promise<HttpAnswer> {
+  const { ask, store } = openReplica(view);
+  const revisions = (): RevisionStore => openEtcd(view).store;
+  return answerKv(request, patiently(ask, patienceMs), store, { caller, revisions });
+}
+
+function openEtcd(view: AdminView): AdminEtcd {
+  const etcd = view.etcd?.() ?? null;
+  if (etcd === null) throw new EngineError("NOT_READY", "the node's store is not open");
+  return etcd;
 }
 
 const patiently = (ask: AskReplica, patienceMs: number | undefined): AskReplica =>

@@ -72,7 +72,7 @@ export function isToken(given: string | null, ...wanted: (string | null | undefi
   return wanted.some((each) => each != null && timingSafeEqual(digest(given), digest(each)));
 }
 
-function mustBeLocal(request: Asking, hosts: readonly string[]): void {
+export function mustBeLocal(request: Asking, hosts: readonly string[]): void {
   // browsers send this header with cross-site posts, which need no consent from the user
   if (request.header("origin") !== undefined)
     throw refusal("requests from web pages require the node's token");

@@ -17,6 +17,8 @@ export type HttpRequest = {
    * announced, it does so before reading.
    */
   body(bytesMax: number, tooLarge: ErrorCode): Promise<Uint8Array>;
+  /** The common name of the client's verified certificate, if it has one. */
+  certificateName?(): string | null;
   /** Aborted when the client disconnects or times out. */
   readonly signal: AbortSignal;
 };

@@ -18,7 +18,7 @@ export function kvLine({ key, version, value }: KvLine): string {
 }
 
 /** The field as text if it is valid UTF-8, otherwise as `<name>Base64`. */
-function textOrBase64(name: "key" | "value", bytes: Uint8Array): Record<string, string> {
+export function textOrBase64(name: "key" | "value", bytes: Uint8Array): Record<string, string> {
   const text = textOf(bytes);
   return text === null ? { [`${name}Base64`]: bytes.toBase64() } : { [name]: text };
 }

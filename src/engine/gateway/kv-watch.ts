@@ -221,14 +221,15 @@ const placeAt = ({ upTo, more, pieces }: Told): Place => ({ upTo, more, unsent: 
 
 /**
  * The first page is read before the response starts, so an error there becomes the HTTP status. A
- * later error becomes the last line.
+ * later error becomes the last line, also one of `admit`, which is called before each page.
  */
 export const watchLines = (
   store: AppliedStore,
   first: Told,
   signal: AbortSignal,
+  admit = (): void => {},
 ): AsyncGenerator<Uint8Array> =>
-  counted(store, linesFrom(store, first.prefix, placeAt(first), signal));
+  counted(store, linesFrom(store, first.prefix, placeAt(first), signal, admit));
 
 /**
  * Counts the watcher from its first line on, because a generator that never starts never runs its
@@ -252,6 +253,7 @@ async function* linesFrom(
   prefix: Uint8Array,
   first: Place,
   signal: AbortSignal,
+  admit: () => void,
 ): AsyncGenerator<Uint8Array> {
   for (let place = first; ; ) {
     for (let piece = place.unsent.shift(); piece !== undefined; piece = place.unsent.shift())
@@ -260,6 +262,7 @@ async function* linesFrom(
     if (!place.more) await store.moved(after, KEEPALIVE_MS, signal);
     if (signal.aborted) return;
     try {
+      admit();
       place = placeAt(pageBehind(store, { prefix, after }));
       const why = place.upTo > after ? null : store.stuck();
       // a progress line would keep the client from trying another node

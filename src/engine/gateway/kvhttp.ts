@@ -7,6 +7,9 @@
 
 import { concatBytes, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
+import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../kv/leases.ts";
+import { keySpan, prefixSpan } from "../kv/spans.ts";
+import { type Caller, mayUse } from "../kv/tokens.ts";
 import { historyIn } from "../store/versions.ts";
 import { type Answer, type Request, type RequestOf, refusalError } from "../wire/messages.ts";
 import { KV_KEY_BYTES_MAX, KV_ROWS_MAX, KV_VALUE_BYTES_MAX } from "../wire/paxos-messages.ts";
@@ -24,7 +27,9 @@ import { type AppliedStore, pageBehind, watchLines } from "./kv-watch.ts";
 
 export const KV_PATH = "/kv/";
 /** Writes are always linearizable, which satisfies any `consistency`. */
-export const KV_WRITE: WriteRoute = { parameters: ["consistency"], isConditional: true };
+const KV_WRITE: WriteRoute = { parameters: ["consistency"], isConditional: true };
+const KV_PUT: WriteRoute = { parameters: ["consistency", "ttl"], isConditional: true };
+export const kvWriteOf = (method: string): WriteRoute => (method === "PUT" ? KV_PUT : KV_WRITE);
 const VERSION_TAG = /^"[1-9][0-9]{0,14}"$/;
 const NO_SUCH_VERSION = Number.MAX_SAFE_INTEGER;
 const NO_KEY = new Uint8Array(0);
@@ -33,31 +38,63 @@ const TAGS = new RegExp(`^\\s*${TAG}(?:\\s*,\\s*${TAG})*\\s*$`);
 
 /** Asks the node's replica. */
 export type AskReplica = (body: Request, patienceMs?: number) => Promise<Answer>;
+/** Who asks, and what a token or an expiring key needs. */
+export type KvAccess = {
+  readonly caller: Caller;
+  revisions(): {
+    isCurrent(caller: Caller): boolean;
+    putFor(put: RequestOf<"kv.put">, ttlSeconds: number, caller: string): Promise<Answer>;
+  };
+};
 type Freshness = Pick<RequestOf<"kv.read">, "local" | "minVersion">;
 
 export function answerKv(
   request: HttpRequest,
   ask: AskReplica,
   store: AppliedStore,
+  access: KvAccess,
 ): HttpAnswer | Promise<HttpAnswer> {
   const { path, query } = splitTarget(request.target);
   const key = decodedKey(path.slice(KV_PATH.length));
+  if (access.caller.grants !== null) mustBeGranted(request, key, access.caller);
   if (key.length === 0) {
     if (request.method !== "GET" && request.method !== "HEAD")
       return methodRefused(request.method, "GET, HEAD");
-    return query.has("watch") ? watch(query, request, { ask, store }) : scan(query, request, ask);
+    return query.has("watch")
+      ? watch(query, request, { ask, store, access })
+      : scan(query, request, ask);
   }
   switch (request.method) {
     case "GET":
     case "HEAD":
       return read(request, { kind: "kv.read", key, ...freshnessOf(query, request) }, ask);
     case "PUT":
-      return put(request, key, ask);
+      return put(request, key, query.has("ttl") ? expiring(query, access) : ask);
     case "DELETE":
       return remove(request, key, ask);
     default:
       return methodRefused(request.method, "GET, HEAD, PUT, DELETE");
   }
+}
+
+function mustBeGranted({ method, target }: HttpRequest, key: Uint8Array, caller: Caller): void {
+  const span = key.length > 0 ? keySpan(key) : prefixSpan(keyIn(target, "prefix") ?? NO_KEY);
+  const use = method === "GET" || method === "HEAD" ? "read" : "write";
+  if (mayUse(caller, span, use)) return;
+  const what = `${key.length > 0 ? "the key" : "the prefix"} ${keyText(span.key)}`;
+  throw new EngineError("NOT_ALLOWED", `the token ${caller.name} may not ${use} ${what}`);
+}
+
+type Put = (body: RequestOf<"kv.put">) => Promise<Answer>;
+
+function expiring(query: URLSearchParams, { caller, revisions }: KvAccess): Put {
+  const ttl = countOf(query.get("ttl"), "ttl") ?? 0;
+  if (ttl < TTL_SECONDS_MIN || ttl > TTL_SECONDS_MAX)
+    throw new EngineError(
+      "USAGE",
+      `ttl is ${ttl}: expected ${TTL_SECONDS_MIN} to ${TTL_SECONDS_MAX} seconds`,
+    );
+  return (body) => revisions().putFor(body, ttl, caller.name);
 }
 
 async function read(
@@ -91,7 +128,7 @@ async function read(
   return { ...missing, headers: { ...missing.headers, ...seenAt(readVersion) } };
 }
 
-async function put(request: HttpRequest, key: Uint8Array, ask: AskReplica): Promise<HttpAnswer> {
+async function put(request: HttpRequest, key: Uint8Array, ask: Put): Promise<HttpAnswer> {
   const versions = matchOf(request.header("if-match"));
   const ifNoneMatch = isNoneMatch(request.header("if-none-match"));
   if (versions !== null && ifNoneMatch)
@@ -160,7 +197,11 @@ async function scan(
 async function watch(
   query: URLSearchParams,
   request: HttpRequest,
-  { ask, store }: { readonly ask: AskReplica; readonly store: AppliedStore },
+  {
+    ask,
+    store,
+    access,
+  }: { readonly ask: AskReplica; readonly store: AppliedStore; readonly access: KvAccess },
 ): Promise<HttpAnswer> {
   for (const other of ["after", "limit"])
     if (query.has(other))
@@ -181,7 +222,10 @@ async function watch(
     status: 200,
     headers,
     body: new Uint8Array(0),
-    stream: watchLines(store, first, request.signal),
+    stream: watchLines(store, first, request.signal, () => {
+      if (access.caller.grants !== null && !access.revisions().isCurrent(access.caller))
+        throw new EngineError("NOT_ALLOWED", "the token is revoked");
+    }),
   };
 }
 

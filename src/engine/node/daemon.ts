@@ -33,6 +33,7 @@ import { type Disk, openDisk } from "./disk/disk.ts";
 
 import { markForRecheck } from "./disk/recheck.ts";
 import { describeFailure } from "./driver.ts";
+import { EtcdHost, etcdUrlOf } from "./etcd/host.ts";
 import { EventLog, type Note } from "./events/event-log.ts";
 import { Marks } from "./events/marks.ts";
 import { recoverLoneBackup } from "./folder/recover.ts";
@@ -90,6 +91,7 @@ export type ReadyLine = {
   /** `nbd://host:port`; null without `listen.nbd`. */
   readonly nbd: string | null;
   readonly s3: string | null;
+  readonly etcd: string | null;
 };
 
 export type Daemon = {
@@ -138,6 +140,7 @@ class NodeDaemon implements Daemon, AdminParts {
   disk: Disk | null = null;
   private listener: Listener | null = null;
   volumes: Volumes | null = null;
+  etcd: EtcdHost | null = null;
   log: LogHost | null = null;
   terms: TermWatch | null = null;
   decided: DecidedMembers | null = null;
@@ -186,6 +189,7 @@ class NodeDaemon implements Daemon, AdminParts {
       log: `${urlOf(this.node, at("log"))}/log`,
       nbd: this.volumes?.uri ?? null,
       s3: this.s3.url,
+      etcd: etcdUrlOf(this.node),
     };
   }
 
@@ -234,6 +238,7 @@ class NodeDaemon implements Daemon, AdminParts {
     const listener = await this.listenPeers(core, replica);
     // After the volumes, which need a leader to stop, and while the peer port still answers votes.
     this.closers.push(() => this.isPlanned && replica.stepAside(ASIDE_MS));
+    await this.openEtcd(disk, replica);
     this.openVolumes(disk, replica);
     const log = await this.listenLog(disk, core);
     this.ports = { peer: listener.port, admin: admin.port, log: log.port };
@@ -309,6 +314,20 @@ class NodeDaemon implements Daemon, AdminParts {
     this.log = log;
     this.closers.push(() => log.close());
     return log;
+  }
+
+  private openEtcd(disk: Disk, replica: Replica): Promise<void> {
+    const etcd = new EtcdHost({
+      node: this.node,
+      disk,
+      replica,
+      clients: this.clients,
+      isReady: () => this.health().ready,
+      doubtAbout: (members) => this.s3.doubtAbout(members, null),
+    });
+    this.etcd = etcd;
+    this.closers.push(() => etcd.close());
+    return etcd.open();
   }
 
   /** After the peer port, so that they can still hear acks while they stop. */
@@ -468,12 +487,12 @@ class NodeDaemon implements Daemon, AdminParts {
 
   view(): NodeView {
     const { node, options, replica, listener } = this;
-    const { admin, peer, log, nbd } = this.ready;
+    const { admin, peer, log, nbd, etcd } = this.ready;
     return {
       node,
       version: options.version,
       uptimeMs: Math.round(performance.now() - this.startedMs),
-      addresses: { admin, peer, log, nbd },
+      addresses: { admin, peer, log, nbd, etcd },
       health: this.health(),
       log: this.closing === null ? (this.log?.status() ?? null) : null,
       replica,

@@ -23,6 +23,7 @@ export type NodeView = {
   readonly uptimeMs: number;
   /** Where it answers. */
   readonly addresses: {
+    readonly etcd: string | null;
     readonly admin: string;
     readonly peer: string;
     readonly log: string;

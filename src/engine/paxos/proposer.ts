@@ -31,7 +31,7 @@ import { entryOf } from "./records.ts";
 import { remember } from "./remembered.ts";
 import { evaluate, PROPOSAL_BYTES_MAX, serviceOf } from "./services.ts";
 import { silenceText } from "./silence.ts";
-import { admit, NO_ROOM, useRoom } from "./space.ts";
+import { admit, isMajorityTight, NO_ROOM, useRoom } from "./space.ts";
 import { fall, see, WRITING_MAX } from "./standing.ts";
 import {
   type Entry,
@@ -74,6 +74,8 @@ const GATHER_MORE_MS_MAX = 30;
 const SHORTEST_DRIFT = 0.002;
 /** A queue of this many bytes is proposed without waiting. */
 const GATHER_BYTES = 64 * 1_024;
+/** The pause after a proposal that took long to evaluate, in which votes and leases are handled. */
+const REST_MS = 1;
 export const GATHER_TIMER = "gather";
 /**
  * A COMMIT waits this long for a BEGIN to piggyback on: a client that writes sequentially sends its
@@ -123,6 +125,8 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
     shortestMs: null,
     queuedMs: 0,
     histories: new Map(),
+    memory: new Map(),
+    isResting: false,
     earlyAsks: [],
   };
   state.leading = leading;
@@ -354,14 +358,19 @@ function proposeQueue(turn: Turn, leading: Leading): boolean {
     setQueue(state, [...now, ...later]);
     return true;
   }
-  const { operations, outcomes, left } = evaluate(
+  const { operations, outcomes, left, isSpent } = evaluate(
     services,
     now,
     viewAt(turn, leading.newest),
     leading.newest + 1,
     leading.histories,
     turn.timeMs,
+    { upMs: turn.upMs, isTight: isMajorityTight(state, turn.upMs), memory: leading.memory },
   );
+  if (isSpent) {
+    leading.isResting = true;
+    arm(turn, GATHER_TIMER, REST_MS);
+  }
   const isLarge = encodedBatchBytes(operations, state.lastHash) > 2 * PROPOSAL_BYTES_MAX;
   if (isLarge && !isDrained) {
     leading.histories.clear(); // this evaluation is discarded
@@ -434,6 +443,7 @@ const trimEnd = (ops: readonly Op[]): string => {
 function mayPropose(turn: Turn, leading: Leading): boolean {
   const { state, upMs } = turn;
   if (
+    leading.isResting ||
     leading.newest - state.last >= IN_FLIGHT_MAX ||
     !hasLagRoomForClients(state) ||
     !leasesHold(state, upMs)
@@ -455,7 +465,9 @@ function mustGather(turn: Turn, leading: Leading): boolean {
 }
 
 export function onGatherTimer({ state }: Turn): void {
-  if (state.leading !== null) state.leading.isGathering = false;
+  if (state.leading === null) return;
+  state.leading.isGathering = false;
+  state.leading.isResting = false;
 }
 
 export function onAccept(turn: Turn, from: NodeId, body: AnswerOf<"paxos.accept">) {

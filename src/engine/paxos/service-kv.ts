@@ -3,7 +3,7 @@
  * key's version is the version that wrote it. A version writes each key at most once, so `If-Match`
  * is exact.
  */
-import { compareBytes, concatBytes, piece } from "../base/bytes.ts";
+import { compareBytes, comparePieces, concatBytes, piece } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import type { Answer, Request, RequestOf } from "../wire/messages.ts";
@@ -14,7 +14,8 @@ import type { Found, View } from "./view.ts";
 
 /** Byte limit of one scan: the reply must fit in one frame. */
 const SCAN_BYTES_MAX = 4 * 1_024 * 1_024;
-const nameOf = behind("kv/key/");
+const KEY_PREFIX = replicatedKeys.kv(new Uint8Array(0));
+export const userKeyOf = behind("kv/key/");
 type Ask = RequestOf<"kv.put" | "kv.delete" | "kv.read" | "kv.scan">;
 
 const isKv = (body: Request): body is Ask =>
@@ -42,7 +43,10 @@ export const kvService: Service = {
       readVersion,
     };
   },
-  nameOf,
+  nameOf: (key) =>
+    key.length > KEY_PREFIX.length && comparePieces(key, 0, KEY_PREFIX.length, KEY_PREFIX) === 0
+      ? userKeyOf(key)
+      : null,
 };
 
 function evaluate({ body }: Command, view: View, version: number): Effected {
@@ -88,7 +92,7 @@ function scan(
     bytes += key.length + value.length;
     if (rows.length === count || (rows.length > 0 && bytes > SCAN_BYTES_MAX))
       return { kind: "kv.rows", rows, readVersion, more: true };
-    rows.push({ key: nameOf(key), value, version });
+    rows.push({ key: userKeyOf(key), value, version });
   }
   return { kind: "kv.rows", rows, readVersion, more: false };
 }
@@ -97,7 +101,7 @@ function scan(
  * The first key after all keys with this prefix. The prefix starts with letters, so it never
  * overflows.
  */
-function endOf(prefix: Uint8Array): Uint8Array {
+export function endOf(prefix: Uint8Array): Uint8Array {
   let length = prefix.length;
   while (prefix[length - 1] === 0xff) length--;
   const end = prefix.slice(0, length);

@@ -25,6 +25,25 @@ export type Effected = { readonly ops: readonly Op[]; readonly outcome: Answer }
 /** A command's position in its proposal, and the leader's wall clock when it was evaluated. */
 export type Place = { readonly index: number; readonly timeMs: number };
 
+/** What a service may know of the leader that evaluates its commands. */
+export type Reign = {
+  readonly upMs: number;
+  /** The disks of a majority are nearly full. */
+  readonly isTight: boolean;
+  /** Plain data by service name, which lasts as long as this leader leads. */
+  readonly memory: Map<string, unknown>;
+};
+
+/** Evaluates a service's commands of one proposal. Each sees the writes of those before it. */
+export type Proposal = {
+  /** Null if the command has to wait for the next proposal. `isFirst`: nothing is written yet. */
+  evaluate(command: Command, isFirst: boolean): Effected | null;
+  /** Its commands have taken so long that other work must come before the next one. */
+  isSpent(): boolean;
+  /** The rows that it writes once, after its last command. */
+  close(): readonly Op[];
+};
+
 export type Service = {
   readonly name: string;
   /** Format of its rows: a node of an older build must not apply what it cannot read. */
@@ -45,9 +64,11 @@ export type Service = {
    * a row, and `keysOf` only has to tell writes from reads.
    */
   readonly seesBatch?: boolean;
+  /** Unless it returns null, this replaces `evaluate` and the waiting for rows. */
+  begin?(view: View, version: number, reign: Reign): Proposal | null;
   read(body: Request, view: View, readVersion: number): Answer;
-  /** The name of a key in the history: the key as users see it. */
-  nameOf(key: Uint8Array): Uint8Array;
+  /** The name of a key in the history: the key as users see it. Null leaves it out. */
+  nameOf(key: Uint8Array): Uint8Array | null;
 };
 
 /** Limits of one proposal. A command larger than the byte limit is proposed alone. */
@@ -61,6 +82,7 @@ export type Evaluated = {
   readonly outcomes: Outcome[];
   /** Commands that wait for the next proposal. */
   readonly left: Command[];
+  readonly isSpent: boolean;
 };
 
 export function serviceOf(services: readonly Service[], body: Request): Service | null {
@@ -80,6 +102,7 @@ export function evaluate(
   version: number,
   histories: Map<string, number> = new Map(),
   timeMs = 0,
+  reign: Reign = { upMs: 0, isTight: false, memory: new Map() },
 ): Evaluated {
   const operations: Op[] = [];
   const outcomes: Outcome[] = [];
@@ -89,13 +112,18 @@ export function evaluate(
   const opsMax = PROPOSAL_OPS_MAX - services.length * SERVICE_ROWS;
   const written = emptyLayer();
   const batchView = overlaid(view, written);
+  const proposals = new Map<Service, Proposal | null>();
+  let isSpent = false;
   let bytes = 0;
   let isEnded = false; // by a command that must be proposed alone
   for (const command of commands) {
     const service = serviceOf(services, command.body);
     invariant(service !== null, "a command is one of a service");
-    const waits =
-      rows !== null && service.seesBatch !== true && claim(rows, service.keysOf(command.body));
+    if (service.begin !== undefined && !proposals.has(service))
+      proposals.set(service, service.begin(view, version, reign));
+    const proposal = proposals.get(service) ?? null;
+    const claims = rows !== null && service.seesBatch !== true && proposal === null;
+    const waits = claims && claim(rows, service.keysOf(command.body));
     const isAlone = service.isAlone(command.body);
     if (isEnded || (isAlone && outcomes.length > 0)) {
       isEnded = true;
@@ -104,6 +132,7 @@ export function evaluate(
     }
     isEnded = isAlone;
     const isFull =
+      isSpent ||
       operations.length >= opsMax ||
       bytes >= PROPOSAL_BYTES_MAX ||
       (service.placesAt !== undefined && outcomes.length >= service.placesAt(version));
@@ -113,7 +142,16 @@ export function evaluate(
     }
     const seen = service.seesBatch ? batchView : view;
     const place = { index: outcomes.length, timeMs };
-    const { ops, outcome } = service.evaluate(command, seen, version, place);
+    const effected =
+      proposal === null
+        ? service.evaluate(command, seen, version, place)
+        : proposal.evaluate(command, bytes === 0);
+    isSpent = proposal?.isSpent() === true;
+    if (effected === null) {
+      left.push(command);
+      continue;
+    }
+    const { ops, outcome } = effected;
     if (service.seesBatch) lay(written, version, ops);
     outcomes.push({
       id: command.id,
@@ -127,9 +165,14 @@ export function evaluate(
       opsOf(touched, service).push(op);
     }
   }
+  for (const [service, proposal] of proposals)
+    for (const op of proposal?.close() ?? []) {
+      operations.push(op);
+      opsOf(touched, service).push(op);
+    }
   for (const { service, ops } of touched)
     for (const row of ownRows(service, ops, view, version, histories)) operations.push(row);
-  return { operations, outcomes, left };
+  return { operations, outcomes, left, isSpent };
 }
 
 type Touched = { readonly service: Service; readonly ops: Op[] };
@@ -205,6 +248,7 @@ function encodeHistory(service: Service, ops: readonly Op[], version: number): U
   to.u53(version);
   for (const { op, key } of ops) {
     const name = service.nameOf(key);
+    if (name === null) continue;
     to.u8(op === "put" ? 0 : 1);
     to.u8(name.length >>> 8);
     to.u8(name.length & 0xff);

@@ -79,7 +79,9 @@ export function admit(state: PaxosState, leading: Leading, upMs: number): Admitt
   if (room >= TIGHT_BYTES) return { now: queue, later: NONE, full: NONE };
   const [now, full]: [Command[], Command[]] = [[], []];
   for (const command of queue.slice(0, TIGHT_COUNT)) {
-    const bytes = command.body.kind === "kv.put" ? COPY_COUNT * bytesOf(command.body) : 0;
+    const { body } = command;
+    const needsRoom = body.kind === "kv.put" || (body.kind === "kv.command" && body.needsRoom);
+    const bytes = needsRoom ? COPY_COUNT * bytesOf(body) : 0;
     if (bytes > 0 && bytes > room) full.push(command);
     else {
       now.push(command);

@@ -165,6 +165,10 @@ export type Leading = {
    * chosen, or the leader steps down.
    */
   readonly histories: Map<string, number>;
+  /** What the services keep for as long as this leader leads. */
+  readonly memory: Map<string, unknown>;
+  /** Nothing is proposed until the timer for batching fires. */
+  isResting: boolean;
   /** Followers' version requests that came during a handover, before this leader could read. */
   readonly earlyAsks: { readonly id: number; readonly from: NodeId }[];
 };

@@ -23,6 +23,8 @@ const ENDPOINT_BYTES_MAX = 262;
 export const KV_KEY_BYTES_MAX = 1_000;
 export const KV_VALUE_BYTES_MAX = 1_024 * 1_024;
 export const KV_ROWS_MAX = 1_024;
+/** Limit on an encoded command of `kv/commands.ts`, or its result. */
+export const KV_COMMAND_BYTES_MAX = 8 * 1_024 * 1_024;
 /** Limit on a forwarded command or its reply. */
 const CALL_BYTES_MAX = 9 * 1_024 * 1_024;
 
@@ -91,6 +93,10 @@ export const paxosRequests = {
   "kv.delete": [51, { key: kvKey, ifMatch: nullable(u53) }],
   "kv.read": [52, { key: kvKey, ...freshness }],
   "kv.scan": [53, { prefix: kvKey, after: nullable(kvKey), limit: u32, ...freshness }],
+  /** `caller`: the name of the client's token. `needsRoom`: it is refused if the disks are full. */
+  "kv.command": [84, { caller: text(64), needsRoom: flag, body: bytes(KV_COMMAND_BYTES_MAX) }],
+  /** Raises the format of the `kv` service, if `readers` has every member. */
+  "kv.upgrade": [85, { readers: list(name, 2 * MEMBERS_COUNT_MAX) }],
   /** `what`: add, remove, replace (another disk), or join, which a node that was added asks for itself; `rank` is that of a new member. */
   "cluster.change": [54, { what: name, id: name, rank: u32, birth: fixed(8) }],
   "cluster.read": [55, {}],
@@ -172,6 +178,7 @@ export const paxosAnswers = {
       more: flag,
     },
   ],
+  "kv.done": [158, { body: bytes(KV_COMMAND_BYTES_MAX) }],
   "cluster.is": [154, { version: u53, members: list(member, MEMBERS_COUNT_MAX) }],
   "cluster.booted": [155, { boot: u53, version: u53 }],
   /**

@@ -41,12 +41,13 @@ export const LOG_KEY_FILE = "log.key";
 
 /** Far more nodes than one primary is meant to serve. Each costs a link and two processes. */
 const MEMBERS_MAX = 64;
+const HISTORY_BYTES = 256 * 1_024 * 1_024;
 const HOUR_MS = 3_600_000;
 /** It has 32 bits on the wire. No cluster replaces this many members. */
 const MEMBER_NUMBER_MAX = 1_000_000;
 
-/** Optional keys of `[listen]`: the ports for NBD and S3 clients. */
-export const SERVICE_PORTS = ["nbd", "s3"] as const;
+/** Optional keys of `[listen]`: the ports for NBD, S3 and etcd clients. */
+export const SERVICE_PORTS = ["nbd", "s3", "etcd"] as const;
 export type ServicePort = (typeof SERVICE_PORTS)[number];
 
 export const ROLES = ["primary", "secondary", "storage", "frontend"] as const;
@@ -98,6 +99,8 @@ export type NodeConfig = Tokens & {
    * differences (docs/design/store-sync.md).
    */
   readonly syncMode: "full" | "delta";
+  /** How much of the store's past revisions is kept, while this node leads. */
+  readonly historyBytes: number;
 
   /** Every effective setting, in file order, with its origin. */
   readonly settings: readonly Setting[];
@@ -168,6 +171,13 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   const knobs = readKnobs(mergeSection, withRole("secondary"), withRole("storage"));
   const mergeProcesses = mergeSection.takeOr("processes", choiceForm(...LAYOUTS), DEFAULT_LAYOUT);
   const syncMode = syncSection.takeOr("mode", choiceForm("full", "delta"), "full");
+  const storeSection = file.root.table("store");
+  const historyBytes = storeSection.takeOr(
+    "historyBytes",
+    countForm(0, Number.MAX_SAFE_INTEGER),
+    HISTORY_BYTES,
+  );
+  storeSection.end();
   const s3 = readS3(s3Section);
   const volumes = readVolumes(file.root.table("volumes"));
   const publish = readPublish(dir, mergeSection, file.root.table("publish"));
@@ -211,6 +221,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     volumes,
     publish,
     syncMode,
+    historyBytes,
     settings: file.settings,
   };
 }
@@ -248,6 +259,7 @@ function readListen(
     log: section.take("log", endpointForm),
     nbd: section.maybe("nbd", endpointForm),
     s3: section.maybe("s3", endpointForm),
+    etcd: section.maybe("etcd", endpointForm),
   };
   const nbdAllowPlain = section.maybe("nbdAllowPlain", flagForm) === true;
   if (listen.nbd !== null && !isLoopback(listen.nbd.host) && !nbdAllowPlain && tls === null)
@@ -261,11 +273,14 @@ function readListen(
       "would admit NBD clients without the certificate of tls.clientCa",
     );
   const tokens = readTokens(section);
-  if (!isLoopback(listen.admin.host) && tokens.adminToken === null)
-    section.refuse(
-      "admin",
-      `is ${endpointText(listen.admin)}, which other machines can reach: set listen.adminToken, or listen on 127.0.0.1`,
-    );
+  for (const port of ["admin", "etcd"] as const) {
+    const at = listen[port];
+    if (at !== null && !isLoopback(at.host) && tokens.adminToken === null)
+      section.refuse(
+        port,
+        `is ${endpointText(at)}, which other machines can reach: set listen.adminToken, or listen on 127.0.0.1`,
+      );
+  }
   section.end();
   return { listen, nbdAllowPlain, ...tokens };
 }

@@ -143,7 +143,8 @@ export function withListen(
   const lines = text.split("\n");
   const header = lines.findIndex((line) => headerIn(line) === "listen");
   const log = lines.findIndex((line, index) => index > header && keyIn(line) === "log");
-  const after = keyIn(lines[log + 1] ?? "") === "nbd" ? log + 1 : Math.max(header, log);
+  let after = Math.max(header, log);
+  for (const port of SERVICE_PORTS) if (keyIn(lines[after + 1] ?? "") === port) after++;
   const end = lines.findIndex((line, index) => index > header && headerIn(line) !== null);
   const own = lines.findIndex(
     (line, index) => index > header && (end < 0 || index < end) && keyIn(line) === service,

@@ -4,6 +4,7 @@
  * before it has them.
  */
 import { resolve } from "node:path";
+import type { AdminAccess } from "../../gateway/http-access.ts";
 import type { ClientPort } from "../os/descriptors.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
 import { choiceForm, listForm, type TomlSection, textForm } from "./toml-section.ts";
@@ -21,7 +22,7 @@ export type Tokens = {
   readonly oldLogToken: string | null;
 };
 
-export const CLIENT_PORTS = ["admin", "log", "s3", "nbd"] as const;
+export const CLIENT_PORTS = ["admin", "log", "s3", "nbd", "etcd"] as const;
 
 /** Absolute paths of PEM files. */
 export type TlsFiles = {
@@ -71,6 +72,19 @@ export function readTokens(listen: TomlSection): Tokens {
   }
   return tokens;
 }
+
+/** Who may use a port that listens at this address. */
+export const accessOf = (tokens: Tokens, at: Endpoint | null): AdminAccess => ({
+  token: tokens.adminToken,
+  readToken: tokens.readToken,
+  logToken: tokens.logToken,
+  old: {
+    token: tokens.oldAdminToken,
+    readToken: tokens.oldReadToken,
+    logToken: tokens.oldLogToken,
+  },
+  hosts: at === null ? [] : [at.host.includes(":") ? `[${at.host}]` : at.host],
+});
 
 /** The tokens that are being changed. */
 export const tokenChanges = (tokens: Partial<Tokens>) =>

@@ -26,8 +26,10 @@ import { answerPromote, type Promoter } from "../../gateway/log-promote.ts";
 import { ScrubRoute } from "../../gateway/log-scrub.ts";
 import { allMembers, nonVotersOf } from "../../paxos/cluster-map.ts";
 import type { LiveConfig } from "../config/live-config.ts";
+import { accessOf } from "../config/security-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { mustBeClearable } from "../disk/recheck.ts";
+import type { EtcdHost } from "../etcd/host.ts";
 import { describeEvent } from "../events/event.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
@@ -58,6 +60,7 @@ export type AdminParts = {
   readonly terms: Promoter | null;
   readonly replica: Replica | null;
   readonly volumes: Volumes | null;
+  readonly etcd: EtcdHost | null;
   readonly decided: DecidedMembers | null;
   readonly events: EventLog;
   readonly monitor: Monitor | null;
@@ -69,19 +72,13 @@ export type AdminParts = {
 };
 
 export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
-  const { listen, adminToken, readToken, logToken } = parts.config.node;
-  const { oldAdminToken, oldReadToken, oldLogToken } = parts.config.node;
   let asked: AdminReplica | null = null;
   const scrubs = new ScrubRoute(parts.boot);
   const backups = new BackupRoutes(parts);
   const overview = overviewRoute(parts.config.node, (request) => answerAdmin(request, view));
   const view: AdminView = {
     cluster: toHex(parts.config.node.clusterId),
-    token: adminToken,
-    readToken,
-    logToken,
-    old: { token: oldAdminToken, readToken: oldReadToken, logToken: oldLogToken },
-    hosts: [listen.admin.host.includes(":") ? `[${listen.admin.host}]` : listen.admin.host],
+    ...accessOf(parts.config.node, parts.config.node.listen.admin),
     health: () => parts.health(),
     status: () => ({
       ...statusOf(parts.view()),
@@ -116,6 +113,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
       ["/doctor", doctorRoute(parts.config.node)],
     ]),
     promote: (request) => answerPromote(request, parts.isClosing ? null : parts.terms),
+    etcd: () => (parts.isClosing ? null : parts.etcd),
     s3: (request) => parts.s3.answerAdmin(request),
     replica: () => {
       const { replica, disk } = parts;

@@ -6,8 +6,8 @@ import type { EventLog } from "../events/event-log.ts";
 import { findLoopbackNames } from "../os/own-name.ts";
 
 export async function resolveOwnNames(node: NodeConfig, events: EventLog): Promise<void> {
-  const { peer, admin, log, s3, nbd } = node.listen;
-  const listened = [peer, admin, log, s3, nbd].flatMap((at) => at?.host ?? []);
+  const { peer, admin, log, s3, nbd, etcd } = node.listen;
+  const listened = [peer, admin, log, s3, nbd, etcd].flatMap((at) => at?.host ?? []);
   const others = node.members.flatMap(({ name, peer }) =>
     name === node.self.name ? [] : peer.host,
   );

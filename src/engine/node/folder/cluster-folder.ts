@@ -87,6 +87,7 @@ export const HOST_PORTS = [7_101, 7_102, 7_103];
 export const hostServicePorts = (host: string): Record<ServicePort, Endpoint> => ({
   nbd: { host: isLoopback(host) ? host : LOOPBACK_HOST, port: 7_104 },
   s3: { host, port: 7_105 },
+  etcd: { host, port: 7_106 },
 });
 const TOKEN_BYTES = 16;
 

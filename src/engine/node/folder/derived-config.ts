@@ -61,7 +61,7 @@ export async function derivedConfig(
 /**
  * Turns the text of `sibling`'s config into that of `own`, which it lists. On a machine of its own,
  * the node listens as the sibling does: on all addresses, on loopback, or on its own address, and for
- * NBD and S3 on the same ports.
+ * NBD, S3 and etcd on the same ports.
  */
 function configLike(
   { listen, self }: NodeConfig,

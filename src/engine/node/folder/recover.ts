@@ -14,6 +14,7 @@ import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Hash, NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
+import { leapOps } from "../../kv/schema.ts";
 import {
   anyMemberOf,
   type ClusterMap,
@@ -287,7 +288,11 @@ class Draft {
     const hasStamps = this.rows.get(replicatedKeys.serviceLast(tableService.name)) !== undefined;
     const leap = leapFrom(historyOf(this.rows).last, Date.now(), hasStamps);
     this.decide(
-      (version) => [...changesOf(version), ...formatOps(tableService, this.view, version)],
+      (version) => [
+        ...changesOf(version),
+        ...formatOps(tableService, this.view, version),
+        ...leapOps(this.view, leap),
+      ],
       leap.version,
     );
     return leap;

@@ -1,6 +1,6 @@
 /**
- * Chooses the NBD and S3 ports of a node (`listen.nbd`, `listen.s3`). They are optional and are not
- * part of `[[member]]`: no other node needs them, and a folder without them serves neither protocol.
+ * Chooses the NBD, S3 and etcd ports of a node in `[listen]`. They are optional and are not part of
+ * `[[member]]`: no other node needs them, and a folder without one does not serve that protocol.
  */
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import { CONFIG_FILE, loadNode, SERVICE_PORTS } from "../config/config.ts";
 import { withListen } from "../config/member-text.ts";
 import { readRunning } from "../config/running.ts";
-import { LOOPBACK_HOST } from "../os/endpoint.ts";
+import { isLoopback, LOOPBACK_HOST } from "../os/endpoint.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
 import {
@@ -29,18 +29,22 @@ export async function addServicePorts(
     const path = join(dir, CONFIG_FILE);
     const text = await readText(path, CONFIG_LIMIT);
     const next = await withServicePorts(dir, text);
-    if (next === null) note(`node ${id} serves neither NBD nor S3: CAIRN_PORTS has no free ports`);
+    if (next === null)
+      note(`node ${id} lacks a port for NBD, S3 or etcd: CAIRN_PORTS has no free ports`);
     else if (next !== text) await rewriteFile(path, next);
   }
 }
 
-/** The config text of the node in `dir` with both service ports; null if no ports are free. */
+/** The config text of the node in `dir` with all service ports; null if no ports are free. */
 export async function withServicePorts(dir: string, text: string): Promise<string | null> {
-  const { listen, self, members } = await loadNode(dir, text);
+  const { listen, self, members, adminToken } = await loadNode(dir, text);
   const missing = SERVICE_PORTS.filter((service) => listen[service] === null);
   if (missing.length === 0) return text;
   if (self.peer.port === HOST_PORTS[0]) {
     const fixed = hostServicePorts(self.peer.host);
+    // The keys get no wider audience than they have on the admin port.
+    if (adminToken === null || isLoopback(listen.admin.host))
+      fixed.etcd = { ...fixed.etcd, host: fixed.nbd.host };
     return missing.reduce((before, service) => withListen(before, service, fixed[service]), text);
   }
   const taken = members.flatMap(({ peer, admin, log }) => [peer.port, admin.port, log.port]);

@@ -135,3 +135,21 @@ export function startTls<Data, Binary extends Bun.BinaryType>(
   for (const each of sockets) each.data = null;
   return sockets;
 }
+
+/** ALPN's list (RFC 7301). A client that offers both gets HTTP/1.1, and gRPC's offer only HTTP/2. */
+const PROTOCOLS = "\x08http/1.1\x02h2";
+
+export function withHttp2(certificate: Certificate): Certificate {
+  const pem = { ...certificate.pem, ALPNProtocols: PROTOCOLS };
+  return { ...certificate, pem };
+}
+
+/** The common name of the client's certificate, if the port requires one and it was verified. */
+export function certificateNameOf(
+  socket: Pick<Bun.Socket<unknown>, "authorized" | "getPeerCertificate">,
+  own: Certificate | null,
+): string | null {
+  if (own === null || !("requestCert" in own.pem) || !socket.authorized) return null;
+  const name: unknown = socket.getPeerCertificate()?.subject?.CN;
+  return typeof name === "string" ? name : null;
+}

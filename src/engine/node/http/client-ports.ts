@@ -1,5 +1,5 @@
 /**
- * What a node's four client ports (admin, log, S3 and NBD) have in common: one budget of
+ * What a node's client ports (admin, log, S3, NBD and etcd) have in common: one budget of
  * descriptors, and one TLS certificate, which SIGHUP reloads.
  */
 import { EngineError } from "../../base/errors.ts";
@@ -73,7 +73,7 @@ export class ClientPorts {
   /** Its keys of `/status`. */
   status(): object {
     const { tls, adminToken, readToken, logToken, listen, nbdAllowPlain } = this.node;
-    const { admin, log, nbd, s3 } = listen;
+    const { admin, log, nbd, s3, etcd } = listen;
     const security = {
       tls: tls !== null,
       certificateExpires: this.certificate?.expires.toISOString() ?? null,
@@ -87,6 +87,7 @@ export class ClientPorts {
         log: endpointText(log),
         nbd: nbd && endpointText(nbd),
         s3: s3 && endpointText(s3),
+        etcd: etcd && endpointText(etcd),
       },
       nbdPlain: nbd !== null && (tls === null || nbdAllowPlain),
     };

@@ -28,6 +28,8 @@ export type ConnectionHost = ExchangeHost & {
   unread(bytes: number): void;
   /** Makes room for this many bytes of a stream by closing streams that are not being read. */
   makeRoom(bytes: number): void;
+  /** Throws LOG_BUSY if a large response would exceed `share` times the limit on unread bytes. */
+  mustHaveRoom(bytes: number, share: number): void;
 };
 
 export type ClientSocket = Pick<
@@ -55,6 +57,8 @@ export class HttpConnection {
   private deadlineMs = 0;
   /** When the client last read something or was given a piece of a stream. */
   tookMs = 0;
+  /** Set on a port that serves HTTP/2 too, which alone gives rights to a certificate. */
+  certificateName: string | null = null;
   private readonly socket: ClientSocket;
   private readonly host: ConnectionHost;
   private phase: "open" | "lingers" | "over" = "open";

@@ -32,6 +32,7 @@ export type ExchangeHost = {
 
 /** What a request needs of the connection that it came on. */
 type Carrier = {
+  readonly certificateName: string | null;
   write(bytes: Uint8Array): void;
   /** Sets a new deadline. */
   expect(withinMs: number): void;
@@ -66,6 +67,10 @@ export class Exchange implements HttpRequest {
     this.host = host;
     this.isLast = head.fields.isLast;
     this.isRead = head.fields.bodyBytes === 0;
+  }
+
+  certificateName(): string | null {
+    return this.connection.certificateName;
   }
 
   get method(): string {

@@ -17,9 +17,10 @@ import {
 } from "../../gateway/http-types.ts";
 import { type ConnectionSlots, UNLIMITED } from "../os/descriptors.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
-import { type Certificate, startTls } from "./certificate.ts";
+import { type Certificate, certificateNameOf, startTls, withHttp2 } from "./certificate.ts";
 import { type ConnectionHost, HttpConnection, headText } from "./connection.ts";
 import type { ConnectionLimits } from "./exchange.ts";
+import { Http2Socket, isHttp2 } from "./http2-socket.ts";
 
 export type HttpLimits = ConnectionLimits & {
   readonly connectionsMax: number;
@@ -67,6 +68,8 @@ export type Entrance = {
   certificate(): Certificate | null;
   /** Each is called when the certificate has changed. */
   readonly renewals?: Set<() => void>;
+  /** Serves the clients that speak HTTP/2. Without it they are refused. */
+  readonly http2?: (socket: Http2Socket) => unknown;
 };
 
 export const OPEN_ENTRANCE: Entrance = { slots: UNLIMITED, certificate: () => null };
@@ -88,9 +91,12 @@ function plainRefusal(): Uint8Array {
   return Buffer.concat([Buffer.from(headText(answer, answer.body.length, true)), answer.body]);
 }
 
+type Connection = HttpConnection | Http2Socket;
 /** An admitted connection and its client; null if it was refused. */
 type Admitted = {
-  readonly connection: HttpConnection;
+  connection: Connection;
+  /** Its first bytes have yet to show its protocol. */
+  isUndecided: boolean;
   readonly client: string;
   isCounted: boolean;
 } | null;
@@ -103,7 +109,7 @@ class HttpService implements HttpServer, ConnectionHost {
   private readonly handle: HttpHandler;
   private readonly entrance: Entrance;
   private readonly listener: Bun.TCPSocketListener<Admitted>;
-  private readonly connections = new Set<HttpConnection>();
+  private readonly connections = new Set<Connection>();
   private readonly perClient = new Map<string, number>();
   private readonly deadlineTimer: NodeJS.Timeout;
   private bodyBytes = 0;
@@ -111,7 +117,10 @@ class HttpService implements HttpServer, ConnectionHost {
   private openCount = 0;
   private whenIdle: (() => void) | null = null;
   private readonly handlers: Bun.SocketHandler<Admitted> = {
-    data: ({ data }, bytes) => data?.connection.take(bytes),
+    data: (socket, bytes) => {
+      if (socket.data?.isUndecided === true) this.decide(socket, socket.data, bytes);
+      socket.data?.connection.take(bytes);
+    },
     drain: ({ data }) => data?.connection.drain(),
     end: ({ data }) => this.peerEnded(data),
     close: (socket) => this.forget(socket),
@@ -167,8 +176,7 @@ class HttpService implements HttpServer, ConnectionHost {
     try {
       const answer = await this.handle(request);
       this.makeRoom(answer.body.length);
-      if (answer.body.length > SMALL_BYTES)
-        this.mustHaveRoom(answer.body.length, request.method === "GET" ? 1 : DONE_SHARE);
+      this.mustHaveRoom(answer.body.length, request.method === "GET" ? 1 : DONE_SHARE);
       return answer;
     } catch (error) {
       if (error instanceof BrokenInvariant) throw error; // unhandled on purpose: the process ends
@@ -212,7 +220,7 @@ class HttpService implements HttpServer, ConnectionHost {
   makeRoom(bytes: number): void {
     if (bytes <= SMALL_BYTES) return;
     while (this.unreadBytes + bytes > this.limits.unreadBytesMax) {
-      let slowest: HttpConnection | null = null;
+      let slowest: Connection | null = null;
       for (const each of this.connections)
         if (each.isUnreadStream && each.tookMs < (slowest?.tookMs ?? Number.POSITIVE_INFINITY))
           slowest = each;
@@ -222,7 +230,8 @@ class HttpService implements HttpServer, ConnectionHost {
   }
 
   /** A single response may exceed the limit if nothing else is pending. */
-  private mustHaveRoom(bytes: number, share: number): void {
+  mustHaveRoom(bytes: number, share: number): void {
+    if (bytes <= SMALL_BYTES) return;
     const unreadBytesMax = this.limits.unreadBytesMax * share;
     if (this.unreadBytes > 0 && this.unreadBytes + bytes > unreadBytesMax)
       throw new EngineError(
@@ -266,12 +275,26 @@ class HttpService implements HttpServer, ConnectionHost {
     this.perClient.set(client, count + 1);
     socket.data = null;
     const certificate = this.entrance.certificate();
+    const isUndecided = this.entrance.http2 !== undefined;
     const [raw, served] =
-      certificate === null ? [socket, socket] : startTls(socket, certificate, this.handlers);
+      certificate === null
+        ? [socket, socket]
+        : startTls(socket, isUndecided ? withHttp2(certificate) : certificate, this.handlers);
     const connection = new HttpConnection(served, this);
-    served.data = { connection, client, isCounted: true };
+    served.data = { connection, client, isCounted: true, isUndecided };
     raw.data = served.data;
     this.connections.add(connection);
+  }
+
+  private decide(socket: Client, admitted: NonNullable<Admitted>, first: Uint8Array): void {
+    const { connection } = admitted;
+    admitted.isUndecided = false;
+    const name = certificateNameOf(socket, this.entrance.certificate());
+    if (connection instanceof HttpConnection) connection.certificateName = name;
+    if (!isHttp2(first) || !this.connections.delete(connection)) return;
+    admitted.connection = new Http2Socket(socket, this, name);
+    this.connections.add(admitted.connection);
+    this.entrance.http2?.(admitted.connection);
   }
 
   private takePlace(): boolean {

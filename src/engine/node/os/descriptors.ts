@@ -4,11 +4,11 @@
  * for peers' connections, volume files and chunks being written, and the rest for everything else.
  */
 
-const CLIENT_PORTS = ["admin", "log", "s3", "nbd"] as const;
+const CLIENT_PORTS = ["admin", "log", "s3", "nbd", "etcd"] as const;
 export type ClientPort = (typeof CLIENT_PORTS)[number];
 
 /** An S3 client may also hold a chunk file open, and an NBD client a link to the volume's owner. */
-const COST: Readonly<Record<ClientPort, number>> = { admin: 1, log: 1, s3: 2, nbd: 2 };
+const COST: Readonly<Record<ClientPort, number>> = { admin: 1, log: 1, s3: 2, nbd: 2, etcd: 1 };
 /** Assumed where the system reports no number. */
 const LIMIT_UNKNOWN = 65_536;
 
@@ -47,7 +47,7 @@ export class ClientDescriptors {
   private readonly limit: number;
   private readonly clientsMax: number;
   private readonly onRefused: (port: ClientPort) => void;
-  private readonly used: Record<ClientPort, number> = { admin: 0, log: 0, s3: 0, nbd: 0 };
+  private readonly used: Record<ClientPort, number> = { admin: 0, log: 0, s3: 0, nbd: 0, etcd: 0 };
 
   constructor(onRefused: (port: ClientPort) => void, limit = descriptorLimit()) {
     this.limit = limit;

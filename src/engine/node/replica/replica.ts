@@ -75,6 +75,8 @@ export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close
   facts(): ReplicaFacts;
   /** Reads the newest chosen state, which may be ahead of the store. Throws NOT_READY during a sync. */
   chosen<T>(work: (view: View, version: number) => T): T;
+  /** Sets the one listener that is called, within the core's step, when a version is chosen. */
+  onChosen(listener: () => void): void;
   /** The newest cluster map that is known to be chosen. */
   map(): ClusterMap;
   /** The voters in that map. */
@@ -175,6 +177,9 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
         const { state } = core;
         return work(viewAt({ state, snap }, state.last), state.last);
       }),
+    onChosen: (listener) => {
+      applied.onChosen = listener;
+    },
     map: () => core.state.map,
     memberIds: () => core.state.map.members.map(({ id }) => id),
     trim: () => trimFacts(core.state, performance.now()),
@@ -218,6 +223,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
 class AppliedReplica implements AppliedStore, PinnedStore {
   /** The core, wrapped so that every step is observed. */
   readonly watched: MemberCore;
+  onChosen = (): void => {};
   private readonly core: MemberCore;
   private readonly disk: Pick<Disk, "snapshot" | "views">;
   private readonly waiting = new Set<{ behind: number; resolve(): void }>();
@@ -313,12 +319,13 @@ class AppliedReplica implements AppliedStore, PinnedStore {
   }
 
   private step(...[event, snap]: Parameters<MemberCore["step"]>): ReturnType<MemberCore["step"]> {
-    const { applied, phase } = this.core.state;
+    const { applied, phase, last } = this.core.state;
     const effects = this.core.step(event, snap);
     const { state } = this.core;
     if (hindranceOf(state) === null) this.followedMs = event.upMs;
     if (this.waiting.size > 0 && (state.applied !== applied || state.phase !== phase))
       this.wake(state.phase !== phase);
+    if (state.last !== last) this.onChosen();
     return effects;
   }
 

@@ -1,0 +1,224 @@
+/**
+ * `cairn lock`: runs a command while it holds a lock in the store (docs/store.md). Each contender
+ * has a leased key below the lock's name, and the oldest holds the lock, as with etcd's clients.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { concatBytes, utf8 } from "../../engine/base/bytes.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import { command } from "../cli/spec.ts";
+import { stopCommand } from "../cli/stop-command.ts";
+import { askInTurn } from "../client/ask-in-turn.ts";
+import { type ClientCluster, resolveCluster } from "../client/cluster.ts";
+import {
+  askEtcd,
+  ETCD_ERRORS,
+  listIn,
+  MAYBE_DONE,
+  postEtcd,
+  UPGRADE_TOLD,
+} from "../client/etcd.ts";
+import { type Fields, fieldsOf } from "../client/http-answer.ts";
+import { bytesOf } from "../client/kv.ts";
+import { prefixBounds } from "./many.ts";
+
+const TTL_MS_MIN = 2_000;
+const TTL_MS_MAX = 86_400_000;
+const POLL_MS = 100;
+/** Shares of the lease's time, counted from when its last renewal was sent. */
+const RENEW_SHARE = 0.15;
+const TERM_SHARE = 0.7;
+const KILL_SHARE = 0.9;
+
+const pause = (ms: number, signal: AbortSignal): Promise<void> =>
+  sleep(Math.max(0, ms), undefined, { signal }).catch(() => {});
+
+class Contender {
+  /** The revision that created its key. */
+  fence = 0;
+  private readonly cluster: ClientCluster;
+  private readonly prefix: Uint8Array;
+  private readonly ttlMs: number;
+  private readonly asking: { readonly timeoutMs: number; readonly mayRepeat: true };
+  private lease: string | null = null;
+  private key = "";
+  private renewedMs = 0;
+
+  constructor(cluster: ClientCluster, name: string, ttlMs: number, timeoutMs: number) {
+    this.cluster = cluster;
+    this.prefix = bytesOf("the name", `${name}/`);
+    this.ttlMs = ttlMs;
+    this.asking = { timeoutMs, mayRepeat: true };
+  }
+
+  /** The time until this share of the lease has passed. */
+  leftMs(share: number): number {
+    return this.renewedMs + share * this.ttlMs - performance.now();
+  }
+
+  async enter(): Promise<void> {
+    const { cluster, asking } = this;
+    const granted = await askEtcd(
+      cluster,
+      "lease/grant",
+      { TTL: Math.ceil(this.ttlMs / 1_000) },
+      asking,
+    );
+    const lease = String(granted["ID"]);
+    const key = concatBytes(this.prefix, utf8(BigInt(lease).toString(16))).toBase64();
+    [this.lease, this.key] = [lease, key];
+    // The lease's time counts from a request that was certainly sent after this.
+    await this.renew(performance.now() + asking.timeoutMs, false);
+    const success = [{ request_put: { key, lease } }, { request_range: { key } }];
+    const answer = await askEtcd(cluster, "kv/txn", { success }, asking);
+    const [own] = listIn(fieldsOf(listIn(answer, "responses")[1]?.["response_range"]), "kvs");
+    this.fence = Number(own?.["create_revision"]);
+  }
+
+  async isFirst(): Promise<boolean> {
+    const oldest = { sort_target: "CREATE", sort_order: "ASCEND", limit: 1, keys_only: true };
+    const body = { ...prefixBounds(this.prefix), ...oldest };
+    return this.isOwn(await askEtcd(this.cluster, "kv/range", body, this.asking));
+  }
+
+  /** Renews the lease until `signal` is aborted. Resolves to why the lock is lost, or null. */
+  async keep(signal: AbortSignal): Promise<string | null> {
+    for (;;) {
+      await pause(this.leftMs(RENEW_SHARE), signal);
+      const done = new AbortController();
+      const late = pause(this.leftMs(TERM_SHARE), AbortSignal.any([signal, done.signal]));
+      if (signal.aborted) return null;
+      const why = await Promise.race([
+        late.then(() => "its lease could not be renewed in time"),
+        this.keepTrying(done.signal),
+      ]);
+      done.abort();
+      if (signal.aborted || why !== null) return signal.aborted ? null : why;
+    }
+  }
+
+  /** If this fails, the lease expires. */
+  async leave(): Promise<void> {
+    if (this.lease === null) return;
+    const timeoutMs = Math.min(this.asking.timeoutMs, RENEW_SHARE * this.ttlMs + 1_000);
+    await askEtcd(this.cluster, "lease/revoke", { ID: this.lease }, { timeoutMs }).catch(() => {});
+  }
+
+  private async keepTrying(signal: AbortSignal): Promise<string | null> {
+    while (!signal.aborted)
+      try {
+        await this.renew(performance.now() + this.leftMs(TERM_SHARE), true);
+        break;
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+        if (!MAYBE_DONE.includes(error.code)) return error.message;
+        await pause(POLL_MS, signal);
+      }
+    return null;
+  }
+
+  /** A node that is cut off gets only a share of the time. */
+  private renew(untilMs: number, hasKey: boolean): Promise<void> {
+    return askInTurn(this.cluster, {
+      timeoutMs: Math.max(1, untilMs - performance.now()),
+      tryNext: MAYBE_DONE,
+      ask: async (node, leftMs) => {
+        const sentMs = performance.now();
+        const withinMs = Math.ceil(Math.min(leftMs, Math.max(500, RENEW_SHARE * this.ttlMs)));
+        const [renewed, found] = await Promise.all([
+          postEtcd(node, "lease/keepalive", { ID: this.lease }, withinMs),
+          hasKey ? postEtcd(node, "kv/range", { key: this.key }, withinMs) : null,
+        ]);
+        if (fieldsOf(renewed["result"])["TTL"] === undefined)
+          throw new EngineError("KV_LOCK_LOST", "its lease has ended");
+        if (found !== null && !this.isOwn(found))
+          throw new EngineError("KV_LOCK_LOST", "its key was deleted");
+        this.renewedMs = sentMs;
+      },
+    });
+  }
+
+  private isOwn(range: Fields): boolean {
+    const [first] = listIn(range, "kvs");
+    return first?.["key"] === this.key && Number(first["create_revision"]) === this.fence;
+  }
+}
+
+function start(words: readonly string[], fence: number): Bun.Subprocess {
+  const env = { ...process.env, CAIRN_FENCE: String(fence) };
+  try {
+    return Bun.spawn([...words], { stdio: ["inherit", "inherit", "inherit"], env });
+  } catch (cause) {
+    throw new EngineError("NOT_FOUND", `cannot run ${JSON.stringify(words[0])}`, { cause });
+  }
+}
+
+export const lock = command({
+  name: "lock",
+  summary: "Run a command while holding a lock, and stop it if the lock is lost",
+  details: `The command gets CAIRN_FENCE, a number that is higher for each later holder. The exit status is the command's. If the lock cannot be renewed, the command gets SIGTERM and then SIGKILL before the lock can pass on.\n${UPGRADE_TOLD}`,
+  finishesUnread: true,
+  args: [
+    { name: "name", means: "the lock, whose keys have the prefix NAME/" },
+    { name: "command", many: true, means: "the program and its arguments, after --" },
+  ],
+  options: [
+    {
+      name: "ttl",
+      form: "duration",
+      value: "TIME",
+      default: "10s",
+      means: "how long the lock outlives a holder that dies",
+    },
+    {
+      name: "wait",
+      form: "duration",
+      value: "TIME",
+      mayBeZero: true,
+      means: "give up if the lock is not free within this time (default: wait for ever)",
+    },
+  ],
+  errors: [...ETCD_ERRORS, "KV_LOCK_LOST", "NOT_FOUND", "BAD_OPTION"],
+  examples: ["cairn lock nightly -- ./report.sh", "cairn lock deploy --wait 0 -- make deploy"],
+  async run(ctx) {
+    const { signal, args, options } = ctx;
+    const { name, command: words } = args;
+    const { ttl, wait = Number.POSITIVE_INFINITY } = options;
+    if (name === "" || words.length === 0)
+      throw new EngineError("USAGE", "expected the lock's name, then -- and a command");
+    if (ttl < TTL_MS_MIN || ttl > TTL_MS_MAX)
+      throw new EngineError("BAD_OPTION", `--ttl is ${ttl} ms: expected 2s to 24h`);
+    const contender = new Contender(await resolveCluster(ctx.cluster), name, ttl, ctx.timeoutMs);
+    const lostError = (why: string): EngineError =>
+      new EngineError("KV_LOCK_LOST", `the lock ${JSON.stringify(name)} is lost: ${why}`);
+    const over = new AbortController();
+    try {
+      await contender.enter();
+      const lost = new AbortController();
+      const keeping = contender.keep(over.signal).then((why) => why !== null && lost.abort(why));
+      const ended = AbortSignal.any([signal, lost.signal]);
+      const untilMs = performance.now() + wait;
+      while (!ended.aborted && !(await contender.isFirst())) {
+        if (performance.now() >= untilMs)
+          throw new EngineError("TIMEOUT", `the lock ${JSON.stringify(name)} is held by another`);
+        await pause(POLL_MS, ended);
+      }
+      // This process may have been paused since it last heard of its lease.
+      if (contender.leftMs(TERM_SHARE) <= 0) await Promise.race([keeping, sleep(POLL_MS)]);
+      if (!ended.aborted) {
+        const child = start(words, contender.fence);
+        const stops: Promise<void>[] = [];
+        signal.addEventListener("abort", () => stops.push(stopCommand(child)));
+        lost.signal.addEventListener("abort", () =>
+          stops.push(stopCommand(child, Math.max(0, contender.leftMs(KILL_SHARE)))),
+        );
+        await child.exited;
+        await Promise.all(stops);
+        if (!ended.aborted) ctx.exitWith(await child.exited);
+      }
+      if (lost.signal.aborted) throw lostError(lost.signal.reason);
+    } finally {
+      over.abort();
+      await contender.leave();
+    }
+  },
+});

@@ -1,0 +1,247 @@
+/**
+ * The `cairn kv` commands that work on many keys at once: `txn`, `export`, `import`, and the
+ * deletion of a prefix (docs/store.md).
+ */
+import { concatBytes, fromBase64, utf8 } from "../../engine/base/bytes.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import { textOrBase64 } from "../../engine/gateway/kv-line.ts";
+import { prefixSpan } from "../../engine/kv/spans.ts";
+import { readBytes, readStream } from "../../engine/node/os/read-whole.ts";
+import { KV_KEY_BYTES_MAX, KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
+import { type Context, command } from "../cli/spec.ts";
+import { type ClientCluster, resolveCluster } from "../client/cluster.ts";
+import {
+  askEtcd,
+  ETCD_ERRORS,
+  inParts,
+  isTooWide,
+  listIn,
+  revisionOf,
+  UPGRADE_TOLD,
+} from "../client/etcd.ts";
+import { type Fields, parseObject } from "../client/http-answer.ts";
+import { bytesOf } from "../client/kv.ts";
+
+const PAGE_COUNT = 10_000;
+const TXN_COUNT = 128;
+const TXN_BYTES = 256 * 1_024;
+const IMPORT_LIMIT = { of: "an import", bytesMax: 1_024 * 1_024 * 1_024 };
+const ZERO = Uint8Array.of(0);
+
+type Bounds = { readonly key: string; readonly range_end: string };
+
+export function prefixBounds(prefix: Uint8Array): Bounds {
+  const { key, end } = prefixSpan(prefix);
+  return { key: (key.length === 0 ? ZERO : key).toBase64(), range_end: end.toBase64() };
+}
+
+const bytesIn = (field: unknown): Uint8Array => Uint8Array.fromBase64(String(field ?? ""));
+const behind = (row: Fields | undefined): string =>
+  concatBytes(bytesIn(row?.["key"]), ZERO).toBase64();
+
+/** The keys of a range as they were when the first page was read. */
+async function* pagesOf(
+  cluster: ClientCluster,
+  range: Bounds & { readonly keys_only?: boolean },
+  timeoutMs: number,
+): AsyncGenerator<{ readonly rows: Fields[]; readonly revision: number }> {
+  for (let [key, revision, limit] = [range.key, 0, PAGE_COUNT]; ; ) {
+    let page: Fields;
+    try {
+      const body = { ...range, key, revision, limit };
+      page = await askEtcd(cluster, "kv/range", body, { timeoutMs, mayRepeat: true });
+    } catch (error) {
+      if (!isTooWide(error) || limit === 1) throw error;
+      limit = Math.ceil(limit / 8);
+      continue;
+    }
+    revision ||= revisionOf(page);
+    const rows = listIn(page, "kvs");
+    yield { rows, revision };
+    if (page["more"] !== true) return;
+    key = behind(rows.at(-1));
+  }
+}
+
+/** In one revision if that is possible, and otherwise in several. */
+export async function deletePrefix(
+  ctx: Pick<Context, "cluster" | "timeoutMs" | "answer" | "confirm">,
+  prefix: string,
+): Promise<void> {
+  const { timeoutMs } = ctx;
+  const all = prefixBounds(bytesOf("the prefix", prefix));
+  const cluster = await resolveCluster(ctx.cluster);
+  if (prefix === "" && !(await ctx.confirm("This deletes every key in the store."))) return;
+  let [deleted, revision] = [0, 0];
+  const remove = async (bounds: Bounds): Promise<void> => {
+    const answer = await askEtcd(cluster, "kv/deleterange", bounds, { timeoutMs });
+    deleted += Number(answer["deleted"] ?? 0);
+    revision = revisionOf(answer);
+  };
+  for (let rest = all; ; ) {
+    try {
+      await remove(rest);
+      return await ctx.answer({ prefix, deleted, revision }, String(deleted));
+    } catch (error) {
+      if (!isTooWide(error)) throw error;
+    }
+    // Only the first page, since these deletes may compact its revision.
+    const { value } = await pagesOf(cluster, { ...rest, keys_only: true }, timeoutMs).next();
+    const rows: Fields[] = value.rows;
+    if (rows.length === 0) continue;
+    await inParts(rows, (part) =>
+      remove({ key: String(part[0]?.["key"]), range_end: behind(part.at(-1)) }),
+    );
+    rest = { ...rest, key: behind(rows.at(-1)) };
+  }
+}
+
+function pairOf(option: string, text: string): { readonly key: string; readonly value: string } {
+  const at = text.indexOf("=");
+  if (at < 1)
+    throw new EngineError("BAD_OPTION", `--${option} ${JSON.stringify(text)}: expected KEY=VALUE`);
+  const value = bytesOf("the value", text.slice(at + 1)).toBase64();
+  return { key: keyOf(text.slice(0, at)), value };
+}
+const keyOf = (text: string): string => bytesOf("the key", text).toBase64();
+
+export const kvTxn = command({
+  name: "kv txn",
+  summary: "Change several keys together, if others are as expected, and print the revision",
+  details: `Each option may be repeated. A key ends at the first =.\n${UPGRADE_TOLD}`,
+  args: [],
+  options: [
+    {
+      name: "expect",
+      form: "string",
+      many: true,
+      value: "KEY=VALUE",
+      means: "only if the key has this value",
+    },
+    {
+      name: "expect-absent",
+      form: "string",
+      many: true,
+      value: "KEY",
+      means: "only if the key does not exist",
+    },
+    { name: "put", form: "string", many: true, value: "KEY=VALUE", means: "write this value" },
+    { name: "delete", form: "string", many: true, value: "KEY", means: "delete this key" },
+  ],
+  errors: [...ETCD_ERRORS, "KV_CONDITION", "BAD_OPTION", "INPUT_TOO_LARGE"],
+  examples: ["cairn kv txn --expect alice=10 --expect-absent bob --put alice=7 --put bob=3"],
+  async run(ctx) {
+    const { expect, "expect-absent": absent, put, delete: deleted } = ctx.options;
+    if (put.length + deleted.length === 0)
+      throw new EngineError("USAGE", "pass at least one --put or --delete");
+    const compare = [
+      ...expect.map((text) => ({ ...pairOf("expect", text), target: "VALUE" })),
+      ...absent.map((key) => ({ key: keyOf(key), target: "VERSION", version: 0 })),
+    ];
+    const success = [
+      ...put.map((text) => ({ request_put: pairOf("put", text) })),
+      ...deleted.map((key) => ({ request_delete_range: { key: keyOf(key) } })),
+    ];
+    const cluster = await resolveCluster(ctx.cluster);
+    const answer = await askEtcd(cluster, "kv/txn", { compare, success }, ctx);
+    const revision = revisionOf(answer);
+    if (answer["succeeded"] !== true)
+      throw new EngineError("KV_CONDITION", `a key is not as expected at revision ${revision}`);
+    await ctx.answer({ revision }, String(revision));
+  },
+});
+
+export const kvExport = command({
+  name: "kv export",
+  summary: "Print keys and values as JSON lines, all as of one revision",
+  details: `Keys that have a lease are left out, since an import would keep them for ever.\n${UPGRADE_TOLD}`,
+  args: [{ name: "prefix", optional: true, means: "only keys with this prefix" }],
+  options: [],
+  errors: [...ETCD_ERRORS, "NOT_FOUND"],
+  examples: ["cairn kv export users/"],
+  async run(ctx) {
+    const bounds = prefixBounds(bytesOf("the prefix", ctx.args.prefix ?? ""));
+    const cluster = await resolveCluster(ctx.cluster);
+    let leased = 0;
+    for await (const { rows } of pagesOf(cluster, bounds, ctx.timeoutMs)) {
+      const lines = rows
+        .filter(({ lease }) => lease === undefined)
+        .map(({ key, value }) => ({
+          ...textOrBase64("key", bytesIn(key)),
+          ...textOrBase64("value", bytesIn(value)),
+        }));
+      leased += rows.length - lines.length;
+      await ctx.answerBytes(utf8(lines.map((line) => `${JSON.stringify(line)}\n`).join("")));
+    }
+    if (leased > 0) ctx.note(`keys left out because they have a lease: ${leased}`);
+  },
+});
+
+/** In base64. Throws USAGE. */
+function fieldOf(row: Fields | null, name: "key" | "value", where: string): string {
+  const [text, base64] = [row?.[name], row?.[`${name}Base64`]];
+  const bytes =
+    typeof text === "string" && text.isWellFormed()
+      ? utf8(text)
+      : typeof base64 === "string"
+        ? fromBase64(base64)
+        : null;
+  if (bytes === null)
+    throw new EngineError(
+      "USAGE",
+      `${where}: expected a JSON object with ${name} or ${name}Base64`,
+    );
+  const [least, most] = name === "key" ? [1, KV_KEY_BYTES_MAX] : [0, KV_VALUE_BYTES_MAX];
+  if (bytes.length < least || bytes.length > most)
+    throw new EngineError(
+      "USAGE",
+      `${where}: a ${name} of ${bytes.length} bytes, expected ${least} to ${most}`,
+    );
+  return bytes.toBase64();
+}
+
+/** A later line for a key replaces an earlier one. */
+function rowsIn(input: Uint8Array, name: string): Map<string, string> {
+  const rows = new Map<string, string>();
+  for (let [from, number] = [0, 1]; from < input.length; number++) {
+    const found = input.indexOf(0x0a, from);
+    const line = input.subarray(from, found < 0 ? input.length : found);
+    from += line.length + 1;
+    if (line.every((byte) => byte <= 0x20)) continue;
+    const [row, where] = [parseObject(line), `${name}, line ${number}`];
+    rows.set(fieldOf(row, "key", where), fieldOf(row, "value", where));
+  }
+  return rows;
+}
+
+export const kvImport = command({
+  name: "kv import",
+  summary: "Write the keys that `kv export` or `kv scan --json` printed",
+  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. If it is interrupted, run it again.\n${UPGRADE_TOLD}`,
+  args: [
+    { name: "file", optional: true, means: "up to 1 GiB of JSON lines (default: read stdin)" },
+  ],
+  options: [],
+  errors: [...ETCD_ERRORS, "NOT_FOUND", "INPUT_TOO_LARGE", "STORE_FULL"],
+  examples: ["cairn kv import users.jsonl"],
+  async run(ctx) {
+    const { file = "-" } = ctx.args;
+    const cluster = await resolveCluster(ctx.cluster);
+    const input = await (file === "-"
+      ? readStream(Bun.stdin.stream(), "stdin", IMPORT_LIMIT)
+      : readBytes(file, IMPORT_LIMIT));
+    const rows = rowsIn(input, file === "-" ? "stdin" : file);
+    const write = (puts: readonly object[]): Promise<void> =>
+      inParts(puts, async (success) => void (await askEtcd(cluster, "kv/txn", { success }, ctx)));
+    let [batch, bytes]: [object[], number] = [[], 0];
+    for (const [key, value] of rows) {
+      batch.push({ request_put: { key, value } });
+      bytes += key.length + value.length;
+      if (batch.length < TXN_COUNT && bytes < TXN_BYTES) continue;
+      await write(batch);
+      [batch, bytes] = [[], 0];
+    }
+    if (batch.length > 0) await write(batch);
+    await ctx.answer({ imported: rows.size }, String(rows.size));
+  },
+});

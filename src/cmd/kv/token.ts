@@ -1,0 +1,101 @@
+/**
+ * `cairn token`: access to some keys of the store, for an application (docs/security.md).
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import { askInTurn } from "../client/ask-in-turn.ts";
+import { resolveCluster } from "../client/cluster.ts";
+import { ETCD_ERRORS, listIn, MAYBE_DONE, UPGRADE_TOLD } from "../client/etcd.ts";
+import { cellOf } from "../client/kv.ts";
+import { postCluster, postNode } from "../client/operate.ts";
+
+const LIST_BYTES_MAX = 128 * 1_024 * 1_024;
+
+const create = command({
+  name: "token create",
+  summary: "Create a token for some keys, and print it once",
+  details: `It works on /kv/, with the kv and lock commands, and as an etcd password. It restricts nobody on a node without an admin token, which admits everyone.\n${UPGRADE_TOLD}`,
+  args: [
+    {
+      name: "name",
+      optional: true,
+      means: "letters, digits, dots and dashes (default: a random name)",
+    },
+  ],
+  options: [
+    {
+      name: "grant",
+      form: "string",
+      many: true,
+      value: "GRANT",
+      means: "kv:KEY:RIGHTS or kv:PREFIX*:RIGHTS, where RIGHTS is r or rw",
+    },
+    {
+      name: "certificate",
+      form: "flag",
+      means:
+        "make no secret: on the etcd port, a client certificate with this common name has the grants",
+    },
+  ],
+  errors: ETCD_ERRORS,
+  examples: [
+    "cairn token create shop --grant 'kv:shop/*:rw' --grant 'kv:config/*:r'",
+    "cairn token create kube-apiserver --certificate --grant 'kv:*:rw'",
+  ],
+  async run(ctx) {
+    const { grant: grants, certificate } = ctx.options;
+    if (grants.length === 0) throw new EngineError("USAGE", "pass at least one --grant");
+    if (certificate && ctx.args.name === undefined)
+      throw new EngineError("USAGE", "--certificate needs the certificate's common name");
+    const name = ctx.args.name ?? `t${crypto.getRandomValues(new Uint8Array(4)).toHex()}`;
+    const cluster = await resolveCluster(ctx.cluster);
+    const made = await postCluster(
+      cluster,
+      "/tokens",
+      { name, grants, certificate },
+      ctx.timeoutMs,
+    );
+    await ctx.answer(made, cellOf(made["token"] ?? name, null));
+  },
+});
+
+const list = command({
+  name: "token list",
+  summary: "List the tokens and their grants",
+  args: [],
+  options: [],
+  errors: ETCD_ERRORS,
+  examples: ["cairn token list"],
+  async run(ctx) {
+    const answer = await askInTurn(await resolveCluster(ctx.cluster), {
+      timeoutMs: ctx.timeoutMs,
+      tryNext: MAYBE_DONE,
+      ask: (node, leftMs) =>
+        postNode(node, "/tokens", {}, leftMs, { method: "GET", bytesMax: LIST_BYTES_MAX }),
+    });
+    const tokens = listIn(answer, "tokens");
+    const rows = tokens.map(({ name, certificate, grants }) =>
+      [name, certificate === true ? "certificate" : "secret", [grants].flat().join(" ")].map(
+        (cell) => cellOf(cell, null),
+      ),
+    );
+    await ctx.answer(tokens, formatTable([["NAME", "PROOF", "GRANTS"], ...rows]));
+  },
+});
+
+const revoke = command({
+  name: "token revoke",
+  summary: "Revoke a token, and end its watches",
+  args: [{ name: "name", means: "as `token list` shows it" }],
+  options: [],
+  errors: [...ETCD_ERRORS, "NOT_FOUND"],
+  examples: ["cairn token revoke shop"],
+  async run(ctx) {
+    const { name } = ctx.args;
+    await postCluster(await resolveCluster(ctx.cluster), "/tokens/revoke", { name }, ctx.timeoutMs);
+    await ctx.answer({ name }, `${name} is revoked`);
+  },
+});
+
+export const tokenCommands = [create, list, revoke];

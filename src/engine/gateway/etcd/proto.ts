@@ -1,0 +1,230 @@
+/**
+ * The messages and methods of etcd's v3 API that Cairn serves, with etcd's field names and numbers.
+ * Importing this file loads the protobuf library, which a node does for its first etcd client.
+ */
+import protobuf from "protobufjs";
+import { fromJson, toJson } from "protobufjs/ext/protojson.js";
+import { joinBytes, utf8 } from "../../base/bytes.ts";
+import { EtcdError } from "./errors.ts";
+
+const MESSAGES = `syntax = "proto3";
+message Empty {}
+message Header { uint64 cluster_id = 1; uint64 member_id = 2; int64 revision = 3; uint64 raft_term = 4; }
+message HeaderOnly { Header header = 1; }
+message KeyValue {
+  bytes key = 1; int64 create_revision = 2; int64 mod_revision = 3; int64 version = 4;
+  bytes value = 5; int64 lease = 6;
+}
+message RangeRequest {
+  enum Order { NONE = 0; ASCEND = 1; DESCEND = 2; }
+  enum Target { KEY = 0; VERSION = 1; CREATE = 2; MOD = 3; VALUE = 4; }
+  bytes key = 1; bytes range_end = 2; int64 limit = 3; int64 revision = 4; Order sort_order = 5;
+  Target sort_target = 6; bool serializable = 7; bool keys_only = 8; bool count_only = 9;
+  int64 min_mod_revision = 10; int64 max_mod_revision = 11;
+  int64 min_create_revision = 12; int64 max_create_revision = 13;
+}
+message RangeResponse { Header header = 1; repeated KeyValue kvs = 2; bool more = 3; int64 count = 4; }
+message PutRequest {
+  bytes key = 1; bytes value = 2; int64 lease = 3; bool prev_kv = 4; bool ignore_value = 5;
+  bool ignore_lease = 6;
+}
+message PutResponse { Header header = 1; KeyValue prev_kv = 2; }
+message DeleteRequest { bytes key = 1; bytes range_end = 2; bool prev_kv = 3; }
+message DeleteResponse { Header header = 1; int64 deleted = 2; repeated KeyValue prev_kvs = 3; }
+message RequestOp {
+  oneof request {
+    RangeRequest request_range = 1; PutRequest request_put = 2;
+    DeleteRequest request_delete_range = 3; TxnRequest request_txn = 4;
+  }
+}
+message ResponseOp {
+  oneof response {
+    RangeResponse response_range = 1; PutResponse response_put = 2;
+    DeleteResponse response_delete_range = 3; TxnResponse response_txn = 4;
+  }
+}
+message Compare {
+  enum Result { EQUAL = 0; GREATER = 1; LESS = 2; NOT_EQUAL = 3; }
+  enum Target { VERSION = 0; CREATE = 1; MOD = 2; VALUE = 3; LEASE = 4; }
+  Result result = 1; Target target = 2; bytes key = 3; bytes range_end = 64;
+  oneof operand {
+    int64 version = 4; int64 create_revision = 5; int64 mod_revision = 6; bytes value = 7;
+    int64 lease = 8;
+  }
+}
+message TxnRequest { repeated Compare compare = 1; repeated RequestOp success = 2; repeated RequestOp failure = 3; }
+message TxnResponse { Header header = 1; bool succeeded = 2; repeated ResponseOp responses = 3; }
+message CompactRequest { int64 revision = 1; bool physical = 2; }
+
+message WatchCreate {
+  enum Filter { NOPUT = 0; NODELETE = 1; }
+  bytes key = 1; bytes range_end = 2; int64 start_revision = 3; bool progress_notify = 4;
+  repeated Filter filters = 5; bool prev_kv = 6; int64 watch_id = 7; bool fragment = 8;
+}
+message WatchCancel { int64 watch_id = 1; }
+message WatchRequest {
+  oneof request { WatchCreate create_request = 1; WatchCancel cancel_request = 2; Empty progress_request = 3; }
+}
+message Event {
+  enum Type { PUT = 0; DELETE = 1; }
+  Type type = 1; KeyValue kv = 2; KeyValue prev_kv = 3;
+}
+message WatchResponse {
+  Header header = 1; int64 watch_id = 2; bool created = 3; bool canceled = 4;
+  int64 compact_revision = 5; string cancel_reason = 6; bool fragment = 7; repeated Event events = 11;
+}
+
+message GrantRequest { int64 TTL = 1; int64 ID = 2; }
+message LeaseRequest { int64 ID = 1; bool keys = 2; }
+message LeaseResponse { Header header = 1; int64 ID = 2; int64 TTL = 3; }
+message TimeToLiveResponse { Header header = 1; int64 ID = 2; int64 TTL = 3; int64 grantedTTL = 4; repeated bytes keys = 5; }
+message LeasesResponse { Header header = 1; repeated LeaseRequest leases = 2; }
+
+message Member { uint64 ID = 1; string name = 2; repeated string peerURLs = 3; repeated string clientURLs = 4; bool isLearner = 5; }
+message MembersResponse { Header header = 1; repeated Member members = 2; }
+message StatusResponse {
+  Header header = 1; string version = 2; int64 dbSize = 3; uint64 leader = 4; uint64 raftIndex = 5;
+  uint64 raftTerm = 6; uint64 raftAppliedIndex = 7; int64 dbSizeInUse = 9; bool isLearner = 10;
+}
+message AlarmRequest {
+  enum Action { GET = 0; ACTIVATE = 1; DEACTIVATE = 2; }
+  Action action = 1;
+}
+message AuthenticateRequest { string name = 1; string password = 2; }
+message AuthenticateResponse { Header header = 1; string token = 2; }
+message HealthResponse { int32 status = 1; }
+`;
+
+// The library's own base64 is many times slower than the runtime's.
+protobuf.util.base64.encode = (bytes) => (bytes.length === 0 ? "" : bytes.toBase64());
+protobuf.util.base64.decode = (text, into) => into.setFromBase64(text).written;
+
+const { root } = protobuf.parse(MESSAGES, { keepCase: true });
+/** etcd's JSON has the fields' own names, where protobuf's rule is camel case. It reads both. */
+const { root: answering } = protobuf.parse(MESSAGES, { keepCase: true });
+for (const type of answering.nestedArray)
+  for (const field of (type as protobuf.Type).fieldsArray)
+    Object.assign(field, { jsonName: field.name });
+
+/** A decoded message. Numbers of 64 bits are objects, and fields that were left out are zero. */
+export type Message = { readonly [field: string]: unknown };
+
+export class Method {
+  readonly grpcPath: string;
+  readonly jsonPaths: readonly string[];
+  readonly request: protobuf.Type;
+  readonly response: protobuf.Type;
+
+  constructor(grpcPath: string, request: string, response: string, ...jsonPaths: string[]) {
+    this.grpcPath = grpcPath.startsWith("/") ? grpcPath : `/etcdserverpb.${grpcPath}`;
+    this.jsonPaths = jsonPaths.map((path) => `/v3/${path}`);
+    this.request = root.lookupType(request);
+    this.response = answering.lookupType(response);
+  }
+
+  decode(bytes: Uint8Array): Message {
+    return parsed(() => this.request.decode(bytes));
+  }
+
+  encode(response: object): Uint8Array {
+    return this.response.encode(response).finish();
+  }
+
+  /** By way of protobuf, which fills in the fields that were left out. */
+  fromJson(text: string, ignoreUnknownFields: boolean): Message {
+    const { request } = this;
+    return parsed(() => {
+      const message = fromJson(request, JSON.parse(text || "{}"), { ignoreUnknownFields });
+      return request.decode(request.encode(message).finish());
+    });
+  }
+
+  /** Messages that follow each other are one message to protobuf, with their lists joined. */
+  async encodeInTurns(response: object, turn: () => Promise<void>): Promise<Uint8Array[]> {
+    return inTurns(response, turn, (part) => this.encode(part));
+  }
+
+  /** One line of JSON. */
+  async jsonInTurns(response: object, turn: () => Promise<void>): Promise<Uint8Array> {
+    let begun: string | null = null;
+    const parts = await inTurns(response, turn, (part, list) => {
+      const json = this.toJson(part) as Record<string, unknown>;
+      if (list === null && begun === null) return utf8(`${JSON.stringify(json)}\n`);
+      const head = begun === null ? `{"${list}":[` : ",";
+      begun = list ?? begun;
+      const { [String(begun)]: items, ...rest } = json;
+      const tail = list === null ? `],${JSON.stringify(rest).slice(1)}\n` : "";
+      return utf8(head + JSON.stringify(items).slice(1, -1) + tail);
+    });
+    return joinBytes(parts);
+  }
+
+  toJson(response: object): unknown {
+    return toJson(this.response, response);
+  }
+}
+
+/** A list is encoded in parts of this size, with a turn of the event loop between them. */
+const PART_COUNT = 1_000;
+const PART_BYTES = 1_024 * 1_024;
+
+/** The long list of a response in parts, and then the rest of it. */
+async function inTurns(
+  response: object,
+  turn: () => Promise<void>,
+  encode: (part: object, list: string | null) => Uint8Array,
+): Promise<Uint8Array[]> {
+  const list = "leases" in response ? "leases" : "kvs";
+  const items =
+    (response as Record<string, { key?: Uint8Array; value?: Uint8Array }[]>)[list] ?? [];
+  const parts: Uint8Array[] = [];
+  let [from, bytes] = [0, 0];
+  for (const [at, { key, value }] of items.entries()) {
+    bytes += (key?.length ?? 0) + (value?.length ?? 0);
+    if (at === items.length - 1 || (at + 1 - from < PART_COUNT && bytes < PART_BYTES)) continue;
+    parts.push(encode({ [list]: items.slice(from, at + 1) }, list));
+    [from, bytes] = [at + 1, 0];
+    await turn();
+  }
+  return [
+    ...parts,
+    encode(from === 0 ? response : { ...response, [list]: items.slice(from) }, null),
+  ];
+}
+
+function parsed(parse: () => object): Message {
+  try {
+    return parse() as Message;
+  } catch (cause) {
+    throw new EtcdError("invalid", `malformed request: ${(cause as Error).message.slice(0, 200)}`);
+  }
+}
+
+const leasePaths = (name: string): string[] => [`lease/${name}`, `kv/lease/${name}`];
+
+// biome-ignore format: a table
+export const METHODS = {
+  range: new Method("KV/Range", "RangeRequest", "RangeResponse", "kv/range"),
+  put: new Method("KV/Put", "PutRequest", "PutResponse", "kv/put"),
+  delete: new Method("KV/DeleteRange", "DeleteRequest", "DeleteResponse", "kv/deleterange"),
+  txn: new Method("KV/Txn", "TxnRequest", "TxnResponse", "kv/txn"),
+  compact: new Method("KV/Compact", "CompactRequest", "HeaderOnly", "kv/compaction"),
+  watch: new Method("Watch/Watch", "WatchRequest", "WatchResponse", "watch"),
+  grant: new Method("Lease/LeaseGrant", "GrantRequest", "LeaseResponse", "lease/grant"),
+  revoke: new Method("Lease/LeaseRevoke", "LeaseRequest", "HeaderOnly", ...leasePaths("revoke")),
+  keepAlive: new Method("Lease/LeaseKeepAlive", "LeaseRequest", "LeaseResponse", "lease/keepalive"),
+  timeToLive: new Method("Lease/LeaseTimeToLive", "LeaseRequest", "TimeToLiveResponse", ...leasePaths("timetolive")),
+  leases: new Method("Lease/LeaseLeases", "Empty", "LeasesResponse", ...leasePaths("leases")),
+  members: new Method("Cluster/MemberList", "Empty", "MembersResponse", "cluster/member/list"),
+  status: new Method("Maintenance/Status", "Empty", "StatusResponse", "maintenance/status"),
+  alarm: new Method("Maintenance/Alarm", "AlarmRequest", "HeaderOnly", "maintenance/alarm"),
+  authenticate: new Method("Auth/Authenticate", "AuthenticateRequest", "AuthenticateResponse", "auth/authenticate"),
+  health: new Method("/grpc.health.v1.Health/Check", "Empty", "HealthResponse"),
+} as const;
+export type MethodName = keyof typeof METHODS;
+
+const names = Object.keys(METHODS) as MethodName[];
+export const BY_GRPC_PATH = new Map(names.map((name) => [METHODS[name].grpcPath, name]));
+export const BY_JSON_PATH = new Map(
+  names.flatMap((name) => METHODS[name].jsonPaths.map((path) => [path, name] as const)),
+);

@@ -1,0 +1,211 @@
+/**
+ * The commands of the `kv` service beyond put and delete, and their results. They travel encoded in
+ * `kv.command` and `kv.done`. Their meaning is etcd's (docs/etcd.md).
+ */
+import {
+  bytes,
+  type Field,
+  flag,
+  type Infer,
+  list,
+  type MessageOf,
+  messages,
+  nullable,
+  struct,
+  text,
+  u8,
+  u53,
+} from "../wire/codec.ts";
+import type { Request } from "../wire/messages.ts";
+import {
+  KV_COMMAND_BYTES_MAX,
+  KV_KEY_BYTES_MAX,
+  KV_VALUE_BYTES_MAX,
+} from "../wire/paxos-messages.ts";
+import {
+  i64,
+  metaFields,
+  spanFields,
+  TOUCHED_COUNT_MAX,
+  tokenFields,
+  tokenName,
+} from "./schema.ts";
+
+/** Comparisons, or operations in one branch, of a transaction. */
+export const TXN_OPS_MAX = 128;
+
+const FAULTS = [
+  "compacted",
+  "future-revision",
+  "key-not-found",
+  "duplicate-key",
+  "lease-not-found",
+  "lease-exists",
+  "too-many-leases",
+  "too-wide",
+  "denied",
+  "token-exists",
+  "token-not-found",
+  "too-many-tokens",
+] as const;
+export type Fault = (typeof FAULTS)[number];
+
+/** A request fails, and changes nothing. */
+export class KvFault extends Error {
+  readonly fault: Fault;
+  constructor(fault: Fault) {
+    super(fault);
+    this.fault = fault;
+  }
+}
+
+const choice = <Name extends string>(names: readonly [Name, ...Name[]]): Field<Name> => ({
+  write: (to, name) => u8.write(to, names.indexOf(name)),
+  read: (from, what) => names[u8.read(from, what)] ?? names[0],
+});
+
+/** Each list is in the order of etcd's numbers. */
+export const SORT_ORDERS = ["none", "ascend", "descend"] as const;
+export const SORT_TARGETS = ["key", "version", "createRevision", "modRevision", "value"] as const;
+export const RELATIONS = ["=", ">", "<", "!="] as const;
+export const COMPARED = ["version", "createRevision", "modRevision", "value", "lease"] as const;
+
+const [key, value] = [bytes(KV_KEY_BYTES_MAX), bytes(KV_VALUE_BYTES_MAX)];
+const entryFields = { key, value, ...metaFields };
+export type Entry = Infer<typeof entryFields>;
+const entries = list(struct(entryFields), TOUCHED_COUNT_MAX);
+
+/** 0 stands for no limit, the newest revision and no lower bound. */
+const rangeFields = {
+  ...spanFields,
+  limit: u53,
+  revision: u53,
+  order: choice(SORT_ORDERS),
+  target: choice(SORT_TARGETS),
+  keysOnly: flag,
+  countOnly: flag,
+  filter: nullable(struct({ modMin: u53, modMax: u53, createMin: u53, createMax: u53 })),
+};
+export type Range = Infer<typeof rangeFields>;
+const putFields = { key, value, lease: i64, wantsPrev: flag, keepsValue: flag, keepsLease: flag };
+const deleteFields = { ...spanFields, wantsPrev: flag };
+const compareFields = {
+  ...spanFields,
+  target: choice(COMPARED),
+  relation: choice(RELATIONS),
+  number: i64,
+  value,
+};
+export type Compare = Infer<typeof compareFields>;
+
+export type Txn = {
+  readonly kind: "txn";
+  readonly compares: readonly Compare[];
+  readonly success: readonly Operation[];
+  readonly failure: readonly Operation[];
+};
+export type Operation =
+  | ({ readonly kind: "range" } & Range)
+  | ({ readonly kind: "put" } & Infer<typeof putFields>)
+  | ({ readonly kind: "delete" } & Infer<typeof deleteFields>)
+  | Txn;
+
+/** A list of messages inside a message of the same set. */
+function nested<T>(
+  codec: () => { encode(value: T): Uint8Array; decode(raw: Uint8Array): T },
+): Field<readonly T[]> {
+  const raw = bytes(KV_COMMAND_BYTES_MAX);
+  const item: Field<T> = {
+    write: (to, each) => raw.write(to, codec().encode(each)),
+    read: (from, what) => codec().decode(raw.read(from, what)),
+  };
+  return list(item, TXN_OPS_MAX);
+}
+
+const branch: Field<readonly Operation[]> = nested<Operation>(() => operations);
+const operationTable = {
+  range: [1, rangeFields],
+  put: [2, putFields],
+  delete: [3, deleteFields],
+  txn: [
+    4,
+    { compares: list(struct(compareFields), TXN_OPS_MAX), success: branch, failure: branch },
+  ],
+} as const;
+const operations = messages(operationTable);
+
+const node = text(32);
+export const commands = messages({
+  ...operationTable,
+  compact: [5, { revision: u53 }],
+  grant: [6, { id: i64, ttlSeconds: u53 }],
+  revoke: [7, { id: i64 }],
+  renew: [8, { id: i64 }],
+  "time-to-live": [9, { id: i64, wantsKeys: flag }],
+  /** Revokes leases whose time is up. */
+  expire: [10, {}],
+  /** Erases compacted events, and compacts what exceeds `keepBytes`. */
+  sweep: [11, { keepBytes: u53 }],
+  announce: [12, { node, url: text(512) }],
+  "create-token": [13, { name: tokenName, ...tokenFields }],
+  "revoke-token": [14, { name: tokenName }],
+  /** A `kv.put` that also grants the key a lease. It has the answers of `kv.put`. */
+  "put-for": [
+    15,
+    { key, value, ifMatch: nullable(u53), ifNoneMatch: flag, id: i64, ttlSeconds: u53 },
+  ],
+});
+export type KvCommand = MessageOf<typeof commands>;
+
+const rangeResult = { revision: u53, entries, more: flag, count: u53 };
+export type RangeResult = { readonly kind: "range" } & Infer<typeof rangeResult>;
+export type OperationResult =
+  | RangeResult
+  | { readonly kind: "put"; readonly revision: number; readonly prevs: readonly Entry[] }
+  | {
+      readonly kind: "delete";
+      readonly revision: number;
+      readonly count: number;
+      readonly prevs: readonly Entry[];
+    }
+  | {
+      readonly kind: "txn";
+      readonly revision: number;
+      readonly succeeded: boolean;
+      readonly results: readonly OperationResult[];
+    };
+
+const inner: Field<readonly OperationResult[]> = nested<OperationResult>(() => operationResults);
+const operationResultTable = {
+  range: [1, rangeResult],
+  put: [2, { revision: u53, prevs: entries }],
+  delete: [3, { revision: u53, count: u53, prevs: entries }],
+  txn: [4, { revision: u53, succeeded: flag, results: inner }],
+} as const;
+const operationResults = messages(operationResultTable);
+
+export const results = messages({
+  ...operationResultTable,
+  /** `more`: the work did not fit in one proposal, and the command has to be repeated. */
+  done: [5, { revision: u53, more: flag }],
+  /** `ttlSeconds` is 0 if there is no such lease. */
+  lease: [
+    6,
+    { revision: u53, ttlSeconds: u53, leftSeconds: u53, keys: list(key, TOUCHED_COUNT_MAX) },
+  ],
+  failed: [7, { fault: choice(FAULTS) }],
+});
+export type KvResult = MessageOf<typeof results>;
+
+const adds = (command: KvCommand): boolean =>
+  command.kind === "txn"
+    ? command.success.some(adds) || command.failure.some(adds)
+    : ["put", "put-for", "grant"].includes(command.kind);
+
+/** `caller` is the name of the client's token. */
+export const requestOf = (command: KvCommand, caller = ""): Request => ({
+  kind: "kv.command",
+  caller,
+  needsRoom: adds(command),
+  body: commands.encode(command),
+});

@@ -1,0 +1,202 @@
+/**
+ * The writes of one proposal, and of one revision in it (docs/design/revisions.md). A revision is
+ * drafted apart, so a request that fails leaves nothing behind.
+ */
+import { toHex } from "../base/bytes.ts";
+import type { Op } from "../base/effects.ts";
+import { emptyLayer, lay } from "../paxos/layer.ts";
+import type { Reign } from "../paxos/services.ts";
+import { overlaid, type View } from "../paxos/view.ts";
+import { replicatedKeys } from "../store/keys.ts";
+import { type Entry, KvFault } from "./commands.ts";
+import { Meter, type Source } from "./range.ts";
+import {
+  type Change,
+  eventRow,
+  metaRow,
+  NO_BYTES,
+  rowKeys,
+  type State,
+  TOUCHED_COUNT_MAX,
+} from "./schema.ts";
+
+/** Bytes that one request may read and write. Its batch is stored as one value, of at most 4 MiB. */
+const TOUCHED_BYTES_MAX = 3.5 * 1_024 * 1_024;
+/** A larger request must be the first of its proposal. */
+const SHARING_BYTES_MAX = 1_024 * 1_024;
+/** A change has its key in up to this many rows, and this much besides. */
+const KEY_COPY_COUNT = 7;
+const CHANGE_BYTES = 200;
+/** Roughly what the rows of one change take in the history, without its key and old value. */
+const HISTORY_BYTES = 160;
+
+/** The command waits for the next proposal: this one already writes its key, or has no room. */
+export const WAITS = Symbol("waits");
+
+/** A view that includes the writes which are added to it. */
+class Overlay {
+  readonly ops: Op[] = [];
+  private readonly layer = emptyLayer();
+  private readonly laid: View;
+  private readonly version: number;
+  private laidCount = 0;
+
+  constructor(below: View, version: number) {
+    this.laid = overlaid(below, this.layer);
+    this.version = version;
+  }
+
+  /** Valid until the next write. */
+  get view(): View {
+    if (this.laidCount < this.ops.length)
+      lay(this.layer, this.version, this.ops.slice(this.laidCount));
+    this.laidCount = this.ops.length;
+    return this.laid;
+  }
+
+  put(key: Uint8Array, value: Uint8Array): void {
+    this.ops.push({ op: "put", key, value });
+  }
+
+  delete(key: Uint8Array): void {
+    this.ops.push({ op: "del", key });
+  }
+}
+
+export class Draft extends Overlay implements Source {
+  state: State;
+  /** The state before this proposal. It is also the newest for a key that `written` lacks. */
+  readonly before: View;
+  readonly proposed: number;
+  readonly reign: Reign;
+  /** The keys that it changes, in hex. A key and a version name one value. */
+  readonly written = new Set<string>();
+  /** No service has written anything in this proposal. */
+  isEmpty = true;
+  /** What its commands have read and written. */
+  readonly meter = new Meter(TOUCHED_COUNT_MAX / 2, TOUCHED_BYTES_MAX);
+
+  constructor(before: View, version: number, state: State, reign: Reign) {
+    super(before, version);
+    this.before = before;
+    this.proposed = version;
+    this.state = state;
+    this.reign = reign;
+  }
+}
+
+export class Revision {
+  readonly meter = new Meter(TOUCHED_COUNT_MAX, TOUCHED_BYTES_MAX);
+  private readonly draft: Draft;
+  private readonly number: number;
+  private readonly ops: Op[] = [];
+  private own: Overlay | null = null;
+  private readonly changes = new Map<string, Change>();
+  private historyBytes = 0;
+
+  constructor(draft: Draft) {
+    this.draft = draft;
+    this.number = draft.state.revision + 1;
+  }
+
+  /** The store's revision, with the changes so far. */
+  get reached(): number {
+    return this.changes.size > 0 ? this.number : this.number - 1;
+  }
+
+  /** The store with the changes so far. */
+  get source(): Source {
+    const { draft, ops } = this;
+    if (ops.length === 0) return draft;
+    this.own ??= new Overlay(draft.view, draft.proposed);
+    for (const op of ops.slice(this.own.ops.length)) this.own.ops.push(op);
+    return { view: this.own.view, state: draft.state };
+  }
+
+  /** Throws WAITS if the key cannot be changed in this proposal. */
+  claim(key: Uint8Array): string {
+    const name = toHex(key);
+    if (this.draft.written.has(name)) throw WAITS;
+    if (this.changes.has(name)) throw new KvFault("duplicate-key");
+    return name;
+  }
+
+  put(key: Uint8Array, value: Uint8Array, lease: bigint, before: Entry | null): void {
+    const after = {
+      createRevision: before?.createRevision ?? this.number,
+      modRevision: this.number,
+      version: (before?.version ?? 0) + 1,
+      lease,
+    };
+    this.record({ key, before, after }, before);
+    this.meter.spend(0, value.length);
+    this.ops.push(
+      { op: "put", key: replicatedKeys.kv(key), value },
+      { op: "put", key: rowKeys.meta(key), value: metaRow.encode(after) },
+    );
+    if (lease !== 0n && lease !== before?.lease)
+      this.ops.push({ op: "put", key: rowKeys.leased(lease, key), value: NO_BYTES });
+  }
+
+  /** The meter has already been charged for reading `before`. */
+  delete(before: Entry): void {
+    const { key } = before;
+    this.record({ key, before, after: null }, before);
+    this.ops.push(
+      { op: "del", key: replicatedKeys.kv(key) },
+      { op: "del", key: rowKeys.meta(key) },
+    );
+  }
+
+  /** On a nearly full disk no old value is kept, so that a delete frees space. */
+  private record(change: Change, before: Entry | null): void {
+    const { key } = change;
+    this.changes.set(this.claim(key), change);
+    this.meter.spend(0, KEY_COPY_COUNT * key.length + CHANGE_BYTES);
+    this.historyBytes += HISTORY_BYTES + key.length;
+    if (before === null) return;
+    if (before.lease !== 0n && before.lease !== change.after?.lease)
+      this.ops.push({ op: "del", key: rowKeys.leased(before.lease, key) });
+    if (this.draft.reign.isTight) return;
+    this.ops.push({ op: "put", key: rowKeys.old(before.modRevision, key), value: before.value });
+    this.historyBytes += key.length + before.value.length;
+  }
+
+  /** Charges the proposal for the work, whether or not it is kept. */
+  close(): void {
+    const { rows, bytes } = this.meter;
+    this.draft.meter.spend(TOUCHED_COUNT_MAX - rows, TOUCHED_BYTES_MAX - bytes);
+  }
+
+  /** Adds the changes, if there are any, to the proposal. Throws WAITS. */
+  commit(): void {
+    const { draft, changes, number, historyBytes } = this;
+    if (changes.size === 0) return;
+    if (!draft.isEmpty && TOUCHED_BYTES_MAX - this.meter.bytes > SHARING_BYTES_MAX) throw WAITS;
+    draft.isEmpty = false;
+    for (const op of this.ops) draft.ops.push(op);
+    for (const name of changes.keys()) draft.written.add(name);
+    const event = { bytes: historyBytes, changes: [...changes.values()] };
+    draft.put(rowKeys.event(number), eventRow.encode(event));
+    const { state } = draft;
+    draft.state = {
+      revision: number,
+      compacted: draft.reign.isTight ? number : state.compacted,
+      swept: state.swept,
+      historyBytes: state.historyBytes + historyBytes,
+      leaseCount: state.leaseCount,
+    };
+  }
+}
+
+/** Runs `work` as the next revision. Nothing is written if it throws. */
+export function revise<T>(draft: Draft, work: (revision: Revision) => T): T {
+  const revision = new Revision(draft);
+  try {
+    const result = work(revision);
+    revision.commit();
+    return result;
+  } finally {
+    revision.close();
+  }
+}

@@ -1,0 +1,148 @@
+/**
+ * The rows that format 2 of the `kv` service adds (docs/design/revisions.md). A key's newest value
+ * stays under `kv/key/`. Everything else about it is in other rows, so format 1 needs no rewriting.
+ */
+import { concatBytes, u64be, utf8, viewOf } from "../base/bytes.ts";
+import type { Op } from "../base/effects.ts";
+import type { Leap } from "../paxos/leap.ts";
+import type { View } from "../paxos/view.ts";
+import { replicatedKeys } from "../store/keys.ts";
+import {
+  bytes,
+  type Field,
+  fixed,
+  flag,
+  type Infer,
+  list,
+  nullable,
+  struct,
+  text,
+  u32,
+  u53,
+} from "../wire/codec.ts";
+import { KV_KEY_BYTES_MAX } from "../wire/paxos-messages.ts";
+import { record } from "../wire/record.ts";
+
+export const KV_FORMAT = 2;
+export const FORMAT_KEY = replicatedKeys.serviceFormat("kv");
+/** Keys that one request may change, or read in the leader's step. */
+export const TOUCHED_COUNT_MAX = 10_000;
+export const GRANT_COUNT_MAX = 64;
+export const NO_BYTES: Uint8Array = new Uint8Array(0);
+
+function i64be(value: bigint): Uint8Array {
+  const raw = new Uint8Array(8);
+  if (value !== 0n) viewOf(raw).setBigInt64(0, value);
+  return raw;
+}
+
+export const i64: Field<bigint> = {
+  write(to, value) {
+    if (value === 0n) to.u53(0);
+    else to.raw(i64be(value));
+  },
+  read: (from, what) => BigInt.asIntN(64, (BigInt(from.u32(what)) << 32n) | BigInt(from.u32(what))),
+};
+
+const under = (prefix: string): ((...rest: readonly Uint8Array[]) => Uint8Array) => {
+  const head = utf8(prefix);
+  return (...rest) => concatBytes(head, ...rest);
+};
+const [events, olds] = [under("kv/rev/"), under("kv/old/")];
+const [leases, leased] = [under("kv/lease/"), under("kv/leased/")];
+
+export const rowKeys = {
+  state: utf8("kv/state"),
+  meta: under("kv/meta/"),
+  event: (revision: number) => events(u64be(revision)),
+  /** The value that a key was given at `modRevision`, once it has been replaced or deleted. */
+  old: (modRevision: number, key: Uint8Array) => olds(u64be(modRevision), key),
+  lease: (id: bigint) => leases(i64be(id)),
+  leases: leases(),
+  /** An empty row for each key of a lease. */
+  leased: (id: bigint, key: Uint8Array) => leased(i64be(id), key),
+  token: (name: string) => utf8(`kv/token/${name}`),
+  /** The URL of a member's etcd port. */
+  port: (node: string) => utf8(`kv/port/${node}`),
+} as const;
+
+export const leaseIdIn = (rowKey: Uint8Array): bigint =>
+  viewOf(rowKey).getBigInt64(rowKeys.leases.length);
+
+const stateFields = {
+  revision: u53,
+  /** The oldest revision that can be read or watched; 0 before the first compaction. */
+  compacted: u53,
+  /** The events below this revision have been erased. */
+  swept: u53,
+  /** The size of the events and old values that are not erased. */
+  historyBytes: u53,
+  leaseCount: u32,
+};
+export type State = Infer<typeof stateFields>;
+const stateRow = record("kv state", stateFields);
+
+/** Null in format 1. */
+export function stateOf(view: Pick<View, "get">): State | null {
+  const found = view.get(rowKeys.state);
+  return found === null ? null : stateRow.decode(found.value);
+}
+
+export const putState = (state: State): Op => ({
+  op: "put",
+  key: rowKeys.state,
+  value: stateRow.encode(state),
+});
+
+/** `version` counts the puts since the key was created. `lease` is 0 if it has none. */
+export const metaFields = { createRevision: u53, modRevision: u53, version: u53, lease: i64 };
+export type Meta = Infer<typeof metaFields>;
+export const metaRow = record("kv meta", metaFields);
+
+const meta = nullable(struct(metaFields));
+const changeFields = { key: bytes(KV_KEY_BYTES_MAX), before: meta, after: meta };
+export type Change = Infer<typeof changeFields>;
+/** What one revision changed, in order. `bytes` is its share of `historyBytes`. */
+export const eventRow = record("kv revision", {
+  bytes: u53,
+  changes: list(struct(changeFields), TOUCHED_COUNT_MAX),
+});
+
+/** A token's name; empty for the administrator. */
+export const tokenName = text(64);
+const leaseFields = {
+  ttlSeconds: u53,
+  owner: tokenName,
+  /** Some of its keys are deleted, and the rest will follow. It counts as gone. */
+  isEnding: flag,
+};
+export type Lease = Infer<typeof leaseFields>;
+export const leaseRow = record("kv lease", leaseFields);
+
+/** One more byte than a key has is enough to compare any bound with every key. */
+export const BOUND_BYTES_MAX = KV_KEY_BYTES_MAX + 1;
+export const spanFields = { key: bytes(BOUND_BYTES_MAX), end: bytes(BOUND_BYTES_MAX) };
+
+export const tokenFields = {
+  /** SHA-256 of the secret. Null if the holder shows a client certificate instead. */
+  hash: nullable(fixed(32)),
+  grants: list(struct({ ...spanFields, mayWrite: flag }), GRANT_COUNT_MAX),
+};
+export type Token = Infer<typeof tokenFields>;
+export const tokenRow = record("kv token", tokenFields);
+
+/**
+ * After a recovery, revisions continue at this multiple of the version. That version comes from the
+ * clock (paxos/leap.ts), so they stay ahead of any history of under two million writes a second.
+ */
+export const REVISIONS_PER_VERSION = 100;
+const LOST_REVISIONS_MAX = 1_000_000_000_000;
+
+/** What a recovery writes: a revision above every earlier one, which is also a compaction. */
+export function leapOps(view: Pick<View, "get">, { version, isFromClock }: Leap): Op[] {
+  const state = stateOf(view);
+  if (state === null) return [];
+  const fromClock = isFromClock ? version * REVISIONS_PER_VERSION : 0;
+  const revision = fromClock > state.revision ? fromClock : state.revision + LOST_REVISIONS_MAX;
+  return [putState({ ...state, revision, compacted: revision })];
+}

@@ -1,0 +1,177 @@
+/**
+ * The `kv` service with revisions, transactions and leases (docs/design/revisions.md). A store stays
+ * in format 1, which paxos/service-kv.ts evaluates, until `kv.upgrade`. From then on every write,
+ * also a plain put or delete, takes a revision.
+ */
+import { utf8 } from "../base/bytes.ts";
+import { EngineError } from "../base/errors.ts";
+import { allMembers, decodeMap } from "../paxos/cluster-map.ts";
+import type { Command } from "../paxos/command.ts";
+import { endOf, kvService } from "../paxos/service-kv.ts";
+import type { Effected, Proposal, Service } from "../paxos/services.ts";
+import type { View } from "../paxos/view.ts";
+import { replicatedKeys } from "../store/keys.ts";
+import { type Answer, type RequestOf, refused } from "../wire/messages.ts";
+import { commands, type KvCommand, KvFault, type KvResult, results } from "./commands.ts";
+import { Draft, revise, WAITS } from "./draft.ts";
+import { compact, sweep } from "./history.ts";
+import { expire, grant, mustBeGrantable, renew, revoke, timeToLive } from "./leases.ts";
+import { newestEntry } from "./range.ts";
+import {
+  FORMAT_KEY,
+  KV_FORMAT,
+  NO_BYTES,
+  putState,
+  REVISIONS_PER_VERSION,
+  rowKeys,
+  stateOf,
+} from "./schema.ts";
+import { createToken, revokeToken } from "./tokens.ts";
+import { transact } from "./txn.ts";
+
+const WRITES = [rowKeys.state];
+
+export const storeService: Service = {
+  ...kvService,
+  format: KV_FORMAT,
+  formatAt: () => kvService.format,
+  handles: (body) =>
+    kvService.handles(body) || body.kind === "kv.command" || body.kind === "kv.upgrade",
+  keysOf: (body) => (kvService.handles(body) ? kvService.keysOf(body) : WRITES),
+  isAlone: (body) => body.kind === "kv.upgrade",
+  evaluate(command, view, version, place) {
+    const { body } = command;
+    if (body.kind === "kv.upgrade") return upgrade(body, view, version);
+    if (body.kind !== "kv.command") return kvService.evaluate(command, view, version, place);
+    return { ops: [], outcome: refused("NOT_READY", "the store has no revisions yet") };
+  },
+  begin(view, version, reign) {
+    // The format's row exists, and finding a row is cheaper than proving that one is missing.
+    const state = (view.get(FORMAT_KEY)?.value[0] ?? 0) < KV_FORMAT ? null : stateOf(view);
+    return state === null ? null : proposalOf(new Draft(view, version, state, reign));
+  },
+};
+
+const done = (result: KvResult): Answer => ({ kind: "kv.done", body: results.encode(result) });
+
+/** `readers` are the nodes that are known to read format 2. */
+function upgrade({ readers }: RequestOf<"kv.upgrade">, view: View, version: number): Effected {
+  const map = view.get(replicatedKeys.clusterMap());
+  if (map === null || allMembers(decodeMap(map.value)).some(({ id }) => !readers.includes(id)))
+    return { ops: [], outcome: refused("NOT_READY", "the members have just changed") };
+  // Above the version of every key, and above the revisions of a history that a recovery left.
+  const keys = replicatedKeys.kv(NO_BYTES);
+  const [firstKey] = view.range(keys, endOf(keys));
+  const isRecovered = view.get(replicatedKeys.passedOver()) !== null;
+  const isNew = firstKey === undefined && !isRecovered;
+  const revision = isNew ? 1 : version * (isRecovered ? REVISIONS_PER_VERSION : 1);
+  const compacted = isNew ? 0 : revision;
+  return {
+    ops: [
+      { op: "put", key: FORMAT_KEY, value: Uint8Array.of(KV_FORMAT) },
+      putState({ revision, compacted, swept: compacted, historyBytes: 0, leaseCount: 0 }),
+    ],
+    outcome: done({ kind: "done", revision, more: false }),
+  };
+}
+
+function proposalOf(draft: Draft): Proposal {
+  const first = draft.state;
+  return {
+    evaluate(command, isFirst) {
+      draft.isEmpty = isFirst;
+      const from = draft.ops.length;
+      try {
+        const outcome = answer(draft, command);
+        return { ops: draft.ops.slice(from), outcome };
+      } catch (thrown) {
+        draft.meter.spend(1, 0);
+        if (thrown === WAITS) return null;
+        if (!(thrown instanceof KvFault)) throw thrown;
+        return { ops: [], outcome: done({ kind: "failed", fault: thrown.fault }) };
+      }
+    },
+    isSpent: () => draft.meter.isSpent,
+    close: () => (draft.state === first ? [] : [putState(draft.state)]),
+  };
+}
+
+function answer(draft: Draft, command: Command): Answer {
+  const { body } = command;
+  if (body.kind === "kv.put" || body.kind === "kv.delete") return plain(draft, command, body);
+  if (body.kind !== "kv.command") return done(unchanged(draft));
+  let asked: KvCommand;
+  try {
+    asked = commands.decode(body.body);
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    return refused("USAGE", `a command of ${command.from} is malformed: ${error.message}`);
+  }
+  if (asked.kind !== "put-for") return done(perform(draft, asked, body.caller));
+  const { id, ttlSeconds } = asked;
+  mustBeGrantable(draft, id);
+  const outcome = plain(draft, command, { ...asked, kind: "kv.put" }, id);
+  if (outcome.kind === "kv.written") grant(draft, id, ttlSeconds, body.caller);
+  return outcome;
+}
+
+/** Conditions and answers are those of format 1. */
+function plain(
+  draft: Draft,
+  command: Command,
+  body: RequestOf<"kv.put" | "kv.delete">,
+  lease = 0n,
+): Answer {
+  return revise(draft, (revision) => {
+    revision.claim(body.key);
+    const { before: view, proposed } = draft;
+    const place = { index: 0, timeMs: 0 };
+    const { ops, outcome } = kvService.evaluate({ ...command, body }, view, proposed, place);
+    const [op] = ops;
+    const before = op === undefined ? null : newestEntry(view, body.key);
+    revision.meter.spend(1, before?.value.length ?? 0);
+    if (op?.op === "put") revision.put(body.key, op.value, lease, before);
+    else if (before !== null) revision.delete(before);
+    return outcome;
+  });
+}
+
+const unchanged = ({ state }: Draft): KvResult => ({
+  kind: "done",
+  revision: state.revision,
+  more: false,
+});
+
+function perform(
+  draft: Draft,
+  command: Exclude<KvCommand, { kind: "put-for" }>,
+  caller: string,
+): KvResult {
+  switch (command.kind) {
+    case "compact":
+      return compact(draft, command.revision);
+    case "sweep":
+      return sweep(draft, command.keepBytes);
+    case "grant":
+      return grant(draft, command.id, command.ttlSeconds, caller);
+    case "revoke":
+      return revoke(draft, command.id, caller);
+    case "renew":
+      return renew(draft, command.id, caller);
+    case "time-to-live":
+      return timeToLive(draft, command.id, command.wantsKeys, caller);
+    case "expire":
+      return expire(draft);
+    case "announce":
+      draft.put(rowKeys.port(command.node), utf8(command.url));
+      return unchanged(draft);
+    case "create-token":
+      createToken(draft, command.name, command);
+      return unchanged(draft);
+    case "revoke-token":
+      revokeToken(draft, command.name);
+      return unchanged(draft);
+    default:
+      return transact(draft, command, caller);
+  }
+}

@@ -1,0 +1,28 @@
+/**
+ * Ranges of keys in etcd's form.
+ */
+import { toHex } from "../base/bytes.ts";
+
+/** `[key, end)`. An empty `end` means only `key`, and a single zero byte means no end. */
+export type Span = { readonly key: Uint8Array; readonly end: Uint8Array };
+
+export const isEndless = ({ end }: Span): boolean => end.length === 1 && end[0] === 0;
+
+export const keySpan = (key: Uint8Array): Span => ({ key, end: new Uint8Array(0) });
+
+export function prefixSpan(key: Uint8Array): Span {
+  const last = key.findLastIndex((byte) => byte < 0xff);
+  if (last < 0) return { key, end: Uint8Array.of(0) };
+  return { key, end: key.slice(0, last + 1).with(last, (key[last] ?? 0) + 1) };
+}
+
+/** A span as `[from, to)` in hex, which sorts like the bytes. */
+export type Names = { readonly from: string; readonly to: string };
+
+export function namesOf(span: Span): Names {
+  const from = toHex(span.key);
+  if (span.end.length === 0) return { from, to: `${from}00` };
+  return { from, to: isEndless(span) ? "g" : toHex(span.end) };
+}
+
+export const isAmong = (name: string, { from, to }: Names): boolean => name >= from && name < to;

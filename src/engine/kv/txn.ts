@@ -1,0 +1,150 @@
+/**
+ * Evaluates a put, a delete, a range or a transaction as one revision. As in etcd, every comparison
+ * and every check sees the state before it, also in a nested transaction, and each range sees the
+ * operations before it.
+ */
+import { compareBytes } from "../base/bytes.ts";
+import {
+  type Compare,
+  type Entry,
+  KvFault,
+  type Operation,
+  type OperationResult,
+  type Range,
+  type RangeResult,
+  type Txn,
+} from "./commands.ts";
+import { type Draft, type Revision, revise } from "./draft.ts";
+import { liveLease } from "./leases.ts";
+import { entryOf, Meter, newestEntry, readRange, type Source } from "./range.ts";
+import { NO_BYTES, TOUCHED_COUNT_MAX } from "./schema.ts";
+import { keySpan, type Span } from "./spans.ts";
+
+/** What comparisons read goes into no batch and no answer. */
+const COMPARED_BYTES_MAX = 16 * 1_024 * 1_024;
+
+/** Throws a KvFault, or WAITS. */
+export function transact(draft: Draft, operation: Operation, caller: string): OperationResult {
+  const outcomes = new Map<Txn, boolean>();
+  const meter = new Meter(TOUCHED_COUNT_MAX, COMPARED_BYTES_MAX);
+  try {
+    prepare(draft, operation, { caller, outcomes, meter });
+  } finally {
+    draft.meter.spend(TOUCHED_COUNT_MAX - meter.rows, COMPARED_BYTES_MAX - meter.bytes);
+  }
+  return revise(draft, (revision) => perform(draft, revision, operation, outcomes));
+}
+
+type Preparing = {
+  readonly caller: string;
+  readonly outcomes: Map<Txn, boolean>;
+  readonly meter: Meter;
+};
+
+/** Chooses the branches, and checks their operations. */
+function prepare(draft: Draft, operation: Operation, preparing: Preparing): void {
+  const { caller, outcomes, meter } = preparing;
+  if (operation.kind === "txn") {
+    const succeeded = operation.compares.every((compare) => holds(compare, draft, meter));
+    outcomes.set(operation, succeeded);
+    for (const each of succeeded ? operation.success : operation.failure)
+      prepare(draft, each, preparing);
+  } else if (operation.kind === "put") {
+    const { key, lease, keepsValue, keepsLease } = operation;
+    if (lease !== 0n && liveLease(draft, lease, caller) === null)
+      throw new KvFault("lease-not-found");
+    if ((keepsValue || keepsLease) && entriesIn(keySpan(key), draft, meter).length === 0)
+      throw new KvFault("key-not-found");
+  } else if (operation.kind === "range" && operation.revision !== 0) {
+    if (operation.revision > draft.state.revision) throw new KvFault("future-revision");
+    if (operation.revision < draft.state.compacted) throw new KvFault("compacted");
+  }
+}
+
+function perform(
+  draft: Draft,
+  revision: Revision,
+  operation: Operation,
+  outcomes: ReadonlyMap<Txn, boolean>,
+): OperationResult {
+  const { meter } = revision;
+  switch (operation.kind) {
+    case "range": {
+      const source = operation.revision === 0 ? revision.source : draft;
+      return { ...readAtOnce(operation, source, meter), revision: revision.reached };
+    }
+    case "put": {
+      const { key, value, lease, keepsValue, keepsLease, wantsPrev } = operation;
+      revision.claim(key);
+      const before = newestEntry(draft.before, key);
+      meter.spend(1, before?.value.length ?? 0);
+      const kept = before ?? operation;
+      revision.put(key, keepsValue ? kept.value : value, keepsLease ? kept.lease : lease, before);
+      mustFit(meter);
+      const prevs = wantsPrev && before !== null ? [before] : [];
+      return { kind: "put", revision: revision.reached, prevs };
+    }
+    case "delete": {
+      const found = entriesIn(operation, revision.source, meter);
+      for (const entry of found) revision.delete(entry);
+      mustFit(meter);
+      const prevs = operation.wantsPrev ? found : [];
+      return { kind: "delete", revision: revision.reached, count: found.length, prevs };
+    }
+    case "txn": {
+      const succeeded = outcomes.get(operation) === true;
+      const results = (succeeded ? operation.success : operation.failure).map((each) =>
+        perform(draft, revision, each, outcomes),
+      );
+      return { kind: "txn", revision: revision.reached, succeeded, results };
+    }
+  }
+}
+
+function mustFit(meter: Meter): void {
+  if (meter.isSpent) throw new KvFault("too-wide");
+}
+
+/** The leader's step cannot pause. */
+function readAtOnce(ask: Range, source: Source, meter: Meter): RangeResult {
+  const step = readRange(ask, source, meter).next();
+  if (step.done !== true || meter.isSpent) throw new KvFault("too-wide");
+  return step.value;
+}
+
+export const wholeRange = ({ key, end }: Span): Range => ({
+  key,
+  end,
+  limit: 0,
+  revision: 0,
+  order: "none",
+  target: "key",
+  keysOnly: false,
+  countOnly: false,
+  filter: null,
+});
+
+const entriesIn = (span: Span, source: Source, meter: Meter): readonly Entry[] =>
+  readAtOnce(wholeRange(span), source, meter).entries;
+
+const ABSENT = entryOf(NO_BYTES, NO_BYTES, {
+  createRevision: 0,
+  modRevision: 0,
+  version: 0,
+  lease: 0n,
+});
+
+/** It must hold for every key in its span. No comparison with the value of a missing key holds. */
+function holds(compare: Compare, source: Source, meter: Meter): boolean {
+  const { target, relation, number, value } = compare;
+  const found = entriesIn(compare, source, meter);
+  if (found.length === 0 && target === "value") return false;
+  return (found.length === 0 ? [ABSENT] : found).every((entry) => {
+    const sign =
+      target === "value"
+        ? compareBytes(entry.value, value)
+        : Number(BigInt(entry[target]) - number);
+    if (relation === "=" || relation === "!=") return (sign === 0) === (relation === "=");
+    return relation === ">" ? sign > 0 : sign < 0;
+  });
+}
