@@ -23,7 +23,7 @@ import {
   quickRepository,
   SigningCluster,
 } from "./backups.ts";
-import { bucketContents, CUSTOMER_KEY, fillBucket, must } from "./contents.ts";
+import { bucketContents, CUSTOMER_KEY, fillBucket, must, policyFor } from "./contents.ts";
 
 setDefaultTimeout(90_000);
 const live = new SigningCluster();
@@ -73,6 +73,10 @@ test("bad input gets an error that names its cause", async () => {
     backup(["create", "--to", copyOf("foreign"), "--cluster", other.bench.data]).then(failureOf),
     failure("create", "--to", dir("used")),
     failure("create", "--to", "/no/kind"),
+    failure("create", "--to", "dir:~/backups"),
+    backup(["create", "--to", dir("absent"), "--cluster", live.bench.data], {
+      CAIRN_BACKUP_PASSPHRASE: "\ufffd",
+    }).then(failureOf),
     failure("verify", "--from", dir("absent")),
     failure("prune", ...from, "--keep", "0"),
     failure("restore", ...from, "--dir", live.bench.data),
@@ -89,6 +93,8 @@ test("bad input gets an error that names its cause", async () => {
       /^2 BAD_OPTION: .* holds the backups of cairn\//,
       /^2 BAD_OPTION: .* is not empty: it contains "file"/,
       /^2 BAD_OPTION: --to "\/no\/kind": expected dir:PATH/,
+      /^2 BAD_OPTION: .* did not expand ~/,
+      /^2 USAGE: the passphrase is not valid UTF-8/,
       /^3 NOT_FOUND: .* has no backups/,
       /^2 BAD_OPTION: --keep 0/,
       /^5 NODE_EXISTS: .* is not empty/,
@@ -114,13 +120,11 @@ test("a flipped bit in any file is found by verify, and a restore that meets it 
   );
   const check = async (file: string, at: number): Promise<void> => {
     const from = copyOf(`flipped-${at}`);
-    flipBit(
-      path(`flipped-${at}`, file),
-      Math.floor(Math.random() * Bun.file(path("first", file)).size),
-    );
+    flipBit(path(`flipped-${at}`, file), Bun.file(path("first", file)).size >> 1);
     expect(await failure("verify", "--from", from)).toMatch(
       new RegExp(`^7 BACKUP_DAMAGED: .*${file} is damaged`),
     );
+    if (file.startsWith("index/")) return;
     expect(
       await failure("restore", "--from", from, "--dir", path(`broken-${at}`), "--nodes", "1"),
     ).toStartWith("7 BACKUP_DAMAGED");
@@ -134,7 +138,7 @@ test("a flipped bit in any file is found by verify, and a restore that meets it 
   );
 });
 
-test("a bucket comes back with its versions and settings, and under a new name stays private", async () => {
+test("a bucket comes back with its versions and settings, and under a new name only with what its policy denies", async () => {
   const s3 = sdkAt(live, 0);
   const expected = await bucketContents(s3, "docs", false);
   await backupJson([
@@ -150,7 +154,7 @@ test("a bucket comes back with its versions and settings, and under a new name s
   ]);
   expect(await bucketContents(s3, "renamed", false)).toEqual({
     ...expected,
-    policy: "NoSuchBucketPolicy",
+    policy: expect.objectContaining({ Policy: policyFor("renamed", false) }),
   });
   await backupJson([
     "restore",

@@ -19,18 +19,19 @@ export async function must(cluster: Cluster, ...words: string[]): Promise<string
   return stdout;
 }
 
-export const policyFor = (bucket: string): string =>
-  JSON.stringify({
-    Version: "2012-10-17",
-    Statement: [
-      {
-        Effect: "Deny",
-        Principal: "*",
-        Action: "s3:DeleteObject",
-        Resource: `arn:aws:s3:::${bucket}/kept/*`,
-      },
-    ],
+export function policyFor(bucket: string, allows: boolean): string {
+  const statement = (Effect: string, Action: string) => ({
+    Effect,
+    Principal: "*",
+    Action,
+    Resource: [`arn:aws:s3:::${bucket}/kept/*`],
   });
+  const Statement = [
+    statement("Deny", "s3:DeleteObject"),
+    ...(allows ? [statement("Allow", "s3:GetObject")] : []),
+  ];
+  return JSON.stringify({ Version: "2012-10-17", Statement });
+}
 
 async function upload(
   s3: S3,
@@ -78,7 +79,7 @@ export async function fillBucket(s3: S3, Bucket: string): Promise<void> {
   await s3.deleteObject({ Bucket, Key: "deleted" });
   await s3.copyObject({ Bucket, Key: "copy", CopySource: `${Bucket}/versions` });
   await upload(s3, { Bucket, Key: "parts" }, [5 * MIB, 70_000], true);
-  await s3.putBucketPolicy({ Bucket, Policy: policyFor(Bucket) });
+  await s3.putBucketPolicy({ Bucket, Policy: policyFor(Bucket, true) });
   await s3.putBucketCors({
     Bucket,
     CORSConfiguration: { CORSRules: [{ AllowedMethods: ["GET"], AllowedOrigins: ["*"] }] },

@@ -36,7 +36,8 @@ export class MemoryTarget implements Target {
     const bytes = joinBytes(parts).slice();
     // A large file takes longer, so one that is not waited for is overtaken.
     if (path.startsWith("packs/")) await Bun.sleep(1);
-    if (this.bytes + bytes.length > this.roomBytes) throw new EngineError("BACKUP_FULL", path);
+    if (bytes.length > 0 && this.bytes + bytes.length > this.roomBytes)
+      throw new EngineError("BACKUP_FULL", path);
     this.change(path);
     this.files.set(path, { bytes, modifiedMs: this.nowMs });
   }

@@ -25,7 +25,7 @@ async function save(target: MemoryTarget, data: readonly Uint8Array[]): Promise<
 
 async function pruneTo(target: MemoryTarget, keep: number): Promise<number> {
   await using repository = await open(target, "prune");
-  return await prune(repository, repository.numbers.slice(0, -keep));
+  return await prune(repository, repository.numbers.slice(0, -keep), () => {});
 }
 
 async function verified(target: MemoryTarget) {
@@ -68,7 +68,7 @@ test("a prune that is cut off at any step harms no backup, and the next one fini
     expect(await mustHold(target, contents)).toEqual([3]);
     expect(target.bytes).toBeLessThan(8 * 2_000);
   }
-  expect(steps).toBeGreaterThan(8);
+  expect(steps).toBeGreaterThan(7);
 });
 
 test("a backup that is cut off at any step does not exist, and the next one is complete", async () => {
@@ -86,7 +86,7 @@ test("a backup that is cut off at any step does not exist, and the next one is c
 
 test("a long backup that is cut off is not begun again", async () => {
   const [target, data] = [new MemoryTarget(), blobsOf(12, 8 * 2 ** 20)];
-  target.changesLeft = 11;
+  target.changesLeft = 8;
   expect(await faultOf(save(target, data))).toBe("UNAVAILABLE: cut");
   target.changesLeft = Number.POSITIVE_INFINITY;
   expect(await save(target, data)).toBeLessThan(5 * 8 * 2 ** 20);
@@ -106,19 +106,23 @@ test("verify names any file that has a flipped bit, is cut short or is missing",
       expect((await verified(target)).faults).toContain(`memory: ${path} is damaged`);
     }
     target.files.delete(path);
-    if (![unlisted, "backups/1", "backups/3"].includes(path))
-      expect((await verified(target)).faults.join()).toContain(
-        `${path.startsWith("index/") ? "an index file" : path} is missing`,
-      );
+    const { faults } = await verified(target);
+    if (path.startsWith("index/")) expect(faults).toEqual([]);
+    else if (![unlisted, "backups/1", "backups/3"].includes(path))
+      expect(faults.join()).toContain(`${path} is missing`);
     target.files.set(path, file);
   }
 });
 
-test("damage is traced to the backups that need it, stops a prune, and heals once the file is deleted", async () => {
-  const { target, contents } = await threeBackups();
-  const [path = ""] = target.paths("packs/");
+function spoil(target: MemoryTarget, path: string): void {
   const file = target.files.get(path)!;
   target.files.set(path, { ...file, bytes: file.bytes.with(20, file.bytes[20]! ^ 1) });
+}
+
+test("damage is traced to the backups that need it, stops a prune, and is healed by the next backup", async () => {
+  const { target, contents } = await threeBackups();
+  const [path = ""] = target.paths("packs/");
+  spoil(target, path);
   expect(await verified(target)).toMatchObject({ intact: [2], damaged: [1, 3] });
   {
     await using repository = await open(target, "read");
@@ -126,22 +130,51 @@ test("damage is traced to the backups that need it, stops a prune, and heals onc
       `BACKUP_DAMAGED: memory: ${path} is damaged`,
     );
   }
-  target.files.delete(path);
-  const before = [...target.files.keys()];
-  expect(await faultOf(pruneTo(target, 1))).toMatch(
-    /^BACKUP_DAMAGED: nothing was removed, because backup 3/,
-  );
-  expect([...target.files.keys()]).toEqual(before);
+  expect(await faultOf(pruneTo(target, 3))).toStartWith("BACKUP_DAMAGED: nothing was removed");
   await save(target, contents[2]!);
-  await pruneTo(target, 2);
-  expect(await mustHold(target, [...contents, contents[2]!])).toEqual([3, 4]);
+  expect(await verified(target)).toMatchObject({ intact: [1, 2, 3, 4] });
+  await pruneTo(target, 4);
+  expect(await mustHold(target, [...contents, contents[2]!])).toEqual([1, 2, 3, 4]);
+  expect(target.paths("damaged/")).toEqual([]);
+});
+
+test("a prune removes no intact backup in favour of one with damage that nobody has found yet", async () => {
+  for (const pack of [0, 2]) {
+    const { target } = await threeBackups();
+    spoil(target, target.paths("packs/")[pack]!);
+    const before = target.paths("");
+    expect(await faultOf(pruneTo(target, 1))).toStartWith("BACKUP_DAMAGED: nothing was removed");
+    expect(target.paths("")).toEqual(before);
+  }
+});
+
+test("every backup is restored without the index files, and a prune replaces those", async () => {
+  const { target, contents } = await threeBackups();
+  const [first = "", ...others] = target.paths("index/");
+  spoil(target, first);
+  for (const path of others) target.files.delete(path);
+  expect(await verified(target)).toMatchObject({
+    intact: [1, 2, 3],
+    faults: [`memory: ${first} is damaged`],
+  });
+  await pruneTo(target, 3);
+  expect([await mustHold(target, contents), target.paths("index/").length]).toEqual([[1, 2, 3], 1]);
+});
+
+test("a blob can be read while its pack is still being filled", async () => {
+  await using repository = await open(new MemoryTarget(), "create");
+  const [blobs, data] = [await repository.openBlobs(), randomBytes(100)];
+  expect(await Array.fromAsync(blobs.read([await blobs.putContent(data)]))).toEqual([data]);
 });
 
 test("a prune makes room in a full target", async () => {
   const { target, contents } = await threeBackups();
   target.roomBytes = target.bytes;
   expect(await faultOf(save(target, blobsOf(1)))).toMatch(/^BACKUP_FULL/);
-  expect(await pruneTo(target, 1)).toBeGreaterThan(16 * 2_000);
+  target.roomBytes = 1;
+  expect(await pruneTo(target, 1)).toBeGreaterThan(9 * 2_000);
+  target.roomBytes = target.bytes + 20_000;
+  expect(await pruneTo(target, 1)).toBeGreaterThan(6 * 2_000);
   expect(await mustHold(target, contents)).toEqual([3]);
 });
 
@@ -182,7 +215,7 @@ test("a prune that was paused until a backup took its lock removes nothing", asy
   await using paused = await open(target, "prune");
   target.nowMs += 121_000;
   await save(target, contents[1]!);
-  expect(await faultOf(prune(paused, [1, 2]))).toStartWith("BACKUP_LOCKED");
+  expect(await faultOf(prune(paused, [1, 2], () => {}))).toStartWith("BACKUP_LOCKED");
   expect(await mustHold(target, [...contents, contents[1]!])).toEqual([1, 2, 3, 4]);
 });
 

@@ -3,7 +3,7 @@
  * random: half in objects of 4 MiB, a quarter in objects of 64 KiB, and a quarter in a volume.
  */
 import { rmSync } from "node:fs";
-import { open } from "node:fs/promises";
+import { open, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { inLanes } from "../../src/cmd/backup/in-order.ts";
 import { BINARY } from "../cli/run-cairn.ts";
@@ -17,7 +17,7 @@ const MEMORY_MIB_MAX = 200;
 
 type Timed = { readonly seconds: number; readonly memoryMiB: number; readonly stdout: string };
 
-/** Until what it wrote is on disk. The memory is that of its largest process. */
+/** Until what it wrote is on disk. The memory is that of the command, without any nodes. */
 async function timed(folder: string, ...command: string[]): Promise<Timed> {
   const env = {
     CAIRN_BACKUP_PASSPHRASE: PASSPHRASE,
@@ -28,6 +28,14 @@ async function timed(folder: string, ...command: string[]): Promise<Timed> {
   Bun.spawnSync(["sync", "-f", folder]);
   const startMs = performance.now();
   const child = Bun.spawn(command, { cwd: folder, env, stdout: "pipe", stderr: "pipe" });
+  let memoryMiB = 0;
+  // The peak that the kernel reports at the exit includes that of this process, from before the exec.
+  const sample = async (): Promise<void> => {
+    const status = await readFile(`/proc/${child.pid}/status`, "latin1").catch(() => "");
+    memoryMiB = Math.max(memoryMiB, Number(/VmHWM:\s*(\d+)/.exec(status)?.[1] ?? 0) / 1_024);
+  };
+  const timer = setInterval(sample, 50);
+  void child.exited.then(() => clearInterval(timer));
   const [stdout, stderr, status] = await Promise.all([
     child.stdout.text(),
     child.stderr.text(),
@@ -35,7 +43,6 @@ async function timed(folder: string, ...command: string[]): Promise<Timed> {
   ]);
   if (status !== 0) throw new Error(`${command.join(" ")}: ${stderr}`);
   Bun.spawnSync(["sync", "-f", folder]);
-  const memoryMiB = (child.resourceUsage()?.maxRSS ?? 0) / 1_024;
   return { seconds: (performance.now() - startMs) / 1_000, memoryMiB, stdout };
 }
 

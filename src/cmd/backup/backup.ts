@@ -155,7 +155,7 @@ const backupPrune = command({
     const [removed, kept] = [numbers.slice(0, -keep), numbers.slice(-keep)];
     const plan = `This removes ${removed.length} of the ${numbers.length} backups in ${target.name}: those before number ${kept[0]}.`;
     if (removed.length > 0 && !(await ctx.confirm(plan))) return;
-    const freedBytes = await prune(repository, removed);
+    const freedBytes = await prune(repository, removed, ctx.note);
     await ctx.answer(
       { removed, kept, freedBytes },
       `removed ${removed.length} and kept ${kept.length} of the backups; freed ${sizeText(freedBytes)}`,

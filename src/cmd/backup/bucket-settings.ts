@@ -17,7 +17,8 @@ import { element, leaf } from "../../engine/gateway/s3/xml.ts";
 import { rowKeys } from "../../engine/table/schema.ts";
 import { usageOf } from "../../engine/table/usage.ts";
 import { postCluster } from "../client/operate.ts";
-import type { S3Ask, S3Client } from "../client/s3.ts";
+import type { S3Ask } from "../client/s3.ts";
+import type { AnyGateway } from "./any-gateway.ts";
 import type { Destination } from "./restore-volume.ts";
 import type { SavedBucket } from "./saved-bucket.ts";
 
@@ -37,14 +38,20 @@ const PRIVATE = element(
 );
 
 export type BucketCopy = Destination & {
-  readonly client: S3Client;
+  readonly gateway: AnyGateway;
   readonly name: string;
-  /** Whether it gets the policy and the ACLs. */
+  /** Whether it gets the ACLs and all of the policy, and not only what that denies. */
   readonly keepsAccess: boolean;
 };
 
-const put = ({ client, name }: BucketCopy, setting: string, ask: Pick<S3Ask, "body" | "headers">) =>
-  client.headersOf({ ...ask, method: "PUT", path: name, query: { [setting]: "" } });
+const put = (
+  { gateway, name }: BucketCopy,
+  setting: string,
+  ask: Pick<S3Ask, "body" | "headers">,
+) =>
+  gateway.run((client) =>
+    client.headersOf({ ...ask, method: "PUT", path: name, query: { [setting]: "" } }),
+  );
 
 const setVersioning = (copy: BucketCopy, status: string) =>
   put(copy, "versioning", { body: element("VersioningConfiguration", leaf("Status", status)) });
@@ -55,8 +62,8 @@ export async function createLike({ bucket }: SavedBucket, copy: BucketCopy): Pro
   const headers = isPublic ? { "x-amz-acl": "public-read", [PUBLIC_OBJECTS_HEADER]: "true" } : {};
   // Without a body, a request for a bucket that exists succeeds.
   const body = element("CreateBucketConfiguration");
-  await copy.client
-    .headersOf({ method: "PUT", path: copy.name, headers, body })
+  await copy.gateway
+    .run((client) => client.headersOf({ method: "PUT", path: copy.name, headers, body }))
     .catch((error: unknown) => {
       if (!(error instanceof EngineError) || error.code !== "S3_CONFLICT") throw error;
       throw new EngineError(
@@ -69,7 +76,7 @@ export async function createLike({ bucket }: SavedBucket, copy: BucketCopy): Pro
 }
 
 export async function finishLike({ bucket, read }: SavedBucket, copy: BucketCopy): Promise<void> {
-  const { client, cluster, name, timeoutMs, keepsAccess } = copy;
+  const { gateway, cluster, name, timeoutMs, keepsAccess } = copy;
   const restore = async ([setting, query, render]:
     | (typeof SETTINGS)[number]
     | typeof BLOCK): Promise<boolean> => {
@@ -89,8 +96,29 @@ export async function finishLike({ bucket, read }: SavedBucket, copy: BucketCopy
       (await postCluster(cluster, "/s3/quota", { bucket: name, quotaBytes }, timeoutMs))[
         "isSet"
       ] === true;
-  const policy = keepsAccess ? read((rows) => policyTextOf(rows, bucket)) : null;
+  const saved = read((rows) => policyTextOf(rows, bucket));
+  const policy = saved === null || keepsAccess ? saved : denialsFor(name, saved);
   if (policy !== null) await put(copy, "policy", { body: policy });
   if (!(await restore(BLOCK)))
-    await client.headersOf({ method: "DELETE", path: name, query: { [BLOCK[1]]: "" } });
+    await gateway.run((client) =>
+      client.headersOf({ method: "DELETE", path: name, query: { [BLOCK[1]]: "" } }),
+    );
+}
+
+type Statement = { readonly Effect: string; readonly Resource: string | readonly string[] };
+
+/** The Deny statements of a policy, for a bucket of another name. Null if it has none. */
+function denialsFor(name: string, text: string): string | null {
+  const policy = JSON.parse(text) as { readonly Statement: Statement | readonly Statement[] };
+  // A star in the bucket's name also matches keys, so it stays.
+  const renamed = (resource: string): string =>
+    resource.replace(
+      /^(arn:aws:s3:::)([^/]*)/,
+      (_, arn, old) => arn + name + (old.includes("*") ? "*" : ""),
+    );
+  const denials = [policy.Statement]
+    .flat()
+    .filter(({ Effect }) => Effect === "Deny")
+    .map((each) => ({ ...each, Resource: [each.Resource].flat().map(renamed) }));
+  return denials.length === 0 ? null : JSON.stringify({ ...policy, Statement: denials });
 }

@@ -45,13 +45,13 @@ export async function createBackup(
   const previous = await newestIntact(repository, options.note);
   const blobs = await repository.openBlobs();
   for (const path of blobs.damaged)
-    options.note(`${path} is damaged: what it lists is stored again`);
+    options.note(`${path} is damaged, but not needed: a prune removes it`);
   let manifest: Manifest;
   try {
     manifest = await save(source, { repository, blobs, previous }, options);
     await blobs.flush();
   } catch (error) {
-    await blobs.salvage();
+    await blobs.abandon();
     throw error;
   }
   const { number, bytes } = await repository.commit(manifest);

@@ -47,6 +47,11 @@ export async function targetIn<Name extends string>(
       "BAD_OPTION",
       `--${option} ${JSON.stringify(name)}: expected ${TARGET_FORMS}`,
     );
+  if (name.startsWith("dir:~"))
+    throw new EngineError(
+      "BAD_OPTION",
+      `--${option} ${JSON.stringify(name)}: the shell did not expand ~; use $HOME`,
+    );
   if (target.kind === "dir")
     return new (await import("./repository/dir-target.ts")).DirTarget(name, target.path);
   return new (await import("./repository/s3-target.ts")).S3Target(target, timeoutMs);

@@ -1,6 +1,6 @@
 /**
  * The progress lines of a backup command. Each step of its work passes through here, so this is also
- * where a signal stops it.
+ * where a signal stops it and where its garbage is collected.
  */
 import { sizeText } from "../../engine/base/text.ts";
 import { longWork } from "../cli/long-work.ts";
@@ -11,6 +11,9 @@ export type Advance = (bytes: number) => void;
 /** Begins a part of the work. */
 export type Progress = (part: string, totalBytes?: number) => Advance;
 
+/** The runtime would let the buffers of some hundred megabytes pile up before it collects them. */
+const COLLECT_BYTES = 24 * 1_024 * 1_024;
+
 export function progressOf({ note, signal }: Pick<Context, "note" | "signal">): Progress {
   const tell = longWork(note);
   return (part, totalBytes) => {
@@ -18,6 +21,7 @@ export function progressOf({ note, signal }: Pick<Context, "note" | "signal">): 
     const total = totalBytes === undefined ? "" : ` of ${sizeText(totalBytes)}`;
     return (bytes) => {
       signal.throwIfAborted();
+      if ((doneBytes % COLLECT_BYTES) + bytes >= COLLECT_BYTES) Bun.gc(true);
       doneBytes += bytes;
       tell(() => `${part}: ${sizeText(doneBytes)}${total}`);
     };

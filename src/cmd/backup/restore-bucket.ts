@@ -6,7 +6,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { headerOf, isCrc, parseAlgorithm, typeOf } from "../../engine/gateway/s3/checksums.ts";
 import { Decryptor, openInline } from "../../engine/gateway/s3/data/cipher.ts";
 import { DATA_KEY_CONTEXT } from "../../engine/gateway/s3/keys.ts";
-import { encode, isBucketName } from "../../engine/gateway/s3/request.ts";
+import { decode, encode, isBucketName } from "../../engine/gateway/s3/request.ts";
 import { partsOf } from "../../engine/table/data/reader.ts";
 import { inlineOf } from "../../engine/table/objects.ts";
 import { after, endOf } from "../../engine/table/rows.ts";
@@ -20,8 +20,9 @@ import {
   rowKeys,
 } from "../../engine/table/schema.ts";
 import { sealedSizeOf } from "../../engine/table/segments.ts";
-import { findGateway, S3Client, type S3Stream } from "../client/s3.ts";
+import type { S3Client, S3Stream } from "../client/s3.ts";
 import { uploadInParts } from "../s3/multipart.ts";
+import { AnyGateway } from "./any-gateway.ts";
 import { type BucketCopy, createLike, finishLike } from "./bucket-settings.ts";
 import { piecesOf, readPieces } from "./chunks.ts";
 import { inLanes } from "./in-order.ts";
@@ -32,7 +33,6 @@ import type { Destination } from "./restore-volume.ts";
 import { openSavedBucket, type SavedBucket } from "./saved-bucket.ts";
 
 const UPLOADS_MAX = 8;
-const PAGE_ROWS = 256;
 const NAMED_MAX = 5;
 
 /** Returns the number of versions. Throws S3_CONFLICT if the bucket exists, and DIFFERENCES if some cannot be restored. */
@@ -44,23 +44,25 @@ export async function restoreBucket(
   const { cluster, timeoutMs, progress, note } = into;
   if (!isBucketName(into.name))
     throw new EngineError("BAD_OPTION", `${JSON.stringify(into.name)} is not a valid bucket name`);
-  const client = new S3Client(await findGateway(cluster, undefined, timeoutMs), timeoutMs);
   await using saved = await openSavedBucket(backup, name, progress);
-  const copy = { ...into, client, keepsAccess: into.name === name };
+  const copy = {
+    ...into,
+    gateway: new AnyGateway(cluster, timeoutMs),
+    keepsAccess: into.name === name,
+  };
   await createLike(saved, copy);
   const writer = new VersionWriter(backup, saved, copy, progress("objects"));
   try {
-    await inLanes(keysWithOlder(saved), UPLOADS_MAX, (key) => writer.writeOlder(key));
-    await inLanes(currentVersions(saved), UPLOADS_MAX, ({ key, version }) =>
-      writer.write(key, version),
-    );
+    await inLanes(keysOf(saved), UPLOADS_MAX, (key) => writer.writeKey(key));
     await finishLike(saved, copy);
   } catch (error) {
     note(`the bucket ${into.name} is incomplete: delete it before you try again`);
     throw error;
   }
   if (!copy.keepsAccess)
-    note(`${into.name} is private: a policy and ACLs are restored only under the same name`);
+    note(
+      `${into.name} has another name, so it gets no ACLs, and of a policy only what that denies`,
+    );
   const { count, leftOut } = writer;
   if (leftOut.count === 0) return count;
   throw new EngineError(
@@ -69,31 +71,33 @@ export async function restoreBucket(
   );
 }
 
-function* keysWithOlder({ read, bucket }: SavedBucket): Generator<string> {
-  const prefix = rowKeys.olderFrom(bucket.id, "");
-  for (let from = prefix; ; ) {
-    const row = read((rows) => rows.first(prefix, from));
-    if (row === null) return;
+/** Each key once: those that have older versions, and then the others. */
+function* keysOf({ read, bucket }: SavedBucket): Generator<string> {
+  const [older, current] = [rowKeys.olderFrom(bucket.id, ""), rowKeys.current(bucket.id, "")];
+  for (let row = read((rows) => rows.first(older)); row !== null; ) {
     const key = keyParts.stampedKey(row.key);
     yield key;
-    from = endOf(rowKeys.olderOf(bucket.id, key));
+    row = read((rows) => rows.first(older, endOf(rowKeys.olderOf(bucket.id, key))));
+  }
+  for (let row = read((rows) => rows.first(current)); row !== null; ) {
+    const [key, next] = [keyParts.currentKey(row.key), after(row.key)];
+    if (read((rows) => rows.first(rowKeys.olderOf(bucket.id, key))) === null) yield key;
+    row = read((rows) => rows.first(current, next));
   }
 }
 
-function* currentVersions({
-  read,
-  bucket,
-}: SavedBucket): Generator<{ key: string; version: ObjectVersion }> {
-  const prefix = rowKeys.current(bucket.id, "");
-  for (let from = prefix; ; ) {
-    const page = read((rows) => rows.page(prefix, from, PAGE_ROWS));
-    yield* page.map(({ key, value }) => ({
-      key: keyParts.currentKey(key),
-      version: objectRow.decode(value),
-    }));
-    const last = page[PAGE_ROWS - 1];
-    if (last === undefined) return;
-    from = after(last.key);
+/** How many versions and delete markers the key has. They come first in a listing of its prefix. */
+async function versionCount(client: S3Client, bucket: string, key: string): Promise<number> {
+  let count = 0;
+  for (let from = {}; ; ) {
+    const query = { versions: "", prefix: key, "encoding-type": "url", ...from };
+    const page = await client.xml({ method: "GET", path: bucket, query }, "ListVersionsResult");
+    const isOwn = (text: string | null): boolean => decode(text ?? "") === key;
+    count += [...page.all("Version"), ...page.all("DeleteMarker")].filter((each) =>
+      isOwn(each.text("Key")),
+    ).length;
+    if (page.text("IsTruncated") !== "true" || !isOwn(page.text("NextKeyMarker"))) return count;
+    from = { "key-marker": key, "version-id-marker": page.required("NextVersionIdMarker") };
   }
 }
 
@@ -117,32 +121,37 @@ class VersionWriter {
     this.advance = advance;
   }
 
-  async writeOlder(key: string): Promise<void> {
-    const { read, bucket } = this.saved;
+  async writeKey(key: string): Promise<void> {
+    const [{ read, bucket }, { gateway, name }] = [this.saved, this.copy];
     const stamps = read((rows) =>
       Array.from(
         rows.scan(rowKeys.olderOf(bucket.id, key)),
         ({ value }) => decodeHead(value).stamp,
       ),
     );
-    for (const stamp of stamps.reverse())
-      await this.write(
-        key,
-        read((rows) => rows.get(rowKeys.older(bucket.id, key, stamp), objectRow)) as ObjectVersion,
-      );
+    let writtenCount = 0;
+    for (const stamp of [...stamps.reverse(), null]) {
+      const row =
+        stamp === null ? rowKeys.current(bucket.id, key) : rowKeys.older(bucket.id, key, stamp);
+      const version = read((rows) => rows.get(row, objectRow));
+      this.advance(0);
+      if (version?.encryption?.isCustomer === true) {
+        if (++this.leftOut.count <= NAMED_MAX) this.leftOut.keys.push(JSON.stringify(key));
+      } else if (version !== null) {
+        await gateway.run(async (client, isRepeat) => {
+          if (!isRepeat || (await versionCount(client, name, key)) <= writtenCount)
+            await this.write(client, `${name}/${key}`, version);
+        });
+        writtenCount++;
+        this.count++;
+      }
+    }
   }
 
-  async write(key: string, version: ObjectVersion): Promise<void> {
-    const { client, name } = this.copy;
-    const path = `${name}/${key}`;
-    this.advance(0);
-    if (version.encryption?.isCustomer === true) {
-      if (++this.leftOut.count <= NAMED_MAX) this.leftOut.keys.push(JSON.stringify(key));
-      return;
-    }
+  private async write(client: S3Client, path: string, version: ObjectVersion): Promise<void> {
     const parts = this.saved.read((rows) => partsOf(rows, version));
     if (version.isMarker) await client.headersOf({ method: "DELETE", path });
-    else if (parts !== null) await this.writeParts(path, version, parts);
+    else if (parts !== null) await this.writeParts(client, path, version, parts);
     else {
       const headers = { ...this.headersOf(version), ...checksumHeader(version.checksum) };
       await client.headersOf({
@@ -152,15 +161,14 @@ class VersionWriter {
         stream: this.bodyOf(version, version),
       });
     }
-    this.count++;
   }
 
   private async writeParts(
+    client: S3Client,
     path: string,
     version: ObjectVersion,
     parts: readonly Part[],
   ): Promise<void> {
-    const { client } = this.copy;
     const { checksum } = version;
     const isPossible =
       checksum !== null &&

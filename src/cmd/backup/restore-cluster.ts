@@ -7,6 +7,7 @@ import { lstat, mkdir, readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import { SECRET_FILE } from "../../engine/node/config/cluster-secret.ts";
 import { LOG_KEY_FILE, loadNode, type NodeConfig } from "../../engine/node/config/config.ts";
 import { createSeedFile } from "../../engine/node/config/identity-file.ts";
@@ -20,7 +21,8 @@ import {
 import { afterRestore } from "../../engine/node/folder/recover.ts";
 import { lockFile } from "../../engine/node/os/lock.ts";
 import { replaceFile } from "../../engine/node/os/replace-file.ts";
-import { isMissing, isNoSpace, syncFolder } from "../../engine/store/file-system.ts";
+import { isMissing, isNoSpace, spaceOf, syncFolder } from "../../engine/store/file-system.ts";
+import { reserveOf } from "../../engine/table/data/chunks.ts";
 import { homesAmong } from "../../engine/table/data/placement.ts";
 import { chunkRow, keyParts, prefixes } from "../../engine/table/schema.ts";
 import { makeDurableFolder } from "../cli/make-folder.ts";
@@ -128,11 +130,7 @@ async function build(backup: OpenBackup, work: string, options: RestoreOptions):
   await replaceFile(join(work, OLD_CONFIG_FILE), manifest.config, 0o600);
   const nodes = await Promise.all(cluster.nodes.map(({ dir }) => loadNode(dir)));
   const version = await fillDisks(backup, { work, nodes }, options);
-  if (manifest.volumes.length > 0)
-    await runPrivately(cluster, async (running) => {
-      for (const volume of manifest.volumes)
-        await restoreVolume(backup.blobs, volume, { ...options, cluster: running });
-    });
+  if (manifest.volumes.length > 0) await fillVolumes(backup, cluster, options);
   for (const text of notes) note(text);
   for (const name of manifest.skipped) note(`the volume ${name} was left out of this backup`);
   return { ...cluster, version };
@@ -181,4 +179,33 @@ async function fillDisks(
     );
   for (const { disk } of opened) await disk.write({ db: "replicated", batch });
   return version;
+}
+
+async function fillVolumes(
+  { blobs, manifest }: OpenBackup,
+  cluster: Cluster,
+  options: RestoreOptions,
+): Promise<void> {
+  const space = spaceOf(cluster.dir);
+  // Too much if the volumes hold zeros, so it only explains a failure: a full mirror just drops out.
+  const wantedBytes = manifest.volumes.reduce((sum, { layers, sizeBytes, mirrors }) => {
+    const bytes = Math.min(
+      sizeBytes,
+      layers.reduce((all, layer) => all + layer.bytes, 0),
+    );
+    return sum + bytes * Math.min(mirrors, options.nodeCount);
+  }, reserveOf(space));
+  await runPrivately(cluster, async (running) => {
+    for (const volume of manifest.volumes)
+      await restoreVolume(blobs, volume, { ...options, cluster: running });
+  }).catch((cause: unknown) => {
+    if (
+      !(cause instanceof EngineError) ||
+      cause.code === "BACKUP_DAMAGED" ||
+      space.freeBytes >= wantedBytes
+    )
+      throw cause;
+    const text = `${options.dir} has ${sizeText(space.freeBytes)} left for volumes that need ${sizeText(wantedBytes)}`;
+    throw new EngineError("STORE_FULL", `${text}: ${cause.message}`, { cause });
+  });
 }

@@ -140,10 +140,11 @@ class VolumeSaver {
     if (mark === null || first === undefined || layers.length >= LAYERS_MAX) return null;
     if (sizeBytes > this.snapshot.sizeBytes) return null;
     try {
-      for await (const _ of entriesIn(
+      for await (const entry of entriesIn(
         this.blobs,
         layers.map(({ list }) => list),
-      ));
+      ))
+        if (this.blobs.isMarked(this.blobs.index.placeAt(entry).pack)) return null;
     } catch (error) {
       damageIn(error);
       return null;

@@ -11,11 +11,11 @@ const ENTRY_WORDS = ID_WORDS + 3;
 const SEGMENT_ENTRIES = 16_384;
 
 export type Pack = {
-  /** Empty until the pack is full. */
-  name: string;
+  readonly name: string;
   /** Its entries are `[first, first + count)`. */
   readonly first: number;
   count: number;
+  /** Of its blobs. */
   size: number;
 };
 export type Place = { readonly pack: Pack; readonly from: number; readonly to: number };
@@ -36,15 +36,17 @@ export class BlobIndex {
     return pack;
   }
 
-  /** Appends a blob to the newest pack. Of two copies of a blob, the later one is found. */
-  add(id: BlobId, length: number): void {
+  /** Appends a blob to the newest pack. Of two copies of a blob the later is found, unless it is doubtful. */
+  add(id: BlobId, length: number, isDoubtful = false): void {
     const pack = this.packs.at(-1) as Pack;
     if (this.count % SEGMENT_ENTRIES === 0)
       this.segments.push(new Uint32Array(SEGMENT_ENTRIES * ENTRY_WORDS));
     if (2 * this.count >= this.slots.length) this.grow();
     askedBytes.setFromHex(id);
     this.entry(this.count).set([...asked, this.packs.length - 1, pack.size, length]);
-    this.slots[this.slotOf(asked)] = ++this.count;
+    const slot = this.slotOf(asked);
+    this.count++;
+    if (!isDoubtful || this.slots[slot] === 0) this.slots[slot] = this.count;
     pack.count++;
     pack.size += length;
   }
@@ -84,9 +86,9 @@ export class BlobIndex {
   }
 
   private grow(): void {
-    this.slots = new Uint32Array(2 * this.slots.length);
-    for (let entry = 0; entry < this.count; entry++)
-      this.slots[this.slotOf(this.entry(entry))] = entry + 1;
+    const old = this.slots;
+    this.slots = new Uint32Array(2 * old.length);
+    for (const found of old) if (found > 0) this.slots[this.slotOf(this.entry(found - 1))] = found;
   }
 }
 

@@ -1,69 +1,54 @@
 /**
  * The blobs of a repository (docs/design/backup.md). A blob is sealed on its own and stored in a pack
- * with others. An index file lists packs and their blobs, and is written only once they are durable.
- * A pack that is missing or has the wrong size counts as never written, so the next backup stores
- * its blobs again.
+ * with others. A pack that is missing, has the wrong size or is marked as damaged does not count as
+ * stored, so the next backup stores its blobs again.
  */
-import { crc32 } from "node:zlib";
 import { joinBytes, letGo } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
-import { fixed, list, struct, u32 } from "../../../engine/wire/codec.ts";
-import { record } from "../../../engine/wire/record.ts";
 import { inOrder } from "../in-order.ts";
 import { BlobIndex, entriesOf, type Pack } from "./blob-index.ts";
-import { type BlobId, ID_BYTES, type Keys, random } from "./keys.ts";
+import { type BlobId, type Keys, random } from "./keys.ts";
+import {
+  DAMAGED,
+  INDEX,
+  INDEX_BLOBS,
+  INDEX_PATH,
+  indexFile,
+  PACK_BLOBS_MAX,
+  PACK_PATH,
+  PACKS,
+  type PackTable,
+  packPath,
+  readTable,
+  sealTable,
+} from "./pack-format.ts";
 import type { Target } from "./target.ts";
 
-export const PACKS = "packs/";
-export const INDEX = "index/";
-export const PACK_PATH = /^packs\/[0-9a-f]{2}\/([0-9a-f]{32})$/;
-export const INDEX_PATH = /^index\/[0-9a-f]{32}$/;
-/** A pack is closed when it reaches either limit. */
+/** A pack is closed when it reaches this size. */
 const PACK_BYTES = 8 * 1_024 * 1_024;
-const PACK_BLOBS = 8_192;
 const WRITES_MAX = 2;
-/** An interrupted backup loses at most this many packs. */
-const UNLISTED_PACKS_MAX = 8;
-/** An index file is closed at this many blobs. */
-const INDEX_BLOBS = 32_768;
+/** A pack of more blobs is written in one piece. */
+const PARTS_MAX = 64;
 /** Neighbouring blobs are read together, up to this size. */
 const READ_BYTES = 1_024 * 1_024;
 const READS_MAX = 4;
-
-const indexFile = record("index", {
-  packs: list(
-    struct({
-      name: fixed(16),
-      blobs: list(struct({ id: fixed(ID_BYTES), length: u32 }), PACK_BLOBS),
-    }),
-    INDEX_BLOBS,
-  ),
-});
-
-export const packPath = (name: string): string => `${PACKS}${name.slice(0, 2)}/${name}`;
-
-/** The last eight digits of a pack's name. */
-export const checksumOf = (parts: readonly Uint8Array[]): string =>
-  parts
-    .reduce((sum, part) => crc32(part, sum), 0)
-    .toString(16)
-    .padStart(8, "0");
 
 type Sealed = { readonly id: BlobId; readonly sealed: Uint8Array };
 
 export class Blobs {
   readonly index = new BlobIndex();
-  /** The sizes of the files below `packs/` and `index/`, when the repository was opened. */
+  /** The sizes of the packs, index files and marks of damage, by path. */
   readonly files = new Map<string, number>();
   /** Index files that cannot be read. */
   readonly damaged: string[] = [];
-  /** Packs that an index file lists, and that are missing or have another size. */
+  /** Packs that are listed but missing, or whose blobs cannot be located. */
   readonly lost = new Set<string>();
   writtenBytes = 0;
   private readonly target: Target;
   private readonly keys: Keys;
   private filling: { readonly pack: Pack; readonly parts: Uint8Array[] } | null = null;
   private readonly writes: Promise<void>[] = [];
+  /** Packs that no index file lists. */
   private readonly unlisted: Pack[] = [];
 
   private constructor(target: Target, keys: Keys) {
@@ -74,24 +59,22 @@ export class Blobs {
   static async open(target: Target, keys: Keys): Promise<Blobs> {
     const blobs = new Blobs(target, keys);
     // In this order, so that a backup which is running lists no pack that seems to be missing.
-    for (const folder of [INDEX, PACKS])
+    for (const folder of [INDEX, PACKS, DAMAGED])
       for await (const { path, size } of target.list(folder)) blobs.files.set(path, size);
-    const paths = [...blobs.files.keys()].filter((path) => INDEX_PATH.test(path)).sort();
-    const known = new Set<string>();
-    const read = async (path: string) => ({ path, file: await target.read(path) });
-    for await (const { path, file } of inOrder(paths, READS_MAX, read)) {
-      const data = file && keys.open(path, file);
-      if (data === null) blobs.damaged.push(path);
-      else blobs.load(data, known);
-    }
+    await blobs.load();
     return blobs;
   }
 
-  has(id: BlobId): boolean {
-    return this.index.find(id) >= 0;
+  isMarked({ name }: Pick<Pack, "name">): boolean {
+    return this.files.has(DAMAGED + name);
   }
 
-  /** Stores a blob unless it is there. One call at a time. It is durable after `flush`. */
+  has(id: BlobId): boolean {
+    const entry = this.index.find(id);
+    return entry >= 0 && !this.isMarked(this.index.placeAt(entry).pack);
+  }
+
+  /** Stores a blob unless it is there. One call at a time. It is durable after `store`. */
   async put(id: BlobId, data: Uint8Array): Promise<void> {
     if (!this.has(id)) await this.append({ id, sealed: this.keys.seal(id, data) });
   }
@@ -106,21 +89,31 @@ export class Blobs {
   /** Stores these entries again, in new packs. */
   async copy(entries: Iterable<number>): Promise<void> {
     for await (const { id, sealed } of this.readSealed(entries, READS_MAX)) {
-      this.unsealed({ id, sealed });
+      letGo(this.unsealed({ id, sealed }));
       await this.append({ id, sealed: sealed.slice() });
     }
   }
 
-  async flush(): Promise<void> {
+  /** Makes every blob durable. */
+  async store(): Promise<void> {
     await this.closePack();
     await this.settle(0);
+  }
+
+  /** The same, and lists the packs that no index file does. */
+  async flush(): Promise<void> {
+    await this.store();
     await this.writeIndex(this.unlisted.splice(0));
   }
 
-  /** After a failure: lists the packs that were written, if it can, for the next run to use. */
-  async salvage(): Promise<void> {
+  /** Reads these entries. Throws BACKUP_DAMAGED. */
+  async check(entries: Iterable<number>): Promise<void> {
+    for await (const each of this.readSealed(entries, READS_MAX)) letGo(this.unsealed(each));
+  }
+
+  /** After a failure: waits for the writes that have begun. The next run finds those packs. */
+  async abandon(): Promise<void> {
     await Promise.allSettled(this.writes.splice(0));
-    await this.writeIndex(this.unlisted.splice(0)).catch(() => {});
   }
 
   /** The blobs in the order asked for, with `width` reads ahead. Throws BACKUP_DAMAGED. */
@@ -138,10 +131,9 @@ export class Blobs {
   entryOf(id: BlobId): number {
     const entry = this.index.find(id);
     if (entry >= 0) return entry;
-    const [cause = "an index file is missing"] = [
-      ...this.damaged.map((path) => `${path} is damaged`),
-      ...[...this.lost].map((path) => `${path} is ${this.files.has(path) ? "damaged" : "missing"}`),
-    ];
+    const [cause = "a pack is missing"] = [...this.lost].map(
+      (path) => `${path} is ${this.files.has(path) ? "damaged" : "missing"}`,
+    );
     throw new EngineError(
       "BACKUP_DAMAGED",
       `${this.target.name}: no pack has blob ${id}: ${cause}`,
@@ -149,13 +141,10 @@ export class Blobs {
   }
 
   async writeIndex(packs: readonly Pack[]): Promise<void> {
-    const { index } = this;
     const listed = (pack: Pack) => ({
       name: Uint8Array.fromHex(pack.name),
-      blobs: entriesOf(pack).map((entry) => {
-        const { from, to } = index.placeAt(entry);
-        return { id: Uint8Array.fromHex(index.idAt(entry)), length: to - from };
-      }),
+      size: this.files.get(packPath(pack.name)) ?? 0,
+      blobs: this.tableOf(pack),
     });
     for (let [from, to, count] = [0, 0, 0]; to < packs.length; ) {
       count += (packs[to++] as Pack).count;
@@ -167,42 +156,71 @@ export class Blobs {
     }
   }
 
-  /** An interrupted prune leaves packs that two files list. */
-  private load(data: Uint8Array, known: Set<string>): void {
-    for (const { name, blobs } of indexFile.decode(data).packs) {
-      const path = packPath(name.toHex());
-      if (this.files.get(path) !== blobs.reduce((sum, { length }) => sum + length, 0))
-        this.lost.add(path);
-      else if (!known.has(path)) {
-        known.add(path);
-        this.index.beginPack(name.toHex());
-        for (const { id, length } of blobs) this.index.add(id.toHex(), length);
+  private tableOf(pack: Pack): PackTable {
+    return entriesOf(pack).map((entry) => {
+      const { from, to } = this.index.placeAt(entry);
+      return { id: Uint8Array.fromHex(this.index.idAt(entry)), length: to - from };
+    });
+  }
+
+  /** Reads the index files, and then the tables of the packs that they do not list. */
+  private async load(): Promise<void> {
+    const { target, keys, files, index } = this;
+    const known = new Set<string>();
+    const add = (name: string, table: PackTable): Pack => {
+      const pack = index.beginPack(name);
+      for (const { id, length } of table) index.add(id.toHex(), length, this.isMarked(pack));
+      return pack;
+    };
+    const paths = [...files.keys()].sort();
+    const read = async (path: string) => ({ path, file: await target.read(path) });
+    for await (const { path, file } of inOrder(
+      paths.filter((path) => INDEX_PATH.test(path)),
+      READS_MAX,
+      read,
+    )) {
+      const data = file && keys.open(path, file);
+      if (data === null) this.damaged.push(path);
+      for (const { name, size, blobs } of data === null ? [] : indexFile.decode(data).packs) {
+        const pack = packPath(name.toHex());
+        // An interrupted prune leaves packs that two files list.
+        if (files.get(pack) !== size) this.lost.add(pack);
+        else if (!known.has(pack)) add(name.toHex(), blobs);
+        known.add(pack);
       }
     }
+    const others = paths.filter((path) => PACK_PATH.test(path) && !known.has(path));
+    const look = async (path: string) => ({
+      path,
+      table: await readTable(target, keys, { path, size: files.get(path) ?? 0 }),
+    });
+    for await (const { path, table } of inOrder(others, 4 * READS_MAX, look))
+      if (table === null) this.lost.add(path);
+      else this.unlisted.push(add(path.slice(-32), table));
   }
 
   private async append({ id, sealed }: Sealed): Promise<void> {
-    this.filling ??= { pack: this.index.beginPack(""), parts: [] };
+    this.filling ??= { pack: this.index.beginPack(random(16).toHex()), parts: [] };
     const { pack, parts } = this.filling;
     this.index.add(id, sealed.length);
     parts.push(sealed);
-    if (pack.size >= PACK_BYTES || pack.count >= PACK_BLOBS) await this.closePack();
+    if (pack.size >= PACK_BYTES || pack.count >= PACK_BLOBS_MAX) await this.closePack();
   }
 
   private async closePack(): Promise<void> {
     if (this.filling === null) return;
-    const { pack, parts: blobs } = this.filling;
+    const { pack, parts } = this.filling;
     this.filling = null;
-    const parts = blobs.length > 64 ? [joinBytes(blobs)] : blobs;
-    pack.name = random(12).toHex() + checksumOf(parts);
+    const path = packPath(pack.name);
+    parts.push(sealTable(this.keys, path, this.tableOf(pack)));
     await this.settle(WRITES_MAX - 1);
-    const written = this.write(packPath(pack.name), parts).then(() => {
+    const whole = parts.length > PARTS_MAX ? [joinBytes(parts)] : parts;
+    const written = this.write(path, whole).then(() => {
       this.unlisted.push(pack);
-      for (const part of parts) letGo(part);
+      for (const part of new Set([...parts, ...whole])) letGo(part);
     });
     written.catch(() => {}); // `settle` throws it
     this.writes.push(written);
-    if (this.unlisted.length >= UNLISTED_PACKS_MAX) await this.writeIndex(this.unlisted.splice(0));
   }
 
   private async settle(count: number): Promise<void> {
@@ -211,7 +229,9 @@ export class Blobs {
 
   private async write(path: string, parts: readonly Uint8Array[]): Promise<void> {
     await this.target.write(path, parts);
-    for (const { length } of parts) this.writtenBytes += length;
+    const size = parts.reduce((sum, { length }) => sum + length, 0);
+    this.files.set(path, size);
+    this.writtenBytes += size;
   }
 
   private unsealed({ id, sealed }: Sealed): Uint8Array {
@@ -229,6 +249,7 @@ export class Blobs {
     const { index, target } = this;
     const read = async ({ first, last }: Run) => {
       const [{ pack, from }, { to }] = [index.placeAt(first), index.placeAt(last)];
+      if (!this.files.has(packPath(pack.name))) await this.store(); // it is still being written
       const bytes = await target.read(packPath(pack.name), { from, to });
       if (bytes !== null) return { first, last, bytes, start: from };
       throw new EngineError("BACKUP_DAMAGED", `${target.name}: ${packPath(pack.name)} is missing`);

@@ -85,6 +85,9 @@ export async function newKeyFile(
   passphrase: string,
   cost = COST,
 ): Promise<{ keys: Keys; file: Uint8Array }> {
+  // Bytes that are not UTF-8 all arrive as this character, so any others would do as well.
+  if (passphrase.includes("\ufffd"))
+    throw new EngineError("USAGE", "the passphrase is not valid UTF-8");
   const [master, salt] = [random(KEY_BYTES), random(SALT_BYTES)];
   const sealed = seal(await stretched(passphrase, salt, cost), KEY_FILE, master, random);
   const text = `cairn backup ${FORMAT}\nscrypt ${cost.N} ${cost.r} ${cost.p}\nsalt ${salt.toHex()}\nkey ${sealed.toHex()}\n`;

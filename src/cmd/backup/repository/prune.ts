@@ -6,9 +6,10 @@
 import { EngineError } from "../../../engine/base/errors.ts";
 import { inLanes } from "../in-order.ts";
 import { entriesOf, type Pack } from "./blob-index.ts";
-import { INDEX_PATH, PACK_PATH, packPath } from "./blobs.ts";
+import type { Blobs } from "./blobs.ts";
 import { entriesIn } from "./lists.ts";
 import { listsOf } from "./manifest.ts";
+import { DAMAGED, INDEX_PATH, PACK_PATH, packPath } from "./pack-format.ts";
 import { BACKUPS, damageIn, type Repository } from "./repository.ts";
 
 /** A pack with less than this share in use is rewritten. */
@@ -19,24 +20,64 @@ const REMOVALS_MAX = 8;
 /** What a killed command leaves in a directory. */
 const DRAFT_PATH = /\/[0-9a-f]{32}\.tmp$/;
 
-/** Returns the bytes freed. Throws BACKUP_DAMAGED, with nothing removed, if a backup that stays is incomplete. */
-export async function prune(repository: Repository, doomed: readonly number[]): Promise<number> {
-  const { target, lock, numbers } = repository;
+/**
+ * The entries that the backups which stay need. Throws BACKUP_DAMAGED unless each of those is at least
+ * as intact as every one that goes. For that it reads their blobs, except those that all of the latter
+ * need too.
+ */
+async function checkedEntries(
+  repository: Repository,
+  blobs: Blobs,
+  doomed: readonly number[],
+): Promise<Uint8Array> {
+  const { index } = blobs;
+  const neededBy = async (
+    number: number,
+    into = new Uint8Array(index.count),
+  ): Promise<Uint8Array> => {
+    for await (const entry of entriesIn(blobs, listsOf(await repository.manifest(number))))
+      into[entry] = 1;
+    return into;
+  };
+  const isUsed = new Uint8Array(index.count);
+  for (const number of repository.numbers)
+    if (!doomed.includes(number)) await neededBy(number, isUsed);
+  const isCommon = new Uint8Array(index.count).fill(1);
+  for (const number of doomed) {
+    const needed = await neededBy(number).catch((error: unknown) => void damageIn(error));
+    for (const [entry, isNeeded] of needed?.entries() ?? [])
+      if (isNeeded === 0) isCommon[entry] = 0;
+  }
+  function* doubtful(): Generator<number> {
+    for (const pack of index.packs)
+      yield* entriesOf(pack).filter(
+        (entry) => isUsed[entry] === 1 && (isCommon[entry] === 0 || blobs.isMarked(pack)),
+      );
+  }
+  await blobs.check(doubtful());
+  return isUsed;
+}
+
+/** Returns the bytes freed. Throws BACKUP_DAMAGED, with nothing removed, if a backup that stays is found damaged. */
+export async function prune(
+  repository: Repository,
+  doomed: readonly number[],
+  note: (text: string) => void,
+): Promise<number> {
+  const { target, lock } = repository;
   const blobs = await repository.openBlobs();
   const { index, files } = blobs;
-  const isUsed = new Uint8Array(index.count);
-  for (const number of numbers.filter((each) => !doomed.includes(each)))
-    try {
-      for await (const entry of entriesIn(blobs, listsOf(await repository.manifest(number))))
-        isUsed[entry] = 1;
-    } catch (error) {
-      const text = `nothing was removed, because backup ${number} would stay and is damaged`;
-      throw new EngineError("BACKUP_DAMAGED", `${text}: ${damageIn(error).message}`);
-    }
+  const oldPaths = [...files.keys()];
+  const isUsed = await checkedEntries(repository, blobs, doomed).catch((error: unknown) => {
+    const text = "nothing was removed, because a backup that would stay is damaged";
+    throw new EngineError("BACKUP_DAMAGED", `${text}: ${damageIn(error).message}`);
+  });
   let freedBytes = 0;
+  const removed = new Set<string>();
   const remove = async (path: string): Promise<void> => {
     await lock?.confirm();
     await target.remove(path);
+    removed.add(path);
     freedBytes += files.get(path) ?? 0;
   };
   const usedIn = (pack: Pack): number[] => entriesOf(pack).filter((entry) => isUsed[entry] === 1);
@@ -53,22 +94,26 @@ export async function prune(repository: Repository, doomed: readonly number[]): 
   const usedPaths = new Set(used.map(pathOf));
   const isUnused = (path: string): boolean =>
     DRAFT_PATH.test(path) || (PACK_PATH.test(path) && !usedPaths.has(path));
-  await inLanes([...files.keys()].filter(isUnused), REMOVALS_MAX, remove);
+  await inLanes(oldPaths.filter(isUnused), REMOVALS_MAX, remove);
 
-  const oldCount = index.packs.length;
-  const sparse = new Set(used.filter((pack) => usedBytesOf(pack) < USED_SHARE_MIN * pack.size));
-  const indexPaths = [...files.keys()].filter((path) => INDEX_PATH.test(path));
-  for (const left = [...sparse]; left.length > 0; ) {
-    const round = left.splice(0, ROUND_PACKS);
-    await blobs.copy(round.flatMap(usedIn));
-    await blobs.flush();
-    await inLanes(round.map(pathOf), REMOVALS_MAX, remove);
-  }
-  const isListedRight =
-    used.length === oldCount && sparse.size + blobs.lost.size + blobs.damaged.length === 0;
-  if (!isListedRight || doomed.length > 0) {
-    await blobs.writeIndex(used.filter((pack) => !sparse.has(pack)));
-    await inLanes(indexPaths, REMOVALS_MAX, remove);
+  const sparse = new Set(
+    used.filter((pack) => blobs.isMarked(pack) || usedBytesOf(pack) < USED_SHARE_MIN * pack.size),
+  );
+  try {
+    for (const left = [...sparse]; left.length > 0; ) {
+      const round = left.splice(0, ROUND_PACKS);
+      await blobs.copy(round.flatMap(usedIn));
+      await blobs.store();
+      await inLanes(round.map(pathOf), REMOVALS_MAX, remove);
+    }
+    await blobs.writeIndex(index.packs.filter((pack) => !removed.has(pathOf(pack))));
+    const isOutdated = (path: string): boolean =>
+      INDEX_PATH.test(path) || (path.startsWith(DAMAGED) && /\/[0-9a-f]{32}$/.test(path));
+    await inLanes(oldPaths.filter(isOutdated), REMOVALS_MAX, remove);
+  } catch (error) {
+    if (!(error instanceof EngineError) || error.code !== "BACKUP_FULL") throw error;
+    await blobs.abandon();
+    note(`${target.name} is still too full to rewrite the packs that are partly used`);
   }
   return Math.max(0, freedBytes - blobs.writtenBytes);
 }

@@ -124,7 +124,7 @@ async function mustBeEmpty(target: Target, purpose: Purpose | null): Promise<voi
     if (path.startsWith(LOCKS) || path === KEY_FILE + DRAFT_SUFFIX) continue;
     if (path === KEY_FILE)
       throw new EngineError("BACKUP_LOCKED", `another backup has just set up ${target.name}`);
-    if (/^(backups\/\d+|(index|packs\/..)\/[0-9a-f]{32})$/.test(path))
+    if (/^(backups\/\d+|(index|damaged|packs\/..)\/[0-9a-f]{32})$/.test(path))
       throw new EngineError("BACKUP_DAMAGED", `${target.name}: the file ${KEY_FILE} is missing`);
     if (purpose !== "create") break;
     throw new EngineError(

@@ -1,14 +1,16 @@
 /**
- * Reads every file of a repository, and checks that each backup has all its blobs.
+ * Reads every file of a repository, and checks that each backup has all its blobs. A damaged pack
+ * is marked, so that later backups do not rely on it.
  */
 import { letGo } from "../../../engine/base/bytes.ts";
 import { inOrder } from "../in-order.ts";
 import type { Progress } from "../progress.ts";
 import { entriesOf } from "./blob-index.ts";
-import { checksumOf, PACK_PATH, packPath } from "./blobs.ts";
 import { entriesIn } from "./lists.ts";
 import { listsOf } from "./manifest.ts";
+import { DAMAGED, PACK_PATH, packPath, readTable } from "./pack-format.ts";
 import { BACKUPS, damageIn, type Repository } from "./repository.ts";
+import type { Range } from "./target.ts";
 
 const READS_MAX = 2;
 
@@ -41,8 +43,13 @@ export async function verify(repository: Repository, progress: Progress): Promis
     return { path, file: await target.read(path, size === 0 ? undefined : { from: 0, to: size }) };
   };
   for await (const { path, file } of inOrder(paths, READS_MAX, read)) {
-    let isIntact = file !== null && path.endsWith(checksumOf([file]));
     const pack = packs.get(path);
+    const source = {
+      read: async (_: string, range?: Range) => file?.subarray(range?.from, range?.to) ?? null,
+    };
+    let isIntact =
+      pack !== undefined &&
+      (await readTable(source, keys, { path, size: file?.length ?? 0 })) !== null;
     for (const entry of pack === undefined ? [] : entriesOf(pack)) {
       const { from, to } = index.placeAt(entry);
       const data = file && keys.open(index.idAt(entry), file.subarray(from, to));
@@ -51,6 +58,12 @@ export async function verify(repository: Repository, progress: Progress): Promis
     }
     if (!isIntact)
       faults.add(`${target.name}: ${path} is ${file === null ? "missing" : "damaged"}`);
+    // The target may be read-only.
+    if (pack !== undefined && isIntact === blobs.isMarked(pack))
+      await (isIntact
+        ? target.remove(DAMAGED + pack.name)
+        : target.write(DAMAGED + pack.name, [])
+      ).catch(() => {});
     bytes += file?.length ?? 0;
     advance(file?.length ?? 0);
     if (file !== null) letGo(file);

@@ -3,7 +3,7 @@
  * Every nonce is random. A segment is bound to its chunk and its place there.
  */
 import { createCipheriv, createDecipheriv } from "node:crypto";
-import { joinBytes, utf8 } from "../../../base/bytes.ts";
+import { joinBytes, letGo, utf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { Span } from "../../../table/data/reader.ts";
 import { type ChunkId, chunkName } from "../../../table/schema.ts";
@@ -30,7 +30,10 @@ export function seal(
 ): Uint8Array {
   const nonce = random(NONCE_BYTES);
   const cipher = createCipheriv(CIPHER, key, nonce).setAAD(utf8(context));
-  return joinBytes([nonce, cipher.update(data), cipher.final(), cipher.getAuthTag()]);
+  const text = cipher.update(data);
+  const sealed = joinBytes([nonce, text, cipher.final(), cipher.getAuthTag()]);
+  letGo(text);
+  return sealed;
 }
 
 /** Null if the key or the context is another, or a byte has changed. */
