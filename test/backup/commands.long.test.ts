@@ -138,6 +138,21 @@ test("a flipped bit in any file is found by verify, and a restore that meets it 
   );
 });
 
+test("a key file opens with other line ends, and a killed restore is run again, not started", async () => {
+  const from = copyOf("mailed");
+  const lines = readFileSync(path("mailed", "key"), "latin1").trim().split("\n");
+  writeFileSync(path("mailed", "key"), `\n  ${lines.join(" \r\n")}`);
+  mkdirSync(path("killed-restore", "unfinished-restore", "a"), { recursive: true });
+  expect(
+    failureOf(await live.bench.run("up", "--data", path("killed-restore"), "--run", "true")),
+  ).toMatch(/^5 NODE_EXISTS: .* has not finished/);
+  await backupJson(["restore", "--from", from, "--dir", path("killed-restore"), "--hosts", "zeta"]);
+  expect(readdirSync(path("killed-restore")).sort()).toEqual(["a", "old-config.toml"]);
+  expect(readFileSync(path("killed-restore", "a", "config.toml"), "utf8")).toContain(
+    'admin = "zeta:7102"',
+  );
+});
+
 test("a bucket comes back with its versions and settings, and under a new name only with what its policy denies", async () => {
   const s3 = sdkAt(live, 0);
   const expected = await bucketContents(s3, "docs", false);

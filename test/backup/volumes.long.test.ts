@@ -66,8 +66,13 @@ test("each backup stores a volume's changes, through trims, growth and a rollbac
     await restore(to, "data", `moment-${at}`, "--backup", String(at + 1));
     expect(await blocksOf(`moment-${at}`, expected.length * BLOCK)).toEqual(expected);
   }
-  await restore(to, "clone", "was-a-clone");
-  expect(await blocksOf("was-a-clone")).toEqual(moments[0]!);
+  {
+    using _attached = await clients.attach("clone");
+    await must(live, "volume", "delete", "clone", "--yes");
+  }
+  await expect(restore(to, "clone", "clone")).rejects.toThrow("VOLUME_NAME_RETIRED");
+  await restore(to, "clone", "clone", "--reuse-name");
+  expect(await blocksOf("clone")).toEqual(moments[0]!);
 });
 
 test("the snapshot of a backup is deleted when its hold ends, and no other is", async () => {

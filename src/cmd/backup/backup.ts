@@ -87,10 +87,11 @@ const backupList = command({
     await ctx.answer(
       rows,
       formatTable([
-        ["BACKUP", "TIME", "VERSION", "KEYS", "LOG SIZE", "OBJECTS", "VOLUMES"],
+        ["BACKUP", "TIME", "CLUSTER", "VERSION", "KEYS", "LOG SIZE", "OBJECTS", "VOLUMES"],
         ...rows.map((row) => [
           row.backup,
           `${row.time.slice(0, 19)}Z`,
+          row.cluster.slice(0, 8),
           row.version,
           row.keys,
           row.logSize,

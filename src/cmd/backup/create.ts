@@ -68,7 +68,7 @@ type Into = {
 async function save(
   source: Source,
   { repository, blobs, previous }: Into,
-  { skipped, progress }: CreateOptions,
+  { skipped, progress, note }: CreateOptions,
 ): Promise<Manifest> {
   const [{ keys, target }, cluster, time] = [
     repository,
@@ -82,6 +82,10 @@ async function save(
     throw new EngineError(
       "BAD_OPTION",
       `${target.name} holds the backups of ${previous.log.origin}, not of ${origin}; each cluster needs a place of its own`,
+    );
+  if (previous !== null && previous.cluster !== cluster)
+    note(
+      `the last backup is of cluster ${previous.cluster.slice(0, 8)}, and this one of ${cluster.slice(0, 8)}, which has the same log: restore and prune will count it as the newest`,
     );
   const seed = before.find(({ logSeed }) => logSeed !== null)?.logSeed ?? previous?.log.seed;
   if (seed === undefined)

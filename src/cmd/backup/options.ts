@@ -98,16 +98,18 @@ export type Summary = Readonly<
   Record<"backup" | "version" | "keys" | "logSize" | "buckets" | "objects", number>
 > & {
   readonly time: string;
+  readonly cluster: string;
   readonly volumes: readonly string[];
   readonly skippedVolumes: readonly string[];
 };
 
 export const summaryOf = (
   backup: number,
-  { time, store, log, objects, volumes, skipped }: Manifest,
+  { time, cluster, store, log, objects, volumes, skipped }: Manifest,
 ): Summary => ({
   backup,
   time,
+  cluster,
   version: store.version,
   keys: store.keys,
   logSize: log.size,

@@ -17,6 +17,7 @@ import {
   CLUSTER_FILE,
   type Cluster,
   createCluster,
+  RESTORE_FOLDER,
 } from "../../engine/node/folder/cluster-folder.ts";
 import { afterRestore } from "../../engine/node/folder/recover.ts";
 import { lockFile } from "../../engine/node/os/lock.ts";
@@ -37,7 +38,6 @@ import { restoreVolume } from "./restore-volume.ts";
 import { hasPrefix, type Put, readRows } from "./rows.ts";
 import { carriedSettings } from "./settings.ts";
 
-const WORK_FOLDER = "unfinished-restore";
 const LOCK_FILE = "lock.restore";
 export const OLD_CONFIG_FILE = "old-config.toml";
 /** Rows about the old members and their disks. The log's and the volumes' are made anew. */
@@ -65,7 +65,7 @@ export async function mustBeFree(dir: string): Promise<void> {
   const names = await readdir(dir).catch((error: unknown) =>
     isMissing(error) ? [] : Promise.reject(fileError(dir, error)),
   );
-  const found = names.find((name) => name !== WORK_FOLDER && !SYSTEM_NAMES.includes(name));
+  const found = names.find((name) => name !== RESTORE_FOLDER && !SYSTEM_NAMES.includes(name));
   if (found !== undefined)
     throw new EngineError(
       "NODE_EXISTS",
@@ -78,7 +78,7 @@ export async function restoreCluster(
   options: RestoreOptions,
 ): Promise<Restored> {
   const { dir } = options;
-  const work = join(dir, WORK_FOLDER);
+  const work = join(dir, RESTORE_FOLDER);
   await makeDurableFolder(work, 0o700);
   if (!(await lstat(work)).isDirectory())
     throw new EngineError("NODE_EXISTS", `${work} is not a directory`);

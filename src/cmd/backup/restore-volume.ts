@@ -31,7 +31,7 @@ export type Destination = {
 export async function restoreVolume(
   blobs: Blobs,
   saved: SavedVolume,
-  into: Destination,
+  into: Destination & { readonly reuseName?: boolean },
 ): Promise<void> {
   const { name, sizeBytes, answer, exclusive } = saved;
   const client = new VolumeClient(into.cluster, into.timeoutMs);
@@ -39,7 +39,14 @@ export async function restoreVolume(
   const mirrors = Math.min(saved.mirrors, members.length);
   const isDefault = saved.writeQuorum === defaultQuorum(saved.mirrors);
   const writeQuorum = isDefault ? defaultQuorum(mirrors) : Math.min(saved.writeQuorum, mirrors);
-  await client.post("/volumes", { name, sizeBytes, mirrors, writeQuorum, answer });
+  await client.post("/volumes", {
+    name,
+    sizeBytes,
+    mirrors,
+    writeQuorum,
+    answer,
+    reuseName: into.reuseName,
+  });
   if (mirrors < saved.mirrors)
     into.note(
       `the volume ${name} had ${saved.mirrors} mirrors, and has ${mirrors} in this smaller cluster`,

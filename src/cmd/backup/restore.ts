@@ -66,6 +66,11 @@ const options = [
     means: "restore only volume:NAME or bucket:NAME, into the running cluster",
   },
   { name: "as", form: "string", value: "NAME", means: "with --only: the name that it gets" },
+  {
+    name: "reuse-name",
+    form: "flag",
+    means: "take the name of a deleted volume whose clients may still reconnect",
+  },
 ] as const;
 type Restoring = Context<typeof options>;
 
@@ -82,6 +87,7 @@ export const backupRestore = command({
     "NODE_EXISTS",
     "STORE_FULL",
     "VOLUME_EXISTS",
+    "VOLUME_NAME_RETIRED",
     "S3_CONFLICT",
     "LOG_SIGNATURE",
     "DIFFERENCES",
@@ -201,6 +207,10 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
       "NOT_FOUND",
       `backup ${backup.number} has no volume ${JSON.stringify(name)}; it has ${volumes.map((each) => each.name).join(", ") || "none"}`,
     );
-  await restoreVolume(backup.blobs, { ...volume, name: into.name }, into);
+  await restoreVolume(
+    backup.blobs,
+    { ...volume, name: into.name },
+    { ...into, reuseName: ctx.options["reuse-name"] },
+  );
   await ctx.answer(done, text);
 }

@@ -247,7 +247,14 @@ async function dataFolder({
   const dir =
     given === undefined ? join(stateFolder(), "clusters", fresh) : namedFolder("--data", given);
   await mustBeNoNode(dir);
-  const { readCluster } = await import("../../engine/node/folder/cluster-folder.ts");
+  const { RESTORE_FOLDER, readCluster } = await import(
+    "../../engine/node/folder/cluster-folder.ts"
+  );
+  if (existsSync(join(dir, RESTORE_FOLDER)) && (await readCluster(dir)) === null)
+    throw new EngineError(
+      "NODE_EXISTS",
+      `--data ${dir} holds a restore that has not finished: run \`cairn backup restore\` again`,
+    );
   // Validate first, so that a refusal leaves no directory behind.
   if ((await readCluster(dir)) === null) await draftOf(options);
   await makeFolder("--data", dir);

@@ -100,7 +100,10 @@ export async function openKeyFile(
   file: Uint8Array,
   passphrase: () => Promise<string>,
 ): Promise<Keys> {
-  const whole = new TextDecoder().decode(file.subarray(0, 4_096));
+  // A copy that was kept in a password manager or a mail may have other white space.
+  const whole = `${new TextDecoder().decode(file.subarray(0, 4_096))}\n`
+    .replace(/[ \t\r\n]*[\r\n][ \t\r\n]*/g, "\n")
+    .replace(/^[ \t\n]+/, "");
   const text = whole.slice(0, Math.max(0, whole.lastIndexOf("sha256 ")));
   const damaged = new EngineError("BACKUP_DAMAGED", `${name}: the file ${KEY_FILE} is damaged`);
   const format = /^cairn backup (\d+)\n/.exec(text)?.[1];

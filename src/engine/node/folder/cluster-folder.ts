@@ -43,6 +43,8 @@ import { startCommand } from "../os/start-command.ts";
 import { createStore } from "./init.ts";
 
 export const CLUSTER_FILE = "cluster.json";
+/** A restore builds its cluster in this folder, and then moves it up. */
+export const RESTORE_FOLDER = "unfinished-restore";
 /** A marker file that exists while a cluster is being created. */
 const MARK_FILE = "making";
 /** Every founding node votes, so all must fit in the cluster map. They are named from a. */
