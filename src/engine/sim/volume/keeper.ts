@@ -4,6 +4,7 @@
  * must be whole, name every block that differs from another, and leave no space behind.
  */
 import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
 import { Scope, type Task } from "../../host/task.ts";
@@ -55,6 +56,8 @@ export class Keeper {
   /** The content of the clones that may be about to appear, by name. */
   private readonly wanted = new Map<string, Map<number, number>>();
   private nameCount = 0;
+  /** The history does not know yet what the volume holds. */
+  private isRollingBack = false;
 
   constructor(options: KeeperOptions) {
     this.options = options;
@@ -85,9 +88,12 @@ export class Keeper {
     runFor(cluster.world, 2 * COMMAND_MS);
     this.observe();
     for (const { audit } of this.subjects) audit.awaitWhole();
-    const spared = cluster.activeOwner(map.id)?.state.peers[0]?.node;
-    const others = cluster.nodeIds.filter((id) => id !== spared);
-    if (this.subjects.length > 1 && others.length > 1) {
+    // With a write quorum of one, a takeover needs every disk.
+    const owner = cluster.activeOwner(map.id)?.state;
+    const isSpared = (id: NodeId): boolean =>
+      owner?.map.writeQuorum === 1 && (owner.host.self === id || owner.peers.length === 1);
+    const others = cluster.nodeIds.filter((id) => !isSpared(id));
+    if (this.subjects.length > 1 && cluster.nodeIds.length > 2 && others.length > 0) {
       const id = nextOf(dice, others);
       cluster.world.trace.say(`fault: wipe ${id}`);
       cluster.kill(id);
@@ -153,7 +159,7 @@ export class Keeper {
     if (subject.taken.filter(({ fate }) => fate === "kept").length >= WANTED_MAX) return;
     const name = `s${++this.nameCount}`;
     subject.taken.push(new Taken(name, history, this.mapOf(subject).epoch, regions));
-    const observe = (): void => this.observe();
+    const observe = (): void => void (this.isRollingBack || this.observe());
     this.start(function* (node) {
       yield* takeSnapshot(askingOf(node, subject, name));
       observe();
@@ -201,6 +207,7 @@ export class Keeper {
     const { name, content } = taken;
     if (content === null) return;
     workload.disconnect();
+    this.isRollingBack = true;
     const { branch } = treeOf(this.mapOf(subject));
     const owner = cluster.activeOwner(map.id)?.state.host.self;
     const asker = cluster.nodeIds.find((id) => id !== owner);
@@ -214,6 +221,7 @@ export class Keeper {
     } else this.sure((node) => rollBack(askingOf(node, subject, name, SURE_MS)));
     const after = this.mapOf(subject);
     if (treeOf(after).branch !== branch) fill(workload, after.epoch, content);
+    this.isRollingBack = false;
   }
 
   /** The volume must be whole. */
