@@ -11,6 +11,8 @@ import { dirname, join } from "node:path";
 import { LAYOUTS, type Layout } from "../src/engine/node/merge/layout.ts";
 import { backupCampaigns } from "../test/backup/campaigns.ts";
 import { runDifferential } from "../test/etcd/differential-run.ts";
+import { runKubernetes } from "../test/etcd/kubernetes-run.ts";
+import { runRevisionSeeds } from "../test/etcd/seed-run.ts";
 import { flipCampaign } from "../test/faults/flip-campaign.ts";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
 import { runPromotions } from "../test/faults/promotion-run.ts";
@@ -199,6 +201,16 @@ const campaigns: readonly Campaign[] = [
     means:
       "puts and reads of the replicated store beside etcd, which wants Go (or: kv-bench --lean --rounds N …)",
     run: kvBench,
+  },
+  {
+    name: "etcd-kubernetes",
+    means: "kube-apiserver on three nodes while the leader is killed (etcd-kubernetes [PROGRAM])",
+    run: ([program]) => runKubernetes(program),
+  },
+  {
+    name: "etcd-seeds",
+    means: "transactions and leases through simulated faults (etcd-seeds [N])",
+    run: async ([count]) => runRevisionSeeds(Number(count ?? 1_000)),
   },
   {
     name: "etcd-recipes",

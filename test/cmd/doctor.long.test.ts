@@ -194,6 +194,7 @@ test.skipIf(!canUnshare)(
         /^ports a its log port .* anyone can add entries/,
         /^ports a its s3 port .* clear text/,
         /^ports a its nbd port .* anyone can read and write volumes/,
+        /^ports a its etcd port .* clear text/,
       ].map((each) => expect.stringMatching(each)),
     );
     expect(refused).toContain("set CAIRN_TOKEN");

@@ -95,6 +95,8 @@ type Options = { readonly token?: string; readonly tls?: Json; readonly headers?
 
 export class Client implements Disposable {
   readonly url: string;
+  /** A server pings a connection that has been silent for long. */
+  pingCount = 0;
   private readonly options: Options;
   private session: ClientHttp2Session | null = null;
 
@@ -106,7 +108,9 @@ export class Client implements Disposable {
   stream(name: MethodName, path = METHODS[name].grpcPath): Stream {
     const { token, tls, headers } = this.options;
     if (this.session === null || this.session.closed || this.session.destroyed)
-      this.session = connect(this.url, { ...tls, maxSessionMemory: 1_024 }).on("error", () => {});
+      this.session = connect(this.url, { ...tls, maxSessionMemory: 1_024 })
+        .on("error", () => {})
+        .on("ping", () => this.pingCount++);
     const head = { ":method": "POST", ":path": path, "content-type": "application/grpc" };
     const more = { te: "trailers", ...(token === undefined ? {} : { token }), ...headers };
     return new Stream(this.session.request({ ...head, ...more }), name);

@@ -114,15 +114,17 @@ test("bad requests are refused, and the connection stays usable", async () => {
 });
 
 test("a watcher that does not read delays no other, and misses nothing", async () => {
-  const [slow, quick] = [await at("b").watch(prefix("big/")), await at("b").watch(prefix("big/"))];
+  using client = new Client(at("b").url);
+  const [slow, quick] = [await client.watch(prefix("big/")), await client.watch(prefix("big/"))];
   slow.raw.pause();
   const { body } = await fetch(`${at("c").url}/v3/watch`, {
     method: "POST",
     body: JSON.stringify({ create_request: prefix("big/") }),
   });
-  for (let count = 0; count < 12; count++) await at("a").put("big/k", `${count}`.padEnd(500_000));
+  for (let count = 0; count < 12; count++) await at("a").put("big/k", `${count}`.padEnd(200_000));
   await quick.until(() => quick.events.length === 12);
   expect(slow.events.length).toBeLessThan(12);
+  expect(client.pingCount, "the quick one stalled until a ping").toBe(0);
   slow.raw.resume();
   await slow.until(() => slow.events.length === 12);
   expect(slow.events.map(({ kv }) => Number(text(kv.value)))).toEqual([...Array(12).keys()]);

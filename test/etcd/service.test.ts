@@ -19,6 +19,7 @@ import { historyNames } from "../../src/engine/paxos/services.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { Bench, EVERY_KEY, plainPut, put, remove, resultOf, span, txn } from "./bench.ts";
+import { runRevisionSeeds } from "./seed-run.ts";
 
 onlyComputes();
 
@@ -291,6 +292,10 @@ describe("a lease", () => {
     );
     expect(lists).toEqual([[1n], [], [1n]]);
   });
+});
+
+test("swaps are linearizable and no lease ends early, through simulated faults", () => {
+  expect(runRevisionSeeds(4)).toMatchObject({ isOk: true });
 });
 
 describe("watches", () => {

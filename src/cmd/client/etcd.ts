@@ -10,19 +10,40 @@ import { postNode } from "./operate.ts";
 
 /** The largest answer to a range, in base64. */
 const ANSWER_BYTES_MAX = 128 * 1_024 * 1_024;
-const NOT_DONE: readonly ErrorCode[] = ["PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "LOG_BUSY"];
+export const NOT_DONE: readonly ErrorCode[] = [
+  "PAXOS_NO_QUORUM",
+  "NOT_READY",
+  "UNAVAILABLE",
+  "LOG_BUSY",
+];
 export const MAYBE_DONE: readonly ErrorCode[] = [...NOT_DONE, "PAXOS_OUTCOME_UNKNOWN", "TIMEOUT"];
 
 export const ETCD_ERRORS = [...MAYBE_DONE.filter((code) => code !== "LOG_BUSY"), "NOT_ALLOWED"];
 export const UPGRADE_TOLD =
   "Its first use gives the store revisions, after which the cluster cannot be downgraded.";
 
+/** A node of an older release has none of these paths, and another node says what that means. */
+export async function postKv(
+  node: ClientNode,
+  path: string,
+  body: object,
+  timeoutMs: number,
+  method = "POST",
+): Promise<Fields> {
+  try {
+    return await postNode(node, path, body, timeoutMs, { method, bytesMax: ANSWER_BYTES_MAX });
+  } catch (cause) {
+    if (!(cause instanceof EngineError) || !cause.message.startsWith("unknown path")) throw cause;
+    throw new EngineError("UNAVAILABLE", `${node.id} runs an older release`, { cause });
+  }
+}
+
 export const postEtcd = (
   node: ClientNode,
   path: string,
   body: object,
   ms: number,
-): Promise<Fields> => postNode(node, `/v3/${path}`, body, ms, { bytesMax: ANSWER_BYTES_MAX });
+): Promise<Fields> => postKv(node, `/v3/${path}`, body, ms);
 
 /** `mayRepeat`: doing it twice does no harm, so it is also sent again if its outcome is unknown. */
 export const askEtcd = (

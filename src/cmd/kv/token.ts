@@ -2,15 +2,22 @@
  * `cairn token`: access to some keys of the store, for an application (docs/security.md).
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { command } from "../cli/spec.ts";
+import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { askInTurn } from "../client/ask-in-turn.ts";
 import { resolveCluster } from "../client/cluster.ts";
-import { ETCD_ERRORS, listIn, MAYBE_DONE, UPGRADE_TOLD } from "../client/etcd.ts";
+import { ETCD_ERRORS, listIn, NOT_DONE, postKv, UPGRADE_TOLD } from "../client/etcd.ts";
+import type { Fields } from "../client/http-answer.ts";
 import { cellOf } from "../client/kv.ts";
-import { postCluster, postNode } from "../client/operate.ts";
 
-const LIST_BYTES_MAX = 128 * 1_024 * 1_024;
+type Asked = Pick<Context, "cluster" | "timeoutMs">;
+
+const ask = async (ctx: Asked, method: string, path: string, body = {}): Promise<Fields> =>
+  askInTurn(await resolveCluster(ctx.cluster), {
+    timeoutMs: ctx.timeoutMs,
+    tryNext: NOT_DONE,
+    ask: (node, leftMs) => postKv(node, path, body, leftMs, method),
+  });
 
 const create = command({
   name: "token create",
@@ -49,13 +56,7 @@ const create = command({
     if (certificate && ctx.args.name === undefined)
       throw new EngineError("USAGE", "--certificate needs the certificate's common name");
     const name = ctx.args.name ?? `t${crypto.getRandomValues(new Uint8Array(4)).toHex()}`;
-    const cluster = await resolveCluster(ctx.cluster);
-    const made = await postCluster(
-      cluster,
-      "/tokens",
-      { name, grants, certificate },
-      ctx.timeoutMs,
-    );
+    const made = await ask(ctx, "POST", "/tokens", { name, grants, certificate });
     await ctx.answer(made, cellOf(made["token"] ?? name, null));
   },
 });
@@ -68,12 +69,7 @@ const list = command({
   errors: ETCD_ERRORS,
   examples: ["cairn token list"],
   async run(ctx) {
-    const answer = await askInTurn(await resolveCluster(ctx.cluster), {
-      timeoutMs: ctx.timeoutMs,
-      tryNext: MAYBE_DONE,
-      ask: (node, leftMs) =>
-        postNode(node, "/tokens", {}, leftMs, { method: "GET", bytesMax: LIST_BYTES_MAX }),
-    });
+    const answer = await ask(ctx, "GET", "/tokens");
     const tokens = listIn(answer, "tokens");
     const rows = tokens.map(({ name, certificate, grants }) =>
       [name, certificate === true ? "certificate" : "secret", [grants].flat().join(" ")].map(
@@ -93,7 +89,7 @@ const revoke = command({
   examples: ["cairn token revoke shop"],
   async run(ctx) {
     const { name } = ctx.args;
-    await postCluster(await resolveCluster(ctx.cluster), "/tokens/revoke", { name }, ctx.timeoutMs);
+    await ask(ctx, "POST", "/tokens/revoke", { name });
     await ctx.answer({ name }, `${name} is revoked`);
   },
 });

@@ -63,6 +63,9 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
   server.emit("connection", duplex);
   socket.serve({
     take: (bytes) => duplex.push(bytes),
+    // While one stream waits for its window, the runtime queues what the others write, and sends it
+    // only when the client next says something, or on this event.
+    flush: () => void duplex.emit("drain"),
     ping: () => {
       if (session?.destroyed === false && !session.closed) session.ping(() => {});
     },
@@ -282,6 +285,7 @@ class Call {
     this.trailers = trailers;
     this.stopReading();
     this.respond();
+    this.socket.queued(0);
     this.stream.end(last);
   }
 

@@ -2,6 +2,7 @@
  * A connection of the HTTP server whose client speaks HTTP/2. It carries bytes for whoever serves
  * that protocol, and keeps the connection within the server's deadlines and budgets.
  */
+import { atTurnsEnd } from "../os/turn.ts";
 import type { ClientSocket, ConnectionHost } from "./connection.ts";
 
 /** A client that has read nothing for this long may lose its connection when memory is short. */
@@ -10,6 +11,8 @@ const STALLED_MS = 2_000;
 export type Http2Server = {
   /** False if no more should come until `resume`. */
   take(bytes: Buffer): boolean;
+  /** Sends what it can of the responses. */
+  flush(): void;
   ping(): void;
   check(nowMs: number): void;
   /** The port is closing. */
@@ -34,6 +37,7 @@ export class Http2Socket {
   private unsentBytes = 0;
   private isPaused = false;
   private isPinged = false;
+  private isFlushDue = false;
   private isOver = false;
 
   constructor(socket: ClientSocket, host: ConnectionHost, certificateName: string | null) {
@@ -136,6 +140,13 @@ export class Http2Socket {
   /** Counts a response until `sent` is called for it. */
   queued(bytes: number): void {
     if (this.unsentBytes === 0) this.tookMs = performance.now();
+    else if (!this.isFlushDue) {
+      this.isFlushDue = true;
+      atTurnsEnd(() => {
+        this.isFlushDue = false;
+        if (!this.isOver && this.writing === null) this.server?.flush();
+      });
+    }
     this.unsentBytes += bytes;
     this.host.unread(bytes);
   }
