@@ -55,6 +55,10 @@ async function backUpFive(target: string, env: Environment) {
   await load.stop();
   expect([load.errors, await load.lost("c")]).toEqual([[], []]);
   const quiet = await create(cluster, target, env);
+  const { stderr } = await cluster.run("node", "backup", "a", "--to", `${cluster.bench.folder}/a`);
+  expect(stderr).toMatch(
+    /the blocks of the volumes data, load; .*iB of objects that have no copy on a/,
+  );
   return {
     busy,
     quiet,
