@@ -4,6 +4,7 @@
  * read. Access is denied unless something allows it. This layer knows no sockets.
  */
 
+import { sleep } from "../../host/host.ts";
 import { promised } from "../../host/task.ts";
 import type { TableNode } from "../../table/data/node.ts";
 import { freshFor } from "../../table/data/ports.ts";
@@ -47,6 +48,9 @@ export type GatewayOptions = {
 
 /** The JavaScript SDK presigns a PUT with the checksum of an empty body, whatever is sent later. */
 const EMPTY_CRC32 = "AAAAAA==";
+/** As long as the store lets its own requests wait for a leader. */
+const ELECTION_MS = 5_000;
+const ELECTION_POLL_MS = 20;
 
 export class Gateway {
   /** Answered requests by `operation status`. */
@@ -54,6 +58,8 @@ export class Gateway {
   private readonly options: GatewayOptions;
   private services: Services | null = null;
   private requestCount = 0;
+  /** The wait for a leader that began since the gate was last open. */
+  private election: Promise<void> | null = null;
 
   constructor(options: GatewayOptions) {
     this.options = options;
@@ -65,7 +71,7 @@ export class Gateway {
     let [call, operation]: [Call | null, string] = [null, "None"];
     let response: S3Response;
     try {
-      const services = this.openServices();
+      const services = this.openServices() ?? (await this.afterElection());
       const target = parseTarget(request, this.options.domain);
       const route = routeOf(request.method, target);
       operation = route.name;
@@ -86,11 +92,12 @@ export class Gateway {
     return response;
   }
 
-  private openServices(): Services {
-    const health = this.options.health();
+  /** Null while the gate is shut. */
+  private openServices(): Services | null {
     const { options } = this;
     const table = options.table();
-    if (health.ready && table !== null) {
+    if (options.health().ready && table !== null) {
+      this.election = null;
       this.services ??= {
         table,
         // A rotation of the secret replaces it.
@@ -105,10 +112,28 @@ export class Gateway {
       };
       return this.services;
     }
+    return null;
+  }
+
+  /** A node that has served holds its requests through an election. Any other shut gate refuses. */
+  private async afterElection(): Promise<Services> {
+    if (this.services !== null) {
+      this.election ??= this.waitForLeader(this.services.table);
+      await this.election;
+    }
+    const services = this.openServices();
+    if (services !== null) return services;
+    const health = this.options.health();
     const missing = health.missing.map(({ task, step }) => `${task}: ${step}`).join(", ");
     throw new S3Error("ServiceUnavailable", `This node is not ready (${missing || "starting"}).`, {
       headers: { "retry-after": String(retryAfterSeconds(health)) },
     });
+  }
+
+  private async waitForLeader({ ports }: TableNode): Promise<void> {
+    const lacksLeader = (): boolean => this.options.health().missing[0]?.step === "quorum";
+    for (const untilMs = ports.upMs() + ELECTION_MS; lacksLeader() && ports.upMs() < untilMs; )
+      await promised(sleep(ports, ELECTION_POLL_MS, "election"));
   }
 
   private async admit(call: Call, route: Route, target: Target): Promise<void> {

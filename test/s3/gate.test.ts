@@ -1,0 +1,55 @@
+/** The gateway's gate while the node has no leader, on a clock that only its timers move. */
+import { expect, test } from "bun:test";
+import { Gateway, type GatewayOptions } from "../../src/engine/gateway/s3/gateway.ts";
+import { step } from "../../src/engine/node/replica/health.ts";
+
+/** `shutBy` names the missing step at a time. */
+function gatewayWith(shutBy: (nowMs: number) => string | null) {
+  const clock = { nowMs: 0 };
+  const ports = {
+    upMs: () => clock.nowMs,
+    timer: (ms: number, _name: string, work: () => void) =>
+      setImmediate(() => {
+        clock.nowMs += ms;
+        work();
+      }),
+  };
+  const health = () => {
+    const name = shutBy(clock.nowMs);
+    return { ready: name === null, missing: name === null ? [] : [step("cluster", name, 0, "")] };
+  };
+  const options = { domain: null, name: "a", health, table: () => ({ ports }) };
+  const gateway = new Gateway(options as unknown as GatewayOptions);
+  // Behind the gate, this method is refused before anything is read.
+  const request = { method: "PATCH", target: "/docs", headers: new Map() };
+  const status = async () => (await gateway.answer(request as never)).status;
+  return { clock, status };
+}
+
+test("a request waits through an election, and through the next one too", async () => {
+  const { clock, status } = gatewayWith((nowMs) =>
+    nowMs % 10_000 > 0 && nowMs % 10_000 < 2_000 ? "quorum" : null,
+  );
+  expect(await status()).toBe(405);
+  for (const startMs of [1, 10_001]) {
+    clock.nowMs = startMs;
+    expect(await Promise.all([status(), status()])).toEqual([405, 405]);
+  }
+});
+
+test("after five seconds without a leader, requests are refused at once", async () => {
+  const { clock, status } = gatewayWith((nowMs) => (nowMs === 0 ? null : "quorum"));
+  await status();
+  clock.nowMs = 1;
+  expect([await status(), clock.nowMs]).toEqual([503, 5_001]);
+  expect([await status(), clock.nowMs]).toEqual([503, 5_001]);
+});
+
+test("a node that is starting or synchronising does not hold requests", async () => {
+  const starting = gatewayWith(() => "quorum");
+  expect([await starting.status(), starting.clock.nowMs]).toEqual([503, 0]);
+  const syncing = gatewayWith((nowMs) => (nowMs === 0 ? null : "sync"));
+  await syncing.status();
+  syncing.clock.nowMs = 1;
+  expect([await syncing.status(), syncing.clock.nowMs]).toEqual([503, 1]);
+});
