@@ -3,6 +3,7 @@
  * the title, the comments of each stanza explain that step, and a last stanza without verbs sums up.
  */
 import leaderDies from "../../fixtures/tours/leader-dies.txt";
+import lockFence from "../../fixtures/tours/lock-fence.txt";
 import merge from "../../fixtures/tours/merge.txt";
 import paxosWrite from "../../fixtures/tours/paxos-write.txt";
 import s3MasterDies from "../../fixtures/tours/s3-master-dies.txt";
@@ -35,6 +36,7 @@ export type Tour = {
 const TEXTS: Readonly<Record<string, string>> = {
   "paxos-write": paxosWrite,
   "leader-dies": leaderDies,
+  "lock-fence": lockFence,
   "store-sync": storeSync,
   merge,
   "slow-secondary": slowSecondary,

@@ -6,9 +6,7 @@ import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { nextBelow, nextChance, nextOf, prng } from "../../src/engine/base/prng.ts";
 import { type KvCommand, type KvResult, requestOf } from "../../src/engine/kv/commands.ts";
 import { changesAt, entryAt } from "../../src/engine/kv/range.ts";
-import { stateOf } from "../../src/engine/kv/schema.ts";
 import { wholeRange } from "../../src/engine/kv/txn.ts";
-import { viewAt } from "../../src/engine/paxos/view.ts";
 import { type PaxosCall, PaxosCluster } from "../../src/engine/sim/paxos/world.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { put, resultOf, span } from "./bench.ts";
@@ -118,13 +116,11 @@ function runSeed(seed: number): readonly [number, number] {
   runFor(world, 12_000);
   must(world.violations.length === 0, JSON.stringify(world.violations));
   for (const node of nodeIds) {
-    const paxos = cluster.stateOf(node)!;
-    const view = viewAt({ state: paxos, snap: cluster.snapOf(node) }, paxos.last);
-    const source = { view, state: stateOf(view)! };
+    const source = cluster.revisionsOf(node)!;
     must(source.state.revision >= floor, `${node} lacks revision ${floor}`);
     for (let revision = 2; revision <= source.state.revision; revision++)
       for (const { key, before, after } of changesAt(source, revision)) {
-        const value = fromUtf8(entryAt(view, key, after!).value);
+        const value = fromUtf8(entryAt(source.view, key, after!).value);
         must(
           value.startsWith(`${before?.modRevision ?? 0} `),
           `${revision} replaced another value`,
@@ -135,9 +131,10 @@ function runSeed(seed: number): readonly [number, number] {
   return [swaps.size, expired];
 }
 
-export function runRevisionSeeds(count: number) {
+export function runRevisionSeeds(last: number, first = 1) {
+  const count = last - first + 1;
   let [swaps, expired] = [0, 0];
-  for (let seed = 1; seed <= count; seed++) {
+  for (let seed = first; seed <= last; seed++) {
     const done = runSeed(seed);
     [swaps, expired] = [swaps + done[0], expired + done[1]];
   }

@@ -12,6 +12,7 @@ import { markNames } from "../story/mark-names.ts";
 import type { Words } from "../story/words.ts";
 import { profileNamed, syncConditions, syncExamples, syncTransitions } from "../sync/area.ts";
 import { type PaxosScene, paxosVerbs } from "../sync/paxos-verbs.ts";
+import { revisionVerbs } from "../sync/revision-verbs.ts";
 import { PaxosStory } from "../sync/story.ts";
 import { syncVerbs } from "../sync/verbs.ts";
 import { BLOCK_BYTES, tableConditions, tableVerbs } from "../table/area.ts";
@@ -153,7 +154,7 @@ export const nodeArea: Area = defineArea<NodeScene>({
   makeWorld,
   verbs: [
     ...verbsOf("volumes", volumeVerbs),
-    ...verbsOf("store", [...storeVerbs, ...syncVerbs]),
+    ...verbsOf("store", [...storeVerbs, ...revisionVerbs, ...syncVerbs]),
     ...verbsOf("log", allLogVerbs),
     ...verbsOf("s3", tableVerbs),
     trace,

@@ -15,6 +15,8 @@ import { utf8 } from "../../base/bytes.ts";
 import type { Core } from "../../base/effects.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
+import type { Source } from "../../kv/range.ts";
+import { stateOf as revisionsIn } from "../../kv/schema.ts";
 import { type Ballot, ballotText } from "../../paxos/ballot.ts";
 import { SWEEP_TIMER } from "../../paxos/clients.ts";
 import type { ClusterMap, Member } from "../../paxos/cluster-map.ts";
@@ -26,6 +28,7 @@ import {
   type PaxosState,
   type PaxosTiming,
 } from "../../paxos/state.ts";
+import { viewAt } from "../../paxos/view.ts";
 import { treeSnapshot, treeStat } from "../../store/memory.ts";
 import type { Tree } from "../../store/tree.ts";
 import { keyText } from "../../store/value.ts";
@@ -284,6 +287,15 @@ export class PaxosCluster {
   /** The state of a node's daemon, or null where it is down. */
   stateOf(id: NodeId): PaxosState | null {
     return this.isUp(id) ? (this.cores.get(id)?.state ?? null) : null;
+  }
+
+  /** The newest state that a node knows to be chosen; null if it has none, or no revisions. */
+  revisionsOf(id: NodeId): Source | null {
+    const paxos = this.stateOf(id);
+    if (paxos === null || this.isCopying(id)) return null;
+    const view = viewAt({ state: paxos, snap: this.snapOf(id) }, paxos.last);
+    const state = revisionsIn(view);
+    return state === null ? null : { view, state };
   }
 
   isUp(id: NodeId): boolean {

@@ -254,7 +254,8 @@ export function withTexts(call: Call, forms: readonly string[], keys: readonly s
   const takesText = (place: number): boolean =>
     forms.some((form) => {
       const slots = form.split(" ");
-      return FREE_TEXT.test(slots[place] ?? slots.find((slot) => slot.endsWith("…")) ?? "");
+      const repeated = slots.slice(0, place).find((slot) => slot.endsWith("…"));
+      return FREE_TEXT.test(repeated ?? slots[place] ?? "");
     });
   let place = 0;
   return call.map((word) => {

@@ -18,6 +18,7 @@ import {
 import { markNames } from "../story/mark-names.ts";
 import { didYouMean, type Words } from "../story/words.ts";
 import { type PaxosScene, paxosVerbs } from "./paxos-verbs.ts";
+import { leaseEnded, revisionVerbs } from "./revision-verbs.ts";
 import { runSyncSeed } from "./seed.ts";
 import { type Laggards, PaxosStory } from "./story.ts";
 import { syncVerbs } from "./verbs.ts";
@@ -149,6 +150,7 @@ export const syncConditions: readonly Condition<PaxosScene>[] = [
       return (story.syncOf(node as NodeId)?.requester.durable?.number ?? 0) >= Number(number);
     },
   },
+  leaseEnded,
   {
     name: "ANSWERED",
     summary: "ANSWERED: no client is waiting",
@@ -202,7 +204,7 @@ export const syncArea: Area = defineArea<PaxosScene>({
     "[nodes=3] [spares=0] [seed=1] [last=1] [keep=500] [laggard=c,d(1)] [trim-wait=60000] [collect-wait=1000] [profile=none|seed|default] [chunk-keys=2000] [mode=full|delta]",
   ],
   makeWorld,
-  verbs: [...paxosVerbs, ...syncVerbs],
+  verbs: [...paxosVerbs, ...revisionVerbs, ...syncVerbs],
   conditions: syncConditions,
   status: ({ story }) => [story.statusLine()],
   transitions: syncTransitions,

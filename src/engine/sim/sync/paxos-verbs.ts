@@ -340,7 +340,10 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
   },
 ];
 
-function nodeOf(story: PaxosStory, words: Words): { readonly id: NodeId; readonly said: string } {
+export function nodeOf(
+  story: PaxosStory,
+  words: Words,
+): { readonly id: NodeId; readonly said: string } {
   const named = words.key("at");
   const id = (named ??
     story.leader() ??
@@ -410,7 +413,12 @@ function ask(
   return story.told(() => outcome(story, text, send(id), isWaiting));
 }
 
-function outcome(story: PaxosStory, text: string, call: PaxosCall, isWaiting: boolean): string[] {
+export function outcome(
+  story: PaxosStory,
+  text: string,
+  call: PaxosCall,
+  isWaiting: boolean,
+): string[] {
   if (isWaiting) return [answerText(text, story.wait(call))];
   story.asked.push({ text, call });
   runNow(story.world);

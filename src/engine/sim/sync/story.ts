@@ -6,6 +6,7 @@
 import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { type KvResult, requestOf, results } from "../../kv/commands.ts";
 import { ballotText } from "../../paxos/ballot.ts";
 import { isSettled, leasesHold } from "../../paxos/state.ts";
 import { historyIn } from "../../store/versions.ts";
@@ -26,6 +27,7 @@ const READY_MS = 10_000;
 const TRIM_WAIT_MS = 61_000;
 /** Time for messages still in flight once every store has the last version. */
 const QUIET_MS = 5;
+const TEND_MS = 200;
 const MARKED = / \[[a-z]+\.[a-z-]+\]$/;
 const ENDINGS = /: (starts|no space)/;
 /** Marks of routine traffic, shown only with `trace on`. */
@@ -43,7 +45,10 @@ export class PaxosStory extends PaxosCluster {
   readonly asked: Asked[] = [];
   /** The checkers of synchronisation, where this world has it. */
   readonly watched: SyncCheckers | null;
+  /** Whether a verb has given the store revisions. */
+  hasRevisions = false;
   private nextKey = 0;
+  private tendMs = 0;
 
   constructor(options: Omit<PaxosWorldOptions, "recording">) {
     super({ ...options, recording: true });
@@ -53,6 +58,17 @@ export class PaxosStory extends PaxosCluster {
     this.world.addCheck(
       () => checkers.check() ?? this.clients.check() ?? this.watched?.check() ?? null,
     );
+    this.world.addCheck(() => this.tend());
+  }
+
+  /** The timer of a real node (node/etcd/host.ts): whoever believes that it leads expires leases. */
+  private tend(): null {
+    if (!this.hasRevisions || this.world.nowMs < this.tendMs) return null;
+    this.tendMs = this.world.nowMs + TEND_MS;
+    for (const id of this.nodeIds)
+      if (this.isSettledAt(id) && (this.revisionsOf(id)?.state.leaseCount ?? 0) > 0)
+        this.request(id, requestOf({ kind: "expire" }));
+    return null;
   }
 
   /**
@@ -208,6 +224,16 @@ export function answerText(text: string, call: PaxosCall): string {
   return bodyText(text, call.body);
 }
 
+function resultText(result: KvResult): string {
+  if (result.kind === "failed") return `refused, ${result.fault.replaceAll("-", " ")}`;
+  if (result.kind === "txn" && !result.succeeded)
+    return `refused, a key is not as expected at revision ${result.revision}`;
+  if (result.kind !== "lease") return `revision ${result.revision}`;
+  if (result.ttlSeconds === 0) return "there is no such lease";
+  const keys = result.keys.map((key) => `, key ${fromUtf8(key)}`).join("");
+  return `${result.leftSeconds}s of ${result.ttlSeconds}s left${keys}`;
+}
+
 function bodyText(text: string, body: Answer): string {
   switch (body.kind) {
     case "kv.written":
@@ -218,6 +244,8 @@ function bodyText(text: string, body: Answer): string {
       return `${text}: ${body.value === null ? "not found" : `${fromUtf8(body.value)} of version ${body.version}`}, read at ${body.readVersion}`;
     case "kv.rows":
       return `${text}: ${body.rows.map(({ key, version }) => `${fromUtf8(key)} of ${version}`).join(", ") || "nothing"}${body.more ? " and more" : ""}, read at ${body.readVersion}`;
+    case "kv.done":
+      return `${text}: ${resultText(results.decode(body.body))}`;
     case "cluster.is":
       return `${text}: version ${body.version}, ${body.members.map(({ id, number, rank }) => `${id} (${number}, rank ${rank})`).join(" ")}`;
     case "cluster.booted":
