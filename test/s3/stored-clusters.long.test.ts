@@ -3,9 +3,7 @@
  * protect nothing. `fixtures/formats/s3-v1-cluster` is from release 0.2.0, which lacks format 3.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
-import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { unpackCluster } from "../cluster/stored.ts";
 import { UpBench } from "../node/up-bench.ts";
 import { chunkFiles, outcomeOf, s3Json, sdkAt } from "./cluster.ts";
 
@@ -13,22 +11,7 @@ setDefaultTimeout(60_000);
 const Bucket = "docs";
 
 async function start(bench: UpBench, name: string) {
-  const fixture = join(import.meta.dir, "../../fixtures/formats", name);
-  const [free, ports] = [await freePorts(5), new Map<string, number | undefined>()];
-  const moved = (address: string): string => {
-    if (!ports.has(address)) ports.set(address, free.pop());
-    return `127.0.0.1:${ports.get(address)}`;
-  };
-  for (const path of readdirSync(fixture, { recursive: true, encoding: "utf8" })) {
-    if (!path.endsWith(".gz")) continue;
-    const target = join(bench.data, path.slice(0, -".gz".length));
-    const bytes = Buffer.from(Bun.gunzipSync(new Uint8Array(readFileSync(join(fixture, path)))));
-    const isText = /\.(toml|json)$/.test(target);
-    mkdirSync(dirname(target), { recursive: true });
-    writeFileSync(target, isText ? bytes.toString().replace(/127\.0\.0\.1:\d+/g, moved) : bytes, {
-      mode: 0o600,
-    });
-  }
+  await unpackCluster(name, bench.data);
   const up = await bench.up("--no-merge");
   const s3 = sdkAt(up, 0);
   return {
