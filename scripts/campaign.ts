@@ -7,12 +7,10 @@
 import { existsSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { cpus, loadavg, tmpdir, totalmem } from "node:os";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { LAYOUTS, type Layout } from "../src/engine/node/merge/layout.ts";
 import { backupCampaigns } from "../test/backup/campaigns.ts";
-import { runDifferential } from "../test/etcd/differential-run.ts";
-import { runKubernetes } from "../test/etcd/kubernetes-run.ts";
-import { runRevisionSeeds } from "../test/etcd/seed-run.ts";
+import { etcdCampaigns } from "../test/etcd/campaigns.ts";
 import { flipCampaign } from "../test/faults/flip-campaign.ts";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
 import { runPromotions } from "../test/faults/promotion-run.ts";
@@ -202,39 +200,7 @@ const campaigns: readonly Campaign[] = [
       "puts and reads of the replicated store beside etcd, which wants Go (or: kv-bench --lean --rounds N …)",
     run: kvBench,
   },
-  {
-    name: "etcd-kubernetes",
-    means: "kube-apiserver on three nodes while the leader is killed (etcd-kubernetes [PROGRAM])",
-    run: ([program]) => runKubernetes(program),
-  },
-  {
-    name: "etcd-seeds",
-    means: "transactions and leases through simulated faults (etcd-seeds [N])",
-    run: async ([count]) => runRevisionSeeds(Number(count ?? 1_000)),
-  },
-  {
-    name: "etcd-recipes",
-    means:
-      "the locks, elections and transactions of etcd's Go client on three nodes, which wants Go",
-    run: async () => {
-      const go = "cd test/interop/etcd && go run ./recipes $ETCDCTL_ENDPOINTS";
-      const data = await mkdtemp(join(tmpdir(), "cairn-recipes-"));
-      const child = Bun.spawn([BINARY, "up", "--data", data, "--run", go], { stdout: "pipe" });
-      const says = (await child.stdout.text()).trim().split("\n");
-      const isOk = (await child.exited) === 0;
-      await rm(data, { recursive: true, force: true });
-      return { isOk, says };
-    },
-  },
-  {
-    name: "etcd-differential",
-    means:
-      "the same seeded requests to etcd and to Cairn, which wants Go (etcd-differential [SEEDS] [REQUESTS])",
-    run: ([seeds, count]) =>
-      besideEtcd((peer) =>
-        runDifferential(join(dirname(peer), "etcd"), Number(seeds ?? 10), Number(count ?? 5_000)),
-      ),
-  },
+  ...etcdCampaigns(outcomeOf, besideEtcd),
 ];
 
 const [name = "list", ...words] = process.argv.slice(2);

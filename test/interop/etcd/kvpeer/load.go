@@ -60,7 +60,7 @@ func load(ctx context.Context, s settings, c cluster) (result, error) {
 		{"put1", &line.Put1, []client{single}, put}, {"put64", &line.Put64, clients, put},
 		{"read1", &line.Read1, []client{single}, read}, {"read64", &line.Read64, clients, read},
 	} {
-		if s.only != "" && s.only != each.name {
+		if !s.wants(each.name) {
 			continue
 		}
 		measured, err := measure(ctx, time.Duration(s.seconds*float64(time.Second)), each.clients, each.do)
@@ -69,7 +69,15 @@ func load(ctx context.Context, s settings, c cluster) (result, error) {
 		}
 		*each.into = measured
 	}
-	return line, nil
+	if s.watchers > 0 && s.wants("watchOne") {
+		line.WatchOne = new(rate)
+		*line.WatchOne, err = measureWatched(ctx, s, 1, clients, []client{single}, value)
+	}
+	if s.watchers > 0 && s.wants("watchEach") && err == nil {
+		line.WatchEach = new(rate)
+		*line.WatchEach, err = measureWatched(ctx, s, s.watchers, clients, clients, value)
+	}
+	return line, err
 }
 
 func fill(ctx context.Context, clients []client, value []byte) error {

@@ -3,6 +3,9 @@
 // on, and loads that by etcd's own client. Keys, values, clients and clocks are the same code. It prints one JSON line.
 //
 //	kvpeer [-seconds 3] [-bytes 256] [-via leader|spread] [-kills 0] [-conns 8] [-lean] [-keys 0] [-etcd PATH] [-dir DIR]
+//	       [-endpoints URL,URL,URL] [-watchers 0]
+//
+// With -endpoints it loads three running nodes of either store by etcd's own client.
 //
 // With -lean the clients of either store write the bytes of their protocol themselves, a connection each: on two cores net/http
 // and clientv3 take as much of them as the stores do.
@@ -20,22 +23,29 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 )
 
 type settings struct {
-	seconds float64
-	bytes   int
-	spread  bool
-	kills   int
-	conns   int
-	keys    int
-	etcd    string
-	dir     string
-	only    string
-	lean    bool
+	seconds   float64
+	bytes     int
+	spread    bool
+	kills     int
+	conns     int
+	keys      int
+	etcd      string
+	dir       string
+	only      string
+	lean      bool
+	endpoints string
+	watchers  int
+}
+
+func (s settings) wants(name string) bool {
+	return s.only == "" || slices.Contains(strings.Split(s.only, ","), name)
 }
 
 // client is one user of a cluster, with a connection of its own or a share of one.
@@ -60,6 +70,9 @@ type result struct {
 	Read1    rate      `json:"read1"`
 	Read64   rate      `json:"read64"`
 	KilledMs []float64 `json:"killedMs"`
+	// With -watchers: one client's puts of a key that all watch, and many clients' puts of keys with one watcher each.
+	WatchOne  *rate `json:"watchOne,omitempty"`
+	WatchEach *rate `json:"watchEach,omitempty"`
 	// What one client's puts could be at most on these disks.
 	Floor1 *rate `json:"floor1,omitempty"`
 }
@@ -75,10 +88,12 @@ func main() {
 	flag.StringVar(&s.etcd, "etcd", os.Getenv("ETCD"), "the etcd to start; one beside this program or in $PATH by default")
 	flag.StringVar(&s.dir, "dir", "", "folder of etcd's data; a temporary one by default")
 	flag.BoolVar(&s.lean, "lean", false, "clients that write the bytes of their protocol to a socket themselves, for both stores, instead of net/http and clientv3")
-	flag.StringVar(&s.only, "only", "", "one of put1, put64, read1, read64, for a profile; all by default")
+	flag.StringVar(&s.only, "only", "", "some of put1, put64, read1, read64, watchOne, watchEach, with commas; all by default")
+	flag.StringVar(&s.endpoints, "endpoints", "", "the etcd ports of three running nodes, with commas")
+	flag.IntVar(&s.watchers, "watchers", 0, "watchers in two more measurements, through clientv3")
 	flag.Parse()
 	s.spread = *via == "spread"
-	if s.seconds <= 0 || s.bytes < 1 || flag.NArg() > 0 {
+	if s.seconds <= 0 || s.bytes < 1 || flag.NArg() > 0 || (s.watchers > 0 && (s.lean || os.Getenv("BENCH_NODES") != "")) {
 		fmt.Fprintln(os.Stderr, "usage: kvpeer [flags]")
 		os.Exit(2)
 	}
@@ -107,6 +122,13 @@ func run(s settings) (any, error) {
 	ctx := context.Background()
 	if nodes := strings.Fields(os.Getenv("BENCH_NODES")); len(nodes) > 0 {
 		return load(ctx, s, &cairn{nodes: nodes, spread: s.spread, lean: s.lean})
+	}
+	if s.endpoints != "" {
+		running := &etcd{settings: s, version: "API at " + s.endpoints}
+		for url := range strings.SplitSeq(s.endpoints, ",") {
+			running.nodes = append(running.nodes, &etcdNode{client: url})
+		}
+		return load(ctx, s, running)
 	}
 	etcd, err := startEtcd(ctx, s)
 	if err != nil {
