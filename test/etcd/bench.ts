@@ -111,6 +111,11 @@ export class Bench {
   }
 }
 
+export function fill(bench: Bench, count: number, lease = 0n): void {
+  for (let from = 0; from < count; from += 125)
+    bench.run(txn(...Array.from({ length: 125 }, (_, at) => put(`k${from + at}`, "", lease))));
+}
+
 export function resultOf(answer: Answer | undefined): KvResult {
   if (answer?.kind !== "kv.done") throw new Error(`the answer is ${JSON.stringify(answer)}`);
   return results.decode(answer.body);

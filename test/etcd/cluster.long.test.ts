@@ -163,6 +163,24 @@ test("a list of many pages is one state, and requests that are sent at once are 
   ]);
 });
 
+test("thousands of keep-alives on one stream share their trips to the leader", async () => {
+  const stream = at("b").stream("keepAlive");
+  const { ID } = await at("b").call("grant", { TTL: 60 });
+  const ids = Array.from({ length: 6_000 }, (_, at) => (at % 7 === 0 ? ID : `${1e6 + at}`));
+  let isWriting = true;
+  const writing = (async () => {
+    while (isWriting) await at("a").put("busy");
+  })();
+  stream.raw.end(Buffer.concat(ids.map((ID) => framed("keepAlive", { ID }))));
+  await stream.ended;
+  isWriting = false;
+  await writing;
+  expect(stream.got.map(({ ID, TTL }) => [ID, TTL])).toEqual(
+    ids.map((id) => [id, id === ID ? "60" : undefined]),
+  );
+  expect(new Set(stream.got.map(revisionOf)).size).toBeLessThan(30);
+});
+
 test("leases and watches survive the leader, and a lease expires no earlier than its time", async () => {
   const leader = (await statusOf(live.node("a")))!.paxos.leader!;
   const client = at(live.ids.find((id) => id !== leader)!);

@@ -62,6 +62,9 @@ function runSeed(seed: number): readonly [number, number] {
       must(!wrote || !swaps.has(result.revision), `two swaps have revision ${result.revision}`);
       const [written] = command.success;
       if (wrote && written?.kind === "put") swaps.set(result.revision, fromUtf8(written.value));
+    } else if (result.kind === "renewed" && command.kind === "renew") {
+      for (const id of command.ids.filter((_, at) => result.ttlsSeconds[at] !== 0))
+        promisedUntilMs.set(id, Math.max(promisedUntilMs.get(id) ?? 0, sentMs + TTL_MS));
     } else if (result.kind === "lease" && "id" in command) {
       const untilMs = promisedUntilMs.get(command.id) ?? 0;
       if (command.kind !== "time-to-live" && result.ttlSeconds > 0)
@@ -103,7 +106,7 @@ function runSeed(seed: number): readonly [number, number] {
     }
     ask({ kind: "expire" });
     if (!promisedUntilMs.has(lease)) ask({ kind: "grant", id: lease, ttlSeconds: TTL_MS / 1_000 });
-    if (nextChance(random, 0.05)) ask({ kind: "renew", id: lease });
+    if (nextChance(random, 0.05)) ask({ kind: "renew", ids: [lease] });
     else if (promisedUntilMs.has(lease)) ask({ kind: "time-to-live", id: lease, wantsKeys: false });
     runFor(world, STEP_MS);
     for (const asked of open)

@@ -7,7 +7,7 @@ import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
 import { type Entry, type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
 import { listLeases } from "../../src/engine/kv/leases.ts";
 import { Meter, readRange } from "../../src/engine/kv/range.ts";
-import { leapOps, stateOf } from "../../src/engine/kv/schema.ts";
+import { leapOps, putState, stateOf } from "../../src/engine/kv/schema.ts";
 import { storeService } from "../../src/engine/kv/service.ts";
 import { tokenOf } from "../../src/engine/kv/tokens.ts";
 import { wholeRange } from "../../src/engine/kv/txn.ts";
@@ -18,7 +18,7 @@ import { kvService } from "../../src/engine/paxos/service-kv.ts";
 import { historyNames } from "../../src/engine/paxos/services.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { onlyComputes } from "../only-computes.ts";
-import { Bench, EVERY_KEY, plainPut, put, remove, resultOf, span, txn } from "./bench.ts";
+import { Bench, EVERY_KEY, fill, plainPut, put, remove, resultOf, span, txn } from "./bench.ts";
 import { runRevisionSeeds } from "./seed-run.ts";
 
 onlyComputes();
@@ -31,11 +31,6 @@ const listed = (bench: Bench, revision = 0, rows?: number, between?: () => void)
     .read((...at) => readRange({ ...wholeRange(EVERY_KEY), revision }, ...at), rows, between)
     .entries.map(textOf);
 const failed = (fault: string) => ({ kind: "failed", fault }) as never;
-
-function fill(bench: Bench, count: number, lease = 0n): void {
-  for (let from = 0; from < count; from += 125)
-    bench.run(txn(...Array.from({ length: 125 }, (_, at) => put(`k${from + at}`, "", lease))));
-}
 
 describe("formats", () => {
   test("the store stays in format 1 until every member is known to read format 2", () => {
@@ -186,14 +181,19 @@ describe("history", () => {
     }
   });
 
-  test("a read fails if a compaction overtakes it", () => {
+  test("a read outlasts a compaction, and fails only if what it needs is erased first", () => {
     const bench = new Bench().upgraded();
     fill(bench, 125);
     const compact = (): void => {
-      bench.run(put("k99", "new"));
+      bench.run({ kind: "sweep", keepBytes: 0 });
+      bench.run(put("k99", `${bench.version}`));
       bench.run({ kind: "compact", revision: bench.source.state.revision });
     };
-    expect(() => listed(bench, 0, 10, compact)).toThrow("compacted");
+    const before = listed(bench);
+    expect(listed(bench, 0, 10, compact)).toEqual(before);
+    expect(() => listed(bench, 0, 10, () => [1, 2, 3].forEach(compact))).toThrow("compacted");
+    bench.reign.isTight = true;
+    expect(() => listed(bench, 0, 10, () => bench.run(put("k99")))).toThrow("compacted");
   });
 
   test("sweeps erase what is compacted, and keep the rest within the setting", () => {
@@ -235,12 +235,12 @@ describe("a lease", () => {
   test("expires with its keys in one revision, and not before its renewed time", () => {
     const bench = leased();
     expect(keysAt(bench, 9_999)).toEqual(["a", "b"]);
-    expect(bench.run({ kind: "renew", id: 1n })).toMatchObject({ ttlSeconds: 10 });
+    expect(bench.run({ kind: "renew", ids: [1n] })).toMatchObject({ ttlsSeconds: [10] });
     expect(keysAt(bench, 19_998)).toEqual(["a", "b"]);
     expect(keysAt(bench, 19_999)).toEqual([]);
     expect(bench.source.state).toMatchObject({ revision: 3, leaseCount: 0 });
     expect([...bench.rows("kv/leased/"), ...bench.rows("kv/lease/")]).toEqual([]);
-    expect(bench.run({ kind: "renew", id: 1n })).toMatchObject({ ttlSeconds: 0 });
+    expect(bench.run({ kind: "renew", ids: [1n] })).toMatchObject({ ttlsSeconds: [0] });
   });
 
   test("gets its whole time again from a new leader", () => {
@@ -272,9 +272,28 @@ describe("a lease", () => {
     fill(bench, 10_125, 1n);
     expect(bench.run({ kind: "revoke", id: 1n })).toMatchObject({ more: true });
     bench.reign.memory = new Map();
-    expect(bench.run({ kind: "renew", id: 1n })).toMatchObject({ ttlSeconds: 0 });
+    expect(bench.run({ kind: "renew", ids: [1n] })).toMatchObject({ ttlsSeconds: [0] });
     expect(bench.read((...at) => listLeases("", ...at))).toEqual([]);
     expect(keysAt(bench, 0)).toEqual([]);
+  });
+
+  test("that is half revoked loses its other keys in small steps", () => {
+    const bench = leased();
+    fill(bench, 11_500, 1n);
+    const left = [1, 2, 3].map(() => {
+      bench.run({ kind: "revoke", id: 1n });
+      return bench.rows("kv/key/").length;
+    });
+    expect(left).toEqual([1_502, 502, 0]);
+  });
+
+  test("beyond the limit is refused, until another ends", () => {
+    const bench = leased();
+    lay(bench.layer, ++bench.version, [putState({ ...bench.source.state, leaseCount: 100_000 })]);
+    const another = { kind: "grant", id: 2n, ttlSeconds: 10 } as const;
+    expect(bench.run(another)).toEqual(failed("too-many-leases"));
+    bench.run({ kind: "revoke", id: 1n });
+    expect(bench.run(another)).toMatchObject({ ttlSeconds: 10 });
   });
 
   test("of one token is closed to another", () => {
@@ -282,7 +301,7 @@ describe("a lease", () => {
     bench.run({ kind: "grant", id: 1n, ttlSeconds: 10 }, "one");
     for (const command of [
       put("a", "", 1n),
-      { kind: "renew", id: 1n },
+      { kind: "renew", ids: [1n] },
       { kind: "revoke", id: 1n },
       { kind: "time-to-live", id: 1n, wantsKeys: true },
     ] as const)
@@ -325,6 +344,16 @@ describe("watches", () => {
         ? `${events?.length ?? "progress"}@${revision}`
         : `compacted@${compacted}`,
     );
+
+  test("beyond the limit are refused, until others end", () => {
+    const watches = new Watches();
+    const first = watching(watches, 1);
+    while (watches.count < 20_000) watches.create(first.stream, ALL, 1);
+    watches.create(first.stream, ALL, 1);
+    expect(first.got.slice(-2).map(({ isCanceled }) => isCanceled)).toEqual([undefined, true]);
+    watches.close(first.stream);
+    expect(watching(watches, 1).stream.watches.size).toBe(1);
+  });
 
   test("progress never overtakes an event", () => {
     const [bench, watches] = [new Bench().upgraded(), new Watches()];

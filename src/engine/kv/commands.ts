@@ -33,6 +33,8 @@ import {
 
 /** Comparisons, or operations in one branch, of a transaction. */
 export const TXN_OPS_MAX = 128;
+/** Leases that one command renews. */
+export const RENEWALS_MAX = 1_000;
 
 const FAULTS = [
   "compacted",
@@ -140,7 +142,7 @@ export const commands = messages({
   compact: [5, { revision: u53 }],
   grant: [6, { id: i64, ttlSeconds: u53 }],
   revoke: [7, { id: i64 }],
-  renew: [8, { id: i64 }],
+  renew: [8, { ids: list(i64, RENEWALS_MAX) }],
   "time-to-live": [9, { id: i64, wantsKeys: flag }],
   /** Revokes leases whose time is up. */
   expire: [10, {}],
@@ -194,6 +196,8 @@ export const results = messages({
     { revision: u53, ttlSeconds: u53, leftSeconds: u53, keys: list(key, TOUCHED_COUNT_MAX) },
   ],
   failed: [7, { fault: choice(FAULTS) }],
+  /** For each lease in turn, and 0 if there is no such lease. */
+  renewed: [8, { revision: u53, ttlsSeconds: list(u53, RENEWALS_MAX) }],
 });
 export type KvResult = MessageOf<typeof results>;
 
@@ -201,6 +205,12 @@ const adds = (command: KvCommand): boolean =>
   command.kind === "txn"
     ? command.success.some(adds) || command.failure.some(adds)
     : ["put", "put-for", "grant"].includes(command.kind);
+
+/** It changes no row, so it may be sent again while its outcome is unknown. */
+export const isRepeatable = (command: KvCommand): boolean =>
+  command.kind === "txn"
+    ? command.success.every(isRepeatable) && command.failure.every(isRepeatable)
+    : ["range", "renew", "time-to-live"].includes(command.kind);
 
 /** `caller` is the name of the client's token. */
 export const requestOf = (command: KvCommand, caller = ""): Request => ({

@@ -18,6 +18,8 @@ const LOAD_COUNT = 2_000;
 /** One `expire` ends after the lease that takes it beyond this many operations or bytes. */
 const EXPIRE_OPS = 1_000;
 const EXPIRE_BYTES = 512 * 1_024;
+/** A lease that did not fit in one revision loses the rest in steps that delay no other write. */
+const ENDING_KEYS = 1_000;
 const LISTED_BYTES_MAX = 4 * 1_024 * 1_024;
 const LEASES_END = endOf(rowKeys.leases);
 
@@ -76,10 +78,14 @@ export function grant(draft: Draft, id: bigint, ttlSeconds: number, owner: strin
   return said(draft, lease);
 }
 
-export function renew(draft: Draft, id: bigint, caller: string): KvResult {
-  const lease = liveLease(draft, id, caller);
-  if (lease !== null) restart(draft, id, lease);
-  return said(draft, lease);
+export function renew(draft: Draft, ids: readonly bigint[], caller: string): KvResult {
+  draft.meter.spend(ids.length, 0);
+  const ttlsSeconds = ids.map((id) => {
+    const lease = liveLease(draft, id, caller);
+    if (lease !== null) restart(draft, id, lease);
+    return lease?.ttlSeconds ?? 0;
+  });
+  return { kind: "renewed", revision: draft.state.revision, ttlsSeconds };
 }
 
 export function timeToLive(draft: Draft, id: bigint, wantsKeys: boolean, caller: string): KvResult {
@@ -112,7 +118,9 @@ export function revoke(draft: Draft, id: bigint, caller: string): KvResult {
 /** Deletes as many of its keys as one revision can. True if that was all, and the lease is gone. */
 function end(draft: Draft, id: bigint, lease: Lease): boolean {
   const isWhole = revise(draft, (revision) => {
+    let leftCount = lease.isEnding ? ENDING_KEYS : Number.POSITIVE_INFINITY;
     for (const key of keysOf(draft, id)) {
+      if (leftCount-- === 0) return false;
       revision.claim(key);
       const entry = newestEntry(draft.before, key);
       revision.meter.spend(1, entry?.value.length ?? 0);

@@ -22,6 +22,8 @@ import { isAmong, isEndless, namesOf } from "./spans.ts";
 /** Limits of one answer. */
 const HELD_COUNT_MAX = 100_000;
 const HELD_BYTES_MAX = 64 * 1_024 * 1_024;
+/** Replaced values that a read copies at once, since a sweep may erase them before it ends. */
+const RESCUED_BYTES_MAX = 16 * 1_024 * 1_024;
 const ZERO = Uint8Array.of(0);
 const KEYS_END = endOf(replicatedKeys.kv(NO_BYTES));
 
@@ -85,17 +87,37 @@ export function changesAt({ view, state }: Source, revision: number): readonly C
   throw new EngineError("STORE_CORRUPT", `the event of revision ${revision} is missing`);
 }
 
-/** Throws a KvFault. */
-export function* readRange(ask: Range, first: Source, firstMeter: Meter): Reading<RangeResult> {
+/** A row of the history that a read needs. Throws if it was erased after the read began. */
+function retained({ view, state }: Source, row: Uint8Array, at: number): Uint8Array {
+  const found = view.get(row);
+  if (found !== null) return found.value;
+  if (at < state.compacted) throw new KvFault("compacted");
+  throw new EngineError("STORE_CORRUPT", `the history after revision ${at} is incomplete`);
+}
+
+/**
+ * Throws a KvFault. A compaction fails a read that has begun only by erasing what it needs. With
+ * `knownCount`, the number of keys in the range, the scan ends once the limit is reached.
+ */
+export function* readRange(
+  ask: Range,
+  first: Source,
+  firstMeter: Meter,
+  knownCount?: number,
+): Reading<RangeResult> {
   let [source, meter] = [first, firstMeter];
   const { revision } = source.state;
   const at = ask.revision === 0 ? revision : ask.revision;
   if (at > revision) throw new KvFault("future-revision");
+  if (at < source.state.compacted) throw new KvFault("compacted");
   function* pause(): Reading<void> {
     if (meter.isSpent) [source, meter] = yield;
-    if (at < source.state.compacted) throw new KvFault("compacted");
   }
-  yield* pause();
+  const replaced = (key: Uint8Array, { modRevision }: Meta): Uint8Array => {
+    const value = ask.countOnly ? NO_BYTES : retained(source, rowKeys.old(modRevision, key), at);
+    meter.spend(1, value.length);
+    return value;
+  };
   const found = new Matches(ask);
   const isSingle = ask.end.length === 0;
   if (isSingle) {
@@ -108,19 +130,25 @@ export function* readRange(ask: Range, first: Source, firstMeter: Meter): Readin
   }
 
   /** The first change after `at` of each key that the scan had not yet passed. */
-  const undone = new Map<string, Change>();
-  let [unread, undoneUpTo] = [namesOf(ask), at];
+  const undone = new Map<string, Change & { value?: Uint8Array }>();
+  let [unread, undoneUpTo, rescuedBytes] = [namesOf(ask), at, 0];
   let from: Uint8Array | null = replicatedKeys.kv(ask.key);
   const end = isSingle ? concatBytes(ask.key, ZERO) : ask.end;
   const to = isEndless(ask) ? KEYS_END : replicatedKeys.kv(end);
   while (from !== null && unread.from < unread.to && !(isSingle && undone.size > 0)) {
     yield* pause();
     if (undoneUpTo < source.state.revision) {
-      const changes = changesAt(source, ++undoneUpTo);
+      const { changes } = eventRow.decode(retained(source, rowKeys.event(++undoneUpTo), at));
       meter.spend(changes.length, 0);
       for (const change of changes) {
         const name = toHex(change.key);
-        if (isAmong(name, unread) && !undone.has(name)) undone.set(name, change);
+        if (!isAmong(name, unread) || undone.has(name)) continue;
+        const { key, before } = change;
+        const isRescued =
+          before !== null && undoneUpTo > revision && rescuedBytes < RESCUED_BYTES_MAX;
+        const value = isRescued ? replaced(key, before) : null;
+        rescuedBytes += value?.length ?? 0;
+        undone.set(name, value === null ? change : { ...change, value });
       }
       continue;
     }
@@ -135,17 +163,17 @@ export function* readRange(ask: Range, first: Source, firstMeter: Meter): Readin
       }
       meter.spend(1, row.key.length + row.value.length);
       if (undone.size > 0 && undone.has(toHex(key))) continue;
-      if (found.isFull) found.count++;
-      else found.add(entryOf(key, row.value, metaOf(view, key, row)));
+      if (!found.isFull) found.add(entryOf(key, row.value, metaOf(view, key, row)));
+      else if (knownCount === undefined) found.count++;
+      else break;
     }
   }
-  for (const { key, before } of undone.values()) {
+  for (const { key, before, value } of undone.values()) {
     if (before === null) continue;
     yield* pause();
-    const entry = entryAt(source.view, key, before);
-    meter.spend(1, entry.value.length);
-    found.add(entry);
+    found.add(entryOf(key, value ?? replaced(key, before), before));
   }
+  found.count = knownCount ?? found.count;
   return found.result(revision);
 }
 

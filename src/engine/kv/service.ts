@@ -157,7 +157,7 @@ function perform(
     case "revoke":
       return revoke(draft, command.id, caller);
     case "renew":
-      return renew(draft, command.id, caller);
+      return renew(draft, command.ids, caller);
     case "time-to-live":
       return timeToLive(draft, command.id, command.wantsKeys, caller);
     case "expire":

@@ -1,6 +1,7 @@
-/** Deliberate bugs in revisions, leases and watches. */
+/** Deliberate bugs in revisions, leases, watches and tokens. */
 import type { Mutant } from "../mutant.ts";
 
+const API = "etcd/api.test.ts";
 const SERVICE = "etcd/service.test.ts";
 
 export const kvMutants: readonly Mutant[] = [
@@ -33,5 +34,154 @@ export const kvMutants: readonly Mutant[] = [
     name: "kv.progress-overtakes",
     test: [SERVICE, "progress never overtakes"],
     edits: [["kv/watches", "reached = «Math.min(reached, next - 1)»", "revision"]],
+  },
+  {
+    name: "kv.any-secret",
+    test: [API, "gets in"],
+    edits: [["gateway/etcd/access", "equalBytes(hash, tokenHash(secret))", "true"]],
+  },
+  {
+    name: "kv.certificate-for-secret",
+    test: [API, "gets in"],
+    edits: [["gateway/etcd/access", "grants !== null && «hash === null»", "true"]],
+  },
+  {
+    name: "kv.stranger-is-administrator",
+    test: [API, "gets in"],
+    edits: [["gateway/etcd/access", "return «access.token === null» ?", "true"]],
+  },
+  {
+    name: "kv.any-password",
+    test: [API, "gets in"],
+    edits: [
+      [
+        "gateway/etcd/api",
+        "if («(await callerOf({ secret, certificateName: null }, access, store)) === null»)",
+        "false",
+      ],
+    ],
+  },
+  {
+    name: "kv.grant-without-start",
+    test: [API, "reaches only its keys"],
+    edits: [["kv/tokens", "granted.from <= from", "true"]],
+  },
+  {
+    name: "kv.grant-without-end",
+    test: [API, "reaches only its keys"],
+    edits: [["kv/tokens", "to <= granted.to", "true"]],
+  },
+  {
+    name: "kv.reader-writes",
+    test: [API, "reaches only its keys"],
+    edits: [["kv/tokens", 'grant.mayWrite || use === "read"', "true"]],
+  },
+  {
+    name: "kv.comparison-unchecked",
+    test: [API, "reaches only its keys"],
+    edits: [["kv/tokens", 'mayUse(caller, compare, "read")', "true"]],
+  },
+  {
+    name: "kv.failure-branch-unchecked",
+    test: [API, "reaches only its keys"],
+    edits: [["kv/tokens", "[...operation.success, ...operation.failure]", "operation.success"]],
+  },
+  {
+    name: "kv.range-unchecked",
+    test: [API, "reaches only its keys"],
+    edits: [["gateway/etcd/api", "!mayPerform(caller, range)", "false"]],
+  },
+  {
+    name: "kv.write-unchecked",
+    test: [API, "reaches only its keys"],
+    edits: [["gateway/etcd/api", "!mayPerform(caller, operation)", "false"]],
+  },
+  {
+    name: "kv.watch-unchecked",
+    test: [API, "reaches only its keys"],
+    edits: [["gateway/etcd/api", 'mayUse(caller, asked, "read")', "true"]],
+  },
+  {
+    name: "kv.anyone-compacts",
+    test: [API, "reaches only its keys"],
+    edits: [["gateway/etcd/api", '!mayUse(caller, EVERY_KEY, "write")', "false"]],
+  },
+  {
+    name: "kv.reader-grants",
+    test: [API, "reaches only its keys"],
+    edits: [
+      ["gateway/etcd/api", "caller.grants?.some(({ mayWrite }) => mayWrite) === false", "false"],
+    ],
+  },
+  {
+    name: "kv.lease-shows-all-keys",
+    test: [API, "only its leases"],
+    edits: [["gateway/etcd/api", 'mayUse(caller, keySpan(key), "read")', "true"]],
+  },
+  {
+    name: "kv.all-leases-listed",
+    test: [API, "only its leases"],
+    edits: [["gateway/etcd/api", "store.leases(«caller.name»)", '""']],
+  },
+  {
+    name: "kv.revoked-token-watches",
+    test: [API, "revoked token's streams"],
+    edits: [["gateway/etcd/api", "if («this.isRevoked(opened)») return void", "false"]],
+  },
+  {
+    name: "kv.revoked-token-renews",
+    test: [API, "revoked token's streams"],
+    edits: [["gateway/etcd/api", "if («this.isRevoked(opened)») throw", "false"]],
+  },
+  {
+    name: "kv.revoked-token-stays",
+    test: [API, "revoked token's streams"],
+    edits: [["gateway/etcd/api", "else if («this.isRevoked(opened)»)", "false"]],
+  },
+  {
+    name: "kv.token-of-same-name",
+    test: [API, "revoked token's streams"],
+    edits: [
+      [
+        "gateway/etcd/store",
+        "this.tokensSince.get(name) === since",
+        "this.tokensSince.get(name) !== null",
+      ],
+    ],
+  },
+  {
+    name: "kv.write-sent-twice",
+    test: [API, "stalled leader"],
+    edits: [["gateway/etcd/store", "isRepeatable(command)", "true"]],
+  },
+  {
+    name: "kv.renewal-waits-for-old-leader",
+    test: [API, "stalled leader"],
+    edits: [["gateway/etcd/store", "isRepeatable(command)", "false"]],
+  },
+  {
+    name: "kv.lock-without-lease",
+    test: [API, "ended while it waited"],
+    edits: [["gateway/etcd/lock", "rows[0]?.create_revision !== own.create_revision", "false"]],
+  },
+  {
+    name: "kv.lock-of-later-call-freed",
+    test: [API, "contender that leaves"],
+    edits: [["gateway/etcd/lock", "{ compare, success }", "{ success }"]],
+  },
+  {
+    name: "kv.read-loses-swept-value",
+    test: [SERVICE, "outlasts a compaction"],
+    edits: [["kv/range", "rescuedBytes < RESCUED_BYTES_MAX", "false"]],
+  },
+  {
+    name: "kv.leases-unbounded",
+    test: [SERVICE, "beyond the limit is refused"],
+    edits: [["kv/leases", "state.leaseCount >= LEASE_COUNT_MAX", "false"]],
+  },
+  {
+    name: "kv.watches-unbounded",
+    test: [SERVICE, "beyond the limit are refused"],
+    edits: [["kv/watches", "this.all.size >= WATCH_COUNT_MAX", "false"]],
   },
 ];

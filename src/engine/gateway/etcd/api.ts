@@ -12,11 +12,12 @@ import { refuse, type WatchStream } from "../../kv/watches.ts";
 import { hashOf } from "../../store/versions.ts";
 import type { AdminAccess } from "../http-access.ts";
 import { type Credentials, callerOf, isApplicationToken } from "./access.ts";
-import { EtcdError, etcdError, toEtcdError } from "./errors.ts";
+import { EtcdError, etcdError, toEtcdError, tooBusy } from "./errors.ts";
+import { lock } from "./lock.ts";
 import type { Message, MethodName } from "./proto.ts";
 import { bigOf, deleteOf, numberOf, putOf, rangeOf, txnOf, watchOf } from "./requests.ts";
 import { int64, responseOf, watchResponses } from "./responses.ts";
-import type { RevisionStore } from "./store.ts";
+import type { Presence, RevisionStore } from "./store.ts";
 
 /** Clients choose features by it. From this one on, Kubernetes trusts progress notifications. */
 export const ETCD_VERSION = "3.5.21";
@@ -45,15 +46,15 @@ export type ApiPorts = {
 
 /** Where the responses of a stream go. */
 export type Outlet = {
-  send(response: object): void;
+  send(response: Message): void;
   isFull(): boolean;
   /** Ends the stream. The carrier then calls `close`. */
   fail(error: EtcdError): void;
 };
 
 export type ApiStream = {
-  /** The next request must wait until this one is done. */
-  receive(request: Message): Promise<void>;
+  /** Up to RENEWALS_MAX requests. The next ones must wait until these are done. */
+  receive(requests: readonly Message[]): Promise<void>;
   /** The outlet is no longer full. */
   resume(): void;
   close(): void;
@@ -88,6 +89,7 @@ export class EtcdApi {
     name: Exclude<MethodName, "watch">,
     request: Message,
     credentials: Credentials,
+    client: Presence,
   ): Promise<object> {
     const { store } = this.ports;
     if (name === "health") return { status: this.ports.isReady() ? SERVING : NOT_SERVING };
@@ -98,12 +100,13 @@ export class EtcdApi {
       case "range": {
         const range = rangeOf(request);
         if (!mayPerform(caller, range)) throw denied();
-        const result = await store.range(range, request["serializable"] === true);
+        const result = await store.range(range, request["serializable"] === true, client);
         return responseOf(result, this.header(result.revision));
       }
       case "put":
         return this.perform(putOf(request), caller);
       case "delete":
+      case "unlock":
         return this.perform(deleteOf(request), caller);
       case "txn":
         return this.perform(txnOf(request), caller);
@@ -118,12 +121,18 @@ export class EtcdApi {
       case "revoke":
         return this.revoke(bigOf(request["ID"]), caller);
       case "keepAlive":
+        return (await this.renew([request], caller))[0] ?? {};
       case "timeToLive":
-        return this.lease(name, request, caller);
+        return this.timeToLive(request, caller);
       case "leases": {
         const leases = (await store.leases(caller.name)).map((id) => ({ ID: int64(id) }));
         return { header: this.header(), leases };
       }
+      case "lock":
+        return lock(request, {
+          call: (method, body) => this.call(method, body, credentials, client),
+          awaitEvent: (watches) => this.awaitEvent(watches, credentials, client.signal),
+        });
       case "members":
         return { header: this.header(0), members: await this.members() };
       case "status":
@@ -152,11 +161,16 @@ export class EtcdApi {
       },
     });
     return {
-      receive: async (request) => {
-        if (name === "keepAlive") return outlet.send(await this.call(name, request, credentials));
+      receive: async (requests) => {
         opened.caller ??= await this.admit(credentials);
+        const { caller } = opened;
         await store.open();
-        if (this.streams.has(opened)) this.watch(watches, request, opened.caller);
+        if (this.isRevoked(opened)) throw denied();
+        if (name === "keepAlive")
+          for (const response of await this.renew(requests, caller)) outlet.send(response);
+        else
+          for (const request of requests)
+            if (this.streams.has(opened)) this.watch(watches, request, caller);
       },
       resume: () => {
         store.watches.resume(watches);
@@ -232,16 +246,52 @@ export class EtcdApi {
     return this.headed(result);
   }
 
-  private async lease(name: MethodName, request: Message, caller: Caller): Promise<object> {
+  /** It also resolves if a compaction may have hidden the event. */
+  private async awaitEvent(
+    watches: readonly Message[],
+    credentials: Credentials,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
+    const send = ({ created, canceled }: Message): void => {
+      if (created !== true) resolve();
+      else if (canceled === true) reject(tooBusy());
+    };
+    const leave = (): void => reject(etcdError("unavailable", "request cancelled"));
+    const stream = this.stream(
+      "watch",
+      credentials,
+      { send, fail: reject, isFull: () => false },
+      true,
+    );
+    signal.addEventListener("abort", leave);
+    if (signal.aborted) leave();
+    stream.receive(watches.map((each) => ({ create_request: each }))).catch(reject);
+    try {
+      await promise;
+    } finally {
+      signal.removeEventListener("abort", leave);
+      stream.close();
+    }
+  }
+
+  private async renew(requests: readonly Message[], caller: Caller): Promise<Message[]> {
+    const ids = requests.map((request) => bigOf(request["ID"]));
+    const result = await this.ports.store.command({ kind: "renew", ids }, caller.name);
+    invariant(result.kind === "renewed", "a renewal is answered with times");
+    const header = this.header(result.revision);
+    return ids.map((id, at) => ({ header, ID: int64(id), TTL: result.ttlsSeconds[at] }));
+  }
+
+  private async timeToLive(request: Message, caller: Caller): Promise<object> {
     const [id, wantsKeys] = [bigOf(request["ID"]), request["keys"] === true];
     const result = await this.ports.store.command(
-      name === "keepAlive" ? { kind: "renew", id } : { kind: "time-to-live", id, wantsKeys },
+      { kind: "time-to-live", id, wantsKeys },
       caller.name,
     );
     invariant(result.kind === "lease", "a question about a lease is answered with one");
     const { revision, ttlSeconds, leftSeconds } = result;
     const lease = { header: this.header(revision), ID: int64(id) };
-    if (name === "keepAlive") return { ...lease, TTL: ttlSeconds };
     const keys = result.keys.filter((key) => mayUse(caller, keySpan(key), "read"));
     return { ...lease, TTL: ttlSeconds === 0 ? -1 : leftSeconds, grantedTTL: ttlSeconds, keys };
   }

@@ -46,7 +46,10 @@ const FAULTS: Readonly<Record<Fault, readonly [Status, string]>> = {
   "lease-exists": ["conflict", "etcdserver: lease already exists"],
   denied: ["denied", "etcdserver: permission denied"],
   "too-many-leases": ["exhausted", "the cluster has too many leases"],
-  "too-wide": ["exhausted", "the request covers too many keys or bytes: divide it, or set a limit"],
+  "too-wide": [
+    "exhausted",
+    "the request covers too many keys or bytes: divide it, set a limit, or delete with `cairn kv delete --prefix`",
+  ],
   "token-exists": ["invalid", "a token has that name already"],
   "token-not-found": ["missing", "no token has that name"],
   "too-many-tokens": ["exhausted", "the cluster has too many tokens"],

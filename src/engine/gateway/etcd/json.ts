@@ -71,7 +71,7 @@ export async function callJson(
     const stream = watchLines(api, message, credentials, request.signal, pause);
     return { status: 200, headers: HEADERS, body: NOTHING, stream };
   }
-  const answer = await api.call(name, message, credentials);
+  const answer = await api.call(name, message, credentials, request);
   if (name === "keepAlive") return jsonAnswer(200, { result: method.toJson(answer) });
   return {
     status: 200,
@@ -104,7 +104,7 @@ async function* watchLines(
   const stream = api.stream("watch", credentials, { send, fail, isFull }, true);
   signal.addEventListener("abort", () => woken.abort());
   try {
-    await stream.receive(request).catch((error: unknown) => fail(toEtcdError(error)));
+    await stream.receive([request]).catch((error: unknown) => fail(toEtcdError(error)));
     while (!signal.aborted && (unsent.length > 0 || !isOver)) {
       woken = new AbortController();
       if (unsent.length === 0) await pause(ALIVE_MS, woken.signal);

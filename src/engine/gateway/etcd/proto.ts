@@ -92,6 +92,9 @@ message AlarmRequest {
 }
 message AuthenticateRequest { string name = 1; string password = 2; }
 message AuthenticateResponse { Header header = 1; string token = 2; }
+message LockRequest { bytes name = 1; int64 lease = 2; }
+message LockResponse { Header header = 1; bytes key = 2; }
+message UnlockRequest { bytes key = 1; }
 message HealthResponse { int32 status = 1; }
 `;
 
@@ -134,7 +137,7 @@ export class Method {
   fromJson(text: string, ignoreUnknownFields: boolean): Message {
     const { request } = this;
     return parsed(() => {
-      const message = fromJson(request, JSON.parse(text || "{}"), { ignoreUnknownFields });
+      const message = fromJson(request, parseExactly(text || "{}"), { ignoreUnknownFields });
       return request.decode(request.encode(message).finish());
     });
   }
@@ -192,6 +195,14 @@ async function inTurns(
   ];
 }
 
+/** A client may send a lease's ID as a number, which has more digits than a double holds. */
+function parseExactly(text: string): unknown {
+  if (!/[\s:]-?\d{16}/.test(text)) return JSON.parse(text);
+  return JSON.parse(text, (_, value: unknown, context?: { readonly source?: string }) =>
+    Number.isInteger(value) && !Number.isSafeInteger(value) ? context?.source : value,
+  );
+}
+
 function parsed(parse: () => object): Message {
   try {
     return parse() as Message;
@@ -215,6 +226,8 @@ export const METHODS = {
   keepAlive: new Method("Lease/LeaseKeepAlive", "LeaseRequest", "LeaseResponse", "lease/keepalive"),
   timeToLive: new Method("Lease/LeaseTimeToLive", "LeaseRequest", "TimeToLiveResponse", ...leasePaths("timetolive")),
   leases: new Method("Lease/LeaseLeases", "Empty", "LeasesResponse", ...leasePaths("leases")),
+  lock: new Method("/v3lockpb.Lock/Lock", "LockRequest", "LockResponse", "lock/lock"),
+  unlock: new Method("/v3lockpb.Lock/Unlock", "UnlockRequest", "HeaderOnly", "lock/unlock"),
   members: new Method("Cluster/MemberList", "Empty", "MembersResponse", "cluster/member/list"),
   status: new Method("Maintenance/Status", "Empty", "StatusResponse", "maintenance/status"),
   alarm: new Method("Maintenance/Alarm", "AlarmRequest", "HeaderOnly", "maintenance/alarm"),

@@ -39,7 +39,7 @@ export const numberOf = (field: unknown): number =>
   Math.min(Number(bigOf(field)), Number.MAX_SAFE_INTEGER);
 const countOf = (field: unknown): number => Math.max(0, numberOf(field));
 
-const bytesOf = (field: unknown): Uint8Array =>
+export const bytesOf = (field: unknown): Uint8Array =>
   field instanceof Uint8Array
     ? new Uint8Array(field.buffer, field.byteOffset, field.length)
     : NO_BYTES;

@@ -3,6 +3,7 @@
  */
 import type { Entry, OperationResult } from "../../kv/commands.ts";
 import type { Notice, WatchEvent } from "../../kv/watches.ts";
+import type { Message } from "./proto.ts";
 import { REQUEST_BYTES_MAX } from "./requests.ts";
 
 /** The protobuf library takes a number of 64 bits as text. */
@@ -48,7 +49,7 @@ export function responseOf(result: OperationResult, header: object): object {
 const EVENT_BYTES = 100;
 
 /** More than one only for a watch that asked for fragments. */
-export function watchResponses(notice: Notice, header: object): object[] {
+export function watchResponses(notice: Notice, header: object): Message[] {
   const parts: WatchEvent[][] = [[]];
   let bytes = 0;
   for (const event of notice.events ?? []) {

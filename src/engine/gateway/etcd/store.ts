@@ -2,10 +2,11 @@
  * The store with revisions, as one node offers it to its clients: commands go to the leader, and
  * reads and watches are served from this node's copy, a little in each turn of the event loop.
  */
-import { fromUtf8 } from "../../base/bytes.ts";
+import { concatBytes, fromUtf8, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { Slots } from "../../base/slots.ts";
 import {
+  isRepeatable,
   type KvCommand,
   KvFault,
   type KvResult,
@@ -21,7 +22,7 @@ import { rowKeys, type State, stateOf } from "../../kv/schema.ts";
 import { type Caller, createdAt } from "../../kv/tokens.ts";
 import { Watches } from "../../kv/watches.ts";
 import type { View } from "../../paxos/view.ts";
-import type { Answer, RequestOf } from "../../wire/messages.ts";
+import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
 import { type AskReplica, mustBe } from "../kvhttp.ts";
 
 /** What all reads together, and all watches together, may do in one turn: a few milliseconds. */
@@ -31,6 +32,15 @@ const SLICES_PER_TURN = 8;
 /** A read that needs more slices than this waits for one of a few places, which bounds memory. */
 const SHORT_SLICES = 4;
 const LONG_READS_MAX = 4;
+/** How often a read of the newest state begins, if compactions overtake it. */
+const READ_TRIES = 4;
+/** How often a repeatable command is sent. */
+const SEND_TRIES = 3;
+const REST_COUNTS_MAX = 256;
+
+/** Its signal is aborted once the client has stopped waiting. Short requests never look at it. */
+export type Presence = { readonly signal: AbortSignal };
+const STAYS: Presence = new AbortController();
 
 export type StorePorts = {
   readonly ask: AskReplica;
@@ -38,6 +48,7 @@ export type StorePorts = {
   chosen<T>(work: (view: View) => T): T;
   /** Every member's name. Throws NOT_READY unless all of them read format 2. */
   readers(): Promise<readonly string[]>;
+  leader(): string | null;
   /** Resolves after the events that have already arrived. */
   turn(): Promise<void>;
   /** For a lease; never 0. */
@@ -45,6 +56,9 @@ export type StorePorts = {
   /** The watches cannot continue on this node. */
   watchesFailed(error: EngineError): void;
 };
+
+const pageName = ({ revision, key, end }: Pick<Range, "revision" | "key" | "end">): string =>
+  `${revision} ${toHex(key)} ${toHex(end)}`;
 
 export class RevisionStore {
   readonly watches = new Watches();
@@ -55,6 +69,11 @@ export class RevisionStore {
   private upgrading: Promise<void> | null = null;
   /** What `isCurrent` has looked up in the newest version. */
   private readonly tokensSince = new Map<string, number | null>();
+  /** For each repeatable command that has no answer yet, what sends it again. */
+  private readonly unanswered = new Set<() => void>();
+  /** The number of keys from the next page of a list on, by `pageName`. */
+  private readonly restCounts = new Map<string, number>();
+  private leader: string | null = null;
   private isUpgraded = false;
   private isAdvancing = false;
 
@@ -118,15 +137,65 @@ export class RevisionStore {
 
   /** Throws a KvFault, or the error of Paxos. */
   async command(command: KvCommand, caller = ""): Promise<KvResult> {
-    const answer = await this.ports.ask(requestOf(command, caller));
+    const request = requestOf(command, caller);
+    const answer = await (isRepeatable(command) ? this.insist(request) : this.ports.ask(request));
     const result = results.decode(mustBe(answer, "kv.done").body);
     if (result.kind === "failed") throw new KvFault(result.fault);
     return result;
   }
 
-  async range(ask: Range, isLocal: boolean): Promise<RangeResult> {
+  /**
+   * Asks each new leader too, and takes the first answer. A keep-alive that waited for a stalled
+   * leader until its deadline would cost the lease.
+   */
+  private insist(request: Request): Promise<Answer> {
+    const { promise, resolve, reject } = Promise.withResolvers<Answer>();
+    let [sentCount, openCount] = [0, 0];
+    const send = (): void => {
+      if (sentCount === SEND_TRIES || !this.unanswered.has(send)) return;
+      sentCount++;
+      openCount++;
+      this.ports.ask(request).then((answer) => {
+        openCount--;
+        const isLost = answer.kind === "refused" && answer.code === "PAXOS_OUTCOME_UNKNOWN";
+        if (isLost && sentCount === 1) send();
+        if (answer.kind !== "refused" || openCount === 0) resolve(answer);
+      }, reject);
+    };
+    this.leader ??= this.ports.leader();
+    this.unanswered.add(send);
+    send();
+    return promise.finally(() => this.unanswered.delete(send));
+  }
+
+  /** It stops once `client` has left. */
+  async range(ask: Range, isLocal: boolean, client: Presence): Promise<RangeResult> {
     if (!isLocal) await this.catchUp();
-    return this.read((source, meter) => readRange(ask, source, meter));
+    const tries = ask.revision === 0 ? READ_TRIES : 1;
+    const known = ask.revision === 0 ? undefined : this.restCounts.get(pageName(ask));
+    const result = await this.read((...at) => readRange(ask, ...at, known), client, tries);
+    if (result.more) this.noteRest(ask, result);
+    return result;
+  }
+
+  /** Each page of a list says how many keys are left. Counting them each time would be quadratic. */
+  private noteRest(ask: Range, { entries, count, revision }: RangeResult): void {
+    const last = entries.at(-1);
+    if (
+      last === undefined ||
+      ask.target !== "key" ||
+      ask.order === "descend" ||
+      ask.filter !== null
+    )
+      return;
+    const next = {
+      key: concatBytes(last.key, Uint8Array.of(0)),
+      end: ask.end,
+      revision: ask.revision || revision,
+    };
+    this.restCounts.set(pageName(next), count - entries.length);
+    const [oldest = ""] = this.restCounts.keys();
+    if (this.restCounts.size > REST_COUNTS_MAX) this.restCounts.delete(oldest);
   }
 
   async leases(caller: string): Promise<bigint[]> {
@@ -154,6 +223,8 @@ export class RevisionStore {
   /** To be called when a version is chosen, or a watch has something new to do. */
   wake(): void {
     if (this.tokensSince.size > 0) this.tokensSince.clear();
+    if (this.unanswered.size === 0) this.leader = null;
+    else this.followLeader();
     if (this.isAdvancing || this.watches.count === 0) return;
     this.isAdvancing = true;
     void this.ports.turn().then(() => {
@@ -168,6 +239,14 @@ export class RevisionStore {
     });
   }
 
+  private followLeader(): void {
+    const leader = this.ports.leader();
+    if (leader === null || leader === this.leader) return;
+    this.leader = leader;
+    // Not within the core's step, which calls `wake`.
+    for (const send of this.unanswered) void this.ports.turn().then(send);
+  }
+
   atNewest<T>(work: (source: Source) => T): T {
     return this.ports.chosen((view) => {
       const state = stateOf(view);
@@ -176,20 +255,33 @@ export class RevisionStore {
     });
   }
 
-  private async read<T>(begin: (source: Source, meter: Meter) => Reading<T>): Promise<T> {
+  private async read<T>(
+    begin: (source: Source, meter: Meter) => Reading<T>,
+    client = STAYS,
+    tries = 1,
+  ): Promise<T> {
     let reading: Reading<T> | null = null;
     let hasPlace = false;
     try {
-      for (let slice = 1; ; slice++) {
+      for (let [slice, tried] = [1, 1]; ; slice++) {
         while (this.meter.isSpent) await this.nextTurn();
+        if (slice > 1 && client.signal.aborted)
+          throw new EngineError("TIMEOUT", "the client has left");
         const [rows, bytes] = [TURN_ROWS / SLICES_PER_TURN, TURN_BYTES / SLICES_PER_TURN];
         const meter = new Meter(rows, bytes);
         const step = this.atNewest((source) => {
           reading ??= begin(source, meter);
-          return reading.next([source, meter]);
+          try {
+            return reading.next([source, meter]);
+          } catch (error) {
+            const isOvertaken = error instanceof KvFault && error.fault === "compacted";
+            if (!isOvertaken || tried++ === tries) throw error;
+            reading = null;
+            return null;
+          }
         });
         this.meter.spend(rows - meter.rows, bytes - meter.bytes);
-        if (step.done === true) return step.value;
+        if (step?.done === true) return step.value;
         // Either way, the other reads get their slices first.
         await (slice === SHORT_SLICES ? this.longReads.take() : null);
         hasPlace = slice >= SHORT_SLICES;

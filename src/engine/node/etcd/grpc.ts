@@ -15,6 +15,7 @@ import { type ApiStream, type EtcdApi, isStream } from "../../gateway/etcd/api.t
 import { EtcdError, stopped, toEtcdError, tooBusy, tooLarge } from "../../gateway/etcd/errors.ts";
 import { BY_GRPC_PATH, METHODS, type MethodName } from "../../gateway/etcd/proto.ts";
 import { REQUEST_BYTES_MAX } from "../../gateway/etcd/requests.ts";
+import { RENEWALS_MAX } from "../../kv/commands.ts";
 import type { Http2Socket } from "../http/http2-socket.ts";
 
 const PREFIX_BYTES = 5;
@@ -89,6 +90,7 @@ class Call {
   private name: MethodName = "health";
   private credentials: Credentials = { secret: null, certificateName: null };
   private opened: ApiStream | null = null;
+  private left: AbortController | null = null;
   private inbox: Buffer[] = [];
   private inboxBytes = 0;
   /** The length of the message that is arriving, with its prefix, once that is known. */
@@ -157,9 +159,16 @@ class Call {
     if (this.isClosed) return;
     this.isClosed = true;
     callCount--;
+    this.left?.abort();
     this.stopReading();
     this.socket.sent(this.unsentBytes);
     this.socket.host.ended();
+  }
+
+  get signal(): AbortSignal {
+    this.left ??= new AbortController();
+    if (this.isOver) this.left.abort();
+    return this.left.signal;
   }
 
   private get isOver(): boolean {
@@ -188,7 +197,7 @@ class Call {
     this.next();
   }
 
-  /** Requests are handled one at a time, and only while the client reads the responses. */
+  /** Requests are handled in order, and only while the client reads the responses. */
   private next(): void {
     if (this.isWorking || this.isFull) return;
     if (this.inboxBytes < this.wantedBytes) {
@@ -208,29 +217,40 @@ class Call {
       [this.inbox, this.wantedBytes] = [[bytes], end];
       return void this.next();
     }
-    this.inbox = end === bytes.length ? [] : [bytes.subarray(end)];
-    this.inboxBytes -= end;
+    const messages = [bytes.subarray(PREFIX_BYTES, end)];
+    let taken = end;
+    // A client with many leases sends their keep-alives faster than the leader can be asked.
+    while (this.name === "keepAlive" && messages.length < RENEWALS_MAX) {
+      const from = taken + PREFIX_BYTES;
+      if (from > bytes.length || bytes[taken] !== 0) break;
+      const to = from + bytes.readUInt32BE(taken + 1);
+      if (to > bytes.length) break;
+      messages.push(bytes.subarray(from, to));
+      taken = to;
+    }
+    this.inbox = taken === bytes.length ? [] : [bytes.subarray(taken)];
+    this.inboxBytes -= taken;
     this.wantedBytes = PREFIX_BYTES;
     this.deadlineMs = Number.POSITIVE_INFINITY;
-    void this.work(bytes.subarray(PREFIX_BYTES, end));
+    void this.work(messages, taken);
   }
 
-  private async work(bytes: Uint8Array): Promise<void> {
+  private async work(messages: readonly Uint8Array[], bytes: number): Promise<void> {
     const { name, opened, socket } = this;
     this.isWorking = true;
     // The request takes its memory until it is done, even if its client leaves.
-    this.reservedBytes -= PREFIX_BYTES + bytes.length;
+    this.reservedBytes -= bytes;
     try {
-      const request = METHODS[name].decode(bytes);
-      if (opened !== null) await opened.receive(request);
+      const requests = messages.map((message) => METHODS[name].decode(message));
+      if (opened !== null) await opened.receive(requests);
       else if (name !== "watch") {
-        const response = await this.api.call(name, request, this.credentials);
+        const response = await this.api.call(name, requests[0] ?? {}, this.credentials, this);
         this.send(await METHODS[name].encodeInTurns(response, this.api.ports.store.ports.turn), OK);
       }
     } catch (error) {
       this.fail(toEtcdError(error));
     }
-    socket.host.release(PREFIX_BYTES + bytes.length);
+    socket.host.release(bytes);
     this.isWorking = false;
     if (this.inboxBytes > 0 && !this.isOver) setImmediate(() => this.next());
     else this.next();

@@ -68,6 +68,7 @@ export class EtcdHost {
       ask: replica.ask,
       chosen: replica.chosen,
       readers: () => this.readers(),
+      leader: () => replica.facts().leader,
       turn: () => new Promise(atTurnsEnd),
       randomId: () => viewOf(random(8)).getBigUint64(0) >> 1n || 1n,
       watchesFailed: (error) => this.api?.failStreams(toEtcdError(error)),

@@ -74,7 +74,8 @@ export const leaseEnded: Condition<PaxosScene> = {
 };
 
 function leaseCommand(words: Words, what: string, id: bigint): KvCommand {
-  if (what === "renew" || what === "revoke") return { kind: what, id };
+  if (what === "renew") return { kind: what, ids: [id] };
+  if (what === "revoke") return { kind: what, id };
   if (what === "show") return { kind: "time-to-live", id, wantsKeys: true };
   if (what !== "grant") throw words.refuse(`${what}: expected grant, renew, show or revoke`);
   const ttlSeconds = words.ms("ttl", 10_000) / 1_000;

@@ -228,6 +228,10 @@ function resultText(result: KvResult): string {
   if (result.kind === "failed") return `refused, ${result.fault.replaceAll("-", " ")}`;
   if (result.kind === "txn" && !result.succeeded)
     return `refused, a key is not as expected at revision ${result.revision}`;
+  if (result.kind === "renewed")
+    return result.ttlsSeconds
+      .map((ttl) => (ttl === 0 ? "there is no such lease" : `${ttl}s of ${ttl}s left`))
+      .join(", ");
   if (result.kind !== "lease") return `revision ${result.revision}`;
   if (result.ttlSeconds === 0) return "there is no such lease";
   const keys = result.keys.map((key) => `, key ${fromUtf8(key)}`).join("");
