@@ -57,6 +57,18 @@ test("more than one request can hold is imported, exported and deleted", async (
   expect(ran.stdout, ran.stderr).toBe("307\n307\n307\n307\nm0\n");
 });
 
+test("an import with a line that is not UTF-8, or not JSON, writes nothing", async () => {
+  for (const [line, why] of [
+    [String.raw`{"key":"bad/2","value":"caf\351"}`, "it is not UTF-8"],
+    ['{"key":"bad/2","value":""},', "expected one JSON object on each line"],
+  ]) {
+    const ran = await sh(
+      `printf '{"key":"bad/1","value":""}\\n${line}' | cairn kv import; echo $?; cairn kv export bad/`,
+    );
+    expect([ran.stdout, ran.stderr]).toEqual(["2\n", expect.stringContaining(`line 2: ${why}`)]);
+  }
+});
+
 test("a command that ignores SIGTERM is killed if the cluster stops answering", async () => {
   const pid = await live.pidOf("a");
   const ran =

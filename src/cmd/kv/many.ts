@@ -2,6 +2,7 @@
  * The `cairn kv` commands that work on many keys at once: `txn`, `export`, `import`, and the
  * deletion of a prefix (docs/store.md).
  */
+import { isUtf8 } from "node:buffer";
 import { concatBytes, fromBase64, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { textOrBase64 } from "../../engine/gateway/kv-line.ts";
@@ -178,8 +179,8 @@ export const kvExport = command({
 });
 
 /** In base64. Throws USAGE. */
-function fieldOf(row: Fields | null, name: "key" | "value", where: string): string {
-  const [text, base64] = [row?.[name], row?.[`${name}Base64`]];
+function fieldOf(row: Fields, name: "key" | "value", where: string): string {
+  const [text, base64] = [row[name], row[`${name}Base64`]];
   const bytes =
     typeof text === "string" && text.isWellFormed()
       ? utf8(text)
@@ -209,6 +210,13 @@ function rowsIn(input: Uint8Array, name: string): Map<string, string> {
     from += line.length + 1;
     if (line.every((byte) => byte <= 0x20)) continue;
     const [row, where] = [parseObject(line), `${name}, line ${number}`];
+    if (!isUtf8(line))
+      throw new EngineError("USAGE", `${where}: it is not UTF-8; convert the file`);
+    if (row === null)
+      throw new EngineError(
+        "USAGE",
+        `${where}: expected one JSON object on each line, and nothing else`,
+      );
     rows.set(fieldOf(row, "key", where), fieldOf(row, "value", where));
   }
   return rows;
