@@ -49,6 +49,18 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The {{ $labels.part }} of {{ $labels.instance }} is damaged and not repaired."
+      - alert: CairnLogWithheld
+        expr: cairn_log_withheld == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The log publishes no checkpoints, for lack of witnesses. Run `cairn merge status`."
+      - alert: CairnWitnessFailing
+        expr: cairn_log_witness_failing == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The witness {{ $labels.witness }} does not cosign. Run `cairn merge status`."
       - alert: CairnObjectsLost
         expr: cairn_chunks_lost > 0
         labels: { severity: critical }

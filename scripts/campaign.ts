@@ -96,6 +96,11 @@ const campaigns: readonly Campaign[] = [
     run: ([seeds]) => runSeeds("promotion", seeds ?? "1000"),
   },
   {
+    name: "witness-seeds",
+    means: "1000 seeds of outside witnesses (or: witness-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("witness", seeds ?? "1000"),
+  },
+  {
     name: "promotion-kill",
     means:
       "20 promotions of real nodes under load, with kill -9, and a failover (or: promotion-kill COUNT)",

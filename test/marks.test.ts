@@ -118,7 +118,7 @@ function marksInSources(): string[] {
 function marksOfStories(): ReadonlyMap<string, string> {
   const met = new Map<string, string>();
   for (const file of [
-    ...new Bun.Glob("fixtures/scenarios/{merge,log,promotion}/*.txt").scanSync(root),
+    ...new Bun.Glob("fixtures/scenarios/{merge,log,promotion,witness}/*.txt").scanSync(root),
   ].sort()) {
     const story = new Story(areas);
     for (const stanza of parseStory(read(file))) story.answerStanza(stanza);

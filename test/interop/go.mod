@@ -3,8 +3,9 @@ module cairn.test/interop
 go 1.24.0
 
 require (
+	filippo.io/torchwood v0.9.0
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/transparency-dev/formats v0.0.0-20251017110053-404c0d5b696c
+	github.com/transparency-dev/formats v0.0.0-20251208091212-1378f9e1b1b7
 	github.com/transparency-dev/tessera v1.0.4
 	golang.org/x/mod v0.33.0
 	golang.org/x/sync v0.19.0
@@ -23,5 +24,5 @@ require (
 	go.opentelemetry.io/otel/metric v1.40.0 // indirect
 	go.opentelemetry.io/otel/trace v1.40.0 // indirect
 	golang.org/x/crypto v0.48.0 // indirect
-	golang.org/x/exp v0.0.0-20240325151524-a685a6edb6d8 // indirect
+	golang.org/x/exp v0.0.0-20250408133849-7e4ce0ab07d0 // indirect
 )

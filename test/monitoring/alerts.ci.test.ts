@@ -32,7 +32,11 @@ promtoolTest(
     const absent = namesIn(RULES, /cairn_\w+/g).filter(
       (name) => !new RegExp(`^${name}[ {]`, "m").test(metrics),
     );
-    expect(absent).toEqual(["cairn_certificate_expiry_timestamp_seconds"]); // it has no TLS
+    // It has no TLS and no witnesses.
+    expect(absent).toEqual([
+      "cairn_certificate_expiry_timestamp_seconds",
+      "cairn_log_witness_failing",
+    ]);
     const { folder } = cluster.bench;
     writeFileSync(join(folder, "metrics"), metrics);
     expect(

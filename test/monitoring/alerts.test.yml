@@ -1,6 +1,26 @@
 # Run with `promtool test rules`. Each test lists all alerts that fire after 40 minutes.
 rule_files: [../../docs/alerts.yml]
 tests:
+  - name: no quorum of witnesses on a, and a short failure of one on b
+    interval: 1m
+    input_series:
+      - { series: 'cairn_log_withheld{job="cairn",instance="a"}', values: 0+0x20 1+0x20 }
+      - {
+          series: 'cairn_log_witness_failing{job="cairn",instance="a",witness="w"}',
+          values: 1+0x40,
+        }
+      - { series: 'cairn_log_withheld{job="cairn",instance="b"}', values: 0+0x39 1 }
+      - {
+          series: 'cairn_log_witness_failing{job="cairn",instance="b",witness="w"}',
+          values: 0+0x30 1+0x9,
+        }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - { labels: '{alertname="CairnLogWithheld",instance="a"}', value: 1 }
+          - { labels: '{alertname="CairnWitnessFailing",instance="a"}', value: 1 }
+
   - name: a healthy node without a fixed number of inodes, and a short restart
     interval: 1m
     input_series:

@@ -11,9 +11,11 @@ import { storeMutants } from "./table/store.ts";
 import { syncMutants } from "./table/sync.ts";
 import { volumeMutants } from "./table/volume.ts";
 import { volumeSyncMutants } from "./table/volume-syncs.ts";
+import { witnessMutants } from "./table/witness.ts";
 
 export const mutants: readonly Mutant[] = [
   ...mergeMutants,
+  ...witnessMutants,
   ...paxosMutants,
   ...storeMutants,
   ...syncMutants,

@@ -116,7 +116,7 @@ describe("fixtures", () => {
   test.each([
     [
       "nodes = 3",
-      "area is missing, expected one of merge, log, promotion, sync, table, volume, snapshot, node",
+      "area is missing, expected one of merge, log, promotion, witness, sync, table, volume, snapshot, node",
     ],
     ['area = "merge"\nbackupqorum = 2', 'unknown key "backupqorum"; did you mean backupquorum?'],
     ['area = "merge"\nstorage = [["a"]]', "storage: expected a string, a number, a boolean or"],

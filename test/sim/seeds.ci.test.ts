@@ -14,6 +14,7 @@ const MAIN = join(import.meta.dir, "../../src/cmd/main.ts");
 const SEEDS = {
   merge: 100,
   promotion: 50,
+  witness: 20,
   sync: 50,
   table: 30,
   volume: 250,

@@ -40,6 +40,12 @@ export const KINDS: readonly Kind[] = [
     others: "round adds=c:#|merge promote @|merge promote @ start|follow|follow @|merge dist start",
   },
   {
+    name: "witness",
+    world: "world witness",
+    work: (n) => (n % 10 === 0 ? "round" : `add b entry${n}`),
+    others: "round adds=c:#|merge dist start|witness w1 late|witness w2 garbled|policy @ unset",
+  },
+  {
     name: "volume",
     world: "world volume",
     work: (n) => (n % 10 === 0 ? "flush v" : `write v at=${(n % 100) * 4_096}`),

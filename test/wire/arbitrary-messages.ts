@@ -132,6 +132,7 @@ const requestRows: Rows<Request> = {
   },
   "backup.head": { ...scope, checkpoint: bytes(1_000), proof: hashes(PROOF_COUNT_MAX) },
   "dist.publish": { ...scope, checkpoint: bytes(1_000), proof: hashes(PROOF_COUNT_MAX) },
+  "witness.add": { url: text(100), oldSize: u53, size: u53, body: bytes(1_000) },
   "merge.fence": { ...scope, primary: name },
   "register.read": { ...scope },
   "register.swap": { ...scope, expect: fc.option(fc.record(sizeAndRoot)), next: head },
@@ -264,6 +265,7 @@ const requestRows: Rows<Request> = {
 
 const register = { head: maybeHead, epoch: u53, primary: name };
 const answerRows: Rows<Answer> = {
+  "witness.answered": { oldSize: u53, size: u53, status: u32, body: bytes(1_000) },
   "volume.map": { map: fc.option(volumeMap) },
   "volume.name": { isRetired: fc.boolean() },
   "volume.maps": {

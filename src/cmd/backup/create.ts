@@ -34,6 +34,8 @@ type NodeSecrets = {
   /** The cluster secret, and the earlier ones. */
   readonly secrets: readonly string[];
   readonly config: string;
+  /** An older release does not send it. */
+  readonly witnessPolicy?: string | null;
 };
 
 export async function createBackup(
@@ -125,7 +127,9 @@ async function save(
     bytes: rows.chunks.bytes,
     list,
   };
-  return { time, cluster, config, secret, store: rows.store, objects, log, volumes, skipped };
+  const witnessPolicy = before.find((each) => each.witnessPolicy)?.witnessPolicy;
+  const settings = { config, ...(witnessPolicy && { witnessPolicy }) };
+  return { time, cluster, ...settings, secret, store: rows.store, objects, log, volumes, skipped };
 }
 
 /** Those that have the log's key come first, since the primary's settings have the most. */

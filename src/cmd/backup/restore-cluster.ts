@@ -11,6 +11,7 @@ import { sizeText } from "../../engine/base/text.ts";
 import { SECRET_FILE } from "../../engine/node/config/cluster-secret.ts";
 import { LOG_KEY_FILE, loadNode, type NodeConfig } from "../../engine/node/config/config.ts";
 import { createSeedFile } from "../../engine/node/config/identity-file.ts";
+import { POLICY_FILE } from "../../engine/node/config/witness-config.ts";
 import { openDisk } from "../../engine/node/disk/disk.ts";
 import { SYSTEM_NAMES } from "../../engine/node/folder/backup.ts";
 import {
@@ -111,7 +112,7 @@ export async function restoreCluster(
 async function build(backup: OpenBackup, work: string, options: RestoreOptions): Promise<Restored> {
   const { manifest } = backup;
   const { nodeCount, hosts, note } = options;
-  const { knobs, settings, notes } = carriedSettings(manifest.config, nodeCount);
+  const { knobs, settings, notes } = carriedSettings(manifest, nodeCount);
   const [first, logSeed] = [join(work, "a"), Uint8Array.fromHex(manifest.log.seed)];
   await mkdir(first, { mode: 0o700 });
   createSeedFile(join(first, LOG_KEY_FILE), logSeed);
@@ -127,6 +128,13 @@ async function build(backup: OpenBackup, work: string, options: RestoreOptions):
   });
   if (knobs["failover"] === "auto")
     for (const { dir } of cluster.nodes.slice(1)) createSeedFile(join(dir, LOG_KEY_FILE), logSeed);
+  if (manifest.witnessPolicy !== undefined)
+    for (const { dir } of cluster.nodes)
+      await replaceFile(
+        join(dir, POLICY_FILE),
+        Uint8Array.fromBase64(manifest.witnessPolicy),
+        0o644,
+      );
   await replaceFile(join(work, OLD_CONFIG_FILE), manifest.config, 0o600);
   const nodes = await Promise.all(cluster.nodes.map(({ dir }) => loadNode(dir)));
   const version = await fillDisks(backup, { work, nodes }, options);

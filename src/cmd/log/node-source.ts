@@ -12,6 +12,7 @@ import { LogReader } from "../../engine/log/reader.ts";
 import { readerSource } from "../../engine/log/reader-source.ts";
 import type { LogSource } from "../../engine/log/verify.ts";
 import type { MergeConfig } from "../../engine/merge/config.ts";
+import { withFlag } from "../../engine/merge/publish/witness-policy.ts";
 import { rows } from "../../engine/merge/records.ts";
 
 export function nodeSource(snap: Snapshot, config: MergeConfig): LogSource {
@@ -42,5 +43,5 @@ function newestHead(snap: Snapshot, { log }: MergeConfig): Uint8Array | null {
     rows.register(snap, log)?.head ?? null,
   ];
   const [newest] = heads.filter((head) => head !== null).sort((a, b) => b.size - a.size);
-  return newest?.note ?? null;
+  return newest === undefined ? null : withFlag(newest.note, false);
 }

@@ -6,18 +6,17 @@
 import { isUtf8 } from "node:buffer";
 import { fromUtf8, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { byteOrderMarkOf, decodeText } from "../../engine/base/text.ts";
+import { byteOrderMarkOf, decodeText, withLf } from "../../engine/base/text.ts";
 import { parseCheckpoint } from "../../engine/log/checkpoint.ts";
 import { isCosignerType } from "../../engine/log/key-types.ts";
 import type { LogKey } from "../../engine/log/log-key.ts";
 import { NOTE_BYTES_MAX, parseNote, parseVkey, type Vkey } from "../../engine/log/note.ts";
-import { decodePolicy, type Policy, parsePolicy } from "../../engine/log/policy.ts";
+import { type Policy, parsePolicy, policyText } from "../../engine/log/policy.ts";
 import { type LogProof, parseProof } from "../../engine/log/proof-file.ts";
-import type { SizeLimit } from "../../engine/node/os/read-whole.ts";
+import { POLICY_LIMIT, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { readLogFile } from "./entries.ts";
 
 const PROOF_LIMIT: SizeLimit = { of: "a proof", bytesMax: 512 * 1_024 };
-const POLICY_LIMIT: SizeLimit = { of: "a policy", bytesMax: 1_024 * 1_024 };
 const CHECKPOINT_LIMIT: SizeLimit = { of: "a checkpoint", bytesMax: NOTE_BYTES_MAX };
 
 /** `note` is told of the keys that cannot be used. */
@@ -26,7 +25,7 @@ export async function readPolicy(
   note: (text: string) => void,
 ): Promise<Policy | undefined> {
   if (file === undefined) return undefined;
-  const text = withLf(decodePolicy(await readUnmarked(file, POLICY_LIMIT)));
+  const text = policyText(await readLogFile(file, POLICY_LIMIT));
   const policy = inFile(file, () => parsePolicy(text));
   for (const { name, type } of policy.skipped)
     note(`${file}: skipped the key of ${name}: signature type ${type} is not supported`);
@@ -55,12 +54,6 @@ async function readSigned(file: string, limit: SizeLimit): Promise<string> {
 async function readUnmarked(file: string, limit: SizeLimit): Promise<Uint8Array> {
   const bytes = await readLogFile(file, limit);
   return byteOrderMarkOf(bytes) === undefined ? bytes : utf8(decodeText(bytes));
-}
-
-function withLf(text: string): string {
-  let end = text.length;
-  while (end > 0 && " \t\r\n".includes(text.charAt(end - 1))) end--;
-  return `${text.slice(0, end).replaceAll(/\r\n?/g, "\n")}\n`;
 }
 
 /** Adds the file's name to errors about its content. */

@@ -165,6 +165,12 @@ function footer(merge: PrimaryView, paint: Paint): string[] {
     ...(merge.latch === null
       ? []
       : [paint("bad", `latched ${merge.latch.code}: ${merge.latch.detail}`)]),
+    ...(merge.witnesses ?? []).map(({ name, size, error }) =>
+      error === null
+        ? `witness ${name}: ${size === null ? "not yet" : `size ${size}`}`
+        : paint("bad", `witness ${name}: ${size === null ? "" : `size ${size}, `}${error}`),
+    ),
+    ...(merge.withheld === undefined ? [] : [paint("bad", `not published: ${merge.withheld}`)]),
     ...(merge.publish ?? []).map(({ target, size, error }) =>
       error === null
         ? `publish ${target}: ${size === null ? "not yet" : `size ${size}`}`

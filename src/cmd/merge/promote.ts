@@ -18,7 +18,7 @@ import {
   namedNode,
 } from "../client/cluster.ts";
 import { wholeCluster } from "../client/discover.ts";
-import { fieldsOf } from "../client/http-answer.ts";
+import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { logOption, mustBeMain } from "../client/log.ts";
 import { postNode } from "../client/operate.ts";
 import { type NodeView, viewOf } from "./view.ts";
@@ -97,6 +97,8 @@ export const mergePromote = command({
         `${primary} is the primary already, in epoch ${epoch}`,
       );
     mustAllFollow(answers);
+    if (answers.some(({ value }) => fieldsOf(value?.["log"])["needsWitnesses"] === true))
+      mustKnowWitnesses(node.id, log);
     const { nodes, merge } = viewOf(answers);
     const targets = merge?.publish?.map(({ target }) => target) ?? [];
     const plan = { id: node.id, primary, epoch, backupquorum, nodes, targets };
@@ -141,6 +143,15 @@ function mustAllFollow(answers: readonly NodeAnswer[]): void {
     throw new EngineError(
       "UNAVAILABLE",
       `upgrade ${old.map(({ node }) => node.id).join(", ")} first: a release without promotion cannot follow a new primary`,
+    );
+}
+
+/** A node that does know them checks its own policy. */
+function mustKnowWitnesses(id: string, log: Fields): void {
+  if (log["needsWitnesses"] === undefined)
+    throw new EngineError(
+      "UNAVAILABLE",
+      `upgrade ${id} first: its release would publish without the log's witnesses`,
     );
 }
 

@@ -123,6 +123,7 @@ function statusRow(view: MergeView): object {
   const sizes = sizesOf(merge);
   const { size, formula, counted, otherReading } = readingOf(sizes, merge.k);
   const { currentSize, signedSize, k, standings, latch, gate, notes, publish } = merge;
+  const { witnesses, withheld } = merge;
   return {
     ...shared,
     merge: {
@@ -139,6 +140,8 @@ function statusRow(view: MergeView): object {
       gate,
       notes,
       ...(publish === undefined ? {} : { publish }),
+      ...(witnesses === undefined ? {} : { witnesses }),
+      ...(withheld === undefined ? {} : { withheld }),
     },
   };
 }

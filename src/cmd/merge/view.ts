@@ -5,6 +5,7 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { type PublishState, publishStatesOf } from "../../engine/gateway/publish-state.ts";
+import { type WitnessRecord, witnessRecordsOf } from "../../engine/merge/publish/witness-file.ts";
 import { askNodes, type ClientCluster, type NodeAnswer } from "../client/cluster.ts";
 
 export type NodeView = {
@@ -45,6 +46,10 @@ export type PrimaryView = {
   readonly notes: readonly string[];
   /** Absent if no target is configured. */
   readonly publish?: readonly PublishState[];
+  /** Absent without outside witnesses. */
+  readonly witnesses?: readonly WitnessRecord[];
+  /** Why the signed head is not published, if that is so. */
+  readonly withheld?: string;
 };
 
 export type MergeView = {
@@ -124,6 +129,8 @@ export function primaryView(value: unknown): PrimaryView | null {
   const latchCode = text(latch["code"]);
   const gate = fields(merge["gate"]);
   const publish = publishStatesOf(merge["publish"]);
+  const witnesses = witnessRecordsOf(list(merge["witnesses"]));
+  const withheld = text(merge["withheld"]);
   return {
     currentSize: count(merge["currentSize"]) ?? 0, // dist also reads a missing file as 0
     signedSize: count(merge["signedSize"]),
@@ -136,6 +143,8 @@ export function primaryView(value: unknown): PrimaryView | null {
         : null,
     notes: texts(merge["notes"]),
     ...(publish.length === 0 ? {} : { publish }),
+    ...(witnesses.length === 0 ? {} : { witnesses }),
+    ...(withheld === null ? {} : { withheld }),
   };
 }
 

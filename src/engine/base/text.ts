@@ -39,6 +39,13 @@ function decodeUtf32(bytes: Uint8Array, isLittleEndian: boolean): string {
   return text;
 }
 
+/** Every line ends in LF, and the last one is not blank. */
+export function withLf(text: string): string {
+  let end = text.length;
+  while (end > 0 && " \t\r\n".includes(text.charAt(end - 1))) end--;
+  return `${text.slice(0, end).replaceAll(/\r\n?/g, "\n")}\n`;
+}
+
 /** Characters that move the cursor, start an escape sequence, or reorder the text around them. */
 const UNSAFE = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu;
 const UNSAFE_IN_TEXT = new RegExp(`(?![\\t\\n]|\\r\\n)${UNSAFE.source}`, "gu");

@@ -4,10 +4,13 @@
  * `GET /metrics` and the log's `GET /`. Read-only.
  */
 import type { Snapshot } from "../base/effects.ts";
+import { unlessDamaged } from "../base/errors.ts";
 import type { MergeConfig } from "../merge/config.ts";
 import { readCursor } from "../merge/cursor.ts";
 import { readCurrentSize, readLatch, readPosition, readSth } from "../merge/files.ts";
 import { choose, formula, type Standing } from "../merge/publish/choose.ts";
+import { readWitnessFile, type WitnessRecord } from "../merge/publish/witness-file.ts";
+import { needsWitnesses } from "../merge/publish/witness-policy.ts";
 import { readEdge, rows } from "../merge/records.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { logVkey } from "./loghttp.ts";
@@ -29,6 +32,8 @@ export type LogStatus = {
   readonly verifiedSize: number;
   readonly publishedSize: number | null;
   readonly cosignedSize: number | null;
+  /** Whether checkpoints wait for outside witnesses, as far as this node's store knows. */
+  readonly needsWitnesses: boolean;
   /** On the primary only. */
   readonly merge?: MergeStatus;
 };
@@ -66,6 +71,9 @@ export type MergeStatus = {
   readonly notes: readonly string[];
   /** The targets of `[merge] publish`. */
   readonly publish: readonly PublishState[];
+  /** Those of `[merge] witnessPolicy`, and why the signed head is not published. */
+  readonly witnesses: readonly WitnessRecord[];
+  readonly withheld: string | null;
 };
 
 /**
@@ -96,6 +104,9 @@ export function logStatus(snap: Snapshot, config: MergeConfig): LogStatus {
     verifiedSize: sizes.verifiedSize,
     publishedSize: rows.published(snap, config.log)?.size ?? null,
     cosignedSize: rows.cosigned(snap, config.log)?.size ?? null,
+    needsWitnesses: needsWitnesses(
+      unlessDamaged(() => rows.register(snap, config.log))?.head ?? null,
+    ),
     ...(isPrimary ? { merge: mergeStatus(snap, config) } : {}),
   };
 }
@@ -105,6 +116,7 @@ function mergeStatus(snap: Snapshot, config: MergeConfig): MergeStatus {
   const sth = readSth(snap, config);
   const latch = readLatch(snap, config);
   const choice = choose(snap, config);
+  const { witnesses, withheld } = readWitnessFile(snap, config);
   const gate = rows.gate(snap, config.log);
   const position = (secondary: string): number => {
     const read = readPosition(snap, config, secondary);
@@ -144,6 +156,8 @@ function mergeStatus(snap: Snapshot, config: MergeConfig): MergeStatus {
         ? null
         : { open: config.boot !== null && gate.boot === config.boot, floor: gate.floor },
     publish: readPublishStates(snap, config.folder),
+    witnesses,
+    withheld,
     notes: [
       choice.currentWhy,
       ...standings.map(({ why }) => why),

@@ -22,6 +22,7 @@ import {
 } from "./note.ts";
 
 const TIME_BYTES = 8;
+const CLAIM_COUNT_MAX = 4;
 /** In the ML-DSA-44 message, a name has a length of one byte. */
 const NAME_BYTES_MAX = 255;
 
@@ -66,6 +67,18 @@ export function checkCosignature(options: {
   if (line === null || line.name !== name || !equalBytes(line.keyId, keyIdOf(name, 4, publicKey)))
     return false;
   return signedTime(parseNote(note).body, line, { name, type: 4, publicKey }) !== null;
+}
+
+/**
+ * This key's cosignature of the checkpoint text `body` among untrusted signature lines, or null. All
+ * other lines are ignored, and only the first few that claim the key are verified.
+ */
+export function cosignatureIn(lines: string, body: string, cosigner: Vkey): string | null {
+  const signatures = lines.split("\n").flatMap((line) => parseLine(`${line}\n`) ?? []);
+  const found = signaturesOf({ body, signatures }, cosigner)
+    .slice(0, CLAIM_COUNT_MAX)
+    .find((each) => signedTime(body, each, cosigner) !== null);
+  return found === undefined ? null : signatureLine(found);
 }
 
 /**

@@ -7,6 +7,7 @@
  */
 import { toHex, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
+import { byteOrderMarkOf, decodeText, withLf } from "../base/text.ts";
 import { type Checkpoint, parseCheckpoint } from "./checkpoint.ts";
 import { cosignedAt } from "./cosignature.ts";
 import { isCosignerType, isKeyType } from "./key-types.ts";
@@ -25,14 +26,15 @@ const NAMES_MAX = 256;
 const NONE = "none";
 
 export type PolicyLog = { readonly vkey: Vkey; readonly url: string | null };
+type PolicyWitness = {
+  readonly kind: "witness";
+  readonly name: string;
+  /** Null if the key was skipped. */
+  readonly vkey: Vkey | null;
+  readonly url: string | null;
+};
 export type PolicyMember =
-  | {
-      readonly kind: "witness";
-      readonly name: string;
-      /** Null if the key was skipped. */
-      readonly vkey: Vkey | null;
-      readonly url: string | null;
-    }
+  | PolicyWitness
   | {
       readonly kind: "group";
       readonly name: string;
@@ -43,6 +45,8 @@ export type PolicyMember =
 export type Policy = {
   readonly logs: readonly PolicyLog[];
   readonly witnesses: readonly Vkey[];
+  /** Every witness line, in order. */
+  readonly named: readonly PolicyWitness[];
   readonly quorum: PolicyMember | null;
   readonly skipped: readonly SkippedKey[];
 };
@@ -82,6 +86,10 @@ export function decodePolicy(bytes: Uint8Array): string {
   return text;
 }
 
+/** A file's text, whatever encoding and line endings an editor gave it. */
+export const policyText = (bytes: Uint8Array): string =>
+  withLf(byteOrderMarkOf(bytes) === undefined ? decodePolicy(bytes) : decodeText(bytes));
+
 /** Throws LOG_ENCODING with the line. */
 export function parsePolicy(text: string): Policy {
   const draft: Draft = {
@@ -117,10 +125,9 @@ export function parsePolicy(text: string): Policy {
       "LOG_ENCODING",
       "policy: no quorum line; `quorum none` asks for no cosignature",
     );
-  const witnesses = [...draft.named.values()].flatMap((each) =>
-    each.kind === "witness" ? (each.vkey ?? []) : [],
-  );
-  return { logs: draft.logs, witnesses, quorum: draft.quorum, skipped: draft.skipped };
+  const named = [...draft.named.values()].filter((each) => each.kind === "witness");
+  const witnesses = named.flatMap(({ vkey }) => vkey ?? []);
+  return { logs: draft.logs, witnesses, named, quorum: draft.quorum, skipped: draft.skipped };
 }
 
 function readLine(draft: Draft, keyword: string, words: readonly string[]): void {
@@ -261,9 +268,16 @@ function unknownLogError(note: string, { logs }: Policy): EngineError {
   );
 }
 
-function witnessed(member: PolicyMember, times: ReadonlyMap<Vkey, number>): boolean {
-  if (member.kind === "witness") return member.vkey !== null && times.has(member.vkey);
-  return member.members.filter((each) => witnessed(each, times)).length >= member.threshold;
+/** Null if these keys form the quorum. Otherwise the names of the witnesses that could complete it. */
+export function lackingFor(quorum: PolicyMember | null, keys: ReadonlySet<Vkey>): string | null {
+  if (quorum === null || witnessed(quorum, keys)) return null;
+  if (quorum.kind === "witness") return quorum.name;
+  return quorum.members.flatMap((each) => lackingFor(each, keys) ?? []).join(", ");
+}
+
+function witnessed(member: PolicyMember, keys: Pick<ReadonlySet<Vkey>, "has">): boolean {
+  if (member.kind === "witness") return member.vkey !== null && keys.has(member.vkey);
+  return member.members.filter((each) => witnessed(each, keys)).length >= member.threshold;
 }
 
 /** Describes what an unsatisfied member lacks. */

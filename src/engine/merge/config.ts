@@ -3,6 +3,8 @@
  * data, read once from config.toml by `node/config/config.ts`, and immutable.
  */
 import type { Hash, LogId, NodeId } from "../base/ids.ts";
+import type { Vkey } from "../log/note.ts";
+import type { PolicyMember } from "../log/policy.ts";
 
 export type MergeConfig = {
   /** First 8 bytes of SHA-256(origin). */
@@ -35,6 +37,8 @@ export type MergeConfig = {
   readonly storageKeepMs: number;
   /** Whether a secondary promotes itself when the primary is down. */
   readonly failover?: "off" | "auto";
+  /** Only for a run of dist, on a node with `[merge] witnessPolicy`. */
+  readonly witnessPolicy?: WitnessPolicy;
   /** Ed25519 public keys, 32 bytes: the log's, and by node the cosigner's and the receipt signer's. */
   readonly logPublicKey: Uint8Array;
   readonly cosignerKeys: Readonly<Record<string, Uint8Array>>;
@@ -43,6 +47,24 @@ export type MergeConfig = {
   readonly logSeed: Uint8Array | null;
   readonly cosignerSeed: Uint8Array;
   readonly receiptSeed: Uint8Array;
+};
+
+export type Witness = {
+  /** As in the policy. */
+  readonly name: string;
+  readonly vkey: Vkey;
+  /** Its submission prefix, without a final slash. */
+  readonly url: string;
+  /** Where the core sends its requests. No member can have this name. */
+  readonly peer: NodeId;
+};
+
+export type WitnessPolicy = {
+  /** Those that have a URL. */
+  readonly witnesses: readonly Witness[];
+  readonly quorum: PolicyMember | null;
+  /** Why the policy cannot be used. */
+  readonly problem: string | null;
 };
 
 /** A head as the register and the guard records hold it. `note` is the signed checkpoint. */

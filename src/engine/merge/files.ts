@@ -59,7 +59,7 @@ export function currentSizeFile(
   { epoch, size, last, root, timeMs }: CurrentSize,
 ): FileChange {
   const lastLine = last === null ? null : { index: last.index, hash: toHex(last.hash) };
-  return replace(config, "currentsize", {
+  return replaceFile(config, "currentsize", {
     format: 1,
     log: config.origin,
     epoch,
@@ -74,7 +74,7 @@ export function positionFile(
   config: MergeConfig,
   { epoch, secondary, size, root, timeMs }: Position,
 ): FileChange {
-  return replace(config, `position.${secondary}`, {
+  return replaceFile(config, `position.${secondary}`, {
     format: 1,
     log: config.origin,
     epoch,
@@ -89,7 +89,7 @@ export function sthFile(
   config: MergeConfig,
   { epoch, size, root, counted, timeMs, note }: Sth,
 ): FileChange {
-  return replace(config, "sth", {
+  return replaceFile(config, "sth", {
     format: 1,
     log: config.origin,
     epoch,
@@ -102,11 +102,11 @@ export function sthFile(
 }
 
 export function latchFile(config: MergeConfig, { code, detail, timeMs }: Latch): FileChange {
-  return replace(config, "latch", { format: 1, code, detail, timeMs });
+  return replaceFile(config, "latch", { format: 1, code, detail, timeMs });
 }
 
 export function readCurrentSize(snap: Snapshot, config: MergeConfig): FileRead<CurrentSize> {
-  return read(snap, config, "currentsize", (fields) => {
+  return readFile(snap, config, "currentsize", (fields) => {
     const { epoch, size, last, root, timeMs } = fields;
     const lastEntry = last === null ? null : parseLast(last);
     const rootHash = hashOf(root);
@@ -126,7 +126,7 @@ export function readPosition(
   config: MergeConfig,
   secondary: string,
 ): FileRead<Position> {
-  return read(snap, config, `position.${secondary}`, (fields) => {
+  return readFile(snap, config, `position.${secondary}`, (fields) => {
     const { epoch, size, root, timeMs } = fields;
     const rootHash = hashOf(root);
     if (
@@ -142,7 +142,7 @@ export function readPosition(
 }
 
 export function readSth(snap: Snapshot, config: MergeConfig): FileRead<Sth> {
-  return read(snap, config, "sth", (fields) => {
+  return readFile(snap, config, "sth", (fields) => {
     const { epoch, size, root, counted, timeMs, note } = fields;
     const rootHash = hashOf(root);
     if (
@@ -163,7 +163,7 @@ export function readSth(snap: Snapshot, config: MergeConfig): FileRead<Sth> {
  * as torn, not as absent.
  */
 export function readLatch(snap: Snapshot, config: MergeConfig): FileRead<Latch> {
-  return read(snap, config, "latch", ({ code, detail, timeMs }) => {
+  return readFile(snap, config, "latch", ({ code, detail, timeMs }) => {
     if (typeof code !== "string" || typeof detail !== "string" || !isCount(timeMs)) return null;
     return { code, detail, timeMs };
   });
@@ -171,7 +171,7 @@ export function readLatch(snap: Snapshot, config: MergeConfig): FileRead<Latch> 
 
 type Fields = { readonly [name: string]: unknown };
 
-const replace = (config: MergeConfig, name: string, fields: Fields): FileChange => ({
+export const replaceFile = (config: MergeConfig, name: string, fields: Fields): FileChange => ({
   change: "replace",
   file: filePath(config, name),
   bytes: utf8(`${JSON.stringify(fields)}\n`),
@@ -181,7 +181,7 @@ const replace = (config: MergeConfig, name: string, fields: Fields): FileChange 
  * The line must be exactly what `JSON.stringify` produces, so nothing can hide in duplicate keys,
  * spaces or escapes.
  */
-function read<T>(
+export function readFile<T>(
   snap: Snapshot,
   config: MergeConfig,
   name: string,
@@ -214,7 +214,7 @@ export function parseLine(raw: Uint8Array): Fields | null {
   }
 }
 
-const isFields = (value: unknown): value is Fields =>
+export const isFields = (value: unknown): value is Fields =>
   typeof value === "object" && value !== null && !Array.isArray(value);
 const isTextList = (value: unknown): value is string[] =>
   Array.isArray(value) && value.every((each) => typeof each === "string");

@@ -6,7 +6,7 @@
 
 import { toHex } from "../base/bytes.ts";
 import type { Health, Metric } from "../gateway/admin.ts";
-import type { LogStatus } from "../gateway/log-status.ts";
+import type { LogStatus, MergeStatus } from "../gateway/log-status.ts";
 import { isNonVoter, leavingOf, nonVotersOf } from "../paxos/cluster-map.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
 import type { NodeConfig } from "./config/config.ts";
@@ -139,6 +139,7 @@ export function metricsOf({
       help: "Entries that a secondary has verified.",
       samples: positions.map(([secondary, value]) => ({ labels: { secondary }, value })),
     },
+    ...(log?.merge === undefined ? [] : witnessMetrics(log.merge)),
     ...(replica === null ? [] : paxosMetrics(replica)),
     {
       name: "cairn_marks_total",
@@ -148,6 +149,23 @@ export function metricsOf({
     },
   ];
 }
+
+const witnessMetrics = ({ witnesses, withheld }: MergeStatus): readonly Metric[] => [
+  gauge(
+    "cairn_log_withheld",
+    "On the primary: 1 while a signed checkpoint is not published, for lack of witnesses.",
+    withheld !== null,
+  ),
+  {
+    name: "cairn_log_witness_failing",
+    type: "gauge",
+    help: "1 if a witness did not cosign when it last answered or timed out.",
+    samples: witnesses.map(({ name, error }) => ({
+      labels: { witness: name },
+      value: Number(error !== null),
+    })),
+  },
+];
 
 const spaceMetrics = (space: DiskSpace): readonly Metric[] => [
   gauge("cairn_disk_full", "1 while the store has no room for puts.", space.isFull),

@@ -3,7 +3,7 @@
  * shows them. Adding one takes one import and one line here.
  */
 
-import { logArea, mergeArea, promotionArea } from "./merge/area.ts";
+import { logArea, mergeArea, promotionArea, witnessArea } from "./merge/area.ts";
 import { nodeArea } from "./node/area.ts";
 import type { Area } from "./story/area.ts";
 import { syncArea } from "./sync/area.ts";
@@ -14,6 +14,7 @@ export const areas: readonly Area[] = [
   mergeArea,
   logArea,
   promotionArea,
+  witnessArea,
   syncArea,
   tableArea,
   volumeArea,

@@ -87,6 +87,8 @@ export const requests = messages({
   ],
   /** From a secondary that has verified this many entries, for the epoch after its own. */
   "register.promote": [18, { ...scope, verifiedSize: u53, backupquorum: u32 }],
+  /** An HTTP request of C2SP tlog-witness. Only the simulator encodes it, and every member refuses it. */
+  "witness.add": [19, { url: text(4_096), oldSize: u53, size: u53, body: bytes(NOTE_BYTES_MAX) }],
   ...paxosRequests,
   ...syncRequests,
   ...volumeRequests,
@@ -175,6 +177,8 @@ export const answers = messages({
       retry: flag,
     },
   ],
+  /** A `WitnessAnswer` of `log/witness.ts`. */
+  "witness.answered": [121, { oldSize: u53, size: u53, status: u32, body: bytes(NOTE_BYTES_MAX) }],
   ...paxosAnswers,
   ...syncAnswers,
   ...volumeAnswers,

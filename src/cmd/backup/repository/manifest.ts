@@ -23,6 +23,8 @@ export type Manifest = {
   readonly cluster: string;
   /** The `config.toml` of one node. */
   readonly config: string;
+  /** The file of `[merge] witnessPolicy`, in base64. */
+  readonly witnessPolicy?: string;
   readonly secret: string | null;
   readonly store: {
     readonly version: number;

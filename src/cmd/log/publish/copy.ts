@@ -8,7 +8,7 @@ import { equalBytes, toHex } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
 import type { Checkpoint } from "../../../engine/log/checkpoint.ts";
 import { verifyCheckpoint } from "../../../engine/log/log-key.ts";
-import type { Vkey } from "../../../engine/log/note.ts";
+import { noteText, parseNote, type Vkey } from "../../../engine/log/note.ts";
 import {
   hashCount,
   TILE_WIDTH,
@@ -95,14 +95,24 @@ async function copyOnce(target: Target, options: CopyOptions): Promise<Copied | 
       options.onProgress?.(files);
     },
   );
-  if (old?.size !== checkpoint.size && !(await target.replace("checkpoint", note, stored)))
-    return null;
+  const isNew =
+    old?.size !== checkpoint.size || (stored !== null && supersedes(note, stored.bytes));
+  if (isNew && !(await target.replace("checkpoint", note, stored))) return null;
   for (const folder of completedPartials(old?.size ?? 0, checkpoint.size))
     await target.removeFolder(folder).catch((cause: unknown) => {
       if (!(cause instanceof EngineError)) throw cause;
       options.note(`old partial tiles were not removed: ${cause.message}`);
     });
   return { checkpoint, previousSize: old?.size ?? null, files };
+}
+
+/** Witnesses cosign a checkpoint late, or again. A frontend that lacks some cosignature changes nothing. */
+function supersedes(note: Uint8Array, old: Uint8Array): boolean {
+  const signers = (bytes: Uint8Array): Set<string> =>
+    new Set(
+      parseNote(noteText(bytes)).signatures.map(({ name, keyId }) => `${name} ${toHex(keyId)}`),
+    );
+  return !equalBytes(note, old) && signers(note).isSupersetOf(signers(old));
 }
 
 const conflict = (target: Target, what: string, cause?: unknown): EngineError =>

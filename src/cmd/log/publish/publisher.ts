@@ -47,6 +47,8 @@ class Publisher {
   private readonly signal: AbortSignal;
   private readonly file: string;
   private readonly states = new Map<string, PublishState>();
+  /** By target, the checkpoint that it was last offered, with its cosignatures. */
+  private readonly copied = new Map<string, string>();
   private log: LogAccess | null = null;
   private saved: Promise<void> = Promise.resolve();
 
@@ -123,7 +125,10 @@ class Publisher {
         throw cause;
       });
       if (newest === null) return null;
-      if (state.error === null && newest.checkpoint.size <= (state.size ?? -1)) return null;
+      const isCopied =
+        newest.checkpoint.size < (state.size ?? -1) ||
+        this.copied.get(where.name) === newest.note.toBase64();
+      if (state.error === null && isCopied) return null;
       const target = openTarget(where, node.publish.s3, { timeoutMs: REQUEST_MS, signal });
       const { checkpoint } = await copyLog(target, {
         source,
@@ -131,6 +136,7 @@ class Publisher {
         isNewOnly: true,
         note: (text) => note(`merge publish: ${text}`),
       });
+      this.copied.set(where.name, newest.note.toBase64());
       await this.update({ ...state, size: checkpoint.size, error: null });
       return null;
     } catch (cause) {

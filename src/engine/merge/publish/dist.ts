@@ -14,6 +14,8 @@ import {
   onFrontend,
   onFrontendSilence,
   onPublishEnd,
+  onWitnessAnswer,
+  onWitnessTimer,
 } from "./release.ts";
 import { closeGate, onGate, onStaged, onSwap, onUnknown, start } from "./signer.ts";
 import { type DistEffect, type DistState, finish } from "./state.ts";
@@ -23,6 +25,8 @@ export function stepDist(
   event: Event<never, Answer>,
   snap: Snapshot,
 ): DistEffect[] {
+  // The file `witnesses` is only a hint, so the result stands without it.
+  if (event.kind === "full" && state.ending !== null) return [{ kind: "done", body: state.ending }];
   if (state.phase === "done") return [];
   switch (event.kind) {
     case "start":
@@ -61,6 +65,8 @@ function onMessage(
     case "reading":
       return onSwap(state, requestId, body, snap, timeMs);
     case "releasing":
+      if (body.kind === "witness.answered")
+        return onWitnessAnswer(state, { requestId, body }, snap, timeMs);
       return state.cosignAsked.has(requestId)
         ? onCosign(state, requestId, body, snap)
         : onFrontend(state, requestId, body, snap);
@@ -74,6 +80,7 @@ function onTimer(state: DistState, timer: string, snap: Snapshot, timeMs: number
   if (timer === "swap")
     return state.phase === "swapping" || state.phase === "reading" ? onUnknown(state) : [];
   if (timer === "cosign") return state.phase === "releasing" ? onCosignEnd(state, snap) : [];
+  if (timer === "witnesses") return onWitnessTimer(state, snap, timeMs);
   if (timer === "publish" || timer === "silent")
     return state.phase === "releasing" ? onPublishEnd(state) : [];
   return timer.startsWith("peer.") ? onFrontendSilence(state, timer.slice(5), "timer", snap) : [];

@@ -25,6 +25,16 @@ import { readCovered } from "../cursor.ts";
 import { readSth, sthFile } from "../files.ts";
 import { rows } from "../records.ts";
 import { type DistEffect, type DistState, enter, finish } from "./state.ts";
+import { readWitnessFile } from "./witness-file.ts";
+import { lacksPolicyText, needsWitnesses, unusablePolicy, withFlag } from "./witness-policy.ts";
+import {
+  askWitnesses,
+  beginWitnessing,
+  decide,
+  onWitness,
+  onWitnessesEnd,
+  type Witnessing,
+} from "./witnessing.ts";
 
 /**
  * A slow or silent frontend delays the next head by at most this long. A later run sends it the
@@ -43,15 +53,20 @@ const SILENT_WAIT_MS = 150;
 const CATCH_UP_MS = 10_000;
 const SILENT_CATCH_UP_MS = 1_000;
 
-export function release(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
+export function release(
+  state: DistState,
+  final: Head,
+  snap: Snapshot,
+  timeMs: number,
+): DistEffect[] {
   enter(state, "releasing");
+  const head = { ...final, note: withFlag(final.note, false) };
   state.head = head;
-  const effects: DistEffect[] = [...recordSth(state, head, snap)];
-  const published = rows.published(snap, state.config.log);
-  state.note =
-    published !== null && published.size === head.size && equalBytes(published.root, head.root)
-      ? published.note
-      : null;
+  const effects = [
+    ...recordSth(state, head, snap),
+    ...startWitnessing(state, { head, isNeeded: needsWitnesses(final) }, snap, timeMs),
+  ];
+  state.note = earlierNote(state, head, snap);
   if (state.note !== null || state.config.secondaries.length === 0 || head.size === 0)
     return [...effects, ...publish(state, head, state.note ?? head.note, snap)];
   for (const secondary of state.config.secondaries) {
@@ -66,6 +81,16 @@ export function release(state: DistState, head: Head, snap: Snapshot): DistEffec
     effects.push({ kind: "send", to: secondary, requestId, body });
   }
   return [...effects, { kind: "arm", timer: "cosign", afterMs: state.config.cosignWaitMs }];
+}
+
+/** The head with the secondaries' cosignatures, if an earlier run has collected them. */
+function earlierNote(state: DistState, head: Head, snap: Snapshot): Uint8Array | null {
+  const { witnessing, config } = state;
+  if (witnessing !== null) return witnessing.base === null ? null : utf8(witnessing.base);
+  const published = rows.published(snap, config.log);
+  return published?.size === head.size && equalBytes(published.root, head.root)
+    ? published.note
+    : null;
 }
 
 /** Writes `sth` to match the register, and deletes the stage. */
@@ -152,16 +177,71 @@ export function onCosignEnd(state: DistState, snap: Snapshot): DistEffect[] {
   return [{ kind: "disarm", timer: "cosign" }, ...publish(state, head, utf8(note), snap)];
 }
 
+// ------------------------------------------------------------------ witnesses
+
+/** `log init` asks none: the empty tree promises nothing, and the witnesses may not know the log yet. */
+function startWitnessing(
+  state: DistState,
+  { head, isNeeded }: { readonly head: Head; readonly isNeeded: boolean },
+  snap: Snapshot,
+  timeMs: number,
+): DistEffect[] {
+  const { config } = state;
+  if (state.init) return [];
+  const file = readWitnessFile(snap, config);
+  state.witnessFile = file;
+  const policy =
+    config.witnessPolicy ?? (isNeeded ? unusablePolicy(lacksPolicyText(config.self)) : null);
+  if (policy === null) return [];
+  state.witnessing = beginWitnessing(config, policy, { head, file }, snap);
+  return askWitnesses(state, state.witnessing, snap, timeMs);
+}
+
+export function onWitnessAnswer(
+  state: DistState,
+  answer: { readonly requestId: number; readonly body: AnswerOf<"witness.answered"> },
+  snap: Snapshot,
+  timeMs: number,
+): DistEffect[] {
+  const { witnessing: own } = state;
+  if (own === null) return [];
+  return [...onWitness(state, own, answer, snap, timeMs), ...publishWitnessed(state, own, snap)];
+}
+
+export function onWitnessTimer(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
+  const { witnessing: own } = state;
+  if (own === null) return [];
+  return [...onWitnessesEnd(own, timeMs), ...publishWitnessed(state, own, snap)];
+}
+
+/** Without the quorum, the run ends as soon as the storage nodes know what is signed. */
+function publishWitnessed(state: DistState, own: Witnessing, snap: Snapshot): DistEffect[] {
+  const decided = decide(own);
+  if (decided === null) return [];
+  if (typeof decided === "string") {
+    state.note = utf8(decided);
+    return [...startSenders(state, own.head, snap), ...awaitPeers(state)];
+  }
+  state.failure = decided;
+  const text = `${own.head.size} is not published: ${decided.detail}`;
+  return [{ kind: "mark", name: "sign.withheld", text }, ...awaitPeers(state)];
+}
+
 // ------------------------------------------------------------------ frontends
 
 function publish(state: DistState, head: Head, note: Uint8Array, snap: Snapshot): DistEffect[] {
+  const { witnessing } = state;
   state.note = note;
-  const effects: DistEffect[] = [...startSenders(state, head, snap), ...settle(state, head, snap)];
-  if (everyoneIsDone(state)) return [...effects, ...finish(state, refusal(state))];
-  return [
-    ...effects,
-    { kind: "arm", timer: "publish", afterMs: state.signedNow ? PUBLISH_WAIT_MS : CATCH_UP_MS },
-  ];
+  if (witnessing === null)
+    return [...startSenders(state, head, snap), ...settle(state, head, snap), ...awaitPeers(state)];
+  witnessing.base = fromUtf8(note);
+  return [...settle(state, head, snap), ...publishWitnessed(state, witnessing, snap)];
+}
+
+function awaitPeers(state: DistState): DistEffect[] {
+  if (everyoneIsDone(state)) return finish(state, refusal(state));
+  const isBrief = state.signedNow || state.failure !== null;
+  return [{ kind: "arm", timer: "publish", afterMs: isBrief ? PUBLISH_WAIT_MS : CATCH_UP_MS }];
 }
 
 function startSenders(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
@@ -181,7 +261,12 @@ function context(state: DistState, snap: Snapshot): SendContext {
       proof: new Uint8Array(0),
     }),
     inspect: (sender, at) => inspect(state, sender, at, snap),
-    enough: (sender, at) => at.publishedSize === sender.size && sender.size > 0 && !state.signedNow,
+    // Witnesses may add to a checkpoint that a frontend serves already.
+    enough: (sender, at) =>
+      at.publishedSize === sender.size &&
+      sender.size > 0 &&
+      !state.signedNow &&
+      state.witnessing === null,
   };
 }
 
@@ -244,7 +329,7 @@ function onSettled(state: DistState, requestId: number, body: Answer): DistEffec
   return end(state);
 }
 
-/** The note to publish is fixed once cosignatures are no longer awaited. */
+/** Whether the secondaries' cosignatures are no longer awaited. */
 export const isPublishing = (state: DistState): boolean => state.note !== null;
 
 const everyoneIsDone = (state: DistState): boolean =>
@@ -254,6 +339,7 @@ const everyoneIsDone = (state: DistState): boolean =>
 function end(state: DistState): DistEffect[] {
   // A peer lost before publishing concerns an earlier run.
   if (state.phase !== "releasing" || !isPublishing(state)) return [];
+  if (state.witnessing?.outcome === null) return [];
   if (everyoneIsDone(state)) return finish(state, refusal(state));
   const silent = state.senders.every((sender) => isOver(sender) || sender.at === null);
   if (silent === state.hurried) return [];
@@ -282,7 +368,7 @@ export function onPublishEnd(state: DistState): DistEffect[] {
 
 /** An unreachable frontend is only a note. One that rejects the head itself fails the run. */
 function refusal(state: DistState): Failure | null {
-  let worst: Failure | null = null;
+  let worst = state.failure;
   for (const { failure, peer } of state.senders) {
     if (failure === null) continue;
     state.notes.push(`${peer}: ${failure.code}: ${failure.detail}`);

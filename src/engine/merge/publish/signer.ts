@@ -18,6 +18,7 @@ import { readEdge, rows, type Stage } from "../records.ts";
 import { choose, formula } from "./choose.ts";
 import { release } from "./release.ts";
 import { type DistEffect, type DistState, enter, finish, latch } from "./state.ts";
+import { flagAfter, needsWitnesses, withFlag } from "./witness-policy.ts";
 
 /** How long the gate waits for replies. */
 const GATE_MS = 2_000;
@@ -209,13 +210,25 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
         },
         timeMs,
       );
-    return [{ kind: "mark", name: "sign.stage-was-swapped" }, ...release(state, head, snap)];
+    return [
+      { kind: "mark", name: "sign.stage-was-swapped" },
+      ...release(state, head, snap, timeMs),
+    ];
   }
   const choice = choose(snap, config);
   if (choice.currentWhy !== null) state.notes.push(choice.currentWhy);
   for (const each of choice.standings) if (each.why !== null) state.notes.push(each.why);
   const size = choice.size;
   if (size <= head.size || size < state.floor) {
+    // The same head again, so that even an idle log's next primary knows about the witnesses.
+    if (flagAfter(head, config.witnessPolicy) !== needsWitnesses(head))
+      return stageIt(state, {
+        epoch: config.epoch,
+        size: head.size,
+        root: head.root,
+        timeMs,
+        counted: [],
+      });
     const waits = choice.currentSize > head.size;
     const forWhom = choice.behind.map(
       (name) =>
@@ -235,7 +248,7 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
           },
         ]
       : [];
-    return [...mark, ...release(state, head, snap)];
+    return [...mark, ...release(state, head, snap, timeMs)];
   }
   const root = new LogReader(snap, config.log).rootAt(size);
   return rehash(
@@ -306,7 +319,7 @@ const mismatch = (size: number, mine: Uint8Array, other: Uint8Array, whose: stri
 // ------------------------------------------------------------------ 4. stage, sign
 
 function stageIt(state: DistState, stage: Stage): DistEffect[] {
-  if (state.phase === "choosing") enter(state, "rehashing"); // the empty head has nothing to re-read
+  if (state.phase === "choosing") enter(state, "rehashing"); // there is nothing new to re-read
   enter(state, "staging");
   state.stage = stage;
   state.awaited = ++state.lastTicket;
@@ -329,7 +342,7 @@ export function onStaged(state: DistState): DistEffect[] {
     epoch: config.epoch,
     size: stage.size,
     root: stage.root,
-    note,
+    note: withFlag(note, flagAfter(state.head, config.witnessPolicy)),
     timeMs: stage.timeMs,
   };
   return swap(state);
@@ -360,14 +373,14 @@ export function onSwap(
   if (body === "lost" || body.kind === "register.unknown") return onUnknown(state);
   switch (body.kind) {
     case "register.swapped":
-      return onSwapped(state, snap);
+      return onSwapped(state, snap, timeMs);
     case "register.conflict":
       return isCandidate(state, body)
-        ? [{ kind: "mark", name: "sign.swapped-late" }, ...onSwapped(state, snap)]
+        ? [{ kind: "mark", name: "sign.swapped-late" }, ...onSwapped(state, snap, timeMs)]
         : conflict(state, body, timeMs);
     case "register.is":
       if (isCandidate(state, body))
-        return [{ kind: "mark", name: "sign.swapped-late" }, ...onSwapped(state, snap)];
+        return [{ kind: "mark", name: "sign.swapped-late" }, ...onSwapped(state, snap, timeMs)];
       if (isOldHead(state, body.head))
         return [{ kind: "mark", name: "sign.swap-again" }, ...swap(state)];
       return conflict(state, body, timeMs);
@@ -401,7 +414,7 @@ export function onUnknown(state: DistState): DistEffect[] {
   ];
 }
 
-function onSwapped(state: DistState, snap: Snapshot): DistEffect[] {
+function onSwapped(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
   const { candidate } = state;
   if (candidate === null) return [];
   const from = state.head?.size ?? 0;
@@ -410,7 +423,7 @@ function onSwapped(state: DistState, snap: Snapshot): DistEffect[] {
   return [
     { kind: "disarm", timer: "swap" },
     { kind: "mark", name: "sign.signed", text: `signed ${from} -> ${candidate.size}` },
-    ...release(state, candidate, snap),
+    ...release(state, candidate, snap, timeMs),
   ];
 }
 
@@ -432,15 +445,14 @@ function conflict(state: DistState, body: Answer, timeMs: number): DistEffect[] 
 }
 
 const isCandidate = (state: DistState, body: { readonly head: Head | null }): boolean =>
-  body.head !== null && state.candidate !== null && sameHead(body.head, state.candidate);
+  body.head !== null &&
+  body.head.epoch === state.candidate?.epoch &&
+  sameTree(body.head, state.candidate);
 
 function isOldHead(state: DistState, head: Head | null): boolean {
   if (head === null || state.head === null) return head === state.head;
-  return sameHead(head, state.head);
+  return sameTree(head, state.head);
 }
 
-const sameHead = (a: Head, b: Head): boolean =>
-  a.size === b.size &&
-  a.epoch === b.epoch &&
-  equalBytes(a.root, b.root) &&
-  equalBytes(a.note, b.note);
+/** The notes may differ: an earlier run's late swap can set or clear the flag for witnesses. */
+const sameTree = (a: Head, b: Head): boolean => a.size === b.size && equalBytes(a.root, b.root);

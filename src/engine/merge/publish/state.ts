@@ -10,6 +10,8 @@ import type { Head, MergeConfig, StepResult } from "../config.ts";
 import type { Failure, Sender } from "../copy/sender.ts";
 import { latchFile } from "../files.ts";
 import type { Stage } from "../records.ts";
+import { NO_WITNESSES, type WitnessFile, witnessFile } from "./witness-file.ts";
+import { fileOf, type Witnessing } from "./witnessing.ts";
 
 export type DistPhase =
   | "gating"
@@ -62,6 +64,12 @@ export type DistState = {
   cosignLines: Map<NodeId, string>;
   /** The note that frontends get: the register's, with cosignatures. */
   note: Uint8Array | null;
+  /** Null for a log without outside witnesses. */
+  witnessing: Witnessing | null;
+  /** The file `witnesses` as this run found it, if it got as far as reading it. */
+  witnessFile: WitnessFile | null;
+  /** The run's result, while that file is being written. */
+  ending: StepResult | null;
   senders: Sender[];
   /** Unanswered settle requests to storage nodes, by request ID. */
   settleAsked: Map<number, NodeId>;
@@ -97,6 +105,9 @@ export const initialDist = (config: MergeConfig, init = false): DistState => ({
   cosignAsked: new Map(),
   cosignLines: new Map(),
   note: null,
+  witnessing: null,
+  witnessFile: null,
+  ending: null,
   senders: [],
   settleAsked: new Map(),
   settleOwed: 0,
@@ -117,6 +128,10 @@ export function enter(state: DistState, next: DistPhase): void {
 
 export function finish(state: DistState, failure: Failure | null = state.failure): DistEffect[] {
   enter(state, "done");
+  const { witnessing } = state;
+  const file = witnessing === null ? NO_WITNESSES : fileOf(witnessing);
+  for (const { name, error } of file.witnesses)
+    if (error !== null) state.notes.push(`witness ${name}: ${error}`);
   const published = state.senders.filter((each) => each.phase === "done").length;
   const counts = {
     signed: state.head?.size ?? 0,
@@ -124,6 +139,10 @@ export function finish(state: DistState, failure: Failure | null = state.failure
     frontends: state.config.frontends.length,
     cosigned: state.cosignLines.size,
     owed: state.settleOwed,
+    ...(witnessing !== null && {
+      witnessed: witnessing.outcome?.count ?? 0,
+      witnesses: witnessing.asked.length,
+    }),
   };
   const body: StepResult = {
     step: state.init ? "init" : "dist",
@@ -133,7 +152,12 @@ export function finish(state: DistState, failure: Failure | null = state.failure
     notes: state.notes,
     ...(failure === null ? {} : { error: failure }),
   };
-  return [{ kind: "done", body }];
+  const done: DistEffect = { kind: "done", body };
+  if (state.witnessFile === null || Bun.deepEquals(file, state.witnessFile)) return [done];
+  const ticket = ++state.lastTicket;
+  state.ending = body;
+  const files = [witnessFile(state.config, file)];
+  return [{ kind: "write", ticket, db: "log", batch: [], files }, done];
 }
 
 /**

@@ -5,7 +5,7 @@
  * loaded config is immutable.
  */
 
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { equalBytes, fromHex, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES, type LogId, NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
@@ -91,6 +91,8 @@ export type NodeConfig = Tokens & {
   readonly merge: MergeConfig;
   /** Whether the merge loop gives every step a process of its own. */
   readonly mergeProcesses: Layout;
+  /** The path of `[merge] witnessPolicy`. */
+  readonly witnessPolicy: string | null;
   readonly s3: S3Config;
   readonly volumes: VolumeConfig;
   readonly publish: PublishConfig;
@@ -170,6 +172,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   if (primary === undefined) return file.refuse(0, "no member has the role primary");
   const knobs = readKnobs(mergeSection, withRole("secondary"), withRole("storage"));
   const mergeProcesses = mergeSection.takeOr("processes", choiceForm(...LAYOUTS), DEFAULT_LAYOUT);
+  const witnessFile = mergeSection.maybe("witnessPolicy", textForm("a path", /^[^\0]+$/));
   const syncMode = syncSection.takeOr("mode", choiceForm("full", "delta"), "full");
   const storeSection = file.root.table("store");
   const historyBytes = storeSection.takeOr(
@@ -217,6 +220,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     seed,
     merge,
     mergeProcesses,
+    witnessPolicy: witnessFile === null ? null : resolve(dir, witnessFile),
     s3,
     volumes,
     publish,

@@ -105,10 +105,13 @@ export class LiveConfig {
     return { text, loaded: await loadNode(dir, text) };
   }
 
-  /** Throws what `takeTerm` would. The file is replaced by itself, which fails if it is a mount point. */
-  tryTerm(term: Roles): Promise<void> {
+  /**
+   * Throws what `takeTerm` would, and returns the config under this term. The file is replaced by
+   * itself, which fails if it is a mount point.
+   */
+  tryTerm(term: Roles): Promise<NodeConfig> {
     return this.inTurn(async () => {
-      await this.checkTerm(term);
+      const { loaded } = await this.checkTerm(term);
       const path = join(this.node.dir, CONFIG_FILE);
       await rewriteFile(path, await readText(path, CONFIG_LIMIT)).catch((cause: unknown) => {
         if (cause instanceof EngineError) throw cause;
@@ -119,6 +122,7 @@ export class LiveConfig {
           { cause },
         );
       });
+      return loaded;
     });
   }
 

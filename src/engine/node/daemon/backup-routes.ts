@@ -34,6 +34,7 @@ import { catchUp } from "../../table/data/ports.ts";
 import type { Span } from "../../table/data/reader.ts";
 import { CONFIG_FILE, type NodeConfig, readLogSeed } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
+import { witnessPolicyBytes } from "../config/witness-config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
@@ -159,6 +160,7 @@ export class BackupRoutes {
       logSeed: hasLogKey({ dir }) ? readLogSeed(dir, merge.logPublicKey).toHex() : null,
       secrets: (keyring ? [keyring.secret, ...keyring.older] : []).map((each) => each.toHex()),
       config: await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT),
+      witnessPolicy: witnessPolicyBytes(config.node)?.toBase64() ?? null,
     });
   }
 

@@ -16,6 +16,7 @@ import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
 import { CONFIG_FILE, IDENTITY_FILE, loadNode, type Member } from "../config/config.ts";
 import { ADDED_ROLES, textOf } from "../config/member-text.ts";
+import { copyWitnessPolicy } from "../config/witness-config.ts";
 import { isLoopback } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { replaceFile } from "../os/replace-file.ts";
@@ -122,6 +123,7 @@ export async function makeAdded(
     const text = await derivedConfig(known, own, voters);
     // Validate now, so that a mistake does not surface only at the first start.
     const served = await withServicePorts(dir, text);
+    await copyWitnessPolicy(known, dir);
     await replaceFile(join(dir, CONFIG_FILE), served ?? text, 0o600);
   }
   const { self } = await loadNode(dir);

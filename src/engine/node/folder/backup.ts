@@ -20,6 +20,7 @@ import { chunkRow, prefixes } from "../../table/schema.ts";
 import { mapRow, mayHoldData } from "../../volume/stored-map.ts";
 import { SECRET_FILE, writeSecret } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
+import { copyWitnessPolicy } from "../config/witness-config.ts";
 import { markAsBackup } from "../disk/backup-mark.ts";
 import { copyChunks } from "../disk/compact.ts";
 import type { Disk } from "../disk/disk.ts";
@@ -98,11 +99,12 @@ export function copyRows(
  * secret from before the databases were read: one from a later rotation would not open them.
  */
 export async function finishBackup(
-  { dir, merge }: NodeConfig,
+  node: NodeConfig,
   to: string,
   mark: Lock,
   secret: Uint8Array | null,
 ): Promise<readonly string[]> {
+  const { dir, merge } = node;
   const isThere = (name: string): boolean => existsSync(join(dir, name));
   const copy = async (name: string): Promise<void> => {
     const path = join(dir, name);
@@ -118,6 +120,7 @@ export async function finishBackup(
     await mkdir(join(to, merge.folder), { recursive: true });
     await copy(latch);
   }
+  await copyWitnessPolicy(node, to);
   await markAsBackup(to);
   await copy(CONFIG_FILE);
   await rm(mark.path);

@@ -27,6 +27,7 @@ import {
 } from "../config/config.ts";
 import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
 import { withKeys } from "../config/member-text.ts";
+import { copyWitnessPolicy } from "../config/witness-config.ts";
 import { openDisk } from "../disk/disk.ts";
 import { JOURNAL_FILE, removeJournal } from "../disk/journal.ts";
 import { hasDamage, retireStore, storeFile } from "../disk/store-repair.ts";
@@ -160,8 +161,10 @@ export async function replaceNode(
     publicKeysOf(isNewIdentity ? createSeedFile(path) : readSeedFile(path)),
   );
   const [sibling] = siblings;
-  if (!hasConfig(dir) && sibling !== undefined)
+  if (!hasConfig(dir) && sibling !== undefined) {
+    await copyWitnessPolicy(await loadNode(sibling), dir);
     await replaceFile(join(dir, CONFIG_FILE), await configFrom(sibling, id, options), 0o600);
+  }
   await putKeys(join(dir, CONFIG_FILE), id, keys);
   const text = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT);
   const served = await withServicePorts(dir, text);

@@ -7,6 +7,7 @@ import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { Head, MergeConfig } from "../../merge/config.ts";
+import { needsWitnesses, withFlag } from "../../merge/publish/witness-policy.ts";
 import { readEdge, rows } from "../../merge/records.ts";
 import { type RegisterRow, registerRecord } from "../../paxos/register.ts";
 import { replicatedKeys } from "../../store/keys.ts";
@@ -52,7 +53,7 @@ export function rewindOp(snap: Snapshot, store: Reads, config: MergeConfig): Op 
       "NOT_FOUND",
       `${config.self} has no checkpoint for the log to go back to`,
     );
-  const note = withoutCosignatures(fromUtf8(held.note));
+  const note = withFlag(withoutCosignatures(fromUtf8(held.note)), needsWitnesses(register.head));
   const value = registerRecord.encode({
     ...register,
     head: { ...held, epoch: register.epoch, note },

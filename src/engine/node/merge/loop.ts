@@ -26,8 +26,10 @@ const RETRY_MS_MAX = 2_000;
  */
 const IDLE_MS_MAX = 1_000;
 
-/** How often to retry frontends that lack the newest head. */
+/** How often to retry frontends and witnesses that lack the newest head. */
 const OWED_MS = 1_000;
+/** An idle log with witnesses looks this often for an edited policy, and for cosignatures that are old. */
+const WITNESSED_MS = 15_000;
 /** Secondaries are polled even when nothing is new, since one may have lost its log. */
 const ASKED_AGAIN_MS = 10_000;
 
@@ -98,12 +100,11 @@ export async function runParallel(options: LoopOptions): Promise<void> {
       return result.notes.length > 0 ? OWED_MS : null;
     }
     if (step === distStep && (result.counts["resumed"] ?? 0) > 0) want(distStep.key); // sign what was verified beyond the resumed head: nothing else may trigger that
-    if (step === distStep)
-      return (result.counts["published"] ?? 0) < config.frontends.length ||
-        (result.counts["owed"] ?? 0) > 0
-        ? OWED_MS
-        : null;
-    return ASKED_AGAIN_MS;
+    if (step !== distStep) return ASKED_AGAIN_MS;
+    const { published = 0, owed = 0, witnessed = 0, witnesses } = result.counts;
+    if (published < config.frontends.length || owed > 0 || witnessed < (witnesses ?? 0))
+      return OWED_MS;
+    return witnesses === undefined ? null : WITNESSED_MS;
   };
   const drive = async (step: LoopStep): Promise<void> => {
     const isFetcher = fetchers.includes(step);

@@ -12,6 +12,7 @@ import { nodeId } from "../../base/ids.ts";
 import { unreachable } from "../../base/invariant.ts";
 import type { StepResult } from "../../merge/config.ts";
 import type { NodeConfig } from "../config/config.ts";
+import { readWitnessPolicy } from "../config/witness-config.ts";
 import { type Disk, openDisk } from "../disk/disk.ts";
 import { describeFailure, type Ending, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
@@ -19,6 +20,7 @@ import { lockFile } from "../os/lock.ts";
 import { pause } from "../os/pause.ts";
 import { latchAfterSyncFailure } from "./latch.ts";
 import { isRebuilding, logFileId, markSuspect } from "./log-files.ts";
+import { WitnessLinks } from "./witness-links.ts";
 
 /**
  * A step handles what is pending when it starts. At 10,000 entries per second, this allows six
@@ -98,6 +100,7 @@ class Steps implements StepHost {
   private readonly node: NodeConfig;
   private readonly disk: Disk;
   private readonly links: MemberLinks;
+  private readonly witnesses = new WitnessLinks();
   private readonly ends: WarmEnds = new Map();
   /** Of the `log/` that is open. */
   private fileId: number | undefined;
@@ -131,6 +134,7 @@ class Steps implements StepHost {
 
   async close(): Promise<void> {
     this.links.close();
+    this.witnesses.close();
     await this.disk.close();
   }
 
@@ -168,9 +172,11 @@ class Steps implements StepHost {
     { totalMs = STEP_TOTAL_MS, signal, mark }: StepOptions,
   ): Promise<StepResult> {
     const { node, disk } = this;
-    const { connect } = this.links;
+    const connect = this.witnesses.beside(this.links.connect);
+    const witnessPolicy = lockName(step) === "dist" ? readWitnessPolicy(node) : null;
+    const config = witnessPolicy === null ? node.merge : { ...node.merge, witnessPolicy };
     const driver = openDriver({
-      core: assembleStep(node.merge, step, this.ends),
+      core: assembleStep(config, step, this.ends),
       disk,
       connect,
       ...(mark === undefined ? {} : { mark }),

@@ -18,6 +18,7 @@ import { readLatch } from "../../merge/files.ts";
 import { Failover } from "../../merge/promotion/failover.ts";
 import { follow, promisedBy, termsAfter } from "../../merge/promotion/follow.ts";
 import { objectionTo } from "../../merge/promotion/promote.ts";
+import { needsWitnesses } from "../../merge/publish/witness-policy.ts";
 import { rows } from "../../merge/records.ts";
 import { lacksWholeLog } from "../../merge/repair/scrub.ts";
 import type { Term } from "../../paxos/register.ts";
@@ -25,6 +26,7 @@ import type { NodeConfig } from "../config/config.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { giveLogKey, hasLogKey, mustHoldLogKey } from "../config/log-key.ts";
 import { urlOf } from "../config/security-config.ts";
+import { mustBeAbleToAsk } from "../config/witness-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { describeFailure, openDriver } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
@@ -59,10 +61,11 @@ export type TermWatchOptions = {
   halt(error: EngineError): void;
 };
 
-/** Warns if the key that a failover needs is missing or unusable. */
+/** Warns if the key or the witness policy that a failover needs is missing or unusable. */
 function checkKey({ config: { node }, events }: TermWatchOptions): void {
   try {
     mustHoldLogKey(node);
+    mustBeAbleToAsk(node, false);
   } catch (error) {
     events.warn("log failover is set, but this node cannot take over", {
       detail: describeFailure(error).detail,
@@ -188,7 +191,12 @@ export class TermWatch implements Promoter {
     const { config, disk, log } = this.options;
     const { merge } = config.node;
     // Once the register has changed, nobody signs until this node has taken its role.
-    await config.tryTerm({ epoch: merge.epoch + 1, primary: merge.self, backupquorum });
+    const next = await config.tryTerm({
+      epoch: merge.epoch + 1,
+      primary: merge.self,
+      backupquorum,
+    });
+    mustBeAbleToAsk(next, this.needsWitnesses());
     const core = assembleStep(merge, { step: "promote", node: merge.self, backupquorum });
     const driver = openDriver({ core, disk, connect: log.connect });
     const { signal } = this.stop;
@@ -290,6 +298,12 @@ export class TermWatch implements Promoter {
     this.stand(backupquorum).catch((error: unknown) =>
       events.warn("log failover failed", { primary, detail: describeFailure(error).detail }),
     );
+  }
+
+  /** As far as this node's replica knows. If it is wrong, dist publishes nothing and says why. */
+  private needsWitnesses(): boolean {
+    const { log } = this.options.config.node.merge;
+    return needsWitnesses(this.read((snap) => rows.register(snap, log))?.head ?? null);
   }
 
   private read<T>(work: (snap: Snapshot) => T): T {

@@ -17,6 +17,7 @@ export type SizeLimit = {
 const MIB = 1_024 * 1_024;
 export const CONFIG_LIMIT: SizeLimit = { of: "a config file", bytesMax: MIB };
 export const CLUSTER_FILE_LIMIT: SizeLimit = { of: "a cluster file", bytesMax: MIB };
+export const POLICY_LIMIT: SizeLimit = { of: "a policy", bytesMax: MIB };
 export const FIXTURE_LIMIT: SizeLimit = { of: "a fixture", bytesMax: MIB };
 export const SCENARIO_LIMIT: SizeLimit = { of: "a scenario", bytesMax: 16 * MIB };
 

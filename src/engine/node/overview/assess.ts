@@ -205,6 +205,12 @@ function assessLog(
   };
   const signed = `${counted(signedSize ?? publishedSize ?? 0, "entry", "entries")} signed`;
   const problems = lostQuorums(quorums.filter(({ name }) => name === LOG_STORAGE));
+  const fix = 'see "When a witness fails" in docs/witnesses.md';
+  const failing = merge.at("witnesses").list.filter((each) => each.at("error").text !== null);
+  for (const each of failing) {
+    const text = `the witness ${each.at("name").text} does not cosign: ${each.at("error").text}`;
+    problems.push({ check: "log", node: null, text, fix });
+  }
   if (signing.state !== "ok") {
     const text = `the log cannot sign: ${signing.reason}`;
     const fix = 'see "The log is stuck" in docs/operations.md';
@@ -215,10 +221,20 @@ function assessLog(
       overview,
     };
   }
+  const withheld = merge.at("withheld").text;
+  if (withheld !== null) {
+    const text = `the log cannot publish: ${withheld}`;
+    return {
+      state: "unavailable",
+      summary: `cannot publish; ${signed}, ${publishedSize ?? 0} published`,
+      problems: [{ check: "log", node: null, text, fix }, ...problems],
+      overview,
+    };
+  }
   const upCount = secondaries.filter((id) => !down.includes(id)).length;
   const isDamaged = nodes.some((node) => isSet(node, "cairn_damaged", '"log"'));
   return {
-    state: stateOf(quorums, down.length > 0 || isDamaged),
+    state: stateOf(quorums, down.length > 0 || isDamaged || failing.length > 0),
     summary: `${signed}, primary ${primary}, ${upCount} of ${secondaries.length} secondaries up`,
     problems,
     overview,

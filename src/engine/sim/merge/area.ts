@@ -2,6 +2,7 @@
  * The scenario areas of the log. `merge` is a simulated cluster with all merge verbs, and
  * also runs the merge's seeds. `log` is the same with one node in every role, for scenarios about
  * the log alone. In `promotion` the register outlives the primary, so a secondary can take over.
+ * `witness` adds outside witnesses to that.
  */
 
 import { EngineError } from "../../base/errors.ts";
@@ -26,10 +27,14 @@ import { statusLine } from "./report.ts";
 import { runMergeSeed } from "./seed.ts";
 import { StoryCluster } from "./story.ts";
 import { type MergeScene, mergeVerbs } from "./verbs.ts";
+import { runWitnessSeed } from "./witness-seed.ts";
+import { witnessVerbs } from "./witness-verbs.ts";
+import type { WitnessShape } from "./witnesses.ts";
 import { REGISTER_NODE } from "./world.ts";
 
 /** Larger logs are built by a story's own rounds, or by a campaign. */
 const SIZE_MAX = 100_000;
+const WITNESS_COUNT_MAX = 9;
 
 type Roles = {
   readonly storage: string;
@@ -37,6 +42,7 @@ type Roles = {
   readonly secondaries: string;
   readonly frontends: string;
   readonly isPromotable?: boolean;
+  readonly isWitnessed?: boolean;
 };
 
 const mergeRoles: Roles = { storage: "a,b", primary: "p", secondaries: "s1,s2", frontends: "f" };
@@ -49,6 +55,14 @@ const promotionRoles: Roles = {
   frontends: "a,b,c",
   isPromotable: true,
 };
+
+function witnessShape(words: Words): WitnessShape {
+  const count = words.count("witnesses", 3);
+  const needed = words.count("needed", Math.min(2, count));
+  if (needed < 1 || needed > count || count > WITNESS_COUNT_MAX)
+    throw words.refuse(`expected 1 ≤ needed ≤ witnesses ≤ ${WITNESS_COUNT_MAX}`);
+  return { count, needed };
+}
 
 const makeWorld =
   (absent: Roles) =>
@@ -66,6 +80,7 @@ const makeWorld =
     const seed = words.count("seed", 1);
     const cosign = words.oneOf("cosign", ["prefer", "require"], "prefer");
     const isBare = words.oneOf("init", ["yes", "no"], "yes") === "no";
+    const witnesses = absent.isWitnessed === true ? witnessShape(words) : null;
     words.oneOf("register", ["local"], "local"); // has no effect, but released scenarios may set it
     if (primary === undefined || others.length > 0)
       throw words.refuse("primary: expected one node");
@@ -74,6 +89,8 @@ const makeWorld =
     const { isPromotable = false } = absent;
     if (isPromotable && ids.includes(REGISTER_NODE))
       throw words.refuse(`${REGISTER_NODE} is the name of the register's node`);
+    if (witnesses !== null && ids.some((id) => /^w\d$/.test(id)))
+      throw words.refuse("w1, w2 and so on are the names of the witnesses");
     if (storages.length === 0) throw words.refuse("storage: expected one node or more");
     if (size > SIZE_MAX) throw words.refuse(`size is ${size}, at most ${SIZE_MAX}`);
     if (backupquorum > secondaries.length)
@@ -90,6 +107,7 @@ const makeWorld =
       storagequorum,
       cosign,
       isPromotable,
+      ...(witnesses && { witnesses }),
     });
     if (isBare && size > 0) throw words.refuse("size= needs a first head");
     if (isBare) story.beginBare();
@@ -161,7 +179,7 @@ const spec = (
   summary,
   example,
   forms: [
-    `[storage=${roles.storage}] [primary=${roles.primary}] [secondaries=${roles.secondaries}] [frontends=${roles.frontends}] [quorum=1] [storagequorum=2] [size=0] [seed=1] [cosign=prefer|require] [init=yes|no]`,
+    `[storage=${roles.storage}] [primary=${roles.primary}] [secondaries=${roles.secondaries}] [frontends=${roles.frontends}] [quorum=1] [storagequorum=2] [size=0] [seed=1] [cosign=prefer|require] [init=yes|no]${roles.isWitnessed === true ? " [witnesses=3] [needed=2]" : ""}`,
   ],
   makeWorld: makeWorld(roles),
   verbs: [...mergeVerbs, ...mergeFaultVerbs, ...logVerbs],
@@ -187,17 +205,36 @@ export const logArea: Area = defineArea(
   spec("log", "the log on a single node that has every role", logRoles, "world log size=300"),
 );
 
-const promotionSpec = spec(
-  "promotion",
-  "the merge, where a secondary can take over from the primary",
-  promotionRoles,
-  "world promotion size=100",
-);
+const promotable = (base: AreaSpec<MergeScene>): AreaSpec<MergeScene> => ({
+  ...base,
+  verbs: [...base.verbs, ...promotionVerbs],
+  marks: markNames([...MARK_PREFIXES, "promote"]),
+  transitions: { ...base.transitions, promote: promoteTransitions },
+});
 
 export const promotionArea: Area = defineArea({
-  ...promotionSpec,
-  verbs: [...promotionSpec.verbs, ...promotionVerbs],
-  marks: markNames([...MARK_PREFIXES, "promote"]),
-  transitions: { ...promotionSpec.transitions, promote: promoteTransitions },
+  ...promotable(
+    spec(
+      "promotion",
+      "the merge, where a secondary can take over from the primary",
+      promotionRoles,
+      "world promotion size=100",
+    ),
+  ),
   runSeed: runPromotionSeed,
+});
+
+const witnessSpec = promotable(
+  spec(
+    "witness",
+    "the merge, where outside witnesses cosign a checkpoint before it is published",
+    { ...promotionRoles, isWitnessed: true },
+    "world witness witnesses=3 needed=2",
+  ),
+);
+
+export const witnessArea: Area = defineArea({
+  ...witnessSpec,
+  verbs: [...witnessSpec.verbs, ...witnessVerbs],
+  runSeed: runWitnessSeed,
 });

@@ -1,5 +1,5 @@
 /**
- * Checks the merge's invariants I1 to I8 over a simulated cluster after every event
+ * Checks the merge's invariants I1 to I8 and I10 over a simulated cluster after every event
  * (docs/design/simulator.md). A node is reread only if its disk changed. The oracle is deliberately
  * naive: it recomputes roots from the stored entries and trusts no recorded size. I9 is checked at
  * the end of a seed run (`seed.ts`).
@@ -18,6 +18,7 @@ import { logKeys } from "../../store/keys.ts";
 import { treeIterate } from "../../store/tree.ts";
 import { openStored } from "../../store/value.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
+import { witnessedBy } from "./witnesses.ts";
 import type { MergeCluster } from "./world.ts";
 
 /** The root of a prefix of the log, and who attested it. */
@@ -59,6 +60,8 @@ export class MergeCheckers {
   /** Hashes that were ever in the primary's order, including in directories that were replaced. */
   private readonly everOrdered = new Set<string>();
   private orderedSize = 0;
+  /** Published notes that were checked against the witness policy. */
+  private readonly witnessed = new Set<string>();
   /** Hashes for which a client holds a receipt. */
   readonly receipts = new Set<string>();
   /** Set when a disk is damaged on purpose, so that a latch is expected. */
@@ -92,7 +95,7 @@ export class MergeCheckers {
       );
       if (wrong !== null) return wrong;
     }
-    return null;
+    return this.checkWitnesses();
   }
 
   /**
@@ -235,8 +238,33 @@ export class MergeCheckers {
       this.grows(id, "cosigned", cosigned?.size ?? 0) ??
       this.oneRoot(sizes.verifiedSize, sizes.verifiedRoot, `${id} verified`, false) ??
       this.wasFinal(published, `${id} published`) ??
-      this.wasFinal(cosigned, `${id} cosigned`)
+      this.wasFinal(cosigned, `${id} cosigned`) ??
+      this.wasWitnessed(id, published)
     );
+  }
+
+  /** I10. */
+  private wasWitnessed(id: NodeId, head: Head | null): string | null {
+    const { witnesses } = this.cluster;
+    if (witnesses === null || head === null) return null;
+    const note = toHex(head.note);
+    const wrong = this.witnessed.has(note) ? null : witnesses.objectionTo(head);
+    this.witnessed.add(note);
+    return wrong === null ? null : `I10 ${id} published ${head.size}: ${wrong}`;
+  }
+
+  /** I10: a witness that saw a head which is not final would refuse the true one for ever. */
+  private checkWitnesses(): string | null {
+    const { witnesses, world } = this.cluster;
+    for (const id of witnesses?.ids ?? []) {
+      const { disk } = world.node(id);
+      if (disk === this.seen.get(id)) continue;
+      this.seen.set(id, disk);
+      const tree = witnessedBy(new DiskSnapshot(disk, id));
+      const wrong = tree.size === 0 ? null : this.wasFinal(tree, `${id} cosigned`);
+      if (wrong !== null) return wrong;
+    }
+    return null;
   }
 
   /** I3. */
@@ -263,7 +291,7 @@ export class MergeCheckers {
   }
 
   /** I4: nobody shows a head that is not final. */
-  private wasFinal(head: Head | null, by: string): string | null {
+  private wasFinal(head: Pick<Head, "size" | "root"> | null, by: string): string | null {
     if (head === null) return null;
     const wrong = this.oneRoot(head.size, head.root, by, true);
     if (wrong !== null) return wrong;

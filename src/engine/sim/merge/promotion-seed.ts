@@ -56,7 +56,7 @@ export function promotionPart(run: MergeRun, dice: Prng): SeedPart {
 }
 
 /** Two to four nodes that can be the primary. Sometimes other nodes store and serve. */
-function drawShape(dice: Prng): MergeShape {
+export function drawShape(dice: Prng): MergeShape {
   const [primary, ...secondaries] = namesOf("a,b,c,d").slice(0, 2 + nextBelow(dice, 3)) as [
     NodeId,
     ...NodeId[],

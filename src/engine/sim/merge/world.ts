@@ -30,6 +30,7 @@ import { DAEMON, type Keep, LOG, type Process } from "../world/process.ts";
 import { World } from "../world/world.ts";
 import { simulatedRegister } from "./register.ts";
 import { type Followed, followedDisk, rolesUnder } from "./terms.ts";
+import { Witnesses, type WitnessShape } from "./witnesses.ts";
 
 export type MergeIn = Request | AddRequest | SpaceRequest;
 export type MergeReply = Answer | AddAnswer | StepResult;
@@ -47,6 +48,7 @@ export type MergeShape = {
   readonly cosign: "prefer" | "require";
   /** The register is served by a node of its own instead of the primary, and so outlives it. */
   readonly isPromotable?: boolean;
+  readonly witnesses?: WitnessShape;
 };
 type OpenShape = { -readonly [Name in keyof MergeShape]: MergeShape[Name] };
 
@@ -93,6 +95,7 @@ export class MergeCluster {
   private newestEpoch = 1;
   readonly nodeIds: readonly NodeId[];
   readonly world: MergeWorld;
+  readonly witnesses: Witnesses | null;
   /** The name of the process that has a node's storage role and its copy of the log. */
   readonly service: string;
   private readonly seed: number;
@@ -114,6 +117,9 @@ export class MergeCluster {
       ...new Set([...shape.storages, shape.primary, ...shape.secondaries, ...shape.frontends]),
     ].sort();
     this.common = this.commonConfig();
+    const seedOf = (id: NodeId): Uint8Array => this.secret(id, "witness");
+    const witnesses = shape.witnesses && new Witnesses(shape.witnesses, this.common, seedOf);
+    this.witnesses = witnesses ?? null;
     if (replicas === undefined) {
       // A primary without secondaries stands for a cluster of one, whose register can be rolled back.
       const Kind = shape.secondaries.length > 0 ? ReplicatedWorld : World;
@@ -128,6 +134,10 @@ export class MergeCluster {
         this.boots.set(id, (this.boots.get(id) ?? 0) + 1);
         return assembleDaemon(this.config(id)) as MergeCore;
       });
+    for (const id of witnesses?.ids ?? []) {
+      this.world.addNode(id, {});
+      this.world.setService(id, DAEMON, () => witnesses?.coreOf(id) as MergeCore);
+    }
     if (replicas !== undefined) return;
     const { registerNode } = this;
     this.world.setService(
@@ -230,6 +240,7 @@ export class MergeCluster {
     return {
       ...this.common,
       ...roles,
+      ...this.witnesses?.configOf(self),
       epoch: this.epochOf(self),
       self,
       boot: `${self}.${this.boots.get(self) ?? 0}`,
@@ -264,7 +275,11 @@ export class MergeCluster {
     return sha256(`${this.seed}/${id}/${purpose}`);
   }
 
-  startNodes(ids: readonly NodeId[] = [...new Set([...this.nodeIds, this.registerNode])]): void {
+  startNodes(
+    ids: readonly NodeId[] = [
+      ...new Set([...this.nodeIds, this.registerNode, ...(this.witnesses?.ids ?? [])]),
+    ],
+  ): void {
     for (const id of ids) this.world.startNode(id);
   }
 

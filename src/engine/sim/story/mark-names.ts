@@ -23,7 +23,7 @@ const NAMES: Readonly<Record<string, string>> = {
     replaced tail-cut uninitialised`,
   register: `conflict`,
   sign: `chosen cosign-waits latched late-answer outcome-unknown quorum-waits signed
-    stage-resumed stage-was-swapped swap-again swapped-late`,
+    stage-resumed stage-was-swapped swap-again swapped-late withheld witness-failed`,
   storage: `add-refused full index-anew late-kept open put-lost put-refused put-silent
     quorum-missed refused settle-beyond settle-other-disk unreadable`,
   sync: `abandoned alarm asked-again bad-chunk bad-range chunk-again chunk-ahead chunk-early

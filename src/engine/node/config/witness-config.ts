@@ -1,0 +1,73 @@
+/**
+ * The file that `[merge] witnessPolicy` names (docs/witnesses.md). Every run of dist reads it, so an
+ * edit needs no restart, and a broken one stops only the publishing of checkpoints.
+ */
+import { fstatSync, readFileSync } from "node:fs";
+import { mkdir } from "node:fs/promises";
+import { dirname, join, relative } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import { parsePolicy, policyText } from "../../log/policy.ts";
+import type { WitnessPolicy } from "../../merge/config.ts";
+import {
+  lacksPolicyText,
+  unusablePolicy,
+  witnessPolicyOf,
+} from "../../merge/publish/witness-policy.ts";
+import { openAsOwner } from "../../store/owner.ts";
+import { POLICY_LIMIT, tooLarge } from "../os/read-whole.ts";
+import { replaceFile } from "../os/replace-file.ts";
+import type { NodeConfig } from "./config.ts";
+
+/** For a copy whose original has no place in the node's directory. */
+export const POLICY_FILE = "witness.policy";
+
+type Holder = Pick<NodeConfig, "dir" | "witnessPolicy" | "merge">;
+
+function policyBytes(dir: string, path: string): Uint8Array {
+  using file = openAsOwner(dir, path);
+  if (fstatSync(file.fd).size > POLICY_LIMIT.bytesMax) throw tooLarge(path, POLICY_LIMIT);
+  return readFileSync(file.fd);
+}
+
+/** Null without the setting. Never throws. */
+export function readWitnessPolicy({
+  dir,
+  witnessPolicy: path,
+  merge,
+}: Holder): WitnessPolicy | null {
+  if (path === null) return null;
+  try {
+    return witnessPolicyOf(parsePolicy(policyText(policyBytes(dir, path))), merge);
+  } catch (cause) {
+    const why = cause instanceof Error ? cause.message : String(cause);
+    const named = why.includes(path) ? why : `${path}: ${why}`;
+    return unusablePolicy(`merge.witnessPolicy: ${named.slice(0, 1_000)}`);
+  }
+}
+
+/** Throws BAD_CONFIG if the node could not publish as the primary. */
+export function mustBeAbleToAsk(node: Holder, needsWitnesses: boolean): void {
+  const policy = readWitnessPolicy(node);
+  const problem =
+    policy === null && needsWitnesses ? lacksPolicyText(node.merge.self) : policy?.problem;
+  if (typeof problem === "string") throw new EngineError("BAD_CONFIG", problem);
+}
+
+/** The file's bytes. Null if there is none, or it cannot be read. */
+export function witnessPolicyBytes({ dir, witnessPolicy: path }: Holder): Uint8Array | null {
+  try {
+    return path === null ? null : policyBytes(dir, path);
+  } catch {
+    return null; // the primary's status reports it, and a promotion is refused
+  }
+}
+
+/** Copies the file into another node's directory or a backup, to where the same setting finds it. */
+export async function copyWitnessPolicy(from: Holder, to: string): Promise<void> {
+  const bytes = witnessPolicyBytes(from);
+  if (bytes === null || from.witnessPolicy === null) return;
+  const within = relative(from.dir, from.witnessPolicy);
+  const path = join(to, within.startsWith("../") ? POLICY_FILE : within);
+  await mkdir(dirname(path), { recursive: true });
+  await replaceFile(path, bytes, 0o644);
+}

@@ -1,0 +1,68 @@
+/**
+ * One seed run of outside witnesses: a run of promotion in which witnesses also crash, hang, lose
+ * their state and answer wrongly or late, and in which some members have no policy. Nothing may be
+ * published without the quorum (I10), and everything must be once the faults stop.
+ */
+import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { endOneFault, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import type { SeedOptions, SeedReport } from "../story/area.ts";
+import { drawShape, promotionPart } from "./promotion-seed.ts";
+import { MergeRun } from "./run.ts";
+import { CONDUCTS, type Witnesses } from "./witnesses.ts";
+
+const SEED_EVENTS = 3_000;
+const DRIFT_MS_MAX = 5_000;
+
+export function runWitnessSeed(seed: number, how: SeedOptions = {}): SeedReport {
+  const dice = prng(seed ^ 0x317e55);
+  const count = 1 + nextBelow(dice, 3);
+  const shape = { ...drawShape(dice), witnesses: { count, needed: 1 + nextBelow(dice, count) } };
+  const run = new MergeRun({ seed, shape, recording: false, flushMs: [0, 4], keep: "random" });
+  const { world } = run.cluster;
+  const loss = nextChance(dice, 0.3) ? 0.02 : 0;
+  const delayMs = [1, nextChance(dice, 0.3) ? 200 : 10] as const;
+  world.network.faults = { delayMs, loss, repeat: 2 * loss, corrupt: 0 };
+  const plan = { seed, dice, events: SEED_EVENTS, driftMax: 40, driftMs: DRIFT_MS_MAX };
+  return runSeed(world, how, { ...plan, begin: () => witnessPart(run, dice) });
+}
+
+function witnessPart(run: MergeRun, dice: Prng): SeedPart {
+  const { world, nodeIds } = run.cluster;
+  const witnesses = run.cluster.witnesses as Witnesses;
+  const promotion = promotionPart(run, dice);
+  const revive = (id = nextOf(dice, witnesses.ids)): void => {
+    witnesses.conducts.delete(id);
+    if (world.runningOn(id).length === 0) world.startNode(id);
+    else endOneFault(world, id);
+  };
+  const fault = (id = nextOf(dice, witnesses.ids), member = nextOf(dice, nodeIds)): unknown =>
+    nextOf(dice, [
+      () => world.crashNode(id),
+      () => world.pauseNode(id),
+      () => world.network.cut(id, member),
+      () => witnesses.conducts.set(id, nextOf(dice, CONDUCTS)),
+      () => witnesses.policies.set(member, "unset"),
+      () => {
+        world.crashNode(id);
+        world.restoreFolder(id, null);
+      },
+    ])();
+  return {
+    act() {
+      const roll = nextBelow(dice, 100);
+      if (roll < 4) fault();
+      else if (roll < 12) revive();
+      else if (roll < 14) witnesses.policies.clear();
+      else promotion.act();
+    },
+    recover() {
+      witnesses.conducts.clear();
+      witnesses.policies.clear();
+      for (const id of witnesses.ids) {
+        healNode(world, id);
+        world.crashNode(id, "none");
+      }
+      return promotion.recover();
+    },
+  };
+}

@@ -1,0 +1,81 @@
+/** Deliberate bugs in how the log deals with outside witnesses. */
+import type { Mutant } from "../mutant.ts";
+
+const CORE = "merge/witnessing.test.ts";
+const LINKS = "merge/witness-links.test.ts";
+
+export const witnessMutants: readonly Mutant[] = [
+  {
+    name: "witness.quorum-unchecked",
+    area: "witness",
+    edits: [["merge/publish/witnessing", "withheld ?? noteOf(own)", "noteOf(own)"]],
+  },
+  {
+    name: "witness.flag-ignored",
+    area: "witness",
+    edits: [["merge/publish/release", "isNeeded: «needsWitnesses(final)»", "false"]],
+  },
+  {
+    name: "witness.flag-dropped",
+    area: "witness",
+    edits: [
+      [
+        "merge/publish/witness-policy",
+        "policy !== undefined || needsWitnesses(head)",
+        "policy !== undefined",
+      ],
+    ],
+  },
+  {
+    name: "witness.idle-log-unflagged",
+    test: [CORE, "swapped once more to set it"],
+    edits: [
+      [
+        "merge/publish/signer",
+        "flagAfter(head, config.witnessPolicy) !== needsWitnesses(head)",
+        "false",
+      ],
+    ],
+  },
+  {
+    name: "witness.flag-makes-another-head",
+    test: [CORE, "differs in the flag alone"],
+    edits: [
+      [
+        "merge/publish/signer",
+        "a.size === b.size && «equalBytes(a.root, b.root)»",
+        "equalBytes(a.note, b.note)",
+      ],
+    ],
+  },
+  {
+    name: "witness.line-unverified",
+    test: [CORE, "a cosignature in the file is verified again"],
+    edits: [["log/cosignature", "signedTime(body, each, cosigner) !== null", "each !== null"]],
+  },
+  {
+    name: "witness.earlier-answer-counts",
+    test: [CORE, "the answer to an earlier run"],
+    edits: [["merge/publish/witnessing", "if (isEarlier) return again();", ""]],
+  },
+  {
+    name: "witness.retries-unbounded",
+    test: [CORE, "a bounded number of times"],
+    edits: [["merge/publish/witnessing", "asked.requestCount < REQUEST_COUNT_MAX", "true"]],
+  },
+  {
+    name: "witness.full-disk-hangs",
+    test: [CORE, "a full disk does not keep"],
+    edits: [["merge/publish/state", "state.ending = body;", ""]],
+  },
+  {
+    name: "witness.redirect-followed",
+    test: [LINKS, "a redirect is reported"],
+    edits: [["node/merge/witness-links", 'redirect: "manual",', ""]],
+  },
+  {
+    name: "witness.requests-pile-up",
+    test: [LINKS, "a request outlives its run"],
+    edits: [["node/merge/witness-links", "earlier?.url === url", "false"]],
+  },
+];
