@@ -52,7 +52,12 @@ export class Bench {
   readonly layer = emptyLayer();
   readonly view = overlaid({ get: () => null, range: () => [] }, this.layer);
   version = 1;
-  reign = { upMs: 0, isTight: false, memory: new Map<string, unknown>() };
+  reign = {
+    upMs: 0,
+    isTight: false,
+    opsMax: Number.POSITIVE_INFINITY,
+    memory: new Map<string, unknown>(),
+  };
 
   constructor() {
     const members = ["a", "b"].map((name, at) => ({
@@ -87,6 +92,8 @@ export class Bench {
     const { length } = encodeBatch(done.operations, null);
     if (length > VALUE_BYTES_MAX - 1_024)
       throw new Error(`the store refuses a batch of ${length} bytes`);
+    if (done.operations.length > reign.opsMax + 8)
+      throw new Error(`the disk has no room for ${done.operations.length} operations`);
     if (done.operations.length > 0) lay(this.layer, ++this.version, done.operations);
     return bodies.map((_, at) => done.outcomes.find(({ id }) => id === at)?.body);
   }

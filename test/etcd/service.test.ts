@@ -16,6 +16,7 @@ import { newerFormat } from "../../src/engine/paxos/formats.ts";
 import { lay, opsOf } from "../../src/engine/paxos/layer.ts";
 import { kvService } from "../../src/engine/paxos/service-kv.ts";
 import { historyNames } from "../../src/engine/paxos/services.ts";
+import { TIGHT_OPS } from "../../src/engine/paxos/space.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { Bench, EVERY_KEY, fill, plainPut, put, remove, resultOf, span, txn } from "./bench.ts";
@@ -217,6 +218,25 @@ describe("history", () => {
     bench.run(remove("k"));
     expect([bench.rows("kv/old/"), bench.source.state.compacted]).toEqual([[], 3]);
   });
+});
+
+test("on a nearly full disk no version has more operations than fit", () => {
+  const bench = new Bench().upgraded();
+  for (let id = 1n; id <= 300n; id++) bench.run({ kind: "grant", id, ttlSeconds: 10 });
+  for (const lease of [0n, 1n]) fill(bench, 500, lease);
+  bench.reign.opsMax = TIGHT_OPS;
+  expect(bench.run(remove("k", "k2"))).toEqual(failed("too-wide"));
+  const answers = bench.propose(
+    ...[remove("k10", "k12"), remove("k12", "k14")].map((it) => requestOf(it)),
+  );
+  expect([resultOf(answers[0]), answers[1]]).toMatchObject([{ count: 22 }, undefined]);
+  bench.reign.upMs = 10_000;
+  for (const command of [{ kind: "expire" }, { kind: "sweep", keepBytes: 0 }] as const)
+    while ((bench.run(command) as { more: boolean }).more);
+  bench.run(put("last"));
+  bench.run({ kind: "sweep", keepBytes: 0 });
+  const left = ["key", "lease", "old"].map((name) => bench.rows(`kv/${name}/`));
+  expect([left, bench.source.state.historyBytes]).toEqual([[["last"], [], []], 164]);
 });
 
 describe("a lease", () => {

@@ -4,6 +4,7 @@ import { expect, test } from "bun:test";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { eventually } from "../cluster/eventually.ts";
+import { b64, Client, prefix } from "../etcd/client.ts";
 import { COMPILED, type Ready, UpBench } from "../node/up-bench.ts";
 
 const UNSHARE = ["unshare", "--mount", "--map-root-user"];
@@ -47,6 +48,36 @@ test.skipIf(!canMount)(
     for (let n = 0; n < count; n++) await succeeds(ready, "DELETE", `large${n}`);
     for (let n = 0; n < 20; n++) await succeeds(ready, "PUT", `again${n}`, 60_000);
     expect(await ask(ready, "GET", "large0")).toBe(404);
+  },
+  120_000,
+);
+
+test.skipIf(!canMount)(
+  "deleting thousands of keys by prefix or with their lease frees a full disk (unshare)",
+  async () => {
+    await using bench = await onSmallDisk(70);
+    const { ready } = await bench.up("--nodes", "1", "--no-merge");
+    using client = new Client(ready.nodes[0]!.etcd);
+    const { ID } = await client.call("grant", { TTL: 600 });
+    for (let from = 0; from < 4_000; from += 100) {
+      const success = Array.from({ length: 100 }, (_, at) => ({
+        request_put: { key: b64(`small/${from + at}`), lease: ID },
+      }));
+      expect(await client.call("txn", { success })).toHaveProperty("header");
+    }
+    let count = 0;
+    for (let refused = 0; refused < 5 && count < 2_000; ) {
+      const status = await ask(ready, "PUT", `large/${count}`, 60_000);
+      refused = status === 507 ? refused + 1 : 0;
+      if (status === 200) count++;
+      else await Bun.sleep(200);
+    }
+    expect(await client.call("delete", prefix("small/"))).toMatchObject({ code: 8 });
+    expect(await client.call("revoke", { ID })).toHaveProperty("header");
+    const words = ["kv", "delete", "--prefix", "large/", "--cluster", ready.nodes[0]!.admin];
+    const deleted = Bun.spawn([...COMPILED, ...words]);
+    expect(await deleted.stdout.text()).toBe(`${count}\n`);
+    for (let n = 0; n < 20; n++) await succeeds(ready, "PUT", `again${n}`, 60_000);
   },
   120_000,
 );

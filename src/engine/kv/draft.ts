@@ -83,6 +83,11 @@ export class Draft extends Overlay implements Source {
     this.state = state;
     this.reign = reign;
   }
+
+  /** The operations for which the disks still have room. */
+  get opsLeft(): number {
+    return this.reign.opsMax - this.ops.length;
+  }
 }
 
 export class Revision {
@@ -168,10 +173,12 @@ export class Revision {
     this.draft.meter.spend(TOUCHED_COUNT_MAX - rows, TOUCHED_BYTES_MAX - bytes);
   }
 
-  /** Adds the changes, if there are any, to the proposal. Throws WAITS. */
+  /** Adds the changes, if there are any, to the proposal. Throws WAITS, or a KvFault. */
   commit(): void {
     const { draft, changes, number, historyBytes } = this;
     if (changes.size === 0) return;
+    if (this.ops.length >= draft.reign.opsMax) throw new KvFault("too-wide");
+    if (this.ops.length >= draft.opsLeft) throw WAITS;
     if (!draft.isEmpty && TOUCHED_BYTES_MAX - this.meter.bytes > SHARING_BYTES_MAX) throw WAITS;
     draft.isEmpty = false;
     for (const op of this.ops) draft.ops.push(op);

@@ -4,12 +4,11 @@
  */
 import { readU64be } from "../base/bytes.ts";
 import { KvFault, type KvResult } from "./commands.ts";
-import type { Draft } from "./draft.ts";
+import { type Draft, WAITS } from "./draft.ts";
 import { eventRow, rowKeys, type State } from "./schema.ts";
 
-/** One sweep ends after the event that takes it beyond this many rows, or fewer on a full disk. */
+/** One sweep erases at most this many rows, or fewer on a full disk. */
 const SWEEP_ROWS = 4_000;
-const TIGHT_SWEEP_ROWS = 100;
 const SWEEP_BYTES = 512 * 1_024;
 
 export function compact(draft: Draft, revision: number): KvResult {
@@ -27,28 +26,39 @@ export const isSweepDue = (state: State, keepBytes: number): boolean =>
 export function sweep(draft: Draft, keepBytes: number): KvResult {
   const state = { ...draft.state };
   const erased: Uint8Array[] = [];
-  const rowsMax = draft.reign.isTight ? TIGHT_SWEEP_ROWS : SWEEP_ROWS;
+  if (draft.opsLeft < draft.reign.opsMax / 2) throw WAITS;
+  const rowsMax = Math.min(SWEEP_ROWS, draft.opsLeft);
   let [bytes, more] = [0, false];
   let next = state.revision;
   const events = draft.view.range(rowKeys.event(state.swept), rowKeys.event(state.revision));
   for (const { key, value } of events) {
     const revision = readU64be(key, key.length - 8) ?? 0;
     const isDue = revision < state.compacted || state.historyBytes > keepBytes;
-    more = isDue && (erased.length > rowsMax || bytes > SWEEP_BYTES);
+    more = isDue && (erased.length >= rowsMax || bytes > SWEEP_BYTES);
     if (more || !isDue) {
       next = revision;
       break;
     }
     const event = eventRow.decode(value);
-    erased.push(key);
-    for (const { key, before } of event.changes)
-      if (before !== null) erased.push(rowKeys.old(before.modRevision, key));
+    const leftCount = rowsMax - erased.length;
+    let olds = event.changes.flatMap(({ key, before }) =>
+      before === null ? [] : [rowKeys.old(before.modRevision, key)],
+    );
+    // A large event stays until several sweeps have erased its values.
+    if (olds.length >= leftCount) olds = olds.filter((old) => draft.view.get(old) !== null);
+    erased.push(...olds.slice(0, leftCount));
     bytes += value.length;
-    state.historyBytes -= event.bytes;
     state.compacted = Math.max(state.compacted, revision + 1);
+    more = olds.length >= leftCount;
+    if (more) {
+      next = revision;
+      break;
+    }
+    erased.push(key);
+    state.historyBytes -= event.bytes;
   }
   for (const key of erased) draft.delete(key);
   draft.meter.spend(erased.length, bytes);
-  if (next > state.swept) draft.state = { ...state, swept: next };
+  if (next > state.swept || erased.length > 0) draft.state = { ...state, swept: next };
   return { kind: "done", revision: state.revision, more };
 }

@@ -20,6 +20,8 @@ const EXPIRE_OPS = 1_000;
 const EXPIRE_BYTES = 512 * 1_024;
 /** A lease that did not fit in one revision loses the rest in steps that delay no other write. */
 const ENDING_KEYS = 1_000;
+/** Operations that deleting a leased key takes. */
+const KEY_OPS = 4;
 const LISTED_BYTES_MAX = 4 * 1_024 * 1_024;
 const LEASES_END = endOf(rowKeys.leases);
 
@@ -118,7 +120,8 @@ export function revoke(draft: Draft, id: bigint, caller: string): KvResult {
 /** Deletes as many of its keys as one revision can. True if that was all, and the lease is gone. */
 function end(draft: Draft, id: bigint, lease: Lease): boolean {
   const isWhole = revise(draft, (revision) => {
-    let leftCount = lease.isEnding ? ENDING_KEYS : Number.POSITIVE_INFINITY;
+    let leftCount = Math.floor((draft.reign.opsMax - 1) / KEY_OPS);
+    if (lease.isEnding) leftCount = Math.min(leftCount, ENDING_KEYS);
     for (const key of keysOf(draft, id)) {
       if (leftCount-- === 0) return false;
       revision.claim(key);
@@ -150,7 +153,9 @@ export function expire(draft: Draft): KvResult {
     if (!isDue && (clock.ending.size === 0 || !clock.ending.has(id))) continue;
     const isEnough =
       draft.ops.length - opCount > EXPIRE_OPS || bytes - draft.meter.bytes > EXPIRE_BYTES;
-    if (isEnough || draft.meter.isSpent) return { kind: "done", revision: 0, more: true };
+    if (draft.opsLeft <= 0 && draft.ops.length === opCount) throw WAITS;
+    if (isEnough || draft.meter.isSpent || draft.opsLeft <= 0)
+      return { kind: "done", revision: 0, more: true };
     draft.meter.spend(1, 0);
     const lease = storedLease(draft, id, "");
     if (lease === null && draft.before.get(rowKeys.lease(id)) === null)

@@ -31,7 +31,7 @@ import { entryOf } from "./records.ts";
 import { remember } from "./remembered.ts";
 import { evaluate, PROPOSAL_BYTES_MAX, serviceOf } from "./services.ts";
 import { silenceText } from "./silence.ts";
-import { admit, isMajorityTight, NO_ROOM, useRoom } from "./space.ts";
+import { admit, affordableOps, isMajorityTight, NO_ROOM, useRoom } from "./space.ts";
 import { fall, see, WRITING_MAX } from "./standing.ts";
 import {
   type Entry,
@@ -365,7 +365,12 @@ function proposeQueue(turn: Turn, leading: Leading): boolean {
     leading.newest + 1,
     leading.histories,
     turn.timeMs,
-    { upMs: turn.upMs, isTight: isMajorityTight(state, turn.upMs), memory: leading.memory },
+    {
+      upMs: turn.upMs,
+      isTight: isMajorityTight(state, turn.upMs),
+      opsMax: affordableOps(state, leading, turn.upMs),
+      memory: leading.memory,
+    },
   );
   if (isSpent) {
     leading.isResting = true;

@@ -30,6 +30,8 @@ export type Reign = {
   readonly upMs: number;
   /** The disks of a majority are nearly full. */
   readonly isTight: boolean;
+  /** A version with more operations might never fit on those disks, and would block all later ones. */
+  readonly opsMax: number;
   /** Plain data by service name, which lasts as long as this leader leads. */
   readonly memory: Map<string, unknown>;
 };
@@ -102,7 +104,7 @@ export function evaluate(
   version: number,
   histories: Map<string, number> = new Map(),
   timeMs = 0,
-  reign: Reign = { upMs: 0, isTight: false, memory: new Map() },
+  reign: Reign = { upMs: 0, isTight: false, opsMax: Number.POSITIVE_INFINITY, memory: new Map() },
 ): Evaluated {
   const operations: Op[] = [];
   const outcomes: Outcome[] = [];

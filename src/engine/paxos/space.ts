@@ -23,6 +23,10 @@ export const TIGHT_COUNT = 32;
 /** One commit when room is tight. It must fit in the space that the store keeps reserved. */
 const PART_OPS_MAX = 128;
 const PART_BYTES_MAX = 256 * 1_024;
+/** What is left of such a commit for the services, beside the bookkeeping rows. */
+export const TIGHT_OPS = 96;
+/** The store reserves two pages for an operation, and four versions may be in flight. */
+const OP_ROOM_BYTES = 32 * 1_024;
 /**
  * A follower with less room than this reports it in LEASE_ACK, as ROOM_TOLD_FROM plus the bytes, in
  * place of its first version. No release reads that version, so older leaders ignore the report.
@@ -62,6 +66,13 @@ function majorityRoom(state: PaxosState, leading: Leading, upMs: number): number
 
 export const isMajorityTight = (state: PaxosState, upMs: number): boolean =>
   state.leading !== null && majorityRoom(state, state.leading, upMs) < TIGHT_BYTES;
+
+/** The operations of one version that a majority can certainly store. */
+export function affordableOps(state: PaxosState, leading: Leading, upMs: number): number {
+  const room = majorityRoom(state, leading, upMs);
+  if (room >= TOLD_BYTES) return Number.POSITIVE_INFINITY;
+  return Math.max(TIGHT_OPS, Math.floor(room / OP_ROOM_BYTES));
+}
 
 type Admitted = {
   /** The commands for the next proposal, and those that wait for a later one. */

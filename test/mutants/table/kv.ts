@@ -184,4 +184,14 @@ export const kvMutants: readonly Mutant[] = [
     test: [SERVICE, "beyond the limit are refused"],
     edits: [["kv/watches", "this.all.size >= WATCH_COUNT_MAX", "false"]],
   },
+  {
+    name: "kv.version-exceeds-room",
+    test: [SERVICE, "more operations than fit"],
+    edits: [["kv/draft", "this.ops.length >= draft.opsLeft", "false"]],
+  },
+  {
+    name: "kv.sweep-exceeds-room",
+    test: [SERVICE, "more operations than fit"],
+    edits: [["kv/history", "olds.slice(0, leftCount)", "olds"]],
+  },
 ];
