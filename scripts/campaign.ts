@@ -117,6 +117,11 @@ const campaigns: readonly Campaign[] = [
     run: ([seeds]) => runSeeds("sync", seeds ?? String(SYNC_SEEDS)),
   },
   {
+    name: "audit-seeds",
+    means: "1000 seeds of an audited bucket (or: audit-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("audit", seeds ?? "1000"),
+  },
+  {
     name: "snapshot-seeds",
     means: "1000 seeds of snapshots and clones (or: snapshot-seeds N|A..B)",
     run: ([seeds]) => runSeeds("snapshot", seeds ?? "1000"),

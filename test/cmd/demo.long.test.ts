@@ -97,6 +97,7 @@ test("demo: prints all acts in order on stderr without escape codes, the report 
     revived: { node: "c", verifiedMore: 8 - report.killed.position },
     synchronized: { node: "c" },
     s3: { wroteAt: "c", readAt: ["a", "b", "c"], repairedAt: "c" },
+    audit: { finding: '"ledger.csv" is not what record 2 stored: its bytes differ' },
     verified: { frontends: 3, size: 8, inclusionProofs: 8, consistentSince: [0, 4] },
   });
   expect(new Set(Object.values(report.steps.pids)).size).toBe(7);

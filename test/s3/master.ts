@@ -33,6 +33,7 @@ export const PLAIN = {
   encryption: null,
   source: null,
   inline: null,
+  digests: null,
   ifMatch: null,
   ifNoneMatch: null,
   algorithm: "",

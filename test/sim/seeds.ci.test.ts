@@ -19,6 +19,7 @@ const SEEDS = {
   table: 30,
   volume: 250,
   snapshot: 30,
+  audit: 12,
   node: 40,
 };
 

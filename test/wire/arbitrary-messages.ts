@@ -111,6 +111,8 @@ const requestRows: Rows<Request> = {
   "chunk.ping": {},
   "chunk.serves": {},
   "chunk.secret": { create: fc.boolean() },
+  "chunk.log-add": { bundle },
+  "chunk.log-find": { hashes: hashes(GET_COUNT_MAX), proves: fc.boolean() },
   "storage.put": { ...scope, bundle },
   "storage.list": { ...scope, fromSeq: u53, limit: u32 },
   "storage.get": { ...scope, hashes: hashes(GET_COUNT_MAX) },
@@ -284,6 +286,7 @@ const answerRows: Rows<Answer> = {
   "chunk.ack": {},
   "chunk.block": { block: fc.option(bytes(1_000)) },
   "chunk.secret-is": { secret: fc.option(hash) },
+  "chunk.log-has": { count: u32, proof: text(300) },
   "storage.kept": { count: u32 },
   "storage.listed": {
     hashes: hashes(LIST_COUNT_MAX),

@@ -189,7 +189,16 @@ export class S3Client {
     return this.document(await this.send(ask), root);
   }
 
+  /** For a response of limited size. */
+  async bytes(ask: S3Ask): Promise<Uint8Array> {
+    return this.whole(await this.send(ask));
+  }
+
   private async document(response: IncomingMessage, root: string): Promise<XmlElement> {
+    return parseXml(await this.whole(response), root);
+  }
+
+  private async whole(response: IncomingMessage): Promise<Uint8Array> {
     const pieces: Uint8Array[] = [];
     let length = 0;
     for await (const piece of this.pieces(response)) {
@@ -197,7 +206,7 @@ export class S3Client {
       if (length > DOCUMENT_BYTES_MAX) throw this.broken("the response is too long");
       pieces.push(piece);
     }
-    return parseXml(joinBytes(pieces), root);
+    return joinBytes(pieces);
   }
 
   private broken(cause: unknown): EngineError {

@@ -19,6 +19,7 @@ import { colours, drawMerge, plain } from "../merge/picture.ts";
 import { readingOf } from "../merge/quorum.ts";
 import { askMerge, type MergeView, type PrimaryView } from "../merge/view.ts";
 import { repl } from "../sim/repl.ts";
+import { type AuditShown, showAudit } from "./audit.ts";
 import { type DemoCluster, keyOf, nodeOf, startDemoCluster } from "./cluster.ts";
 import { type DemoEntries, demoEntries } from "./entries.ts";
 import { type S3Report, showS3 } from "./s3.ts";
@@ -130,6 +131,7 @@ type Report = {
     readonly cosigned: readonly string[];
   };
   readonly s3: S3Report;
+  readonly audit: AuditShown;
   readonly elapsedMs: number;
 };
 
@@ -270,6 +272,7 @@ async function perform(
     volume,
     verified,
     s3: await showS3(show, 8, victim),
+    audit: await showAudit(show, 9, victim),
   };
 }
 
@@ -416,6 +419,7 @@ function reportText({
   volume,
   verified,
   s3,
+  audit,
   elapsedMs,
 }: Report): string {
   const { frontends, size, tiles, inclusionProofs, consistentSince, cosigned } = verified;
@@ -431,6 +435,7 @@ function reportText({
     `          consistent with sizes ${consistentSince.join(" and ")} seen before; cosigned by ${cosigned.join(", ") || "nobody"}`,
     `mirrored  a volume of ${volume.sizeBytes} bytes; ${volume.node} missed ${volume.changedBytes}, was sent ${volume.sentBytes}, and holds every byte`,
     `stored    an S3 object at ${s3.wroteAt}, read at ${s3.readAt.join(", ")}; a flipped bit was repaired`,
+    `audited   an object, entry ${audit.logIndex} of the log; its swap on every disk was caught`,
     `all of it in ${(elapsedMs / 1_000).toFixed(1)} s, and nothing is left behind`,
   ].join("\n");
 }

@@ -25,7 +25,7 @@ export type S3Report = {
   readonly repairedAt: string;
 };
 
-type Stage = {
+export type Stage = {
   readonly cluster: DemoCluster;
   readonly signal: AbortSignal;
   act(title: string): void;

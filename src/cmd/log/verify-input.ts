@@ -40,7 +40,7 @@ export async function readProof(file: string): Promise<LogProof> {
 export const readCheckpoint = async (file: string): Promise<Uint8Array> =>
   utf8(await readSigned(file, CHECKPOINT_LIMIT));
 
-async function readSigned(file: string, limit: SizeLimit): Promise<string> {
+export async function readSigned(file: string, limit: SizeLimit): Promise<string> {
   const bytes = await readUnmarked(file, limit);
   if (!isUtf8(bytes)) throw new EngineError("LOG_ENCODING", `${file}: not valid UTF-8`);
   const text = fromUtf8(bytes);

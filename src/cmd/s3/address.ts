@@ -4,6 +4,7 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
+import { type Credentials, REGION } from "../../engine/gateway/s3/keys.ts";
 import type { Context } from "../cli/spec.ts";
 import { wholeCluster } from "../client/discover.ts";
 import { findGateway, S3Client } from "../client/s3.ts";
@@ -17,19 +18,41 @@ export const nodeOption = {
   means: "send the request to this node (default: the first that serves)",
 } as const;
 
+export const endpointOption = {
+  name: "endpoint",
+  form: "string",
+  value: "URL",
+  means: "an S3 address to use with CAIRN_S3_KEY, instead of asking the cluster",
+} as const;
+
 type Asked = Pick<Context, "cluster" | "timeoutMs"> & {
-  readonly options: { readonly node: string | undefined };
+  readonly options: { readonly node: string | undefined; readonly endpoint?: string | undefined };
 };
+
+export function httpUrl(option: string, text: string): URL {
+  const url = URL.parse(text);
+  if (url?.protocol === "http:" || url?.protocol === "https:") return url;
+  throw new EngineError("BAD_OPTION", `${option} ${shown(text)}: expected an http or https URL`);
+}
+
+function givenKey(): Credentials | null {
+  const given = process.env["CAIRN_S3_KEY"];
+  if (given === undefined || given === "") return null;
+  const [, accessKey, secretKey = ""] = /^(\w+):(.+)$/.exec(given) ?? [];
+  if (accessKey !== undefined) return { accessKey, secretKey };
+  throw new EngineError("USAGE", "CAIRN_S3_KEY must be ACCESSKEY:SECRETKEY");
+}
 
 /** Signs with the root key, or with CAIRN_S3_KEY (`ACCESSKEY:SECRETKEY`) if that is set. */
 export async function clientOf({ cluster, timeoutMs, options }: Asked): Promise<S3Client> {
-  const access = await findGateway(await wholeCluster(cluster), options.node, timeoutMs);
-  const given = process.env["CAIRN_S3_KEY"];
-  if (given === undefined || given === "") return new S3Client(access, timeoutMs);
-  const [, accessKey, secretKey = ""] = /^(\w+):(.+)$/.exec(given) ?? [];
-  if (accessKey === undefined)
-    throw new EngineError("USAGE", "CAIRN_S3_KEY must be ACCESSKEY:SECRETKEY");
-  return new S3Client({ ...access, accessKey, secretKey }, timeoutMs);
+  if (options.endpoint === undefined) {
+    const access = await findGateway(await wholeCluster(cluster), options.node, timeoutMs);
+    return new S3Client({ ...access, ...givenKey() }, timeoutMs);
+  }
+  const [{ origin: url }, key] = [httpUrl("--endpoint", options.endpoint), givenKey()];
+  if (key === null)
+    throw new EngineError("USAGE", "--endpoint needs CAIRN_S3_KEY=ACCESSKEY:SECRETKEY");
+  return new S3Client({ url, region: REGION, ...key }, timeoutMs);
 }
 
 export function splitPath(text: string): { readonly bucket: string; readonly key: string } {

@@ -17,6 +17,7 @@ import {
   shown,
   splitPath,
 } from "./address.ts";
+import { beginAudit } from "./audit/bucket.ts";
 import { versionOption, versionQuery } from "./transfer.ts";
 import { type Folder, folderOf, pagesIn, pathIn, recursiveOption, refuseVersion } from "./tree.ts";
 
@@ -33,6 +34,7 @@ export const bucketCreate = command({
   args: [bucketArg],
   options: [
     { name: "public-read", form: "flag", means: "let anyone list and read it, without a key" },
+    { name: "audit", form: "flag", means: "commit every change to the log" },
     nodeOption,
   ],
   errors: [...S3_ERRORS, "S3_CONFLICT"],
@@ -43,8 +45,17 @@ export const bucketCreate = command({
       ? { "x-amz-acl": "public-read", "x-cairn-public-objects": "true" }
       : {};
     const body = "<CreateBucketConfiguration/>"; // without one, an existing bucket is no error
-    await (await clientOf(ctx)).headersOf({ method: "PUT", path: bucket, headers, body });
-    await ctx.answer({ bucket, created: true }, `created ${bucket}`);
+    const client = await clientOf(ctx);
+    await client.headersOf({ method: "PUT", path: bucket, headers, body });
+    if (!ctx.options.audit) return ctx.answer({ bucket, created: true }, `created ${bucket}`);
+    const { id } = await beginAudit(ctx, client, bucket).catch((error: unknown) => {
+      ctx.note(`${bucket} exists but is not audited; run \`cairn s3 bucket audit ${bucket}\``);
+      throw error;
+    });
+    await ctx.answer(
+      { bucket, created: true, auditId: id },
+      `created ${bucket}, audited with the ID ${id}`,
+    );
   },
 });
 

@@ -2,6 +2,9 @@
  * `cairn s3`: the commands of the S3 service (docs/s3.md), in the order that help shows them.
  */
 import type { CommandSpec } from "../cli/spec.ts";
+import { s3Audit } from "./audit/audit.ts";
+import { bucketAudit, s3History } from "./audit/bucket.ts";
+import { s3Proof, s3Verify } from "./audit/proof.ts";
 import { s3Cp } from "./copy.ts";
 import {
   bucketCreate,
@@ -21,6 +24,7 @@ export const s3Commands: readonly CommandSpec[] = [
   bucketList,
   bucketDelete,
   bucketQuota,
+  bucketAudit,
   s3Ls,
   s3Du,
   s3Put,
@@ -29,6 +33,10 @@ export const s3Commands: readonly CommandSpec[] = [
   s3Head,
   s3Rm,
   s3Presign,
+  s3Proof,
+  s3Verify,
+  s3Audit,
+  s3History,
   keyCreate,
   keyList,
   keyRevoke,

@@ -606,6 +606,20 @@ export const errorTable = {
     "a signature is missing or does not verify",
     "check the verifier key; if it is right, treat the note as forged",
   ),
+  S3_PROOF: row(
+    7,
+    422,
+    false,
+    "the proof of an object does not hold",
+    "check that the proof, the file and the audit's ID belong together",
+  ),
+  S3_AUDIT: row(
+    7,
+    422,
+    false,
+    "a bucket is not what its records in the log say",
+    "keep the state file as evidence, and see `cairn s3 history`",
+  ),
   LOG_PROOF: row(
     7,
     422,

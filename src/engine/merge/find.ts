@@ -26,3 +26,14 @@ export function findEntries(
     signedSize: rows.published(snap, config.log)?.size ?? 0,
   };
 }
+
+/** How many of the hashes, from the first on, this node has published, and the index of the first. */
+export function publishedCount(
+  snap: Snapshot,
+  config: MergeConfig,
+  hashes: Uint8Array,
+): { count: number; index: number } {
+  const { indexes, signedSize } = findEntries(snap, config, hashes);
+  const lacking = indexes.findIndex((index) => index === null || index >= signedSize);
+  return { count: lacking < 0 ? indexes.length : lacking, index: indexes[0] ?? 0 };
+}

@@ -43,7 +43,7 @@ import { type Listener, listenLinks } from "./link/listener.ts";
 import { identityOf } from "./link/member-links.ts";
 import { latchAfterSyncFailure } from "./merge/latch.ts";
 import { LogHost } from "./merge/log-host.ts";
-import { answerLog } from "./merge/log-routes.ts";
+import { answerLog, type LogPort } from "./merge/log-routes.ts";
 import { TermWatch } from "./merge/term-watch.ts";
 import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
@@ -142,6 +142,7 @@ class NodeDaemon implements Daemon, AdminParts {
   volumes: Volumes | null = null;
   etcd: EtcdHost | null = null;
   log: LogHost | null = null;
+  private logPort: LogPort | null = null;
   terms: TermWatch | null = null;
   decided: DecidedMembers | null = null;
   monitor: Monitor | null = null;
@@ -162,6 +163,7 @@ class NodeDaemon implements Daemon, AdminParts {
       entrance: this.clients.entrance("s3"),
       times: this.clients.times,
       health: () => this.health(),
+      log: () => this.logPort,
       mark: (name, text) => this.mark(name, text),
       note: options.note,
       halt: (error) => this.stopWith(error),
@@ -385,7 +387,8 @@ class NodeDaemon implements Daemon, AdminParts {
         throw new EngineError("NOT_READY", `${node.self.name} is giving up the storage role`);
       return core.request(CLIENT, body);
     };
-    const answer = answerLog({ node, disk, ask, guard });
+    this.logPort = { node, disk, ask, guard };
+    const answer = answerLog(this.logPort);
     const { clients } = this;
     return this.serve(
       await clients.listen("log", (request) => clients.times.timed("log", () => answer(request))),

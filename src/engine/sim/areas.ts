@@ -4,7 +4,7 @@
  */
 
 import { logArea, mergeArea, promotionArea, witnessArea } from "./merge/area.ts";
-import { nodeArea } from "./node/area.ts";
+import { auditArea, nodeArea } from "./node/area.ts";
 import type { Area } from "./story/area.ts";
 import { syncArea } from "./sync/area.ts";
 import { tableArea } from "./table/area.ts";
@@ -20,4 +20,5 @@ export const areas: readonly Area[] = [
   volumeArea,
   snapshotArea,
   nodeArea,
+  auditArea,
 ];

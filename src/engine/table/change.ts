@@ -6,6 +6,8 @@
 import type { NodeId } from "../base/ids.ts";
 import { allMembers, decodeMap, leavingOf } from "../paxos/cluster-map.ts";
 import { replicatedKeys } from "../store/keys.ts";
+import { type Cause, Trail } from "./audit/trail.ts";
+import { Refusal } from "./refusal.ts";
 import { NO_VALUE, type Rows } from "./rows.ts";
 import {
   bootOf,
@@ -21,14 +23,6 @@ import {
   sharesRow,
 } from "./schema.ts";
 import { Meter } from "./usage.ts";
-
-/** Ends a command without any change. `code` is an S3 error code, or `SessionOver`. */
-export class Refusal {
-  readonly code: string;
-  constructor(code: string) {
-    this.code = code;
-  }
-}
 
 /** What a command did to one key. */
 export type Result = { readonly versionId: string; readonly isMarker: boolean };
@@ -48,11 +42,13 @@ export class Change {
   readonly timeMs: number;
   /** Of the command's bucket. */
   readonly meter: Meter;
+  readonly trail: Trail;
   /** Chunks that this command may still release. It bounds the size of a proposal. */
   private dropBudget = PART_COUNT_MAX;
 
-  constructor(rows: Rows, stamp: number, timeMs: number, bucket: number) {
-    this.meter = new Meter(rows, bucket);
+  constructor(rows: Rows, stamp: number, timeMs: number, cause: Cause) {
+    this.meter = new Meter(rows, cause.bucketId);
+    this.trail = new Trail(rows, cause, timeMs);
     this.rows = rows;
     this.stamp = stamp;
     this.timeMs = timeMs;

@@ -17,13 +17,15 @@ import {
   u32,
   u53,
 } from "../wire/codec.ts";
-import { chunkId, DELETE_COUNT_MAX } from "../wire/table-messages.ts";
+import { AUDIT_ITEMS_MAX, chunkId, DELETE_COUNT_MAX } from "../wire/table-messages.ts";
 import {
   aclName,
   addedFields,
   attributeFields,
+  auditKeyFields,
   bucketName,
   checksum,
+  digests,
   grants,
   holders,
   inlineData,
@@ -64,6 +66,9 @@ const source = struct({
   keepsTags: flag,
 });
 const copied = { source: added(3, source) };
+/** In an audited bucket: of the body, or of each part. Empty under a customer key. */
+const digested = { digests: added(5, digests) };
+const adopted = struct({ key: objectKey, versionId: text(16), stamp: u53, digests });
 const deletion = struct({
   key: objectKey,
   versionId,
@@ -115,13 +120,14 @@ export const commands = messages({
       ...copied,
       /** In place of `chunk`. */
       inline: added(4, inlineData),
+      ...digested,
     },
   ],
   delete: [15, { ...inBucket, items: list(deletion, DELETE_COUNT_MAX) }],
   tag: [16, { ...inBucket, key: objectKey, versionId, tags: pairs }],
   begin: [17, { ...inBucket, key: objectKey, ...uploadFields, ...addedFields }],
-  part: [18, { ...ofUpload, number: u32, etag, checksum, chunk, ...copied }],
-  complete: [19, { ...ofUpload, parts, etag, checksum, ...conditions }],
+  part: [18, { ...ofUpload, number: u32, etag, checksum, chunk, ...copied, ...digested }],
+  complete: [19, { ...ofUpload, parts, etag, checksum, ...conditions, ...digested }],
   abort: [20, ofUpload],
   /** `readers` are the nodes that have said that they read this format. */
   upgrade: [21, { format: u8, readers: list(nodeName, 256) }],
@@ -154,11 +160,21 @@ export const commands = messages({
       ),
     },
   ],
+  /** `replaces` is the ID of the bucket's audit, or null if it has none. */
+  "audit-start": [28, { ...inBucket, ...auditKeyFields, replaces: nullable(auditKeyFields.id) }],
+  /** `isLast`: every version from before the audit with this ID has been offered. */
+  "audit-adopt": [
+    29,
+    { ...inBucket, id: auditKeyFields.id, items: list(adopted, AUDIT_ITEMS_MAX), isLast: flag },
+  ],
+  /** The first `count` records of each bucket are published. */
+  "audit-logged": [30, { items: list(struct({ bucketId: u53, count: u53 }), AUDIT_ITEMS_MAX) }],
 });
 
 export type TableCommand = MessageOf<typeof commands>;
 export type CommandOf<Kind extends TableCommand["kind"]> = Extract<TableCommand, { kind: Kind }>;
 export type CopySource = ReturnType<typeof source.read>;
+export type Adopted = ReturnType<typeof adopted.read>;
 export type Deletion = ReturnType<typeof deletion.read>;
 
 export const deletionOf = (key: string, versionId: string | null = null): Deletion => ({

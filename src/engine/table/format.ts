@@ -44,6 +44,7 @@ export function needsUpgrade(command: TableCommand): boolean {
     case "set-quota":
     case "set-secret":
     case "reseal":
+    case "audit-start":
       return true;
     case "create-bucket":
       return command.settings !== null;

@@ -3,13 +3,17 @@
  * `current` row, unless it is a delete marker. All other versions and all markers are `older` rows,
  * so that ListObjects never steps over them.
  */
-import { type Change, NO_RESULT, Refusal, type Result } from "./change.ts";
+
+import { isRecorded } from "./audit/trail.ts";
+import { type Change, NO_RESULT, type Result } from "./change.ts";
 import type { CommandOf, CopySource, Deletion } from "./commands.ts";
+import { Refusal } from "./refusal.ts";
 import type { Rows } from "./rows.ts";
 import {
   type Attributes,
   type Bucket,
   bucketRow,
+  type Digest,
   inlineRow,
   isInline,
   type ObjectVersion,
@@ -21,7 +25,7 @@ import {
 } from "./schema.ts";
 import { dataSizeOf } from "./segments.ts";
 
-type Content = Omit<ObjectVersion, "stamp" | "isNull" | "modifiedMs">;
+type Content = Omit<ObjectVersion, "stamp" | "isNull" | "modifiedMs" | "auditSeq">;
 type Located = { readonly version: ObjectVersion; readonly isCurrent: boolean };
 
 const MARKER: Content = {
@@ -113,7 +117,13 @@ function erase(change: Change, bucket: number, key: string, found: Located): voi
 }
 
 /** Makes this the newest version of the key. Without versioning it replaces the "null" version. */
-export function addVersion(change: Change, bucket: Bucket, key: string, content: Content): Result {
+export function addVersion(
+  change: Change,
+  bucket: Bucket,
+  key: string,
+  content: Content,
+  digests: readonly Digest[] | null,
+): Result {
   const { rows, stamp, timeMs } = change;
   const isNull = bucket.versioning !== "Enabled";
   const replaced = isNull ? findVersion(rows, bucket, key, "null") : null;
@@ -124,7 +134,14 @@ export function addVersion(change: Change, bucket: Bucket, key: string, content:
     unlink(change, bucket.id, key, { version: current, isCurrent: true });
     link(change, bucket.id, key, { version: current, isCurrent: false });
   }
-  const version = { ...content, stamp, isNull, modifiedMs: timeMs };
+  const version = {
+    ...content,
+    stamp,
+    isNull,
+    modifiedMs: timeMs,
+    auditSeq: null as number | null,
+  };
+  version.auditSeq = change.trail.noteVersion("put", key, version, digests);
   link(change, bucket.id, key, { version, isCurrent: !content.isMarker });
   const isNamed = !isNull || content.isMarker;
   return { versionId: isNamed ? versionIdOf(version) : "", isMarker: content.isMarker };
@@ -167,21 +184,27 @@ export function putObject(change: Change, bucket: Bucket, command: CommandOf<"pu
   else change.share(shared);
   const data = shared === null ? command.inline : inlineOf(change.rows, shared);
   if (data !== null) change.rows.put(rowKeys.inline(change.stamp), inlineRow.encode({ data }));
-  return addVersion(change, bucket, key, {
-    isMarker: false,
-    size:
-      shared?.size ??
-      dataSizeOf(data === null ? chunk : { size: data.length }, encryption !== null),
-    etag,
-    isReduced,
-    headers,
-    tags: original !== null && source?.keepsTags === true ? original.tags : command.tags,
-    checksum,
-    chunk: shared === null ? (chunk?.id ?? null) : shared.chunk,
-    manifest: shared?.manifest ?? null,
-    acl,
-    encryption,
-  });
+  return addVersion(
+    change,
+    bucket,
+    key,
+    {
+      isMarker: false,
+      size:
+        shared?.size ??
+        dataSizeOf(data === null ? chunk : { size: data.length }, encryption !== null),
+      etag,
+      isReduced,
+      headers,
+      tags: original !== null && source?.keepsTags === true ? original.tags : command.tags,
+      checksum,
+      chunk: shared === null ? (chunk?.id ?? null) : shared.chunk,
+      manifest: shared?.manifest ?? null,
+      acl,
+      encryption,
+    },
+    command.digests,
+  );
 }
 
 /** As in S3, conditions on ETag, size and time hold for a key or version that does not exist. */
@@ -238,10 +261,11 @@ function deleteObject(
   if (!mayDelete(item, found?.version)) return null;
   // Expiry names only noncurrent versions. This one has become current again since the scan.
   if (item.ifStamp !== null && versionId !== null && found?.isCurrent === true) return null;
+  if (item.ifStamp !== null) change.trail.by = "lifecycle";
   const isConditional = (item.ifMatch ?? item.ifSize ?? item.ifModifiedS) !== null;
   if (found === null && isConditional) return NO_RESULT;
   if (versionId === null && bucket.versioning !== "")
-    return addVersion(change, bucket, key, MARKER);
+    return addVersion(change, bucket, key, MARKER, null);
   if (found === null) return versionId === null ? NO_RESULT : { versionId, isMarker: false };
   const { stamp, isMarker } = found.version;
   if (bucket.versioning !== "" && !headless.has(key)) {
@@ -251,14 +275,15 @@ function deleteObject(
     if (isNewest) headless.set(key, stamp);
   }
   erase(change, bucket.id, key, found);
+  change.trail.noteOn("delete", key, found.version);
   return versionId === null ? NO_RESULT : { versionId, isMarker };
 }
 
 /** Changes attributes of a version in place. Its stamp and time stay. */
 function amend(
-  { rows }: Change,
+  { rows, trail }: Change,
   bucket: Bucket,
-  { key, versionId }: CommandOf<"tag" | "set-acl">,
+  { kind, key, versionId }: CommandOf<"tag" | "set-acl">,
   ifStamp: number | null,
   changed: Partial<Attributes>,
 ): Result {
@@ -267,6 +292,7 @@ function amend(
   if (found.version.isMarker) throw new Refusal("MethodNotAllowed");
   if (ifStamp !== null && ifStamp !== found.version.stamp) throw new Refusal("PreconditionFailed");
   rows.put(rowOf(bucket.id, key, found), objectRow.encode({ ...found.version, ...changed }));
+  trail.noteOn(kind, key, found.version, changed.acl ?? undefined);
   return { versionId: bucket.versioning === "" ? "" : versionIdOf(found.version), isMarker: false };
 }
 
@@ -275,3 +301,21 @@ export const tagObject = (change: Change, bucket: Bucket, command: CommandOf<"ta
 
 export const setAcl = (change: Change, bucket: Bucket, command: CommandOf<"set-acl">): Result =>
   amend(change, bucket, command, command.ifStamp, { acl: command.acl });
+
+/** Records the versions from before the audit that are still there, each once. */
+export function adoptVersions(
+  { rows, trail }: Change,
+  bucket: Bucket,
+  { id, items, isLast }: CommandOf<"audit-adopt">,
+): void {
+  const { audit } = trail;
+  if (audit?.id !== id || audit.phase !== "adopting") throw new Refusal("OperationAborted");
+  trail.by = "cairn";
+  for (const { key, versionId, stamp, digests } of items) {
+    const found = findVersion(rows, bucket, key, versionId);
+    if (found?.version.stamp !== stamp || isRecorded(audit, found.version)) continue;
+    const auditSeq = trail.noteVersion("adopt", key, found.version, digests);
+    rows.put(rowOf(bucket.id, key, found), objectRow.encode({ ...found.version, auditSeq }));
+  }
+  if (isLast) trail.enter("ready");
+}

@@ -17,6 +17,8 @@ export type Row = { readonly key: Uint8Array; readonly value: Uint8Array };
 const SPLIT_BYTES = 960;
 const ZERO = Uint8Array.of(0);
 export const NO_VALUE = new Uint8Array(0);
+/** For a row that has no fields. */
+export const AS_STORED: RecordCodec<Uint8Array> = { encode: (raw) => raw, decode: (raw) => raw };
 
 const stubOf = (key: Uint8Array): Uint8Array => concatBytes(key.slice(0, SPLIT_BYTES), ZERO);
 

@@ -23,7 +23,7 @@ import {
   u53,
 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
-import { chunkId } from "../wire/table-messages.ts";
+import { chunkId, hex } from "../wire/table-messages.ts";
 import { sealedSizeOf } from "./segments.ts";
 
 export const OBJECT_KEY_BYTES_MAX = 1_024;
@@ -112,6 +112,12 @@ export type Encryption = ReturnType<typeof encryption.read>;
 export const addedFields = { acl: added(1, aclName), encryption: added(2, encryption) };
 export type Attributes = Infer<typeof attributeFields & Pick<typeof addedFields, "acl">>;
 
+/** Of an object's bytes or one of its parts, in an audited bucket. */
+const digest = struct({ size: u53, sha256: hex(32) });
+export type Digest = ReturnType<typeof digest.read>;
+export const digests = list(digest, PART_COUNT_MAX);
+export const digestsRow = record("digests", { digests });
+
 export const objectRow = record("object", {
   ...headFields,
   headers: pairs,
@@ -121,12 +127,14 @@ export const objectRow = record("object", {
   chunk: nullable(chunkId),
   manifest: nullable(u53),
   ...addedFields,
+  /** The number of the record that stored or adopted it. */
+  auditSeq: added(5, u53),
 });
 export type ObjectVersion = ReturnType<typeof objectRow.decode>;
 export type ObjectHead = Infer<typeof headFields>;
 const head = struct(headFields);
 export const decodeHead = (raw: Uint8Array): ObjectHead => head.read(new Reader(raw, 1), "object");
-export const versionIdOf = ({ isNull, stamp }: ObjectHead): string =>
+export const versionIdOf = ({ isNull, stamp }: Pick<ObjectHead, "isNull" | "stamp">): string =>
   isNull ? "null" : stampId(stamp);
 
 /** The data of a small object, in a row of its own so that listings do not read it. */
@@ -147,7 +155,11 @@ export type Upload = ReturnType<typeof uploadRow.decode>;
 const partFields = { number: u32, size: u53, etag: text(64), checksum, chunk: nullable(chunkId) };
 export type Part = Infer<typeof partFields>;
 export const parts = list(struct(partFields), PART_COUNT_MAX);
-export const partRow = record("part", { ...partFields, modifiedMs: u53 });
+export const partRow = record("part", {
+  ...partFields,
+  modifiedMs: u53,
+  digests: added(5, digests),
+});
 export const manifestRow = record("manifest", { parts });
 /** The answer to a CompleteMultipartUpload, kept for clients that repeat the request. */
 export const completedRow = record("completed upload", {
@@ -176,6 +188,21 @@ export const usageRow = record("usage", {
   countedTo: nullable(bytes(2 * OBJECT_KEY_BYTES_MAX)),
 });
 export type Usage = ReturnType<typeof usageRow.decode>;
+
+/** What the gateway that begins an audit chooses. `id` is the public key of the sealed seed. */
+export const auditKeyFields = { id: hex(32), sealedSeed: bytes(64), saltKey: hex(32) };
+export const auditRow = record("audit", {
+  bucket: bucketName,
+  ...auditKeyFields,
+  phase: text(16) as Field<string> as Field<"adopting" | "ready" | "deleted">,
+  /** The records `[first, count)` are under this ID. Those below `logged` are published. */
+  first: u53,
+  count: u53,
+  logged: u53,
+  /** The hash of the last record. */
+  head: hex(32),
+});
+export type Audit = ReturnType<typeof auditRow.decode>;
 
 /** Chunks of this boot with a counter below `floor` can no longer be committed. */
 export const bootRow = record("boot", { node: nodeName, floor: u53 });
@@ -240,6 +267,9 @@ export const prefixes = {
   accessKey: prefixOf("k"),
   secret: prefixOf("e"),
   gcHold: prefixOf("h"),
+  audit: prefixOf("a"),
+  auditWork: prefixOf("l"),
+  record: prefixOf("j"),
   tail: prefixOf("t"),
 } as const;
 
@@ -283,6 +313,15 @@ export const rowKeys = {
   boot: (boot: number) => concatBytes(prefixes.boot, u64be(boot)),
   /** The newest boot number of a node. */
   node: (node: string) => concatBytes(prefixes.node, utf8(node)),
+  audit: (bucket: number) => concatBytes(prefixes.audit, u64be(bucket)),
+  /** An audited bucket for which the master has work. */
+  auditWork: (bucket: number) => concatBytes(prefixes.auditWork, u64be(bucket)),
+  recordsOf: (bucket: number) => concatBytes(prefixes.record, u64be(bucket)),
+  recordTexts: (bucket: number) => concatBytes(rowKeys.recordsOf(bucket), Uint8Array.of(0)),
+  record: (bucket: number, seq: number) => concatBytes(rowKeys.recordTexts(bucket), u64be(seq)),
+  /** The parts that the record of a multipart object covers. */
+  recordParts: (bucket: number, seq: number) =>
+    concatBytes(rowKeys.recordsOf(bucket), Uint8Array.of(1), u64be(seq)),
   secret: () => prefixes.secret,
   gcHold: () => prefixes.gcHold,
   accessKey: (id: string) => concatBytes(prefixes.accessKey, utf8(id)),

@@ -4,8 +4,9 @@
  */
 import { equalBytes } from "../base/bytes.ts";
 import type { RecordCodec } from "../wire/record.ts";
-import { type Change, Refusal } from "./change.ts";
+import type { Change } from "./change.ts";
 import type { CommandOf } from "./commands.ts";
+import { Refusal } from "./refusal.ts";
 import {
   type Encryption,
   keyRow,

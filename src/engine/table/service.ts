@@ -8,10 +8,12 @@ import { invariant, unreachable } from "../base/invariant.ts";
 import { CLOCK_VERSIONS_FROM } from "../paxos/leap.ts";
 import type { Effected, Service } from "../paxos/services.ts";
 import { type AnswerOf, refused } from "../wire/messages.ts";
-import { Change, isAboveFloor, NO_RESULT, Refusal } from "./change.ts";
+import { noteLogged } from "./audit/trail.ts";
+import { Change, isAboveFloor, NO_RESULT } from "./change.ts";
 import { type CommandOf, commands, type TableCommand } from "./commands.ts";
 import { FORMAT_KEY, formatRow, isUpgraded, needsUpgrade, TABLE_FORMAT } from "./format.ts";
-import { deleteObjects, putObject, setAcl, tagObject } from "./objects.ts";
+import { adoptVersions, deleteObjects, putObject, setAcl, tagObject } from "./objects.ts";
+import { Refusal } from "./refusal.ts";
 import { NO_VALUE, Rows } from "./rows.ts";
 import {
   type Bucket,
@@ -65,10 +67,12 @@ export const tableService: Service = {
     const done: Done = { kind: "table.done", stamp, timeMs, error: "", ...NO_RESULT, items: [] };
     try {
       const command = commands.decode(body.body);
-      const bucket = "bucketId" in command ? command.bucketId : 0;
-      const change = new Change(new Rows(view, version), stamp, timeMs, bucket);
+      const bucketId = "bucketId" in command ? command.bucketId : 0;
+      const cause = { bucketId, by: "by" in command ? command.by : "" };
+      const change = new Change(new Rows(view, version), stamp, timeMs, cause);
       const outcome = { ...done, ...apply(change, command) };
       if (!change.meter.settle()) throw new Refusal("QuotaExceeded");
+      change.trail.settle();
       return { ops: change.rows.ops(), outcome };
     } catch (error) {
       if (error instanceof Refusal) return { ops: [], outcome: { ...done, error: error.code } };
@@ -144,6 +148,9 @@ function apply(change: Change, command: TableCommand): Outcome {
     case "reseal":
       resealRows(change, command);
       return {};
+    case "audit-logged":
+      noteLogged(rows, command);
+      return {};
     case "create-bucket": {
       const key = rowKeys.bucket(command.bucket);
       if (rows.has(key)) throw new Refusal("BucketAlreadyOwnedByYou");
@@ -160,15 +167,12 @@ function apply(change: Change, command: TableCommand): Outcome {
 }
 
 function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outcome {
-  const { rows } = change;
+  const { rows, trail } = change;
   switch (command.kind) {
     case "delete-bucket":
       // Open uploads do not count: the expiry pass aborts those of a bucket that is gone.
-      if (
-        rows.first(rowKeys.current(bucket.id, "")) ??
-        rows.first(rowKeys.olderFrom(bucket.id, ""))
-      )
-        throw new Refusal("BucketNotEmpty");
+      if (!isEmpty(rows, bucket)) throw new Refusal("BucketNotEmpty");
+      trail.enter("deleted");
       rows.delete(rowKeys.bucket(command.bucket));
       rows.delete(rowKeys.usage(bucket.id));
       for (const name of SETTING_NAMES) rows.delete(rowKeys.setting(bucket.id, name));
@@ -178,10 +182,25 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
       const isPublic = command.isPublic ?? bucket.isPublic;
       const changed = { ...bucket, versioning, isPublic };
       rows.put(rowKeys.bucket(command.bucket), bucketRow.encode(changed));
+      trail.note({
+        op: "configure",
+        detail: command.versioning === null ? "acl" : `versioning ${versioning}`,
+      });
       return {};
     }
     case "configure":
       configure(rows, bucket.id, command);
+      trail.note({
+        op: "configure",
+        detail: command.json === null ? `${command.name} removed` : command.name,
+      });
+      return {};
+    case "audit-start":
+      trail.start(command);
+      if (isEmpty(rows, bucket)) trail.enter("ready");
+      return {};
+    case "audit-adopt":
+      adoptVersions(change, bucket, command);
       return {};
     case "put":
       return putObject(change, bucket, command);
@@ -196,6 +215,7 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
       countMore(rows, bucket.id);
       return {};
     case "set-quota": {
+      trail.note({ op: "configure", detail: `quota ${command.quotaBytes ?? "removed"}` });
       if (command.quotaBytes === null) {
         rows.delete(rowKeys.usage(bucket.id));
         return {};
@@ -227,6 +247,9 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
       return unreachable(command);
   }
 }
+
+const isEmpty = (rows: Rows, { id }: Bucket): boolean =>
+  (rows.first(rowKeys.current(id, "")) ?? rows.first(rowKeys.olderFrom(id, ""))) === null;
 
 function configure(
   rows: Rows,

@@ -2,9 +2,10 @@
  * Multipart uploads, as the master changes them. Each part is one chunk. Completing an upload
  * writes the object and removes the upload in one command, so no expiry can abort a finished object.
  */
-import { type Change, Refusal, type Result } from "./change.ts";
+import type { Change, Result } from "./change.ts";
 import type { CommandOf } from "./commands.ts";
 import { addVersion, checkConditions, sourceOf } from "./objects.ts";
+import { Refusal } from "./refusal.ts";
 import {
   type Bucket,
   completedRow,
@@ -85,19 +86,25 @@ export function completeUpload(
   checkConditions(rows, command);
   closeUpload(change, command, parts);
   rows.put(rowKeys.manifest(upload), manifestRow.encode({ parts }));
-  const result = addVersion(change, bucket, key, {
-    isMarker: false,
-    size: parts.reduce((sum, { size }) => sum + size, 0),
-    etag,
-    isReduced,
-    headers,
-    tags,
-    checksum,
-    chunk: null,
-    manifest: upload,
-    acl,
-    encryption,
-  });
+  const result = addVersion(
+    change,
+    bucket,
+    key,
+    {
+      isMarker: false,
+      size: parts.reduce((sum, { size }) => sum + size, 0),
+      etag,
+      isReduced,
+      headers,
+      tags,
+      checksum,
+      chunk: null,
+      manifest: upload,
+      acl,
+      encryption,
+    },
+    command.digests,
+  );
   const answer = { bucket: bucket.id, key, etag, checksum, ...result, stamp, timeMs };
   rows.put(rowKeys.completed(upload), completedRow.encode(answer));
   return result;

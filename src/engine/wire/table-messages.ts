@@ -5,25 +5,47 @@
  */
 import { fromHex, toHex } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
-import { bytes, type Field, fixed, flag, list, nullable, struct, text, u32, u53 } from "./codec.ts";
+import {
+  bytes,
+  type Field,
+  fixed,
+  flag,
+  hashes,
+  list,
+  nullable,
+  struct,
+  text,
+  u32,
+  u53,
+} from "./codec.ts";
 
 /** The largest command completes an upload of 10,000 parts. */
 const COMMAND_BYTES_MAX = 4 * 1_024 * 1_024;
 /** A block of 256 KiB and its checksum. */
 const BLOCK_BYTES_MAX = 256 * 1_024 + 8;
+const PROOF_BYTES_MAX = 160 * 1_024;
 /** Keys of one DeleteObjects request. */
 export const DELETE_COUNT_MAX = 1_000;
 
-const idBytes = fixed(16);
-/** 16 bytes on the wire and on disk, 32 hex digits in memory. */
-export const chunkId: Field<string> = {
-  write(to, value) {
-    const raw = fromHex(value);
-    invariant(raw !== null, "a chunk ID is hex");
-    idBytes.write(to, raw);
-  },
-  read: (from, what) => toHex(idBytes.read(from, what)),
-};
+/** Audited buckets or versions in one command. */
+export const AUDIT_ITEMS_MAX = 1_000;
+/** Leaves of audited buckets in one message. Each has less than 256 bytes. */
+export const LEAF_COUNT_MAX = 1_024;
+
+/** Bytes on the wire and on disk, hex digits in memory. */
+export function hex(length: number): Field<string> {
+  const field = fixed(length);
+  return {
+    write(to, value) {
+      const raw = fromHex(value);
+      invariant(raw !== null, "an ID or hash is hex");
+      field.write(to, raw);
+    },
+    read: (from, what) => toHex(field.read(from, what)),
+  };
+}
+
+export const chunkId = hex(16);
 
 const block = bytes(BLOCK_BYTES_MAX);
 /** `error` is an S3 error code, or empty. `versionId` is empty in a bucket without versioning. */
@@ -44,6 +66,10 @@ export const tableRequests = {
   "chunk.serves": [228, {}],
   /** Asks for the cluster secret. With `create`, a node that has none generates it. */
   "chunk.secret": [227, { create: flag }],
+  /** Adds entries to the log at a storage node. Acknowledged once they have receipts. */
+  "chunk.log-add": [229, { bundle: bytes(LEAF_COUNT_MAX * 256) }],
+  /** Asks a frontend how many of these leaf hashes, from the first on, it has published. */
+  "chunk.log-find": [230, { hashes: hashes(LEAF_COUNT_MAX), proves: flag }],
 } as const;
 
 export const tableAnswers = {
@@ -55,4 +81,6 @@ export const tableAnswers = {
   "chunk.ack": [242, {}],
   "chunk.block": [243, { block: nullable(block) }],
   "chunk.secret-is": [244, { secret: nullable(fixed(32)) }],
+  /** `proof` is the tlog-proof of the first leaf, if that was asked for and is published. */
+  "chunk.log-has": [245, { count: u32, proof: text(PROOF_BYTES_MAX) }],
 } as const;

@@ -4,10 +4,12 @@
  */
 
 import { promised } from "../../host/task.ts";
+import type { LogClient } from "../../table/audit/log-client.ts";
+import { auditOf } from "../../table/audit/trail.ts";
 import type { TableCommand } from "../../table/commands.ts";
 import type { TableNode } from "../../table/data/node.ts";
 import type { Rows } from "../../table/rows.ts";
-import { type Bucket, bucketRow, rowKeys, versionOf } from "../../table/schema.ts";
+import { type Audit, type Bucket, bucketRow, rowKeys, versionOf } from "../../table/schema.ts";
 import type { Done } from "../../table/service.ts";
 import type { ChunkSigning } from "./chunked.ts";
 import type { Random } from "./data/cipher.ts";
@@ -27,6 +29,7 @@ export const BODY_BYTES_MAX = 5 * 1_024 ** 3;
 
 export type Services = {
   readonly table: TableNode;
+  readonly log: LogClient;
   readonly keyring: Keyring;
   /** Whether Signature Version 2 is accepted. */
   readonly signatureV2: boolean;
@@ -90,6 +93,11 @@ export class Call {
 
   get nowMs(): number {
     return this.services.table.ports.timeMs();
+  }
+
+  /** Null unless the bucket is audited. */
+  audit(): Audit | null {
+    return this.services.table.ports.read((rows) => auditOf(rows, this.bucket.id));
   }
 
   /** The whole URL of an object in this bucket, as the client would address it. */

@@ -1,6 +1,6 @@
 /**
  * CopyObject and UploadPartCopy. A copy shares the chunks of its source where it can, and otherwise
- * reads them and stores a new one. Either way the master commits it only while the source is still the
+ * reads them and stores a new one, as it must in an audited bucket, which needs their hash. Either way the master commits it only while the source is still the
  * version that was read, so a copy takes effect at one moment and undoes no other write.
  */
 
@@ -93,7 +93,7 @@ async function fromSource(
 function dataOf(call: Call, original: Original, range: Range): Source {
   if (range.to - range.from > BODY_BYTES_MAX)
     throw new S3Error("InvalidRequest", REWRITE_TOO_LARGE);
-  const next = readData(call, original, range, original.dataKey);
+  const next = readData(call.services, original, range, original.dataKey);
   const read = (): Promise<Uint8Array | null> => {
     call.checkConnected();
     return next();
@@ -149,6 +149,7 @@ function copyObject(call: Call): Promise<S3Response> {
     const isUpgraded = await call.isUpgraded();
     const isShared =
       isUpgraded &&
+      call.audit() === null &&
       oldKey?.sealer.isCustomer === sealer?.isCustomer &&
       (algorithm ?? undefined) === version.checksum?.algorithm;
     const source = isUpgraded ? { ...named, isShared, keepsTags } : null;
@@ -161,6 +162,7 @@ function copyObject(call: Call): Promise<S3Response> {
         checksum,
         chunk: null,
         inline: null,
+        digests: null,
         encryption,
         source,
       });
@@ -216,7 +218,7 @@ function copyPart(call: Call): Promise<S3Response> {
     const [span, ...others] = spansOf(original.parts ?? [original.version], range.from, range.to);
     const isWhole = span?.from === 0 && span.to === span.size && others.length === 0;
     const pieces =
-      isWhole && (original.dataKey ?? target.dataKey) === null
+      isWhole && (original.dataKey ?? target.dataKey ?? call.audit()) === null
         ? (original.parts ?? [original.version])
         : [];
     const piece = pieces.find(
@@ -240,7 +242,7 @@ function copyPart(call: Call): Promise<S3Response> {
     const chunk = { id: span.id, size: span.size, holders: [] };
     return result(
       piece,
-      await call.commit({ kind: "part", ...named, etag, checksum, chunk, source }),
+      await call.commit({ kind: "part", ...named, etag, checksum, chunk, source, digests: null }),
     );
   });
 }

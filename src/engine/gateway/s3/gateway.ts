@@ -4,8 +4,10 @@
  * read. Access is denied unless something allows it. This layer knows no sockets.
  */
 
+import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import { promised } from "../../host/task.ts";
+import { LogClient, type LogRoles } from "../../table/audit/log-client.ts";
 import type { TableNode } from "../../table/data/node.ts";
 import { freshFor } from "../../table/data/ports.ts";
 import { type Health, retryAfterSeconds } from "../admin.ts";
@@ -41,6 +43,7 @@ export type GatewayOptions = {
   health(): Health;
   /** Null until the node's store is open. */
   table(): TableNode | null;
+  logRoles(): LogRoles;
   /** Null unless the node has the cluster's current secret. */
   keyring(): Keyring | null;
   onBug(error: unknown): void;
@@ -59,7 +62,7 @@ export class Gateway {
   private services: Services | null = null;
   private requestCount = 0;
   /** The wait for a leader that began since the gate was last open. */
-  private election: Promise<void> | null = null;
+  private election: Promise<void> | "none" | "never-open" = "never-open";
 
   constructor(options: GatewayOptions) {
     this.options = options;
@@ -92,35 +95,38 @@ export class Gateway {
     return response;
   }
 
+  /** For requests, and for background work that needs keys. */
+  servicesOf(table: TableNode): Services {
+    const { options } = this;
+    this.services ??= {
+      table,
+      log: new LogClient(table.ports, options.logRoles),
+      // A rotation of the secret replaces it.
+      get keyring(): Keyring {
+        const keyring = options.keyring();
+        if (keyring !== null) return keyring;
+        throw new EngineError("NOT_READY", "this node does not have the cluster's secret");
+      },
+      signatureV2: options.signatureV2,
+      random: options.random,
+      transfers: new Transfers(table),
+    };
+    return this.services;
+  }
+
   /** Null while the gate is shut. */
   private openServices(): Services | null {
-    const { options } = this;
-    const table = options.table();
-    if (options.health().ready && table !== null) {
-      this.election = null;
-      this.services ??= {
-        table,
-        // A rotation of the secret replaces it.
-        get keyring(): Keyring {
-          const keyring = options.keyring();
-          if (keyring !== null) return keyring;
-          throw new S3Error("ServiceUnavailable", "This node does not have the cluster's secret.");
-        },
-        signatureV2: options.signatureV2,
-        random: options.random,
-        transfers: new Transfers(table),
-      };
-      return this.services;
-    }
-    return null;
+    const table = this.options.table();
+    if (!this.options.health().ready || table === null) return null;
+    this.election = "none";
+    return this.servicesOf(table);
   }
 
   /** A node that has served holds its requests through an election. Any other shut gate refuses. */
   private async afterElection(): Promise<Services> {
-    if (this.services !== null) {
-      this.election ??= this.waitForLeader(this.services.table);
-      await this.election;
-    }
+    const table = this.options.table();
+    if (this.election === "none" && table !== null) this.election = this.waitForLeader(table);
+    await this.election;
     const services = this.openServices();
     if (services !== null) return services;
     const health = this.options.health();

@@ -24,6 +24,7 @@ import {
   unquoted,
   writeConditions,
 } from "./attributes.ts";
+import { digestsOfParts } from "./audit/digests.ts";
 import { type Call, LONG_XML_BYTES_MAX } from "./call.ts";
 import {
   ALGORITHM_NAMES,
@@ -161,7 +162,14 @@ export function storePart(
     algorithm: algorithm ?? data.algorithm,
     dataKey,
     mayBeInline: false,
-    command: ({ chunk }, summary) => ({ kind: "part", ...named, ...summary, chunk, source }),
+    command: ({ chunk, digests }, summary) => ({
+      kind: "part",
+      ...named,
+      ...summary,
+      chunk,
+      source,
+      digests,
+    }),
   });
 }
 
@@ -254,7 +262,9 @@ export async function completeUpload(call: Call): Promise<S3Response> {
       `The upload was created with the checksum type ${typeText(upload)}.`,
     );
   const named = { ...call.inBucket, key, upload: id };
-  await call.commit({ kind: "complete", ...named, parts, ...result, ...writeConditions(call) });
+  const conditions = writeConditions(call);
+  const digests = call.audit() && (await digestsOfParts(call.services, upload, parts));
+  await call.commit({ kind: "complete", ...named, parts, ...result, ...conditions, digests });
   announce(call, upload.encryption);
   return completion(call, result, upload.algorithm !== "" || namesChecksum(call, listed));
 }

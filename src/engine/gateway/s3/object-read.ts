@@ -2,8 +2,8 @@
  * GetObject, HeadObject and the other reads of one object. Headers and chunk list come from one
  * version of the metadata. The first block is read and verified before the status line is sent.
  */
-import { partsOf } from "../../table/data/reader.ts";
-import { findVersion, inlineOf } from "../../table/objects.ts";
+import { type Located, locate } from "../../table/data/reader.ts";
+import { findVersion } from "../../table/objects.ts";
 import {
   type Bucket,
   type ObjectVersion,
@@ -23,7 +23,7 @@ import {
 import type { Call } from "./call.ts";
 import { checksumHeaders, headerOf, typeOf } from "./checksums.ts";
 import { announce, dataKeyOf } from "./data/encryption.ts";
-import { type Located, type Range, readData } from "./data/object-data.ts";
+import { type Range, readData } from "./data/object-data.ts";
 import { S3Error } from "./errors.ts";
 import { countOf, headerValue, type S3Response } from "./request.ts";
 import { element, leaf, xmlResponse } from "./xml.ts";
@@ -56,8 +56,7 @@ export function openObject(call: Call, bucket: Bucket, key: string, id: string |
         headers: { "x-amz-delete-marker": "false" },
       });
     const { version } = found;
-    if (!version.isMarker)
-      return { ...found, parts: partsOf(rows, version), inline: inlineOf(rows, version) };
+    if (!version.isMarker) return { ...found, ...locate(rows, version) };
     const headers = { "x-amz-delete-marker": "true", "x-amz-version-id": versionIdOf(version) };
     throw new S3Error(id === null ? "NoSuchKey" : "MethodNotAllowed", undefined, { headers });
   });
@@ -171,7 +170,7 @@ export async function getObject(call: Call): Promise<S3Response> {
   const close = call.services.transfers.begin();
   let isStreaming = false;
   try {
-    const next = readData(call, opened, range, dataKey);
+    const next = readData(call.services, opened, range, dataKey);
     const body = (await next()) ?? new Uint8Array(0);
     isStreaming = body.length < length;
     return isStreaming

@@ -15,6 +15,7 @@ import {
   putPublicAccessBlock,
 } from "./access/policy-operations.ts";
 import { getBucketTagging, putBucketTagging } from "./attributes.ts";
+import { getAudit, getProof, putAudit } from "./audit/operations.ts";
 import {
   createBucket,
   deleteBucket,
@@ -122,6 +123,8 @@ export const ROUTES: ReadonlyMap<string, Route> = new Map(
     "GET /bucket?requestPayment": named("GetBucketRequestPayment", getRequestPayment),
     "GET /bucket?versioning": named("GetBucketVersioning", getVersioning),
     "PUT /bucket?versioning": named("PutBucketVersioning", putVersioning),
+    "GET /bucket?cairn-audit": route("GetBucketAudit", "key", getAudit),
+    "PUT /bucket?cairn-audit": named("PutBucketAudit", putAudit),
     "GET /bucket?acl": named("GetBucketAcl", getAcl),
     "PUT /bucket?acl": named("PutBucketAcl", putBucketAcl),
     "GET /bucket?policy": named("GetBucketPolicy", getPolicy),
@@ -208,6 +211,7 @@ export const ROUTES: ReadonlyMap<string, Route> = new Map(
       getObjectAttributes,
       "versionId",
     ),
+    "GET /bucket/key?cairn-proof": route("GetObjectProof", "GetObject", getProof, "versionId"),
     "GET /bucket/key?acl": named("GetObjectAcl", getAcl, "versionId"),
     "PUT /bucket/key?acl": named("PutObjectAcl", putObjectAcl, "versionId"),
     "GET /bucket/key?tagging": named("GetObjectTagging", getObjectTagging, "versionId"),

@@ -62,7 +62,7 @@ export type LogPort = {
   readonly disk: Disk;
   ask(body: DaemonRequest): Promise<DaemonAnswer>;
   /** Runs a read, unless the log is being rebuilt, and reports the damage that it meets. */
-  guard?(read: () => HttpAnswer): HttpAnswer;
+  guard?<T>(read: () => T): T;
 };
 
 export function answerLog(port: LogPort): HttpHandler {

@@ -9,6 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Health, Metric, Missing } from "../../gateway/admin.ts";
 import type { HttpAnswer, HttpRequest } from "../../gateway/http-types.ts";
+import { startAudits } from "../../gateway/s3/audit/work.ts";
 import { loadChecksums } from "../../gateway/s3/checksums.ts";
 import { Gateway } from "../../gateway/s3/gateway.ts";
 import { S3Admin, s3Metrics } from "../../gateway/s3-admin.ts";
@@ -21,9 +22,11 @@ import { urlOf } from "../config/security-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { RequestTimes } from "../http/request-times.ts";
 import type { Entrance } from "../http/server.ts";
+import type { LogPort } from "../merge/log-routes.ts";
 import { bindable } from "../os/own-name.ts";
 import { step } from "../replica/health.ts";
 import type { Replica } from "../replica/replica.ts";
+import { answerForLog, isForLog } from "./log-requests.ts";
 import { NodeTablePorts } from "./ports.ts";
 import { ClusterSecret } from "./secret.ts";
 import { listenS3, S3_LIMITS, type S3Server } from "./server.ts";
@@ -41,6 +44,8 @@ export type S3Hooks = {
   readonly entrance: Entrance;
   readonly times: RequestTimes;
   health(): Health;
+  /** Null until the log is open. */
+  log(): LogPort | null;
   mark(name: string, text?: string): void;
   note(text: string): void;
   halt(error: EngineError): void;
@@ -70,6 +75,7 @@ export class S3Host {
       name: `${node.self.name}-${Date.now().toString(36)}`,
       health: () => hooks.health(),
       table: () => this.table,
+      logRoles: () => node.merge,
       keyring: () => this.secret.keyring(),
       random,
       onBug: (error) => this.failed(error),
@@ -103,14 +109,17 @@ export class S3Host {
       replica,
       mark: hooks.mark,
       halt: hooks.halt,
-      answer: (request) => spawn(table.answer(request)),
+      answer: (request) =>
+        isForLog(request)
+          ? futureOf(answerForLog(hooks.log(), request))
+          : spawn(table.answer(request)),
       isGateOpen: () => this.server !== null && hooks.health().ready && !this.secret.isWrong(),
       setServing: (isServing) => futureOf(this.setServing(isServing)),
     });
     const table: TableNode = new TableNode(ports);
     this.ports = ports;
     this.table = table;
-    for (const work of table.start())
+    for (const work of [...table.start(), ...startAudits(this.gateway.servicesOf(table))])
       work.onDone(() => {
         try {
           work.result();
@@ -138,6 +147,7 @@ export class S3Host {
   /** A request of another member. */
   async request(body: Request): Promise<Answer> {
     if (this.table === null) return refused("NOT_READY", "the chunk store is not open");
+    if (isForLog(body)) return answerForLog(this.hooks.log(), body);
     if (body.kind !== "chunk.secret") {
       const answer = await promised(this.table.answer(body));
       // The block is on disk, and its frame was decrypted into a buffer of its own.

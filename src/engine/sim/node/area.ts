@@ -16,9 +16,12 @@ import { revisionVerbs } from "../sync/revision-verbs.ts";
 import { PaxosStory } from "../sync/story.ts";
 import { syncVerbs } from "../sync/verbs.ts";
 import { BLOCK_BYTES, tableConditions, tableVerbs } from "../table/area.ts";
+import { SimulatedAudit } from "../table/audit.ts";
 import { TableScene } from "../table/scene.ts";
 import { STORY_LIMITS, volumeConditions, volumeVerbs } from "../volume/area.ts";
 import { type VolumeScene, VolumeStory } from "../volume/story.ts";
+import { runAuditSeed } from "./audit-seed.ts";
+import { auditVerb } from "./audit-verb.ts";
 import { ALL_MESSAGES, logRoles } from "./cluster.ts";
 import { runNodeSeed } from "./seed.ts";
 
@@ -27,8 +30,9 @@ type NodeScene = Scene & {
   readonly log: MergeScene;
   readonly volumes: VolumeScene;
   readonly s3: TableScene;
+  readonly audit: SimulatedAudit;
 };
-type PartName = Exclude<keyof NodeScene, "world">;
+type PartName = Exclude<keyof NodeScene, "world" | "audit">;
 
 const NODE_COUNTS = { min: 3, max: 7 };
 const VOLUME_BYTES = 64 * 1_024 * 1_024;
@@ -68,6 +72,7 @@ function makeWorld(words: Words): NodeScene {
   return {
     world,
     s3,
+    audit: new SimulatedAudit(s3, log),
     store: { world, story: paxos },
     log: { world, story: log },
     volumes: { world: volumes.cluster.world, story: volumes },
@@ -157,6 +162,7 @@ export const nodeArea: Area = defineArea<NodeScene>({
     ...verbsOf("store", [...storeVerbs, ...revisionVerbs, ...syncVerbs]),
     ...verbsOf("log", allLogVerbs),
     ...verbsOf("s3", tableVerbs),
+    auditVerb,
     trace,
   ],
   conditions: [...conditions.filter(isTaken), answered],
@@ -173,3 +179,11 @@ export const nodeArea: Area = defineArea<NodeScene>({
   runSeed: runNodeSeed,
   nodeCounts: NODE_COUNTS,
 });
+
+export const auditArea: Area = {
+  ...nodeArea,
+  name: "audit",
+  summary: "the same nodes; its seeds carry the changes of an audited bucket into the log",
+  example: "world audit nodes=3",
+  runSeed: runAuditSeed,
+};

@@ -76,7 +76,7 @@ function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
 }
 
 /** The log signs only after four steps in a row, so it gets several actions for each turn. */
-const inBursts = (part: SeedPart, { world }: PaxosCluster, dice: Prng): SeedPart => ({
+export const inBursts = (part: SeedPart, { world }: PaxosCluster, dice: Prng): SeedPart => ({
   act() {
     for (let left = BURST_COUNT; left > 0 && world.violations.length === 0; left--) {
       part.act();

@@ -13,14 +13,17 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBytes, prng } from "../../base/prng.ts";
 import type { Task } from "../../host/task.ts";
-import { deletionOf, type TableCommand } from "../../table/commands.ts";
+import { hashOf } from "../../table/audit/record.ts";
+import { auditOf } from "../../table/audit/trail.ts";
+import { type CommandOf, deletionOf, type TableCommand } from "../../table/commands.ts";
 import type { TableNode } from "../../table/data/node.ts";
 import { type Consistency, commit, freshFor } from "../../table/data/ports.ts";
 import { partsOf, spansOf } from "../../table/data/reader.ts";
 import { findVersion, inlineOf } from "../../table/objects.ts";
 import {
-  type Chunk,
+  type Digest,
   isInline,
+  type Part,
   partRow,
   rowKeys,
   stampText,
@@ -55,7 +58,9 @@ type History = {
   readonly copies: (readonly [number, number])[];
 };
 
-const NO_ATTRIBUTES = {
+type Data = Pick<CommandOf<"put">, "chunk" | "inline" | "digests">;
+
+export const NO_ATTRIBUTES = {
   isReduced: false,
   headers: [],
   tags: [],
@@ -64,11 +69,13 @@ const NO_ATTRIBUTES = {
   encryption: null,
   source: null,
   inline: null,
+  digests: null,
 } as const;
 const STATUS: Readonly<Record<string, number>> = {
   ConditionalRequestConflict: 409,
   PreconditionFailed: 412,
   NoSuchUpload: 404,
+  SlowDown: 503,
 };
 
 const answerOf = ({ error }: Done, text: string): string =>
@@ -105,9 +112,9 @@ export class TableClients {
         table,
         size,
         cut,
-        (etag, chunk, inline) => {
+        (etag, data) => {
           const named = { ...inBucket(table), key, ...NO_ATTRIBUTES };
-          return { kind: "put", ...named, etag, chunk, inline, ifMatch: null, ifNoneMatch };
+          return { kind: "put", ...named, etag, ...data, ifMatch: null, ifNoneMatch };
         },
         (done) => this.written(key, done, isOnce),
         table.inlineBytesMax(),
@@ -137,7 +144,7 @@ export class TableClients {
         table,
         size,
         null,
-        (etag, chunk) => {
+        (etag, { chunk, digests }) => {
           return {
             kind: "part",
             ...inBucket(table),
@@ -148,6 +155,7 @@ export class TableClients {
             checksum: null,
             chunk,
             source: null,
+            digests,
           };
         },
         () => {},
@@ -223,7 +231,9 @@ export class TableClients {
         asked.outcome = yield* work(table);
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
-        asked.outcome = `${error.code === "CHUNK_FULL" ? 507 : error.row.exit === 6 ? 503 : 500} ${error.code}`;
+        const status = error.code === "CHUNK_FULL" ? 507 : error.row.exit === 6 ? 503 : 500;
+        asked.outcome =
+          error.code === "S3_AUDIT" ? `fails: ${error.message}` : `${status} ${error.code}`;
       }
     });
     return asked;
@@ -327,19 +337,20 @@ export class TableClients {
     table: TableNode,
     size: number,
     cut: number | null,
-    command: (etag: string, chunk: Chunk | null, inline: Uint8Array | null) => TableCommand,
+    command: (etag: string, data: Data) => TableCommand,
     stored: (done: Done) => void,
     inlineBytesMax = 0,
   ): Task<string> {
     const etag = `w${this.bodies.size + 1}`;
     const body = nextBytes(prng(this.bodies.size), size);
     this.bodies.set(etag, cut === null ? body : null);
+    const digests = isAudited(table) ? [{ size, sha256: hashOf(body) }] : null;
     const writer = table.openWriter();
     try {
       const inline = size > 0 && size <= inlineBytesMax ? body : null;
       if (inline === null) yield* writer.write(body.subarray(0, cut ?? size));
       if (cut !== null) return `hung up after ${cut} of ${size} bytes`;
-      const done = yield* writer.commit((chunk) => command(etag, chunk, inline));
+      const done = yield* writer.commit((chunk) => command(etag, { chunk, inline, digests }));
       if (done.error === "") stored(done);
       if (done.error === "" && table.ports.read(({ version }) => version) < versionOf(done.stamp))
         this.violation ??= `S-own ${table.ports.self} answered before its replica had the write`;
@@ -364,7 +375,19 @@ export class TableClients {
       joinBytes(parts.map((part) => this.bodies.get(part.etag) ?? new Uint8Array())),
     );
     const named = { ...inBucket(table), key, upload, ifMatch: null, ifNoneMatch: null };
-    const done = yield* commit(ports, { kind: "complete", ...named, parts, etag, checksum: null });
+    const digestOf = ({ size, etag }: Part): Digest => ({
+      size,
+      sha256: hashOf(this.bodies.get(etag) ?? ""),
+    });
+    const digests = isAudited(table) ? parts.map(digestOf) : null;
+    const done = yield* commit(ports, {
+      kind: "complete",
+      ...named,
+      parts,
+      etag,
+      checksum: null,
+      digests,
+    });
     if (done.error === "") this.written(key, done, false);
     return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
   }
@@ -405,6 +428,9 @@ export class TableClients {
   }
 }
 
-function inBucket({ ports }: TableNode): { by: string; bucket: string; bucketId: number } {
+const isAudited = ({ ports }: TableNode): boolean =>
+  ports.read((rows) => auditOf(rows, bucketOf(rows).id)) !== null;
+
+export function inBucket({ ports }: TableNode): { by: string; bucket: string; bucketId: number } {
   return { by: "", bucket: BUCKET, bucketId: ports.read(bucketOf).id };
 }

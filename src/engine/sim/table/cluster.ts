@@ -6,6 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
+import { bundleCount } from "../../log/entry.ts";
 import { commands } from "../../table/commands.ts";
 import { commit, DEFAULT_SETTINGS, type TableSettings } from "../../table/data/ports.ts";
 import type { Rows } from "../../table/rows.ts";
@@ -17,7 +18,7 @@ import { describeBody } from "../world/describe.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { type Job, type NodeRequest, SimulatedNode } from "./node.ts";
+import { type Job, type NodeAudit, type NodeRequest, SimulatedNode } from "./node.ts";
 import { StoredChunks } from "./stored.ts";
 
 export const BUCKET = "docs";
@@ -36,6 +37,7 @@ export class TableCluster {
   readonly ids: readonly NodeId[];
   readonly settings: TableSettings;
   private readonly nodes = new Map<NodeId, SimulatedNode>();
+  private audit: NodeAudit | null = null;
 
   constructor({ settings, ...options }: ClusterOptions) {
     const paxos =
@@ -47,6 +49,7 @@ export class TableCluster {
     this.world = paxos.addLayer<NodeRequest>("chunks", (host) => {
       const replica = paxos.coreOf(host.self);
       const node = new SimulatedNode({ ...host, settings: this.settings, replica });
+      node.audit = this.audit;
       this.nodes.set(host.self, node);
       return node;
     });
@@ -73,6 +76,20 @@ export class TableCluster {
     if (runFor(world, READY_MS, () => ids.every(isKnown)) !== "met")
       throw new EngineError("FAILED", "the simulated cluster did not start");
     runFor(world, QUIET_MS);
+  }
+
+  /** Starts the relay on the nodes that run, and on each that starts later. */
+  runAudit(audit: NodeAudit): void {
+    if (this.audit !== null) return;
+    this.audit = audit;
+    for (const [id, node] of this.nodes) {
+      node.audit = audit;
+      if (node.hasStarted)
+        this.run(id, function* (table) {
+          yield* sleep(table.ports, 0, "audit");
+          audit.startOn(table);
+        });
+    }
   }
 
   /** Null while the node is down. */
@@ -145,6 +162,8 @@ export function describeTable(unknown: unknown): string {
       return `paxos.call ${describeTable(requests.decode(body.body))}`;
     case "paxos.result":
       return `paxos.result ${describeTable(answers.decode(body.body))}`;
+    case "chunk.log-add":
+      return `chunk.log-add leaves=${bundleCount(body.bundle)}`;
     case "refused":
       return `refused ${body.code}`;
     default: {

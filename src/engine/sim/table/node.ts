@@ -13,12 +13,18 @@ import { LAST_KEY } from "../../store/keys.ts";
 import { TableNode } from "../../table/data/node.ts";
 import type { SmallChunks, TablePorts, TableSettings } from "../../table/data/ports.ts";
 import { Rows } from "../../table/rows.ts";
-import type { Request } from "../../wire/messages.ts";
+import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
 import { type Asked, SimHost, type SimHostOptions } from "../host/host.ts";
 
 /** Work that a client or an operator starts on a node. It is never sent over a link. */
 export type Job = { readonly kind: "job"; readonly run: (table: TableNode) => Task };
 export type NodeRequest = Request | Job;
+
+/** Joins a node to the log, in a world that has one. */
+export type NodeAudit = {
+  startOn(table: TableNode): void;
+  answer(node: NodeId, snap: Snapshot, body: RequestOf<"chunk.log-add" | "chunk.log-find">): Answer;
+};
 
 const PERIODIC_TIMER = /^table\.period\./;
 
@@ -37,6 +43,8 @@ export class SimulatedNode extends SimHost<Job> implements TablePorts {
   /** A chunk of one block is small. */
   readonly small: SmallChunks;
   readonly replica: Replica;
+  audit: NodeAudit | null = null;
+  hasStarted = false;
   private readonly tasks = new Scope();
 
   constructor({ settings, replica, ...options }: NodeOptions) {
@@ -99,10 +107,17 @@ export class SimulatedNode extends SimHost<Job> implements TablePorts {
 
   protected start(): void {
     for (const work of this.table.start()) work.onDone(() => work.result());
+    this.hasStarted = true;
+    this.audit?.startOn(this.table);
   }
 
   protected serve({ id, body }: Asked<NodeRequest>): boolean {
     if (body.kind === "job") this.tasks.run(body.run(this.table));
+    else if (
+      this.audit !== null &&
+      (body.kind === "chunk.log-add" || body.kind === "chunk.log-find")
+    )
+      this.emit({ kind: "answer", id, body: this.audit.answer(this.self, this.snap, body) });
     else if (body.kind.startsWith("chunk."))
       this.tasks.run(this.table.answer(body), (answer) =>
         this.emit({ kind: "answer", id, body: answer }),

@@ -45,6 +45,8 @@ const SCRUB_BYTES_PER_MS = 16_777;
 const BLOCKS_IN_FLIGHT = 64;
 const WINDOW_BLOCKS_MAX = 8;
 
+type PeriodMs = number | (() => number);
+
 /** One body on its way to the chunk stores. Call `commit` or `abandon` at the end. */
 export type BodyWriter = {
   /** The chunk's ID. Whoever asks for it must write some data. */
@@ -234,7 +236,7 @@ export class TableNode {
    * Runs `work` again and again, `periodMs` after its last run ended. Each run is a task of its own,
    * so that none is suspended in between: the REPL cannot checkpoint a generator.
    */
-  private repeat(periodMs: number, work: () => Task<void>): Future<void> {
+  private repeat(periodMs: PeriodMs, work: () => Task<void>): Future<void> {
     const failed = new Future<void>();
     function* turn(): Task<void> {
       try {
@@ -244,12 +246,16 @@ export class TableNode {
         failed.reject(error);
       }
     }
-    const wait = (): void => void this.ports.timer(periodMs, "period", () => spawnQueued(turn()));
+    const wait = (): void => {
+      const ms = typeof periodMs === "number" ? periodMs : periodMs();
+      this.ports.timer(ms, "period", () => spawnQueued(turn()));
+    };
     wait();
     return failed;
   }
 
-  private every(periodMs: number, work: () => Task<void>): Future<void> {
+  /** Repeats work that a failure only postpones, once the cluster uses S3. */
+  every(periodMs: PeriodMs, work: () => Task<void>): Future<void> {
     const { ports } = this;
     return this.repeat(periodMs, function* () {
       try {

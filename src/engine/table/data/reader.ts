@@ -9,6 +9,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { within } from "../../host/host.ts";
 import { type Future, firstOf, spawn, type Task } from "../../host/task.ts";
 import type { Answer } from "../../wire/messages.ts";
+import { inlineOf } from "../objects.ts";
 import type { Rows } from "../rows.ts";
 import {
   type ChunkId,
@@ -33,6 +34,20 @@ type Piece = Pick<Part, "chunk" | "size">;
 
 export const partsOf = (rows: Rows, { manifest }: ObjectVersion): readonly Part[] | null =>
   manifest === null ? null : (rows.get(rowKeys.manifest(manifest), manifestRow)?.parts ?? []);
+
+/** A version with what says where its data is, all read from one state. */
+export type Located = {
+  readonly version: ObjectVersion;
+  /** Null unless the object came from a multipart upload. */
+  readonly parts: readonly Part[] | null;
+  readonly inline: Uint8Array | null;
+};
+
+export const locate = (rows: Rows, version: ObjectVersion): Located => ({
+  version,
+  parts: partsOf(rows, version),
+  inline: inlineOf(rows, version),
+});
 
 /** The spans that hold bytes `[from, to)` of an object made of these pieces. */
 export function spansOf(pieces: readonly Piece[], from: number, to: number): Span[] {

@@ -34,6 +34,7 @@ const ON_BUCKETS = {
   CreateBucket: "a",
   DeleteBucket: "a",
   PutBucketVersioning: "a",
+  PutBucketAudit: "a",
   GetBucketAcl: "a",
   PutBucketAcl: "a",
   GetBucketPolicy: "a",

@@ -10,7 +10,7 @@ import { settingOf } from "../../../table/lifecycle.ts";
 import type { Encryption } from "../../../table/schema.ts";
 import type { BucketRead, Call } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
-import { DATA_KEY_CONTEXT } from "../keys.ts";
+import { DATA_KEY_CONTEXT, type Keyring } from "../keys.ts";
 import type { S3Response } from "../request.ts";
 import { element, leaf, malformed, xmlResponse } from "../xml.ts";
 import { KEY_BYTES, type Random, seal, unseal } from "./cipher.ts";
@@ -104,17 +104,10 @@ export function dataKeyOf(
       "InvalidRequest",
       "The data is encrypted with a customer key, which the request must provide.",
     );
-  const sealer = customer ?? clusterSealer(call);
-  const key =
-    customer === null
-      ? call.services.keyring.open("data", DATA_KEY_CONTEXT, encryption.sealedKey)
-      : unseal(customer.key, DATA_KEY_CONTEXT, encryption.sealedKey);
-  if (key !== null) return { sealer, key };
   if (customer === null)
-    throw new EngineError(
-      "BAD_CONFIG",
-      "the data was encrypted with another cluster.secret than this node has",
-    );
+    return { sealer: clusterSealer(call), key: openDataKey(call.services.keyring, encryption) };
+  const key = unseal(customer.key, DATA_KEY_CONTEXT, encryption.sealedKey);
+  if (key !== null) return { sealer: customer, key };
   throw new S3Error(
     use === "part" ? "InvalidRequest" : "AccessDenied",
     "The data is encrypted with another customer key.",
@@ -183,4 +176,14 @@ export async function putBucketEncryption(call: Call): Promise<S3Response> {
     json: JSON.stringify(setting),
   });
   return { status: 200, headers: {} };
+}
+
+/** Of data that is encrypted with the cluster's key. */
+export function openDataKey(keyring: Keyring, { sealedKey }: Encryption): Uint8Array {
+  const key = keyring.open("data", DATA_KEY_CONTEXT, sealedKey);
+  if (key !== null) return key;
+  throw new EngineError(
+    "BAD_CONFIG",
+    "the data was encrypted with another cluster.secret than this node has",
+  );
 }

@@ -6,19 +6,14 @@
 import { joinBytes } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { promised } from "../../../host/task.ts";
+import { PieceHasher } from "../../../table/audit/record.ts";
 import type { TableCommand } from "../../../table/commands.ts";
-import { spansOf } from "../../../table/data/reader.ts";
+import { type Located, spansOf } from "../../../table/data/reader.ts";
 import type { Rows } from "../../../table/rows.ts";
-import {
-  type Checksum,
-  type Chunk,
-  isInline,
-  type ObjectVersion,
-  type Part,
-} from "../../../table/schema.ts";
+import { type Checksum, type Chunk, type Digest, isInline } from "../../../table/schema.ts";
 import type { Done } from "../../../table/service.ts";
 import { usageOf, usedBytesOf } from "../../../table/usage.ts";
-import type { Call } from "../call.ts";
+import type { Call, Services } from "../call.ts";
 import type { Algorithm } from "../checksums.ts";
 import { S3Error } from "../errors.ts";
 import type { Source } from "../payload.ts";
@@ -32,14 +27,16 @@ export const DEFAULT_ALGORITHM: Algorithm = "CRC64NVME";
 export type Summary = { readonly etag: string; readonly checksum: Checksum | null };
 export type Stored = Summary & { readonly size: number; readonly done: Done };
 
+/** At most one of `chunk` and `inline` is given. Only an audited bucket needs `digests`. */
+type Data = { chunk: Chunk | null; inline: Uint8Array | null; digests: Digest[] | null };
+
 type Storing = {
   /** Of the checksum that the client asked for. */
   readonly algorithm: Algorithm | null;
   readonly dataKey: DataKey | null;
   /** False for a part. */
   readonly mayBeInline: boolean;
-  /** At most one of `chunk` and `inline` is given. */
-  command(data: { chunk: Chunk | null; inline: Uint8Array | null }, summary: Summary): TableCommand;
+  command(data: Data, summary: Summary): TableCommand;
 };
 
 /** Streams data to the chunk stores, and commits it only after the source has verified it. */
@@ -76,7 +73,10 @@ export async function storeData(
   // The first bytes are held back until it is clear that they are too many to be inline.
   const held: Uint8Array[] = [];
   let heldRoom = inlineBytesMax;
+  const isAudited = call.audit() !== null;
+  const hasher = isAudited && dataKey?.sealer.isCustomer !== true ? new PieceHasher() : null;
   const sink = async (data: Uint8Array): Promise<void> => {
+    hasher?.update(data);
     if (data.length > 0) held.push(data);
     heldRoom -= data.length;
     if (heldRoom < 0) for (const piece of held.splice(0)) await toChunk(piece);
@@ -93,11 +93,12 @@ export async function storeData(
       etag: etagUnder(dataKey, digested.etag),
       checksum: isHidden ? null : digested.checksum,
     };
+    const digests = isAudited ? (hasher?.finish() ?? []) : null;
     const done = call.checked(
       await promised(
         writer.commit((chunk) => {
           call.checkConnected();
-          return command({ chunk, inline }, summary);
+          return command({ chunk, inline, digests }, summary);
         }),
       ),
     );
@@ -123,31 +124,33 @@ export function checkQuota(call: Call, size: number, freedBytes: (rows: Rows) =>
   if (isOver) throw new S3Error("QuotaExceeded");
 }
 
-/** A version with what says where its data is, all read from one state. */
-export type Located = {
-  readonly version: ObjectVersion;
-  /** Null unless the object came from a multipart upload. */
-  readonly parts: readonly Part[] | null;
-  readonly inline: Uint8Array | null;
-};
 export type Range = { readonly from: number; readonly to: number };
 
 /** Returns a function that gives the next piece of this range, or null after the last. */
 export function readData(
-  call: Call,
+  services: Services,
   { version, parts, inline }: Located,
   { from, to }: Range,
-  dataKey: DataKey | null,
+  dataKey: Pick<DataKey, "key"> | null,
 ): () => Promise<Uint8Array | null> {
   if (isInline(version)) {
     if (inline === null) throw new EngineError("CHUNK_UNREADABLE", "the object's data is missing");
     const pieces = [(dataKey === null ? inline : openInline(dataKey.key, inline)).slice(from, to)];
     return async () => pieces.pop() ?? null;
   }
-  const { table, transfers } = call.services;
-  const spans = spansOf(parts ?? [version], from, to);
-  const reader = table.openReader(dataKey === null ? spans : spans.map(sealedSpanOf));
-  const decryptor = dataKey && new Decryptor(dataKey.key, spans);
+  return readPieces(services, parts ?? [version], { from, to }, dataKey?.key ?? null);
+}
+
+/** As `readData`, for chunks that need not be an object yet. */
+export function readPieces(
+  { table, transfers }: Services,
+  pieces: Parameters<typeof spansOf>[0],
+  { from, to }: Range,
+  key: Uint8Array | null,
+): () => Promise<Uint8Array | null> {
+  const spans = spansOf(pieces, from, to);
+  const reader = table.openReader(key === null ? spans : spans.map(sealedSpanOf));
+  const decryptor = key && new Decryptor(key, spans);
   return async () => {
     const release = await transfers.takeRead();
     try {

@@ -1,0 +1,88 @@
+/**
+ * The demo's last act. An operator swaps an object on every disk and makes its checksums right, so
+ * that the cluster serves the new bytes without a doubt. The audit catches it.
+ */
+import { readdir, readFile, writeFile } from "node:fs/promises";
+import { basename, join } from "node:path";
+import { equalBytes, joinBytes, utf8 } from "../../engine/base/bytes.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import { pause } from "../../engine/node/os/pause.ts";
+import { openObjectProof } from "../../engine/table/audit/proof.ts";
+import { dataOf, makeBlock } from "../../engine/table/data/blocks.ts";
+import { CHUNKS_FOLDER, SEALED_FOLDER } from "../../engine/table/data/chunks.ts";
+import { urlSource } from "../client/log.ts";
+import { findGateway, S3Client } from "../client/s3.ts";
+import { beginAudit } from "../s3/audit/bucket.ts";
+import { fetchProof } from "../s3/audit/proof.ts";
+import { auditBucket } from "../s3/audit/run.ts";
+import { trustIn } from "../s3/audit/trust.ts";
+import { nodeOf } from "./cluster.ts";
+import type { Stage } from "./s3.ts";
+
+const WAIT_MS = 30_000;
+const AGAIN_MS = 50;
+const [BUCKET, KEY] = ["books", "ledger.csv"];
+/** One block, and enough to be a file. */
+const ledgerOf = (amount: number): Uint8Array => utf8(`rent,${amount}\n`.repeat(10_000));
+
+export type AuditShown = { readonly logIndex: number; readonly finding: string };
+
+/** Replaces the node's chunk of one block that has these bytes. Returns whether it has one. */
+export async function swapChunk(
+  dir: string,
+  bytes: Uint8Array,
+  forged: Uint8Array,
+): Promise<boolean> {
+  const folder = join(dir, CHUNKS_FOLDER, SEALED_FOLDER);
+  for (const name of await readdir(folder, { recursive: true }).catch(() => [])) {
+    const file = join(folder, name);
+    if (!name.includes("/") || !equalBytes(dataOf(await readFile(file)), bytes)) continue;
+    await writeFile(file, makeBlock(basename(name), 0, [forged], forged.length));
+    return true;
+  }
+  return false;
+}
+
+export async function showAudit(show: Stage, number: number, writer: string): Promise<AuditShown> {
+  const { cluster, signal } = show;
+  const [path, body, forged] = [`${BUCKET}/${KEY}`, ledgerOf(1_000), ledgerOf(9_000)];
+  const client = new S3Client(await findGateway(cluster.client, writer, WAIT_MS), WAIT_MS);
+  show.act(`${number}  swap an object behind the cluster's back, and audit its bucket`);
+  await client.headersOf({ method: "PUT", path: BUCKET });
+  const { id: wantedId } = await beginAudit({ note: show.say }, client, BUCKET);
+  await client.headersOf({ method: "PUT", path, body });
+  const logIndex = openObjectProof(await fetchProof(client, path, WAIT_MS)).proof.index;
+  const log = urlSource(nodeOf(cluster.nodes, writer).log, WAIT_MS, signal);
+  const plan = {
+    bucket: BUCKET,
+    client,
+    log,
+    trust: trustIn(cluster.vkey),
+    wantedId,
+    isDeep: true,
+    waitMs: WAIT_MS,
+  };
+  const { saved } = await auditBucket({ ...plan, saved: null });
+  show.say(`   PUT ${path} is entry ${logIndex} of the log; the audit passes`);
+
+  const endMs = performance.now() + WAIT_MS;
+  for (const { id, dir } of cluster.nodes)
+    while (!(await swapChunk(dir, body, forged))) {
+      if (performance.now() > endMs)
+        throw new EngineError("TIMEOUT", `${id} has no copy of ${path}`);
+      await pause(AGAIN_MS, signal);
+    }
+  const served = joinBytes(
+    await Array.fromAsync(client.pieces(await client.send({ method: "GET", path }))),
+  );
+  if (!equalBytes(served, forged)) throw new EngineError("DIFFERENCES", `${path} was not swapped`);
+  show.say("   rewrote it on all three disks, checksums and all; a GET returns the forgery");
+  try {
+    await auditBucket({ ...plan, saved });
+  } catch (error) {
+    if (!(error instanceof EngineError) || error.code !== "S3_AUDIT") throw error;
+    show.say(`   the audit fails: ${error.message}`);
+    return { logIndex, finding: error.message };
+  }
+  throw new EngineError("DIFFERENCES", "the audit passed a swapped object");
+}

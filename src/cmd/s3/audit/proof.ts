@@ -1,0 +1,151 @@
+/** `cairn s3 proof` fetches the proof that an object was stored, and `cairn s3 verify` checks it offline. */
+import { createReadStream } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fromUtf8 } from "../../../engine/base/bytes.ts";
+import { EngineError } from "../../../engine/base/errors.ts";
+import { leafHash } from "../../../engine/log/merkle.ts";
+import { openProof } from "../../../engine/log/proof-file.ts";
+import { type ObjectProof, openObjectProof } from "../../../engine/table/audit/proof.ts";
+import { PieceHasher, partsText } from "../../../engine/table/audit/record.ts";
+import { command } from "../../cli/spec.ts";
+import { fileError, writeNamedFile } from "../../cli/write-file.ts";
+import type { S3Client } from "../../client/s3.ts";
+import { inFile, readSigned } from "../../log/verify-input.ts";
+import {
+  clientOf,
+  endpointOption,
+  nodeOption,
+  objectArg,
+  objectPath,
+  S3_ERRORS,
+  shown,
+} from "../address.ts";
+import { versionOption, versionQuery } from "../transfer.ts";
+import { givenId, idOption } from "./records.ts";
+import { trustOf, trustOptions } from "./trust.ts";
+
+/** An object of 10,000 parts has about 800 kB. */
+const PROOF_LIMIT = { of: "a proof", bytesMax: 4 * 1_024 * 1_024 };
+/** The gateway holds a request this long while the log catches up. */
+const HELD_MS = 5_000;
+const RETRY_MS = 200;
+
+export async function fetchProof(
+  client: S3Client,
+  path: string,
+  timeoutMs: number,
+  versionId?: string,
+): Promise<string> {
+  const query = { "cairn-proof": "", ...versionQuery(versionId) };
+  for (const untilMs = performance.now() + timeoutMs; ; await sleep(RETRY_MS)) {
+    try {
+      return fromUtf8(await client.bytes({ method: "GET", path, query, workMs: HELD_MS }));
+    } catch (error) {
+      const isLate = error instanceof EngineError && error.code === "UNAVAILABLE";
+      if (!isLate || performance.now() >= untilMs) throw error;
+    }
+  }
+}
+
+const factsOf = ({ id, record, proof }: ObjectProof): object => {
+  const { bucket, key, version: versionId, size, sha256, parts, by, timeMs, seq } = record;
+  return {
+    bucket,
+    key,
+    versionId,
+    size,
+    sha256,
+    parts,
+    by,
+    timeMs,
+    auditId: id,
+    seq,
+    index: proof.index,
+  };
+};
+
+export const s3Proof = command({
+  name: "s3 proof",
+  summary: "Get the proof that an object was stored in an audited bucket",
+  details: "It waits until the write is in a published checkpoint, for at most --timeout.",
+  args: [objectArg],
+  options: [
+    {
+      name: "output",
+      short: "o",
+      form: "string",
+      value: "FILE",
+      means: "where to write (default: stdout)",
+    },
+    versionOption,
+    endpointOption,
+    nodeOption,
+  ],
+  errors: [...S3_ERRORS, "S3_PROOF"],
+  examples: ["cairn s3 proof docs/readme -o readme.proof"],
+  async run(ctx) {
+    const { output, "version-id": versionId } = ctx.options;
+    const path = objectPath(ctx.args.object);
+    const text = await fetchProof(await clientOf(ctx), path, ctx.timeoutMs, versionId);
+    const opened = openObjectProof(text);
+    if (output === undefined)
+      return ctx.answer({ ...factsOf(opened), proof: text }, text.trimEnd());
+    await writeNamedFile(output, text);
+    await ctx.answer(
+      { ...factsOf(opened), file: output },
+      `${output}: record ${opened.record.seq} of ${shown(opened.record.bucket)}, entry ${opened.proof.index} of the log`,
+    );
+  },
+});
+
+async function mustBeObject(file: string, { pieces }: ObjectProof): Promise<void> {
+  const hasher = new PieceHasher(pieces.map(({ size }) => size));
+  try {
+    for await (const data of file === "-" ? process.stdin : createReadStream(file))
+      hasher.update(data);
+  } catch (cause) {
+    throw fileError(file, cause);
+  }
+  if (partsText(hasher.finish()) !== partsText(pieces))
+    throw new EngineError("S3_PROOF", `${file} does not have the bytes that were stored`);
+}
+
+export const s3Verify = command({
+  name: "s3 verify",
+  finishesUnread: true,
+  summary: "Verify the proof of an object, without a cluster",
+  details:
+    "Anyone who may add entries to the log can make a proof under another ID. Pass --id, or compare the ID that is printed.",
+  args: [{ name: "proof", means: "a file from `cairn s3 proof`" }],
+  options: [
+    { name: "object", form: "string", value: "PATH", means: "the object's bytes; - for stdin" },
+    ...trustOptions,
+    idOption,
+  ],
+  errors: ["S3_PROOF", "LOG_SIGNATURE", "LOG_PROOF", "LOG_ENCODING", "NOT_FOUND"],
+  examples: ["cairn s3 verify readme.proof --object README.md --vkey 'example.org/log+…'"],
+  async run(ctx) {
+    const [file, { object }, wantedId] = [ctx.args.proof, ctx.options, givenId(ctx.options.id)];
+    if (object === undefined)
+      throw new EngineError("USAGE", "pass the object's bytes with --object PATH");
+    const trust = await trustOf(ctx);
+    const text = await readSigned(file, PROOF_LIMIT);
+    const opened = inFile(file, () => openObjectProof(text));
+    const { id, record, leaf, proof } = opened;
+    const { origin, cosigned } = inFile(file, () => {
+      openProof(proof, { vkey: trust.keyFor(proof.checkpoint), leaf: leafHash(leaf) });
+      return trust.open(proof.checkpoint);
+    });
+    if ((wantedId ?? id) !== id)
+      throw new EngineError("S3_PROOF", `${file}: its audit has the ID ${id}, not ${wantedId}`);
+    await mustBeObject(object, opened);
+    const how = record.op === "adopt" ? "was found as" : "was stored as";
+    const who = record.op === "adopt" ? "" : ` by ${shown(record.by)}`;
+    const witnessed = cosigned.length === 0 ? "" : `, cosigned by ${cosigned.join(", ")}`;
+    await ctx.answer(
+      { ok: true, ...factsOf(opened), origin, cosigned },
+      `${object} ${how} ${shown(`${record.bucket}/${record.key}`)}${who} at ${new Date(record.timeMs).toISOString()}\n` +
+        `  record ${record.seq} of the audit ${id}\n  entry ${proof.index} of ${shown(origin)}${witnessed}`,
+    );
+  },
+});

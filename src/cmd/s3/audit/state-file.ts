@@ -1,0 +1,35 @@
+/**
+ * The auditor's own file: the last checkpoint, and what the records up to then add up to. Its first
+ * line has the hash of the rest, so that damage to it is never blamed on the cluster.
+ */
+import { EngineError } from "../../../engine/base/errors.ts";
+import { readText } from "../../../engine/node/os/read-whole.ts";
+import type { AuditMemory } from "../../../engine/table/audit/auditor.ts";
+import { hashOf } from "../../../engine/table/audit/record.ts";
+import { fileError, writeNamedFile } from "../../cli/write-file.ts";
+
+const HEADER = "cairn/s3-audit-state@v1";
+const STATE_LIMIT = { of: "a state file", bytesMax: 1_024 * 1_024 * 1_024 };
+
+export type SavedAudit = AuditMemory & { readonly checkpoint: string };
+
+/** Null if there is no such file. */
+export async function readState(file: string): Promise<SavedAudit | null> {
+  let text: string;
+  try {
+    text = await readText(file, STATE_LIMIT);
+  } catch (cause) {
+    if (cause instanceof EngineError) throw cause;
+    if (cause instanceof Error && "code" in cause && cause.code === "ENOENT") return null;
+    throw fileError(file, cause);
+  }
+  const at = Math.max(0, text.indexOf("{"));
+  const json = text.slice(at).trimEnd();
+  if (text.slice(0, at).trim() === `${HEADER} ${hashOf(json)}`) return JSON.parse(json);
+  throw new EngineError("BAD_OPTION", `--state ${file}: not the state of an audit, or damaged`);
+}
+
+export function writeState(file: string, saved: SavedAudit): Promise<void> {
+  const json = JSON.stringify(saved);
+  return writeNamedFile(file, `${HEADER} ${hashOf(json)}\n${json}\n`);
+}

@@ -1,0 +1,122 @@
+/**
+ * One seed run of an audited bucket. The parts of the areas `table` and `promotion` take turns on
+ * one cluster, with lifecycle expiry and imitated leaves. The audit begins at a random moment.
+ *   A-audit  after the faults end, a deep audit passes: each change is in the log exactly once
+ */
+import { utf8 } from "../../base/bytes.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { hashOf, signLeaf } from "../../table/audit/record.ts";
+import type { LifecycleRule } from "../../table/lifecycle.ts";
+import { promotionPart } from "../merge/promotion-seed.ts";
+import { MergeRun } from "../merge/run.ts";
+import { PaxosCluster } from "../paxos/world.ts";
+import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import type { SeedOptions, SeedReport } from "../story/area.ts";
+import { drawMembers, SyncPart } from "../sync/seed.ts";
+import { SimulatedAudit } from "../table/audit.ts";
+import { inBucket, NO_ATTRIBUTES, outcomeOf } from "../table/clients.ts";
+import { TableScene } from "../table/scene.ts";
+import { drawSettings, tablePart } from "../table/seed.ts";
+import { FAST_PAXOS } from "../volume/seed.ts";
+import { runFor } from "../world/steer.ts";
+import { ALL_MESSAGES, logRoles } from "./cluster.ts";
+import { inBursts } from "./seed.ts";
+
+const SEED_EVENTS = 8_000;
+const HEALED_ROUNDS_MAX = 30;
+const ROUND_MS = 1_500;
+const EXPIRED: LifecycleRule = {
+  ...{ id: "old", isEnabled: true, prefix: "old/", isLegacy: false, tags: [], dateMs: 0 },
+  ...{ sizeAbove: null, sizeBelow: null, days: null, expiresMarkers: null },
+  ...{ noncurrentDays: null, noncurrentKept: null, abortDays: null },
+};
+
+export function runAuditSeed(seed: number, how: SeedOptions = {}): SeedReport {
+  const dice = prng(seed ^ 0xa0d1);
+  const drawnCount = nextOf(dice, [3, 3, 4]);
+  const members = drawMembers(seed, dice, false);
+  const timing = { ...members.timing, ...FAST_PAXOS };
+  const paxos = new PaxosCluster({
+    ...members,
+    ...ALL_MESSAGES,
+    nodeCount: how.nodeCount ?? drawnCount,
+    timing,
+  });
+  const begin = (): SeedPart => auditParts(seed, dice, paxos);
+  return runSeed(paxos.world, how, { seed, dice, events: SEED_EVENTS, driftMax: 60, begin });
+}
+
+function auditParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
+  const { world, nodeIds } = paxos;
+  const { checkers } = new SyncPart({ seed, dice, cluster: paxos, isAlone: false });
+  const s3 = new TableScene({ paxos, settings: drawSettings(dice) });
+  const table = tablePart(s3, dice);
+  const log = new MergeRun({
+    seed,
+    shape: logRoles(nodeIds),
+    recording: false,
+    replicas: { paxos, checkers },
+  });
+  const promotion = inBursts(promotionPart(log, dice), paxos, dice);
+  const audit = new SimulatedAudit(s3, log.cluster);
+  const first = nodeIds[0] as NodeId;
+  const json = JSON.stringify([EXPIRED]);
+  s3.wait([
+    s3.clients.operate(first, "lifecycle", function* (node) {
+      return (yield* node.commit({ kind: "configure", ...inBucket(node), name: "lifecycle", json }))
+        .error;
+    }),
+  ]);
+  if (nextChance(dice, 0.5)) s3.wait([audit.begin(first)]);
+  return {
+    act() {
+      const [roll, id] = [nextBelow(dice, 100), nextOf(dice, nodeIds)];
+      const state = audit.state();
+      if (roll < 65) table.act();
+      else if (roll < 85) promotion.act();
+      else if (roll < 92) putExpired(s3, id, `old/${nextBelow(dice, 3)}`);
+      else if (state === null) audit.begin(id);
+      else if (roll < 98) runFor(world, nextBelow(dice, ROUND_MS));
+      else
+        log.add(id, [
+          signLeaf(new Uint8Array(32), {
+            id: state.id,
+            seq: nextBelow(dice, state.count + 2),
+            hash: hashOf(""),
+          }),
+        ]);
+    },
+    recover() {
+      const wrong = promotion.recover() ?? table.recover();
+      if (wrong !== null) return wrong;
+      if (audit.state() === null) s3.wait([audit.begin(first)]);
+      const isDone = (state = audit.state()): boolean =>
+        state?.phase === "ready" && state.logged === state.count;
+      for (let round = 0; round < HEALED_ROUNDS_MAX && !isDone(); round++) {
+        runFor(world, ROUND_MS);
+        for (const group of log.cluster.roundSteps) log.cluster.runSteps(group);
+      }
+      if (!isDone()) return "A-audit the relay does not finish after the faults have ended";
+      const asked = audit.check(first);
+      s3.wait([asked]);
+      return outcomeOf(asked)?.startsWith("passes") === true ? null : `A-audit ${outcomeOf(asked)}`;
+    },
+  };
+}
+
+/** An empty object that the next expiry pass deletes. The clients' checkers do not know it. */
+function putExpired({ clients }: TableScene, via: NodeId, key: string): void {
+  const data = { etag: "empty", chunk: null, digests: [{ size: 0, sha256: hashOf(utf8("")) }] };
+  const conditions = { ifMatch: null, ifNoneMatch: null };
+  clients.operate(via, `put ${key}`, function* (node) {
+    return (yield* node.commit({
+      kind: "put",
+      ...inBucket(node),
+      key,
+      ...NO_ATTRIBUTES,
+      ...data,
+      ...conditions,
+    })).error;
+  });
+}

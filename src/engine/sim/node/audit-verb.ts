@@ -1,0 +1,56 @@
+/** The verb `audit` of whole nodes, which follows the bucket's changes into the log. */
+import { EngineError } from "../../base/errors.ts";
+import { hashOf, openLeaf, parseRecord } from "../../table/audit/record.ts";
+import type { Scene, Verb } from "../story/area.ts";
+import type { SimulatedAudit } from "../table/audit.ts";
+import { outcomeOf } from "../table/clients.ts";
+import type { TableScene } from "../table/scene.ts";
+
+type AuditScene = Scene & { readonly s3: TableScene; readonly audit: SimulatedAudit };
+
+const short = (hash: string): string => `${hash.slice(0, 8)}…`;
+
+function recordLines({ s3: { cluster }, audit }: AuditScene): string[] {
+  const rows = cluster.rowsAt(cluster.newest());
+  const lines = (rows === null ? [] : audit.records(rows)).flatMap((text) => {
+    const record = parseRecord(text);
+    if (record === null) return [];
+    const { seq, op, key, sha256, prev } = record;
+    const what = [op, key, sha256 && `sha256=${short(sha256)}`].filter(Boolean).join(" ");
+    return `record ${seq}: ${what}; after ${short(prev)}, hash ${short(hashOf(text))}`;
+  });
+  return [...lines, `the relay has seen ${audit.state()?.logged} of ${lines.length} published`];
+}
+
+function leafLines({ s3: { cluster }, audit }: AuditScene): string[] {
+  const node = cluster.newest();
+  const lines = audit.entries(node, cluster.snapOf(node)).flatMap((entry, index) => {
+    const leaf = openLeaf(entry);
+    return leaf === null
+      ? []
+      : `entry ${index}: audit ${short(leaf.id)}, record ${leaf.seq}, hash ${short(leaf.hash)}`;
+  });
+  return lines.length === 0 ? [`${node} has published no leaf`] : lines;
+}
+
+export const auditVerb: Verb<AuditScene> = {
+  name: "audit",
+  forms: ["on|records|leaves|check"],
+  example: "audit on",
+  summary:
+    "make the bucket audited, show its records or their leaves in the log, or check one against the other",
+  run(scene, words) {
+    const { s3, audit } = scene;
+    const step = words.text("step");
+    words.done();
+    if (!["on", "records", "leaves", "check"].includes(step))
+      throw words.refuse(`${step}: expected on, records, leaves or check`);
+    if (step !== "on" && audit.state() === null)
+      throw new EngineError("NOT_FOUND", "the bucket is not audited; try `audit on`");
+    if (step === "records") return recordLines(scene);
+    if (step === "leaves") return leafLines(scene);
+    const asked = audit[step === "on" ? "begin" : "check"](s3.cluster.newest());
+    s3.wait([asked]);
+    return [`${asked.text}: ${outcomeOf(asked) ?? "waiting"}`];
+  },
+};

@@ -1,0 +1,9 @@
+/** How the master refuses an S3 command. */
+
+/** Ends a command without any change. `code` is an S3 error code, or `SessionOver`. */
+export class Refusal {
+  readonly code: string;
+  constructor(code: string) {
+    this.code = code;
+  }
+}

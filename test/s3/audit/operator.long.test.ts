@@ -1,0 +1,144 @@
+/** A dishonest operator, who has every disk and every key of real nodes. The audit catches each act. */
+import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { rmSync } from "node:fs";
+import { swapChunk } from "../../../src/cmd/demo/audit.ts";
+import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
+import { openDisk } from "../../../src/engine/node/disk/disk.ts";
+import { emptyLayer } from "../../../src/engine/paxos/layer.ts";
+import { viewAt } from "../../../src/engine/paxos/view.ts";
+import { hashOf, parseRecord, recordText } from "../../../src/engine/table/audit/record.ts";
+import { auditOf } from "../../../src/engine/table/audit/trail.ts";
+import { AS_STORED, NO_VALUE, Rows } from "../../../src/engine/table/rows.ts";
+import { auditRow, bucketRow, objectRow, rowKeys } from "../../../src/engine/table/schema.ts";
+import { eventually } from "../../cluster/eventually.ts";
+import { randomBytes, sdkAt } from "../cluster.ts";
+import { AuditedCluster, verdictOf } from "./cluster.ts";
+
+setDefaultTimeout(120_000);
+
+type Edit = (rows: Rows, bucket: number) => void;
+const recordAt = (rows: Rows, bucket: number, seq: number) => rows.get(rowKeys.record(bucket, seq), AS_STORED)!;
+
+/** Each bucket has the records start, ready, put a, put b, put c. */
+const EDITS: Record<string, Edit> = {
+  replaced(rows, bucket) {
+    const key = rowKeys.current(bucket, "b");
+    rows.put(key, objectRow.encode({ ...rows.get(key, objectRow)!, etag: "0".repeat(32) }));
+  },
+  removed: (rows, bucket) => rows.delete(rowKeys.current(bucket, "b")),
+  planted: (rows, bucket) => rows.put(rowKeys.current(bucket, "d"), rows.get(rowKeys.current(bucket, "b"), AS_STORED)!),
+  dropped: (rows, bucket) => rows.delete(rowKeys.record(bucket, 3)),
+  reordered(rows, bucket) {
+    const [third, fourth] = [recordAt(rows, bucket, 3), recordAt(rows, bucket, 4)];
+    rows.put(rowKeys.record(bucket, 3), fourth);
+    rows.put(rowKeys.record(bucket, 4), third);
+  },
+  /** The last write and its record are undone, so that all rows agree. */
+  shortened(rows, bucket) {
+    rows.delete(rowKeys.current(bucket, "c"));
+    rows.delete(rowKeys.record(bucket, 4));
+    const head = hashOf(recordAt(rows, bucket, 3));
+    rows.put(rowKeys.audit(bucket), auditRow.encode({ ...auditOf(rows, bucket)!, count: 4, logged: 4, head }));
+  },
+  /** The same, and below a client writes again, so the relay signs a second record 4. */
+  forked: (rows, bucket) => EDITS["shortened"]!(rows, bucket),
+  /** A deletion with a proper record, which the relay is told to pass over. */
+  unlogged(rows, bucket) {
+    const audit = auditOf(rows, bucket)!;
+    const text = recordText({ ...parseRecord(fromUtf8(recordAt(rows, bucket, 4)))!, seq: 5, prev: audit.head, op: "delete" });
+    rows.delete(rowKeys.current(bucket, "c"));
+    rows.put(rowKeys.record(bucket, 5), utf8(text));
+    rows.put(rowKeys.audit(bucket), auditRow.encode({ ...audit, count: 6, logged: 6, head: hashOf(text) }));
+    rows.put(rowKeys.auditWork(bucket), NO_VALUE);
+  },
+};
+
+const live = new AuditedCluster();
+const fresh = async (bucket: string, ...words: string[]) => verdictOf(await live.run("s3", "audit", bucket, "--vkey", live.ready.log.vkey, ...words));
+const put = (Bucket: string, Key: string, Body: Uint8Array | string = Key) => sdkAt(live, 1, 10).putObject({ Bucket, Key, Body });
+
+async function editEveryStore(): Promise<void> {
+  for (const id of live.ids) {
+    const disk = await openDisk(live.path(id), { create: false });
+    const snap = disk.snapshot();
+    const state = { last: 0, accepted: new Map(), leaving: emptyLayer(), waiting: emptyLayer(), unlaid: [] };
+    const rows = new Rows(viewAt({ state, snap }, 0), 0);
+    for (const [name, edit] of Object.entries(EDITS)) edit(rows, rows.get(rowKeys.bucket(name), bucketRow)!.id);
+    const batch = rows.ops();
+    snap[Symbol.dispose]();
+    await disk.write({ db: "replicated", batch, wroteAt: 1 });
+    await disk.close();
+  }
+}
+
+beforeAll(async () => {
+  await live.open();
+  for (const bucket of [...Object.keys(EDITS), "honest"]) {
+    await live.json("s3", "bucket", "create", bucket, "--audit");
+    for (const key of ["a", "b", "c"]) await put(bucket, key);
+  }
+  for (const bucket of ["removed", "shortened", "forked", "unlogged", "honest"]) await live.audit(bucket);
+  await eventually(
+    async () => (await fetch(`${live.admin(0)}/metrics`)).text(),
+    (text) => text.includes("\ncairn_s3_audit_backlog 0\n"),
+  );
+  await live.settled();
+  await live.stopUp();
+  await editEveryStore();
+  await live.startUp();
+}, 120_000);
+afterAll(() => live[Symbol.asyncDispose]());
+
+test.each([
+  ["replaced", '"b" is not what record 3 stored'],
+  ["removed", '"b" is gone: record 3 stored it'],
+  ["planted", '"d" is in the bucket, but no record put it there'],
+  ["dropped", "record 3 is missing"],
+  ["reordered", "record 3 is missing: record 4 is in its place"],
+  ["shortened", "record 4 is entry"],
+])("a first audit catches what was %s", async (bucket, says) => {
+  expect(await fresh(bucket)).toStartWith(`7 error[S3_AUDIT]: ${says}`);
+});
+
+test("so does a later audit, and an untouched bucket passes", async () => {
+  expect(await live.verdict("removed")).toStartWith('7 error[S3_AUDIT]: "b" is gone');
+  expect(await live.verdict("shortened")).toStartWith("7 error[S3_AUDIT]: record 4 is gone");
+  expect(await live.verdict("unlogged", "--timeout", "3s")).toStartWith("7 error[S3_AUDIT]: record 5 is not in the log");
+  expect(await live.audit("honest", "--deep")).toMatchObject({ newRecords: 0, hashed: 3 });
+});
+
+test("two histories are caught by whoever saw the first, and by whoever sees only the second", async () => {
+  await put("forked", "c", "another");
+  await live.json("s3", "proof", "forked/c");
+  for (const verdict of [await live.verdict("forked"), await fresh("forked")]) expect(verdict).toMatch(/^7 .* record 4 .* two histories$/);
+});
+
+test("swapped bytes with right checksums pass a scrub, and fail a deep audit", async () => {
+  const [real, forged] = [randomBytes(100_000), randomBytes(100_000)];
+  await live.json("s3", "bucket", "create", "swapped", "--audit");
+  await put("swapped", "ledger", real);
+  for (const id of live.ids) await eventually(() => swapChunk(live.path(id), real, forged), Boolean);
+  expect((await live.run("s3", "scrub")).status).toBe(0);
+  expect(await fresh("swapped", "--deep")).toBe('7 error[S3_AUDIT]: "ledger" is not what record 2 stored: its bytes differ');
+});
+
+test("last week's backup is whole and passes by itself, but not with an auditor's state", async () => {
+  const backup = async (...words: string[]) => {
+    const env = { ...live.bench.env, CAIRN_BACKUP_PASSPHRASE: "a passphrase for this test" };
+    const child = Bun.spawn([...live.bench.program, "backup", ...words], { env, stdout: "ignore", stderr: "pipe" });
+    expect(await child.exited, await new Response(child.stderr).text()).toBe(0);
+  };
+  const target = `dir:${live.file("backups")}`;
+  await backup("create", "--to", target, "--cluster", live.bench.data);
+  await put("honest", "this week");
+  await live.audit("honest");
+  await live.stopUp();
+  rmSync(live.bench.data, { recursive: true });
+  await backup("restore", "--from", target, "--dir", live.bench.data, "--nodes", "3");
+  await live.startUp();
+  expect(await fresh("honest", "--deep")).toBe("0");
+  expect(await live.verdict("honest", "--timeout", "3s")).toStartWith("7 error[LOG_HEAD_ROLLBACK]");
+  await put("honest", "next week");
+  await live.json("s3", "proof", "honest/next week");
+  expect(await live.verdict("honest")).toStartWith("7 error[LOG_HEAD_FORK]");
+});
