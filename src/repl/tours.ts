@@ -2,6 +2,7 @@
  * The guided tours that are compiled into the binary. A tour is a scenario: its first comment is
  * the title, the comments of each stanza explain that step, and a last stanza without verbs sums up.
  */
+import auditedPut from "../../fixtures/tours/audited-put.txt";
 import leaderDies from "../../fixtures/tours/leader-dies.txt";
 import lockFence from "../../fixtures/tours/lock-fence.txt";
 import merge from "../../fixtures/tours/merge.txt";
@@ -44,6 +45,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   "stale-mirror": staleMirror,
   snapshot,
   "s3-master-dies": s3MasterDies,
+  "audited-put": auditedPut,
 };
 
 export const allTours = (): Tour[] =>

@@ -17,12 +17,18 @@ const MEMBERS = [
 const MERGE = { signedSize: 5, size: 5, positions: { b: 5, c: 5 }, latch: null };
 const LOG = { primary: "a", backupquorum: 1, orderSize: 5, verifiedSize: 5, publishedSize: 5 };
 
-type Differences = { status?: object; silent?: string[]; metrics?: string; volumes?: object[] };
+type Differences = {
+  status?: object;
+  silent?: string[];
+  metrics?: string;
+  volumes?: object[];
+  s3?: object;
+};
 
 /** A node without `/events`, as in an older release. `a` leads. */
 function node(
   id: string,
-  { status, silent = [], metrics = "", volumes = [] }: Differences = {},
+  { status, silent = [], metrics = "", volumes = [], s3 }: Differences = {},
 ): Source {
   const bodies: Record<string, unknown> = {
     "/status": {
@@ -36,7 +42,7 @@ function node(
       ...status,
     },
     "/volumes": { volumes },
-    "/s3/status": { buckets: 0, uploads: 0, underReplicated: 0 },
+    "/s3/status": { buckets: 0, uploads: 0, underReplicated: 0, ...s3 },
   };
   const get = async (path: string): Promise<string> => {
     if (path === "/metrics") return metrics;
@@ -215,4 +221,19 @@ test("the leader of another cluster at a member's address does not speak for thi
   const overview = await overviewOf(stranger, node("b", { status: { paxos } }), node("c"));
   expect(overview).toMatchObject({ cluster: "c0ffee", state: "degraded", volumeCount: 0 });
   expect(overview.problems[0]).toBe("node a is down: http://a belongs to another cluster");
+});
+
+test("changes to audited buckets show while they wait for the log, and are a problem after a minute", async () => {
+  const waiting = async (waitedMs: number) => {
+    const s3 = { auditBacklog: 7, auditWaitsSinceMs: 1_000_000 - waitedMs };
+    const sources = ["a", "b", "c"].map((id) => node(id, { s3 }));
+    return assess(await gather(sources), new Date(1_000_000));
+  };
+  expect((await waiting(59_000)).services.s3).toMatchObject({
+    state: "healthy",
+    summary: expect.stringContaining("7 changes to audited buckets not in the log yet"),
+  });
+  const { services, problems } = await waiting(130_000);
+  expect(services.s3.state).toBe("degraded");
+  expect(problems).toEqual([expect.stringContaining("oldest for 2 minutes")]);
 });

@@ -7,6 +7,7 @@
 import { EngineError } from "../base/errors.ts";
 import { type NodeId, nodeId } from "../base/ids.ts";
 import { type Future, promised, spawn, type Task } from "../host/task.ts";
+import { backlogOf } from "../table/audit/backlog.ts";
 import { emptyCollect } from "../table/data/collector.ts";
 import type { TableNode } from "../table/data/node.ts";
 import { catchUp, commit, scanPages } from "../table/data/ports.ts";
@@ -153,6 +154,7 @@ export class S3Admin {
       uploads: count(rows, prefixes.upload),
       underReplicated: count(rows, prefixes.owed),
       isGcHeld: rows.has(rowKeys.gcHold()),
+      ...backlogOf(rows),
     });
     const url = this.view.url();
     return {
@@ -299,7 +301,12 @@ function jobOf(body: JsonBody): JobRequest {
   return { name, graceMs: body.count("graceMs"), isDryRun: body.flag("isDryRun") };
 }
 
-export function s3Metrics(table: TableNode, gateway: Gateway, isListening: boolean): Metric[] {
+export function s3Metrics(
+  table: TableNode,
+  gateway: Gateway,
+  isListening: boolean,
+  isReady: boolean,
+): Metric[] {
   const { traffic, suspects } = table.store;
   const metric = (
     type: Metric["type"],
@@ -325,6 +332,12 @@ export function s3Metrics(table: TableNode, gateway: Gateway, isListening: boole
     metric("gauge", "cairn_s3_transfers", "Uploads and downloads in progress.", [
       { value: table.transferCount },
     ]),
+    metric(
+      "gauge",
+      "cairn_s3_audit_backlog",
+      "Records of audited buckets that are not in the log yet.",
+      isReady ? [{ value: table.ports.read(backlogOf).auditBacklog }] : [],
+    ),
     metric("counter", "cairn_chunk_io_bytes_total", "Bytes that the chunk store took and gave.", [
       { labels: { direction: "written" }, value: traffic.writtenBytes },
       { labels: { direction: "read" }, value: traffic.readBytes },

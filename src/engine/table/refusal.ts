@@ -1,4 +1,6 @@
-/** How the master refuses an S3 command. */
+/**
+ * How the master refuses an S3 command.
+ */
 
 /** Ends a command without any change. `code` is an S3 error code, or `SessionOver`. */
 export class Refusal {

@@ -28,21 +28,30 @@ async function upload(Bucket: string, Key: string, between = async () => {}, mor
   const Parts = [];
   for (const [at, Body] of PARTS.entries()) {
     const PartNumber = at + 1;
-    Parts.push({ PartNumber, ETag: (await s3.uploadPart({ Bucket, Key, UploadId, PartNumber, Body })).ETag });
+    Parts.push({
+      PartNumber,
+      ETag: (await s3.uploadPart({ Bucket, Key, UploadId, PartNumber, Body })).ETag,
+    });
     if (at === 0) await between();
   }
   await s3.completeMultipartUpload({ Bucket, Key, UploadId, MultipartUpload: { Parts } });
 }
 
-async function verify(proof: string, bytes: Uint8Array | string, ...words: string[]): Promise<string> {
+async function verify(
+  proof: string,
+  bytes: Uint8Array | string,
+  ...words: string[]
+): Promise<string> {
   writeFileSync(live.file("proof"), proof);
   writeFileSync(live.file("object"), bytes);
   const given = ["--object", live.file("object"), "--vkey", live.ready.log.vkey, ...words];
   return verdictOf(await live.bench.run("s3", "verify", live.file("proof"), ...given));
 }
 
-const proofOf = async (path: string, ...words: string[]): Promise<string> => (await live.json("s3", "proof", path, ...words)).proof;
-const get = (keys: Keys, path: string, method = "GET") => sendRaw(signRaw(live.node(2).s3, keys, { method, path }));
+const proofOf = async (path: string, ...words: string[]): Promise<string> =>
+  (await live.json("s3", "proof", path, ...words)).proof;
+const get = (keys: Keys, path: string, method = "GET") =>
+  sendRaw(signRaw(live.node(2).s3, keys, { method, path }));
 const newKey = (grant: string): Promise<Keys> => live.json("s3", "key", "create", "--grant", grant);
 
 test("every kind of write is recorded, proved and audited, and the log reveals no name", async () => {
@@ -56,9 +65,16 @@ test("every kind of write is recorded, proved and audited, and the log reveals n
   await upload(Bucket, "parts");
   await s3.copyObject({ Bucket, Key: "copy", CopySource: `${Bucket}/parts` });
   await s3.deleteObjects({ Bucket, Delete: { Objects: [{ Key: "parts" }] } });
-  expect(await live.audit(Bucket, "--deep", "--id", auditId)).toMatchObject({ records: 10, versions: 7, hashed: 5, skipped: 1 });
+  expect(await live.audit(Bucket, "--deep", "--id", auditId)).toMatchObject({
+    records: 10,
+    versions: 7,
+    hashed: 5,
+    skipped: 1,
+  });
   expect(await verify(await proofOf(`${Bucket}/salaries`), "two", "--id", auditId)).toBe("0");
-  expect(await verify(await proofOf(`${Bucket}/salaries`, "--version-id", "null"), "one")).toBe("0");
+  expect(await verify(await proofOf(`${Bucket}/salaries`, "--version-id", "null"), "one")).toBe(
+    "0",
+  );
   expect(await verify(await proofOf(`${Bucket}/${ODD_KEY}`), "")).toBe("0");
   expect(await verify(await proofOf(`${Bucket}/copy`), Buffer.concat(PARTS))).toBe("0");
   expect((await live.run("s3", "proof", `${Bucket}/sealed`)).stderr).toContain("customer key");
@@ -78,11 +94,21 @@ test("a bucket's objects are adopted, also an upload that began before", async (
   await s3.putObject({ Bucket, Key: "sealed", Body: "mine", ...CUSTOMER });
   await upload(Bucket, "whole", undefined, { ServerSideEncryption: "AES256" });
   await s3.putBucketVersioning({ Bucket, VersioningConfiguration: { Status: "Enabled" } });
-  await s3.deleteObjects({ Bucket, Delete: { Objects: Array.from({ length: 600 }, (_, at) => ({ Key: `gone/${at}` })) } });
+  await s3.deleteObjects({
+    Bucket,
+    Delete: { Objects: Array.from({ length: 600 }, (_, at) => ({ Key: `gone/${at}` })) },
+  });
   expect(await live.verdict(Bucket)).toStartWith("3 error[NOT_FOUND]");
-  await upload(Bucket, "half", () => live.json("s3", "bucket", "audit", Bucket), { ServerSideEncryption: "AES256" });
-  expect(await live.audit(Bucket, "--deep")).toMatchObject({ versions: 604, hashed: 3, skipped: 1 });
-  for (const key of ["whole", "half"]) expect(await verify(await proofOf(`${Bucket}/${key}`), Buffer.concat(PARTS))).toBe("0");
+  await upload(Bucket, "half", () => live.json("s3", "bucket", "audit", Bucket), {
+    ServerSideEncryption: "AES256",
+  });
+  expect(await live.audit(Bucket, "--deep")).toMatchObject({
+    versions: 604,
+    hashed: 3,
+    skipped: 1,
+  });
+  for (const key of ["whole", "half"])
+    expect(await verify(await proofOf(`${Bucket}/${key}`), Buffer.concat(PARTS))).toBe("0");
 });
 
 test("a proof fails with other bytes, another name, key or ID, and survives other line endings", async () => {
@@ -100,28 +126,63 @@ test("a proof fails with other bytes, another name, key or ID, and survives othe
   expect(await verify(renamed, bytes)).toContain("leaf is that of another record");
   expect(await verify(relinked, bytes)).toContain("leaf is not signed");
   expect(await verify(shorter, PARTS[0]!)).toContain("list of parts");
-  expect(await verify(proof.replace(/^index \d+/m, "index 0"), bytes)).toStartWith("7 error[LOG_PROOF]");
-  expect(await verify(proof.replace(/^— \S+ .*\n/m, ""), bytes)).toStartWith("7 error[LOG_SIGNATURE]");
-  expect(await verify(proof, bytes, "--id", "0".repeat(64))).toContain(`7 error[S3_PROOF]: ${live.file("proof")}: its audit has the ID ${id}`);
+  expect(await verify(proof.replace(/^index \d+/m, "index 0"), bytes)).toStartWith(
+    "7 error[LOG_PROOF]",
+  );
+  expect(await verify(proof.replace(/^— \S+ .*\n/m, ""), bytes)).toStartWith(
+    "7 error[LOG_SIGNATURE]",
+  );
+  expect(await verify(proof, bytes, "--id", "0".repeat(64))).toContain(
+    `7 error[S3_PROOF]: ${live.file("proof")}: its audit has the ID ${id}`,
+  );
   const witness = vkeyOf("absent.example", 4, publicKeyOf(new Uint8Array(32)));
-  writeFileSync(live.file("policy"), `log ${live.ready.log.vkey}\nwitness w ${witness}\nquorum w\n`);
-  expect(await verify(proof, bytes, "--policy", live.file("policy"))).toStartWith("7 error[LOG_SIGNATURE]");
-  expect(await live.verdict("proved", "--policy", live.file("policy"))).toStartWith("7 error[LOG_SIGNATURE]");
+  writeFileSync(
+    live.file("policy"),
+    `log ${live.ready.log.vkey}\nwitness w ${witness}\nquorum w\n`,
+  );
+  expect(await verify(proof, bytes, "--policy", live.file("policy"))).toStartWith(
+    "7 error[LOG_SIGNATURE]",
+  );
+  expect(await live.verdict("proved", "--policy", live.file("policy"))).toStartWith(
+    "7 error[LOG_SIGNATURE]",
+  );
 });
 
 test("an auditor needs only a key that reads, and an imitated leaf raises no alarm", async () => {
-  const { auditId: id } = await live.json("s3", "bucket", "create", "outside", "--audit", "--public-read");
+  const { auditId: id } = await live.json(
+    "s3",
+    "bucket",
+    "create",
+    "outside",
+    "--audit",
+    "--public-read",
+  );
   await s3.putObject({ Bucket: "outside", Key: "mine/x", Body: "x" });
   for (const seq of [2, 3]) {
     const Body = signLeaf(new Uint8Array(32), { id, seq, hash: hashOf("") });
-    const added = await fetch(`${live.node(0).log}/add?wait=signed&timeoutMs=30000`, { method: "POST", body: Buffer.from(Body) });
+    const added = await fetch(`${live.node(0).log}/add?wait=signed&timeoutMs=30000`, {
+      method: "POST",
+      body: Buffer.from(Body),
+    });
     expect(added.status).toBe(200);
   }
   const reader = await newKey("outside:rl");
-  const outside = ["--endpoint", live.node(2).s3, "--log-url", live.node(1).log, "--deep", "--timeout", "60s"];
+  const outside = [
+    "--endpoint",
+    live.node(2).s3,
+    "--log-url",
+    live.node(1).log,
+    "--deep",
+    "--timeout",
+    "60s",
+  ];
   const env = { ...live.bench.env, CAIRN_S3_KEY: `${reader.accessKey}:${reader.secretKey}` };
-  const child = Bun.spawn([...live.bench.program, ...live.auditWords("outside"), ...outside], { env });
-  expect(await new Response(child.stdout).text()).toStartWith("outside matches the log: 3 records, 1 version, 1 hashed");
+  const child = Bun.spawn([...live.bench.program, ...live.auditWords("outside"), ...outside], {
+    env,
+  });
+  expect(await new Response(child.stdout).text()).toStartWith(
+    "outside matches the log: 3 records, 1 version, 1 hashed",
+  );
 
   const { status, text } = await get(reader, "/outside/mine/x?cairn-proof");
   expect([status, await verify(text.slice(text.indexOf("\r\n\r\n") + 4), "x")]).toEqual([200, "0"]);

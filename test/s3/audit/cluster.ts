@@ -20,7 +20,15 @@ export class AuditedCluster extends Cluster {
 
   /** With the bucket's state file. */
   auditWords(bucket: string): string[] {
-    return ["s3", "audit", bucket, "--vkey", this.ready.log.vkey, "--state", this.file(`${bucket}.audit`)];
+    return [
+      "s3",
+      "audit",
+      bucket,
+      "--vkey",
+      this.ready.log.vkey,
+      "--state",
+      this.file(`${bucket}.audit`),
+    ];
   }
 
   audit(bucket: string, ...words: string[]) {
@@ -33,4 +41,5 @@ export class AuditedCluster extends Cluster {
   }
 }
 
-export const verdictOf = ({ status, stderr }: Ran): string => `${status} ${stderr.split("\n")[0]}`.trim();
+export const verdictOf = ({ status, stderr }: Ran): string =>
+  `${status} ${stderr.split("\n")[0]}`.trim();

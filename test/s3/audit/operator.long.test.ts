@@ -17,7 +17,8 @@ import { AuditedCluster, verdictOf } from "./cluster.ts";
 setDefaultTimeout(120_000);
 
 type Edit = (rows: Rows, bucket: number) => void;
-const recordAt = (rows: Rows, bucket: number, seq: number) => rows.get(rowKeys.record(bucket, seq), AS_STORED)!;
+const recordAt = (rows: Rows, bucket: number, seq: number) =>
+  rows.get(rowKeys.record(bucket, seq), AS_STORED)!;
 
 /** Each bucket has the records start, ready, put a, put b, put c. */
 const EDITS: Record<string, Edit> = {
@@ -26,7 +27,8 @@ const EDITS: Record<string, Edit> = {
     rows.put(key, objectRow.encode({ ...rows.get(key, objectRow)!, etag: "0".repeat(32) }));
   },
   removed: (rows, bucket) => rows.delete(rowKeys.current(bucket, "b")),
-  planted: (rows, bucket) => rows.put(rowKeys.current(bucket, "d"), rows.get(rowKeys.current(bucket, "b"), AS_STORED)!),
+  planted: (rows, bucket) =>
+    rows.put(rowKeys.current(bucket, "d"), rows.get(rowKeys.current(bucket, "b"), AS_STORED)!),
   dropped: (rows, bucket) => rows.delete(rowKeys.record(bucket, 3)),
   reordered(rows, bucket) {
     const [third, fourth] = [recordAt(rows, bucket, 3), recordAt(rows, bucket, 4)];
@@ -38,32 +40,52 @@ const EDITS: Record<string, Edit> = {
     rows.delete(rowKeys.current(bucket, "c"));
     rows.delete(rowKeys.record(bucket, 4));
     const head = hashOf(recordAt(rows, bucket, 3));
-    rows.put(rowKeys.audit(bucket), auditRow.encode({ ...auditOf(rows, bucket)!, count: 4, logged: 4, head }));
+    rows.put(
+      rowKeys.audit(bucket),
+      auditRow.encode({ ...auditOf(rows, bucket)!, count: 4, logged: 4, head }),
+    );
   },
   /** The same, and below a client writes again, so the relay signs a second record 4. */
   forked: (rows, bucket) => EDITS["shortened"]!(rows, bucket),
   /** A deletion with a proper record, which the relay is told to pass over. */
   unlogged(rows, bucket) {
     const audit = auditOf(rows, bucket)!;
-    const text = recordText({ ...parseRecord(fromUtf8(recordAt(rows, bucket, 4)))!, seq: 5, prev: audit.head, op: "delete" });
+    const text = recordText({
+      ...parseRecord(fromUtf8(recordAt(rows, bucket, 4)))!,
+      seq: 5,
+      prev: audit.head,
+      op: "delete",
+    });
     rows.delete(rowKeys.current(bucket, "c"));
     rows.put(rowKeys.record(bucket, 5), utf8(text));
-    rows.put(rowKeys.audit(bucket), auditRow.encode({ ...audit, count: 6, logged: 6, head: hashOf(text) }));
+    rows.put(
+      rowKeys.audit(bucket),
+      auditRow.encode({ ...audit, count: 6, logged: 6, head: hashOf(text) }),
+    );
     rows.put(rowKeys.auditWork(bucket), NO_VALUE);
   },
 };
 
 const live = new AuditedCluster();
-const fresh = async (bucket: string, ...words: string[]) => verdictOf(await live.run("s3", "audit", bucket, "--vkey", live.ready.log.vkey, ...words));
-const put = (Bucket: string, Key: string, Body: Uint8Array | string = Key) => sdkAt(live, 1, 10).putObject({ Bucket, Key, Body });
+const fresh = async (bucket: string, ...words: string[]) =>
+  verdictOf(await live.run("s3", "audit", bucket, "--vkey", live.ready.log.vkey, ...words));
+const put = (Bucket: string, Key: string, Body: Uint8Array | string = Key) =>
+  sdkAt(live, 1, 10).putObject({ Bucket, Key, Body });
 
 async function editEveryStore(): Promise<void> {
   for (const id of live.ids) {
     const disk = await openDisk(live.path(id), { create: false });
     const snap = disk.snapshot();
-    const state = { last: 0, accepted: new Map(), leaving: emptyLayer(), waiting: emptyLayer(), unlaid: [] };
+    const state = {
+      last: 0,
+      accepted: new Map(),
+      leaving: emptyLayer(),
+      waiting: emptyLayer(),
+      unlaid: [],
+    };
     const rows = new Rows(viewAt({ state, snap }, 0), 0);
-    for (const [name, edit] of Object.entries(EDITS)) edit(rows, rows.get(rowKeys.bucket(name), bucketRow)!.id);
+    for (const [name, edit] of Object.entries(EDITS))
+      edit(rows, rows.get(rowKeys.bucket(name), bucketRow)!.id);
     const batch = rows.ops();
     snap[Symbol.dispose]();
     await disk.write({ db: "replicated", batch, wroteAt: 1 });
@@ -77,7 +99,8 @@ beforeAll(async () => {
     await live.json("s3", "bucket", "create", bucket, "--audit");
     for (const key of ["a", "b", "c"]) await put(bucket, key);
   }
-  for (const bucket of ["removed", "shortened", "forked", "unlogged", "honest"]) await live.audit(bucket);
+  for (const bucket of ["removed", "shortened", "forked", "unlogged", "honest"])
+    await live.audit(bucket);
   await eventually(
     async () => (await fetch(`${live.admin(0)}/metrics`)).text(),
     (text) => text.includes("\ncairn_s3_audit_backlog 0\n"),
@@ -103,29 +126,39 @@ test.each([
 test("so does a later audit, and an untouched bucket passes", async () => {
   expect(await live.verdict("removed")).toStartWith('7 error[S3_AUDIT]: "b" is gone');
   expect(await live.verdict("shortened")).toStartWith("7 error[S3_AUDIT]: record 4 is gone");
-  expect(await live.verdict("unlogged", "--timeout", "3s")).toStartWith("7 error[S3_AUDIT]: record 5 is not in the log");
+  expect(await live.verdict("unlogged", "--timeout", "3s")).toStartWith(
+    "7 error[S3_AUDIT]: record 5 is not in the log",
+  );
   expect(await live.audit("honest", "--deep")).toMatchObject({ newRecords: 0, hashed: 3 });
 });
 
 test("two histories are caught by whoever saw the first, and by whoever sees only the second", async () => {
   await put("forked", "c", "another");
   await live.json("s3", "proof", "forked/c");
-  for (const verdict of [await live.verdict("forked"), await fresh("forked")]) expect(verdict).toMatch(/^7 .* record 4 .* two histories$/);
+  for (const verdict of [await live.verdict("forked"), await fresh("forked")])
+    expect(verdict).toMatch(/^7 .* record 4 .* two histories$/);
 });
 
 test("swapped bytes with right checksums pass a scrub, and fail a deep audit", async () => {
   const [real, forged] = [randomBytes(100_000), randomBytes(100_000)];
   await live.json("s3", "bucket", "create", "swapped", "--audit");
   await put("swapped", "ledger", real);
-  for (const id of live.ids) await eventually(() => swapChunk(live.path(id), real, forged), Boolean);
+  for (const id of live.ids)
+    await eventually(() => swapChunk(live.path(id), real, forged), Boolean);
   expect((await live.run("s3", "scrub")).status).toBe(0);
-  expect(await fresh("swapped", "--deep")).toBe('7 error[S3_AUDIT]: "ledger" is not what record 2 stored: its bytes differ');
+  expect(await fresh("swapped", "--deep")).toBe(
+    '7 error[S3_AUDIT]: "ledger" is not what record 2 stored: its bytes differ',
+  );
 });
 
 test("last week's backup is whole and passes by itself, but not with an auditor's state", async () => {
   const backup = async (...words: string[]) => {
     const env = { ...live.bench.env, CAIRN_BACKUP_PASSPHRASE: "a passphrase for this test" };
-    const child = Bun.spawn([...live.bench.program, "backup", ...words], { env, stdout: "ignore", stderr: "pipe" });
+    const child = Bun.spawn([...live.bench.program, "backup", ...words], {
+      env,
+      stdout: "ignore",
+      stderr: "pipe",
+    });
     expect(await child.exited, await new Response(child.stderr).text()).toBe(0);
   };
   const target = `dir:${live.file("backups")}`;

@@ -1,4 +1,6 @@
-/** `cairn s3 audit`: checks a bucket against the log, with no trust in the cluster. */
+/**
+ * `cairn s3 audit`: checks a bucket against the log, with no trust in the cluster.
+ */
 import { EngineError } from "../../../engine/base/errors.ts";
 import type { LogSource } from "../../../engine/log/verify.ts";
 import { type Context, command } from "../../cli/spec.ts";

@@ -1,4 +1,6 @@
-/** `cairn s3 bucket audit` makes a bucket audited, and `cairn s3 history` shows its records. */
+/**
+ * `cairn s3 bucket audit` makes a bucket audited, and `cairn s3 history` shows its records.
+ */
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { type AuditRecord, parseRecord } from "../../../engine/table/audit/record.ts";

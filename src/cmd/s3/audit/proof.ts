@@ -1,4 +1,6 @@
-/** `cairn s3 proof` fetches the proof that an object was stored, and `cairn s3 verify` checks it offline. */
+/**
+ * `cairn s3 proof` fetches the proof that an object was stored, and `cairn s3 verify` checks it offline.
+ */
 import { createReadStream } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fromUtf8 } from "../../../engine/base/bytes.ts";

@@ -1,4 +1,6 @@
-/** Reads the state and the records of an audited bucket from a gateway. Nothing here is verified. */
+/**
+ * Reads the state and the records of an audited bucket from a gateway. Nothing here is verified.
+ */
 import { fromUtf8 } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
 import type { Audit } from "../../../engine/table/schema.ts";

@@ -1,4 +1,6 @@
-/** What `s3 verify` and `s3 audit` trust: a key of the log and its witnesses, never the cluster's word. */
+/**
+ * What `s3 verify` and `s3 audit` trust: a key of the log and its witnesses, never the cluster's word.
+ */
 import { utf8 } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
 import type { Checkpoint } from "../../../engine/log/checkpoint.ts";

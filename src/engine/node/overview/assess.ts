@@ -54,7 +54,7 @@ export function examine(gathered: Gathered, time: Date): Assessment {
   const { cluster, leader, nodes, brokenLinks } = seen;
   const listed = gathered.volumes.at("volumes");
   const volumes = listed.isPresent ? volumesOf(listed) : null;
-  const s3 = s3Of(seen, gathered.s3);
+  const s3 = s3Of(seen, gathered.s3, time);
   const logStatus = logStatusOf(seen);
   const quorums = quorumsOf(seen, logStatus, volumes ?? []);
   const of = (service: Service): JudgedQuorum[] =>
@@ -311,7 +311,7 @@ function assessVolumes(
   };
 }
 
-function s3Of({ nodes }: Seen, s3: Reported): S3Overview | null {
+function s3Of({ nodes }: Seen, s3: Reported, now: Date): S3Overview | null {
   if (!s3.at("buckets").isPresent) return null;
   const perNode = (name: string): number[] =>
     nodes.map(({ metrics }) => metricSum(metrics, name) ?? 0);
@@ -322,6 +322,8 @@ function s3Of({ nodes }: Seen, s3: Reported): S3Overview | null {
     missingCopies: perNode("cairn_chunk_copies_missing").reduce((sum, each) => sum + each, 0),
     // Several nodes find the same chunks lost.
     lostChunks: Math.max(0, ...perNode("cairn_chunks_lost")),
+    auditBacklog: s3.at("auditBacklog").number ?? 0,
+    auditWaitMs: Math.max(0, now.getTime() - (s3.at("auditWaitsSinceMs").number ?? now.getTime())),
   };
 }
 
@@ -361,9 +363,13 @@ function secretProblems({ nodes }: Seen): Problem[] {
   return problems;
 }
 
+const AUDIT_WAIT_MS_MAX = 60_000;
+
 function assessS3(seen: Seen, s3: S3Overview | null, quorums: readonly JudgedQuorum[]): Verdict {
   if (seen.leader === null) return NO_QUORUM;
   const { lostChunks = 0, missingCopies = 0, underReplicated = 0 } = s3 ?? {};
+  const { auditBacklog = 0, auditWaitMs = 0 } = s3 ?? {};
+  const unlogged = `${counted(auditBacklog, "change")} to audited buckets not in the log yet`;
   const problems = [...lostQuorums(quorums), ...secretProblems(seen)];
   const add = (text: string, fix: string): void =>
     void problems.push({ check: "s3", node: null, text, fix });
@@ -377,6 +383,11 @@ function assessS3(seen: Seen, s3: S3Overview | null, quorums: readonly JudgedQuo
     add(`S3 has ${counted(underReplicated, "chunk")} with too few copies`, fix);
   if (missingCopies > 0)
     add(`S3 could not restore ${counted(missingCopies, "copy", "copies")} of its chunks`, fix);
+  if (auditWaitMs > AUDIT_WAIT_MS_MAX)
+    add(
+      `S3 has ${unlogged}, the oldest for ${counted(Math.floor(auditWaitMs / 60_000), "minute")}`,
+      "make the log publish again: see `cairn merge status`",
+    );
   const gateways = seen.nodes.filter((node) => node.s3?.isServing === true).length;
   return {
     state: stateOf(quorums, problems.length > 0 || lacksNode(seen)),
@@ -384,6 +395,7 @@ function assessS3(seen: Seen, s3: S3Overview | null, quorums: readonly JudgedQuo
       ...(s3 === null ? [] : [counted(s3.buckets, "bucket")]),
       `${counted(gateways, "gateway")} serving`,
       ...(lostChunks > 0 ? ["objects lost"] : []),
+      ...(auditBacklog > 0 ? [unlogged] : []),
     ].join(", "),
     problems,
   };

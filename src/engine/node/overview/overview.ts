@@ -149,6 +149,9 @@ export type S3Overview = {
   readonly missingCopies: number;
   /** Chunks without any intact copy, as found by the node that has found the most. */
   readonly lostChunks: number;
+  /** Records of audited buckets that are not in the log yet, and the age of the oldest. */
+  readonly auditBacklog: number;
+  readonly auditWaitMs: number;
 };
 
 export type EventOverview = {

@@ -162,7 +162,10 @@ export class S3Host {
   }
 
   metrics(): readonly Metric[] {
-    return this.table === null ? [] : s3Metrics(this.table, this.gateway, this.server !== null);
+    const { table, gateway, server } = this;
+    return table === null
+      ? []
+      : s3Metrics(table, gateway, server !== null, this.hooks.health().ready);
   }
 
   /** Whether the member's chunk store failed to answer when it was last asked. */

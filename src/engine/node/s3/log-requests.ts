@@ -1,4 +1,6 @@
-/** The log's side of what audited buckets ask of a member: adding leaves, and finding them. */
+/**
+ * The log's side of what audited buckets ask of a member: adding leaves, and finding them.
+ */
 import { EngineError } from "../../base/errors.ts";
 import { proofText } from "../../gateway/loghttp.ts";
 import { LogReader } from "../../log/reader.ts";

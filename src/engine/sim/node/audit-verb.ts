@@ -1,4 +1,6 @@
-/** The verb `audit` of whole nodes, which follows the bucket's changes into the log. */
+/**
+ * The verb `audit` of whole nodes, which follows the bucket's changes into the log.
+ */
 import { EngineError } from "../../base/errors.ts";
 import { hashOf, openLeaf, parseRecord } from "../../table/audit/record.ts";
 import type { Scene, Verb } from "../story/area.ts";

@@ -1,4 +1,6 @@
-/** The background work of audited buckets on one node. Only the master does any. */
+/**
+ * The background work of audited buckets on one node. Only the master does any.
+ */
 import type { Future } from "../../host/task.ts";
 import type { TableNode } from "../data/node.ts";
 import { prefixes } from "../schema.ts";

@@ -1,4 +1,6 @@
-/** Hashes data that was stored before its bucket was audited. */
+/**
+ * Hashes data that was stored before its bucket was audited.
+ */
 import { PieceHasher } from "../../../table/audit/record.ts";
 import type { Located } from "../../../table/data/reader.ts";
 import type { Digest, Part, Upload } from "../../../table/schema.ts";

@@ -1,4 +1,6 @@
-/** The key that signs the leaves of a bucket. The store has it only sealed with the cluster secret. */
+/**
+ * The key that signs the leaves of a bucket. The store has it only sealed with the cluster secret.
+ */
 import { ED25519_SEED_BYTES, publicKeyOf } from "../../../base/ed25519.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { Audit } from "../../../table/schema.ts";

@@ -1,4 +1,6 @@
-/** Gives the background work of audited buckets the keys that only a gateway has. */
+/**
+ * Gives the background work of audited buckets the keys that only a gateway has.
+ */
 import { type Future, futureOf } from "../../../host/task.ts";
 import { startAuditWork } from "../../../table/audit/work.ts";
 import type { Services } from "../call.ts";
