@@ -1,5 +1,6 @@
 /** Every deliberate bug. */
 import type { Mutant } from "./mutant.ts";
+import { auditMutants } from "./table/audit.ts";
 import { guardMutants } from "./table/guards.ts";
 import { kvMutants } from "./table/kv.ts";
 import { mergeMutants } from "./table/merge.ts";
@@ -20,6 +21,7 @@ export const mutants: readonly Mutant[] = [
   ...storeMutants,
   ...syncMutants,
   ...s3Mutants,
+  ...auditMutants,
   ...volumeMutants,
   ...volumeSyncMutants,
   ...snapshotMutants,

@@ -184,3 +184,27 @@ test("a large bucket is counted in bounded steps, exactly, while it changes on b
     older: { count: older, bytes: 10 * older },
   });
 });
+
+test("an audited bucket completes 10,000 parts and deletes 1,000 long keys at a bounded cost", () => {
+  const master = new Master();
+  master.upgrade();
+  const id = "1".repeat(64);
+  const sealedSeed = new Uint8Array(60);
+  master.run({ kind: "audit-start", ...inBucket, id, sealedSeed, saltKey: id, replaces: null });
+  const upload = fullUpload(master, "large");
+  const digests = upload.parts.map(({ size }) => ({ size, sha256: id }));
+  expect(master.run({ kind: "complete", ...PLAIN, key: "large", ...upload, digests }).error).toBe(
+    "",
+  );
+  expect(master.cost.reads).toBeLessThan(READS_PER_PART * PART_COUNT_MAX);
+  expect(master.cost.bytes).toBeLessThan(BYTES_MAX);
+  // JSON spells each of these characters with six.
+  const keys = ITEMS.map((at) => `${at}`.padEnd(1_024, "\u0001"));
+  for (const key of keys) master.put(key, { digests: digests.slice(0, 1) });
+  expect(
+    deleteAll(
+      master,
+      keys.map((key) => deletionOf(key)),
+    ),
+  ).toBeGreaterThan(1);
+});

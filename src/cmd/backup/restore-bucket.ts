@@ -63,6 +63,8 @@ export async function restoreBucket(
     note(
       `${into.name} has another name, so it gets no ACLs, and of a policy only what that denies`,
     );
+  if (saved.read((rows) => rows.has(rowKeys.audit(saved.bucket.id))))
+    note(`${name} was audited, and this copy is not: run \`cairn s3 bucket audit ${into.name}\``);
   const { count, leftOut } = writer;
   if (leftOut.count === 0) return count;
   throw new EngineError(

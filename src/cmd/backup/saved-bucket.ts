@@ -18,7 +18,13 @@ import type { OpenBackup } from "./repository/repository.ts";
 import { hasPrefix, readRows } from "./rows.ts";
 
 /** Rows whose keys begin with their bucket's ID, and rows whose keys do not tell their bucket. */
-const BY_BUCKET = [prefixes.current, prefixes.older, prefixes.setting, prefixes.usage];
+const BY_BUCKET = [
+  prefixes.current,
+  prefixes.older,
+  prefixes.setting,
+  prefixes.usage,
+  prefixes.audit,
+];
 const OF_ANY = [prefixes.inline, prefixes.manifest, prefixes.tail, prefixes.secret];
 
 export type SavedBucket = AsyncDisposable & {

@@ -182,10 +182,10 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
       const isPublic = command.isPublic ?? bucket.isPublic;
       const changed = { ...bucket, versioning, isPublic };
       rows.put(rowKeys.bucket(command.bucket), bucketRow.encode(changed));
-      trail.note({
-        op: "configure",
-        detail: command.versioning === null ? "acl" : `versioning ${versioning}`,
-      });
+      if (versioning !== bucket.versioning)
+        trail.note({ op: "configure", detail: `versioning ${versioning}` });
+      if (isPublic !== bucket.isPublic)
+        trail.note({ op: "configure", detail: isPublic ? "public" : "not public" });
       return {};
     }
     case "configure":
@@ -215,6 +215,7 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
       countMore(rows, bucket.id);
       return {};
     case "set-quota": {
+      trail.by = "cairn";
       trail.note({ op: "configure", detail: `quota ${command.quotaBytes ?? "removed"}` });
       if (command.quotaBytes === null) {
         rows.delete(rowKeys.usage(bucket.id));

@@ -1,17 +1,23 @@
 /** A dishonest operator, who has every disk and every key of real nodes. The audit catches each act. */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { rmSync } from "node:fs";
+import { urlSource } from "../../../src/cmd/client/log.ts";
+import { type S3Ask, S3Client } from "../../../src/cmd/client/s3.ts";
 import { swapChunk } from "../../../src/cmd/demo/audit.ts";
+import { logKey } from "../../../src/cmd/log/verify-input.ts";
+import { auditBucket } from "../../../src/cmd/s3/audit/run.ts";
+import { trustIn } from "../../../src/cmd/s3/audit/trust.ts";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { openDisk } from "../../../src/engine/node/disk/disk.ts";
 import { emptyLayer } from "../../../src/engine/paxos/layer.ts";
 import { viewAt } from "../../../src/engine/paxos/view.ts";
 import { hashOf, parseRecord, recordText } from "../../../src/engine/table/audit/record.ts";
 import { auditOf } from "../../../src/engine/table/audit/trail.ts";
+import { SEALED_FOLDER } from "../../../src/engine/table/data/chunks.ts";
 import { AS_STORED, NO_VALUE, Rows } from "../../../src/engine/table/rows.ts";
 import { auditRow, bucketRow, objectRow, rowKeys } from "../../../src/engine/table/schema.ts";
 import { eventually } from "../../cluster/eventually.ts";
-import { randomBytes, sdkAt } from "../cluster.ts";
+import { chunkFiles, flipBit, randomBytes, sdkAt } from "../cluster.ts";
 import { AuditedCluster, verdictOf } from "./cluster.ts";
 
 setDefaultTimeout(120_000);
@@ -151,6 +157,62 @@ test("swapped bytes with right checksums pass a scrub, and fail a deep audit", a
   );
 });
 
+test("bytes that are damaged on every disk fail a deep audit, also behind the first block", async () => {
+  await live.json("s3", "bucket", "create", "edited", "--audit");
+  await put("edited", "film", randomBytes(3_000_000));
+  for (const id of live.ids) {
+    const large = () => chunkFiles(live.path(id)).filter((file) => Bun.file(file).size > 3_000_000);
+    const [file = ""] = await eventually(
+      large,
+      ([first]) => first?.includes(SEALED_FOLDER) === true,
+    );
+    flipBit(file, 2_900_000);
+  }
+  expect(await fresh("edited", "--deep")).toBe(
+    '7 error[S3_AUDIT]: "film" is not what record 2 stored: the cluster finds no intact copy of its data',
+  );
+  await sdkAt(live, 1, 10).deleteObject({ Bucket: "edited", Key: "film" });
+});
+
+/** A deep audit through a gateway that does `before` ahead of the first read, and may serve other bytes. */
+async function auditWith(bucket: string, before: () => Promise<unknown>, isLying: boolean) {
+  let done: Promise<unknown> | null = null;
+  class Gateway extends S3Client {
+    override async send(ask: S3Ask) {
+      if (ask.path === bucket) return super.send(ask);
+      done ??= before();
+      await done;
+      return super.send(isLying ? { method: "GET", path: "honest/b" } : ask);
+    }
+  }
+  const { s3, log } = live.ready;
+  return auditBucket({
+    bucket,
+    client: new Gateway({ ...s3, url: live.node(1).s3 }, 60_000),
+    log: urlSource(live.node(1).log, 60_000),
+    trust: trustIn(logKey(log.vkey)),
+    saved: null,
+    wantedId: undefined,
+    isDeep: true,
+    waitMs: 60_000,
+  });
+}
+
+test("a write during a deep audit excuses its own version, and no other", async () => {
+  const [s3, Bucket, Key] = [sdkAt(live, 1, 10), "hot", "k"];
+  await live.json("s3", "bucket", "create", Bucket, "--audit");
+  await put(Bucket, Key);
+  const customer = { SSECustomerAlgorithm: "AES256", SSECustomerKey: "k".repeat(32) };
+  const replace = () => s3.putObject({ Bucket, Key, Body: "sealed", ...customer });
+  expect(await auditWith(Bucket, replace, false)).toMatchObject({ hashed: 0, skipped: 1 });
+  await put(Bucket, Key);
+  await s3.putBucketVersioning({ Bucket, VersioningConfiguration: { Status: "Enabled" } });
+  const hide = () => s3.deleteObject({ Bucket, Key });
+  const touch = async () => s3.deleteObject({ Bucket, Key, VersionId: (await hide()).VersionId });
+  await expect(auditWith(Bucket, touch, true)).rejects.toThrow("its bytes differ");
+  expect(await auditWith(Bucket, hide, false)).toMatchObject({ hashed: 1, skipped: 0 });
+});
+
 test("last week's backup is whole and passes by itself, but not with an auditor's state", async () => {
   const backup = async (...words: string[]) => {
     const env = { ...live.bench.env, CAIRN_BACKUP_PASSPHRASE: "a passphrase for this test" };
@@ -159,10 +221,14 @@ test("last week's backup is whole and passes by itself, but not with an auditor'
       stdout: "ignore",
       stderr: "pipe",
     });
-    expect(await child.exited, await new Response(child.stderr).text()).toBe(0);
+    const notes = await new Response(child.stderr).text();
+    expect(await child.exited, notes).toBe(0);
+    return notes;
   };
   const target = `dir:${live.file("backups")}`;
   await backup("create", "--to", target, "--cluster", live.bench.data);
+  const only = ["--only", "bucket:honest", "--as", "copy", "--cluster", live.bench.data];
+  expect(await backup("restore", "--from", target, ...only)).toContain("this copy is not");
   await put("honest", "this week");
   await live.audit("honest");
   await live.stopUp();

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import { listedIn } from "../../../src/engine/sim/table/audit.ts";
-import { Auditor, noMemory } from "../../../src/engine/table/audit/auditor.ts";
+import { Auditor, type Listed, noMemory } from "../../../src/engine/table/audit/auditor.ts";
 import {
   hashOf,
   openLeaf,
@@ -90,7 +90,7 @@ test("every change has a record, and a refused or idle command has none", () => 
 
 test("a write that was not hashed is refused, and data under a customer key has no digest", () => {
   const master = audited();
-  expect(master.put("a").error).toBe("SlowDown");
+  expect(master.put("a").error).toBe("AuditBegan");
   master.put("a", { digests, encryption: { isCustomer: true, sealedKey: SEED } });
   expect(recordsOf(master).at(-1)).not.toHaveProperty("sha256");
 });
@@ -222,6 +222,11 @@ test("a write during the listing excuses only its own version", () => {
   auditor.compare(listing);
   auditor.compare(listedIn(master.rows, bucketId));
   expect(() => auditor.compare(listing.map((each) => ({ ...each, size: 1 })))).toThrow("record 4");
+  const [newest, older, b] = listing as [Listed, Listed, Listed];
+  expect(() => auditor.compare([newest, b])).toThrow("is gone: record 3 stored it");
+  expect(() =>
+    auditor.compare([{ ...newest, isLatest: false }, { ...older, isLatest: true }, b]),
+  ).toThrow("another newest version");
 });
 
 test("a second leaf, another one, or one beyond the records is a finding, and an imitation is not", () => {

@@ -15,7 +15,7 @@ import {
   shown,
   splitPath,
 } from "../address.ts";
-import { type AuditState, askAudit, recordPages } from "./records.ts";
+import { ADOPTION_ADVICE, type AuditState, askAudit, recordPages } from "./records.ts";
 
 const POLL_MS = 100;
 const PROGRESS_MS = 2_000;
@@ -28,12 +28,17 @@ export async function beginAudit(
   query: Record<string, string> = {},
 ): Promise<AuditState> {
   let { state } = await askAudit(client, bucket, query, "PUT");
-  for (let notedMs = performance.now(); state.phase === "adopting"; ) {
+  let [notedMs, noted, notedCount] = [performance.now(), "", -1];
+  while (state.phase === "adopting") {
     await sleep(POLL_MS);
     ({ state } = await askAudit(client, bucket));
     if (performance.now() - notedMs < PROGRESS_MS) continue;
-    notedMs = performance.now();
-    ctx.note(`${bucket}: hashing its objects; ${state.count - state.first} records so far`);
+    const text =
+      state.count === notedCount
+        ? `${bucket}: the next object is large or cannot be read; ${ADOPTION_ADVICE}`
+        : `${bucket}: hashing its objects; records so far: ${state.count - state.first}`;
+    if (text !== noted) ctx.note(text);
+    [notedMs, noted, notedCount] = [performance.now(), text, state.count];
   }
   return state;
 }

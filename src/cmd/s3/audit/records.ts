@@ -9,6 +9,9 @@ import type { S3Ask, S3Client } from "../../client/s3.ts";
 export type AuditState = Pick<Audit, "id" | "phase" | "first" | "count" | "logged">;
 export type RecordPage = { readonly state: AuditState; readonly records: readonly string[] };
 
+export const ADOPTION_ADVICE =
+  "a lost object holds this up until it is deleted or replaced, and `cairn s3 scrub` names it";
+
 export const isAuditId = (text: unknown): text is string =>
   typeof text === "string" && /^[0-9a-f]{64}$/.test(text);
 

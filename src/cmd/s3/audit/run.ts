@@ -14,12 +14,11 @@ import {
   type Listed,
   noMemory,
   type Recorded,
-  versionName,
 } from "../../../engine/table/audit/auditor.ts";
-import { digestOf, PieceHasher, parseParts } from "../../../engine/table/audit/record.ts";
 import type { S3Client } from "../../client/s3.ts";
 import { ProvenTiles } from "../../log/proven-tiles.ts";
-import { type AuditState, askAudit, recordPages } from "./records.ts";
+import { doubtAbout } from "./deep.ts";
+import { ADOPTION_ADVICE, type AuditState, askAudit, recordPages } from "./records.ts";
 import type { SavedAudit } from "./state-file.ts";
 import type { Trust } from "./trust.ts";
 
@@ -84,7 +83,7 @@ class Run {
     if (!auditor.isReady)
       throw new EngineError(
         "NOT_READY",
-        `the objects that ${plan.bucket} had before its audit are not all recorded yet`,
+        `the objects that ${plan.bucket} had before its audit are not all recorded yet; ${ADOPTION_ADVICE}`,
       );
     auditor.watch();
     const listing = await this.list();
@@ -195,53 +194,41 @@ class Run {
     }
   }
 
+  /** The newest version is read as other clients read it, and by its ID if one wrote meanwhile. */
   private async hashAll(): Promise<Pick<AuditReport, "hashed" | "skipped">> {
     const { auditor } = this;
     auditor.watch();
     const latest = auditor.latest();
     const objects = auditor.versions().filter(({ etag }) => etag !== undefined);
     const readable = objects.filter(({ sha256 }) => sha256 !== undefined);
-    const doubts: (readonly [Recorded, string])[] = [];
-    const queue = readable.values();
-    const work = async (): Promise<void> => {
-      for (const recorded of queue) {
-        const doubt = await this.doubtAbout(recorded, latest.has(recorded));
-        if (doubt !== null) doubts.push([recorded, doubt]);
-      }
-    };
-    await Promise.all(Array.from({ length: READS_AT_ONCE }, work));
-    await this.readRecords();
-    for (const [recorded, doubt] of doubts.sort(([a], [b]) => a.seq - b.seq))
-      if (!auditor.hasChanged(recorded.key))
-        throw finding(
-          `${versionName(recorded)} is not what record ${recorded.seq} stored: ${doubt}`,
-        );
-    const hashed = readable.length - doubts.length;
+    const doubts = await this.doubtsAbout(readable, (each) => !latest.has(each));
+    const overtaken = [...doubts.keys()].filter(
+      (each) => latest.has(each) && auditor.hasKeyChanged(each.key) && !auditor.hasChanged(each),
+    );
+    for (const each of overtaken) doubts.delete(each);
+    for (const [each, doubt] of await this.doubtsAbout(overtaken, () => true))
+      doubts.set(each, doubt);
+    for (const [each, doubt] of [...doubts].sort(([a], [b]) => a.seq - b.seq))
+      if (!auditor.hasChanged(each)) throw doubt;
+    const hashed = readable.length - doubts.size;
     return { hashed, skipped: objects.length - hashed };
   }
 
-  /** The newest version is read as other clients read it, without its ID. */
-  private async doubtAbout(recorded: Recorded, isLatest: boolean): Promise<string | null> {
+  /** Reads the versions, and then the records that could excuse them. */
+  private async doubtsAbout(
+    versions: readonly Recorded[],
+    isById: (recorded: Recorded) => boolean,
+  ): Promise<Map<Recorded, EngineError>> {
     const { client, bucket } = this.plan;
-    const { key, version, seq, parts, sha256 } = recorded;
-    const listQuery = { "cairn-audit": "", parts: String(seq) };
-    const pieces =
-      parts === undefined
-        ? []
-        : parseParts(
-            fromUtf8(await client.bytes({ method: "GET", path: bucket, query: listQuery })),
-            recorded,
-          );
-    if (pieces === null) return "its list of parts differs";
-    const hasher = new PieceHasher(pieces.map(({ size }) => size));
-    const query = isLatest ? {} : { versionId: version };
-    try {
-      const response = await client.send({ method: "GET", path: `${bucket}/${key}`, query });
-      for await (const data of client.pieces(response)) hasher.update(data);
-    } catch (error) {
-      if (!isMissing(error)) throw error;
-      return "it cannot be found";
-    }
-    return digestOf(hasher.finish(), parts !== undefined) === sha256 ? null : "its bytes differ";
+    const [queue, doubts] = [versions.values(), new Map<Recorded, EngineError>()];
+    const work = async (): Promise<void> => {
+      for (const recorded of queue) {
+        const doubt = await doubtAbout(client, bucket, recorded, isById(recorded));
+        if (doubt !== null) doubts.set(recorded, doubt);
+      }
+    };
+    await Promise.all(Array.from({ length: READS_AT_ONCE }, work));
+    if (doubts.size > 0) await this.readRecords();
+    return doubts;
   }
 }

@@ -11,6 +11,7 @@ const CODES = {
   AuthorizationHeaderMalformed: [400, "The authorization header is malformed."],
   AuthorizationQueryParametersError: [400, "The query authentication parameters are malformed."],
   AuditBacklog: [503, "Too many changes of this audited bucket wait for the log."],
+  AuditBegan: [503, "The bucket became audited during this request. Send it again."],
   BadDigest: [400, "The checksum you specified did not match what was received."],
   BadRequest: [400, "The request is malformed."],
   BucketAlreadyOwnedByYou: [409, "The bucket already exists, and you own it."],

@@ -75,7 +75,7 @@ const STATUS: Readonly<Record<string, number>> = {
   ConditionalRequestConflict: 409,
   PreconditionFailed: 412,
   NoSuchUpload: 404,
-  SlowDown: 503,
+  AuditBegan: 503,
 };
 
 const answerOf = ({ error }: Done, text: string): string =>

@@ -28,17 +28,26 @@ const PAGE_VERSIONS = 256;
 /** A command goes out once its versions have this many parts or bytes. */
 const DIGEST_COUNT_MAX = 1_000;
 const READ_BYTES_MAX = 64 * 1_024 * 1_024;
+const RETRY_MS = 10_000;
 
 /** Reads a version, and gives the digest of each part, or the one of its bytes. */
 export type HashVersion = (located: Located) => Task<readonly Digest[]>;
 
-export function* adoptAll(ports: TablePorts, hash: HashVersion): Task {
+/** `retryAtMs` has, by audit, when to try again the versions that could not be read. */
+export function* adoptAll(
+  ports: TablePorts,
+  hash: HashVersion,
+  retryAtMs: Map<string, number>,
+): Task {
+  for (const [id, atMs] of retryAtMs) if (ports.upMs() >= atMs) retryAtMs.delete(id);
   if (ports.leader() !== ports.self) return;
   yield* scanPages(ports, prefixes.auditWork, function* (page) {
     for (const { key } of page) {
       const bucketId = keyParts.number(key);
       const audit = ports.read((rows) => auditOf(rows, bucketId));
-      if (audit?.phase === "adopting") yield* adopt(ports, hash, bucketId, audit);
+      if (audit?.phase !== "adopting" || retryAtMs.has(audit.id)) continue;
+      yield* adopt(ports, hash, bucketId, audit);
+      retryAtMs.set(audit.id, ports.upMs() + RETRY_MS);
     }
   });
 }
@@ -76,7 +85,10 @@ function* adopt(ports: TablePorts, hash: HashVersion, bucketId: number, audit: A
         if (!(error instanceof EngineError)) throw error;
         // The next pass tries this one again. The others need not wait for it.
         isComplete = false;
-        ports.mark("table.work-postponed", `${audit.bucket}: ${error.message}`);
+        ports.mark(
+          "table.work-postponed",
+          `the audit of ${audit.bucket} cannot read ${JSON.stringify(key)}: ${error.message}`,
+        );
       }
       const isFull = unsent.digestCount >= DIGEST_COUNT_MAX || unsent.bytes >= READ_BYTES_MAX;
       if (isFull && !(yield* send(false))) return;

@@ -87,10 +87,16 @@ export class Auditor {
     return all;
   }
 
-  /** The newest version of each key. */
+  /** The newest version of each key, of those that have not changed since `watch`. */
   latest(): Set<Recorded> {
-    const newer = (a: Recorded, b: Recorded): Recorded => (a.stamp > b.stamp ? a : b);
-    return new Set(this.keys.values().map((versions) => versions.values().reduce(newer)));
+    const all = new Set<Recorded>();
+    for (const versions of this.keys.values()) {
+      let newest: Recorded | null = null;
+      for (const each of versions.values())
+        if ((newest === null || each.stamp > newest.stamp) && !this.hasChanged(each)) newest = each;
+      if (newest !== null) all.add(newest);
+    }
+    return all;
   }
 
   /** The bucket's next record. */
@@ -128,7 +134,11 @@ export class Auditor {
     this.changed = new Map();
   }
 
-  hasChanged(key: string): boolean {
+  hasChanged({ key, version }: Pick<Recorded, "key" | "version">): boolean {
+    return this.changed?.get(key)?.has(version) === true;
+  }
+
+  hasKeyChanged(key: string): boolean {
     return this.changed?.has(key) === true;
   }
 
@@ -137,7 +147,7 @@ export class Auditor {
     const [seen, latest] = [new Set<Recorded>(), this.latest()];
     for (const listed of listing) {
       const { key, version } = listed;
-      if (this.changed?.get(key)?.has(version) === true) continue;
+      if (this.hasChanged(listed)) continue;
       const recorded = this.keys.get(key)?.get(version);
       if (recorded === undefined)
         throw finding(`${versionName(listed)} is in the bucket, but no record put it there`);
@@ -145,11 +155,13 @@ export class Auditor {
         throw finding(
           `${versionName(listed)} is not what record ${recorded.seq} stored: its size or ETag differs`,
         );
-      if (listed.isLatest !== latest.has(recorded) && !this.hasChanged(key))
+      // A version that came or went meanwhile may have hidden this one.
+      const mayBeHidden = !listed.isLatest && this.hasKeyChanged(key);
+      if (listed.isLatest !== latest.has(recorded) && !mayBeHidden)
         throw finding(`${JSON.stringify(key)} has another newest version than its records say`);
       seen.add(recorded);
     }
-    const lost = this.versions().find((each) => !seen.has(each) && !this.hasChanged(each.key));
+    const lost = this.versions().find((each) => !seen.has(each) && !this.hasChanged(each));
     if (lost !== undefined)
       throw finding(
         `${versionName(lost)} is gone: record ${lost.seq} stored it, and no record deleted it`,

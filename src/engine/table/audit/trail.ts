@@ -106,7 +106,7 @@ export class Trail {
     const named = { key, version: versionIdOf(version), stamp };
     if (isMarker) return this.note({ op: op === "put" ? "mark" : op, ...named });
     // The gateway read the body before the audit began. The client sends it again.
-    if (digests === null) throw new Refusal("SlowDown");
+    if (digests === null) throw new Refusal("AuditBegan");
     // Only the client may reveal anything about the data under its key.
     const pieces = encryption?.isCustomer === true ? [] : digests;
     const parts = manifest === null || pieces.length === 0 ? undefined : pieces.length;

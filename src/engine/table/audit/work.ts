@@ -20,6 +20,7 @@ export function startAuditWork(
 ): Future<void>[] {
   const { ports } = table;
   const relay = new Relay(ports, log, seedOf);
+  const retryAtMs = new Map<string, number>();
   let isNeeded = false;
   function* turn(): ReturnType<Relay["turn"]> {
     isNeeded =
@@ -28,6 +29,6 @@ export function startAuditWork(
   }
   return [
     table.every(() => (isNeeded ? RELAY_MS : IDLE_MS), turn),
-    table.every(IDLE_MS, () => adoptAll(ports, hash)),
+    table.every(IDLE_MS, () => adoptAll(ports, hash, retryAtMs)),
   ];
 }
