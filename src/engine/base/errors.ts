@@ -421,7 +421,7 @@ export const errorTable = {
     503,
     true,
     "the operation did not finish within the timeout",
-    "raise --timeout, or check the nodes with `cairn node status`",
+    "raise --timeout, or look for the cause in `cairn status`",
   ),
   NOT_READY: row(
     6,
