@@ -4,21 +4,23 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../src/engine/base/ed25519.ts";
+import type { NodeId } from "../../src/engine/base/ids.ts";
 import { vkeyOf } from "../../src/engine/log/note.ts";
 import { readWitnessPolicy } from "../../src/engine/node/config/witness-config.ts";
 import { WitnessLinks } from "../../src/engine/node/merge/witness-links.ts";
 import type { Answer } from "../../src/engine/wire/messages.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { until } from "../cluster/eventually.ts";
-import { A, configOf, P, range } from "./fixture.ts";
+import { A, B, configOf, P, range } from "./fixture.ts";
 
 const serve = (fetch: (request: Request) => Response | Promise<Response>) =>
   Bun.serve({ hostname: "127.0.0.1", port: 0, fetch });
 
+const members = () => ({ send: () => {}, close: () => {} });
+
 /** A run that sends one request. */
 function ask(links: WitnessLinks, url: string, size = 1) {
   const { promise, resolve } = Promise.withResolvers<Answer>();
-  const members = () => ({ send: () => {}, close: () => {} });
   const run = links.beside(members)({
     message: (_from, _id, body) => resolve(body),
     lost: () => {},
@@ -46,6 +48,28 @@ describe("requests", () => {
     expect(await third.answer).toBe("1 200 line");
     expect(await ask(links, url, 4).answer).toBe("4 200 line");
     expect(seen).toEqual([1, 4].map((size) => `POST /prefix/add-checkpoint size ${size}`));
+  });
+
+  test("two keys at one URL share each request, also when they ask again at once", async () => {
+    const [seen, answers] = [[] as string[], [] as string[]];
+    await using server = serve(async (request) => {
+      seen.push(await request.text());
+      return new Response("two lines");
+    });
+    const url = server.url.origin;
+    const send = (to: NodeId, size: number): void =>
+      run.send(to, size, { kind: "witness.add", url, oldSize: 0, size, body: utf8(`${size}`) });
+    const run = new WitnessLinks(60_000).beside(members)({
+      message: (from, id, body) => {
+        answers.push(`${from} ${body.kind === "witness.answered" ? body.size : ""}`);
+        if (id === 1) send(from as NodeId, 2);
+      },
+      lost: () => {},
+    });
+    for (const peer of [A, B]) send(peer, 1);
+    await until(() => answers.length === 4);
+    expect(answers).toEqual([`${A} 1`, `${B} 1`, `${A} 2`, `${B} 2`]);
+    expect(seen).toEqual(["1", "2"]);
   });
 
   test("a redirect is reported, and not followed", async () => {

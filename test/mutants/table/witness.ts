@@ -76,6 +76,11 @@ export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.requests-pile-up",
     test: [LINKS, "a request outlives its run"],
-    edits: [["node/merge/witness-links", "earlier?.url === url", "false"]],
+    edits: [["node/merge/witness-links", "each.url === url", "false"]],
+  },
+  {
+    name: "witness.shared-answer-repeated",
+    test: [LINKS, "two keys at one URL"],
+    edits: [["node/merge/witness-links", "each === exchange", "peer === to"]],
   },
 ];

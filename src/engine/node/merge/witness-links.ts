@@ -1,7 +1,8 @@
 /**
  * Carries dist's requests to witnesses, over HTTP (docs/design/log.md). Each witness has at most one
  * request in flight. A request outlives its run, or a witness that is slower than the quorum would
- * never get through. Its answer then goes to the next run that asks this witness.
+ * never get through. Its answer then goes to the next run that asks this witness. Keys that share a
+ * URL share the request, since a second one would only conflict with the first.
  */
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -35,13 +36,14 @@ export class WitnessLinks {
       return {
         send: (to, requestId, body) => {
           if (body.kind !== "witness.add") return others.send(to, requestId, body);
-          const earlier = this.exchanges.get(to);
           const { url } = body;
-          const exchange = earlier?.url === url ? earlier : { url, answer: this.post(body) };
+          const earlier = this.exchanges.values().find((each) => each.url === url);
+          const exchange = earlier ?? { url, answer: this.post(body) };
           this.exchanges.set(to, exchange);
           void exchange.answer.then((answer) => {
             if (!isOpen) return;
-            this.exchanges.delete(to);
+            for (const [peer, each] of this.exchanges)
+              if (each === exchange) this.exchanges.delete(peer);
             run.message(to, requestId, answer);
           });
         },
