@@ -39,7 +39,7 @@ class Node {
     },
     chosen: (work) => {
       this.onLook();
-      return work(this.bench.view);
+      return work(this.bench.view, this.bench.version);
     },
     readers: async () => [],
     leader: () => this.leader,

@@ -157,14 +157,27 @@ function steady(name: MethodName, answer: Json): Json {
 
 /** What each watch has been told since the last call. Servers may group events as they like. */
 async function told(stream: Stream, revision: number, open: Set<string>): Promise<string> {
-  // etcd does not answer while a watch is catching up.
-  const ask = (): void => void stream.send({ progress_request: {} });
-  const timer = setInterval(ask, 20);
-  ask();
-  await stream.until(
+  const cancelled = new Set<string>();
+  const cancelCompacted = (): void => {
+    for (const { watch_id, compact_revision } of stream.got) {
+      if (compact_revision === undefined || cancelled.has(watch_id)) continue;
+      cancelled.add(watch_id);
+      stream.send({ cancel_request: { watch_id } });
+    }
+  };
+  // etcd does not answer while a watch is catching up, nor until a compacted one is cancelled.
+  const timer = setInterval(() => {
+    cancelCompacted();
+    stream.send({ progress_request: {} });
+  }, 20);
+  await stream.ask(
+    { progress_request: {} },
     (it) => it["watch_id"] === "-1" && !it["created"] && Number(it["header"].revision) >= revision,
   );
   clearInterval(timer);
+  cancelCompacted();
+  for (const id of cancelled)
+    await stream.until((it) => it["watch_id"] === id && it["canceled"] && !it["compact_revision"]);
   const byWatch: Record<string, unknown[]> = {};
   for (const { watch_id = "0", events, canceled, compact_revision, created } of stream.got.splice(
     0,

@@ -348,13 +348,13 @@ describe("watches", () => {
     wantsProgress: true,
     wantsFragments: false,
   };
-  function watching(watches: Watches, revision: number) {
+  function watching(watches: Watches, revision: number, keys = span("\0", "\0")) {
     const listener = { got: [] as Notice[], isBlocked: false };
     const stream = watches.open({
       send: (notice) => void listener.got.push(notice),
       isFull: () => listener.isBlocked,
     });
-    watches.create(stream, ALL, revision);
+    watches.create(stream, { ...ALL, ...keys }, revision);
     listener.got.length = 0;
     return Object.assign(listener, { stream });
   }
@@ -390,6 +390,24 @@ describe("watches", () => {
     expect(brief(one)).toEqual(["1000@9", "500@13", "progress@13", "progress@13"]);
   });
 
+  test("one of a single key passes other keys' changes, and never its own", () => {
+    const [bench, watches] = [new Bench().upgraded(), new Watches()];
+    const one = watching(watches, 1, span("k", ""));
+    watches.advance(bench.source, new Meter(1e9, 1e9));
+    one.isBlocked = true;
+    for (const key of ["j", "k", "l"]) {
+      bench.run(put(key, "1"));
+      watches.advance(bench.source, new Meter(1e9, 1e9));
+    }
+    bench.run({ kind: "compact", revision: 3 });
+    one.isBlocked = false;
+    watches.resume(one.stream);
+    watches.advance(bench.source, new Meter(1e9, 1e9));
+    for (const key of ["m", "k"]) bench.run(put(key, "2"));
+    while (watches.advance(bench.source, new Meter(0, 0)));
+    expect(brief(one)).toEqual(["1@4", "1@6"]);
+  });
+
   test("one that does not read holds nobody up, and later catches up or learns of the compaction", () => {
     const [bench, watches] = [new Bench().upgraded(), new Watches()];
     const [quick, slow, lost] = [watching(watches, 1), watching(watches, 1), watching(watches, 1)];
@@ -411,5 +429,7 @@ describe("watches", () => {
       "k=2 2 3 2",
     ]);
     expect(watches.count).toBe(2);
+    for (const _ of ["answered", "unknown"]) watches.cancel(lost.stream, 0n, 3);
+    expect(lost.got.slice(1)).toEqual([{ id: 0n, revision: 3, isCanceled: true }]);
   });
 });

@@ -10,6 +10,7 @@ import { type Change, NO_BYTES } from "./schema.ts";
 import { isAmong, type Names, namesOf, type Span } from "./spans.ts";
 
 const WATCH_COUNT_MAX = 20_000;
+const OVERTAKEN_MAX = 1_000;
 /** A page ends after the revision that reaches either limit. */
 const PAGE_BYTES = 256 * 1_024;
 const PAGE_CHANGES = 1_000;
@@ -72,6 +73,8 @@ type Watch = {
 export type WatchStream = {
   readonly listener: Listener;
   readonly watches: Map<bigint, Watch>;
+  /** Watches that a compaction ended. As in etcd, a client that cancels one still gets an answer. */
+  readonly overtaken: Set<bigint>;
   nextId: bigint;
   /** No progress notice may name a lower revision: it was asked for, or an event had it. */
   floor: number;
@@ -91,7 +94,7 @@ export class Watches {
   }
 
   open(listener: Listener): WatchStream {
-    return { listener, watches: new Map(), nextId: 0n, floor: 0 };
+    return { listener, watches: new Map(), overtaken: new Set(), nextId: 0n, floor: 0 };
   }
 
   close(stream: WatchStream): void {
@@ -119,8 +122,8 @@ export class Watches {
 
   cancel(stream: WatchStream, id: bigint, revision: number): void {
     const watch = stream.watches.get(id);
-    if (watch === undefined) return;
-    this.remove(watch);
+    if (!stream.overtaken.delete(id) && watch === undefined) return;
+    if (watch !== undefined) this.remove(watch);
     stream.listener.send({ id, revision, isCanceled: true });
   }
 
@@ -149,9 +152,9 @@ export class Watches {
   /** Sends what is new. Returns whether the meter ran out before that was done. */
   advance(source: Source, meter: Meter): boolean {
     const { revision } = source.state;
-    if (revision !== this.revision) for (const watch of this.all) this.behind.add(watch);
-    this.revision = revision;
     const seen = new Map<number, Seen[]>();
+    if (revision !== this.revision) this.findBehind(source, seen, meter);
+    this.revision = revision;
     for (const watch of this.behind) {
       if (meter.isSpent) break;
       this.behind.delete(watch);
@@ -169,9 +172,27 @@ export class Watches {
     return this.behind.size > 0;
   }
 
+  /** A watch of one key that was up to date only moves on, unless that key has changed. */
+  private findBehind(source: Source, seen: Map<number, Seen[]>, meter: Meter): void {
+    const from = this.revision + 1;
+    const changed = new Set<string>();
+    let next = from;
+    if (from >= source.state.compacted)
+      for (; next <= source.state.revision && !meter.isSpent; next++)
+        for (const { name } of seenAt(source, next, seen, meter)) changed.add(name);
+    for (const watch of this.all) {
+      const isUntouched = watch.asked.end.length === 0 && !changed.has(watch.names.from);
+      if (isUntouched && watch.next === from) watch.next = next;
+      if (watch.next <= source.state.revision) this.behind.add(watch);
+    }
+  }
+
   private overtake(watch: Watch, compacted: number): void {
+    const { id, stream } = watch;
     this.remove(watch);
-    watch.stream.listener.send({ id: watch.id, revision: 0, isCanceled: true, compacted });
+    if (stream.overtaken.size === OVERTAKEN_MAX) stream.overtaken.clear();
+    stream.overtaken.add(id);
+    stream.listener.send({ id, revision: 0, isCanceled: true, compacted });
   }
 
   private remove(watch: Watch): void {
@@ -192,12 +213,7 @@ function sendPage(watch: Watch, source: Source, seen: Map<number, Seen[]>, meter
   let [bytes, count] = [0, 0];
   for (; watch.next <= source.state.revision; watch.next++) {
     if (bytes >= PAGE_BYTES || count >= PAGE_CHANGES) break;
-    let changes = seen.get(watch.next);
-    if (changes === undefined) {
-      changes = changesAt(source, watch.next).map((it) => ({ ...it, name: toHex(it.key) }));
-      seen.set(watch.next, changes);
-      meter.spend(changes.length, 0);
-    }
+    const changes = seenAt(source, watch.next, seen, meter);
     count += changes.length;
     for (const change of changes) {
       if (!isAmong(change.name, names)) continue;
@@ -215,6 +231,16 @@ function sendPage(watch: Watch, source: Source, seen: Map<number, Seen[]>, meter
   stream.floor = Math.max(stream.floor, revision);
   stream.listener.send({ id: watch.id, revision, events, mayFragment: asked.wantsFragments });
   return revision;
+}
+
+function seenAt(source: Source, revision: number, seen: Map<number, Seen[]>, meter: Meter): Seen[] {
+  let changes = seen.get(revision);
+  if (changes === undefined) {
+    changes = changesAt(source, revision).map((it) => ({ ...it, name: toHex(it.key) }));
+    seen.set(revision, changes);
+    meter.spend(changes.length, 0);
+  }
+  return changes;
 }
 
 function eventOf(change: Seen, revision: number, wantsPrev: boolean, source: Source): WatchEvent {

@@ -175,6 +175,11 @@ export const kvMutants: readonly Mutant[] = [
     edits: [["kv/range", "rescuedBytes < RESCUED_BYTES_MAX", "false"]],
   },
   {
+    name: "kv.watch-passes-unsent-event",
+    test: [SERVICE, "never its own"],
+    edits: [["kv/watches", "watch.next === from", "true"]],
+  },
+  {
     name: "kv.leases-unbounded",
     test: [SERVICE, "beyond the limit is refused"],
     edits: [["kv/leases", "state.leaseCount >= LEASE_COUNT_MAX", "false"]],

@@ -14,9 +14,9 @@ import type { AdminAccess } from "../http-access.ts";
 import { type Credentials, callerOf, isApplicationToken } from "./access.ts";
 import { EtcdError, etcdError, toEtcdError, tooBusy } from "./errors.ts";
 import { lock } from "./lock.ts";
-import type { Message, MethodName } from "./proto.ts";
+import { type Int64, int64, type Message, type MethodName } from "./proto.ts";
 import { bigOf, deleteOf, numberOf, putOf, rangeOf, txnOf, watchOf } from "./requests.ts";
-import { int64, responseOf, watchResponses } from "./responses.ts";
+import { responseOf, watchResponses } from "./responses.ts";
 import type { Presence, RevisionStore } from "./store.ts";
 
 /** Clients choose features by it. From this one on, Kubernetes trusts progress notifications. */
@@ -72,12 +72,12 @@ export const isStream = (name: MethodName): name is StreamName =>
   name === "watch" || name === "keepAlive";
 
 /** Positive, since some clients hold it in a signed number. */
-const idOf = (bytes: Uint8Array): string => String(viewOf(hashOf(bytes)).getBigUint64(0) >> 1n);
+const idOf = (bytes: Uint8Array): Int64 => int64(viewOf(hashOf(bytes)).getBigUint64(0) >> 1n);
 const denied = (): KvFault => new KvFault("denied");
 
 export class EtcdApi {
   readonly ports: ApiPorts;
-  private readonly ids: { readonly cluster_id: string; readonly member_id: string };
+  private readonly ids: { readonly cluster_id: Int64; readonly member_id: Int64 };
   private readonly streams = new Set<Opened>();
 
   constructor(ports: ApiPorts) {
@@ -338,7 +338,7 @@ export class EtcdApi {
     };
   }
 
-  private memberId(name: string): string {
+  private memberId(name: string): Int64 {
     return idOf(utf8(`${this.ports.clusterId.toHex()}/${name}`));
   }
 

@@ -109,6 +109,18 @@ for (const type of answering.nestedArray)
   for (const field of (type as protobuf.Type).fieldsArray)
     Object.assign(field, { jsonName: field.name });
 
+/** Growing a new writer's buffer costs more than encoding a small response, so one is kept. */
+let writer = protobuf.Writer.create();
+const WRITER_BYTES_MAX = 64 * 1_024;
+
+export type Int64 = number | protobuf.Long;
+
+/** The library takes a large number as text too, but parses it slowly. */
+export const int64 = (value: bigint): Int64 =>
+  Number.isSafeInteger(Number(value))
+    ? Number(value)
+    : new protobuf.util.Long(Number(BigInt.asIntN(32, value)), Number(value >> 32n));
+
 /** A decoded message. Numbers of 64 bits are objects, and fields that were left out are zero. */
 export type Message = { readonly [field: string]: unknown };
 
@@ -130,7 +142,9 @@ export class Method {
   }
 
   encode(response: object): Uint8Array {
-    return this.response.encode(response).finish();
+    const bytes = this.response.encode(response, writer.reset()).finish();
+    if (bytes.length > WRITER_BYTES_MAX) writer = protobuf.Writer.create();
+    return bytes;
   }
 
   /** By way of protobuf, which fills in the fields that were left out. */

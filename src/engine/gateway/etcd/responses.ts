@@ -3,11 +3,8 @@
  */
 import type { Entry, OperationResult } from "../../kv/commands.ts";
 import type { Notice, WatchEvent } from "../../kv/watches.ts";
-import type { Message } from "./proto.ts";
+import { int64, type Message } from "./proto.ts";
 import { REQUEST_BYTES_MAX } from "./requests.ts";
-
-/** The protobuf library takes a number of 64 bits as text. */
-export const int64 = (value: bigint): string | number => (value === 0n ? 0 : String(value));
 
 const keyValue = (entry: Entry): object => ({
   key: entry.key,

@@ -45,7 +45,7 @@ const STAYS: Presence = new AbortController();
 export type StorePorts = {
   readonly ask: AskReplica;
   /** Reads the newest chosen state. Throws NOT_READY. */
-  chosen<T>(work: (view: View) => T): T;
+  chosen<T>(work: (view: View, version: number) => T): T;
   /** Every member's name. Throws NOT_READY unless all of them read format 2. */
   readers(): Promise<readonly string[]>;
   leader(): string | null;
@@ -74,6 +74,7 @@ export class RevisionStore {
   /** The number of keys from the next page of a list on, by `pageName`. */
   private readonly restCounts = new Map<string, number>();
   private leader: string | null = null;
+  private known: { readonly version: number; readonly state: State | null } | null = null;
   private isUpgraded = false;
   private isAdvancing = false;
 
@@ -83,7 +84,12 @@ export class RevisionStore {
 
   /** Null in format 1. */
   state(): State | null {
-    return this.ports.chosen(stateOf);
+    return this.ports.chosen((view, version) => this.stateAt(view, version));
+  }
+
+  private stateAt(view: View, version: number): State | null {
+    if (this.known?.version !== version) this.known = { version, state: stateOf(view) };
+    return this.known.state;
   }
 
   view<T>(work: (view: View) => T): T {
@@ -248,8 +254,8 @@ export class RevisionStore {
   }
 
   atNewest<T>(work: (source: Source) => T): T {
-    return this.ports.chosen((view) => {
-      const state = stateOf(view);
+    return this.ports.chosen((view, version) => {
+      const state = this.stateAt(view, version);
       if (state === null) throw new EngineError("NOT_READY", "this node has no revisions yet");
       return work({ view, state });
     });

@@ -19,7 +19,6 @@ import { RENEWALS_MAX } from "../../kv/commands.ts";
 import type { Http2Socket } from "../http/http2-socket.ts";
 
 const PREFIX_BYTES = 5;
-const NO_PREFIX = new Uint8Array(PREFIX_BYTES);
 /** Calls on one connection, and on all. */
 const STREAMS_MAX = 4_096;
 const CALLS_MAX = 32_768;
@@ -51,7 +50,11 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
   });
   const duplex = new Duplex({
     read: () => socket.resume(),
-    writev: (chunks, done) => socket.write(Buffer.concat(chunks.map(({ chunk }) => chunk)), done),
+    writev: (chunks, done) =>
+      socket.write(
+        chunks.map(({ chunk }) => chunk),
+        done,
+      ),
     final: (done) => {
       socket.end();
       done();
@@ -97,6 +100,8 @@ class Call {
   private wantedBytes = PREFIX_BYTES;
   private reservedBytes = 0;
   private unsentBytes = 0;
+  /** Responses that are counted as unsent, and not yet written to the stream. */
+  private readonly outbox: Uint8Array[] = [];
   private deadlineMs = Number.POSITIVE_INFINITY;
   private trailers: Record<string, string> | null = null;
   private isWorking = false;
@@ -262,12 +267,22 @@ class Call {
     const bytes = parts.reduce((sum, { length }) => sum + length, 0);
     this.socket.mustHaveRoom(bytes, this.name === "range");
     if (this.isOver) return;
-    const framed = Buffer.concat([NO_PREFIX, ...parts]);
-    framed.writeUInt32BE(bytes, 1);
+    // One revision can be news to all the watches of a stream, and they share one write.
+    if (this.outbox.length === 0 && trailers === null) queueMicrotask(() => this.flush());
+    this.outbox.push(Uint8Array.of(0, bytes >>> 24, bytes >>> 16, bytes >>> 8, bytes), ...parts);
     this.respond();
-    this.unsentBytes += framed.length;
-    this.socket.queued(framed.length);
-    if (trailers !== null) return void this.finish(trailers, framed);
+    this.unsentBytes += PREFIX_BYTES + bytes;
+    this.socket.queued(PREFIX_BYTES + bytes);
+    if (trailers !== null) this.finish(trailers);
+  }
+
+  private takeOutbox(): Buffer | undefined {
+    return this.outbox.length === 0 ? undefined : Buffer.concat(this.outbox.splice(0));
+  }
+
+  private flush(): void {
+    const framed = this.takeOutbox();
+    if (framed === undefined || this.isOver) return;
     this.stream.write(framed, () => {
       if (this.isClosed) return;
       const wasFull = this.isFull;
@@ -300,13 +315,13 @@ class Call {
     this.hangUp();
   }
 
-  private finish(trailers: Record<string, string>, last?: Buffer): void {
+  private finish(trailers: Record<string, string>): void {
     if (this.isOver) return;
     this.trailers = trailers;
     this.stopReading();
     this.respond();
     this.socket.queued(0);
-    this.stream.end(last);
+    this.stream.end(this.takeOutbox());
   }
 
   /** The stream would otherwise stay open for as long as its client likes. */

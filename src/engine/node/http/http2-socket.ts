@@ -7,6 +7,8 @@ import type { ClientSocket, ConnectionHost } from "./connection.ts";
 
 /** A client that has read nothing for this long may lose its connection when memory is short. */
 const STALLED_MS = 2_000;
+/** Up to this much waits for the end of the turn, so that many responses share one system call. */
+const GATHERED_BYTES_MAX = 64 * 1_024;
 
 export type Http2Server = {
   /** False if no more should come until `resume`. */
@@ -33,7 +35,12 @@ export class Http2Socket {
   private readonly socket: ClientSocket;
   private server: Http2Server | null = null;
   private early: Buffer[] = [];
-  private writing: { bytes: Uint8Array; readonly done: () => void } | null = null;
+  private gathered: Uint8Array[] = [];
+  private gatheredBytes = 0;
+  /** What the socket has not taken yet. */
+  private writing: Uint8Array | null = null;
+  /** The `done` of a write that has to wait until all is sent. */
+  private awaitsRoom: (() => void) | null = null;
   private unsentBytes = 0;
   private isPaused = false;
   private isPinged = false;
@@ -59,15 +66,20 @@ export class Http2Socket {
   }
 
   drain(): void {
-    const { writing } = this;
-    if (writing === null) return;
-    const taken = Math.max(0, this.socket.write(writing.bytes));
-    if (taken > 0 && this.isPaused) this.heardMs = performance.now();
-    writing.bytes = writing.bytes.subarray(taken);
-    if (writing.bytes.length > 0) return;
-    this.writing = null;
+    while (!this.isOver && (this.writing !== null || this.gathered.length > 0)) {
+      if (this.writing === null) {
+        this.writing = Buffer.concat(this.gathered);
+        [this.gathered, this.gatheredBytes] = [[], 0];
+      }
+      const taken = Math.max(0, this.socket.write(this.writing));
+      if (taken > 0 && this.isPaused) this.heardMs = performance.now();
+      this.writing = taken < this.writing.length ? this.writing.subarray(taken) : null;
+      if (this.writing !== null) return;
+    }
+    const done = this.awaitsRoom;
+    this.awaitsRoom = null;
     this.resume();
-    writing.done();
+    done?.();
   }
 
   peerEnded(): void {
@@ -114,19 +126,27 @@ export class Http2Socket {
   }
 
   /** One write at a time. */
-  write(bytes: Uint8Array, done: () => void): void {
+  write(parts: readonly Uint8Array[], done: () => void): void {
     if (this.isOver) return void done();
-    this.writing = { bytes, done };
+    if (this.gathered.length === 0) atTurnsEnd(() => this.drain());
+    for (const part of parts) {
+      this.gathered.push(part);
+      this.gatheredBytes += part.length;
+    }
+    if (this.writing === null && this.gatheredBytes < GATHERED_BYTES_MAX) return void done();
+    this.awaitsRoom = done;
     this.drain();
   }
 
   resume(): void {
-    if (!this.isPaused || this.writing !== null || this.server === null) return;
+    if (this.isOver || !this.isPaused || this.writing !== null || this.server === null) return;
     this.isPaused = false;
     this.socket.resume();
   }
 
   end(): void {
+    this.awaitsRoom = null;
+    this.drain();
     if (!this.isOver) this.socket.end();
     this.over();
   }
