@@ -7,6 +7,7 @@ import { mergeMutants } from "./table/merge.ts";
 import { nodeMutants } from "./table/node.ts";
 import { paxosMutants } from "./table/paxos.ts";
 import { s3Mutants } from "./table/s3.ts";
+import { lockMutants } from "./table/s3-lock.ts";
 import { snapshotMutants } from "./table/snapshot.ts";
 import { storeMutants } from "./table/store.ts";
 import { syncMutants } from "./table/sync.ts";
@@ -22,6 +23,7 @@ export const mutants: readonly Mutant[] = [
   ...syncMutants,
   ...s3Mutants,
   ...auditMutants,
+  ...lockMutants,
   ...volumeMutants,
   ...volumeSyncMutants,
   ...snapshotMutants,

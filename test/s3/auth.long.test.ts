@@ -9,7 +9,7 @@ import { adminPost, type Keys, type Raw, sdkAt, sendRaw, signRaw, signRawV2 } fr
 setDefaultTimeout(90_000);
 const live = liveCluster(60_000);
 
-const RIGHTS = ["r", "w", "l", "d", "a"];
+const RIGHTS = ["r", "w", "l", "d", "a", "k", "b"];
 /** The right that each route needs, written independently of the gateway's table. `*`: any. */
 const NEEDS: Readonly<Record<string, string>> = {
   "GET /": "*",
@@ -22,6 +22,7 @@ const NEEDS: Readonly<Record<string, string>> = {
   "GET /bucket?location": "*",
   "GET /bucket?requestPayment": "*",
   "GET /bucket?object-lock": "*",
+  "PUT /bucket?object-lock": "a",
   "GET /bucket?versioning": "*",
   "PUT /bucket?versioning": "a",
   "GET /bucket?acl": "a",
@@ -55,6 +56,10 @@ const NEEDS: Readonly<Record<string, string>> = {
   "GET /bucket/key?tagging": "r",
   "PUT /bucket/key?tagging": "w",
   "DELETE /bucket/key?tagging": "w",
+  "GET /bucket/key?retention": "r",
+  "PUT /bucket/key?retention": "k",
+  "GET /bucket/key?legal-hold": "r",
+  "PUT /bucket/key?legal-hold": "k",
   "POST /bucket/key?uploads": "w",
   "PUT /bucket/key?uploadId": "w",
   "POST /bucket/key?uploadId": "w",
@@ -122,10 +127,10 @@ test("no request is wrongly accepted or wrongly refused", async () => {
     await s3.putObject({ Bucket, Key: "stays", Body: "so that DeleteBucket fails" });
   }
   const root = live.ready.s3;
-  const revoked = await keyWith("*:rwlda");
+  const revoked = await keyWith("*:rwldakb");
   await adminPost(live, "/s3/revoke", { accessKey: revoked.accessKey });
-  const elsewhere = await keyWith("second:rwlda");
-  const otherPrefix = await keyWith("bucket/other/*:rwlda");
+  const elsewhere = await keyWith("second:rwldakb");
+  const otherPrefix = await keyWith("bucket/other/*:rwldakb");
   const only = await Promise.all(RIGHTS.map((right) => keyWith(`bucket:${right}`)));
   const variantsOf = (route: string, need: string, form: string): Record<string, Variant> => ({
     intact: { accepted: true },

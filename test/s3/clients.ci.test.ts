@@ -163,6 +163,27 @@ test.skipIf(Bun.which("restic") === null)("restic: backup, check --read-data, pr
     diff -r source restic-out/source`),
 );
 
+test.skipIf(!HAS_MC)("mc: mb --with-lock, retention, legalhold", () =>
+  passes(`
+    for name in a b c; do url=\${name^}; mc alias set $name \${!url} $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY; done
+    locked() { if "$@" > said 2>&1; then return 1; fi; grep 'protected by Object Lock' said; }
+    mc mb --with-lock a/vault
+    mc retention set --default governance 30d b/vault
+    mc cp --quiet source/large source/empty c/vault
+    mc retention info a/vault/large | grep 'GOVERNANCE, expiring in 29 days'
+    locked mc rm --versions --force b/vault/large
+    locked mc retention set governance 1d c/vault/large
+    mc retention set --bypass compliance 1d c/vault/large
+    locked mc rm --versions --force --bypass a/vault/large
+    mc retention clear b/vault/empty
+    mc legalhold set c/vault/empty
+    mc legalhold info a/vault/empty | grep ON
+    locked mc rb --force b/vault
+    mc legalhold clear c/vault/empty
+    mc rm --versions --force a/vault/empty
+    mc cat b/vault/large | cmp - source/large`),
+);
+
 test.skipIf(!HAS_MC)("mc: mirror -a, anonymous set, ilm rule add, tags", () =>
   passes(`
     for name in a b c; do url=\${name^}; mc alias set $name \${!url} $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY; done

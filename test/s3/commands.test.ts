@@ -29,7 +29,7 @@ import {
 import { tableService } from "../../src/engine/table/service.ts";
 import { countedOn, UNCOUNTED, usageOf } from "../../src/engine/table/usage.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
-import { inBucket, Master, MEMBERS, PLAIN } from "./master.ts";
+import { DELETE, inBucket, Master, MEMBERS, PLAIN } from "./master.ts";
 
 const { bucketId } = inBucket;
 const sourceOf = (key: string, stamp: number): CopySource => ({
@@ -79,7 +79,17 @@ test("nothing of format 3 is written before every member reads it", () => {
       bucket: "new",
       isPublic: false,
       settings: [{ name: "acl", json: "{}" }],
+      lock: null,
     },
+    {
+      kind: "create-bucket",
+      by: "",
+      bucket: "locked",
+      isPublic: false,
+      settings: null,
+      lock: { rule: null },
+    },
+    { kind: "create-key", accessKey: "K", sealed: Uint8Array.of(1), grants: ["docs/k*:rwk"] },
     { kind: "count", ...inBucket },
     { kind: "set-quota", ...inBucket, quotaBytes: 1 },
   ];
@@ -163,8 +173,7 @@ test("an item of a delete sees the version that an earlier item made current", (
     deletionOf("k", newer.versionId),
     { ...deletionOf("k", older.versionId), ifStamp: older.stamp },
   ];
-  while (items.length > 0)
-    items.splice(0, master.run({ kind: "delete", ...inBucket, items }).items.length);
+  while (items.length > 0) items.splice(0, master.run({ ...DELETE, items }).items.length);
   expect(newestIn(master, "k")?.stamp).toBe(older.stamp);
 });
 
@@ -256,7 +265,13 @@ test("after any commands, references and counts are exact, and each key's newest
             partRow.decode(value),
           );
           expect(
-            master.run({ kind, ...PLAIN, key, upload, parts: stored.slice(picks[0]! % 2) }).error,
+            master.run({
+              kind,
+              ...PLAIN,
+              key,
+              upload,
+              parts: stored.slice(picks[0]! % 2),
+            } as TableCommand).error,
           ).toBe("");
           uploads.delete(key);
         } else if (kind === "delete") master.delete(key);
@@ -265,8 +280,7 @@ test("after any commands, references and counts are exact, and each key's newest
           const items = picks.map((at) =>
             all[at] ? deletionOf(all[at].key, versionIdOf(all[at].head)) : deletionOf(key),
           );
-          while (items.length > 0)
-            items.splice(0, master.run({ kind: "delete", ...inBucket, items }).items.length);
+          while (items.length > 0) items.splice(0, master.run({ ...DELETE, items }).items.length);
         } else master.setVersioning(kind);
         const { rows } = master;
         expect(referenceFault(rows)).toBeNull();

@@ -8,7 +8,7 @@ import { tableService } from "../../src/engine/table/service.ts";
 import { usageOf } from "../../src/engine/table/usage.ts";
 import { DELETE_COUNT_MAX } from "../../src/engine/wire/table-messages.ts";
 import { onlyComputes } from "../only-computes.ts";
-import { inBucket, Master, PLAIN } from "./master.ts";
+import { DELETE, inBucket, Master, PLAIN } from "./master.ts";
 
 onlyComputes();
 
@@ -35,7 +35,7 @@ function versioned(): Master {
 function deleteAll(master: Master, items: Deletion[]): number {
   let [commandCount, reads] = [0, 0];
   for (; items.length > 0; commandCount++) {
-    const done = master.run({ kind: "delete", ...inBucket, items });
+    const done = master.run({ ...DELETE, items });
     expect(done.items.length).toBeGreaterThan(0);
     expect(master.cost.bytes).toBeLessThan(BYTES_MAX);
     items.splice(0, done.items.length);
@@ -144,8 +144,7 @@ test("uploads of 10,000 parts are completed, copied, replaced, deleted and abort
   expect(master.put("copy", { source }).error).toBe("");
   expect(master.cost.reads).toBeLessThan(20);
   master.run({
-    kind: "delete",
-    ...inBucket,
+    ...DELETE,
     items: ["one", "two", "copy"].map((key) => deletionOf(key)),
   });
   expectBounded();

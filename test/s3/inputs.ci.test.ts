@@ -70,6 +70,11 @@ const BODIES: Readonly<Record<string, string>> = {
     "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
   PutObject: "data",
   PutObjectAcl: ACL,
+  PutObjectLegalHold: "<LegalHold><Status>ON</Status></LegalHold>",
+  PutObjectLockConfiguration:
+    "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Days>2</Days></DefaultRetention></Rule></ObjectLockConfiguration>",
+  PutObjectRetention:
+    "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2099-01-01T00:00:00.000Z</RetainUntilDate></Retention>",
   PutObjectTagging: TAGGING,
   PutPublicAccessBlock: `<PublicAccessBlockConfiguration>${["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"].map((name) => `<${name}>true</${name}>`).join("")}</PublicAccessBlockConfiguration>`,
   UploadPart: "data",
@@ -77,11 +82,14 @@ const BODIES: Readonly<Record<string, string>> = {
 
 /** Inputs that cannot change the result, as `NAME` or `OPERATION NAME`. */
 const PASSED_OVER = [
-  // Nobody pays for requests, and no object is locked, archived or encrypted by a key service.
+  // Nobody pays for requests, and no object is archived or encrypted by a key service.
   "x-amz-request-payer",
-  "x-amz-bypass-governance-retention",
   "x-amz-optional-object-attributes",
   "x-amz-server-side-encryption-bucket-key-enabled",
+  // These buckets have no Object Lock, and turning it on takes no token.
+  "DeleteObject x-amz-bypass-governance-retention",
+  "DeleteObjects x-amz-bypass-governance-retention",
+  "x-amz-bucket-object-lock-token",
   // It only announces a checksum header or trailer, which is verified.
   "x-amz-sdk-checksum-algorithm",
   // These are not S3's. They also show that equal requests get equal answers.
@@ -99,7 +107,7 @@ const VALUES: readonly (readonly [RegExp, string])[] = [
   [/max-|-size$|-bytes$|part-number-marker|PartNumber/i, "1"],
   [/^(prefix|marker|key-marker|start-after|continuation-token)$/, "b"],
   [/^delimiter$/, "/"],
-  [/^fetch-owner$|-enabled$|^x-amz-confirm/, "true"],
+  [/^fetch-owner$|-key-enabled$|^x-amz-confirm/, "true"],
   [/^x-amz-tagging$/, "k=v"],
   [/^x-amz-checksum-mode$/, "ENABLED"],
 ];
@@ -136,7 +144,10 @@ class Subject {
   }
 
   async open(): Promise<void> {
-    await send("PUT", `/${this.bucket}`);
+    const isLocked = String(/Retention|LegalHold|Lock/.test(this.operation.name));
+    await send("PUT", `/${this.bucket}`, {
+      headers: { "x-amz-bucket-object-lock-enabled": isLocked },
+    });
     for (const key of ["b/source", "a/key"]) await this.fill(key, ["1", "2"]);
     const setting = BODIES[this.operation.name.replace(/^Get/, "Put")];
     if (this.operation.name.startsWith("Get") && setting !== undefined && setting !== "data")
@@ -174,7 +185,7 @@ class Subject {
     const stored = isWrite ? (await send("HEAD", `/${bucket}/a/key`)).text : "";
     const text = (answer.text + stored)
       .replace(
-        /^(date|content-length|last-modified|x-cairn-.*|x-amz-(request|version)-id|location):.*\r\n/gim,
+        /^(date|content-length|last-modified|x-cairn-.*|x-amz-(request|version)-id|x-amz-object-lock-.*|location):.*\r\n/gim,
         "",
       )
       .replace(/<(UploadId|RequestId|LastModified)>[^<]*/g, "");
@@ -262,7 +273,7 @@ async function droppedBy(subject: Subject): Promise<string[]> {
   const { operation, input } = subject;
   const { name } = operation;
   const base = await subject.ask();
-  if (base.status >= 300 && !/^Get\w*(Website|Replication|LockConfiguration)$/.test(name))
+  if (base.status >= 300 && !/^Get\w*(Website|Replication)$/.test(name))
     return [`${name} fails: ${base.code}`];
   const dropped: string[] = [];
   const document = BODIES[name] ?? "";
@@ -311,7 +322,8 @@ const IMPLEMENTED = new RegExp(
     "(Get|Put)(BucketAcl|ObjectAcl|BucketVersioning)|(Get|Put|Delete)(ObjectTagging|PublicAccessBlock)",
     "(Get|Put|Delete)Bucket(Cors|Encryption|Lifecycle(Configuration)?|OwnershipControls|Policy|Tagging)",
     "GetBucket(Location|Logging|PolicyStatus|Replication|RequestPayment|Website)",
-    "GetBucket(Accelerate|Notification)(Configuration)?|GetObjectLockConfiguration",
+    "GetBucket(Accelerate|Notification)(Configuration)?",
+    "(Get|Put)Object(LockConfiguration|Retention|LegalHold)",
   ].join("|")})$`,
 );
 

@@ -4,6 +4,7 @@ import fc from "fast-check";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { Future, spawn } from "../../src/engine/host/task.ts";
 import { deletionOf } from "../../src/engine/table/commands.ts";
+import { AgreedClock } from "../../src/engine/table/data/clock.ts";
 import { expire } from "../../src/engine/table/data/expiry.ts";
 import type { TablePorts } from "../../src/engine/table/data/ports.ts";
 import { DAY_MS, type LifecycleRule } from "../../src/engine/table/lifecycle.ts";
@@ -16,7 +17,7 @@ import {
 import { versionIdOf } from "../../src/engine/table/schema.ts";
 import type { Done } from "../../src/engine/table/service.ts";
 import type { Answer } from "../../src/engine/wire/messages.ts";
-import { inBucket, Master } from "./master.ts";
+import { DELETE, inBucket, Master } from "./master.ts";
 
 const WHOLE: Query = {
   bucket: inBucket.bucketId,
@@ -163,7 +164,8 @@ test("lifecycle rules expire a current version, then the noncurrent ones, then t
   };
   const onDay = (day: number): string => {
     master.timeMs = day * DAY_MS;
-    spawn(expire(ports as TablePorts, () => false, { versions: 0, uploads: 0 })).result();
+    const clock = new AgreedClock(ports as TablePorts);
+    spawn(expire(ports as TablePorts, clock, () => false, { versions: 0, uploads: 0 })).result();
     return listVersions(master.rows, WHOLE)
       .entries.map(({ key, head }) => (head.isMarker ? "marker" : key))
       .join(" ");
@@ -184,6 +186,6 @@ test("the expiry of a noncurrent version spares it if it has become current agai
   const [older, newer] = [master.put("k"), master.put("k")];
   master.delete("k", newer.versionId);
   const expiry = { ...deletionOf("k", older.versionId), ifStamp: older.stamp };
-  master.run({ kind: "delete", ...inBucket, items: [expiry] });
+  master.run({ ...DELETE, items: [expiry] });
   expect(listObjects(master.rows, WHOLE).entries).toHaveLength(1);
 });

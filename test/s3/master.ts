@@ -19,6 +19,8 @@ import { type Done, tableService } from "../../src/engine/table/service.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 
 export const inBucket = { by: "", bucket: "docs", bucketId: stampOf(1, 0)! };
+/** The fields of a delete that does nothing about locks. */
+export const DELETE = { kind: "delete", ...inBucket, agreedMs: null, bypasses: null } as const;
 export const MEMBERS = ["a", "b", "c"] as NodeId[];
 /** The fields of a write that asks for nothing special. */
 export const PLAIN = {
@@ -34,6 +36,9 @@ export const PLAIN = {
   source: null,
   inline: null,
   digests: null,
+  retention: null,
+  isHeld: null,
+  agreedMs: null,
   ifMatch: null,
   ifNoneMatch: null,
   algorithm: "",
@@ -65,7 +70,7 @@ export class Master {
       birth: u64be(at + 1),
     }));
     lay(this.layer, 0, [putMap(configMap(members))]);
-    this.run({ kind: "create-bucket", ...inBucket, isPublic: false, settings: null });
+    this.run({ kind: "create-bucket", ...inBucket, isPublic: false, settings: null, lock: null });
   }
 
   get rows(): Rows {
@@ -108,7 +113,7 @@ export class Master {
   }
 
   delete(key: string, versionId: string | null = null): Done {
-    return this.run({ kind: "delete", ...inBucket, items: [deletionOf(key, versionId)] });
+    return this.run({ ...DELETE, items: [deletionOf(key, versionId)] });
   }
 
   setVersioning(versioning: "Enabled" | "Suspended"): void {

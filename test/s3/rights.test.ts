@@ -18,7 +18,13 @@ const requestOf = (method: string, target: string, headers = {}): S3Request => (
   read: async () => null,
 });
 const credentials = { accessKey: "KEY", secretKey: "secret" };
-const newBucket = { kind: "create-bucket", by: "", isPublic: false, settings: null } as const;
+const newBucket = {
+  kind: "create-bucket",
+  by: "",
+  isPublic: false,
+  settings: null,
+  lock: null,
+} as const;
 
 test("a presigned URL expires after its own X-Amz-Expires", () => {
   const query = new URLSearchParams({
@@ -49,7 +55,11 @@ test("a copy needs the right to read the source bucket, not the target bucket", 
   const master = new Master();
   master.put("k");
   master.run({ ...newBucket, bucket: "mine" });
-  const ports = { read: (work: (rows: Rows) => unknown) => work(master.rows), upMs: () => 0 };
+  const ports = {
+    read: (work: (rows: Rows) => unknown) => work(master.rows),
+    upMs: () => 0,
+    timeMs: () => 0,
+  };
   const services = { table: { ports }, keyring: new Keyring(new Uint8Array(32)) };
   const copyWith = (...grants: string[]): Promise<unknown> => {
     const request = requestOf("PUT", "/mine/k", {

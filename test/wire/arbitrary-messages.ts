@@ -110,6 +110,7 @@ const requestRows: Rows<Request> = {
   "chunk.suspect": { id: chunkId },
   "chunk.ping": {},
   "chunk.serves": {},
+  "chunk.clock": {},
   "chunk.secret": { create: fc.boolean() },
   "chunk.log-add": { bundle },
   "chunk.log-find": { hashes: hashes(GET_COUNT_MAX), proves: fc.boolean() },
@@ -286,6 +287,7 @@ const answerRows: Rows<Answer> = {
   "chunk.ack": {},
   "chunk.block": { block: fc.option(bytes(1_000)) },
   "chunk.secret-is": { secret: fc.option(hash) },
+  "chunk.clock-is": { wallMs: u53, steadyMs: u53 },
   "chunk.log-has": { count: u32, proof: text(300) },
   "storage.kept": { count: u32 },
   "storage.listed": {

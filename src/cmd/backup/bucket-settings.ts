@@ -13,8 +13,9 @@ import { PUBLIC_OBJECTS_HEADER } from "../../engine/gateway/s3/bucket.ts";
 import { getCors } from "../../engine/gateway/s3/cors.ts";
 import { getBucketEncryption } from "../../engine/gateway/s3/data/encryption.ts";
 import { getLifecycle } from "../../engine/gateway/s3/lifecycle.ts";
+import { configurationXml } from "../../engine/gateway/s3/lock/operations.ts";
 import { element, leaf } from "../../engine/gateway/s3/xml.ts";
-import { rowKeys } from "../../engine/table/schema.ts";
+import { type RetentionRule, rowKeys } from "../../engine/table/schema.ts";
 import { usageOf } from "../../engine/table/usage.ts";
 import { postCluster } from "../client/operate.ts";
 import type { S3Ask } from "../client/s3.ts";
@@ -56,6 +57,9 @@ const put = (
 const setVersioning = (copy: BucketCopy, status: string) =>
   put(copy, "versioning", { body: element("VersioningConfiguration", leaf("Status", status)) });
 
+const setLock = (copy: BucketCopy, rule: RetentionRule | null) =>
+  put(copy, "object-lock", { body: element("ObjectLockConfiguration", configurationXml(rule)) });
+
 /** Throws S3_CONFLICT if the bucket exists. */
 export async function createLike({ bucket }: SavedBucket, copy: BucketCopy): Promise<void> {
   const isPublic = bucket.isPublic && copy.keepsAccess;
@@ -73,6 +77,7 @@ export async function createLike({ bucket }: SavedBucket, copy: BucketCopy): Pro
     });
   await put(copy, BLOCK[1], { body: PRIVATE });
   if (bucket.versioning !== "") await setVersioning(copy, "Enabled");
+  if (bucket.lock !== null) await setLock(copy, null);
 }
 
 export async function finishLike({ bucket, read }: SavedBucket, copy: BucketCopy): Promise<void> {
@@ -87,6 +92,7 @@ export async function finishLike({ bucket, read }: SavedBucket, copy: BucketCopy
     return true;
   };
   if (bucket.versioning === "Suspended") await setVersioning(copy, bucket.versioning);
+  if (bucket.lock !== null) await setLock(copy, bucket.lock.rule);
   if (keepsAccess)
     await put(copy, "acl", { headers: { "x-amz-acl": read((rows) => bucketAclOf(rows, bucket)) } });
   for (const setting of SETTINGS) await restore(setting);

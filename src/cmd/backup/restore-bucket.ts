@@ -6,7 +6,10 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { headerOf, isCrc, parseAlgorithm, typeOf } from "../../engine/gateway/s3/checksums.ts";
 import { Decryptor, openInline } from "../../engine/gateway/s3/data/cipher.ts";
 import { DATA_KEY_CONTEXT } from "../../engine/gateway/s3/keys.ts";
+import { holdText } from "../../engine/gateway/s3/lock/headers.ts";
+import { ANY_DATE_HEADER, retentionXml } from "../../engine/gateway/s3/lock/operations.ts";
 import { decode, encode, isBucketName } from "../../engine/gateway/s3/request.ts";
+import { element, leaf } from "../../engine/gateway/s3/xml.ts";
 import { partsOf } from "../../engine/table/data/reader.ts";
 import { inlineOf } from "../../engine/table/objects.ts";
 import { after, endOf } from "../../engine/table/rows.ts";
@@ -51,12 +54,25 @@ export async function restoreBucket(
     keepsAccess: into.name === name,
   };
   await createLike(saved, copy);
-  const writer = new VersionWriter(backup, saved, copy, progress("objects"));
+  const advance = progress("objects");
+  const writer = new VersionWriter(backup, saved, copy, advance);
+  let isLocking = false;
   try {
     await inLanes(keysOf(saved), UPLOADS_MAX, (key) => writer.writeKey(key));
+    // Only now, so that a restore which fails while it copies can still be deleted.
+    isLocking = saved.bucket.lock !== null;
+    if (isLocking)
+      await inLanes(keysOf(saved), UPLOADS_MAX, (key) => {
+        advance(0);
+        return lockKey(saved, copy, key);
+      });
     await finishLike(saved, copy);
   } catch (error) {
-    note(`the bucket ${into.name} is incomplete: delete it before you try again`);
+    note(
+      isLocking
+        ? `the bucket ${into.name} has its objects, but not all of its locks and settings: try again under another name, with --as`
+        : `the bucket ${into.name} is incomplete: delete it before you try again`,
+    );
     throw error;
   }
   if (!copy.keepsAccess)
@@ -88,18 +104,62 @@ function* keysOf({ read, bucket }: SavedBucket): Generator<string> {
   }
 }
 
-/** How many versions and delete markers the key has. They come first in a listing of its prefix. */
-async function versionCount(client: S3Client, bucket: string, key: string): Promise<number> {
-  let count = 0;
+/** The IDs of a key's versions, newest first, and how many delete markers it has. They come first in a listing of its prefix. */
+async function versionsOf(client: S3Client, bucket: string, key: string) {
+  const found = { ids: [] as string[], markerCount: 0 };
   for (let from = {}; ; ) {
     const query = { versions: "", prefix: key, "encoding-type": "url", ...from };
     const page = await client.xml({ method: "GET", path: bucket, query }, "ListVersionsResult");
     const isOwn = (text: string | null): boolean => decode(text ?? "") === key;
-    count += [...page.all("Version"), ...page.all("DeleteMarker")].filter((each) =>
-      isOwn(each.text("Key")),
-    ).length;
-    if (page.text("IsTruncated") !== "true" || !isOwn(page.text("NextKeyMarker"))) return count;
+    const own = (kind: string) => page.all(kind).filter((each) => isOwn(each.text("Key")));
+    found.ids.push(...own("Version").map((each) => each.required("VersionId")));
+    found.markerCount += own("DeleteMarker").length;
+    if (page.text("IsTruncated") !== "true" || !isOwn(page.text("NextKeyMarker"))) return found;
     from = { "key-marker": key, "version-id-marker": page.required("NextVersionIdMarker") };
+  }
+}
+
+/** Oldest first. */
+function* savedVersions({ read, bucket }: SavedBucket, key: string): Generator<ObjectVersion> {
+  const stamps = read((rows) =>
+    Array.from(rows.scan(rowKeys.olderOf(bucket.id, key)), ({ value }) => decodeHead(value).stamp),
+  );
+  for (const stamp of [...stamps.reverse(), null]) {
+    const row =
+      stamp === null ? rowKeys.current(bucket.id, key) : rowKeys.older(bucket.id, key, stamp);
+    const version = read((rows) => rows.get(row, objectRow));
+    if (version !== null) yield version;
+  }
+}
+
+/** Gives the restored versions of a key their retentions and legal holds. */
+async function lockKey(saved: SavedBucket, { gateway, name }: BucketCopy, key: string) {
+  const all = savedVersions(saved, key)
+    .filter(({ isMarker, encryption }) => !isMarker && encryption?.isCustomer !== true)
+    .map(({ retention, isHeld }) => ({ retention, isHeld }))
+    .toArray();
+  if (all.every(({ retention, isHeld }) => (retention ?? isHeld) === null)) return;
+  const { ids } = await gateway.run((client) => versionsOf(client, name, key));
+  if (ids.length !== all.length)
+    throw new EngineError(
+      "S3_CONFLICT",
+      `another client changed ${JSON.stringify(key)} during the restore: it has ${counted(ids.length, "version")} instead of ${all.length}`,
+    );
+  for (const { retention, isHeld } of all) {
+    const versionId = ids.pop() ?? "";
+    const put = (lock: string, body: string) =>
+      gateway.run((client) =>
+        client.headersOf({
+          method: "PUT",
+          path: `${name}/${key}`,
+          query: { [lock]: "", versionId },
+          headers: { [ANY_DATE_HEADER]: "true" },
+          body,
+        }),
+      );
+    if (retention !== null) await put("retention", element("Retention", retentionXml(retention)));
+    if (isHeld !== null)
+      await put("legal-hold", element("LegalHold", leaf("Status", holdText(isHeld))));
   }
 }
 
@@ -124,24 +184,16 @@ class VersionWriter {
   }
 
   async writeKey(key: string): Promise<void> {
-    const [{ read, bucket }, { gateway, name }] = [this.saved, this.copy];
-    const stamps = read((rows) =>
-      Array.from(
-        rows.scan(rowKeys.olderOf(bucket.id, key)),
-        ({ value }) => decodeHead(value).stamp,
-      ),
-    );
+    const { gateway, name } = this.copy;
     let writtenCount = 0;
-    for (const stamp of [...stamps.reverse(), null]) {
-      const row =
-        stamp === null ? rowKeys.current(bucket.id, key) : rowKeys.older(bucket.id, key, stamp);
-      const version = read((rows) => rows.get(row, objectRow));
+    for (const version of savedVersions(this.saved, key)) {
       this.advance(0);
-      if (version?.encryption?.isCustomer === true) {
+      if (version.encryption?.isCustomer === true) {
         if (++this.leftOut.count <= NAMED_MAX) this.leftOut.keys.push(JSON.stringify(key));
-      } else if (version !== null) {
+      } else {
         await gateway.run(async (client, isRepeat) => {
-          if (!isRepeat || (await versionCount(client, name, key)) <= writtenCount)
+          const found = isRepeat ? await versionsOf(client, name, key) : null;
+          if (found === null || found.ids.length + found.markerCount <= writtenCount)
             await this.write(client, `${name}/${key}`, version);
         });
         writtenCount++;

@@ -3,6 +3,7 @@
  * client.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { LOCK_ENABLED_HEADER } from "../../engine/gateway/s3/lock/headers.ts";
 import { element, leaf, type XmlElement } from "../../engine/gateway/s3/xml.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -35,15 +36,20 @@ export const bucketCreate = command({
   options: [
     { name: "public-read", form: "flag", means: "let anyone list and read it, without a key" },
     { name: "audit", form: "flag", means: "commit every change to the log" },
+    { name: "lock", form: "flag", means: "turn on Object Lock and versioning, for good" },
     nodeOption,
   ],
   errors: [...S3_ERRORS, "S3_CONFLICT"],
   examples: ["cairn s3 bucket create docs"],
   async run(ctx) {
     const bucket = bucketPath(ctx.args.bucket);
-    const headers = ctx.options["public-read"]
-      ? { "x-amz-acl": "public-read", "x-cairn-public-objects": "true" }
-      : {};
+    const headers = {
+      ...(ctx.options["public-read"] && {
+        "x-amz-acl": "public-read",
+        "x-cairn-public-objects": "true",
+      }),
+      ...(ctx.options.lock && { [LOCK_ENABLED_HEADER]: "true" }),
+    };
     const body = "<CreateBucketConfiguration/>"; // without one, an existing bucket is no error
     const client = await clientOf(ctx);
     await client.headersOf({ method: "PUT", path: bucket, headers, body });

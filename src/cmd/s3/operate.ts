@@ -32,7 +32,7 @@ export const keyCreate = command({
   name: "s3 key create",
   summary: "Create an access key and print its secret, once",
   details:
-    "A grant is BUCKET[/PREFIX*]:RIGHTS, and the bucket may be *. The rights are r (read), w (write), l (list), d (delete) and a (create, delete and configure the bucket).",
+    "A grant is BUCKET[/PREFIX*]:RIGHTS, and the bucket may be *. The rights are r (read), w (write), l (list), d (delete), a (create, delete and configure the bucket), k (set retentions and legal holds) and b (bypass governance retention).",
   args: [],
   options: [
     {
@@ -40,7 +40,7 @@ export const keyCreate = command({
       form: "string",
       value: "GRANT",
       many: true,
-      means: "what the key may do (default: *:rwlda, everything)",
+      means: "what the key may do (default: *:rwlda)",
     },
   ],
   errors: [...errors, "PAXOS_OUTCOME_UNKNOWN"],

@@ -213,7 +213,7 @@ export class S3Admin {
     const credentials = credentialsOf(this.view.random(KEY_RANDOM_BYTES));
     const sealed = this.keyring.seal(credentials, this.view.random);
     const { accessKey } = credentials;
-    const done = yield* commit(this.table.ports, { kind: "create-key", accessKey, sealed, grants });
+    const done = yield* this.table.commit({ kind: "create-key", accessKey, sealed, grants });
     if (done.error !== "") throw new EngineError("FAILED", `the key ${accessKey} exists already`);
     return { ...credentials, grants };
   }

@@ -30,6 +30,9 @@ export const NO_RESULT: Result = { versionId: "", isMarker: false };
 
 const mapRow = { decode: decodeMap, encode: () => NO_VALUE };
 
+export const votersIn = (rows: Rows): readonly NodeId[] =>
+  rows.get(replicatedKeys.clusterMap(), mapRow)?.members.map(({ id }) => id) ?? [];
+
 /** Whether the master would still accept a first reference to this chunk. Once false, it stays so. */
 export function isAboveFloor(rows: Rows, id: ChunkId): boolean {
   const boot = rows.get(rowKeys.boot(bootOf(id)), bootRow);

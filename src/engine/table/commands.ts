@@ -23,6 +23,7 @@ import {
   addedFields,
   attributeFields,
   auditKeyFields,
+  bucketLock,
   bucketName,
   checksum,
   digests,
@@ -34,6 +35,8 @@ import {
   objectKey,
   pairs,
   parts,
+  retention,
+  retentionRule,
   SETTING_NAMES,
   secretFields,
   secretId,
@@ -68,6 +71,10 @@ const source = struct({
 const copied = { source: added(3, source) };
 /** In an audited bucket: of the body, or of each part. Empty under a customer key. */
 const digested = { digests: added(5, digests) };
+/** In a bucket with Object Lock: the time on which the voters agree. `data/clock.ts` fills it in. */
+const dated = { agreedMs: added(8, u53) };
+/** `bypasses`: the sender asks to bypass governance retention, and is allowed to. */
+const release = { ...dated, bypasses: added(9, flag) };
 const adopted = struct({ key: objectKey, versionId: text(16), stamp: u53, digests });
 const deletion = struct({
   key: objectKey,
@@ -101,6 +108,7 @@ export const commands = messages({
         1,
         list(struct({ name: settingName, json: settingJson }), SETTING_NAMES.length),
       ),
+      lock: bucketLock,
     },
   ],
   "delete-bucket": [11, inBucket],
@@ -121,13 +129,14 @@ export const commands = messages({
       /** In place of `chunk`. */
       inline: added(4, inlineData),
       ...digested,
+      ...dated,
     },
   ],
-  delete: [15, { ...inBucket, items: list(deletion, DELETE_COUNT_MAX) }],
+  delete: [15, { ...inBucket, items: list(deletion, DELETE_COUNT_MAX), ...release }],
   tag: [16, { ...inBucket, key: objectKey, versionId, tags: pairs }],
   begin: [17, { ...inBucket, key: objectKey, ...uploadFields, ...addedFields }],
   part: [18, { ...ofUpload, number: u32, etag, checksum, chunk, ...copied, ...digested }],
-  complete: [19, { ...ofUpload, parts, etag, checksum, ...conditions, ...digested }],
+  complete: [19, { ...ofUpload, parts, etag, checksum, ...conditions, ...digested, ...dated }],
   abort: [20, ofUpload],
   /** `readers` are the nodes that have said that they read this format. */
   upgrade: [21, { format: u8, readers: list(nodeName, 256) }],
@@ -169,6 +178,13 @@ export const commands = messages({
   ],
   /** The first `count` records of each bucket are published. */
   "audit-logged": [30, { items: list(struct({ bucketId: u53, count: u53 }), AUDIT_ITEMS_MAX) }],
+  /** Turns Object Lock on, or changes the default retention. */
+  "set-lock": [31, { ...inBucket, rule: nullable(retentionRule) }],
+  retain: [
+    32,
+    { ...inBucket, key: objectKey, versionId, retention: nullable(retention), ...release },
+  ],
+  hold: [33, { ...inBucket, key: objectKey, versionId, isHeld: flag }],
 });
 
 export type TableCommand = MessageOf<typeof commands>;

@@ -45,9 +45,12 @@ export function needsUpgrade(command: TableCommand): boolean {
     case "set-secret":
     case "reseal":
     case "audit-start":
+    case "set-lock":
       return true;
+    case "create-key":
+      return command.grants.some((grant) => /:[a-z]*[kb][a-z]*$/.test(grant));
     case "create-bucket":
-      return command.settings !== null;
+      return (command.settings ?? command.lock) !== null;
     case "configure":
       return command.json !== null && !FIRST_SETTING_NAMES.some((name) => name === command.name);
     case "put":

@@ -7,6 +7,15 @@
 import { isRecorded } from "./audit/trail.ts";
 import { type Change, NO_RESULT, type Result } from "./change.ts";
 import type { CommandOf, CopySource, Deletion } from "./commands.ts";
+import {
+  checkLockable,
+  checkNewRetention,
+  lockOn,
+  locksText,
+  NO_LOCKS,
+  newLocks,
+  type Release,
+} from "./locks.ts";
 import { Refusal } from "./refusal.ts";
 import type { Rows } from "./rows.ts";
 import {
@@ -40,6 +49,7 @@ const MARKER: Content = {
   manifest: null,
   acl: null,
   encryption: null,
+  ...NO_LOCKS,
 };
 
 /**
@@ -202,6 +212,7 @@ export function putObject(change: Change, bucket: Bucket, command: CommandOf<"pu
       manifest: shared?.manifest ?? null,
       acl,
       encryption,
+      ...newLocks(bucket, command, command.agreedMs),
     },
     command.digests,
   );
@@ -222,23 +233,23 @@ function mayDelete(item: Deletion, found: ObjectVersion | undefined): boolean {
 type Headless = Map<string, number>;
 
 /**
- * One result for each item that was reached: null, and no change, if its condition failed. The sender
+ * One result for each item that was reached: an error code, and no change, if it is refused. The sender
  * asks again for the rest. A key's next version becomes current once, at the end: to look for it after
  * each item would step over all the rows deleted so far.
  */
 export function deleteObjects(
   change: Change,
   bucket: Bucket,
-  items: readonly Deletion[],
-): (Result | null)[] {
+  command: CommandOf<"delete">,
+): (Result | string)[] {
   const { rows } = change;
-  const results: (Result | null)[] = [];
+  const results: (Result | string)[] = [];
   const headless: Headless = new Map();
-  for (const item of items) {
+  for (const item of command.items) {
     const needsNewest = item.versionId === null || item.ifStamp !== null;
     const isFull = rows.writtenBytes >= DELETE_BYTES_MAX || headless.size >= PROMOTED_COUNT_MAX;
     if (isFull || (needsNewest && headless.has(item.key))) break;
-    results.push(deleteObject(change, bucket, item, headless));
+    results.push(deleteObject(change, bucket, item, command, headless));
   }
   for (const [key, stamp] of headless) {
     const version = newestOlder(change.rows, bucket.id, key, stamp);
@@ -253,20 +264,24 @@ function deleteObject(
   change: Change,
   bucket: Bucket,
   item: Deletion,
+  release: Release,
   headless: Headless,
-): Result | null {
+): Result | string {
   const { rows } = change;
   const { key, versionId } = item;
   const found = findVersion(rows, bucket, key, versionId);
-  if (!mayDelete(item, found?.version)) return null;
+  if (!mayDelete(item, found?.version)) return "PreconditionFailed";
   // Expiry names only noncurrent versions. This one has become current again since the scan.
-  if (item.ifStamp !== null && versionId !== null && found?.isCurrent === true) return null;
+  if (item.ifStamp !== null && versionId !== null && found?.isCurrent === true)
+    return "PreconditionFailed";
   if (item.ifStamp !== null) change.trail.by = "lifecycle";
   const isConditional = (item.ifMatch ?? item.ifSize ?? item.ifModifiedS) !== null;
   if (found === null && isConditional) return NO_RESULT;
   if (versionId === null && bucket.versioning !== "")
     return addVersion(change, bucket, key, MARKER, null);
   if (found === null) return versionId === null ? NO_RESULT : { versionId, isMarker: false };
+  const lock = lockOn(found.version, release);
+  if (lock !== null) return lock;
   const { stamp, isMarker } = found.version;
   if (bucket.versioning !== "" && !headless.has(key)) {
     const isNewest =
@@ -275,32 +290,55 @@ function deleteObject(
     if (isNewest) headless.set(key, stamp);
   }
   erase(change, bucket.id, key, found);
-  change.trail.noteOn("delete", key, found.version);
+  const isBypassed = lockOn(found.version, { ...release, bypasses: false }) !== null;
+  change.trail.noteOn("delete", key, found.version, isBypassed ? "retention bypassed" : undefined);
   return versionId === null ? NO_RESULT : { versionId, isMarker };
 }
 
-/** Changes attributes of a version in place. Its stamp and time stay. */
+/** Changes attributes of a version in place, unless `changes` refuses. Its stamp and time stay. */
 function amend(
   { rows, trail }: Change,
   bucket: Bucket,
-  { kind, key, versionId }: CommandOf<"tag" | "set-acl">,
-  ifStamp: number | null,
-  changed: Partial<Attributes>,
+  { kind, key, versionId }: CommandOf<"tag" | "set-acl" | "retain" | "hold">,
+  changes: (version: ObjectVersion) => Partial<Attributes>,
+  detail?: string,
 ): Result {
   const found = findVersion(rows, bucket, key, versionId);
   if (found === null) throw new Refusal(versionId === null ? "NoSuchKey" : "NoSuchVersion");
   if (found.version.isMarker) throw new Refusal("MethodNotAllowed");
-  if (ifStamp !== null && ifStamp !== found.version.stamp) throw new Refusal("PreconditionFailed");
-  rows.put(rowOf(bucket.id, key, found), objectRow.encode({ ...found.version, ...changed }));
-  trail.noteOn(kind, key, found.version, changed.acl ?? undefined);
-  return { versionId: bucket.versioning === "" ? "" : versionIdOf(found.version), isMarker: false };
+  const version = { ...found.version, ...changes(found.version) };
+  checkLockable(bucket, version);
+  rows.put(rowOf(bucket.id, key, found), objectRow.encode(version));
+  trail.noteOn(kind, key, version, detail);
+  return { versionId: bucket.versioning === "" ? "" : versionIdOf(version), isMarker: false };
 }
 
 export const tagObject = (change: Change, bucket: Bucket, command: CommandOf<"tag">): Result =>
-  amend(change, bucket, command, null, { tags: command.tags });
+  amend(change, bucket, command, () => ({ tags: command.tags }));
 
-export const setAcl = (change: Change, bucket: Bucket, command: CommandOf<"set-acl">): Result =>
-  amend(change, bucket, command, command.ifStamp, { acl: command.acl });
+export function setAcl(change: Change, bucket: Bucket, command: CommandOf<"set-acl">): Result {
+  const { acl, ifStamp } = command;
+  const changes = ({ stamp }: ObjectVersion): Partial<Attributes> => {
+    if (ifStamp !== null && ifStamp !== stamp) throw new Refusal("PreconditionFailed");
+    return { acl };
+  };
+  return amend(change, bucket, command, changes, acl ?? undefined);
+}
+
+export function retain(change: Change, bucket: Bucket, command: CommandOf<"retain">): Result {
+  const { retention } = command;
+  const changes = (version: ObjectVersion): Partial<Attributes> => {
+    checkNewRetention(version.retention, retention, command);
+    return { retention };
+  };
+  const detail = locksText({ ...NO_LOCKS, retention }) ?? "retention removed";
+  return amend(change, bucket, command, changes, detail);
+}
+
+export function hold(change: Change, bucket: Bucket, command: CommandOf<"hold">): Result {
+  const { isHeld } = command;
+  return amend(change, bucket, command, () => ({ isHeld }), locksText({ ...NO_LOCKS, isHeld }));
+}
 
 /** Records the versions from before the audit that are still there, each once. */
 export function adoptVersions(

@@ -87,7 +87,22 @@ export const checksum = nullable(struct({ algorithm: text(16), value: text(64) }
 export type Checksum = NonNullable<ReturnType<typeof checksum.read>>;
 
 export const versioning = text(16) as Field<string> as Field<"" | "Enabled" | "Suspended">;
-export const bucketRow = record("bucket", { id: u53, createdMs: u53, versioning, isPublic: flag });
+export type LockMode = "GOVERNANCE" | "COMPLIANCE";
+const lockMode = text(16) as Field<string> as Field<LockMode>;
+export const retention = struct({ mode: lockMode, untilMs: u53 });
+export type Retention = ReturnType<typeof retention.read>;
+/** The retention of a new version whose writer names none: `count` days or years. */
+export const retentionRule = struct({ mode: lockMode, count: u32, isYears: flag });
+export type RetentionRule = ReturnType<typeof retentionRule.read>;
+/** Null unless the bucket has Object Lock. Once it has, its versioning stays enabled. */
+export const bucketLock = added(6, struct({ rule: nullable(retentionRule) }));
+export const bucketRow = record("bucket", {
+  id: u53,
+  createdMs: u53,
+  versioning,
+  isPublic: flag,
+  lock: bucketLock,
+});
 export type Bucket = ReturnType<typeof bucketRow.decode>;
 
 /** What a listing shows of a version. These fields come first, so that it need not decode more. */
@@ -108,9 +123,16 @@ export const aclName = text(32);
 /** The key of the data, sealed with the client's key or else with one from the cluster secret. */
 const encryption = struct({ isCustomer: flag, sealedKey: bytes(64) });
 export type Encryption = ReturnType<typeof encryption.read>;
+/** `isHeld` is null until a legal hold is placed or lifted. */
+const lockFields = { retention: added(6, retention), isHeld: added(7, flag) };
+export type Locks = Infer<typeof lockFields>;
 /** What format 3 adds to an object or upload. These fields end a row or a command. */
-export const addedFields = { acl: added(1, aclName), encryption: added(2, encryption) };
-export type Attributes = Infer<typeof attributeFields & Pick<typeof addedFields, "acl">>;
+export const addedFields = {
+  acl: added(1, aclName),
+  encryption: added(2, encryption),
+  ...lockFields,
+};
+export type Attributes = Infer<typeof attributeFields & Omit<typeof addedFields, "encryption">>;
 
 /** Of an object's bytes or one of its parts, in an audited bucket. */
 const digest = struct({ size: u53, sha256: hex(32) });

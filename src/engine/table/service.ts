@@ -12,7 +12,16 @@ import { noteLogged } from "./audit/trail.ts";
 import { Change, isAboveFloor, NO_RESULT } from "./change.ts";
 import { type CommandOf, commands, type TableCommand } from "./commands.ts";
 import { FORMAT_KEY, formatRow, isUpgraded, needsUpgrade, TABLE_FORMAT } from "./format.ts";
-import { adoptVersions, deleteObjects, putObject, setAcl, tagObject } from "./objects.ts";
+import { ruleText } from "./locks.ts";
+import {
+  adoptVersions,
+  deleteObjects,
+  hold,
+  putObject,
+  retain,
+  setAcl,
+  tagObject,
+} from "./objects.ts";
 import { Refusal } from "./refusal.ts";
 import { NO_VALUE, Rows } from "./rows.ts";
 import {
@@ -154,7 +163,8 @@ function apply(change: Change, command: TableCommand): Outcome {
     case "create-bucket": {
       const key = rowKeys.bucket(command.bucket);
       if (rows.has(key)) throw new Refusal("BucketAlreadyOwnedByYou");
-      rows.put(key, bucketRow.encode({ ...command, id: stamp, createdMs: timeMs, versioning: "" }));
+      const versioning = command.lock === null ? "" : "Enabled";
+      rows.put(key, bucketRow.encode({ ...command, id: stamp, createdMs: timeMs, versioning }));
       for (const setting of command.settings ?? []) configure(rows, stamp, setting);
       return {};
     }
@@ -179,6 +189,8 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
       return {};
     case "set-bucket": {
       const versioning = command.versioning ?? bucket.versioning;
+      // Without versioning, a write would replace a locked "null" version.
+      if (bucket.lock !== null && versioning !== "Enabled") throw new Refusal("InvalidBucketState");
       const isPublic = command.isPublic ?? bucket.isPublic;
       const changed = { ...bucket, versioning, isPublic };
       rows.put(rowKeys.bucket(command.bucket), bucketRow.encode(changed));
@@ -186,6 +198,13 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
         trail.note({ op: "configure", detail: `versioning ${versioning}` });
       if (isPublic !== bucket.isPublic)
         trail.note({ op: "configure", detail: isPublic ? "public" : "not public" });
+      return {};
+    }
+    case "set-lock": {
+      const { rule } = command;
+      if (bucket.versioning !== "Enabled") throw new Refusal("InvalidBucketState");
+      rows.put(rowKeys.bucket(command.bucket), bucketRow.encode({ ...bucket, lock: { rule } }));
+      trail.note({ op: "configure", detail: `object lock, ${ruleText(rule)}` });
       return {};
     }
     case "configure":
@@ -205,10 +224,9 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
     case "put":
       return putObject(change, bucket, command);
     case "delete": {
-      const items = deleteObjects(change, bucket, command.items).map((result) => ({
-        ...(result ?? NO_RESULT),
-        error: result === null ? "PreconditionFailed" : "",
-      }));
+      const items = deleteObjects(change, bucket, command).map((result) =>
+        typeof result === "string" ? { ...NO_RESULT, error: result } : { ...result, error: "" },
+      );
       return { items };
     }
     case "count":
@@ -233,8 +251,12 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
       return tagObject(change, bucket, command);
     case "set-acl":
       return setAcl(change, bucket, command);
+    case "retain":
+      return retain(change, bucket, command);
+    case "hold":
+      return hold(change, bucket, command);
     case "begin":
-      beginUpload(change, command);
+      beginUpload(change, bucket, command);
       return {};
     case "part":
       putPart(change, command);

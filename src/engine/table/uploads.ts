@@ -4,6 +4,7 @@
  */
 import type { Change, Result } from "./change.ts";
 import type { CommandOf } from "./commands.ts";
+import { checkLockable, newLocks } from "./locks.ts";
 import { addVersion, checkConditions, sourceOf } from "./objects.ts";
 import { Refusal } from "./refusal.ts";
 import {
@@ -46,7 +47,12 @@ function closeUpload(change: Change, named: Named, kept: readonly Part[]): void 
   change.rows.delete(row);
 }
 
-export function beginUpload({ rows, stamp, timeMs }: Change, command: CommandOf<"begin">): void {
+export function beginUpload(
+  { rows, stamp, timeMs }: Change,
+  bucket: Bucket,
+  command: CommandOf<"begin">,
+): void {
+  checkLockable(bucket, command);
   const upload = { ...command, begunMs: timeMs, activeMs: timeMs };
   rows.put(keyOf({ ...command, upload: stamp }), uploadRow.encode(upload));
 }
@@ -82,7 +88,10 @@ export function completeUpload(
   const done = rows.get(rowKeys.completed(upload), completedRow);
   if (done?.etag === etag && done.key === key && done.bucket === bucket.id)
     return { versionId: done.versionId, isMarker: false };
-  const { isReduced, headers, tags, acl, encryption } = openUpload(change, command);
+  const { isReduced, headers, tags, acl, encryption, retention, isHeld } = openUpload(
+    change,
+    command,
+  );
   checkConditions(rows, command);
   closeUpload(change, command, parts);
   rows.put(rowKeys.manifest(upload), manifestRow.encode({ parts }));
@@ -102,6 +111,7 @@ export function completeUpload(
       manifest: upload,
       acl,
       encryption,
+      ...newLocks(bucket, { retention, isHeld }, command.agreedMs),
     },
     command.digests,
   );

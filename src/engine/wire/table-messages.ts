@@ -70,6 +70,8 @@ export const tableRequests = {
   "chunk.log-add": [229, { bundle: bytes(LEAF_COUNT_MAX * 256) }],
   /** Asks a frontend how many of these leaf hashes, from the first on, it has published. */
   "chunk.log-find": [230, { hashes: hashes(LEAF_COUNT_MAX), proves: flag }],
+  /** Asks a voter for the time. Sent only for a bucket with Object Lock. */
+  "chunk.clock": [231, {}],
 } as const;
 
 export const tableAnswers = {
@@ -83,4 +85,6 @@ export const tableAnswers = {
   "chunk.secret-is": [244, { secret: nullable(fixed(32)) }],
   /** `proof` is the tlog-proof of the first leaf, if that was asked for and is published. */
   "chunk.log-has": [245, { count: u32, proof: text(PROOF_BYTES_MAX) }],
+  /** `steadyMs` leaves out the steps forward that the wall clock has made since the node started. */
+  "chunk.clock-is": [246, { wallMs: u53, steadyMs: u53 }],
 } as const;

@@ -15,7 +15,7 @@ import {
 import { auditOf, BACKLOG_COUNT_MAX, Trail } from "../../../src/engine/table/audit/trail.ts";
 import { deletionOf } from "../../../src/engine/table/commands.ts";
 import { auditRow, prefixes, rowKeys, stampId } from "../../../src/engine/table/schema.ts";
-import { inBucket, Master } from "../master.ts";
+import { DELETE, inBucket, Master } from "../master.ts";
 
 const seedOf = (byte: number) => new Uint8Array(32).fill(byte);
 const idOf = (byte: number) => publicKeyOf(seedOf(byte)).toHex();
@@ -70,7 +70,7 @@ test("every change has a record, and a refused or idle command has none", () => 
   master.run({ kind: "configure", ...inBucket, name: "policy", json: "{}" });
   master.setVersioning("Enabled");
   const { stamp } = master.put("a", { digests });
-  master.run({ kind: "delete", ...inBucket, items: [{ ...deletionOf("a"), ifStamp: stamp }] });
+  master.run({ ...DELETE, items: [{ ...deletionOf("a"), ifStamp: stamp }] });
   master.delete("a", "null");
   expect(
     recordsOf(master).map(({ by, op, key, detail }) => `${by} ${op} ${key ?? detail ?? ""}`.trim()),
@@ -116,7 +116,7 @@ test("the cursor only moves on, and a deleted bucket's rows go once all are in t
   expect([auditOf(master.rows, bucketId)?.logged, rowCount()]).toEqual([2, [1, 0, 2]]);
   master.setVersioning("Enabled");
   for (let round = 0; round < 5; round++)
-    master.run({ kind: "delete", ...inBucket, items: Array(1_000).fill(deletionOf("a")) });
+    master.run({ ...DELETE, items: Array(1_000).fill(deletionOf("a")) });
   for (const { version } of new Map(recordsOf(master).map((each) => [each.version, each])).values())
     if (version !== undefined) master.delete("a", version);
   expect(master.run({ kind: "delete-bucket", ...inBucket }).error).toBe("");

@@ -3,10 +3,11 @@
  * storage class, ACL and write conditions. Also the tagging operations of objects and buckets.
  */
 import { expiryOf, lifecycleOf, settingOf } from "../../table/lifecycle.ts";
-import type { Attributes, Bucket, ObjectVersion, Pairs } from "../../table/schema.ts";
+import type { Attributes, ObjectVersion, Pairs } from "../../table/schema.ts";
 import { aclIn, storedAcl } from "./access/settings.ts";
 import type { BucketRead, Call } from "./call.ts";
 import { notImplemented, S3Error } from "./errors.ts";
+import { locksIn } from "./lock/headers.ts";
 import { encode, type S3Response } from "./request.ts";
 import { OWNER_ID } from "./unsupported.ts";
 import { element, leaf, malformed, type XmlElement, xmlResponse } from "./xml.ts";
@@ -63,7 +64,9 @@ const withoutChunked = (encoding: string): string =>
     .join(",")
     .trim();
 
-export function attributesIn(headers: ReadonlyMap<string, string>, bucket: Bucket): Attributes {
+/** `headers` are those of the request, or the fields of a form. */
+export function attributesIn(call: Call, headers = call.headers): Attributes {
+  const { bucket } = call;
   const storageClass = headers.get("x-amz-storage-class") ?? "STANDARD";
   const isReduced = storageClass === "REDUCED_REDUNDANCY";
   if (!isReduced && storageClass !== "STANDARD") throw new S3Error("InvalidStorageClass");
@@ -74,6 +77,7 @@ export function attributesIn(headers: ReadonlyMap<string, string>, bucket: Bucke
     headers: storedHeaders(headers),
     tags: checkedTags(tags, OBJECT_TAGS_MAX),
     acl: storedAcl(bucket, aclIn(headers)),
+    ...locksIn(headers, call),
   };
 }
 

@@ -8,6 +8,7 @@ import { bucketTagsIn, NO_CONTENT, OWNER, ok } from "./attributes.ts";
 import { type Call, XML_BYTES_MAX } from "./call.ts";
 import { notImplemented, type S3Code, S3Error } from "./errors.ts";
 import { allows, REGION } from "./keys.ts";
+import { flagIn, LOCK_ENABLED_HEADER } from "./lock/headers.ts";
 import { countOf, isBucketName, type S3Response } from "./request.ts";
 import { element, isoTime, leaf, malformed, parseXml, xmlResponse } from "./xml.ts";
 
@@ -60,6 +61,7 @@ export async function createBucket(call: Call): Promise<S3Response> {
   const ownership = named ? checkOwnership(named) : null;
   if (ownership === ACLS_OFF && acl !== "private")
     throw new S3Error("InvalidBucketAclWithObjectOwnership");
+  const lock = flagIn(headers, LOCK_ENABLED_HEADER) ? { rule: null } : null;
   const body = await call.payload(XML_BYTES_MAX).bytes();
   const tags = body.length === 0 ? null : parseXml(body, "CreateBucketConfiguration").child("Tags");
   const tagging = tags === null ? [] : bucketTagsIn(tags);
@@ -68,6 +70,7 @@ export async function createBucket(call: Call): Promise<S3Response> {
     found !== null &&
     body.length === 0 &&
     (found.isPublic || !isPublic) &&
+    (found.lock !== null || lock === null) &&
     call.read(
       (rows) =>
         bucketAclOf(rows, found) === acl &&
@@ -85,6 +88,7 @@ export async function createBucket(call: Call): Promise<S3Response> {
       bucket,
       isPublic,
       settings: settings.length === 0 ? null : settings,
+      lock,
     });
   return { status: 200, headers: { location: `/${bucket}` } };
 }

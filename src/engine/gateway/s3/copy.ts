@@ -121,7 +121,7 @@ const objectResult = (summary: Summary, done: Done): S3Response =>
 function copyObject(call: Call): Promise<S3Response> {
   const { headers, key } = call;
   const { random } = call.services;
-  const given = attributesIn(headers, call.bucket);
+  const given = attributesIn(call);
   const sealer = sealerFor(call);
   const hasNewHeaders = replaces(call, "x-amz-metadata-directive");
   const keepsTags = !replaces(call, "x-amz-tagging-directive");
@@ -145,6 +145,7 @@ function copyObject(call: Call): Promise<S3Response> {
       headers: hasNewHeaders ? given.headers : version.headers,
       tags: keepsTags ? version.tags : given.tags,
       ...conditions,
+      agreedMs: null,
     } as const;
     const isUpgraded = await call.isUpgraded();
     const isShared =

@@ -26,12 +26,14 @@ const CODES = {
   InvalidArgument: [400, "Invalid argument."],
   InvalidBucketAclWithObjectOwnership: [400, "BucketOwnerEnforced needs a private bucket ACL."],
   InvalidBucketName: [400, "The specified bucket name is not valid."],
+  InvalidBucketState: [409, "Object Lock needs the bucket's versioning to be and stay enabled."],
   InvalidDigest: [400, "The Content-MD5 you specified is not valid."],
   InvalidPart: [400, "A specified part was not found, or its ETag or checksum does not match."],
   InvalidPartOrder: [400, "The list of parts was not in ascending order."],
   InvalidPolicyDocument: [400, "The policy document is not valid."],
   InvalidRange: [416, "The requested range is not satisfiable."],
   InvalidRequest: [400, "Invalid request."],
+  InvalidRetentionPeriod: [400, "The default retention period is not valid."],
   InvalidStorageClass: [400, "The storage class you specified is not valid."],
   InvalidTag: [400, "The tag you provided is not valid."],
   InvalidURI: [400, "The specified URI could not be parsed."],
@@ -50,6 +52,7 @@ const CODES = {
   NoSuchCORSConfiguration: [404, "The CORS configuration does not exist."],
   NoSuchKey: [404, "The specified key does not exist."],
   NoSuchLifecycleConfiguration: [404, "The lifecycle configuration does not exist."],
+  NoSuchObjectLockConfiguration: [404, "The version does not have this lock."],
   NoSuchPublicAccessBlockConfiguration: [404, "The bucket has no public access block."],
   NoSuchTagSet: [404, "The bucket has no tags."],
   NoSuchUpload: [404, "The specified multipart upload does not exist."],
@@ -93,9 +96,28 @@ export class S3Error extends Error {
   }
 }
 
+/** The master's codes that say more than S3's. */
+const REFUSALS: ReadonlyMap<string, readonly [S3Code, string]> = new Map(
+  Object.entries({
+    NoObjectLock: ["InvalidRequest", "Bucket is missing Object Lock Configuration"],
+    LegalHold: ["AccessDenied", "The version is protected by Object Lock: it has a legal hold."],
+    GovernanceRetention: [
+      "AccessDenied",
+      "The version is protected by Object Lock: its governance retention has not ended. To bypass it takes the header x-amz-bypass-governance-retention and the right b.",
+    ],
+    ComplianceRetention: [
+      "AccessDenied",
+      "The version is protected by Object Lock: its compliance retention has not ended.",
+    ],
+  } as const),
+);
+
 /** The error for a code that the master returned. */
-export const refusalOf = (code: string): S3Error =>
-  new S3Error(Object.hasOwn(CODES, code) ? (code as S3Code) : "InternalError");
+export function refusalOf(code: string): S3Error {
+  const told = REFUSALS.get(code);
+  if (told !== undefined) return new S3Error(...told);
+  return new S3Error(Object.hasOwn(CODES, code) ? (code as S3Code) : "InternalError");
+}
 
 export const notImplemented = (what: string): S3Error =>
   new S3Error("NotImplemented", `${what} is not implemented.`);

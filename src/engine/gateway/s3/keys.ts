@@ -12,8 +12,11 @@ import { KEY_BYTES, type Random, seal, unseal } from "./data/cipher.ts";
 import { isBucketName } from "./request.ts";
 import { signingKey } from "./sigv4.ts";
 
-/** Read, write, list, delete; and admin: create, delete and configure the bucket. */
-export type Right = "r" | "w" | "l" | "d" | "a";
+/**
+ * Read, write, list, delete; admin: create, delete and configure the bucket; keep: set retentions and
+ * legal holds; and bypass governance retention.
+ */
+export type Right = "r" | "w" | "l" | "d" | "a" | "k" | "b";
 export type Grant = {
   readonly bucket: string;
   /** Null: the whole bucket. */
@@ -23,7 +26,7 @@ export type Grant = {
 export type Credentials = { readonly accessKey: string; readonly secretKey: string };
 export type AccessKey = Credentials & { readonly grants: readonly Grant[] };
 
-export const ALL_RIGHTS = "*:rwlda";
+export const ALL_RIGHTS = "*:rwldakb";
 /** Signatures are accepted for any region. This one is reported to clients. */
 export const REGION = "us-east-1";
 export const KEY_RANDOM_BYTES = 42;
@@ -34,11 +37,11 @@ const CACHED_COUNT_MAX = 4_096;
 /** `BUCKET[/PREFIX*]:RIGHTS`, where the bucket may be `*`. Throws USAGE. */
 export function parseGrant(text: string): Grant {
   const [, bucket = "", prefix = null, rights = ""] =
-    /^([^/]+?)(?:\/(.{0,255})\*)?:([rwlda]{1,5})$/su.exec(text) ?? [];
+    /^([^/]+?)(?:\/(.{0,255})\*)?:([rwldakb]{1,7})$/su.exec(text) ?? [];
   if (bucket !== "*" && !isBucketName(bucket))
     throw new EngineError(
       "USAGE",
-      `invalid grant ${JSON.stringify(text)}: expected BUCKET[/PREFIX*]:RIGHTS, with rights from rwlda`,
+      `invalid grant ${JSON.stringify(text)}: expected BUCKET[/PREFIX*]:RIGHTS, with rights from rwldakb`,
     );
   return { bucket, prefix: prefix === "" ? null : prefix, rights };
 }

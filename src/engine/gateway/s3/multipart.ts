@@ -54,6 +54,7 @@ import {
   storeData,
 } from "./data/object-data.ts";
 import { S3Error } from "./errors.ts";
+import { checkRepeatedLocks } from "./lock/headers.ts";
 import { checksumXml, partNumberOf } from "./object-read.ts";
 import { dataPayload } from "./object-write.ts";
 import type { Source } from "./payload.ts";
@@ -100,7 +101,7 @@ export async function createUpload(call: Call): Promise<S3Response> {
   const { random } = call.services;
   const sealer = sealerFor(call);
   const upload = {
-    ...attributesIn(headers, call.bucket),
+    ...attributesIn(call),
     algorithm: algorithm ?? "",
     isFullObject,
     encryption: encryptionOf(newDataKey(sealer, random), random),
@@ -251,6 +252,7 @@ export async function completeUpload(call: Call): Promise<S3Response> {
     return completion(call, completed, namesChecksum(call, listed));
   }
   checkGivenKey(call, upload.encryption);
+  checkRepeatedLocks(call.headers, upload);
   const parts = chosenParts(listed, stored);
   const result = { etag: etagOf(parts), checksum: objectChecksum(upload, parts) };
   const size = parts.reduce((sum, part) => sum + part.size, 0);
@@ -264,7 +266,15 @@ export async function completeUpload(call: Call): Promise<S3Response> {
   const named = { ...call.inBucket, key, upload: id };
   const conditions = writeConditions(call);
   const digests = call.audit() && (await digestsOfParts(call.services, upload, parts));
-  await call.commit({ kind: "complete", ...named, parts, ...result, ...conditions, digests });
+  await call.commit({
+    kind: "complete",
+    ...named,
+    parts,
+    ...result,
+    ...conditions,
+    digests,
+    agreedMs: null,
+  });
   announce(call, upload.encryption);
   return completion(call, result, upload.algorithm !== "" || namesChecksum(call, listed));
 }

@@ -13,6 +13,7 @@ import {
   versionIdOf,
   versionOf,
 } from "../../table/schema.ts";
+import { Permissions } from "./access/permissions.ts";
 import {
   CONTENT_HEADERS,
   expirationHeader,
@@ -25,6 +26,7 @@ import { checksumHeaders, headerOf, typeOf } from "./checksums.ts";
 import { announce, dataKeyOf } from "./data/encryption.ts";
 import { type Range, readData } from "./data/object-data.ts";
 import { S3Error } from "./errors.ts";
+import { lockHeaders } from "./lock/headers.ts";
 import { countOf, headerValue, type S3Response } from "./request.ts";
 import { element, leaf, xmlResponse } from "./xml.ts";
 
@@ -125,6 +127,14 @@ function objectHeaders(call: Call, { version, isCurrent }: Opened): Record<strin
   if (version.tags.length > 0) headers["x-amz-tagging-count"] = String(version.tags.length);
   if (version.isReduced) headers["x-amz-storage-class"] = storageClassOf(version);
   if (isCurrent) Object.assign(headers, expirationHeader(call, version));
+  if (call.bucket.lock !== null) {
+    const permissions = new Permissions(call);
+    const named = { key: call.key, versionId: call.query.get("versionId") };
+    Object.assign(
+      headers,
+      lockHeaders(version, (action) => permissions.allows({ action, ...named })),
+    );
+  }
   for (const [name, value] of call.query) {
     if (!OVERRIDES.includes(name)) continue;
     if (call.caller.key === null)

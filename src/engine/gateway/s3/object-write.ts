@@ -62,6 +62,7 @@ export function storeObject(
     ...writeConditions(call),
     encryption: encryptionOf(dataKey, random),
     source: null,
+    agreedMs: null,
   };
   return storeData(call, source, {
     algorithm: source.algorithm,
@@ -72,7 +73,7 @@ export function storeObject(
 }
 
 export async function receiveObject(call: Call): Promise<S3Response> {
-  const attributes = attributesIn(call.headers, call.bucket);
+  const attributes = attributesIn(call);
   const payload = dataPayload(call);
   checkRoomFor(call, call.key, payload.length ?? 0);
   const stored = await storeObject(call, call.key, payload, attributes);
@@ -110,7 +111,7 @@ export async function deleteObject(call: Call): Promise<S3Response> {
     headers.get("x-amz-if-match-size"),
     headers.get("x-amz-if-match-last-modified-time"),
   );
-  const [result] = (await call.commit({ kind: "delete", ...call.inBucket, items: [item] })).items;
+  const [result] = await deleteAll(call, new Permissions(call), [item]);
   if (result?.error !== "") throw refusalOf(result?.error ?? "");
   if (result.versionId !== "") call.responseHeaders["x-amz-version-id"] = result.versionId;
   if (result.isMarker) call.responseHeaders["x-amz-delete-marker"] = "true";
@@ -135,13 +136,24 @@ function deletionIn(permissions: Permissions, object: XmlElement): Deletion | S3
   }
 }
 
-/** One result for each item. The master may stop early, and is then sent the rest. */
-async function deleteAll(call: Call, items: readonly Deletion[]): Promise<Done["items"]> {
+/**
+ * One result for each item. A command has neighbours that all bypass governance retention, or of which
+ * none does. The master may stop early, and is then sent the rest.
+ */
+async function deleteAll(
+  call: Call,
+  permissions: Permissions,
+  all: readonly Deletion[],
+): Promise<Done["items"]> {
   const results: Done["items"][number][] = [];
-  while (results.length < items.length) {
-    const rest = items.slice(results.length);
+  const bypassing = all.map(({ key }) => permissions.bypassesGovernance(key));
+  while (results.length < all.length) {
+    const [rest, bypasses = null] = [all.slice(results.length), bypassing[results.length]];
+    const end = bypassing.indexOf(bypasses === null ? true : null, results.length);
+    const items = end < 0 ? rest : all.slice(results.length, end);
     try {
-      results.push(...(await call.commit({ kind: "delete", ...call.inBucket, items: rest })).items);
+      const command = { ...call.inBucket, items, bypasses, agreedMs: null };
+      results.push(...(await call.commit({ kind: "delete", ...command })).items);
     } catch (thrown) {
       // Once some keys are deleted, the request as a whole can no longer be refused.
       const error = results.length === 0 ? undefined : asS3Error(thrown)?.code;
@@ -162,7 +174,7 @@ export async function deleteObjects(call: Call): Promise<S3Response> {
   const permissions = new Permissions(call);
   const asked = objects.map((object) => ({ object, item: deletionIn(permissions, object) }));
   const items = asked.flatMap(({ item }) => (item instanceof S3Error ? [] : [item]));
-  const results = (await deleteAll(call, items)).values();
+  const results = (await deleteAll(call, permissions, items)).values();
   const lines = asked.map(({ object, item }) => {
     const named = leaf("Key", object.text("Key")) + leaf("VersionId", object.text("VersionId"));
     const result = item instanceof S3Error ? undefined : results.next().value;

@@ -157,7 +157,7 @@ export async function postObject(call: Call): Promise<S3Response> {
     throw new S3Error("AccessDenied");
   refuseUnsupported({ method: "POST", headers: given }, []);
   const tags = tagging === undefined ? {} : { tags: tagsIn(parseXml(utf8(tagging), "Tagging")) };
-  const attributes = { ...attributesIn(given, call.bucket), ...tags };
+  const attributes = { ...attributesIn(call, given), ...tags };
   const stored = await storeObject(call, key, fileOf(form, given, sizes), attributes, given);
   const etag = `"${stored.etag}"`;
   const location = call.urlOf(key);

@@ -36,6 +36,14 @@ import { getBucketEncryption, putBucketEncryption } from "./data/encryption.ts";
 import { notImplemented, S3Error } from "./errors.ts";
 import { getLifecycle, putLifecycle } from "./lifecycle.ts";
 import { listBucket, listBucketUploads, listBucketVersions } from "./list.ts";
+import {
+  getLegalHold,
+  getLockConfiguration,
+  getRetention,
+  putLegalHold,
+  putLockConfiguration,
+  putRetention,
+} from "./lock/operations.ts";
 import { abortUpload, completeUpload, createUpload, listParts } from "./multipart.ts";
 import { getObject, getObjectAttributes, getObjectTagging } from "./object-read.ts";
 import {
@@ -182,10 +190,8 @@ export const ROUTES: ReadonlyMap<string, Route> = new Map(
       "GetBucketNotification",
       emptySetting("NotificationConfiguration"),
     ),
-    "GET /bucket?object-lock": named(
-      "GetBucketObjectLockConfiguration",
-      missingSetting("ObjectLockConfigurationNotFoundError"),
-    ),
+    "GET /bucket?object-lock": named("GetBucketObjectLockConfiguration", getLockConfiguration),
+    "PUT /bucket?object-lock": named("PutBucketObjectLockConfiguration", putLockConfiguration),
     "GET /bucket?replication": named(
       "GetReplicationConfiguration",
       missingSetting("ReplicationConfigurationNotFoundError"),
@@ -217,6 +223,10 @@ export const ROUTES: ReadonlyMap<string, Route> = new Map(
     "GET /bucket/key?tagging": named("GetObjectTagging", getObjectTagging, "versionId"),
     "PUT /bucket/key?tagging": named("PutObjectTagging", putObjectTagging, "versionId"),
     "DELETE /bucket/key?tagging": named("DeleteObjectTagging", deleteObjectTagging, "versionId"),
+    "GET /bucket/key?retention": named("GetObjectRetention", getRetention, "versionId"),
+    "PUT /bucket/key?retention": named("PutObjectRetention", putRetention, "versionId"),
+    "GET /bucket/key?legal-hold": named("GetObjectLegalHold", getLegalHold, "versionId"),
+    "PUT /bucket/key?legal-hold": named("PutObjectLegalHold", putLegalHold, "versionId"),
     "POST /bucket/key?uploads": route("CreateMultipartUpload", "new-object", createUpload),
     "PUT /bucket/key?uploadId": route(
       "UploadPart",

@@ -39,14 +39,12 @@ export function isRefusedParameter(
 }
 
 const FEATURES =
-  /^x-amz-(object-lock-|grant-|write-offset-bytes|mfa$|security-token|rename-source)/;
+  /^x-amz-(object-lock-(?!(mode|retain-until-date|legal-hold)$)|grant-|write-offset-bytes|mfa$|security-token|rename-source)/;
 
 /** Headers that are accepted only with the value that describes what Cairn does anyway. */
 const ONLY_VALUES: ReadonlyMap<string, string> = new Map([
-  ["x-amz-bucket-object-lock-enabled", "false"],
   ["x-amz-bucket-namespace", "global"],
   ["x-amz-confirm-remove-self-bucket-access", "false"],
-  ["x-amz-object-lock-legal-hold", "off"],
 ]);
 
 /** Conditions and limits. Each is refused unless the route honours it. */

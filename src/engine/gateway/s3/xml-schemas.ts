@@ -29,6 +29,7 @@ export const SCHEMAS: Schema = {
   },
   CreateBucketConfiguration: { LocationConstraint: {}, Tags: { Tag } },
   Delete: { Quiet: {}, Object: texts("Key VersionId ETag Size LastModifiedTime") },
+  LegalHold: texts("Status"),
   LifecycleConfiguration: {
     // MinIO's clients add the time of their change.
     ExpiryUpdatedAt: {},
@@ -40,10 +41,15 @@ export const SCHEMAS: Schema = {
       AbortIncompleteMultipartUpload: texts("DaysAfterInitiation"),
     },
   },
+  ObjectLockConfiguration: {
+    ObjectLockEnabled: {},
+    Rule: { DefaultRetention: texts("Mode Days Years") },
+  },
   OwnershipControls: { Rule: texts("ObjectOwnership") },
   PublicAccessBlockConfiguration: texts(
     "BlockPublicAcls IgnorePublicAcls BlockPublicPolicy RestrictPublicBuckets",
   ),
+  Retention: texts("Mode RetainUntilDate"),
   ServerSideEncryptionConfiguration: {
     Rule: {
       ApplyServerSideEncryptionByDefault: texts("SSEAlgorithm KMSMasterKeyID"),

@@ -70,6 +70,9 @@ export const NO_ATTRIBUTES = {
   source: null,
   inline: null,
   digests: null,
+  retention: null,
+  isHeld: null,
+  agreedMs: null,
 } as const;
 const STATUS: Readonly<Record<string, number>> = {
   ConditionalRequestConflict: 409,
@@ -201,7 +204,8 @@ export class TableClients {
     return this.request(via, `rm ${key}`, function* (table) {
       history.openDeletes++;
       const items = [deletionOf(key)];
-      const { stamp } = yield* commit(table.ports, { kind: "delete", ...inBucket(table), items });
+      const command = { ...inBucket(table), items, agreedMs: null, bypasses: null };
+      const { stamp } = yield* commit(table.ports, { kind: "delete", ...command });
       history.openDeletes--;
       history.stamps.push(stamp);
       if (stamp > history.stamp) Object.assign(history, { stamp, isDeleted: true });
@@ -387,6 +391,7 @@ export class TableClients {
       etag,
       checksum: null,
       digests,
+      agreedMs: null,
     });
     if (done.error === "") this.written(key, done, false);
     return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);

@@ -70,6 +70,7 @@ export class TableCluster {
         bucket: BUCKET,
         isPublic: false,
         settings: null,
+        lock: null,
       });
     });
     const isKnown = (id: NodeId): boolean => this.rowsAt(id)?.has(rowKeys.bucket(BUCKET)) === true;

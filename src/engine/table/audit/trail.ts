@@ -4,6 +4,7 @@
  */
 import { utf8 } from "../../base/bytes.ts";
 import type { CommandOf } from "../commands.ts";
+import { locksText } from "../locks.ts";
 import { Refusal } from "../refusal.ts";
 import { NO_VALUE, type Rows } from "../rows.ts";
 import {
@@ -116,7 +117,7 @@ export class Trail {
         rowKeys.recordParts(this.cause.bucketId, this.state.count),
         digestsRow.encode({ digests: pieces }),
       );
-    return this.note({ op, ...named, size, etag, sha256, parts });
+    return this.note({ op, ...named, size, etag, sha256, parts, detail: locksText(version) });
   }
 
   settle(): void {

@@ -17,6 +17,7 @@ import {
   lifecycleOf,
 } from "../lifecycle.ts";
 import { type ListedVersion, listVersions, type Query } from "../listing.ts";
+import { lockOn } from "../locks.ts";
 import { after, type Rows } from "../rows.ts";
 import {
   bootRow,
@@ -30,6 +31,7 @@ import {
   versionIdOf,
   versionOf,
 } from "../schema.ts";
+import type { AgreedClock } from "./clock.ts";
 import { commit, scanPages, type TablePorts } from "./ports.ts";
 
 const PAGE_VERSIONS = 256;
@@ -41,6 +43,7 @@ type Newer = { key: string; noncurrentCount: number; modifiedMs: number };
 
 export function* expire(
   ports: TablePorts,
+  clock: AgreedClock,
   isGone: (node: NodeId) => boolean,
   report: ExpiryReport,
 ): Task<void> {
@@ -48,13 +51,15 @@ export function* expire(
   const buckets = new Map<number, Ruled>();
   yield* scanPages(ports, prefixes.bucket, function* (page) {
     for (const { key, value } of page) {
-      const { id } = bucketRow.decode(value);
+      const { id, lock } = bucketRow.decode(value);
       const bucket = {
         name: keyParts.name(key),
         rules: ports.read((rows) => lifecycleOf(rows, id)),
       };
       buckets.set(id, bucket);
-      if (bucket.rules.length > 0) yield* expireVersions(ports, id, bucket, report);
+      if (bucket.rules.length === 0) continue;
+      const agreedMs = lock === null ? null : yield* clock.passedMs();
+      yield* expireVersions(ports, id, bucket, agreedMs, report);
     }
   });
   yield* scanPages(ports, prefixes.upload, function* (page) {
@@ -91,10 +96,12 @@ export function* expire(
   });
 }
 
+/** A bucket with Object Lock goes by `agreedMs`, so that a wrong clock does not even hide a version. */
 function* expireVersions(
   ports: TablePorts,
   bucketId: number,
   { name, rules }: Ruled,
+  agreedMs: number | null,
   report: ExpiryReport,
 ): Task<void> {
   const newer: Newer = { key: "", noncurrentCount: 0, modifiedMs: 0 };
@@ -103,11 +110,19 @@ function* expireVersions(
     const { items, next } = ports.read((rows) => {
       const page = listVersions(rows, query);
       const due = (entry: ListedVersion): Deletion[] =>
-        dueDeletion(rows, bucketId, rules, entry, newer, ports.timeMs());
+        dueDeletion(rows, bucketId, rules, entry, newer, agreedMs ?? ports.timeMs());
       return { items: page.entries.flatMap(due), next: page.next };
     });
     while (items.length > 0) {
-      const done = yield* commit(ports, { kind: "delete", by: "", bucket: name, bucketId, items });
+      const done = yield* commit(ports, {
+        kind: "delete",
+        by: "",
+        bucket: name,
+        bucketId,
+        items,
+        agreedMs,
+        bypasses: null,
+      });
       if (done.error !== "") return;
       report.versions += done.items.filter(({ error }) => error === "").length;
       items.splice(0, done.items.length);
@@ -146,5 +161,6 @@ function dueDeletion(
     noncurrentDays !== null &&
     daysAfter(replacedMs, noncurrentDays) <= nowMs &&
     noncurrentCount >= (noncurrentKept ?? 0);
-  return hasNewer && matching.some(isOld) ? permanent : [];
+  const isFree = lockOn(version, { agreedMs: nowMs, bypasses: null }) === null;
+  return hasNewer && isFree && matching.some(isOld) ? permanent : [];
 }

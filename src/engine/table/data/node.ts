@@ -13,6 +13,7 @@ import type { TableCommand } from "../commands.ts";
 import { isUpgraded, isUsed, needsUpgrade, TABLE_FORMAT } from "../format.ts";
 import { type Chunk, type ChunkId, COPY_COUNT } from "../schema.ts";
 import type { Done } from "../service.ts";
+import { AgreedClock } from "./clock.ts";
 import { type CollectOptions, Collector, type CollectReport, emptyCollect } from "./collector.ts";
 import { type ExpiryReport, expire } from "./expiry.ts";
 import { findLostObjects } from "./lost.ts";
@@ -67,6 +68,7 @@ export class TableNode {
   readonly sessions: Sessions;
   readonly collector: Collector;
   readonly upgrader: Upgrader;
+  readonly clock: AgreedClock;
   /** Of the newest collector pass; null before the first. */
   lastCollect: CollectReport | null = null;
   /** Uploads and downloads in progress. They share `BLOCKS_IN_FLIGHT`. */
@@ -84,6 +86,7 @@ export class TableNode {
     this.store = new ChunkStore(ports);
     this.placement = new Placement(ports);
     this.upgrader = new Upgrader(ports);
+    this.clock = new AgreedClock(ports);
     this.sessions = new Sessions(ports);
     this.repairer = new Repairer(ports, this.placement, this.sessions, this.store);
     this.collector = new Collector(ports, this.repairer, this.store);
@@ -93,6 +96,7 @@ export class TableNode {
   *answer(body: Request): Task<Answer> {
     if (body.kind === "chunk.read" && body.id === FORMAT_CHUNK)
       return { kind: "chunk.block", block: Uint8Array.of(TABLE_FORMAT) };
+    if (body.kind === "chunk.clock") return { kind: "chunk.clock-is", ...this.clock.read() };
     if (body.kind !== "chunk.serves") return yield* this.store.answer(body);
     return this.ports.isGateOpen() ? { kind: "chunk.ack" } : refused("NOT_READY", "gate shut");
   }
@@ -102,7 +106,7 @@ export class TableNode {
     if (needsUpgrade(command)) yield* this.upgrader.require();
     // While a new cluster has all its nodes. Later, one that is down would delay the upgrade.
     if (command.kind === "create-bucket") yield* this.upgrader.obstacle();
-    return yield* commit(this.ports, command);
+    return yield* commit(this.ports, yield* this.clock.dated(command));
   }
 
   /**
@@ -118,7 +122,7 @@ export class TableNode {
   }
 
   openWriter(): BodyWriter {
-    const { ports, placement, sessions, window, upgrader } = this;
+    const { ports, placement, sessions, window, upgrader, clock } = this;
     let writer: ChunkWriter | null = null;
     function* opened(): Task<ChunkWriter> {
       writer ??= new ChunkWriter(ports, placement, yield* sessions.open(), window);
@@ -136,7 +140,7 @@ export class TableNode {
       },
       *commit(command) {
         const chunk = writer && (yield* writer.finish());
-        const body = command(chunk);
+        const body = yield* clock.dated(command(chunk));
         if (needsUpgrade(body)) yield* upgrader.require();
         if (chunk === null) return yield* commit(ports, body);
         writer = null;
@@ -158,7 +162,7 @@ export class TableNode {
   /** First half of `cairn s3 gc`, on every node: expires metadata and raises the commit floor. */
   *prepareCollect(report: ExpiryReport): Task<void> {
     yield* catchUp(this.ports);
-    yield* expire(this.ports, this.isGone, report);
+    yield* expire(this.ports, this.clock, this.isGone, report);
     yield* this.sessions.raiseFloor();
   }
 
@@ -207,6 +211,7 @@ export class TableNode {
     const down = (): NodeId[] => ports.members().filter((node) => placement.isDown(node));
     const { gcGraceMs: graceMs } = ports.settings;
     this.store.chunks.removeDrafts();
+    this.clock.read();
     repairer.recall();
     this.leadsSinceMs = ports.upMs();
     const collectMs = Math.min(COLLECT_MS, Math.max(graceMs, FLOOR_MS));
@@ -299,7 +304,7 @@ export class TableNode {
 
   private *expireAtMaster(): Task<void> {
     if (this.ports.leader() !== this.ports.self) return;
-    yield* expire(this.ports, this.isGone, { versions: 0, uploads: 0 });
+    yield* expire(this.ports, this.clock, this.isGone, { versions: 0, uploads: 0 });
   }
 
   /** Runs after a start, when the members change, and every few hours. */

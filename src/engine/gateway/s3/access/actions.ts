@@ -20,6 +20,11 @@ const ON_OBJECTS = {
   PutObject: "w",
   AbortMultipartUpload: "w",
   ListMultipartUploadParts: "w",
+  GetObjectRetention: "r",
+  GetObjectLegalHold: "r",
+  PutObjectRetention: "k",
+  PutObjectLegalHold: "k",
+  BypassGovernanceRetention: "b",
 } as const;
 
 /** Null: any grant on the bucket is enough. */
@@ -35,6 +40,7 @@ const ON_BUCKETS = {
   DeleteBucket: "a",
   PutBucketVersioning: "a",
   PutBucketAudit: "a",
+  PutBucketObjectLockConfiguration: "a",
   GetBucketAcl: "a",
   PutBucketAcl: "a",
   GetBucketPolicy: "a",
@@ -64,18 +70,18 @@ export type Action = keyof typeof ON_OBJECTS | keyof typeof ON_BUCKETS;
 export const RIGHT_OF: Readonly<Record<Action, Right | null>> = { ...ON_OBJECTS, ...ON_BUCKETS };
 
 export const isOnObject = (action: Action): boolean => Object.hasOwn(ON_OBJECTS, action);
-export const onVersion = (action: string): string => action.replace("Object", "ObjectVersion");
+export const onVersion = (action: string): string =>
+  Object.hasOwn(ON_VERSIONS, action) ? action.replace("Object", "ObjectVersion") : action;
 
 /**
  * Policies written for S3 often name these too. No request needs them here: GetObjectAttributes
- * needs GetObject, and the other operations are not implemented.
+ * needs GetObject, and RestoreObject is not implemented.
  */
-const UNUSED_ON_OBJECTS = `GetObjectAttributes GetObjectVersionAttributes GetObjectRetention
-  PutObjectRetention GetObjectLegalHold PutObjectLegalHold BypassGovernanceRetention RestoreObject`;
+const UNUSED_ON_OBJECTS = ["GetObjectAttributes", "GetObjectVersionAttributes", "RestoreObject"];
 
 export const OBJECT_ACTIONS: readonly string[] = [
   ...Object.keys(ON_OBJECTS),
   ...Object.keys(ON_VERSIONS).map(onVersion),
-  ...UNUSED_ON_OBJECTS.split(/\s+/),
+  ...UNUSED_ON_OBJECTS,
 ];
 export const BUCKET_ACTIONS: readonly string[] = Object.keys(ON_BUCKETS);

@@ -9,6 +9,7 @@ import type { Bucket } from "../../../table/schema.ts";
 import type { Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { allows, type Right } from "../keys.ts";
+import { BYPASS_HEADER, flagIn, lockActionsOf } from "../lock/headers.ts";
 import { type Action, isOnObject, onVersion, RIGHT_OF } from "./actions.ts";
 import { type ConditionKey, isPublicPolicy, type Policy } from "./policy.ts";
 import {
@@ -59,7 +60,7 @@ export class Permissions {
     if (!this.allows(ask)) throw new S3Error("AccessDenied");
   }
 
-  /** For a request that creates an object or begins an upload, with the ACL and tags of its headers. */
+  /** For a request that creates an object or begins an upload, with the ACL, tags and locks of its headers. */
   allowsNewObject(key: string, hasTags = Boolean(this.headers.get("x-amz-tagging"))): boolean {
     if (!this.allows({ action: "PutObject", key })) return false;
     const acl = aclIn(this.headers) ?? "private";
@@ -67,8 +68,17 @@ export class Permissions {
     if (acl !== "private") further.push("PutObjectAcl");
     if (hasTags) further.push("PutObjectTagging");
     if (!further.every((action) => this.allows({ action, key }, "PutObject"))) return false;
+    for (const action of lockActionsOf(this.headers))
+      if (!this.allows({ action, key }))
+        throw new S3Error("AccessDenied", `To lock a version takes the right k, or s3:${action}.`);
     this.read((rows) => checkNewAcl(rows, this.bucket, acl));
     return true;
+  }
+
+  /** True if the request asks for that and may. Otherwise null, which an older master can read. */
+  bypassesGovernance(key: string): true | null {
+    const isAsked = this.bucket.lock !== null && flagIn(this.headers, BYPASS_HEADER);
+    return (isAsked && this.allows({ action: "BypassGovernanceRetention", key })) || null;
   }
 
   /** Whether it is worth reading the body of a DeleteObjects. Each key is then checked on its own. */

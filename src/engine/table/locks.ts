@@ -1,0 +1,72 @@
+/**
+ * Object Lock: what a retention or a legal hold forbids. The master's own clock decides nothing here.
+ * A command that needs the time brings one that the voters agree on (`data/clock.ts`).
+ */
+import { DAY_MS } from "./lifecycle.ts";
+import { Refusal } from "./refusal.ts";
+import type { Bucket, Locks, Retention, RetentionRule } from "./schema.ts";
+
+export const NO_LOCKS: Locks = { retention: null, isHeld: null };
+
+/** What a command brings against a retention. Without a time, none has ended. */
+export type Release = { readonly agreedMs: number | null; readonly bypasses: boolean | null };
+
+/** These are the master's refusals. A client sees them as AccessDenied. */
+export type LockCode = "LegalHold" | "GovernanceRetention" | "ComplianceRetention";
+
+function retainedBy(retention: Retention | null, { agreedMs, bypasses }: Release): LockCode | null {
+  if (retention === null || retention.untilMs <= (agreedMs ?? 0)) return null;
+  if (retention.mode !== "GOVERNANCE") return "ComplianceRetention";
+  return bypasses === true ? null : "GovernanceRetention";
+}
+
+/** Null if the version may be deleted. */
+export const lockOn = ({ retention, isHeld }: Locks, release: Release): LockCode | null =>
+  isHeld === true ? "LegalHold" : retainedBy(retention, release);
+
+/** While a retention is in force, it can only be extended. */
+export function checkNewRetention(
+  old: Retention | null,
+  wanted: Retention | null,
+  release: Release,
+): void {
+  if (old !== null && wanted?.mode === old.mode && wanted.untilMs >= old.untilMs) return;
+  const code = retainedBy(old, release);
+  if (code !== null) throw new Refusal(code);
+}
+
+/** Only a bucket with Object Lock keeps every version, so only it may have locks. */
+export function checkLockable({ lock }: Bucket, { retention, isHeld }: Locks): void {
+  if (lock === null && (retention ?? isHeld) !== null) throw new Refusal("NoObjectLock");
+}
+
+function endOf({ count, isYears }: RetentionRule, fromMs: number): number {
+  if (!isYears) return fromMs + count * DAY_MS;
+  const from = new Date(fromMs);
+  return from.setUTCFullYear(from.getUTCFullYear() + count);
+}
+
+/** The locks of a new version: those that its writer gave, or else the bucket's default. */
+export function newLocks(bucket: Bucket, given: Locks, agreedMs: number | null): Locks {
+  const { retention, isHeld } = given;
+  const rule = bucket.lock?.rule ?? null;
+  checkLockable(bucket, given);
+  if (retention !== null || rule === null) return { retention, isHeld };
+  // The sender did not know of the rule yet. The client sends the request again.
+  if (agreedMs === null) throw new Refusal("SlowDown");
+  return { retention: { mode: rule.mode, untilMs: endOf(rule, agreedMs) }, isHeld };
+}
+
+/** For the records of an audited bucket. */
+export function locksText({ retention, isHeld }: Locks): string | undefined {
+  const parts = [
+    retention && `${retention.mode} until ${new Date(retention.untilMs).toISOString()}`,
+    isHeld === null ? null : `legal hold ${isHeld ? "on" : "off"}`,
+  ];
+  return parts.filter((part) => part !== null).join(", ") || undefined;
+}
+
+export const ruleText = (rule: RetentionRule | null): string =>
+  rule === null
+    ? "no default retention"
+    : `${rule.mode} for ${rule.count} ${rule.isYears ? "year" : "day"}${rule.count === 1 ? "" : "s"}`;

@@ -1,0 +1,76 @@
+/** Deliberate bugs in S3's Object Lock. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const MASTER = "s3/lock/master.test.ts";
+const CLOCKS = "s3/lock/clocks.test.ts";
+
+const bug = (name: string, file: string, title: string, edit: Edit): Mutant => ({
+  name: `lock.${name}`,
+  test: [file, title],
+  edits: [edit],
+});
+
+export const lockMutants: readonly Mutant[] = [
+  bug("delete-unchecked", MASTER, "a retention ends at", [
+    "table/objects",
+    "if («lock !== null») return lock",
+    "false",
+  ]),
+  bug("compliance-bypassed", MASTER, "a retention ends at", [
+    "table/locks",
+    'retention.mode !== "GOVERNANCE"',
+    "false",
+  ]),
+  bug("bypass-assumed", MASTER, "yields to a bypass", ["table/locks", "bypasses === true", "true"]),
+  bug("hold-ignored", MASTER, "yields to a bypass", ["table/locks", "isHeld === true", "false"]),
+  bug("retention-shortened", MASTER, "can only be extended", [
+    "table/locks",
+    "wanted.untilMs >= old.untilMs",
+    "true",
+  ]),
+  bug("mode-changed", MASTER, "can only be extended", [
+    "table/locks",
+    "wanted?.mode === old.mode",
+    "wanted !== null",
+  ]),
+  bug("versioning-suspended", MASTER, "keeps it on", [
+    "table/service",
+    'bucket.lock !== null && versioning !== "Enabled"',
+    "false",
+  ]),
+  bug("without-versioning", MASTER, "keeps it on", [
+    "table/service",
+    'bucket.versioning !== "Enabled"',
+    "false",
+  ]),
+  bug("in-plain-bucket", MASTER, "keeps it on", [
+    "table/locks",
+    "«lock === null» && (retention",
+    "false",
+  ]),
+  bug("default-without-time", MASTER, "the default retention counts", [
+    "table/locks",
+    "if («agreedMs === null»)",
+    "false",
+  ]),
+  bug("fastest-clock-decides", CLOCKS, "ten years ahead", [
+    "table/data/clock",
+    "times[times.length - majority]",
+    "times.at(-1)",
+  ]),
+  bug("step-believed", CLOCKS, "a jump of every clock", [
+    "table/data/clock",
+    "Math.min(wallMs, Math.ceil(this.originMs + upMs))",
+    "wallMs",
+  ]),
+  bug("clocks-may-differ", CLOCKS, "a default retention begins", [
+    "table/data/clock",
+    "high - low <= SPREAD_MS_MAX",
+    "true",
+  ]),
+  bug("lifecycle-on-own-clock", CLOCKS, "ten years ahead", [
+    "table/data/expiry",
+    "agreedMs ?? ports.timeMs()",
+    "ports.timeMs()",
+  ]),
+];

@@ -1,0 +1,158 @@
+/** Simulated nodes whose clocks jump. No retention may end early, or begin at a wrong time. */
+import { expect, test } from "bun:test";
+import { EngineError } from "../../../src/engine/base/errors.ts";
+import type { NodeId } from "../../../src/engine/base/ids.ts";
+import { outcomeOf } from "../../../src/engine/sim/table/clients.ts";
+import { TableScene } from "../../../src/engine/sim/table/scene.ts";
+import { runFor } from "../../../src/engine/sim/world/steer.ts";
+import { deletionOf, type TableCommand } from "../../../src/engine/table/commands.ts";
+import { DAY_MS } from "../../../src/engine/table/lifecycle.ts";
+import { listVersions } from "../../../src/engine/table/listing.ts";
+import { bucketRow, objectRow, rowKeys, versionIdOf } from "../../../src/engine/table/schema.ts";
+import { DELETE, PLAIN } from "../master.ts";
+
+const [A, B, C] = ["a", "b", "c"] as [NodeId, NodeId, NodeId];
+const DECADE_MS = 3_650 * DAY_MS;
+const EXPIRES_ALL = {
+  isEnabled: true,
+  prefix: "",
+  tags: [],
+  sizeAbove: null,
+  sizeBelow: null,
+  days: 1,
+  noncurrentDays: 1,
+  noncurrentKept: null,
+  abortDays: null,
+};
+
+/** Two versions of `k`, each retained for five days, under a rule that expires them after one. */
+class Vault extends TableScene {
+  private readonly named = { by: "", bucket: "vault", bucketId: 0 };
+
+  constructor(nodeCount: number) {
+    super({ seed: 1, nodeCount, settings: {} });
+    this.cluster.begin();
+    const rule = { mode: "COMPLIANCE", count: 5, isYears: false } as const;
+    const settings = [{ name: "lifecycle", json: JSON.stringify([EXPIRES_ALL]) }];
+    this.commit(A, {
+      kind: "create-bucket",
+      ...this.named,
+      isPublic: false,
+      settings,
+      lock: { rule },
+    });
+    this.named.bucketId = this.cluster.rowsAt(A)!.get(rowKeys.bucket("vault"), bucketRow)!.id;
+    expect([this.put(A, "k"), this.put(A, "k")]).toEqual(["ok", "ok"]);
+  }
+
+  put = (via: NodeId, key: string) =>
+    this.commit(via, { kind: "put", ...PLAIN, ...this.named, key });
+
+  versions() {
+    const query = { prefix: "", delimiter: "", marker: "", stampMarker: null, countMax: 100 };
+    const rows = this.cluster.rowsAt(this.cluster.newest())!;
+    return listVersions(rows, { ...query, bucket: this.named.bucketId }).entries.map(({ row }) =>
+      objectRow.decode(row.value),
+    );
+  }
+
+  /** Lifecycle runs on the node, and then a client of it deletes the oldest version. */
+  deleteVia(via: NodeId): string | null {
+    const items = [deletionOf("k", versionIdOf(this.versions().at(-1)!))];
+    this.wait([this.expire(via)]);
+    return this.commit(via, { ...DELETE, ...this.named, items });
+  }
+
+  restart(...ids: NodeId[]): void {
+    for (const id of ids) this.world.crashNode(id);
+    for (const id of ids) this.world.startNode(id);
+    runFor(this.world, 10_000);
+  }
+
+  jump(byMs: number, ...ids: NodeId[]): void {
+    for (const id of ids) this.world.skewClock(id, byMs);
+    runFor(this.world, 1_500);
+  }
+
+  private commit(via: NodeId, command: TableCommand): string | null {
+    const asked = this.clients.operate(via, command.kind, function* (table) {
+      try {
+        const { error, items } = yield* table.commit(command);
+        return error || items[0]?.error || "ok";
+      } catch (error) {
+        if (error instanceof EngineError) return error.message;
+        throw error;
+      }
+    });
+    this.wait([asked]);
+    return outcomeOf(asked);
+  }
+}
+
+test("a master whose clock is ten years ahead frees nothing, also after a restart or an election", () => {
+  const vault = new Vault(3);
+  const { cluster, world } = vault;
+  const before = vault.versions();
+  const keeps = (...ids: NodeId[]): void => {
+    for (const id of ids) expect(vault.deleteVia(id)).toBe("ComplianceRetention");
+    expect(vault.versions()).toEqual(before);
+  };
+  vault.jump(DECADE_MS, A);
+  keeps(A, B);
+  vault.restart(A);
+  expect(cluster.master()).toBe(A);
+  keeps(A, B);
+  world.crashNode(C);
+  vault.jump(0);
+  keeps(A, B);
+  world.startNode(C);
+  vault.jump(-DECADE_MS, A);
+  vault.jump(DECADE_MS, B);
+  vault.restart(B);
+  world.crashNode(A);
+  runFor(world, 10_000);
+  expect(cluster.master()).toBe(B);
+  keeps(B, C);
+});
+
+test("a jump of every clock frees nothing while the nodes run, also in a cluster of one", () => {
+  for (const nodeCount of [1, 3]) {
+    const vault = new Vault(nodeCount);
+    const before = vault.versions();
+    vault.jump(DECADE_MS, ...vault.cluster.ids);
+    expect(vault.deleteVia(A)).toBe("ComplianceRetention");
+    expect(vault.versions()).toEqual(before);
+  }
+});
+
+test("retention ends on time after a jump, and although one clock stays behind", () => {
+  const vault = new Vault(3);
+  const passes = (ms: number): void => {
+    vault.jump(ms, A, B, C);
+    vault.restart(A, B, C);
+  };
+  vault.jump(DECADE_MS, A);
+  expect(vault.deleteVia(A)).toBe("ComplianceRetention");
+  vault.jump(-2 * DECADE_MS, A);
+  passes(4 * DAY_MS);
+  expect(vault.deleteVia(A)).toBe("ComplianceRetention");
+  expect(vault.versions().map(({ isMarker }) => isMarker)).toEqual([true, false, false]);
+  passes(DAY_MS);
+  vault.wait([vault.expire(A)]);
+  expect(vault.versions().filter(({ isMarker }) => !isMarker)).toEqual([]);
+});
+
+test("a default retention begins at the majority's time, or the write is refused", () => {
+  for (const byMs of [DECADE_MS, -DECADE_MS]) {
+    const vault = new Vault(3);
+    const untilMs = vault.versions()[0]!.retention!.untilMs;
+    vault.jump(byMs, A);
+    expect(vault.put(A, "a")).toBe("ok");
+    expect(vault.versions()[0]!.retention!.untilMs - untilMs).toBeWithin(0, 60_000);
+    vault.world.crashNode(C);
+    vault.jump(0);
+    expect(vault.put(B, "b")).toContain("the nodes' clocks differ by 315360000 s");
+    vault.jump(-byMs, A);
+    expect(vault.put(B, "b")).toBe("ok");
+  }
+});
