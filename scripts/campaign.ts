@@ -19,6 +19,7 @@ import { runTrimReal } from "../test/faults/trim-run.ts";
 import { runMinio } from "../test/interop/minio-run.ts";
 import { runArm64 } from "../test/node/arm64-run.ts";
 import { runLeaderRestarts, runUpgrade } from "../test/node/rolling.ts";
+import { auditSpeed } from "../test/s3/audit/speed-run.ts";
 import { runS3Speed } from "../test/s3/speed-run.ts";
 import { travelCampaign, undoCampaign } from "../test/sim/travel-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
@@ -120,6 +121,11 @@ const campaigns: readonly Campaign[] = [
     name: "audit-seeds",
     means: "1000 seeds of an audited bucket (or: audit-seeds N|A..B)",
     run: ([seeds]) => runSeeds("audit", seeds ?? "1000"),
+  },
+  {
+    name: "audit-speed",
+    means: "PUTs to an audited and a plain bucket, and the times of proofs and audits",
+    run: () => outcomeOf(auditSpeed()),
   },
   {
     name: "snapshot-seeds",

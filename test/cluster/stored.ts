@@ -6,7 +6,7 @@ import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
 /** Unpacks one into `data`, with free ports in place of its own. */
 export async function unpackCluster(name: string, data: string): Promise<void> {
   const fixture = join(import.meta.dir, "../../fixtures/formats", name);
-  const [free, ports] = [await freePorts(5), new Map<string, number | undefined>()];
+  const [free, ports] = [await freePorts(6), new Map<string, number | undefined>()];
   const moved = (address: string): string => {
     if (!ports.has(address)) ports.set(address, free.pop());
     return `127.0.0.1:${ports.get(address)}`;

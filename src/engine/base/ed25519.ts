@@ -45,6 +45,18 @@ export function verifyEd25519(
   }
 }
 
+/** The same on another thread, so that many signatures use every core. */
+export const verifyEd25519InPool = (
+  publicKey: Uint8Array,
+  message: Uint8Array,
+  signature: Uint8Array,
+): Promise<boolean> =>
+  new Promise<boolean>((resolve) =>
+    verify(null, message, publicKeyObject(publicKey), signature, (error, isValid) =>
+      resolve(!error && isValid),
+    ),
+  ).catch(() => false);
+
 function privateKeyOf(seed: Uint8Array): KeyObject {
   invariant(
     seed.length === ED25519_SEED_BYTES,

@@ -45,7 +45,7 @@ export const auditMutants: readonly Mutant[] = [
   ]),
   byTest("imitation-believed", "a second leaf", [
     "table/audit/record",
-    "verifyEd25519(Uint8Array.fromHex(id), utf8(body), signature)",
+    "await verifyEd25519InPool(...signed)",
     "true",
   ]),
   byTest("write-excuses-its-key", "excuses only its own version", [

@@ -174,6 +174,18 @@ test("bytes that are damaged on every disk fail a deep audit, also behind the fi
   await sdkAt(live, 1, 10).deleteObject({ Bucket: "edited", Key: "film" });
 });
 
+const accessOf = () => ({ ...live.ready.s3, url: live.node(1).s3 });
+const planFor = (bucket: string) => ({
+  bucket,
+  client: new S3Client(accessOf(), 60_000),
+  log: urlSource(live.node(1).log, 60_000),
+  trust: trustIn(logKey(live.ready.log.vkey)),
+  saved: null,
+  wantedId: undefined,
+  isDeep: true,
+  waitMs: 60_000,
+});
+
 /** A deep audit through a gateway that does `before` ahead of the first read, and may serve other bytes. */
 async function auditWith(bucket: string, before: () => Promise<unknown>, isLying: boolean) {
   let done: Promise<unknown> | null = null;
@@ -185,18 +197,21 @@ async function auditWith(bucket: string, before: () => Promise<unknown>, isLying
       return super.send(isLying ? { method: "GET", path: "honest/b" } : ask);
     }
   }
-  const { s3, log } = live.ready;
-  return auditBucket({
-    bucket,
-    client: new Gateway({ ...s3, url: live.node(1).s3 }, 60_000),
-    log: urlSource(live.node(1).log, 60_000),
-    trust: trustIn(logKey(log.vkey)),
-    saved: null,
-    wantedId: undefined,
-    isDeep: true,
-    waitMs: 60_000,
-  });
+  return auditBucket({ ...planFor(bucket), client: new Gateway(accessOf(), 60_000) });
 }
+
+test("an auditor can change its witnesses and keep its state", async () => {
+  await live.json("s3", "bucket", "create", "cosigned", "--audit");
+  const plan = planFor("cosigned");
+  const { saved } = await auditBucket(plan);
+  await put("cosigned", "k");
+  await live.json("s3", "proof", "cosigned/k", "--node", "b");
+  // The new witnesses have cosigned every checkpoint but the saved one.
+  const open = (note: string) => plan.trust.open(note === saved.checkpoint ? "" : note);
+  expect(await auditBucket({ ...plan, saved, trust: { ...plan.trust, open } })).toMatchObject({
+    hashed: 1,
+  });
+});
 
 test("a write during a deep audit excuses its own version, and no other", async () => {
   const [s3, Bucket, Key] = [sdkAt(live, 1, 10), "hot", "k"];

@@ -8,6 +8,7 @@ import { Auditor, type Listed, noMemory } from "../../../src/engine/table/audit/
 import {
   hashOf,
   openLeaf,
+  openLeafInPool,
   PieceHasher,
   parseRecord,
   signLeaf,
@@ -229,7 +230,7 @@ test("a write during the listing excuses only its own version", () => {
   ).toThrow("another newest version");
 });
 
-test("a second leaf, another one, or one beyond the records is a finding, and an imitation is not", () => {
+test("a second leaf, another one, or one beyond the records is a finding, and an imitation is not", async () => {
   const { texts } = history();
   const auditor = auditorOf(texts.slice(0, 5));
   const real = leafFor(texts[4]!);
@@ -258,15 +259,16 @@ test("a second leaf, another one, or one beyond the records is a finding, and an
       body,
     ].map(utf8),
   ];
-  auditor.addEntry(real, 0);
-  for (const entry of imitations) auditor.addEntry(entry, 1);
+  const add = (entry: Uint8Array, index: number) => auditor.addLeaf(openLeaf(entry, ID), index);
+  add(real, 0);
+  for (const entry of imitations) add(entry, 1);
+  for (const entry of [real, ...imitations])
+    expect(await openLeafInPool(entry, ID)).toEqual(openLeaf(entry, ID));
   expect(openLeaf(real)).toEqual({ id: ID, seq: 4, hash: hashOf(texts[4]!) });
   expect([...auditor.awaited.keys()]).toEqual([0, 1, 2, 3]);
-  expect(() => auditor.addEntry(leafFor(other), 7)).toThrow("entry 7 of the log commits to");
-  expect(() => auditor.addEntry(leafFor(texts[3]!.replace('"a"', '"z"')), 7)).toThrow(
-    "two histories",
-  );
-  expect(() => auditor.addEntry(leafFor(texts[5]!), 7)).toThrow("only 5 records");
+  expect(() => add(leafFor(other), 7)).toThrow("entry 7 of the log commits to");
+  expect(() => add(leafFor(texts[3]!.replace('"a"', '"z"')), 7)).toThrow("two histories");
+  expect(() => add(leafFor(texts[5]!), 7)).toThrow("only 5 records");
 });
 
 test("pieces are hashed at their sizes, however the stream is cut", () => {

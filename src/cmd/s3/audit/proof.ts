@@ -44,7 +44,9 @@ export async function fetchProof(
       return fromUtf8(await client.bytes({ method: "GET", path, query, workMs: HELD_MS }));
     } catch (error) {
       const isLate = error instanceof EngineError && error.code === "UNAVAILABLE";
-      if (!isLate || performance.now() >= untilMs) throw error;
+      if (!isLate) throw error;
+      if (performance.now() >= untilMs)
+        throw new EngineError("UNAVAILABLE", `${error.message} See \`cairn status\`.`);
     }
   }
 }

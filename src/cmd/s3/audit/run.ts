@@ -3,10 +3,11 @@
  * bytes. Clients may write meanwhile, so records are always read after what they must explain.
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { equalBytes, fromUtf8 } from "../../../engine/base/bytes.ts";
+import { equalBytes, fromUtf8, utf8 } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { unquoted } from "../../../engine/gateway/s3/attributes.ts";
 import { BUNDLE_COUNT } from "../../../engine/log/entry.ts";
+import { verifyCheckpoint } from "../../../engine/log/log-key.ts";
 import type { LogSource } from "../../../engine/log/verify.ts";
 import {
   Auditor,
@@ -15,6 +16,7 @@ import {
   noMemory,
   type Recorded,
 } from "../../../engine/table/audit/auditor.ts";
+import { openLeafInPool } from "../../../engine/table/audit/record.ts";
 import type { S3Client } from "../../client/s3.ts";
 import { ProvenTiles } from "../../log/proven-tiles.ts";
 import { doubtAbout } from "./deep.ts";
@@ -114,7 +116,9 @@ class Run {
   private async followLog(): Promise<void> {
     const { auditor } = this;
     const { log, trust } = this.plan;
-    const old = this.note === null ? null : trust.open(this.note);
+    // Its witnesses were checked when it was new, and the policy may have changed since.
+    const old =
+      this.note === null ? null : verifyCheckpoint(utf8(this.note), trust.keyFor(this.note));
     const note = await this.newestNote(old?.size ?? 0);
     const head = trust.open(note);
     const tiles = await ProvenTiles.open(log, head);
@@ -129,7 +133,11 @@ class Run {
     await this.readRecords();
     for (let at = old?.size ?? 0; at < head.size; ) {
       const end = Math.min(head.size, (Math.floor(at / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
-      for (const { entry, index } of await tiles.entries(at, end)) auditor.addEntry(entry, index);
+      const entries = await tiles.entries(at, end);
+      const leaves = await Promise.all(
+        entries.map(({ entry }) => openLeafInPool(entry, auditor.id)),
+      );
+      for (const [offset, leaf] of leaves.entries()) auditor.addLeaf(leaf, at + offset);
       at = end;
     }
     [this.note, this.logSize] = [note, head.size];

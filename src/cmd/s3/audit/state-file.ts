@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../../../engine/base/errors.ts";
 import { readText } from "../../../engine/node/os/read-whole.ts";
-import type { AuditMemory } from "../../../engine/table/audit/auditor.ts";
+import type { AuditMemory, Recorded } from "../../../engine/table/audit/auditor.ts";
 import { hashOf } from "../../../engine/table/audit/record.ts";
 import { fileError, writeNamedFile } from "../../cli/write-file.ts";
 
@@ -12,6 +12,40 @@ const HEADER = "cairn/s3-audit-state@v1";
 const STATE_LIMIT = { of: "a state file", bytesMax: 1_024 * 1_024 * 1_024 };
 
 export type SavedAudit = AuditMemory & { readonly checkpoint: string };
+
+/** A version without its field names. A delete marker has nulls after its number. */
+type Row = [
+  string,
+  string,
+  number,
+  number,
+  number | null,
+  string | null,
+  string | null,
+  number | null,
+];
+
+const toRow = ({ key, version, stamp, seq, size, etag, sha256, parts }: Recorded): Row => [
+  key,
+  version,
+  stamp,
+  seq,
+  size ?? null,
+  etag ?? null,
+  sha256 ?? null,
+  parts ?? null,
+];
+
+const fromRow = ([key, version, stamp, seq, size, etag, sha256, parts]: Row): Recorded => ({
+  key,
+  version,
+  stamp,
+  seq,
+  size: size ?? undefined,
+  etag: etag ?? undefined,
+  sha256: sha256 ?? undefined,
+  parts: parts ?? undefined,
+});
 
 /** Null if there is no such file. */
 export async function readState(file: string): Promise<SavedAudit | null> {
@@ -25,11 +59,13 @@ export async function readState(file: string): Promise<SavedAudit | null> {
   }
   const at = Math.max(0, text.indexOf("{"));
   const json = text.slice(at).trimEnd();
-  if (text.slice(0, at).trim() === `${HEADER} ${hashOf(json)}`) return JSON.parse(json);
-  throw new EngineError("BAD_OPTION", `--state ${file}: not the state of an audit, or damaged`);
+  if (text.slice(0, at).trim() !== `${HEADER} ${hashOf(json)}`)
+    throw new EngineError("BAD_OPTION", `--state ${file}: not the state of an audit, or damaged`);
+  const stored = JSON.parse(json);
+  return { ...stored, versions: stored.versions.map(fromRow) };
 }
 
 export function writeState(file: string, saved: SavedAudit): Promise<void> {
-  const json = JSON.stringify(saved);
+  const json = JSON.stringify({ ...saved, versions: saved.versions.map(toRow) });
   return writeNamedFile(file, `${HEADER} ${hashOf(json)}\n${json}\n`);
 }

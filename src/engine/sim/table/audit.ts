@@ -13,7 +13,7 @@ import { publishedCount } from "../../merge/find.ts";
 import { rows as logRows } from "../../merge/records.ts";
 import { Auditor, finding, type Listed, noMemory, versionName } from "../../table/audit/auditor.ts";
 import { LogClient } from "../../table/audit/log-client.ts";
-import { digestOf, hashOf, PieceHasher } from "../../table/audit/record.ts";
+import { digestOf, hashOf, openLeaf, PieceHasher } from "../../table/audit/record.ts";
 import { auditOf } from "../../table/audit/trail.ts";
 import { startAuditWork } from "../../table/audit/work.ts";
 import type { TableNode } from "../../table/data/node.ts";
@@ -140,7 +140,7 @@ export class SimulatedAudit implements NodeAudit {
     const checkRows = (rows: Rows): Map<string, Located> => {
       for (const text of this.records(rows)) auditor.addRecord(text);
       for (const [index, entry] of this.entries(via, cluster.snapOf(via)).entries())
-        auditor.addEntry(entry, index);
+        auditor.addLeaf(openLeaf(entry, auditor.id), index);
       const bucket = bucketOf(rows);
       if (auditor.isReady) auditor.compare(listedIn(rows, bucket.id));
       return new Map(

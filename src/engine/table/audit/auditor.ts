@@ -4,7 +4,7 @@
  * S3_AUDIT at the first thing that is wrong.
  */
 import { EngineError } from "../../base/errors.ts";
-import { type AuditRecord, hashOf, openLeaf, parseRecord, VERSION_OPS } from "./record.ts";
+import { type AuditRecord, hashOf, type Leaf, parseRecord, VERSION_OPS } from "./record.ts";
 
 /** What the records say of a version that exists. */
 export type Recorded = Pick<AuditRecord, "seq" | "size" | "etag" | "sha256" | "parts"> & {
@@ -113,9 +113,8 @@ export class Auditor {
     this.awaited.set(this.count++, this.head);
   }
 
-  /** An entry of the log. The records must have been read after its checkpoint. */
-  addEntry(entry: Uint8Array, index: number): void {
-    const leaf = openLeaf(entry, this.id);
+  /** An entry of the log, as `openLeaf` gives it. The records must have been read after its checkpoint. */
+  addLeaf(leaf: Leaf | null, index: number): void {
     if (leaf === null) return;
     const { seq, hash } = leaf;
     if (seq >= this.count)

@@ -3,7 +3,7 @@
  * signed leaf that commits the log to it, and the digest of an object's bytes.
  */
 import { fromBase64, fromUtf8, utf8 } from "../../base/bytes.ts";
-import { signEd25519, verifyEd25519 } from "../../base/ed25519.ts";
+import { signEd25519, verifyEd25519, verifyEd25519InPool } from "../../base/ed25519.ts";
 import type { Digest } from "../schema.ts";
 
 /** These change which versions the bucket has. `adopt` names one from before the audit began. */
@@ -162,14 +162,29 @@ export function signLeaf(seed: Uint8Array, { id, seq, hash }: Leaf): Uint8Array 
   return utf8(`${body} ${signEd25519(seed, utf8(body)).toBase64()}`);
 }
 
-/** Null unless the entry is a leaf that the key of this ID signed. Without an ID, any key will do. */
-export function openLeaf(entry: Uint8Array, wantedId = ""): Leaf | null {
+type Claimed = readonly [leaf: Leaf, ...signed: Parameters<typeof verifyEd25519>];
+
+function claimedBy(entry: Uint8Array, wantedId: string): Claimed | null {
   const text = entry.length > LEAF_BYTES_MAX ? "" : fromUtf8(entry);
   if (!text.startsWith(`${LEAF_START} ${wantedId}`) || text.length !== entry.length) return null;
   const [, body = "", id = "", seq = "", hash = "", signed = ""] = LEAF_FORM.exec(text) ?? [];
   const signature = fromBase64(signed);
-  const isSigned =
-    signature?.toBase64() === signed &&
-    verifyEd25519(Uint8Array.fromHex(id), utf8(body), signature);
-  return isSigned ? { id, seq: Number(seq), hash } : null;
+  if (body === "" || signature?.toBase64() !== signed) return null;
+  return [{ id, seq: Number(seq), hash }, Uint8Array.fromHex(id), utf8(body), signature];
+}
+
+/** Null unless the entry is a leaf that the key of this ID signed. Without an ID, any key will do. */
+export function openLeaf(entry: Uint8Array, wantedId = ""): Leaf | null {
+  const claimed = claimedBy(entry, wantedId);
+  if (claimed === null) return null;
+  const [leaf, ...signed] = claimed;
+  return verifyEd25519(...signed) ? leaf : null;
+}
+
+/** The same on another thread. */
+export async function openLeafInPool(entry: Uint8Array, wantedId: string): Promise<Leaf | null> {
+  const claimed = claimedBy(entry, wantedId);
+  if (claimed === null) return null;
+  const [leaf, ...signed] = claimed;
+  return (await verifyEd25519InPool(...signed)) ? leaf : null;
 }

@@ -22,6 +22,9 @@ const BATCH_COUNT = 256;
 /** After this long without a published leaf, all are sent again. */
 const STALL_MS = 5_000;
 const SAVE_MS = 1_000;
+/** A round of the merge costs as much as dozens of PUTs, so after this many leaves the next ones gather. */
+const BUSY_COUNT = 8;
+const GATHER_MS = 500;
 
 /** Opens the signing key of a bucket. Throws an EngineError if this node cannot. */
 export type SeedOf = (audit: Audit) => Uint8Array;
@@ -51,6 +54,7 @@ export class Relay {
   /** The buckets take turns: the next batch begins at this row. */
   private from: Uint8Array = prefixes.auditWork;
   private progressMs = 0;
+  private gathersUntilMs = 0;
   private savedMs = Number.NEGATIVE_INFINITY;
 
   constructor(ports: TablePorts, log: LogClient, seedOf: SeedOf) {
@@ -68,7 +72,10 @@ export class Relay {
     }
     yield* this.confirm();
     if (ports.upMs() - this.savedMs >= SAVE_MS) yield* this.save();
+    if (ports.upMs() < this.gathersUntilMs) return;
+    const [startMs, before] = [ports.upMs(), this.flight.length];
     while (this.flight.length < WINDOW_COUNT && (yield* this.send()) === BATCH_COUNT);
+    if (this.flight.length - before >= BUSY_COUNT) this.gathersUntilMs = startMs + GATHER_MS;
   }
 
   private forget(): void {
