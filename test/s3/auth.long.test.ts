@@ -65,6 +65,9 @@ const NEEDS: Readonly<Record<string, string>> = {
   "POST /bucket/key?uploadId": "w",
   "DELETE /bucket/key?uploadId": "w",
   "GET /bucket/key?uploadId": "w",
+  "GET /bucket/key?cairn-proof": "r",
+  "GET /bucket?cairn-audit": "l",
+  "PUT /bucket?cairn-audit": "a",
 };
 const REFUSED = /^(AccessDenied|InvalidAccessKeyId|Signature|RequestTimeTooSkewed|Authorization)/;
 

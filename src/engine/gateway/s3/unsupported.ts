@@ -9,14 +9,14 @@ import type { S3Request } from "./request.ts";
 /** The ID of the one account, which owns every bucket and object. */
 export const OWNER_ID = "cairn";
 
-const OBJECT_SUBRESOURCES =
-  "acl attributes legal-hold renameObject restore retention select select-type tagging torrent";
-const BUCKET_SUBRESOURCES = `abac accelerate analytics cors delete encryption events
+const OBJECT_SUBRESOURCES = `acl attributes cairn-proof legal-hold renameObject restore retention
+  select select-type tagging torrent`;
+const BUCKET_SUBRESOURCES = `abac accelerate analytics cairn-audit cors delete encryption events
   intelligent-tiering inventory lifecycle location logging metadataConfiguration
   metadataInventoryTable metadataJournalTable metadataTable metrics notification object-lock
   ownershipControls policy policyStatus publicAccessBlock replication requestPayment session uploads
   versioning versions website`;
-const OF_OBJECTS: ReadonlySet<string> = new Set(OBJECT_SUBRESOURCES.split(" "));
+const OF_OBJECTS: ReadonlySet<string> = new Set(OBJECT_SUBRESOURCES.split(/\s+/));
 /** The parameters that name an operation, with or without a route. `events` is MinIO's. */
 export const SUBRESOURCES: ReadonlySet<string> = OF_OBJECTS.union(
   new Set(BUCKET_SUBRESOURCES.split(/\s+/)),
