@@ -34,8 +34,8 @@ export async function auditSpeed(): Promise<string[]> {
       }
     };
     const ms = await timed(() => Promise.all(Array.from({ length: CLIENT_COUNT }, write)));
-    const status = async () => (await fetch(`${live.admin(0)}/s3/status`)).json();
-    await eventually(status, ({ auditBacklog }) => auditBacklog === 0, WAIT_MS);
+    const status = async () => (await fetch(`${live.admin(0)}/s3/status`)).text();
+    await eventually(status, (text) => JSON.parse(text).auditBacklog === 0, WAIT_MS);
     return Math.round((1_000 * count) / ms);
   }
 
