@@ -33,7 +33,9 @@ export async function postKv(
   try {
     return await postNode(node, path, body, timeoutMs, { method, bytesMax: ANSWER_BYTES_MAX });
   } catch (cause) {
-    if (!(cause instanceof EngineError) || !cause.message.startsWith("unknown path")) throw cause;
+    // The words of 0.2.0, and of 0.1.0.
+    if (!(cause instanceof EngineError) || !/^(unknown path|\S+: there are \/)/.test(cause.message))
+      throw cause;
     throw new EngineError("UNAVAILABLE", `${node.id} runs an older release`, { cause });
   }
 }

@@ -4,10 +4,11 @@
  */
 import { concatBytes, equalBytes, fromUtf8, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { TTL_SECONDS_MIN } from "../../engine/kv/leases.ts";
 import { KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { resolveCluster } from "../client/cluster.ts";
-import { UPGRADE_TOLD } from "../client/etcd.ts";
+import { askEtcd, UPGRADE_TOLD } from "../client/etcd.ts";
 import {
   askKv,
   bytesOf,
@@ -43,6 +44,15 @@ const ifVersionOption = {
 
 type Asked = Pick<Context, "cluster" | "timeoutMs">;
 type Ask = Parameters<typeof askKv>[1];
+
+/** A node of 0.1.0 would ignore it and keep the key for ever. None is left once there are revisions. */
+async function ttlQuery({ cluster, timeoutMs }: Asked, seconds: number): Promise<string> {
+  if (seconds < TTL_SECONDS_MIN)
+    throw new EngineError("USAGE", `--ttl is ${seconds}s: expected at least ${TTL_SECONDS_MIN}s`);
+  const asking = { timeoutMs, mayRepeat: true };
+  await askEtcd(await resolveCluster(cluster), "maintenance/status", {}, asking);
+  return `?ttl=${seconds}`;
+}
 
 async function ask({ cluster, timeoutMs }: Asked, what: Ask): Promise<KvReply> {
   return askKv(await resolveCluster(cluster), what, timeoutMs);
@@ -121,12 +131,9 @@ const put = command({
     if (version !== undefined && isAbsent)
       throw new EngineError("USAGE", "--if-version and --if-absent are mutually exclusive");
     const headers = isAbsent ? { "if-none-match": "*" } : matching(version);
-    const reply = await ask(ctx, {
-      method: "PUT",
-      path: pathOf(key) + (ttl === undefined ? "" : `?ttl=${Math.ceil(ttl / 1_000)}`),
-      headers,
-      body: await inputOf(value),
-    });
+    const [path, body] = [pathOf(key), await inputOf(value)];
+    const query = ttl === undefined ? "" : await ttlQuery(ctx, Math.ceil(ttl / 1_000));
+    const reply = await ask(ctx, { method: "PUT", path: path + query, headers, body });
     const written = reply.header("x-cairn-version");
     await ctx.answer({ key, version: written }, String(written));
   },
