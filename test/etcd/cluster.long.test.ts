@@ -75,6 +75,25 @@ test("the members, the status and health are reported, and other methods are uni
   expect(await other.ended).toMatchObject({ code: 12 });
 });
 
+test("a JSON stream takes several requests, also under /v3beta/", async () => {
+  const post = (path: string, body: string) =>
+    fetch(`${at("a").url}/v3beta/${path}`, { method: "POST", body });
+  await at("a").call("grant", { ID: 91, TTL: 60 });
+  const renewed = await post("lease/keepalive", '{"ID":91,"x":"}\\"{"}\n{\n"ID":92}\n');
+  const lines = (await renewed.text()).trim().split("\n");
+  expect(lines.map((line) => JSON.parse(line).result.TTL)).toEqual(["60", undefined]);
+  for (const body of ['{"ID":91}{', "{}".repeat(1_001)])
+    expect((await post("lease/keepalive", body)).status).toBe(400);
+  let seen = "";
+  for await (const bytes of (await post("watch", '{"create_request":{"key":"YQ=="}}'.repeat(2)))
+    .body!) {
+    seen += Buffer.from(bytes).toString();
+    if (seen.includes('"watch_id":"1"')) break;
+  }
+  expect(seen.match(/"created":true/g)).toHaveLength(2);
+  await at("a").call("revoke", { ID: 91 });
+});
+
 test("bad requests are refused, and the connection stays usable", async () => {
   const client = at("a");
   const tooLarge = { code: 3, message: "etcdserver: request is too large" };

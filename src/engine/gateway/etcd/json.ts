@@ -3,11 +3,12 @@
  * and numbers of 64 bits as text. A stream is one JSON object on each line.
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
+import { RENEWALS_MAX } from "../../kv/commands.ts";
 import { bearerOf, mustBeLocal } from "../http-access.ts";
 import { type HttpAnswer, type HttpRequest, jsonAnswer, NO_STORE } from "../http-types.ts";
 import type { Credentials } from "./access.ts";
-import { ETCD_VERSION, type EtcdApi } from "./api.ts";
-import { EtcdError, toEtcdError } from "./errors.ts";
+import { ETCD_VERSION, type EtcdApi, isStream } from "./api.ts";
+import { EtcdError, toEtcdError, tooLarge } from "./errors.ts";
 import { BY_JSON_PATH, METHODS, type Message } from "./proto.ts";
 import { REQUEST_BYTES_MAX } from "./requests.ts";
 
@@ -57,22 +58,30 @@ export async function callJson(
   pause: Pause,
   isStrict = false,
 ): Promise<HttpAnswer> {
-  const name = BY_JSON_PATH.get(path);
+  const name = BY_JSON_PATH.get(path.replace(/^\/v3beta\//, "/v3/"));
   if (name === undefined || request.method !== "POST")
     throw new EtcdError("unimplemented", `Cairn does not serve ${request.method} ${path}`);
   const method = METHODS[name];
   const body = fromUtf8(await request.body(BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE"));
-  const message = method.fromJson(body, !isStrict);
+  const texts = isStream(name) ? objectsIn(body) : [body];
+  const messages = texts.map((text) => method.fromJson(text, !isStrict));
   const credentials = {
     secret: bearerOf(request) ?? (request.header("authorization") || null),
     certificateName: request.certificateName?.() ?? null,
   };
   if (name === "watch") {
-    const stream = watchLines(api, message, credentials, request.signal, pause);
+    const stream = watchLines(api, messages, credentials, request.signal, pause);
     return { status: 200, headers: HEADERS, body: NOTHING, stream };
   }
-  const answer = await api.call(name, message, credentials, request);
-  if (name === "keepAlive") return jsonAnswer(200, { result: method.toJson(answer) });
+  if (name === "keepAlive") {
+    const lines: string[] = [];
+    for (const message of messages) {
+      const result = method.toJson(await api.call(name, message, credentials, request));
+      lines.push(`${JSON.stringify({ result })}\n`);
+    }
+    return { status: 200, headers: HEADERS, body: utf8(lines.join("")) };
+  }
+  const answer = await api.call(name, messages[0] ?? {}, credentials, request);
   return {
     status: 200,
     headers: HEADERS,
@@ -80,10 +89,28 @@ export async function callJson(
   };
 }
 
+/** The requests of a stream follow each other in its body. What is malformed is left to the parser. */
+function objectsIn(body: string): string[] {
+  const texts: string[] = [];
+  let [from, depth, isQuoted] = [0, 0, false];
+  for (let at = 0; at < body.length; at++) {
+    const char = body[at];
+    if (char === '"') isQuoted = !isQuoted;
+    else if (char === "\\") at++;
+    else if (!isQuoted && char === "{") depth++;
+    else if (!isQuoted && char === "}" && --depth === 0) {
+      if (texts.push(body.slice(from, at + 1)) > RENEWALS_MAX) throw tooLarge();
+      from = at + 1;
+    }
+  }
+  const rest = body.slice(from).trim();
+  return rest === "" && texts.length > 0 ? texts : [...texts, rest];
+}
+
 /** A client of this form cannot say that it needs a leader, so its watch always ends without one. */
 async function* watchLines(
   api: EtcdApi,
-  request: Message,
+  requests: readonly Message[],
   credentials: Credentials,
   signal: AbortSignal,
   pause: Pause,
@@ -104,7 +131,7 @@ async function* watchLines(
   const stream = api.stream("watch", credentials, { send, fail, isFull }, true);
   signal.addEventListener("abort", () => woken.abort());
   try {
-    await stream.receive([request]).catch((error: unknown) => fail(toEtcdError(error)));
+    await stream.receive(requests).catch((error: unknown) => fail(toEtcdError(error)));
     while (!signal.aborted && (unsent.length > 0 || !isOver)) {
       woken = new AbortController();
       if (unsent.length === 0) await pause(ALIVE_MS, woken.signal);

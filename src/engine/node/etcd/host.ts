@@ -30,8 +30,14 @@ const PROGRESS_MS = 5_000;
 /** Once the store has revisions, every running member tells its URL within this time. */
 const ANNOUNCED_MS = 5 * TEND_MS;
 const GRACE_MS = 2_000;
-/** Leaves room for a few answers of the largest size. */
-const LIMITS = { ...HTTP_LIMITS, unreadBytesMax: 256 * 1_024 * 1_024 };
+const LIMITS = {
+  ...HTTP_LIMITS,
+  // Every client keeps a connection, and in JSON every watch does.
+  connectionsMax: 4_096,
+  connectionsPerClientMax: 2_048,
+  // Leaves room for a few answers of the largest size.
+  unreadBytesMax: 256 * 1_024 * 1_024,
+};
 
 const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Array(bytes));
 
