@@ -156,3 +156,12 @@ test("a default retention begins at the majority's time, or the write is refused
     expect(vault.put(B, "b")).toBe("ok");
   }
 });
+
+test("a node that hangs does not hold up writes while the other clocks differ by seconds", () => {
+  const vault = new Vault(3);
+  vault.world.pauseNode(C);
+  vault.jump(5_000, B);
+  const fromMs = vault.world.nowMs;
+  expect(vault.put(A, "a")).toBe("ok");
+  expect(vault.world.nowMs - fromMs).toBeLessThan(500);
+});

@@ -17,6 +17,8 @@ const ANSWER_MS = 2_000;
 const REUSE_MS = 1_000;
 /** Once a majority is this close together, the other voters are not waited for. */
 const CLOSE_MS = 250;
+/** Nor are they for longer than this, if the answers so far will do. */
+const LAGGARD_MS = 100;
 /** As much as a client's clock may differ. */
 const SPREAD_MS_MAX = 15 * 60_000;
 
@@ -32,9 +34,9 @@ function boundsOf({ readings, majority }: Round, of: keyof Reading) {
   return low === undefined || high === undefined ? null : { low, high };
 }
 
-function isClose(round: Round, of: keyof Reading): boolean {
+function isClose(round: Round, of: keyof Reading, withinMs = CLOSE_MS): boolean {
   const bounds = boundsOf(round, of);
-  return bounds !== null && bounds.high - bounds.low <= CLOSE_MS;
+  return bounds !== null && bounds.high - bounds.low <= withinMs;
 }
 
 export class AgreedClock {
@@ -111,7 +113,8 @@ export class AgreedClock {
           enough.resolve();
       });
     }
-    yield* within(ports, ANSWER_MS, enough);
+    yield* within(ports, LAGGARD_MS, enough);
+    if (!isClose(round, "wallMs", SPREAD_MS_MAX)) yield* within(ports, ANSWER_MS, enough);
     return round;
   }
 }
