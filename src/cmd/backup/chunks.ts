@@ -18,6 +18,8 @@ import type { Source } from "./source.ts";
 
 /** Part of the format. A whole number of the chunk store's blocks. */
 const PIECE_BYTES = 1_024 * 1_024;
+/** About what it takes to pass over a piece that is saved already. */
+const PIECE_GARBAGE_BYTES = 1_024;
 const READS_MAX = 4;
 /** An ID and a size. */
 const ENTRY_BYTES = 24;
@@ -111,7 +113,8 @@ export function saveChunks(
         at += to - from;
       }
       letGo(data);
-      advance(all.reduce((sum, { from, to }) => sum + to - from, 0));
+      const bytes = all.reduce((sum, { from, to }) => sum + to - from, 0);
+      advance(bytes, at + all.length * PIECE_GARBAGE_BYTES);
       yield* all.map(({ blob }) => blob);
     }
   }

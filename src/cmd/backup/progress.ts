@@ -6,8 +6,8 @@ import { sizeText } from "../../engine/base/text.ts";
 import { longWork } from "../cli/long-work.ts";
 import type { Context } from "../cli/spec.ts";
 
-/** Called with the bytes that were just done. Throws if the command was told to stop. */
-export type Advance = (bytes: number) => void;
+/** Called with the bytes that were just done, and those of them that were read. Throws if the command was told to stop. */
+export type Advance = (bytes: number, readBytes?: number) => void;
 /** Begins a part of the work. */
 export type Progress = (part: string, totalBytes?: number) => Advance;
 
@@ -17,11 +17,13 @@ const COLLECT_BYTES = 24 * 1_024 * 1_024;
 export function progressOf({ note, signal }: Pick<Context, "note" | "signal">): Progress {
   const tell = longWork(note);
   return (part, totalBytes) => {
-    let doneBytes = 0;
+    let [doneBytes, garbageBytes] = [0, 0];
     const total = totalBytes === undefined ? "" : ` of ${sizeText(totalBytes)}`;
-    return (bytes) => {
+    return (bytes, readBytes = bytes) => {
       signal.throwIfAborted();
-      if ((doneBytes % COLLECT_BYTES) + bytes >= COLLECT_BYTES) Bun.gc(true);
+      garbageBytes += readBytes;
+      if (garbageBytes >= COLLECT_BYTES) Bun.gc(true);
+      garbageBytes %= COLLECT_BYTES;
       doneBytes += bytes;
       tell(() => `${part}: ${sizeText(doneBytes)}${total}`);
     };
