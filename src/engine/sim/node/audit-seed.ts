@@ -88,6 +88,7 @@ function auditParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
         ]);
     },
     recover() {
+      for (const id of nodeIds) world.filesOf(id, "chunks").failsNextSync = false;
       const wrong = promotion.recover() ?? table.recover();
       if (wrong !== null) return wrong;
       if (audit.state() === null) s3.wait([audit.begin(first)]);
