@@ -9,6 +9,7 @@ import { request as requestTls } from "node:https";
 import { pipeline } from "node:stream/promises";
 import { joinBytes, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
+import { LOCKED } from "../../engine/gateway/s3/errors.ts";
 import type { Credentials } from "../../engine/gateway/s3/keys.ts";
 import { encodePath } from "../../engine/gateway/s3/request.ts";
 import {
@@ -31,6 +32,10 @@ import { askNode, type ClientCluster, namedNode, shareMs } from "./cluster.ts";
 /** A page of 1,000 long keys. */
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
 const TIMER_MS_MAX = 2 ** 31 - 1;
+const CODES_BY_TEXT = [
+  ["QuotaExceeded:", "S3_QUOTA"],
+  [`AccessDenied: ${LOCKED}`, "S3_LOCKED"],
+] as const;
 const CODES: Readonly<Record<number, ErrorCode>> = {
   400: "USAGE",
   403: "S3_DENIED",
@@ -167,7 +172,7 @@ export class S3Client {
       () => `HTTP ${status}`,
     );
     const named = ask.path === "" ? "" : `${JSON.stringify(ask.path)}: `;
-    const code = detail.startsWith("QuotaExceeded:") ? "S3_QUOTA" : CODES[status];
+    const code = CODES_BY_TEXT.find(([start]) => detail.startsWith(start))?.[1] ?? CODES[status];
     throw new EngineError(code ?? "FAILED", `${named}${detail}`);
   }
 

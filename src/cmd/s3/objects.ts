@@ -3,7 +3,7 @@
  * client.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { LOCK_ENABLED_HEADER } from "../../engine/gateway/s3/lock/headers.ts";
+import { BYPASS_HEADER, LOCK_ENABLED_HEADER } from "../../engine/gateway/s3/lock/headers.ts";
 import { element, leaf, type XmlElement } from "../../engine/gateway/s3/xml.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -226,9 +226,14 @@ export const s3Rm = command({
   options: [
     recursiveOption("delete every object below BUCKET[/PREFIX], after a confirmation"),
     { ...versionOption, means: "delete this version for good" },
+    {
+      name: "bypass-governance",
+      form: "flag",
+      means: "even if that version has a governance retention",
+    },
     nodeOption,
   ],
-  errors: [...S3_ERRORS, "NEEDS_ANSWER"],
+  errors: [...S3_ERRORS, "S3_LOCKED", "NEEDS_ANSWER"],
   examples: ["cairn s3 rm docs/readme", "cairn s3 rm docs/site --recursive --yes"],
   async run(ctx) {
     if (ctx.options.recursive) {
@@ -246,8 +251,9 @@ export const s3Rm = command({
     const paths = ctx.args.object.map(objectPath);
     const client = await clientOf(ctx);
     const query = versionQuery(ctx.options["version-id"]);
+    const headers = ctx.options["bypass-governance"] ? { [BYPASS_HEADER]: "true" } : {};
     for (const path of paths) {
-      await client.headersOf({ method: "DELETE", path, query });
+      await client.headersOf({ method: "DELETE", path, query, headers });
       await ctx.answer({ object: path, deleted: true }, `deleted ${shown(path)}`);
     }
   },

@@ -338,6 +338,13 @@ export const errorTable = {
     "the bucket would exceed its size quota",
     "see `cairn s3 du`; delete objects or old versions, or raise it with `cairn s3 bucket quota`",
   ),
+  S3_LOCKED: row(
+    4,
+    403,
+    false,
+    "a retention or a legal hold protects the version",
+    "`cairn s3 head --version-id` shows its locks; `s3 rm --bypass-governance` overrides only a governance retention",
+  ),
   S3_CONFLICT: row(
     5,
     409,

@@ -198,9 +198,12 @@ test("the operator's commands leave a retained version, and a backup brings its 
     (await s3.getObjectLockConfiguration({ Bucket: "restored" })).ObjectLockConfiguration,
   ).toEqual(CONFIGURATION);
 
-  expect(await run("s3", "rm", "vault/k", "--version-id", kept.VersionId!)).toContain(
-    "compliance retention",
-  );
+  const remove = ({ Key, VersionId = "" }: typeof kept, ...words: string[]) =>
+    run("s3", "rm", `vault/${Key}`, "--version-id", VersionId, ...words);
+  expect(await remove(kept, "--bypass-governance")).toMatch(/S3_LOCKED.*compliance retention/);
+  const governed = await stored(s3, Bucket, "governed");
+  expect(await remove(governed)).toMatch(/S3_LOCKED.*governance retention/);
+  expect(await remove(governed, "--bypass-governance")).toBe("ok");
   expect(await run("s3", "rm", "vault", "--recursive", "--yes")).toBe("ok");
   expect(await run("s3", "bucket", "delete", Bucket)).toContain("not empty");
   expect(await run("s3", "gc", "--grace", "0", "--yes")).toBe("ok");

@@ -96,19 +96,19 @@ export class S3Error extends Error {
   }
 }
 
+/** By these words `cairn s3` tells a lock from a missing right. */
+export const LOCKED = "The version is protected by Object Lock";
+
 /** The master's codes that say more than S3's. */
 const REFUSALS: ReadonlyMap<string, readonly [S3Code, string]> = new Map(
   Object.entries({
     NoObjectLock: ["InvalidRequest", "Bucket is missing Object Lock Configuration"],
-    LegalHold: ["AccessDenied", "The version is protected by Object Lock: it has a legal hold."],
+    LegalHold: ["AccessDenied", `${LOCKED}: it has a legal hold.`],
     GovernanceRetention: [
       "AccessDenied",
-      "The version is protected by Object Lock: its governance retention has not ended. To bypass it takes the header x-amz-bypass-governance-retention and the right b.",
+      `${LOCKED}: its governance retention has not ended. A key with the right b can ask to bypass it.`,
     ],
-    ComplianceRetention: [
-      "AccessDenied",
-      "The version is protected by Object Lock: its compliance retention has not ended.",
-    ],
+    ComplianceRetention: ["AccessDenied", `${LOCKED}: its compliance retention has not ended.`],
   } as const),
 );
 
