@@ -40,7 +40,7 @@ const SECONDS: Readonly<Record<string, number>> = {
   "test/node/retire.ci.test.ts": 80,
   "test/s3/clients.ci.test.ts": 80,
   "test/docs/examples.long.test.ts": 70,
-  "test/monitoring/faults.ci.test.ts": 70,
+  "test/health/faults.ci.test.ts": 70,
   "test/s3/faults.ci.test.ts": 70,
   "test/volume/failover.ci.test.ts": 70,
   "test/faults/kill.ci.test.ts": 60,

@@ -6,20 +6,20 @@
 import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { EMPTY_ROOT } from "../src/engine/log/merkle.ts";
-import { NO_HELD, putCursor } from "../src/engine/merge/cursor.ts";
-import { initialFetch, stepFetch } from "../src/engine/merge/queue/fetch.ts";
-import { QUEUE_BYTES_MAX, queueHeader, queueLines } from "../src/engine/merge/queue/file.ts";
-import { initialQueue, stepQueue } from "../src/engine/merge/queue/queue.ts";
-import { rows } from "../src/engine/merge/records.ts";
+import { EMPTY_ROOT } from "../src/engine/log/format/merkle.ts";
+import { NO_HELD, putCursor } from "../src/engine/log/merge/cursor.ts";
+import { initialFetch, stepFetch } from "../src/engine/log/merge/queue/fetch.ts";
+import { QUEUE_BYTES_MAX, queueHeader, queueLines } from "../src/engine/log/merge/queue/file.ts";
+import { initialQueue, stepQueue } from "../src/engine/log/merge/queue/queue.ts";
+import { rows } from "../src/engine/log/merge/records.ts";
 import { areas } from "../src/engine/sim/areas.ts";
-import { runMergeSeed } from "../src/engine/sim/merge/seed.ts";
+import { runMergeSeed } from "../src/engine/sim/log/seed.ts";
 import { parseStory } from "../src/engine/sim/story/grammar.ts";
 import { Story } from "../src/engine/sim/story/script.ts";
 import { applyFlush, setFile } from "../src/engine/sim/world/disk.ts";
-import { CoreBench, newDisk } from "./merge/core-bench.ts";
-import { A, configOf, hashesOf, P } from "./merge/fixture.ts";
-import { QueueCluster } from "./merge/queue-cluster.ts";
+import { CoreBench, newDisk } from "./log/merge/core-bench.ts";
+import { A, configOf, hashesOf, P } from "./log/merge/fixture.ts";
+import { QueueCluster } from "./log/merge/queue-cluster.ts";
 
 const root = join(import.meta.dir, "..");
 const config = configOf(P);
@@ -100,8 +100,8 @@ function marksInSources(): string[] {
   );
   const marks = new Set<string>();
   for (const file of [
-    ...new Bun.Glob("src/engine/merge/**/*.ts").scanSync(root),
-    "src/engine/sim/merge/register.ts",
+    ...new Bun.Glob("src/engine/log/merge/**/*.ts").scanSync(root),
+    "src/engine/sim/log/register.ts",
   ]) {
     const text = read(file);
     for (const [, name = ""] of text.matchAll(/"([a-z]+\.[a-z][a-z-]*)"/g))

@@ -3,9 +3,9 @@
  * node names. Names come from the cluster's files, so completion never waits for the network.
  */
 import { EngineError, errorTable } from "../engine/base/errors.ts";
+import { resolveCluster } from "../engine/client/cluster.ts";
 import type { Completion, Slot } from "./cli/complete.ts";
 import { SHELLS } from "./cli/completion.ts";
-import { resolveCluster } from "./client/cluster.ts";
 
 /** Arguments and options with these names take a node's name in every command. */
 const NODE_SLOTS = ["node", "storage", "secondary", "peer"];

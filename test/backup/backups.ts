@@ -1,7 +1,7 @@
 /** Runs `cairn backup` on test clusters, and starts the clusters that it restores. */
 import { readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { newKeyFile } from "../../src/cmd/backup/repository/keys.ts";
+import { newKeyFile } from "../../src/engine/backup/repository/keys.ts";
 import { cairn, type Ended } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { type Ready, UpBench } from "../node/up-bench.ts";

@@ -1,6 +1,6 @@
 /** The campaigns of backups, for `scripts/campaign.ts`. */
 import { join } from "node:path";
-import { S3Client } from "../../src/cmd/client/s3.ts";
+import { S3Client } from "../../src/engine/client/s3.ts";
 import { BINARY, emptyFolder } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";

@@ -1,9 +1,9 @@
 /** A target in memory that can stop working after some changes, and backups of plain blobs in it. */
 
-import { readList, writeList } from "../../src/cmd/backup/repository/lists.ts";
-import type { Manifest } from "../../src/cmd/backup/repository/manifest.ts";
-import type { Repository } from "../../src/cmd/backup/repository/repository.ts";
-import type { Range, StoredFile, Target } from "../../src/cmd/backup/repository/target.ts";
+import { readList, writeList } from "../../src/engine/backup/repository/lists.ts";
+import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
+import type { Repository } from "../../src/engine/backup/repository/repository.ts";
+import type { Range, StoredFile, Target } from "../../src/engine/backup/repository/target.ts";
 import { joinBytes } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 

@@ -1,10 +1,10 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { BlobIndex } from "../../src/cmd/backup/repository/blob-index.ts";
-import { Keys } from "../../src/cmd/backup/repository/keys.ts";
-import { type Purpose, RepositoryLock } from "../../src/cmd/backup/repository/lock.ts";
-import { prune } from "../../src/cmd/backup/repository/prune.ts";
-import { Repository } from "../../src/cmd/backup/repository/repository.ts";
-import { verify } from "../../src/cmd/backup/repository/verify.ts";
+import { BlobIndex } from "../../src/engine/backup/repository/blob-index.ts";
+import { Keys } from "../../src/engine/backup/repository/keys.ts";
+import { type Purpose, RepositoryLock } from "../../src/engine/backup/repository/lock.ts";
+import { prune } from "../../src/engine/backup/repository/prune.ts";
+import { Repository } from "../../src/engine/backup/repository/repository.ts";
+import { verify } from "../../src/engine/backup/repository/verify.ts";
 import { randomBytes } from "../s3/cluster.ts";
 import { MemoryTarget, readBlobs, saveBlobs } from "./memory-target.ts";
 

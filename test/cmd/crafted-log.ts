@@ -1,13 +1,13 @@
 /** A log made by hand, of another key than any cluster's: a proof in it with cosignatures, for checks that need no node. */
 import { concatBytes, fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../src/engine/base/ed25519.ts";
-import { signCheckpoint } from "../../src/engine/log/checkpoint.ts";
-import { cosign } from "../../src/engine/log/cosignature.ts";
-import { bundleOf } from "../../src/engine/log/entry.ts";
-import { vkeyOf } from "../../src/engine/log/note.ts";
-import { encodeProof } from "../../src/engine/log/proof-file.ts";
-import { tilePath } from "../../src/engine/log/tile.ts";
-import { naiveLeaf, naivePath, naiveRoot } from "../log/naive.ts";
+import { signCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
+import { cosign } from "../../src/engine/log/format/cosignature.ts";
+import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { vkeyOf } from "../../src/engine/log/format/note.ts";
+import { encodeProof } from "../../src/engine/log/format/proof-file.ts";
+import { tilePath } from "../../src/engine/log/format/tile.ts";
+import { naiveLeaf, naivePath, naiveRoot } from "../log/format/naive.ts";
 
 const ORIGIN = "elsewhere.example/log";
 const seedOf = (byte: number): Uint8Array => new Uint8Array(32).fill(byte);

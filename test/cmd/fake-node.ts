@@ -1,5 +1,5 @@
 /** A node that is only a socket, for clients whose node hangs or breaks off: what it says to each request, and what it was asked. */
-import type { ClientCluster, ClientNode } from "../../src/cmd/client/cluster.ts";
+import type { ClientCluster, ClientNode } from "../../src/engine/client/cluster.ts";
 
 /** Written as it is; null cuts the connection, an empty text leaves the client waiting. */
 export type Reply = (head: string) => string | null | Promise<string | null>;

@@ -1,8 +1,8 @@
 /** What `cairn kv` refuses to write: nothing at all from a stdin that is closed, and words that are no text. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { cellOf, keyOfCell } from "../../src/cmd/client/kv.ts";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
+import { cellOf, keyOfCell } from "../../src/engine/client/kv.ts";
 import { COMPILED } from "../node/up-bench.ts";
 
 /** No node is asked: nothing listens there. */

@@ -1,8 +1,8 @@
 /** `kv watch` beside a node that hangs: it goes on at the next one, however long the silence was. The clock is the test's. */
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
-import { askKv } from "../../src/cmd/client/kv.ts";
-import { postCluster } from "../../src/cmd/client/operate.ts";
 import { changes } from "../../src/cmd/kv/watch.ts";
+import { askKv } from "../../src/engine/client/kv.ts";
+import { postCluster } from "../../src/engine/client/operate.ts";
 import { answer, clusterOf, FakeNode } from "./fake-node.ts";
 
 const SILENCE_MS = 50;

@@ -7,9 +7,9 @@ import { afterEach, beforeEach, describe, expect, setDefaultTimeout, test } from
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
-import { bundleOffsets, entryAt } from "../../src/engine/log/entry.ts";
+import { bundleOffsets, entryAt } from "../../src/engine/log/format/entry.ts";
 import { eventually } from "../cluster/eventually.ts";
-import { naiveLeaf } from "../log/naive.ts";
+import { naiveLeaf } from "../log/format/naive.ts";
 import { UpBench } from "../node/up-bench.ts";
 import { foreignFiles, foreignProof, foreignVkey } from "./crafted-log.ts";
 import {

@@ -6,15 +6,15 @@ import { afterEach, beforeEach, expect, setDefaultTimeout, test } from "bun:test
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
-import { bundleOffsets } from "../../src/engine/log/entry.ts";
-import { leafHashes } from "../../src/engine/log/merkle.ts";
-import type { MergeConfig } from "../../src/engine/merge/config.ts";
+import { bundleOffsets } from "../../src/engine/log/format/entry.ts";
+import { leafHashes } from "../../src/engine/log/format/merkle.ts";
+import type { MergeConfig } from "../../src/engine/log/merge/config.ts";
 import {
   lineBytesMax,
   putReceiptLine,
   receiptPrinter,
   signReceipts,
-} from "../../src/engine/merge/storage/receipt.ts";
+} from "../../src/engine/log/merge/storage/receipt.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { UpBench } from "../node/up-bench.ts";

@@ -1,21 +1,21 @@
 /**
  * `cairn log …` as processes beside one real cluster of three nodes with its merge running. What is
- * printed is judged by RFC 6962 as test/log/naive.ts writes it down.
+ * printed is judged by RFC 6962 as test/log/format/naive.ts writes it down.
  */
 
 import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fromBase64, fromHex, toHex, utf8 } from "../../src/engine/base/bytes.ts";
-import { bundleOf } from "../../src/engine/log/entry.ts";
-import { certificatesOf } from "../../src/engine/log/pem.ts";
-import { tilePath, tilesOf } from "../../src/engine/log/tile.ts";
+import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { certificatesOf } from "../../src/engine/log/format/pem.ts";
+import { tilePath, tilesOf } from "../../src/engine/log/format/tile.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { eventually } from "../cluster/eventually.ts";
-import { naiveLeaf, naiveProof, naiveRoot } from "../log/naive.ts";
+import { naiveLeaf, naiveProof, naiveRoot } from "../log/format/naive.ts";
 import { type Ready, UpBench } from "../node/up-bench.ts";
 import {
   foreignProof,

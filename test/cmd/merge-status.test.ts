@@ -2,12 +2,12 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { LiveBlock } from "../../src/cmd/cli/live-block.ts";
-import type { NodeAnswer } from "../../src/cmd/client/cluster.ts";
 import { burn, burnText } from "../../src/cmd/merge/burn.ts";
 import { bar, colours, drawMerge } from "../../src/cmd/merge/picture.ts";
 import { explain, explainText, headLine } from "../../src/cmd/merge/status.ts";
 import { type MergeView, viewOf } from "../../src/cmd/merge/view.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
+import type { NodeAnswer } from "../../src/engine/client/cluster.ts";
 
 const NOW_MS = 1_700_000_000_000;
 const answer = (id: string, log: object | null): NodeAnswer => {

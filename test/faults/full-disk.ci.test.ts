@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { eventually } from "../cluster/eventually.ts";
-import { b64, Client, prefix } from "../etcd/client.ts";
+import { b64, Client, prefix } from "../kv/etcd/client.ts";
 import { COMPILED, type Ready, UpBench } from "../node/up-bench.ts";
 
 const UNSHARE = ["unshare", "--mount", "--map-root-user"];

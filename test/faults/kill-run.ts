@@ -6,11 +6,11 @@
  */
 import { fromHex, toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
-import { openCheckpoint } from "../../src/engine/log/checkpoint.ts";
-import { bundleOf } from "../../src/engine/log/entry.ts";
-import { parseVkey } from "../../src/engine/log/note.ts";
-import { DEFAULT_LAYOUT } from "../../src/engine/node/merge/layout.ts";
-import { naiveNode } from "../log/naive.ts";
+import { openCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
+import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { parseVkey } from "../../src/engine/log/format/note.ts";
+import { DEFAULT_LAYOUT } from "../../src/engine/node/log/layout.ts";
+import { naiveNode } from "../log/format/naive.ts";
 import { type Call, CrashingCluster, NODES, type NodeName } from "./crashing-cluster.ts";
 
 type CallName = "fdatasync" | "fsync" | "rename" | "pwrite64";

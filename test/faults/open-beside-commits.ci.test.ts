@@ -4,10 +4,10 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { u64be } from "../../src/engine/base/bytes.ts";
-import { openEnvironment } from "../../src/engine/store/lmdb.ts";
+import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
 import { straceInject } from "./strace.ts";
 
-const LMDB = join(import.meta.dir, "../../src/engine/store/lmdb.ts");
+const LMDB = join(import.meta.dir, "../../src/engine/store/lmdb/store.ts");
 
 test.each([
   ["between pauses", { pause: () => Bun.sleep(1) }],

@@ -5,7 +5,7 @@
 
 import { copyFile, mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { NbdClient } from "../../src/cmd/volume/nbd-client.ts";
+import { NbdClient } from "../../src/engine/client/nbd.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { processesOf } from "../node/up-bench.ts";
 import { NODES, type NodeName } from "./crashing-cluster.ts";

@@ -7,8 +7,8 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { bundleOf } from "../../src/engine/log/entry.ts";
-import { tilePath, tilesOf } from "../../src/engine/log/tile.ts";
+import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { tilePath, tilesOf } from "../../src/engine/log/format/tile.ts";
 
 const SIZES = [0, 1, 255, 256, 257, 1_000, 65_536, 70_000];
 const CAIRN = join(import.meta.dir, "../../dist/cairn");

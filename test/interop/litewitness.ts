@@ -1,7 +1,7 @@
 /** A real litewitness on loopback, with an ssh-agent of its own for its key. */
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { vkeyOf } from "../../src/engine/log/note.ts";
+import { vkeyOf } from "../../src/engine/log/format/note.ts";
 import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
 import { eventually, until } from "../cluster/eventually.ts";
 

@@ -6,7 +6,7 @@
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { PublishState } from "../../src/engine/gateway/publish-state.ts";
+import type { PublishState } from "../../src/engine/log/api/publish-state.ts";
 import { type Ended, shell } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { COMPILED, type Ready, UpBench } from "../node/up-bench.ts";

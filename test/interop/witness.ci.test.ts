@@ -5,7 +5,7 @@
 import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { WitnessRecord } from "../../src/engine/merge/publish/witness-file.ts";
+import type { WitnessRecord } from "../../src/engine/log/merge/publish/witness-file.ts";
 import { type Ended, shell } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { type Ready, UpBench } from "../node/up-bench.ts";

@@ -1,7 +1,7 @@
 /** The merge's last step for tests that read from a frontend next: a run leaves one behind that says nothing for a moment. */
 
-import type { StepResult } from "../../src/engine/merge/config.ts";
-import type { StepHost } from "../../src/engine/node/merge/steps.ts";
+import type { StepResult } from "../../src/engine/log/merge/config.ts";
+import type { StepHost } from "../../src/engine/node/log/steps.ts";
 import { eventually } from "../cluster/eventually.ts";
 
 const isOwed = ({ counts, error }: StepResult): boolean =>

@@ -1,8 +1,8 @@
 /** Damages the file of a node's log where a given row lies, and reads what the node reports. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Damage } from "../../src/engine/gateway/admin.ts";
-import { openEnvironmentSync } from "../../src/engine/store/lmdb.ts";
+import type { Damage } from "../../src/engine/admin/admin.ts";
+import { openEnvironmentSync } from "../../src/engine/store/lmdb/store.ts";
 import { checksumOf } from "../../src/engine/store/value.ts";
 
 export const logFile = (dir: string): string => join(dir, "log", "data.mdb");

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { bundleOf } from "../../src/engine/log/entry.ts";
+import { bundleOf } from "../../src/engine/log/format/entry.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { damageOf, flipAt, lastRows } from "./log-damage.ts";
 import { COMPILED, isAlive, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";

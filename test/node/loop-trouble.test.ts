@@ -1,7 +1,7 @@
 /** What people are told of a merge loop's steps: once when a failure lasts, once when it is over, never about a blip. */
 import { expect, test } from "bun:test";
-import type { StepResult } from "../../src/engine/merge/config.ts";
-import { LoopTrouble } from "../../src/engine/node/merge/loop-trouble.ts";
+import type { StepResult } from "../../src/engine/log/merge/config.ts";
+import { LoopTrouble } from "../../src/engine/node/log/loop-trouble.ts";
 
 const fine: StepResult = {
   step: "dist",

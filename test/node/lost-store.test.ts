@@ -10,7 +10,7 @@ import { startDaemon } from "../../src/engine/node/daemon.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { initNode } from "../../src/engine/node/folder/init.ts";
 import { replaceNode } from "../../src/engine/node/folder/replace.ts";
-import { runStep } from "../../src/engine/node/merge/steps.ts";
+import { runStep } from "../../src/engine/node/log/steps.ts";
 import { eventually } from "../cluster/eventually.ts";
 
 let folder: string;

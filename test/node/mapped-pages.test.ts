@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { u64be } from "../../src/engine/base/bytes.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { MappedPages, mappingsOf, releasePages } from "../../src/engine/node/disk/mapped-pages.ts";
-import { openEnvironment, openEnvironmentSync } from "../../src/engine/store/lmdb.ts";
+import { openEnvironment, openEnvironmentSync } from "../../src/engine/store/lmdb/store.ts";
 
 const ROWS = 256;
 const ROW_BYTES = 64 * 1_024;

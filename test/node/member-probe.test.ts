@@ -1,8 +1,8 @@
 /** The failover's probe of the members, on a transport and a clock of the test's own. */
 import { expect, test } from "bun:test";
-import { MemberProbe } from "../../src/engine/node/merge/member-probe.ts";
+import { MemberProbe } from "../../src/engine/node/log/member-probe.ts";
 import { refused } from "../../src/engine/wire/messages.ts";
-import { configOf, names, P } from "../merge/fixture.ts";
+import { configOf, names, P } from "../log/merge/fixture.ts";
 
 test("each member is silent from a second after an unanswered request until any answer", () => {
   const [self, next] = names("s1,s2");

@@ -1,8 +1,8 @@
 /** Which step the merge loop runs after which. The steps answer as the test says: what they do has its own tests. */
 import { expect, test } from "bun:test";
-import { type LoopStep, runParallel } from "../../src/engine/node/merge/loop.ts";
-import type { Outcome } from "../../src/engine/node/merge/step-process.ts";
-import { configOf, names, P } from "../merge/fixture.ts";
+import { type LoopStep, runParallel } from "../../src/engine/node/log/loop.ts";
+import type { Outcome } from "../../src/engine/node/log/step-process.ts";
+import { configOf, names, P } from "../log/merge/fixture.ts";
 
 const ENDINGS = {
   changes: { changed: true },

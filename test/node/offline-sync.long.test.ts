@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { openJournal } from "../../src/engine/node/disk/journal.ts";
 import { openOfflineSync } from "../../src/engine/node/folder/offline-sync.ts";
-import { openEnvironment } from "../../src/engine/store/lmdb.ts";
+import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";

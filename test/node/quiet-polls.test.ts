@@ -1,8 +1,8 @@
 /** Which of the merge loop's polls are skipped, so that idle steps can exit. */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { type LoopStep, queueStep } from "../../src/engine/node/merge/loop.ts";
-import { skipQuietPolls } from "../../src/engine/node/merge/quiet-polls.ts";
+import { type LoopStep, queueStep } from "../../src/engine/node/log/loop.ts";
+import { skipQuietPolls } from "../../src/engine/node/log/quiet-polls.ts";
 
 const BACKUP: LoopStep = {
   key: "backup.b",

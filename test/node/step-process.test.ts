@@ -4,7 +4,7 @@ import { afterEach, beforeEach, expect, test } from "bun:test";
 import { chmod, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { WarmProcess } from "../../src/engine/node/merge/step-process.ts";
+import { WarmProcess } from "../../src/engine/node/log/step-process.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { isAlive } from "./up-bench.ts";
 

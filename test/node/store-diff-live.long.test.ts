@@ -8,7 +8,7 @@ import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
-import { openEnvironment } from "../../src/engine/store/lmdb.ts";
+import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 

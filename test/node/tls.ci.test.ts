@@ -4,7 +4,6 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { connect, type Socket } from "node:net";
 import { join } from "node:path";
 import { connect as connectTls } from "node:tls";
-import type { S3Request } from "../../src/engine/gateway/s3/request.ts";
 import { type Certificate, readCertificate } from "../../src/engine/node/http/certificate.ts";
 import {
   type Entrance,
@@ -14,6 +13,7 @@ import {
 } from "../../src/engine/node/http/server.ts";
 import { ClientDescriptors } from "../../src/engine/node/os/descriptors.ts";
 import { listenS3, S3_LIMITS } from "../../src/engine/node/s3/server.ts";
+import type { S3Request } from "../../src/engine/s3/api/request.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
 

@@ -8,7 +8,7 @@ import { type Member, putMap } from "../../src/engine/paxos/cluster-map.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { hashOf, ZERO_HASH } from "../../src/engine/store/versions.ts";
 import type { AnswerOf } from "../../src/engine/wire/messages.ts";
-import { newDisk } from "../merge/core-bench.ts";
+import { newDisk } from "../log/merge/core-bench.ts";
 import {
   batchOf,
   birthOf,

@@ -5,7 +5,7 @@ import { endSync } from "../../src/engine/paxos/paxos.ts";
 import { applyFlush } from "../../src/engine/sim/world/disk.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
-import { type Disk, newDisk } from "../merge/core-bench.ts";
+import { type Disk, newDisk } from "../log/merge/core-bench.ts";
 import { codeOf } from "../thrown.ts";
 import { B, replicaOn, scopeOf, services } from "./replica-bench.ts";
 

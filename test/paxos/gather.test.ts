@@ -9,7 +9,7 @@ import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { hashOf, ZERO_HASH } from "../../src/engine/store/versions.ts";
 import type { Answer, AnswerOf, Request, RequestOf } from "../../src/engine/wire/messages.ts";
-import { newDisk } from "../merge/core-bench.ts";
+import { newDisk } from "../log/merge/core-bench.ts";
 import {
   A,
   B,

@@ -13,7 +13,7 @@ import {
   lay,
   layOver,
   opsOf,
-} from "../../src/engine/paxos/layer.ts";
+} from "../../src/engine/paxos/services/layer.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { emptyTree, type Tree, treeIterate } from "../../src/engine/store/tree.ts";

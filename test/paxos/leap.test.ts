@@ -2,11 +2,11 @@
 import { expect, test } from "bun:test";
 import { CLIENT, nodeId } from "../../src/engine/base/ids.ts";
 import { CLOCK_VERSIONS_FROM, leapFrom, PLAIN_VERSIONS_END } from "../../src/engine/paxos/leap.ts";
-import { evaluate } from "../../src/engine/paxos/services.ts";
-import type { View } from "../../src/engine/paxos/view.ts";
-import { commands } from "../../src/engine/table/commands.ts";
-import { parseStampId, stampId, stampOf, versionOf } from "../../src/engine/table/schema.ts";
-import { tableService } from "../../src/engine/table/service.ts";
+import { evaluate } from "../../src/engine/paxos/services/services.ts";
+import type { View } from "../../src/engine/paxos/services/view.ts";
+import { commands } from "../../src/engine/s3/metadata/commands.ts";
+import { parseStampId, stampId, stampOf, versionOf } from "../../src/engine/s3/metadata/schema.ts";
+import { tableService } from "../../src/engine/s3/metadata/service.ts";
 
 const NOW_MS = Date.parse("2027-03-01");
 const DAY_MS = 86_400_000;

@@ -3,9 +3,9 @@ import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { LAG_COUNT } from "../../src/engine/paxos/history.ts";
 import { stepPaxos } from "../../src/engine/paxos/paxos.ts";
-import { clusterService } from "../../src/engine/paxos/service-cluster.ts";
-import { kvService } from "../../src/engine/paxos/service-kv.ts";
-import { logService } from "../../src/engine/paxos/service-log.ts";
+import { clusterService } from "../../src/engine/paxos/services/cluster.ts";
+import { kvService } from "../../src/engine/paxos/services/kv.ts";
+import { logService } from "../../src/engine/paxos/services/log.ts";
 import {
   initialPaxos,
   PAXOS_TIMING,
@@ -14,7 +14,7 @@ import {
 } from "../../src/engine/paxos/state.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
-import { CoreBench, type Disk, newDisk } from "../merge/core-bench.ts";
+import { CoreBench, type Disk, newDisk } from "../log/merge/core-bench.ts";
 
 export const [A, B, C] = ["a", "b", "c"] as NodeId[] as [NodeId, NodeId, NodeId];
 export const CLUSTER = new Uint8Array(8).fill(1);

@@ -21,7 +21,7 @@ import {
   type Request,
 } from "../../src/engine/wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../../src/engine/wire/paxos-messages.ts";
-import { newDisk } from "../merge/core-bench.ts";
+import { newDisk } from "../log/merge/core-bench.ts";
 import {
   A,
   applyAll,

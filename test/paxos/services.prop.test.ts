@@ -15,10 +15,10 @@ import {
   memberOf,
   putMap,
 } from "../../src/engine/paxos/cluster-map.ts";
-import type { Command } from "../../src/engine/paxos/command.ts";
-import { kvService } from "../../src/engine/paxos/service-kv.ts";
-import { evaluate, PROPOSAL_OPS_MAX } from "../../src/engine/paxos/services.ts";
-import type { Found, View } from "../../src/engine/paxos/view.ts";
+import type { Command } from "../../src/engine/paxos/services/command.ts";
+import { kvService } from "../../src/engine/paxos/services/kv.ts";
+import { evaluate, PROPOSAL_OPS_MAX } from "../../src/engine/paxos/services/services.ts";
+import type { Found, View } from "../../src/engine/paxos/services/view.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import type { Request, RequestOf } from "../../src/engine/wire/messages.ts";
 import { KV_ROWS_MAX } from "../../src/engine/wire/paxos-messages.ts";

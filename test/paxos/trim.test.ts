@@ -9,7 +9,7 @@ import { LAG_COUNT } from "../../src/engine/paxos/history.ts";
 import type { Leading, PaxosState } from "../../src/engine/paxos/state.ts";
 import { trimFacts } from "../../src/engine/paxos/trim.ts";
 import { historyIn, NUMBERED_MAX } from "../../src/engine/store/versions.ts";
-import { newDisk } from "../merge/core-bench.ts";
+import { newDisk } from "../log/merge/core-bench.ts";
 import { applyAll, config, replicaOn } from "./replica-bench.ts";
 
 const NOW = 1_000_000;

@@ -2,7 +2,7 @@
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { createHmac } from "node:crypto";
-import { ROUTES } from "../../src/engine/gateway/s3/routes.ts";
+import { ROUTES } from "../../src/engine/s3/api/routes.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { adminPost, type Keys, type Raw, sdkAt, sendRaw, signRaw, signRawV2 } from "./cluster.ts";
 

@@ -1,9 +1,9 @@
 /** The background work of simulated S3 nodes: damage outlives a restart, and rebalancing keeps its rate. */
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { TableScene } from "../../src/engine/sim/table/scene.ts";
+import type { TableSettings } from "../../src/engine/s3/chunks/ports.ts";
+import { TableScene } from "../../src/engine/sim/s3/scene.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
-import type { TableSettings } from "../../src/engine/table/data/ports.ts";
 
 const [A, D] = ["a", "d"] as [NodeId, NodeId];
 

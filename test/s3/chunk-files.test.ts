@@ -3,10 +3,10 @@ import { expect, test } from "bun:test";
 import { mkdirSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { Future, promised } from "../../src/engine/host/task.ts";
-import { CHECKSUM_BYTES } from "../../src/engine/table/data/blocks.ts";
-import { reserveOf, SYNC_EVERY_BLOCKS } from "../../src/engine/table/data/chunks.ts";
-import { DEFAULT_SETTINGS } from "../../src/engine/table/data/ports.ts";
-import { chunkIdOf } from "../../src/engine/table/schema.ts";
+import { CHECKSUM_BYTES } from "../../src/engine/s3/chunks/blocks.ts";
+import { reserveOf, SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/chunks.ts";
+import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/ports.ts";
+import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { openChunks } from "./disk-chunks.ts";
 

@@ -2,8 +2,8 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join, relative } from "node:path";
-import { S3Client } from "../../src/cmd/client/s3.ts";
 import { copyInParts } from "../../src/cmd/s3/copy.ts";
+import { S3Client } from "../../src/engine/client/s3.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { bytesAt, md5, randomBytes, s3Json, sdkAt, sendRaw, signRaw } from "./cluster.ts";
 

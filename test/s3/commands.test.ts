@@ -3,31 +3,31 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
 import { Future, spawn } from "../../src/engine/host/task.ts";
-import { emptyLayer, lay } from "../../src/engine/paxos/layer.ts";
-import { evaluate } from "../../src/engine/paxos/services.ts";
-import { overlaid } from "../../src/engine/paxos/view.ts";
-import { referenceFault } from "../../src/engine/sim/table/checkers.ts";
+import { emptyLayer, lay } from "../../src/engine/paxos/services/layer.ts";
+import { evaluate } from "../../src/engine/paxos/services/services.ts";
+import { overlaid } from "../../src/engine/paxos/services/view.ts";
+import type { TablePorts } from "../../src/engine/s3/chunks/ports.ts";
+import { Upgrader } from "../../src/engine/s3/chunks/upgrade.ts";
 import {
   type CopySource,
   commands,
   deletionOf,
   type TableCommand,
-} from "../../src/engine/table/commands.ts";
-import type { TablePorts } from "../../src/engine/table/data/ports.ts";
-import { Upgrader } from "../../src/engine/table/data/upgrade.ts";
-import { isUpgraded, TABLE_FORMAT } from "../../src/engine/table/format.ts";
-import { listVersions } from "../../src/engine/table/listing.ts";
-import { findVersion } from "../../src/engine/table/objects.ts";
-import { Rows } from "../../src/engine/table/rows.ts";
+} from "../../src/engine/s3/metadata/commands.ts";
+import { isUpgraded, TABLE_FORMAT } from "../../src/engine/s3/metadata/format.ts";
+import { listVersions } from "../../src/engine/s3/metadata/listing.ts";
+import { findVersion } from "../../src/engine/s3/metadata/objects.ts";
+import { Rows } from "../../src/engine/s3/metadata/rows.ts";
 import {
   bucketRow,
   partRow,
   prefixes,
   rowKeys,
   versionIdOf,
-} from "../../src/engine/table/schema.ts";
-import { tableService } from "../../src/engine/table/service.ts";
-import { countedOn, UNCOUNTED, usageOf } from "../../src/engine/table/usage.ts";
+} from "../../src/engine/s3/metadata/schema.ts";
+import { tableService } from "../../src/engine/s3/metadata/service.ts";
+import { countedOn, UNCOUNTED, usageOf } from "../../src/engine/s3/metadata/usage.ts";
+import { referenceFault } from "../../src/engine/sim/s3/checkers.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
 import { DELETE, inBucket, Master, MEMBERS, PLAIN } from "./master.ts";
 

@@ -1,12 +1,17 @@
 /** The master's commands at their limits. Cost is counted in rows read and bytes written, never in time. */
 import { expect, test } from "bun:test";
-import { PROPOSAL_BYTES_MAX } from "../../src/engine/paxos/services.ts";
-import { referenceFault } from "../../src/engine/sim/table/checkers.ts";
-import { commands, type Deletion, deletionOf } from "../../src/engine/table/commands.ts";
-import { keyParts, PART_COUNT_MAX, type Part, prefixes } from "../../src/engine/table/schema.ts";
-import { tableService } from "../../src/engine/table/service.ts";
-import { usageOf } from "../../src/engine/table/usage.ts";
-import { DELETE_COUNT_MAX } from "../../src/engine/wire/table-messages.ts";
+import { PROPOSAL_BYTES_MAX } from "../../src/engine/paxos/services/services.ts";
+import { commands, type Deletion, deletionOf } from "../../src/engine/s3/metadata/commands.ts";
+import {
+  keyParts,
+  PART_COUNT_MAX,
+  type Part,
+  prefixes,
+} from "../../src/engine/s3/metadata/schema.ts";
+import { tableService } from "../../src/engine/s3/metadata/service.ts";
+import { usageOf } from "../../src/engine/s3/metadata/usage.ts";
+import { referenceFault } from "../../src/engine/sim/s3/checkers.ts";
+import { DELETE_COUNT_MAX } from "../../src/engine/wire/s3-messages.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { DELETE, inBucket, Master, PLAIN } from "./master.ts";
 

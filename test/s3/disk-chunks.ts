@@ -3,8 +3,8 @@ import type { EngineError } from "../../src/engine/base/errors.ts";
 import { type Disk, openDisk } from "../../src/engine/node/disk/disk.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
 import { smallChunksOn } from "../../src/engine/node/s3/ports.ts";
-import { CHUNKS_FOLDER, DiskChunks } from "../../src/engine/table/data/chunks.ts";
-import { DEFAULT_SETTINGS } from "../../src/engine/table/data/ports.ts";
+import { CHUNKS_FOLDER, DiskChunks } from "../../src/engine/s3/chunks/chunks.ts";
+import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/ports.ts";
 
 type Opened = AsyncDisposable & {
   readonly disk: Disk;

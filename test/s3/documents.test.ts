@@ -3,9 +3,9 @@ import { expect, test } from "bun:test";
 import { BlockList } from "node:net";
 import fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { addressRange, wildcard } from "../../src/engine/gateway/s3/access/patterns.ts";
-import { isPublicPolicy, parsePolicy } from "../../src/engine/gateway/s3/access/policy.ts";
-import { element, leaf, parseXml } from "../../src/engine/gateway/s3/xml.ts";
+import { addressRange, wildcard } from "../../src/engine/s3/api/access/patterns.ts";
+import { isPublicPolicy, parsePolicy } from "../../src/engine/s3/api/access/policy.ts";
+import { element, leaf, parseXml } from "../../src/engine/s3/api/xml.ts";
 
 const BASE = {
   Effect: "Allow",

@@ -3,15 +3,11 @@ import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { GetObjectCommandInput, S3 } from "@aws-sdk/client-s3";
-import type { Call } from "../../src/engine/gateway/s3/call.ts";
-import { Decryptor, Encryptor } from "../../src/engine/gateway/s3/data/cipher.ts";
-import {
-  dataKeyOf,
-  encryptionOf,
-  newDataKey,
-} from "../../src/engine/gateway/s3/data/encryption.ts";
-import { chunkIdOf } from "../../src/engine/table/schema.ts";
-import { SEGMENT_DATA_BYTES as SEGMENT } from "../../src/engine/table/segments.ts";
+import type { Call } from "../../src/engine/s3/api/call.ts";
+import { Decryptor, Encryptor } from "../../src/engine/s3/api/data/cipher.ts";
+import { dataKeyOf, encryptionOf, newDataKey } from "../../src/engine/s3/api/data/encryption.ts";
+import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
+import { SEGMENT_DATA_BYTES as SEGMENT } from "../../src/engine/s3/metadata/segments.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { md5, outcomeOf, randomBytes, sdkAt, sendRaw, signRaw } from "./cluster.ts";
 

@@ -10,27 +10,27 @@ import { xxhash3 } from "hash-wasm";
 import keys from "../../fixtures/formats/s3-v1/keys.json";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Snapshot } from "../../src/engine/base/effects.ts";
-import { Keyring } from "../../src/engine/gateway/s3/keys.ts";
 import { promised } from "../../src/engine/host/task.ts";
-import { termsAfter } from "../../src/engine/merge/promotion/follow.ts";
+import { termsAfter } from "../../src/engine/log/merge/promotion/follow.ts";
 import { logIdOf } from "../../src/engine/node/config/config.ts";
-import { checkFormats } from "../../src/engine/paxos/formats.ts";
-import { emptyLayer } from "../../src/engine/paxos/layer.ts";
-import { viewAt } from "../../src/engine/paxos/view.ts";
-import { dataOf, isIntact, makeBlock } from "../../src/engine/table/data/blocks.ts";
-import type { DiskChunks } from "../../src/engine/table/data/chunks.ts";
-import { partsOf } from "../../src/engine/table/data/reader.ts";
-import { lifecycleOf } from "../../src/engine/table/lifecycle.ts";
-import { listUploads, listVersions } from "../../src/engine/table/listing.ts";
-import { Rows } from "../../src/engine/table/rows.ts";
+import { checkFormats } from "../../src/engine/paxos/services/formats.ts";
+import { emptyLayer } from "../../src/engine/paxos/services/layer.ts";
+import { viewAt } from "../../src/engine/paxos/services/view.ts";
+import { Keyring } from "../../src/engine/s3/api/keys.ts";
+import { dataOf, isIntact, makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
+import type { DiskChunks } from "../../src/engine/s3/chunks/chunks.ts";
+import { partsOf } from "../../src/engine/s3/chunks/reader.ts";
+import { lifecycleOf } from "../../src/engine/s3/metadata/lifecycle.ts";
+import { listUploads, listVersions } from "../../src/engine/s3/metadata/listing.ts";
+import { Rows } from "../../src/engine/s3/metadata/rows.ts";
 import {
   bucketRow,
   chunkRow,
   objectRow,
   rowKeys,
   versionOf,
-} from "../../src/engine/table/schema.ts";
-import { tableService } from "../../src/engine/table/service.ts";
+} from "../../src/engine/s3/metadata/schema.ts";
+import { tableService } from "../../src/engine/s3/metadata/service.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { openChunks } from "./disk-chunks.ts";
 

@@ -3,19 +3,19 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { Future, spawn } from "../../src/engine/host/task.ts";
-import { deletionOf } from "../../src/engine/table/commands.ts";
-import { AgreedClock } from "../../src/engine/table/data/clock.ts";
-import { expire } from "../../src/engine/table/data/expiry.ts";
-import type { TablePorts } from "../../src/engine/table/data/ports.ts";
-import { DAY_MS, type LifecycleRule } from "../../src/engine/table/lifecycle.ts";
+import { AgreedClock } from "../../src/engine/s3/chunks/clock.ts";
+import { expire } from "../../src/engine/s3/chunks/expiry.ts";
+import type { TablePorts } from "../../src/engine/s3/chunks/ports.ts";
+import { deletionOf } from "../../src/engine/s3/metadata/commands.ts";
+import { DAY_MS, type LifecycleRule } from "../../src/engine/s3/metadata/lifecycle.ts";
 import {
   listObjects,
   listVersions,
   type Page,
   type Query,
-} from "../../src/engine/table/listing.ts";
-import { versionIdOf } from "../../src/engine/table/schema.ts";
-import type { Done } from "../../src/engine/table/service.ts";
+} from "../../src/engine/s3/metadata/listing.ts";
+import { versionIdOf } from "../../src/engine/s3/metadata/schema.ts";
+import type { Done } from "../../src/engine/s3/metadata/service.ts";
 import type { Answer } from "../../src/engine/wire/messages.ts";
 import { DELETE, inBucket, Master } from "./master.ts";
 

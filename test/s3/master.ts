@@ -3,19 +3,19 @@ import { expect } from "bun:test";
 import { u64be } from "../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
 import { configMap, putMap } from "../../src/engine/paxos/cluster-map.ts";
-import { emptyLayer, lay } from "../../src/engine/paxos/layer.ts";
-import { overlaid, type View } from "../../src/engine/paxos/view.ts";
-import { KEY_BYTES_MAX } from "../../src/engine/store/limits.ts";
+import { emptyLayer, lay } from "../../src/engine/paxos/services/layer.ts";
+import { overlaid, type View } from "../../src/engine/paxos/services/view.ts";
 import {
   type CommandOf,
   commands,
   deletionOf,
   type TableCommand,
-} from "../../src/engine/table/commands.ts";
-import { TABLE_FORMAT } from "../../src/engine/table/format.ts";
-import { Rows } from "../../src/engine/table/rows.ts";
-import { type Chunk, chunkIdOf, stampOf } from "../../src/engine/table/schema.ts";
-import { type Done, tableService } from "../../src/engine/table/service.ts";
+} from "../../src/engine/s3/metadata/commands.ts";
+import { TABLE_FORMAT } from "../../src/engine/s3/metadata/format.ts";
+import { Rows } from "../../src/engine/s3/metadata/rows.ts";
+import { type Chunk, chunkIdOf, stampOf } from "../../src/engine/s3/metadata/schema.ts";
+import { type Done, tableService } from "../../src/engine/s3/metadata/service.ts";
+import { KEY_BYTES_MAX } from "../../src/engine/store/limits.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 
 export const inBucket = { by: "", bucket: "docs", bucketId: stampOf(1, 0)! };

@@ -8,9 +8,9 @@ import {
   hasherOf,
   isCrc,
   loadChecksums,
-} from "../../src/engine/gateway/s3/checksums.ts";
-import { ChunkedBody } from "../../src/engine/gateway/s3/chunked.ts";
-import { signingKey } from "../../src/engine/gateway/s3/sigv4.ts";
+} from "../../src/engine/s3/api/checksums.ts";
+import { ChunkedBody } from "../../src/engine/s3/api/chunked.ts";
+import { signingKey } from "../../src/engine/s3/api/sigv4.ts";
 
 beforeAll(loadChecksums);
 

@@ -1,13 +1,13 @@
 /** Simulated disks lose power, or fail an fsync, while the real code writes a chunk on them. */
 import { describe, expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { outcomeOf } from "../../src/engine/sim/table/clients.ts";
-import { TableScene } from "../../src/engine/sim/table/scene.ts";
+import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
+import { SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/chunks.ts";
+import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
+import { outcomeOf } from "../../src/engine/sim/s3/clients.ts";
+import { TableScene } from "../../src/engine/sim/s3/scene.ts";
 import { DAEMON, type Keep } from "../../src/engine/sim/world/process.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
-import { makeBlock } from "../../src/engine/table/data/blocks.ts";
-import { SYNC_EVERY_BLOCKS } from "../../src/engine/table/data/chunks.ts";
-import { chunkIdOf } from "../../src/engine/table/schema.ts";
 import { onlyComputes } from "../only-computes.ts";
 
 onlyComputes();

@@ -1,11 +1,11 @@
 /** Checks of access and of conditions that need no running node: expiry, revocation, the source of a copy. */
 import { expect, test } from "bun:test";
-import { claimOf } from "../../src/engine/gateway/s3/auth.ts";
-import { ANONYMOUS, bucketIn, Call, type Services } from "../../src/engine/gateway/s3/call.ts";
-import { putObject } from "../../src/engine/gateway/s3/copy.ts";
-import { Keyring, parseGrant } from "../../src/engine/gateway/s3/keys.ts";
-import { parseTarget, type S3Request } from "../../src/engine/gateway/s3/request.ts";
-import type { Rows } from "../../src/engine/table/rows.ts";
+import { claimOf } from "../../src/engine/s3/api/auth.ts";
+import { ANONYMOUS, bucketIn, Call, type Services } from "../../src/engine/s3/api/call.ts";
+import { putObject } from "../../src/engine/s3/api/copy.ts";
+import { Keyring, parseGrant } from "../../src/engine/s3/api/keys.ts";
+import { parseTarget, type S3Request } from "../../src/engine/s3/api/request.ts";
+import type { Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { inBucket, Master } from "./master.ts";
 
 const requestOf = (method: string, target: string, headers = {}): S3Request => ({

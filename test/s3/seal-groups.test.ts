@@ -3,16 +3,16 @@ import { expect, test } from "bun:test";
 import type { EngineError } from "../../src/engine/base/errors.ts";
 import { prng } from "../../src/engine/base/prng.ts";
 import { Future, spawn } from "../../src/engine/host/task.ts";
-import { SimFiles } from "../../src/engine/sim/host/files.ts";
-import { makeBlock } from "../../src/engine/table/data/blocks.ts";
-import { chunkPath, DiskChunks } from "../../src/engine/table/data/chunks.ts";
+import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
+import { chunkPath, DiskChunks } from "../../src/engine/s3/chunks/chunks.ts";
 import {
   GROUP_COUNT_FULL,
   GROUP_COUNT_MIN,
   GROUP_WAIT_MS,
   YOUNG_MS,
-} from "../../src/engine/table/data/seal-groups.ts";
-import { chunkIdOf } from "../../src/engine/table/schema.ts";
+} from "../../src/engine/s3/chunks/seal-groups.ts";
+import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
+import { SimFiles } from "../../src/engine/sim/host/files.ts";
 
 /** Several sectors, so that a block can be torn. */
 const BLOCK_BYTES = 3_000;

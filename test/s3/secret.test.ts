@@ -4,14 +4,14 @@
  */
 import { expect, test } from "bun:test";
 import fixture from "../../fixtures/formats/s3-v3-secret/row.json";
-import { seal } from "../../src/engine/gateway/s3/data/cipher.ts";
-import { reseal } from "../../src/engine/gateway/s3/data/reseal.ts";
-import { keyringFor, secretFor, secretRowOf } from "../../src/engine/gateway/s3/data/secret-row.ts";
-import { DATA_KEY_CONTEXT, Keyring } from "../../src/engine/gateway/s3/keys.ts";
 import { futureOf, promised } from "../../src/engine/host/task.ts";
-import type { TablePorts } from "../../src/engine/table/data/ports.ts";
-import type { Rows } from "../../src/engine/table/rows.ts";
-import { objectRow, rowKeys, secretRow } from "../../src/engine/table/schema.ts";
+import { seal } from "../../src/engine/s3/api/data/cipher.ts";
+import { reseal } from "../../src/engine/s3/api/data/reseal.ts";
+import { keyringFor, secretFor, secretRowOf } from "../../src/engine/s3/api/data/secret-row.ts";
+import { DATA_KEY_CONTEXT, Keyring } from "../../src/engine/s3/api/keys.ts";
+import type { TablePorts } from "../../src/engine/s3/chunks/ports.ts";
+import type { Rows } from "../../src/engine/s3/metadata/rows.ts";
+import { objectRow, rowKeys, secretRow } from "../../src/engine/s3/metadata/schema.ts";
 import type { Request } from "../../src/engine/wire/messages.ts";
 import { randomBytes } from "./cluster.ts";
 import { inBucket, Master, MEMBERS } from "./master.ts";

@@ -1,9 +1,9 @@
 /** The S3 port with short deadlines: what it cuts off, and what it must not. */
 import { expect, test } from "bun:test";
 import { connect, type Socket } from "node:net";
-import { S3Error } from "../../src/engine/gateway/s3/errors.ts";
-import type { S3Request, S3Response } from "../../src/engine/gateway/s3/request.ts";
 import { listenS3, S3_LIMITS, type S3Limits } from "../../src/engine/node/s3/server.ts";
+import { S3Error } from "../../src/engine/s3/api/errors.ts";
+import type { S3Request, S3Response } from "../../src/engine/s3/api/request.ts";
 
 const PIECE_BYTES = 256 * 1_024;
 

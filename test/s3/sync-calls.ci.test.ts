@@ -4,8 +4,8 @@ import { readFileSync, realpathSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { canSyncFileSystem } from "../../src/engine/node/host/syncfs.ts";
-import { chunkPath } from "../../src/engine/table/data/chunks.ts";
-import { chunkIdOf } from "../../src/engine/table/schema.ts";
+import { chunkPath } from "../../src/engine/s3/chunks/chunks.ts";
+import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 
 const hasStrace = Bun.which("strace") !== null;

@@ -1,7 +1,7 @@
 /** The gateway's limits on data in flight. */
 import { expect, test } from "bun:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { Transfers } from "../../src/engine/gateway/s3/data/transfers.ts";
+import { Transfers } from "../../src/engine/s3/api/data/transfers.ts";
 
 test("when many write slots come free at once, their waiters go on over several turns", async () => {
   const timer = (_afterMs: number, _name: string, fire: () => void) => {

@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import { join } from "node:path";
-import { gridBoundaries, runCell } from "../../src/engine/sim/merge/grid.ts";
+import { gridBoundaries, runCell } from "../../src/engine/sim/log/grid.ts";
 import { rowsOf } from "../cmd/words-runner.ts";
 import { onlyComputes } from "../only-computes.ts";
 

@@ -17,15 +17,15 @@ export function marksInSources(): string[] {
   const found = Object.entries(COMPUTED).flatMap(([prefix, names]) =>
     names.split(" ").map((name) => `${prefix}.${name}`),
   );
-  for (const file of new Bun.Glob("{merge,paxos,sync,volume,table,assembly,sim}/**/*.ts").scanSync(
-    ENGINE,
-  )) {
+  for (const file of new Bun.Glob(
+    "{log/merge,paxos,sync,volume,s3/metadata,s3/chunks,s3/audit,assembly,sim}/**/*.ts",
+  ).scanSync(ENGINE)) {
     const text = readFileSync(join(ENGINE, file), "utf8");
     for (const { 1: name = "", index } of text.matchAll(/"([a-z]+\.[a-z][a-z0-9-]*)"/g)) {
       const before = text.slice(Math.max(0, index - 60), index);
       const isMarked = /(mark(Of)?\(\s*(\w+,\s*)?|"mark",\s+name: )$/.test(before);
       // The merge also passes the names of marks around.
-      const isPassed = file.startsWith("merge/") && !messageKinds().includes(name);
+      const isPassed = file.startsWith("log/merge/") && !messageKinds().includes(name);
       if (isMarked || isPassed) found.push(name);
     }
   }

@@ -1,8 +1,8 @@
 /** The merge as an area: what its stories cannot show themselves, because it is about verbs, words and worlds. */
 import { describe, expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { logArea, mergeArea } from "../../src/engine/sim/merge/area.ts";
-import { runMergeSeed } from "../../src/engine/sim/merge/seed.ts";
+import { logArea, mergeArea } from "../../src/engine/sim/log/area.ts";
+import { runMergeSeed } from "../../src/engine/sim/log/seed.ts";
 import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
 import { runScript, Story } from "../../src/engine/sim/story/script.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";

@@ -1,6 +1,6 @@
 /** A failing seed shrinks to the few actions that matter, the same ones each time, and those alone break the same invariant. */
 import { expect, test } from "bun:test";
-import { mergeArea } from "../../src/engine/sim/merge/area.ts";
+import { mergeArea } from "../../src/engine/sim/log/area.ts";
 import {
   parseActions,
   printActions,

@@ -6,9 +6,9 @@ import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { unlessDamaged } from "../../src/engine/base/errors.ts";
 import { nextBelow, prng } from "../../src/engine/base/prng.ts";
-import { type Environment, openEnvironment } from "../../src/engine/store/lmdb.ts";
-import { auditDataFile, isDamage } from "../../src/engine/store/lmdb-audit.ts";
-import { intactRows } from "../../src/engine/store/lmdb-salvage.ts";
+import { auditDataFile, isDamage } from "../../src/engine/store/lmdb/audit.ts";
+import { intactRows } from "../../src/engine/store/lmdb/salvage.ts";
+import { type Environment, openEnvironment } from "../../src/engine/store/lmdb/store.ts";
 import { del, put } from "../contract/store.ts";
 import { liveBytesOf, type Span } from "../faults/live-bytes.ts";
 

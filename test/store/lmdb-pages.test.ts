@@ -16,7 +16,7 @@ import type { Op } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
 import { copiedOps } from "../../src/engine/store/batch.ts";
-import { openEnvironment } from "../../src/engine/store/lmdb.ts";
+import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
 import { RowBlock } from "../../src/engine/store/row-block.ts";
 import type { StoreSnapshot } from "../../src/engine/store/types.ts";
 import { encodeStored } from "../../src/engine/store/value.ts";

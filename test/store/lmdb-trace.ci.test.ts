@@ -7,7 +7,7 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { openEnvironment } from "../../src/engine/store/lmdb.ts";
+import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
 import { COMMITS, lines, startChild } from "./children.ts";
 
 type Said = { readonly open?: boolean; readonly n?: number; readonly code?: string };

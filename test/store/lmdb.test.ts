@@ -14,8 +14,8 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { openEnvironment } from "../../src/engine/store/lmdb.ts";
-import { auditDataFile } from "../../src/engine/store/lmdb-audit.ts";
+import { auditDataFile } from "../../src/engine/store/lmdb/audit.ts";
+import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
 import { del, delRange, put, storeContract } from "../contract/store.ts";
 import { lines, runChild, startChild } from "./children.ts";
 

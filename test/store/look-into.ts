@@ -1,12 +1,12 @@
 /** What every build must find in a node's folder, whoever wrote it: all rows, the versions and votes, the log's order and head. */
 import { toHex, u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Db, Snapshot } from "../../src/engine/base/effects.ts";
-import { edgeRoot } from "../../src/engine/log/merkle.ts";
-import { parseVkey } from "../../src/engine/log/note.ts";
-import { LogReader } from "../../src/engine/log/reader.ts";
-import { readerSource } from "../../src/engine/log/reader-source.ts";
-import { verifyLog } from "../../src/engine/log/verify.ts";
-import { readEdge, rows } from "../../src/engine/merge/records.ts";
+import { edgeRoot } from "../../src/engine/log/format/merkle.ts";
+import { parseVkey } from "../../src/engine/log/format/note.ts";
+import { LogReader } from "../../src/engine/log/format/reader.ts";
+import { readerSource } from "../../src/engine/log/format/reader-source.ts";
+import { verifyLog } from "../../src/engine/log/format/verify.ts";
+import { readEdge, rows } from "../../src/engine/log/merge/records.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { storedAccepted, storedVote } from "../../src/engine/paxos/records.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";

@@ -5,9 +5,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { open } from "lmdb";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { spaceIn } from "../../src/engine/store/file-system.ts";
-import { openEnvironment } from "../../src/engine/store/lmdb.ts";
-import { reservedBytesOf } from "../../src/engine/store/lmdb-space.ts";
+import { reservedBytesOf } from "../../src/engine/store/lmdb/space.ts";
+import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
+import { spaceIn } from "../../src/engine/store/os/file-system.ts";
 
 test("blocks are counted in fragments, not in the preferred size of a transfer", () => {
   const counts = { bavail: 10, blocks: 100 };

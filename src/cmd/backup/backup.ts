@@ -48,8 +48,8 @@ const backupCreate = command({
   ],
   run: (ctx) =>
     untilStopped(ctx, async () => {
-      const { Source } = await import("./source.ts");
-      const { createBackup } = await import("./create.ts");
+      const { Source } = await import("../../engine/backup/source.ts");
+      const { createBackup } = await import("../../engine/backup/create.ts");
       const startMs = performance.now();
       const target = await targetIn(ctx, "to");
       await using source = await Source.open(ctx);
@@ -76,7 +76,7 @@ const backupList = command({
   errors: TARGET_ERRORS.filter((code) => code !== "BACKUP_LOCKED"),
   examples: ["cairn backup list --from dir:/mnt/backup"],
   async run(ctx) {
-    const { damageIn } = await import("./repository/repository.ts");
+    const { damageIn } = await import("../../engine/backup/repository/repository.ts");
     const repository = await openRepository(await targetIn(ctx, "from"), null);
     const [rows, faults] = [[] as ReturnType<typeof summaryOf>[], [] as string[]];
     for (const number of repository.numbers)
@@ -113,7 +113,7 @@ const backupVerify = command({
   examples: ["cairn backup verify --from dir:/mnt/backup"],
   run: (ctx) =>
     untilStopped(ctx, async () => {
-      const { verify } = await import("./repository/verify.ts");
+      const { verify } = await import("../../engine/backup/repository/verify.ts");
       await using repository = await openRepository(await targetIn(ctx, "from"), "read");
       if (repository.numbers.length === 0)
         throw new EngineError("NOT_FOUND", `${repository.target.name} has no finished backup`);
@@ -146,7 +146,7 @@ const backupPrune = command({
   errors: [...TARGET_ERRORS, "BACKUP_FULL", "NEEDS_ANSWER"],
   examples: ["cairn backup prune --from dir:/mnt/backup --keep 7 --yes"],
   async run(ctx) {
-    const { prune } = await import("./repository/prune.ts");
+    const { prune } = await import("../../engine/backup/repository/prune.ts");
     const { keep } = ctx.options;
     if (keep === undefined)
       throw new EngineError("USAGE", "--keep is required: how many backups stay");

@@ -2,13 +2,14 @@
  * What the `backup` commands share: the option that names a target, the passphrase, and how a backup
  * is described.
  */
+
+import type { Purpose } from "../../engine/backup/repository/lock.ts";
+import type { Manifest } from "../../engine/backup/repository/manifest.ts";
+import type { Repository } from "../../engine/backup/repository/repository.ts";
+import type { Target } from "../../engine/backup/repository/target.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { parseTarget, TARGET_FORMS } from "../../engine/node/config/publish-config.ts";
 import type { Context, OptionSpec } from "../cli/spec.ts";
-import type { Purpose } from "./repository/lock.ts";
-import type { Manifest } from "./repository/manifest.ts";
-import type { Repository } from "./repository/repository.ts";
-import type { Target } from "./repository/target.ts";
 
 const PASSPHRASE_VARIABLE = "CAIRN_BACKUP_PASSPHRASE";
 
@@ -53,12 +54,18 @@ export async function targetIn<Name extends string>(
       `--${option} ${JSON.stringify(name)}: the shell did not expand ~; use $HOME`,
     );
   if (target.kind === "dir")
-    return new (await import("./repository/dir-target.ts")).DirTarget(name, target.path);
-  return new (await import("./repository/s3-target.ts")).S3Target(target, timeoutMs);
+    return new (await import("../../engine/backup/repository/dir-target.ts")).DirTarget(
+      name,
+      target.path,
+    );
+  return new (await import("../../engine/backup/repository/s3-target.ts")).S3Target(
+    target,
+    timeoutMs,
+  );
 }
 
 export async function openRepository(target: Target, purpose: Purpose | null): Promise<Repository> {
-  const { Repository } = await import("./repository/repository.ts");
+  const { Repository } = await import("../../engine/backup/repository/repository.ts");
   return Repository.open(target, purpose, passphrase);
 }
 

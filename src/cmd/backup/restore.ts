@@ -2,14 +2,16 @@
  * `cairn backup restore`: a whole cluster into new directories, or one volume or bucket into a cluster
  * that runs (docs/backup.md).
  */
+
+import type { Manifest } from "../../engine/backup/repository/manifest.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { namedFolder } from "../../engine/node/os/make-folder.ts";
 import { shellWord } from "../../engine/node/os/start-command.ts";
-import { becomeOwnerOf } from "../../engine/store/owner.ts";
-import { namedFolder } from "../cli/make-folder.ts";
+import { fileError } from "../../engine/node/os/write-file.ts";
+import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { fileError } from "../cli/write-file.ts";
-import { wholeCluster } from "../client/discover.ts";
 import { machineNames } from "../node/machine-name.ts";
 import {
   counted,
@@ -22,7 +24,6 @@ import {
   untilStopped,
 } from "./options.ts";
 import { progressOf } from "./progress.ts";
-import type { Manifest } from "./repository/manifest.ts";
 
 const NODES = 3;
 const CHECKPOINT_LIMIT = { of: "a checkpoint", bytesMax: 64 * 1_024 };
@@ -113,7 +114,9 @@ export const backupRestore = command({
 
 async function restoreAll(ctx: Restoring): Promise<void> {
   const { CLUSTER_NODES_MAX } = await import("../../engine/node/folder/cluster-folder.ts");
-  const { mustBeFree, OLD_CONFIG_FILE, restoreCluster } = await import("./restore-cluster.ts");
+  const { mustBeFree, OLD_CONFIG_FILE, restoreCluster } = await import(
+    "../../engine/backup/restore-cluster.ts"
+  );
   if (ctx.options.dir === undefined)
     throw new EngineError("USAGE", "--dir or --only is required: where to restore to");
   const dir = namedFolder("--dir", ctx.options.dir);
@@ -158,9 +161,9 @@ async function restoreAll(ctx: Restoring): Promise<void> {
 /** Null without a checkpoint. Throws LOG_SIGNATURE if it is not of the saved log. */
 async function entriesLost({ log }: Manifest, path: string | undefined): Promise<number | null> {
   if (path === undefined) return null;
-  const { verifyCheckpoint } = await import("../../engine/log/log-key.ts");
+  const { verifyCheckpoint } = await import("../../engine/log/format/log-key.ts");
   const { readBytes } = await import("../../engine/node/os/read-whole.ts");
-  const { vkeyIn } = await import("./log.ts");
+  const { vkeyIn } = await import("../../engine/backup/log.ts");
   const note = await readBytes(path, CHECKPOINT_LIMIT).catch((cause: unknown) => {
     throw cause instanceof EngineError ? cause : fileError(path, cause);
   });
@@ -195,11 +198,11 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
   const done = { backup: backup.number, kind, name, as: into.name };
   const text = `restored the ${kind} ${name} of backup ${backup.number}${into.name === name ? "" : ` as ${into.name}`}`;
   if (kind === "bucket") {
-    const { restoreBucket } = await import("./restore-bucket.ts");
+    const { restoreBucket } = await import("../../engine/backup/restore-bucket.ts");
     const versions = await restoreBucket(backup, name, into);
     return ctx.answer({ ...done, versions }, `${text}: ${counted(versions, "object version")}`);
   }
-  const { restoreVolume } = await import("./restore-volume.ts");
+  const { restoreVolume } = await import("../../engine/backup/restore-volume.ts");
   const { volumes } = backup.manifest;
   const volume = volumes.find((each) => each.name === name);
   if (volume === undefined)

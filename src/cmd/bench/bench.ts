@@ -8,7 +8,7 @@
 import { availableParallelism } from "node:os";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { DEFAULT_LAYOUT, LAYOUTS, type Layout } from "../../engine/node/merge/layout.ts";
+import { DEFAULT_LAYOUT, LAYOUTS, type Layout } from "../../engine/node/log/layout.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { unlessTold } from "../cli/until-told.ts";
@@ -156,7 +156,7 @@ async function checkOptions(
   rounds: number,
 ): Promise<void> {
   const { ENTRY_BYTES_MIN } = await import("./merge-load.ts");
-  const { ENTRY_BYTES_MAX } = await import("../../engine/log/entry.ts");
+  const { ENTRY_BYTES_MAX } = await import("../../engine/log/format/entry.ts");
   const bad = (what: string): EngineError => new EngineError("BAD_OPTION", what);
   if (bytes < ENTRY_BYTES_MIN || bytes > ENTRY_BYTES_MAX)
     throw bad(`--bytes ${bytes}: expected ${ENTRY_BYTES_MIN} to ${ENTRY_BYTES_MAX}`);

@@ -6,7 +6,7 @@
  */
 import { viewOf, writeU64be } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { LENGTH_BYTES } from "../../engine/log/entry.ts";
+import { LENGTH_BYTES } from "../../engine/log/format/entry.ts";
 import type { BenchNode } from "./cluster.ts";
 
 /** Size of the entry's number, with which it starts. */

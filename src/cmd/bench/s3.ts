@@ -4,11 +4,11 @@
  * are measured under the same conditions. Payloads are signed, and every download is compared.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { findGateway, type S3Access, type S3Ask, S3Client } from "../../engine/client/s3.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { formatSize, parseSize } from "../cli/units.ts";
 import { unlessTold } from "../cli/until-told.ts";
-import { findGateway, type S3Access, type S3Ask, S3Client } from "../client/s3.ts";
 import { hundredths, waitsOf } from "./figures.ts";
 
 const WAIT_MS = 60_000;

@@ -7,9 +7,9 @@
  */
 import { readFileSync } from "node:fs";
 import { EngineError } from "../../engine/base/errors.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
 import type { Context } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { runBeside } from "./beside.ts";
 import { BenchCluster, type BenchNode } from "./cluster.ts";
 import { hundredths, median, type Waits, waitsOf } from "./figures.ts";

@@ -4,10 +4,10 @@
  * owner. It kills nodes of the benchmark's own cluster.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { NbdClient } from "../../engine/client/nbd.ts";
+import type { VolumeClient } from "../../engine/client/volume.ts";
 import { daemonEnvironment, selfCommand } from "../../engine/node/os/self.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
-import type { VolumeClient } from "../volume/client.ts";
-import { NbdClient } from "../volume/nbd-client.ts";
 import { awaitResync } from "../volume/resync.ts";
 import type { BenchNode } from "./cluster.ts";
 import { randomBytes } from "./volume-load.ts";

@@ -3,7 +3,7 @@
  * fio, by the built-in client.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { NbdClient } from "../volume/nbd-client.ts";
+import { NbdClient } from "../../engine/client/nbd.ts";
 
 const KIB = 1_024;
 const FILL_BYTES = 1_024 * KIB;

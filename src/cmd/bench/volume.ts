@@ -7,11 +7,11 @@
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
+import { fieldsOf } from "../../engine/client/http-answer.ts";
+import { VolumeClient } from "../../engine/client/volume.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { unlessTold } from "../cli/until-told.ts";
-import { fieldsOf } from "../client/http-answer.ts";
-import { VolumeClient } from "../volume/client.ts";
 import { compareMirrors } from "../volume/verify.ts";
 import { runBeside } from "./beside.ts";
 import { BenchCluster } from "./cluster.ts";

@@ -5,7 +5,7 @@
  */
 import { FFIType } from "bun:ffi";
 import { fstatSync } from "node:fs";
-import { fromLibc } from "../../engine/store/libc.ts";
+import { fromLibc } from "../../engine/store/os/libc.ts";
 
 const F_GETFL = 3;
 const F_SETFL = 4;

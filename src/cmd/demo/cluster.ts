@@ -8,12 +8,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
-import { cosignerName } from "../../engine/log/cosignature.ts";
-import type { Vkey } from "../../engine/log/note.ts";
-import type { MergeConfig } from "../../engine/merge/config.ts";
+import type { ClientCluster } from "../../engine/client/cluster.ts";
+import { cosignerName } from "../../engine/log/format/cosignature.ts";
+import type { Vkey } from "../../engine/log/format/note.ts";
+import type { MergeConfig } from "../../engine/log/merge/config.ts";
 import type { ReadyLine } from "../../engine/node/daemon.ts";
 import { aborted } from "../cli/until-told.ts";
-import type { ClientCluster } from "../client/cluster.ts";
 
 const NODES = 3;
 /** A start takes about a second. This allows for heavily overloaded machines. */

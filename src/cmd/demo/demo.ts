@@ -10,11 +10,11 @@
 import { setTimeout } from "node:timers/promises";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
-import { checkReceipt } from "../../engine/merge/storage/check-receipt.ts";
+import { askLog } from "../../engine/client/log.ts";
+import { checkReceipt } from "../../engine/log/merge/storage/check-receipt.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
-import { askLog } from "../client/log.ts";
 import { colours, drawMerge, plain } from "../merge/picture.ts";
 import { readingOf } from "../merge/quorum.ts";
 import { askMerge, type MergeView, type PrimaryView } from "../merge/view.ts";

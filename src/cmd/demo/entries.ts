@@ -5,9 +5,9 @@
 import fixture from "../../../fixtures/certificates.pem" with { type: "text" };
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { ENTRY_BYTES_MAX } from "../../engine/log/entry.ts";
-import { leafHash } from "../../engine/log/merkle.ts";
-import { certificatesOf } from "../../engine/log/pem.ts";
+import { ENTRY_BYTES_MAX } from "../../engine/log/format/entry.ts";
+import { leafHash } from "../../engine/log/format/merkle.ts";
+import { certificatesOf } from "../../engine/log/format/pem.ts";
 import { readText } from "../../engine/node/os/read-whole.ts";
 import { PEM_LIMIT } from "../log/entries.ts";
 

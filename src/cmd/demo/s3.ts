@@ -8,9 +8,9 @@ import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { equalBytes, joinBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { askNodes } from "../../engine/client/cluster.ts";
+import { findGateway, S3Client } from "../../engine/client/s3.ts";
 import { pause } from "../../engine/node/os/pause.ts";
-import { askNodes } from "../client/cluster.ts";
-import { findGateway, S3Client } from "../client/s3.ts";
 import { type DemoCluster, nodeOf } from "./cluster.ts";
 
 const OBJECT_BYTES = 3 * 1_024 * 1_024;

@@ -9,9 +9,14 @@ import { utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { askNode, type ClientCluster, type ClientNode, namedNode } from "../client/cluster.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
-import { askKv, encodeKey } from "../client/kv.ts";
+import {
+  askNode,
+  type ClientCluster,
+  type ClientNode,
+  namedNode,
+} from "../../engine/client/cluster.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { askKv, encodeKey } from "../../engine/client/kv.ts";
 import type { DemoCluster } from "./cluster.ts";
 
 /** So that the copy takes a moment. */

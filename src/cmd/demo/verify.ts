@@ -5,13 +5,13 @@
  */
 import { equalBytes, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { type Checkpoint, openCheckpoint } from "../../engine/log/checkpoint.ts";
-import { cosignedAt } from "../../engine/log/cosignature.ts";
-import { leafHash } from "../../engine/log/merkle.ts";
-import { noteText, type Vkey } from "../../engine/log/note.ts";
-import { openProof, parseProof } from "../../engine/log/proof-file.ts";
-import { type VerifyReport, verifyLog } from "../../engine/log/verify.ts";
-import { askLog, urlSource } from "../client/log.ts";
+import { askLog, urlSource } from "../../engine/client/log.ts";
+import { type Checkpoint, openCheckpoint } from "../../engine/log/format/checkpoint.ts";
+import { cosignedAt } from "../../engine/log/format/cosignature.ts";
+import { leafHash } from "../../engine/log/format/merkle.ts";
+import { noteText, type Vkey } from "../../engine/log/format/note.ts";
+import { openProof, parseProof } from "../../engine/log/format/proof-file.ts";
+import { type VerifyReport, verifyLog } from "../../engine/log/format/verify.ts";
 
 const ASK_MS = 10_000;
 const NOTE_BYTES_MAX = 128 * 1_024;

@@ -7,9 +7,9 @@ import { equalBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
 import { sizeText } from "../../engine/base/text.ts";
+import { NbdClient } from "../../engine/client/nbd.ts";
+import { VolumeClient } from "../../engine/client/volume.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
-import { VolumeClient } from "../volume/client.ts";
-import { NbdClient } from "../volume/nbd-client.ts";
 import { awaitResync } from "../volume/resync.ts";
 import { type DemoCluster, nodeOf } from "./cluster.ts";
 

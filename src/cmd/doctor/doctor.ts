@@ -5,11 +5,11 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { escapeLine } from "../../engine/base/text.ts";
-import type { Problem } from "../../engine/node/overview/overview.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import type { Problem } from "../../engine/health/overview.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { resolveCluster } from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
 import type { Found } from "./machines.ts";
 import { type Finding, type Survey, survey } from "./survey.ts";
 
@@ -42,7 +42,7 @@ export const doctor = command({
 
 async function examine(given: string | undefined, timeoutMs: number): Promise<Report> {
   const machines = await import("./machines.ts");
-  const { plainQuorum } = await import("../../engine/node/overview/assess.ts");
+  const { plainQuorum } = await import("../../engine/health/assess.ts");
   const { quorums } = await import("./quorums.ts");
   const { answerModes } = await import("./volumes.ts");
   const { heldGarbage } = await import("./s3.ts");

@@ -1,10 +1,11 @@
 /**
  * The checks of `cairn doctor` that concern the nodes' machines and settings (docs/operations.md).
  */
+
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { CERTIFICATE_MS_MIN } from "../../engine/health/overview.ts";
 import { exposedFiles } from "../../engine/node/config/key-files.ts";
 import { shellWord } from "../../engine/node/os/start-command.ts";
-import { CERTIFICATE_MS_MIN } from "../../engine/node/overview/overview.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { type Finding, listOf, type Survey, type Surveyed } from "./survey.ts";
 
 /** A check names the node, the problem and what to do. */

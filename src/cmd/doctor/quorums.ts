@@ -2,7 +2,7 @@
  * What `cairn doctor` says about quorum margins. A margin of 0 is a finding, unless the service has
  * only one node and so was never meant to have any.
  */
-import { quorumFix, quorumText } from "../../engine/node/overview/quorums.ts";
+import { quorumFix, quorumText } from "../../engine/health/quorums.ts";
 import type { Found } from "./machines.ts";
 import type { Survey } from "./survey.ts";
 

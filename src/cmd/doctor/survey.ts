@@ -3,11 +3,11 @@
  * model that `cairn status` shows too. Nodes may run other releases, so no field is trusted.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { type Assessment, examine } from "../../engine/node/overview/assess.ts";
-import type { Reported } from "../../engine/node/overview/reported.ts";
-import { askNode, type ClientCluster, type ClientNode } from "../client/cluster.ts";
-import { gatherFrom } from "../client/health.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
+import { askNode, type ClientCluster, type ClientNode } from "../../engine/client/cluster.ts";
+import { gatherFrom } from "../../engine/client/health.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { type Assessment, examine } from "../../engine/health/assess.ts";
+import type { Reported } from "../../engine/health/reported.ts";
 
 export type Surveyed = {
   readonly id: string;

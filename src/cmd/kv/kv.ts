@@ -4,11 +4,8 @@
  */
 import { concatBytes, equalBytes, fromUtf8, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { TTL_SECONDS_MIN } from "../../engine/kv/leases.ts";
-import { KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
-import { type Context, command } from "../cli/spec.ts";
-import { resolveCluster } from "../client/cluster.ts";
-import { askEtcd, UPGRADE_TOLD } from "../client/etcd.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { askEtcd, UPGRADE_TOLD } from "../../engine/client/etcd.ts";
 import {
   askKv,
   bytesOf,
@@ -17,7 +14,10 @@ import {
   encodeKey,
   type KvReply,
   keyOfCell,
-} from "../client/kv.ts";
+} from "../../engine/client/kv.ts";
+import { TTL_SECONDS_MIN } from "../../engine/kv/leases.ts";
+import { KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
+import { type Context, command } from "../cli/spec.ts";
 import { deletePrefix, kvExport, kvImport, kvTxn } from "./many.ts";
 import { kvWatch } from "./watch.ts";
 

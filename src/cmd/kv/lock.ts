@@ -5,10 +5,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { concatBytes, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { command } from "../cli/spec.ts";
-import { stopCommand } from "../cli/stop-command.ts";
-import { askInTurn } from "../client/ask-in-turn.ts";
-import { type ClientCluster, resolveCluster } from "../client/cluster.ts";
+import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import {
   askEtcd,
   ETCD_ERRORS,
@@ -16,9 +14,11 @@ import {
   MAYBE_DONE,
   postEtcd,
   UPGRADE_TOLD,
-} from "../client/etcd.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
-import { bytesOf } from "../client/kv.ts";
+} from "../../engine/client/etcd.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { bytesOf } from "../../engine/client/kv.ts";
+import { command } from "../cli/spec.ts";
+import { stopCommand } from "../cli/stop-command.ts";
 import { prefixBounds } from "./many.ts";
 
 const TTL_MS_MIN = 2_000;

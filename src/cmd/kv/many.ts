@@ -5,12 +5,7 @@
 import { isUtf8 } from "node:buffer";
 import { concatBytes, fromBase64, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { textOrBase64 } from "../../engine/gateway/kv-line.ts";
-import { prefixSpan } from "../../engine/kv/spans.ts";
-import { readBytes, readStream } from "../../engine/node/os/read-whole.ts";
-import { KV_KEY_BYTES_MAX, KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
-import { type Context, command } from "../cli/spec.ts";
-import { type ClientCluster, resolveCluster } from "../client/cluster.ts";
+import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import {
   askEtcd,
   ETCD_ERRORS,
@@ -19,9 +14,14 @@ import {
   listIn,
   revisionOf,
   UPGRADE_TOLD,
-} from "../client/etcd.ts";
-import { type Fields, parseObject } from "../client/http-answer.ts";
-import { bytesOf } from "../client/kv.ts";
+} from "../../engine/client/etcd.ts";
+import { type Fields, parseObject } from "../../engine/client/http-answer.ts";
+import { bytesOf } from "../../engine/client/kv.ts";
+import { textOrBase64 } from "../../engine/kv/api/line.ts";
+import { prefixSpan } from "../../engine/kv/spans.ts";
+import { readBytes, readStream } from "../../engine/node/os/read-whole.ts";
+import { KV_KEY_BYTES_MAX, KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
+import { type Context, command } from "../cli/spec.ts";
 
 const PAGE_COUNT = 10_000;
 const TXN_COUNT = 128;

@@ -2,13 +2,13 @@
  * `cairn token`: access to some keys of the store, for an application (docs/security.md).
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { ETCD_ERRORS, listIn, NOT_DONE, postKv, UPGRADE_TOLD } from "../../engine/client/etcd.ts";
+import type { Fields } from "../../engine/client/http-answer.ts";
+import { cellOf } from "../../engine/client/kv.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { askInTurn } from "../client/ask-in-turn.ts";
-import { resolveCluster } from "../client/cluster.ts";
-import { ETCD_ERRORS, listIn, NOT_DONE, postKv, UPGRADE_TOLD } from "../client/etcd.ts";
-import type { Fields } from "../client/http-answer.ts";
-import { cellOf } from "../client/kv.ts";
 
 type Asked = Pick<Context, "cluster" | "timeoutMs">;
 

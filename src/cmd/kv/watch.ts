@@ -4,11 +4,11 @@
  * are trimmed before they are read, it ends with an error; nothing is skipped silently.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
+import type { Fields } from "../../engine/client/http-answer.ts";
+import { askKv, bytesOf, CELLS_TOLD, cellOf, encodeKey } from "../../engine/client/kv.ts";
+import { streamLines } from "../../engine/client/line-stream.ts";
 import { command } from "../cli/spec.ts";
-import { type ClientCluster, resolveCluster } from "../client/cluster.ts";
-import type { Fields } from "../client/http-answer.ts";
-import { askKv, bytesOf, CELLS_TOLD, cellOf, encodeKey } from "../client/kv.ts";
-import { streamLines } from "../client/line-stream.ts";
 
 /** Another node may have what this one has not. */
 const TRY_NEXT: readonly string[] = [

@@ -11,16 +11,7 @@ import { join } from "node:path";
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { HASH_BYTES } from "../../engine/base/ids.ts";
-import type { Checkpoint } from "../../engine/log/checkpoint.ts";
-import { bundleOf, bundleOffsets, LENGTH_BYTES } from "../../engine/log/entry.ts";
-import { leafHashesAt } from "../../engine/log/merkle.ts";
-import type { Vkey } from "../../engine/log/note.ts";
-import { checkInclusion } from "../../engine/log/proof.ts";
-import { type LogProof, openProof, parseProof } from "../../engine/log/proof-file.ts";
-import type { Receipted } from "../../engine/merge/storage/check-receipt.ts";
-import { command } from "../cli/spec.ts";
-import { fileError } from "../cli/write-file.ts";
-import { submitterOf } from "../client/cluster.ts";
+import { submitterOf } from "../../engine/client/cluster.ts";
 import {
   askedFirst,
   askLog,
@@ -28,7 +19,16 @@ import {
   logOption,
   openLogAccess,
   worstOf,
-} from "../client/log.ts";
+} from "../../engine/client/log.ts";
+import type { Checkpoint } from "../../engine/log/format/checkpoint.ts";
+import { bundleOf, bundleOffsets, LENGTH_BYTES } from "../../engine/log/format/entry.ts";
+import { leafHashesAt } from "../../engine/log/format/merkle.ts";
+import type { Vkey } from "../../engine/log/format/note.ts";
+import { checkInclusion } from "../../engine/log/format/proof.ts";
+import { type LogProof, openProof, parseProof } from "../../engine/log/format/proof-file.ts";
+import type { Receipted } from "../../engine/log/merge/storage/check-receipt.ts";
+import { fileError } from "../../engine/node/os/write-file.ts";
+import { command } from "../cli/spec.ts";
 import { countedEntries, type EntryForm, readEntries } from "./entries.ts";
 import { openReceiptCheck, type ReceiptCheck } from "./receipts.ts";
 

@@ -5,14 +5,14 @@
  */
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { BUNDLE_COUNT } from "../../engine/log/entry.ts";
-import { checkConsistency } from "../../engine/log/proof.ts";
+import { logOption, openLogAccess } from "../../engine/client/log.ts";
+import { newestSource, readHead } from "../../engine/client/log-head.ts";
+import { ProvenTiles } from "../../engine/client/proven-tiles.ts";
+import { BUNDLE_COUNT } from "../../engine/log/format/entry.ts";
+import { checkConsistency } from "../../engine/log/format/proof.ts";
 import { command } from "../cli/spec.ts";
 import { parseCount } from "../cli/units.ts";
-import { logOption, openLogAccess } from "../client/log.ts";
 import { countedEntries } from "./entries.ts";
-import { newestSource, readHead } from "./head.ts";
-import { ProvenTiles } from "./proven-tiles.ts";
 import { entryLine, entryRow } from "./tail.ts";
 
 export const logDiff = command({

@@ -8,10 +8,10 @@ import { createReadStream } from "node:fs";
 import { concatBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { decodeText } from "../../engine/base/text.ts";
-import { ENTRY_BYTES_MAX, LENGTH_BYTES } from "../../engine/log/entry.ts";
-import { certificatesOf } from "../../engine/log/pem.ts";
+import { ENTRY_BYTES_MAX, LENGTH_BYTES } from "../../engine/log/format/entry.ts";
+import { certificatesOf } from "../../engine/log/format/pem.ts";
 import { readStream, type SizeLimit } from "../../engine/node/os/read-whole.ts";
-import { fileError } from "../cli/write-file.ts";
+import { fileError } from "../../engine/node/os/write-file.ts";
 import { type Input, mayHaveOddLines, oddityOf, withoutMark } from "./text-input.ts";
 
 export type EntryForm = "whole" | "lines" | "pem" | "bundle";

@@ -5,16 +5,16 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
-import { becomeOwnerOf } from "../../engine/store/owner.ts";
+import { primaryDir } from "../../engine/client/cluster.ts";
+import { logOption, mustBeMain } from "../../engine/client/log.ts";
+import { logCheckpoint } from "../../engine/client/log-head.ts";
+import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
-import { primaryDir } from "../client/cluster.ts";
-import { logOption, mustBeMain } from "../client/log.ts";
 import { failureOf, resultText } from "../merge/merge.ts";
 import { logAdd } from "./add.ts";
 import { logDiff } from "./diff.ts";
-import { logCheckpoint } from "./head.ts";
 import { logProof } from "./proof.ts";
-import { logPublish } from "./publish/command.ts";
+import { logPublish } from "./publish.ts";
 import { logScrub } from "./scrub.ts";
 import { logTail } from "./tail.ts";
 import { logVerify } from "./verify.ts";
@@ -41,7 +41,7 @@ const logInit = command({
   examples: ["cairn log init", "cairn log init --dir ./cluster/a"],
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
-    const { makeFirstHead } = await import("../../engine/node/merge/steps.ts");
+    const { makeFirstHead } = await import("../../engine/node/log/steps.ts");
     const dir = ctx.options.dir ?? (await primaryDir(ctx.cluster));
     const node = await loadNode(dir);
     mustBeMain(ctx.options.log, dir);

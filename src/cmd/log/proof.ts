@@ -8,13 +8,6 @@ import { stat } from "node:fs/promises";
 import { fromHex, toBase64, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type Hash } from "../../engine/base/ids.ts";
-import { leafHash } from "../../engine/log/merkle.ts";
-import { noteText } from "../../engine/log/note.ts";
-import { checkConsistency } from "../../engine/log/proof.ts";
-import { openProof, parseProof } from "../../engine/log/proof-file.ts";
-import { command } from "../cli/spec.ts";
-import { parseCount } from "../cli/units.ts";
-import { writeNamedFile } from "../cli/write-file.ts";
 import {
   askedFirst,
   askLog,
@@ -23,10 +16,17 @@ import {
   type LogAccess,
   logOption,
   openLogAccess,
-} from "../client/log.ts";
+} from "../../engine/client/log.ts";
+import { mustHaveSize, newestSource, readHead } from "../../engine/client/log-head.ts";
+import { ProvenTiles } from "../../engine/client/proven-tiles.ts";
+import { leafHash } from "../../engine/log/format/merkle.ts";
+import { noteText } from "../../engine/log/format/note.ts";
+import { checkConsistency } from "../../engine/log/format/proof.ts";
+import { openProof, parseProof } from "../../engine/log/format/proof-file.ts";
+import { writeNamedFile } from "../../engine/node/os/write-file.ts";
+import { command } from "../cli/spec.ts";
+import { parseCount } from "../cli/units.ts";
 import { readEntryFile } from "./entries.ts";
-import { mustHaveSize, newestSource, readHead } from "./head.ts";
-import { ProvenTiles } from "./proven-tiles.ts";
 
 type Wanted = { readonly index: number } | { readonly leaf: Hash };
 

@@ -6,15 +6,15 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { nodeId } from "../../engine/base/ids.ts";
-import { parseNote, signaturesOf, verifyNote } from "../../engine/log/note.ts";
-import type { MergeConfig } from "../../engine/merge/config.ts";
+import { knownKeys, type LogAccess } from "../../engine/client/log.ts";
+import { parseNote, signaturesOf, verifyNote } from "../../engine/log/format/note.ts";
+import type { MergeConfig } from "../../engine/log/merge/config.ts";
 import {
   checkReceiptFields,
   type Receipted,
   type ReceiptSigner,
   receiptVkey,
-} from "../../engine/merge/storage/check-receipt.ts";
-import { knownKeys, type LogAccess } from "../client/log.ts";
+} from "../../engine/log/merge/storage/check-receipt.ts";
 
 /** Throws LOG_ENCODING, LOG_SIGNATURE or LOG_PROOF. */
 export type ReceiptCheck = (receipt: Readonly<Record<string, unknown>>, entry: Receipted) => void;

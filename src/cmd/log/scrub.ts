@@ -4,14 +4,14 @@
  * waits for the result, however long a large log takes.
  */
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
-import { SCRUB_PATH, type ScrubMode } from "../../engine/gateway/log-scrub.ts";
+import { askNode, type ClientNode, namedNode } from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { logOption, mustBeMain } from "../../engine/client/log.ts";
+import { postNode } from "../../engine/client/operate.ts";
+import { SCRUB_PATH, type ScrubMode } from "../../engine/log/api/scrub.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { command } from "../cli/spec.ts";
-import { askNode, type ClientNode, namedNode } from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
-import { logOption, mustBeMain } from "../client/log.ts";
-import { postNode } from "../client/operate.ts";
 import { countedEntries } from "./entries.ts";
 
 const ASK_EVERY_MS = 100;

@@ -7,12 +7,12 @@ import { isUtf8 } from "node:buffer";
 import { fromUtf8, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { byteOrderMarkOf, decodeText, withLf } from "../../engine/base/text.ts";
-import { parseCheckpoint } from "../../engine/log/checkpoint.ts";
-import { isCosignerType } from "../../engine/log/key-types.ts";
-import type { LogKey } from "../../engine/log/log-key.ts";
-import { NOTE_BYTES_MAX, parseNote, parseVkey, type Vkey } from "../../engine/log/note.ts";
-import { type Policy, parsePolicy, policyText } from "../../engine/log/policy.ts";
-import { type LogProof, parseProof } from "../../engine/log/proof-file.ts";
+import { parseCheckpoint } from "../../engine/log/format/checkpoint.ts";
+import { isCosignerType } from "../../engine/log/format/key-types.ts";
+import type { LogKey } from "../../engine/log/format/log-key.ts";
+import { NOTE_BYTES_MAX, parseNote, parseVkey, type Vkey } from "../../engine/log/format/note.ts";
+import { type Policy, parsePolicy, policyText } from "../../engine/log/format/policy.ts";
+import { type LogProof, parseProof } from "../../engine/log/format/proof-file.ts";
 import { POLICY_LIMIT, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { readLogFile } from "./entries.ts";
 

@@ -9,24 +9,12 @@ import { join, resolve } from "node:path";
 import { fromHex, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type Hash } from "../../engine/base/ids.ts";
-import type { LogKey } from "../../engine/log/log-key.ts";
-import { leafHash } from "../../engine/log/merkle.ts";
-import { noteText, parseVkey, type Vkey } from "../../engine/log/note.ts";
-import { type Policy, policyKey } from "../../engine/log/policy.ts";
-import { openProof } from "../../engine/log/proof-file.ts";
 import {
-  BUNDLE_BYTES_MAX,
-  checkCosigners,
-  type LogSource,
-  type VerifyReport,
-  verifyLog,
-  verifyOlder,
-} from "../../engine/log/verify.ts";
-import { readBytes, type SizeLimit } from "../../engine/node/os/read-whole.ts";
-import { eachCopy } from "../cli/each-copy.ts";
-import { type Context, command } from "../cli/spec.ts";
-import { fileError } from "../cli/write-file.ts";
-import { type ClientCluster, logAddresses, resolveCluster, shareMs } from "../client/cluster.ts";
+  type ClientCluster,
+  logAddresses,
+  resolveCluster,
+  shareMs,
+} from "../../engine/client/cluster.ts";
 import {
   cosignersOf,
   knownCosigners,
@@ -34,9 +22,26 @@ import {
   mustBeMain,
   openLogAccess,
   urlSource,
-} from "../client/log.ts";
+} from "../../engine/client/log.ts";
+import { cosignedBy, headOfSize } from "../../engine/client/log-head.ts";
+import type { LogKey } from "../../engine/log/format/log-key.ts";
+import { leafHash } from "../../engine/log/format/merkle.ts";
+import { noteText, parseVkey, type Vkey } from "../../engine/log/format/note.ts";
+import { type Policy, policyKey } from "../../engine/log/format/policy.ts";
+import { openProof } from "../../engine/log/format/proof-file.ts";
+import {
+  BUNDLE_BYTES_MAX,
+  checkCosigners,
+  type LogSource,
+  type VerifyReport,
+  verifyLog,
+  verifyOlder,
+} from "../../engine/log/format/verify.ts";
+import { readBytes, type SizeLimit } from "../../engine/node/os/read-whole.ts";
+import { fileError } from "../../engine/node/os/write-file.ts";
+import { eachCopy } from "../cli/each-copy.ts";
+import { type Context, command } from "../cli/spec.ts";
 import { countedEntries, readEntryFile } from "./entries.ts";
-import { cosignedBy, headOfSize } from "./head.ts";
 import {
   claimedOrigin,
   cosignerKey,
@@ -423,8 +428,8 @@ async function folderTarget(dir: string): Promise<Target> {
 async function nodeTarget(dir: string): Promise<Target> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const { openDisk } = await import("../../engine/node/disk/disk.ts");
-  const { logVkey } = await import("../../engine/gateway/loghttp.ts");
-  const { nodeSource } = await import("./node-source.ts");
+  const { logVkey } = await import("../../engine/log/api/reads.ts");
+  const { nodeSource } = await import("../../engine/client/node-source.ts");
   const { merge } = await loadNode(dir);
   const disk = await openDisk(dir, { create: false });
   const snap = disk.snapshot();

@@ -9,12 +9,12 @@ import type { StepName } from "../../engine/assembly/assemble.ts";
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError, isErrorCode } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type NodeId, nodeId } from "../../engine/base/ids.ts";
-import type { MergeConfig, StepResult } from "../../engine/merge/config.ts";
+import { primaryDir } from "../../engine/client/cluster.ts";
+import type { MergeConfig, StepResult } from "../../engine/log/merge/config.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
-import { LAYOUTS } from "../../engine/node/merge/layout.ts";
-import { becomeOwnerOf } from "../../engine/store/owner.ts";
+import { LAYOUTS } from "../../engine/node/log/layout.ts";
+import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type CommandSpec, type Context, command, type OptionSpec } from "../cli/spec.ts";
-import { primaryDir } from "../client/cluster.ts";
 import { mergePromote } from "./promote.ts";
 
 const dirOption = {
@@ -112,7 +112,7 @@ async function runSteps(
   plan: (config: MergeConfig) => readonly (readonly StepName[])[],
 ): Promise<void> {
   const node = await openPrimary(ctx);
-  const { openSteps } = await import("../../engine/node/merge/steps.ts");
+  const { openSteps } = await import("../../engine/node/log/steps.ts");
   const { signal, timeoutMs: totalMs } = ctx;
   const host = await openSteps(node);
   try {
@@ -253,7 +253,7 @@ const dist = command({
   async run(ctx) {
     await runSteps(ctx, () => [[{ step: "dist" }]]);
     if (ctx.options.warm || ctx.signal.aborted) return; // the loop has its own publisher
-    const { publishOnce } = await import("../log/publish/publisher.ts");
+    const { publishOnce } = await import("../../engine/client/publish/publisher.ts");
     await publishOnce(await openPrimary(ctx), ctx.note, ctx.signal);
   },
 });
@@ -298,13 +298,13 @@ const run = command({
   ],
   async run(ctx) {
     const node = await openPrimary(ctx);
-    const { runParallel, runSequential } = await import("../../engine/node/merge/loop.ts");
+    const { runParallel, runSequential } = await import("../../engine/node/log/loop.ts");
     const { sequential, rounds, processes } = ctx.options;
     if (processes !== undefined && sequential)
       throw new EngineError("BAD_OPTION", "--processes and --sequential are mutually exclusive");
     if (rounds !== undefined && !sequential)
       throw new EngineError("BAD_OPTION", "--rounds requires --sequential");
-    const { LoopTrouble } = await import("../../engine/node/merge/loop-trouble.ts");
+    const { LoopTrouble } = await import("../../engine/node/log/loop-trouble.ts");
     const troubles = new LoopTrouble();
     const say = (text: string | null): void => {
       if (text !== null) ctx.note(text);
@@ -313,7 +313,7 @@ const run = command({
     const signal = parent === null ? ctx.signal : AbortSignal.any([ctx.signal, parent.ended]);
     let failure: EngineError | null = null;
     let printed = Promise.resolve();
-    const { oneShotRunner, openRunner } = await import("../../engine/node/merge/runner.ts");
+    const { oneShotRunner, openRunner } = await import("../../engine/node/log/runner.ts");
     await using runner = sequential
       ? oneShotRunner(node)
       : await openRunner(node, processes ?? node.mergeProcesses, signal);
@@ -332,7 +332,9 @@ const run = command({
         ctx.note(`merge ${step.key}: ${text}`),
       onLong: (step: { readonly key: string }) => say(troubles.lasts(step.key, performance.now())),
     };
-    const { publishOnce, startPublisher } = await import("../log/publish/publisher.ts");
+    const { publishOnce, startPublisher } = await import(
+      "../../engine/client/publish/publisher.ts"
+    );
     {
       await using _publisher = startPublisher(node, ctx.note);
       if (!sequential) await runParallel(options);
@@ -379,7 +381,7 @@ const unlatch = command({
   async run(ctx) {
     const node = await openNode(ctx); // a former primary keeps its latch
     const { openDisk } = await import("../../engine/node/disk/disk.ts");
-    const { readLatch } = await import("../../engine/merge/files.ts");
+    const { readLatch } = await import("../../engine/log/merge/files.ts");
     const disk = await openDisk(node.dir, { create: false });
     try {
       using snap = disk.snapshot();
@@ -411,7 +413,7 @@ type Lost = { readonly storage: string; readonly seq: number; readonly hash: str
 /** Entries that storage nodes listed but no node could serve when the queue handler last ran. */
 async function lostEntries({ dir, merge }: NodeConfig): Promise<Lost[]> {
   const { openDisk } = await import("../../engine/node/disk/disk.ts");
-  const { readCursor } = await import("../../engine/merge/cursor.ts");
+  const { readCursor } = await import("../../engine/log/merge/cursor.ts");
   const disk = await openDisk(dir, { create: false });
   try {
     using snap = disk.snapshot();

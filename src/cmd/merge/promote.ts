@@ -5,22 +5,22 @@
 
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { PROMOTE_PATH } from "../../engine/gateway/log-promote.ts";
-import { isLoopback } from "../../engine/node/os/endpoint.ts";
-import { pause } from "../../engine/node/os/pause.ts";
-import { asOwnerOf } from "../../engine/store/owner.ts";
-import { command } from "../cli/spec.ts";
 import {
   askNodes,
   type ClientCluster,
   type ClientNode,
   type NodeAnswer,
   namedNode,
-} from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
-import { logOption, mustBeMain } from "../client/log.ts";
-import { postNode } from "../client/operate.ts";
+} from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { logOption, mustBeMain } from "../../engine/client/log.ts";
+import { postNode } from "../../engine/client/operate.ts";
+import { PROMOTE_PATH } from "../../engine/log/api/promote.ts";
+import { isLoopback } from "../../engine/node/os/endpoint.ts";
+import { pause } from "../../engine/node/os/pause.ts";
+import { asOwnerOf } from "../../engine/store/os/owner.ts";
+import { command } from "../cli/spec.ts";
 import { type NodeView, viewOf } from "./view.ts";
 
 /** A node that runs answers within milliseconds. */

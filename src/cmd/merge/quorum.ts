@@ -3,7 +3,7 @@
  * formula, the size that each backupquorum would sign, and which secondary the next head waits for.
  * Pure; the formula itself is the signer's `quorumSize`.
  */
-import { quorumSize } from "../../engine/merge/publish/choose.ts";
+import { quorumSize } from "../../engine/log/merge/publish/choose.ts";
 
 export type Sizes = {
   readonly currentSize: number;

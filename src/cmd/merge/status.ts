@@ -5,12 +5,12 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
+import { askNodes } from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { logOption, mustBeMain } from "../../engine/client/log.ts";
 import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { askNodes } from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
-import { logOption, mustBeMain } from "../client/log.ts";
 import { burn, burnText } from "./burn.ts";
 import { colours, drawMerge, plain } from "./picture.ts";
 import {

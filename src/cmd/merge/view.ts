@@ -4,9 +4,12 @@
  * node may run a newer version.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { type PublishState, publishStatesOf } from "../../engine/gateway/publish-state.ts";
-import { type WitnessRecord, witnessRecordsOf } from "../../engine/merge/publish/witness-file.ts";
-import { askNodes, type ClientCluster, type NodeAnswer } from "../client/cluster.ts";
+import { askNodes, type ClientCluster, type NodeAnswer } from "../../engine/client/cluster.ts";
+import { type PublishState, publishStatesOf } from "../../engine/log/api/publish-state.ts";
+import {
+  type WitnessRecord,
+  witnessRecordsOf,
+} from "../../engine/log/merge/publish/witness-file.ts";
 
 export type NodeView = {
   readonly id: string;

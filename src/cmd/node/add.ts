@@ -8,16 +8,22 @@
 import { dirname, join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import type { Fields } from "../../engine/client/http-answer.ts";
+import {
+  mapVoters,
+  membersNow,
+  namesOf,
+  nextRank,
+  votersIn,
+} from "../../engine/client/members-now.ts";
+import { postCluster } from "../../engine/client/operate.ts";
 import { lackingRoles } from "../../engine/node/config/roles.ts";
 import type { AddPlan } from "../../engine/node/folder/add.ts";
+import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
-import { becomeOwnerFor } from "../../engine/store/owner.ts";
-import { makeFolder, namedFolder } from "../cli/make-folder.ts";
+import { becomeOwnerFor } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
-import { resolveCluster } from "../client/cluster.ts";
-import type { Fields } from "../client/http-answer.ts";
-import { mapVoters, membersNow, namesOf, nextRank, votersIn } from "../client/members-now.ts";
-import { postCluster } from "../client/operate.ts";
 import { amend, amendable, layoutOf, obstacleIn } from "./log-roles.ts";
 import { machineName } from "./machine-name.ts";
 

@@ -9,15 +9,15 @@
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { askKv } from "../../engine/client/kv.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
 import type { LeftOut } from "../../engine/node/folder/backup.ts";
+import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { localKeys } from "../../engine/store/keys.ts";
-import { asOwnerOf, becomeOwnerFor } from "../../engine/store/owner.ts";
+import { asOwnerOf, becomeOwnerFor } from "../../engine/store/os/owner.ts";
 import { longWork } from "../cli/long-work.ts";
-import { makeFolder, namedFolder } from "../cli/make-folder.ts";
 import { type Context, command } from "../cli/spec.ts";
-import { resolveCluster } from "../client/cluster.ts";
-import { askKv } from "../client/kv.ts";
 import { checkApart } from "../store/check.ts";
 import { mustBeWhole, nodeFolder, type OpenDatabase, withDatabases } from "../store/open.ts";
 
@@ -72,7 +72,7 @@ export const nodeBackup = command({
     const { loadNode } = await import("../../engine/node/config/config.ts");
     const { beginBackup, finishBackup } = await import("../../engine/node/folder/backup.ts");
     const { readSecret } = await import("../../engine/node/config/cluster-secret.ts");
-    const { isRebuilding } = await import("../../engine/node/merge/log-files.ts");
+    const { isRebuilding } = await import("../../engine/node/log/log-files.ts");
     if (ctx.options.to === undefined)
       throw new EngineError("USAGE", "--to is required: the directory for the backup");
     const startMs = performance.now();
@@ -216,7 +216,7 @@ async function copyAll(
 ): Promise<Copied> {
   const { copyRows, leftOutOf } = await import("../../engine/node/folder/backup.ts");
   const { openDisk } = await import("../../engine/node/disk/disk.ts");
-  const { readEdge } = await import("../../engine/merge/records.ts");
+  const { readEdge } = await import("../../engine/log/merge/records.ts");
   const { historyIn } = await import("../../engine/store/versions.ts");
   const tell = longWork(note);
   let [rows, bytes] = [0, 0];

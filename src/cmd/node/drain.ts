@@ -4,14 +4,19 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { escapeLine } from "../../engine/base/text.ts";
-import { type Assessment, examine } from "../../engine/node/overview/assess.ts";
+import {
+  askNodes,
+  type ClientCluster,
+  type ClientNode,
+  namedNode,
+} from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { gatherFrom } from "../../engine/client/health.ts";
+import { postNode } from "../../engine/client/operate.ts";
+import { type Assessment, examine } from "../../engine/health/assess.ts";
+import { LOG_PRIMARY } from "../../engine/health/quorums.ts";
 import { ASK_MS } from "../../engine/node/overview/gather.ts";
-import { LOG_PRIMARY } from "../../engine/node/overview/quorums.ts";
 import { command } from "../cli/spec.ts";
-import { askNodes, type ClientCluster, type ClientNode, namedNode } from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
-import { gatherFrom } from "../client/health.ts";
-import { postNode } from "../client/operate.ts";
 
 const POLL_MS = 250;
 /** A node votes in no election for 1.1 s after its start. */

@@ -3,10 +3,15 @@
  * sets the same ones. A node's answers are quoted, since a shell evaluates the output.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import {
+  askNode,
+  askNodes,
+  mustHaveAnswered,
+  resolveCluster,
+} from "../../engine/client/cluster.ts";
+import { Reported } from "../../engine/health/reported.ts";
 import { shellWord } from "../../engine/node/os/start-command.ts";
-import { Reported } from "../../engine/node/overview/reported.ts";
 import { command } from "../cli/spec.ts";
-import { askNode, askNodes, mustHaveAnswered, resolveCluster } from "../client/cluster.ts";
 
 /** A node that runs answers within milliseconds. */
 const ASK_MS = 2_000;

@@ -3,15 +3,15 @@
  * the log no longer depends on a node that is about to lose one.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { askNode, askNodes, type ClientCluster } from "../../engine/client/cluster.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { postCluster } from "../../engine/client/operate.ts";
 import type { Role } from "../../engine/node/config/config.ts";
 import { areSameRoles, decidedRoles, withRole } from "../../engine/node/config/roles.ts";
 import type { Layout, MemberRoles } from "../../engine/node/daemon/member-routes.ts";
 import { longWork } from "../cli/long-work.ts";
 import type { Context } from "../cli/spec.ts";
-import { askInTurn } from "../client/ask-in-turn.ts";
-import { askNode, askNodes, type ClientCluster } from "../client/cluster.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
-import { postCluster } from "../client/operate.ts";
 
 export type Waiter = Pick<Context, "timeoutMs" | "note">;
 

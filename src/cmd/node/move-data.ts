@@ -4,13 +4,13 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import type { Census } from "../../engine/table/data/rebalance.ts";
-import type { RepairReport } from "../../engine/table/data/repair.ts";
+import type { ClientCluster } from "../../engine/client/cluster.ts";
+import { VolumeClient } from "../../engine/client/volume.ts";
+import type { Census } from "../../engine/s3/chunks/rebalance.ts";
+import type { RepairReport } from "../../engine/s3/chunks/repair.ts";
 import { ADDED_REASON } from "../../engine/volume/edits.ts";
 import type { VolumeStatus } from "../../engine/volume/status.ts";
-import type { ClientCluster } from "../client/cluster.ts";
 import { runJob } from "../s3/jobs.ts";
-import { VolumeClient } from "../volume/client.ts";
 import { mayHoldLastCopy } from "../volume/held-volumes.ts";
 import { moveMirror } from "../volume/mirror.ts";
 import type { Waiter } from "./log-roles.ts";

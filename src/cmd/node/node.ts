@@ -5,15 +5,20 @@
 
 import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
-import { Reported } from "../../engine/node/overview/reported.ts";
-import { becomeOwnerOf } from "../../engine/store/owner.ts";
-import { makeFolder, namedFolder } from "../cli/make-folder.ts";
+import {
+  askNode,
+  askNodes,
+  mustHaveAnswered,
+  resolveCluster,
+} from "../../engine/client/cluster.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { Reported } from "../../engine/health/reported.ts";
+import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
+import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { aborted, inputEnd } from "../cli/until-told.ts";
 import { versionLine } from "../cli/version.ts";
-import { askNode, askNodes, mustHaveAnswered, resolveCluster } from "../client/cluster.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { tellVoteless } from "../sync/paxos.ts";
 import { nodeAdd } from "./add.ts";
 import { nodeBackup } from "./backup.ts";

@@ -11,15 +11,15 @@ import { equalBytes } from "../../engine/base/bytes.ts";
 import type { Db } from "../../engine/base/effects.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
+import { askNodes, type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
+import { fieldsOf } from "../../engine/client/http-answer.ts";
 import { isBackup } from "../../engine/node/disk/backup-mark.ts";
 import type { Recovery, RecoveryPlan } from "../../engine/node/folder/recover.ts";
 import { shellWord, startCommand } from "../../engine/node/os/start-command.ts";
 import { acceptsKeys, localKeys } from "../../engine/store/keys.ts";
-import { becomeOwnerOf } from "../../engine/store/owner.ts";
+import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import type { StoreSnapshot } from "../../engine/store/types.ts";
 import { command } from "../cli/spec.ts";
-import { askNodes, type ClientCluster, resolveCluster } from "../client/cluster.ts";
-import { fieldsOf } from "../client/http-answer.ts";
 import { nodeFolder, withDatabases } from "../store/open.ts";
 import { mirrorsIn } from "../volume/held-volumes.ts";
 

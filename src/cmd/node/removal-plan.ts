@@ -4,13 +4,13 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
+import type { ClientCluster, NodeAnswer } from "../../engine/client/cluster.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { membersNow, namesOf, votersIn } from "../../engine/client/members-now.ts";
 import { checkRoleChange, lackingRoles, withRole } from "../../engine/node/config/roles.ts";
 import type { Layout, MemberRoles } from "../../engine/node/daemon/member-routes.ts";
-import type { Census } from "../../engine/table/data/rebalance.ts";
+import type { Census } from "../../engine/s3/chunks/rebalance.ts";
 import type { VolumeStatus } from "../../engine/volume/status.ts";
-import type { ClientCluster, NodeAnswer } from "../client/cluster.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
-import { membersNow, namesOf, votersIn } from "../client/members-now.ts";
 import { mirrorsText, mustBeSpare } from "../volume/held-volumes.ts";
 import { layoutOf, obstacleIn, plusRoles, type Waiter } from "./log-roles.ts";
 import {

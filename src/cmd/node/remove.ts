@@ -6,11 +6,11 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
+import { askNodes, type ClientCluster } from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { mustBeAsPlanned } from "../../engine/client/members-now.ts";
+import { postCluster } from "../../engine/client/operate.ts";
 import { command } from "../cli/spec.ts";
-import { askNodes, type ClientCluster } from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
-import { mustBeAsPlanned } from "../client/members-now.ts";
-import { postCluster } from "../client/operate.ts";
 import { mustBeSpare } from "../volume/held-volumes.ts";
 import { handOverDuties } from "./drain.ts";
 import {

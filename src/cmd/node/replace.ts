@@ -9,19 +9,14 @@
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
-import { endpointText } from "../../engine/node/os/endpoint.ts";
-import { startCommand } from "../../engine/node/os/start-command.ts";
-import { becomeOwnerFor, becomeOwnerOf } from "../../engine/store/owner.ts";
-import { makeFolder, namedFolder } from "../cli/make-folder.ts";
-import { command } from "../cli/spec.ts";
 import {
   askNode,
   askNodes,
   type ClientCluster,
   type ClientNode,
   resolveCluster,
-} from "../client/cluster.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
+} from "../../engine/client/cluster.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
 import {
   mapVoters,
   membersNow,
@@ -29,8 +24,13 @@ import {
   namesOf,
   nextRank,
   votersIn,
-} from "../client/members-now.ts";
-import { postCluster, postNode } from "../client/operate.ts";
+} from "../../engine/client/members-now.ts";
+import { postCluster, postNode } from "../../engine/client/operate.ts";
+import { endpointText } from "../../engine/node/os/endpoint.ts";
+import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
+import { startCommand } from "../../engine/node/os/start-command.ts";
+import { becomeOwnerFor, becomeOwnerOf } from "../../engine/store/os/owner.ts";
+import { command } from "../cli/spec.ts";
 import { mirrorsText, volumesOn } from "../volume/held-volumes.ts";
 import { amend, amendable, layoutOf, recorded } from "./log-roles.ts";
 import { machineName } from "./machine-name.ts";

@@ -3,10 +3,10 @@
  * (docs/members.md). The cluster commits the roles, and every node writes them into its config.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { namesOf } from "../../engine/client/members-now.ts";
 import { CHANGEABLE_ROLES, checkRoleChange } from "../../engine/node/config/roles.ts";
 import { command } from "../cli/spec.ts";
-import { wholeCluster } from "../client/discover.ts";
-import { namesOf } from "../client/members-now.ts";
 import {
   amend,
   amendable,

@@ -6,8 +6,8 @@ import { existsSync, statSync } from "node:fs";
 import { userInfo } from "node:os";
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
+import { namedFolder } from "../../engine/node/os/make-folder.ts";
 import { DAEMON_HEAP_HINT_BYTES, HEAP_HINT, selfCommand } from "../../engine/node/os/self.ts";
-import { namedFolder } from "../cli/make-folder.ts";
 import { command } from "../cli/spec.ts";
 
 const USER = /^(?:[a-zA-Z_][\w-]{0,30}|\d{1,10})$/;

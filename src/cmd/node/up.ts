@@ -10,11 +10,11 @@ import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { ReadyLine } from "../../engine/node/daemon.ts";
 import type { Cluster, ClusterDraft } from "../../engine/node/folder/cluster-folder.ts";
-import { LAYOUTS, type Layout } from "../../engine/node/merge/layout.ts";
+import { LAYOUTS, type Layout } from "../../engine/node/log/layout.ts";
+import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { ownLine } from "../../engine/node/up/node-lines.ts";
-import { becomeOwnerOf } from "../../engine/store/owner.ts";
-import { makeFolder, namedFolder } from "../cli/make-folder.ts";
+import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
 import { stopCommand } from "../cli/stop-command.ts";
 import { formatTable } from "../cli/table.ts";
@@ -185,7 +185,7 @@ type S3Access = { readonly accessKey: string; readonly secretKey: string; readon
 /** A cluster that was made before S3 existed gets its secret here. */
 async function rootKeyOf({ nodes }: Cluster): Promise<S3Access | null> {
   const { shareSecret } = await import("../../engine/node/config/cluster-secret.ts");
-  const { REGION, rootCredentials } = await import("../../engine/gateway/s3/keys.ts");
+  const { REGION, rootCredentials } = await import("../../engine/s3/api/keys.ts");
   const secret = shareSecret(nodes.map(({ dir }) => dir));
   return secret === undefined ? null : { ...rootCredentials(secret), region: REGION };
 }

@@ -4,10 +4,10 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
-import { type Credentials, REGION } from "../../engine/gateway/s3/keys.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { findGateway, S3Client } from "../../engine/client/s3.ts";
+import { type Credentials, REGION } from "../../engine/s3/api/keys.ts";
 import type { Context } from "../cli/spec.ts";
-import { wholeCluster } from "../client/discover.ts";
-import { findGateway, S3Client } from "../client/s3.ts";
 
 export const S3_ERRORS = ["NOT_FOUND", "S3_DENIED", "UNAVAILABLE", "UNKNOWN_NODE"] as const;
 export const objectArg = { name: "object", means: "BUCKET/KEY, with or without s3://" } as const;

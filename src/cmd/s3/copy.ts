@@ -5,14 +5,14 @@
 import type { IncomingHttpHeaders } from "node:http";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { isStoredHeader, tagsIn } from "../../engine/gateway/s3/attributes.ts";
-import { BODY_BYTES_MAX } from "../../engine/gateway/s3/call.ts";
-import { REWRITE_TOO_LARGE } from "../../engine/gateway/s3/errors.ts";
-import { encode, encodePath } from "../../engine/gateway/s3/request.ts";
+import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../../engine/client/multipart.ts";
+import type { S3Ask, S3Client } from "../../engine/client/s3.ts";
+import { isStoredHeader, tagsIn } from "../../engine/s3/api/attributes.ts";
+import { BODY_BYTES_MAX } from "../../engine/s3/api/call.ts";
+import { REWRITE_TOO_LARGE } from "../../engine/s3/api/errors.ts";
+import { encode, encodePath } from "../../engine/s3/api/request.ts";
 import { type Context, command } from "../cli/spec.ts";
-import type { S3Ask, S3Client } from "../client/s3.ts";
 import { clientOf, nodeOption, objectPath, S3_ERRORS, shown, splitPath } from "./address.ts";
-import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "./multipart.ts";
 import { versionOption, versionQuery } from "./transfer.ts";
 import { folderOf, forEachName, namesIn, pathIn, recursiveOption, refuseVersion } from "./tree.ts";
 

@@ -3,10 +3,10 @@
  * command is interrupted.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { askNode, type ClientCluster, type ClientNode } from "../../engine/client/cluster.ts";
+import { postNode } from "../../engine/client/operate.ts";
 import { longWork } from "../cli/long-work.ts";
 import type { Context } from "../cli/spec.ts";
-import { askNode, type ClientCluster, type ClientNode } from "../client/cluster.ts";
-import { postNode } from "../client/operate.ts";
 
 const POLL_MS = 50;
 

@@ -3,11 +3,11 @@
  * client.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { BYPASS_HEADER, LOCK_ENABLED_HEADER } from "../../engine/gateway/s3/lock/headers.ts";
-import { element, leaf, type XmlElement } from "../../engine/gateway/s3/xml.ts";
+import type { S3Client } from "../../engine/client/s3.ts";
+import { BYPASS_HEADER, LOCK_ENABLED_HEADER } from "../../engine/s3/api/lock/headers.ts";
+import { element, leaf, type XmlElement } from "../../engine/s3/api/xml.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import type { S3Client } from "../client/s3.ts";
 import {
   bucketPath,
   clientOf,

@@ -5,23 +5,23 @@
 
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { escapeLine, sizeText } from "../../engine/base/text.ts";
-import type { CollectReport } from "../../engine/table/data/collector.ts";
-import type { ExpiryReport } from "../../engine/table/data/expiry.ts";
-import type { LostObjects } from "../../engine/table/data/lost.ts";
-import type { RepairReport } from "../../engine/table/data/repair.ts";
-import { type Context, command } from "../cli/spec.ts";
-import { formatTable } from "../cli/table.ts";
-import { formatDuration } from "../cli/units.ts";
-import { askInTurn } from "../client/ask-in-turn.ts";
+import { askInTurn } from "../../engine/client/ask-in-turn.ts";
 import {
   askNode,
   askNodes,
   type ClientNode,
   mustHaveAnswered,
   resolveCluster,
-} from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
-import { postCluster } from "../client/operate.ts";
+} from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { postCluster } from "../../engine/client/operate.ts";
+import type { CollectReport } from "../../engine/s3/chunks/collector.ts";
+import type { ExpiryReport } from "../../engine/s3/chunks/expiry.ts";
+import type { LostObjects } from "../../engine/s3/chunks/lost.ts";
+import type { RepairReport } from "../../engine/s3/chunks/repair.ts";
+import { type Context, command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import { formatDuration } from "../cli/units.ts";
 import { shown } from "./address.ts";
 import { type Ran, runJob } from "./jobs.ts";
 

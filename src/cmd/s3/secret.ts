@@ -2,12 +2,12 @@
  * `cairn secret rotate`: one node commits a new cluster secret, and then seals the stored keys with it.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import type { ResealReport } from "../../engine/gateway/s3/data/reseal.ts";
-import type { Rotated } from "../../engine/gateway/s3-admin.ts";
+import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { postNode } from "../../engine/client/operate.ts";
+import type { Rotated } from "../../engine/s3/admin/routes.ts";
+import type { ResealReport } from "../../engine/s3/api/data/reseal.ts";
 import { command } from "../cli/spec.ts";
-import { askInTurn } from "../client/ask-in-turn.ts";
-import { resolveCluster } from "../client/cluster.ts";
-import { postNode } from "../client/operate.ts";
 import { runJob } from "./jobs.ts";
 
 const TRY_NEXT = ["NOT_READY", "UNAVAILABLE", "PAXOS_NO_QUORUM"] as const;

@@ -10,13 +10,13 @@ import { dirname, join } from "node:path";
 import { joinBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { headerValue } from "../../engine/gateway/s3/request.ts";
+import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../../engine/client/multipart.ts";
+import type { S3Ask, S3Client } from "../../engine/client/s3.ts";
+import { fileError } from "../../engine/node/os/write-file.ts";
+import { headerValue } from "../../engine/s3/api/request.ts";
 import { longWork } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
-import { fileError } from "../cli/write-file.ts";
-import type { S3Ask, S3Client } from "../client/s3.ts";
 import { clientOf, nodeOption, objectArg, objectPath, S3_ERRORS, shown } from "./address.ts";
-import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "./multipart.ts";
 import {
   filesIn,
   folderOf,

@@ -5,9 +5,9 @@
 import { lstat, mkdir, readdir } from "node:fs/promises";
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
+import type { S3Client } from "../../engine/client/s3.ts";
+import { fileError } from "../../engine/node/os/write-file.ts";
 import type { Context } from "../cli/spec.ts";
-import { fileError } from "../cli/write-file.ts";
-import type { S3Client } from "../client/s3.ts";
 import { shown, splitPath } from "./address.ts";
 
 /** Each upload holds up to two parts in memory. */

@@ -5,14 +5,14 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import type { QuotaAnswer, UsagePage } from "../../engine/gateway/s3-usage.ts";
+import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { askNode, type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
+import { postCluster } from "../../engine/client/operate.ts";
+import type { QuotaAnswer, UsagePage } from "../../engine/s3/admin/usage.ts";
 import { longWork } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { parseSize } from "../cli/units.ts";
-import { askInTurn } from "../client/ask-in-turn.ts";
-import { askNode, type ClientCluster, resolveCluster } from "../client/cluster.ts";
-import { postCluster } from "../client/operate.ts";
 import { bucketPath, shown, splitPath } from "./address.ts";
 
 const BUSY = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;

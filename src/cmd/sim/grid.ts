@@ -7,7 +7,7 @@
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";
 import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
-import type { GridCell, GridScope } from "../../engine/sim/merge/grid.ts";
+import type { GridCell, GridScope } from "../../engine/sim/log/grid.ts";
 import { command } from "../cli/spec.ts";
 
 /** About five seconds of work, so little is lost when a grid is stopped. */
@@ -49,7 +49,7 @@ export const simGrid = command({
     "cairn sim grid merge --scope node --from 117 --to 117",
   ],
   async run(ctx) {
-    const { gridBoundaries, boundaryText } = await import("../../engine/sim/merge/grid.ts");
+    const { gridBoundaries, boundaryText } = await import("../../engine/sim/log/grid.ts");
     const { scope, from, every, to: last } = ctx.options;
     if (ctx.args.area !== "merge")
       throw new EngineError("NOT_FOUND", `grid ${ctx.args.area}: only merge has a crash grid`);
@@ -129,7 +129,7 @@ async function* cellsHere(
   at: readonly string[],
   signal: AbortSignal,
 ): AsyncIterable<CellLine> {
-  const { runCell } = await import("../../engine/sim/merge/grid.ts");
+  const { runCell } = await import("../../engine/sim/log/grid.ts");
   for (let boundary = from; boundary <= to && !signal.aborted; boundary += every) {
     const cell = runCell(boundary, at[boundary - 1] ?? "", scope);
     yield {

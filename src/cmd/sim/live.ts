@@ -3,6 +3,7 @@
  * a process of its own. So Ctrl-C really ends it, and it can ask for confirmation or read stdin.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { askNodes, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
 import { readStream, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
 import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
 import type { LiveCommands, LiveOutcome } from "../../repl/live.ts";
@@ -10,7 +11,6 @@ import { complete } from "../cli/complete.ts";
 import { helpText } from "../cli/help.ts";
 import { parseWords } from "../cli/parse.ts";
 import type { AnyContext, CommandSpec } from "../cli/spec.ts";
-import { askNodes, mustHaveAnswered, resolveCluster } from "../client/cluster.ts";
 
 /** The commands, and groups of commands, that the prompt offers. */
 const OFFERED =

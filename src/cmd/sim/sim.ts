@@ -4,10 +4,10 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { readText, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
+import { writeNamedFile } from "../../engine/node/os/write-file.ts";
 import { type Area, areaNamed, type SeedBounds } from "../../engine/sim/story/area.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { unlessTold } from "../cli/until-told.ts";
-import { writeNamedFile } from "../cli/write-file.ts";
 
 export const simRun = simRunOn(async () => (await import("../../engine/sim/areas.ts")).areas);
 

@@ -3,11 +3,7 @@
  * problems.
  */
 import { escapeLine } from "../../engine/base/text.ts";
-import {
-  type NodeOverview,
-  type Overview,
-  roughDuration,
-} from "../../engine/node/overview/overview.ts";
+import { type NodeOverview, type Overview, roughDuration } from "../../engine/health/overview.ts";
 import { formatTable } from "../cli/table.ts";
 
 export function statusLines(overview: Overview): string[] {

@@ -3,13 +3,13 @@
  * nodes that it knows. If the cluster has more members, one of those nodes asks the rest.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { assess } from "../../engine/node/overview/assess.ts";
+import { askNode, type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
+import { gatherFrom } from "../../engine/client/health.ts";
+import { assess } from "../../engine/health/assess.ts";
+import type { Overview, State } from "../../engine/health/overview.ts";
 import { isRefusal } from "../../engine/node/overview/gather.ts";
-import type { Overview, State } from "../../engine/node/overview/overview.ts";
 import { type Polled, watchAnswer } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
-import { askNode, type ClientCluster, resolveCluster } from "../client/cluster.ts";
-import { gatherFrom } from "../client/health.ts";
 import { statusLines } from "./screen.ts";
 
 const EXIT: Readonly<Record<State, number>> = { healthy: 0, degraded: 8, unavailable: 6 };

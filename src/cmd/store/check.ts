@@ -102,7 +102,7 @@ export async function checkApart(
 }
 
 async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Promise<void> {
-  const { auditDataFile } = await import("../../engine/store/lmdb-audit.ts");
+  const { auditDataFile } = await import("../../engine/store/lmdb/audit.ts");
   await withDatabases(dir, DATABASES, async (databases) => {
     const inodes = new Map(
       databases.map(({ db, file }) => [file, db === "accepts" ? null : statSync(file).ino]),

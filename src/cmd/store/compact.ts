@@ -6,14 +6,14 @@
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
+import { type ClientNode, namedNode, resolveCluster } from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { fieldsOf } from "../../engine/client/http-answer.ts";
+import { postNode } from "../../engine/client/operate.ts";
 import type { Compacted } from "../../engine/node/disk/compact.ts";
-import { becomeOwnerOf } from "../../engine/store/owner.ts";
+import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { type ClientNode, namedNode, resolveCluster } from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
-import { fieldsOf } from "../client/http-answer.ts";
-import { postNode } from "../client/operate.ts";
 import { nodeFolder } from "./open.ts";
 
 export const storeCompact = command({

@@ -6,9 +6,10 @@
  * directory, is compared at its own version, and keys changed by newer versions are counted and
  * left out.
  */
+
+import type { Touched } from "../../engine/admin/store-rows.ts";
 import { compareBytes, equalBytes, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import type { Touched } from "../../engine/gateway/store-rows.ts";
 import { unequalParts } from "../../engine/store/diff.ts";
 import { differingNodes, type NodeSet } from "../../engine/store/digest-levels.ts";
 import { keyOwner } from "../../engine/store/keys.ts";

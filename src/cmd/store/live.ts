@@ -5,9 +5,7 @@
  */
 
 import { existsSync } from "node:fs";
-import { fromHex } from "../../engine/base/bytes.ts";
-import { EngineError } from "../../engine/base/errors.ts";
-import { TOUCHED_PATH, type Touched } from "../../engine/gateway/store-rows.ts";
+import { TOUCHED_PATH, type Touched } from "../../engine/admin/store-rows.ts";
 import {
   ASKED_NODES_MAX,
   DIGEST_PATH,
@@ -15,15 +13,17 @@ import {
   nodesText,
   ROWS_PATH,
   TREE_PATH,
-} from "../../engine/gateway/store-trees.ts";
+} from "../../engine/admin/store-trees.ts";
+import { fromHex } from "../../engine/base/bytes.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import { isAddressList, isUrl } from "../../engine/client/addresses.ts";
+import { askNode, type ClientNode, resolveCluster } from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import type { Fields } from "../../engine/client/http-answer.ts";
+import { streamLines } from "../../engine/client/line-stream.ts";
 import { DIGEST_BYTES } from "../../engine/store/digest.ts";
 import type { DigestSet, NodeSet } from "../../engine/store/digest-levels.ts";
 import type { OptionSpec } from "../cli/spec.ts";
-import { isAddressList, isUrl } from "../client/addresses.ts";
-import { askNode, type ClientNode, resolveCluster } from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
-import type { Fields } from "../client/http-answer.ts";
-import { streamLines } from "../client/line-stream.ts";
 import type { Side, SideOptions, SideRow } from "./side.ts";
 
 /**

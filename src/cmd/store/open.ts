@@ -10,11 +10,11 @@ import { stat } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { BrokenInvariant } from "../../engine/base/invariant.ts";
-import { asOwnerOf } from "../../engine/store/owner.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { asOwnerOf } from "../../engine/store/os/owner.ts";
 import type { Bounds } from "../../engine/store/steps.ts";
 import type { RangeOptions, Store, StoreSnapshot } from "../../engine/store/types.ts";
 import type { AnyContext } from "../cli/spec.ts";
-import { resolveCluster } from "../client/cluster.ts";
 
 export const DATABASES = ["replicated", "local", "accepts", "log", "small"] as const;
 export type Database = (typeof DATABASES)[number];
@@ -58,7 +58,7 @@ export async function withDatabases<T>(
   wanted: readonly Database[],
   work: (databases: readonly OpenDatabase[]) => Promise<T>,
 ): Promise<T> {
-  const { openEnvironment } = await import("../../engine/store/lmdb.ts");
+  const { openEnvironment } = await import("../../engine/store/lmdb/store.ts");
   await using closers = new AsyncDisposableStack();
   const open: OpenDatabase[] = [];
   for (const { folder, databases } of ENVIRONMENTS) {

@@ -4,7 +4,7 @@
  * given tree nodes. It also lists the keys changed after an earlier version, so that sides at
  * different versions can be compared at the one that both have.
  */
-import { type Touched, touched } from "../../engine/gateway/store-rows.ts";
+import { type Touched, touched } from "../../engine/admin/store-rows.ts";
 import type { FillBlock } from "../../engine/store/diff.ts";
 import {
   type DigestLevels,

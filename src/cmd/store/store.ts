@@ -5,11 +5,11 @@
  */
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { type ClientNode, resolveCluster, shareMs } from "../../engine/client/cluster.ts";
 import { keyOwner } from "../../engine/store/keys.ts";
 import { eachCopy } from "../cli/each-copy.ts";
 import { command, type OptionSpec } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { type ClientNode, resolveCluster, shareMs } from "../client/cluster.ts";
 import { storeCheck } from "./check.ts";
 import { storeCompact } from "./compact.ts";
 import { storeDiff } from "./diff.ts";

@@ -3,14 +3,14 @@
  * `force` follows the sync to its end and reports the outcome. Tracing changes nothing.
  */
 
+import { TRACE_PATH, TRACE_WHATS } from "../../engine/admin/trace.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { TRACE_PATH, TRACE_WHATS } from "../../engine/gateway/trace.ts";
+import { askNode, type ClientNode, namedNode } from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { streamLines } from "../../engine/client/line-stream.ts";
+import { postNode } from "../../engine/client/operate.ts";
 import { command } from "../cli/spec.ts";
-import { askNode, type ClientNode, namedNode } from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
-import { streamLines } from "../client/line-stream.ts";
-import { postNode } from "../client/operate.ts";
 
 const nodeArg = { name: "node", means: "the node's name" } as const;
 

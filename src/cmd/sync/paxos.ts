@@ -3,17 +3,17 @@
  * It asks every node for its own view, and shows where the views differ.
  */
 
-import { type Context, command } from "../cli/spec.ts";
-import { formatTable } from "../cli/table.ts";
 import {
   askNodes,
   type ClientCluster,
   mustHaveAnswered,
   resolveCluster,
-} from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
-import { postCluster } from "../client/operate.ts";
+} from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { postCluster } from "../../engine/client/operate.ts";
+import { type Context, command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
 
 const status = command({
   name: "paxos status",

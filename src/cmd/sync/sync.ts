@@ -6,18 +6,18 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
-import { type Context, command } from "../cli/spec.ts";
-import { formatTable } from "../cli/table.ts";
 import {
   askNodes,
   mustHaveAnswered,
   type NodeAnswer,
   namedNode,
   resolveCluster,
-} from "../client/cluster.ts";
-import { wholeCluster } from "../client/discover.ts";
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
+} from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
+import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
+import { type Context, command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
 import { syncForce, syncTrace } from "./live.ts";
 import { syncOffline } from "./offline.ts";
 import { reasonOf } from "./paxos.ts";

@@ -3,10 +3,10 @@
  * that has never had a volume.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { VolumeClient } from "../../engine/client/volume.ts";
 import { checkNameAndSize, type VolumeDraft } from "../../engine/volume/map.ts";
 import { parseSize } from "../cli/units.ts";
-import { resolveCluster } from "../client/cluster.ts";
-import { VolumeClient } from "./client.ts";
 
 const DEFAULT_VOLUME = { name: "vol0", sizeBytes: 1_024 ** 3, ifUnused: true };
 const CREATE_MS = 20_000;

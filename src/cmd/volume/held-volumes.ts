@@ -5,10 +5,10 @@
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
+import type { ClientCluster } from "../../engine/client/cluster.ts";
+import { VolumeClient } from "../../engine/client/volume.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
 import type { VolumeStatus } from "../../engine/volume/status.ts";
-import type { ClientCluster } from "../client/cluster.ts";
-import { VolumeClient } from "./client.ts";
 
 const LIST_MS = 3_000;
 

@@ -5,10 +5,10 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { VolumeClient, volumePath } from "../../engine/client/volume.ts";
 import type { MirrorStatus, VolumeStatus } from "../../engine/volume/status.ts";
 import { command } from "../cli/spec.ts";
-import { resolveCluster } from "../client/cluster.ts";
-import { VolumeClient, volumePath } from "./client.ts";
 import { progress } from "./view.ts";
 
 const POLL_MS = 100;

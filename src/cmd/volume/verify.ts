@@ -3,12 +3,12 @@
  * while it is in use.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { VolumeClient, volumePath } from "../../engine/client/volume.ts";
 import type { CompareResult } from "../../engine/volume/commands.ts";
 import { AREA_BLOCKS } from "../../engine/wire/volume-layers.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
-import { resolveCluster } from "../client/cluster.ts";
-import { VolumeClient, volumePath } from "./client.ts";
 import { progress } from "./view.ts";
 
 const RANGES_MAX = 1_000;

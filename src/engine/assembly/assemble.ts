@@ -14,18 +14,18 @@ import type {
   MergeConfig,
   SpaceRequest,
   StepResult,
-} from "../merge/config.ts";
-import { initialBackup, stepBackup } from "../merge/copy/backup.ts";
-import { isReceiverRequest, stepReceiver } from "../merge/copy/receiver.ts";
-import { initialReceiver } from "../merge/copy/state.ts";
-import { findEntries } from "../merge/find.ts";
-import { promisedBy } from "../merge/promotion/follow.ts";
-import { initialPromote, stepPromote } from "../merge/promotion/promote.ts";
-import { stepDist } from "../merge/publish/dist.ts";
-import { initialDist } from "../merge/publish/state.ts";
-import { initialFetch, type QueueEnd, queueEnd, stepFetch } from "../merge/queue/fetch.ts";
-import { initialQueue, stepQueue } from "../merge/queue/queue.ts";
-import { initialStorage, isStorageRequest, stepStorage } from "../merge/storage/storage.ts";
+} from "../log/merge/config.ts";
+import { initialBackup, stepBackup } from "../log/merge/copy/backup.ts";
+import { isReceiverRequest, stepReceiver } from "../log/merge/copy/receiver.ts";
+import { initialReceiver } from "../log/merge/copy/state.ts";
+import { findEntries } from "../log/merge/find.ts";
+import { promisedBy } from "../log/merge/promotion/follow.ts";
+import { initialPromote, stepPromote } from "../log/merge/promotion/promote.ts";
+import { stepDist } from "../log/merge/publish/dist.ts";
+import { initialDist } from "../log/merge/publish/state.ts";
+import { initialFetch, type QueueEnd, queueEnd, stepFetch } from "../log/merge/queue/fetch.ts";
+import { initialQueue, stepQueue } from "../log/merge/queue/queue.ts";
+import { initialStorage, isStorageRequest, stepStorage } from "../log/merge/storage/storage.ts";
 import {
   beginSync,
   endSync,
@@ -35,13 +35,13 @@ import {
   setHeld,
   stepPaxos,
 } from "../paxos/paxos.ts";
-import { clusterService } from "../paxos/service-cluster.ts";
-import { logService, type RegisterOwner } from "../paxos/service-log.ts";
-import { serviceOf } from "../paxos/services.ts";
+import { clusterService } from "../paxos/services/cluster.ts";
+import { logService, type RegisterOwner } from "../paxos/services/log.ts";
+import { serviceOf } from "../paxos/services/services.ts";
 import { initialPaxos, type PaxosConfig, type PaxosState } from "../paxos/state.ts";
+import { tableService } from "../s3/metadata/service.ts";
 import type { SyncCall, SyncPorts, SyncState } from "../sync/state.ts";
 import { stepSync } from "../sync/sync.ts";
-import { tableService } from "../table/service.ts";
 import { volumeService } from "../volume/service.ts";
 import { type Answer, type Request, refused } from "../wire/messages.ts";
 import { EVERY_PART, numbered, partFor, unnumbered } from "./parts.ts";

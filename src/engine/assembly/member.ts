@@ -9,7 +9,7 @@ import type { NodeId } from "../base/ids.ts";
 import { birthCounts, majorityOf, memberOf } from "../paxos/cluster-map.ts";
 import { setFollowed } from "../paxos/paxos.ts";
 import { commitP99Us } from "../paxos/proposer.ts";
-import type { RegisterOwner } from "../paxos/service-log.ts";
+import type { RegisterOwner } from "../paxos/services/log.ts";
 import {
   isFirstReign,
   isSettled,

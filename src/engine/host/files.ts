@@ -15,7 +15,7 @@
  * page cache can answer. Failures are thrown as UNAVAILABLE if they may pass (no descriptor left,
  * a folder was removed), and otherwise as FAILED.
  */
-import type { Space } from "../store/file-system.ts";
+import type { Space } from "../store/os/file-system.ts";
 import type { Future } from "./task.ts";
 
 export type Files = {

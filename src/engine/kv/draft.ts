@@ -4,9 +4,9 @@
  */
 import { toHex } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
-import { emptyLayer, lay } from "../paxos/layer.ts";
-import type { Reign } from "../paxos/services.ts";
-import { overlaid, type View } from "../paxos/view.ts";
+import { emptyLayer, lay } from "../paxos/services/layer.ts";
+import type { Reign } from "../paxos/services/services.ts";
+import { overlaid, type View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type Entry, KvFault } from "./commands.ts";
 import { Meter, type Source } from "./range.ts";

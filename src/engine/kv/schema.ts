@@ -5,7 +5,7 @@
 import { concatBytes, u64be, utf8, viewOf } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import type { Leap } from "../paxos/leap.ts";
-import type { View } from "../paxos/view.ts";
+import type { View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import {
   bytes,

@@ -6,10 +6,10 @@
 import { utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { allMembers, decodeMap } from "../paxos/cluster-map.ts";
-import type { Command } from "../paxos/command.ts";
-import { endOf, kvService } from "../paxos/service-kv.ts";
-import type { Effected, Proposal, Service } from "../paxos/services.ts";
-import type { View } from "../paxos/view.ts";
+import type { Command } from "../paxos/services/command.ts";
+import { endOf, kvService } from "../paxos/services/kv.ts";
+import type { Effected, Proposal, Service } from "../paxos/services/services.ts";
+import type { View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type Answer, type RequestOf, refused } from "../wire/messages.ts";
 import { commands, type KvCommand, KvFault, type KvResult, results } from "./commands.ts";

@@ -8,11 +8,11 @@
 
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
+import type { Health, Missing } from "../admin/admin.ts";
 import type { DaemonAnswer, DaemonRequest } from "../assembly/assemble.ts";
 import { toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
-import type { Health, Missing } from "../gateway/admin.ts";
 import { settingsOf } from "../paxos/cluster-map.ts";
 import type { Answer } from "../wire/messages.ts";
 import type { NodeConfig } from "./config/config.ts";
@@ -33,18 +33,18 @@ import { type Disk, openDisk } from "./disk/disk.ts";
 
 import { markForRecheck } from "./disk/recheck.ts";
 import { describeFailure } from "./driver.ts";
-import { EtcdHost, etcdUrlOf } from "./etcd/host.ts";
 import { EventLog, type Note } from "./events/event-log.ts";
 import { Marks } from "./events/marks.ts";
 import { recoverLoneBackup } from "./folder/recover.ts";
 import { ClientPorts } from "./http/client-ports.ts";
 import type { HttpServer } from "./http/server.ts";
+import { EtcdHost, etcdUrlOf } from "./kv/host.ts";
 import { type Listener, listenLinks } from "./link/listener.ts";
 import { identityOf } from "./link/member-links.ts";
-import { latchAfterSyncFailure } from "./merge/latch.ts";
-import { LogHost } from "./merge/log-host.ts";
-import { answerLog, type LogPort } from "./merge/log-routes.ts";
-import { TermWatch } from "./merge/term-watch.ts";
+import { latchAfterSyncFailure } from "./log/latch.ts";
+import { LogHost } from "./log/log-host.ts";
+import { answerLog, type LogPort } from "./log/log-routes.ts";
+import { TermWatch } from "./log/term-watch.ts";
 import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
 import { bindable } from "./os/own-name.ts";

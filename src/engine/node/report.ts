@@ -4,9 +4,9 @@
  * changes anything.
  */
 
+import type { Health, Metric } from "../admin/admin.ts";
 import { toHex } from "../base/bytes.ts";
-import type { Health, Metric } from "../gateway/admin.ts";
-import type { LogStatus, MergeStatus } from "../gateway/log-status.ts";
+import type { LogStatus, MergeStatus } from "../log/api/status.ts";
 import { isNonVoter, leavingOf, nonVotersOf } from "../paxos/cluster-map.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
 import type { NodeConfig } from "./config/config.ts";

@@ -5,7 +5,7 @@
 
 import type { JSX } from "preact";
 import { sizeText } from "../base/text.ts";
-import type { NodeOverview, Overview } from "../node/overview/overview.ts";
+import type { NodeOverview, Overview } from "../health/overview.ts";
 import type { Point } from "./feed.ts";
 import { count, Panel } from "./panels.tsx";
 import { COLOURS, type Line, Plot } from "./plot.tsx";

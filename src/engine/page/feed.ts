@@ -3,7 +3,7 @@
  * The token comes from the form or from `#token=` in the address, and stays in this tab.
  */
 import { useEffect, useState } from "preact/hooks";
-import type { Overview } from "../node/overview/overview.ts";
+import type { Overview } from "../health/overview.ts";
 
 const POLL_MS = 1_000;
 /** A node needs up to six seconds if other nodes hang. */

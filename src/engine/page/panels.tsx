@@ -11,7 +11,7 @@ import {
   roughDuration,
   type Service,
   type VolumeOverview,
-} from "../node/overview/overview.ts";
+} from "../health/overview.ts";
 
 type Shown = { readonly overview: Overview };
 

@@ -2,7 +2,7 @@
  * The page's charts of client requests: the rate and the mean latency of each service.
  */
 import type { JSX } from "preact";
-import { REQUEST_SERVICES, type RequestService } from "../node/overview/overview.ts";
+import { REQUEST_SERVICES, type RequestService } from "../health/overview.ts";
 import type { Point } from "./feed.ts";
 import { count, Panel } from "./panels.tsx";
 import { COLOURS, type Line, Plot } from "./plot.tsx";

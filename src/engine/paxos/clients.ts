@@ -24,8 +24,9 @@ import {
 } from "../wire/messages.ts";
 import { sameBallot } from "./ballot.ts";
 import { involve } from "./bystanders.ts";
-import type { Call, Command, Outcome } from "./command.ts";
-import { bytesOf, serviceOf } from "./services.ts";
+import type { Call, Command, Outcome } from "./services/command.ts";
+import { bytesOf, serviceOf } from "./services/services.ts";
+import { type View, viewAt } from "./services/view.ts";
 import { silenceText } from "./silence.ts";
 import {
   type Entry,
@@ -41,7 +42,6 @@ import {
   send,
   type Turn,
 } from "./state.ts";
-import { type View, viewAt } from "./view.ts";
 
 /** Limits on requests and bytes waiting for a proposal. Beyond them, new requests are rejected. */
 const QUEUE_COUNT_MAX = 16_384;

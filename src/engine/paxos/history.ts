@@ -12,13 +12,13 @@ import { lastOp } from "../store/versions.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { settleOutcomes } from "./clients.ts";
 import { mapIn } from "./cluster-map.ts";
-import { newerFormat } from "./formats.ts";
-import { emptyLayer, layOver, opsOf } from "./layer.ts";
 import { follows } from "./records.ts";
+import { newerFormat } from "./services/formats.ts";
+import { emptyLayer, layOver, opsOf } from "./services/layer.ts";
+import { waitingLayer } from "./services/view.ts";
 import { isPartDue, takePart } from "./space.ts";
 import { type Entry, moveAhead, type PaxosState, type Turn, writeApply } from "./state.ts";
 import { firstIn, hasErasedEnough } from "./trim.ts";
-import { waitingLayer } from "./view.ts";
 
 /**
  * `lagCount` of a real node: about a second of one client's puts. The rest of the accept limit is

@@ -32,7 +32,6 @@ import {
 import type { Member } from "./cluster-map.ts";
 import { choose as chooseFound, onCollectTimer, onLast, onPromiseStored } from "./collector.ts";
 import { join, onAck, onElect, onElectRefused, onElectTimer, onVictory } from "./elector.ts";
-import { checkFormats } from "./formats.ts";
 import {
   advanceHandover,
   endHandover,
@@ -70,8 +69,10 @@ import {
 } from "./proposer.ts";
 import { load, loadVotes } from "./records.ts";
 import { knownOf } from "./remembered.ts";
-import type { Service } from "./services.ts";
-import { serviceOf } from "./services.ts";
+import { checkFormats } from "./services/formats.ts";
+import type { Service } from "./services/services.ts";
+import { serviceOf } from "./services/services.ts";
+import { waitingLayer } from "./services/view.ts";
 import {
   armElection,
   COLLECT_TIMER,
@@ -97,7 +98,6 @@ import {
   type Turn,
 } from "./state.ts";
 import { trimInFlight } from "./trim.ts";
-import { waitingLayer } from "./view.ts";
 
 const SPACE_TIMER = "space";
 const SPACE_MS = 500;

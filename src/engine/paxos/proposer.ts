@@ -25,11 +25,12 @@ import {
   nonVotersOf,
   putMap,
 } from "./cluster-map.ts";
-import type { Outcome } from "./command.ts";
 import { hasLagRoomForClients, learn } from "./history.ts";
 import { entryOf } from "./records.ts";
 import { remember } from "./remembered.ts";
-import { evaluate, PROPOSAL_BYTES_MAX, serviceOf } from "./services.ts";
+import type { Outcome } from "./services/command.ts";
+import { evaluate, PROPOSAL_BYTES_MAX, serviceOf } from "./services/services.ts";
+import { viewAt } from "./services/view.ts";
 import { silenceText } from "./silence.ts";
 import { admit, affordableOps, isMajorityTight, NO_ROOM, useRoom } from "./space.ts";
 import { fall, see, WRITING_MAX } from "./standing.ts";
@@ -51,7 +52,6 @@ import {
   type Turn,
 } from "./state.ts";
 import { dueTrim, trimFacts } from "./trim.ts";
-import { viewAt } from "./view.ts";
 
 const IN_FLIGHT_MAX = 4;
 /**

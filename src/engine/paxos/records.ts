@@ -15,8 +15,8 @@ import { bytes, type Infer, u32, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
 import { type Ballot, compareBallots, NO_BALLOT } from "./ballot.ts";
 import { type ClusterMap, configMap, decodeMap } from "./cluster-map.ts";
-import { emptyLayer } from "./layer.ts";
 import { loadMemory } from "./remembered.ts";
+import { emptyLayer } from "./services/layer.ts";
 import { type Entry, type PaxosState, unappliedAt } from "./state.ts";
 
 /**

@@ -20,10 +20,10 @@ import {
   majorityOf,
   memberOf,
 } from "./cluster-map.ts";
-import type { Call, Command, Outcome } from "./command.ts";
-import { emptyLayer, type Layer } from "./layer.ts";
 import { type Memory, takeUnwritten } from "./remembered.ts";
-import type { Service } from "./services.ts";
+import type { Call, Command, Outcome } from "./services/command.ts";
+import { emptyLayer, type Layer } from "./services/layer.ts";
+import type { Service } from "./services/services.ts";
 
 export type PaxosTiming = {
   /** The leader counts from sending, minus the margin; a follower counts from receipt. */

@@ -3,11 +3,11 @@
  * shows them. Adding one takes one import and one line here.
  */
 
-import { logArea, mergeArea, promotionArea, witnessArea } from "./merge/area.ts";
+import { logArea, mergeArea, promotionArea, witnessArea } from "./log/area.ts";
 import { auditArea, nodeArea } from "./node/area.ts";
+import { tableArea } from "./s3/area.ts";
 import type { Area } from "./story/area.ts";
 import { syncArea } from "./sync/area.ts";
-import { tableArea } from "./table/area.ts";
 import { snapshotArea, volumeArea } from "./volume/area.ts";
 
 export const areas: readonly Area[] = [

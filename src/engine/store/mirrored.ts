@@ -11,7 +11,7 @@ import { EngineError } from "../base/errors.ts";
 import { BrokenInvariant } from "../base/invariant.ts";
 import { copiedOps } from "./batch.ts";
 import { DigestTree, digestTreeOf } from "./digest.ts";
-import type { Environment, EnvironmentSnapshot } from "./lmdb.ts";
+import type { Environment, EnvironmentSnapshot } from "./lmdb/store.ts";
 import { applyBatch, treeSnapshot } from "./memory.ts";
 import type { BlockLimits, OnRow, RowBlock } from "./row-block.ts";
 import { emptyTree, type Tree, treeGet, treeIterate, treePut } from "./tree.ts";

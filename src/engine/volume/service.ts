@@ -5,8 +5,8 @@
  */
 import { concatBytes } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
-import { behind, type Effected, type Service } from "../paxos/services.ts";
-import type { View } from "../paxos/view.ts";
+import { behind, type Effected, type Service } from "../paxos/services/services.ts";
+import type { View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type Request, type RequestOf, refused } from "../wire/messages.ts";
 import { record } from "../wire/record.ts";

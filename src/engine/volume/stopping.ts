@@ -5,7 +5,7 @@
 
 import { sleep } from "../host/host.ts";
 import { allOf, type Task, until } from "../host/task.ts";
-import type { Gateway } from "./gateway/gateway.ts";
+import type { Gateway } from "./attach/gateway.ts";
 import { drain, type HandoverNode, handOver } from "./handover.ts";
 import type { LocalMirrors } from "./local-mirrors.ts";
 import { cleanNodes } from "./map.ts";

@@ -24,8 +24,8 @@ import {
   u53,
 } from "./codec.ts";
 import { paxosAnswers, paxosRequests } from "./paxos-messages.ts";
+import { tableAnswers, tableRequests } from "./s3-messages.ts";
 import { syncAnswers, syncRequests } from "./sync-messages.ts";
-import { tableAnswers, tableRequests } from "./table-messages.ts";
 import { volumeAnswers, volumeRequests } from "./volume-messages.ts";
 
 /** A bundle on the wire: never less than one entry, so a little above the 1 MiB of entries that senders aim for. */

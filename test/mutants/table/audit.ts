@@ -7,14 +7,14 @@ const byTest = (name: string, title: string, edit: Edit): Mutant => ({
   edits: [edit],
 });
 
-const AUDITOR = "table/audit/auditor";
-const TRAIL = "table/audit/trail";
+const AUDITOR = "s3/audit/auditor";
+const TRAIL = "s3/audit/trail";
 
 export const auditMutants: readonly Mutant[] = [
   {
     name: "audit.cursor-moves-before-publication",
     area: "audit",
-    edits: [["table/audit/relay", "this.flight.splice(0, «count»)", "asked.length"]],
+    edits: [["s3/audit/relay", "this.flight.splice(0, «count»)", "asked.length"]],
   },
   byTest("begins-twice", "begins once", [TRAIL, "(state?.id ?? null) !== replaces", "false"]),
   byTest("backlog-unbounded", "backlog is full", [
@@ -44,7 +44,7 @@ export const auditMutants: readonly Mutant[] = [
     "false",
   ]),
   byTest("imitation-believed", "a second leaf", [
-    "table/audit/record",
+    "s3/audit/record",
     "await verifyEd25519InPool(...signed)",
     "true",
   ]),
@@ -61,6 +61,6 @@ export const auditMutants: readonly Mutant[] = [
   {
     name: "gate.election-refused",
     test: ["s3/gate.test.ts", "waits through an election"],
-    edits: [["gateway/s3/gateway", "await this.election;", ""]],
+    edits: [["s3/api/gateway", "await this.election;", ""]],
   },
 ];

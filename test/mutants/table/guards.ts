@@ -5,26 +5,24 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "s3.presigned-lasts-a-week",
     test: ["s3/rights.test.ts", "a presigned URL expires"],
-    edits: [["gateway/s3/auth", "timeMs + «Number(expires)»", "EXPIRES_S_MAX"]],
+    edits: [["s3/api/auth", "timeMs + «Number(expires)»", "EXPIRES_S_MAX"]],
   },
   {
     name: "s3.copy-checks-target",
     test: ["s3/rights.test.ts", "a copy needs the right"],
-    edits: [
-      ["gateway/s3/copy", "new Permissions(call, { name, bucket })", "new Permissions(call)"],
-    ],
+    edits: [["s3/api/copy", "new Permissions(call, { name, bucket })", "new Permissions(call)"]],
   },
   {
     name: "s3.revoked-key-cached",
     test: ["s3/rights.test.ts", "a revoked key"],
-    edits: [["gateway/s3/keys", "if («row.isRevoked»)", "$& && !this.opened.has(accessKey)"]],
+    edits: [["s3/api/keys", "if («row.isRevoked»)", "$& && !this.opened.has(accessKey)"]],
   },
   {
     name: "table.secret-set-over-another",
     test: ["s3/secret.test.ts", "a secret is set only"],
     edits: [
       [
-        "table/sealed",
+        "s3/metadata/sealed",
         "?? null) !== «replaces»",
         "(rows.get(rowKeys.secret(), secretRow)?.id ?? null)",
       ],
@@ -33,22 +31,22 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "table.replaced-object-resealed",
     test: ["s3/secret.test.ts", "resealing shuts"],
-    edits: [["table/sealed", "equalBytes(found.sealed, was)", "true"]],
+    edits: [["s3/metadata/sealed", "equalBytes(found.sealed, was)", "true"]],
   },
   {
     name: "admin.read-token-writes",
-    test: ["gateway/admin.test.ts", "each token reaches"],
-    edits: [["gateway/http-access", "«isRead» && (READ_PATHS", "true"]],
+    test: ["admin/admin.test.ts", "each token reaches"],
+    edits: [["http/access", "«isRead» && (READ_PATHS", "true"]],
   },
   {
     name: "table.if-match-ignored",
     test: ["s3/rights.test.ts", "a write with If-Match"],
-    edits: [["table/objects", "matches(ifMatch, current)", "true"]],
+    edits: [["s3/metadata/objects", "matches(ifMatch, current)", "true"]],
   },
   {
     name: "table.recreated-bucket-written",
     test: ["s3/rights.test.ts", "admitted to a deleted bucket"],
-    edits: [["table/service", "bucket?.id !== command.bucketId", "bucket === null"]],
+    edits: [["s3/metadata/service", "bucket?.id !== command.bucketId", "bucket === null"]],
   },
   {
     name: "volume.second-owner-of-epoch",
@@ -80,20 +78,24 @@ export const guardMutants: readonly Mutant[] = [
   },
   {
     name: "promotion.fork-unchecked",
-    test: ["merge/fork.test.ts", "does not ask to be promoted"],
-    edits: [["merge/promotion/promote", "fork !== null", "false"]],
+    test: ["log/merge/fork.test.ts", "does not ask to be promoted"],
+    edits: [["log/merge/promotion/promote", "fork !== null", "false"]],
   },
   {
     name: "promotion.other-root-kept",
-    test: ["merge/fork.test.ts", "drops its unsigned entries"],
+    test: ["log/merge/fork.test.ts", "drops its unsigned entries"],
     edits: [
-      ["merge/promotion/follow", "equalBytes(new LogReader(snap, log).rootAt(size), root)", "true"],
+      [
+        "log/merge/promotion/follow",
+        "equalBytes(new LogReader(snap, log).rootAt(size), root)",
+        "true",
+      ],
     ],
   },
   {
     name: "volume.stall-unnoticed",
     test: ["sim/volume-clients.test.ts", "an old pong"],
-    edits: [["volume/gateway/uplink", "«this.noteStall();» // a message", ";"]],
+    edits: [["volume/attach/uplink", "«this.noteStall();» // a message", ";"]],
   },
   {
     name: "paxos.own-link-deposes",

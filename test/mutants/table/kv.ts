@@ -1,8 +1,8 @@
 /** Deliberate bugs in revisions, leases, watches and tokens. */
 import type { Mutant } from "../mutant.ts";
 
-const API = "etcd/api.test.ts";
-const SERVICE = "etcd/service.test.ts";
+const API = "kv/etcd/api.test.ts";
+const SERVICE = "kv/service.test.ts";
 
 export const kvMutants: readonly Mutant[] = [
   {
@@ -38,24 +38,24 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.any-secret",
     test: [API, "gets in"],
-    edits: [["gateway/etcd/access", "equalBytes(hash, tokenHash(secret))", "true"]],
+    edits: [["kv/etcd/access", "equalBytes(hash, tokenHash(secret))", "true"]],
   },
   {
     name: "kv.certificate-for-secret",
     test: [API, "gets in"],
-    edits: [["gateway/etcd/access", "grants !== null && «hash === null»", "true"]],
+    edits: [["kv/etcd/access", "grants !== null && «hash === null»", "true"]],
   },
   {
     name: "kv.stranger-is-administrator",
     test: [API, "gets in"],
-    edits: [["gateway/etcd/access", "return «access.token === null» ?", "true"]],
+    edits: [["kv/etcd/access", "return «access.token === null» ?", "true"]],
   },
   {
     name: "kv.any-password",
     test: [API, "gets in"],
     edits: [
       [
-        "gateway/etcd/api",
+        "kv/etcd/api",
         "if («(await callerOf({ secret, certificateName: null }, access, store)) === null»)",
         "false",
       ],
@@ -89,61 +89,59 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.range-unchecked",
     test: [API, "reaches only its keys"],
-    edits: [["gateway/etcd/api", "!mayPerform(caller, range)", "false"]],
+    edits: [["kv/etcd/api", "!mayPerform(caller, range)", "false"]],
   },
   {
     name: "kv.write-unchecked",
     test: [API, "reaches only its keys"],
-    edits: [["gateway/etcd/api", "!mayPerform(caller, operation)", "false"]],
+    edits: [["kv/etcd/api", "!mayPerform(caller, operation)", "false"]],
   },
   {
     name: "kv.watch-unchecked",
     test: [API, "reaches only its keys"],
-    edits: [["gateway/etcd/api", 'mayUse(caller, asked, "read")', "true"]],
+    edits: [["kv/etcd/api", 'mayUse(caller, asked, "read")', "true"]],
   },
   {
     name: "kv.anyone-compacts",
     test: [API, "reaches only its keys"],
-    edits: [["gateway/etcd/api", '!mayUse(caller, EVERY_KEY, "write")', "false"]],
+    edits: [["kv/etcd/api", '!mayUse(caller, EVERY_KEY, "write")', "false"]],
   },
   {
     name: "kv.reader-grants",
     test: [API, "reaches only its keys"],
-    edits: [
-      ["gateway/etcd/api", "caller.grants?.some(({ mayWrite }) => mayWrite) === false", "false"],
-    ],
+    edits: [["kv/etcd/api", "caller.grants?.some(({ mayWrite }) => mayWrite) === false", "false"]],
   },
   {
     name: "kv.lease-shows-all-keys",
     test: [API, "only its leases"],
-    edits: [["gateway/etcd/api", 'mayUse(caller, keySpan(key), "read")', "true"]],
+    edits: [["kv/etcd/api", 'mayUse(caller, keySpan(key), "read")', "true"]],
   },
   {
     name: "kv.all-leases-listed",
     test: [API, "only its leases"],
-    edits: [["gateway/etcd/api", "store.leases(«caller.name»)", '""']],
+    edits: [["kv/etcd/api", "store.leases(«caller.name»)", '""']],
   },
   {
     name: "kv.revoked-token-watches",
     test: [API, "revoked token's streams"],
-    edits: [["gateway/etcd/api", "if («this.isRevoked(opened)») return void", "false"]],
+    edits: [["kv/etcd/api", "if («this.isRevoked(opened)») return void", "false"]],
   },
   {
     name: "kv.revoked-token-renews",
     test: [API, "revoked token's streams"],
-    edits: [["gateway/etcd/api", "if («this.isRevoked(opened)») throw", "false"]],
+    edits: [["kv/etcd/api", "if («this.isRevoked(opened)») throw", "false"]],
   },
   {
     name: "kv.revoked-token-stays",
     test: [API, "revoked token's streams"],
-    edits: [["gateway/etcd/api", "else if («this.isRevoked(opened)»)", "false"]],
+    edits: [["kv/etcd/api", "else if («this.isRevoked(opened)»)", "false"]],
   },
   {
     name: "kv.token-of-same-name",
     test: [API, "revoked token's streams"],
     edits: [
       [
-        "gateway/etcd/store",
+        "kv/etcd/store",
         "this.tokensSince.get(name) === since",
         "this.tokensSince.get(name) !== null",
       ],
@@ -152,22 +150,22 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.write-sent-twice",
     test: [API, "stalled leader"],
-    edits: [["gateway/etcd/store", "isRepeatable(command)", "true"]],
+    edits: [["kv/etcd/store", "isRepeatable(command)", "true"]],
   },
   {
     name: "kv.renewal-waits-for-old-leader",
     test: [API, "stalled leader"],
-    edits: [["gateway/etcd/store", "isRepeatable(command)", "false"]],
+    edits: [["kv/etcd/store", "isRepeatable(command)", "false"]],
   },
   {
     name: "kv.lock-without-lease",
     test: [API, "ended while it waited"],
-    edits: [["gateway/etcd/lock", "rows[0]?.create_revision !== own.create_revision", "false"]],
+    edits: [["kv/etcd/lock", "rows[0]?.create_revision !== own.create_revision", "false"]],
   },
   {
     name: "kv.lock-of-later-call-freed",
     test: [API, "contender that leaves"],
-    edits: [["gateway/etcd/lock", "{ compare, success }", "{ success }"]],
+    edits: [["kv/etcd/lock", "{ compare, success }", "{ success }"]],
   },
   {
     name: "kv.read-loses-swept-value",

@@ -5,14 +5,14 @@ export const mergeMutants: readonly Mutant[] = [
   {
     name: "merge.quorum-off-by-one",
     area: "merge",
-    edits: [["merge/publish/choose", "...positions])[«k»]", "Math.max(0, k - 1)"]],
+    edits: [["log/merge/publish/choose", "...positions])[«k»]", "Math.max(0, k - 1)"]],
   },
   {
     name: "merge.position-before-root",
     area: "merge",
     edits: [
       [
-        "merge/copy/backup",
+        "log/merge/copy/backup",
         "sender.at, timeMs)); «return effects;»",
         'if (sender.phase === "proving") effects.push(record(state, { size: sender.size, root: state.root }, timeMs, false)); $&',
       ],
@@ -23,7 +23,7 @@ export const mergeMutants: readonly Mutant[] = [
     area: "merge",
     edits: [
       [
-        "merge/queue/commit",
+        "log/merge/queue/commit",
         "if (ops.length + cursorOps.length === 0) return effects;",
         'effects.push({ kind: "write", ticket: ++state.lastTicket, db: "log", batch: [], files: files.splice(1) }); $&',
       ],
@@ -34,7 +34,7 @@ export const mergeMutants: readonly Mutant[] = [
     area: "merge",
     edits: [
       [
-        "merge/queue/commit",
+        "log/merge/queue/commit",
         "if (ops.length + cursorOps.length === 0) return effects;",
         'effects.push({ kind: "write", ticket: ++state.lastTicket, db: "log", batch: cursorOps.splice(0) }); $&',
       ],
@@ -43,14 +43,14 @@ export const mergeMutants: readonly Mutant[] = [
   {
     name: "merge.torn-line-accepted",
     area: "merge",
-    test: ["merge/files.test.ts", "bytes after the last LF are a torn tail"],
+    test: ["log/merge/files.test.ts", "bytes after the last LF are a torn tail"],
     edits: [
       [
-        "merge/queue/file",
+        "log/merge/queue/file",
         "LINE_BYTES_MAX) badAt = offset + at; «break;»",
         "const to = digitsEnd(raw, at + SEQ_AT); if (raw[to] === 0x2c) { slots.seqs[count++] = readDigits(raw, at + SEQ_AT, to); at = raw.length; } break;",
       ],
-      ["merge/queue/file", "Math.min(countMax, «lineCountMax(raw.length)»)", "$& + 1"],
+      ["log/merge/queue/file", "Math.min(countMax, «lineCountMax(raw.length)»)", "$& + 1"],
     ],
   },
   {
@@ -58,12 +58,12 @@ export const mergeMutants: readonly Mutant[] = [
     area: "merge",
     edits: [
       [
-        "merge/queue/read",
+        "log/merge/queue/read",
         "else if («isSequenced(state, state.lanes[lane] as Lane, lines.hashes, i * 32, reader)»)",
         "false",
       ],
       [
-        "merge/queue/read",
+        "log/merge/queue/read",
         "if (hashes.length === 0) return new Float64Array(0);",
         "return new Float64Array(hashes.length / 32).fill(-1);",
       ],
@@ -73,20 +73,20 @@ export const mergeMutants: readonly Mutant[] = [
     name: "merge.receipt-before-quorum",
     area: "merge",
     edits: [
-      ["merge/storage/copies", "if («add.missingCount === 0») ready.push(add); else", "true"],
+      ["log/merge/storage/copies", "if («add.missingCount === 0») ready.push(add); else", "true"],
     ],
   },
   {
     name: "merge.sign-unstaged",
     area: "merge",
-    edits: [["merge/publish/signer", "[rows.putStage(state.config.log, stage)]", "[]"]],
+    edits: [["log/merge/publish/signer", "[rows.putStage(state.config.log, stage)]", "[]"]],
   },
   {
     name: "merge.unknown-swap-forgotten",
     area: "merge",
     edits: [
       [
-        "merge/publish/signer",
+        "log/merge/publish/signer",
         '«enter(state, "reading");» return [{ kind: "mark"',
         'return [{ kind: "write", ticket: ++state.lastTicket, db: "log", batch: [rows.delStage(state.config.log)] }, ...finish(state, { code: "UNAVAILABLE", detail: "the register did not answer" })];',
       ],
@@ -97,7 +97,7 @@ export const mergeMutants: readonly Mutant[] = [
     area: "merge",
     edits: [
       [
-        "merge/publish/signer",
+        "log/merge/publish/signer",
         "}; return «swap(state)»;",
         '[...config.frontends.map((to) => ({ kind: "send", to, requestId: ++state.lastRequestId, body: { kind: "dist.publish", ...scope(config), checkpoint: note, proof: new Uint8Array(0) } })), ...$&]',
       ],
@@ -107,9 +107,9 @@ export const mergeMutants: readonly Mutant[] = [
     name: "merge.frontend-skips-consistency",
     area: "merge",
     edits: [
-      ["merge/copy/verifier", "rolledBack(state, head, published)", "null"],
+      ["log/merge/copy/verifier", "rolledBack(state, head, published)", "null"],
       [
-        "merge/copy/verifier",
+        "log/merge/copy/verifier",
         "!equalBytes(mine, proving.root)",
         '$& && asked.body.kind !== "dist.publish"',
       ],
@@ -120,7 +120,7 @@ export const mergeMutants: readonly Mutant[] = [
     test: ["scenarios.test.ts", "merge/gate-unsigned.txt"],
     edits: [
       [
-        "merge/publish/signer",
+        "log/merge/publish/signer",
         "compare(secondary, size, root, reader, edgeSize)",
         "size <= edgeSize ? null : $&",
       ],
@@ -129,37 +129,39 @@ export const mergeMutants: readonly Mutant[] = [
   {
     name: "merge.gate-without-floor",
     test: ["scenarios.test.ts", "merge/gate-floor.txt"],
-    edits: [["merge/publish/signer", "state.floor = Math.max(state.floor, at.verifiedSize);", ";"]],
+    edits: [
+      ["log/merge/publish/signer", "state.floor = Math.max(state.floor, at.verifiedSize);", ";"],
+    ],
   },
   {
     name: "merge.born-ignored",
     area: "merge",
-    edits: [["merge/queue/fetch", "state.born !== null && born !== state.born", "false"]],
+    edits: [["log/merge/queue/fetch", "state.born !== null && born !== state.born", "false"]],
   },
   {
     name: "promotion.fence-ignored",
     area: "promotion",
     edits: [
-      ["paxos/register", "swap.epoch !== row.epoch || next.epoch !== row.epoch", "false"],
-      ["paxos/register", "from !== row.primary", "false"],
+      ["paxos/services/register", "swap.epoch !== row.epoch || next.epoch !== row.epoch", "false"],
+      ["paxos/services/register", "from !== row.primary", "false"],
     ],
   },
   {
     name: "promotion.epoch-unchecked",
     area: "promotion",
-    edits: [["paxos/register", "body.epoch !== row.epoch", "false"]],
+    edits: [["paxos/services/register", "body.epoch !== row.epoch", "false"]],
   },
   {
     name: "promotion.head-unchecked",
     area: "promotion",
-    edits: [["paxos/register", "body.verifiedSize < size", "false"]],
+    edits: [["paxos/services/register", "body.verifiedSize < size", "false"]],
   },
   {
     name: "promotion.copy-unfenced",
     area: "promotion",
     edits: [
       [
-        "merge/copy/receiver",
+        "log/merge/copy/receiver",
         "request.epoch === promised.epoch && (event.from === promised.primary || isCandidate)",
         "true",
       ],
@@ -168,13 +170,15 @@ export const mergeMutants: readonly Mutant[] = [
   {
     name: "promotion.tail-kept",
     area: "promotion",
-    edits: [["merge/promotion/follow", "keptSize(snap, log, heldSize, missed.first)", "heldSize"]],
+    edits: [
+      ["log/merge/promotion/follow", "keptSize(snap, log, heldSize, missed.first)", "heldSize"],
+    ],
   },
   {
     name: "promotion.signed-dropped",
     area: "promotion",
     edits: [
-      ["merge/promotion/follow", "if (heldSize < size) return heldSize;", "return provenSize;"],
+      ["log/merge/promotion/follow", "if (heldSize < size) return heldSize;", "return provenSize;"],
     ],
   },
   {
@@ -182,7 +186,7 @@ export const mergeMutants: readonly Mutant[] = [
     area: "promotion",
     edits: [
       [
-        "merge/promotion/follow",
+        "log/merge/promotion/follow",
         "keptSize(snap, log, heldSize, missed.first)",
         "Math.min(heldSize, missed.last.size)",
       ],
@@ -191,6 +195,6 @@ export const mergeMutants: readonly Mutant[] = [
   {
     name: "promotion.cursors-kept",
     area: "promotion",
-    edits: [["merge/promotion/follow", "...«forgetOps(log)»", "[]"]],
+    edits: [["log/merge/promotion/follow", "...«forgetOps(log)»", "[]"]],
   },
 ];

@@ -124,7 +124,9 @@ export const paxosMutants: readonly Mutant[] = [
   {
     name: "paxos.two-writes-one-key",
     area: "sync",
-    edits: [["paxos/services", "claim(rows, service.keysOf(command.body))", "$& && false"]],
+    edits: [
+      ["paxos/services/services", "claim(rows, service.keysOf(command.body))", "$& && false"],
+    ],
   },
   {
     name: "paxos.vote-after-disk-loss",

@@ -12,64 +12,72 @@ const bug = (name: string, file: string, title: string, edit: Edit): Mutant => (
 
 export const lockMutants: readonly Mutant[] = [
   bug("delete-unchecked", MASTER, "a retention ends at", [
-    "table/objects",
+    "s3/metadata/objects",
     "if («lock !== null») return lock",
     "false",
   ]),
   bug("compliance-bypassed", MASTER, "a retention ends at", [
-    "table/locks",
+    "s3/metadata/locks",
     'retention.mode !== "GOVERNANCE"',
     "false",
   ]),
-  bug("bypass-assumed", MASTER, "yields to a bypass", ["table/locks", "bypasses === true", "true"]),
-  bug("hold-ignored", MASTER, "yields to a bypass", ["table/locks", "isHeld === true", "false"]),
+  bug("bypass-assumed", MASTER, "yields to a bypass", [
+    "s3/metadata/locks",
+    "bypasses === true",
+    "true",
+  ]),
+  bug("hold-ignored", MASTER, "yields to a bypass", [
+    "s3/metadata/locks",
+    "isHeld === true",
+    "false",
+  ]),
   bug("retention-shortened", MASTER, "can only be extended", [
-    "table/locks",
+    "s3/metadata/locks",
     "wanted.untilMs >= old.untilMs",
     "true",
   ]),
   bug("mode-changed", MASTER, "can only be extended", [
-    "table/locks",
+    "s3/metadata/locks",
     "wanted?.mode === old.mode",
     "wanted !== null",
   ]),
   bug("versioning-suspended", MASTER, "keeps it on", [
-    "table/service",
+    "s3/metadata/service",
     'bucket.lock !== null && versioning !== "Enabled"',
     "false",
   ]),
   bug("without-versioning", MASTER, "keeps it on", [
-    "table/service",
+    "s3/metadata/service",
     'bucket.versioning !== "Enabled"',
     "false",
   ]),
   bug("in-plain-bucket", MASTER, "keeps it on", [
-    "table/locks",
+    "s3/metadata/locks",
     "«lock === null» && (retention",
     "false",
   ]),
   bug("default-without-time", MASTER, "the default retention counts", [
-    "table/locks",
+    "s3/metadata/locks",
     "if («agreedMs === null»)",
     "false",
   ]),
   bug("fastest-clock-decides", CLOCKS, "ten years ahead", [
-    "table/data/clock",
+    "s3/chunks/clock",
     "times[times.length - majority]",
     "times.at(-1)",
   ]),
   bug("step-believed", CLOCKS, "a jump of every clock", [
-    "table/data/clock",
+    "s3/chunks/clock",
     "Math.min(wallMs, Math.ceil(this.originMs + upMs))",
     "wallMs",
   ]),
   bug("clocks-may-differ", CLOCKS, "a default retention begins", [
-    "table/data/clock",
+    "s3/chunks/clock",
     "high - low <= SPREAD_MS_MAX",
     "true",
   ]),
   bug("lifecycle-on-own-clock", CLOCKS, "ten years ahead", [
-    "table/data/expiry",
+    "s3/chunks/expiry",
     "agreedMs ?? ports.timeMs()",
     "ports.timeMs()",
   ]),

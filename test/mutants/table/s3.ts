@@ -7,7 +7,7 @@ export const s3Mutants: readonly Mutant[] = [
     area: "table",
     edits: [
       [
-        "table/data/store",
+        "s3/chunks/store",
         "yield* (staging?.file ?? this.chunks.stage(id)).seal(index, block);",
         "(staging?.file ?? this.chunks.stage(id)).seal(index, block);",
       ],
@@ -23,31 +23,29 @@ export const s3Mutants: readonly Mutant[] = [
     area: "table",
     edits: [
       [
-        "paxos/services",
+        "paxos/services/services",
         "rows !== null && «service.seesBatch !== true»",
         '$& && service.name !== "table"',
       ],
-      ["paxos/services", "«service.seesBatch» ? batchView", "false"],
+      ["paxos/services/services", "«service.seesBatch» ? batchView", "false"],
     ],
   },
   {
     name: "table.chunk-data-not-synced",
     test: ["s3/power-cut.test.ts", "after a power cut at any step"],
-    edits: [
-      ["table/data/chunks", "!(yield* this.chunks.ports.files.syncData(this.path))", "false"],
-    ],
+    edits: [["s3/chunks/chunks", "!(yield* this.chunks.ports.files.syncData(this.path))", "false"]],
   },
   {
     name: "table.chunk-name-not-synced",
     test: ["s3/power-cut.test.ts", "after a power cut at any step"],
-    edits: [["table/data/seal-groups", "yield* seal.rename(); «yield* seal.syncName();»", ";"]],
+    edits: [["s3/chunks/seal-groups", "yield* seal.rename(); «yield* seal.syncName();»", ";"]],
   },
   {
     name: "table.chunk-renamed-before-sync",
     test: ["s3/power-cut.test.ts", "after a power cut at any step"],
     edits: [
       [
-        "table/data/seal-groups",
+        "s3/chunks/seal-groups",
         "Task { «yield* seal.syncContent();»",
         "spawn(seal.syncContent());",
       ],
@@ -56,66 +54,64 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.group-renamed-before-sync",
     test: ["s3/seal-groups.test.ts", "share two syncs"],
-    edits: [["table/data/seal-groups", "!(yield* contents)", "false"]],
+    edits: [["s3/chunks/seal-groups", "!(yield* contents)", "false"]],
   },
   {
     name: "table.group-names-synced-before-renames",
     test: ["s3/seal-groups.test.ts", "share two syncs"],
-    edits: [["table/data/seal-groups", "yield* lastOf(renames);", ";"]],
+    edits: [["s3/chunks/seal-groups", "yield* lastOf(renames);", ";"]],
   },
   {
     name: "table.group-names-not-awaited",
     test: ["s3/seal-groups.test.ts", "share two syncs"],
-    edits: [["table/data/seal-groups", "!(yield* names)", "false"]],
+    edits: [["s3/chunks/seal-groups", "!(yield* names)", "false"]],
   },
   {
     name: "table.group-content-not-synced-instead",
     test: ["s3/seal-groups.test.ts", "cannot sync at once"],
-    edits: [
-      ["table/data/seal-groups", "if (!(yield* contents)) «yield* seal.syncContent();»", ";"],
-    ],
+    edits: [["s3/chunks/seal-groups", "if (!(yield* contents)) «yield* seal.syncContent();»", ";"]],
   },
   {
     name: "table.group-name-not-synced-instead",
     test: ["s3/seal-groups.test.ts", "cannot sync at once"],
-    edits: [["table/data/seal-groups", "if (!(yield* names)) «yield* seal.syncName();»", ";"]],
+    edits: [["s3/chunks/seal-groups", "if (!(yield* names)) «yield* seal.syncName();»", ";"]],
   },
   {
     name: "table.group-ignores-failed-rename",
     test: ["s3/seal-groups.test.ts", "fails alone"],
-    edits: [["table/data/seal-groups", "yield* renamed;", ";"]],
+    edits: [["s3/chunks/seal-groups", "yield* renamed;", ";"]],
   },
   {
     name: "table.chunk-not-synced-while-growing",
     test: ["s3/power-cut.test.ts", "is synced as it grows"],
-    edits: [["table/data/chunks", "!(yield* files.syncData(path))", "false"]],
+    edits: [["s3/chunks/chunks", "!(yield* files.syncData(path))", "false"]],
   },
   {
     name: "table.chunk-found-not-synced",
     test: ["s3/power-cut.test.ts", "a killed process left behind"],
-    edits: [["table/data/repair", "yield* this.store.chunks.adopt(id);", ";"]],
+    edits: [["s3/chunks/repair", "yield* this.store.chunks.adopt(id);", ";"]],
   },
   {
     name: "table.damage-forgotten",
     test: ["s3/background.test.ts", "a lost chunk"],
-    edits: [["table/data/node", "repairer.recall();", ";"]],
+    edits: [["s3/chunks/node", "repairer.recall();", ";"]],
   },
   {
     name: "table.damage-mark-not-synced",
     test: ["s3/background.test.ts", "a lost chunk"],
-    edits: [["table/data/chunks", "yield* files.sync(path);", ";"]],
+    edits: [["s3/chunks/chunks", "yield* files.sync(path);", ";"]],
   },
   {
     name: "table.rebalance-unlimited",
     test: ["s3/background.test.ts", "its rate"],
-    edits: [["table/data/rebalance", "Math.ceil(1_000 * seconds)", "0"]],
+    edits: [["s3/chunks/rebalance", "Math.ceil(1_000 * seconds)", "0"]],
   },
   {
     name: "table.chunk-row-not-awaited",
     test: ["s3/power-cut.test.ts", "whose disk hangs"],
     edits: [
       [
-        "table/data/chunks",
+        "s3/chunks/chunks",
         "!(yield* chunks.ports.small.commit([put]))",
         "!chunks.ports.small.commit([put])",
       ],
@@ -124,24 +120,24 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.chunk-sealed-after-failure",
     test: ["s3/chunk-files.test.ts", "never sealed after a sync"],
-    edits: [["table/data/chunks", "if (this.failure !== null) throw this.failure;", ";"]],
+    edits: [["s3/chunks/chunks", "if (this.failure !== null) throw this.failure;", ";"]],
   },
   {
     name: "table.chunk-sealed-with-hole",
     test: ["s3/chunk-files.test.ts", "not sealed with a hole"],
-    edits: [["table/data/chunks", "this.hasData && files.size(path) === 0", "false"]],
+    edits: [["s3/chunks/chunks", "this.hasData && files.size(path) === 0", "false"]],
   },
   {
     name: "table.commit-before-ack",
     area: "table",
-    edits: [["table/data/writer", "this.send(true); «yield* this.drainTo(0);»", ";"]],
+    edits: [["s3/chunks/writer", "this.send(true); «yield* this.drainTo(0);»", ";"]],
   },
   {
     name: "table.conditions-at-slave",
     area: "table",
     edits: [
       [
-        "table/data/ports",
+        "s3/chunks/ports",
         "commands.encode(«command»)",
         'command.kind === "put" && ports.read((rows) => !rows.has(require("../schema.ts").rowKeys.current(command.bucketId, command.key))) ? { ...command, ifNoneMatch: null } : command',
       ],
@@ -152,7 +148,7 @@ export const s3Mutants: readonly Mutant[] = [
     area: "table",
     edits: [
       [
-        "table/data/reader",
+        "s3/chunks/reader",
         "return first === undefined ? null : yield* first;",
         "try { $& } catch { return null; }",
       ],
@@ -161,54 +157,54 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.floor-ignored",
     area: "table",
-    edits: [["table/data/collector", '«isAboveFloor(rows, id)» ? "pending"', "false"]],
+    edits: [["s3/chunks/collector", '«isAboveFloor(rows, id)» ? "pending"', "false"]],
   },
   {
     name: "table.floor-not-checked",
     area: "table",
-    edits: [["table/change", "!isAboveFloor(this.rows, chunk.id)", "false"]],
+    edits: [["s3/metadata/change", "!isAboveFloor(this.rows, chunk.id)", "false"]],
   },
   {
     name: "table.floor-not-raised",
     area: "table",
-    edits: [["table/data/sessions", "if («floor === boot.floor») return", "true"]],
+    edits: [["s3/chunks/sessions", "if («floor === boot.floor») return", "true"]],
   },
   {
     name: "table.inline-data-kept",
     area: "table",
-    edits: [["table/objects", "if («isInline(found.version)») change.rows.delete", "false"]],
+    edits: [["s3/metadata/objects", "if («isInline(found.version)») change.rows.delete", "false"]],
   },
   {
     name: "table.inline-data-not-copied",
     area: "table",
-    edits: [["table/objects", "inlineOf(change.rows, shared)", "null"]],
+    edits: [["s3/metadata/objects", "inlineOf(change.rows, shared)", "null"]],
   },
   {
     name: "table.old-chunk-kept",
     area: "table",
-    edits: [["table/objects", "change.dropChunk(found.version.chunk);", ";"]],
+    edits: [["s3/metadata/objects", "change.dropChunk(found.version.chunk);", ";"]],
   },
   {
     name: "table.one-ack",
     area: "table",
-    edits: [["table/data/placement", "Math.min(«ACK_COUNT»,", "1"]],
+    edits: [["s3/chunks/placement", "Math.min(«ACK_COUNT»,", "1"]],
   },
   {
     name: "table.parts-not-checked",
     area: "table",
-    edits: [["table/uploads", "!isIntact || unseen.size > 0", "false"]],
+    edits: [["s3/metadata/uploads", "!isIntact || unseen.size > 0", "false"]],
   },
   {
     name: "table.placed-not-fenced",
     area: "table",
-    edits: [["table/service", "!isAboveFloor(change.rows, guard)", "false"]],
+    edits: [["s3/metadata/service", "!isAboveFloor(change.rows, guard)", "false"]],
   },
   {
     name: "table.placed-without-copy",
     area: "table",
     edits: [
       [
-        "table/data/repair",
+        "s3/chunks/repair",
         "if («yield* this.isWhole(chunk, { reads: true })») yield* this.store.chunks.adopt",
         "($&) || true",
       ],
@@ -218,7 +214,7 @@ export const s3Mutants: readonly Mutant[] = [
     name: "table.read-not-verified",
     area: "table",
     edits: [
-      ["table/data/reader", "isBlockOf(chunk, index, block, ports.settings.blockBytes)", "true"],
+      ["s3/chunks/reader", "isBlockOf(chunk, index, block, ports.settings.blockBytes)", "true"],
     ],
   },
   {
@@ -226,7 +222,7 @@ export const s3Mutants: readonly Mutant[] = [
     area: "table",
     edits: [
       [
-        "table/data/ports",
+        "s3/chunks/ports",
         'yield* ports.ask({ kind: "table.read", local, minVersion })',
         '{ kind: "table.version" }',
       ],
@@ -235,24 +231,24 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.refusal-counts-as-ack",
     area: "table",
-    edits: [["table/data/writer", 'answer.kind === "refused"', "false"]],
+    edits: [["s3/chunks/writer", 'answer.kind === "refused"', "false"]],
   },
   {
     name: "table.scrub-does-not-read",
     area: "table",
-    edits: [["table/data/repair", "if («!reads») return true", "true"]],
+    edits: [["s3/chunks/repair", "if («!reads») return true", "true"]],
   },
   {
     name: "table.seal-with-gaps",
     area: "table",
-    edits: [["table/data/store", "count !== index", "false"]],
+    edits: [["s3/chunks/store", "count !== index", "false"]],
   },
   {
     name: "table.surplus-under-placed",
     area: "table",
     edits: [
       [
-        "table/data/collector",
+        "s3/chunks/collector",
         'if («!this.repairer.mayStillPlace(rows)») return "surplus"',
         "$& || true",
       ],
@@ -261,6 +257,6 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.unknown-boot-is-over",
     area: "table",
-    edits: [["table/data/collector", "rows.version < versionOf(bootOf(id))", "false"]],
+    edits: [["s3/chunks/collector", "rows.version < versionOf(bootOf(id))", "false"]],
   },
 ];

@@ -1,26 +1,26 @@
 /** Deliberate bugs in how the log deals with outside witnesses. */
 import type { Mutant } from "../mutant.ts";
 
-const CORE = "merge/witnessing.test.ts";
-const LINKS = "merge/witness-links.test.ts";
+const CORE = "log/merge/witnessing.test.ts";
+const LINKS = "log/merge/witness-links.test.ts";
 
 export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.quorum-unchecked",
     area: "witness",
-    edits: [["merge/publish/witnessing", "withheld ?? noteOf(own)", "noteOf(own)"]],
+    edits: [["log/merge/publish/witnessing", "withheld ?? noteOf(own)", "noteOf(own)"]],
   },
   {
     name: "witness.flag-ignored",
     area: "witness",
-    edits: [["merge/publish/release", "isNeeded: «needsWitnesses(final)»", "false"]],
+    edits: [["log/merge/publish/release", "isNeeded: «needsWitnesses(final)»", "false"]],
   },
   {
     name: "witness.flag-dropped",
     area: "witness",
     edits: [
       [
-        "merge/publish/witness-policy",
+        "log/merge/publish/witness-policy",
         "policy !== undefined || needsWitnesses(head)",
         "policy !== undefined",
       ],
@@ -31,7 +31,7 @@ export const witnessMutants: readonly Mutant[] = [
     test: [CORE, "swapped once more to set it"],
     edits: [
       [
-        "merge/publish/signer",
+        "log/merge/publish/signer",
         "flagAfter(head, config.witnessPolicy) !== needsWitnesses(head)",
         "false",
       ],
@@ -42,7 +42,7 @@ export const witnessMutants: readonly Mutant[] = [
     test: [CORE, "differs in the flag alone"],
     edits: [
       [
-        "merge/publish/signer",
+        "log/merge/publish/signer",
         "a.size === b.size && «equalBytes(a.root, b.root)»",
         "equalBytes(a.note, b.note)",
       ],
@@ -51,36 +51,38 @@ export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.line-unverified",
     test: [CORE, "a cosignature in the file is verified again"],
-    edits: [["log/cosignature", "signedTime(body, each, cosigner) !== null", "each !== null"]],
+    edits: [
+      ["log/format/cosignature", "signedTime(body, each, cosigner) !== null", "each !== null"],
+    ],
   },
   {
     name: "witness.earlier-answer-counts",
     test: [CORE, "the answer to an earlier run"],
-    edits: [["merge/publish/witnessing", "if (isEarlier) return again();", ""]],
+    edits: [["log/merge/publish/witnessing", "if (isEarlier) return again();", ""]],
   },
   {
     name: "witness.retries-unbounded",
     test: [CORE, "a bounded number of times"],
-    edits: [["merge/publish/witnessing", "asked.requestCount < REQUEST_COUNT_MAX", "true"]],
+    edits: [["log/merge/publish/witnessing", "asked.requestCount < REQUEST_COUNT_MAX", "true"]],
   },
   {
     name: "witness.full-disk-hangs",
     test: [CORE, "a full disk does not keep"],
-    edits: [["merge/publish/state", "state.ending = body;", ""]],
+    edits: [["log/merge/publish/state", "state.ending = body;", ""]],
   },
   {
     name: "witness.redirect-followed",
     test: [LINKS, "a redirect is reported"],
-    edits: [["node/merge/witness-links", 'redirect: "manual",', ""]],
+    edits: [["node/log/witness-links", 'redirect: "manual",', ""]],
   },
   {
     name: "witness.requests-pile-up",
     test: [LINKS, "a request outlives its run"],
-    edits: [["node/merge/witness-links", "each.url === url", "false"]],
+    edits: [["node/log/witness-links", "each.url === url", "false"]],
   },
   {
     name: "witness.shared-answer-repeated",
     test: [LINKS, "two keys at one URL"],
-    edits: [["node/merge/witness-links", "each === exchange", "peer === to"]],
+    edits: [["node/log/witness-links", "each === exchange", "peer === to"]],
   },
 ];

@@ -4,8 +4,8 @@ import { readFileSync, writeFileSync } from "node:fs";
 import type { S3 } from "@aws-sdk/client-s3";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
-import { vkeyOf } from "../../../src/engine/log/note.ts";
-import { hashOf, signLeaf } from "../../../src/engine/table/audit/record.ts";
+import { vkeyOf } from "../../../src/engine/log/format/note.ts";
+import { hashOf, signLeaf } from "../../../src/engine/s3/audit/record.ts";
 import { type Keys, randomBytes, s3Json, sdkAt, sendRaw, signRaw } from "../cluster.ts";
 import { AuditedCluster, verdictOf } from "./cluster.ts";
 

@@ -3,8 +3,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
-import { listedIn } from "../../../src/engine/sim/table/audit.ts";
-import { Auditor, type Listed, noMemory } from "../../../src/engine/table/audit/auditor.ts";
+import { Auditor, type Listed, noMemory } from "../../../src/engine/s3/audit/auditor.ts";
 import {
   hashOf,
   openLeaf,
@@ -12,10 +11,11 @@ import {
   PieceHasher,
   parseRecord,
   signLeaf,
-} from "../../../src/engine/table/audit/record.ts";
-import { auditOf, BACKLOG_COUNT_MAX, Trail } from "../../../src/engine/table/audit/trail.ts";
-import { deletionOf } from "../../../src/engine/table/commands.ts";
-import { auditRow, prefixes, rowKeys, stampId } from "../../../src/engine/table/schema.ts";
+} from "../../../src/engine/s3/audit/record.ts";
+import { auditOf, BACKLOG_COUNT_MAX, Trail } from "../../../src/engine/s3/audit/trail.ts";
+import { deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
+import { auditRow, prefixes, rowKeys, stampId } from "../../../src/engine/s3/metadata/schema.ts";
+import { listedIn } from "../../../src/engine/sim/s3/audit.ts";
 import { DELETE, inBucket, Master } from "../master.ts";
 
 const seedOf = (byte: number) => new Uint8Array(32).fill(byte);

@@ -2,13 +2,18 @@
 import { expect, test } from "bun:test";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import type { NodeId } from "../../../src/engine/base/ids.ts";
-import { outcomeOf } from "../../../src/engine/sim/table/clients.ts";
-import { TableScene } from "../../../src/engine/sim/table/scene.ts";
+import { deletionOf, type TableCommand } from "../../../src/engine/s3/metadata/commands.ts";
+import { DAY_MS } from "../../../src/engine/s3/metadata/lifecycle.ts";
+import { listVersions } from "../../../src/engine/s3/metadata/listing.ts";
+import {
+  bucketRow,
+  objectRow,
+  rowKeys,
+  versionIdOf,
+} from "../../../src/engine/s3/metadata/schema.ts";
+import { outcomeOf } from "../../../src/engine/sim/s3/clients.ts";
+import { TableScene } from "../../../src/engine/sim/s3/scene.ts";
 import { runFor } from "../../../src/engine/sim/world/steer.ts";
-import { deletionOf, type TableCommand } from "../../../src/engine/table/commands.ts";
-import { DAY_MS } from "../../../src/engine/table/lifecycle.ts";
-import { listVersions } from "../../../src/engine/table/listing.ts";
-import { bucketRow, objectRow, rowKeys, versionIdOf } from "../../../src/engine/table/schema.ts";
 import { DELETE, PLAIN } from "../master.ts";
 
 const [A, B, C] = ["a", "b", "c"] as [NodeId, NodeId, NodeId];

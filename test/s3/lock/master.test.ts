@@ -3,10 +3,10 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import fc from "fast-check";
 import { fromUtf8 } from "../../../src/engine/base/bytes.ts";
-import { hashOf, parseRecord } from "../../../src/engine/table/audit/record.ts";
-import { type CommandOf, deletionOf } from "../../../src/engine/table/commands.ts";
-import { DAY_MS } from "../../../src/engine/table/lifecycle.ts";
-import { findVersion } from "../../../src/engine/table/objects.ts";
+import { hashOf, parseRecord } from "../../../src/engine/s3/audit/record.ts";
+import { type CommandOf, deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
+import { DAY_MS } from "../../../src/engine/s3/metadata/lifecycle.ts";
+import { findVersion } from "../../../src/engine/s3/metadata/objects.ts";
 import {
   bucketRow,
   type LockMode,
@@ -15,7 +15,7 @@ import {
   type RetentionRule,
   rowKeys,
   uploadRow,
-} from "../../../src/engine/table/schema.ts";
+} from "../../../src/engine/s3/metadata/schema.ts";
 import { DELETE, inBucket, Master, PLAIN } from "../master.ts";
 
 type Release = Partial<Pick<CommandOf<"delete">, "agreedMs" | "bypasses">>;

@@ -2,10 +2,14 @@
  * `cairn s3 audit`: checks a bucket against the log, with no trust in the cluster.
  */
 import { EngineError } from "../../../engine/base/errors.ts";
-import type { LogSource } from "../../../engine/log/verify.ts";
+import { givenId, idOption } from "../../../engine/client/audit/records.ts";
+import { auditBucket } from "../../../engine/client/audit/run.ts";
+import { readState, writeState } from "../../../engine/client/audit/state-file.ts";
+import { trustOf, trustOptions } from "../../../engine/client/audit/trust.ts";
+import { openLogAccess, urlSource } from "../../../engine/client/log.ts";
+import { newestSource } from "../../../engine/client/log-head.ts";
+import type { LogSource } from "../../../engine/log/format/verify.ts";
 import { type Context, command } from "../../cli/spec.ts";
-import { openLogAccess, urlSource } from "../../client/log.ts";
-import { newestSource } from "../../log/head.ts";
 import {
   bucketPath,
   clientOf,
@@ -14,10 +18,6 @@ import {
   nodeOption,
   S3_ERRORS,
 } from "../address.ts";
-import { givenId, idOption } from "./records.ts";
-import { auditBucket } from "./run.ts";
-import { readState, writeState } from "./state-file.ts";
-import { trustOf, trustOptions } from "./trust.ts";
 
 async function logOf(
   { cluster, timeoutMs }: Pick<Context, "cluster" | "timeoutMs">,

@@ -3,9 +3,15 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../../engine/base/errors.ts";
-import { type AuditRecord, parseRecord } from "../../../engine/table/audit/record.ts";
+import {
+  ADOPTION_ADVICE,
+  type AuditState,
+  askAudit,
+  recordPages,
+} from "../../../engine/client/audit/records.ts";
+import type { S3Client } from "../../../engine/client/s3.ts";
+import { type AuditRecord, parseRecord } from "../../../engine/s3/audit/record.ts";
 import { type Context, command } from "../../cli/spec.ts";
-import type { S3Client } from "../../client/s3.ts";
 import {
   bucketPath,
   clientOf,
@@ -15,7 +21,6 @@ import {
   shown,
   splitPath,
 } from "../address.ts";
-import { ADOPTION_ADVICE, type AuditState, askAudit, recordPages } from "./records.ts";
 
 const POLL_MS = 100;
 const PROGRESS_MS = 2_000;

@@ -5,13 +5,15 @@ import { createReadStream } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fromUtf8 } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
-import { leafHash } from "../../../engine/log/merkle.ts";
-import { openProof } from "../../../engine/log/proof-file.ts";
-import { type ObjectProof, openObjectProof } from "../../../engine/table/audit/proof.ts";
-import { PieceHasher, partsText } from "../../../engine/table/audit/record.ts";
+import { givenId, idOption } from "../../../engine/client/audit/records.ts";
+import { trustOf, trustOptions } from "../../../engine/client/audit/trust.ts";
+import type { S3Client } from "../../../engine/client/s3.ts";
+import { leafHash } from "../../../engine/log/format/merkle.ts";
+import { openProof } from "../../../engine/log/format/proof-file.ts";
+import { fileError, writeNamedFile } from "../../../engine/node/os/write-file.ts";
+import { type ObjectProof, openObjectProof } from "../../../engine/s3/audit/proof.ts";
+import { PieceHasher, partsText } from "../../../engine/s3/audit/record.ts";
 import { command } from "../../cli/spec.ts";
-import { fileError, writeNamedFile } from "../../cli/write-file.ts";
-import type { S3Client } from "../../client/s3.ts";
 import { inFile, readSigned } from "../../log/verify-input.ts";
 import {
   clientOf,
@@ -23,8 +25,6 @@ import {
   shown,
 } from "../address.ts";
 import { versionOption, versionQuery } from "../transfer.ts";
-import { givenId, idOption } from "./records.ts";
-import { trustOf, trustOptions } from "./trust.ts";
 
 /** An object of 10,000 parts has about 800 kB. */
 const PROOF_LIMIT = { of: "a proof", bytesMax: 4 * 1_024 * 1_024 };

@@ -9,11 +9,11 @@ import { join, resolve } from "node:path";
 import { equalBytes, fromHex, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES, type LogId, NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
-import type { MergeConfig } from "../../merge/config.ts";
+import type { MergeConfig } from "../../log/merge/config.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { derivedSeed, keyPairOf, parsePublicKey, publicKeyText } from "../../wire/identity.ts";
 import { BIRTH_BYTES } from "../disk/birth.ts";
-import { DEFAULT_LAYOUT, LAYOUTS, type Layout } from "../merge/layout.ts";
+import { DEFAULT_LAYOUT, LAYOUTS, type Layout } from "../log/layout.ts";
 import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "../os/endpoint.ts";
 
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";

@@ -19,7 +19,7 @@ import {
 import { dirname } from "node:path";
 import { fromHex, fromUtf8, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { syncFolderNow } from "../../store/file-system.ts";
+import { syncFolderNow } from "../../store/os/file-system.ts";
 import { keyPairOf, publicKeyText, SEED_BYTES } from "../../wire/identity.ts";
 
 const OTHERS_MODE = 0o077;

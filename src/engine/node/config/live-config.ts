@@ -6,11 +6,11 @@
  */
 
 import { join } from "node:path";
+import type { MemberKeys, NewMember } from "../../admin/operate.ts";
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { MemberKeys, NewMember } from "../../gateway/operate.ts";
-import type { Term } from "../../paxos/register.ts";
+import type { Term } from "../../paxos/services/register.ts";
 import { type PublicKeys, publicKeyText } from "../../wire/identity.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";

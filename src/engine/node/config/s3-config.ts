@@ -3,8 +3,8 @@
  * of a cluster should have the same values.
  */
 
-import { DEFAULT_SETTINGS, type TableSettings } from "../../table/data/ports.ts";
-import { INLINE_BYTES_MAX } from "../../table/schema.ts";
+import { DEFAULT_SETTINGS, type TableSettings } from "../../s3/chunks/ports.ts";
+import { INLINE_BYTES_MAX } from "../../s3/metadata/schema.ts";
 import { choiceForm, countForm, flagForm, type TomlSection, textForm } from "./toml-section.ts";
 
 const YEAR_MS = 365 * 86_400_000;

@@ -4,7 +4,7 @@
  * before it has them.
  */
 import { resolve } from "node:path";
-import type { AdminAccess } from "../../gateway/http-access.ts";
+import type { AdminAccess } from "../../http/access.ts";
 import type { ClientPort } from "../os/descriptors.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
 import { choiceForm, listForm, type TomlSection, textForm } from "./toml-section.ts";

@@ -3,7 +3,7 @@
  * `backupquorum` if it has changed. Also lowers the quorums after a change of roles. Does no I/O.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Term } from "../../paxos/register.ts";
+import type { Term } from "../../paxos/services/register.ts";
 import { checkedEdit, tableIn } from "./checked-edit.ts";
 import type { NodeConfig, Role } from "./config.ts";
 import { pair, withRoles } from "./member-text.ts";

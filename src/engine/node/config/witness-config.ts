@@ -6,14 +6,14 @@ import { fstatSync, readFileSync } from "node:fs";
 import { mkdir } from "node:fs/promises";
 import { dirname, join, relative } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { parsePolicy, policyText } from "../../log/policy.ts";
-import type { WitnessPolicy } from "../../merge/config.ts";
+import { parsePolicy, policyText } from "../../log/format/policy.ts";
+import type { WitnessPolicy } from "../../log/merge/config.ts";
 import {
   lacksPolicyText,
   unusablePolicy,
   witnessPolicyOf,
-} from "../../merge/publish/witness-policy.ts";
-import { openAsOwner } from "../../store/owner.ts";
+} from "../../log/merge/publish/witness-policy.ts";
+import { openAsOwner } from "../../store/os/owner.ts";
 import { POLICY_LIMIT, tooLarge } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import type { NodeConfig } from "./config.ts";

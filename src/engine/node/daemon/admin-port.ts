@@ -3,38 +3,38 @@
  * the store, so each part is looked up when a request needs it.
  */
 
-import { toHex } from "../../base/bytes.ts";
-import { EngineError } from "../../base/errors.ts";
-import type { NodeId } from "../../base/ids.ts";
 import {
   type AdminReplica,
   type AdminView,
   answerAdmin,
   type Health,
   metricsAnswer,
-} from "../../gateway/admin.ts";
+} from "../../admin/admin.ts";
+import { toHex } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { readEmptyBody } from "../../http/json-body.ts";
 import {
   type HttpAnswer,
   type HttpHandler,
   type HttpRequest,
   jsonAnswer,
   methodRefused,
-} from "../../gateway/http-types.ts";
-import { readEmptyBody } from "../../gateway/json-body.ts";
-import { KV_PATH } from "../../gateway/kvhttp.ts";
-import { answerPromote, type Promoter } from "../../gateway/log-promote.ts";
-import { ScrubRoute } from "../../gateway/log-scrub.ts";
+} from "../../http/types.ts";
+import { KV_PATH } from "../../kv/api/routes.ts";
+import { answerPromote, type Promoter } from "../../log/api/promote.ts";
+import { ScrubRoute } from "../../log/api/scrub.ts";
 import { allMembers, nonVotersOf } from "../../paxos/cluster-map.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { accessOf } from "../config/security-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { mustBeClearable } from "../disk/recheck.ts";
-import type { EtcdHost } from "../etcd/host.ts";
 import { describeEvent } from "../events/event.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import type { HttpServer } from "../http/server.ts";
-import type { LogHost } from "../merge/log-host.ts";
+import type { EtcdHost } from "../kv/host.ts";
+import type { LogHost } from "../log/log-host.ts";
 import { overviewMetrics } from "../overview/metrics.ts";
 import { overviewRoute } from "../overview/route.ts";
 import { answerPage, isPage } from "../page/files.ts";

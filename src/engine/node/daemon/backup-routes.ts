@@ -5,9 +5,12 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import type { Metric } from "../../admin/admin.ts";
+import type { PinnedStore } from "../../admin/store-rows.ts";
 import { concatBytes, joinBytes, utf8, writeU32be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { Metric } from "../../gateway/admin.ts";
+import { eachOf, promised, type Task } from "../../host/task.ts";
+import { type JsonBody, missingField, readEmptyBody, readJsonBody } from "../../http/json-body.ts";
 import {
   type HttpAnswer,
   type HttpHandler,
@@ -15,23 +18,15 @@ import {
   jsonAnswer,
   methodRefused,
   NO_STORE,
-} from "../../gateway/http-types.ts";
-import {
-  type JsonBody,
-  missingField,
-  readEmptyBody,
-  readJsonBody,
-} from "../../gateway/json-body.ts";
-import { errorLine } from "../../gateway/kv-line.ts";
-import type { PinnedStore } from "../../gateway/store-rows.ts";
-import { eachOf, promised, type Task } from "../../host/task.ts";
+} from "../../http/types.ts";
+import { errorLine } from "../../kv/api/line.ts";
+import type { TableNode } from "../../s3/chunks/node.ts";
+import { catchUp } from "../../s3/chunks/ports.ts";
+import type { Span } from "../../s3/chunks/reader.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { RowBlock } from "../../store/row-block.ts";
 import { scanStep } from "../../store/steps.ts";
 import { historyOf } from "../../store/versions.ts";
-import type { TableNode } from "../../table/data/node.ts";
-import { catchUp } from "../../table/data/ports.ts";
-import type { Span } from "../../table/data/reader.ts";
 import { CONFIG_FILE, type NodeConfig, readLogSeed } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";

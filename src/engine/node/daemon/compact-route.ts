@@ -6,8 +6,8 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
-import { type HttpHandler, jsonAnswer, methodRefused } from "../../gateway/http-types.ts";
-import { readEmptyBody } from "../../gateway/json-body.ts";
+import { readEmptyBody } from "../../http/json-body.ts";
+import { type HttpHandler, jsonAnswer, methodRefused } from "../../http/types.ts";
 import type { Compacted } from "../disk/compact.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { Replica } from "../replica/replica.ts";

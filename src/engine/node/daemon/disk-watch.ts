@@ -4,7 +4,7 @@
  */
 import { statfsSync } from "node:fs";
 import { join } from "node:path";
-import { type Space, spaceIn } from "../../store/file-system.ts";
+import { type Space, spaceIn } from "../../store/os/file-system.ts";
 import type { Disk } from "../disk/disk.ts";
 import { JOURNAL_FILE } from "../disk/journal.ts";
 import { reserveJournal } from "../disk/room.ts";

@@ -3,8 +3,8 @@
  * doctor` judges. To tell which members it can reach, the node opens a fresh link to each. The answer
  * holds no secret, so the read-only token may ask.
  */
-import { type HttpHandler, jsonAnswer, methodRefused } from "../../gateway/http-types.ts";
-import { spaceOf } from "../../store/file-system.ts";
+import { type HttpHandler, jsonAnswer, methodRefused } from "../../http/types.ts";
+import { spaceOf } from "../../store/os/file-system.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { type ExposedFile, exposedFiles } from "../config/key-files.ts";
 import { CLIENT_PORTS } from "../config/security-config.ts";

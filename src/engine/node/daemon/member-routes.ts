@@ -5,15 +5,10 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
-import {
-  type HttpHandler,
-  jsonAnswer,
-  methodRefused,
-  splitTarget,
-} from "../../gateway/http-types.ts";
-import { type JsonBody, missingField, readJsonBody } from "../../gateway/json-body.ts";
-import { mustBe } from "../../gateway/kvhttp.ts";
-import { readCounters } from "../../merge/storage/state.ts";
+import { type JsonBody, missingField, readJsonBody } from "../../http/json-body.ts";
+import { type HttpHandler, jsonAnswer, methodRefused, splitTarget } from "../../http/types.ts";
+import { mustBe } from "../../kv/api/routes.ts";
+import { readCounters } from "../../log/merge/storage/state.ts";
 import {
   allMembers,
   CLUSTER_FORMAT,
@@ -34,7 +29,7 @@ import {
   type RoleHolder,
 } from "../config/roles.ts";
 import type { Disk } from "../disk/disk.ts";
-import type { LogHost } from "../merge/log-host.ts";
+import type { LogHost } from "../log/log-host.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 

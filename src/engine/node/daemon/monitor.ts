@@ -2,15 +2,16 @@
  * Samples a running node's state twice a second, for the event log. It also keeps the facts that
  * need a clock: whether entries have waited too long for the merge, or versions for the disk.
  */
+
+import type { Metric } from "../../admin/admin.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { Metric } from "../../gateway/admin.ts";
-import { logStatus } from "../../gateway/log-status.ts";
-import { readCounters } from "../../merge/storage/state.ts";
+import { type Signing, STALLED_MS, signingOf } from "../../health/signing.ts";
+import { logStatus } from "../../log/api/status.ts";
+import { readCounters } from "../../log/merge/storage/state.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { Changes } from "../events/changes.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { type Signing, STALLED_MS, signingOf } from "../overview/signing.ts";
 import { missingOf } from "../replica/health.ts";
 import type { Replica } from "../replica/replica.ts";
 import { gauge } from "../report.ts";

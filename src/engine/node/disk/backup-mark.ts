@@ -5,7 +5,7 @@
  */
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { syncFolderNow } from "../../store/file-system.ts";
+import { syncFolderNow } from "../../store/os/file-system.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
 const TEXT = "This store is a backup. `cairn node recover` puts it into service.\n";

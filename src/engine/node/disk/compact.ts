@@ -7,9 +7,9 @@
 import { chmodSync, closeSync, openSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { roomBytesOf, syncFolderNow } from "../../store/file-system.ts";
-import { flock } from "../../store/libc.ts";
-import { type Environment, openEnvironmentSync } from "../../store/lmdb.ts";
+import { type Environment, openEnvironmentSync } from "../../store/lmdb/store.ts";
+import { roomBytesOf, syncFolderNow } from "../../store/os/file-system.ts";
+import { flock } from "../../store/os/libc.ts";
 import { RowBlock } from "../../store/row-block.ts";
 import { mustBeAll } from "../../store/steps.ts";
 import type { StoreSnapshot } from "../../store/types.ts";

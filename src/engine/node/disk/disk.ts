@@ -13,16 +13,16 @@ import { join } from "node:path";
 import type { Batch, CopiedRows, Db, FileChange, Row, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
-import type { KeyedSnapshot } from "../../merge/repair/run.ts";
-import { canCreateFiles, roomBytesOf, type Space, spaceOf } from "../../store/file-system.ts";
+import type { KeyedSnapshot } from "../../log/merge/repair/run.ts";
+import { fileBytesOf } from "../../store/lmdb/file.ts";
 import {
   type Environment,
   type EnvironmentSnapshot,
   type EnvironmentStat,
   openEnvironmentSync,
-} from "../../store/lmdb.ts";
-import { fileBytesOf } from "../../store/lmdb-file.ts";
+} from "../../store/lmdb/store.ts";
 import { mirrorEnvironment } from "../../store/mirrored.ts";
+import { canCreateFiles, roomBytesOf, type Space, spaceOf } from "../../store/os/file-system.ts";
 import type { RangeOptions, StoreSnapshot } from "../../store/types.ts";
 import type { Views } from "../../sync/state.ts";
 import { type Compacted, removeCopy, replaceByCopy, writeCopy } from "./compact.ts";

@@ -10,7 +10,7 @@ import { basename, dirname, join } from "node:path";
 import type { FileChange } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
-import { isMissing, isNoSpace, syncFolder } from "../../store/file-system.ts";
+import { isMissing, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
 
 /** Names in the node's directory that a core may not use as plain files. */
 const RESERVED = new Set(["store", "log", "small", "accepts.0", "accepts.1", "identity"]);

@@ -7,7 +7,7 @@
  */
 import { FFIType } from "bun:ffi";
 import { existsSync, openSync, readFileSync, readSync, realpathSync, statSync } from "node:fs";
-import { fromLibc } from "../../store/libc.ts";
+import { fromLibc } from "../../store/os/libc.ts";
 
 /** A mapping of a whole file. */
 export type Mapping = { readonly start: number; readonly bytes: number; readonly inode: string };

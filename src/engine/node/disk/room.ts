@@ -5,9 +5,9 @@
  */
 import { closeSync, openSync } from "node:fs";
 import { dirname } from "node:path";
-import { fallocate, isNoSpace, roomBytesOf } from "../../store/file-system.ts";
-import type { EnvironmentStat } from "../../store/lmdb.ts";
-import { reservedBytesOf } from "../../store/lmdb-space.ts";
+import { reservedBytesOf } from "../../store/lmdb/space.ts";
+import type { EnvironmentStat } from "../../store/lmdb/store.ts";
+import { fallocate, isNoSpace, roomBytesOf } from "../../store/os/file-system.ts";
 
 /** Puts leave this many pages of the disk, or of the file's free pages: 16 MiB with 4 KiB pages. */
 const MARGIN_PAGES = 4_096;

@@ -4,7 +4,7 @@
  * log. The caller supplies the samples and the time.
  */
 
-import type { CollectReport } from "../../table/data/collector.ts";
+import type { CollectReport } from "../../s3/chunks/collector.ts";
 import type { EventFields } from "./event.ts";
 import type { EventLog } from "./event-log.ts";
 

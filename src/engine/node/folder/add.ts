@@ -8,10 +8,10 @@
 import { existsSync } from "node:fs";
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
+import type { NewMember } from "../../admin/operate.ts";
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { NewMember } from "../../gateway/operate.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
 import { CONFIG_FILE, IDENTITY_FILE, loadNode, type Member } from "../config/config.ts";

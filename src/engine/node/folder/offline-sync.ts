@@ -14,7 +14,7 @@ import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { digestSnapshot } from "../../store/diff.ts";
 import { acceptsKeys } from "../../store/keys.ts";
-import { becomeOwnerOf } from "../../store/owner.ts";
+import { becomeOwnerOf } from "../../store/os/owner.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import {
   type History,

@@ -25,14 +25,16 @@ import {
   nonVotersOf,
   putMap,
 } from "../../paxos/cluster-map.ts";
-import { emptyLayer, lay, opsOf } from "../../paxos/layer.ts";
 import { type Leap, leapFrom } from "../../paxos/leap.ts";
 import { entryOf, follows, isOldCopy, storedAccepted } from "../../paxos/records.ts";
-import { clusterService } from "../../paxos/service-cluster.ts";
-import { evaluate, formatOps } from "../../paxos/services.ts";
+import { clusterService } from "../../paxos/services/cluster.ts";
+import { emptyLayer, lay, opsOf } from "../../paxos/services/layer.ts";
+import { evaluate, formatOps } from "../../paxos/services/services.ts";
+import { foundIn, type View } from "../../paxos/services/view.ts";
 import type { Entry } from "../../paxos/state.ts";
 import { trimVersions } from "../../paxos/trim.ts";
-import { foundIn, type View } from "../../paxos/view.ts";
+import { gcHoldRow, rowKeys } from "../../s3/metadata/schema.ts";
+import { tableService } from "../../s3/metadata/service.ts";
 import { encodeBatch } from "../../store/batch.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import {
@@ -47,8 +49,6 @@ import {
   ZERO_HASH,
 } from "../../store/versions.ts";
 import { isFlagged } from "../../sync/records.ts";
-import { gcHoldRow, rowKeys } from "../../table/schema.ts";
-import { tableService } from "../../table/service.ts";
 import type { RequestOf } from "../../wire/messages.ts";
 import { type NodeConfig, votersOf } from "../config/config.ts";
 import { isBackup, unmarkBackup } from "../disk/backup-mark.ts";

@@ -11,10 +11,10 @@ import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { readEdge } from "../../merge/records.ts";
+import { readEdge } from "../../log/merge/records.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
-import { openEnvironment } from "../../store/lmdb.ts";
-import { auditDataFile } from "../../store/lmdb-audit.ts";
+import { auditDataFile } from "../../store/lmdb/audit.ts";
+import { openEnvironment } from "../../store/lmdb/store.ts";
 import { historyOf } from "../../store/versions.ts";
 import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
 import {

@@ -6,10 +6,10 @@
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
-import type { Head, MergeConfig } from "../../merge/config.ts";
-import { needsWitnesses, withFlag } from "../../merge/publish/witness-policy.ts";
-import { readEdge, rows } from "../../merge/records.ts";
-import { type RegisterRow, registerRecord } from "../../paxos/register.ts";
+import type { Head, MergeConfig } from "../../log/merge/config.ts";
+import { needsWitnesses, withFlag } from "../../log/merge/publish/witness-policy.ts";
+import { readEdge, rows } from "../../log/merge/records.ts";
+import { type RegisterRow, registerRecord } from "../../paxos/services/register.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { Reads } from "../../store/versions.ts";
 

@@ -4,7 +4,7 @@
  */
 import { FFIType, ptr } from "bun:ffi";
 import { invariant } from "../../base/invariant.ts";
-import { fromLibc } from "../../store/libc.ts";
+import { fromLibc } from "../../store/os/libc.ts";
 
 const RWF_NOWAIT = 8;
 const { i32, i64, i64_fast: count, ptr: pointer } = FFIType;

@@ -38,7 +38,7 @@ import {
   type Space,
   spaceOf,
   syncFolder,
-} from "../../store/file-system.ts";
+} from "../../store/os/file-system.ts";
 import { descriptorShare } from "../os/descriptors.ts";
 import { readWithoutWaiting } from "./cached-read.ts";
 import { type OpenFile, OpenFiles } from "./open-files.ts";

@@ -8,7 +8,7 @@ import { fsync, readFileSync, statfsSync } from "node:fs";
 import { release } from "node:os";
 import { setTimeout } from "node:timers/promises";
 import { promisify } from "node:util";
-import { fromLibc } from "../../store/libc.ts";
+import { fromLibc } from "../../store/os/libc.ts";
 
 /** ext4, XFS, Btrfs and tmpfs. On others, such as FUSE, the call may do less than fsync. */
 const TRUSTED_TYPES = [0xef53, 0x5846_5342, 0x9123_683e, 0x0102_1994];

@@ -3,7 +3,7 @@
  * OpenSSL's TRUSTED CERTIFICATE blocks without a word, so it is given plain certificates only.
  */
 import { X509Certificate } from "node:crypto";
-import { certificatesOf } from "../../log/pem.ts";
+import { certificatesOf } from "../../log/format/pem.ts";
 
 export const PEM_LIMIT = { of: "a certificate or key file", bytesMax: 1_024 * 1_024 };
 export const NO_BUNDLE =

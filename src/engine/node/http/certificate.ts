@@ -6,7 +6,7 @@ import { createPrivateKey, X509Certificate } from "node:crypto";
 import { isIP } from "node:net";
 import { createSecureContext } from "node:tls";
 import { EngineError } from "../../base/errors.ts";
-import { certificatesOf } from "../../log/pem.ts";
+import { certificatesOf } from "../../log/format/pem.ts";
 import type { TlsFiles } from "../config/security-config.ts";
 import { readText } from "../os/read-whole.ts";
 import { authoritiesIn, NO_BUNDLE, PEM_LIMIT, pemOf } from "./authorities.ts";

@@ -2,9 +2,10 @@
  * What a node's client ports (admin, log, S3, NBD and etcd) have in common: one budget of
  * descriptors, and one TLS certificate, which SIGHUP reloads.
  */
+
+import type { Metric } from "../../admin/admin.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { Metric } from "../../gateway/admin.ts";
-import type { HttpHandler } from "../../gateway/http-types.ts";
+import type { HttpHandler } from "../../http/types.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { tokenChanges } from "../config/security-config.ts";
 import type { EventLog } from "../events/event-log.ts";

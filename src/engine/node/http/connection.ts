@@ -6,14 +6,9 @@
  */
 import { STATUS_CODES } from "node:http";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
-import type { BodyReader } from "../../gateway/http-body.ts";
-import {
-  HEAD_BYTES_MAX,
-  type HttpFields,
-  type HttpHead,
-  parseHead,
-} from "../../gateway/http-head.ts";
-import type { HttpAnswer, HttpRequest } from "../../gateway/http-types.ts";
+import type { BodyReader } from "../../http/body.ts";
+import { HEAD_BYTES_MAX, type HttpFields, type HttpHead, parseHead } from "../../http/head.ts";
+import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 import { Exchange, type ExchangeHost } from "./exchange.ts";
 

@@ -4,9 +4,9 @@
  * file writes is "100 Continue".
  */
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
-import { BodyReader } from "../../gateway/http-body.ts";
-import type { HttpHead } from "../../gateway/http-head.ts";
-import type { HttpRequest } from "../../gateway/http-types.ts";
+import { BodyReader } from "../../http/body.ts";
+import type { HttpHead } from "../../http/head.ts";
+import type { HttpRequest } from "../../http/types.ts";
 
 export type ConnectionLimits = {
   /**

@@ -4,9 +4,9 @@
  * and keeps tokens away from HTTP proxies.
  */
 import { createSecureContext } from "node:tls";
+import { CLUSTER_HEADER } from "../../admin/admin.ts";
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { CLUSTER_HEADER } from "../../gateway/admin.ts";
 import { type TlsFiles, type Tokens, tokenChanges } from "../config/security-config.ts";
 import { isLoopback } from "../os/endpoint.ts";
 import { readText } from "../os/read-whole.ts";

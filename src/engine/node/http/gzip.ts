@@ -4,7 +4,7 @@
  */
 import { promisify } from "node:util";
 import { gzip } from "node:zlib";
-import type { HttpAnswer, HttpRequest } from "../../gateway/http-types.ts";
+import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
 
 /** While this much waits to be compressed, further responses are sent as they are. */
 const WAITING_BYTES_MAX = 32 * 1_024 * 1_024;

@@ -14,7 +14,7 @@ import {
   type HttpAnswer,
   type HttpHandler,
   type HttpRequest,
-} from "../../gateway/http-types.ts";
+} from "../../http/types.ts";
 import { type ConnectionSlots, UNLIMITED } from "../os/descriptors.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { type Certificate, certificateNameOf, startTls, withHttp2 } from "./certificate.ts";

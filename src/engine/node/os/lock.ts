@@ -7,8 +7,8 @@ import { constants, mkdirSync } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
 import { dirname } from "node:path";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
-import { isNoSpace } from "../../store/file-system.ts";
-import { flock } from "../../store/libc.ts";
+import { isNoSpace } from "../../store/os/file-system.ts";
+import { flock } from "../../store/os/libc.ts";
 
 export type Lock = {
   readonly path: string;

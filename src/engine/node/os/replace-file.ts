@@ -6,7 +6,7 @@ import { constants, type Stats } from "node:fs";
 import { type FileHandle, open, rename, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { codeOf, isNoSpace, syncFolder } from "../../store/file-system.ts";
+import { codeOf, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
 
 /**
  * If `old` is given, its owner and permissions are kept. Throws STORE_FULL or STORE_SYNC_FAILED,

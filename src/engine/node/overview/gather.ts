@@ -4,12 +4,12 @@
  * `/overview`, and `cairn status` runs it for the nodes that it knows.
  */
 
+import { PATIENCE_HEADER } from "../../admin/admin.ts";
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
-import { PATIENCE_HEADER } from "../../gateway/admin.ts";
+import { NOTHING, Reported } from "../../health/reported.ts";
 import { type Credentials, fetchNode, headersOf } from "../http/fetch-node.ts";
 import { fetchReason } from "../os/endpoint.ts";
 import { readStream } from "../os/read-whole.ts";
-import { NOTHING, Reported } from "./reported.ts";
 
 /** A node that runs answers within milliseconds, and lists volumes within about a second. */
 export const ASK_MS = 3_000;

@@ -1,9 +1,9 @@
 /**
  * The health model as Prometheus metrics, for `GET /overview/metrics` (docs/monitoring.md).
  */
-import type { Metric } from "../../gateway/admin.ts";
+import type { Metric } from "../../admin/admin.ts";
+import type { Overview, State } from "../../health/overview.ts";
 import { gauge } from "../report.ts";
-import type { Overview, State } from "./overview.ts";
 
 const LEVELS: Readonly<Record<State, number>> = { healthy: 0, degraded: 1, unavailable: 2 };
 const LEGEND = "0 healthy, 1 degraded, 2 unavailable.";

@@ -3,12 +3,12 @@
  * one round of requests, so the load on the cluster does not grow with their number.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { HttpHandler, HttpRequest } from "../../gateway/http-types.ts";
+import { assess } from "../../health/assess.ts";
+import type { Overview } from "../../health/overview.ts";
+import type { HttpHandler, HttpRequest } from "../../http/types.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
-import { assess } from "./assess.ts";
 import { ASK_MS, bodyOf, gather, getFrom, type Source } from "./gather.ts";
-import type { Overview } from "./overview.ts";
 
 /** The least time between the end of one round and the start of the next. */
 const PAUSE_MS = 200;

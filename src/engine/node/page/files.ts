@@ -10,7 +10,7 @@ import {
   methodRefused,
   splitTarget,
   textAnswer,
-} from "../../gateway/http-types.ts";
+} from "../../http/types.ts";
 import type { PageBundle } from "./bundle.ts";
 
 const HEADERS = {

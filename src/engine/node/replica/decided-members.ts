@@ -6,10 +6,10 @@
  */
 
 import { join } from "node:path";
+import type { MemberKeys, NewMember } from "../../admin/operate.ts";
 import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
-import type { MemberKeys, NewMember } from "../../gateway/operate.ts";
 import {
   anyMemberOf,
   type ClusterMap,

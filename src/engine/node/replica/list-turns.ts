@@ -4,7 +4,7 @@
  * of one scan and the start of the next, which lets votes and leases through. Other requests are
  * not queued here.
  */
-import type { AskReplica } from "../../gateway/kvhttp.ts";
+import type { AskReplica } from "../../kv/api/routes.ts";
 import { PAXOS_TIMING } from "../../paxos/state.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 

@@ -4,6 +4,9 @@
  * driver and links, so a vote never waits for a merge chunk. Only the replica uses the store.
  */
 import { setTimeout as sleep } from "node:timers/promises";
+import type { Pinned, PinnedStore } from "../../admin/store-rows.ts";
+import { StoreTrees } from "../../admin/store-trees.ts";
+import type { Tracer } from "../../admin/trace.ts";
 import {
   assembleMember,
   joinsOthers,
@@ -14,14 +17,12 @@ import { equalBytes, utf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
-import type { AppliedStore } from "../../gateway/kv-watch.ts";
-import type { AskReplica } from "../../gateway/kvhttp.ts";
-import type { Pinned, PinnedStore } from "../../gateway/store-rows.ts";
-import { StoreTrees } from "../../gateway/store-trees.ts";
-import type { Tracer } from "../../gateway/trace.ts";
+import type { AskReplica } from "../../kv/api/routes.ts";
+import type { AppliedStore } from "../../kv/api/watch.ts";
 import { anyMemberOf, type ClusterMap, invitationRow } from "../../paxos/cluster-map.ts";
 import { LAG_COUNT } from "../../paxos/history.ts";
 import { factsOf, type ReplicaFacts } from "../../paxos/paxos.ts";
+import { type View, viewAt } from "../../paxos/services/view.ts";
 import { silentMembers } from "../../paxos/silence.ts";
 import { voteless } from "../../paxos/standing.ts";
 import {
@@ -31,7 +32,6 @@ import {
   type PaxosState,
 } from "../../paxos/state.ts";
 import { type TrimFacts, trimFacts } from "../../paxos/trim.ts";
-import { type View, viewAt } from "../../paxos/view.ts";
 import { acceptsKeys, replicatedKeys } from "../../store/keys.ts";
 import { hasGrown } from "../../sync/provider.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";

@@ -4,10 +4,10 @@
  * many lines it missed. The core never waits for subscribers and is unaware of them.
  */
 
+import type { TraceFilter, Tracer } from "../../admin/trace.ts";
 import type { MemberCore, MemberRequest } from "../../assembly/member.ts";
 import type { Effect, Event } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { TraceFilter, Tracer } from "../../gateway/trace.ts";
 import { CopiedRowCursor } from "../../store/batch.ts";
 import type { SyncState } from "../../sync/state.ts";
 import type { Answer, Request } from "../../wire/messages.ts";

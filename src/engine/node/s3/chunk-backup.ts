@@ -7,9 +7,9 @@ import { existsSync, fstatSync } from "node:fs";
 import { mkdir, open, readdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { isMissing, isNoSpace, syncFolder } from "../../store/file-system.ts";
-import { openAsOwner } from "../../store/owner.ts";
-import { CHUNKS_FOLDER, SEALED_FOLDER } from "../../table/data/chunks.ts";
+import { CHUNKS_FOLDER, SEALED_FOLDER } from "../../s3/chunks/chunks.ts";
+import { isMissing, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
+import { openAsOwner } from "../../store/os/owner.ts";
 
 /** Returns the number of files. Throws STORE_FULL. */
 export async function copyChunkFiles(

@@ -4,25 +4,25 @@
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
+import type { Health, Metric, Missing } from "../../admin/admin.ts";
 import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { Health, Metric, Missing } from "../../gateway/admin.ts";
-import type { HttpAnswer, HttpRequest } from "../../gateway/http-types.ts";
-import { startAudits } from "../../gateway/s3/audit/work.ts";
-import { loadChecksums } from "../../gateway/s3/checksums.ts";
-import { Gateway } from "../../gateway/s3/gateway.ts";
-import { S3Admin, s3Metrics } from "../../gateway/s3-admin.ts";
 import { futureOf, promised, spawn } from "../../host/task.ts";
-import { TableNode } from "../../table/data/node.ts";
-import { isUpgraded, isUsed } from "../../table/format.ts";
+import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
+import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
+import { startAudits } from "../../s3/api/audit/work.ts";
+import { loadChecksums } from "../../s3/api/checksums.ts";
+import { Gateway } from "../../s3/api/gateway.ts";
+import { TableNode } from "../../s3/chunks/node.ts";
+import { isUpgraded, isUsed } from "../../s3/metadata/format.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { RequestTimes } from "../http/request-times.ts";
 import type { Entrance } from "../http/server.ts";
-import type { LogPort } from "../merge/log-routes.ts";
+import type { LogPort } from "../log/log-routes.ts";
 import { bindable } from "../os/own-name.ts";
 import { step } from "../replica/health.ts";
 import type { Replica } from "../replica/replica.ts";

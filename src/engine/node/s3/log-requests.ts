@@ -2,12 +2,12 @@
  * The log's side of what audited buckets ask of a member: adding leaves, and finding them.
  */
 import { EngineError } from "../../base/errors.ts";
-import { proofText } from "../../gateway/loghttp.ts";
-import { LogReader } from "../../log/reader.ts";
-import { publishedCount } from "../../merge/find.ts";
-import { rows } from "../../merge/records.ts";
+import { proofText } from "../../log/api/reads.ts";
+import { LogReader } from "../../log/format/reader.ts";
+import { publishedCount } from "../../log/merge/find.ts";
+import { rows } from "../../log/merge/records.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
-import type { LogPort } from "../merge/log-routes.ts";
+import type { LogPort } from "../log/log-routes.ts";
 
 type ForLog = RequestOf<"chunk.log-add" | "chunk.log-find">;
 

@@ -7,14 +7,14 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { KEY_BYTES, type Random } from "../../gateway/s3/data/cipher.ts";
-import { keyringFor, secretFor, secretRowOf } from "../../gateway/s3/data/secret-row.ts";
-import { ALL_RIGHTS, Keyring, secretIdOf } from "../../gateway/s3/keys.ts";
-import type { Rotated, SecretView } from "../../gateway/s3-admin.ts";
 import { promised } from "../../host/task.ts";
-import type { TableNode } from "../../table/data/node.ts";
-import { catchUp, commit, scanPages } from "../../table/data/ports.ts";
-import { isUpgraded } from "../../table/format.ts";
+import type { Rotated, SecretView } from "../../s3/admin/routes.ts";
+import { KEY_BYTES, type Random } from "../../s3/api/data/cipher.ts";
+import { keyringFor, secretFor, secretRowOf } from "../../s3/api/data/secret-row.ts";
+import { ALL_RIGHTS, Keyring, secretIdOf } from "../../s3/api/keys.ts";
+import type { TableNode } from "../../s3/chunks/node.ts";
+import { catchUp, commit, scanPages } from "../../s3/chunks/ports.ts";
+import { isUpgraded } from "../../s3/metadata/format.ts";
 import {
   keyParts,
   keyRow,
@@ -23,7 +23,7 @@ import {
   rowKeys,
   type SecretRow,
   secretRow,
-} from "../../table/schema.ts";
+} from "../../s3/metadata/schema.ts";
 import type { Answer } from "../../wire/messages.ts";
 import { keepSecret, readSecret, replaceSecret } from "../config/cluster-secret.ts";
 import type { NodeConfig } from "../config/config.ts";

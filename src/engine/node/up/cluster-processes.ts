@@ -6,16 +6,16 @@
  */
 
 import { join } from "node:path";
+import type { Health } from "../../admin/admin.ts";
 import { EngineError, errorCodeOf, errorTable, isErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { Health } from "../../gateway/admin.ts";
 import { loadNode, type NodeConfig } from "../config/config.ts";
 import { readRunning } from "../config/running.ts";
 import { urlOf } from "../config/security-config.ts";
 import type { ReadyLine } from "../daemon.ts";
 import type { Cluster, ClusterNode } from "../folder/cluster-folder.ts";
 import { fetchNode, trustCluster } from "../http/fetch-node.ts";
-import { makeFirstHead, runStep } from "../merge/steps.ts";
+import { makeFirstHead, runStep } from "../log/steps.ts";
 import { fetchReason } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { daemonEnvironment, selfCommand } from "../os/self.ts";

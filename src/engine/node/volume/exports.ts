@@ -7,7 +7,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { Scope, type Task, until } from "../../host/task.ts";
-import type { Connection } from "../../volume/gateway/connection.ts";
+import type { Connection } from "../../volume/attach/connection.ts";
 import { askExtents, snapshotDisk } from "../../volume/layers/snapshot-disk.ts";
 import { readySnapshots } from "../../volume/layers/tree.ts";
 import { mirrorDisk } from "../../volume/mirror-disk.ts";

@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import { nextChance, nextOf, type Prng } from "../../base/prng.ts";
 import { type Files, folderOf } from "../../host/files.ts";
 import { Future, lastOf } from "../../host/task.ts";
-import type { Space } from "../../store/file-system.ts";
+import type { Space } from "../../store/os/file-system.ts";
 import type { Keep } from "../world/process.ts";
 
 const PAGE_BYTES = 4_096;

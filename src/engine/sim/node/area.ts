@@ -2,22 +2,23 @@
  * The area `node`: whole nodes, with the store, the log, a volume and S3. Its scene is made of the
  * scenes of the other areas, and it takes their verbs and conditions.
  */
-import { mergeConditions, mergeTransitions } from "../merge/area.ts";
-import { logVerbs } from "../merge/log-verbs.ts";
-import { promotionVerbs } from "../merge/promotion-verbs.ts";
-import { StoryCluster } from "../merge/story.ts";
-import { type MergeScene, mergeVerbs } from "../merge/verbs.ts";
+
+import { revisionVerbs } from "../kv/verbs.ts";
+import { mergeConditions, mergeTransitions } from "../log/area.ts";
+import { logVerbs } from "../log/log-verbs.ts";
+import { promotionVerbs } from "../log/promotion-verbs.ts";
+import { StoryCluster } from "../log/story.ts";
+import { type MergeScene, mergeVerbs } from "../log/verbs.ts";
+import { BLOCK_BYTES, tableConditions, tableVerbs } from "../s3/area.ts";
+import { SimulatedAudit } from "../s3/audit.ts";
+import { TableScene } from "../s3/scene.ts";
 import { type Area, type Condition, defineArea, type Scene, type Verb } from "../story/area.ts";
 import { markNames } from "../story/mark-names.ts";
 import type { Words } from "../story/words.ts";
 import { profileNamed, syncConditions, syncExamples, syncTransitions } from "../sync/area.ts";
 import { type PaxosScene, paxosVerbs } from "../sync/paxos-verbs.ts";
-import { revisionVerbs } from "../sync/revision-verbs.ts";
 import { PaxosStory } from "../sync/story.ts";
 import { syncVerbs } from "../sync/verbs.ts";
-import { BLOCK_BYTES, tableConditions, tableVerbs } from "../table/area.ts";
-import { SimulatedAudit } from "../table/audit.ts";
-import { TableScene } from "../table/scene.ts";
 import { STORY_LIMITS, volumeConditions, volumeVerbs } from "../volume/area.ts";
 import { type VolumeScene, VolumeStory } from "../volume/story.ts";
 import { runAuditSeed } from "./audit-seed.ts";

@@ -2,11 +2,11 @@
  * The verb `audit` of whole nodes, which follows the bucket's changes into the log.
  */
 import { EngineError } from "../../base/errors.ts";
-import { hashOf, openLeaf, parseRecord } from "../../table/audit/record.ts";
+import { hashOf, openLeaf, parseRecord } from "../../s3/audit/record.ts";
+import type { SimulatedAudit } from "../s3/audit.ts";
+import { outcomeOf } from "../s3/clients.ts";
+import type { TableScene } from "../s3/scene.ts";
 import type { Scene, Verb } from "../story/area.ts";
-import type { SimulatedAudit } from "../table/audit.ts";
-import { outcomeOf } from "../table/clients.ts";
-import type { TableScene } from "../table/scene.ts";
 
 type AuditScene = Scene & { readonly s3: TableScene; readonly audit: SimulatedAudit };
 

@@ -3,9 +3,9 @@
  * log's roles.
  */
 import type { NodeId } from "../../base/ids.ts";
-import type { MergeShape } from "../merge/world.ts";
+import type { MergeShape } from "../log/world.ts";
 import type { PaxosWorldOptions } from "../paxos/world.ts";
-import { describeTable } from "../table/cluster.ts";
+import { describeTable } from "../s3/cluster.ts";
 import { describeVolume, volumeWire } from "../volume/cluster.ts";
 import { kindOf } from "../world/process.ts";
 

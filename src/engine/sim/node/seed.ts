@@ -4,14 +4,14 @@
  * trims early: a node that was down copies a store while its volumes, chunks and log go on.
  */
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
-import { promotionPart } from "../merge/promotion-seed.ts";
-import { MergeRun } from "../merge/run.ts";
+import { promotionPart } from "../log/promotion-seed.ts";
+import { MergeRun } from "../log/run.ts";
 import { PaxosCluster } from "../paxos/world.ts";
+import { TableScene } from "../s3/scene.ts";
+import { drawSettings, tablePart } from "../s3/seed.ts";
 import { drawClockRates, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { drawMembers, SyncPart } from "../sync/seed.ts";
-import { TableScene } from "../table/scene.ts";
-import { drawSettings, tablePart } from "../table/seed.ts";
 import { VolumeCluster } from "../volume/cluster.ts";
 import { drawLimits, FAST_PAXOS, volumePart } from "../volume/seed.ts";
 import { runFor } from "../world/steer.ts";

@@ -21,6 +21,7 @@ import { type Ballot, ballotText } from "../../paxos/ballot.ts";
 import { SWEEP_TIMER } from "../../paxos/clients.ts";
 import type { ClusterMap, Member } from "../../paxos/cluster-map.ts";
 import { LAG_COUNT } from "../../paxos/history.ts";
+import { viewAt } from "../../paxos/services/view.ts";
 import { RENEW_TIMER } from "../../paxos/standing.ts";
 import {
   PAXOS_TIMING,
@@ -28,7 +29,6 @@ import {
   type PaxosState,
   type PaxosTiming,
 } from "../../paxos/state.ts";
-import { viewAt } from "../../paxos/view.ts";
 import { treeSnapshot, treeStat } from "../../store/memory.ts";
 import type { Tree } from "../../store/tree.ts";
 import { keyText } from "../../store/value.ts";

@@ -6,6 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { PAXOS_TIMING, paxosTransitions } from "../../paxos/state.ts";
 import { holdTransitions, providerTransitions, requesterTransitions } from "../../sync/phases.ts";
 import { DEFAULT_LIMITS, type Limits, SEED_LIMITS, SYNC_TIMING } from "../../sync/state.ts";
+import { leaseEnded, revisionVerbs } from "../kv/verbs.ts";
 import { runPaxosSeed } from "../paxos/seed.ts";
 import { NODES_MAX, type SyncProfile } from "../paxos/world.ts";
 import {
@@ -18,7 +19,6 @@ import {
 import { markNames } from "../story/mark-names.ts";
 import { didYouMean, type Words } from "../story/words.ts";
 import { type PaxosScene, paxosVerbs } from "./paxos-verbs.ts";
-import { leaseEnded, revisionVerbs } from "./revision-verbs.ts";
 import { runSyncSeed } from "./seed.ts";
 import { type Laggards, PaxosStory } from "./story.ts";
 import { syncVerbs } from "./verbs.ts";

@@ -6,7 +6,7 @@
 import { equalBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { historyVersion } from "../../paxos/services.ts";
+import { historyVersion } from "../../paxos/services/services.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { historyIn } from "../../store/versions.ts";
 import type { Request, RequestOf } from "../../wire/messages.ts";

@@ -3,8 +3,8 @@
  * a paused node reads it later, and a close arrives behind the requests that were sent before it.
  */
 import type { NodeId } from "../../base/ids.ts";
+import type { Connection, GatewayClient } from "../../volume/attach/connection.ts";
 import type { Done } from "../../volume/disk.ts";
-import type { Connection, GatewayClient } from "../../volume/gateway/connection.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { ClientHistory, Writer } from "./client-history.ts";

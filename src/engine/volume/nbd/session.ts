@@ -15,8 +15,8 @@ import {
   SUM_BYTES,
   ZERO,
 } from "../../wire/volume-messages.ts";
+import type { GatewayClient } from "../attach/connection.ts";
 import { type Disk, type IoError, WRITE_BLOCKS_MAX, type Write } from "../disk.ts";
-import type { GatewayClient } from "../gateway/connection.ts";
 import type { VolumeHost } from "../host.ts";
 import type { Range } from "../runs.ts";
 import { blockStatus, type Changes } from "./block-status.ts";

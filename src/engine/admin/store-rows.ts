@@ -1,0 +1,231 @@
+/**
+ * Lists the rows of a running node's replicated store for remote comparison. A row is sent without
+ * its value, with the version that wrote it and its checksum. To compare two stores at the same
+ * version, a node either overlays its later versions on a snapshot or lists the keys that they
+ * changed. The digests of `store-trees.ts` determine which rows to request.
+ */
+import { fromHex } from "../base/bytes.ts";
+import type { Op } from "../base/effects.ts";
+import { EngineError } from "../base/errors.ts";
+import { type HttpAnswer, type HttpRequest, jsonAnswer, splitTarget } from "../http/types.ts";
+import { jsonLine } from "../kv/api/line.ts";
+import { decodeBatch } from "../store/batch.ts";
+import { LaidSnapshot } from "../store/laid-snapshot.ts";
+import { KEY_BYTES_MAX } from "../store/limits.ts";
+import { finish, inSteps, type StoredRows } from "../store/steps.ts";
+import type { StoreSnapshot } from "../store/types.ts";
+import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
+import { batchOf, historyOf, lastOp, versionOps } from "../store/versions.ts";
+
+export const TOUCHED_PATH = "/store/touched";
+
+export type Pinned = {
+  readonly rows: StoreSnapshot;
+  /**
+   * Call between the steps of a long scan, so that what was read can leave memory. Throws TIMEOUT
+   * if the snapshot pins too many old pages.
+   */
+  stepped(): void;
+  close(): void;
+};
+export type PinnedStore = {
+  /**
+   * Pins the versions applied so far until `close`. Throws NOT_READY, or LOG_BUSY if too many
+   * snapshots are open.
+   */
+  pin(): Pinned;
+  /** Resolves when a version after `behind` is applied, on timeout, or on abort. */
+  moved(behind: number, withinMs: number, signal: AbortSignal): Promise<void>;
+  /** Resolves on timeout or abort. It neither waits for nor hurries the applying of versions. */
+  pause(ms: number, signal: AbortSignal): Promise<void>;
+};
+
+/** Maximum version gap between two nodes that are compared. */
+const BETWEEN_VERSIONS_MAX = 10_000;
+const TOUCHED_KEYS_MAX = 100_000;
+/**
+ * Memory limit for one comparison. The store is written once 4 MiB are pending, and each value is
+ * also in its version's row.
+ */
+const LAID_BYTES_MAX = 32 * 1_024 * 1_024;
+const STEP_BYTES = 1_024 * 1_024;
+const STEP_OPS = 512;
+
+/** Yields the rows, then a line with their count. A response without that line is incomplete. */
+export async function* rowLines(
+  rows: StoredRows,
+  hasValues: boolean,
+  stepped: () => void,
+): AsyncGenerator<Uint8Array> {
+  let count = 0;
+  let page = "";
+  const take = (key: Uint8Array, stored: Uint8Array): void => {
+    const row = {
+      key: key.toHex(),
+      wroteAt: wroteAtOf(stored),
+      checksum: checksumOf(stored).toHex(),
+      bytes: stored.length - STORED_HEADER_BYTES,
+    };
+    page += `${JSON.stringify(hasValues ? { ...row, value: payloadOf(stored).toHex() } : row)}\n`;
+    count++;
+  };
+  for (const _ of inSteps(rows, take)) {
+    stepped();
+    yield new TextEncoder().encode(page);
+    page = "";
+  }
+  yield new TextEncoder().encode(page);
+  yield jsonLine({ end: count });
+}
+
+/** Keys and ranges that the versions `(after, upTo]` wrote or removed, their own rows included. */
+export async function answerTouched(request: HttpRequest, store: PinnedStore): Promise<HttpAnswer> {
+  const { query } = splitTarget(request.target);
+  const [after, upTo] = [numberOf(query, "after") ?? 0, numberOf(query, "upTo") ?? 0];
+  const { keys, ranges } = await inTurns(store, request.signal, (rows) =>
+    touchedInSteps(rows, after, upTo),
+  );
+  return jsonAnswer(200, {
+    keys: keys.map((key) => key.toHex()),
+    ranges: ranges.map(([low, high]) => [low.toHex(), high.toHex()]),
+  });
+}
+
+/**
+ * Brings an earlier snapshot of this store forward to a later version. Throws like `opsInSteps`,
+ * and USAGE if the gap is empty or too large.
+ */
+export async function laidUpTo(
+  store: PinnedStore,
+  earlier: StoreSnapshot,
+  upTo: number,
+  signal: AbortSignal,
+): Promise<StoreSnapshot> {
+  const after = historyOf(earlier).last;
+  if (upTo <= after)
+    throw new EngineError(
+      "USAGE",
+      `at is ${upTo}: expected a version above ${after}, which the snapshot shows`,
+    );
+  const laid = new LaidSnapshot(earlier);
+  const lay = (op: Op): number => {
+    const goneCount = laid.lay(op);
+    if (laid.laidBytes > LAID_BYTES_MAX)
+      throw new EngineError(
+        "USAGE",
+        `versions ${after} to ${upTo} write more than ${LAID_BYTES_MAX} bytes`,
+      );
+    return Math.max(1, goneCount);
+  };
+  await inTurns(store, signal, (rows) => opsInSteps(rows, after, upTo, lay));
+  return laid;
+}
+
+/** Runs the steps on a snapshot of the current store, pausing after each. */
+async function inTurns<T>(
+  store: PinnedStore,
+  signal: AbortSignal,
+  stepsOf: (rows: StoreSnapshot) => Generator<void, T>,
+): Promise<T> {
+  const pinned = store.pin();
+  try {
+    const steps = stepsOf(pinned.rows);
+    for (let step = steps.next(); ; step = steps.next()) {
+      if (step.done) return step.value;
+      await store.pause(0, signal); // votes go first
+      if (signal.aborted) throw new EngineError("UNAVAILABLE", "the client disconnected"); // after an abort, `pause` no longer yields
+      pinned.stepped();
+    }
+  } finally {
+    pinned.close();
+  }
+}
+
+export type Touched = {
+  readonly keys: readonly Uint8Array[];
+  readonly ranges: readonly (readonly [from: Uint8Array, to: Uint8Array])[];
+};
+
+export const touched = (rows: StoreSnapshot, after: number, upTo: number): Touched =>
+  finish(touchedInSteps(rows, after, upTo));
+
+/** Lists each key once, however often it was written. */
+function* touchedInSteps(
+  rows: StoreSnapshot,
+  after: number,
+  upTo: number,
+): Generator<void, Touched> {
+  const keys = new Map<string, Uint8Array>();
+  const ranges: (readonly [Uint8Array, Uint8Array])[] = [];
+  yield* opsInSteps(rows, after, upTo, (op) => {
+    if (op.op === "delRange") ranges.push([op.key, op.end]);
+    else keys.set(op.key.toHex(), op.key);
+    if (keys.size > TOUCHED_KEYS_MAX)
+      throw new EngineError(
+        "USAGE",
+        `versions ${after} to ${upTo} touch more than ${TOUCHED_KEYS_MAX} keys`,
+      );
+    return 1;
+  });
+  return { keys: [...keys.values()], ranges };
+}
+
+/**
+ * Passes to `take`, in order, the operations of the versions `(after, upTo]`; `take` returns how
+ * much each counts towards a step. Throws SYNC_TRIMMED if the versions are trimmed, NOT_READY if
+ * they are not applied yet.
+ */
+function* opsInSteps(
+  rows: StoreSnapshot,
+  after: number,
+  upTo: number,
+  take: (op: Op) => number,
+): Generator<void, void> {
+  const { first, last } = historyOf(rows);
+  if (after + 1 < first)
+    throw new EngineError(
+      "SYNC_TRIMMED",
+      `versions after ${after} were requested, but the oldest version kept is ${first}`,
+    );
+  if (upTo - after > BETWEEN_VERSIONS_MAX)
+    throw new EngineError(
+      "USAGE",
+      `versions ${after} to ${upTo}: more than ${BETWEEN_VERSIONS_MAX}`,
+    );
+  if (upTo > last)
+    throw new EngineError(
+      "NOT_READY",
+      `versions up to ${upTo} were requested, but the newest here is ${last}`,
+    );
+  let [bytes, opCount] = [0, 0];
+  for (let version = after + 1; version <= upTo; version++) {
+    const raw = batchOf(rows, version);
+    if (raw === undefined) throw new EngineError("STORE_CORRUPT", `version ${version} is missing`);
+    const ops = [...versionOps(version, raw, decodeBatch(raw).batch), lastOp(version)];
+    for (const op of ops) opCount += take(op);
+    bytes += raw.length;
+    if (bytes < STEP_BYTES && opCount < STEP_OPS) continue;
+    [bytes, opCount] = [0, 0];
+    yield;
+  }
+}
+
+export function keyOf(query: URLSearchParams, name: string): Uint8Array | undefined {
+  const text = query.get(name);
+  if (text === null) return undefined;
+  const key = fromHex(text);
+  if (key === null || key.length > KEY_BYTES_MAX)
+    throw new EngineError(
+      "USAGE",
+      `${name} is ${JSON.stringify(text)}: expected lower-case hex of at most ${KEY_BYTES_MAX} bytes`,
+    );
+  return key;
+}
+
+export function numberOf(query: URLSearchParams, name: string): number | null {
+  const text = query.get(name);
+  if (text === null) return null;
+  if (!/^[0-9]{1,15}$/.test(text))
+    throw new EngineError("USAGE", `${name} is ${JSON.stringify(text)}: expected a whole number`);
+  return Number(text);
+}

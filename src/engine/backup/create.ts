@@ -1,0 +1,172 @@
+/**
+ * Takes one backup of a running cluster (docs/design/backup.md).
+ */
+
+import type { Progress } from "../../cmd/backup/progress.ts";
+import { EngineError } from "../base/errors.ts";
+import { secretIdOf } from "../s3/api/keys.ts";
+import { piecesOf, saveChunks } from "./chunks.ts";
+import { saveLog } from "./log.ts";
+import type { Blobs } from "./repository/blobs.ts";
+import type { Manifest } from "./repository/manifest.ts";
+import { damageIn, type Repository } from "./repository/repository.ts";
+import { saveRows } from "./rows.ts";
+import type { Source } from "./source.ts";
+import { takeSnapshots } from "./volumes.ts";
+
+export type CreateOptions = {
+  /** Volumes to leave out. */
+  readonly skipped: readonly string[];
+  readonly progress: Progress;
+  note(text: string): void;
+};
+
+export type Created = {
+  readonly number: number;
+  readonly manifest: Manifest;
+  readonly writtenBytes: number;
+};
+
+/** The answer of `/backup/secrets`. */
+type NodeSecrets = {
+  readonly origin: string;
+  readonly logKey: string;
+  readonly logSeed: string | null;
+  /** The cluster secret, and the earlier ones. */
+  readonly secrets: readonly string[];
+  readonly config: string;
+  /** An older release does not send it. */
+  readonly witnessPolicy?: string | null;
+};
+
+export async function createBackup(
+  source: Source,
+  repository: Repository,
+  options: CreateOptions,
+): Promise<Created> {
+  const startMs = performance.now();
+  const previous = await newestIntact(repository, options.note);
+  const blobs = await repository.openBlobs();
+  for (const path of blobs.damaged)
+    options.note(`${path} is damaged, but not needed: a prune removes it`);
+  let manifest: Manifest;
+  try {
+    manifest = await save(source, { repository, blobs, previous }, options);
+    await blobs.flush();
+  } catch (error) {
+    await blobs.abandon();
+    throw error;
+  }
+  const { number, bytes } = await repository.commit(manifest);
+  await source.postToAll("/backup/done", { ageMs: Math.round(performance.now() - startMs) });
+  return { number, manifest, writtenBytes: blobs.writtenBytes + bytes };
+}
+
+type Into = {
+  readonly repository: Repository;
+  readonly blobs: Blobs;
+  readonly previous: Manifest | null;
+};
+
+async function save(
+  source: Source,
+  { repository, blobs, previous }: Into,
+  { skipped, progress, note }: CreateOptions,
+): Promise<Manifest> {
+  const [{ keys, target }, cluster, time] = [
+    repository,
+    source.clusterId,
+    new Date().toISOString(),
+  ];
+  const before = await secretsOf(source);
+  const [{ origin, logKey: key, config }] = before;
+  // Otherwise a prune would count the backups of one cluster against those of another.
+  if (previous !== null && previous.log.key !== key)
+    throw new EngineError(
+      "BAD_OPTION",
+      `${target.name} holds the backups of ${previous.log.origin}, not of ${origin}; each cluster needs a place of its own`,
+    );
+  if (previous !== null && previous.cluster !== cluster)
+    note(
+      `the last backup is of cluster ${previous.cluster.slice(0, 8)}, and this one of ${cluster.slice(0, 8)}, which has the same log: restore and prune will count it as the newest`,
+    );
+  const seed = before.find(({ logSeed }) => logSeed !== null)?.logSeed ?? previous?.log.seed;
+  if (seed === undefined)
+    throw new EngineError(
+      "UNAVAILABLE",
+      "no node that has log.key answers: start or upgrade the log's primary",
+    );
+
+  const rows = await saveRows(source, blobs, progress("keys and metadata"));
+  const unknown = skipped.find((name) => !rows.volumes.some((map) => map.name === name));
+  if (unknown !== undefined)
+    throw new EngineError("NOT_FOUND", `--skip-volume: no volume named ${JSON.stringify(unknown)}`);
+  const saveVolumes = await takeSnapshots(
+    source,
+    rows.volumes.filter(({ name }) => !skipped.includes(name)),
+  );
+  const secret =
+    secretIn(before, rows.secretId) ?? secretIn(await secretsOf(source), rows.secretId);
+  if (secret === null && (rows.secretId !== null || rows.buckets > 0))
+    throw new EngineError("UNAVAILABLE", "no node that has the cluster secret answers");
+  const pieces = piecesOf(keys, cluster, rows.chunks);
+  const list = await saveChunks(source, blobs, pieces, progress("objects", rows.chunks.bytes));
+  const volumes = await saveVolumes(blobs, {
+    previous: previous?.cluster === cluster ? previous.volumes : [],
+    progress,
+  });
+  // Last, so that it has every entry that a saved key or object can refer to.
+  const log = await saveLog(
+    source,
+    { blobs, keys },
+    { origin, key, seed, isSigned: rows.hasLog },
+    progress("log"),
+  );
+  const objects = {
+    buckets: rows.buckets,
+    count: rows.objectCount,
+    bytes: rows.chunks.bytes,
+    list,
+  };
+  const witnessPolicy = before.find((each) => each.witnessPolicy)?.witnessPolicy;
+  const settings = { config, ...(witnessPolicy && { witnessPolicy }) };
+  return { time, cluster, ...settings, secret, store: rows.store, objects, log, volumes, skipped };
+}
+
+/** Those that have the log's key come first, since the primary's settings have the most. */
+async function secretsOf(source: Source): Promise<[NodeSecrets, ...NodeSecrets[]]> {
+  const answers = (await source.postToAll("/backup/secrets", {})) as unknown as NodeSecrets[];
+  const [first, ...others] = answers.sort(
+    (a, b) => Number(b.logSeed !== null) - Number(a.logSeed !== null),
+  );
+  if (first === undefined) throw new EngineError("UNAVAILABLE", "no node gives the cluster's keys");
+  return [first, ...others];
+}
+
+/** Rows that name no secret are from before any rotation. Most nodes then have the right one. */
+function secretIn(nodes: readonly NodeSecrets[], id: string | null): string | null {
+  if (id !== null)
+    return (
+      nodes
+        .flatMap(({ secrets }) => secrets)
+        .find((each) => secretIdOf(Uint8Array.fromHex(each)) === id) ?? null
+    );
+  const oldest = Map.groupBy(
+    nodes.flatMap(({ secrets }) => secrets.slice(-1)),
+    (each) => each,
+  );
+  return [...oldest.values()].sort((a, b) => b.length - a.length)[0]?.[0] ?? null;
+}
+
+async function newestIntact(
+  repository: Repository,
+  note: (text: string) => void,
+): Promise<Manifest | null> {
+  for (const number of repository.numbers.toReversed())
+    try {
+      return await repository.manifest(number);
+    } catch (error) {
+      note(damageIn(error).message);
+    }
+  return null;
+}

@@ -1,0 +1,155 @@
+/**
+ * The log in a backup: its newest checkpoint, and the bundles of entries below that. The tiles are
+ * computed again on a restore. A full bundle is named after its hash in the tree, so those that an
+ * earlier backup has are not read again.
+ */
+
+import type { Advance } from "../../cmd/backup/progress.ts";
+import { equalBytes, fromUtf8, utf8 } from "../base/bytes.ts";
+import type { Op } from "../base/effects.ts";
+import { EngineError } from "../base/errors.ts";
+import { HASH_BYTES } from "../base/ids.ts";
+import { logAddresses } from "../client/cluster.ts";
+import { newestSource } from "../client/log-head.ts";
+import { ProvenTiles } from "../client/proven-tiles.ts";
+import { entryOps, orderOps, tileOps } from "../log/format/append.ts";
+import { BUNDLE_COUNT, joinBundles } from "../log/format/entry.ts";
+import { renewalOps } from "../log/format/hash-index.ts";
+import { eraseOps } from "../log/format/hash-renewal.ts";
+import { verifyCheckpoint } from "../log/format/log-key.ts";
+import { EMPTY_EDGE, edgeRoot, leafHashes } from "../log/format/merkle.ts";
+import { parseVkey, type Vkey, vkeyOf } from "../log/format/note.ts";
+import { LogReader } from "../log/format/reader.ts";
+import { TILE_WIDTH } from "../log/format/tile.ts";
+import type { MergeConfig } from "../log/merge/config.ts";
+import { putEdge, rows } from "../log/merge/records.ts";
+import type { Disk } from "../node/disk/disk.ts";
+import { withoutCosignatures } from "../node/folder/rewind-log.ts";
+import { registerRecord } from "../paxos/services/register.ts";
+import { replicatedKeys } from "../store/keys.ts";
+import { inOrder } from "./in-order.ts";
+import type { Blobs } from "./repository/blobs.ts";
+import type { BlobId, Keys } from "./repository/keys.ts";
+import { readList, writeList } from "./repository/lists.ts";
+import type { Manifest } from "./repository/manifest.ts";
+import type { Source } from "./source.ts";
+
+type SavedLog = Manifest["log"];
+type LogKeys = Pick<SavedLog, "origin" | "key" | "seed">;
+
+/** A bundle may have 16 MiB. */
+const READS_MAX = 3;
+const BATCH_BYTES = 1_024 * 1_024;
+const BATCH_BUNDLES = 64;
+const SILENT_NODE_MS = 3_000;
+
+export const vkeyIn = ({ origin, key }: LogKeys): Vkey =>
+  parseVkey(vkeyOf(origin, 1, Uint8Array.fromHex(key)));
+
+/** `isSigned`: the store has a checkpoint, so the frontends must have one too. */
+export async function saveLog(
+  { cluster, timeoutMs }: Source,
+  { blobs, keys }: { readonly blobs: Blobs; readonly keys: Keys },
+  { isSigned, ...log }: LogKeys & { readonly isSigned: boolean },
+  advance: Advance,
+): Promise<SavedLog> {
+  if (!isSigned) return { ...log, checkpoint: null, size: 0, list: [] };
+  const vkey = vkeyIn(log);
+  const found = await logAddresses(cluster, Math.min(timeoutMs, SILENT_NODE_MS));
+  const source = newestSource({ ...found, cluster, timeoutMs, vkey });
+  const note = await source.read("checkpoint");
+  if (note === null)
+    throw new EngineError("UNAVAILABLE", "no frontend serves the log's checkpoint");
+  const head = verifyCheckpoint(note, vkey);
+  const tiles = await ProvenTiles.open(source, head);
+  async function* bundles(): AsyncGenerator<{ n: number; id: BlobId | null }> {
+    for (let n = 0; n * BUNDLE_COUNT < head.size; n++) {
+      if ((n + 1) * BUNDLE_COUNT > head.size) return yield { n, id: null };
+      const above = await tiles.file(1, Math.floor(n / TILE_WIDTH));
+      const at = (n % TILE_WIDTH) * HASH_BYTES;
+      yield { n, id: keys.idOfName(`bundle ${above.subarray(at, at + HASH_BYTES).toHex()}`) };
+    }
+  }
+  const read = async ({ n, id }: { n: number; id: BlobId | null }) => {
+    if (id !== null && blobs.has(id)) return { id, data: null };
+    const data = await tiles.file("entries", n);
+    return { id: id ?? keys.idOf(data), data };
+  };
+  async function* saved(): AsyncGenerator<BlobId> {
+    for await (const { id, data } of inOrder(bundles(), READS_MAX, read)) {
+      if (data !== null) await blobs.put(id, data);
+      advance(data?.length ?? 0);
+      yield id;
+    }
+  }
+  const list = await writeList(blobs, saved());
+  return { ...log, checkpoint: fromUtf8(note), size: head.size, list };
+}
+
+export type LogCopy = { readonly disk: Disk; readonly merge: MergeConfig };
+
+/** Writes the log to every node, the primary first. Returns the store's rows for it. */
+export async function restoreLog(
+  blobs: Blobs,
+  { log: saved, time }: Manifest,
+  copies: readonly LogCopy[],
+  advance: Advance,
+): Promise<Op[]> {
+  if (saved.checkpoint === null) return [];
+  const [{ disk, merge }] = copies as [LogCopy];
+  const { log, epoch, primary } = merge;
+  const write = async (batch: readonly Op[]): Promise<void> => {
+    for (const copy of copies) await copy.disk.write({ db: "log", batch });
+  };
+  let edge = EMPTY_EDGE;
+  const append = (bundles: readonly Uint8Array[]): Op[] => {
+    using snap = disk.snapshot();
+    const [entries, { size }] = [joinBundles(bundles), edge];
+    const hashes = leafHashes(entries);
+    const tiles = tileOps(snap, log, edge, hashes);
+    edge = tiles.edge;
+    return [
+      ...orderOps(snap, log, size, hashes),
+      ...entryOps(snap, log, size, entries),
+      ...tiles.ops,
+    ];
+  };
+  const held: Uint8Array[] = [];
+  for await (const bundle of blobs.read(readList(blobs, saved.list))) {
+    advance(bundle.length);
+    const isEnough =
+      held.push(bundle) === BATCH_BUNDLES ||
+      held.reduce((sum, { length }) => sum + length, 0) >= BATCH_BYTES;
+    if (isEnough) await write(append(held.splice(0)));
+  }
+  if (held.length > 0) await write(append(held));
+  const { size, root } = verifyCheckpoint(utf8(saved.checkpoint), vkeyIn(saved));
+  if (edge.size !== size || !equalBytes(edgeRoot(edge), root))
+    throw new EngineError(
+      "BACKUP_DAMAGED",
+      `the ${edge.size} saved entries are not those of the checkpoint`,
+    );
+  await write([putEdge(log, edge), ...eraseOps({ log, space: "i" })]);
+  const indexOps = (): readonly Op[] | null => {
+    using snap = disk.snapshot();
+    return renewalOps(snap, log, "i", size, (from, to) =>
+      new LogReader(snap, log).indexHashes(from, to),
+    );
+  };
+  for (let batch = indexOps(); batch !== null; batch = indexOps()) {
+    await write(batch);
+    advance(0);
+  }
+  const sizes = { orderSize: size, storedSize: size, verifiedSize: size, verifiedRoot: root };
+  for (const copy of copies.slice(1))
+    await copy.disk.write({ db: "log", batch: [rows.putCopy(log, sizes)] });
+  const head = {
+    epoch,
+    size,
+    root,
+    note: withoutCosignatures(saved.checkpoint),
+    timeMs: Date.parse(time),
+  };
+  const value = registerRecord.encode({ epoch, primary, head, reserved: 0 });
+  return [{ op: "put", key: replicatedKeys.register(log), value }];
+}

@@ -1,0 +1,58 @@
+/**
+ * Runs a restored cluster on this machine for a while, before anybody else can use it. Its nodes get
+ * temporary settings: loopback ports, a token of their own, and neither NBD nor S3.
+ */
+import { join } from "node:path";
+import { type ClientCluster, resolveCluster } from "../client/cluster.ts";
+import { CONFIG_FILE, loadNode } from "../node/config/config.ts";
+import { writeConfig } from "../node/config/write-config.ts";
+import { type Cluster, freePorts } from "../node/folder/cluster-folder.ts";
+import { portsOn } from "../node/folder/derived-config.ts";
+import { LOOPBACK_HOST } from "../node/os/endpoint.ts";
+import { CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
+import { replaceFile } from "../node/os/replace-file.ts";
+import { ClusterProcesses } from "../node/up/cluster-processes.ts";
+import { random } from "./repository/keys.ts";
+
+export async function runPrivately(
+  cluster: Cluster,
+  work: (running: ClientCluster) => Promise<void>,
+): Promise<void> {
+  const ports = await freePorts(3 * cluster.nodes.length);
+  const nodes = cluster.nodes.map((node, at) => ({
+    ...node,
+    ...portsOn(LOOPBACK_HOST, ports.slice(3 * at)),
+  }));
+  const [adminToken, logToken] = [random(16).toHex(), random(16).toHex()];
+  const configs = new Map<string, string>();
+  for (const { id: self, dir, peer, admin, log } of nodes) {
+    const { clusterId, merge, members } = await loadNode(dir);
+    const path = join(dir, CONFIG_FILE);
+    configs.set(path, await readText(path, CONFIG_LIMIT));
+    await writeConfig(dir, {
+      clusterId,
+      origin: merge.origin,
+      logKey: merge.logPublicKey,
+      self,
+      listen: { peer, admin, log },
+      adminToken,
+      members: members.map((member, at) => ({
+        ...member,
+        ...portsOn(LOOPBACK_HOST, ports.slice(3 * at)),
+      })),
+      knobs: {},
+      settings: { listen: { logToken } },
+    });
+  }
+  const processes = new ClusterProcesses(
+    { ...cluster, nodes },
+    { merge: false, restart: false, log: { level: "error", format: "text" }, note: () => {} },
+  );
+  await processes.start({ needsLog: false });
+  try {
+    await work(await resolveCluster(nodes[0]?.dir));
+  } finally {
+    await processes.stop();
+  }
+  for (const [path, text] of configs) await replaceFile(path, text, 0o600);
+}

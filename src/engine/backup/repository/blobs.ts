@@ -1,0 +1,282 @@
+/**
+ * The blobs of a repository (docs/design/backup.md). A blob is sealed on its own and stored in a pack
+ * with others. A pack that is missing, has the wrong size or is marked as damaged does not count as
+ * stored, so the next backup stores its blobs again.
+ */
+import { joinBytes, letGo } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { inOrder } from "../in-order.ts";
+import { BlobIndex, entriesOf, type Pack } from "./blob-index.ts";
+import { type BlobId, type Keys, random } from "./keys.ts";
+import {
+  DAMAGED,
+  INDEX,
+  INDEX_BLOBS,
+  INDEX_PATH,
+  indexFile,
+  PACK_BLOBS_MAX,
+  PACK_PATH,
+  PACKS,
+  type PackTable,
+  packPath,
+  readTable,
+  sealTable,
+} from "./pack-format.ts";
+import type { Target } from "./target.ts";
+
+/** A pack is closed when it reaches this size. */
+const PACK_BYTES = 8 * 1_024 * 1_024;
+const WRITES_MAX = 2;
+/** A pack of more blobs is written in one piece. */
+const PARTS_MAX = 64;
+/** Neighbouring blobs are read together, up to this size. */
+const READ_BYTES = 1_024 * 1_024;
+const READS_MAX = 4;
+
+type Sealed = { readonly id: BlobId; readonly sealed: Uint8Array };
+
+export class Blobs {
+  readonly index = new BlobIndex();
+  /** The sizes of the packs, index files and marks of damage, by path. */
+  readonly files = new Map<string, number>();
+  /** Index files that cannot be read. */
+  readonly damaged: string[] = [];
+  /** Packs that are listed but missing, or whose blobs cannot be located. */
+  readonly lost = new Set<string>();
+  writtenBytes = 0;
+  private readonly target: Target;
+  private readonly keys: Keys;
+  private filling: { readonly pack: Pack; readonly parts: Uint8Array[] } | null = null;
+  private readonly writes: Promise<void>[] = [];
+  /** Packs that no index file lists. */
+  private readonly unlisted: Pack[] = [];
+
+  private constructor(target: Target, keys: Keys) {
+    this.target = target;
+    this.keys = keys;
+  }
+
+  static async open(target: Target, keys: Keys): Promise<Blobs> {
+    const blobs = new Blobs(target, keys);
+    // In this order, so that a backup which is running lists no pack that seems to be missing.
+    for (const folder of [INDEX, PACKS, DAMAGED])
+      for await (const { path, size } of target.list(folder)) blobs.files.set(path, size);
+    await blobs.load();
+    return blobs;
+  }
+
+  isMarked({ name }: Pick<Pack, "name">): boolean {
+    return this.files.has(DAMAGED + name);
+  }
+
+  has(id: BlobId): boolean {
+    const entry = this.index.find(id);
+    return entry >= 0 && !this.isMarked(this.index.placeAt(entry).pack);
+  }
+
+  /** Stores a blob unless it is there. One call at a time. It is durable after `store`. */
+  async put(id: BlobId, data: Uint8Array): Promise<void> {
+    if (!this.has(id)) await this.append({ id, sealed: this.keys.seal(id, data) });
+  }
+
+  /** The same for a blob that is named after its content. */
+  async putContent(data: Uint8Array): Promise<BlobId> {
+    const id = this.keys.idOf(data);
+    await this.put(id, data);
+    return id;
+  }
+
+  /** Stores these entries again, in new packs. */
+  async copy(entries: Iterable<number>): Promise<void> {
+    for await (const { id, sealed } of this.readSealed(entries, READS_MAX)) {
+      letGo(this.unsealed({ id, sealed }));
+      await this.append({ id, sealed: sealed.slice() });
+    }
+  }
+
+  /** Makes every blob durable. */
+  async store(): Promise<void> {
+    await this.closePack();
+    await this.settle(0);
+  }
+
+  /** The same, and lists the packs that no index file does. */
+  async flush(): Promise<void> {
+    await this.store();
+    await this.writeIndex(this.unlisted.splice(0));
+  }
+
+  /** Reads these entries. Throws BACKUP_DAMAGED. */
+  async check(entries: Iterable<number>): Promise<void> {
+    for await (const each of this.readSealed(entries, READS_MAX)) letGo(this.unsealed(each));
+  }
+
+  /** After a failure: waits for the writes that have begun. The next run finds those packs. */
+  async abandon(): Promise<void> {
+    await Promise.allSettled(this.writes.splice(0));
+  }
+
+  /** The blobs in the order asked for, with `width` reads ahead. Throws BACKUP_DAMAGED. */
+  async *read(
+    ids: Iterable<BlobId> | AsyncIterable<BlobId>,
+    width = READS_MAX,
+  ): AsyncGenerator<Uint8Array> {
+    const entries = async function* (blobs: Blobs): AsyncGenerator<number> {
+      for await (const id of ids) yield blobs.entryOf(id);
+    };
+    for await (const each of this.readSealed(entries(this), width)) yield this.unsealed(each);
+  }
+
+  /** Throws BACKUP_DAMAGED. */
+  entryOf(id: BlobId): number {
+    const entry = this.index.find(id);
+    if (entry >= 0) return entry;
+    const [cause = "a pack is missing"] = [...this.lost].map(
+      (path) => `${path} is ${this.files.has(path) ? "damaged" : "missing"}`,
+    );
+    throw new EngineError(
+      "BACKUP_DAMAGED",
+      `${this.target.name}: no pack has blob ${id}: ${cause}`,
+    );
+  }
+
+  async writeIndex(packs: readonly Pack[]): Promise<void> {
+    const listed = (pack: Pack) => ({
+      name: Uint8Array.fromHex(pack.name),
+      size: this.files.get(packPath(pack.name)) ?? 0,
+      blobs: this.tableOf(pack),
+    });
+    for (let [from, to, count] = [0, 0, 0]; to < packs.length; ) {
+      count += (packs[to++] as Pack).count;
+      if (count < INDEX_BLOBS && to < packs.length) continue;
+      const path = INDEX + random(16).toHex();
+      const data = indexFile.encode({ packs: packs.slice(from, to).map(listed) });
+      await this.write(path, [this.keys.seal(path, data)]);
+      [from, count] = [to, 0];
+    }
+  }
+
+  private tableOf(pack: Pack): PackTable {
+    return entriesOf(pack).map((entry) => {
+      const { from, to } = this.index.placeAt(entry);
+      return { id: Uint8Array.fromHex(this.index.idAt(entry)), length: to - from };
+    });
+  }
+
+  /** Reads the index files, and then the tables of the packs that they do not list. */
+  private async load(): Promise<void> {
+    const { target, keys, files, index } = this;
+    const known = new Set<string>();
+    const add = (name: string, table: PackTable): Pack => {
+      const pack = index.beginPack(name);
+      for (const { id, length } of table) index.add(id.toHex(), length, this.isMarked(pack));
+      return pack;
+    };
+    const paths = [...files.keys()].sort();
+    const read = async (path: string) => ({ path, file: await target.read(path) });
+    for await (const { path, file } of inOrder(
+      paths.filter((path) => INDEX_PATH.test(path)),
+      READS_MAX,
+      read,
+    )) {
+      const data = file && keys.open(path, file);
+      if (data === null) this.damaged.push(path);
+      for (const { name, size, blobs } of data === null ? [] : indexFile.decode(data).packs) {
+        const pack = packPath(name.toHex());
+        // An interrupted prune leaves packs that two files list.
+        if (files.get(pack) !== size) this.lost.add(pack);
+        else if (!known.has(pack)) add(name.toHex(), blobs);
+        known.add(pack);
+      }
+    }
+    const others = paths.filter((path) => PACK_PATH.test(path) && !known.has(path));
+    const look = async (path: string) => ({
+      path,
+      table: await readTable(target, keys, { path, size: files.get(path) ?? 0 }),
+    });
+    for await (const { path, table } of inOrder(others, 4 * READS_MAX, look))
+      if (table === null) this.lost.add(path);
+      else this.unlisted.push(add(path.slice(-32), table));
+  }
+
+  private async append({ id, sealed }: Sealed): Promise<void> {
+    this.filling ??= { pack: this.index.beginPack(random(16).toHex()), parts: [] };
+    const { pack, parts } = this.filling;
+    this.index.add(id, sealed.length);
+    parts.push(sealed);
+    if (pack.size >= PACK_BYTES || pack.count >= PACK_BLOBS_MAX) await this.closePack();
+  }
+
+  private async closePack(): Promise<void> {
+    if (this.filling === null) return;
+    const { pack, parts } = this.filling;
+    this.filling = null;
+    const path = packPath(pack.name);
+    parts.push(sealTable(this.keys, path, this.tableOf(pack)));
+    await this.settle(WRITES_MAX - 1);
+    const whole = parts.length > PARTS_MAX ? [joinBytes(parts)] : parts;
+    const written = this.write(path, whole).then(() => {
+      this.unlisted.push(pack);
+      for (const part of new Set([...parts, ...whole])) letGo(part);
+    });
+    written.catch(() => {}); // `settle` throws it
+    this.writes.push(written);
+  }
+
+  private async settle(count: number): Promise<void> {
+    while (this.writes.length > count) await this.writes.shift();
+  }
+
+  private async write(path: string, parts: readonly Uint8Array[]): Promise<void> {
+    await this.target.write(path, parts);
+    const size = parts.reduce((sum, { length }) => sum + length, 0);
+    this.files.set(path, size);
+    this.writtenBytes += size;
+  }
+
+  private unsealed({ id, sealed }: Sealed): Uint8Array {
+    const data = this.keys.open(id, sealed);
+    if (data !== null) return data;
+    const path = packPath(this.index.placeAt(this.index.find(id)).pack.name);
+    throw new EngineError("BACKUP_DAMAGED", `${this.target.name}: ${path} is damaged`);
+  }
+
+  /** Each blob is valid until the next one. */
+  private async *readSealed(
+    entries: Iterable<number> | AsyncIterable<number>,
+    width: number,
+  ): AsyncGenerator<Sealed> {
+    const { index, target } = this;
+    const read = async ({ first, last }: Run) => {
+      const [{ pack, from }, { to }] = [index.placeAt(first), index.placeAt(last)];
+      if (!this.files.has(packPath(pack.name))) await this.store(); // it is still being written
+      const bytes = await target.read(packPath(pack.name), { from, to });
+      if (bytes !== null) return { first, last, bytes, start: from };
+      throw new EngineError("BACKUP_DAMAGED", `${target.name}: ${packPath(pack.name)} is missing`);
+    };
+    for await (const { first, last, bytes, start } of inOrder(this.runs(entries), width, read)) {
+      for (let entry = first; entry <= last; entry++) {
+        const { from, to } = index.placeAt(entry);
+        yield { id: index.idAt(entry), sealed: bytes.subarray(from - start, to - start) };
+      }
+      letGo(bytes);
+    }
+  }
+
+  private async *runs(entries: Iterable<number> | AsyncIterable<number>): AsyncGenerator<Run> {
+    let run: (Run & { readonly start: number }) | null = null;
+    for await (const entry of entries) {
+      const { from, to } = this.index.placeAt(entry);
+      if (run !== null && entry === run.last + 1 && from > 0 && to - run.start <= READ_BYTES)
+        run.last = entry;
+      else {
+        if (run !== null) yield run;
+        run = { first: entry, last: entry, start: from };
+      }
+    }
+    if (run !== null) yield run;
+  }
+}
+
+/** Entries that follow each other in one pack. */
+type Run = { readonly first: number; last: number };

@@ -1,0 +1,124 @@
+/**
+ * The key of a repository (docs/design/backup.md): the file that holds it under a passphrase, and what
+ * it does. Everything else in the repository is compressed and then sealed with it.
+ */
+import { createHmac, scrypt } from "node:crypto";
+import { fromHex, letGo, utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { KEY_BYTES, seal, unseal } from "../../s3/api/data/cipher.ts";
+import { derive } from "../../s3/api/keys.ts";
+
+export const KEY_FILE = "key";
+const FORMAT = 1;
+/** 32 MiB of memory, and about a quarter of a second. */
+const COST: Cost = { N: 2 ** 15, r: 8, p: 3 };
+const COST_BYTES_MAX = 1_024 ** 3;
+const SALT_BYTES = 16;
+export const ID_BYTES = 16;
+
+/** The parameters of scrypt. */
+type Cost = Readonly<Record<"N" | "r" | "p", number>>;
+
+/** Names a blob: 16 bytes in hex. */
+export type BlobId = string;
+
+export const random = (length: number): Uint8Array =>
+  crypto.getRandomValues(new Uint8Array(length));
+
+export class Keys {
+  private readonly sealing: Uint8Array;
+  private readonly content: Uint8Array;
+  private readonly naming: Uint8Array;
+
+  constructor(master: Uint8Array) {
+    this.sealing = derive(master, "cairn backup sealing", KEY_BYTES);
+    this.content = derive(master, "cairn backup content", KEY_BYTES);
+    this.naming = derive(master, "cairn backup naming", KEY_BYTES);
+  }
+
+  idOf(data: Uint8Array): BlobId {
+    return macOf(this.content, data);
+  }
+
+  /** For data that never changes under its name, so that it need not be read to be recognised. */
+  idOfName(name: string): BlobId {
+    return macOf(this.naming, utf8(name));
+  }
+
+  seal(context: string, data: Uint8Array): Uint8Array {
+    const packed = Bun.zstdCompressSync(data, { level: 1 });
+    const sealed = seal(this.sealing, context, packed, random);
+    letGo(packed);
+    return sealed;
+  }
+
+  /** Null if a byte has changed, or the context is another. */
+  open(context: string, sealed: Uint8Array): Uint8Array | null {
+    const packed = unseal(this.sealing, context, sealed);
+    if (packed === null) return null;
+    const data = Bun.zstdDecompressSync(packed);
+    letGo(packed);
+    return new Uint8Array(data.buffer, data.byteOffset, data.length);
+  }
+}
+
+const macOf = (key: Uint8Array, data: Uint8Array): BlobId =>
+  createHmac("sha256", key)
+    .update(data)
+    .digest("hex")
+    .slice(0, 2 * ID_BYTES);
+
+const stretched = (passphrase: string, salt: Uint8Array, cost: Cost): Promise<Uint8Array> =>
+  new Promise((resolve, reject) =>
+    scrypt(
+      passphrase.normalize("NFC"),
+      salt,
+      KEY_BYTES,
+      { ...cost, maxmem: COST_BYTES_MAX },
+      (error, key) => (error ? reject(error) : resolve(key)),
+    ),
+  );
+
+const sumLine = (text: string): string => `sha256 ${Bun.SHA256.hash(text, "hex")}\n`;
+
+export async function newKeyFile(
+  passphrase: string,
+  cost = COST,
+): Promise<{ keys: Keys; file: Uint8Array }> {
+  // Bytes that are not UTF-8 all arrive as this character, so any others would do as well.
+  if (passphrase.includes("\ufffd"))
+    throw new EngineError("USAGE", "the passphrase is not valid UTF-8");
+  const [master, salt] = [random(KEY_BYTES), random(SALT_BYTES)];
+  const sealed = seal(await stretched(passphrase, salt, cost), KEY_FILE, master, random);
+  const text = `cairn backup ${FORMAT}\nscrypt ${cost.N} ${cost.r} ${cost.p}\nsalt ${salt.toHex()}\nkey ${sealed.toHex()}\n`;
+  return { keys: new Keys(master), file: utf8(text + sumLine(text)) };
+}
+
+/** The checksum tells damage from a wrong passphrase. Throws BACKUP_DAMAGED, STORE_FORMAT or BACKUP_PASSPHRASE. */
+export async function openKeyFile(
+  name: string,
+  file: Uint8Array,
+  passphrase: () => Promise<string>,
+): Promise<Keys> {
+  // A copy that was kept in a password manager or a mail may have other white space.
+  const whole = `${new TextDecoder().decode(file.subarray(0, 4_096))}\n`
+    .replace(/[ \t\r\n]*[\r\n][ \t\r\n]*/g, "\n")
+    .replace(/^[ \t\n]+/, "");
+  const text = whole.slice(0, Math.max(0, whole.lastIndexOf("sha256 ")));
+  const damaged = new EngineError("BACKUP_DAMAGED", `${name}: the file ${KEY_FILE} is damaged`);
+  const format = /^cairn backup (\d+)\n/.exec(text)?.[1];
+  if (format === undefined || whole !== text + sumLine(text)) throw damaged;
+  if (Number(format) !== FORMAT)
+    throw new EngineError(
+      "STORE_FORMAT",
+      `${name} has format ${format}, this build reads ${FORMAT}`,
+    );
+  const fields = /\nscrypt (\d{1,7}) (\d\d?) (\d\d?)\nsalt (\w+)\nkey (\w+)\n$/.exec(text) ?? [];
+  const [N = 0, r = 0, p = 0] = fields.slice(1, 4).map(Number);
+  const [salt, sealed] = fields.slice(4).map(fromHex);
+  if (!salt || !sealed) throw damaged;
+  const master = unseal(await stretched(await passphrase(), salt, { N, r, p }), KEY_FILE, sealed);
+  if (master === null)
+    throw new EngineError("BACKUP_PASSPHRASE", `the passphrase does not open ${name}`);
+  return new Keys(master);
+}

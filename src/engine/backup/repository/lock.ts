@@ -1,0 +1,140 @@
+/**
+ * The locks of a repository (docs/design/backup.md). A lock is an empty file, so that it fits on a full
+ * disk, and its name says who holds it. A process writes its own and then looks for others, so of two
+ * that conflict at least one sees the other. A renewal writes a new file before it checks that the old
+ * one is still there, so a process that was taken for dead finds that out.
+ */
+import { readFileSync, readlinkSync } from "node:fs";
+import { hostname } from "node:os";
+import { EngineError } from "../../base/errors.ts";
+import { codeOf } from "../../store/os/file-system.ts";
+import { random } from "./keys.ts";
+import type { StoredFile, Target } from "./target.ts";
+
+export const LOCKS = "locks/";
+const RENEW_MS = 20_000;
+/** A lock that was not renewed for this long belongs to a process that has died. */
+const STALE_MS = 120_000;
+const NAME = /^locks\/(create|prune|read)\.([\w-]+)\.(\w+)\.(\d+)\.\w+(\.tmp)?$/;
+
+export type Purpose = "create" | "prune" | "read";
+
+/** Readers get along with each other, and with a backup that only adds files. */
+const conflict = (a: string, b: string): boolean =>
+  a === "prune" || b === "prune" || (a === "create" && b === "create");
+
+/** Equal for the processes that see each other's IDs. Random where that cannot be told. */
+function pidSpace(): string {
+  try {
+    const space =
+      readFileSync("/proc/sys/kernel/random/boot_id") + readlinkSync("/proc/self/ns/pid");
+    return Bun.SHA256.hash(space, "hex").slice(0, 16);
+  } catch {
+    return random(8).toHex();
+  }
+}
+
+function isRunning(pid: number): boolean {
+  try {
+    return process.kill(pid, 0);
+  } catch (error) {
+    return codeOf(error) !== "ESRCH";
+  }
+}
+
+export class RepositoryLock implements AsyncDisposable {
+  private readonly target: Target;
+  private readonly purpose: Purpose;
+  private readonly space = pidSpace();
+  private path: string;
+  /** By the wall clock, which also runs while the machine sleeps. */
+  private renewedMs = Date.now();
+  private renewing: Promise<unknown> = Promise.resolve();
+  private timer: Timer | undefined;
+
+  private constructor(target: Target, purpose: Purpose) {
+    this.target = target;
+    this.purpose = purpose;
+    this.path = this.newPath();
+  }
+
+  /** Null for a reader that may not write to the target. Throws BACKUP_LOCKED. */
+  static async take(target: Target, purpose: Purpose): Promise<RepositoryLock | null> {
+    const lock = new RepositoryLock(target, purpose);
+    try {
+      await target.write(lock.path, []);
+    } catch (error) {
+      if (purpose === "read" && error instanceof EngineError) return null;
+      throw error;
+    }
+    try {
+      while (await lock.removeStale());
+    } catch (error) {
+      await lock[Symbol.asyncDispose]();
+      throw error;
+    }
+    // A renewal that fails is repeated, at the latest by `confirm`.
+    lock.timer = setInterval(() => lock.renew().catch(() => {}), RENEW_MS).unref();
+    return lock;
+  }
+
+  /** Call before each step that relies on the lock. Throws BACKUP_LOCKED if it was lost. */
+  async confirm(): Promise<void> {
+    if (Math.abs(Date.now() - this.renewedMs) > STALE_MS / 2) await this.renew();
+  }
+
+  renew(): Promise<void> {
+    const renewed = this.renewing.then(async () => {
+      const [{ target }, old, next, nowMs] = [this, this.path, this.newPath(), Date.now()];
+      await target.write(next, []);
+      if ((await target.read(old)) === null) {
+        await target.remove(next);
+        throw new EngineError("BACKUP_LOCKED", `${target.name}: this command has lost its lock`);
+      }
+      [this.path, this.renewedMs] = [next, nowMs];
+      await target.remove(old);
+    });
+    this.renewing = renewed.catch(() => {});
+    return renewed;
+  }
+
+  /** A lock that cannot be removed becomes stale. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    clearInterval(this.timer);
+    await this.renewing;
+    await this.target.remove(this.path).catch(() => {});
+  }
+
+  private newPath(): string {
+    const host =
+      hostname()
+        .replace(/[^\w-]/g, "-")
+        .slice(0, 63) || "-";
+    return `${LOCKS}${this.purpose}.${host}.${this.space}.${process.pid}.${random(8).toHex()}`;
+  }
+
+  /** Whether there were any, in which case their holders may have renewed them meanwhile. */
+  private async removeStale(): Promise<boolean> {
+    const { target } = this;
+    const files: StoredFile[] = await Array.fromAsync(target.list(LOCKS));
+    const nowMs = files.find(({ path }) => path === this.path)?.modifiedMs;
+    if (nowMs === undefined)
+      throw new EngineError("BACKUP_LOCKED", `${target.name} does not list a file just written`);
+    let isAnyRemoved = false;
+    for (const { path, modifiedMs } of files) {
+      const [, purpose, host, space, pid] = NAME.exec(path) ?? [];
+      if (path === this.path || purpose === undefined) continue;
+      const isDead = space === this.space && !isRunning(Number(pid));
+      if (isDead || nowMs - modifiedMs > STALE_MS) {
+        if (this.purpose === "read") continue;
+        await target.remove(path);
+        isAnyRemoved = true;
+      } else if (conflict(purpose, this.purpose))
+        throw new EngineError(
+          "BACKUP_LOCKED",
+          `${target.name} is locked to ${purpose} by process ${pid} on ${host}`,
+        );
+    }
+    return isAnyRemoved;
+  }
+}

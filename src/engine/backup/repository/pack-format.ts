@@ -1,0 +1,51 @@
+/**
+ * The names and encodings of packs and index files (docs/design/backup.md). A pack ends in a table of
+ * its blobs. An index file only repeats the tables of many packs, so none is needed to restore.
+ */
+import { concatBytes, readU32be, writeU32be } from "../../base/bytes.ts";
+import { fixed, list, struct, u32 } from "../../wire/codec.ts";
+import { record } from "../../wire/record.ts";
+import { ID_BYTES, type Keys } from "./keys.ts";
+import type { Target } from "./target.ts";
+
+export const PACKS = "packs/";
+export const INDEX = "index/";
+/** Holds an empty file for each pack in which `verify` has found damage. */
+export const DAMAGED = "damaged/";
+export const PACK_PATH = /^packs\/[0-9a-f]{2}\/([0-9a-f]{32})$/;
+export const INDEX_PATH = /^index\/[0-9a-f]{32}$/;
+export const PACK_BLOBS_MAX = 8_192;
+/** An index file is closed once it lists this many blobs. */
+export const INDEX_BLOBS = 32_768;
+const LENGTH_BYTES = 4;
+
+const blobs = list(struct({ id: fixed(ID_BYTES), length: u32 }), PACK_BLOBS_MAX);
+const table = record("table of a pack", { blobs });
+export const indexFile = record("index", {
+  packs: list(struct({ name: fixed(16), size: u32, blobs }), INDEX_BLOBS),
+});
+export type PackTable = ReturnType<typeof blobs.read>;
+
+export const packPath = (name: string): string => `${PACKS}${name.slice(0, 2)}/${name}`;
+
+export function sealTable(keys: Keys, path: string, blobs: PackTable): Uint8Array {
+  const sealed = keys.seal(path, table.encode({ blobs }));
+  const end = concatBytes(sealed, new Uint8Array(LENGTH_BYTES));
+  writeU32be(end, sealed.length, sealed.length);
+  return end;
+}
+
+/** Null if the end of the pack is damaged. */
+export async function readTable(
+  source: Pick<Target, "read">,
+  keys: Keys,
+  { path, size }: { readonly path: string; readonly size: number },
+): Promise<PackTable | null> {
+  const to = size - LENGTH_BYTES;
+  const length = to > 0 ? await source.read(path, { from: to, to: size }) : null;
+  const from = length?.length === LENGTH_BYTES ? to - readU32be(length, 0) : -1;
+  const sealed = from >= 0 && from < to ? await source.read(path, { from, to }) : null;
+  const data = sealed && keys.open(path, sealed);
+  const found = data && table.decode(data).blobs;
+  return found?.reduce((sum, blob) => sum + blob.length, 0) === from ? found : null;
+}

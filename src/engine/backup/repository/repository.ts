@@ -1,0 +1,142 @@
+/**
+ * An open repository of backups (docs/design/backup.md): its key, its lock and its manifests.
+ */
+import { fromUtf8, utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { Blobs } from "./blobs.ts";
+import { DRAFT_SUFFIX } from "./dir-target.ts";
+import { KEY_FILE, type Keys, newKeyFile, openKeyFile } from "./keys.ts";
+import { LOCKS, type Purpose, RepositoryLock } from "./lock.ts";
+import type { Manifest } from "./manifest.ts";
+import type { Target } from "./target.ts";
+
+export const BACKUPS = "backups/";
+
+/** `isNew`: it will protect a new repository. */
+export type Passphrase = (isNew: boolean) => Promise<string>;
+
+export type OpenBackup = {
+  readonly number: number;
+  readonly manifest: Manifest;
+  readonly blobs: Blobs;
+  readonly keys: Keys;
+};
+
+export class Repository implements AsyncDisposable {
+  readonly target: Target;
+  readonly keys: Keys;
+  readonly lock: RepositoryLock | null;
+  /** Of its backups, oldest first. */
+  readonly numbers: readonly number[];
+
+  private constructor(target: Target, keys: Keys, lock: RepositoryLock | null, numbers: number[]) {
+    this.target = target;
+    this.keys = keys;
+    this.lock = lock;
+    this.numbers = numbers;
+  }
+
+  /** To create a backup, an empty target becomes a repository. Without a purpose, no lock is taken. */
+  static async open(
+    target: Target,
+    purpose: Purpose | null,
+    passphrase: Passphrase,
+  ): Promise<Repository> {
+    const file = await target.read(KEY_FILE);
+    if (file !== null)
+      return Repository.withKeys(
+        target,
+        await openKeyFile(target.name, file, () => passphrase(false)),
+        purpose,
+      );
+    await mustBeEmpty(target, purpose);
+    const made = await newKeyFile(await passphrase(true));
+    {
+      await using _lock = await RepositoryLock.take(target, "create");
+      await mustBeEmpty(target, purpose);
+      await target.write(KEY_FILE, [made.file]);
+    }
+    return Repository.withKeys(target, made.keys, purpose);
+  }
+
+  static async withKeys(target: Target, keys: Keys, purpose: Purpose | null): Promise<Repository> {
+    const lock = purpose && (await RepositoryLock.take(target, purpose));
+    try {
+      const numbers: number[] = [];
+      for await (const { path } of target.list(BACKUPS))
+        if (/^backups\/[1-9]\d{0,14}$/.test(path)) numbers.push(Number(path.slice(BACKUPS.length)));
+      return new Repository(
+        target,
+        keys,
+        lock,
+        numbers.sort((a, b) => a - b),
+      );
+    } catch (error) {
+      await lock?.[Symbol.asyncDispose]();
+      throw error;
+    }
+  }
+
+  openBlobs(): Promise<Blobs> {
+    return Blobs.open(this.target, this.keys);
+  }
+
+  /** Throws BACKUP_DAMAGED. */
+  async manifest(number: number): Promise<Manifest> {
+    const path = BACKUPS + number;
+    const file = await this.target.read(path);
+    const data = file && this.keys.open(path, file);
+    if (data !== null) return JSON.parse(fromUtf8(data)) as Manifest;
+    const fault = file === null ? "missing" : "damaged";
+    throw new EngineError("BACKUP_DAMAGED", `${this.target.name}: ${path} is ${fault}`);
+  }
+
+  /** The newest by default. Throws NOT_FOUND or BACKUP_DAMAGED. */
+  async openBackup(wanted: number | undefined): Promise<OpenBackup> {
+    const { numbers, target, keys } = this;
+    const number = wanted ?? numbers.at(-1);
+    if (number === undefined)
+      throw new EngineError("NOT_FOUND", `${target.name} has no finished backup`);
+    if (!numbers.includes(number))
+      throw new EngineError(
+        "NOT_FOUND",
+        `${target.name} has no backup ${number}; the newest is ${numbers.at(-1) ?? "unfinished"}`,
+      );
+    return { number, keys, manifest: await this.manifest(number), blobs: await this.openBlobs() };
+  }
+
+  /** Makes a backup exist, once its blobs are durable. Returns its number and the bytes written. */
+  async commit(manifest: Manifest): Promise<{ number: number; bytes: number }> {
+    const number = (this.numbers.at(-1) ?? 0) + 1;
+    const sealed = this.keys.seal(BACKUPS + number, utf8(JSON.stringify(manifest)));
+    await this.lock?.renew();
+    await this.target.write(BACKUPS + number, [sealed]);
+    return { number, bytes: sealed.length };
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.lock?.[Symbol.asyncDispose]();
+  }
+}
+
+async function mustBeEmpty(target: Target, purpose: Purpose | null): Promise<void> {
+  for await (const { path } of target.list("")) {
+    if (path.startsWith(LOCKS) || path === KEY_FILE + DRAFT_SUFFIX) continue;
+    if (path === KEY_FILE)
+      throw new EngineError("BACKUP_LOCKED", `another backup has just set up ${target.name}`);
+    if (/^(backups\/\d+|(index|damaged|packs\/..)\/[0-9a-f]{32})$/.test(path))
+      throw new EngineError("BACKUP_DAMAGED", `${target.name}: the file ${KEY_FILE} is missing`);
+    if (purpose !== "create") break;
+    throw new EngineError(
+      "BAD_OPTION",
+      `${target.name} is not empty: it contains ${JSON.stringify(path)}; backups need a place of their own`,
+    );
+  }
+  if (purpose !== "create") throw new EngineError("NOT_FOUND", `${target.name} has no backups`);
+}
+
+/** For a `catch`: gives the error if it is damage to the repository, and throws any other. */
+export function damageIn(error: unknown): EngineError {
+  if (error instanceof EngineError && error.code === "BACKUP_DAMAGED") return error;
+  throw error;
+}

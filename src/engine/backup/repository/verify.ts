@@ -1,0 +1,92 @@
+/**
+ * Reads every file of a repository, and checks that each backup has all its blobs. A damaged pack
+ * is marked, so that later backups do not rely on it.
+ */
+
+import type { Progress } from "../../../cmd/backup/progress.ts";
+import { letGo } from "../../base/bytes.ts";
+import { inOrder } from "../in-order.ts";
+import { entriesOf } from "./blob-index.ts";
+import { entriesIn } from "./lists.ts";
+import { listsOf } from "./manifest.ts";
+import { DAMAGED, PACK_PATH, packPath, readTable } from "./pack-format.ts";
+import { BACKUPS, damageIn, type Repository } from "./repository.ts";
+import type { Range } from "./target.ts";
+
+const READS_MAX = 2;
+
+export type Verified = {
+  /** Files read, and their size. */
+  readonly files: number;
+  readonly bytes: number;
+  /** One sentence for each file that is damaged or missing. */
+  readonly faults: readonly string[];
+  readonly intact: readonly number[];
+  /** The backups that cannot be restored. */
+  readonly damaged: readonly number[];
+};
+
+export async function verify(repository: Repository, progress: Progress): Promise<Verified> {
+  const { target, keys, numbers } = repository;
+  const blobs = await repository.openBlobs();
+  const { index } = blobs;
+  const faults = new Set(blobs.damaged.map((path) => `${target.name}: ${path} is damaged`));
+  const packs = new Map(index.packs.map((pack) => [packPath(pack.name), pack]));
+  const isBad = new Uint8Array(index.count);
+  let bytes = 0;
+  const paths = [...blobs.files.keys()].filter((path) => PACK_PATH.test(path));
+  const advance = progress(
+    "read",
+    paths.reduce((sum, path) => sum + (blobs.files.get(path) ?? 0), 0),
+  );
+  const read = async (path: string) => {
+    const size = blobs.files.get(path) ?? 0;
+    return { path, file: await target.read(path, size === 0 ? undefined : { from: 0, to: size }) };
+  };
+  for await (const { path, file } of inOrder(paths, READS_MAX, read)) {
+    const pack = packs.get(path);
+    const source = {
+      read: async (_: string, range?: Range) => file?.subarray(range?.from, range?.to) ?? null,
+    };
+    let isIntact =
+      pack !== undefined &&
+      (await readTable(source, keys, { path, size: file?.length ?? 0 })) !== null;
+    for (const entry of pack === undefined ? [] : entriesOf(pack)) {
+      const { from, to } = index.placeAt(entry);
+      const data = file && keys.open(index.idAt(entry), file.subarray(from, to));
+      if (data === null) [isBad[entry], isIntact] = [1, false];
+      else letGo(data);
+    }
+    if (!isIntact)
+      faults.add(`${target.name}: ${path} is ${file === null ? "missing" : "damaged"}`);
+    // The target may be read-only.
+    if (pack !== undefined && isIntact === blobs.isMarked(pack))
+      await (isIntact
+        ? target.remove(DAMAGED + pack.name)
+        : target.write(DAMAGED + pack.name, [])
+      ).catch(() => {});
+    bytes += file?.length ?? 0;
+    advance(file?.length ?? 0);
+    if (file !== null) letGo(file);
+  }
+  const damaged = new Set<number>();
+  for (const [at, number] of numbers.entries()) {
+    // Prune removes the oldest first, so there is no gap.
+    if (at > 0 && numbers[at - 1] !== number - 1)
+      faults.add(`${target.name}: ${BACKUPS}${number - 1} is missing`);
+    try {
+      for await (const entry of entriesIn(blobs, listsOf(await repository.manifest(number))))
+        if (isBad[entry] === 1) damaged.add(number);
+    } catch (error) {
+      faults.add(damageIn(error).message);
+      damaged.add(number);
+    }
+  }
+  return {
+    files: 1 + blobs.files.size + numbers.length,
+    bytes,
+    faults: [...faults],
+    intact: numbers.filter((number) => !damaged.has(number)),
+    damaged: [...damaged],
+  };
+}

@@ -1,0 +1,301 @@
+/**
+ * Restores a saved bucket into a running cluster, as a new one, through its S3 port. Every version is
+ * written again, oldest first and in the same parts. The bucket stays private until it is complete.
+ */
+
+import { counted } from "../../cmd/backup/options.ts";
+import type { Advance } from "../../cmd/backup/progress.ts";
+import { EngineError } from "../base/errors.ts";
+import { uploadInParts } from "../client/multipart.ts";
+import type { S3Client, S3Stream } from "../client/s3.ts";
+import { headerOf, isCrc, parseAlgorithm, typeOf } from "../s3/api/checksums.ts";
+import { Decryptor, openInline } from "../s3/api/data/cipher.ts";
+import { DATA_KEY_CONTEXT } from "../s3/api/keys.ts";
+import { holdText } from "../s3/api/lock/headers.ts";
+import { ANY_DATE_HEADER, retentionXml } from "../s3/api/lock/operations.ts";
+import { decode, encode, isBucketName } from "../s3/api/request.ts";
+import { element, leaf } from "../s3/api/xml.ts";
+import { partsOf } from "../s3/chunks/reader.ts";
+import { inlineOf } from "../s3/metadata/objects.ts";
+import { after, endOf } from "../s3/metadata/rows.ts";
+import {
+  type Checksum,
+  decodeHead,
+  keyParts,
+  type ObjectVersion,
+  objectRow,
+  type Part,
+  rowKeys,
+} from "../s3/metadata/schema.ts";
+import { sealedSizeOf } from "../s3/metadata/segments.ts";
+import { AnyGateway } from "./any-gateway.ts";
+import { type BucketCopy, createLike, finishLike } from "./bucket-settings.ts";
+import { piecesOf, readPieces } from "./chunks.ts";
+import { inLanes } from "./in-order.ts";
+import type { OpenBackup } from "./repository/repository.ts";
+import type { Destination } from "./restore-volume.ts";
+import { openSavedBucket, type SavedBucket } from "./saved-bucket.ts";
+
+const UPLOADS_MAX = 8;
+const NAMED_MAX = 5;
+
+/** Returns the number of versions. Throws S3_CONFLICT if the bucket exists, and DIFFERENCES if some cannot be restored. */
+export async function restoreBucket(
+  backup: OpenBackup,
+  name: string,
+  into: Destination & { readonly name: string },
+): Promise<number> {
+  const { cluster, timeoutMs, progress, note } = into;
+  if (!isBucketName(into.name))
+    throw new EngineError("BAD_OPTION", `${JSON.stringify(into.name)} is not a valid bucket name`);
+  await using saved = await openSavedBucket(backup, name, progress);
+  const copy = {
+    ...into,
+    gateway: new AnyGateway(cluster, timeoutMs),
+    keepsAccess: into.name === name,
+  };
+  await createLike(saved, copy);
+  const advance = progress("objects");
+  const writer = new VersionWriter(backup, saved, copy, advance);
+  let isLocking = false;
+  try {
+    await inLanes(keysOf(saved), UPLOADS_MAX, (key) => writer.writeKey(key));
+    // Only now, so that a restore which fails while it copies can still be deleted.
+    isLocking = saved.bucket.lock !== null;
+    if (isLocking)
+      await inLanes(keysOf(saved), UPLOADS_MAX, (key) => {
+        advance(0);
+        return lockKey(saved, copy, key);
+      });
+    await finishLike(saved, copy);
+  } catch (error) {
+    note(
+      isLocking
+        ? `the bucket ${into.name} has its objects, but not all of its locks and settings: try again under another name, with --as`
+        : `the bucket ${into.name} is incomplete: delete it before you try again`,
+    );
+    throw error;
+  }
+  if (!copy.keepsAccess)
+    note(
+      `${into.name} has another name, so it gets no ACLs, and of a policy only what that denies`,
+    );
+  if (saved.read((rows) => rows.has(rowKeys.audit(saved.bucket.id))))
+    note(`${name} was audited, and this copy is not: run \`cairn s3 bucket audit ${into.name}\``);
+  const { count, leftOut } = writer;
+  if (leftOut.count === 0) return count;
+  throw new EngineError(
+    "DIFFERENCES",
+    `${into.name} has ${counted(count, "version")}, and lacks ${leftOut.count} that a customer key encrypts (${leftOut.keys.join(", ")}); only a restore of the whole cluster brings those back`,
+  );
+}
+
+/** Each key once: those that have older versions, and then the others. */
+function* keysOf({ read, bucket }: SavedBucket): Generator<string> {
+  const [older, current] = [rowKeys.olderFrom(bucket.id, ""), rowKeys.current(bucket.id, "")];
+  for (let row = read((rows) => rows.first(older)); row !== null; ) {
+    const key = keyParts.stampedKey(row.key);
+    yield key;
+    row = read((rows) => rows.first(older, endOf(rowKeys.olderOf(bucket.id, key))));
+  }
+  for (let row = read((rows) => rows.first(current)); row !== null; ) {
+    const [key, next] = [keyParts.currentKey(row.key), after(row.key)];
+    if (read((rows) => rows.first(rowKeys.olderOf(bucket.id, key))) === null) yield key;
+    row = read((rows) => rows.first(current, next));
+  }
+}
+
+/** The IDs of a key's versions, newest first, and how many delete markers it has. They come first in a listing of its prefix. */
+async function versionsOf(client: S3Client, bucket: string, key: string) {
+  const found = { ids: [] as string[], markerCount: 0 };
+  for (let from = {}; ; ) {
+    const query = { versions: "", prefix: key, "encoding-type": "url", ...from };
+    const page = await client.xml({ method: "GET", path: bucket, query }, "ListVersionsResult");
+    const isOwn = (text: string | null): boolean => decode(text ?? "") === key;
+    const own = (kind: string) => page.all(kind).filter((each) => isOwn(each.text("Key")));
+    found.ids.push(...own("Version").map((each) => each.required("VersionId")));
+    found.markerCount += own("DeleteMarker").length;
+    if (page.text("IsTruncated") !== "true" || !isOwn(page.text("NextKeyMarker"))) return found;
+    from = { "key-marker": key, "version-id-marker": page.required("NextVersionIdMarker") };
+  }
+}
+
+/** Oldest first. */
+function* savedVersions({ read, bucket }: SavedBucket, key: string): Generator<ObjectVersion> {
+  const stamps = read((rows) =>
+    Array.from(rows.scan(rowKeys.olderOf(bucket.id, key)), ({ value }) => decodeHead(value).stamp),
+  );
+  for (const stamp of [...stamps.reverse(), null]) {
+    const row =
+      stamp === null ? rowKeys.current(bucket.id, key) : rowKeys.older(bucket.id, key, stamp);
+    const version = read((rows) => rows.get(row, objectRow));
+    if (version !== null) yield version;
+  }
+}
+
+/** Gives the restored versions of a key their retentions and legal holds. */
+async function lockKey(saved: SavedBucket, { gateway, name }: BucketCopy, key: string) {
+  const all = savedVersions(saved, key)
+    .filter(({ isMarker, encryption }) => !isMarker && encryption?.isCustomer !== true)
+    .map(({ retention, isHeld }) => ({ retention, isHeld }))
+    .toArray();
+  if (all.every(({ retention, isHeld }) => (retention ?? isHeld) === null)) return;
+  const { ids } = await gateway.run((client) => versionsOf(client, name, key));
+  if (ids.length !== all.length)
+    throw new EngineError(
+      "S3_CONFLICT",
+      `another client changed ${JSON.stringify(key)} during the restore: it has ${counted(ids.length, "version")} instead of ${all.length}`,
+    );
+  for (const { retention, isHeld } of all) {
+    const versionId = ids.pop() ?? "";
+    const put = (lock: string, body: string) =>
+      gateway.run((client) =>
+        client.headersOf({
+          method: "PUT",
+          path: `${name}/${key}`,
+          query: { [lock]: "", versionId },
+          headers: { [ANY_DATE_HEADER]: "true" },
+          body,
+        }),
+      );
+    if (retention !== null) await put("retention", element("Retention", retentionXml(retention)));
+    if (isHeld !== null)
+      await put("legal-hold", element("LegalHold", leaf("Status", holdText(isHeld))));
+  }
+}
+
+const checksumHeader = (checksum: Checksum | null): Record<string, string> =>
+  checksum === null || typeOf(checksum) !== "FULL_OBJECT"
+    ? {}
+    : { [headerOf(checksum.algorithm)]: checksum.value };
+
+class VersionWriter {
+  count = 0;
+  readonly leftOut = { count: 0, keys: [] as string[] };
+  private readonly backup: OpenBackup;
+  private readonly saved: SavedBucket;
+  private readonly copy: BucketCopy;
+  private readonly advance: Advance;
+
+  constructor(backup: OpenBackup, saved: SavedBucket, copy: BucketCopy, advance: Advance) {
+    this.backup = backup;
+    this.saved = saved;
+    this.copy = copy;
+    this.advance = advance;
+  }
+
+  async writeKey(key: string): Promise<void> {
+    const { gateway, name } = this.copy;
+    let writtenCount = 0;
+    for (const version of savedVersions(this.saved, key)) {
+      this.advance(0);
+      if (version.encryption?.isCustomer === true) {
+        if (++this.leftOut.count <= NAMED_MAX) this.leftOut.keys.push(JSON.stringify(key));
+      } else {
+        await gateway.run(async (client, isRepeat) => {
+          const found = isRepeat ? await versionsOf(client, name, key) : null;
+          if (found === null || found.ids.length + found.markerCount <= writtenCount)
+            await this.write(client, `${name}/${key}`, version);
+        });
+        writtenCount++;
+        this.count++;
+      }
+    }
+  }
+
+  private async write(client: S3Client, path: string, version: ObjectVersion): Promise<void> {
+    const parts = this.saved.read((rows) => partsOf(rows, version));
+    if (version.isMarker) await client.headersOf({ method: "DELETE", path });
+    else if (parts !== null) await this.writeParts(client, path, version, parts);
+    else {
+      const headers = { ...this.headersOf(version), ...checksumHeader(version.checksum) };
+      await client.headersOf({
+        method: "PUT",
+        path,
+        headers,
+        stream: this.bodyOf(version, version),
+      });
+    }
+  }
+
+  private async writeParts(
+    client: S3Client,
+    path: string,
+    version: ObjectVersion,
+    parts: readonly Part[],
+  ): Promise<void> {
+    const { checksum } = version;
+    const isPossible =
+      checksum !== null &&
+      (typeOf(checksum) !== "FULL_OBJECT" || isCrc(parseAlgorithm(checksum.algorithm)));
+    const headers = {
+      ...this.headersOf(version),
+      ...(isPossible && {
+        [headerOf("algorithm")]: checksum.algorithm,
+        [headerOf("type")]: typeOf(checksum),
+      }),
+    };
+    const target = { path, headers, conditions: {}, signal: new AbortController().signal };
+    await uploadInParts(client, target, parts, async (part, query) => {
+      const headers =
+        part.checksum?.algorithm === checksum?.algorithm ? checksumHeader(part.checksum) : {};
+      return (
+        await client.headersOf({
+          method: "PUT",
+          path,
+          query,
+          headers,
+          stream: this.bodyOf(version, part),
+        })
+      ).etag;
+    });
+  }
+
+  private headersOf({
+    headers,
+    tags,
+    acl,
+    isReduced,
+    encryption,
+  }: ObjectVersion): Record<string, string> {
+    const tagging = tags.map(({ name, value }) => `${encode(name)}=${encode(value)}`).join("&");
+    return {
+      ...Object.fromEntries(headers.map(({ name, value }) => [name, value])),
+      ...(tagging !== "" && { "x-amz-tagging": tagging }),
+      ...(acl !== null && this.copy.keepsAccess && { "x-amz-acl": acl }),
+      ...(isReduced && { "x-amz-storage-class": "REDUCED_REDUNDANCY" }),
+      ...(encryption !== null && { "x-amz-server-side-encryption": "AES256" }),
+    };
+  }
+
+  /** The plain data of a version, or of one of its parts. */
+  private bodyOf(
+    version: ObjectVersion,
+    { chunk: id, size }: Pick<Part, "chunk" | "size">,
+  ): S3Stream {
+    const { saved, advance } = this;
+    const { blobs, keys, manifest } = this.backup;
+    const dataKey =
+      version.encryption &&
+      saved.keyring?.open("data", DATA_KEY_CONTEXT, version.encryption.sealedKey);
+    if (version.encryption !== null && !dataKey)
+      throw new EngineError(
+        "BACKUP_DAMAGED",
+        "the saved cluster secret does not open an encrypted object",
+      );
+    async function* parts(): AsyncGenerator<Uint8Array> {
+      const inline = saved.read((rows) => inlineOf(rows, version));
+      if (inline !== null) yield dataKey ? openInline(dataKey, inline) : inline;
+      if (id === null) return;
+      const decryptor = dataKey && new Decryptor(dataKey, [{ id, size, from: 0, to: size }]);
+      const pieces = piecesOf(keys, manifest.cluster, [
+        { id, size: dataKey ? sealedSizeOf(size) : size },
+      ]);
+      for await (const { data } of readPieces(blobs, pieces, 1)) {
+        advance(data.length);
+        yield decryptor ? decryptor.open(data) : data;
+      }
+    }
+    return { length: size, parts: parts() };
+  }
+}

@@ -1,0 +1,146 @@
+/**
+ * The rows of the replicated store in a backup. They are cut into pages at keys that a hash picks, so
+ * a change to one row leaves the other pages as they were.
+ */
+
+import type { Advance } from "../../cmd/backup/progress.ts";
+import { concatBytes, equalBytes, readU32be, utf8 } from "../base/bytes.ts";
+import type { Op } from "../base/effects.ts";
+import { EngineError } from "../base/errors.ts";
+import type { ClientNode } from "../client/cluster.ts";
+import { parseObject, toldError } from "../client/http-answer.ts";
+import { registerRecord } from "../paxos/services/register.ts";
+import { chunkRow, keyParts, prefixes, secretRow } from "../s3/metadata/schema.ts";
+import { decodeBatch, encodeBatch } from "../store/batch.ts";
+import { replicatedKeys } from "../store/keys.ts";
+import { mapRow } from "../volume/stored-map.ts";
+import type { VolumeMap } from "../wire/volume-messages.ts";
+import { streamFrom } from "./admin-request.ts";
+import { ChunkList } from "./chunks.ts";
+import type { Blobs } from "./repository/blobs.ts";
+import type { BlobId } from "./repository/keys.ts";
+import { readList, writeList } from "./repository/lists.ts";
+import type { Manifest } from "./repository/manifest.ts";
+import type { Source } from "./source.ts";
+
+export type Put = Extract<Op, { op: "put" }>;
+
+const PAGE_BYTES_MEAN = 4_096;
+const PAGE_BYTES_MAX = 256 * 1_024;
+/** What one commit of a restore writes. */
+const BATCH_BYTES = 2 * 1_024 * 1_024;
+const BATCH_ROWS = 8_192;
+const FRAME_BYTES_MAX = 8 * 1_024 * 1_024;
+const JSON_START = utf8("{");
+const KV = replicatedKeys.kv(new Uint8Array(0));
+const VOLUMES = replicatedKeys.volumeMap("");
+const REGISTERS = replicatedKeys.register(new Uint8Array(0));
+/** A longer key is that of a term. */
+const REGISTER = replicatedKeys.register(new Uint8Array(8));
+
+export const hasPrefix = (key: Uint8Array, prefix: Uint8Array): boolean =>
+  prefix.every((byte, at) => key[at] === byte);
+
+/** What the rest of a backup needs to know of the rows. */
+export type SavedRows = {
+  readonly store: Manifest["store"];
+  readonly buckets: number;
+  readonly objectCount: number;
+  readonly chunks: ChunkList;
+  readonly volumes: readonly VolumeMap[];
+  /** Whether the log has a checkpoint. */
+  readonly hasLog: boolean;
+  /** The cluster secret that they are sealed with, if they name one. */
+  readonly secretId: string | null;
+};
+
+export const saveRows = (source: Source, blobs: Blobs, advance: Advance): Promise<SavedRows> =>
+  source.onAny(async (node) => {
+    const store = { version: 0, keys: 0, bytes: 0 };
+    const found = {
+      buckets: 0,
+      objectCount: 0,
+      volumes: [] as VolumeMap[],
+      hasLog: false,
+      secretId: null as string | null,
+    };
+    const chunks = new ChunkList();
+    const note = ({ key, value }: Put): void => {
+      if (hasPrefix(key, KV)) store.keys++;
+      else if (hasPrefix(key, prefixes.current)) found.objectCount++;
+      else if (hasPrefix(key, prefixes.chunk))
+        chunks.add(keyParts.chunk(key), chunkRow.decode(value).size);
+      else if (hasPrefix(key, prefixes.bucket)) found.buckets++;
+      else if (key.length === REGISTER.length && hasPrefix(key, REGISTERS))
+        found.hasLog ||= registerRecord.decode(value).head !== null;
+      else if (hasPrefix(key, VOLUMES)) found.volumes.push(mapRow.decode(value).map);
+      else if (equalBytes(key, prefixes.secret)) found.secretId = secretRow.decode(value).id;
+    };
+    async function* pages(): AsyncGenerator<BlobId> {
+      const page: Put[] = [];
+      let pageBytes = 0;
+      for await (const rows of batchesFrom(node, source.timeoutMs, store))
+        for (const row of rows) {
+          const bytes = row.key.length + row.value.length;
+          note(row);
+          page.push(row);
+          pageBytes += bytes;
+          store.bytes += bytes;
+          if (Bun.hash.xxHash32(row.key) % PAGE_BYTES_MEAN >= bytes && pageBytes < PAGE_BYTES_MAX)
+            continue;
+          yield blobs.putContent(encodeBatch(page.splice(0), null));
+          advance(pageBytes);
+          pageBytes = 0;
+        }
+      if (page.length > 0) yield blobs.putContent(encodeBatch(page, null));
+    }
+    const list = await writeList(blobs, pages());
+    return { store: { ...store, list }, chunks, ...found };
+  });
+
+/** Reads the frames of `/backup/rows`, and sets the version at their end. */
+async function* batchesFrom(
+  node: ClientNode,
+  timeoutMs: number,
+  store: { version: number },
+): AsyncGenerator<readonly Put[]> {
+  let held: Uint8Array = new Uint8Array(0);
+  for await (const part of streamFrom(node, { method: "GET", path: "/backup/rows" }, timeoutMs)) {
+    held = concatBytes(held, part);
+    while (held.length >= 4 && held.length >= 4 + readU32be(held, 0)) {
+      const frame = held.subarray(4, 4 + readU32be(held, 0));
+      held = held.subarray(4 + frame.length);
+      if (!hasPrefix(frame, JSON_START)) {
+        yield decodeBatch(frame).batch as readonly Put[];
+        continue;
+      }
+      const end = parseObject(frame);
+      const error = toldError(end, `${node.id}: `);
+      if (error !== null) throw error;
+      store.version = Number(end?.["version"]);
+      return;
+    }
+    if (held.length > FRAME_BYTES_MAX) break;
+  }
+  throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin} did not send all its rows`);
+}
+
+/** The saved rows in key order, in batches that suit one commit. */
+export async function* readRows(
+  blobs: Blobs,
+  { store }: Manifest,
+  advance: Advance,
+): AsyncGenerator<readonly Put[]> {
+  const rows: Put[] = [];
+  let bytes = 0;
+  for await (const page of blobs.read(readList(blobs, store.list))) {
+    const batch = decodeBatch(page).batch as readonly Put[];
+    for (const row of batch) rows.push(row);
+    bytes += page.length;
+    advance(batch.reduce((sum, { key, value }) => sum + key.length + value.length, 0));
+    if (bytes < BATCH_BYTES && rows.length < BATCH_ROWS) continue;
+    yield rows.splice(0);
+    bytes = 0;
+  }
+  yield rows;
+}

@@ -1,0 +1,235 @@
+/**
+ * Saves volumes, each from a snapshot that lasts only as long as the backup. The first layer of a
+ * saved volume has all its data, and each later backup adds a layer of the blocks that have changed.
+ */
+
+import type { Advance, Progress } from "../../cmd/backup/progress.ts";
+import { letGo } from "../base/bytes.ts";
+import { EngineError } from "../base/errors.ts";
+import { askNode } from "../client/cluster.ts";
+import type { Fields } from "../client/http-answer.ts";
+import { postNode } from "../client/operate.ts";
+import { volumePath } from "../client/volume.ts";
+import { snapshotNameOf } from "../node/volume/backup-snapshots.ts";
+import type { ChangedRanges } from "../volume/layers/transfer.ts";
+import { mayHoldData } from "../volume/stored-map.ts";
+import type { VolumeMap } from "../wire/volume-messages.ts";
+import { bytesFrom } from "./admin-request.ts";
+import { type Extent, encodeExtents, WINDOW_BYTES } from "./extents.ts";
+import { inOrder } from "./in-order.ts";
+import type { Blobs } from "./repository/blobs.ts";
+import type { BlobId } from "./repository/keys.ts";
+import { entriesIn, writeList } from "./repository/lists.ts";
+import type { SavedVolume } from "./repository/manifest.ts";
+import { damageIn } from "./repository/repository.ts";
+import type { Source } from "./source.ts";
+
+/** A restore reads all layers side by side. After this many, a volume is saved whole again. */
+const LAYERS_MAX = 32;
+const CHANGED_RANGES_MAX = 250_000;
+/** Changes are gathered into blobs of about this size. */
+const CHANGES_BLOB_BYTES = 128 * 1_024;
+const READS_MAX = 8;
+const ANSWER_BYTES_MAX = 16 * 1_024 * 1_024;
+
+type Range = { readonly offset: number; readonly bytes: number };
+type Snapshot = { readonly path: string; readonly mark: string; readonly sizeBytes: number };
+type Layers = SavedVolume["layers"];
+
+export type VolumeOptions = {
+  /** As the previous backup of this cluster has them. */
+  readonly previous: readonly SavedVolume[];
+  readonly progress: Progress;
+};
+
+/**
+ * All snapshots are taken first, so that the volumes are of nearly one moment. If this fails, the nodes
+ * delete them when the hold ends.
+ */
+export async function takeSnapshots(
+  source: Source,
+  maps: readonly VolumeMap[],
+): Promise<(blobs: Blobs, options: VolumeOptions) => Promise<SavedVolume[]>> {
+  const taken: { map: VolumeMap; snapshot: Snapshot | null }[] = [];
+  for (const map of maps) {
+    taken.push({
+      map,
+      snapshot: mayHoldData(map) ? await take(source, map).catch(about(map)) : null,
+    });
+  }
+  return async (blobs, { previous, progress }) => {
+    const saved: SavedVolume[] = [];
+    for (const { map, snapshot } of taken) {
+      const { name, writeQuorum, answer, mirrors, exclusive } = map;
+      const before = previous.find((each) => each.name === name);
+      const saver =
+        snapshot && new VolumeSaver(source, blobs, snapshot, progress(`volume ${name}`));
+      saved.push({
+        name,
+        sizeBytes: (snapshot ?? map).sizeBytes,
+        mirrors: mirrors.length,
+        writeQuorum,
+        answer,
+        exclusive: exclusive !== undefined,
+        mark: snapshot?.mark ?? null,
+        layers: (await saver?.save(before).catch(about(map))) ?? [],
+      });
+      if (snapshot !== null)
+        await source
+          .onAny((node) =>
+            postNode(node, snapshot.path, {}, source.timeoutMs, { method: "DELETE" }),
+          )
+          .catch(() => {});
+    }
+    return saved;
+  };
+}
+
+const about =
+  ({ name }: VolumeMap) =>
+  (error: unknown): never => {
+    if (!(error instanceof EngineError) || error.code.startsWith("BACKUP_")) throw error;
+    const text = `cannot save the volume ${name}: ${error.message}; --skip-volume ${name} leaves it out`;
+    throw new EngineError(error.code, text, { cause: error });
+  };
+
+function take(source: Source, { name: volume }: VolumeMap): Promise<Snapshot> {
+  const path = volumePath(volume, "snapshots");
+  return source.onAny(async (node) => {
+    const name = snapshotNameOf(source.holdId, node.id);
+    const taken = await postNode(node, path, { name }, source.timeoutMs).catch(
+      async (error: unknown) => {
+        if (!(error instanceof EngineError) || error.code !== "VOLUME_EXISTS") throw error;
+        // An earlier attempt has succeeded after all.
+        const { snapshots } = await askNode(node, path, source.timeoutMs, ANSWER_BYTES_MAX);
+        return (
+          (snapshots as Fields[]).find((each) => each["name"] === name) ?? Promise.reject(error)
+        );
+      },
+    );
+    return {
+      path: `${path}/${name}`,
+      mark: String(taken["mark"]),
+      sizeBytes: Number(taken["sizeBytes"]),
+    };
+  });
+}
+
+class VolumeSaver {
+  private readonly source: Source;
+  private readonly blobs: Blobs;
+  private readonly snapshot: Snapshot;
+  private readonly advance: Advance;
+
+  constructor(source: Source, blobs: Blobs, snapshot: Snapshot, advance: Advance) {
+    this.source = source;
+    this.blobs = blobs;
+    this.snapshot = snapshot;
+    this.advance = advance;
+  }
+
+  async save(before: SavedVolume | undefined): Promise<Layers> {
+    const changes = before && (await this.changesSince(before));
+    if (!changes) return [await this.layerOf(this.ranges(), 0)];
+    if (changes.length === 0) return before.layers;
+    return [...before.layers, await this.layerOf(changes, CHANGES_BLOB_BYTES)];
+  }
+
+  /** Null if it is better to save all: the earlier layers are incomplete, many or of another history, or the changes outweigh the first. */
+  private async changesSince({ mark, layers, sizeBytes }: SavedVolume): Promise<Range[] | null> {
+    const [first, ...later] = layers;
+    if (mark === null || first === undefined || layers.length >= LAYERS_MAX) return null;
+    if (sizeBytes > this.snapshot.sizeBytes) return null;
+    try {
+      for await (const entry of entriesIn(
+        this.blobs,
+        layers.map(({ list }) => list),
+      ))
+        if (this.blobs.isMarked(this.blobs.index.placeAt(entry).pack)) return null;
+    } catch (error) {
+      damageIn(error);
+      return null;
+    }
+    let roomBytes = later.reduce((left, { bytes }) => left - bytes, first.bytes);
+    const changes: Range[] = [];
+    for await (const { ranges, isFull } of this.pages(mark)) {
+      for (const range of ranges) {
+        roomBytes -= range.bytes;
+        changes.push(range);
+      }
+      if (isFull || roomBytes <= 0 || changes.length > CHANGED_RANGES_MAX) return null;
+    }
+    return changes;
+  }
+
+  private async *ranges(): AsyncGenerator<Range> {
+    for await (const { ranges } of this.pages(null)) yield* ranges;
+  }
+
+  private async *pages(since: string | null): AsyncGenerator<ChangedRanges> {
+    const { source, snapshot } = this;
+    for (let offset = 0; offset < snapshot.sizeBytes; this.advance(0)) {
+      const path = `${snapshot.path}/changes?offset=${offset}${since === null ? "" : `&since=${since}`}`;
+      const page = (await source.onAny((node) =>
+        askNode(node, path, source.timeoutMs, ANSWER_BYTES_MAX),
+      )) as ChangedRanges;
+      yield page;
+      offset = page.next;
+    }
+  }
+
+  /** A blob ends where a window does, once it has `blobBytes`. */
+  private async layerOf(
+    ranges: Iterable<Range> | AsyncIterable<Range>,
+    blobBytes: number,
+  ): Promise<Layers[number]> {
+    const { source, blobs, snapshot, advance } = this;
+    const read = async ({ offset, bytes: length }: Range): Promise<Extent> => {
+      const request = {
+        method: "GET",
+        path: `${snapshot.path}/data?offset=${offset}&length=${length}`,
+      } as const;
+      return {
+        offset,
+        data: await source.onAny((node) =>
+          bytesFrom(node, request, { length, silentMs: source.timeoutMs }),
+        ),
+      };
+    };
+    const held: Extent[] = [];
+    let [bytes, heldBytes] = [0, 0];
+    const put = async (): Promise<BlobId> => {
+      const blob = encodeExtents(held);
+      for (const { data } of held.splice(0)) letGo(data);
+      heldBytes = 0;
+      const id = await blobs.putContent(blob);
+      letGo(blob);
+      return id;
+    };
+    async function* saved(): AsyncGenerator<BlobId> {
+      for await (const extent of inOrder(inWindows(ranges), READS_MAX, read)) {
+        const last = held.at(-1);
+        if (last && windowOf(last) !== windowOf(extent) && heldBytes >= blobBytes)
+          yield await put();
+        held.push(extent);
+        heldBytes += extent.data.length;
+        bytes += extent.data.length;
+        advance(extent.data.length);
+      }
+      if (held.length > 0) yield await put();
+    }
+    const list = await writeList(blobs, saved());
+    return { bytes, list };
+  }
+}
+
+const windowOf = ({ offset }: Extent): number => Math.floor(offset / WINDOW_BYTES);
+
+async function* inWindows(ranges: Iterable<Range> | AsyncIterable<Range>): AsyncGenerator<Range> {
+  for await (const range of ranges)
+    for (let offset = range.offset, end = offset + range.bytes; offset < end; ) {
+      const bytes = Math.min(end - offset, WINDOW_BYTES - (offset % WINDOW_BYTES));
+      yield { offset, bytes };
+      offset += bytes;
+    }
+}

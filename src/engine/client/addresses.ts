@@ -1,0 +1,73 @@
+/**
+ * A cluster that is given by the addresses of admin ports: `URL` or `HOST:PORT`, separated by
+ * commas. Its token comes from the URL or from CAIRN_TOKEN. Errors never quote a token.
+ */
+import { EngineError } from "../base/errors.ts";
+import { caPath } from "../node/http/fetch-node.ts";
+import { parseEndpoint } from "../node/os/endpoint.ts";
+
+/** A node that runs answers within milliseconds. */
+const PROBE_MS = 2_000;
+
+export const isUrl = (text: string): boolean => /^https?:\/\//.test(text);
+export const isAddressList = (text: string): boolean =>
+  text.split(",").some((each) => isUrl(each) || parseEndpoint(each) !== null);
+
+/** CAIRN_TOKEN, without the line end that a file leaves on it. */
+export function environmentToken(): string | null {
+  const token = process.env["CAIRN_TOKEN"]?.trim() || null;
+  if (token !== null && !/^[\x21-\x7e]+$/.test(token))
+    throw new EngineError("BAD_OPTION", "CAIRN_TOKEN has characters other than visible ASCII");
+  return token;
+}
+
+export async function fromAddresses(text: string) {
+  const addresses = text.split(",");
+  const scheme = await schemeOf(addresses.filter((each) => parseEndpoint(each) !== null));
+  const nodes = addresses.map((each) => {
+    const url = URL.parse(parseEndpoint(each) === null ? each : `${scheme}://${each}`);
+    if (url === null || !/^https?:$/.test(url.protocol) || url.pathname !== "/")
+      throw new EngineError(
+        "BAD_OPTION",
+        `--cluster ${JSON.stringify(each.replace(/(^|\/\/)[^/]*@/, "$1"))}: expected http://HOST:PORT of a node's admin port`,
+      );
+    const token = tokenInUrl(url) ?? environmentToken();
+    return { id: url.host, admin: url.origin, log: null, dir: null, token };
+  });
+  return {
+    name: nodes.map(({ admin }) => admin).join(","), // the text may hold a token
+    vkey: null,
+    nodes,
+    logToken: nodes[0]?.token ?? null,
+    isPartial: true,
+  };
+}
+
+/**
+ * The scheme of addresses that have none. It is http only if no authority is configured and a node
+ * answers plain HTTP. The probe carries no token.
+ */
+async function schemeOf(endpoints: readonly string[]): Promise<"http" | "https"> {
+  if (endpoints.length === 0 || caPath() !== null) return "https";
+  const done = new AbortController();
+  const signal = AbortSignal.any([done.signal, AbortSignal.timeout(PROBE_MS)]);
+  const probes = endpoints.map((each) =>
+    fetch(`http://${each}/health`, { method: "HEAD", proxy: false, redirect: "error", signal }),
+  );
+  const answer = await Promise.any(probes).catch(() => null);
+  done.abort();
+  // A port with TLS answers plain HTTP with 400.
+  return answer === null || answer.status === 400 ? "https" : "http";
+}
+
+function tokenInUrl({ password, origin }: URL): string | null {
+  try {
+    return password === "" ? null : decodeURIComponent(password);
+  } catch (cause) {
+    throw new EngineError(
+      "BAD_OPTION",
+      `--cluster ${origin}: the token has a % that is not followed by two hex digits; write a literal % as %25`,
+      { cause },
+    );
+  }
+}

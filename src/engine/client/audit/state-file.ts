@@ -1,0 +1,71 @@
+/**
+ * The auditor's own file: the last checkpoint, and what the records up to then add up to. Its first
+ * line has the hash of the rest, so that damage to it is never blamed on the cluster.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { readText } from "../../node/os/read-whole.ts";
+import { fileError, writeNamedFile } from "../../node/os/write-file.ts";
+import type { AuditMemory, Recorded } from "../../s3/audit/auditor.ts";
+import { hashOf } from "../../s3/audit/record.ts";
+
+const HEADER = "cairn/s3-audit-state@v1";
+const STATE_LIMIT = { of: "a state file", bytesMax: 1_024 * 1_024 * 1_024 };
+
+export type SavedAudit = AuditMemory & { readonly checkpoint: string };
+
+/** A version without its field names. A delete marker has nulls after its number. */
+type Row = [
+  string,
+  string,
+  number,
+  number,
+  number | null,
+  string | null,
+  string | null,
+  number | null,
+];
+
+const toRow = ({ key, version, stamp, seq, size, etag, sha256, parts }: Recorded): Row => [
+  key,
+  version,
+  stamp,
+  seq,
+  size ?? null,
+  etag ?? null,
+  sha256 ?? null,
+  parts ?? null,
+];
+
+const fromRow = ([key, version, stamp, seq, size, etag, sha256, parts]: Row): Recorded => ({
+  key,
+  version,
+  stamp,
+  seq,
+  size: size ?? undefined,
+  etag: etag ?? undefined,
+  sha256: sha256 ?? undefined,
+  parts: parts ?? undefined,
+});
+
+/** Null if there is no such file. */
+export async function readState(file: string): Promise<SavedAudit | null> {
+  let text: string;
+  try {
+    text = await readText(file, STATE_LIMIT);
+  } catch (cause) {
+    if (cause instanceof EngineError) throw cause;
+    if (cause instanceof Error && "code" in cause && cause.code === "ENOENT") return null;
+    throw fileError(file, cause);
+  }
+  const at = Math.max(0, text.indexOf("{"));
+  const json = text.slice(at).trimEnd();
+  if (text.slice(0, at).trim() !== `${HEADER} ${hashOf(json)}`)
+    throw new EngineError("BAD_OPTION", `--state ${file}: not the state of an audit, or damaged`);
+  const stored = JSON.parse(json);
+  return { ...stored, versions: stored.versions.map(fromRow) };
+}
+
+export function writeState(file: string, saved: SavedAudit): Promise<void> {
+  const json = JSON.stringify({ ...saved, versions: saved.versions.map(toRow) });
+  return writeNamedFile(file, `${HEADER} ${hashOf(json)}\n${json}\n`);
+}

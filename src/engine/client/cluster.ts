@@ -1,0 +1,387 @@
+/**
+ * Finds the cluster for a client command: `--cluster DIR|FILE|URL,…`, then CAIRN_CLUSTER, then the
+ * newest running `up`. Also sends requests to the nodes' admin ports. Responses are size-limited
+ * and parsed here, but their fields are not trusted: the node may run a newer version.
+ */
+
+import { existsSync } from "node:fs";
+import { stat } from "node:fs/promises";
+import { dirname, join, resolve } from "node:path";
+import { PATIENCE_HEADER, PATIENCE_MS_MAX } from "../admin/admin.ts";
+import { EngineError } from "../base/errors.ts";
+import type { NodeConfig } from "../node/config/config.ts";
+import { tokenChanges, urlOf } from "../node/config/security-config.ts";
+import {
+  type ClusterAccess,
+  type Credentials,
+  fetchNode,
+  headersOf,
+  trustCluster,
+} from "../node/http/fetch-node.ts";
+import { fetchReason } from "../node/os/endpoint.ts";
+import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
+import { environmentToken, fromAddresses, isAddressList } from "./addresses.ts";
+import { boundedBody, type Fields, fieldsOf, parseObject, toldError } from "./http-answer.ts";
+
+/** A node as a client sees it. Unknown fields are null. */
+export type ClientNode = Credentials & {
+  /** Its name, or its address if the name is unknown. */
+  readonly id: string;
+  /** `http://host:port` */
+  readonly admin: string;
+  /** `http://host:port/log` */
+  readonly log: string | null;
+  readonly dir: string | null;
+};
+export type ClientCluster = {
+  /** How the cluster was specified, for messages. */
+  readonly name: string;
+  readonly vkey: string | null;
+  readonly nodes: readonly ClientNode[];
+  /** Sent when entries are added to the log. */
+  readonly logToken?: string | null;
+  /** The nodes were given by address, so there may be others (`discover.ts`). */
+  readonly isPartial?: boolean;
+};
+
+export type NodeAnswer = { readonly node: ClientNode } & (
+  | { readonly value: Fields; readonly error: null }
+  | { readonly value: null; readonly error: EngineError }
+);
+
+/** A status answer is a few kilobytes; this leaves room for a large cluster. */
+const ANSWER_BYTES_MAX = 1_024 * 1_024;
+
+/** Throws NOT_FOUND if no cluster is given and none is running. */
+export async function resolveCluster(given: string | undefined): Promise<ClientCluster> {
+  if (given === "")
+    throw new EngineError(
+      "BAD_OPTION",
+      "--cluster is empty, expected DIR|FILE|URL,… (is a shell variable unset?)",
+    );
+  if (given !== undefined)
+    return isAddressList(given) && !existsSync(given)
+      ? fromAddresses(given)
+      : fromPath(resolve(given));
+  const { newestCluster } = await import("../node/up/running-clusters.ts");
+  const dir = await newestCluster();
+  if (dir === null)
+    throw new EngineError(
+      "NOT_FOUND",
+      "no `cairn up` is running here: name a cluster with --cluster or CAIRN_CLUSTER",
+    );
+  return fromPath(dir);
+}
+
+/**
+ * The directory of the cluster's primary. It must be on this machine, since merge steps work on its
+ * files. The config with the newest epoch counts: a node that was down has missed any promotion.
+ */
+export async function primaryDir(given: string | undefined): Promise<string> {
+  const { loadNode } = await import("../node/config/config.ts");
+  const cluster = await resolveCluster(given);
+  const loads = await Promise.allSettled(
+    cluster.nodes.flatMap(({ dir }) => (dir === null ? [] : [loadNode(dir)])),
+  );
+  const [newest] = loads
+    .flatMap((load) => (load.status === "fulfilled" ? [load.value.merge] : []))
+    .sort((a, b) => b.epoch - a.epoch);
+  if (newest === undefined && loads[0]?.status === "rejected") throw loads[0].reason;
+  const primary = cluster.nodes.find(({ id }) => id === newest?.primary);
+  if (primary?.dir != null) return primary.dir;
+  throw new EngineError(
+    "NOT_FOUND",
+    `${cluster.name}: cannot find the primary's directory; pass it with --dir`,
+  );
+}
+
+/** Throws UNKNOWN_NODE. */
+export function namedNode({ nodes }: ClientCluster, name: string): ClientNode {
+  const found =
+    nodes.find(({ id }) => id === name) ?? nodes.find(({ admin }) => admin.endsWith(`//${name}`));
+  if (found === undefined)
+    throw new EngineError(
+      "UNKNOWN_NODE",
+      `unknown node ${name}; the nodes are ${nodes.map(({ id }) => id).join(", ")}`,
+    );
+  return found;
+}
+
+/**
+ * A node checks its deadlines four times per second. This margin lets it report who is not
+ * answering.
+ */
+const MARGIN_MS = 400;
+/** A node that runs answers within milliseconds. */
+const LATE_MS = 2_000;
+
+/**
+ * Asks every node and returns the answers in node order; a silent node yields an error. `note` is
+ * told which nodes are late.
+ */
+export async function askNodes(
+  cluster: ClientCluster,
+  path: string,
+  timeoutMs: number,
+  note?: (text: string) => void,
+): Promise<NodeAnswer[]> {
+  const silent = new Set(cluster.nodes.map(({ id }) => id));
+  const late =
+    note && setTimeout(() => note(`no answer yet from ${[...silent].join(", ")}`), LATE_MS);
+  try {
+    return await Promise.all(
+      cluster.nodes.map(async (node): Promise<NodeAnswer> => {
+        try {
+          return { node, value: await askNode(node, path, timeoutMs), error: null };
+        } catch (error) {
+          if (!(error instanceof EngineError)) throw error;
+          return { node, value: null, error };
+        } finally {
+          silent.delete(node.id);
+        }
+      }),
+    );
+  } finally {
+    clearTimeout(late);
+  }
+}
+
+/** Throws if every answer is an error: a node's own error, or UNAVAILABLE if none responded. */
+export function mustHaveAnswered(answers: readonly NodeAnswer[]): void {
+  const errors = answers.flatMap(({ error }) => error ?? []);
+  if (errors.length < answers.length) return;
+  throw (
+    errors.find(({ code }) => code !== "UNAVAILABLE" && code !== "TIMEOUT") ??
+    new EngineError("UNAVAILABLE", `none of the ${answers.length} nodes answered`)
+  );
+}
+
+export type LogAddresses = {
+  readonly addresses: readonly string[];
+  /** One error for each node whose log address is unknown. */
+  readonly unknown: readonly EngineError[];
+};
+
+/**
+ * The log addresses of the cluster's nodes. Nodes given by URL are asked for theirs. Throws if
+ * there are none.
+ */
+export async function logAddresses(
+  cluster: ClientCluster,
+  timeoutMs: number,
+): Promise<LogAddresses> {
+  const known = cluster.nodes.flatMap(({ log }) => log ?? []);
+  if (known.length === cluster.nodes.length) return { addresses: known, unknown: [] };
+  const addresses: string[] = [];
+  const unknown: EngineError[] = [];
+  for (const { node, value, error } of await askNodes(cluster, "/status", timeoutMs)) {
+    const log = node.log ?? logOf(value?.["addresses"]);
+    if (log === null)
+      unknown.push(
+        error ??
+          new EngineError(
+            "UNAVAILABLE",
+            `${node.id} at ${node.admin} did not report its log address`,
+          ),
+      );
+    else addresses.push(log);
+  }
+  if (addresses.length === 0 && unknown[0] !== undefined) throw unknown[0];
+  return { addresses, unknown };
+}
+
+function logOf(addresses: unknown): string | null {
+  const { log } = fieldsOf(addresses);
+  return typeof log === "string" ? log : null;
+}
+
+/**
+ * Splits a timeout between nodes that are asked in turn, so that all are tried even if some hang.
+ */
+export const shareMs = (timeoutMs: number, asked: readonly unknown[]): number =>
+  Math.ceil(timeoutMs / Math.max(1, asked.length));
+
+/** The headers for adding entries at `address`. A token given for TLS is never sent without it. */
+export function submitterOf(
+  { logToken = null, nodes }: ClientCluster,
+  address: string,
+): Record<string, string> {
+  const isDowngrade =
+    address.startsWith("http:") && nodes.every(({ admin }) => admin.startsWith("https:"));
+  return headersOf({ token: isDowngrade ? null : logToken });
+}
+
+/**
+ * Headers for a request to a node's replica. Its deadline is early enough for the response to
+ * arrive before the client gives up.
+ */
+export const patienceFor = (node: ClientNode, leftMs: number): Record<string, string> => ({
+  ...headersOf(node),
+  [PATIENCE_HEADER]: String(
+    Math.min(PATIENCE_MS_MAX, Math.max(1, Math.floor(Math.max(leftMs - MARGIN_MS, leftMs / 2)))),
+  ),
+});
+
+/**
+ * One node's response, including a 503 that says what is missing. Throws UNAVAILABLE, TIMEOUT or
+ * the node's own error.
+ */
+export async function askNode(
+  node: ClientNode,
+  path: string,
+  timeoutMs: number,
+  bytesMax = ANSWER_BYTES_MAX,
+): Promise<Fields> {
+  try {
+    const answer = await fetchNode(`${node.admin}${path}`, {
+      headers: patienceFor(node, timeoutMs),
+      signal: AbortSignal.timeout(timeoutMs),
+      redirect: "error",
+    });
+    const fields = parseObject(await boundedBody(answer, `${node.id} at ${node.admin}`, bytesMax));
+    if (fields === null) throw new SyntaxError(`HTTP ${answer.status} with no JSON object`);
+    const told = toldError(fields);
+    if (told !== null) throw told;
+    return fields;
+  } catch (cause) {
+    // An oversized response is not from a node.
+    if (cause instanceof EngineError && cause.code !== "FRAME_CORRUPT") throw cause;
+    if (cause instanceof Error && cause.name === "TimeoutError")
+      throw new EngineError(
+        "TIMEOUT",
+        `${node.id} at ${node.admin} did not answer within ${timeoutMs} ms`,
+        { cause },
+      );
+    throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: ${fetchReason(cause)}`, {
+      cause,
+    });
+  }
+}
+
+async function fromPath(path: string): Promise<ClientCluster> {
+  const found = await stat(path).catch(() => null);
+  if (found === null)
+    throw new EngineError("NOT_FOUND", `--cluster ${path}: no such file or directory`);
+  if (!found.isDirectory()) return fromFile(path);
+  return (await fromDataFolder(path)) ?? (await fromNodeFolder(path));
+}
+
+async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
+  const { readCluster } = await import("../node/folder/cluster-folder.ts");
+  const cluster = await readCluster(dir);
+  if (cluster === null) return null;
+  const secured = await Promise.all(
+    cluster.nodes.map(async (node) => ({ ...node, ...(await securityIn(node.dir)) })),
+  );
+  const changing = secured.find((node) => tokenChanges(node).length > 0);
+  const trusting = secured.find(({ tls }) => tls?.ca) ?? secured.find(({ tls }) => tls);
+  trustCluster({ ...changing, tls: trusting?.tls ?? null });
+  const nodes = secured.map((node) => ({
+    id: node.id,
+    admin: urlOf(node, node.admin),
+    log: `${urlOf(node, node.log)}/log`,
+    dir: node.dir,
+    clusterId: cluster.id,
+    token: node.adminToken ?? environmentToken(),
+  }));
+  const logToken = secured.find((node) => node.logToken !== null)?.logToken ?? environmentToken();
+  return { name: dir, vkey: cluster.vkey, nodes, logToken };
+}
+
+/**
+ * The token and the TLS settings in a node's config, if this user can read it. Config errors are
+ * left for the node to report.
+ */
+async function securityIn(
+  dir: string,
+): Promise<ClusterAccess & Pick<NodeConfig, "adminToken" | "logToken">> {
+  const { CONFIG_FILE } = await import("../node/config/config.ts");
+  const config = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT)
+    .then((text) => fieldsOf(Bun.TOML.parse(text)))
+    .catch((): Fields => ({}));
+  const setting = (section: string, key: string): string | null => {
+    const value = fieldsOf(config[section])[key];
+    return typeof value === "string" ? value : null;
+  };
+  const path = (key: string): string | null => {
+    const value = setting("tls", key);
+    return value && resolve(dir, value);
+  };
+  const clientCert = path("clientCert") ?? path("cert");
+  const clientKey = path("clientKey") ?? path("key");
+  return {
+    adminToken: setting("listen", "adminToken"),
+    logToken: setting("listen", "logToken"),
+    oldAdminToken: setting("listen", "oldAdminToken"),
+    oldLogToken: setting("listen", "oldLogToken"),
+    tls:
+      clientCert === null || clientKey === null ? null : { clientCert, clientKey, ca: path("ca") },
+  };
+}
+
+/**
+ * A node's directory lists all members. Its token is used for all of them, since a cluster shares
+ * one token.
+ */
+async function fromNodeFolder(dir: string): Promise<ClientCluster> {
+  const { loadNode } = await import("../node/config/config.ts");
+  const { logVkey } = await import("../log/api/reads.ts");
+  const node = await loadNode(dir);
+  const nodes = node.members.map(({ name, admin, log }) => ({
+    id: name,
+    admin: urlOf(node, admin),
+    log: `${urlOf(node, log)}/log`,
+    dir: name === node.self.name ? dir : null,
+    clusterId: node.clusterId,
+    token: node.adminToken ?? environmentToken(),
+  }));
+  trustCluster(node);
+  return {
+    name: dir,
+    vkey: logVkey(node.merge),
+    nodes,
+    logToken: node.logToken ?? environmentToken(),
+  };
+}
+
+/** `cluster.json`, or a file that holds the ready line of `up`. */
+async function fromFile(path: string): Promise<ClientCluster> {
+  const text = await readText(path, CLUSTER_FILE_LIMIT);
+  const ready = parseReady(text);
+  if (ready !== null) return { name: path, ...ready, logToken: environmentToken() };
+  const { CLUSTER_FILE } = await import("../node/folder/cluster-folder.ts");
+  const cluster =
+    path === join(dirname(path), CLUSTER_FILE) ? await fromDataFolder(dirname(path)) : null;
+  if (cluster === null)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--cluster ${path}: neither a data directory's ${CLUSTER_FILE} nor the ready line of \`up\``,
+    );
+  return cluster;
+}
+
+function parseReady(text: string): Pick<ClientCluster, "vkey" | "nodes"> | null {
+  try {
+    const value = JSON.parse(text) as Fields;
+    if (value["event"] !== "ready" || !Array.isArray(value["nodes"])) return null;
+    const nodes = value["nodes"].map((each: unknown) => readyNode(each as Fields));
+    const log = value["log"] as Fields | undefined;
+    return { vkey: typeof log?.["vkey"] === "string" ? log["vkey"] : null, nodes };
+  } catch {
+    return null; // the caller names the file
+  }
+}
+
+function readyNode(fields: Fields): ClientNode {
+  const text = (name: string): string | null =>
+    typeof fields[name] === "string" ? fields[name] : null;
+  const admin = text("admin");
+  if (admin === null) throw new TypeError("a node without an admin address");
+  return {
+    id: text("id") ?? admin,
+    admin,
+    log: text("log"),
+    dir: text("dir"),
+    token: environmentToken(),
+  };
+}

@@ -1,0 +1,10 @@
+/**
+ * Gathers the nodes' reports for the commands that use the health model (docs/monitoring.md).
+ */
+import { ASK_MS, type Gathered, gather, getFrom } from "../node/overview/gather.ts";
+import type { ClientCluster } from "./cluster.ts";
+
+export function gatherFrom({ nodes }: ClientCluster, timeoutMs: number): Promise<Gathered> {
+  const askMs = Math.min(ASK_MS, timeoutMs);
+  return gather(nodes.map((node) => ({ ...node, get: (path) => getFrom(node, path, askMs) })));
+}

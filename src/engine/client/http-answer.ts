@@ -1,0 +1,49 @@
+/**
+ * Reads an HTTP response on the client side: a body of limited size, fields that may be missing,
+ * and the server's error with its code. The contents are not trusted.
+ */
+import { concatBytes } from "../base/bytes.ts";
+import { EngineError, errorCodeOf } from "../base/errors.ts";
+
+export type Fields = Readonly<Record<string, unknown>>;
+
+/** The fields of an object, or none. */
+export const fieldsOf = (value: unknown): Fields =>
+  typeof value === "object" && value !== null ? (value as Fields) : {};
+
+/** Throws FRAME_CORRUPT if the response exceeds `bytesMax`. */
+export async function boundedBody(
+  answer: Response,
+  from: string,
+  bytesMax: number,
+): Promise<Uint8Array> {
+  const parts: Uint8Array[] = [];
+  let total = 0;
+  for await (const part of answer.body ?? []) {
+    total += part.length;
+    if (total > bytesMax)
+      throw new EngineError("FRAME_CORRUPT", `${from}: the response exceeds ${bytesMax} bytes`);
+    parts.push(part);
+  }
+  return concatBytes(...parts);
+}
+
+/** Null if the body is not a JSON object, which means that it is not from one of our nodes. */
+export function parseObject(body: Uint8Array): Fields | null {
+  try {
+    const value: unknown = JSON.parse(new TextDecoder().decode(body));
+    return typeof value === "object" && value !== null && !Array.isArray(value)
+      ? (value as Fields)
+      : null;
+  } catch {
+    return null;
+  }
+}
+
+/** The error in a body of the form `{"error": {"code", "message"}}`, or null. */
+export function toldError(body: Fields | null, prefix = ""): EngineError | null {
+  const { code, message } = fieldsOf(body?.["error"]);
+  return code === undefined || message === undefined
+    ? null
+    : new EngineError(errorCodeOf(String(code)), `${prefix}${String(message)}`);
+}

@@ -1,0 +1,159 @@
+/**
+ * The client of the KV endpoints. It tries the nodes in turn until one answers or the timeout
+ * passes. A read can be retried anywhere. A write moves to the next node only if it certainly did
+ * not happen; one interrupted midway is PAXOS_OUTCOME_UNKNOWN, never a silent retry.
+ */
+
+import { fromBase64 } from "../base/bytes.ts";
+import { EngineError, type ErrorCode } from "../base/errors.ts";
+import { fetchNode } from "../node/http/fetch-node.ts";
+import { askInTurn, brokenOff, SENT_ONCE, statusError } from "./ask-in-turn.ts";
+import { type ClientCluster, type ClientNode, patienceFor } from "./cluster.ts";
+import { boundedBody, parseObject, toldError } from "./http-answer.ts";
+
+export type KvReply = {
+  readonly status: number;
+  readonly body: Uint8Array;
+  /** For a scan: more rows follow. */
+  readonly hasMore: boolean;
+  header(name: string): number | null;
+};
+export type KvAsk = {
+  readonly method: "GET" | "PUT" | "DELETE";
+  /** The encoded path after `/kv/`. */
+  readonly path: string;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: Uint8Array<ArrayBuffer>;
+};
+
+/** A page of a scan is up to 4 MiB of keys and values, six characters a byte where JSON escapes each of them. */
+const ANSWER_BYTES_MAX = 32 * 1_024 * 1_024;
+/** Another node may do what this one could not. */
+const TRY_NEXT: readonly ErrorCode[] = ["PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "LOG_BUSY"];
+
+/** Percent-encodes a key for a path or query. */
+export const encodeKey = (key: Uint8Array): string => key.toHex().replace(/../g, "%$&");
+
+const NAMED_ESCAPES: Readonly<Record<string, string>> = {
+  "\\": "\\\\",
+  "\n": "\\n",
+  "\r": "\\r",
+  "\t": "\\t",
+};
+
+const ESCAPED_CHARS = new Map(
+  Object.entries(NAMED_ESCAPES).map(([char, escaped]) => [escaped, char]),
+);
+
+/**
+ * Escapes a key or value for a text row. The data is untrusted, so it must not end the row, control
+ * the terminal or imitate the base64 form.
+ */
+export const cellOf = (text: unknown, base64: unknown): string =>
+  text === undefined
+    ? `base64:${base64}`
+    : String(text).replace(
+        /(?<=^base64):|[\\\p{Cc}\p{Zl}\p{Zp}\ufffd]/gu,
+        (char) => NAMED_ESCAPES[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`,
+      );
+
+/** The inverse of `cellOf`. Throws USAGE if the cell is malformed. */
+export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
+  const [, base64] = /^base64:(.*)$/s.exec(cell) ?? [];
+  if (base64 !== undefined) {
+    const bytes = fromBase64(base64);
+    if (bytes === null) throw new EngineError("USAGE", `${JSON.stringify(cell)}: invalid base64`);
+    return new Uint8Array(bytes);
+  }
+  mustBeText("the key", cell);
+  return new TextEncoder().encode(
+    cell.replace(/\\(u[0-9a-f]{4}|.?)/gs, (escaped, code: string) => {
+      const char =
+        code.length === 5
+          ? String.fromCharCode(Number.parseInt(code.slice(1), 16))
+          : ESCAPED_CHARS.get(escaped);
+      if (char === undefined)
+        throw new EngineError(
+          "USAGE",
+          `${JSON.stringify(cell)}: invalid escape ${escaped}; write a backslash as \\\\`,
+        );
+      return char;
+    }),
+  );
+}
+
+/** For the help of commands that print such rows. */
+export const CELLS_TOLD =
+  "Keys and values are escaped as in JSON (\\n, \\t, \\\\, \\u001b). Bytes that are not text are printed as base64:….";
+
+/**
+ * Invalid UTF-8 on the command line arrives as this character, which would silently merge keys or
+ * change values.
+ */
+const NO_TEXT = "\ufffd";
+
+/** The bytes of a command-line word. Throws USAGE if invalid UTF-8 has lost them. */
+export function bytesOf(what: string, text: string): Uint8Array<ArrayBuffer> {
+  mustBeText(what, text);
+  return new TextEncoder().encode(text);
+}
+
+function mustBeText(what: string, text: string): void {
+  if (!text.includes(NO_TEXT)) return;
+  throw new EngineError(
+    "USAGE",
+    `${what} ${JSON.stringify(text)} is not UTF-8: pass a binary value on stdin, and use HTTP for a binary key`,
+  );
+}
+
+/** An answer of 200, 204 or 404. Throws the node's error, UNAVAILABLE or TIMEOUT. */
+export const askKv = (cluster: ClientCluster, ask: KvAsk, timeoutMs: number): Promise<KvReply> =>
+  askInTurn(cluster, {
+    timeoutMs,
+    tryNext: TRY_NEXT,
+    ask: (node, leftMs) => askOne(node, ask, leftMs),
+  });
+
+async function askOne(
+  node: ClientNode,
+  { method, path, headers = {}, body }: KvAsk,
+  timeoutMs: number,
+): Promise<KvReply> {
+  const told = { ...headers, ...patienceFor(node, timeoutMs) };
+  const init = {
+    method,
+    headers: told,
+    signal: AbortSignal.timeout(timeoutMs),
+    redirect: "error",
+    ...(method === "GET" ? {} : SENT_ONCE),
+  } as const;
+  const at = `${node.id} at ${node.admin}`;
+  let answer: Response;
+  let bytes: Uint8Array;
+  try {
+    answer = await fetchNode(
+      `${node.admin}/kv/${path}`,
+      body === undefined ? init : { ...init, body },
+    );
+    bytes = await boundedBody(answer, at, ANSWER_BYTES_MAX);
+  } catch (cause) {
+    throw brokenOff(at, method, cause);
+  }
+  if (!answer.ok && !(answer.status === 404 && answer.headers.has("x-cairn-read-version")))
+    throw toldError(parseObject(bytes)) ?? statusError(at, method, answer.status);
+  if (!answer.headers.has("x-cairn-read-version"))
+    throw new EngineError(
+      method === "GET" ? "UNAVAILABLE" : "PAXOS_OUTCOME_UNKNOWN",
+      `${at}: the response is not from a Cairn store`,
+    );
+  const header = (name: string): number | null => {
+    const text = answer.headers.get(name);
+    return text === null || !/^[0-9]+$/.test(text) ? null : Number(text);
+  };
+  return {
+    status: answer.status,
+    body: bytes,
+    hasMore: answer.headers.get("x-cairn-more") === "true",
+    header,
+  };
+}

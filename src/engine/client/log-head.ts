@@ -1,0 +1,202 @@
+/**
+ * Fetches a log's head and verifies its signature, and its cosignatures if the cosigners are known.
+ * Also `cairn log checkpoint`, which prints the head, to be saved for a later `log verify --old`.
+ */
+
+import { command } from "../../cmd/cli/spec.ts";
+import { toHex } from "../base/bytes.ts";
+import { EngineError } from "../base/errors.ts";
+import type { Checkpoint } from "../log/format/checkpoint.ts";
+import { cosignedAt } from "../log/format/cosignature.ts";
+import { type LogKey, verifyCheckpoint } from "../log/format/log-key.ts";
+import { noteText, parseNote, signaturesOf, type Vkey } from "../log/format/note.ts";
+import { parseProof } from "../log/format/proof-file.ts";
+import type { LogSource } from "../log/format/verify.ts";
+import {
+  askedFirst,
+  clusterSource,
+  knownCosigners,
+  type LogAccess,
+  logOption,
+  openLogAccess,
+  urlSource,
+  worstOf,
+} from "./log.ts";
+
+type FoundHead = VerifiedHead & { readonly address: string };
+export type VerifiedHead = { readonly checkpoint: Checkpoint; readonly note: Uint8Array };
+
+/**
+ * How long to wait for other heads after the first. A lagging frontend answers as fast as a current
+ * one.
+ */
+const LATER_MS = 500;
+
+/**
+ * The log as files, with the newest head of any frontend. That frontend is asked first for the
+ * rest.
+ */
+export function newestSource(access: LogAccess, signal?: AbortSignal): LogSource {
+  const { addresses } = access;
+  let files = clusterSource(access, signal);
+  return {
+    async read(path) {
+      if (path !== "checkpoint") return files.read(path);
+      const newest = await newestHead(access, signal);
+      if (newest === null) return null;
+      files = clusterSource(
+        { ...access, addresses: askedFirst(newest.address, addresses) },
+        signal,
+      );
+      return newest.note;
+    },
+  };
+}
+
+/**
+ * Asks all frontends at once, so a hung one causes no delay. Heads that do not verify are ignored.
+ */
+async function newestHead(
+  { addresses, timeoutMs, vkey }: LogAccess,
+  signal?: AbortSignal,
+): Promise<FoundHead | null> {
+  const over = new AbortController();
+  const until = signal === undefined ? over.signal : AbortSignal.any([signal, over.signal]);
+  const later = Promise.withResolvers<void>();
+  const found: FoundHead[] = [];
+  const failures: EngineError[] = [];
+  const ask = async (address: string): Promise<void> => {
+    try {
+      const note = await urlSource(address, timeoutMs, until).read("checkpoint");
+      if (note === null) return;
+      found.push({
+        address,
+        note,
+        checkpoint: verifyCheckpoint(note, vkey),
+      });
+      setTimeout(later.resolve, LATER_MS).unref();
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      failures.push(error);
+    }
+  };
+  await Promise.race([Promise.all(addresses.map(ask)), later.promise]);
+  over.abort();
+  const [newest] = found.sort((a, b) => b.checkpoint.size - a.checkpoint.size);
+  if (newest === undefined && failures.length > 0) throw worstOf(failures);
+  return newest ?? null;
+}
+
+/** The newest head, or that of an exact size where `size` is given and was published. */
+export async function readHead(
+  source: LogSource,
+  vkey: Vkey,
+  size?: number,
+): Promise<VerifiedHead> {
+  const newest = await source.read("checkpoint");
+  if (newest === null)
+    throw new EngineError("NOT_FOUND", `there is no checkpoint of ${vkey.name} here`);
+  return headOfSize(source, { newest, vkey, size });
+}
+
+/** As `readHead`, for a caller that has read the newest checkpoint. */
+export async function headOfSize(
+  source: LogSource,
+  {
+    newest,
+    vkey,
+    size,
+  }: { readonly newest: Uint8Array; readonly vkey: LogKey; readonly size: number | undefined },
+): Promise<VerifiedHead> {
+  const verified = (note: Uint8Array): VerifiedHead => ({
+    note,
+    checkpoint: verifyCheckpoint(note, vkey),
+  });
+  const head = verified(newest);
+  if (size === undefined || size === head.checkpoint.size) return head;
+  if (size > head.checkpoint.size)
+    throw new EngineError("LOG_RANGE", `size ${size}: the newest head has ${head.checkpoint.size}`);
+  // The only way to get an older head is through a proof, which includes it.
+  const proof = size === 0 ? null : await source.read(`proof?index=0&size=${size}`);
+  if (proof === null)
+    throw new EngineError(
+      "LOG_RANGE",
+      `no head of size ${size} is known here; the newest has ${head.checkpoint.size}`,
+    );
+  const older = verified(
+    new TextEncoder().encode(parseProof(new TextDecoder().decode(proof)).checkpoint),
+  );
+  mustHaveSize(older.checkpoint, size);
+  return older;
+}
+
+/**
+ * Every head that the log ever signed verifies, so a head requested by size must be checked for
+ * that size.
+ */
+export function mustHaveSize({ size }: Checkpoint, wanted: number | undefined): void {
+  if (wanted !== undefined && size !== wanted)
+    throw new EngineError(
+      "LOG_PROOF",
+      `requested the head of size ${wanted}, but the response is for size ${size}`,
+    );
+}
+
+/**
+ * The known cosigners that signed this head. Throws LOG_SIGNATURE if a cosignature does not verify.
+ */
+export function cosignedBy(
+  note: Uint8Array,
+  known: readonly Vkey[],
+): { readonly name: string; readonly timeSeconds: number }[] {
+  const text = noteText(note);
+  const parsed = parseNote(text);
+  return known.flatMap((vkey) => {
+    const timeSeconds = signaturesOf(parsed, vkey).length === 0 ? null : cosignedAt(text, vkey);
+    return timeSeconds === null ? [] : [{ name: vkey.name, timeSeconds }];
+  });
+}
+
+export const logCheckpoint = command({
+  name: "log checkpoint",
+  summary: "Verify and print the log's signed head",
+  args: [],
+  options: [
+    {
+      name: "size",
+      form: "count",
+      value: "N",
+      means: "the head of this size instead of the newest",
+    },
+    logOption,
+  ],
+  errors: [
+    "UNAVAILABLE",
+    "LOG_SIGNATURE",
+    "LOG_PROOF",
+    "LOG_RANGE",
+    "LOG_UNINITIALISED",
+    "NOT_FOUND",
+  ],
+  examples: ["cairn log checkpoint", "cairn log checkpoint --json"],
+  async run(ctx) {
+    const access = await openLogAccess(ctx);
+    const { checkpoint, note } = await readHead(
+      newestSource(access),
+      access.vkey,
+      ctx.options.size,
+    );
+    const cosigned = cosignedBy(note, await knownCosigners(access.cluster));
+    const text = noteText(note);
+    await ctx.answer(
+      {
+        origin: checkpoint.origin,
+        size: checkpoint.size,
+        root: toHex(checkpoint.root),
+        cosigned,
+        note: text,
+      },
+      text,
+    );
+  },
+});

@@ -1,0 +1,93 @@
+/**
+ * Asks the running nodes for the current members, for the commands that change membership. It
+ * returns only an answer that a majority backs. Read-only.
+ */
+import { fromHex } from "../base/bytes.ts";
+import { EngineError, type ErrorCode } from "../base/errors.ts";
+import type { NodeId } from "../base/ids.ts";
+import type { Member } from "../paxos/cluster-map.ts";
+import { told } from "./ask-in-turn.ts";
+import { askNode, type ClientCluster } from "./cluster.ts";
+import { type Fields, fieldsOf } from "./http-answer.ts";
+
+const NO_MAJORITY: readonly ErrorCode[] = [
+  "PAXOS_NO_QUORUM",
+  "NOT_READY",
+  "UNAVAILABLE",
+  "TIMEOUT",
+];
+
+/**
+ * The newest cluster map, confirmed by a majority. Without one nothing can be decided, so nothing
+ * should be created. A member that does not vote has `votes: false`.
+ */
+export async function membersNow(
+  { nodes, name }: ClientCluster,
+  timeoutMs: number,
+): Promise<readonly Fields[]> {
+  if (nodes.length === 0) throw new EngineError("UNAVAILABLE", `${name}: there is no other node`);
+  const failed: EngineError[] = [];
+  for (const node of nodes) {
+    try {
+      const { members, nonVoters } = await askNode(node, "/members", timeoutMs);
+      return [...listOf(members), ...listOf(nonVoters).map((each) => ({ ...each, votes: false }))];
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      failed.push(error);
+    }
+  }
+  const cause = told(failed, name);
+  if (!NO_MAJORITY.includes(cause.code)) throw cause;
+  throw new EngineError(
+    cause.code,
+    `no majority is reachable: ${cause.message}. Start the stopped nodes; if most disks are lost, see \`cairn node recover\``,
+    { cause },
+  );
+}
+
+/**
+ * Throws NODE_CHANGED if the member's disk has changed since the plan, which may wait at its prompt
+ * indefinitely and applies only to the disk that it named. This check protects the directory; the
+ * cluster checks a replacement again when it decides it (`cluster.renew`). Gap: a removal has no
+ * such condition, and two invitations with the same name cannot be told apart, since neither is in
+ * the map.
+ */
+export async function mustBeAsPlanned(
+  cluster: ClientCluster,
+  planned: readonly Fields[],
+  id: string,
+  timeoutMs: number,
+): Promise<void> {
+  const [was, is] = [planned, await membersNow(cluster, timeoutMs)].map(
+    (members) => members.find((each) => each["id"] === id)?.["birth"],
+  );
+  if (was !== is)
+    throw new EngineError(
+      "NODE_CHANGED",
+      `${id} was ${memberText(was)} when the plan was made, and is ${memberText(is)} now`,
+    );
+}
+
+const listOf = (value: unknown): Fields[] => (Array.isArray(value) ? value.map(fieldsOf) : []);
+
+export const votersIn = (members: readonly Fields[]): Fields[] =>
+  members.filter(({ votes }) => votes !== false);
+
+/** The voters, as a new node's config lists them. */
+export const mapVoters = (members: readonly Fields[]): Member[] =>
+  votersIn(members).map(({ id, number, rank, birth }) => ({
+    id: String(id) as NodeId,
+    number: Number(number),
+    rank: Number(rank),
+    birth: fromHex(String(birth)) ?? new Uint8Array(0),
+  }));
+
+const memberText = (birth: unknown): string =>
+  birth === undefined ? "not a member" : `a member with disk ${birth}`;
+
+export const namesOf = (members: readonly Fields[]): string =>
+  members.map(({ id }) => id).join(", ");
+
+/** An unused rank after all others, so the newest member is the last to lead. */
+export const nextRank = (members: readonly Fields[]): number =>
+  Math.max(0, ...members.map(({ rank }) => Number(rank))) + 1;

@@ -1,0 +1,188 @@
+/**
+ * Brings a target up to the log's newest checkpoint (docs/design/log.md). Every file is proven
+ * against the signed root before it is written, and the checkpoint goes last, so a reader never
+ * sees one whose tiles are missing. An interrupted run leaves the old checkpoint, and the next run
+ * continues from there.
+ */
+import { equalBytes, toHex } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { Checkpoint } from "../../log/format/checkpoint.ts";
+import { verifyCheckpoint } from "../../log/format/log-key.ts";
+import { noteText, parseNote, type Vkey } from "../../log/format/note.ts";
+import {
+  hashCount,
+  TILE_WIDTH,
+  type TileLevel,
+  tilePath,
+  tilesOf,
+  tileWidth,
+} from "../../log/format/tile.ts";
+import type { LogSource } from "../../log/format/verify.ts";
+import { readHead } from "../log-head.ts";
+import { ProvenTiles } from "../proven-tiles.ts";
+
+/** `version` identifies this content for `replace`. */
+export type StoredFile = { readonly bytes: Uint8Array; readonly version: string | null };
+
+/** A place that holds files, by paths relative to the log's root. */
+export type Target = {
+  readonly name: string;
+  /** Keeps other publishers out, if the target has a way to. */
+  lock(): Promise<AsyncDisposable | null>;
+  read(path: string): Promise<StoredFile | null>;
+  /**
+   * Writes a whole file durably, if it is still `old`. False if another publisher got there first.
+   */
+  replace(path: string, bytes: Uint8Array, old: StoredFile | null): Promise<boolean>;
+  /** Removes a folder of partial tiles. */
+  removeFolder(path: string): Promise<void>;
+};
+
+export type CopyOptions = {
+  readonly source: LogSource;
+  readonly vkey: Vkey;
+  /** Trust the files that the target's checkpoint covers, instead of comparing them. */
+  readonly isNewOnly: boolean;
+  note(text: string): void;
+  onProgress?(files: number): void;
+};
+
+export type Copied = {
+  readonly checkpoint: Checkpoint;
+  /** Null if the target had no checkpoint. */
+  readonly previousSize: number | null;
+  /** Tiles and bundles written. */
+  readonly files: number;
+};
+
+/** Files in flight. A bundle may have 16 MiB. */
+const LANES = 8;
+/** Attempts when another publisher replaces the checkpoint in between. */
+const ATTEMPTS_MAX = 5;
+
+type Piece = { readonly level: TileLevel; readonly n: number };
+
+/**
+ * Throws LOG_PUBLISH_CONFLICT if the target holds anything that is not of this log, and
+ * LOG_HEAD_ROLLBACK if it is ahead of the source. Its checkpoint is then unchanged.
+ */
+export async function copyLog(target: Target, options: CopyOptions): Promise<Copied> {
+  await using _lock = await target.lock();
+  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+    const copied = await copyOnce(target, options);
+    if (copied !== null) return copied;
+  }
+  throw new EngineError(
+    "UNAVAILABLE",
+    `${target.name}: another publisher keeps replacing the checkpoint`,
+  );
+}
+
+async function copyOnce(target: Target, options: CopyOptions): Promise<Copied | null> {
+  const { source, vkey, isNewOnly } = options;
+  // Read first, so that what another publisher wrote is not newer than the source's head.
+  const stored = await target.read("checkpoint");
+  const old = stored === null ? null : publishedHead(target, stored.bytes, vkey);
+  const { checkpoint, note } = await readHead(source, vkey);
+  const tiles = await ProvenTiles.open(source, checkpoint);
+  if (old !== null) await mustExtend(target, tiles, old);
+  let files = 0;
+  await inLanes(
+    piecesOf(isNewOnly ? (old?.size ?? 0) : 0, checkpoint.size),
+    async ({ level, n }) => {
+      const path = tilePath(level, n, tileWidth(level, n, checkpoint.size));
+      if (await create(target, path, await tiles.file(level, n))) files++;
+      options.onProgress?.(files);
+    },
+  );
+  const isNew =
+    old?.size !== checkpoint.size || (stored !== null && supersedes(note, stored.bytes));
+  if (isNew && !(await target.replace("checkpoint", note, stored))) return null;
+  for (const folder of completedPartials(old?.size ?? 0, checkpoint.size))
+    await target.removeFolder(folder).catch((cause: unknown) => {
+      if (!(cause instanceof EngineError)) throw cause;
+      options.note(`old partial tiles were not removed: ${cause.message}`);
+    });
+  return { checkpoint, previousSize: old?.size ?? null, files };
+}
+
+/** Witnesses cosign a checkpoint late, or again. A frontend that lacks some cosignature changes nothing. */
+function supersedes(note: Uint8Array, old: Uint8Array): boolean {
+  const signers = (bytes: Uint8Array): Set<string> =>
+    new Set(
+      parseNote(noteText(bytes)).signatures.map(({ name, keyId }) => `${name} ${toHex(keyId)}`),
+    );
+  return !equalBytes(note, old) && signers(note).isSupersetOf(signers(old));
+}
+
+const conflict = (target: Target, what: string, cause?: unknown): EngineError =>
+  new EngineError("LOG_PUBLISH_CONFLICT", `${target.name}: ${what}`, { cause });
+
+function publishedHead(target: Target, note: Uint8Array, vkey: Vkey): Checkpoint {
+  try {
+    return verifyCheckpoint(note, vkey);
+  } catch (cause) {
+    if (!(cause instanceof EngineError)) throw cause;
+    throw conflict(target, `its checkpoint is not of this log: ${cause.message}`, cause);
+  }
+}
+
+async function mustExtend(target: Target, tiles: ProvenTiles, old: Checkpoint): Promise<void> {
+  if (old.size > tiles.head.size)
+    throw new EngineError(
+      "LOG_HEAD_ROLLBACK",
+      `${target.name}: its checkpoint has size ${old.size}, the cluster's only ${tiles.head.size}`,
+    );
+  const root = await tiles.compute((reader) => reader.rootAt(old.size));
+  if (!equalBytes(root, old.root))
+    throw conflict(
+      target,
+      `its checkpoint of size ${old.size} has root ${toHex(old.root)}, the cluster's log ${toHex(root)}`,
+    );
+}
+
+const levelsOf = (size: number): TileLevel[] =>
+  size === 0 ? [] : ["entries", ...tilesOf(size).map(({ level }) => level)];
+const fullCount = (level: TileLevel, size: number): number =>
+  Math.floor(hashCount(level, size) / TILE_WIDTH);
+
+/** The bundles and tiles that a log of size `to` has and one of size `from` has not. */
+function* piecesOf(from: number, to: number): Generator<Piece> {
+  for (const level of levelsOf(to)) {
+    // A bundle is proven by its tile of level 0, so the two are fetched together.
+    if (level === 0 || hashCount(level, from) === hashCount(level, to)) continue;
+    for (let n = fullCount(level, from); tileWidth(level, n, to) > 0; n++) {
+      yield { level, n };
+      if (level === "entries") yield { level: 0, n };
+    }
+  }
+}
+
+/** The folders of tiles that were partial at size `from` and are full at size `to`. */
+const completedPartials = (from: number, to: number): string[] =>
+  levelsOf(from)
+    .filter((level) => hashCount(level, from) % TILE_WIDTH > 0)
+    .filter((level) => fullCount(level, to) > fullCount(level, from))
+    .map((level) => `${tilePath(level, fullCount(level, from))}.p`);
+
+/** Whether the file was written. A file that exists is never changed. */
+async function create(target: Target, path: string, bytes: Uint8Array): Promise<boolean> {
+  let stored = await target.read(path);
+  if (stored === null) {
+    if (await target.replace(path, bytes, null)) return true;
+    stored = await target.read(path);
+  }
+  if (stored === null)
+    throw new EngineError("UNAVAILABLE", `${target.name}: another publisher is writing ${path}`);
+  if (!equalBytes(stored.bytes, bytes)) throw conflict(target, `${path} exists with other bytes`);
+  return false;
+}
+
+/** After a failure, waits for the work in flight and starts no more. */
+async function inLanes<T>(items: Generator<T>, work: (item: T) => Promise<void>): Promise<void> {
+  const lane = async (): Promise<void> => {
+    for (const item of items) await work(item); // leaving the loop ends the generator for all
+  };
+  for (const result of await Promise.allSettled(Array.from({ length: LANES }, lane)))
+    if (result.status === "rejected") throw result.reason;
+}

@@ -1,0 +1,176 @@
+/**
+ * Keeps the targets of `[merge] publish` current, beside the merge on the primary. It reads the log
+ * from the frontends as any client does, so it publishes only released heads, and signing never
+ * waits for it. Each target has its own loop. Their state goes to a file, for `merge status`.
+ */
+import { rm } from "node:fs/promises";
+import { join } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import { PUBLISH_FILE, type PublishState } from "../../log/api/publish-state.ts";
+import type { NodeConfig } from "../../node/config/config.ts";
+import type { PublishTarget } from "../../node/config/publish-config.ts";
+import { type Lock, lockFile } from "../../node/os/lock.ts";
+import { pause } from "../../node/os/pause.ts";
+import { replaceFile } from "../../node/os/replace-file.ts";
+import { type LogAccess, openLogAccess } from "../log.ts";
+import { newestSource, readHead } from "../log-head.ts";
+import { copyLog } from "./copy.ts";
+import { openTarget } from "./open-target.ts";
+
+/** A target gets at most one checkpoint in this time. */
+const POLL_MS = 1_000;
+const RETRY_MS_MAX = 15_000;
+/** For one file, which may have 16 MiB. */
+const REQUEST_MS = 30_000;
+
+type Note = (text: string) => void;
+
+/** Publishes in the background until it is closed. */
+export function startPublisher(node: NodeConfig, note: Note): AsyncDisposable {
+  const stop = new AbortController();
+  const running = new Publisher(node, note, stop.signal).keepCurrent();
+  return {
+    [Symbol.asyncDispose]: () => {
+      stop.abort();
+      return running;
+    },
+  };
+}
+
+/** Tries each target once and throws the first failure. Does nothing while a loop publishes. */
+export const publishOnce = (node: NodeConfig, note: Note, signal: AbortSignal): Promise<void> =>
+  new Publisher(node, note, signal).once();
+
+class Publisher {
+  private readonly node: NodeConfig;
+  private readonly note: Note;
+  private readonly signal: AbortSignal;
+  private readonly file: string;
+  private readonly states = new Map<string, PublishState>();
+  /** By target, the checkpoint that it was last offered, with its cosignatures. */
+  private readonly copied = new Map<string, string>();
+  private log: LogAccess | null = null;
+  private saved: Promise<void> = Promise.resolve();
+
+  constructor(node: NodeConfig, note: Note, signal: AbortSignal) {
+    this.node = node;
+    this.note = note;
+    this.signal = signal;
+    this.file = join(node.dir, node.merge.folder, PUBLISH_FILE);
+    for (const { name } of node.publish.targets)
+      this.states.set(name, { target: name, size: null, error: null });
+  }
+
+  async keepCurrent(): Promise<void> {
+    const { targets } = this.node.publish;
+    if (targets.length === 0) return rm(this.file, { force: true }).catch(() => {});
+    for (; !this.signal.aborted; await pause(POLL_MS, this.signal)) {
+      // A lock file that cannot be made, on a full disk for example, must not end the merge.
+      await using lock = await this.lock().catch(() => null);
+      if (lock === null) continue;
+      await this.save();
+      await Promise.all(targets.map((target) => this.follow(target)));
+    }
+  }
+
+  async once(): Promise<void> {
+    const { targets } = this.node.publish;
+    await using lock = targets.length === 0 ? null : await this.lock();
+    if (lock === null) return;
+    const failures = await Promise.all(targets.map((target) => this.attempt(target)));
+    for (const { target, size, error } of this.states.values())
+      if (error === null)
+        this.note(
+          `${target}: ${size === null ? "no frontend has a head to publish" : `size ${size}`}`,
+        );
+    const failure = failures.find((each) => each !== null);
+    if (failure !== undefined) throw failure;
+  }
+
+  /** Null if another process has it. */
+  private lock(): Promise<Lock | null> {
+    const path = join(this.node.dir, this.node.merge.folder, "lock.publish");
+    return lockFile(path, { busy: "MERGE_STEP_BUSY" }).catch((cause: unknown) => {
+      if (cause instanceof EngineError && cause.code === "MERGE_STEP_BUSY") return null;
+      throw cause;
+    });
+  }
+
+  private async follow(target: PublishTarget): Promise<void> {
+    let failedMs: number | null = null;
+    for (let waitMs = POLL_MS; !this.signal.aborted; await pause(waitMs, this.signal)) {
+      const failure = await this.attempt(target);
+      if (this.signal.aborted) return;
+      const nowMs = performance.now();
+      // The daemon turns lines of these two forms into events.
+      if (failure !== null && failedMs === null)
+        this.note(`merge publish: ${failure.code}: ${failure.message}`);
+      if (failure === null && failedMs !== null)
+        this.note(`merge publish: recovered after ${Math.round((nowMs - failedMs) / 1_000)} s`);
+      failedMs = failure === null ? null : (failedMs ?? nowMs);
+      waitMs = failure === null ? POLL_MS : Math.min(RETRY_MS_MAX, 2 * waitMs);
+    }
+  }
+
+  /** Returns the failure, if there was one. */
+  private async attempt(where: PublishTarget): Promise<EngineError | null> {
+    const { node, note, signal } = this;
+    const state = this.states.get(where.name) as PublishState; // set for every target
+    try {
+      const access = await this.openLog();
+      const source = newestSource(access, signal);
+      const newest = await readHead(source, access.vkey).catch((cause: unknown) => {
+        // The frontends are starting, or the log has no head yet. That is not the target's fault.
+        if (cause instanceof EngineError && cause.row.retryable) return null;
+        throw cause;
+      });
+      if (newest === null) return null;
+      const isCopied =
+        newest.checkpoint.size < (state.size ?? -1) ||
+        this.copied.get(where.name) === newest.note.toBase64();
+      if (state.error === null && isCopied) return null;
+      const target = openTarget(where, node.publish.s3, { timeoutMs: REQUEST_MS, signal });
+      const { checkpoint } = await copyLog(target, {
+        source,
+        vkey: access.vkey,
+        isNewOnly: true,
+        note: (text) => note(`merge publish: ${text}`),
+      });
+      this.copied.set(where.name, newest.note.toBase64());
+      await this.update({ ...state, size: checkpoint.size, error: null });
+      return null;
+    } catch (cause) {
+      if (signal.aborted) return null;
+      const failure =
+        cause instanceof EngineError
+          ? cause
+          : new EngineError("FAILED", `${where.name}: ${String(cause)}`, { cause });
+      await this.update({ ...state, error: { code: failure.code, message: failure.message } });
+      return failure;
+    }
+  }
+
+  private async openLog(): Promise<LogAccess> {
+    const { dir, merge } = this.node;
+    this.log ??= await openLogAccess({
+      cluster: dir,
+      timeoutMs: REQUEST_MS,
+      options: { log: merge.logName },
+    });
+    return this.log;
+  }
+
+  private async update(state: PublishState): Promise<void> {
+    if (Bun.deepEquals(state, this.states.get(state.target))) return;
+    this.states.set(state.target, state);
+    await this.save();
+  }
+
+  /** The file is only for display, so publishing goes on if it cannot be written. */
+  private save(): Promise<void> {
+    this.saved = this.saved
+      .then(() => replaceFile(this.file, `${JSON.stringify([...this.states.values()])}\n`, 0o644))
+      .catch(() => {});
+    return this.saved;
+  }
+}

@@ -1,0 +1,243 @@
+/**
+ * A small S3 client for the `cairn s3` commands, the demo and the benchmark. It finds a serving
+ * gateway through the admin ports, and signs with the cluster's root key unless another is given.
+ * It uses `node:http`, because `fetch` would normalise keys such as `a/../b`.
+ */
+
+import { type IncomingMessage, request } from "node:http";
+import { request as requestTls } from "node:https";
+import { pipeline } from "node:stream/promises";
+import { joinBytes, utf8 } from "../base/bytes.ts";
+import { EngineError, type ErrorCode } from "../base/errors.ts";
+import { clientTls, untrusted } from "../node/http/fetch-node.ts";
+import { LOCKED } from "../s3/api/errors.ts";
+import type { Credentials } from "../s3/api/keys.ts";
+import { encodePath } from "../s3/api/request.ts";
+import {
+  ALGORITHM,
+  amzTime,
+  canonicalQuery,
+  canonicalRequest,
+  EMPTY_SHA256,
+  hmacHex,
+  type Signed,
+  type Signer,
+  signingKey,
+  stringToSign,
+  UNSIGNED_PAYLOAD,
+} from "../s3/api/sigv4.ts";
+import { parseXml, type XmlElement } from "../s3/api/xml.ts";
+import { askNode, type ClientCluster, namedNode, shareMs } from "./cluster.ts";
+
+/** A page of 1,000 long keys. */
+const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
+const TIMER_MS_MAX = 2 ** 31 - 1;
+const CODES_BY_TEXT = [
+  ["QuotaExceeded:", "S3_QUOTA"],
+  [`AccessDenied: ${LOCKED}`, "S3_LOCKED"],
+] as const;
+const CODES: Readonly<Record<number, ErrorCode>> = {
+  400: "USAGE",
+  403: "S3_DENIED",
+  404: "NOT_FOUND",
+  409: "S3_CONFLICT",
+  412: "S3_CONFLICT",
+  503: "UNAVAILABLE",
+  507: "CHUNK_FULL",
+};
+
+export type S3Access = Credentials & {
+  readonly url: string;
+  readonly region: string;
+};
+
+/** A body that is not signed. An error of `parts` ends the request. */
+export type S3Stream = { readonly length: number; readonly parts: AsyncIterable<Uint8Array> };
+
+export type S3Ask = {
+  readonly method: string;
+  /** `bucket` or `bucket/key`, not encoded. */
+  readonly path: string;
+  readonly query?: Readonly<Record<string, string>>;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: Uint8Array | string;
+  readonly stream?: S3Stream;
+  /** The SHA-256 of the body in hex, if the caller has it. */
+  readonly payloadHash?: string;
+  /** How much longer than usual the server may stay silent. */
+  readonly workMs?: number;
+};
+
+/** The first node whose gateway serves, or the named one. */
+export async function findGateway(
+  cluster: ClientCluster,
+  node: string | undefined,
+  timeoutMs: number,
+): Promise<S3Access> {
+  const nodes = node === undefined ? cluster.nodes : [namedNode(cluster, node)];
+  const reasons: string[] = [];
+  let untrustedCount = 0;
+  let refusal: EngineError | null = null;
+  for (const each of nodes) {
+    try {
+      const access = await askNode(each, "/s3/access", shareMs(timeoutMs, nodes));
+      if (typeof access["url"] === "string") return access as S3Access;
+      reasons.push(`${each.id} is not ready or has no S3 port`);
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      if (error.code === "NOT_ALLOWED") refusal = error;
+      if (error.code === "TLS_UNTRUSTED" && ++untrustedCount === nodes.length) throw error;
+      reasons.push(error.message);
+    }
+  }
+  throw refusal ?? new EngineError("UNAVAILABLE", `no node serves S3: ${reasons.join("; ")}`);
+}
+
+export class S3Client {
+  private readonly access: S3Access;
+  private readonly host: string;
+  /** How long the server may stay silent. */
+  private readonly idleMs: number;
+  private keyed: Pick<Signer, "key" | "scope"> | null = null;
+
+  constructor(access: S3Access, idleMs: number) {
+    this.access = access;
+    this.host = new URL(access.url).host;
+    this.idleMs = idleMs;
+  }
+
+  /** The URL and headers of a signed request. */
+  sign(ask: S3Ask): { readonly target: string; readonly headers: Record<string, string> } {
+    const signer = this.signer();
+    const payloadHash =
+      ask.payloadHash ?? (ask.body === undefined ? EMPTY_SHA256 : Bun.SHA256.hash(ask.body, "hex"));
+    const own = { host: this.host, "x-amz-content-sha256": payloadHash, "x-amz-date": signer.time };
+    const headers = { ...ask.headers, ...own };
+    const signedHeaders = Object.keys(headers).sort();
+    const { target, signature } = signed(signer, ask, { headers, signedHeaders, payloadHash });
+    const authorization = `${ALGORITHM} Credential=${this.access.accessKey}/${signer.scope}, SignedHeaders=${signedHeaders.join(";")}, Signature=${signature}`;
+    return { target, headers: { ...headers, authorization } };
+  }
+
+  presign(ask: Pick<S3Ask, "method" | "path" | "query">, seconds: number): string {
+    const signer = this.signer();
+    const query = {
+      ...ask.query,
+      "X-Amz-Algorithm": ALGORITHM,
+      "X-Amz-Credential": `${this.access.accessKey}/${signer.scope}`,
+      "X-Amz-Date": signer.time,
+      "X-Amz-Expires": String(seconds),
+      "X-Amz-SignedHeaders": "host",
+    };
+    const { target, signature } = signed(
+      signer,
+      { ...ask, query },
+      { headers: { host: this.host }, signedHeaders: ["host"], payloadHash: UNSIGNED_PAYLOAD },
+    );
+    return `${this.access.url}${target}&X-Amz-Signature=${signature}`;
+  }
+
+  /** Resolves when the head of a successful response has arrived. Throws the server's error. */
+  async send(ask: S3Ask): Promise<IncomingMessage> {
+    const { stream } = ask;
+    const { target, headers } = this.sign(stream ? { ...ask, payloadHash: UNSIGNED_PAYLOAD } : ask);
+    const body = typeof ask.body === "string" ? utf8(ask.body) : ask.body;
+    const length = { "content-length": String((stream ?? body)?.length ?? 0) };
+    const options = { method: ask.method, path: target, headers: { ...headers, ...length } };
+    const { url } = this.access;
+    const tls = url.startsWith("https:") ? await clientTls() : null;
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      const sent =
+        tls === null
+          ? request(url, options, resolve)
+          : requestTls(url, { ...options, ...tls }, resolve);
+      const idleMs = Math.min(this.idleMs + (ask.workMs ?? 0), TIMER_MS_MAX);
+      sent.setTimeout(idleMs, () => sent.destroy(new Error(`silent for ${idleMs} ms`)));
+      sent.on("error", (cause) => reject(untrusted(url, cause) ?? this.broken(cause)));
+      if (stream === undefined) return void sent.end(body);
+      async function* parts(): AsyncGenerator<Uint8Array> {
+        try {
+          yield* stream?.parts ?? [];
+        } catch (error) {
+          reject(error);
+          throw error;
+        }
+      }
+      pipeline(parts, sent).catch((cause: unknown) => reject(this.broken(cause)));
+    });
+    const status = response.statusCode ?? 0;
+    if (status < 300) return response;
+    const detail = await this.document(response, "Error").then(
+      (error) => `${error.text("Code")}: ${error.text("Message")}`,
+      () => `HTTP ${status}`,
+    );
+    const named = ask.path === "" ? "" : `${JSON.stringify(ask.path)}: `;
+    const code = CODES_BY_TEXT.find(([start]) => detail.startsWith(start))?.[1] ?? CODES[status];
+    throw new EngineError(code ?? "FAILED", `${named}${detail}`);
+  }
+
+  /** Throws UNAVAILABLE if the body is cut short. */
+  async *pieces(response: IncomingMessage): AsyncGenerator<Uint8Array> {
+    try {
+      yield* response;
+    } catch (cause) {
+      throw this.broken(cause);
+    }
+  }
+
+  /** For requests whose response has no body of interest. */
+  async headersOf(ask: S3Ask): Promise<IncomingMessage["headers"]> {
+    return (await this.send(ask)).resume().headers;
+  }
+
+  async xml(ask: S3Ask, root: string): Promise<XmlElement> {
+    return this.document(await this.send(ask), root);
+  }
+
+  /** For a response of limited size. */
+  async bytes(ask: S3Ask): Promise<Uint8Array> {
+    return this.whole(await this.send(ask));
+  }
+
+  private async document(response: IncomingMessage, root: string): Promise<XmlElement> {
+    return parseXml(await this.whole(response), root);
+  }
+
+  private async whole(response: IncomingMessage): Promise<Uint8Array> {
+    const pieces: Uint8Array[] = [];
+    let length = 0;
+    for await (const piece of this.pieces(response)) {
+      length += piece.length;
+      if (length > DOCUMENT_BYTES_MAX) throw this.broken("the response is too long");
+      pieces.push(piece);
+    }
+    return joinBytes(pieces);
+  }
+
+  private broken(cause: unknown): EngineError {
+    const why = cause instanceof Error ? cause.message : String(cause);
+    return new EngineError("UNAVAILABLE", `${this.access.url}: ${why}`, { cause });
+  }
+
+  private signer(): Signer {
+    const time = amzTime(Date.now());
+    const scope = `${time.slice(0, 8)}/${this.access.region}/s3/aws4_request`;
+    if (this.keyed?.scope !== scope)
+      this.keyed = { scope, key: signingKey(this.access.secretKey, scope) };
+    return { ...this.keyed, time };
+  }
+}
+
+function signed(
+  signer: Signer,
+  ask: S3Ask,
+  covered: Pick<Signed, "signedHeaders" | "payloadHash"> & { headers: Record<string, string> },
+): { readonly target: string; readonly signature: string } {
+  const [path, query] = [`/${encodePath(ask.path)}`, Object.entries(ask.query ?? {})];
+  const headers = new Map(Object.entries(covered.headers));
+  const canonical = canonicalRequest({ ...covered, method: ask.method, path, query, headers });
+  return {
+    target: query.length === 0 ? path : `${path}?${canonicalQuery(query)}`,
+    signature: hmacHex(signer.key, stringToSign(signer, canonical)),
+  };
+}

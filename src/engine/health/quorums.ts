@@ -1,0 +1,127 @@
+/**
+ * The second part of the health model (docs/monitoring.md): which nodes each service needs, and how
+ * many more it can lose. A node counts only if the others reach it and its disk works. Pure.
+ */
+import { majorityAmong } from "../base/majority.ts";
+import { hasNoInodes, isSet, type Seen, type SeenNode } from "./members.ts";
+import type { Quorum, Service, VolumeOverview } from "./overview.ts";
+import type { Reported } from "./reported.ts";
+
+/** Copies of an S3 chunk before a PUT succeeds (table/data/placement.ts). */
+const S3_COPY_COUNT = 2;
+
+export const LOG_PRIMARY = "log primary";
+export const LOG_SECONDARIES = "log secondaries";
+export const LOG_STORAGE = "log storage";
+
+export type JudgedQuorum = Quorum & {
+  readonly service: Service;
+  /** What stops without it. */
+  readonly loss: string;
+  /** What to do if it lacks a margin even with all of its members. */
+  readonly grow: string;
+};
+
+/** `log` is the log's status on the node that knows it best. Empty if no node answered. */
+export function quorumsOf(
+  { nodes, voters, leaving, brokenLinks }: Seen,
+  log: Reported,
+  volumes: readonly VolumeOverview[],
+): JudgedQuorum[] {
+  if (nodes.length === 0) return [];
+  const usable = nodes.filter((node) => node.isReached && !isSet(node, "cairn_disk_stalled"));
+  const judge = (
+    rest: Pick<JudgedQuorum, "name" | "service" | "loss" | "grow">,
+    members: readonly string[],
+    needed: number,
+    works: (node: SeenNode) => boolean,
+  ): JudgedQuorum => {
+    const available = members.filter((id) => usable.some((node) => node.id === id && works(node)));
+    return { ...rest, members, available, needed, margin: available.length - needed };
+  };
+  const withRole = (role: string): string[] =>
+    nodes.filter(({ roles }) => roles.includes(role)).map(({ id }) => id);
+  const primary = log.at("primary").text;
+  const hasS3 = nodes.some(({ status }) => status.at("security", "listen", "s3").isPresent);
+  const stores = nodes
+    .filter(({ id, status }) => voters.includes(id) || status.at("paxos", "isMember").isTrue)
+    .map(({ id }) => id)
+    .filter((id) => !leaving.includes(id));
+  const grow = "add a member with `cairn node add`";
+  const ofLog = (name: string, loss: string, role: string) =>
+    ({ name, service: "log", loss, grow: `give one more member the role ${role}` }) as const;
+  const unsigned = "the log is not signed";
+  return [
+    judge(
+      { name: "Paxos", service: "kv", loss: "nothing can be written", grow },
+      voters,
+      majorityAmong(voters.length),
+      votes,
+    ),
+    judge(
+      ofLog(LOG_PRIMARY, unsigned, "secondary"),
+      primary === null ? [] : [primary],
+      Number(primary !== null),
+      (node) => !hasNoInodes(node),
+    ),
+    judge(
+      ofLog(LOG_SECONDARIES, unsigned, "secondary"),
+      withRole("secondary"),
+      log.at("backupquorum").number ?? 0,
+      (node) =>
+        !isSet(node, "cairn_damaged", '"log"') &&
+        !isSet(node, "cairn_disk_full") &&
+        !brokenLinks.some(({ from, to }) => from === primary && to === node.id),
+    ),
+    judge(
+      ofLog(LOG_STORAGE, "no entry gets a receipt", "storage"),
+      withRole("storage"),
+      log.at("storagequorum").number ?? 0,
+      (node) => !isSet(node, "cairn_disk_low"),
+    ),
+    judge(
+      { name: "S3", service: "s3", loss: "no object can be stored", grow },
+      stores,
+      hasS3 ? Math.min(S3_COPY_COUNT, stores.length) : 0,
+      (node) => !isSet(node, "cairn_chunk_store_full") && !hasNoInodes(node),
+    ),
+    ...volumes.map(({ name, state, writeQuorum, mirrors }) =>
+      judge(
+        {
+          name: `volume ${name}`,
+          service: "volumes",
+          loss: "it cannot be written",
+          grow: `add a mirror with \`cairn volume mirror add ${name} NODE\``,
+        },
+        mirrors.map(({ node }) => node),
+        writeQuorum,
+        // The map may call a mirror clean whose blocks are gone. The volume is then suspended.
+        (node) =>
+          state !== "suspended" &&
+          !isSet(node, "cairn_disk_full") &&
+          mirrors.some((each) => each.node === node.id && each.state === "clean" && !each.reason),
+      ),
+    ),
+  ].filter(({ needed }) => needed > 0);
+}
+
+function votes(node: SeenNode): boolean {
+  const paxos = node.status.at("paxos");
+  return (
+    !paxos.at("voteless").isPresent &&
+    paxos.at("phase").text !== "syncing" &&
+    !paxos.at("isFull").isTrue &&
+    !isSet(node, "cairn_disk_full")
+  );
+}
+
+export const quorumText = ({ name, members, available, needed }: Quorum): string =>
+  `${name}: ${available.length} of ${members.length} available and ${needed} needed`;
+
+/** What restores the margin. */
+export function quorumFix({ members, available, grow }: JudgedQuorum): string {
+  const missing = members.filter((id) => !available.includes(id));
+  return missing.length === 0
+    ? grow
+    : `bring back ${missing.join(", ")}, and stop no other node until then`;
+}

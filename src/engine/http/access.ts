@@ -1,0 +1,92 @@
+/**
+ * Who may do what on the admin port (docs/security.md). With an admin token, a request is judged by
+ * the token that it carries. Without one the port is on loopback, which does not keep web pages out
+ * (DNS rebinding), so the request must name this machine and have no Origin.
+ */
+import { createHash, timingSafeEqual } from "node:crypto";
+import { EngineError } from "../base/errors.ts";
+import type { HttpRequest } from "./types.ts";
+
+export type AdminAccess = {
+  readonly token: string | null;
+  readonly readToken?: string | null;
+  readonly logToken?: string | null;
+  /** Their former values, while they are being changed. */
+  readonly old?: Pick<AdminAccess, "token" | "readToken" | "logToken">;
+  /** Host names accepted by a port without a token, besides the loopback ones. */
+  readonly hosts: readonly string[];
+};
+
+export type Caller = "admin" | "reader" | "submitter" | "anonymous";
+type Asking = Pick<HttpRequest, "method" | "header">;
+
+/** What the read token may GET. None of these returns a stored value or a secret. */
+const READ_PATHS = new Set([
+  "/health",
+  "/status",
+  "/metrics",
+  "/members",
+  "/overview",
+  "/overview/metrics",
+  "/peers",
+  "/events",
+  "/doctor",
+  "/volumes",
+  "/s3/status",
+]);
+const VOLUME_STATUS = /^\/volumes\/[^/]+$/;
+const LOOPBACK_HOSTS = ["localhost", "127.0.0.1", "[::1]"];
+
+/** Who asks. Throws NOT_ALLOWED unless that caller may make this request. */
+export function admitCaller(request: Asking, path: string, access: AdminAccess): Caller {
+  if (access.token === null) {
+    mustBeLocal(request, access.hosts);
+    return "admin";
+  }
+  const given = bearerOf(request);
+  if (isToken(given, access.token, access.old?.token)) return "admin";
+  const isRead = request.method === "GET" || request.method === "HEAD";
+  if (given === null) {
+    if (isRead && path === "/health") return "anonymous";
+    throw refusal("the admin port requires `Authorization: Bearer` with the node's token");
+  }
+  if (isToken(given, access.readToken, access.old?.readToken)) {
+    if (isRead && (READ_PATHS.has(path) || VOLUME_STATUS.test(path))) return "reader";
+    throw refusal("this token allows only status and metrics: use the admin token");
+  }
+  if (isToken(given, access.logToken, access.old?.logToken)) {
+    if (isRead && (path === "/health" || path === "/status")) return "submitter";
+    throw refusal("this token allows only adding log entries: use the admin token");
+  }
+  throw refusal("the token is wrong");
+}
+
+/** The token in the Authorization header. Scheme names are case-insensitive (RFC 9110 section 11.1). */
+export const bearerOf = (request: Pick<HttpRequest, "header">): string | null =>
+  /^bearer +(.+)$/i.exec(request.header("authorization") ?? "")?.[1] ?? null;
+
+/** Compares digests, so that timing reveals neither the token's length nor its prefix. */
+export function isToken(given: string | null, ...wanted: (string | null | undefined)[]): boolean {
+  if (given === null) return false;
+  const digest = (text: string): Uint8Array => createHash("sha256").update(text).digest();
+  return wanted.some((each) => each != null && timingSafeEqual(digest(given), digest(each)));
+}
+
+export function mustBeLocal(request: Asking, hosts: readonly string[]): void {
+  // browsers send this header with cross-site posts, which need no consent from the user
+  if (request.header("origin") !== undefined)
+    throw refusal("requests from web pages require the node's token");
+  const host = hostIn(request.header("host") ?? "");
+  if (!LOOPBACK_HOSTS.includes(host) && !hosts.includes(host))
+    throw refusal(`the Host header is ${JSON.stringify(host)}, which is not this machine`);
+}
+
+/** Cached, since nearly every request has the same Host header as the previous one. */
+let lastHost = { header: "", name: "" };
+function hostIn(header: string): string {
+  if (header !== lastHost.header)
+    lastHost = { header, name: header.toLowerCase().replace(/:[0-9]{1,5}$/, "") };
+  return lastHost.name;
+}
+
+const refusal = (why: string): EngineError => new EngineError("NOT_ALLOWED", why);

@@ -1,0 +1,44 @@
+/**
+ * Refuses a write that asks for something that the node does not implement. Done without its
+ * condition, range or encoding, it would store what the client did not mean.
+ */
+import { EngineError } from "../base/errors.ts";
+import { type HttpRequest, splitTarget } from "./types.ts";
+
+const NEVER = ["content-range", "range", "if-range", "if-unmodified-since"];
+const CONDITIONS = ["if-match", "if-none-match"];
+
+export type WriteRoute = {
+  /** The query parameters that the route implements. */
+  readonly parameters: readonly string[];
+  /** Whether it evaluates If-Match and If-None-Match. */
+  readonly isConditional: boolean;
+};
+
+export const PLAIN_WRITE: WriteRoute = { parameters: [], isConditional: false };
+
+/** Throws USAGE. */
+export function mustUnderstand(
+  request: Pick<HttpRequest, "target" | "header">,
+  { parameters, isConditional }: WriteRoute,
+): void {
+  const { query } = splitTarget(request.target);
+  for (const name of query.keys()) {
+    if (!parameters.includes(name))
+      throw refusal(
+        `unknown query parameter ${JSON.stringify(name)} (this write takes ${parameters.join(", ") || "none"})`,
+      );
+    if (query.getAll(name).length > 1) throw refusal(`the query parameter ${name} is repeated`);
+  }
+  for (const name of isConditional ? NEVER : [...NEVER, ...CONDITIONS])
+    if (request.header(name) !== undefined)
+      throw refusal(`the header ${name} is not supported on this write`);
+  const encoding = request.header("content-encoding");
+  if (encoding !== undefined && !/^(?:identity)?$/i.test(encoding))
+    throw refusal(
+      `content-encoding ${JSON.stringify(encoding)} is not supported: send the body unencoded`,
+    );
+}
+
+const refusal = (why: string): EngineError =>
+  new EngineError("USAGE", `${why}; nothing was written`);

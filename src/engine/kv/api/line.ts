@@ -1,0 +1,43 @@
+/**
+ * Formats a `kv` row as one line of JSON, for lists and watches (docs/http-api.md). Keys and values
+ * are bytes: one that is not text is printed as base64, under a different field name.
+ */
+import { fromUtf8, utf8 } from "../../base/bytes.ts";
+import { type EngineError, errorTable } from "../../base/errors.ts";
+
+export type KvLine = {
+  readonly key: Uint8Array;
+  readonly version: number;
+  /** Null: the key was deleted. */
+  readonly value: Uint8Array | null;
+};
+
+export function kvLine({ key, version, value }: KvLine): string {
+  const what = value === null ? { deleted: true } : textOrBase64("value", value);
+  return `${JSON.stringify({ ...textOrBase64("key", key), version, ...what })}\n`;
+}
+
+/** The field as text if it is valid UTF-8, otherwise as `<name>Base64`. */
+export function textOrBase64(name: "key" | "value", bytes: Uint8Array): Record<string, string> {
+  const text = textOf(bytes);
+  return text === null ? { [`${name}Base64`]: bytes.toBase64() } : { [name]: text };
+}
+
+export const keyText = (key: Uint8Array): string =>
+  JSON.stringify(textOf(key) ?? `0x${key.toHex()}`);
+
+export const jsonLine = (value: object): Uint8Array => utf8(`${JSON.stringify(value)}\n`);
+
+/** The last line of a streamed response that failed after it started. */
+export function errorLine({ code, message }: EngineError): Uint8Array {
+  const { hint, retryable } = errorTable[code];
+  return jsonLine({ error: { code, message, hint, retryable } });
+}
+
+function textOf(bytes: Uint8Array): string | null {
+  try {
+    return fromUtf8(bytes);
+  } catch {
+    return null; // not UTF-8: the caller uses base64
+  }
+}

@@ -1,0 +1,288 @@
+/**
+ * KV watches (docs/store.md): streams all changes after a version, in commit order, as this node
+ * applies them. The service's history gives the keys that each version changed, and that version's
+ * batch gives the values, so a watcher sees every value and not only the newest.
+ *
+ * A watch holds one page at a time and reads the next once the client has consumed it. A slow
+ * client therefore costs no more memory: it gets `SYNC_TRIMMED` if trimming overtakes it. A client
+ * that stops reading may be disconnected when others need the memory. A large value is encoded once
+ * for all watchers near its version. Only applied state is read.
+ */
+import { equalBytes, utf8 } from "../../base/bytes.ts";
+import type { Snapshot } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import { firstRowSince, historyNames, historyVersion } from "../../paxos/services/services.ts";
+import { decodeBatch } from "../../store/batch.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import {
+  batchOf,
+  historyIn,
+  type Reads,
+  replicatedOf,
+  storedNumber,
+} from "../../store/versions.ts";
+import { errorLine, type KvLine, kvLine } from "./line.ts";
+
+/** The applied state of a node's replica, as a watcher reads it. */
+export type AppliedStore = {
+  /** Throws NOT_READY while the store is being replaced, or the node is stopping. */
+  read<T>(work: (snap: Snapshot) => T): T;
+  /** Resolves when a version after `behind` is applied, on timeout, or on abort. */
+  moved(behind: number, withinMs: number, signal: AbortSignal): Promise<void>;
+  /**
+   * If this store has not received decided versions for longer than an election takes, the reason;
+   * otherwise null.
+   */
+  stuck(): string | null;
+};
+
+export type Watch = {
+  readonly prefix: Uint8Array;
+  /** Changes after this version are reported. */
+  readonly after: number;
+};
+type Reach = {
+  /** All changes up to this version were reported. */ readonly upTo: number;
+  readonly more: boolean;
+};
+type Keyed = Pick<KvLine, "key">;
+/** The key changes of one version. */
+type Changes<Change> = { readonly changes: readonly Change[]; readonly batchBytes: number };
+
+/** A page ends after the version that reaches either limit. */
+const PAGE_BYTES = 256 * 1_024;
+const PAGE_VERSIONS = 1_024;
+/** Interval of progress lines while nothing changes. Shorter than any connection timeout. */
+const KEEPALIVE_MS = 5_000;
+
+/**
+ * A batch of at least this size is encoded once for all watchers, and a line of this size is sent
+ * as a separate piece.
+ */
+const LARGE_BYTES = 16 * 1_024;
+/**
+ * Cache limit for the lines of large batches. A watcher that lags further has them encoded again.
+ */
+const SHARED_BYTES_MAX = 32 * 1_024 * 1_024;
+/** Approximate memory overhead of a line's objects, which exceeds the size of a short line. */
+const LINE_COST_BYTES = 160;
+
+const KV = "kv";
+const KEY_PREFIX = replicatedKeys.kv(new Uint8Array(0));
+
+/** Throws SYNC_TRIMMED if versions after `after` have been trimmed. */
+export function changesAfter<Change extends Keyed>(
+  snap: Snapshot,
+  { prefix, after }: Watch,
+  read: (rows: Reads, version: number) => Changes<Change>,
+): Reach & { readonly changes: readonly Change[] } {
+  const { first, last } = historyIn(snap);
+  if (after + 1 < first)
+    throw new EngineError(
+      "SYNC_TRIMMED",
+      `changes after version ${after} were requested, but the oldest version kept is ${first}`,
+    );
+  const rows = replicatedOf(snap);
+  const changes: Change[] = [];
+  let bytes = 0;
+  let versions = 0;
+  const newest = storedNumber(rows.get(replicatedKeys.serviceLast(KV))) ?? 0;
+  for (let n = firstBehind(snap, after, newest); n <= newest; n++) {
+    const row = historyRow(snap, n);
+    const version = historyVersion(row);
+    if (bytes >= PAGE_BYTES || versions >= PAGE_VERSIONS)
+      return { changes, upTo: version - 1, more: true };
+    versions++;
+    if (!historyNames(row).some((name) => begins(name, prefix))) continue;
+    const found = read(rows, version);
+    bytes += found.batchBytes;
+    for (const change of found.changes) if (begins(change.key, prefix)) changes.push(change);
+  }
+  return { changes, upTo: Math.max(after, last), more: false };
+}
+
+export function changesOfVersion(rows: Reads, version: number): Changes<KvLine> {
+  const batch = batchOf(rows, version);
+  if (batch === undefined)
+    throw new EngineError("STORE_CORRUPT", `version ${version} should be stored, but is missing`);
+  const changes: KvLine[] = [];
+  for (const op of decodeBatch(batch).batch)
+    if (op.op !== "delRange" && begins(op.key, KEY_PREFIX))
+      changes.push({
+        key: op.key.slice(KEY_PREFIX.length),
+        version,
+        value: op.op === "put" ? op.value : null,
+      });
+  return { changes, batchBytes: batch.length };
+}
+
+/** Number of the first history row whose version is greater than `after`. */
+function firstBehind(snap: Snapshot, after: number, newest: number): number {
+  const oldest = storedNumber(snap.get("replicated", replicatedKeys.serviceFirst(KV))) ?? 1;
+  return firstRowSince(after + 1, (n) => historyVersion(historyRow(snap, n)), oldest, newest + 1);
+}
+
+function historyRow(snap: Snapshot, n: number): Uint8Array {
+  const row = snap.get("replicated", replicatedKeys.history(KV, n));
+  if (row === undefined)
+    throw new EngineError("STORE_CORRUPT", `row ${n} of the history of ${KV} is missing`);
+  return row;
+}
+
+const begins = (key: Uint8Array, head: Uint8Array): boolean =>
+  key.length >= head.length && head.every((byte, at) => key[at] === byte);
+
+/** A page as its watchers read it. */
+export type Told = Watch & Reach & { readonly pieces: readonly Uint8Array[] };
+/** An encoded change; bytes if it is large. */
+type Line = Keyed & { readonly text: string | Uint8Array };
+/** State shared by the watchers of one store. */
+type Shared = {
+  /** The most recent pages. Many watchers wait for the same one. */
+  pages: readonly Told[];
+  /** Lines of large versions, for all prefixes, least recently used first. */
+  readonly versions: Map<number, Changes<Line>>;
+  versionsBytes: number;
+  /** The shared state is dropped when the last watcher leaves. */
+  watcherCount: number;
+};
+const sharedBy = new WeakMap<AppliedStore, Shared>();
+const LATELY_MAX = 4;
+
+function sharedOf(store: AppliedStore): Shared {
+  const shared = sharedBy.get(store) ?? {
+    pages: [],
+    versions: new Map(),
+    versionsBytes: 0,
+    watcherCount: 0,
+  };
+  sharedBy.set(store, shared);
+  return shared;
+}
+
+/** `first` is the oldest version kept. Throws like `changesAfter`. */
+export function pageBehind(store: AppliedStore, watch: Watch, first = 0): Told {
+  const shared = sharedOf(store);
+  const found = shared.pages.find(
+    ({ after, prefix }) =>
+      after === watch.after && after + 1 >= first && equalBytes(prefix, watch.prefix),
+  );
+  if (found !== undefined) return found;
+  const { changes, upTo, more } = store.read((snap) =>
+    changesAfter(snap, watch, (rows, version) => linesOf(rows, version, watch.prefix, shared)),
+  );
+  const told = { ...watch, upTo, more, pieces: piecesOf(changes, upTo) };
+  // An empty page is not cached: the next read may find more.
+  if (upTo > watch.after) shared.pages = [told, ...shared.pages.slice(0, LATELY_MAX - 1)];
+  return told;
+}
+
+/** The lines of a version; includes at least those that match the prefix. */
+function linesOf(rows: Reads, version: number, prefix: Uint8Array, shared: Shared): Changes<Line> {
+  const known = shared.versions.get(version);
+  if (known !== undefined) return share(shared, version, known);
+  const { changes, batchBytes } = changesOfVersion(rows, version);
+  if (batchBytes >= LARGE_BYTES)
+    return share(shared, version, { changes: changes.map(lineOf), batchBytes });
+  return { changes: changes.filter(({ key }) => begins(key, prefix)).map(lineOf), batchBytes };
+}
+
+function lineOf(change: KvLine): Line {
+  const text = kvLine(change);
+  return { key: change.key, text: text.length >= LARGE_BYTES ? utf8(text) : text };
+}
+
+function share(shared: Shared, version: number, lines: Changes<Line>): Changes<Line> {
+  if (!shared.versions.delete(version)) shared.versionsBytes += bytesOf(lines);
+  shared.versions.set(version, lines);
+  for (const [oldest, its] of shared.versions) {
+    if (shared.versionsBytes <= SHARED_BYTES_MAX) break;
+    shared.versions.delete(oldest);
+    shared.versionsBytes -= bytesOf(its);
+  }
+  return lines;
+}
+
+const bytesOf = ({ changes }: Changes<Line>): number =>
+  changes.reduce((sum, { key, text }) => sum + LINE_COST_BYTES + key.length + text.length, 0);
+
+/** Joins small lines. Large lines are not copied. */
+function piecesOf(lines: readonly Line[], upTo: number): Uint8Array[] {
+  const pieces: Uint8Array[] = [];
+  let small = "";
+  for (const { text } of lines) {
+    if (typeof text === "string") small += text;
+    else {
+      if (small !== "") pieces.push(utf8(small));
+      pieces.push(text);
+      small = "";
+    }
+  }
+  return [...pieces, utf8(small + progress(upTo))];
+}
+
+/** One watcher's position. Pieces are released once sent, since a watcher may wait for days. */
+type Place = Reach & { readonly unsent: Uint8Array[] };
+const placeAt = ({ upTo, more, pieces }: Told): Place => ({ upTo, more, unsent: [...pieces] });
+
+/**
+ * The first page is read before the response starts, so an error there becomes the HTTP status. A
+ * later error becomes the last line, also one of `admit`, which is called before each page.
+ */
+export const watchLines = (
+  store: AppliedStore,
+  first: Told,
+  signal: AbortSignal,
+  admit = (): void => {},
+): AsyncGenerator<Uint8Array> =>
+  counted(store, linesFrom(store, first.prefix, placeAt(first), signal, admit));
+
+/**
+ * Counts the watcher from its first line on, because a generator that never starts never runs its
+ * `finally`.
+ */
+async function* counted(
+  store: AppliedStore,
+  lines: AsyncGenerator<Uint8Array>,
+): AsyncGenerator<Uint8Array> {
+  const shared = sharedOf(store);
+  shared.watcherCount++;
+  try {
+    yield* lines;
+  } finally {
+    if (--shared.watcherCount === 0) sharedBy.delete(store);
+  }
+}
+
+async function* linesFrom(
+  store: AppliedStore,
+  prefix: Uint8Array,
+  first: Place,
+  signal: AbortSignal,
+  admit: () => void,
+): AsyncGenerator<Uint8Array> {
+  for (let place = first; ; ) {
+    for (let piece = place.unsent.shift(); piece !== undefined; piece = place.unsent.shift())
+      yield piece;
+    const after = place.upTo;
+    if (!place.more) await store.moved(after, KEEPALIVE_MS, signal);
+    if (signal.aborted) return;
+    try {
+      admit();
+      place = placeAt(pageBehind(store, { prefix, after }));
+      const why = place.upTo > after ? null : store.stuck();
+      // a progress line would keep the client from trying another node
+      if (why !== null)
+        throw new EngineError(
+          "NOT_READY",
+          `this node is not receiving changes after version ${after}: ${why}`,
+        );
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      yield errorLine(error);
+      return;
+    }
+  }
+}
+
+const progress = (upTo: number): string => `${JSON.stringify({ upTo })}\n`;

@@ -1,0 +1,353 @@
+/**
+ * etcd's v3 API on the store (docs/etcd.md), whatever carries it: gRPC or JSON. It checks the
+ * caller's rights and translates. What a request means is decided in kv/.
+ */
+import { utf8, viewOf } from "../../base/bytes.ts";
+import { invariant } from "../../base/invariant.ts";
+import type { AdminAccess } from "../../http/access.ts";
+import { hashOf } from "../../store/versions.ts";
+import { KvFault, type KvResult, type Operation, type OperationResult } from "../commands.ts";
+import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../leases.ts";
+import { keySpan } from "../spans.ts";
+import { type Caller, mayPerform, mayUse } from "../tokens.ts";
+import { refuse, type WatchStream } from "../watches.ts";
+import { type Credentials, callerOf, isApplicationToken } from "./access.ts";
+import { EtcdError, etcdError, toEtcdError, tooBusy } from "./errors.ts";
+import { lock } from "./lock.ts";
+import { type Int64, int64, type Message, type MethodName } from "./proto.ts";
+import { bigOf, deleteOf, numberOf, putOf, rangeOf, txnOf, watchOf } from "./requests.ts";
+import { responseOf, watchResponses } from "./responses.ts";
+import type { Presence, RevisionStore } from "./store.ts";
+
+/** Clients choose features by it. From this one on, Kubernetes trusts progress notifications. */
+export const ETCD_VERSION = "3.5.21";
+const EVERY_KEY = { key: Uint8Array.of(0), end: Uint8Array.of(0) };
+const [SERVING, NOT_SERVING] = [1, 2];
+
+export type NodeFacts = {
+  readonly leader: string | null;
+  readonly term: number;
+  readonly version: number;
+};
+
+export type ApiPorts = {
+  readonly store: RevisionStore;
+  readonly access: AdminAccess;
+  readonly clusterId: Uint8Array;
+  readonly self: string;
+  facts(): NodeFacts;
+  /** With the URLs of their etcd ports, as far as they are known. */
+  members(): Promise<readonly { name: string; peer: string; url: string; votes: boolean }[]>;
+  storeBytes(): number;
+  isReady(): boolean;
+  /** It has known no leader for longer than an election takes. */
+  isCutOff(): boolean;
+};
+
+/** Where the responses of a stream go. */
+export type Outlet = {
+  send(response: Message): void;
+  isFull(): boolean;
+  /** Ends the stream. The carrier then calls `close`. */
+  fail(error: EtcdError): void;
+};
+
+export type ApiStream = {
+  /** Up to RENEWALS_MAX requests. The next ones must wait until these are done. */
+  receive(requests: readonly Message[]): Promise<void>;
+  /** The outlet is no longer full. */
+  resume(): void;
+  close(): void;
+};
+
+type Opened = {
+  readonly credentials: Credentials;
+  readonly outlet: Outlet;
+  readonly needsLeader: boolean;
+  caller: Caller | null;
+};
+
+export type StreamName = "watch" | "keepAlive";
+export const isStream = (name: MethodName): name is StreamName =>
+  name === "watch" || name === "keepAlive";
+
+/** Positive, since some clients hold it in a signed number. */
+const idOf = (bytes: Uint8Array): Int64 => int64(viewOf(hashOf(bytes)).getBigUint64(0) >> 1n);
+const denied = (): KvFault => new KvFault("denied");
+
+export class EtcdApi {
+  readonly ports: ApiPorts;
+  private readonly ids: { readonly cluster_id: Int64; readonly member_id: Int64 };
+  private readonly streams = new Set<Opened>();
+
+  constructor(ports: ApiPorts) {
+    this.ports = ports;
+    this.ids = { cluster_id: idOf(ports.clusterId), member_id: this.memberId(ports.self) };
+  }
+
+  async call(
+    name: Exclude<MethodName, "watch">,
+    request: Message,
+    credentials: Credentials,
+    client: Presence,
+  ): Promise<object> {
+    const { store } = this.ports;
+    if (name === "health") return { status: this.ports.isReady() ? SERVING : NOT_SERVING };
+    if (name === "authenticate") return this.authenticate(String(request["password"]));
+    const caller = await this.admit(credentials);
+    await store.open();
+    switch (name) {
+      case "range": {
+        const range = rangeOf(request);
+        if (!mayPerform(caller, range)) throw denied();
+        const result = await store.range(range, request["serializable"] === true, client);
+        return responseOf(result, this.header(result.revision));
+      }
+      case "put":
+        return this.perform(putOf(request), caller);
+      case "delete":
+      case "unlock":
+        return this.perform(deleteOf(request), caller);
+      case "txn":
+        return this.perform(txnOf(request), caller);
+      case "compact": {
+        if (!mayUse(caller, EVERY_KEY, "write")) throw denied();
+        const revision = numberOf(request["revision"]);
+        if (revision < 0) throw new KvFault("compacted");
+        return this.headed(await store.command({ kind: "compact", revision }));
+      }
+      case "grant":
+        return this.grant(bigOf(request["ID"]), numberOf(request["TTL"]), caller);
+      case "revoke":
+        return this.revoke(bigOf(request["ID"]), caller);
+      case "keepAlive":
+        return (await this.renew([request], caller))[0] ?? {};
+      case "timeToLive":
+        return this.timeToLive(request, caller);
+      case "leases": {
+        const leases = (await store.leases(caller.name)).map((id) => ({ ID: int64(id) }));
+        return { header: this.header(), leases };
+      }
+      case "lock":
+        return lock(request, {
+          call: (method, body) => this.call(method, body, credentials, client),
+          awaitEvent: (watches) => this.awaitEvent(watches, credentials, client.signal),
+        });
+      case "members":
+        return { header: this.header(0), members: await this.members() };
+      case "status":
+        return this.status();
+      case "alarm":
+        if (request["action"] !== 0) throw new EtcdError("unimplemented", "Cairn has no alarms");
+        return { header: this.header() };
+    }
+  }
+
+  /** `needsLeader`: the client wants the stream to end if this node is cut off. */
+  stream(
+    name: StreamName,
+    credentials: Credentials,
+    outlet: Outlet,
+    needsLeader = false,
+  ): ApiStream {
+    const { store } = this.ports;
+    const opened: Opened = { credentials, outlet, needsLeader, caller: null };
+    this.streams.add(opened);
+    const watches = store.watches.open({
+      isFull: () => outlet.isFull(),
+      send: (notice) => {
+        if (this.isRevoked(opened)) return void outlet.fail(toEtcdError(denied()));
+        for (const each of watchResponses(notice, this.header(notice.revision))) outlet.send(each);
+      },
+    });
+    return {
+      receive: async (requests) => {
+        opened.caller ??= await this.admit(credentials);
+        const { caller } = opened;
+        await store.open();
+        if (this.isRevoked(opened)) throw denied();
+        if (name === "keepAlive")
+          for (const response of await this.renew(requests, caller)) outlet.send(response);
+        else
+          for (const request of requests)
+            if (this.streams.has(opened)) this.watch(watches, request, caller);
+      },
+      resume: () => {
+        store.watches.resume(watches);
+        store.wake();
+      },
+      close: () => {
+        this.streams.delete(opened);
+        store.watches.close(watches);
+      },
+    };
+  }
+
+  /** Ends the streams whose token was revoked, or that need a leader and have none. */
+  checkStreams(): void {
+    const isCutOff = this.ports.isCutOff();
+    for (const opened of this.streams) {
+      const { outlet, needsLeader } = opened;
+      if (isCutOff && needsLeader) outlet.fail(etcdError("unavailable", "no leader"));
+      else if (this.isRevoked(opened)) outlet.fail(toEtcdError(denied()));
+    }
+  }
+
+  private isRevoked({ caller }: Opened): boolean {
+    return caller !== null && !this.ports.store.isCurrent(caller);
+  }
+
+  failStreams(error: EtcdError): void {
+    for (const { outlet } of this.streams) outlet.fail(error);
+  }
+
+  private async admit(credentials: Credentials): Promise<Caller> {
+    const caller = await callerOf(credentials, this.ports.access, this.ports.store);
+    if (caller !== null) return caller;
+    if (credentials.secret !== null) throw etcdError("unauthenticated", "invalid auth token");
+    if (credentials.certificateName !== null) throw denied();
+    throw etcdError("invalid", "user name is empty");
+  }
+
+  /** The password is its own token, so it works on every node and never has to be renewed. */
+  private async authenticate(secret: string): Promise<object> {
+    const { access, store } = this.ports;
+    if (access.token === null && !isApplicationToken(secret))
+      throw etcdError("conflict", "authentication is not enabled");
+    if ((await callerOf({ secret, certificateName: null }, access, store)) === null)
+      throw etcdError("invalid", "authentication failed, invalid user ID or password");
+    return { header: this.header(), token: secret };
+  }
+
+  private async perform(operation: Operation, caller: Caller): Promise<object> {
+    if (!mayPerform(caller, operation)) throw denied();
+    const result = (await this.ports.store.command(operation, caller.name)) as OperationResult;
+    return responseOf(result, this.header(result.revision));
+  }
+
+  private async grant(wanted: bigint, ttl: number, caller: Caller): Promise<object> {
+    if (ttl > TTL_SECONDS_MAX) throw etcdError("range", "too large lease TTL");
+    if (caller.grants?.some(({ mayWrite }) => mayWrite) === false) throw denied();
+    const id = wanted === 0n ? this.ports.store.ports.randomId() : wanted;
+    const ttlSeconds = Math.max(ttl, TTL_SECONDS_MIN);
+    const result = await this.ports.store.command({ kind: "grant", id, ttlSeconds }, caller.name);
+    return { ...this.headed(result), ID: int64(id), TTL: ttlSeconds };
+  }
+
+  /** A lease with very many keys takes several revisions, which the leader may finish first. */
+  private async revoke(id: bigint, { name }: Caller): Promise<object> {
+    const { store } = this.ports;
+    let result = await store.command({ kind: "revoke", id }, name);
+    while (result.kind === "done" && result.more)
+      result = await store.command({ kind: "revoke", id }, name).catch((error: unknown) => {
+        if (!(error instanceof KvFault)) throw error;
+        return { kind: "done", revision: store.state()?.revision ?? 0, more: false };
+      });
+    return this.headed(result);
+  }
+
+  /** It also resolves if a compaction may have hidden the event. */
+  private async awaitEvent(
+    watches: readonly Message[],
+    credentials: Credentials,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
+    const send = ({ created, canceled }: Message): void => {
+      if (created !== true) resolve();
+      else if (canceled === true) reject(tooBusy());
+    };
+    const leave = (): void => reject(etcdError("unavailable", "request cancelled"));
+    const stream = this.stream(
+      "watch",
+      credentials,
+      { send, fail: reject, isFull: () => false },
+      true,
+    );
+    signal.addEventListener("abort", leave);
+    if (signal.aborted) leave();
+    stream.receive(watches.map((each) => ({ create_request: each }))).catch(reject);
+    try {
+      await promise;
+    } finally {
+      signal.removeEventListener("abort", leave);
+      stream.close();
+    }
+  }
+
+  private async renew(requests: readonly Message[], caller: Caller): Promise<Message[]> {
+    const ids = requests.map((request) => bigOf(request["ID"]));
+    const result = await this.ports.store.command({ kind: "renew", ids }, caller.name);
+    invariant(result.kind === "renewed", "a renewal is answered with times");
+    const header = this.header(result.revision);
+    return ids.map((id, at) => ({ header, ID: int64(id), TTL: result.ttlsSeconds[at] }));
+  }
+
+  private async timeToLive(request: Message, caller: Caller): Promise<object> {
+    const [id, wantsKeys] = [bigOf(request["ID"]), request["keys"] === true];
+    const result = await this.ports.store.command(
+      { kind: "time-to-live", id, wantsKeys },
+      caller.name,
+    );
+    invariant(result.kind === "lease", "a question about a lease is answered with one");
+    const { revision, ttlSeconds, leftSeconds } = result;
+    const lease = { header: this.header(revision), ID: int64(id) };
+    const keys = result.keys.filter((key) => mayUse(caller, keySpan(key), "read"));
+    return { ...lease, TTL: ttlSeconds === 0 ? -1 : leftSeconds, grantedTTL: ttlSeconds, keys };
+  }
+
+  private watch(stream: WatchStream, request: Message, caller: Caller): void {
+    const { store } = this.ports;
+    const { watches } = store;
+    const revision = store.atNewest(({ state }) => state.revision);
+    const [create, cancel] = [request["create_request"], request["cancel_request"]];
+    if (create != null) {
+      const asked = watchOf(create as Message);
+      if (asked.fromRevision < 0)
+        refuse(stream, toEtcdError(new KvFault("compacted")).message, revision);
+      else if (mayUse(caller, asked, "read")) watches.create(stream, asked, revision);
+      else refuse(stream, toEtcdError(denied()).message, revision);
+    } else if (cancel != null)
+      watches.cancel(stream, bigOf((cancel as Message)["watch_id"]), revision);
+    else if (request["progress_request"] != null) watches.askProgress(stream, revision);
+    store.wake();
+  }
+
+  private async members(): Promise<object[]> {
+    return (await this.ports.members()).map(({ name, peer, url, votes }) => ({
+      ID: this.memberId(name),
+      name,
+      peerURLs: [`cairn://${peer}`],
+      clientURLs: url === "" ? [] : [url],
+      isLearner: !votes,
+    }));
+  }
+
+  private status(): object {
+    const { leader, term, version } = this.ports.facts();
+    const bytes = this.ports.storeBytes();
+    return {
+      header: this.header(),
+      version: ETCD_VERSION,
+      dbSize: bytes,
+      dbSizeInUse: bytes,
+      leader: leader === null ? 0 : this.memberId(leader),
+      raftIndex: version,
+      raftAppliedIndex: version,
+      raftTerm: term,
+    };
+  }
+
+  private memberId(name: string): Int64 {
+    return idOf(utf8(`${this.ports.clusterId.toHex()}/${name}`));
+  }
+
+  private header(revision = this.ports.store.state()?.revision ?? 0): object {
+    const { cluster_id, member_id } = this.ids;
+    return { cluster_id, member_id, revision, raft_term: this.ports.facts().term };
+  }
+
+  private headed(result: KvResult): object {
+    return { header: this.header("revision" in result ? result.revision : 0) };
+  }
+}

@@ -1,0 +1,82 @@
+/**
+ * The errors of the etcd API. Clients recognise them by their exact text, and act on their gRPC
+ * status: `unavailable` lets them try another node.
+ */
+import { EngineError, type ErrorCode } from "../../base/errors.ts";
+import { BrokenInvariant } from "../../base/invariant.ts";
+import { type Fault, KvFault } from "../commands.ts";
+
+/** The gRPC status, the HTTP status of the JSON form, and the code on the admin port. */
+const STATUSES = {
+  invalid: [3, 400, "USAGE"],
+  missing: [5, 404, "NOT_FOUND"],
+  denied: [7, 403, "NOT_ALLOWED"],
+  exhausted: [8, 429, "INPUT_TOO_LARGE"],
+  conflict: [9, 400, "KV_CONDITION"],
+  range: [11, 400, "NOT_FOUND"],
+  unimplemented: [12, 501, "USAGE"],
+  internal: [13, 500, "FAILED"],
+  unavailable: [14, 503, "NOT_READY"],
+  unauthenticated: [16, 401, "NOT_ALLOWED"],
+} as const satisfies Record<string, readonly [number, number, ErrorCode]>;
+type Status = keyof typeof STATUSES;
+
+export class EtcdError extends Error {
+  readonly grpc: number;
+  readonly http: number;
+  readonly code: ErrorCode;
+  constructor(status: Status, message: string) {
+    super(message);
+    [this.grpc, this.http, this.code] = STATUSES[status];
+  }
+}
+
+export const etcdError = (status: Status, text: string): EtcdError =>
+  new EtcdError(status, `etcdserver: ${text}`);
+export const tooLarge = (): EtcdError => etcdError("invalid", "request is too large");
+export const tooBusy = (): EtcdError => etcdError("exhausted", "too many requests");
+export const stopped = (): EtcdError => etcdError("unavailable", "server stopped");
+
+const FAULTS: Readonly<Record<Fault, readonly [Status, string]>> = {
+  compacted: ["range", "etcdserver: mvcc: required revision has been compacted"],
+  "future-revision": ["range", "etcdserver: mvcc: required revision is a future revision"],
+  "key-not-found": ["invalid", "etcdserver: key not found"],
+  "duplicate-key": ["invalid", "etcdserver: duplicate key given in txn request"],
+  "lease-not-found": ["missing", "etcdserver: requested lease not found"],
+  "lease-exists": ["conflict", "etcdserver: lease already exists"],
+  denied: ["denied", "etcdserver: permission denied"],
+  "too-many-leases": ["exhausted", "the cluster has too many leases"],
+  "too-wide": [
+    "exhausted",
+    "the request covers too many keys or bytes: divide it, set a limit, or delete with `cairn kv delete --prefix`",
+  ],
+  "token-exists": ["invalid", "a token has that name already"],
+  "token-not-found": ["missing", "no token has that name"],
+  "too-many-tokens": ["exhausted", "the cluster has too many tokens"],
+};
+
+/** What a client is told of anything that a request throws. A broken invariant ends the process. */
+export function toEtcdError(error: unknown): EtcdError {
+  if (error instanceof EtcdError) return error;
+  if (error instanceof KvFault) return new EtcdError(...FAULTS[error.fault]);
+  if (error instanceof BrokenInvariant || !(error instanceof EngineError)) throw error;
+  switch (error.code) {
+    case "PAXOS_NO_QUORUM":
+      return etcdError("unavailable", "no leader");
+    case "PAXOS_OUTCOME_UNKNOWN":
+    case "TIMEOUT":
+      return etcdError("unavailable", "request timed out");
+    case "STORE_FULL":
+      return etcdError("exhausted", "mvcc: database space exceeded");
+    case "LOG_BUSY":
+      return tooBusy();
+    case "HTTP_BODY_TOO_LARGE":
+      return tooLarge();
+    case "NOT_ALLOWED":
+      return new EtcdError("denied", error.message);
+    case "USAGE":
+      return new EtcdError("invalid", error.message);
+    default:
+      return new EtcdError(error.row.retryable ? "unavailable" : "internal", error.message);
+  }
+}

@@ -1,0 +1,147 @@
+/**
+ * The JSON form of the etcd API (docs/etcd.md): `POST /v3/kv/range` and so on, with bytes in base64
+ * and numbers of 64 bits as text. A stream is one JSON object on each line.
+ */
+import { fromUtf8, utf8 } from "../../base/bytes.ts";
+import { bearerOf, mustBeLocal } from "../../http/access.ts";
+import { type HttpAnswer, type HttpRequest, jsonAnswer, NO_STORE } from "../../http/types.ts";
+import { RENEWALS_MAX } from "../commands.ts";
+import type { Credentials } from "./access.ts";
+import { ETCD_VERSION, type EtcdApi, isStream } from "./api.ts";
+import { EtcdError, toEtcdError, tooLarge } from "./errors.ts";
+import { BY_JSON_PATH, METHODS, type Message } from "./proto.ts";
+import { REQUEST_BYTES_MAX } from "./requests.ts";
+
+/** Base64 makes a request a third longer. */
+const BODY_BYTES_MAX = Math.ceil((REQUEST_BYTES_MAX * 4) / 3);
+const UNSENT_BYTES_MAX = 64 * 1_024;
+/** A silent stream reports to the server this often, which would otherwise take it for stuck. */
+const ALIVE_MS = 10_000;
+const HEADERS = { ...NO_STORE, "content-type": "application/json" };
+const NOTHING = new Uint8Array(0);
+
+/** Resolves after `ms`, or on abort. */
+export type Pause = (ms: number, signal: AbortSignal) => Promise<void>;
+
+const errorJson = ({ grpc, message }: EtcdError): object => ({
+  code: grpc,
+  message,
+  error: message,
+});
+
+/** Answers a request to the etcd port. */
+export async function answerJson(
+  request: HttpRequest,
+  api: EtcdApi,
+  pause: Pause,
+): Promise<HttpAnswer> {
+  try {
+    const { access } = api.ports;
+    if (access.token === null) mustBeLocal(request, access.hosts);
+    const path = request.target.split("?", 1)[0] ?? "";
+    if (path === "/version")
+      return jsonAnswer(200, { etcdserver: ETCD_VERSION, etcdcluster: "3.5.0" });
+    if (!["/health", "/readyz"].includes(path)) return await callJson(request, path, api, pause);
+    const isReady = api.ports.isReady();
+    return jsonAnswer(isReady ? 200 : 503, { health: String(isReady), reason: "" });
+  } catch (thrown) {
+    const error = toEtcdError(thrown);
+    return jsonAnswer(error.http, errorJson(error));
+  }
+}
+
+/** Throws what the request does. `isStrict` refuses unknown fields, which etcd ignores. */
+export async function callJson(
+  request: HttpRequest,
+  path: string,
+  api: EtcdApi,
+  pause: Pause,
+  isStrict = false,
+): Promise<HttpAnswer> {
+  const name = BY_JSON_PATH.get(path.replace(/^\/v3beta\//, "/v3/"));
+  if (name === undefined || request.method !== "POST")
+    throw new EtcdError("unimplemented", `Cairn does not serve ${request.method} ${path}`);
+  const method = METHODS[name];
+  const body = fromUtf8(await request.body(BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE"));
+  const texts = isStream(name) ? objectsIn(body) : [body];
+  const messages = texts.map((text) => method.fromJson(text, !isStrict));
+  const credentials = {
+    secret: bearerOf(request) ?? (request.header("authorization") || null),
+    certificateName: request.certificateName?.() ?? null,
+  };
+  if (name === "watch") {
+    const stream = watchLines(api, messages, credentials, request.signal, pause);
+    return { status: 200, headers: HEADERS, body: NOTHING, stream };
+  }
+  if (name === "keepAlive") {
+    const lines: string[] = [];
+    for (const message of messages) {
+      const result = method.toJson(await api.call(name, message, credentials, request));
+      lines.push(`${JSON.stringify({ result })}\n`);
+    }
+    return { status: 200, headers: HEADERS, body: utf8(lines.join("")) };
+  }
+  const answer = await api.call(name, messages[0] ?? {}, credentials, request);
+  return {
+    status: 200,
+    headers: HEADERS,
+    body: await method.jsonInTurns(answer, api.ports.store.ports.turn),
+  };
+}
+
+/** The requests of a stream follow each other in its body. What is malformed is left to the parser. */
+function objectsIn(body: string): string[] {
+  const texts: string[] = [];
+  let [from, depth, isQuoted] = [0, 0, false];
+  for (let at = 0; at < body.length; at++) {
+    const char = body[at];
+    if (char === '"') isQuoted = !isQuoted;
+    else if (char === "\\") at++;
+    else if (!isQuoted && char === "{") depth++;
+    else if (!isQuoted && char === "}" && --depth === 0) {
+      if (texts.push(body.slice(from, at + 1)) > RENEWALS_MAX) throw tooLarge();
+      from = at + 1;
+    }
+  }
+  const rest = body.slice(from).trim();
+  return rest === "" && texts.length > 0 ? texts : [...texts, rest];
+}
+
+/** A client of this form cannot say that it needs a leader, so its watch always ends without one. */
+async function* watchLines(
+  api: EtcdApi,
+  requests: readonly Message[],
+  credentials: Credentials,
+  signal: AbortSignal,
+  pause: Pause,
+): AsyncGenerator<Uint8Array> {
+  const unsent: Uint8Array[] = [];
+  let [bytes, isOver, woken] = [0, false, new AbortController()];
+  const add = (line: object): void => {
+    if (isOver) return;
+    bytes += unsent[unsent.push(utf8(`${JSON.stringify(line)}\n`)) - 1]?.length ?? 0;
+    woken.abort();
+  };
+  const fail = (error: EtcdError): void => {
+    add({ error: { ...errorJson(error), grpc_code: error.grpc, http_code: error.http } });
+    isOver = true;
+  };
+  const send = (response: object): void => add({ result: METHODS.watch.toJson(response) });
+  const isFull = (): boolean => isOver || bytes > UNSENT_BYTES_MAX;
+  const stream = api.stream("watch", credentials, { send, fail, isFull }, true);
+  signal.addEventListener("abort", () => woken.abort());
+  try {
+    await stream.receive(requests).catch((error: unknown) => fail(toEtcdError(error)));
+    while (!signal.aborted && (unsent.length > 0 || !isOver)) {
+      woken = new AbortController();
+      if (unsent.length === 0) await pause(ALIVE_MS, woken.signal);
+      const [lines, wasFull] = [unsent.splice(0), isFull()];
+      bytes = 0;
+      if (wasFull) stream.resume();
+      // Some clients take each chunk for one object.
+      yield* lines.length === 0 ? [NOTHING] : lines;
+    }
+  } finally {
+    stream.close();
+  }
+}

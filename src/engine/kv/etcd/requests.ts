@@ -1,0 +1,188 @@
+/**
+ * Turns etcd's requests into the store's operations, and refuses those that etcd refuses before it
+ * looks at any key. It also applies Cairn's limits (docs/limits.md).
+ */
+import { toHex } from "../../base/bytes.ts";
+import { KV_KEY_BYTES_MAX, KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
+import {
+  COMPARED,
+  type Compare,
+  KvFault,
+  type Operation,
+  type Range,
+  RELATIONS,
+  SORT_ORDERS,
+  SORT_TARGETS,
+  TXN_OPS_MAX,
+} from "../commands.ts";
+import { BOUND_BYTES_MAX, NO_BYTES } from "../schema.ts";
+import { isAmong, type Names, namesOf, type Span } from "../spans.ts";
+import type { WatchRequest } from "../watches.ts";
+import { etcdError, tooLarge } from "./errors.ts";
+import type { Message } from "./proto.ts";
+
+export const REQUEST_BYTES_MAX = 1_536 * 1_024;
+/** Limits on a transaction with everything that is nested in it. */
+const DEPTH_MAX = 16;
+const NESTED_OPS_MAX = 1_024;
+
+type Long = { readonly low: number; readonly high: number };
+
+export function bigOf(field: unknown): bigint {
+  if (typeof field !== "object" || field === null) return BigInt((field as number | null) ?? 0);
+  const { low, high } = field as Long;
+  return low === 0 && high === 0 ? 0n : (BigInt(high) << 32n) | BigInt(low >>> 0);
+}
+
+/** No revision or count comes near the safe integers' end. */
+export const numberOf = (field: unknown): number =>
+  Math.min(Number(bigOf(field)), Number.MAX_SAFE_INTEGER);
+const countOf = (field: unknown): number => Math.max(0, numberOf(field));
+
+export const bytesOf = (field: unknown): Uint8Array =>
+  field instanceof Uint8Array
+    ? new Uint8Array(field.buffer, field.byteOffset, field.length)
+    : NO_BYTES;
+const listOf = (field: unknown): readonly Message[] => (field ?? []) as Message[];
+const invalid = (text: string): Error => etcdError("invalid", text);
+
+function spanOf(message: Message, key = bytesOf(message["key"])): Span {
+  if (key.length === 0) throw invalid("key is not provided");
+  const end = bytesOf(message["range_end"]);
+  return { key: key.subarray(0, BOUND_BYTES_MAX), end: end.subarray(0, BOUND_BYTES_MAX) };
+}
+
+function valueIn(message: Message): Uint8Array {
+  const value = bytesOf(message["value"]);
+  if (value.length > KV_VALUE_BYTES_MAX) throw tooLarge();
+  return value;
+}
+
+export function rangeOf(message: Message): { readonly kind: "range" } & Range {
+  const { key, end } = spanOf(message);
+  const order = SORT_ORDERS[message["sort_order"] as number];
+  const target = SORT_TARGETS[message["sort_target"] as number];
+  if (order === undefined || target === undefined) throw invalid("invalid sort option");
+  const [modMin, modMax] = [message["min_mod_revision"], message["max_mod_revision"]];
+  const [createMin, createMax] = [message["min_create_revision"], message["max_create_revision"]];
+  const most = (field: unknown): number =>
+    numberOf(field) === 0 ? Number.MAX_SAFE_INTEGER : countOf(field);
+  return {
+    kind: "range",
+    key,
+    end,
+    limit: countOf(message["limit"]),
+    revision: countOf(message["revision"]),
+    order,
+    target,
+    keysOnly: message["keys_only"] === true,
+    countOnly: message["count_only"] === true,
+    filter: [modMin, modMax, createMin, createMax].every((field) => bigOf(field) === 0n)
+      ? null
+      : {
+          modMin: countOf(modMin),
+          modMax: most(modMax),
+          createMin: countOf(createMin),
+          createMax: most(createMax),
+        },
+  };
+}
+
+export function putOf(message: Message): Operation {
+  const [{ key }, value, lease] = [spanOf(message), valueIn(message), bigOf(message["lease"])];
+  const [keepsValue, keepsLease] = [message["ignore_value"], message["ignore_lease"]];
+  if (keepsValue === true && value.length > 0) throw invalid("value is provided");
+  if (keepsLease === true && lease !== 0n) throw invalid("lease is provided");
+  if (key.length > KV_KEY_BYTES_MAX) throw tooLarge();
+  return {
+    kind: "put",
+    key,
+    value,
+    lease,
+    wantsPrev: message["prev_kv"] === true,
+    keepsValue: keepsValue === true,
+    keepsLease: keepsLease === true,
+  };
+}
+
+export const deleteOf = (message: Message): Operation => ({
+  kind: "delete",
+  ...spanOf(message),
+  wantsPrev: message["prev_kv"] === true,
+});
+
+const OPERANDS = ["version", "create_revision", "mod_revision", "value", "lease"];
+
+function compareOf(message: Message): Compare {
+  const span = spanOf(message);
+  const at = message["target"] as number;
+  const [target, relation] = [COMPARED[at], RELATIONS[message["result"] as number]];
+  if (target === undefined || relation === undefined) throw invalid("invalid comparison");
+  return target === "value"
+    ? { ...span, target, relation, number: 0n, value: valueIn(message) }
+    : { ...span, target, relation, number: bigOf(message[OPERANDS[at] ?? ""]), value: NO_BYTES };
+}
+
+export function txnOf(message: Message): Operation {
+  let count = 0;
+  const nested = (txn: Message, opsMax: number, depth: number): Operation => {
+    const lists = [txn["compare"], txn["success"], txn["failure"]].map(listOf);
+    const longest = Math.max(...lists.map(({ length }) => length));
+    for (const { length } of lists) count += length;
+    if (longest > opsMax || count > NESTED_OPS_MAX || depth > DEPTH_MAX)
+      throw invalid("too many operations in txn request");
+    const operationOf = (op: Message): Operation => {
+      if (op["request_range"] != null) return rangeOf(op["request_range"] as Message);
+      if (op["request_put"] != null) return putOf(op["request_put"] as Message);
+      if (op["request_delete_range"] != null)
+        return deleteOf(op["request_delete_range"] as Message);
+      if (op["request_txn"] == null) throw invalid("key not found");
+      return nested(op["request_txn"] as Message, opsMax - longest, depth + 1);
+    };
+    const [compares = [], success = [], failure = []] = lists;
+    return {
+      kind: "txn",
+      compares: compares.map(compareOf),
+      success: success.map(operationOf),
+      failure: failure.map(operationOf),
+    };
+  };
+  const txn = nested(message, TXN_OPS_MAX, 1);
+  writesOf(txn);
+  return txn;
+}
+
+type Writes = { readonly puts: readonly string[]; readonly deletes: readonly Names[] };
+
+/** What an operation may write. Throws if a branch could put a key twice, or put and delete it. */
+function writesOf(operation: Operation): Writes {
+  if (operation.kind === "put") return { puts: [toHex(operation.key)], deletes: [] };
+  if (operation.kind === "delete") return { puts: [], deletes: [namesOf(operation)] };
+  if (operation.kind === "range") return { puts: [], deletes: [] };
+  const hits = ({ puts }: Writes, other: Writes): boolean =>
+    puts.some(
+      (name) => other.puts.includes(name) || other.deletes.some((names) => isAmong(name, names)),
+    );
+  const all = [operation.success, operation.failure].flatMap((branch) => {
+    const writes = branch.map(writesOf);
+    if (writes.some((one) => writes.some((other) => one !== other && hits(one, other))))
+      throw new KvFault("duplicate-key");
+    return writes;
+  });
+  return { puts: all.flatMap(({ puts }) => puts), deletes: all.flatMap(({ deletes }) => deletes) };
+}
+
+export function watchOf(message: Message): WatchRequest {
+  const key = bytesOf(message["key"]);
+  const filters = (message["filters"] ?? []) as number[];
+  return {
+    ...spanOf(message, key.length === 0 ? Uint8Array.of(0) : key.slice()),
+    id: bigOf(message["watch_id"]),
+    fromRevision: numberOf(message["start_revision"]),
+    wantsPuts: !filters.includes(0),
+    wantsDeletes: !filters.includes(1),
+    wantsPrev: message["prev_kv"] === true,
+    wantsProgress: message["progress_notify"] === true,
+    wantsFragments: message["fragment"] === true,
+  };
+}

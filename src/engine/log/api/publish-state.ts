@@ -1,0 +1,39 @@
+/**
+ * How far each target of `[merge] publish` has got. The publisher writes it to a file on the
+ * primary, and `GET /status` reports it.
+ */
+import type { Snapshot } from "../../base/effects.ts";
+
+export const PUBLISH_FILE = "publish.json";
+const FILE_BYTES_MAX = 256 * 1_024;
+
+export type PublishState = {
+  readonly target: string;
+  /** The size of its checkpoint, or null if that is not known yet. */
+  readonly size: number | null;
+  /** Why the last attempt failed. */
+  readonly error: { readonly code: string; readonly message: string } | null;
+};
+
+/** Empty if the file is missing or unreadable. */
+export function readPublishStates(snap: Snapshot, folder: string): PublishState[] {
+  try {
+    const bytes = snap.fileRead(`${folder}/${PUBLISH_FILE}`, 0, FILE_BYTES_MAX);
+    return bytes === null ? [] : publishStatesOf(JSON.parse(new TextDecoder().decode(bytes)));
+  } catch {
+    return [];
+  }
+}
+
+/** Leaves out whatever has another form. */
+export function publishStatesOf(value: unknown): PublishState[] {
+  return (Array.isArray(value) ? value : []).flatMap((each) => {
+    const { target, size, error } = each ?? {};
+    if (typeof target !== "string") return [];
+    return {
+      target,
+      size: typeof size === "number" ? size : null,
+      error: error == null ? null : { code: String(error.code), message: String(error.message) },
+    };
+  });
+}

@@ -1,0 +1,81 @@
+/**
+ * `/log/scrub` on the admin port (docs/http-api.md). A scrub of a large log outlasts a request, so
+ * a POST starts one and returns a ticket, and a GET with that ticket returns the result once there
+ * is one.
+ */
+
+import { EngineError } from "../../base/errors.ts";
+import { missingField, readJsonBody } from "../../http/json-body.ts";
+import {
+  type HttpAnswer,
+  type HttpRequest,
+  jsonAnswer,
+  methodRefused,
+  splitTarget,
+} from "../../http/types.ts";
+
+export const SCRUB_PATH = "/log/scrub";
+const MODES = ["check", "repair", "rebuild"] as const;
+/** Results are kept for this many scrubs, and no more may wait. */
+const TICKET_COUNT_MAX = 64;
+
+export type ScrubMode = (typeof MODES)[number];
+
+export type ScrubResult = {
+  /** The entries and rows that were checked. */
+  readonly size: number;
+  readonly rowCount: number;
+  /** What the scrub found before any repair. The list has only the first few. */
+  readonly damageCount: number;
+  readonly damage: readonly string[];
+  readonly isRepaired: boolean;
+  readonly isRebuilt: boolean;
+  /** Why a repair could not finish, and the command to run then. Otherwise null. */
+  readonly why: string | null;
+  readonly repair: string | null;
+};
+
+export type Scrubs = { scrub(mode: ScrubMode): Promise<ScrubResult> };
+
+export class ScrubRoute {
+  /** Null until the scrub has ended. Oldest first. */
+  private readonly results = new Map<string, ScrubResult | null>();
+  /** Tickets begin with the name of the daemon's run, so that none is valid after a restart. */
+  private readonly boot: string;
+  private lastTicket = 0;
+
+  constructor(boot: string) {
+    this.boot = boot;
+  }
+
+  async answer(request: HttpRequest, scrubs: Scrubs | null): Promise<HttpAnswer> {
+    if (request.method === "GET") return this.result(splitTarget(request.target).query);
+    if (request.method !== "POST") return methodRefused(request.method, "GET, POST");
+    const mode = await readJsonBody(
+      request,
+      (body) => body.oneOf("mode", MODES) ?? missingField("mode"),
+    );
+    if (scrubs === null) throw new EngineError("NOT_READY", "the node's log is not open");
+    if (this.results.size >= TICKET_COUNT_MAX) {
+      const [ended] = [...this.results].find(([, result]) => result !== null) ?? [];
+      if (ended === undefined)
+        throw new EngineError("LOG_BUSY", `${TICKET_COUNT_MAX} scrubs are waiting already`);
+      this.results.delete(ended);
+    }
+    const ticket = `${this.boot}-${++this.lastTicket}`;
+    this.results.set(ticket, null);
+    void scrubs.scrub(mode).then((result) => this.results.set(ticket, result));
+    return jsonAnswer(202, { ticket });
+  }
+
+  private result(query: URLSearchParams): HttpAnswer {
+    const ticket = query.get("ticket") ?? "";
+    const result = this.results.get(ticket);
+    if (result === undefined)
+      throw new EngineError(
+        "NOT_FOUND",
+        `no scrub has the ticket ${JSON.stringify(ticket)}; the node may have restarted`,
+      );
+    return jsonAnswer(200, { ticket, result });
+  }
+}

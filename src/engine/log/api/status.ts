@@ -1,0 +1,168 @@
+/**
+ * A node's view of a log, read from its own rows and hand-over files: the sizes of its copy, its
+ * heads and, on the primary, the secondaries' positions and the signed head. Used by `GET /status`,
+ * `GET /metrics` and the log's `GET /`. Read-only.
+ */
+import type { Snapshot } from "../../base/effects.ts";
+import { unlessDamaged } from "../../base/errors.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import type { MergeConfig } from "../merge/config.ts";
+import { readCursor } from "../merge/cursor.ts";
+import { readCurrentSize, readLatch, readPosition, readSth } from "../merge/files.ts";
+import { choose, formula, type Standing } from "../merge/publish/choose.ts";
+import { readWitnessFile, type WitnessRecord } from "../merge/publish/witness-file.ts";
+import { needsWitnesses } from "../merge/publish/witness-policy.ts";
+import { readEdge, rows } from "../merge/records.ts";
+import { type PublishState, readPublishStates } from "./publish-state.ts";
+import { logVkey } from "./reads.ts";
+
+export type LogStatus = {
+  readonly name: string;
+  readonly origin: string;
+  readonly vkey: string;
+  readonly epoch: number;
+  readonly primary: string;
+  readonly backupquorum: number;
+  readonly storagequorum: number;
+  /**
+   * Number of entries for which this node has the order, has the bytes, and has verified the root.
+   */
+  readonly orderSize: number;
+  readonly storedSize: number;
+  readonly verifiedSize: number;
+  readonly publishedSize: number | null;
+  readonly cosignedSize: number | null;
+  /** Whether checkpoints wait for outside witnesses, as far as this node's store knows. */
+  readonly needsWitnesses: boolean;
+  /** On the primary only. */
+  readonly merge?: MergeStatus;
+};
+
+export type MergeStatus = {
+  readonly currentSize: number | null;
+  readonly signedSize: number | null;
+  /** 0 if the file is missing or unreadable, which is how `dist` counts it. */
+  readonly positions: Readonly<Record<string, number>>;
+  readonly latch: { readonly code: string; readonly detail: string } | null;
+  /** backupquorum: the index into the formula's descending list. */
+  readonly k: number;
+  /** The size that could be signed now, and the formula that gives it. */
+  readonly size: number;
+  readonly formula: string;
+  /**
+   * The same formula over the secondaries' positions alone. Displayed, never used. Null unless k is
+   * less than their number.
+   */
+  readonly otherReading: number | null;
+  readonly standings: readonly Standing[];
+  /**
+   * Secondaries that verified `size`, and those below currentsize; `missingCount` more of the
+   * latter must reach it.
+   */
+  readonly counted: readonly string[];
+  readonly behind: readonly string[];
+  readonly missingCount: number;
+  /**
+   * Null before the first dist. Open, from `floor` on, for the daemon run that found enough
+   * secondaries.
+   */
+  readonly gate: { readonly open: boolean; readonly floor: number } | null;
+  /** Notes about files that are ignored and about missing safeguards. */
+  readonly notes: readonly string[];
+  /** The targets of `[merge] publish`. */
+  readonly publish: readonly PublishState[];
+  /** Those of `[merge] witnessPolicy`, and why the signed head is not published. */
+  readonly witnesses: readonly WitnessRecord[];
+  readonly withheld: string | null;
+};
+
+/**
+ * No secondary and no other disk could reveal that this directory was restored from an old copy
+ * (docs/design/log.md).
+ */
+const UNGUARDED =
+  "backupquorum 0 with a local register: nothing keeps an old copy of this directory from signing again";
+
+export function logStatus(snap: Snapshot, config: MergeConfig): LogStatus {
+  const edgeSize = readEdge(snap, config.log).size;
+  const isPrimary = config.self === config.primary;
+  // On the primary, the queue handler owns the order and the bytes. A copy keeps its sizes in its
+  // own rows.
+  const sizes = isPrimary
+    ? { orderSize: edgeSize, storedSize: edgeSize, verifiedSize: edgeSize }
+    : rows.copy(snap, config.log);
+  return {
+    name: config.logName,
+    origin: config.origin,
+    vkey: logVkey(config),
+    epoch: config.epoch,
+    primary: config.primary,
+    backupquorum: config.backupquorum,
+    storagequorum: config.storagequorum,
+    orderSize: sizes.orderSize,
+    storedSize: sizes.storedSize,
+    verifiedSize: sizes.verifiedSize,
+    publishedSize: rows.published(snap, config.log)?.size ?? null,
+    cosignedSize: rows.cosigned(snap, config.log)?.size ?? null,
+    needsWitnesses: needsWitnesses(
+      unlessDamaged(() => rows.register(snap, config.log))?.head ?? null,
+    ),
+    ...(isPrimary ? { merge: mergeStatus(snap, config) } : {}),
+  };
+}
+
+function mergeStatus(snap: Snapshot, config: MergeConfig): MergeStatus {
+  const current = readCurrentSize(snap, config);
+  const sth = readSth(snap, config);
+  const latch = readLatch(snap, config);
+  const choice = choose(snap, config);
+  const { witnesses, withheld } = readWitnessFile(snap, config);
+  const gate = rows.gate(snap, config.log);
+  const position = (secondary: string): number => {
+    const read = readPosition(snap, config, secondary);
+    return read.kind === "ok" ? read.value.size : 0;
+  };
+  const lost = (storage: string): string | null => {
+    const count = readCursor(snap, config.log, storage)?.held.seqs.length ?? 0;
+    return count === 0
+      ? null
+      : `${storage}: no node can serve ${count} of the entries that it lists, so it will stop accepting new ones: see \`cairn merge give-up\``;
+  };
+  const { k, size, otherReading, standings, counted, behind, missingCount } = choice;
+  const isGuarded =
+    k > 0 || snap.get("replicated", replicatedKeys.register(config.log)) !== undefined;
+  return {
+    currentSize: current.kind === "ok" ? current.value.size : null,
+    signedSize: sth.kind === "ok" ? sth.value.size : null,
+    positions: Object.fromEntries(
+      config.secondaries.map((secondary) => [secondary, position(secondary)]),
+    ),
+    latch:
+      latch.kind === "missing"
+        ? null
+        : latch.kind === "ok"
+          ? { code: latch.value.code, detail: latch.value.detail }
+          : { code: "FAILED", detail: latch.why },
+    k,
+    size,
+    formula: formula(choice),
+    otherReading,
+    standings,
+    counted,
+    behind,
+    missingCount,
+    gate:
+      gate === null
+        ? null
+        : { open: config.boot !== null && gate.boot === config.boot, floor: gate.floor },
+    publish: readPublishStates(snap, config.folder),
+    witnesses,
+    withheld,
+    notes: [
+      choice.currentWhy,
+      ...standings.map(({ why }) => why),
+      isGuarded ? null : UNGUARDED,
+      ...config.storages.map(lost),
+    ].filter((note) => note !== null),
+  };
+}

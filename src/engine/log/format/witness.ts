@@ -1,0 +1,62 @@
+/**
+ * The client's side of C2SP tlog-witness: the body of `add-checkpoint`, and what an answer means.
+ * An answer is untrusted input.
+ */
+import { toBase64, utf8 } from "../../base/bytes.ts";
+import { HASH_BYTES } from "../../base/ids.ts";
+import { cosignatureIn } from "./cosignature.ts";
+import type { Vkey } from "./note.ts";
+
+/** Room for a dozen ML-DSA-44 cosignatures. */
+export const WITNESS_ANSWER_BYTES_MAX = 64 * 1_024;
+const QUOTED_COUNT_MAX = 160;
+
+export function addCheckpointBody(oldSize: number, proof: Uint8Array, note: string): Uint8Array {
+  let lines = `old ${oldSize}\n`;
+  for (let at = 0; at < proof.length; at += HASH_BYTES)
+    lines += `${toBase64(proof.subarray(at, at + HASH_BYTES))}\n`;
+  return utf8(`${lines}\n${note}`);
+}
+
+export type WitnessAnswer = {
+  /** The two sizes of the request. */
+  readonly oldSize: number;
+  readonly size: number;
+  /** HTTP's, or 0 without an answer. `body` is then the reason, and for a redirect its target. */
+  readonly status: number;
+  readonly body: Uint8Array;
+};
+
+export type WitnessVerdict =
+  | { readonly kind: "cosigned"; readonly line: string }
+  /** The witness last cosigned another size than `oldSize`. */
+  | { readonly kind: "elsewhere"; readonly size: number }
+  | { readonly kind: "failed"; readonly why: string };
+
+/** `checkpoint` is the signed text of the checkpoint in the request. */
+export function verdictOf(answer: WitnessAnswer, checkpoint: string, vkey: Vkey): WitnessVerdict {
+  const { oldSize, status } = answer;
+  const text = new TextDecoder().decode(answer.body);
+  const line = status === 200 ? cosignatureIn(text, checkpoint, vkey) : null;
+  if (line !== null) return { kind: "cosigned", line };
+  const size = status === 409 && /^\d{1,15}\n?$/.test(text) ? Number(text) : null;
+  if (size !== null && size !== oldSize) return { kind: "elsewhere", size };
+  // For two roots of one size, the specification asks for 409, and litewitness gives 422.
+  if (size !== null || status === 422)
+    return { kind: "failed", why: `it has cosigned another history of size ${oldSize}` };
+  return { kind: "failed", why: refusal(status, quoted(text)) };
+}
+
+function refusal(status: number, said: string): string {
+  if (status === 0) return said;
+  if (status === 200) return "its answer has no valid cosignature by the policy's key";
+  if (status >= 300 && status < 400)
+    return `HTTP ${status}: redirects are not followed${said === "" ? "" : `; this one is to ${said}`}`;
+  const hint =
+    status === 403 || status === 404 ? "check the URL, and that it knows this log's key: " : "";
+  return `${hint}HTTP ${status} ${said}`.trimEnd();
+}
+
+/** The start of the first line, in printable ASCII. */
+const quoted = (text: string): string =>
+  (text.slice(0, QUOTED_COUNT_MAX).split("\n", 1)[0] ?? "").trim().replace(/[^ -~]/g, "?");

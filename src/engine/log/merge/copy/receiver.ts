@@ -1,0 +1,537 @@
+/**
+ * The receiving side of a log copy: how a secondary or frontend handles the primary's order,
+ * entries and heads (docs/design/log.md). Each entry is hashed before it is stored. A size is
+ * verified only after this node has reread it from its own disk and computed the primary's root. It
+ * never signs for the log and never trusts a claimed size. Requests are handled in order,
+ * consecutive ones of the same kind share a commit, and one commit is in flight at a time.
+ */
+
+import { concatBytes, equalBytes, toHex } from "../../../base/bytes.ts";
+import type { Event, Op, Snapshot } from "../../../base/effects.ts";
+import { EngineError } from "../../../base/errors.ts";
+import type { LogId, NodeId } from "../../../base/ids.ts";
+import { unreachable } from "../../../base/invariant.ts";
+import {
+  type Answer,
+  type AnswerOf,
+  type Request,
+  type RequestOf,
+  refused,
+} from "../../../wire/messages.ts";
+import { entryOps, orderCutOps, orderOps } from "../../format/append.ts";
+import { dropTail } from "../../format/bundle-rows.ts";
+import { BUNDLE_COUNT, bundleCount, bundleOffsets, joinBundles } from "../../format/entry.ts";
+import { EMPTY_ROOT, leafHashesAt } from "../../format/merkle.ts";
+import { LogReader } from "../../format/reader.ts";
+import { type CopySizes, type Fence, putEdge, readEdge, rows } from "../records.ts";
+import { mendOps } from "./mend.ts";
+import { piece } from "./pieces.ts";
+import {
+  answer,
+  commit,
+  enter,
+  type Fork,
+  firstDifference,
+  type ReceiverEffect,
+  type ReceiverState,
+  sizesOf,
+  type Waiting,
+} from "./state.ts";
+import { onHead, onPublish, onVerify, prove } from "./verifier.ts";
+
+/**
+ * Limit on waiting requests, well above one sender's four chunks and its queries. Beyond it the
+ * sender must retry.
+ */
+export const WAITING_COUNT_MAX = 256;
+/** Byte limit for consecutive chunks that share one commit, which four 1 MiB chunks fit. */
+const GROUP_BYTES_MAX = 8 * 1_024 * 1_024;
+
+export const RECEIVER_KINDS = [
+  "copy.where",
+  "copy.order",
+  "copy.missing",
+  "copy.entries",
+  "copy.read",
+  "backup.verify",
+  "backup.head",
+  "dist.publish",
+] as const;
+export const isReceiverRequest = (body: { readonly kind: string }): boolean =>
+  (RECEIVER_KINDS as readonly string[]).includes(body.kind);
+
+export function stepReceiver(
+  state: ReceiverState,
+  event: Event<Request, Answer>,
+  snap: Snapshot,
+): ReceiverEffect[] {
+  switch (event.kind) {
+    case "request":
+      return onRequest(state, event, snap);
+    case "stored":
+      if (event.ticket !== state.writing) return [];
+      state.writing = null;
+      return pump(state, snap);
+    case "full":
+      return onFull(state, event.ticket, snap);
+    case "start":
+    case "message":
+    case "timer":
+    case "lost":
+      return [];
+    default:
+      return unreachable(event);
+  }
+}
+
+function onRequest(state: ReceiverState, event: Waiting, snap: Snapshot): ReceiverEffect[] {
+  const no = fenced(state, event, snap);
+  if (no !== null)
+    return [{ kind: "mark", name: "copy.fenced", text: no.text }, answer(event.id, no)];
+  if (event.body.kind === "copy.where") return [answer(event.id, where(state, snap))];
+  if (state.waiting.length >= WAITING_COUNT_MAX)
+    return [
+      answer(
+        event.id,
+        refused(
+          "LOG_BUSY",
+          `${state.config.self}: too many requests are waiting (limit ${WAITING_COUNT_MAX})`,
+          {
+            retry: true,
+          },
+        ),
+      ),
+    ];
+  state.waiting.push(event);
+  return pump(state, snap);
+}
+
+/**
+ * Refuses with MERGE_FENCED unless the request has the promised epoch and comes from its primary.
+ * Any member may read. A secondary that is being promoted may also ask for sizes, and fill its own
+ * copy.
+ */
+function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<"refused"> | null {
+  const { config } = state;
+  const request = event.body;
+  if (!("log" in request))
+    return refused("NOT_ALLOWED", `${config.self}: ${request.kind} is not a log request`);
+  if (!equalBytes(request.log, config.log))
+    return refused(
+      "LOG_UNKNOWN",
+      `${config.self} keeps log ${toHex(config.log)}, asked for ${toHex(request.log)}`,
+    );
+  if (request.kind === "copy.read") return null;
+  const promised: Fence = rows.fence(snap, config.log) ?? {
+    epoch: config.epoch,
+    primary: config.primary,
+    pairs: [],
+  };
+  const isCandidate =
+    config.secondaries.includes(event.from as NodeId) &&
+    (event.from === config.self || request.kind === "copy.where");
+  if (request.epoch === promised.epoch && (event.from === promised.primary || isCandidate))
+    return null;
+  return refused(
+    "MERGE_FENCED",
+    `${event.from} speaks for epoch ${request.epoch}; ${config.self} promised epoch ${promised.epoch} of ${promised.primary}`,
+    {
+      epoch: promised.epoch,
+      primary: promised.primary,
+    },
+  );
+}
+
+/** The disk was full and the commit left nothing. Its requests are refused. */
+function onFull(state: ReceiverState, ticket: number, snap: Snapshot): ReceiverEffect[] {
+  if (ticket !== state.writing) return [];
+  state.writing = null;
+  const effects = refuseTaken(state, refused("STORE_FULL", "the disk is full", { retry: true }));
+  return [
+    { kind: "mark", name: "copy.full", text: "disk full: chunk refused" },
+    ...effects,
+    ...pump(state, snap),
+  ];
+}
+
+/**
+ * Refuses every request of the current group. One left unanswered would be awaited until its link
+ * times out.
+ */
+function refuseTaken(state: ReceiverState, no: AnswerOf<"refused">): ReceiverEffect[] {
+  if (state.proving !== null) enter(state, "following");
+  state.proving = null;
+  return state.taken.map((id) => answer(id, no));
+}
+
+/** Takes requests in order while nothing is being written. */
+export function pump(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
+  const effects: ReceiverEffect[] = [];
+  while (state.writing === null) {
+    const next = state.proving === null ? state.waiting.shift() : undefined;
+    if (next === undefined && state.proving === null) break;
+    if (next !== undefined) state.taken = [next.id];
+    try {
+      if (state.proving !== null) effects.push(...prove(state, state.proving, snap));
+      else if (next !== undefined) effects.push(...take(state, next, snap));
+    } catch (cause) {
+      // Bad bytes from a peer, or a local row that fails its checksum. Nothing was written, and the
+      // peer is told.
+      if (!(cause instanceof EngineError)) throw cause;
+      const isCopying =
+        state.proving !== null ||
+        next?.body.kind === "copy.order" ||
+        next?.body.kind === "copy.entries";
+      if (isCopying && cause.code === "STORE_CORRUPT") effects.push(...mended(state, cause, snap));
+      else
+        effects.push(
+          ...refuseTaken(state, refused(cause.code, `${state.config.self}: ${cause.message}`)),
+        );
+    }
+  }
+  return effects;
+}
+
+/**
+ * Repairs what can be rebuilt, so that the next run continues the copy. Otherwise only another copy
+ * of the directory helps.
+ */
+function mended(state: ReceiverState, { message }: EngineError, snap: Snapshot): ReceiverEffect[] {
+  const { config } = state;
+  const refuse = (text: string) =>
+    refuseTaken(state, refused("STORE_CORRUPT", `${config.self}: ${text}`));
+  if (config.self === config.primary) return refuse(message);
+  try {
+    const ops = mendOps(snap, config.log);
+    return ops.length === 0
+      ? refuse(message)
+      : [
+          { kind: "mark", name: "copy.mended", text: `goes back to what it verified: ${message}` },
+          commit(state, ops),
+          ...refuse(message),
+        ];
+  } catch (cause) {
+    if (!(cause instanceof EngineError)) throw cause;
+    return refuse(`${message}; it cannot be rebuilt from the rest of this copy: ${cause.message}`);
+  }
+}
+
+function take(state: ReceiverState, next: Waiting, snap: Snapshot): ReceiverEffect[] {
+  const { body, id } = next;
+  if (state.fork !== null && body.kind !== "copy.read")
+    return [answer(id, forkAnswer(state, state.fork))];
+  switch (body.kind) {
+    case "copy.order":
+      return onOrder(state, id, body, snap);
+    case "copy.entries":
+      return onEntries(state, id, body, snap);
+    case "copy.missing":
+      return [answer(id, lacking(body, sizesOf(state, snap)))];
+    case "copy.read":
+      return [answer(id, piece(state.config, sizesOf(state, snap), body, snap))];
+    case "backup.verify":
+      return onVerify(state, next, body, snap);
+    case "backup.head":
+      return onHead(state, next, body, snap);
+    case "dist.publish":
+      return onPublish(state, next, body, snap);
+    default:
+      return [
+        answer(
+          id,
+          refused("NOT_ALLOWED", `${state.config.self} does not answer ${body.kind} here`),
+        ),
+      ];
+  }
+}
+
+function where(state: ReceiverState, snap: Snapshot): Answer {
+  const { log } = state.config;
+  const sizes = sizesOf(state, snap);
+  const fence = rows.fence(snap, log);
+  const cosigned = rows.cosigned(snap, log);
+  const published = rows.published(snap, log);
+  const head = cosigned !== null && cosigned.size >= (published?.size ?? 0) ? cosigned : published;
+  return {
+    kind: "copy.at",
+    ...sizes,
+    headSize: head?.size ?? 0,
+    headRoot: head?.root ?? EMPTY_ROOT,
+    publishedSize: published?.size ?? 0,
+    epoch: fence?.epoch ?? state.config.epoch,
+    pairs: fence?.pairs ?? [],
+  };
+}
+
+// ------------------------------------------------------------------ order and entries
+
+function onOrder(
+  state: ReceiverState,
+  id: number,
+  first: RequestOf<"copy.order">,
+  snap: Snapshot,
+): ReceiverEffect[] {
+  const { config } = state;
+  if (config.self === config.primary)
+    return [
+      answer(
+        id,
+        refused("NOT_ALLOWED", `${config.self} is the primary and accepts no order from others`),
+      ),
+    ];
+  const sizes = sizesOf(state, snap);
+  if (first.start > sizes.orderSize) return [gap(id, state, sizes.orderSize, first.start)];
+  const group = neighbours(state, { id, ...orderChunk(first) }, (body) =>
+    body.kind === "copy.order" ? orderChunk(body) : null,
+  );
+  const hashes =
+    group.length === 1 ? first.hashes : concatBytes(...group.map((each) => each.bytes));
+  const end = first.start + hashes.length / 32;
+  const known = new LogReader(snap, config.log).orderHashes(
+    first.start,
+    Math.min(end, sizes.orderSize),
+  );
+  const differs = firstDifference(known, hashes);
+  const at = differs === null ? Math.max(first.start, sizes.orderSize) : first.start + differs;
+  if (differs !== null && at < sizes.verifiedSize)
+    return onFork(
+      state,
+      group,
+      at,
+      known.slice(differs * 32, differs * 32 + 32),
+      hashes.slice(differs * 32, differs * 32 + 32),
+    );
+  const answers = group.map((each) =>
+    answer(each.id, {
+      kind: "copy.ordered",
+      orderSize: Math.max(end, differs === null ? sizes.orderSize : 0),
+    }),
+  );
+  if (at >= end) return answers; // all known already
+  const cut = differs === null ? [] : cutOps(state, snap, at, sizes);
+  const next: CopySizes = { ...sizes, orderSize: end, storedSize: Math.min(sizes.storedSize, at) };
+  const fresh = hashes.subarray((at - first.start) * 32);
+  // orderOps keeps the tile's prefix below `at` and rewrites the rest, so it need not see the cut.
+  const batch = [...cut, ...orderOps(snap, config.log, at, fresh), rows.putCopy(config.log, next)];
+  const mark: ReceiverEffect[] =
+    differs === null
+      ? []
+      : [
+          {
+            kind: "mark",
+            name: "copy.tail-replaced",
+            text: `unverified order [${at}, ${sizes.orderSize}) replaced`,
+          },
+        ];
+  return [...mark, commit(state, batch), ...answers];
+}
+
+/** Drops the unverified tail from `at` on; the tree falls back to the verified edge. */
+function cutOps(state: ReceiverState, snap: Snapshot, at: number, sizes: CopySizes): Op[] {
+  const { log } = state.config;
+  const reader = new LogReader(snap, log);
+  const ops = orderCutOps(snap, log, at, sizes.orderSize);
+  if (readEdge(snap, log).size > at) ops.push(putEdge(log, reader.edgeAt(sizes.verifiedSize)));
+  return ops;
+}
+
+function onEntries(
+  state: ReceiverState,
+  id: number,
+  first: RequestOf<"copy.entries">,
+  snap: Snapshot,
+): ReceiverEffect[] {
+  const { config } = state;
+  if (config.self === config.primary)
+    return [
+      answer(
+        id,
+        refused("NOT_ALLOWED", `${config.self} is the primary and accepts no copied entries`),
+      ),
+    ];
+  const sizes = sizesOf(state, snap);
+  if (first.start > sizes.storedSize) return [gap(id, state, sizes.storedSize, first.start)];
+  const group = neighbours(state, { id, ...entriesChunk(first) }, (body) =>
+    body.kind === "copy.entries" ? wholeChunk(body) : null,
+  );
+  const bundle = joinBundles(group.map((each) => each.bytes));
+  const offsets = bundleOffsets(bundle);
+  const end = first.start + offsets.length - 1;
+  const answers = group.map((each) =>
+    answer(each.id, { kind: "copy.stored", from: each.start, to: each.start + each.count }),
+  );
+  // Entries resent after the last full bundle are stored again, which repairs `unreadable` ones.
+  const start = Math.max(first.start, sizes.storedSize - (sizes.storedSize % BUNDLE_COUNT));
+  if (end <= start) return answers; // all stored already
+  if (end > sizes.orderSize) return group.map((each) => gap(each.id, state, sizes.orderSize, end));
+  const skipped = start - first.start;
+  const fresh = bundle.subarray(offsets[skipped] as number);
+  const freshOffsets = skipped === 0 ? offsets : bundleOffsets(fresh);
+  const want = new LogReader(snap, config.log).orderHashes(start, end);
+  const got = leafHashesAt(fresh, freshOffsets);
+  const wrong = firstDifference(want, got);
+  if (wrong !== null)
+    return group.map((each) =>
+      mismatch(
+        each.id,
+        start + wrong,
+        want.slice(wrong * 32, wrong * 32 + 32),
+        got.slice(wrong * 32, wrong * 32 + 32),
+      ),
+    );
+  const added = entriesBehind(snap, config.log, start, fresh, freshOffsets);
+  if (added instanceof EngineError) return unreadable(group, start - (start % BUNDLE_COUNT), added);
+  const storedSize = Math.max(sizes.storedSize, end);
+  const replaced =
+    start < sizes.storedSize ? [dropTail(config.log, start, Math.min(sizes.storedSize, end))] : [];
+  return [
+    commit(state, [...replaced, ...added, rows.putCopy(config.log, { ...sizes, storedSize })]),
+    ...answers,
+  ];
+}
+
+/**
+ * The operations to store entries, or the error if a bundle fills and its earlier entries are
+ * damaged or missing.
+ */
+function entriesBehind(
+  snap: Snapshot,
+  log: LogId,
+  start: number,
+  bundle: Uint8Array,
+  offsets: Uint32Array,
+): Op[] | EngineError {
+  try {
+    return entryOps(snap, log, start, bundle, offsets);
+  } catch (cause) {
+    if (
+      cause instanceof EngineError &&
+      (cause.code === "STORE_CORRUPT" || cause.code === "LOG_RANGE")
+    )
+      return cause;
+    throw cause;
+  }
+}
+
+/**
+ * Tells the sender to resend from the start of that bundle. Its order is here, so the bytes can be
+ * checked again.
+ */
+function unreadable(group: readonly Chunk[], size: number, cause: EngineError): ReceiverEffect[] {
+  const no = refused(
+    "LOG_ORDER_GAP",
+    `entries from ${size} on must be sent again: ${cause.message}`,
+    { size, retry: true },
+  );
+  return [
+    { kind: "mark", name: "copy.entries-again", text: no.text },
+    ...group.map((each) => answer(each.id, no)),
+  ];
+}
+
+type Chunk = {
+  readonly id: number;
+  readonly start: number;
+  readonly count: number;
+  readonly bytes: Uint8Array;
+};
+
+const orderChunk = (body: RequestOf<"copy.order">) => ({
+  start: body.start,
+  count: body.hashes.length / 32,
+  bytes: body.hashes,
+});
+const entriesChunk = (body: RequestOf<"copy.entries">) => ({
+  start: body.start,
+  count: bundleCount(body.bundle),
+  bytes: body.bundle,
+});
+function wholeChunk(body: RequestOf<"copy.entries">): Omit<Chunk, "id"> | null {
+  try {
+    const chunk = entriesChunk(body);
+    return chunk.count > 0 ? chunk : null;
+  } catch {
+    return null; // malformed: it gets its own refusal when its turn comes
+  }
+}
+
+/** The first chunk and the waiting chunks that continue it, which share one commit. */
+function neighbours(
+  state: ReceiverState,
+  first: Chunk,
+  read: (body: Request) => Omit<Chunk, "id"> | null,
+): Chunk[] {
+  const group = [first];
+  let end = first.start + first.count;
+  let total = first.bytes.length;
+  for (;;) {
+    const next = state.waiting[0];
+    const chunk = next === undefined ? null : read(next.body);
+    if (
+      next === undefined ||
+      chunk === null ||
+      chunk.start !== end ||
+      total + chunk.bytes.length > GROUP_BYTES_MAX
+    )
+      return group;
+    state.waiting.shift();
+    state.taken.push(next.id);
+    group.push({ id: next.id, ...chunk });
+    end += chunk.count;
+    total += chunk.bytes.length;
+  }
+}
+
+function onFork(
+  state: ReceiverState,
+  group: readonly Chunk[],
+  index: number,
+  mine: Uint8Array,
+  yours: Uint8Array,
+): ReceiverEffect[] {
+  const fork = { index, mine, yours };
+  state.fork = fork;
+  enter(state, "forked");
+  return [
+    { kind: "mark", name: "copy.fork", text: forkAnswer(state, fork).text },
+    ...group.map((each) => answer(each.id, forkAnswer(state, fork))),
+  ];
+}
+
+function forkAnswer(state: ReceiverState, fork: Fork): AnswerOf<"refused"> {
+  const text = `entry ${fork.index}: ${state.config.self} verified ${toHex(fork.mine)}, ${state.config.primary} sends ${toHex(fork.yours)}`;
+  return refused("LOG_ORDER_FORK", text, { index: fork.index, mine: fork.mine, yours: fork.yours });
+}
+
+// ------------------------------------------------------------------ small answers
+
+function lacking(request: RequestOf<"copy.missing">, sizes: CopySizes): Answer {
+  const from = Math.max(request.from, sizes.storedSize);
+  const to = Math.min(request.to, sizes.orderSize);
+  return {
+    kind: "copy.lacking",
+    ranges: from < to ? [{ from, to }] : [],
+    scannedTo: Math.max(to, request.from),
+  };
+}
+
+function gap(id: number, state: ReceiverState, size: number, start: number): ReceiverEffect {
+  return answer(
+    id,
+    refused("LOG_ORDER_GAP", `${state.config.self} has ${size}, the chunk reaches ${start}`, {
+      size,
+      retry: true,
+    }),
+  );
+}
+
+function mismatch(id: number, index: number, mine: Uint8Array, yours: Uint8Array): ReceiverEffect {
+  return answer(
+    id,
+    refused(
+      "LOG_ENTRY_MISMATCH",
+      `entry ${index}: ordered ${toHex(mine)}, its bytes hash to ${toHex(yours)}`,
+      { index, mine, yours },
+    ),
+  );
+}

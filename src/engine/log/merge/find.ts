@@ -1,0 +1,39 @@
+/**
+ * `log.find`: looks up entries by leaf hash. Any node answers it from its own index and heads.
+ * Read-only.
+ */
+import type { Snapshot } from "../../base/effects.ts";
+import type { AnswerOf } from "../../wire/messages.ts";
+import { find } from "../format/hash-index.ts";
+import { LogReader } from "../format/reader.ts";
+import type { MergeConfig } from "./config.ts";
+import { readEdge, rows } from "./records.ts";
+
+/** The index of each hash or null, in request order, with the sizes to compare them with. */
+export function findEntries(
+  snap: Snapshot,
+  config: MergeConfig,
+  hashes: Uint8Array,
+): AnswerOf<"log.found"> {
+  const reader = new LogReader(snap, config.log);
+  const indexes = find(snap, config.log, "i", hashes, (index) =>
+    reader.orderHashes(index, index + 1),
+  );
+  return {
+    kind: "log.found",
+    indexes: Array.from(indexes, (index) => (index < 0 ? null : index)),
+    currentSize: readEdge(snap, config.log).size,
+    signedSize: rows.published(snap, config.log)?.size ?? 0,
+  };
+}
+
+/** How many of the hashes, from the first on, this node has published, and the index of the first. */
+export function publishedCount(
+  snap: Snapshot,
+  config: MergeConfig,
+  hashes: Uint8Array,
+): { count: number; index: number } {
+  const { indexes, signedSize } = findEntries(snap, config, hashes);
+  const lacking = indexes.findIndex((index) => index === null || index >= signedSize);
+  return { count: lacking < 0 ? indexes.length : lacking, index: indexes[0] ?? 0 };
+}

@@ -1,0 +1,100 @@
+/**
+ * What a node changes in its log to follow a new primary (docs/design/promotion.md). It drops every
+ * entry that the old primary ordered but never signed, since the new one may order them otherwise,
+ * and forgets the old primary's bookkeeping. Storage nodes still hold those entries. Only computes
+ * the changes: the host stops the node's merge, applies them and starts it again.
+ */
+import { equalBytes } from "../../../base/bytes.ts";
+import type { Op, Snapshot } from "../../../base/effects.ts";
+import type { LogId } from "../../../base/ids.ts";
+import { type Term, termRecord } from "../../../paxos/services/register.ts";
+import { BEHIND_NAMES, logKeys, replicatedKeys, termKey } from "../../../store/keys.ts";
+import { orderCutOps } from "../../format/append.ts";
+import { renewOps } from "../../format/hash-index.ts";
+import { renewedCount } from "../../format/hash-renewal.ts";
+import { edgeRoot } from "../../format/merkle.ts";
+import { LogReader } from "../../format/reader.ts";
+import type { MergeConfig } from "../config.ts";
+import { type Fence, putEdge, readEdge, rows } from "../records.ts";
+
+/** The terms that a node has missed. */
+export type Missed = { readonly first: Term; readonly last: Term };
+
+export type Following = {
+  /** One atomic batch, to be written after the hand-over files are removed. */
+  readonly batch: readonly Op[];
+  readonly keptCount: number;
+  readonly droppedCount: number;
+};
+
+/** Hand-over files that describe an order. The signed head and the latch stay true without it. */
+export const ORDER_FILE = /^(?:currentsize|logorder|position\..+|queue\..+)$/;
+
+/** The epoch and the primary that this node's log follows. */
+export const promisedBy = (snap: Snapshot, { log, epoch, primary }: MergeConfig): Fence =>
+  rows.fence(snap, log) ?? { epoch, primary, pairs: [] };
+
+/** The terms after `epoch` in the register, or null if there are none. */
+export function termsAfter(snap: Snapshot, log: LogId, epoch: number): Missed | null {
+  const row = replicatedKeys.register(log);
+  const [from, to] = [termKey(row, epoch + 1), termKey(row, Number.MAX_SAFE_INTEGER)];
+  const [first, last] = [false, true].flatMap((reverse) =>
+    [...snap.range("replicated", from, to, { limit: 1, reverse })].map(([, raw]) =>
+      termRecord.decode(raw),
+    ),
+  );
+  return first === undefined || last === undefined ? null : { first, last };
+}
+
+/** `missed` are the terms after the promised epoch. Throws if the log's end is unreadable. */
+export function follow(snap: Snapshot, config: MergeConfig, missed: Missed): Following {
+  const { log, self } = config;
+  const copy = rows.copy(snap, log);
+  const end = Math.max(readEdge(snap, log).size, copy.orderSize);
+  const heldSize =
+    promisedBy(snap, config).primary === self ? readEdge(snap, log).size : copy.verifiedSize;
+  const size = keptSize(snap, log, heldSize, missed.first);
+  const edge = new LogReader(snap, log).edgeAt(size);
+  const { epoch, primary } = missed.last;
+  const sizes = {
+    orderSize: size,
+    storedSize: size,
+    verifiedSize: size,
+    verifiedRoot: edgeRoot(edge),
+  };
+  const batch: Op[] = [
+    ...orderCutOps(snap, log, size, end),
+    putEdge(log, edge),
+    // The index skips dropped entries, but an unfinished rebuild may be beyond the new end.
+    ...(renewedCount(snap, { log, space: "i" }) === null ? [] : renewOps(snap, log, "i")),
+    primary === self ? { op: "del", key: logKeys.copy(log) } : rows.putCopy(log, sizes),
+    ...forgetOps(log),
+    rows.delStage(log),
+    { op: "del", key: logKeys.gate(log) },
+    rows.putFence(log, { epoch, primary, pairs: [] }),
+  ];
+  return { batch, keptCount: size, droppedCount: end - size };
+}
+
+/**
+ * The node's entries come from the primary of its own epoch. They count only up to the head with
+ * which the next term began: later terms may have signed others in place of the rest.
+ */
+function keptSize(snap: Snapshot, log: LogId, heldSize: number, { size, root }: Term): number {
+  const heads = [rows.published(snap, log), rows.cosigned(snap, log)];
+  // A copy that was rebuilt meanwhile already has a later head.
+  const provenSize = Math.min(heldSize, Math.max(...heads.map((head) => head?.size ?? 0)));
+  if (heldSize < size) return heldSize;
+  const isSame = equalBytes(new LogReader(snap, log).rootAt(size), root);
+  return isSame ? Math.max(size, provenSize) : provenSize;
+}
+
+/** Without its cursors, a primary lists everything that the storage nodes still have. */
+const forgetOps = (log: LogId): Op[] => [
+  { op: "delRange", key: logKeys.cursor(log, ""), end: logKeys.cursor(log, BEHIND_NAMES) },
+  {
+    op: "delRange",
+    key: logKeys.covered(log, 0),
+    end: logKeys.covered(log, Number.MAX_SAFE_INTEGER),
+  },
+];

@@ -1,0 +1,288 @@
+/**
+ * The promote step, run once on a secondary (docs/design/promotion.md). It reads the register,
+ * fetches whatever its copy lacks of the signed head, and asks the register for the next epoch. The
+ * register agrees only if this copy holds the head, so a new primary never lacks a signed entry.
+ * The step changes no role itself: every node does that when it follows the new term.
+ */
+import type { Effect, Event, Snapshot } from "../../../base/effects.ts";
+import { type NodeId, REGISTER } from "../../../base/ids.ts";
+import { invariant, unreachable } from "../../../base/invariant.ts";
+import { type Answer, LIST_COUNT_MAX, type Request } from "../../../wire/messages.ts";
+import { bundleCount } from "../../format/entry.ts";
+import { EMPTY_ROOT, leafHashes } from "../../format/merkle.ts";
+import { LogReader } from "../../format/reader.ts";
+import type { Head, MergeConfig, StepResult } from "../config.ts";
+import { PIECE } from "../copy/pieces.ts";
+import { compare, type Failure, scope } from "../copy/sender.ts";
+import { rows } from "../records.ts";
+import { otherCopies } from "../repair/findings.ts";
+
+/** A peer that is silent for this long is passed over. */
+const ANSWER_MS = 3_000;
+/** A running primary may sign again between the read and the request. */
+const READ_COUNT_MAX = 64;
+const UNKNOWN_COUNT_MAX = 3;
+
+export type PromotePhase = "reading" | "asking" | "pulling" | "verifying" | "promoting" | "done";
+export const promoteTransitions: Record<PromotePhase, readonly PromotePhase[]> = {
+  reading: ["asking", "promoting", "done"],
+  asking: ["pulling", "done"],
+  pulling: ["asking", "verifying", "done"],
+  verifying: ["asking", "reading", "done"],
+  promoting: ["reading", "asking", "done"],
+  done: [],
+};
+
+export type PromoteState = {
+  readonly config: MergeConfig;
+  /** The backupquorum of the new term. */
+  readonly backupquorum: number;
+  phase: PromotePhase;
+  /** The register's head as last read. */
+  head: Pick<Head, "size" | "root">;
+  /** The copies that may still supply the head. The first is being used. */
+  sources: NodeId[];
+  /** Entries below this index are in this node's copy. */
+  pulledTo: number;
+  /** The entries from `pulledTo`, while their order is being stored. */
+  bundle: Uint8Array | null;
+  pulledCount: number;
+  /** The one request in flight. */
+  asked: { readonly id: number; readonly to: NodeId };
+  readCount: number;
+  unknownCount: number;
+  /** A request to promote was sent, and no answer has ruled out that it succeeded. */
+  isInDoubt: boolean;
+  readonly notes: string[];
+};
+
+type PromoteEffect = Effect<Request, StepResult>;
+type Said = { readonly epoch: number; readonly primary: string; readonly head: Head | null };
+
+export const initialPromote = (config: MergeConfig, backupquorum: number): PromoteState => ({
+  config,
+  backupquorum,
+  phase: "reading",
+  head: { size: 0, root: EMPTY_ROOT },
+  sources: otherCopies(config),
+  pulledTo: 0,
+  bundle: null,
+  pulledCount: 0,
+  asked: { id: 0, to: REGISTER },
+  readCount: 0,
+  unknownCount: 0,
+  isInDoubt: false,
+  notes: [],
+});
+
+export function stepPromote(
+  state: PromoteState,
+  event: Event<never, Answer>,
+  snap: Snapshot,
+): PromoteEffect[] {
+  if (state.phase === "done") return [];
+  switch (event.kind) {
+    case "start": {
+      const no = objectionTo(state.config, state.backupquorum);
+      return no === null ? read(state) : finish(state, no);
+    }
+    case "message":
+      return event.requestId === state.asked.id ? onAnswer(state, event.body, snap) : [];
+    case "timer":
+      return onTrouble(state, `no answer in ${ANSWER_MS} ms`);
+    case "lost":
+      return event.peer === state.asked.to ? onTrouble(state, "cannot be reached") : [];
+    case "stored":
+    case "full":
+    case "request":
+      return [];
+    default:
+      return unreachable(event);
+  }
+}
+
+/** Why this node cannot become the primary, whatever its copy holds; or null. */
+export function objectionTo(
+  { self, primary, secondaries }: Pick<MergeConfig, "self" | "primary" | "secondaries">,
+  backupquorum: number,
+): Failure | null {
+  if (!secondaries.includes(self))
+    return {
+      code: "NOT_ALLOWED",
+      detail: `${self} is ${self === primary ? "already the primary" : "not a secondary"}; the secondaries are ${secondaries.join(", ") || "none"}`,
+    };
+  if (backupquorum <= secondaries.length) return null;
+  return {
+    code: "MERGE_QUORUM_IMPOSSIBLE",
+    detail: `backupquorum ${backupquorum}, secondaries ${secondaries.length}`,
+  };
+}
+
+function onAnswer(state: PromoteState, body: Answer, snap: Snapshot): PromoteEffect[] {
+  const { config, head, bundle, pulledTo } = state;
+  const [source = config.self] = state.sources;
+  switch (body.kind) {
+    case "register.is":
+    case "register.swapped":
+    case "register.conflict":
+      return onRegister(state, body, snap);
+    case "copy.at":
+      if (body.storedSize < head.size)
+        return onTrouble(state, `has ${body.storedSize} of ${head.size} entries`);
+      state.pulledTo = rows.copy(snap, config.log).verifiedSize;
+      enter(state, "pulling");
+      return pull(state, source);
+    case "copy.piece": {
+      const hashes = leafHashes(body.bytes);
+      if (hashes.length === 0) return onTrouble(state, "sent no entries");
+      state.bundle = body.bytes.slice();
+      return ask(state, config.self, {
+        kind: "copy.order",
+        ...scope(config),
+        start: pulledTo,
+        hashes,
+      });
+    }
+    case "copy.ordered":
+      invariant(bundle !== null, "an order is stored for entries that were pulled");
+      return ask(state, config.self, {
+        kind: "copy.entries",
+        ...scope(config),
+        start: pulledTo,
+        bundle,
+      });
+    case "copy.stored":
+      invariant(bundle !== null, "entries are stored that were pulled");
+      state.pulledTo += bundleCount(bundle);
+      state.pulledCount += bundleCount(bundle);
+      return pull(state, source);
+    case "backup.verified":
+      return [
+        { kind: "mark", name: "promote.caught-up", text: `verified ${head.size} from ${source}` },
+        ...read(state),
+      ];
+    default:
+      return onTrouble(state, body.kind === "refused" ? body.text : `answered ${body.kind}`);
+  }
+}
+
+function read(state: PromoteState): PromoteEffect[] {
+  enter(state, "reading");
+  return ask(state, REGISTER, { kind: "register.read", ...scope(state.config) });
+}
+
+function onRegister(state: PromoteState, said: Said, snap: Snapshot): PromoteEffect[] {
+  const { config, backupquorum } = state;
+  const { epoch, primary } = said;
+  state.head = said.head ?? state.head;
+  if (epoch === config.epoch + 1 && primary === config.self)
+    return [
+      { kind: "mark", name: "promote.done", text: `${primary} is the primary of epoch ${epoch}` },
+      ...finish(state, null),
+    ];
+  if (epoch !== config.epoch)
+    return finish(state, {
+      code: "MERGE_FENCED",
+      detail: `${primary} has become the primary of epoch ${epoch} meanwhile`,
+    });
+  if (++state.readCount > READ_COUNT_MAX)
+    return giveUp(state, `${config.self} does not catch up with what ${primary} keeps signing`);
+  const { size, root } = state.head;
+  const { verifiedSize } = rows.copy(snap, config.log);
+  if (verifiedSize < size) return askSource(state);
+  const fork = compare(REGISTER, size, root, new LogReader(snap, config.log), verifiedSize);
+  if (fork !== null) return finish(state, fork);
+  enter(state, "promoting");
+  state.isInDoubt = true;
+  return ask(state, REGISTER, {
+    kind: "register.promote",
+    ...scope(config),
+    verifiedSize,
+    backupquorum,
+  });
+}
+
+/** Only a copy of this epoch answers. One of another epoch may end in entries that were dropped. */
+function askSource(state: PromoteState): PromoteEffect[] {
+  const { config, head } = state;
+  const [source] = state.sources;
+  if (source === undefined)
+    return giveUp(
+      state,
+      `${config.self} lacks some of the ${head.size} signed entries, and no other node supplies them (${state.notes.splice(0).join("; ")})`,
+    );
+  enter(state, "asking");
+  return ask(state, source, { kind: "copy.where", ...scope(config) });
+}
+
+/** The entries go through this node's own receiver, which checks them like the primary's. */
+function pull(state: PromoteState, source: NodeId): PromoteEffect[] {
+  const { config, head, pulledTo: from } = state;
+  if (from < head.size) {
+    const to = Math.min(head.size, from + LIST_COUNT_MAX);
+    return ask(state, source, {
+      kind: "copy.read",
+      ...scope(config),
+      from,
+      to,
+      what: PIECE.entries,
+      level: 0,
+    });
+  }
+  enter(state, "verifying");
+  const pair = { number: 1, k: config.backupquorum, secondaries: config.secondaries, floor: 0 };
+  return ask(state, config.self, {
+    kind: "backup.verify",
+    ...scope(config),
+    size: head.size,
+    root: head.root,
+    ...pair,
+  });
+}
+
+/** The register is read again, since only that tells the outcome. A source is passed over. */
+function onTrouble(state: PromoteState, why: string): PromoteEffect[] {
+  if (state.asked.to === REGISTER)
+    return ++state.unknownCount < UNKNOWN_COUNT_MAX
+      ? read(state)
+      : giveUp(state, `the register does not answer: ${why}`);
+  state.notes.push(`${state.sources.shift()}: ${why}`);
+  return askSource(state);
+}
+
+function giveUp(state: PromoteState, why: string): PromoteEffect[] {
+  const doubt = state.isInDoubt ? "; the promotion may still take effect" : "";
+  return finish(state, { code: "UNAVAILABLE", detail: `${why}${doubt}` });
+}
+
+function ask(state: PromoteState, to: NodeId, body: Request): PromoteEffect[] {
+  state.asked = { id: state.asked.id + 1, to };
+  return [
+    { kind: "send", to, requestId: state.asked.id, body },
+    { kind: "arm", timer: "answer", afterMs: ANSWER_MS },
+  ];
+}
+
+function finish(state: PromoteState, error: Failure | null): PromoteEffect[] {
+  enter(state, "done");
+  const { config, head, pulledCount, notes } = state;
+  const body: StepResult = {
+    step: "promote",
+    log: config.logName,
+    target: config.self,
+    changed: error === null,
+    counts:
+      error === null ? { epoch: config.epoch + 1, signed: head.size, pulled: pulledCount } : {},
+    notes,
+  };
+  return [{ kind: "done", body: error === null ? body : { ...body, error } }];
+}
+
+function enter(state: PromoteState, next: PromotePhase): void {
+  if (state.phase === next) return;
+  invariant(
+    promoteTransitions[state.phase].includes(next),
+    `promote: ${next} may follow ${state.phase}`,
+  );
+  state.phase = next;
+}

@@ -1,0 +1,139 @@
+/**
+ * Chooses the size that may be signed: `desc([currentsize, …positions])[k]`, zero-based
+ * (docs/design/log.md). Also reports how each position counts and which secondary the next head
+ * waits for. Pure; shared by `merge explain` and the signer.
+ */
+
+import { equalBytes, toHex } from "../../../base/bytes.ts";
+import type { Snapshot } from "../../../base/effects.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import { LogReader } from "../../format/reader.ts";
+import type { MergeConfig } from "../config.ts";
+import { readCurrentSize, readPosition } from "../files.ts";
+import { readEdge } from "../records.ts";
+
+export type Standing = {
+  readonly secondary: NodeId;
+  /** The size that counts: 0 if the file is missing, torn or foreign, or its root is not ours. */
+  readonly size: number;
+  readonly timeMs: number | null;
+  /** Why an existing file is ignored. */
+  readonly why: string | null;
+};
+
+export type Choice = {
+  /** 0 if the file is unreadable or ahead of the order. */
+  readonly currentSize: number;
+  readonly currentWhy: string | null;
+  readonly standings: readonly Standing[];
+  readonly k: number;
+  /** The size that may be signed. */
+  readonly size: number;
+  /**
+   * `desc(positions)[k]`, the formula without the primary. It is shown but not used. Null if k is
+   * at least the number of secondaries.
+   */
+  readonly otherReading: number | null;
+  /** Secondaries whose verified size is at least `size`. */
+  readonly counted: readonly NodeId[];
+  /** How many more of `behind` must verify `currentSize` before it can be signed. */
+  readonly missingCount: number;
+  readonly behind: readonly NodeId[];
+};
+
+/** Highest first. */
+const desc = (sizes: readonly number[]): number[] => [...sizes].sort((a, b) => b - a);
+
+/** `desc([currentsize, …positions])[k]`; k above the number of positions has no answer. */
+export function quorumSize(
+  currentSize: number,
+  positions: readonly number[],
+  k: number,
+): number | null {
+  return desc([currentSize, ...positions])[k] ?? null;
+}
+
+export function choose(
+  snap: Snapshot,
+  config: MergeConfig,
+  k: number = config.backupquorum,
+): Choice {
+  const reader = new LogReader(snap, config.log);
+  const { currentSize, currentWhy } = readCurrent(snap, config, reader);
+  const standings = config.secondaries.map((secondary) =>
+    standing(snap, config, reader, secondary, currentSize),
+  );
+  const sizes = standings.map((each) => each.size);
+  const size = quorumSize(currentSize, sizes, k) ?? 0;
+  const behind = standings.filter((each) => each.size < currentSize).map((each) => each.secondary);
+  return {
+    currentSize,
+    currentWhy,
+    standings,
+    k,
+    size,
+    otherReading: desc(sizes)[k] ?? null,
+    counted: standings
+      .filter((each) => each.size >= size && size > 0)
+      .map((each) => each.secondary),
+    missingCount: Math.max(0, k - (standings.length - behind.length)),
+    behind,
+  };
+}
+
+/** A file that is ahead of the order, or was written for another order, counts as 0. */
+function readCurrent(
+  snap: Snapshot,
+  config: MergeConfig,
+  reader: LogReader,
+): Pick<Choice, "currentSize" | "currentWhy"> {
+  const current = readCurrentSize(snap, config);
+  if (current.kind !== "ok") return { currentSize: 0, currentWhy: current.why };
+  const { size, root } = current.value;
+  const edgeSize = readEdge(snap, config.log).size;
+  if (size > edgeSize)
+    return {
+      currentSize: 0,
+      currentWhy: `currentsize says ${size}, the order ends at ${edgeSize}`,
+    };
+  const mine = reader.rootAt(size);
+  if (equalBytes(mine, root)) return { currentSize: size, currentWhy: null };
+  return {
+    currentSize: 0,
+    currentWhy: `currentsize ${size} names root ${toHex(root)}, ours is ${toHex(mine)}`,
+  };
+}
+
+function standing(
+  snap: Snapshot,
+  config: MergeConfig,
+  reader: LogReader,
+  secondary: NodeId,
+  currentSize: number,
+): Standing {
+  const file = readPosition(snap, config, secondary);
+  if (file.kind !== "ok")
+    return { secondary, size: 0, timeMs: null, why: file.kind === "missing" ? null : file.why };
+  const { size, root, timeMs } = file.value;
+  if (size > currentSize)
+    return {
+      secondary,
+      size: 0,
+      timeMs,
+      why: `position ${size} is above currentsize ${currentSize}`,
+    };
+  const mine = reader.rootAt(size);
+  if (!equalBytes(mine, root))
+    return {
+      secondary,
+      size: 0,
+      timeMs,
+      why: `position ${size} names root ${toHex(root)}, ours is ${toHex(mine)}`,
+    };
+  return { secondary, size, timeMs, why: null };
+}
+
+/** The formula with its numbers, as one readable line. */
+export function formula(choice: Choice): string {
+  return `desc([${desc([choice.currentSize, ...choice.standings.map((each) => each.size)]).join(", ")}])[${choice.k}] = ${choice.size}`;
+}

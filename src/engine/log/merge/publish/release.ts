@@ -1,0 +1,405 @@
+/**
+ * The part of dist after the swap (docs/design/log.md): writes `sth`, collects cosignatures,
+ * publishes to frontends, and tells storage nodes what is signed. Whatever fails here is retried by
+ * the next run, with the identical head.
+ */
+import { equalBytes, fromUtf8, utf8 } from "../../../base/bytes.ts";
+import type { FileChange, Op, Snapshot } from "../../../base/effects.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import type { Answer, AnswerOf, RequestOf } from "../../../wire/messages.ts";
+import { addCosignature, checkCosignature } from "../../format/cosignature.ts";
+import { LogReader } from "../../format/reader.ts";
+import type { Head } from "../config.ts";
+import {
+  ask,
+  type Failure,
+  isOver,
+  newSender,
+  onAnswer,
+  onSilence,
+  type SendContext,
+  type Sender,
+  scope,
+} from "../copy/sender.ts";
+import { readCovered } from "../cursor.ts";
+import { readSth, sthFile } from "../files.ts";
+import { rows } from "../records.ts";
+import { type DistEffect, type DistState, enter, finish } from "./state.ts";
+import { readWitnessFile } from "./witness-file.ts";
+import { lacksPolicyText, needsWitnesses, unusablePolicy, withFlag } from "./witness-policy.ts";
+import {
+  askWitnesses,
+  beginWitnessing,
+  decide,
+  onWitness,
+  onWitnessesEnd,
+  type Witnessing,
+} from "./witnessing.ts";
+
+/**
+ * A slow or silent frontend delays the next head by at most this long. A later run sends it the
+ * rest.
+ */
+const PUBLISH_WAIT_MS = 1_000;
+/**
+ * A reply and a commit take a few milliseconds, so a frontend that has not reported its position by
+ * then is slow.
+ */
+const SILENT_WAIT_MS = 150;
+/**
+ * With nothing to sign, a lagging frontend gets more time, and a silent one gets enough for a new
+ * link on a busy machine.
+ */
+const CATCH_UP_MS = 10_000;
+const SILENT_CATCH_UP_MS = 1_000;
+
+export function release(
+  state: DistState,
+  final: Head,
+  snap: Snapshot,
+  timeMs: number,
+): DistEffect[] {
+  enter(state, "releasing");
+  const head = { ...final, note: withFlag(final.note, false) };
+  state.head = head;
+  const effects = [
+    ...recordSth(state, head, snap),
+    ...startWitnessing(state, { head, isNeeded: needsWitnesses(final) }, snap, timeMs),
+  ];
+  state.note = earlierNote(state, head, snap);
+  if (state.note !== null || state.config.secondaries.length === 0 || head.size === 0)
+    return [...effects, ...publish(state, head, state.note ?? head.note, snap)];
+  for (const secondary of state.config.secondaries) {
+    const requestId = ++state.lastRequestId;
+    state.cosignAsked.set(requestId, secondary);
+    const body: RequestOf<"backup.head"> = {
+      kind: "backup.head",
+      ...scope(state.config),
+      checkpoint: head.note,
+      proof: new Uint8Array(0),
+    };
+    effects.push({ kind: "send", to: secondary, requestId, body });
+  }
+  return [...effects, { kind: "arm", timer: "cosign", afterMs: state.config.cosignWaitMs }];
+}
+
+/** The head with the secondaries' cosignatures, if an earlier run has collected them. */
+function earlierNote(state: DistState, head: Head, snap: Snapshot): Uint8Array | null {
+  const { witnessing, config } = state;
+  if (witnessing !== null) return witnessing.base === null ? null : utf8(witnessing.base);
+  const published = rows.published(snap, config.log);
+  return published?.size === head.size && equalBytes(published.root, head.root)
+    ? published.note
+    : null;
+}
+
+/** Writes `sth` to match the register, and deletes the stage. */
+function recordSth(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
+  const { config, stage } = state;
+  const old = readSth(snap, config);
+  const same =
+    old.kind === "ok" && old.value.size === head.size && equalBytes(old.value.root, head.root);
+  if (same && stage === null) return [];
+  const counted = stage !== null && stage.size === head.size ? stage.counted : [];
+  const { epoch, size, root, timeMs, note } = head;
+  const effects: DistEffect[] = [];
+  if (!same)
+    effects.push(
+      write(
+        state,
+        [],
+        [sthFile(config, { epoch, size, root, counted, timeMs, note: fromUtf8(note) })],
+      ),
+    );
+  // After the file, so that a crash in between does not lose which secondaries were counted.
+  if (stage !== null) effects.push(write(state, [rows.delStage(config.log)], []));
+  return effects;
+}
+
+const write = (
+  state: DistState,
+  batch: readonly Op[],
+  files: readonly FileChange[],
+): DistEffect => ({
+  kind: "write",
+  ticket: ++state.lastTicket,
+  db: "log",
+  batch,
+  files,
+});
+
+// ------------------------------------------------------------------ cosignatures
+
+export function onCosign(
+  state: DistState,
+  requestId: number,
+  body: Answer | "lost",
+  snap: Snapshot,
+): DistEffect[] {
+  const secondary = state.cosignAsked.get(requestId);
+  if (secondary === undefined || isPublishing(state))
+    return [{ kind: "mark", name: "sign.late-answer" }];
+  state.cosignAsked.delete(requestId);
+  if (body !== "lost" && body.kind === "backup.cosigned") takeLine(state, secondary, body);
+  else if (body !== "lost" && body.kind === "refused" && body.code !== "LOG_NOT_VERIFIED")
+    state.notes.push(`${secondary} does not cosign: ${body.code}: ${body.text}`);
+  const enough =
+    state.cosignLines.size >= state.config.backupquorum && state.config.backupquorum > 0;
+  return enough || state.cosignAsked.size === 0 ? onCosignEnd(state, snap) : [];
+}
+
+function takeLine(state: DistState, secondary: NodeId, body: AnswerOf<"backup.cosigned">): void {
+  const publicKey = state.config.cosignerKeys[secondary];
+  const name = `${state.config.origin}/${secondary}`;
+  if (state.head === null || publicKey === undefined) return;
+  if (checkCosignature({ note: fromUtf8(state.head.note), line: body.line, name, publicKey }))
+    state.cosignLines.set(secondary, body.line);
+  else state.notes.push(`${secondary}: its cosignature does not verify`);
+}
+
+/** Enough cosignatures have arrived, or the wait has timed out. */
+export function onCosignEnd(state: DistState, snap: Snapshot): DistEffect[] {
+  const { config, head } = state;
+  if (head === null || isPublishing(state)) return [];
+  const short = state.cosignLines.size < config.backupquorum;
+  if (short && config.cosign === "require") {
+    const silent = config.secondaries.filter((each) => !state.cosignLines.has(each));
+    return [
+      { kind: "mark", name: "sign.cosign-waits" },
+      ...finish(state, {
+        code: "UNAVAILABLE",
+        detail: `${config.backupquorum} cosignatures required, ${state.cosignLines.size} came; missing: ${silent.join(", ")}`,
+      }),
+    ];
+  }
+  const lines = config.secondaries.flatMap((each) => state.cosignLines.get(each) ?? []);
+  const note = lines.reduce(addCosignature, fromUtf8(head.note));
+  return [{ kind: "disarm", timer: "cosign" }, ...publish(state, head, utf8(note), snap)];
+}
+
+// ------------------------------------------------------------------ witnesses
+
+/** `log init` asks none: the empty tree promises nothing, and the witnesses may not know the log yet. */
+function startWitnessing(
+  state: DistState,
+  { head, isNeeded }: { readonly head: Head; readonly isNeeded: boolean },
+  snap: Snapshot,
+  timeMs: number,
+): DistEffect[] {
+  const { config } = state;
+  if (state.init) return [];
+  const file = readWitnessFile(snap, config);
+  state.witnessFile = file;
+  const policy =
+    config.witnessPolicy ?? (isNeeded ? unusablePolicy(lacksPolicyText(config.self)) : null);
+  if (policy === null) return [];
+  state.witnessing = beginWitnessing(config, policy, { head, file }, snap);
+  return askWitnesses(state, state.witnessing, snap, timeMs);
+}
+
+export function onWitnessAnswer(
+  state: DistState,
+  answer: { readonly requestId: number; readonly body: AnswerOf<"witness.answered"> },
+  snap: Snapshot,
+  timeMs: number,
+): DistEffect[] {
+  const { witnessing: own } = state;
+  if (own === null) return [];
+  return [...onWitness(state, own, answer, snap, timeMs), ...publishWitnessed(state, own, snap)];
+}
+
+export function onWitnessTimer(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
+  const { witnessing: own } = state;
+  if (own === null) return [];
+  return [...onWitnessesEnd(own, timeMs), ...publishWitnessed(state, own, snap)];
+}
+
+/** Without the quorum, the run ends as soon as the storage nodes know what is signed. */
+function publishWitnessed(state: DistState, own: Witnessing, snap: Snapshot): DistEffect[] {
+  const decided = decide(own);
+  if (decided === null) return [];
+  if (typeof decided === "string") {
+    state.note = utf8(decided);
+    return [...startSenders(state, own.head, snap), ...awaitPeers(state)];
+  }
+  state.failure = decided;
+  const text = `${own.head.size} is not published: ${decided.detail}`;
+  return [{ kind: "mark", name: "sign.withheld", text }, ...awaitPeers(state)];
+}
+
+// ------------------------------------------------------------------ frontends
+
+function publish(state: DistState, head: Head, note: Uint8Array, snap: Snapshot): DistEffect[] {
+  const { witnessing } = state;
+  state.note = note;
+  if (witnessing === null)
+    return [...startSenders(state, head, snap), ...settle(state, head, snap), ...awaitPeers(state)];
+  witnessing.base = fromUtf8(note);
+  return [...settle(state, head, snap), ...publishWitnessed(state, witnessing, snap)];
+}
+
+function awaitPeers(state: DistState): DistEffect[] {
+  if (everyoneIsDone(state)) return finish(state, refusal(state));
+  const isBrief = state.signedNow || state.failure !== null;
+  return [{ kind: "arm", timer: "publish", afterMs: isBrief ? PUBLISH_WAIT_MS : CATCH_UP_MS }];
+}
+
+function startSenders(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
+  state.senders = state.config.frontends.map((frontend) => newSender(frontend, head.size));
+  return state.senders.flatMap((sender) => ask(sender, context(state, snap)));
+}
+
+function context(state: DistState, snap: Snapshot): SendContext {
+  const { config } = state;
+  return {
+    config,
+    nextRequestId: () => ++state.lastRequestId,
+    last: () => ({
+      kind: "dist.publish",
+      ...scope(config),
+      checkpoint: state.note ?? state.candidate?.note ?? new Uint8Array(0),
+      proof: new Uint8Array(0),
+    }),
+    inspect: (sender, at) => inspect(state, sender, at, snap),
+    // Witnesses may add to a checkpoint that a frontend serves already.
+    enough: (sender, at) =>
+      at.publishedSize === sender.size &&
+      sender.size > 0 &&
+      !state.signedNow &&
+      state.witnessing === null,
+  };
+}
+
+/**
+ * A frontend that is ahead of the current head, or has another root below it, is a fork. It is
+ * reported, never overwritten.
+ */
+function inspect(
+  state: DistState,
+  sender: Sender,
+  at: AnswerOf<"copy.at">,
+  snap: Snapshot,
+): Failure | null {
+  if (at.publishedSize > sender.size)
+    return {
+      code: "LOG_HEAD_ROLLBACK",
+      detail: `${sender.peer} serves ${at.publishedSize}, but the current head is ${sender.size}`,
+    };
+  if (at.publishedSize === 0 || at.headSize !== at.publishedSize) return null;
+  const mine = new LogReader(snap, state.config.log).rootAt(at.publishedSize);
+  return equalBytes(mine, at.headRoot)
+    ? null
+    : {
+        code: "LOG_HEAD_FORK",
+        detail: `${sender.peer} serves size ${at.publishedSize} with another root`,
+      };
+}
+
+export function onFrontend(
+  state: DistState,
+  requestId: number,
+  body: Answer,
+  snap: Snapshot,
+): DistEffect[] {
+  const sender = state.senders.find((each) => each.inFlight.has(requestId));
+  if (sender === undefined) return onSettled(state, requestId, body);
+  const effects: DistEffect[] = onAnswer(sender, requestId, body, context(state, snap), snap);
+  return [...effects, ...end(state)];
+}
+
+export function onFrontendSilence(
+  state: DistState,
+  peer: string,
+  why: "lost" | "timer",
+  snap: Snapshot,
+): DistEffect[] {
+  if (why === "lost")
+    for (const [requestId, storage] of state.settleAsked)
+      if (storage === peer) state.settleAsked.delete(requestId);
+  const sender = state.senders.find((each) => each.peer === peer);
+  const effects: DistEffect[] =
+    sender === undefined ? [] : onSilence(sender, context(state, snap), why);
+  return [...effects, ...end(state)];
+}
+
+function onSettled(state: DistState, requestId: number, body: Answer): DistEffect[] {
+  if (!state.settleAsked.delete(requestId)) return [{ kind: "mark", name: "copy.late-answer" }];
+  // A node with a full disk has not recorded it.
+  if (body.kind !== "refused" || !body.retry) state.settleOwed--;
+  return end(state);
+}
+
+/** Whether the secondaries' cosignatures are no longer awaited. */
+export const isPublishing = (state: DistState): boolean => state.note !== null;
+
+const everyoneIsDone = (state: DistState): boolean =>
+  state.senders.every(isOver) && state.settleAsked.size === 0;
+
+/** Ends the run if all peers are done. If only silent ones remain, they get a short timeout. */
+function end(state: DistState): DistEffect[] {
+  // A peer lost before publishing concerns an earlier run.
+  if (state.phase !== "releasing" || !isPublishing(state)) return [];
+  if (state.witnessing?.outcome === null) return [];
+  if (everyoneIsDone(state)) return finish(state, refusal(state));
+  const silent = state.senders.every((sender) => isOver(sender) || sender.at === null);
+  if (silent === state.hurried) return [];
+  state.hurried = silent;
+  if (!silent) return [{ kind: "disarm", timer: "silent" }];
+  return [
+    {
+      kind: "arm",
+      timer: "silent",
+      afterMs: state.signedNow ? SILENT_WAIT_MS : SILENT_CATCH_UP_MS,
+    },
+  ];
+}
+
+/** Publishing has timed out. A later run sends what is missing. */
+export function onPublishEnd(state: DistState): DistEffect[] {
+  for (const sender of state.senders)
+    if (!isOver(sender))
+      state.notes.push(
+        sender.at === null
+          ? `${sender.peer} did not answer in time`
+          : `${sender.peer} is not done with ${sender.size} yet`,
+      );
+  return finish(state, refusal(state));
+}
+
+/** An unreachable frontend is only a note. One that rejects the head itself fails the run. */
+function refusal(state: DistState): Failure | null {
+  let worst = state.failure;
+  for (const { failure, peer } of state.senders) {
+    if (failure === null) continue;
+    state.notes.push(`${peer}: ${failure.code}: ${failure.detail}`);
+    if (
+      failure.code.startsWith("LOG_HEAD_") ||
+      failure.code === "LOG_ORDER_FORK" ||
+      failure.code === "LOG_ROOT_MISMATCH"
+    )
+      worst = failure;
+  }
+  return worst;
+}
+
+// ------------------------------------------------------------------ storage nodes
+
+/**
+ * Tells storage nodes which entries are signed, so that they may drop the bytes after
+ * `storageKeepMs`. It is sent in every run: after a lost message the entries would stay unsettled,
+ * the storage node would stop taking new ones, and no new head would ever resend it.
+ */
+function settle(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
+  const covered = readCovered(snap, state.config.log, head.size);
+  state.settleOwed = covered.length;
+  return covered.map(({ storage, born, seq }): DistEffect => {
+    const requestId = ++state.lastRequestId;
+    state.settleAsked.set(requestId, storage as NodeId);
+    return {
+      kind: "send",
+      to: storage as NodeId,
+      requestId,
+      body: { kind: "storage.settle", ...scope(state.config), born, settledSeq: seq },
+    };
+  });
+}

@@ -1,0 +1,181 @@
+/**
+ * State of one run of the dist step, shared by `signer.ts` (up to the swap) and `release.ts` (after
+ * it). Phases are data, and every transition is checked here.
+ */
+import type { Effect } from "../../../base/effects.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import { invariant } from "../../../base/invariant.ts";
+import type { AnswerOf, Request } from "../../../wire/messages.ts";
+import type { Head, MergeConfig, StepResult } from "../config.ts";
+import type { Failure, Sender } from "../copy/sender.ts";
+import { latchFile } from "../files.ts";
+import type { Stage } from "../records.ts";
+import { NO_WITNESSES, type WitnessFile, witnessFile } from "./witness-file.ts";
+import { fileOf, type Witnessing } from "./witnessing.ts";
+
+export type DistPhase =
+  | "gating"
+  | "choosing"
+  | "rehashing"
+  | "staging"
+  | "swapping"
+  | "reading"
+  | "releasing"
+  | "done"
+  | "latched";
+
+export const distTransitions: Record<DistPhase, readonly DistPhase[]> = {
+  gating: ["choosing", "done", "latched"],
+  choosing: ["rehashing", "releasing", "done", "latched"],
+  rehashing: ["staging", "latched"],
+  staging: ["swapping", "done"],
+  swapping: ["reading", "releasing", "latched", "done"],
+  reading: ["swapping", "releasing", "latched", "done"],
+  releasing: ["done"],
+  done: [],
+  latched: ["done"],
+};
+
+export type DistState = {
+  readonly config: MergeConfig;
+  /** The run that makes the first head, of size 0: `log init`. */
+  readonly init: boolean;
+  phase: DistPhase;
+  /** The register's head as last read in this run. */
+  head: Head | null;
+  /** Whether the register answered in the gate. */
+  registerAnswered: boolean;
+  /** The request to the register that is still awaited: older answers are late. */
+  registerAsked: number;
+  /** The gate's requests by ID, and their replies. */
+  gateAsked: Map<number, NodeId>;
+  gateAnswers: Map<NodeId, AnswerOf<"copy.at"> | "lost">;
+  gateNeeded: boolean;
+  /** The largest verified size seen at the gate. Nothing smaller is signed. */
+  floor: number;
+  stage: Stage | null;
+  /**
+   * The stage is from an earlier run. This run finishes it and leaves any newer size to the next.
+   */
+  resumed: boolean;
+  candidate: Head | null;
+  /** Cosignature requests by ID, and the lines received by secondary. */
+  cosignAsked: Map<number, NodeId>;
+  cosignLines: Map<NodeId, string>;
+  /** The note that frontends get: the register's, with cosignatures. */
+  note: Uint8Array | null;
+  /** Null for a log without outside witnesses. */
+  witnessing: Witnessing | null;
+  /** The file `witnesses` as this run found it, if it got as far as reading it. */
+  witnessFile: WitnessFile | null;
+  /** The run's result, while that file is being written. */
+  ending: StepResult | null;
+  senders: Sender[];
+  /** Unanswered settle requests to storage nodes, by request ID. */
+  settleAsked: Map<number, NodeId>;
+  /** How many storage nodes have not confirmed the settle. A later run tells them again. */
+  settleOwed: number;
+  signedNow: boolean;
+  /** Only silent peers remain, and the timer `silent` is armed. */
+  hurried: boolean;
+  lastRequestId: number;
+  lastTicket: number;
+  /** The write whose `stored` moves the phase on. */
+  awaited: number;
+  failure: Failure | null;
+  notes: string[];
+};
+
+export type DistEffect = Effect<Request, StepResult>;
+
+export const initialDist = (config: MergeConfig, init = false): DistState => ({
+  config,
+  init,
+  phase: "gating",
+  head: null,
+  registerAnswered: false,
+  registerAsked: 0,
+  gateAsked: new Map(),
+  gateAnswers: new Map(),
+  gateNeeded: false,
+  floor: 0,
+  stage: null,
+  resumed: false,
+  candidate: null,
+  cosignAsked: new Map(),
+  cosignLines: new Map(),
+  note: null,
+  witnessing: null,
+  witnessFile: null,
+  ending: null,
+  senders: [],
+  settleAsked: new Map(),
+  settleOwed: 0,
+  signedNow: false,
+  hurried: false,
+  lastRequestId: 0,
+  lastTicket: 0,
+  awaited: 0,
+  failure: null,
+  notes: [],
+});
+
+export function enter(state: DistState, next: DistPhase): void {
+  if (state.phase === next) return;
+  invariant(distTransitions[state.phase].includes(next), `dist: ${next} may follow ${state.phase}`);
+  state.phase = next;
+}
+
+export function finish(state: DistState, failure: Failure | null = state.failure): DistEffect[] {
+  enter(state, "done");
+  const { witnessing } = state;
+  const file = witnessing === null ? NO_WITNESSES : fileOf(witnessing);
+  for (const { name, error } of file.witnesses)
+    if (error !== null) state.notes.push(`witness ${name}: ${error}`);
+  const published = state.senders.filter((each) => each.phase === "done").length;
+  const counts = {
+    signed: state.head?.size ?? 0,
+    published,
+    frontends: state.config.frontends.length,
+    cosigned: state.cosignLines.size,
+    owed: state.settleOwed,
+    ...(witnessing !== null && {
+      witnessed: witnessing.outcome?.count ?? 0,
+      witnesses: witnessing.asked.length,
+    }),
+  };
+  const body: StepResult = {
+    step: state.init ? "init" : "dist",
+    log: state.config.logName,
+    changed: state.signedNow,
+    counts: state.resumed ? { ...counts, resumed: 1 } : counts,
+    notes: state.notes,
+    ...(failure === null ? {} : { error: failure }),
+  };
+  const done: DistEffect = { kind: "done", body };
+  if (state.witnessFile === null || Bun.deepEquals(file, state.witnessFile)) return [done];
+  const ticket = ++state.lastTicket;
+  state.ending = body;
+  const files = [witnessFile(state.config, file)];
+  return [{ kind: "write", ticket, db: "log", batch: [], files }, done];
+}
+
+/**
+ * Any doubt about a signature halts the signer until an operator clears it. The latch is a file, so
+ * it outlives the run.
+ */
+export function latch(state: DistState, failure: Failure, timeMs: number): DistEffect[] {
+  enter(state, "latched");
+  const ticket = ++state.lastTicket;
+  return [
+    { kind: "mark", name: "sign.latched", text: `latched: ${failure.code}: ${failure.detail}` },
+    {
+      kind: "write",
+      ticket,
+      db: "log",
+      batch: [],
+      files: [latchFile(state.config, { ...failure, timeMs })],
+    },
+    ...finish(state, failure),
+  ];
+}

@@ -1,0 +1,93 @@
+/**
+ * What the signer takes from `[merge] witnessPolicy`, and the flag in the register through which a
+ * later primary learns that the log has witnesses (docs/design/log.md).
+ */
+import { equalBytes, fromUtf8, utf8 } from "../../../base/bytes.ts";
+import { EngineError } from "../../../base/errors.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import { ML_DSA_COSIGNATURE } from "../../format/key-types.ts";
+import { NOTE_SIGNATURES_MAX } from "../../format/note.ts";
+import { lackingFor, type Policy } from "../../format/policy.ts";
+import type { Head, MergeConfig, Witness, WitnessPolicy } from "../config.ts";
+
+/** A checkpoint on the wire and on disk. */
+const NOTE_BYTES_MAX = 64 * 1_024;
+/** Of a signature line without its name, in base64. */
+const ED25519_LINE_BYTES = 112;
+const ML_DSA_LINE_BYTES = 3_252;
+const MEMBER_LINE_BYTES = 352;
+const URL_FORM = /^https?:\/\/[^@?#]{1,1000}$/;
+const NAME_COUNT_MAX = 255;
+
+/** Throws BAD_CONFIG unless this log can get the policy's quorum from the witnesses that have a URL. */
+export function witnessPolicyOf(
+  policy: Policy,
+  config: Pick<MergeConfig, "origin" | "logPublicKey" | "secondaries">,
+): WitnessPolicy {
+  const { origin, logPublicKey, secondaries } = config;
+  const isListed = policy.logs.some(
+    ({ vkey }) => vkey.name === origin && equalBytes(vkey.publicKey, logPublicKey),
+  );
+  if (policy.logs.length > 0 && !isListed)
+    throw wrong(`none of its log lines has the key of ${origin}`);
+  const witnesses = policy.named.flatMap(({ name, vkey, url }, at): Witness[] => {
+    if (name.length > NAME_COUNT_MAX)
+      throw wrong(`a witness's name has more than ${NAME_COUNT_MAX} characters`);
+    if (vkey === null || url === null) return [];
+    if (!URL_FORM.test(url) || !url.isWellFormed() || !URL.canParse(url))
+      throw wrong(`${name}: expected an http:// or https:// URL without credentials or a query`);
+    return [{ name, vkey, url: url.replace(/\/$/, ""), peer: `witness.${at + 1}` as NodeId }];
+  });
+  const lacking = lackingFor(policy.quorum, new Set(witnesses.map(({ vkey }) => vkey)));
+  if (lacking !== null)
+    throw wrong(
+      `its quorum needs witnesses that have no URL, or a key of an unknown type: ${lacking}`,
+    );
+  const memberCount = 1 + secondaries.length;
+  const noteBytes = witnesses.reduce(
+    (sum, { vkey: { name, type } }) =>
+      sum +
+      utf8(name).length +
+      (type === ML_DSA_COSIGNATURE ? ML_DSA_LINE_BYTES : ED25519_LINE_BYTES),
+    (memberCount + 1) * MEMBER_LINE_BYTES,
+  );
+  if (memberCount + witnesses.length > NOTE_SIGNATURES_MAX || noteBytes > NOTE_BYTES_MAX)
+    throw wrong(
+      `${witnesses.length} witnesses are too many: a checkpoint has at most ${NOTE_SIGNATURES_MAX} signatures and 64 KiB`,
+    );
+  return { witnesses, quorum: policy.quorum, problem: null };
+}
+
+const wrong = (what: string): EngineError => new EngineError("BAD_CONFIG", what);
+
+/** Nothing is published under it. */
+export const unusablePolicy = (problem: string): WitnessPolicy => ({
+  witnesses: [],
+  quorum: null,
+  problem,
+});
+
+// ------------------------------------------------------------------ the register's flag
+
+/**
+ * The last line of the register's checkpoint while the log needs witnesses. It has the form of an
+ * unknown key's signature, so every release stores it. It is never published.
+ */
+const FLAG = "\u2014 cairn/needs-witnesses AAAAAAE=\n";
+
+export const needsWitnesses = (head: Pick<Head, "note"> | null): boolean =>
+  head !== null && fromUtf8(head.note).endsWith(FLAG);
+
+export function withFlag(note: Uint8Array, isSet: boolean): Uint8Array {
+  if (isSet === needsWitnesses({ note })) return note;
+  return utf8(isSet ? fromUtf8(note) + FLAG : fromUtf8(note).slice(0, -FLAG.length));
+}
+
+/** Only a policy with `quorum none` clears the flag. A primary without any policy leaves it. */
+export const flagAfter = (head: Head | null, policy: WitnessPolicy | undefined): boolean =>
+  policy === undefined || policy.problem !== null
+    ? policy !== undefined || needsWitnesses(head)
+    : policy.quorum !== null;
+
+export const lacksPolicyText = (self: string): string =>
+  `the log has witnesses, but ${self} has no merge.witnessPolicy; to do without them, name a policy with \`quorum none\``;

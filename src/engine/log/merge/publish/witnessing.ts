@@ -1,0 +1,199 @@
+/**
+ * The part of dist that asks outside witnesses for cosignatures (docs/design/log.md). A run waits
+ * only for the policy's quorum. A request may outlive its run: a later run then gets that answer in
+ * place of its own, and asks again.
+ */
+import { fromUtf8 } from "../../../base/bytes.ts";
+import type { Effect, Snapshot } from "../../../base/effects.ts";
+import type { AnswerOf, Request } from "../../../wire/messages.ts";
+import { checkpointBody } from "../../format/checkpoint.ts";
+import { cosignatureIn, cosignerName } from "../../format/cosignature.ts";
+import { parseNote } from "../../format/note.ts";
+import { lackingFor } from "../../format/policy.ts";
+import { LogReader } from "../../format/reader.ts";
+import { addCheckpointBody, verdictOf } from "../../format/witness.ts";
+import type { Head, MergeConfig, Witness, WitnessPolicy } from "../config.ts";
+import type { Failure } from "../copy/sender.ts";
+import { rows } from "../records.ts";
+import type { WitnessFile, WitnessRecord } from "./witness-file.ts";
+
+/** The limit for one request, and for a run's wait for the quorum. */
+export const WITNESS_WAIT_MS = 5_000;
+/** A witness that failed is left alone for this long, if the others can form the quorum. */
+const REST_MS = 2_000;
+/** An idle log's checkpoint is cosigned again at this age, which shows that it is still the newest. */
+const REFRESH_MS = 600_000;
+/** In one run: an earlier run's answer, a 409, and the cosignature. */
+const REQUEST_COUNT_MAX = 3;
+
+type Asked = {
+  readonly witness: Witness;
+  record: WitnessRecord;
+  /** Its cosignature of the head. */
+  line: string | null;
+  /** The request in flight. */
+  requestId: number | null;
+  requestCount: number;
+};
+
+export type Witnessing = {
+  readonly policy: WitnessPolicy;
+  readonly head: Head;
+  readonly asked: readonly Asked[];
+  /** The head with the secondaries' cosignatures, once those are no longer awaited. */
+  base: string | null;
+  isTimeUp: boolean;
+  /** Null until the run has decided whether to publish. */
+  outcome: { readonly withheld: Failure | null; readonly count: number } | null;
+};
+
+/** What this file needs of the run's state. */
+type Run = { readonly config: MergeConfig; lastRequestId: number };
+type WitnessEffect = Effect<Request, never>;
+
+/** Takes over the cosignatures that this head has already, from this primary or an earlier one. */
+export function beginWitnessing(
+  config: MergeConfig,
+  policy: WitnessPolicy,
+  { head, file }: { readonly head: Head; readonly file: WitnessFile },
+  snap: Snapshot,
+): Witnessing {
+  const published = rows.published(snap, config.log);
+  const signed = fromUtf8(head.note);
+  const { body } = parseNote(signed);
+  const kept = [file.note, published === null ? "" : fromUtf8(published.note)]
+    .filter((note) => note.startsWith(signed))
+    .map((note) => note.slice(signed.length));
+  const lines = kept.join("");
+  const ofMembers = Object.entries(config.cosignerKeys).map(([id, publicKey]) =>
+    cosignatureIn(lines, body, { name: cosignerName(config.origin, id), type: 4, publicKey }),
+  );
+  const asked = policy.witnesses.map((witness): Asked => {
+    const { name, vkey } = witness;
+    const record = file.witnesses.find((each) => each.name === name);
+    return {
+      witness,
+      record: record ?? { name, size: null, error: null, timeMs: 0 },
+      line: cosignatureIn(lines, body, vkey),
+      requestId: null,
+      requestCount: 0,
+    };
+  });
+  const base = kept.length === 0 ? null : signed + ofMembers.join("");
+  return { policy, head, asked, base, isTimeUp: false, outcome: null };
+}
+
+/** The clock decides only when a witness is asked, so a jump in either direction does no harm. */
+export function askWitnesses(
+  run: Run,
+  own: Witnessing,
+  snap: Snapshot,
+  timeMs: number,
+): WitnessEffect[] {
+  const canSpare =
+    lacking(own, ({ line, record }) => line !== null || record.error === null) === null;
+  const due = own.asked.filter(({ line, record }) => {
+    const ageMs = Math.abs(timeMs - record.timeMs);
+    if (record.error !== null) return !canSpare || ageMs >= REST_MS;
+    return line === null || ageMs >= REFRESH_MS;
+  });
+  // Nothing is signed while this run waits, and a receipt's promise must hold.
+  const afterMs = Math.min(WITNESS_WAIT_MS, run.config.promiseMs / 4);
+  return [
+    ...due.map((each) => ask(run, own, each, snap)),
+    { kind: "arm", timer: "witnesses", afterMs },
+  ];
+}
+
+function ask(run: Run, { head }: Witnessing, asked: Asked, snap: Snapshot): WitnessEffect {
+  const { witness, record } = asked;
+  const { size } = head;
+  // With 0, a witness that is further tells its size.
+  const oldSize = record.size !== null && record.size <= size ? record.size : 0;
+  const proof = new LogReader(snap, run.config.log).consistency(oldSize, size);
+  const body = addCheckpointBody(oldSize, proof, fromUtf8(head.note));
+  asked.requestId = ++run.lastRequestId;
+  asked.requestCount++;
+  return {
+    kind: "send",
+    to: witness.peer,
+    requestId: asked.requestId,
+    body: { kind: "witness.add", url: witness.url, oldSize, size, body },
+  };
+}
+
+export function onWitness(
+  run: Run,
+  own: Witnessing,
+  { requestId, body }: { readonly requestId: number; readonly body: AnswerOf<"witness.answered"> },
+  snap: Snapshot,
+  timeMs: number,
+): WitnessEffect[] {
+  const asked = own.asked.find((each) => each.requestId === requestId);
+  if (asked === undefined) return [{ kind: "mark", name: "sign.late-answer" }];
+  asked.requestId = null;
+  const { head } = own;
+  const { origin, log } = run.config;
+  const size = Math.min(body.size, head.size);
+  const isEarlier = size < head.size;
+  const root = isEarlier ? new LogReader(snap, log).rootAt(size) : head.root;
+  const verdict = verdictOf(body, checkpointBody({ origin, size, root }), asked.witness.vkey);
+  const mayAsk = asked.requestCount < REQUEST_COUNT_MAX;
+  const again = (): WitnessEffect[] => (mayAsk ? [ask(run, own, asked, snap)] : []);
+  if (verdict.kind === "cosigned") {
+    asked.record = { ...asked.record, size, error: null, timeMs };
+    if (isEarlier) return again();
+    asked.line = verdict.line;
+    return [];
+  }
+  if (verdict.kind === "failed")
+    return [fail(asked, verdict.why, timeMs), ...(isEarlier ? again() : [])];
+  asked.record = { ...asked.record, size: verdict.size };
+  if (verdict.size > head.size)
+    return [fail(asked, `it has cosigned size ${verdict.size}, more than this log has`, timeMs)];
+  return mayAsk ? again() : [fail(asked, "the size that it reports keeps changing", timeMs)];
+}
+
+function fail(asked: Asked, error: string, timeMs: number): WitnessEffect {
+  asked.record = { ...asked.record, error, timeMs };
+  return { kind: "mark", name: "sign.witness-failed", text: `${asked.witness.name}: ${error}` };
+}
+
+/** The run waits no longer. If the quorum lacks, that is the fault of those that are silent. */
+export function onWitnessesEnd(own: Witnessing, timeMs: number): WitnessEffect[] {
+  own.isTimeUp = true;
+  const silent = own.asked.filter(({ requestId, line }) => requestId !== null && line === null);
+  return own.outcome === null ? silent.map((each) => fail(each, NO_ANSWER, timeMs)) : [];
+}
+
+export const NO_ANSWER = "no answer in time";
+
+/** The note to publish, or why there is none in this run; null while that is open. */
+export function decide(own: Witnessing): string | Failure | null {
+  const { policy, asked, base, isTimeUp, outcome } = own;
+  if (base === null || outcome !== null) return null;
+  const short = lacking(own, ({ line }) => line !== null);
+  if (short !== null && !isTimeUp && asked.some(({ requestId }) => requestId !== null)) return null;
+  const withheld: Failure | null =
+    policy.problem !== null
+      ? { code: "BAD_CONFIG", detail: policy.problem }
+      : short === null
+        ? null
+        : { code: "UNAVAILABLE", detail: `too few witnesses have cosigned; missing: ${short}` };
+  const content = asked.filter(({ line, record }) => line !== null && record.error === null);
+  own.outcome = { withheld, count: content.length };
+  return withheld ?? noteOf(own);
+}
+
+const lacking = ({ policy, asked }: Witnessing, counts: (each: Asked) => boolean): string | null =>
+  lackingFor(policy.quorum, new Set(asked.filter(counts).map(({ witness }) => witness.vkey)));
+
+const noteOf = ({ base, asked }: Witnessing): string =>
+  base === null ? "" : base + asked.map(({ line }) => line).join("");
+
+/** What the run leaves for the next. It may have cosignatures that came too late to be published. */
+export const fileOf = (own: Witnessing): WitnessFile => ({
+  withheld: own.outcome?.withheld?.detail ?? null,
+  witnesses: own.asked.map(({ record }) => record),
+  note: noteOf(own),
+});

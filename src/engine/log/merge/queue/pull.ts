@@ -1,0 +1,252 @@
+/**
+ * Pulls the entries of a batch. Each is requested once, from a storage node that listed it, with up
+ * to four requests in flight per node. If that node is silent or lacks the entry, another that
+ * listed it is tried. Every entry received is checked against the requested hash. An entry that no
+ * node supplies is left out of the batch and blocks no other.
+ */
+import { markOf } from "../../../base/effect-list.ts";
+import { EngineError } from "../../../base/errors.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import {
+  type Answer,
+  type AnswerOf,
+  BUNDLE_BYTES_MAX,
+  GET_COUNT_MAX,
+} from "../../../wire/messages.ts";
+import { bundleOffsets, LENGTH_BYTES } from "../../format/entry.ts";
+import { leafHashesAt } from "../../format/merkle.ts";
+import { equalAt, pickHashes, tableHashes } from "../hash-table.ts";
+import type { Batch, Lane, QueueEffect, QueueState } from "./state.ts";
+
+/** The usual timeout for a peer's reply. After it, the storage node is left out of this run. */
+export const PULL_WAIT_MS = 10_000;
+const IN_FLIGHT_MAX = 4;
+/**
+ * Consecutive entries requested from one storage node before the next one's turn. Entries that a
+ * node listed together lie together on its disk, so a run is read in one go.
+ */
+const RUN_COUNT = 512;
+
+const pullTimer = (lane: Lane): string => `pull.${lane.storage}`;
+
+/** Distributes the batch in runs among the nodes that listed it, each run to the least loaded. */
+export function startPull(state: QueueState, batch: Batch): QueueEffect[] {
+  let lane = -1;
+  for (let candidate = 0; candidate < batch.table.count; candidate++) {
+    const isListed = lane >= 0 && ((batch.listers[candidate] as number) & (1 << lane)) !== 0;
+    if (isListed && candidate % RUN_COUNT !== 0) (state.lanes[lane] as Lane).wanted.push(candidate);
+    else lane = assign(state, batch, candidate);
+  }
+  return state.lanes.flatMap((_, lane) => sendGets(state, batch, lane));
+}
+
+/**
+ * Assigns the candidate to a node that listed it and returns that lane. Returns -1 if there is
+ * none, which leaves it out of this batch.
+ */
+function assign(state: QueueState, batch: Batch, candidate: number): number {
+  const left = (batch.listers[candidate] as number) & ~(batch.absent[candidate] as number);
+  let best = -1;
+  for (let at = 0; at < state.lanes.length; at++) {
+    const lane = state.lanes[at] as Lane;
+    if (
+      (left & (1 << at)) !== 0 &&
+      lane.gone === null &&
+      (best < 0 || lane.wanted.length < (state.lanes[best] as Lane).wanted.length)
+    )
+      best = at;
+  }
+  if (best < 0) batch.openCount--;
+  else (state.lanes[best] as Lane).wanted.push(candidate);
+  return best;
+}
+
+function sendGets(state: QueueState, batch: Batch, at: number): QueueEffect[] {
+  const lane = state.lanes[at] as Lane;
+  const effects: QueueEffect[] = [];
+  while (lane.gone === null && lane.wanted.length > 0 && lane.askedCount < IN_FLIGHT_MAX) {
+    const candidates = lane.wanted.splice(0, chunkCount(batch, lane.wanted));
+    const requestId = ++state.lastRequestId;
+    const { log, epoch } = state.config;
+    state.gets.set(requestId, { lane: at, candidates });
+    lane.askedCount++;
+    effects.push({
+      kind: "send",
+      to: lane.storage,
+      requestId,
+      body: {
+        kind: "storage.get",
+        log,
+        epoch,
+        hashes: pickHashes(tableHashes(batch.table), candidates),
+      },
+    });
+  }
+  if (effects.length > 0)
+    effects.push({ kind: "arm", timer: pullTimer(lane), afterMs: PULL_WAIT_MS });
+  return effects;
+}
+
+/** How many of the wanted entries fit in one reply. */
+function chunkCount(batch: Batch, wanted: readonly number[]): number {
+  let count = 0;
+  for (let bytes = 0; count < wanted.length && count < GET_COUNT_MAX; count++) {
+    bytes += (batch.bytes[wanted[count] as number] as number) + LENGTH_BYTES;
+    if (bytes > BUNDLE_BYTES_MAX && count > 0) break;
+  }
+  return count;
+}
+
+export function onEntries(
+  state: QueueState,
+  from: NodeId,
+  requestId: number,
+  body: Answer,
+): QueueEffect[] {
+  const get = state.gets.get(requestId);
+  const batch = state.pulling;
+  const lane = get === undefined ? undefined : state.lanes[get.lane];
+  if (get === undefined || batch === null || lane === undefined || lane.storage !== from)
+    return [markOf("queue.late-answer", `${from}: answer ${requestId} is over`)];
+  state.gets.delete(requestId);
+  lane.askedCount--;
+  if (body.kind !== "storage.entries") {
+    get.candidates.forEach((candidate) => {
+      lane.wanted.push(candidate);
+    });
+    return leaveOut(
+      state,
+      get.lane,
+      body.kind === "refused" ? `${body.code}: ${body.text}` : `answered ${body.kind}`,
+    );
+  }
+  const effects = takeEntries(state, batch, get, body);
+  const timer: QueueEffect =
+    lane.askedCount > 0
+      ? { kind: "arm", timer: pullTimer(lane), afterMs: PULL_WAIT_MS }
+      : { kind: "disarm", timer: pullTimer(lane) };
+  return [timer, ...effects, ...state.lanes.flatMap((_, at) => sendGets(state, batch, at))];
+}
+
+type Get = { readonly lane: number; readonly candidates: readonly number[] };
+
+function takeEntries(
+  state: QueueState,
+  batch: Batch,
+  get: Get,
+  answer: AnswerOf<"storage.entries">,
+): QueueEffect[] {
+  const came = openBundle(answer, get.candidates.length);
+  // The batch was sized by the listed lengths. Without this check it could grow to 64 KiB per
+  // entry.
+  const isLonger = answer.bundle.length > listedBytes(batch, get.candidates, answer.served);
+  if (came === null || isLonger) {
+    (state.lanes[get.lane] as Lane).wanted.push(...get.candidates);
+    return leaveOut(
+      state,
+      get.lane,
+      came === null
+        ? "an answer that does not decode"
+        : "it listed entries as shorter than they are",
+    );
+  }
+  const chunk = batch.chunks.push(answer.bundle) - 1;
+  const absent = new Set(answer.absent);
+  const lost: number[] = [];
+  let k = 0;
+  for (let i = 0; i < answer.served; i++) {
+    const candidate = get.candidates[i] as number;
+    if (absent.has(i)) {
+      lost.push(candidate);
+      continue;
+    }
+    const isRight = equalAt(came.hashes, k * 32, batch.table.hashes, candidate * 32);
+    batch.from[candidate] = came.offsets[k] as number;
+    batch.to[candidate] = came.offsets[++k] as number;
+    if (!isRight) lost.push(candidate);
+    else if (batch.chunk[candidate] === -1) {
+      batch.chunk[candidate] = chunk;
+      batch.openCount--;
+    }
+  }
+  (state.lanes[get.lane] as Lane).wanted.unshift(...get.candidates.slice(answer.served));
+  return passOn(state, batch, get.lane, lost);
+}
+
+/** The bundle size of the first `count` candidates, by their listed lengths. */
+function listedBytes(batch: Batch, candidates: readonly number[], count: number): number {
+  let bytes = 0;
+  for (let i = 0; i < count; i++)
+    bytes += (batch.bytes[candidates[i] as number] as number) + LENGTH_BYTES;
+  return bytes;
+}
+
+/** This node lacks the entries or sent wrong bytes, so another node that listed them is asked. */
+function passOn(
+  state: QueueState,
+  batch: Batch,
+  at: number,
+  candidates: readonly number[],
+): QueueEffect[] {
+  for (const candidate of candidates) {
+    batch.absent[candidate] = (batch.absent[candidate] as number) | (1 << at);
+    assign(state, batch, candidate);
+  }
+  return candidates.length === 0
+    ? []
+    : [
+        markOf(
+          "queue.absent",
+          `${state.lanes[at]?.storage}: ${candidates.length} entries it listed are not there`,
+        ),
+      ];
+}
+
+/** Hashes and offsets of the entries that came; null where the answer contradicts itself. */
+function openBundle(
+  { bundle, served, absent }: AnswerOf<"storage.entries">,
+  asked: number,
+): { hashes: Uint8Array; offsets: Uint32Array } | null {
+  try {
+    const offsets = bundleOffsets(bundle);
+    const isWhole =
+      served > 0 &&
+      served <= asked &&
+      offsets.length - 1 === served - absent.length &&
+      absent.every((i, at) => i < served && i > (absent[at - 1] ?? -1));
+    return isWhole ? { hashes: leafHashesAt(bundle, offsets), offsets } : null;
+  } catch (cause) {
+    if (cause instanceof EngineError && cause.code === "LOG_ENCODING") return null;
+    throw cause;
+  }
+}
+
+/**
+ * Stops using this storage node for this run, and reassigns its entries to the other nodes that
+ * listed them.
+ */
+export function leaveOut(state: QueueState, at: number, why: string): QueueEffect[] {
+  const lane = state.lanes[at] as Lane;
+  if (lane.gone !== null) return [];
+  lane.gone = why;
+  const orphans = lane.wanted.splice(0);
+  for (const [requestId, get] of state.gets) {
+    if (get.lane !== at) continue;
+    orphans.push(...get.candidates);
+    state.gets.delete(requestId);
+  }
+  lane.askedCount = 0;
+  const batch = state.pulling;
+  if (batch !== null) for (const candidate of orphans) assign(state, batch, candidate);
+  state.notes.push(`${lane.storage}: ${why}; what only it listed waits for the next run`);
+  const effects: QueueEffect[] = [
+    { kind: "disarm", timer: pullTimer(lane) },
+    markOf("queue.left-out", `${lane.storage}: ${why}`),
+  ];
+  return batch === null
+    ? effects
+    : [...effects, ...state.lanes.flatMap((_, each) => sendGets(state, batch, each))];
+}
+
+export const laneOfTimer = (state: QueueState, timer: string): number =>
+  state.lanes.findIndex((lane) => pullTimer(lane) === timer);

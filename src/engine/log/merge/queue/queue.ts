@@ -1,0 +1,237 @@
+/**
+ * The queue handler: the only process that orders entries (docs/design/log.md). It reads what the
+ * fetchers queued, drops duplicates, pulls each entry once, commits in batches, and then updates
+ * `logorder` and `currentsize`. It runs once, up to what the queue files held at its start. The
+ * next batch is read and pulled while one is being written. Never signs or writes to a queue file.
+ */
+import { toHex } from "../../../base/bytes.ts";
+import { markOf } from "../../../base/effect-list.ts";
+import type { Event, Snapshot } from "../../../base/effects.ts";
+import { unreachable } from "../../../base/invariant.ts";
+import type { Answer } from "../../../wire/messages.ts";
+import { DamagedIndex, renewalOps, renewOps } from "../../format/hash-index.ts";
+import { LogReader } from "../../format/reader.ts";
+import type { MergeConfig, StepResult } from "../config.ts";
+import { readLatch, readSth } from "../files.ts";
+import { readEdge, unverifiedCutOps } from "../records.ts";
+import { commitBatch } from "./commit.ts";
+import { laneOfTimer, leaveOut, onEntries, PULL_WAIT_MS, startPull } from "./pull.ts";
+import { openLanes, readBatch } from "./read.ts";
+import { recoverFiles } from "./recover.ts";
+import { enter, type QueueEffect, type QueueFailure, type QueueState } from "./state.ts";
+
+export const initialQueue = (
+  config: MergeConfig,
+  givenUp: ReadonlySet<string> = new Set(),
+): QueueState => ({
+  config,
+  givenUp,
+  phase: "handing",
+  lanes: [],
+  pulling: null,
+  writing: null,
+  gets: new Map(),
+  heldAsked: false,
+  lastRequestId: 0,
+  lastTicket: 0,
+  size: 0,
+  sequencedCount: 0,
+  repeatCount: 0,
+  changed: false,
+  notes: [],
+});
+
+export function stepQueue(
+  state: QueueState,
+  event: Event<never, Answer>,
+  snap: Snapshot,
+): QueueEffect[] {
+  if (state.phase === "done" || state.phase === "latched")
+    return [markOf("queue.late", `${event.kind} after the end`)];
+  try {
+    return take(state, event, snap);
+  } catch (cause) {
+    // A commit in flight may also write to the index. In that case, rethrow: a later run finds the
+    // damage again.
+    if (!(cause instanceof DamagedIndex) || state.writing !== null) throw cause;
+    const batch = renewOps(snap, state.config.log, "i");
+    return [
+      { kind: "write", ticket: ++state.lastTicket, db: "log", batch },
+      { kind: "halt", code: cause.code, detail: `${cause.message}; the next run rebuilds it` },
+    ];
+  }
+}
+
+function take(state: QueueState, event: Event<never, Answer>, snap: Snapshot): QueueEffect[] {
+  switch (event.kind) {
+    case "start":
+      return onStart(state, snap, event.timeMs);
+    case "message":
+      return onMessage(state, event, snap);
+    case "timer":
+      return [
+        ...leaveOut(state, laneOfTimer(state, event.timer), `no answer in ${PULL_WAIT_MS} ms`),
+        ...advance(state, snap, event.timeMs),
+      ];
+    case "lost":
+      return onLost(state, event.peer, snap, event.timeMs);
+    case "stored":
+      return onStored(state, event.ticket, snap, event.timeMs);
+    case "full":
+      return [
+        end(state, { code: "STORE_FULL", detail: `the order stays at ${state.size}: disk full` }),
+      ];
+    case "request":
+      return [];
+    default:
+      return unreachable(event);
+  }
+}
+
+function onStart(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect[] {
+  const latch = readLatch(snap, state.config);
+  if (latch.kind !== "missing")
+    return [
+      end(state, {
+        code: "MERGE_LATCHED",
+        detail: latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why,
+      }),
+    ];
+  state.size = readEdge(snap, state.config.log).size;
+  // The first head has size 0. Entries ordered before it would look like a lost register.
+  if (state.size === 0 && readSth(snap, state.config).kind === "missing") {
+    state.notes.push("the log has no first head yet: `cairn log init` makes it");
+    return [markOf("queue.uninitialised", "waits for the first head"), end(state, null)];
+  }
+  return recover(state, snap, timeMs);
+}
+
+/** Repairs the files first: nothing is read until they match LMDB. */
+function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect[] {
+  // If `log/` came from a secondary, its unverified tail is the old primary's order. Those entries
+  // are listed and ordered again.
+  const tail = unverifiedCutOps(snap, state.config.log);
+  if (tail.length > 0) {
+    state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
+    const why = `this log was copied from a secondary: the entries beyond ${state.size} were not verified there, and are dropped`;
+    return [
+      markOf("queue.tail-cut", why),
+      { kind: "write", ticket: state.lastTicket, db: "log", batch: tail, files: [] },
+    ];
+  }
+  const reader = new LogReader(snap, state.config.log);
+  const renewal = renewalOps(snap, state.config.log, "i", state.size, (from, to) =>
+    reader.indexHashes(from, to),
+  );
+  if (renewal !== null) {
+    state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
+    return [
+      markOf("queue.index-anew", "the hash index was damaged: it is built anew from the order"),
+      { kind: "write", ticket: state.lastTicket, db: "log", batch: renewal },
+    ];
+  }
+  const recovery = recoverFiles(snap, state.config, timeMs);
+  if (recovery.kind === "failed") return [end(state, recovery)];
+  if (recovery.files.length > 0) {
+    state.changed = true;
+    state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
+    return [
+      markOf("queue.recovered", recovery.why),
+      { kind: "write", ticket: state.lastTicket, db: "log", batch: [], files: recovery.files },
+    ];
+  }
+  enter(state, "reading");
+  state.lanes.push(...openLanes(snap, state.config, state.notes));
+  return advance(state, snap, timeMs);
+}
+
+type Message = Extract<Event<never, Answer>, { kind: "message" }>;
+
+function onMessage(
+  state: QueueState,
+  { from, requestId, body, timeMs }: Message,
+  snap: Snapshot,
+): QueueEffect[] {
+  if (body.kind === "refused" && body.code === "MERGE_FENCED" && state.gets.has(requestId))
+    return [end(state, { code: "MERGE_FENCED", detail: body.text })];
+  return [...onEntries(state, from, requestId, body), ...advance(state, snap, timeMs)];
+}
+
+function onLost(state: QueueState, peer: string, snap: Snapshot, timeMs: number): QueueEffect[] {
+  const at = state.lanes.findIndex((lane) => lane.storage === peer && lane.askedCount > 0);
+  return at < 0 ? [] : [...leaveOut(state, at, "link lost"), ...advance(state, snap, timeMs)];
+}
+
+function onStored(
+  state: QueueState,
+  ticket: number,
+  snap: Snapshot,
+  timeMs: number,
+): QueueEffect[] {
+  const { writing } = state;
+  if (writing === null || writing.ticket !== ticket) return [];
+  state.writing = null;
+  if (state.phase === "handing") return recover(state, snap, timeMs);
+  state.changed ||= writing.size > state.size;
+  state.size = writing.size;
+  goOn(state);
+  return advance(state, snap, timeMs);
+}
+
+/** The batch is finished. Its files were written with it. */
+function goOn(state: QueueState): void {
+  enter(state, "handing");
+  enter(state, "reading");
+}
+
+/**
+ * Reads, pulls and commits until it must wait. Writes are listed last, so that no request of the
+ * next batch waits for one.
+ */
+function advance(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect[] {
+  const effects: QueueEffect[] = [];
+  const writes: QueueEffect[] = [];
+  for (;;) {
+    if (state.pulling === null) {
+      state.pulling = readBatch(state, snap, effects);
+      if (state.pulling !== null) effects.push(...startPull(state, state.pulling));
+    }
+    if (state.writing !== null) return [...effects, ...writes];
+    if (state.pulling === null) return [...effects, end(state, null)];
+    enter(state, "pulling");
+    if (state.pulling.openCount > 0) return effects;
+    const batch = state.pulling;
+    state.pulling = null;
+    enter(state, "committing");
+    writes.push(...commitBatch(state, batch, snap, timeMs));
+    if (state.writing === null) goOn(state);
+  }
+}
+
+function end(state: QueueState, error: QueueFailure | null): QueueEffect {
+  const isLatched = error !== null && error.code !== "STORE_FULL";
+  enter(state, isLatched ? "latched" : "done");
+  const held = state.lanes.flatMap(({ storage, cursor }) =>
+    cursor === null || cursor.held.seqs.length === 0 ? [] : [{ storage, ...cursor.held }],
+  );
+  for (const { storage, seqs, hashes } of held)
+    state.notes.push(
+      `${storage} listed ${seqs.length} entries that nobody can serve, the first as seq ${seqs[0]}: ${toHex(hashes.subarray(0, 32))}`,
+    );
+  const body: StepResult = {
+    step: "queue",
+    log: state.config.logName,
+    changed: state.changed,
+    counts: {
+      sequenced: state.sequencedCount,
+      repeats: state.repeatCount,
+      size: state.size,
+      held: held.reduce((sum, each) => sum + each.seqs.length, 0),
+    },
+    notes: state.notes,
+  };
+  return {
+    kind: "done",
+    body: error === null ? body : { ...body, error: { code: error.code, detail: error.detail } },
+  };
+}

@@ -1,0 +1,147 @@
+/**
+ * Fetches a whole copy of the log from the other members into an empty database
+ * (docs/design/log.md). `survey` asks how far they are, `chooseTarget` picks the tree, and
+ * `fetchCopy` proves each piece against its root before storing it. The caller decides whether the
+ * old copy may be given up, and keeps all other writers away.
+ */
+
+import { concatBytes, equalBytes, toHex } from "../../../base/bytes.ts";
+import { EngineError } from "../../../base/errors.ts";
+import { HASH_BYTES, type NodeId } from "../../../base/ids.ts";
+import { lastOf, spawn, type Task } from "../../../host/task.ts";
+import { eraseOps } from "../../format/hash-renewal.ts";
+import { type Edge, EMPTY_EDGE, edgeRoot, foldEdge } from "../../format/merkle.ts";
+import { LogReader } from "../../format/reader.ts";
+import { tilesOf } from "../../format/tile.ts";
+import type { Head, MergeConfig } from "../config.ts";
+import type { Summary } from "../copy/pieces.ts";
+import { putEdge, rows } from "../records.ts";
+import { otherCopies } from "./findings.ts";
+import { refillIndex } from "./mend.ts";
+import type { RepairRun } from "./run.ts";
+import { Sources } from "./sources.ts";
+import { walkTree } from "./tree.ts";
+
+type SizeAndRoot = Pick<Head, "size" | "root">;
+
+export type Survey = {
+  readonly copies: ReadonlyMap<NodeId, Summary>;
+  /** The copies and storage nodes that are silent, damaged, or behind a promotion. */
+  readonly missing: readonly NodeId[];
+};
+
+export type Target = SizeAndRoot & {
+  /** The copy that has verified this tree. */
+  readonly holder: NodeId;
+  /** The newest signed checkpoint that is known. The tree must extend it. */
+  readonly signed: SizeAndRoot;
+  /** That checkpoint as a frontend serves it, or null if none does yet. */
+  readonly published: Head | null;
+};
+
+export function* survey(run: RepairRun): Task<Survey> {
+  const { config } = run;
+  const sources = new Sources(run);
+  const holders = otherCopies(config);
+  const peers = [...new Set([...holders, ...config.storages])].filter((id) => id !== config.self);
+  // A promoted primary also takes entries that are not signed, so those must be of its own epoch.
+  const isPromoted = config.self === config.primary && config.epoch > 1;
+  function* summaryOf(peer: NodeId): Task<Summary | null> {
+    return isPromoted && (yield* sources.isOfOlderEpoch(peer))
+      ? null
+      : yield* sources.summary(peer);
+  }
+  const asked = peers.map((peer) => spawn(summaryOf(peer)));
+  yield* lastOf(asked);
+  const summaries = asked.map((each) => each.result());
+  const copies = new Map<NodeId, Summary>();
+  for (const [i, peer] of peers.entries()) {
+    const summary = summaries[i];
+    if (summary && holders.includes(peer)) copies.set(peer, summary);
+  }
+  return { copies, missing: peers.filter((_, i) => summaries[i] === null) };
+}
+
+/**
+ * A secondary or frontend fetches the newest signed tree, and the primary sends it the rest. The
+ * primary fetches the longest tree that any copy has verified, which it could otherwise contradict.
+ * `register` is the newest head that this node knows of. Null if no copy has it.
+ */
+export function chooseTarget(
+  { self, primary }: MergeConfig,
+  { copies }: Survey,
+  register: SizeAndRoot | null,
+): Target | null {
+  const heads = [...copies.values()].flatMap(({ published }) => published ?? []);
+  const [newest = null] = heads.sort((a, b) => b.size - a.size);
+  const published = newest !== null && newest.size >= (register?.size ?? 0) ? newest : null;
+  const signed = published ?? register ?? { size: 0, root: edgeRoot(EMPTY_EDGE) };
+  const [longest] = [...copies].sort(([, a], [, b]) => b.size - a.size);
+  if (longest === undefined || longest[1].size < signed.size) return null;
+  const { size, root } = self === primary ? longest[1] : signed;
+  return { size, root, holder: longest[0], signed, published };
+}
+
+/**
+ * Throws UNAVAILABLE if no member supplies a piece, and LOG_ROOT_MISMATCH if the tree does not
+ * extend the signed one. The edge is written after the tree, so an unfinished copy counts as empty.
+ */
+export function* fetchCopy(run: RepairRun, target: Target): Task {
+  const { log, self, primary, frontends } = run.config;
+  const { size, root, signed, published } = target;
+  const sources = new Sources(run);
+  const edge = yield* fetchEdge(run, sources, target);
+  const [lacking] = yield* walkTree(run, edge, { sources, isExclusive: true });
+  if (lacking !== undefined)
+    throw new EngineError("UNAVAILABLE", `${lacking.detail}, and no other node supplies it`);
+  const mine = run.read((snap) => new LogReader(snap, log).rootAt(signed.size));
+  if (!equalBytes(mine, signed.root))
+    throw new EngineError(
+      "LOG_ROOT_MISMATCH",
+      `size ${signed.size}: the copy of ${target.holder} has root ${toHex(mine)}, but ${toHex(signed.root)} was signed`,
+    );
+  const sizes = { orderSize: size, storedSize: size, verifiedSize: size, verifiedRoot: root };
+  yield* run.write([
+    putEdge(log, edge),
+    ...(self === primary ? [] : [rows.putCopy(log, sizes)]),
+    ...eraseOps({ log, space: "i" }),
+  ]);
+  yield* refillIndex(run);
+  if (!frontends.includes(self)) return;
+  yield* fetchHeads(run, sources, signed.size);
+  if (published !== null)
+    yield* run.write([rows.putPublished(log, published), rows.putHead(log, published)]);
+}
+
+/** The partial tiles of all levels give the edge. Only together can they be checked. */
+function* fetchEdge({ config }: RepairRun, sources: Sources, { size, root }: Target): Task<Edge> {
+  const partial = tilesOf(size).filter(({ width }) => width > 0);
+  if (partial.length === 0) return EMPTY_EDGE;
+  for (const peer of otherCopies(config)) {
+    const nodes: Uint8Array[] = [];
+    for (const { level, fullCount: n, width } of partial.toReversed()) {
+      const isWhole = (hashes: Uint8Array): boolean => hashes.length === width * HASH_BYTES;
+      const hashes = yield* sources.tile({ level, n, width }, isWhole, [peer]);
+      if (hashes !== null) nodes.push(foldEdge(EMPTY_EDGE, hashes).nodes);
+    }
+    const edge = { size, nodes: concatBytes(...nodes) };
+    if (nodes.length === partial.length && equalBytes(edgeRoot(edge), root)) return edge;
+  }
+  throw new EngineError(
+    "UNAVAILABLE",
+    `no other node supplies a tree of size ${size} with root ${toHex(root)}`,
+  );
+}
+
+/** The earlier checkpoints, which serve proofs of their sizes. */
+function* fetchHeads(run: RepairRun, sources: Sources, size: number): Task {
+  const { log, self, frontends } = run.config;
+  let from = 0;
+  for (const peer of frontends.filter((name) => name !== self))
+    for (; from < size; yield* run.pause()) {
+      const heads = yield* sources.heads(peer, from, size);
+      if (heads.length === 0) break;
+      yield* run.write(heads.map((head) => rows.putHead(log, head)));
+      from = Math.max(...heads.map((head) => head.size)) + 1;
+    }
+}

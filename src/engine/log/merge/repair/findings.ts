@@ -1,0 +1,51 @@
+/**
+ * What a scrub of the log finds, and helpers that every part of a repair uses (docs/design/log.md).
+ */
+import { EngineError } from "../../../base/errors.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import type { MergeConfig } from "../config.ts";
+
+/** A tile or bundle that is unreadable, missing, or not part of the tree. */
+export type TreeFinding = {
+  readonly kind: "tile" | "entries";
+  readonly detail: string;
+  /** The leaves below it. */
+  readonly from: number;
+  readonly to: number;
+  /** It is partial, so the merge still appends to it. */
+  readonly isGrowing: boolean;
+};
+/** A row that fails its checksum. */
+export type RowFinding = {
+  readonly kind: "row";
+  readonly detail: string;
+  readonly key: Uint8Array;
+};
+/** Damage that no write can mend: to LMDB's own pages, to a key, or to the tree as a whole. */
+export type StructureFinding = { readonly kind: "structure"; readonly detail: string };
+export type Finding = TreeFinding | RowFinding | StructureFinding;
+
+export const isPiece = (finding: Finding): finding is TreeFinding =>
+  finding.kind === "tile" || finding.kind === "entries";
+
+/** More findings than this are left to the next scrub. */
+export const FINDING_COUNT_MAX = 1_024;
+
+/** Whether an error says that a row is damaged or missing. */
+export const isUnreadable = (cause: unknown): cause is EngineError =>
+  cause instanceof EngineError &&
+  (cause.code === "STORE_CORRUPT" || cause.code === "LOG_RANGE" || cause.code === "LOG_ENCODING");
+
+/** The result of `read`, or the error if what it reads is damaged or missing. */
+export function attempt<T>(read: () => T): T | EngineError {
+  try {
+    return read();
+  } catch (cause) {
+    if (isUnreadable(cause)) return cause;
+    throw cause;
+  }
+}
+
+/** The other members that keep a copy of the log. */
+export const otherCopies = ({ self, primary, secondaries, frontends }: MergeConfig): NodeId[] =>
+  [...new Set([...secondaries, ...frontends, primary])].filter((name) => name !== self);

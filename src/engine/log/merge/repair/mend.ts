@@ -1,0 +1,224 @@
+/**
+ * Repairs what a scrub found, in place (docs/design/log.md). Full tiles and bundles never change,
+ * so they are replaced while the log runs. Every other row has a writer, which the host stops for
+ * the moment. A row is recomputed from others, fetched and proven, or deleted if its writer can do
+ * without it.
+ */
+
+import { equalBytes, readU64be, toHex } from "../../../base/bytes.ts";
+import type { Op, Snapshot } from "../../../base/effects.ts";
+import { EngineError } from "../../../base/errors.ts";
+import { HASH_BYTES } from "../../../base/ids.ts";
+import type { Task } from "../../../host/task.ts";
+import { logKeys } from "../../../store/keys.ts";
+import { orderCutOps } from "../../format/append.ts";
+import { renewalOps } from "../../format/hash-index.ts";
+import { eraseOps } from "../../format/hash-renewal.ts";
+import { EMPTY_ROOT, edgeRoot } from "../../format/merkle.ts";
+import { LogReader } from "../../format/reader.ts";
+import { TILE_WIDTH } from "../../format/tile.ts";
+import type { Head, MergeConfig } from "../config.ts";
+import { readCurrentSize } from "../files.ts";
+import { headRecord, putEdge, readEdge, rows, unverifiedCutOps } from "../records.ts";
+import {
+  attempt,
+  type Finding,
+  isPiece,
+  otherCopies,
+  type RowFinding,
+  type TreeFinding,
+} from "./findings.ts";
+import type { RepairRun } from "./run.ts";
+import { isTreeRow, ownEdge, tagOf } from "./scrub.ts";
+import { Sources } from "./sources.ts";
+import { countersOps, isSettled, lastRow, NUMBER_END, receiptOps } from "./storage-rows.ts";
+import { walkTree } from "./tree.ts";
+
+/** Runs `work` while nothing else writes to the `log` database. */
+export type Exclusively = <T>(work: Task<T>) => Task<T>;
+
+/** The tags of the rows that others are computed from come first. */
+const MEND_ORDER = "eyrnhp";
+
+/**
+ * Returns the findings that must wait, for another member or for entries to be signed. Throws
+ * STORE_CORRUPT or LOG_RANGE if too little is intact to mend a row.
+ */
+export function* mendLog(
+  run: RepairRun,
+  findings: readonly Finding[],
+  exclusively: Exclusively,
+): Task<Finding[]> {
+  const { config } = run;
+  const sources = new Sources(run);
+  const inTree = findings.filter(isPiece);
+  const unproven: TreeFinding[] =
+    inTree.length === 0
+      ? []
+      : yield* walkTree(
+          run,
+          run.read((snap) => readEdge(snap, config.log)),
+          { sources, only: inTree },
+        );
+  const left: Finding[] = unproven.filter((each) => !each.isGrowing);
+  // While a piece is missing, its row cannot be told from a stray one, so none is deleted.
+  const damaged = findings
+    .filter((each) => each.kind === "row")
+    .filter((row) => isStillDamaged(run, row) && !(left.length > 0 && isTreeRow(row)));
+  const others = damaged.filter(({ key }) => tagOf(key) !== "q");
+  if (others.length > 0 || unproven.length > left.length)
+    left.push(...(yield* exclusively(mendRows(run, sources, others))));
+  // Another storage node supplies these entries to the merge. Once signed, they are not needed.
+  for (const row of damaged.filter(({ key }) => tagOf(key) === "q"))
+    if (run.read((snap) => isSettled(snap, config, numberOf(row.key))))
+      yield* run.write([{ op: "del", key: row.key }]);
+    else left.push({ ...row, detail: `${row.detail}, and its entries are not signed yet` });
+  return left;
+}
+
+/** Fills an emptied index of the log's hashes. */
+export function* refillIndex(run: RepairRun): Task {
+  const { log } = run.config;
+  for (; ; yield* run.pause()) {
+    const batch = run.read((snap) =>
+      renewalOps(snap, log, "i", readEdge(snap, log).size, (from, to) =>
+        new LogReader(snap, log).indexHashes(from, to),
+      ),
+    );
+    if (batch === null) return;
+    yield* run.write(batch);
+  }
+}
+
+const numberOf = (key: Uint8Array): number => readU64be(key, key.length - 8) ?? NUMBER_END;
+
+const isStillDamaged = (run: RepairRun, { key }: RowFinding): boolean =>
+  run.read((snap) =>
+    attempt(() => (tagOf(key) === "e" ? ownEdge(snap, run.config) : snap.peek("log", key))),
+  ) instanceof EngineError;
+
+function* mendRows(
+  run: RepairRun,
+  sources: Sources,
+  damaged: readonly RowFinding[],
+): Task<Finding[]> {
+  const { log, self, primary } = run.config;
+  const left: Finding[] = [];
+  const rank = ({ key }: RowFinding): number => `${MEND_ORDER}${tagOf(key)}`.indexOf(tagOf(key));
+  for (const row of damaged.filter((each) => !isTreeRow(each)).sort((a, b) => rank(a) - rank(b))) {
+    if (!isStillDamaged(run, row)) continue;
+    const batch =
+      tagOf(row.key) === "h"
+        ? yield* headOps(run, sources, row.key)
+        : run.read((snap) => rowOps(snap, run.config, row.key, run.timeMs()));
+    if (batch === null) left.push(row);
+    else yield* run.write(batch);
+  }
+  // What a copy has not verified yet, the primary sends again.
+  if (self !== primary) yield* run.write(run.read((snap) => unverifiedCutOps(snap, log)));
+  const edge = run.read((snap) => readEdge(snap, log));
+  const unproven = yield* walkTree(run, edge, { sources, isExclusive: true, only: [] });
+  if (unproven.length > 0) return [...left, ...unproven];
+  const strays = damaged.filter((row) => isTreeRow(row) && isStillDamaged(run, row));
+  yield* run.write(strays.map(({ key }) => ({ op: "del", key })));
+  yield* refillIndex(run);
+  return left;
+}
+
+function rowOps(snap: Snapshot, config: MergeConfig, key: Uint8Array, timeMs: number): Op[] {
+  const { log, self, primary } = config;
+  const tag = tagOf(key);
+  const drop: Op[] = [{ op: "del", key }];
+  switch (tag) {
+    case "e":
+      return edgeOps(snap, config);
+    case "y":
+      return self === primary ? drop : copyOps(snap, config);
+    case "p": {
+      const newest = lastRow(snap, (size) => logKeys.head(log, size));
+      return newest === null ? drop : [rows.putPublished(log, headRecord.decode(newest.value))];
+    }
+    case "i":
+    case "j":
+      return eraseOps({ log, space: tag });
+    case "r":
+      return receiptOps(snap, config, key, timeMs);
+    case "n":
+      return countersOps(snap, config);
+    case "c":
+    case "v":
+      // The queue handler reads its files again, skips the duplicates, and writes both rows anew.
+      return [
+        ...drop,
+        ...config.storages.map((name): Op => ({ op: "del", key: logKeys.cursor(log, name) })),
+      ];
+    default:
+      // The fence, gate, stage and cosigned head follow from the config and the tree.
+      return drop;
+  }
+}
+
+/** Recomputes the edge from the tiles. They must give the root that was recorded elsewhere. */
+function edgeOps(snap: Snapshot, config: MergeConfig): Op[] {
+  const { log, self, primary } = config;
+  const { size, known } = self === primary ? primaryEnd(snap, config) : copyEnd(snap, config);
+  const reader = new LogReader(snap, log);
+  const root = edgeRoot(reader.edgeAt(known.size));
+  if (!equalBytes(root, known.root))
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `the tiles give root ${toHex(root)} for size ${known.size}, but ${toHex(known.root)} was recorded`,
+    );
+  return [putEdge(log, reader.edgeAt(size))];
+}
+
+type End = { readonly size: number; readonly known: Pick<Head, "size" | "root"> };
+const NOTHING_KNOWN = { size: 0, root: EMPTY_ROOT };
+
+function primaryEnd(snap: Snapshot, config: MergeConfig): End {
+  const last = lastRow(snap, (n) => logKeys.order(config.log, n));
+  const current = readCurrentSize(snap, config);
+  return {
+    size: last === null ? 0 : last.number * TILE_WIDTH + last.value.length / HASH_BYTES,
+    known: current.kind === "ok" ? current.value : NOTHING_KNOWN,
+  };
+}
+
+function copyEnd(snap: Snapshot, { log }: MergeConfig): End {
+  const { verifiedSize: size, verifiedRoot: root } = rows.copy(snap, log);
+  return { size, known: { size, root } };
+}
+
+/** The copy counts as verified up to its newest checkpoint. The primary has it verify the rest. */
+function copyOps(snap: Snapshot, { log }: MergeConfig): Op[] {
+  const { size } = readEdge(snap, log);
+  const [verified = NOTHING_KNOWN] = [rows.published, rows.cosigned]
+    .map((read) => attempt(() => read(snap, log)))
+    .filter((head): head is Head => head !== null && !(head instanceof EngineError))
+    .sort((a, b) => b.size - a.size);
+  return [
+    ...orderCutOps(snap, log, size, NUMBER_END),
+    rows.putCopy(log, {
+      orderSize: size,
+      storedSize: size,
+      verifiedSize: verified.size,
+      verifiedRoot: verified.root,
+    }),
+  ];
+}
+
+/**
+ * An earlier checkpoint only serves proofs of its size, so it is dropped if no copy has it. Null
+ * while a copy that may have it is silent.
+ */
+function* headOps(run: RepairRun, sources: Sources, key: Uint8Array): Task<Op[] | null> {
+  const { config } = run;
+  const size = numberOf(key);
+  for (const peer of otherCopies(config)) {
+    const [head] = yield* sources.heads(peer, size, size + 1);
+    if (head !== undefined) return [rows.putHead(config.log, head)];
+  }
+  const published = run.read((snap) => rows.published(snap, config.log));
+  if (published?.size === size) return [rows.putHead(config.log, published)];
+  return sources.haveAllAnswered ? [{ op: "del", key }] : null;
+}

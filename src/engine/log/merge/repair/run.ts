@@ -1,0 +1,101 @@
+/**
+ * One run of a scrub, a repair or the fetch of a copy (docs/design/log.md): its access to the log and
+ * to the other members, and its pace. The work runs as tasks on a host, in short slices, so that the
+ * node keeps serving.
+ */
+import type { Op, Snapshot } from "../../../base/effects.ts";
+import { EngineError } from "../../../base/errors.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import { type Host, within } from "../../../host/host.ts";
+import { Future, type Task } from "../../../host/task.ts";
+import type { Answer, Request } from "../../../wire/messages.ts";
+import type { MergeConfig } from "../config.ts";
+
+/** A piece is read and sent within milliseconds, but it may wait behind a large verification. */
+const ASK_MS = 5_000;
+const SLICE_MS = 4;
+/** Unless it is hurried, a run rests this many times as long as it worked. */
+const REST_SHARE = 50;
+const REST_MS_MAX = 1_000;
+
+export type KeyedSnapshot = Snapshot & {
+  /** The keys of the `log` database from this one on, whatever their values hold. */
+  logKeys(from: Uint8Array): Iterable<Uint8Array>;
+};
+
+/** The node's log, which is a database and not among the host's files. */
+export type RepairedLog = {
+  /** The current one: a promotion may change it during a run. */
+  config(): MergeConfig;
+  /** Looks at the current state. The snapshot ends with the call. */
+  read<T>(work: (snap: KeyedSnapshot) => T): T;
+  /** Ends when the batch is durable in the `log` database. Throws STORE_FULL. */
+  write(batch: readonly Op[]): Task | Future<void>;
+  isHurried(): boolean;
+};
+
+export class RepairRun {
+  readonly read: RepairedLog["read"];
+  readonly write: RepairedLog["write"];
+  private readonly host: Host;
+  private readonly log: RepairedLog;
+  /** Names the storage role's disk, if the repair has to renew it. */
+  private readonly boot: string;
+  /** The waits that `stop` ends. */
+  private readonly waits = new Set<Future<Answer | null>>();
+  private sliceMs: number;
+  private isStopped = false;
+
+  constructor(host: Host, log: RepairedLog) {
+    this.host = host;
+    this.log = log;
+    this.read = log.read;
+    this.write = log.write;
+    this.boot = [host.random(), host.random()].map((part) => part.toString(16)).join("-");
+    this.sliceMs = host.upMs();
+  }
+
+  get config(): MergeConfig {
+    return { ...this.log.config(), boot: this.boot };
+  }
+
+  timeMs(): number {
+    return this.host.timeMs();
+  }
+
+  /** Null if the member does not answer. */
+  *ask(peer: NodeId, body: Request): Task<Answer | null> {
+    const answer = yield* this.wait(ASK_MS, () => this.host.call(peer, body));
+    return answer?.kind === "refused" && answer.code === "UNAVAILABLE" ? null : answer;
+  }
+
+  /** Lets other work run, once this slice is used up. */
+  *pause(): Task {
+    const workedMs = this.host.upMs() - this.sliceMs;
+    if (workedMs < SLICE_MS) return this.mustGoOn();
+    yield* this.wait(this.log.isHurried() ? 1 : Math.min(REST_SHARE * workedMs, REST_MS_MAX));
+    this.sliceMs = this.host.upMs();
+  }
+
+  /** Ends the run's tasks with NOT_READY, so that they release what they hold. */
+  stop(): void {
+    this.isStopped = true;
+    for (const wait of [...this.waits]) wait.resolve(null);
+  }
+
+  private *wait(ms: number, call?: () => Future<Answer>): Task<Answer | null> {
+    this.mustGoOn();
+    const wait = new Future<Answer | null>();
+    this.waits.add(wait);
+    const answer = call?.();
+    answer?.onDone(() => wait.resolve(answer.result()));
+    const isDone = yield* within(this.host, ms, wait);
+    this.waits.delete(wait);
+    this.mustGoOn();
+    return isDone ? wait.result() : null;
+  }
+
+  private mustGoOn(): void {
+    if (this.isStopped) throw new EngineError("NOT_READY", "this node is stopping");
+  }
+}

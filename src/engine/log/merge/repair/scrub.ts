@@ -1,0 +1,148 @@
+/**
+ * Scrubs a node's `log` database (docs/design/log.md): reads every row, proves every tile and entry
+ * against the tree's edge, and the tree against the signed checkpoints that the node holds.
+ * Read-only, and safe beside the running merge.
+ */
+
+import { compareBytes, equalBytes, toHex } from "../../../base/bytes.ts";
+import type { Snapshot } from "../../../base/effects.ts";
+import { EngineError } from "../../../base/errors.ts";
+import type { LogId } from "../../../base/ids.ts";
+import type { Task } from "../../../host/task.ts";
+import { keyBehind, keyOwner, logKeys } from "../../../store/keys.ts";
+import type { Edge } from "../../format/merkle.ts";
+import { LogReader } from "../../format/reader.ts";
+import type { MergeConfig } from "../config.ts";
+import { readSth } from "../files.ts";
+import { readEdge, rows } from "../records.ts";
+import { attempt, FINDING_COUNT_MAX, type Finding } from "./findings.ts";
+import type { KeyedSnapshot, RepairRun } from "./run.ts";
+import { isSigned } from "./sources.ts";
+import { walkTree } from "./tree.ts";
+
+/** Limits on the rows read in one turn. */
+const PAGE_COUNT_MAX = 256;
+const PAGE_BYTES_MAX = 1_024 * 1_024;
+const TAG_AT = 8;
+
+/** By tag, the least and most bytes that follow it in a key of `store/keys.ts`. */
+const KEY_REST_BYTES: readonly (readonly [tags: string, least: number, most: number])[] = [
+  ["eyfpgskn", 0, 0],
+  ["oahvqr", 8, 8],
+  ["b", 8, 9],
+  ["t", 9, 9],
+  ["cij", 1, 32],
+];
+
+export type Scrubbed = {
+  /** The entries that were checked. */
+  readonly size: number;
+  readonly rowCount: number;
+  readonly findings: readonly Finding[];
+};
+
+export const tagOf = (key: Uint8Array): string => String.fromCharCode(key[TAG_AT] ?? 0);
+
+/** Whether the row is a tile, a bundle or an entry. */
+export const isTreeRow = (finding: Finding): boolean =>
+  finding.kind === "row" && "otba".includes(tagOf(finding.key));
+
+export function* scrubLog(run: RepairRun): Task<Scrubbed> {
+  const { config } = run;
+  const findings: Finding[] = [];
+  let rowCount = 0;
+  for (let from: Uint8Array | null = Uint8Array.of(0); from !== null; yield* run.pause()) {
+    const start: Uint8Array = from;
+    const page = run.read((snap) => attempt(() => readPage(snap, config.log, start, findings)));
+    if (page instanceof EngineError)
+      return { size: 0, rowCount, findings: [{ kind: "structure", detail: page.message }] };
+    rowCount += page.count;
+    from = page.next;
+  }
+  const edge = run.read((snap) => attempt(() => ownEdge(snap, config)));
+  if (edge instanceof EngineError) {
+    const key = logKeys.edge(config.log);
+    if (!findings.some((each) => each.kind === "row" && equalBytes(each.key, key)))
+      findings.push({ kind: "row", key, detail: edge.message });
+    return { size: 0, rowCount, findings };
+  }
+  if (run.read((snap) => attempt(() => lacksWholeLog(snap, config))) === true)
+    findings.push({ kind: "structure", detail: "it has none of the signed entries" });
+  findings.unshift(...(yield* walkTree(run, edge)));
+  if (findings.length === 0) findings.push(...run.read((snap) => wrongHeads(snap, config)));
+  return { size: edge.size, rowCount, findings };
+}
+
+/** Throws STORE_CORRUPT if the keys themselves are damaged. */
+function readPage(
+  snap: KeyedSnapshot,
+  log: LogId,
+  from: Uint8Array,
+  findings: Finding[],
+): { count: number; next: Uint8Array | null } {
+  let [count, bytes, least] = [0, 0, from];
+  for (const key of snap.logKeys(from)) {
+    const value = attempt(() => snap.peek("log", key));
+    const isDamaged = value instanceof EngineError;
+    if (value === undefined || compareBytes(key, least) < 0 || (isDamaged && !isKey(log, key)))
+      throw new EngineError("STORE_CORRUPT", `key 0x${toHex(key)} is damaged or out of place`);
+    if (!isDamaged) bytes += value.length;
+    else if (findings.length < FINDING_COUNT_MAX) {
+      const detail = `row 0x${toHex(key)} (${keyOwner("log", key).what}) is unreadable`;
+      findings.push({ kind: "row", key, detail });
+    }
+    const next = keyBehind(key);
+    if (next === null || ++count >= PAGE_COUNT_MAX || bytes >= PAGE_BYTES_MAX)
+      return { count, next };
+    least = next;
+  }
+  return { count, next: null };
+}
+
+function isKey(log: LogId, key: Uint8Array): boolean {
+  const restBytes = key.length - TAG_AT - 1;
+  return (
+    equalBytes(key.subarray(0, TAG_AT), log) &&
+    KEY_REST_BYTES.some(
+      ([tags, least, most]) => tags.includes(tagOf(key)) && restBytes >= least && restBytes <= most,
+    )
+  );
+}
+
+/** A missing edge reads as the empty tree, so it is compared with the other rows. */
+export function ownEdge(snap: Snapshot, { log, self, primary }: MergeConfig): Edge {
+  const edge = readEdge(snap, log);
+  const isLost = attempt(() =>
+    self === primary
+      ? new LogReader(snap, log).hashAt(0) !== null
+      : rows.copy(snap, log).verifiedSize > 0,
+  );
+  if (edge.size === 0 && isLost === true)
+    throw new EngineError("STORE_CORRUPT", "the edge of the tree is missing");
+  return edge;
+}
+
+/** A primary on a new disk. Other nodes get their copy from the primary, but it must fetch its own. */
+export function lacksWholeLog(snap: Snapshot, config: MergeConfig): boolean {
+  const row = config.self === config.primary ? rows.register(snap, config.log) : null;
+  return (
+    row?.primary === config.self &&
+    (row.head?.size ?? 0) > 0 &&
+    readSth(snap, config).kind === "missing" &&
+    readEdge(snap, config.log).size === 0
+  );
+}
+
+function wrongHeads(snap: Snapshot, config: MergeConfig): Finding[] {
+  const { log } = config;
+  return [rows.published, rows.cosigned].flatMap((read): Finding[] => {
+    const head = attempt(() => read(snap, log));
+    if (head === null) return [];
+    if (head instanceof EngineError) return [{ kind: "structure", detail: head.message }];
+    const root = attempt(() => new LogReader(snap, log).rootAt(head.size));
+    if (root instanceof Uint8Array && equalBytes(root, head.root) && isSigned(config, head))
+      return [];
+    const detail = `the tree does not have the signed root of size ${head.size}, ${toHex(head.root)}`;
+    return [{ kind: "structure", detail }];
+  });
+}

@@ -1,0 +1,131 @@
+/**
+ * Verifies a receipt (docs/log.md): the storage node's signature over the batch, and the path from
+ * the entry's leaf hash to the batch's root. It needs only the receipt line, the entry and the
+ * node's receipt key, so it works offline. Whether the promise was kept is shown by an inclusion
+ * proof, not here.
+ */
+import { fromBase64, fromHex, fromUtf8, toHex } from "../../../base/bytes.ts";
+import { EngineError } from "../../../base/errors.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import { leafHash } from "../../format/merkle.ts";
+import { type Vkey, verifyNote } from "../../format/note.ts";
+import { checkInclusion } from "../../format/proof.ts";
+import { isCount, parseLine } from "../files.ts";
+import { receiptBody, receiptKeyName } from "./receipt.ts";
+
+export type ReceiptSigner = {
+  readonly origin: string;
+  readonly storage: NodeId;
+  readonly publicKey: Uint8Array;
+};
+export type Receipt = {
+  readonly storage: NodeId;
+  readonly leafHash: Uint8Array;
+  readonly timeMs: number;
+  readonly promiseMs: number;
+};
+
+/** The entry that a receipt must be for: its leaf hash and its length. */
+export type Receipted = { readonly leaf: Uint8Array; readonly bytes: number };
+
+/** `line` with its LF, as the node answered it. Throws LOG_ENCODING, LOG_SIGNATURE or LOG_PROOF. */
+export function checkReceipt(line: Uint8Array, entry: Uint8Array, signer: ReceiptSigner): Receipt {
+  const fields = parseLine(line);
+  if (fields === null)
+    throw malformed(`${JSON.stringify(textOf(line).slice(0, 80))} is not one line of JSON`);
+  return checkReceiptFields(
+    fields,
+    { leaf: leafHash(entry), bytes: entry.length },
+    signer,
+    (note) => verifyNote(note, receiptVkey(signer)),
+  );
+}
+
+export const receiptVkey = ({ origin, storage, publicKey }: ReceiptSigner): Vkey => ({
+  name: receiptKeyName(origin, storage),
+  type: 1,
+  publicKey,
+});
+
+/**
+ * Like `checkReceipt`, for a parsed line. `open` verifies a note and returns its text; up to 256
+ * receipts share one.
+ */
+export function checkReceiptFields(
+  fields: Readonly<Record<string, unknown>>,
+  { leaf, bytes }: Receipted,
+  { origin, storage }: Pick<ReceiptSigner, "origin" | "storage">,
+  open: (note: string) => string,
+): Receipt {
+  const { timeMs, promiseMs, batch, note, ...named } = receiptFields(fields);
+  mustBe("leafHash", named.leafHash, toHex(leaf));
+  mustBe("bytes", named.bytes, bytes);
+  mustBe("log", named.log, origin);
+  mustBe("storage", named.storage, storage);
+  const body = open(note);
+  const root = fromBase64(/\nroot (.*)\n$/.exec(body)?.[1] ?? "") ?? new Uint8Array(0);
+  // The signed text is rebuilt, not parsed, so the line's fields count only if they yield the same
+  // bytes.
+  mustBe(
+    "note",
+    body,
+    receiptBody({ origin, self: storage }, { timeMs, promiseMs, size: batch.size, root }),
+  );
+  checkInclusion({ index: batch.index, size: batch.size, leaf, root, path: batch.path });
+  return { storage, leafHash: leaf, timeMs, promiseMs };
+}
+
+type Fields = {
+  readonly log: unknown;
+  readonly storage: unknown;
+  readonly leafHash: unknown;
+  readonly bytes: unknown;
+  readonly timeMs: number;
+  readonly promiseMs: number;
+  readonly batch: { readonly index: number; readonly size: number; readonly path: Uint8Array };
+  readonly note: string;
+};
+
+function receiptFields(fields: Readonly<Record<string, unknown>>): Fields {
+  mustBe("receipt", fields["receipt"], 1);
+  const { log, storage, leafHash, bytes, timeMs, promiseMs, note } = fields;
+  const { index, size, path } = (fields["batch"] ?? {}) as {
+    readonly index?: unknown;
+    readonly size?: unknown;
+    readonly path?: unknown;
+  };
+  if (!isCount(timeMs) || !isCount(promiseMs) || typeof note !== "string")
+    throw malformed("time, promise or note is missing");
+  const hashes =
+    Array.isArray(path) && path.every((each) => typeof each === "string")
+      ? fromHex(path.join(""))
+      : null;
+  if (!isCount(index) || !isCount(size) || hashes === null)
+    throw malformed("its batch has no index, size or path");
+  return {
+    log,
+    storage,
+    leafHash,
+    bytes,
+    timeMs,
+    promiseMs,
+    batch: { index, size, path: hashes },
+    note,
+  };
+}
+
+function textOf(line: Uint8Array): string {
+  try {
+    return fromUtf8(line);
+  } catch {
+    return "bytes that are not UTF-8";
+  }
+}
+
+function mustBe(what: string, told: unknown, wanted: unknown): void {
+  if (told !== wanted)
+    throw malformed(`${what} is ${JSON.stringify(told)}, expected ${JSON.stringify(wanted)}`);
+}
+
+const malformed = (what: string): EngineError =>
+  new EngineError("LOG_ENCODING", `receipt: ${what}`);

@@ -1,0 +1,339 @@
+/**
+ * The gRPC calls of one client connection, on the runtime's HTTP/2 server. A message is one flag
+ * byte, a length of four bytes and its protobuf, and a call's status is in its trailers. The HTTP
+ * server of the etcd port accepts the connection, does TLS, and has the budgets for memory.
+ */
+import {
+  createServer,
+  type IncomingHttpHeaders,
+  type ServerHttp2Session,
+  type ServerHttp2Stream,
+} from "node:http2";
+import { Duplex } from "node:stream";
+import { RENEWALS_MAX } from "../../kv/commands.ts";
+import type { Credentials } from "../../kv/etcd/access.ts";
+import { type ApiStream, type EtcdApi, isStream } from "../../kv/etcd/api.ts";
+import { EtcdError, stopped, toEtcdError, tooBusy, tooLarge } from "../../kv/etcd/errors.ts";
+import { BY_GRPC_PATH, METHODS, type MethodName } from "../../kv/etcd/proto.ts";
+import { REQUEST_BYTES_MAX } from "../../kv/etcd/requests.ts";
+import type { Http2Socket } from "../http/http2-socket.ts";
+
+const PREFIX_BYTES = 5;
+/** Calls on one connection, and on all. */
+const STREAMS_MAX = 4_096;
+const CALLS_MAX = 32_768;
+const UNSENT_BYTES_MAX = 64 * 1_024;
+const HEAD = { ":status": 200, "content-type": "application/grpc" };
+const OK = { "grpc-status": "0" };
+
+let callCount = 0;
+
+export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
+  const server = createServer({
+    settings: { maxConcurrentStreams: STREAMS_MAX },
+    // In megabytes. The port has its own budget, and this one would end a connection.
+    maxSessionMemory: 4_096,
+  });
+  const calls = new Set<Call>();
+  let session: ServerHttp2Session | null = null;
+  server.on("session", (opened) => {
+    session = opened;
+    // The window keeps its size: after `setLocalWindowSize` the runtime stalls on a large request.
+    opened.on("error", () => socket.cut());
+  });
+  server.on("sessionError", () => socket.cut());
+  server.on("stream", (stream: ServerHttp2Stream, headers) => {
+    const call = new Call(stream, socket, api);
+    calls.add(call);
+    stream.once("close", () => calls.delete(call));
+    call.begin(headers);
+  });
+  const duplex = new Duplex({
+    read: () => socket.resume(),
+    writev: (chunks, done) =>
+      socket.write(
+        chunks.map(({ chunk }) => chunk),
+        done,
+      ),
+    final: (done) => {
+      socket.end();
+      done();
+    },
+    destroy: (_, done) => {
+      socket.end();
+      done(null);
+    },
+  });
+  server.emit("connection", duplex);
+  socket.serve({
+    take: (bytes) => duplex.push(bytes),
+    // While one stream waits for its window, the runtime queues what the others write, and sends it
+    // only when the client next says something, or on this event.
+    flush: () => void duplex.emit("drain"),
+    ping: () => {
+      if (session?.destroyed === false && !session.closed) session.ping(() => {});
+    },
+    check: (nowMs) => {
+      for (const call of calls) call.check(nowMs);
+    },
+    stop: () => {
+      if (session?.destroyed === false) session.goaway();
+    },
+    over: () => {
+      for (const call of calls) call.close();
+      duplex.destroy();
+    },
+  });
+}
+
+class Call {
+  private readonly stream: ServerHttp2Stream;
+  private readonly socket: Http2Socket;
+  private readonly api: EtcdApi;
+  private name: MethodName = "health";
+  private credentials: Credentials = { secret: null, certificateName: null };
+  private opened: ApiStream | null = null;
+  private left: AbortController | null = null;
+  private inbox: Buffer[] = [];
+  private inboxBytes = 0;
+  /** The length of the message that is arriving, with its prefix, once that is known. */
+  private wantedBytes = PREFIX_BYTES;
+  private reservedBytes = 0;
+  private unsentBytes = 0;
+  /** Responses that are counted as unsent, and not yet written to the stream. */
+  private readonly outbox: Uint8Array[] = [];
+  private deadlineMs = Number.POSITIVE_INFINITY;
+  private trailers: Record<string, string> | null = null;
+  private isWorking = false;
+  private isInputOver = false;
+  private isClosed = false;
+
+  constructor(stream: ServerHttp2Stream, socket: Http2Socket, api: EtcdApi) {
+    this.stream = stream;
+    this.socket = socket;
+    this.api = api;
+    callCount++;
+    socket.host.began();
+    stream.on("error", () => {}); // it closes next
+    stream.on("close", () => this.close());
+  }
+
+  begin(headers: IncomingHttpHeaders): void {
+    const { stream } = this;
+    const name = BY_GRPC_PATH.get(headers[":path"] ?? "");
+    if (headers["content-type"]?.startsWith("application/grpc") !== true)
+      return void this.fail(new EtcdError("invalid", "send JSON over HTTP/1.1"), 415);
+    if (name === undefined)
+      return void this.fail(
+        new EtcdError("unimplemented", `Cairn does not serve ${headers[":path"]}`),
+      );
+    if (callCount > CALLS_MAX) return void this.fail(tooBusy());
+    if (this.socket.host.isClosing) return void this.fail(stopped());
+    this.name = name;
+    const secret = headers["token"] ?? headers.authorization?.replace(/^bearer +/i, "");
+    this.credentials = {
+      secret: typeof secret === "string" ? secret : null,
+      certificateName: this.socket.certificateName(),
+    };
+    if (isStream(name)) {
+      const outlet = {
+        send: (response: object) => this.send([METHODS[name].encode(response)]),
+        fail: (error: EtcdError) => this.fail(error),
+        isFull: () => this.isFull,
+      };
+      this.opened = this.api.stream(
+        name,
+        this.credentials,
+        outlet,
+        headers["hasleader"] === "true",
+      );
+    } else this.expectMore();
+    stream.on("data", (bytes: Buffer) => this.take(bytes));
+    stream.on("end", () => {
+      this.isInputOver = true;
+      this.next();
+    });
+  }
+
+  /** Ends a call whose request does not arrive. */
+  check(nowMs: number): void {
+    if (nowMs > this.deadlineMs) this.fail(new EtcdError("invalid", "the request took too long"));
+  }
+
+  close(): void {
+    if (this.isClosed) return;
+    this.isClosed = true;
+    callCount--;
+    this.left?.abort();
+    this.stopReading();
+    this.socket.sent(this.unsentBytes);
+    this.socket.host.ended();
+  }
+
+  get signal(): AbortSignal {
+    this.left ??= new AbortController();
+    if (this.isOver) this.left.abort();
+    return this.left.signal;
+  }
+
+  private get isOver(): boolean {
+    return this.isClosed || this.trailers !== null || this.stream.destroyed;
+  }
+
+  private get isFull(): boolean {
+    return this.isOver || this.unsentBytes > UNSENT_BYTES_MAX;
+  }
+
+  private expectMore(): void {
+    this.deadlineMs = Math.min(this.deadlineMs, performance.now() + this.socket.host.limits.bodyMs);
+  }
+
+  private take(bytes: Buffer): void {
+    if (this.isOver) return;
+    try {
+      this.socket.host.reserve(bytes.length);
+    } catch (error) {
+      return void this.fail(toEtcdError(error));
+    }
+    this.reservedBytes += bytes.length;
+    this.inbox.push(bytes);
+    this.inboxBytes += bytes.length;
+    if (this.inboxBytes > UNSENT_BYTES_MAX && (this.isWorking || this.isFull)) this.stream.pause();
+    this.next();
+  }
+
+  /** Requests are handled in order, and only while the client reads the responses. */
+  private next(): void {
+    if (this.isWorking || this.isFull) return;
+    if (this.inboxBytes < this.wantedBytes) {
+      if (this.inboxBytes > 0) this.expectMore();
+      if (this.stream.isPaused()) this.stream.resume();
+      // A watch goes on after its client has said everything.
+      if (!this.isInputOver || (this.name === "watch" && this.inboxBytes === 0)) return;
+      if (this.opened !== null && this.inboxBytes === 0) return void this.finish(OK);
+      return void this.fail(new EtcdError("invalid", "the request is incomplete"));
+    }
+    const bytes = this.inbox.length === 1 ? (this.inbox[0] as Buffer) : Buffer.concat(this.inbox);
+    const end = PREFIX_BYTES + bytes.readUInt32BE(1);
+    if (bytes[0] !== 0)
+      return void this.fail(new EtcdError("unimplemented", "compression is not served"));
+    if (end > PREFIX_BYTES + REQUEST_BYTES_MAX) return void this.fail(tooLarge());
+    if (end > bytes.length) {
+      [this.inbox, this.wantedBytes] = [[bytes], end];
+      return void this.next();
+    }
+    const messages = [bytes.subarray(PREFIX_BYTES, end)];
+    let taken = end;
+    // A client with many leases sends their keep-alives faster than the leader can be asked.
+    while (this.name === "keepAlive" && messages.length < RENEWALS_MAX) {
+      const from = taken + PREFIX_BYTES;
+      if (from > bytes.length || bytes[taken] !== 0) break;
+      const to = from + bytes.readUInt32BE(taken + 1);
+      if (to > bytes.length) break;
+      messages.push(bytes.subarray(from, to));
+      taken = to;
+    }
+    this.inbox = taken === bytes.length ? [] : [bytes.subarray(taken)];
+    this.inboxBytes -= taken;
+    this.wantedBytes = PREFIX_BYTES;
+    this.deadlineMs = Number.POSITIVE_INFINITY;
+    void this.work(messages, taken);
+  }
+
+  private async work(messages: readonly Uint8Array[], bytes: number): Promise<void> {
+    const { name, opened, socket } = this;
+    this.isWorking = true;
+    // The request takes its memory until it is done, even if its client leaves.
+    this.reservedBytes -= bytes;
+    try {
+      const requests = messages.map((message) => METHODS[name].decode(message));
+      if (opened !== null) await opened.receive(requests);
+      else if (name !== "watch") {
+        const response = await this.api.call(name, requests[0] ?? {}, this.credentials, this);
+        this.send(await METHODS[name].encodeInTurns(response, this.api.ports.store.ports.turn), OK);
+      }
+    } catch (error) {
+      this.fail(toEtcdError(error));
+    }
+    socket.host.release(bytes);
+    this.isWorking = false;
+    if (this.inboxBytes > 0 && !this.isOver) setImmediate(() => this.next());
+    else this.next();
+  }
+
+  /** With `trailers`, it is the call's last response. */
+  private send(parts: readonly Uint8Array[], trailers: typeof OK | null = null): void {
+    if (this.isOver) return;
+    const bytes = parts.reduce((sum, { length }) => sum + length, 0);
+    this.socket.mustHaveRoom(bytes, this.name === "range");
+    if (this.isOver) return;
+    // One revision can be news to all the watches of a stream, and they share one write.
+    if (this.outbox.length === 0 && trailers === null) queueMicrotask(() => this.flush());
+    this.outbox.push(Uint8Array.of(0, bytes >>> 24, bytes >>> 16, bytes >>> 8, bytes), ...parts);
+    this.respond();
+    this.unsentBytes += PREFIX_BYTES + bytes;
+    this.socket.queued(PREFIX_BYTES + bytes);
+    if (trailers !== null) this.finish(trailers);
+  }
+
+  private takeOutbox(): Buffer | undefined {
+    return this.outbox.length === 0 ? undefined : Buffer.concat(this.outbox.splice(0));
+  }
+
+  private flush(): void {
+    const framed = this.takeOutbox();
+    if (framed === undefined || this.isOver) return;
+    this.stream.write(framed, () => {
+      if (this.isClosed) return;
+      const wasFull = this.isFull;
+      this.unsentBytes -= framed.length;
+      this.socket.sent(framed.length);
+      if (!wasFull || this.isFull) return;
+      this.opened?.resume();
+      this.next();
+    });
+  }
+
+  private respond(): void {
+    const { stream } = this;
+    if (stream.headersSent) return;
+    stream.respond(HEAD, { waitForTrailers: true });
+    stream.once("wantTrailers", () => {
+      if (!stream.destroyed) stream.sendTrailers(this.trailers ?? OK);
+      this.hangUp();
+    });
+  }
+
+  private fail({ grpc, message }: EtcdError, status = 200): void {
+    const text = encodeURIComponent(message.slice(0, 1_000).toWellFormed());
+    const trailers = { "grpc-status": String(grpc), "grpc-message": text };
+    if (this.isOver) return;
+    if (this.stream.headersSent) return void this.finish(trailers);
+    this.trailers = trailers;
+    this.stopReading();
+    this.stream.respond({ ...HEAD, ":status": status, ...trailers }, { endStream: true });
+    this.hangUp();
+  }
+
+  private finish(trailers: Record<string, string>): void {
+    if (this.isOver) return;
+    this.trailers = trailers;
+    this.stopReading();
+    this.respond();
+    this.socket.queued(0);
+    this.stream.end(this.takeOutbox());
+  }
+
+  /** The stream would otherwise stay open for as long as its client likes. */
+  private hangUp(): void {
+    if (!this.isInputOver) setImmediate(() => this.stream.destroyed || this.stream.close());
+  }
+
+  private stopReading(): void {
+    this.opened?.close();
+    this.socket.host.release(this.reservedBytes);
+    [this.inbox, this.inboxBytes, this.reservedBytes] = [[], 0, 0];
+    this.deadlineMs = Number.POSITIVE_INFINITY;
+    if (!this.isClosed) this.stream.resume();
+  }
+}

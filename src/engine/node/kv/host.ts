@@ -1,0 +1,214 @@
+/**
+ * A node's part in the etcd API: the port of `listen.etcd`, and the leader's work of expiring leases
+ * and erasing history, which it does with or without that port. The code for the protocol is loaded
+ * when the first client comes.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { viewOf } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
+import type { ApiPorts, EtcdApi } from "../../kv/etcd/api.ts";
+import { stopped, toEtcdError } from "../../kv/etcd/errors.ts";
+import { RevisionStore } from "../../kv/etcd/store.ts";
+import { answerTokens } from "../../kv/etcd/token-routes.ts";
+import { allMembers, isNonVoter } from "../../paxos/cluster-map.ts";
+import type { NodeConfig } from "../config/config.ts";
+import { accessOf, urlOf } from "../config/security-config.ts";
+import type { Disk } from "../disk/disk.ts";
+import type { ClientPorts } from "../http/client-ports.ts";
+import { HTTP_LIMITS, type HttpServer, listenHttp } from "../http/server.ts";
+import { endpointText } from "../os/endpoint.ts";
+import { bindable } from "../os/own-name.ts";
+import { atTurnsEnd } from "../os/turn.ts";
+import type { Replica } from "../replica/replica.ts";
+
+/** A lease ends at most this much after its time. */
+const TEND_MS = 200;
+const CHECK_MS = 1_000;
+const PROGRESS_MS = 5_000;
+/** Once the store has revisions, every running member tells its URL within this time. */
+const ANNOUNCED_MS = 5 * TEND_MS;
+const GRACE_MS = 2_000;
+const LIMITS = {
+  ...HTTP_LIMITS,
+  // Every client keeps a connection, and in JSON every watch does.
+  connectionsMax: 4_096,
+  connectionsPerClientMax: 2_048,
+  // Leaves room for a few answers of the largest size.
+  unreadBytesMax: 256 * 1_024 * 1_024,
+};
+
+const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Array(bytes));
+
+export type EtcdParts = {
+  readonly node: NodeConfig;
+  readonly disk: Disk;
+  readonly replica: Replica;
+  readonly clients: ClientPorts;
+  isReady(): boolean;
+  /** Why these members are not all known to run this release, or null. */
+  doubtAbout(members: readonly NodeId[]): Promise<string | null>;
+};
+
+/** Null without `listen.etcd`. */
+export function etcdUrlOf(node: NodeConfig): string | null {
+  const at = node.listen.etcd;
+  if (at === null) return null;
+  const isWildcard = at.host === "0.0.0.0" || at.host === "::";
+  return urlOf(node, { host: isWildcard ? node.self.peer.host : at.host, port: at.port });
+}
+
+export class EtcdHost {
+  readonly store: RevisionStore;
+  private readonly parts: EtcdParts;
+  private readonly closed = new AbortController();
+  private readonly timers: Timer[] = [];
+  private server: HttpServer | null = null;
+  private api: EtcdApi | null = null;
+
+  constructor(parts: EtcdParts) {
+    const { replica } = parts;
+    this.parts = parts;
+    this.store = new RevisionStore({
+      ask: replica.ask,
+      chosen: replica.chosen,
+      readers: () => this.readers(),
+      leader: () => replica.facts().leader,
+      turn: () => new Promise(atTurnsEnd),
+      randomId: () => viewOf(random(8)).getBigUint64(0) >> 1n || 1n,
+      watchesFailed: (error) => this.api?.failStreams(toEtcdError(error)),
+    });
+    replica.onChosen(() => this.store.wake());
+  }
+
+  async open(): Promise<void> {
+    const { node, clients } = this.parts;
+    void this.tend();
+    if (node.listen.etcd === null) return;
+    this.server = await listenHttp(
+      bindable(node.listen.etcd),
+      async (request) => {
+        const { answerJson } = await import("../../kv/etcd/json.ts");
+        return answerJson(request, await this.loaded(), this.parts.replica.store.pause);
+      },
+      LIMITS,
+      {
+        ...clients.entrance("etcd"),
+        http2: async (socket) => {
+          const { serveGrpc } = await import("./grpc.ts");
+          serveGrpc(socket, await this.loaded());
+        },
+      },
+    );
+  }
+
+  /** The tokens, and the JSON form for Cairn's own commands. Errors are in the admin port's form. */
+  async answerAdmin(request: HttpRequest, path: string): Promise<HttpAnswer> {
+    try {
+      if (!path.startsWith("/v3/"))
+        return await answerTokens(request, path, this.store, random(32));
+      const { callJson } = await import("../../kv/etcd/json.ts");
+      const { pause } = this.parts.replica.store;
+      return await callJson(request, path, await this.loaded(), pause, true);
+    } catch (cause) {
+      if (cause instanceof EngineError) throw cause;
+      const { code, message } = toEtcdError(cause);
+      throw new EngineError(code, message.replace("etcdserver: ", ""), { cause });
+    }
+  }
+
+  async close(): Promise<void> {
+    this.closed.abort();
+    for (const timer of this.timers) clearInterval(timer);
+    this.api?.failStreams(stopped());
+    await this.server?.close(GRACE_MS);
+  }
+
+  private async loaded(): Promise<EtcdApi> {
+    if (this.api !== null) return this.api;
+    const { EtcdApi } = await import("../../kv/etcd/api.ts");
+    if (this.api !== null) return this.api;
+    const api = new EtcdApi(this.apiPorts());
+    const every = (ms: number, work: () => void): void => {
+      this.timers.push(setInterval(work, ms).unref());
+    };
+    every(PROGRESS_MS, () => this.store.watches.tellProgress());
+    every(CHECK_MS, () => {
+      try {
+        this.store.wake();
+        api.checkStreams();
+      } catch (error) {
+        api.failStreams(toEtcdError(error));
+      }
+    });
+    this.api = api;
+    return api;
+  }
+
+  private apiPorts(): ApiPorts {
+    const { node, replica, disk, isReady } = this.parts;
+    return {
+      store: this.store,
+      access: accessOf(node, node.listen.etcd),
+      clusterId: node.clusterId,
+      self: node.self.name,
+      facts: () => {
+        const { leader, round, last } = replica.facts();
+        return { leader, term: round, version: last };
+      },
+      members: () => this.members(),
+      storeBytes: () => disk.views().fileBytes(),
+      isReady,
+      isCutOff: () => replica.store.stuck() !== null,
+    };
+  }
+
+  /** A client that replaces its endpoints with this list must not lose the other nodes. */
+  private async members(): ReturnType<ApiPorts["members"]> {
+    const { node, replica } = this.parts;
+    const urls = (): (string | null)[] =>
+      allMembers(replica.map()).map(({ id }) => this.store.urlOf(id));
+    for (const untilMs = performance.now() + ANNOUNCED_MS; performance.now() < untilMs; ) {
+      if (!urls().includes(null)) break;
+      await sleep(TEND_MS / 4);
+    }
+    const map = replica.map();
+    return allMembers(map).map(({ id }) => {
+      const peer = node.members.find(({ name }) => name === id)?.peer;
+      return {
+        name: id,
+        peer: peer === undefined ? id : endpointText(peer),
+        url: this.store.urlOf(id) ?? "",
+        votes: !isNonVoter(map, id),
+      };
+    });
+  }
+
+  private async readers(): Promise<readonly NodeId[]> {
+    const ids = allMembers(this.parts.replica.map()).map(({ id }) => id);
+    const doubt = await this.parts.doubtAbout(ids);
+    if (doubt === null) return ids;
+    throw new EngineError(
+      "NOT_READY",
+      `the first use of revisions, leases or tokens needs every node to run this release, but ${doubt}`,
+    );
+  }
+
+  private async tend(): Promise<void> {
+    const { node, replica } = this.parts;
+    const { store, closed } = this;
+    const [self, url] = [node.self.name, etcdUrlOf(node) ?? ""];
+    for (let hasMore = false; !closed.signal.aborted; ) {
+      if (!hasMore) await replica.store.pause(TEND_MS, closed.signal);
+      hasMore = false;
+      try {
+        if (closed.signal.aborted || !replica.hasQuorum() || store.state() === null) continue;
+        if (replica.facts().isSettledLeader) hasMore = await store.tend(node.historyBytes);
+        if (store.urlOf(self) !== url) await store.command({ kind: "announce", node: self, url });
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error; // it is tried again
+      }
+    }
+  }
+}

@@ -1,0 +1,122 @@
+/**
+ * The files of a node that concern its log as a whole (docs/design/log.md): opening `log/`, setting
+ * it aside for a rebuild, and the two markers through which the daemon and the merge steps tell each
+ * other about damage.
+ */
+
+import { existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { readdir, rename, rm } from "node:fs/promises";
+import { join } from "node:path";
+import { ORDER_FILE } from "../../log/merge/promotion/follow.ts";
+import type { IntactRows } from "../../log/merge/repair/salvage.ts";
+import { auditDataFile, auditInSteps, isDamage } from "../../store/lmdb/audit.ts";
+import { fileBytesOf } from "../../store/lmdb/file.ts";
+import { intactRows } from "../../store/lmdb/salvage.ts";
+import { syncFolderNow } from "../../store/os/file-system.ts";
+import { payloadOf } from "../../store/value.ts";
+import type { NodeConfig } from "../config/config.ts";
+import type { Disk } from "../disk/disk.ts";
+import { replaceFile } from "../os/replace-file.ts";
+
+/** The previous `log/`, kept until the next rebuild. */
+export const SET_ASIDE = "log.damaged";
+/** While it exists, `log/` is incomplete and nothing may use it. */
+const REBUILD_FILE = "log.rebuild";
+/** A merge step has failed to read a row. */
+const SUSPECT_FILE = "log.suspect";
+
+/** A larger file's leaves are checked by the first scrub, so that the node starts quickly. */
+const AUDITED_AT_START_BYTES_MAX = 64 * 1_024 * 1_024;
+
+const dataFile = (dir: string): string => join(dir, "log", "data.mdb");
+
+/** Throws STORE_CORRUPT or STORE_TRUNCATED if LMDB's own pages are damaged. */
+export function openLog(dir: string, disk: Disk): void {
+  disk.openLog({ create: false });
+  using _ = pinPages(disk);
+  const isSmall = fileBytesOf(dataFile(dir)) <= AUDITED_AT_START_BYTES_MAX;
+  auditDataFile(dataFile(dir), ["log"], isSmall ? "leaves" : "branches");
+}
+
+/** What is wrong with LMDB's own pages of the open log, or null. */
+export async function auditLog(
+  dir: string,
+  disk: Disk,
+  pause: () => Promise<void>,
+): Promise<string | null> {
+  try {
+    using _ = pinPages(disk);
+    for (const _count of auditInSteps(dataFile(dir), ["log"], "leaves")) await pause();
+    return null;
+  } catch (error) {
+    if (isDamage(error)) return error.message;
+    throw error;
+  }
+}
+
+/** Begins a read transaction without reading, so that no commit reuses the pages being checked. */
+function pinPages(disk: Disk): Disposable {
+  const snap = disk.keyedSnapshot();
+  snap.logKeys(Uint8Array.of(0));
+  return snap;
+}
+
+export const isRebuilding = (dir: string): boolean => existsSync(join(dir, REBUILD_FILE));
+
+/** Changes when `log/` is replaced. */
+export const logFileId = (dir: string): number | undefined =>
+  statSync(dataFile(dir), { throwIfNoEntry: false })?.ino;
+
+/**
+ * Opens an empty log in place of the old one. After a crash at any point it may be called again:
+ * only the first `log/` is kept.
+ */
+export async function beginRebuild({ dir, merge }: NodeConfig, disk: Disk): Promise<void> {
+  const [log, aside] = [join(dir, "log"), join(dir, SET_ASIDE)];
+  await disk.closeLog();
+  if (!isRebuilding(dir)) {
+    await rm(aside, { recursive: true, force: true });
+    await replaceFile(join(dir, REBUILD_FILE), "", 0o644);
+  }
+  if (!existsSync(aside) && existsSync(log)) await rename(log, aside);
+  await rm(log, { recursive: true, force: true });
+  await removeOrderFiles({ dir, merge });
+  disk.openLog({ create: true });
+}
+
+/** The rows that are intact in the log that was set aside, from this key on. */
+export function* setAsideRows(dir: string, from?: Uint8Array): IntactRows {
+  const file = join(dir, SET_ASIDE, "data.mdb");
+  if (!existsSync(file)) return;
+  for (const [key, stored] of intactRows(file, "log", from)) yield [key, payloadOf(stored)];
+}
+
+export async function removeOrderFiles({
+  dir,
+  merge,
+}: Pick<NodeConfig, "dir" | "merge">): Promise<void> {
+  const folder = join(dir, merge.folder);
+  for (const name of await readdir(folder)) if (ORDER_FILE.test(name)) await rm(join(folder, name));
+  syncFolderNow(folder);
+}
+
+export async function endRebuild(dir: string): Promise<void> {
+  await rm(join(dir, REBUILD_FILE));
+  syncFolderNow(dir);
+}
+
+/** Best effort: the background scrub finds the row too. */
+export function markSuspect(dir: string, detail: string): void {
+  try {
+    writeFileSync(join(dir, SUSPECT_FILE), detail);
+  } catch {}
+}
+
+/** What a step has reported since the last call, or null. */
+export async function takeSuspect(dir: string): Promise<string | null> {
+  const path = join(dir, SUSPECT_FILE);
+  if (!existsSync(path)) return null;
+  const detail = readFileSync(path, "utf8");
+  await rm(path, { force: true });
+  return detail === "" ? "a merge step could not read a row" : detail;
+}

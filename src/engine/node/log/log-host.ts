@@ -1,0 +1,295 @@
+/**
+ * The log's part of a node's daemon: the core with the storage role and the copy, the merge loop on
+ * the primary, and the care of `log/` (docs/design/log.md). Damage there never ends the node. The
+ * core and the loop are stopped for a repair and started again, which to them is a restart.
+ */
+import { join } from "node:path";
+import { assembleDaemon, type DaemonAnswer, type DaemonRequest } from "../../assembly/assemble.ts";
+import { toHex } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { CLIENT, type NodeId } from "../../base/ids.ts";
+import { type LogStatus, logStatus } from "../../log/api/status.ts";
+import type { MergeConfig } from "../../log/merge/config.ts";
+import { PIECE } from "../../log/merge/copy/pieces.ts";
+import { isUnreadable } from "../../log/merge/repair/findings.ts";
+import { isDamage } from "../../store/lmdb/audit.ts";
+import { refused } from "../../wire/messages.ts";
+import type { NodeConfig } from "../config/config.ts";
+import type { DamageRegistry } from "../damage.ts";
+import type { Disk } from "../disk/disk.ts";
+import { type Driver, openDriver } from "../driver.ts";
+import type { EventLog } from "../events/event-log.ts";
+import type { Marks } from "../events/marks.ts";
+import { MemberLinks } from "../link/member-links.ts";
+import { type Lock, lockFile } from "../os/lock.ts";
+import { type MergeChild, startMergeChild } from "./child.ts";
+import { LogCare, type LogService } from "./log-care.ts";
+import { isRebuilding, openLog } from "./log-files.ts";
+
+/** A step that was started by hand gets this long to end before a repair gives up for now. */
+const STEP_WAIT_MS = 30_000;
+/** Entries wait at most this long for a node that takes a new role. */
+const HOLD_MS = 5_000;
+/** The core has worked around an unreadable row. */
+const DAMAGE_MARKS = new Set(["copy.index-anew", "copy.mended", "storage.unreadable"]);
+
+export type LogHostOptions = {
+  readonly node: NodeConfig;
+  /** The name of this run of the daemon. */
+  readonly boot: string;
+  /** Opened without its log. */
+  readonly disk: Disk;
+  readonly damage: DamageRegistry;
+  readonly events: EventLog;
+  readonly marks: Marks;
+  halt(error: EngineError): void;
+};
+
+export class LogHost implements LogService {
+  readonly care: LogCare;
+  readonly connect: MemberLinks["connect"];
+  private readonly options: LogHostOptions;
+  private readonly links: MemberLinks;
+  private readonly stop = new AbortController();
+  private core: Driver<DaemonRequest, DaemonAnswer> | null = null;
+  private loop: MergeChild | null = null;
+  /** Resolves when the previous loop has ended. */
+  private loopEnded: Promise<void> = Promise.resolve();
+  private roleTaken: Promise<void> | null = null;
+  /** The roles that the loop was started with. */
+  private loopRoles = "";
+  private isLoopWanted = false;
+  private isStopped = true;
+  private isSpaceLow = false;
+
+  /** Throws if `log/` cannot be opened, for any reason but damage. */
+  constructor(options: LogHostOptions) {
+    const { node, disk, damage, events, marks, halt } = options;
+    this.options = options;
+    this.links = new MemberLinks(node, marks.linkLost);
+    this.connect = this.links.connect;
+    const { signal } = this.stop;
+    this.care = new LogCare({ node, disk, damage, events, halt, signal, service: this });
+    try {
+      if (isRebuilding(node.dir))
+        throw new EngineError("STORE_CORRUPT", "its rebuild is unfinished");
+      openLog(node.dir, disk);
+      this.resume();
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+      this.care.closedBy(error.message);
+    }
+  }
+
+  /** Answers a request of a member, or of this node's own log port. */
+  async request(from: NodeId, body: DaemonRequest): Promise<DaemonAnswer> {
+    const mayWait = from === CLIENT || body.kind === "storage.put";
+    if (mayWait && this.core === null && this.roleTaken !== null) await this.roleTaken;
+    try {
+      return await this.answer(from, body);
+    } catch (error) {
+      if (!mayWait || this.roleTaken === null) throw error;
+      // The core was stopped under it. An entry that is added twice is kept once.
+      await this.roleTaken;
+      return this.answer(from, body);
+    }
+  }
+
+  /** While the core restarts in a new role, new entries wait for it instead of being refused. */
+  holdEntries(): Disposable {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const timer = setTimeout(resolve, HOLD_MS);
+    this.roleTaken = promise;
+    return {
+      [Symbol.dispose]: () => {
+        this.roleTaken = null;
+        clearTimeout(timer);
+        resolve();
+      },
+    };
+  }
+
+  private async answer(from: NodeId, body: DaemonRequest): Promise<DaemonAnswer> {
+    const { self } = this.options.node.merge;
+    const { core, care } = this;
+    if (body.kind === "storage.ready") this.loop?.ready(from);
+    if (care.copyDamage !== null && from !== self && this.vouchesFor(body))
+      return refused("STORE_CORRUPT", `its log is damaged: ${care.copyDamage}`);
+    if (core === null) return refused("NOT_READY", this.whyStopped(), { retry: true });
+    const answer = await core.request(from, body);
+    if (answer.kind === "refused" && answer.code === "STORE_CORRUPT") care.found(answer.text);
+    if (answer.kind === "storage.entries" && answer.absent.length > 0) care.suspect();
+    return answer;
+  }
+
+  /** Runs a read of the log port, which looks at `log/` directly. */
+  readonly guard = <T>(read: () => T): T => {
+    if (this.care.isClosed) throw new EngineError("NOT_READY", this.whyStopped());
+    try {
+      return read();
+    } catch (error) {
+      if (error instanceof EngineError && error.code === "STORE_CORRUPT")
+        this.care.found(error.message);
+      throw error;
+    }
+  };
+
+  /** Null while the rows that it needs cannot be read. */
+  status(): LogStatus | null {
+    const { disk, node, boot } = this.options;
+    if (this.care.isClosed) return null;
+    try {
+      using snap = disk.snapshot();
+      return logStatus(snap, { ...node.merge, boot });
+    } catch (error) {
+      if (!isUnreadable(error)) throw error;
+      this.care.found(error.message);
+      return null;
+    }
+  }
+
+  /** Tells the storage role whether the disk is too full to accept entries. */
+  setSpaceLow(low: boolean): void {
+    this.isSpaceLow = low;
+    // Fails only if the core is stopping.
+    void this.core?.request(CLIENT, { kind: "space", low }).catch(() => {});
+  }
+
+  /** From now on, the merge loop runs whenever this node is the primary. */
+  startLoop(): void {
+    const { node, events } = this.options;
+    this.isLoopWanted = true;
+    if (this.isStopped || this.loop !== null || node.merge.self !== node.merge.primary) return;
+    this.loopRoles = this.roles();
+    this.loop = startMergeChild(node.dir, events);
+  }
+
+  /** Members, keys or roles have changed. The loop reads the config at startup, so it is restarted. */
+  cutLinks(changed: readonly NodeId[]): void {
+    this.links.cut(changed);
+    const areRolesNew = this.loopRoles !== this.roles();
+    // A concurrent change starts no second loop: the restarted one reads those keys too.
+    if ((changed.length > 0 || areRolesNew) && this.loop !== null)
+      void this.endLoop().then(() => this.isLoopWanted && this.startLoop());
+  }
+
+  /** The loop must end while the peer port still answers it. */
+  stopLoop(): Promise<void> {
+    this.isLoopWanted = false;
+    return this.endLoop();
+  }
+
+  async suspend(): Promise<void> {
+    this.isStopped = true;
+    await this.endLoop();
+    const { core } = this;
+    this.core = null;
+    await core?.close();
+  }
+
+  resume(): void {
+    if (this.stop.signal.aborted) return;
+    this.isStopped = false;
+    this.core ??= this.openCore();
+    if (this.isSpaceLow) this.setSpaceLow(true);
+    if (this.isLoopWanted) this.startLoop();
+  }
+
+  async lockSteps(): Promise<AsyncDisposable> {
+    const { dir, merge } = this.options.node;
+    const locks: Lock[] = [];
+    const release = async (): Promise<void> => {
+      for (const lock of locks) await lock.release();
+    };
+    const names = [
+      ...merge.storages.map((name) => `fetch.${name}`),
+      "queue",
+      ...merge.secondaries.map((name) => `backup.${name}`),
+      "dist",
+    ];
+    const wait = { wait: true, waitMs: STEP_WAIT_MS, signal: this.stop.signal };
+    try {
+      for (const name of merge.self === merge.primary ? names : [])
+        locks.push(
+          await lockFile(join(dir, merge.folder, `lock.${name}`), {
+            ...wait,
+            busy: "MERGE_STEP_BUSY",
+          }),
+        );
+    } catch (error) {
+      await release();
+      throw error;
+    }
+    return { [Symbol.asyncDispose]: release };
+  }
+
+  async close(): Promise<void> {
+    this.stop.abort();
+    await this.care.ended;
+    this.links.close();
+    await this.suspend();
+  }
+
+  private roles(): string {
+    const { secondaries, storages, frontends } = this.options.node.merge;
+    return JSON.stringify([secondaries, storages, frontends]);
+  }
+
+  private endLoop(): Promise<void> {
+    const { loop, loopEnded } = this;
+    this.loop = null;
+    if (loop !== null) this.loopEnded = Promise.all([loopEnded, loop.close()]).then(() => {});
+    return this.loopEnded;
+  }
+
+  /** Whether the answer would let another node rely on this copy. */
+  private vouchesFor(body: DaemonRequest): boolean {
+    const { self, secondaries } = this.options.node.merge;
+    if (body.kind === "copy.read") return body.what === PIECE.summary;
+    const isBackup = ["copy.where", "backup.verify", "backup.head"].includes(body.kind);
+    return isBackup && secondaries.includes(self);
+  }
+
+  private whyStopped(): string {
+    return `${this.options.node.self.name} is repairing its log, or taking a new role in it`;
+  }
+
+  private openCore(): Driver<DaemonRequest, DaemonAnswer> {
+    const { node, disk, events, marks, halt } = this.options;
+    const config: MergeConfig = {
+      ...node.merge,
+      // It names a new disk of the storage role, and one run of the daemon may begin several.
+      boot: toHex(crypto.getRandomValues(new Uint8Array(16))),
+      get storages() {
+        return node.merge.storages; // the current ones: a removed node stores nothing for others
+      },
+      get secondaries() {
+        return node.merge.secondaries;
+      },
+      get storagequorum() {
+        return node.merge.storagequorum;
+      },
+    };
+    const core = openDriver({
+      core: assembleDaemon(config),
+      disk,
+      connect: this.links.connect,
+      mark: (name, text) => {
+        marks.mark(name);
+        if (DAMAGE_MARKS.has(name)) this.care.suspect();
+        // The primary sends them at once, and a repair would only interrupt that.
+        if (name === "copy.entries-again")
+          events.warn("damaged log entries are copied again", { detail: text ?? "" });
+      },
+    });
+    void core.ended.then(async (end) => {
+      if (end.kind !== "halt") return;
+      if (end.code !== "STORE_CORRUPT") return halt(new EngineError(end.code, end.detail));
+      await core.close(); // waits for its writes
+      if (this.core === core) this.core = null;
+      this.care.found(end.detail);
+    });
+    core.start();
+    return core;
+  }
+}

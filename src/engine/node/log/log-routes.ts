@@ -1,0 +1,323 @@
+/**
+ * Routes of the log port (docs/http-api.md). Reads go to gateway/loghttp.ts; `add` and `add-many`
+ * go to this node's storage role. `?wait=` holds the request until the entries are sequenced or
+ * signed here. If the wait times out, the response is 202 with the receipts, never an error for
+ * stored entries. `add-many?receipts=batch` returns one line per signed batch, from which each
+ * entry's receipt can be derived. Hot path: a bundle is passed to the core unchanged.
+ */
+
+import type { DaemonAnswer, DaemonRequest } from "../../assembly/assemble.ts";
+import { concatBytes, fromUtf8, toHex } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { HASH_BYTES } from "../../base/ids.ts";
+import { bearerOf, isToken } from "../../http/access.ts";
+import {
+  failureAnswer,
+  type HttpAnswer,
+  type HttpHandler,
+  type HttpRequest,
+  methodRefused,
+  NO_STORE,
+  splitTarget,
+} from "../../http/types.ts";
+import { mustUnderstand, type WriteRoute } from "../../http/writes.ts";
+import { answerLogRead, proofText } from "../../log/api/reads.ts";
+import { bundleCount, bundleOf, ENTRY_BYTES_MAX } from "../../log/format/entry.ts";
+import { LogReader } from "../../log/format/reader.ts";
+import type { AddAnswer, Head, MergeConfig, ReceiptForm } from "../../log/merge/config.ts";
+import { findEntries } from "../../log/merge/find.ts";
+import { readEdge, rows } from "../../log/merge/records.ts";
+import { refusalError } from "../../wire/messages.ts";
+import type { NodeConfig } from "../config/config.ts";
+import type { Disk } from "../disk/disk.ts";
+import { gzipped } from "../http/gzip.ts";
+import { atTurnsEnd } from "../os/turn.ts";
+
+/** Maximum body size of one `add-many`. */
+const BUNDLE_BODY_BYTES_MAX = 8 * 1_024 * 1_024;
+const WAIT_MS_MAX = 30_000;
+/** Maximum entries in a request that waits for proofs. Each adds about 3 KB to the response. */
+const PROVED_COUNT_MAX = 4_096;
+/**
+ * Yield to other work after this many. A proof takes a quarter of a millisecond, and finding an
+ * entry up to 30 µs.
+ */
+const PROOFS_AT_ONCE = 32;
+const FOUND_AT_ONCE = 1_024;
+const RETRY_AFTER_S = 1;
+const LOG_PATH = "/log";
+const ADD: WriteRoute = { parameters: ["wait", "timeoutMs", "receipts"], isConditional: false };
+const PREFLIGHT: HttpAnswer = {
+  status: 204,
+  headers: {
+    "access-control-allow-methods": "GET, HEAD",
+    "access-control-allow-headers": "*",
+    "access-control-max-age": "86400",
+  },
+  body: new Uint8Array(0),
+};
+
+export type LogPort = {
+  readonly node: NodeConfig;
+  readonly disk: Disk;
+  ask(body: DaemonRequest): Promise<DaemonAnswer>;
+  /** Runs a read, unless the log is being rebuilt, and reports the damage that it meets. */
+  guard?<T>(read: () => T): T;
+};
+
+export function answerLog(port: LogPort): HttpHandler {
+  return (request) => {
+    const { path } = splitTarget(request.target);
+    if (path !== LOG_PATH && !path.startsWith(`${LOG_PATH}/`))
+      throw new EngineError("NOT_FOUND", `${path}: the log is below ${LOG_PATH}/`);
+    const rest = path.slice(LOG_PATH.length + 1);
+    if (rest === "add" || rest === "add-many") return add(port, request, rest);
+    return publicRead(port, request, rest);
+  };
+}
+
+/** Any web page may read the log, and its errors too: a missing tile is a normal answer. */
+async function publicRead(port: LogPort, request: HttpRequest, path: string): Promise<HttpAnswer> {
+  let answer: HttpAnswer;
+  try {
+    answer = request.method === "OPTIONS" ? PREFLIGHT : read(port, request, path);
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    answer = failureAnswer(error);
+  }
+  // Hashes do not compress.
+  if (answer.status === 200 && path.startsWith("tile/entries/"))
+    answer = await gzipped(request, answer);
+  return { ...answer, headers: { ...answer.headers, "access-control-allow-origin": "*" } };
+}
+
+function read(port: LogPort, request: HttpRequest, path: string): HttpAnswer {
+  if (!port.node.self.roles.includes("frontend"))
+    throw new EngineError(
+      "NOT_FOUND",
+      `${port.node.self.name} is not a frontend; ask ${port.node.merge.frontends.join(", ")}`,
+    );
+  const answer = (): HttpAnswer => {
+    using snap = port.disk.snapshot();
+    return answerLogRead(request, path, snap, port.node.merge);
+  };
+  return port.guard?.(answer) ?? answer();
+}
+
+type Wait = { readonly until: "kept" | "sequenced" | "signed"; readonly timeoutMs: number };
+
+async function add(
+  port: LogPort,
+  request: HttpRequest,
+  path: "add" | "add-many",
+): Promise<HttpAnswer> {
+  if (request.method !== "POST") return methodRefused(request.method, "POST");
+  // A web page can post to any port without the user's consent. Browsers send Sec-Fetch-Site only
+  // to loopback and over TLS, but Origin with every POST.
+  const site = request.header("sec-fetch-site");
+  if (site === undefined ? request.header("origin") !== undefined : site !== "same-origin")
+    throw new EngineError("NOT_ALLOWED", "entries are not accepted from web pages of other sites");
+  mustBeSubmitter(request, port.node);
+  mustUnderstand(request, ADD);
+  if (!port.node.self.roles.includes("storage"))
+    throw new EngineError(
+      "NOT_FOUND",
+      `${port.node.self.name} stores no entries; ask ${port.node.merge.storages.join(", ")}`,
+    );
+  const { query } = splitTarget(request.target);
+  const wait = readWait(query);
+  const receipts = readForm(query, path, wait);
+  const bundle =
+    path === "add"
+      ? bundleOf([await request.body(ENTRY_BYTES_MAX, "LOG_ENTRY_TOO_LARGE")])
+      : await request.body(BUNDLE_BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
+  if (bundle.length === 0) throw new EngineError("LOG_ENCODING", "the bundle holds no entry");
+  if (wait.until === "signed" && bundleCount(bundle) > PROVED_COUNT_MAX)
+    throw new EngineError(
+      "USAGE",
+      `wait=signed allows at most ${PROVED_COUNT_MAX} entries per request`,
+    );
+  const answer = await port.ask({ kind: "add", bundle, receipts });
+  if (answer.kind === "refused") throw refusalError(answer);
+  if (answer.kind !== "added")
+    throw new EngineError("FAILED", `the storage role answered ${answer.kind}`);
+  const type = path === "add" ? "application/json" : "application/jsonl";
+  if (wait.until === "kept")
+    return { status: 202, headers: { "content-type": type, ...NO_STORE }, body: answer.lines };
+  return waited(port, request, answer, wait, type);
+}
+
+function mustBeSubmitter(request: HttpRequest, node: NodeConfig): void {
+  const { logToken, adminToken, oldLogToken, oldAdminToken } = node;
+  if (typeof logToken !== "string") return;
+  if (isToken(bearerOf(request), logToken, adminToken, oldLogToken, oldAdminToken)) return;
+  throw new EngineError(
+    "NOT_ALLOWED",
+    "adding entries requires `Authorization: Bearer` with the log token or the admin token",
+  );
+}
+
+function readForm(query: URLSearchParams, path: "add" | "add-many", wait: Wait): ReceiptForm {
+  const form = query.get("receipts") ?? "entry";
+  if (form !== "entry" && form !== "batch")
+    throw new EngineError("USAGE", `receipts=${JSON.stringify(form)}: expected entry or batch`);
+  if (form === "batch" && (path === "add" || wait.until !== "kept"))
+    throw new EngineError(
+      "USAGE",
+      "receipts=batch applies only to add-many without wait: waiting reports each entry separately",
+    );
+  return form;
+}
+
+function readWait(query: URLSearchParams): Wait {
+  const wait = query.get("wait");
+  if (wait === null) return { until: "kept", timeoutMs: 0 };
+  if (wait !== "sequenced" && wait !== "signed")
+    throw new EngineError("USAGE", `wait=${JSON.stringify(wait)}: expected sequenced or signed`);
+  const text = query.get("timeoutMs") ?? "10000";
+  const timeoutMs = /^[1-9][0-9]{0,5}$/.test(text) ? Number(text) : Number.NaN;
+  if (!(timeoutMs <= WAIT_MS_MAX))
+    throw new EngineError(
+      "USAGE",
+      `timeoutMs=${JSON.stringify(text)}: expected 1 to ${WAIT_MS_MAX}`,
+    );
+  return { until: wait, timeoutMs };
+}
+
+/**
+ * Stored entries never produce an error. If this node's copy is corrupt, readers are told, but the
+ * submitter still gets the receipts.
+ */
+async function waited(
+  port: LogPort,
+  request: HttpRequest,
+  added: AddAnswer,
+  wait: Wait,
+  type: string,
+): Promise<HttpAnswer> {
+  const headers = { "content-type": type, ...NO_STORE };
+  const body = await soughtLines(port, request, added, wait).catch((error: unknown) => {
+    if (error instanceof EngineError && error.code === "STORE_CORRUPT") return null;
+    throw error;
+  });
+  if (body !== null) return { status: 200, headers, body };
+  return {
+    status: 202,
+    headers: { ...headers, "retry-after": String(RETRY_AFTER_S) },
+    body: added.lines,
+  };
+}
+
+/**
+ * Polls this node's own copy once per interval; entries sequenced elsewhere arrive with the next
+ * step. Returns null on timeout.
+ */
+async function soughtLines(
+  port: LogPort,
+  request: HttpRequest,
+  added: AddAnswer,
+  wait: Wait,
+): Promise<Uint8Array | null> {
+  const { merge } = port.node;
+  const deadline = performance.now() + wait.timeoutMs;
+  for (let seenSize = -1; !request.signal.aborted; ) {
+    const size = knownSize(port.disk, merge, wait.until);
+    const found =
+      size > seenSize ? await findAll(port.disk, merge, added.hashes, wait.until) : null;
+    if (found !== null) return foundLines(port.disk, merge, added, found);
+    seenSize = size; // until it grows, there is nothing new to find
+    const leftMs = deadline - performance.now();
+    if (leftMs <= 0) break;
+    await Bun.sleep(Math.min(merge.intervalMs, leftMs));
+  }
+  return null;
+}
+
+/** The size of this node's copy. Reads one row. */
+function knownSize(disk: Disk, merge: MergeConfig, until: Wait["until"]): number {
+  if (until === "signed") return publishedHead(disk, merge)?.size ?? 0;
+  using snap = disk.snapshot();
+  return readEdge(snap, merge.log).size; // the hash index grows in the same commits
+}
+
+function publishedHead(disk: Disk, merge: MergeConfig): Head | null {
+  using snap = disk.snapshot();
+  return rows.published(snap, merge.log);
+}
+
+/** `head` is the head to prove the entries against; null if no proofs were requested. */
+type Found = { readonly indexes: readonly number[]; readonly head: Head | null };
+
+/** The entries' indexes; null while any of them is missing. */
+async function findAll(
+  disk: Disk,
+  merge: MergeConfig,
+  hashes: Uint8Array,
+  until: Wait["until"],
+): Promise<Found | null> {
+  const head = until === "signed" ? publishedHead(disk, merge) : null;
+  if (until === "signed" && head === null) return null;
+  const indexes: number[] = [];
+  for (let from = 0; from < hashes.length; from += FOUND_AT_ONCE * HASH_BYTES) {
+    if (from > 0) await new Promise<void>(atTurnsEnd);
+    using snap = disk.snapshot();
+    for (const index of findEntries(
+      snap,
+      merge,
+      hashes.subarray(from, from + FOUND_AT_ONCE * HASH_BYTES),
+    ).indexes) {
+      if (index === null || (head !== null && index >= head.size)) return null;
+      indexes.push(index);
+    }
+  }
+  return { indexes, head };
+}
+
+/** One line per receipt, with its index and, if there is a head, its proof. */
+async function foundLines(
+  disk: Disk,
+  merge: MergeConfig,
+  added: AddAnswer,
+  { indexes, head }: Found,
+): Promise<Uint8Array> {
+  const receipts = receiptLines(added.lines);
+  const lines: Uint8Array[] = [];
+  while (lines.length < indexes.length) {
+    if (lines.length > 0) await new Promise<void>(atTurnsEnd);
+    using snap = disk.snapshot();
+    const reader = new LogReader(snap, merge.log);
+    for (const index of indexes.slice(lines.length, lines.length + PROOFS_AT_ONCE)) {
+      const proof =
+        head === null ? "" : `,"proof":${JSON.stringify(proofText(reader, index, head))}`;
+      lines.push(
+        utf8Line(
+          `{"index":${index}${proof},"receipt":`,
+          receipts[lines.length] ?? missingReceipt(added, lines.length),
+        ),
+      );
+    }
+  }
+  return concatBytes(...lines);
+}
+
+const utf8Line = (before: string, receipt: Uint8Array): Uint8Array =>
+  concatBytes(Buffer.from(before), receipt, Buffer.from("}\n"));
+
+/** Views of the lines, without their LF. */
+function receiptLines(lines: Uint8Array): Uint8Array[] {
+  const found: Uint8Array[] = [];
+  for (let from = 0; from < lines.length; ) {
+    const end = lines.indexOf(0x0a, from);
+    found.push(lines.subarray(from, end < 0 ? lines.length : end));
+    from = end < 0 ? lines.length : end + 1;
+  }
+  return found;
+}
+
+function missingReceipt(added: AddAnswer, at: number): never {
+  const hash = toHex(added.hashes.subarray(at * HASH_BYTES, (at + 1) * HASH_BYTES));
+  throw new EngineError(
+    "FAILED",
+    `no receipt for entry ${at}, ${hash}, in ${fromUtf8(added.lines).length} characters of receipts`,
+  );
+}

@@ -1,0 +1,40 @@
+/**
+ * The merge loop's warnings. A step that keeps failing or runs very long is reported once, and
+ * again when it recovers. Failures that clear within seconds are not reported. The caller supplies
+ * the time.
+ */
+import type { StepResult } from "../../log/merge/config.ts";
+
+/** A peer that is starting or restarting is back within this time. */
+const LASTS_MS = 3_000;
+/** Longer than any run, except one that catches up on hours of backlog. */
+export const LONG_RUN_MS = 30_000;
+
+type Trouble = { readonly sinceMs: number; text: string | null };
+
+export class LoopTrouble {
+  private readonly byStep = new Map<string, Trouble>();
+
+  /** A log line about a run that ended, or null. */
+  ended(step: string, result: StepResult, nowMs: number): string | null {
+    const known = this.byStep.get(step);
+    if (result.error === undefined) {
+      this.byStep.delete(step);
+      return known === undefined || known.text === null
+        ? null
+        : `merge ${step}: recovered after ${Math.round((nowMs - known.sinceMs) / 1_000)} s`;
+    }
+    const trouble = known ?? { sinceMs: nowMs, text: null };
+    this.byStep.set(step, trouble);
+    const text = `error[${result.error.code}]: ${result.error.detail}`;
+    if (nowMs - trouble.sinceMs < LASTS_MS || trouble.text === text) return null;
+    trouble.text = text;
+    return `merge ${step}: ${text}`;
+  }
+
+  /** The log line for a run that is still going after `LONG_RUN_MS`. */
+  lasts(step: string, nowMs: number): string {
+    this.byStep.set(step, { sinceMs: nowMs - LONG_RUN_MS, text: "" });
+    return `merge ${step}: has been running for ${LONG_RUN_MS / 1_000} s`;
+  }
+}

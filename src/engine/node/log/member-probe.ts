@@ -1,0 +1,64 @@
+/**
+ * Asks a member of the log once a second whether it is there, for automatic failover. Paxos cannot
+ * tell: two followers never talk to each other. Any answer counts, also a refusal.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { MergeConfig } from "../../log/merge/config.ts";
+import { PIECE } from "../../log/merge/copy/pieces.ts";
+import { scope } from "../../log/merge/copy/sender.ts";
+import type { Answer, Request } from "../../wire/messages.ts";
+import type { Connect } from "../driver.ts";
+
+const EVERY_MS = 1_000;
+
+type Probed = {
+  askedMs: number;
+  isInFlight: boolean;
+  /** When the first request since the last answer was sent. */
+  unansweredMs: number | null;
+};
+
+export class MemberProbe {
+  private readonly transport: ReturnType<Connect<Answer, Request>>;
+  private readonly members = new Map<NodeId, Probed>();
+  private requestId = 0;
+
+  constructor(connect: Connect<Answer, Request>) {
+    this.transport = connect({
+      message: (from) =>
+        Object.assign(this.probed(from), { isInFlight: false, unansweredMs: null }),
+      lost: (peer) => Object.assign(this.probed(peer), { isInFlight: false }),
+    });
+  }
+
+  /** Asks again if it is time. True once a request has gone unanswered for a second. */
+  isSilent(config: MergeConfig, member: NodeId, upMs: number): boolean {
+    const probed = this.probed(member);
+    if (!probed.isInFlight && upMs - probed.askedMs >= EVERY_MS) {
+      probed.isInFlight = true;
+      probed.askedMs = upMs;
+      probed.unansweredMs ??= upMs;
+      const asked = { what: PIECE.summary, level: 0, from: 0, to: 0 };
+      this.transport.send(member, ++this.requestId, {
+        kind: "copy.read",
+        ...scope(config),
+        ...asked,
+      });
+    }
+    return probed.unansweredMs !== null && upMs - probed.unansweredMs >= EVERY_MS;
+  }
+
+  close(): void {
+    this.transport.close();
+  }
+
+  private probed(member: NodeId): Probed {
+    const probed = this.members.get(member) ?? {
+      askedMs: Number.NEGATIVE_INFINITY,
+      isInFlight: false,
+      unansweredMs: null,
+    };
+    this.members.set(member, probed);
+    return probed;
+  }
+}

@@ -1,0 +1,150 @@
+/**
+ * A merge step in a process of its own. A warm one waits for `go` on its stdin, and answers each
+ * `go` with one run and one result line.
+ */
+import type { StepResult } from "../../log/merge/config.ts";
+import { mergeEnvironment, selfCommand, tellChild } from "../os/self.ts";
+import { STEP_TOTAL_MS } from "./steps.ts";
+
+/**
+ * At shutdown, a run in progress gets this long to finish. One that waits for a dead peer would
+ * take many seconds.
+ */
+export const FINISH_MS = 300;
+/** A warm process exits when it has had no run for this long. A start takes about 0.1 s. */
+const IDLE_MS = 10_000;
+/** A step ends its own run after `STEP_TOTAL_MS`. A process that has not answered by now is hung. */
+const HUNG_MS = STEP_TOTAL_MS + 10_000;
+/** A process that is stopped or stuck never handles SIGTERM, so it is killed after this long. */
+const KILL_MS = 3_000;
+
+/** A run's result, or the last message of a process that ended without one. */
+export type Outcome = StepResult | { readonly trouble: string };
+
+type Child = Bun.Subprocess<"pipe", "pipe", "pipe">;
+type Started = {
+  readonly child: Child;
+  readonly output: AsyncIterator<string>;
+  readonly said: Promise<string>;
+};
+
+/** Started by a run, and again by the first run after it has died, hung or exited for lack of work. */
+export class WarmProcess {
+  private readonly words: readonly string[];
+  private readonly idleMs: number;
+  private readonly hungMs: number;
+  private started: Started | null = null;
+  private idle: NodeJS.Timeout | undefined;
+  private stopped: Promise<unknown> = Promise.resolve();
+
+  /** `words` follow `cairn merge`. */
+  constructor(words: readonly string[], { idleMs = IDLE_MS, hungMs = HUNG_MS } = {}) {
+    this.words = words;
+    this.idleMs = idleMs;
+    this.hungMs = hungMs;
+  }
+
+  /** One run at a time. */
+  async run(): Promise<Outcome> {
+    clearTimeout(this.idle);
+    const started = this.started ?? start([...this.words, "--warm"]);
+    this.started = started;
+    void tellChild(started.child, "go");
+    const outcome = await nextOutcome(started, this.hungMs);
+    if ("trouble" in outcome) this.started = null;
+    else if (this.started === started) this.idle = setTimeout(() => void this.close(), this.idleMs);
+    return outcome;
+  }
+
+  /**
+   * The process exits at the end of its stdin, after the current run. If that takes too long, it is
+   * interrupted.
+   */
+  async close(): Promise<void> {
+    clearTimeout(this.idle);
+    if (this.started !== null)
+      this.stopped = Promise.all([this.stopped, stop(this.started.child)]).then(() => {});
+    this.started = null;
+    await this.stopped;
+  }
+}
+
+/** Runs a step once, in a new process. */
+export async function runInProcess(words: readonly string[]): Promise<Outcome> {
+  const started = start(words);
+  const outcome = await nextOutcome(started, HUNG_MS);
+  await started.child.stdin.end();
+  await started.child.exited;
+  return outcome;
+}
+
+function start(words: readonly string[]): Started {
+  const child = Bun.spawn(selfCommand("merge", ...words, "--wait", "--json"), {
+    stdin: "pipe",
+    stdout: "pipe",
+    stderr: "pipe",
+    env: mergeEnvironment(),
+  });
+  return { child, output: lines(child.stdout), said: lastLine(child.stderr) };
+}
+
+async function stop(child: Child): Promise<void> {
+  child.stdin.end();
+  const stopper = setTimeout(() => child.kill("SIGTERM"), FINISH_MS);
+  const killer = setTimeout(() => child.kill("SIGKILL"), KILL_MS);
+  await child.exited;
+  clearTimeout(stopper);
+  clearTimeout(killer);
+}
+
+async function nextOutcome({ child, output, said }: Started, hungMs: number): Promise<Outcome> {
+  let hung = "";
+  const killer = setTimeout(() => {
+    hung = `gave no result in ${hungMs} ms and was killed`;
+    child.kill("SIGKILL");
+  }, hungMs);
+  try {
+    for (let line = await output.next(); line.done !== true; line = await output.next()) {
+      const result = parseResult(line.value);
+      if (result !== null) return result;
+    }
+    await child.exited;
+    const status = `ended with status ${child.exitCode ?? child.signalCode}`;
+    return { trouble: hung || (await said) || status };
+  } finally {
+    clearTimeout(killer);
+  }
+}
+
+function parseResult(line: string): StepResult | null {
+  try {
+    const value: unknown = JSON.parse(line);
+    return typeof value === "object" && value !== null && "step" in value && "counts" in value
+      ? (value as StepResult)
+      : null;
+  } catch {
+    return null; // not a result line: the process reports its own trouble on stderr
+  }
+}
+
+/** A result line is a few hundred bytes; a longer one is cut. */
+const LINE_CHARS_MAX = 1_048_576;
+
+export async function* lines(stream: ReadableStream<Uint8Array>): AsyncGenerator<string> {
+  const decoder = new TextDecoder();
+  let rest = "";
+  for await (const chunk of stream) {
+    rest = (rest + decoder.decode(chunk, { stream: true })).slice(-LINE_CHARS_MAX);
+    const whole = rest.split("\n");
+    rest = whole.pop() ?? "";
+    yield* whole;
+  }
+  if (rest !== "") yield rest;
+}
+
+async function lastLine(stream: ReadableStream<Uint8Array>): Promise<string> {
+  let last = "";
+  for await (const line of lines(stream))
+    if (line.trim() !== "" && !line.startsWith("hint:")) last = line;
+  return last;
+}

@@ -1,0 +1,102 @@
+/**
+ * Carries dist's requests to witnesses, over HTTP (docs/design/log.md). Each witness has at most one
+ * request in flight. A request outlives its run, or a witness that is slower than the quorum would
+ * never get through. Its answer then goes to the next run that asks this witness. Keys that share a
+ * URL share the request, since a second one would only conflict with the first.
+ */
+import { utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { WITNESS_ANSWER_BYTES_MAX } from "../../log/format/witness.ts";
+import { NO_ANSWER, WITNESS_WAIT_MS } from "../../log/merge/publish/witnessing.ts";
+import type { Answer, AnswerOf, Request, RequestOf } from "../../wire/messages.ts";
+import type { Connect } from "../driver.ts";
+import { fetchReason, isLoopback } from "../os/endpoint.ts";
+import { readStream } from "../os/read-whole.ts";
+
+type Answered = AnswerOf<"witness.answered">;
+type Exchange = { readonly url: string; readonly answer: Promise<Answered> };
+
+const ANSWER_LIMIT = { of: "a witness's answer", bytesMax: WITNESS_ANSWER_BYTES_MAX };
+
+export class WitnessLinks {
+  /** By peer name: the exchange whose answer no run has got yet. */
+  private readonly exchanges = new Map<string, Exchange>();
+  private readonly inFlight = new Set<AbortController>();
+  private readonly timeoutMs: number;
+
+  constructor(timeoutMs = WITNESS_WAIT_MS) {
+    this.timeoutMs = timeoutMs;
+  }
+
+  /** The transport of one run. Whatever is not for a witness goes to `members`. */
+  beside(members: Connect<Answer, Request>): Connect<Answer, Request> {
+    return (run) => {
+      const others = members(run);
+      let isOpen = true;
+      return {
+        send: (to, requestId, body) => {
+          if (body.kind !== "witness.add") return others.send(to, requestId, body);
+          const { url } = body;
+          const earlier = this.exchanges.values().find((each) => each.url === url);
+          const exchange = earlier ?? { url, answer: this.post(body) };
+          this.exchanges.set(to, exchange);
+          void exchange.answer.then((answer) => {
+            if (!isOpen) return;
+            for (const [peer, each] of this.exchanges)
+              if (each === exchange) this.exchanges.delete(peer);
+            run.message(to, requestId, answer);
+          });
+        },
+        close: () => {
+          isOpen = false;
+          others.close();
+        },
+      };
+    };
+  }
+
+  close(): void {
+    for (const request of this.inFlight) request.abort();
+  }
+
+  /** Never rejects. A witness gets neither the cluster's tokens nor its client certificate. */
+  private async post({ url, oldSize, size, body }: RequestOf<"witness.add">): Promise<Answered> {
+    const answered = (status: number, body: Uint8Array): Answered => ({
+      kind: "witness.answered",
+      oldSize,
+      size,
+      status,
+      body,
+    });
+    const request = new AbortController();
+    const timer = setTimeout(() => request.abort(), this.timeoutMs);
+    this.inFlight.add(request);
+    try {
+      const {
+        status,
+        headers,
+        body: parts,
+      } = await fetch(`${url}/add-checkpoint`, {
+        method: "POST",
+        body,
+        redirect: "manual",
+        decompress: false,
+        headers: { "accept-encoding": "identity" },
+        signal: request.signal,
+        tls: { rejectUnauthorized: true },
+        ...(isLoopback(new URL(url).hostname.replace(/^\[|\]$/g, "")) && { proxy: false }),
+      });
+      const text = parts === null ? utf8("") : await readStream(parts, "its answer", ANSWER_LIMIT);
+      const isRedirect = status >= 300 && status < 400;
+      return answered(status, isRedirect ? utf8(headers.get("location") ?? "") : text);
+    } catch (cause) {
+      const why = cause instanceof EngineError ? cause.message : fetchReason(cause);
+      const said = answered(0, utf8(request.signal.aborted ? NO_ANSWER : why));
+      request.abort(); // ends an answer that is too long
+      return said;
+    } finally {
+      clearTimeout(timer);
+      this.inFlight.delete(request);
+    }
+  }
+}

@@ -1,0 +1,42 @@
+/**
+ * Creates the directory named by an option, if it is missing. An error names the option and how to
+ * fix it. Never changes what already exists.
+ */
+import { mkdir, stat } from "node:fs/promises";
+import { dirname, resolve } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import { syncFolder } from "../../store/os/file-system.ts";
+
+/**
+ * Resolves a directory option. Throws BAD_OPTION if it is empty, which would mean the current
+ * directory.
+ */
+export function namedFolder(option: string, dir: string): string {
+  if (dir === "")
+    throw new EngineError(
+      "BAD_OPTION",
+      `${option} is empty, expected DIR (is a shell variable unset?)`,
+    );
+  return resolve(dir);
+}
+
+/** Throws BAD_OPTION. */
+export async function makeFolder(option: string, dir: string): Promise<void> {
+  try {
+    await mkdir(dir, { recursive: true, mode: 0o700 });
+  } catch (cause) {
+    const isFile = (await stat(dir).catch(() => null))?.isFile() === true;
+    const what = isFile
+      ? "is a file, expected a directory or an unused path"
+      : `cannot be created: ${cause instanceof Error ? cause.message : String(cause)}`;
+    throw new EngineError("BAD_OPTION", `${option} ${dir} ${what}`, { cause });
+  }
+}
+
+/** Syncs the parent of each new folder, or a power cut could lose the files in it. */
+export async function makeDurableFolder(path: string, mode = 0o777): Promise<void> {
+  const first = await mkdir(path, { recursive: true, mode });
+  if (first === undefined) return;
+  for (let made = path; made.length >= first.length; made = dirname(made))
+    await syncFolder(dirname(made));
+}

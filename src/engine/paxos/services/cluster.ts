@@ -1,0 +1,390 @@
+/**
+ * The `cluster` service (docs/design/paxos.md). It stores the members and their disk IDs, the keys
+ * of members that got a new identity, the addresses of added members, and boot numbers, which
+ * increase at each process start. Each proposal makes at most one membership change, effective from
+ * the next version. A replacement disk is admitted by a proposal that is decided without its vote.
+ * A new node is first invited: it copies the store without voting, finds the invitation there, and
+ * asks to join. `cluster.amend` and `cluster.move` raise the service's format, so their sender first
+ * makes sure that every member reads it.
+ */
+import { equalBytes, fromUtf8, readU64be } from "../../base/bytes.ts";
+import type { Op } from "../../base/effects.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
+import { BEHIND_NAMES, replicatedKeys } from "../../store/keys.ts";
+import { putNumber } from "../../store/versions.ts";
+import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
+import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
+import {
+  allMembers,
+  anyMemberOf,
+  CLUSTER_FORMAT,
+  type ClusterMap,
+  decodeMap,
+  invitationRow,
+  type Member,
+  memberAddressRow,
+  memberKeysRow,
+  nonVotersOf,
+  putMap,
+  SETTINGS_COUNT_MAX,
+  settingsOf,
+} from "../cluster-map.ts";
+import type { Command } from "./command.ts";
+import { behind, type Effected, type Service } from "./services.ts";
+import type { View } from "./view.ts";
+
+type Change = RequestOf<"cluster.change">;
+type Invite = RequestOf<"cluster.invite">;
+type Renew = RequestOf<"cluster.renew" | "cluster.move">;
+type Amend = RequestOf<"cluster.amend">;
+type Address = Invite["address"];
+type Disk = Pick<Invite, "id" | "birth">;
+type Write = Amend | Change | Invite | Renew | RequestOf<"cluster.boot" | "cluster.forget">;
+
+const isWrite = (body: Request): body is Write =>
+  body.kind === "cluster.change" ||
+  body.kind === "cluster.amend" ||
+  body.kind === "cluster.move" ||
+  body.kind === "cluster.boot" ||
+  body.kind === "cluster.renew" ||
+  body.kind === "cluster.forget" ||
+  body.kind === "cluster.invite";
+
+export const clusterService: Service = {
+  name: "cluster",
+  format: CLUSTER_FORMAT,
+  formatAt: () => 1,
+  handles: (body) => isWrite(body) || body.kind === "cluster.read",
+  keysOf: (body) => (isWrite(body) ? keysOf(body) : []),
+  isAlone: (body) =>
+    body.kind === "cluster.change" ||
+    body.kind === "cluster.amend" ||
+    body.kind === "cluster.move" ||
+    body.kind === "cluster.invite" ||
+    body.kind === "cluster.renew", // two in one proposal would not see each other
+  evaluate: ({ body }: Command, view, version) => {
+    invariant(isWrite(body), `cluster does not write ${body.kind}`);
+    if (body.kind === "cluster.boot") return boot(body.id, view, version);
+    const map = mapOf(view);
+    if (body.kind === "cluster.change") return change(body, map, view, version);
+    if (body.kind === "cluster.invite") return invite(body, map, view, version);
+    if (body.kind === "cluster.renew") return renew(body, map, view, version);
+    if (body.kind === "cluster.move") return move(body, map, view, version);
+    if (body.kind === "cluster.amend") return amend(body, map, version);
+    return forget(body.id, map, view);
+  },
+  read: (_, view) => said(mapOf(view)),
+  nameOf: behind("cluster/"),
+};
+
+function keysOf(body: Write): Uint8Array[] {
+  switch (body.kind) {
+    case "cluster.change":
+      return [replicatedKeys.clusterMap()];
+    case "cluster.amend":
+      return [replicatedKeys.clusterMap(), RAISE_FORMAT.key];
+    case "cluster.move":
+      return [
+        ...keysOf({ ...body, kind: "cluster.renew" }),
+        replicatedKeys.memberAddress(body.id),
+        RAISE_FORMAT.key,
+      ];
+    case "cluster.boot":
+      return [replicatedKeys.boot(body.id)];
+    case "cluster.renew":
+      return [
+        replicatedKeys.clusterMap(),
+        replicatedKeys.memberKeys(body.id),
+        replicatedKeys.invitation(body.id),
+      ];
+    case "cluster.forget":
+      return [replicatedKeys.memberAddress(body.id)];
+    case "cluster.invite":
+      return [
+        replicatedKeys.memberAddress(body.id),
+        replicatedKeys.memberKeys(body.id),
+        replicatedKeys.invitation(body.id),
+      ];
+  }
+}
+
+const RAISE_FORMAT: Op = {
+  op: "put",
+  key: replicatedKeys.serviceFormat("cluster"),
+  value: Uint8Array.of(CLUSTER_FORMAT),
+};
+
+const putKeys = (body: Invite | Renew): Op => ({
+  op: "put",
+  key: replicatedKeys.memberKeys(body.id),
+  value: memberKeysRow.encode(body),
+});
+
+const putAddress = (id: string, address: Address | null): Op => ({
+  op: "put",
+  key: replicatedKeys.memberAddress(id),
+  value: memberAddressRow.encode({ address }),
+});
+
+/** The first leader put the config's map into its first version. */
+function mapOf(view: View): ClusterMap {
+  const found = view.get(replicatedKeys.clusterMap());
+  invariant(found !== null, "a cluster that decided anything has a map");
+  return decodeMap(found.value);
+}
+
+const said = ({ version, members }: ClusterMap): Answer => ({
+  kind: "cluster.is",
+  version,
+  members,
+});
+
+function boot(id: string, view: View, version: number): Effected {
+  const found = view.get(replicatedKeys.boot(id));
+  const next = (found === null ? 0 : (readU64be(found.value) ?? 0)) + 1;
+  return {
+    ops: [putNumber(replicatedKeys.boot(id), next)],
+    outcome: { kind: "cluster.booted", boot: next, version },
+  };
+}
+
+/** The second step of a removal. It does nothing if the name was invited again since the first. */
+function forget(id: string, map: ClusterMap, view: View): Effected {
+  const isBack = anyMemberOf(map, id) !== null || view.get(replicatedKeys.invitation(id)) !== null;
+  return { ops: isBack ? [] : [putAddress(id, null)], outcome: said(map) };
+}
+
+function invite(body: Invite, map: ClusterMap, view: View, version: number): Effected {
+  const { ops, outcome } = changeWithKeys("add", body, map, view, version);
+  return {
+    ops: outcome.kind === "refused" ? [] : [putAddress(body.id, body.address), ...ops],
+    outcome,
+  };
+}
+
+/**
+ * If two disks try to replace the same one, the second is refused. A repeat of the same request is
+ * allowed, since its reply may have been lost.
+ */
+function renew(body: Renew, map: ClusterMap, view: View, version: number): Effected {
+  const { id, was, birth } = body;
+  const is = anyMemberOf(map, id)?.birth;
+  if (was !== null && is !== undefined && !equalBytes(is, was) && !equalBytes(is, birth))
+    return {
+      ops: [],
+      outcome: refused(
+        "NODE_CHANGED",
+        `expected ${id} to have disk ${was.toHex()}, but it now has disk ${is.toHex()}`,
+      ),
+    };
+  return changeWithKeys(was === null ? "add" : "replace", body, map, view, version);
+}
+
+function move(
+  body: RequestOf<"cluster.move">,
+  map: ClusterMap,
+  view: View,
+  version: number,
+): Effected {
+  const { ops, outcome } = renew(body, map, view, version);
+  return {
+    ops:
+      outcome.kind === "refused" ? [] : [putAddress(body.id, body.address), ...ops, RAISE_FORMAT],
+    outcome,
+  };
+}
+
+function amend(
+  { kind: _, ifVersion, ...settings }: Amend,
+  map: ClusterMap,
+  version: number,
+): Effected {
+  if (ifVersion !== null && ifVersion !== map.version) {
+    const text = `the members were changed by version ${map.version}, after version ${ifVersion} was read`;
+    return { ops: [], outcome: refused("NODE_CHANGED", text) };
+  }
+  const others = (map.settings ?? []).filter(({ id }) => id !== settings.id);
+  // At the limit, the oldest settings of a node that never joined make room.
+  const unused = others.find(({ id }) => anyMemberOf(map, id) === null);
+  const kept = others.filter((each) => others.length < SETTINGS_COUNT_MAX || each !== unused);
+  const next = { ...map, version, settings: [...kept, settings] };
+  return { ops: [putMap(next), RAISE_FORMAT], outcome: said(next) };
+}
+
+/**
+ * Writes the change and the keys together or not at all: the keys of a refused change would
+ * overwrite the valid ones.
+ */
+function changeWithKeys(
+  what: "add" | "replace",
+  body: Invite | Renew,
+  map: ClusterMap,
+  view: View,
+  version: number,
+): Effected {
+  const { id, rank, birth } = body;
+  const { ops, outcome } = change(
+    { kind: "cluster.change", what, id, rank, birth },
+    map,
+    view,
+    version,
+  );
+  const refusal = outcome.kind === "refused" ? outcome : clashOf(body, map, view);
+  return refusal === null
+    ? { ops: [putKeys(body), ...ops], outcome }
+    : { ops: [], outcome: refusal };
+}
+
+/**
+ * Checks for a clash with nodes that are invited or have just joined, which configs learn of only
+ * seconds later.
+ *
+ * Gap: members' addresses are compared by the config, since a member may have moved since its row
+ * was written. For about three seconds, nothing checks the address of a node that joined at once.
+ */
+function clashOf(body: Invite | Renew, map: ClusterMap, view: View): Answer | null {
+  const from = replicatedKeys.invitation("");
+  for (const row of view.range(from, replicatedKeys.invitation(BEHIND_NAMES))) {
+    const other = fromUtf8(row.key.subarray(from.length));
+    const { birth } = invitationRow.decode(row.value);
+    const how =
+      other === body.id
+        ? differenceOf(body, birth, view)
+        : likenessOf(body, { id: other, birth }, view);
+    if (how !== null)
+      return refused(
+        "NODE_EXISTS",
+        `${other} is already invited, ${how}: to cancel that, run \`cairn node remove ${other}\``,
+      );
+  }
+  const owner = allMembers(map).find(
+    (member) => member.id !== body.id && hasKey(member, body.key, view),
+  );
+  return owner === undefined
+    ? null
+    : refused("NODE_EXISTS", `${owner.id} is a member, with the key of ${body.id}`);
+}
+
+/** A member's keys are valid only with the disk that they were registered with. */
+function hasKey({ id, birth }: Disk, key: Uint8Array, view: View): boolean {
+  const found = view.get(replicatedKeys.memberKeys(id));
+  const keys = found === null ? null : memberKeysRow.decode(found.value);
+  return keys !== null && equalBytes(keys.birth, birth) && equalBytes(keys.key, key);
+}
+
+/**
+ * An invitation may be repeated, since its reply may have been lost, but not changed: members that
+ * have read it would not read it again.
+ */
+function differenceOf(body: Invite | Renew, invited: Uint8Array, view: View): string | null {
+  const { id, birth } = body;
+  const address = addressOf(id, view);
+  // Invited by `node replace`, which must be able to give it yet another disk, because the primary
+  // cannot be removed.
+  if (body.kind !== "cluster.invite" && address === null) return null;
+  if (!equalBytes(invited, birth)) return `with disk ${invited.toHex()}, not ${birth.toHex()}`;
+  if (body.kind === "cluster.invite" && addressText(address) !== addressText(body.address))
+    return `at ${addressText(address)}, not ${addressText(body.address)}`;
+  const keys = view.get(replicatedKeys.memberKeys(id));
+  return keys !== null && equalBytes(keys.value, memberKeysRow.encode(body))
+    ? null
+    : "with other keys";
+}
+
+function likenessOf(body: Invite | Renew, other: Disk, view: View): string | null {
+  if (body.kind === "cluster.invite" && addressOf(other.id, view)?.peer === body.address.peer)
+    return `at ${body.address.peer}`;
+  return hasKey(other, body.key, view) ? `with the key of ${body.id}` : null;
+}
+
+function addressOf(id: string, view: View): Address | null {
+  const found = view.get(replicatedKeys.memberAddress(id));
+  return found === null ? null : memberAddressRow.decode(found.value).address;
+}
+
+const addressText = (address: Address | null): string =>
+  address === null
+    ? "its old address"
+    : `${address.peer} (log ${address.log}, admin ${address.admin})`;
+
+function change(body: Change, map: ClusterMap, view: View, version: number): Effected {
+  const { what, id, rank, birth } = body;
+  const key = replicatedKeys.invitation(id);
+  // Removing a node that has not joined yet cancels its invitation.
+  if (what === "remove" && anyMemberOf(map, id) === null && view.get(key) !== null)
+    return { ops: [{ op: "del", key }], outcome: said(map) };
+  const next = changed(body, map, version);
+  if ("kind" in next) return { ops: [], outcome: next };
+  if (what === "add")
+    return {
+      ops: [{ op: "put", key, value: invitationRow.encode({ rank, birth }) }],
+      outcome: said(map),
+    };
+  if (what !== "join") return { ops: [putMap(next)], outcome: said(next) };
+  const found = view.get(key);
+  if (found === null || !equalBytes(invitationRow.decode(found.value).birth, birth))
+    return {
+      ops: [],
+      outcome: refused("NOT_ALLOWED", `${id} was not added with disk ID ${birth.toHex()}`),
+    };
+  return { ops: [putMap(next), { op: "del", key }], outcome: said(next) };
+}
+
+function changed(
+  { what, id, rank, birth }: Change,
+  map: ClusterMap,
+  version: number,
+): ClusterMap | Answer {
+  const known = anyMemberOf(map, id);
+  const isOther = (member: { readonly id: string }): boolean => member.id !== id;
+  const others = map.members.filter(isOther);
+  switch (what) {
+    case "add":
+    case "join": {
+      if (known !== null)
+        return refused("NODE_EXISTS", `${id} is already a member (number ${known.number})`);
+      if (allMembers(map).length === MEMBERS_COUNT_MAX)
+        return refused(
+          "USAGE",
+          `the cluster already has the maximum of ${MEMBERS_COUNT_MAX} members`,
+        );
+      const number = map.lastNumber + 1;
+      const member = { id: id as NodeId, number, rank, birth };
+      const next = { ...map, version, lastNumber: number };
+      return settingsOf(map, id).votes
+        ? { ...next, members: [...map.members, member] }
+        : { ...next, nonVoters: [...nonVotersOf(map), member] };
+    }
+    case "remove":
+      if (known === null)
+        return refused("UNKNOWN_NODE", `${id} is not a member; the members are ${names(map)}`);
+      if (others.length === 0)
+        return refused("USAGE", `${id} is the last member${map.nonVoters ? " that votes" : ""}`);
+      return {
+        ...map,
+        version,
+        members: others,
+        nonVoters: nonVotersOf(map).filter(isOther),
+        settings: map.settings?.filter(isOther) ?? [],
+      };
+    case "replace": {
+      if (known === null)
+        return refused("UNKNOWN_NODE", `${id} is not a member; the members are ${names(map)}`);
+      const renewed = (member: Member): Member => (isOther(member) ? member : { ...member, birth });
+      return {
+        ...map,
+        version,
+        members: map.members.map(renewed),
+        nonVoters: nonVotersOf(map).map(renewed),
+      };
+    }
+    default:
+      return refused("USAGE", `unknown membership change ${what}: expected add, remove or replace`);
+  }
+}
+
+const names = (map: ClusterMap): string =>
+  allMembers(map)
+    .map(({ id }) => id)
+    .join(", ");

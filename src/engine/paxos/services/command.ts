@@ -1,0 +1,14 @@
+/**
+ * A client's request on its way through Paxos, and the answer that a service gives it.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { Answer, Request } from "../../wire/messages.ts";
+
+/** A request that waits for an outcome: from a client of this node, or forwarded by a follower. */
+export type Call = {
+  readonly id: number;
+  readonly isForwarded: boolean;
+  readonly deadlineMs: number;
+};
+export type Command = Call & { readonly from: NodeId; readonly body: Request };
+export type Outcome = Call & { readonly body: Answer };

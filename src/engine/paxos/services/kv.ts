@@ -1,0 +1,110 @@
+/**
+ * The `kv` service: small values under user keys, with HTTP-style conditions (docs/store.md). A
+ * key's version is the version that wrote it. A version writes each key at most once, so `If-Match`
+ * is exact.
+ */
+import { compareBytes, comparePieces, concatBytes, piece } from "../../base/bytes.ts";
+import { invariant } from "../../base/invariant.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
+import { KV_ROWS_MAX } from "../../wire/paxos-messages.ts";
+import type { Command } from "./command.ts";
+import { behind, type Effected, type Service } from "./services.ts";
+import type { Found, View } from "./view.ts";
+
+/** Byte limit of one scan: the reply must fit in one frame. */
+const SCAN_BYTES_MAX = 4 * 1_024 * 1_024;
+const KEY_PREFIX = replicatedKeys.kv(new Uint8Array(0));
+export const userKeyOf = behind("kv/key/");
+type Ask = RequestOf<"kv.put" | "kv.delete" | "kv.read" | "kv.scan">;
+
+const isKv = (body: Request): body is Ask =>
+  body.kind === "kv.put" ||
+  body.kind === "kv.delete" ||
+  body.kind === "kv.read" ||
+  body.kind === "kv.scan";
+
+export const kvService: Service = {
+  name: "kv",
+  format: 1,
+  handles: isKv,
+  keysOf: (body) =>
+    body.kind === "kv.put" || body.kind === "kv.delete" ? [replicatedKeys.kv(body.key)] : [],
+  isAlone: () => false,
+  evaluate,
+  read(body, view, readVersion) {
+    if (body.kind === "kv.scan") return scan(body, view, readVersion);
+    invariant(body.kind === "kv.read", `kv does not read ${body.kind}`);
+    const found = view.get(replicatedKeys.kv(body.key));
+    return {
+      kind: "kv.value",
+      value: found?.value ?? null,
+      version: found?.version ?? 0,
+      readVersion,
+    };
+  },
+  nameOf: (key) =>
+    key.length > KEY_PREFIX.length && comparePieces(key, 0, KEY_PREFIX.length, KEY_PREFIX) === 0
+      ? userKeyOf(key)
+      : null,
+};
+
+function evaluate({ body }: Command, view: View, version: number): Effected {
+  invariant(body.kind === "kv.put" || body.kind === "kv.delete", "kv writes by put and delete");
+  const key = replicatedKeys.kv(body.key);
+  const { ifMatch } = body;
+  const isAbsentWanted = body.kind === "kv.put" && body.ifNoneMatch;
+  if (body.kind === "kv.put" && ifMatch === null && !isAbsentWanted)
+    return put(key, body.value, version); // what was there does not matter
+  const found = view.get(key);
+  if ((isAbsentWanted && found !== null) || (ifMatch !== null && !matches(found, ifMatch)))
+    return {
+      ops: [],
+      outcome: { kind: "kv.conflict", version: found?.version ?? 0, readVersion: version - 1 },
+    };
+  if (body.kind === "kv.put") return put(key, body.value, version);
+  if (found === null) return { ops: [], outcome: { kind: "kv.written", version: version - 1 } };
+  return { ops: [{ op: "del", key }], outcome: { kind: "kv.written", version } };
+}
+
+const put = (key: Uint8Array, value: Uint8Array, version: number): Effected => ({
+  ops: [{ op: "put", key, value: piece(value, 0, value.length) }],
+  outcome: { kind: "kv.written", version },
+});
+
+/** 0 stands for any version: `If-Match: *`. */
+const matches = (found: Found | null, ifMatch: number): boolean =>
+  found !== null && (ifMatch === 0 || found.version === ifMatch);
+
+function scan(
+  { prefix, after, limit }: RequestOf<"kv.scan">,
+  view: View,
+  readVersion: number,
+): Answer {
+  const start = replicatedKeys.kv(prefix);
+  const behindAfter =
+    after === null ? null : concatBytes(replicatedKeys.kv(after), Uint8Array.of(0));
+  const from = behindAfter !== null && compareBytes(behindAfter, start) > 0 ? behindAfter : start;
+  const count = Math.max(1, Math.min(limit === 0 ? KV_ROWS_MAX : limit, KV_ROWS_MAX));
+  const rows: { key: Uint8Array; value: Uint8Array; version: number }[] = [];
+  let bytes = 0;
+  for (const { key, value, version } of view.range(from, endOf(start))) {
+    bytes += key.length + value.length;
+    if (rows.length === count || (rows.length > 0 && bytes > SCAN_BYTES_MAX))
+      return { kind: "kv.rows", rows, readVersion, more: true };
+    rows.push({ key: userKeyOf(key), value, version });
+  }
+  return { kind: "kv.rows", rows, readVersion, more: false };
+}
+
+/**
+ * The first key after all keys with this prefix. The prefix starts with letters, so it never
+ * overflows.
+ */
+export function endOf(prefix: Uint8Array): Uint8Array {
+  let length = prefix.length;
+  while (prefix[length - 1] === 0xff) length--;
+  const end = prefix.slice(0, length);
+  end[length - 1] = (end[length - 1] as number) + 1;
+  return end;
+}

@@ -1,0 +1,116 @@
+/**
+ * An overlay of the row changes from versions that are not yet in the store. Later versions
+ * overwrite earlier ones, so a row written by a hundred versions is looked up and stored once.
+ * Views read it on top of the snapshot, and applying empties it. Plain data; knows nothing about
+ * ballots.
+ */
+import { compareBytes, equalBytes, toHex } from "../../base/bytes.ts";
+import type { Batch, Op } from "../../base/effects.ts";
+import { numberedDeletes } from "../../store/versions.ts";
+
+/** A row change, as the operation that the store will receive. */
+type LaidRow =
+  | {
+      readonly op: "put";
+      readonly key: Uint8Array;
+      readonly value: Uint8Array;
+      readonly wroteAt: number;
+    }
+  | { readonly op: "del"; readonly key: Uint8Array };
+type KeyRange = { readonly from: Uint8Array; readonly end: Uint8Array };
+
+/** Rows by hex key. `ranges` are erased underneath them, in the store and in older layers. */
+export type Layer = {
+  readonly rows: Map<string, LaidRow>;
+  readonly ranges: KeyRange[];
+  /** The keys of `rows`, from the first range read on: sorted, and those added since. */
+  order: { sorted: string[]; readonly added: string[] } | null;
+};
+
+export const emptyLayer = (): Layer => ({ rows: new Map(), ranges: [], order: null });
+
+/** More new keys than this are sorted in together, and not inserted one by one. */
+const INSERT_COUNT_MAX = 256;
+
+function set(layer: Layer, name: string, row: LaidRow): void {
+  if (layer.order !== null && !layer.rows.has(name)) layer.order.added.push(name);
+  layer.rows.set(name, row);
+}
+
+/** The hex keys in `[from, to)` that the layer has rows for, in order. */
+export function namesIn(layer: Layer, from: string, to: string): string[] {
+  layer.order ??= { sorted: [...layer.rows.keys()].sort(), added: [] };
+  const { order } = layer;
+  const added = order.added.splice(0);
+  if (added.length > INSERT_COUNT_MAX) order.sorted = order.sorted.concat(added).sort();
+  else for (const name of added) order.sorted.splice(placeOf(order.sorted, name), 0, name);
+  return order.sorted.slice(placeOf(order.sorted, from), placeOf(order.sorted, to));
+}
+
+/** The index of the first name that is not below this one. */
+function placeOf(sorted: readonly string[], name: string): number {
+  let [low, high] = [0, sorted.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if ((sorted[middle] as string) < name) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+/** Adds a batch on top of a layer. */
+export function lay(layer: Layer, version: number, batch: Batch): void {
+  for (const op of batch) {
+    if (op.op === "delRange") erase(layer, op.key, op.end);
+    else
+      set(
+        layer,
+        toHex(op.key),
+        op.op === "put" ? { op: "put", key: op.key, value: op.value, wroteAt: version } : op,
+      );
+  }
+}
+
+/** Adds a newer layer on top of a layer. */
+export function layOver(layer: Layer, newer: Layer): void {
+  for (const { from, end } of newer.ranges) erase(layer, from, end);
+  for (const [name, row] of newer.rows) set(layer, name, row);
+}
+
+/**
+ * Erases a range. Each trim starts where the last ended, so adjacent ranges are joined to keep the
+ * list short.
+ */
+function erase(layer: Layer, from: Uint8Array, end: Uint8Array): void {
+  const { rows, ranges } = layer;
+  layer.order = null;
+  const [fromName, endName] = [toHex(from), toHex(end)]; // hex sorts like the bytes
+  for (const name of rows.keys()) if (name >= fromName && name < endName) rows.delete(name);
+  const before = ranges.findIndex((range) => equalBytes(range.end, from));
+  const [joined] = before < 0 ? [] : ranges.splice(before, 1);
+  ranges.push({ from: joined?.from ?? from, end });
+}
+
+/** The row in this layer, or undefined if the layer does not affect the key. */
+export function laidAt(
+  { rows, ranges }: Layer,
+  key: Uint8Array,
+  name: string,
+): LaidRow | undefined {
+  const row = rows.get(name);
+  if (row !== undefined || ranges.length === 0) return row;
+  return ranges.some(({ from, end }) => compareBytes(from, key) <= 0 && compareBytes(key, end) < 0)
+    ? ERASED
+    : undefined;
+}
+
+const ERASED: LaidRow = { op: "del", key: new Uint8Array(0) };
+
+/** The operations that write a layer to the store. */
+export function opsOf({ rows, ranges }: Layer): Op[] {
+  const ops: Op[] = ranges.flatMap(
+    ({ from, end }) => numberedDeletes(from, end) ?? [{ op: "delRange", key: from, end }],
+  );
+  for (const row of rows.values()) ops.push(row);
+  return ops;
+}

@@ -1,0 +1,57 @@
+/**
+ * The `log` service: the signer's guard register in the replicated store (docs/design/log.md).
+ * Replication ensures that no single disk can lose it.
+ */
+import { invariant } from "../../base/invariant.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import type { Request } from "../../wire/messages.ts";
+import {
+  decide,
+  isRegisterWrite,
+  keysWrittenBy,
+  type RegisterRow,
+  registerRecord,
+  registerSays,
+} from "./register.ts";
+import { behind, type Service } from "./services.ts";
+import type { View } from "./view.ts";
+
+/** Who may create the register's first row: the log's primary, in its epoch. */
+export type RegisterOwner = {
+  readonly log: Uint8Array;
+  readonly epoch: number;
+  readonly primary: string;
+};
+
+const isRegister = (body: Request): boolean =>
+  body.kind === "register.read" || isRegisterWrite(body);
+
+export function logService(owners: readonly RegisterOwner[]): Service {
+  const rowOf = (log: Uint8Array, view: View): RegisterRow => {
+    const found = view.get(replicatedKeys.register(log));
+    if (found !== null) return registerRecord.decode(found.value);
+    const owner = owners.find((each) => each.log.toHex() === log.toHex());
+    return { epoch: owner?.epoch ?? 0, primary: owner?.primary ?? "", head: null };
+  };
+  return {
+    name: "log",
+    format: 1,
+    handles: isRegister,
+    keysOf: (body) =>
+      isRegisterWrite(body) ? keysWrittenBy(body, replicatedKeys.register(body.log)) : [],
+    isAlone: () => false,
+    evaluate({ body, from }, view) {
+      invariant(isRegisterWrite(body), `the register is not written by ${body.kind}`);
+      const row = rowOf(body.log, view);
+      const decided = decide(from, body, row, replicatedKeys.register(body.log));
+      return typeof decided === "string"
+        ? { ops: [], outcome: registerSays("register.conflict", row) }
+        : { ops: decided.ops, outcome: registerSays("register.swapped", decided.next) };
+    },
+    read(body, view) {
+      invariant(body.kind === "register.read", `the register does not read ${body.kind}`);
+      return registerSays("register.is", rowOf(body.log, view));
+    },
+    nameOf: behind("log/"),
+  };
+}

@@ -1,0 +1,299 @@
+/**
+ * The interface between Paxos and its services (docs/design/paxos.md). A service defines its reads,
+ * the one row that each command writes, and a pure evaluation, which the leader runs in arrival
+ * order on the newest proposed state. The bookkeeping rows of every service (`first`, `last`,
+ * `hist/<n>`, `format`) are written here, once per batch. The list of services is in assembly/.
+ */
+import { equalBytes, piece, readU64be, toHex, utf8 } from "../../base/bytes.ts";
+import type { Op } from "../../base/effects.ts";
+import { invariant } from "../../base/invariant.ts";
+import { encodedOpBytes } from "../../store/batch.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import { putNumber } from "../../store/versions.ts";
+import { Writer } from "../../wire/codec.ts";
+import type { Answer, Request } from "../../wire/messages.ts";
+import type { Command, Outcome } from "./command.ts";
+import { emptyLayer, lay } from "./layer.ts";
+import { overlaid, type View } from "./view.ts";
+
+/**
+ * A command's operations, which touch only the rows that `keysOf` named, and the reply to its
+ * client.
+ */
+export type Effected = { readonly ops: readonly Op[]; readonly outcome: Answer };
+
+/** A command's position in its proposal, and the leader's wall clock when it was evaluated. */
+export type Place = { readonly index: number; readonly timeMs: number };
+
+/** What a service may know of the leader that evaluates its commands. */
+export type Reign = {
+  readonly upMs: number;
+  /** The disks of a majority are nearly full. */
+  readonly isTight: boolean;
+  /** A version with more operations might never fit on those disks, and would block all later ones. */
+  readonly opsMax: number;
+  /** Plain data by service name, which lasts as long as this leader leads. */
+  readonly memory: Map<string, unknown>;
+};
+
+/** Evaluates a service's commands of one proposal. Each sees the writes of those before it. */
+export type Proposal = {
+  /** Null if the command has to wait for the next proposal. `isFirst`: nothing is written yet. */
+  evaluate(command: Command, isFirst: boolean): Effected | null;
+  /** Its commands have taken so long that other work must come before the next one. */
+  isSpent(): boolean;
+  /** The rows that it writes once, after its last command. */
+  close(): readonly Op[];
+};
+
+export type Service = {
+  readonly name: string;
+  /** Format of its rows: a node of an older build must not apply what it cannot read. */
+  readonly format: number;
+  /** The format that a version writes, where that may be lower than `format`. */
+  formatAt?(version: number): number;
+  /** Its commands must be among this many first ones of a version. Later ones wait for the next. */
+  placesAt?(version: number): number;
+  readonly handles: (body: Request) => boolean;
+  /** The rows that a command may write; none where it only reads. */
+  keysOf(body: Request): readonly Uint8Array[];
+  /** Whether a command must be proposed alone, with nothing else in flight. */
+  isAlone(body: Request): boolean;
+  /** Evaluates a command on the state before `version`. None of its rows has been written since. */
+  evaluate(command: Command, view: View, version: number, place: Place): Effected;
+  /**
+   * Its commands see the writes of its earlier commands in the same proposal. They never wait for
+   * a row, and `keysOf` only has to tell writes from reads.
+   */
+  readonly seesBatch?: boolean;
+  /** Unless it returns null, this replaces `evaluate` and the waiting for rows. */
+  begin?(view: View, version: number, reign: Reign): Proposal | null;
+  read(body: Request, view: View, readVersion: number): Answer;
+  /** The name of a key in the history: the key as users see it. Null leaves it out. */
+  nameOf(key: Uint8Array): Uint8Array | null;
+};
+
+/** Limits of one proposal. A command larger than the byte limit is proposed alone. */
+export const PROPOSAL_OPS_MAX = 1_024;
+export const PROPOSAL_BYTES_MAX = 1_024 * 1_024;
+/** Each service that a proposal touches adds at most three bookkeeping rows. */
+const SERVICE_ROWS = 3;
+
+export type Evaluated = {
+  readonly operations: Op[];
+  readonly outcomes: Outcome[];
+  /** Commands that wait for the next proposal. */
+  readonly left: Command[];
+  readonly isSpent: boolean;
+};
+
+export function serviceOf(services: readonly Service[], body: Request): Service | null {
+  for (const service of services) if (service.handles(body)) return service;
+  return null;
+}
+
+/**
+ * Evaluates one proposal's worth of the queue, in arrival order. Each row is written at most once:
+ * a second write to it waits, as do later ones. `histories` caches the newest history row that this
+ * leader proposed for each service, which saves looking up its number and the format.
+ */
+export function evaluate(
+  services: readonly Service[],
+  commands: readonly Command[],
+  view: View,
+  version: number,
+  histories: Map<string, number> = new Map(),
+  timeMs = 0,
+  reign: Reign = { upMs: 0, isTight: false, opsMax: Number.POSITIVE_INFINITY, memory: new Map() },
+): Evaluated {
+  const operations: Op[] = [];
+  const outcomes: Outcome[] = [];
+  const left: Command[] = [];
+  const rows = commands.length > 1 ? new Set<string>() : null;
+  const touched: Touched[] = [];
+  const opsMax = PROPOSAL_OPS_MAX - services.length * SERVICE_ROWS;
+  const written = emptyLayer();
+  const batchView = overlaid(view, written);
+  const proposals = new Map<Service, Proposal | null>();
+  let isSpent = false;
+  let bytes = 0;
+  let isEnded = false; // by a command that must be proposed alone
+  for (const command of commands) {
+    const service = serviceOf(services, command.body);
+    invariant(service !== null, "a command is one of a service");
+    if (service.begin !== undefined && !proposals.has(service))
+      proposals.set(service, service.begin(view, version, reign));
+    const proposal = proposals.get(service) ?? null;
+    const claims = rows !== null && service.seesBatch !== true && proposal === null;
+    const waits = claims && claim(rows, service.keysOf(command.body));
+    const isAlone = service.isAlone(command.body);
+    if (isEnded || (isAlone && outcomes.length > 0)) {
+      isEnded = true;
+      left.push(command);
+      continue;
+    }
+    isEnded = isAlone;
+    const isFull =
+      isSpent ||
+      operations.length >= opsMax ||
+      bytes >= PROPOSAL_BYTES_MAX ||
+      (service.placesAt !== undefined && outcomes.length >= service.placesAt(version));
+    if (isFull || waits || (bytes > 0 && bytes + bytesOf(command.body) > PROPOSAL_BYTES_MAX)) {
+      left.push(command);
+      continue;
+    }
+    const seen = service.seesBatch ? batchView : view;
+    const place = { index: outcomes.length, timeMs };
+    const effected =
+      proposal === null
+        ? service.evaluate(command, seen, version, place)
+        : proposal.evaluate(command, bytes === 0);
+    isSpent = proposal?.isSpent() === true;
+    if (effected === null) {
+      left.push(command);
+      continue;
+    }
+    const { ops, outcome } = effected;
+    if (service.seesBatch) lay(written, version, ops);
+    outcomes.push({
+      id: command.id,
+      isForwarded: command.isForwarded,
+      deadlineMs: command.deadlineMs,
+      body: outcome,
+    });
+    for (const op of ops) {
+      bytes += encodedOpBytes(op);
+      operations.push(op);
+      opsOf(touched, service).push(op);
+    }
+  }
+  for (const [service, proposal] of proposals)
+    for (const op of proposal?.close() ?? []) {
+      operations.push(op);
+      opsOf(touched, service).push(op);
+    }
+  for (const { service, ops } of touched)
+    for (const row of ownRows(service, ops, view, version, histories)) operations.push(row);
+  return { operations, outcomes, left, isSpent };
+}
+
+type Touched = { readonly service: Service; readonly ops: Op[] };
+
+function opsOf(touched: Touched[], service: Service): Op[] {
+  for (const each of touched) if (each.service === service) return each.ops;
+  const ops: Op[] = [];
+  touched.push({ service, ops });
+  return ops;
+}
+
+/** Adds the keys; true where one of them was there before. */
+function claim(rows: Set<string>, keys: readonly Uint8Array[]): boolean {
+  const names = keys.map(toHex);
+  const wasClaimed = names.some((name) => rows.has(name));
+  for (const name of names) rows.add(name);
+  return wasClaimed;
+}
+
+/** Roughly how many bytes a command adds to a batch. */
+export function bytesOf(body: Request): number {
+  let bytes = 64;
+  for (const name in body) {
+    const value: unknown = body[name as keyof Request];
+    if (value instanceof Uint8Array) bytes += value.length;
+  }
+  return bytes;
+}
+
+function ownRows(
+  service: Service,
+  ops: readonly Op[],
+  view: View,
+  version: number,
+  histories: Map<string, number>,
+): Op[] {
+  const { name } = service;
+  const key = replicatedKeys.serviceLast(name);
+  const known = histories.get(name);
+  const raw = known === undefined ? view.get(key) : null;
+  const n = (raw === null ? (known ?? 0) : (readU64be(raw.value) ?? 0)) + 1;
+  const own: Op[] = [
+    putNumber(key, n),
+    {
+      op: "put",
+      key: replicatedKeys.history(name, n),
+      value: encodeHistory(service, ops, version),
+    },
+  ];
+  histories.set(name, n);
+  if (known !== undefined) return own;
+  const formatKey = replicatedKeys.serviceFormat(name);
+  if (ops.some((op) => equalBytes(op.key, formatKey))) return own;
+  return [...own, ...formatOps(service, view, version)];
+}
+
+/** Records the service's format, unless the store has it, or a higher one that a command set. */
+export function formatOps(service: Service, view: View, version: number): Op[] {
+  const key = replicatedKeys.serviceFormat(service.name);
+  const format = service.formatAt?.(version) ?? service.format;
+  return (view.get(key)?.value[0] ?? 0) >= format
+    ? []
+    : [{ op: "put", key, value: Uint8Array.of(format) }];
+}
+
+/**
+ * `format u8 | version u64 | (deleted u8 | key length u16 | key)…`: the changed keys, without
+ * values.
+ */
+function encodeHistory(service: Service, ops: readonly Op[], version: number): Uint8Array {
+  const to = new Writer();
+  to.u8(1);
+  to.u53(version);
+  for (const { op, key } of ops) {
+    const name = service.nameOf(key);
+    if (name === null) continue;
+    to.u8(op === "put" ? 0 : 1);
+    to.u8(name.length >>> 8);
+    to.u8(name.length & 0xff);
+    to.raw(name);
+  }
+  return to.done();
+}
+
+/** The version that a history row is about. */
+export const historyVersion = (row: Uint8Array): number => readU64be(row, 1) ?? 0;
+
+/**
+ * Binary search for the first history row in `[from, to)` whose version is at least `version`.
+ * Returns `to` if there is none.
+ */
+export function firstRowSince(
+  version: number,
+  versionOf: (n: number) => number,
+  from: number,
+  to: number,
+): number {
+  let [low, high] = [from, to];
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2);
+    if (versionOf(middle) < version) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+/** The keys that a history row lists as changed, in batch order. */
+export function historyNames(row: Uint8Array): Uint8Array[] {
+  const names: Uint8Array[] = [];
+  for (let at = 9; at + 3 <= row.length; ) {
+    const end = at + 3 + (((row[at + 1] ?? 0) << 8) | (row[at + 2] ?? 0));
+    names.push(row.subarray(at + 3, end));
+    at = end;
+  }
+  return names;
+}
+
+/** Returns a function that strips a service's prefix from a key. */
+export const behind = (prefix: string): ((key: Uint8Array) => Uint8Array) => {
+  const length = utf8(prefix).length;
+  return (key) => piece(key, length, key.length);
+};

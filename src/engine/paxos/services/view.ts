@@ -1,0 +1,171 @@
+/**
+ * A read-only view of the replicated state at one version, for services and reads. It is the
+ * snapshot, overlaid with versions that are chosen but not yet applied and, when the leader
+ * evaluates writes, with its own proposals. Valid until another version is proposed or learned.
+ */
+import { compareBytes, toHex } from "../../base/bytes.ts";
+import type { Batch, Snapshot } from "../../base/effects.ts";
+import { emptyLayer, type Layer, laidAt, lay, layOver, namesIn } from "./layer.ts";
+
+export type Found = {
+  readonly value: Uint8Array;
+  /** The version that wrote it. */
+  readonly version: number;
+};
+type FoundRow = Found & { readonly key: Uint8Array };
+
+export type View = {
+  get(key: Uint8Array): Found | null;
+  /** Rows of `[from, to)` in key order, read lazily. */
+  range(from: Uint8Array, to: Uint8Array): Iterable<FoundRow>;
+};
+
+/** What a view needs of a version, and of the replica's state. `state.ts` describes the fields. */
+type Entry = { readonly version: number; readonly ops: Batch; layer: Layer | null };
+type Unapplied = {
+  readonly last: number;
+  readonly accepted: ReadonlyMap<number, Entry>;
+  readonly leaving: Layer;
+  readonly waiting: Layer;
+  readonly unlaid: Entry[];
+};
+type Source = { readonly state: Unapplied; readonly snap: Snapshot };
+
+/** The state as of `version`: at most what this leader proposed, at least what is chosen. */
+export function viewAt(turn: Source, version: number): View {
+  let laidOver: readonly Layer[] | null = null; // most writes look nothing up
+  const { snap } = turn;
+  const get = (key: Uint8Array): Found | null => {
+    laidOver ??= layersOf(turn, version);
+    return foundIn(snap, laidOver, key);
+  };
+  return { get, range: (from, to) => rangeOf(snap, layersOf(turn, version), from, to) };
+}
+
+/** A view with one more layer over it. The layer may grow between reads. */
+export function overlaid(view: View, layer: Layer): View {
+  const get = (key: Uint8Array): Found | null => {
+    const laid = layer.rows.size === 0 ? undefined : laidAt(layer, key, toHex(key));
+    if (laid === undefined) return view.get(key);
+    return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
+  };
+  return { get, range: (from, to) => merged(view.range(from, to), laidIn([layer], from, to), get) };
+}
+
+/** Looks up a row in the snapshot under these layers, which are newest first. */
+export function foundIn(snap: Snapshot, layers: readonly Layer[], key: Uint8Array): Found | null {
+  const name = layers.length > 0 ? toHex(key) : "";
+  for (const layer of layers) {
+    const laid = laidAt(layer, key, name);
+    if (laid !== undefined)
+      return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
+  }
+  const row = snap.row("replicated", key);
+  return row === undefined ? null : { value: row.value, version: row.wroteAt };
+}
+
+/** Everything above the applied state, newest first. */
+function layersOf({ state }: Source, version: number): Layer[] {
+  const layers = [state.leaving, waitingLayer(state)].filter(
+    ({ rows, ranges }) => rows.size + ranges.length > 0,
+  );
+  for (let next = state.last + 1; next <= version; next++) {
+    const entry = state.accepted.get(next);
+    if (entry !== undefined) layers.push(layerOf(entry));
+  }
+  return layers.reverse();
+}
+
+/** The overlay of the versions chosen since the last commit began. */
+export function waitingLayer({ waiting, unlaid }: Unapplied): Layer {
+  for (const { version, ops, layer } of unlaid) {
+    if (layer === null) lay(waiting, version, ops);
+    else layOver(waiting, layer);
+  }
+  unlaid.length = 0;
+  return waiting;
+}
+
+function layerOf(entry: Entry): Layer {
+  if (entry.layer === null) {
+    entry.layer = emptyLayer();
+    lay(entry.layer, entry.version, entry.ops);
+  }
+  return entry.layer;
+}
+
+function rangeOf(
+  snap: Snapshot,
+  layers: readonly Layer[],
+  from: Uint8Array,
+  to: Uint8Array,
+): Iterable<FoundRow> {
+  const get = (key: Uint8Array): Found | null => foundIn(snap, layers, key);
+  return merged(storedIn(snap, layers, from, to), laidIn(layers, from, to), get);
+}
+
+/** A row of the snapshot. Its version costs a second lookup, which most scans do not need. */
+class StoredRow implements FoundRow {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  private readonly snap: Snapshot;
+
+  constructor(snap: Snapshot, key: Uint8Array, value: Uint8Array) {
+    this.key = key;
+    this.value = value;
+    this.snap = snap;
+  }
+
+  get version(): number {
+    return this.snap.row("replicated", this.key)?.wroteAt ?? 0;
+  }
+}
+
+/** The rows of the snapshot that no layer erases as part of a range. */
+function* storedIn(
+  snap: Snapshot,
+  layers: readonly Layer[],
+  from: Uint8Array,
+  to: Uint8Array,
+): Generator<FoundRow> {
+  const erased = layers
+    .flatMap(({ ranges }) => ranges)
+    .filter((range) => compareBytes(range.from, to) < 0 && compareBytes(from, range.end) < 0);
+  const isErased = (key: Uint8Array): boolean =>
+    erased.some((range) => compareBytes(range.from, key) <= 0 && compareBytes(key, range.end) < 0);
+  for (const [key, value] of snap.range("replicated", from, to))
+    if (erased.length === 0 || !isErased(key)) yield new StoredRow(snap, key, value);
+}
+
+/** The hex keys in `[from, to)` that the layers touch. Hex sorts like the bytes. */
+function laidIn(layers: readonly Layer[], from: Uint8Array, to: Uint8Array): string[] {
+  const [fromName, toName] = [toHex(from), toHex(to)];
+  const found = layers
+    .map((layer) => namesIn(layer, fromName, toName))
+    .filter(({ length }) => length > 0);
+  return found.length > 1 ? [...new Set(found.flat())].sort() : (found[0] ?? []);
+}
+
+/** The rows below, with those that are named in `laid` taken from `get`: in order, each once. */
+function* merged(
+  below: Iterable<FoundRow>,
+  laid: readonly string[],
+  get: View["get"],
+): Generator<FoundRow> {
+  function* laidRow(name: string): Generator<FoundRow> {
+    const key = Uint8Array.fromHex(name);
+    const found = get(key);
+    if (found !== null) yield { key, ...found };
+  }
+  let at = 0;
+  for (const row of below) {
+    const name = at < laid.length ? toHex(row.key) : "";
+    let isLaid = false;
+    for (let next = laid[at]; next !== undefined && next <= name; next = laid[++at]) {
+      isLaid = next === name;
+      yield* laidRow(next);
+    }
+    if (!isLaid) yield row;
+  }
+  for (const name of laid.slice(at)) yield* laidRow(name);
+}

@@ -1,0 +1,110 @@
+/**
+ * The admin routes behind `cairn s3 du` and `cairn s3 bucket quota`. Each request does a bounded amount
+ * of counting, and the command asks again until the count is complete.
+ */
+
+import { fromHex, utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { bucketIn } from "../api/call.ts";
+import { isBucketName } from "../api/request.ts";
+import type { TableNode } from "../chunks/node.ts";
+import { catchUp } from "../chunks/ports.ts";
+import type { TableCommand } from "../metadata/commands.ts";
+import { after, type Rows } from "../metadata/rows.ts";
+import {
+  type Bucket,
+  keyParts,
+  OBJECT_KEY_BYTES_MAX,
+  prefixes,
+  rowKeys,
+  type Usage,
+} from "../metadata/schema.ts";
+import { countedOn, UNCOUNTED, usageOf, usedBytesOf } from "../metadata/usage.ts";
+
+const BUCKETS_PAGE = 1_000;
+const COUNTING_MS = 1_000;
+
+type Query = Readonly<Record<string, string>>;
+/** What one request has counted. `next` is the `from` of the next one, or null at the end. */
+export type UsagePage = Omit<Usage, "countedTo"> & { readonly next: string | null };
+export type QuotaRequest = { readonly bucket: string; readonly quotaBytes: number | null };
+export type QuotaAnswer = { readonly isSet: boolean; readonly usedBytes: number };
+
+function bucketNamed(rows: Rows, name: string | undefined): Bucket {
+  const bucket = name === undefined ? null : bucketIn(rows, name);
+  if (bucket === null) throw new EngineError("NOT_FOUND", `no bucket ${JSON.stringify(name)}`);
+  return bucket;
+}
+
+/** A page of bucket names. */
+export function* bucketNames({ ports }: TableNode, { after: last = "" }: Query): Task<object> {
+  if (last !== "" && !isBucketName(last))
+    throw new EngineError("USAGE", "after must be the name of a bucket");
+  yield* catchUp(ports);
+  const page = ports.read((rows) =>
+    rows.page(prefixes.bucket, after(rowKeys.bucket(last)), BUCKETS_PAGE),
+  );
+  return { buckets: page.map(({ key }) => keyParts.name(key)) };
+}
+
+export function* readUsage(
+  { ports }: TableNode,
+  { bucket: name, prefix = "", from = "" }: Query,
+): Task<UsagePage> {
+  const countedTo = from.length <= 4 * OBJECT_KEY_BYTES_MAX ? fromHex(from) : null;
+  if (utf8(prefix).length > OBJECT_KEY_BYTES_MAX || prefix.includes("\0"))
+    throw new EngineError(
+      "USAGE",
+      `a prefix has at most ${OBJECT_KEY_BYTES_MAX} bytes, and no NUL`,
+    );
+  if (countedTo === null)
+    throw new EngineError("USAGE", "from must be the next of an earlier answer");
+  yield* catchUp(ports);
+  const { id } = ports.read((rows) => bucketNamed(rows, name));
+  const kept = ports.read((rows) => usageOf(rows, id));
+  const isKept = kept?.countedTo === null && prefix === "" && from === "";
+  let usage: Usage = isKept
+    ? kept
+    : { ...UNCOUNTED, quotaBytes: kept?.quotaBytes ?? null, countedTo };
+  for (
+    const untilMs = ports.upMs() + COUNTING_MS;
+    usage.countedTo !== null && ports.upMs() < untilMs;
+  ) {
+    usage = ports.read((rows) => countedOn(rows, id, prefix, usage));
+    yield* sleep(ports, 1, "count");
+  }
+  const { current, older, parts, quotaBytes } = usage;
+  return { current, older, parts, quotaBytes, next: usage.countedTo?.toHex() ?? null };
+}
+
+export function* setQuota(
+  table: TableNode,
+  { bucket: name, quotaBytes }: QuotaRequest,
+): Task<QuotaAnswer> {
+  const { ports } = table;
+  yield* catchUp(ports);
+  const { id } = ports.read((rows) => bucketNamed(rows, name));
+  const inBucket = { by: "", bucket: name, bucketId: id };
+  const kept = (): Usage | null => ports.read((rows) => usageOf(rows, id));
+  const answer = (isSet: boolean): QuotaAnswer => ({
+    isSet,
+    usedBytes: usedBytesOf(kept() ?? UNCOUNTED),
+  });
+  function* succeeds(command: TableCommand): Task<boolean> {
+    const { error } = yield* table.commit(command);
+    if (error === "NoSuchBucket")
+      throw new EngineError("NOT_FOUND", `the bucket ${name} was deleted`);
+    return error === "";
+  }
+  if (quotaBytes === null && kept() === null) return answer(true);
+  for (
+    const untilMs = ports.upMs() + COUNTING_MS;
+    quotaBytes !== null && kept()?.countedTo !== null;
+  ) {
+    if (ports.upMs() >= untilMs) return answer(false);
+    yield* succeeds({ kind: "count", ...inBucket });
+  }
+  return answer(yield* succeeds({ kind: "set-quota", ...inBucket, quotaBytes }));
+}

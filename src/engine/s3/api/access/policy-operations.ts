@@ -1,0 +1,93 @@
+/**
+ * Get and put a bucket's policy, its public access block and its object ownership.
+ */
+import { fromUtf8 } from "../../../base/bytes.ts";
+import { rowKeys } from "../../metadata/schema.ts";
+import { NO_CONTENT, ok } from "../attributes.ts";
+import type { BucketRead, Call } from "../call.ts";
+import { S3Error } from "../errors.ts";
+import type { S3Response } from "../request.ts";
+import { element, leaf, malformed, xmlResponse } from "../xml.ts";
+import { isPublicPolicy, POLICY_BYTES_MAX, parsePolicy } from "./policy.ts";
+import {
+  ACLS_OFF,
+  areAclsIgnored,
+  BLOCK_NAMES,
+  blocksOf,
+  bucketAclOf,
+  checkOwnership,
+  isBlocked,
+  ownershipOf,
+  policyOf,
+  policyTextOf,
+} from "./settings.ts";
+
+export function getPolicy(call: Call): S3Response {
+  const body = call.read((rows) => policyTextOf(rows, call.bucket));
+  if (body === null) throw new S3Error("NoSuchBucketPolicy");
+  return { status: 200, headers: { "content-type": "application/json" }, body };
+}
+
+export async function putPolicy(call: Call): Promise<S3Response> {
+  const body = await call.payload(POLICY_BYTES_MAX).bytes();
+  let text: string;
+  try {
+    text = fromUtf8(body);
+  } catch {
+    throw new S3Error("MalformedPolicy", "The policy is not UTF-8.");
+  }
+  const policy = parsePolicy(text, call.bucketName);
+  call.read((rows) => {
+    // A Deny for a mistyped key would protect nothing.
+    const known = ["*", call.services.keyring.root.accessKey];
+    for (const name of policy.flatMap(({ principals }) => principals))
+      if (!known.includes(name) && !rows.has(rowKeys.accessKey(name)))
+        throw new S3Error("MalformedPolicy", `Invalid principal: there is no access key ${name}.`);
+    if (isPublicPolicy(policy) && isBlocked(rows, call.bucket, "BlockPublicPolicy"))
+      throw new S3Error("AccessDenied", "The bucket blocks public policies.");
+  });
+  const json = JSON.stringify(text);
+  await call.commit({ kind: "configure", ...call.inBucket, name: "policy", json });
+  return NO_CONTENT();
+}
+
+export function getPolicyStatus(call: Call): S3Response {
+  const { bucket, bucketName } = call;
+  const isPublic = call.read(
+    (rows) =>
+      isPublicPolicy(policyOf(rows, bucketName, bucket)) ||
+      (bucketAclOf(rows, bucket) !== "private" && !areAclsIgnored(rows, bucket)),
+  );
+  return xmlResponse("PolicyStatus", leaf("IsPublic", isPublic));
+}
+
+export function getPublicAccessBlock(call: BucketRead): S3Response {
+  const blocks = call.read((rows) => blocksOf(rows, call.bucket));
+  if (blocks === null) throw new S3Error("NoSuchPublicAccessBlockConfiguration");
+  const flags = BLOCK_NAMES.map((name) => leaf(name, blocks.includes(name)));
+  return xmlResponse("PublicAccessBlockConfiguration", ...flags);
+}
+
+export async function putPublicAccessBlock(call: Call): Promise<S3Response> {
+  const root = await call.xml("PublicAccessBlockConfiguration");
+  const json = JSON.stringify(BLOCK_NAMES.filter((name) => root.flag(name) === true));
+  await call.commit({ kind: "configure", ...call.inBucket, name: "publicAccessBlock", json });
+  return ok();
+}
+
+export function getOwnership(call: BucketRead): S3Response {
+  const ownership = call.read((rows) => ownershipOf(rows, call.bucket));
+  if (ownership === null) throw new S3Error("OwnershipControlsNotFoundError");
+  return xmlResponse("OwnershipControls", element("Rule", leaf("ObjectOwnership", ownership)));
+}
+
+export async function putOwnership(call: Call): Promise<S3Response> {
+  const rule = (await call.xml("OwnershipControls")).child("Rule");
+  if (rule === null) throw malformed("OwnershipControls has no Rule.");
+  const ownership = checkOwnership(rule.required("ObjectOwnership"));
+  if (ownership === ACLS_OFF && call.read((rows) => bucketAclOf(rows, call.bucket)) !== "private")
+    throw new S3Error("InvalidBucketAclWithObjectOwnership");
+  const json = JSON.stringify(ownership);
+  await call.commit({ kind: "configure", ...call.inBucket, name: "ownership", json });
+  return ok();
+}

@@ -1,0 +1,97 @@
+/**
+ * The stored settings that decide who may use a bucket: its policy, its canned ACL, its public
+ * access block and its object ownership.
+ */
+import { settingOf } from "../../metadata/lifecycle.ts";
+import type { Rows } from "../../metadata/rows.ts";
+import type { Bucket, ObjectVersion } from "../../metadata/schema.ts";
+import { notImplemented, S3Error } from "../errors.ts";
+import { type Policy, parsePolicy } from "./policy.ts";
+
+const POLICIES_CACHED_MAX = 256;
+
+const ACLS = ["private", "public-read", "public-read-write", "authenticated-read"] as const;
+export type Acl = (typeof ACLS)[number];
+/** There is one account, so these mean `private`. */
+const OWNER_ACLS = ["bucket-owner-full-control", "bucket-owner-read"];
+
+/** Null if the request names no ACL. */
+export function aclIn(headers: ReadonlyMap<string, string>): Acl | null {
+  const name = headers.get("x-amz-acl") ?? "";
+  if (name === "") return null;
+  const acl = OWNER_ACLS.includes(name) ? "private" : ACLS.find((each) => each === name);
+  if (acl !== undefined) return acl;
+  if (name === "aws-exec-read" || name === "log-delivery-write")
+    throw notImplemented(`The ACL ${name}`);
+  throw new S3Error("InvalidArgument", `x-amz-acl must be one of ${ACLS.join(", ")}.`);
+}
+
+/** `Bucket.isPublic` means `public-read` for the bucket, and for every object without an ACL. */
+const defaultAclOf = ({ isPublic }: Bucket): Acl => (isPublic ? "public-read" : "private");
+
+export const bucketAclOf = (rows: Rows, bucket: Bucket): Acl =>
+  settingOf<Acl>(rows, bucket.id, "acl") ?? defaultAclOf(bucket);
+
+export const objectAclOf = (bucket: Bucket, { acl }: ObjectVersion): Acl =>
+  (acl as Acl | null) ?? defaultAclOf(bucket);
+
+/** The bucket's default is not stored, so that naming it also works while nodes are upgraded. */
+export const storedAcl = (bucket: Bucket, acl: Acl | null): Acl | null =>
+  acl === defaultAclOf(bucket) ? null : acl;
+
+export const BLOCK_NAMES = [
+  "BlockPublicAcls",
+  "IgnorePublicAcls",
+  "BlockPublicPolicy",
+  "RestrictPublicBuckets",
+] as const;
+export type Block = (typeof BLOCK_NAMES)[number];
+
+/** The parts of the public access block that are on. Null if the bucket has none. */
+export const blocksOf = (rows: Rows, { id }: Bucket): readonly Block[] | null =>
+  settingOf<Block[]>(rows, id, "publicAccessBlock");
+
+export const isBlocked = (rows: Rows, bucket: Bucket, block: Block): boolean =>
+  blocksOf(rows, bucket)?.includes(block) === true;
+
+/** The one object ownership that has an effect with one account: it turns ACLs off. */
+export const ACLS_OFF = "BucketOwnerEnforced";
+
+export function checkOwnership(text: string): string {
+  if (![ACLS_OFF, "BucketOwnerPreferred", "ObjectWriter"].includes(text))
+    throw new S3Error("InvalidArgument", "The object ownership is not valid.");
+  return text;
+}
+
+export const ownershipOf = (rows: Rows, { id }: Bucket): string | null =>
+  settingOf<string>(rows, id, "ownership");
+
+export const areAclsIgnored = (rows: Rows, bucket: Bucket): boolean =>
+  ownershipOf(rows, bucket) === ACLS_OFF || isBlocked(rows, bucket, "IgnorePublicAcls");
+
+/** Throws if the bucket's settings forbid giving it, or one of its objects, this ACL. */
+export function checkNewAcl(rows: Rows, bucket: Bucket, acl: Acl): void {
+  if (acl === "private") return;
+  if (ownershipOf(rows, bucket) === ACLS_OFF) throw new S3Error("AccessControlListNotSupported");
+  if (isBlocked(rows, bucket, "BlockPublicAcls"))
+    throw new S3Error("AccessDenied", "The bucket blocks public ACLs.");
+}
+
+/** As the client wrote it. */
+export const policyTextOf = (rows: Rows, { id }: Bucket): string | null =>
+  settingOf<string>(rows, id, "policy");
+
+/** By bucket name. An entry is used only while the stored text is the same. */
+const parsed = new Map<string, { readonly text: string; readonly policy: Policy }>();
+
+/** Empty if the bucket has no policy. */
+export function policyOf(rows: Rows, name: string, bucket: Bucket): Policy {
+  const text = policyTextOf(rows, bucket);
+  if (text === null) return [];
+  const known = parsed.get(name);
+  if (known?.text === text) return known.policy;
+  if (parsed.size >= POLICIES_CACHED_MAX) parsed.clear();
+  const policy = parsePolicy(text, name);
+  parsed.set(name, { text, policy });
+  return policy;
+}

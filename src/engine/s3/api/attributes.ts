@@ -1,0 +1,156 @@
+/**
+ * What a client says about an object besides its data: content headers, user metadata, tags,
+ * storage class, ACL and write conditions. Also the tagging operations of objects and buckets.
+ */
+import { expiryOf, lifecycleOf, settingOf } from "../metadata/lifecycle.ts";
+import type { Attributes, ObjectVersion, Pairs } from "../metadata/schema.ts";
+import { aclIn, storedAcl } from "./access/settings.ts";
+import type { BucketRead, Call } from "./call.ts";
+import { notImplemented, S3Error } from "./errors.ts";
+import { locksIn } from "./lock/headers.ts";
+import { encode, type S3Response } from "./request.ts";
+import { OWNER_ID } from "./unsupported.ts";
+import { element, leaf, malformed, type XmlElement, xmlResponse } from "./xml.ts";
+
+export const CONTENT_HEADERS = [
+  "cache-control",
+  "content-disposition",
+  "content-encoding",
+  "content-language",
+  "content-type",
+  "expires",
+];
+/** Only a website endpoint would follow it, so here it is metadata. */
+const REDIRECT_HEADER = "x-amz-website-redirect-location";
+const META_PREFIX = "x-amz-meta-";
+const METADATA_BYTES_MAX = 2_048;
+const HEADERS_BYTES_MAX = 8_192;
+const HEADER_COUNT_MAX = 128;
+const OBJECT_TAGS_MAX = 10;
+const BUCKET_TAGS_MAX = 50;
+const ETAG_LENGTH_MAX = 48;
+
+export const OWNER = leaf("ID", OWNER_ID) + leaf("DisplayName", OWNER_ID);
+export const ok = (): S3Response => ({ status: 200, headers: {} });
+export const NO_CONTENT = (): S3Response => ({ status: 204, headers: {} });
+export const storageClassOf = ({ isReduced }: Pick<Attributes, "isReduced">): string =>
+  isReduced ? "REDUCED_REDUNDANCY" : "STANDARD";
+
+export const isStoredHeader = (name: string): boolean =>
+  name.startsWith(META_PREFIX) || CONTENT_HEADERS.includes(name) || name === REDIRECT_HEADER;
+
+function storedHeaders(given: ReadonlyMap<string, string>): Pairs {
+  const headers: { name: string; value: string }[] = [];
+  let [metadataBytes, allBytes] = [0, 0];
+  for (const [name, raw] of given) {
+    if (!isStoredHeader(name)) continue;
+    const isMetadata = name.startsWith(META_PREFIX);
+    const value = name === "content-encoding" ? withoutChunked(raw) : raw;
+    if (value === "" && !isMetadata) continue;
+    if (isMetadata) metadataBytes += name.length - META_PREFIX.length + value.length;
+    allBytes += name.length + value.length;
+    if (name.length > 1_024) throw new S3Error("MetadataTooLarge");
+    headers.push({ name, value });
+  }
+  const isLarge = metadataBytes > METADATA_BYTES_MAX || allBytes > HEADERS_BYTES_MAX;
+  if (isLarge || headers.length > HEADER_COUNT_MAX) throw new S3Error("MetadataTooLarge");
+  return headers;
+}
+
+const withoutChunked = (encoding: string): string =>
+  encoding
+    .split(",")
+    .filter((each) => each.trim() !== "aws-chunked")
+    .join(",")
+    .trim();
+
+/** `headers` are those of the request, or the fields of a form. */
+export function attributesIn(call: Call, headers = call.headers): Attributes {
+  const { bucket } = call;
+  const storageClass = headers.get("x-amz-storage-class") ?? "STANDARD";
+  const isReduced = storageClass === "REDUCED_REDUNDANCY";
+  if (!isReduced && storageClass !== "STANDARD") throw new S3Error("InvalidStorageClass");
+  const tagging = headers.get("x-amz-tagging");
+  const tags = Array.from(new URLSearchParams(tagging ?? ""), ([name, value]) => ({ name, value }));
+  return {
+    isReduced,
+    headers: storedHeaders(headers),
+    tags: checkedTags(tags, OBJECT_TAGS_MAX),
+    acl: storedAcl(bucket, aclIn(headers)),
+    ...locksIn(headers, call),
+  };
+}
+
+/** Without quotes. One that is too long to be an ETag is shortened, and still matches nothing. */
+export const unquoted = (etag: string): string =>
+  etag
+    .trim()
+    .replace(/^"(.*)"$/s, "$1")
+    .replace(/[^\x20-\x7e]/g, "?")
+    .slice(0, ETAG_LENGTH_MAX);
+
+export function writeConditions({ headers }: Call): {
+  ifMatch: string | null;
+  ifNoneMatch: string | null;
+} {
+  const [ifMatch = null, ifNoneMatch = null] = ["if-match", "if-none-match"].map((name) => {
+    const value = headers.get(name);
+    if (value?.includes(",")) throw notImplemented(`A list of ETags in ${name} of a write`);
+    return value === undefined ? null : unquoted(value);
+  });
+  return { ifMatch, ifNoneMatch };
+}
+
+/** `x-amz-expiration`, if a lifecycle rule will expire this current version. */
+export function expirationHeader(
+  call: Call,
+  version: Pick<ObjectVersion, "size" | "tags" | "modifiedMs">,
+): Record<string, string> {
+  const rules = call.services.table.ports.read((rows) => lifecycleOf(rows, call.bucket.id));
+  const expiry = expiryOf(rules, call.key, version);
+  if (expiry === null) return {};
+  const date = new Date(expiry.atMs).toUTCString();
+  return { "x-amz-expiration": `expiry-date="${date}", rule-id="${encode(expiry.rule)}"` };
+}
+
+function checkedTags(tags: Pairs, countMax: number): Pairs {
+  if (tags.length > countMax) throw new S3Error("InvalidTag", `At most ${countMax} tags.`);
+  if (tags.some(({ name, value }) => name === "" || name.length > 128 || value.length > 256))
+    throw new S3Error("InvalidTag", "A tag's key has 1 to 128 characters, its value at most 256.");
+  if (tags.length > 1 && new Set(tags.map(({ name }) => name)).size < tags.length)
+    throw new S3Error("InvalidTag", "Tags must have distinct keys.");
+  return tags.toSorted((a, b) => (a.name < b.name ? -1 : 1));
+}
+
+export const tagIn = (tag: XmlElement): Pairs[number] => ({
+  name: tag.required("Key"),
+  value: tag.required("Value"),
+});
+
+export function tagsIn(tagging: XmlElement, countMax = OBJECT_TAGS_MAX): Pairs {
+  const set = tagging.child("TagSet");
+  if (set === null) throw malformed("Tagging has no TagSet.");
+  return checkedTags(set.all("Tag").map(tagIn), countMax);
+}
+
+export const tagXml = ({ name, value }: Pairs[number]): string =>
+  element("Tag", leaf("Key", name), leaf("Value", value));
+
+export const taggingResponse = (tags: Pairs): S3Response =>
+  xmlResponse("Tagging", element("TagSet", ...tags.map(tagXml)));
+
+export const bucketTagsIn = (tags: XmlElement): Pairs =>
+  checkedTags(tags.all("Tag").map(tagIn), BUCKET_TAGS_MAX);
+
+export function getBucketTagging(call: BucketRead): S3Response {
+  const tags = call.read((rows) => settingOf<Pairs>(rows, call.bucket.id, "tagging"));
+  if (tags === null) throw new S3Error("NoSuchTagSet");
+  return taggingResponse(tags);
+}
+
+export async function putBucketTagging(call: Call): Promise<S3Response> {
+  const json = JSON.stringify(tagsIn(await call.xml("Tagging"), BUCKET_TAGS_MAX));
+  await call.commit({ kind: "configure", ...call.inBucket, name: "tagging", json });
+  // As S3's reference says. MinIO's JavaScript client takes 204 for an error.
+  return ok();
+}

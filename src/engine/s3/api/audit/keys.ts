@@ -1,0 +1,26 @@
+/**
+ * The key that signs the leaves of a bucket. The store has it only sealed with the cluster secret.
+ */
+import { ED25519_SEED_BYTES, publicKeyOf } from "../../../base/ed25519.ts";
+import { EngineError } from "../../../base/errors.ts";
+import type { Audit } from "../../metadata/schema.ts";
+import type { Services } from "../call.ts";
+import { seal } from "../data/cipher.ts";
+
+const CONTEXT = "cairn s3 audit key";
+
+export function newAuditKey({
+  keyring,
+  random,
+}: Services): Pick<Audit, "id" | "sealedSeed" | "saltKey"> {
+  const seed = random(ED25519_SEED_BYTES);
+  const sealedSeed = seal(keyring.sealingKey("data"), CONTEXT, seed, random);
+  return { id: publicKeyOf(seed).toHex(), sealedSeed, saltKey: random(32).toHex() };
+}
+
+export function seedOf({ keyring }: Services, { bucket, sealedSeed }: Audit): Uint8Array {
+  const seed = keyring.open("data", CONTEXT, sealedSeed);
+  if (seed !== null) return seed;
+  const detail = `the audit key of ${bucket} was sealed with another cluster.secret than this node has`;
+  throw new EngineError("BAD_CONFIG", detail);
+}

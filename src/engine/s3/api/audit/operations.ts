@@ -1,0 +1,118 @@
+/**
+ * Cairn's own S3 operations for audited buckets (docs/s3-audit.md): begin an audit, read its
+ * records, and get the proof of an object.
+ */
+import { fromUtf8, joinBytes, utf8 } from "../../../base/bytes.ts";
+import { sleep } from "../../../host/host.ts";
+import { promised } from "../../../host/task.ts";
+import { leafHash } from "../../../log/format/merkle.ts";
+import { objectProofText } from "../../audit/proof.ts";
+import { partsText } from "../../audit/record.ts";
+import { leafOf } from "../../audit/relay.ts";
+import { auditOf, isRecorded } from "../../audit/trail.ts";
+import { AS_STORED, type Rows } from "../../metadata/rows.ts";
+import { type Audit, digestsRow, rowKeys } from "../../metadata/schema.ts";
+import { Permissions } from "../access/permissions.ts";
+import type { Call } from "../call.ts";
+import { S3Error } from "../errors.ts";
+import { openTarget } from "../object-read.ts";
+import { countOf, type S3Response } from "../request.ts";
+import { newAuditKey, seedOf } from "./keys.ts";
+
+const PAGE_RECORDS = 2_000;
+const PROOF_WAIT_MS = 5_000;
+const PROOF_POLL_MS = 50;
+const NEWLINE = Uint8Array.of(10);
+
+const textResponse = (body: string | Uint8Array, type = "text/plain"): S3Response => ({
+  status: 200,
+  headers: {
+    "content-type": `${type}; charset=utf-8`,
+    "x-content-type-options": "nosniff",
+    "cache-control": "no-store",
+  },
+  body,
+});
+
+function mustBeAudited(audit: Audit | null): Audit {
+  if (audit === null) throw new S3Error("NoSuchAudit");
+  return audit;
+}
+
+/** The state of the audit as one line of JSON, and then a line for each record. */
+function recordsResponse(audit: Audit, records: readonly Uint8Array[]): S3Response {
+  const { id, phase, first, count, logged } = audit;
+  const lines = [utf8(JSON.stringify({ id, phase, first, count, logged })), ...records];
+  return textResponse(joinBytes(lines.flatMap((line) => [line, NEWLINE])), "application/jsonl");
+}
+
+const partsTextOf = (rows: Rows, bucket: number, seq: number): string =>
+  partsText(rows.get(rowKeys.recordParts(bucket, seq), digestsRow)?.digests ?? []);
+
+/** With `replaces=ID`, it begins again under a new ID. Otherwise a repeat changes nothing. */
+export async function putAudit(call: Call): Promise<S3Response> {
+  const replaces = call.query.get("replaces") ?? null;
+  if (replaces !== null && !/^[0-9a-f]{64}$/.test(replaces))
+    throw new S3Error("InvalidArgument", "replaces must be the ID of the bucket's audit.");
+  if (replaces !== null || call.audit() === null)
+    await call.commit({
+      kind: "audit-start",
+      ...call.inBucket,
+      ...newAuditKey(call.services),
+      replaces,
+    });
+  return recordsResponse(mustBeAudited(call.audit()), []);
+}
+
+export function getAudit(call: Call): S3Response {
+  const { query, bucket } = call;
+  // Records name every key, so leave to list only a prefix or one level is not enough.
+  if (query.has("delimiter")) throw new S3Error("InvalidArgument", "Records have no delimiter.");
+  new Permissions(call).require({ action: "ListBucketVersions" });
+  const [from, parts] = ["from", "parts"].map((name) => countOf(name, query.get(name)));
+  return call.read((rows) => {
+    const audit = mustBeAudited(auditOf(rows, bucket.id));
+    if (typeof parts === "number") return textResponse(partsTextOf(rows, bucket.id, parts));
+    const page =
+      typeof from === "number"
+        ? rows.page(rowKeys.recordTexts(bucket.id), rowKeys.record(bucket.id, from), PAGE_RECORDS)
+        : [];
+    return recordsResponse(
+      audit,
+      page.map(({ value }) => value),
+    );
+  });
+}
+
+const notYet = (message: string): S3Error =>
+  new S3Error("ServiceUnavailable", message, { headers: { "retry-after": "1" } });
+
+export async function getProof(call: Call): Promise<S3Response> {
+  const { services, bucket, caller } = call;
+  // A record names the access key that wrote it.
+  if (caller.key === null) throw new S3Error("AccessDenied");
+  const { version } = openTarget(call);
+  const audit = mustBeAudited(call.audit());
+  if (version.encryption?.isCustomer === true)
+    throw new S3Error(
+      "InvalidRequest",
+      "Data under a customer key is not hashed, and has no proof.",
+    );
+  if (!isRecorded(audit, version)) throw notYet("The audit has not reached this object yet.");
+  const seq = version.auditSeq ?? 0;
+  const { leaf, record, parts } = services.table.ports.read((rows) => ({
+    leaf: leafOf(rows, bucket.id, seq, audit, seedOf(services, audit)),
+    record: fromUtf8(rows.get(rowKeys.record(bucket.id, seq), AS_STORED) ?? NEWLINE),
+    parts: partsTextOf(rows, bucket.id, seq),
+  }));
+  const { ports } = services.table;
+  for (const untilMs = ports.upMs() + PROOF_WAIT_MS; ports.upMs() < untilMs; ) {
+    const { proof } = await promised(services.log.find([leafHash(leaf)], true));
+    if (proof !== "")
+      return textResponse(objectProofText({ record, parts, leaf: fromUtf8(leaf), proof }));
+    call.checkConnected();
+    await promised(sleep(ports, PROOF_POLL_MS, "proof"));
+  }
+  services.log.moveOn();
+  throw notYet("The change is not in a published checkpoint yet.");
+}

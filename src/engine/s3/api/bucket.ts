@@ -1,0 +1,136 @@
+/**
+ * Operations on buckets: list, create, delete and versioning. A cluster has one owner.
+ */
+import { after } from "../metadata/rows.ts";
+import { bucketRow, keyParts, prefixes, rowKeys, type SettingName } from "../metadata/schema.ts";
+import { ACLS_OFF, aclIn, bucketAclOf, checkOwnership, ownershipOf } from "./access/settings.ts";
+import { bucketTagsIn, NO_CONTENT, OWNER, ok } from "./attributes.ts";
+import { type Call, XML_BYTES_MAX } from "./call.ts";
+import { notImplemented, type S3Code, S3Error } from "./errors.ts";
+import { allows, REGION } from "./keys.ts";
+import { flagIn, LOCK_ENABLED_HEADER } from "./lock/headers.ts";
+import { countOf, isBucketName, type S3Response } from "./request.ts";
+import { element, isoTime, leaf, malformed, parseXml, xmlResponse } from "./xml.ts";
+
+const BUCKETS_PAGE = 10_000;
+const NAME_LENGTH_MAX = 63;
+/** With `x-amz-acl: public-read` in CreateBucket: objects without an ACL are public too. */
+export const PUBLIC_OBJECTS_HEADER = "x-cairn-public-objects";
+
+/** The buckets on which the caller has any grant. */
+export function listBuckets(call: Call): S3Response {
+  const { query, caller } = call;
+  const countMax = Math.min(
+    countOf("max-buckets", query.get("max-buckets")) || BUCKETS_PAGE,
+    BUCKETS_PAGE,
+  );
+  const [prefix = "", token = ""] = [query.get("prefix"), query.get("continuation-token")];
+  if (prefix.length > NAME_LENGTH_MAX || token.length > NAME_LENGTH_MAX)
+    throw new S3Error("InvalidArgument", "The prefix or token is longer than a bucket name.");
+  const found = call.read((rows) => {
+    if ((query.get("bucket-region") ?? REGION) !== REGION) return [];
+    const from = token === "" ? prefixes.bucket : after(rowKeys.bucket(token));
+    const visible: { name: string; createdMs: number }[] = [];
+    for (const { key, value } of rows.scan(rowKeys.bucket(prefix), from)) {
+      const name = keyParts.name(key);
+      if (!allows(caller.key?.grants ?? [], null, name, null)) continue;
+      if (visible.push({ name, createdMs: bucketRow.decode(value).createdMs }) > countMax) break;
+    }
+    return visible;
+  });
+  const buckets = found
+    .slice(0, countMax)
+    .map(({ name, createdMs }) =>
+      element("Bucket", leaf("Name", name), leaf("CreationDate", isoTime(createdMs))),
+    );
+  return xmlResponse(
+    "ListAllMyBucketsResult",
+    element("Owner", OWNER),
+    element("Buckets", buckets.join("")),
+    leaf("Prefix", query.get("prefix")),
+    leaf("ContinuationToken", found.length > countMax ? found[countMax - 1]?.name : null),
+  );
+}
+
+export async function createBucket(call: Call): Promise<S3Response> {
+  const { bucketName: bucket, headers, found } = call;
+  if (!isBucketName(bucket)) throw new S3Error("InvalidBucketName");
+  const acl = aclIn(headers) ?? "private";
+  const isPublic = acl === "public-read" && headers.get(PUBLIC_OBJECTS_HEADER) === "true";
+  const named = headers.get("x-amz-object-ownership");
+  const ownership = named ? checkOwnership(named) : null;
+  if (ownership === ACLS_OFF && acl !== "private")
+    throw new S3Error("InvalidBucketAclWithObjectOwnership");
+  const lock = flagIn(headers, LOCK_ENABLED_HEADER) ? { rule: null } : null;
+  const body = await call.payload(XML_BYTES_MAX).bytes();
+  const tags = body.length === 0 ? null : parseXml(body, "CreateBucketConfiguration").child("Tags");
+  const tagging = tags === null ? [] : bucketTagsIn(tags);
+  // As in us-east-1, creating a bucket again succeeds, unless the request names a region.
+  const isRepeat =
+    found !== null &&
+    body.length === 0 &&
+    (found.isPublic || !isPublic) &&
+    (found.lock !== null || lock === null) &&
+    call.read(
+      (rows) =>
+        bucketAclOf(rows, found) === acl &&
+        (ownership === null || ownership === ownershipOf(rows, found)),
+    );
+  const settings = Object.entries({
+    acl: acl === "private" || isPublic ? null : acl,
+    ownership,
+    tagging: tagging.length === 0 ? null : tagging,
+  }).flatMap(([name, value]) => (value === null ? [] : { name, json: JSON.stringify(value) }));
+  if (!isRepeat)
+    await call.commit({
+      kind: "create-bucket",
+      by: call.accessKey,
+      bucket,
+      isPublic,
+      settings: settings.length === 0 ? null : settings,
+      lock,
+    });
+  return { status: 200, headers: { location: `/${bucket}` } };
+}
+
+export async function deleteBucket(call: Call): Promise<S3Response> {
+  await call.commit({ kind: "delete-bucket", ...call.inBucket });
+  return NO_CONTENT();
+}
+
+export const headBucket = (): S3Response => ({
+  status: 200,
+  headers: { "x-amz-bucket-region": REGION },
+});
+
+/** An empty constraint is how S3 names us-east-1. */
+export const getLocation = (): S3Response => xmlResponse("LocationConstraint");
+
+export const getRequestPayment = (): S3Response =>
+  xmlResponse("RequestPaymentConfiguration", leaf("Payer", "BucketOwner"));
+
+/** Reads a setting that no bucket can have. S3 answers with an empty document or with an error. */
+export const emptySetting = (root: string) => (): S3Response => xmlResponse(root);
+export const missingSetting = (code: S3Code) => (): never => {
+  throw new S3Error(code);
+};
+
+export const getVersioning = ({ bucket }: Call): S3Response =>
+  xmlResponse("VersioningConfiguration", leaf("Status", bucket.versioning || null));
+
+export async function putVersioning(call: Call): Promise<S3Response> {
+  const root = await call.xml("VersioningConfiguration");
+  if ((root.text("MfaDelete") || "Disabled") !== "Disabled") throw notImplemented("MFA delete");
+  const versioning = root.required("Status");
+  if (versioning !== "Enabled" && versioning !== "Suspended")
+    throw malformed("Status must be Enabled or Suspended.");
+  await call.commit({ kind: "set-bucket", ...call.inBucket, versioning, isPublic: null });
+  return ok();
+}
+
+export const deleteSetting =
+  (name: SettingName) =>
+  async (call: Call): Promise<S3Response> => {
+    await call.commit({ kind: "configure", ...call.inBucket, name, json: null });
+    return NO_CONTENT();
+  };

@@ -1,0 +1,153 @@
+/**
+ * One authenticated and authorised request, as the operations see it: its target, its body, the
+ * metadata of this node's replica, and the way to the master and the chunk stores.
+ */
+
+import { promised } from "../../host/task.ts";
+import type { LogClient } from "../audit/log-client.ts";
+import { auditOf } from "../audit/trail.ts";
+import type { TableNode } from "../chunks/node.ts";
+import type { TableCommand } from "../metadata/commands.ts";
+import type { Rows } from "../metadata/rows.ts";
+import { type Audit, type Bucket, bucketRow, rowKeys, versionOf } from "../metadata/schema.ts";
+import type { Done } from "../metadata/service.ts";
+import type { ChunkSigning } from "./chunked.ts";
+import type { Random } from "./data/cipher.ts";
+import type { Transfers } from "./data/transfers.ts";
+import { refusalOf, S3Error } from "./errors.ts";
+import type { AccessKey, Keyring } from "./keys.ts";
+import { Payload } from "./payload.ts";
+import { decode, encodePath, isBucketName, type S3Request, type Target } from "./request.ts";
+import { UNSIGNED_PAYLOAD } from "./sigv4.ts";
+import { parseXml, type XmlElement } from "./xml.ts";
+
+export const XML_BYTES_MAX = 256 * 1_024;
+/** CompleteMultipartUpload with 10,000 checksums, or DeleteObjects with 1,000 long keys. */
+export const LONG_XML_BYTES_MAX = 4 * 1_024 * 1_024;
+/** Of a single PUT, a part or a copy. */
+export const BODY_BYTES_MAX = 5 * 1_024 ** 3;
+
+export type Services = {
+  readonly table: TableNode;
+  readonly log: LogClient;
+  readonly keyring: Keyring;
+  /** Whether Signature Version 2 is accepted. */
+  readonly signatureV2: boolean;
+  readonly transfers: Transfers;
+  readonly random: Random;
+};
+
+export type Caller = {
+  /** Null for an anonymous request. */
+  readonly key: AccessKey | null;
+  readonly payloadHash: string;
+  readonly signing: ChunkSigning | null;
+};
+
+export const ANONYMOUS: Caller = { key: null, payloadHash: UNSIGNED_PAYLOAD, signing: null };
+
+export const bucketIn = (rows: Rows, name: string): Bucket | null =>
+  isBucketName(name) ? rows.get(rowKeys.bucket(name), bucketRow) : null;
+
+/** What it takes to show a setting of a bucket. */
+export type BucketRead = Pick<Call, "bucket" | "read" | "responseHeaders">;
+
+export class Call {
+  readonly services: Services;
+  readonly request: S3Request;
+  readonly headers: ReadonlyMap<string, string>;
+  readonly query: Target["query"];
+  readonly bucketName: string;
+  readonly key: string;
+  /** Added to the response, and to an error response too. */
+  readonly responseHeaders: Record<string, string> = {};
+  caller: Caller = ANONYMOUS;
+  /** The key that the signature names. It proves nothing until it has become the `caller`. */
+  claimed: AccessKey | null = null;
+  found: Bucket | null = null;
+  private readonly path: string;
+
+  constructor(services: Services, request: S3Request, { path, query, bucket, key }: Target) {
+    this.path = path;
+    this.services = services;
+    this.request = request;
+    this.headers = request.headers;
+    this.query = query;
+    this.bucketName = bucket;
+    this.key = key;
+  }
+
+  get bucket(): Bucket {
+    if (this.found === null) throw new S3Error("NoSuchBucket");
+    return this.found;
+  }
+
+  get accessKey(): string {
+    return this.caller.key?.accessKey ?? "";
+  }
+
+  /** The fields that every command about this bucket has. */
+  get inBucket(): { by: string; bucket: string; bucketId: number } {
+    return { by: this.accessKey, bucket: this.bucketName, bucketId: this.bucket.id };
+  }
+
+  get nowMs(): number {
+    return this.services.table.ports.timeMs();
+  }
+
+  /** Null unless the bucket is audited. */
+  audit(): Audit | null {
+    return this.services.table.ports.read((rows) => auditOf(rows, this.bucket.id));
+  }
+
+  /** The whole URL of an object in this bucket, as the client would address it. */
+  urlOf(key: string): string {
+    const { headers, request } = this;
+    const isSecure = request.isSecure || headers.get("x-forwarded-proto") === "https";
+    const isBucketInHost = decode(this.path) === `/${this.key}`;
+    const bucket = isBucketInHost ? "" : `/${this.bucketName}`;
+    return `${isSecure ? "https" : "http"}://${headers.get("host") ?? ""}${bucket}/${encodePath(key)}`;
+  }
+
+  /** Everything that `work` reads is of one version. */
+  read<T>(work: (rows: Rows) => T): T {
+    return this.services.table.ports.read((rows) => {
+      this.responseHeaders["x-cairn-read-version"] = String(rows.version);
+      this.responseHeaders["x-cairn-version"] = String(rows.version);
+      return work(rows);
+    });
+  }
+
+  async commit(command: TableCommand): Promise<Done> {
+    this.checkConnected();
+    return this.checked(await promised(this.services.table.commit(command)));
+  }
+
+  /** Whether rows of the newest format can be written. A command that needs them gets 503 until then. */
+  async isUpgraded(): Promise<boolean> {
+    return (await promised(this.services.table.upgrader.obstacle())) === null;
+  }
+
+  payload(bytesMax: number, isChecksumOfBody = true): Payload {
+    const { payloadHash: hash, signing } = this.caller;
+    return new Payload(this.request, { hash, signing, bytesMax, isChecksumOfBody });
+  }
+
+  async xml(root: string, bytesMax = XML_BYTES_MAX): Promise<XmlElement> {
+    return parseXml(await this.payload(bytesMax).bytes(), root);
+  }
+
+  /** A client that has given up may have written the key again since, and this write would undo that. */
+  checkConnected(): void {
+    if (this.request.isGone())
+      throw new S3Error("RequestTimeout", "The client closed the connection.");
+  }
+
+  /** Throws if the master refused the command. */
+  checked(done: Done): Done {
+    if (done.error !== "") throw refusalOf(done.error);
+    this.responseHeaders["x-cairn-version"] = String(versionOf(done.stamp));
+    if (done.versionId !== "") this.responseHeaders["x-amz-version-id"] = done.versionId;
+    return done;
+  }
+}

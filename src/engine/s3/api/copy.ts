@@ -1,0 +1,257 @@
+/**
+ * CopyObject and UploadPartCopy. A copy shares the chunks of its source where it can, and otherwise
+ * reads them and stores a new one, as it must in an audited bucket, which needs their hash. Either way the master commits it only while the source is still the
+ * version that was read, so a copy takes effect at one moment and undoes no other write.
+ */
+
+import { promised } from "../../host/task.ts";
+import { catchUp } from "../chunks/ports.ts";
+import { spansOf } from "../chunks/reader.ts";
+import type { CopySource } from "../metadata/commands.ts";
+import { versionIdOf } from "../metadata/schema.ts";
+import type { Done } from "../metadata/service.ts";
+import { Permissions } from "./access/permissions.ts";
+import { attributesIn, writeConditions } from "./attributes.ts";
+import { BODY_BYTES_MAX, bucketIn, type Call } from "./call.ts";
+import { type Algorithm, parseAlgorithm, typeOf } from "./checksums.ts";
+import {
+  announce,
+  type DataKey,
+  dataKeyOf,
+  encryptionOf,
+  newDataKey,
+  sealerFor,
+} from "./data/encryption.ts";
+import { type Range, readData, type Summary, storeData } from "./data/object-data.ts";
+import { REWRITE_TOO_LARGE, S3Error } from "./errors.ts";
+import { openPart, receivePart, storePart } from "./multipart.ts";
+import {
+  checksumXml,
+  checkVersionId,
+  type Opened,
+  openObject,
+  readConditions,
+} from "./object-read.ts";
+import { checkRoomFor, receiveObject } from "./object-write.ts";
+import { digestInto, type Source } from "./payload.ts";
+import { checkKey, decode, parseQuery, type S3Response } from "./request.ts";
+import { isoTime, leaf, xmlResponse } from "./xml.ts";
+
+/** A copy whose source keeps changing begins again for this long. */
+const RETRY_MS = 5_000;
+
+type Original = Opened & {
+  readonly dataKey: DataKey | null;
+  readonly named: Omit<CopySource, "isShared" | "keepsTags">;
+};
+
+/** Authorises and opens the object that `x-amz-copy-source` names. */
+function openSource(call: Call): Original {
+  const header = (call.headers.get("x-amz-copy-source") ?? "").replaceAll(" ", "%20");
+  const [path = "", query = ""] = header.split("?");
+  const [, name, key] = /^\/?([^/]+)\/(.+)$/s.exec(decode(path)) ?? [];
+  if (name === undefined || key === undefined)
+    throw new S3Error("InvalidArgument", "x-amz-copy-source must be BUCKET/KEY.");
+  const versionId = checkVersionId(parseQuery(query).get("versionId"));
+  const bucket = call.read((rows) => bucketIn(rows, name));
+  if (bucket === null) throw new S3Error("NoSuchBucket");
+  const ask = { action: "GetObject", key: checkKey(key), versionId } as const;
+  new Permissions(call, { name, bucket }).require(ask);
+  const opened = openObject(call, bucket, key, versionId);
+  const dataKey = dataKeyOf(call, opened.version.encryption, "copy");
+  if (readConditions(call.headers, "x-amz-copy-source-", opened.version) !== "met")
+    throw new S3Error("PreconditionFailed");
+  if (bucket.versioning !== "")
+    call.responseHeaders["x-amz-copy-source-version-id"] = versionIdOf(opened.version);
+  return {
+    ...opened,
+    dataKey,
+    named: { bucket: name, key, versionId, stamp: opened.version.stamp },
+  };
+}
+
+/** Runs `copy` on the source, and again on its successor if the master finds it replaced. */
+async function fromSource(
+  call: Call,
+  copy: (original: Original) => Promise<S3Response>,
+): Promise<S3Response> {
+  const { ports } = call.services.table;
+  for (
+    const untilMs = ports.upMs() + RETRY_MS;
+    ports.upMs() < untilMs;
+    await promised(catchUp(ports))
+  ) {
+    try {
+      return await copy(openSource(call));
+    } catch (error) {
+      if (!(error instanceof S3Error) || error.code !== "ConditionalRequestConflict") throw error;
+    }
+  }
+  throw new S3Error("SlowDown", "The source was replaced during the copy.");
+}
+
+function dataOf(call: Call, original: Original, range: Range): Source {
+  if (range.to - range.from > BODY_BYTES_MAX)
+    throw new S3Error("InvalidRequest", REWRITE_TOO_LARGE);
+  const next = readData(call.services, original, range, original.dataKey);
+  const read = (): Promise<Uint8Array | null> => {
+    call.checkConnected();
+    return next();
+  };
+  return { algorithm: null, pipe: (sink, used) => digestInto(read, sink, used, BODY_BYTES_MAX) };
+}
+
+function replaces({ headers }: Call, name: string): boolean {
+  const directive = headers.get(name) ?? "COPY";
+  if (directive !== "COPY" && directive !== "REPLACE")
+    throw new S3Error("InvalidArgument", `${name} must be COPY or REPLACE.`);
+  return directive === "REPLACE";
+}
+
+const resultXml = ({ etag, checksum }: Summary, { timeMs }: Done): string =>
+  leaf("LastModified", isoTime(timeMs)) + leaf("ETag", `"${etag}"`) + checksumXml(checksum);
+
+const objectResult = (summary: Summary, done: Done): S3Response =>
+  xmlResponse(
+    "CopyObjectResult",
+    resultXml(summary, done),
+    leaf("ChecksumType", summary.checksum && typeOf(summary.checksum)),
+  );
+
+function copyObject(call: Call): Promise<S3Response> {
+  const { headers, key } = call;
+  const { random } = call.services;
+  const given = attributesIn(call);
+  const sealer = sealerFor(call);
+  const hasNewHeaders = replaces(call, "x-amz-metadata-directive");
+  const keepsTags = !replaces(call, "x-amz-tagging-directive");
+  const asked = headers.get("x-amz-checksum-algorithm");
+  const conditions = writeConditions(call);
+  return fromSource(call, async (original) => {
+    const { version, named, dataKey: oldKey } = original;
+    const isTarget =
+      named.bucket === call.bucketName && named.key === key && named.versionId === null;
+    const isChanged =
+      hasNewHeaders || headers.has("x-amz-storage-class") || (asked ?? sealer ?? oldKey) !== null;
+    if (isTarget && !isChanged)
+      throw new S3Error("InvalidRequest", "A copy of an object onto itself must change something.");
+    const name = asked ?? version.checksum?.algorithm;
+    const algorithm: Algorithm | null = name === undefined ? null : parseAlgorithm(name);
+    const put = {
+      kind: "put",
+      ...call.inBucket,
+      key,
+      ...given,
+      headers: hasNewHeaders ? given.headers : version.headers,
+      tags: keepsTags ? version.tags : given.tags,
+      ...conditions,
+      agreedMs: null,
+    } as const;
+    const isUpgraded = await call.isUpgraded();
+    const isShared =
+      isUpgraded &&
+      call.audit() === null &&
+      oldKey?.sealer.isCustomer === sealer?.isCustomer &&
+      (algorithm ?? undefined) === version.checksum?.algorithm;
+    const source = isUpgraded ? { ...named, isShared, keepsTags } : null;
+    if (isShared) {
+      const { etag, checksum } = version;
+      const encryption = encryptionOf(oldKey && sealer && { sealer, key: oldKey.key }, random);
+      const done = await call.commit({
+        ...put,
+        etag,
+        checksum,
+        chunk: null,
+        inline: null,
+        digests: null,
+        encryption,
+        source,
+      });
+      announce(call, sealer);
+      return objectResult(version, done);
+    }
+    // Before the upgrade, only an ETag can guard a copy onto itself.
+    const ifMatch =
+      source === null && isTarget ? guardOf(conditions.ifMatch, version.etag) : conditions.ifMatch;
+    checkRoomFor(call, key, version.size);
+    const dataKey = newDataKey(sealer, random);
+    const stored = await storeData(call, dataOf(call, original, { from: 0, to: version.size }), {
+      algorithm,
+      dataKey,
+      mayBeInline: true,
+      command: (data, summary) => ({
+        ...put,
+        ...summary,
+        ifMatch,
+        ...data,
+        encryption: encryptionOf(dataKey, random),
+        source,
+      }),
+    });
+    return objectResult(stored, stored.done);
+  });
+}
+
+function guardOf(ifMatch: string | null, etag: string): string {
+  if (ifMatch !== null && ifMatch !== "*" && ifMatch !== etag)
+    throw new S3Error("PreconditionFailed");
+  return etag;
+}
+
+function rangeIn({ headers }: Call, size: number): Range {
+  const header = headers.get("x-amz-copy-source-range");
+  if (header === undefined) return { from: 0, to: size };
+  const [, first, last] = /^bytes=(\d{1,15})-(\d{1,15})$/.exec(header) ?? [];
+  if (first === undefined || Number(last) < Number(first))
+    throw new S3Error("InvalidArgument", "x-amz-copy-source-range must be bytes=FIRST-LAST.");
+  if (Number(last) >= size) throw new S3Error("InvalidRange");
+  return { from: Number(first), to: Number(last) + 1 };
+}
+
+/** A part shares a chunk if it is exactly that chunk, and neither side is encrypted. */
+function copyPart(call: Call): Promise<S3Response> {
+  const target = openPart(call);
+  const { algorithm, named } = target;
+  const result = ({ etag, checksum }: Summary, done: Done): S3Response =>
+    xmlResponse("CopyPartResult", resultXml({ etag, checksum: algorithm && checksum }, done));
+  return fromSource(call, async (original) => {
+    const range = rangeIn(call, original.version.size);
+    const [span, ...others] = spansOf(original.parts ?? [original.version], range.from, range.to);
+    const isWhole = span?.from === 0 && span.to === span.size && others.length === 0;
+    const pieces =
+      isWhole && (original.dataKey ?? target.dataKey ?? call.audit()) === null
+        ? (original.parts ?? [original.version])
+        : [];
+    const piece = pieces.find(
+      ({ chunk, checksum }) =>
+        chunk === span?.id && (algorithm === null || algorithm === checksum?.algorithm),
+    );
+    const source = (await call.isUpgraded())
+      ? { ...original.named, isShared: piece !== undefined, keepsTags: false }
+      : null;
+    if (source === null || piece === undefined || span === undefined) {
+      const stored = await storePart(
+        call,
+        target,
+        dataOf(call, original, range),
+        range.to - range.from,
+        source,
+      );
+      return result(stored, stored.done);
+    }
+    const { etag, checksum } = piece;
+    const chunk = { id: span.id, size: span.size, holders: [] };
+    return result(
+      piece,
+      await call.commit({ kind: "part", ...named, etag, checksum, chunk, source, digests: null }),
+    );
+  });
+}
+
+const isCopy = ({ headers }: Call): boolean => headers.has("x-amz-copy-source");
+
+export const putObject = (call: Call): Promise<S3Response> =>
+  isCopy(call) ? copyObject(call) : receiveObject(call);
+
+export const uploadPart = (call: Call): Promise<S3Response> =>
+  isCopy(call) ? copyPart(call) : receivePart(call);

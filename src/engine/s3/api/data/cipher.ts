@@ -1,0 +1,147 @@
+/**
+ * AES-256-GCM for object data, in the segments of `table/segments.ts`, and for the keys of that data.
+ * Every nonce is random. A segment is bound to its chunk and its place there.
+ */
+import { createCipheriv, createDecipheriv } from "node:crypto";
+import { joinBytes, letGo, utf8 } from "../../../base/bytes.ts";
+import { EngineError } from "../../../base/errors.ts";
+import type { Span } from "../../chunks/reader.ts";
+import { type ChunkId, chunkName } from "../../metadata/schema.ts";
+import {
+  NONCE_BYTES,
+  SEGMENT_BYTES,
+  SEGMENT_DATA_BYTES,
+  sealedSizeOf,
+  TAG_BYTES,
+} from "../../metadata/segments.ts";
+
+export const KEY_BYTES = 32;
+const CIPHER = "aes-256-gcm";
+
+/** Bytes from a cryptographic generator. */
+export type Random = (length: number) => Uint8Array;
+
+/** `context` is authenticated and not stored. */
+export function seal(
+  key: Uint8Array,
+  context: string,
+  data: Uint8Array,
+  random: Random,
+): Uint8Array {
+  const nonce = random(NONCE_BYTES);
+  const cipher = createCipheriv(CIPHER, key, nonce).setAAD(utf8(context));
+  const text = cipher.update(data);
+  const sealed = joinBytes([nonce, text, cipher.final(), cipher.getAuthTag()]);
+  letGo(text);
+  return sealed;
+}
+
+/** Null if the key or the context is another, or a byte has changed. */
+export function unseal(key: Uint8Array, context: string, sealed: Uint8Array): Uint8Array | null {
+  try {
+    const cipher = createDecipheriv(CIPHER, key, sealed.subarray(0, NONCE_BYTES), {
+      authTagLength: TAG_BYTES,
+    });
+    cipher.setAAD(utf8(context)).setAuthTag(sealed.subarray(-TAG_BYTES));
+    const data = cipher.update(sealed.subarray(NONCE_BYTES, -TAG_BYTES));
+    cipher.final();
+    return data;
+  } catch {
+    return null;
+  }
+}
+
+const INLINE_CONTEXT = "inline";
+
+export const sealInline = (key: Uint8Array, data: Uint8Array, random: Random): Uint8Array =>
+  seal(key, INLINE_CONTEXT, data, random);
+
+/** Throws CHUNK_UNREADABLE. */
+export function openInline(key: Uint8Array, sealed: Uint8Array): Uint8Array {
+  const data = unseal(key, INLINE_CONTEXT, sealed);
+  if (data === null) throw new EngineError("CHUNK_UNREADABLE", "the object does not decrypt");
+  return data;
+}
+
+/** Encrypts the data of one chunk as it arrives. */
+export class Encryptor {
+  private readonly key: Uint8Array;
+  private readonly id: ChunkId;
+  private readonly random: Random;
+  private readonly held = new Uint8Array(SEGMENT_DATA_BYTES);
+  private heldBytes = 0;
+  private index = 0;
+
+  constructor(key: Uint8Array, id: ChunkId, random: Random) {
+    this.random = random;
+    this.key = key;
+    this.id = id;
+  }
+
+  /** The segments that this data fills. */
+  *add(data: Uint8Array): Generator<Uint8Array> {
+    for (let at = 0; at < data.length; ) {
+      const piece = data.subarray(at, at + SEGMENT_DATA_BYTES - this.heldBytes);
+      this.held.set(piece, this.heldBytes);
+      this.heldBytes += piece.length;
+      at += piece.length;
+      if (this.heldBytes === SEGMENT_DATA_BYTES) yield this.flush();
+    }
+  }
+
+  /** Seals what is held, which may be nothing. */
+  flush(): Uint8Array {
+    const data = this.held.subarray(0, this.heldBytes);
+    this.heldBytes = 0;
+    return data.length === 0
+      ? data
+      : seal(this.key, `${this.id}/${this.index++}`, data, this.random);
+  }
+}
+
+/** The whole segments that hold a span of encrypted data. */
+export function sealedSpanOf({ id, size, from, to }: Span): Span {
+  const sealedSize = sealedSizeOf(size);
+  return {
+    id,
+    size: sealedSize,
+    from: Math.floor(from / SEGMENT_DATA_BYTES) * SEGMENT_BYTES,
+    to: Math.min(sealedSize, Math.ceil(to / SEGMENT_DATA_BYTES) * SEGMENT_BYTES),
+  };
+}
+
+/** Turns the blocks that are read for the sealed form of these spans into their data. */
+export class Decryptor {
+  private readonly key: Uint8Array;
+  private readonly spans: readonly Span[];
+  private spanAt = 0;
+  /** Of the current span. */
+  private doneBytes = 0;
+
+  constructor(key: Uint8Array, spans: readonly Span[]) {
+    this.key = key;
+    this.spans = spans;
+  }
+
+  /** Throws CHUNK_UNREADABLE. */
+  open(segments: Uint8Array): Uint8Array {
+    const { id, from, to } = this.spans[this.spanAt] as Span;
+    const pieces: Uint8Array[] = [];
+    for (let at = 0; at < segments.length; at += SEGMENT_BYTES) {
+      const position = from + this.doneBytes;
+      const index = Math.floor(position / SEGMENT_DATA_BYTES);
+      const data = unseal(this.key, `${id}/${index}`, segments.subarray(at, at + SEGMENT_BYTES));
+      if (data === null)
+        throw new EngineError(
+          "CHUNK_UNREADABLE",
+          `segment ${index} of chunk ${chunkName(id)} does not decrypt`,
+        );
+      const start = index * SEGMENT_DATA_BYTES;
+      const piece = data.subarray(position - start, to - start);
+      pieces.push(piece);
+      this.doneBytes += piece.length;
+    }
+    if (from + this.doneBytes === to) [this.spanAt, this.doneBytes] = [this.spanAt + 1, 0];
+    return joinBytes(pieces);
+  }
+}

@@ -1,0 +1,189 @@
+/**
+ * Server-side encryption: the headers that ask for it, a bucket's default, and the keys. Each object
+ * or upload has a random data key. Its row holds that key sealed: with the client's key (SSE-C), which
+ * is never stored, or with one that is derived from the cluster secret (SSE-S3).
+ */
+import { createHmac } from "node:crypto";
+import { fromBase64 } from "../../../base/bytes.ts";
+import { EngineError } from "../../../base/errors.ts";
+import { settingOf } from "../../metadata/lifecycle.ts";
+import type { Encryption } from "../../metadata/schema.ts";
+import type { BucketRead, Call } from "../call.ts";
+import { notImplemented, S3Error } from "../errors.ts";
+import { DATA_KEY_CONTEXT, type Keyring } from "../keys.ts";
+import type { S3Response } from "../request.ts";
+import { element, leaf, malformed, xmlResponse } from "../xml.ts";
+import { KEY_BYTES, type Random, seal, unseal } from "./cipher.ts";
+
+const SSE = "x-amz-server-side-encryption";
+const SOURCE_SSE = "x-amz-copy-source-server-side-encryption";
+const AES256 = "AES256";
+
+type Headers = Call["headers"];
+/** What seals a data key. */
+export type Sealer = { readonly isCustomer: boolean; readonly key: Uint8Array };
+export type DataKey = { readonly sealer: Sealer; readonly key: Uint8Array };
+type BucketDefault = { readonly isBucketKeyEnabled: boolean; readonly blocksCustomerKeys: boolean };
+
+const invalid = (text: string): S3Error => new S3Error("InvalidArgument", text);
+const md5Of = (key: Uint8Array): string => Bun.MD5.hash(key, "base64");
+const clusterSealer = ({ services }: Call): Sealer => ({
+  isCustomer: false,
+  key: services.keyring.sealingKey("data"),
+});
+const defaultOf = (call: Call): BucketDefault | null =>
+  call.services.table.ports.read((rows) => settingOf(rows, call.bucket.id, "encryption"));
+
+/** Over TLS, from a proxy that ended TLS, or from this machine. */
+const isPrivate = ({ request, headers }: Call): boolean =>
+  request.isSecure ||
+  headers.get("x-forwarded-proto") === "https" ||
+  /^(127\.|::1$)/.test(request.address);
+
+function customerSealer(call: Call, headers: Headers, prefix: string): Sealer | null {
+  const [algorithm, text, md5] = ["algorithm", "key", "key-md5"].map((name) =>
+    headers.get(`${prefix}-customer-${name}`),
+  );
+  if ((algorithm ?? text ?? md5) === undefined) return null;
+  if (!isPrivate(call)) throw invalid("A request with a customer key must be made over HTTPS.");
+  if (algorithm !== AES256) throw invalid(`${prefix}-customer-algorithm must be ${AES256}.`);
+  const key = fromBase64(text ?? "");
+  if (key?.length !== KEY_BYTES)
+    throw invalid(`${prefix}-customer-key must be ${KEY_BYTES} bytes in base64.`);
+  if (md5 !== md5Of(key)) throw invalid(`${prefix}-customer-key-MD5 must be the MD5 of the key.`);
+  return { isCustomer: true, key };
+}
+
+function checkAlgorithm(algorithm: string): void {
+  if (algorithm.startsWith("aws:")) throw notImplemented(`Encryption with ${algorithm}`);
+  if (algorithm !== AES256) throw invalid(`The encryption algorithm must be ${AES256}.`);
+}
+
+/** How a new object is to be encrypted, by the request or else by its bucket. Null: not at all. */
+export function sealerFor(call: Call, headers: Headers = call.headers): Sealer | null {
+  const [algorithm, customer] = [headers.get(SSE), customerSealer(call, headers, SSE)];
+  if (algorithm !== undefined && customer !== null)
+    throw invalid(`${SSE} cannot be used with a customer key.`);
+  if (algorithm !== undefined) checkAlgorithm(algorithm);
+  for (const name of [`${SSE}-aws-kms-key-id`, `${SSE}-context`])
+    if (headers.has(name)) throw invalid(`${name} is only for encryption with aws:kms.`);
+  const setting = defaultOf(call);
+  if (customer !== null && setting?.blocksCustomerKeys === true)
+    throw new S3Error("AccessDenied", "The bucket does not accept customer keys.");
+  return customer ?? (algorithm !== undefined || setting !== null ? clusterSealer(call) : null);
+}
+
+export const newDataKey = (sealer: Sealer | null, random: Random): DataKey | null =>
+  sealer && { sealer, key: random(KEY_BYTES) };
+
+/** What a row stores of a data key. */
+export const encryptionOf = (data: DataKey | null, random: Random): Encryption | null =>
+  data && {
+    isCustomer: data.sealer.isCustomer,
+    sealedKey: seal(data.sealer.key, DATA_KEY_CONTEXT, data.key, random),
+  };
+
+/** The key of stored data. The request must bring a customer key if, and only if, the data has one. */
+export function dataKeyOf(
+  call: Call,
+  encryption: Encryption | null,
+  use: "read" | "copy" | "part",
+): DataKey | null {
+  const customer = customerSealer(call, call.headers, use === "copy" ? SOURCE_SSE : SSE);
+  const algorithm = use === "copy" ? undefined : call.headers.get(SSE);
+  if (
+    algorithm !== undefined &&
+    (use === "read" || algorithm !== AES256 || encryption?.isCustomer !== false)
+  )
+    throw invalid(`${SSE} is chosen when an object or upload is created.`);
+  if (customer !== null && encryption?.isCustomer !== true)
+    throw new S3Error("InvalidRequest", "The data is not encrypted with a customer key.");
+  if (encryption === null) return null;
+  if (customer === null && encryption.isCustomer)
+    throw new S3Error(
+      "InvalidRequest",
+      "The data is encrypted with a customer key, which the request must provide.",
+    );
+  if (customer === null)
+    return { sealer: clusterSealer(call), key: openDataKey(call.services.keyring, encryption) };
+  const key = unseal(customer.key, DATA_KEY_CONTEXT, encryption.sealedKey);
+  if (key !== null) return { sealer: customer, key };
+  throw new S3Error(
+    use === "part" ? "InvalidRequest" : "AccessDenied",
+    "The data is encrypted with another customer key.",
+  );
+}
+
+/** For the operations on an upload that touch no data. They need no customer key, but refuse a wrong one. */
+export function checkGivenKey(call: Call, encryption: Encryption | null): void {
+  if (customerSealer(call, call.headers, SSE) !== null) dataKeyOf(call, encryption, "part");
+}
+
+/** With a customer key, the ETag must not let anyone test a guess at the data. */
+export const etagUnder = (data: DataKey | null, md5: string): string =>
+  data?.sealer.isCustomer === true
+    ? createHmac("sha256", data.key).update(md5).digest("hex").slice(0, md5.length)
+    : md5;
+
+/** Tells the client how the data is encrypted. */
+export function announce(
+  { responseHeaders }: Call,
+  sealer: (Pick<Sealer, "isCustomer"> & Partial<Sealer>) | null | undefined,
+): void {
+  if (sealer === null || sealer === undefined) return;
+  responseHeaders[sealer.isCustomer ? `${SSE}-customer-algorithm` : SSE] = AES256;
+  if (sealer.isCustomer && sealer.key !== undefined)
+    responseHeaders[`${SSE}-customer-key-md5`] = md5Of(sealer.key);
+}
+
+export function getBucketEncryption(call: BucketRead): S3Response {
+  const setting = call.read((rows) => settingOf<BucketDefault>(rows, call.bucket.id, "encryption"));
+  if (setting === null) throw new S3Error("ServerSideEncryptionConfigurationNotFoundError");
+  return xmlResponse(
+    "ServerSideEncryptionConfiguration",
+    element(
+      "Rule",
+      element("ApplyServerSideEncryptionByDefault", leaf("SSEAlgorithm", AES256)),
+      leaf("BucketKeyEnabled", setting.isBucketKeyEnabled),
+      setting.blocksCustomerKeys
+        ? element("BlockedEncryptionTypes", leaf("EncryptionType", "SSE-C"))
+        : "",
+    ),
+  );
+}
+
+export async function putBucketEncryption(call: Call): Promise<S3Response> {
+  const [rule, ...others] = (await call.xml("ServerSideEncryptionConfiguration")).all("Rule");
+  const byDefault = rule?.child("ApplyServerSideEncryptionByDefault") ?? null;
+  if (rule === undefined || byDefault === null || others.length > 0)
+    throw malformed(
+      "The configuration must have one Rule, with ApplyServerSideEncryptionByDefault.",
+    );
+  checkAlgorithm(byDefault.required("SSEAlgorithm"));
+  if (byDefault.text("KMSMasterKeyID"))
+    throw invalid("KMSMasterKeyID is only for encryption with aws:kms.");
+  const blocked = rule.child("BlockedEncryptionTypes")?.text("EncryptionType") ?? "NONE";
+  if (blocked !== "NONE" && blocked !== "SSE-C")
+    throw malformed("EncryptionType must be NONE or SSE-C.");
+  const setting: BucketDefault = {
+    isBucketKeyEnabled: rule.text("BucketKeyEnabled") === "true",
+    blocksCustomerKeys: blocked === "SSE-C",
+  };
+  await call.commit({
+    kind: "configure",
+    ...call.inBucket,
+    name: "encryption",
+    json: JSON.stringify(setting),
+  });
+  return { status: 200, headers: {} };
+}
+
+/** Of data that is encrypted with the cluster's key. */
+export function openDataKey(keyring: Keyring, { sealedKey }: Encryption): Uint8Array {
+  const key = keyring.open("data", DATA_KEY_CONTEXT, sealedKey);
+  if (key !== null) return key;
+  throw new EngineError(
+    "BAD_CONFIG",
+    "the data was encrypted with another cluster.secret than this node has",
+  );
+}

@@ -1,0 +1,36 @@
+/**
+ * After a rotation, seals the stored access keys and data keys with the new cluster secret, so that
+ * the old one opens nothing in the store. Nothing depends on its finishing: the keyring keeps the
+ * older secrets.
+ */
+import type { Task } from "../../../host/task.ts";
+import { catchUp, commit, scanPages, type TablePorts } from "../../chunks/ports.ts";
+import { keyParts, prefixes } from "../../metadata/schema.ts";
+import { SEALED_ROWS, sealedIn } from "../../metadata/sealed.ts";
+import { DATA_KEY_CONTEXT, type Keyring, type Purpose } from "../keys.ts";
+import type { Random } from "./cipher.ts";
+
+export type ResealReport = { keys: number; objects: number };
+
+export function* reseal(
+  ports: TablePorts,
+  keyring: () => Keyring,
+  random: Random,
+  report: ResealReport,
+): Task<void> {
+  yield* catchUp(ports);
+  for (const prefix of SEALED_ROWS) {
+    const purpose: Purpose = prefix === prefixes.accessKey ? "access" : "data";
+    yield* scanPages(ports, prefix, function* (page) {
+      const current = keyring();
+      const items = page.flatMap(({ key, value }) => {
+        const was = sealedIn(key, value)?.sealed;
+        const context = purpose === "access" ? keyParts.name(key) : DATA_KEY_CONTEXT;
+        const now = was && current.resealed(purpose, context, was, random);
+        return was && now ? { key, was, now } : [];
+      });
+      if (items.length > 0) yield* commit(ports, { kind: "reseal", items });
+      report[purpose === "access" ? "keys" : "objects"] += items.length;
+    });
+  }
+}

@@ -1,0 +1,58 @@
+/**
+ * The row that says which cluster secret is current (docs/design/s3.md). It holds the earlier secrets
+ * sealed with the current one, and after a rotation the current one sealed for each member's
+ * identity. So one commit changes the secret everywhere, also for a member that is down.
+ */
+import { joinBytes } from "../../../base/bytes.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import { invariant } from "../../../base/invariant.ts";
+import { exchangeKeyOf, exchangeSecretOf } from "../../../wire/identity.ts";
+import { x25519, x25519PublicKey } from "../../../wire/x25519.ts";
+import type { SecretRow } from "../../metadata/schema.ts";
+import { derive, Keyring, secretIdOf } from "../keys.ts";
+import { KEY_BYTES, type Random, seal, unseal } from "./cipher.ts";
+
+const OLDER = "cairn older secrets";
+const COPY = "cairn secret for a member";
+
+type Recipient = { readonly name: NodeId; readonly key: Uint8Array };
+
+export function secretRowOf(
+  { id, secret, older }: Keyring,
+  members: readonly Recipient[],
+  random: Random,
+): SecretRow {
+  const copies = members.map(({ name, key }) => {
+    const [ephemeral, theirs] = [random(KEY_BYTES), exchangeKeyOf(key)];
+    const shared = theirs && x25519(ephemeral, theirs);
+    invariant(shared !== null, `the key of ${name} is a point of the curve`);
+    const sealed = seal(derive(shared, COPY, KEY_BYTES), id, secret, random);
+    return { node: name, ephemeral: x25519PublicKey(ephemeral), sealed };
+  });
+  return {
+    id,
+    older: seal(derive(secret, OLDER, KEY_BYTES), id, joinBytes(older), random),
+    copies,
+  };
+}
+
+/** Null if the row has no copy for this identity, as on a node that joined later. */
+export function secretFor(row: SecretRow, self: NodeId, seed: Uint8Array): Uint8Array | null {
+  const copy = row.copies.find(({ node }) => node === self);
+  const shared = copy && x25519(exchangeSecretOf(seed), copy.ephemeral);
+  return copy && shared ? unseal(derive(shared, COPY, KEY_BYTES), row.id, copy.sealed) : null;
+}
+
+/** From whichever of the secrets is the row's. Null if none is. */
+export function keyringFor(
+  row: SecretRow,
+  secrets: readonly (Uint8Array | null)[],
+): Keyring | null {
+  const secret = secrets.find((each) => each !== null && secretIdOf(each) === row.id);
+  const joined = secret && unseal(derive(secret, OLDER, KEY_BYTES), row.id, row.older);
+  if (!secret || !joined) return null;
+  const older = Array.from({ length: joined.length / KEY_BYTES }, (_, at) =>
+    joined.subarray(at * KEY_BYTES, (at + 1) * KEY_BYTES),
+  );
+  return new Keyring(secret, older);
+}

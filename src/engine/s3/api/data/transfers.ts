@@ -1,0 +1,59 @@
+/**
+ * Bounds the data that a gateway has in flight. A transfer takes a slot for each block, and none
+ * while it waits for its client, so slow clients hold up nobody. An upload also takes one to commit.
+ */
+import { Slots } from "../../../base/slots.ts";
+import type { TablePorts } from "../../chunks/ports.ts";
+import { S3Error } from "../errors.ts";
+
+const READS_MAX = 256;
+const SHORT_UPLOADS_MAX = 256;
+const WRITES_MAX = 256;
+const WRITES_PER_TURN = 8;
+const WAITING_UPLOADS_MAX = 1_024;
+
+export type Release = () => void;
+type Table = { transferCount: number; readonly ports: Pick<TablePorts, "timer"> };
+
+export class Transfers {
+  /** A transfer that has begun cannot be refused. The limit on connections bounds those that wait. */
+  private readonly reads = new Slots(READS_MAX);
+  private readonly writes = new Slots(WRITES_MAX);
+  /** Of one block at most. They do not wait behind the blocks of longer ones. */
+  private readonly shortUploads = new Slots(SHORT_UPLOADS_MAX);
+  private readonly turn = new Slots(WRITES_PER_TURN);
+  private readonly table: Table;
+
+  constructor(table: Table) {
+    this.table = table;
+  }
+
+  async takeRead(): Promise<Release> {
+    await this.reads.take();
+    return this.reads.release;
+  }
+
+  /** Throws SlowDown. */
+  async takeShortUpload(): Promise<Release> {
+    if (this.shortUploads.waitingCount >= WAITING_UPLOADS_MAX)
+      throw new S3Error("SlowDown", undefined, { headers: { "retry-after": "1" } });
+    await this.shortUploads.take();
+    return this.shortUploads.release;
+  }
+
+  /** Many slots can come free at once. Their waiters go on a few at a time, so that Paxos keeps its lease. */
+  async takeWrite(): Promise<Release> {
+    await this.writes.take();
+    if (this.table.transferCount > WRITES_MAX) {
+      await this.turn.take();
+      this.table.ports.timer(1, "turn", this.turn.release);
+    }
+    return this.writes.release;
+  }
+
+  /** Counts a transfer until the function is called. The more there are, the less each reads ahead. */
+  begin(): Release {
+    this.table.transferCount++;
+    return () => void this.table.transferCount--;
+  }
+}

@@ -1,0 +1,247 @@
+/**
+ * The S3 gateway: every request passes through `answer`, in one order. The start-up gate, parsing,
+ * authentication and authorisation all come before the operation, and so before any of the body is
+ * read. Access is denied unless something allows it. This layer knows no sockets.
+ */
+
+import { type Health, retryAfterSeconds } from "../../admin/admin.ts";
+import { EngineError } from "../../base/errors.ts";
+import { sleep } from "../../host/host.ts";
+import { promised } from "../../host/task.ts";
+import { LogClient, type LogRoles } from "../audit/log-client.ts";
+import type { TableNode } from "../chunks/node.ts";
+import { freshFor } from "../chunks/ports.ts";
+import { Permissions } from "./access/permissions.ts";
+import { AUTH_PARAMETERS, type Claim, claimOf, sigV2Refused, verify, verifyV2 } from "./auth.ts";
+import { bucketIn, Call, type Services } from "./call.ts";
+import { corsHeaders } from "./cors.ts";
+import { Transfers } from "./data/transfers.ts";
+import { asS3Error, S3Error } from "./errors.ts";
+import { allows, type Keyring } from "./keys.ts";
+import {
+  countOf,
+  headerValue,
+  parseTarget,
+  type S3Request,
+  type S3Response,
+  type Target,
+} from "./request.ts";
+import { type Route, routeOf } from "./routes.ts";
+import { UNSIGNED_PAYLOAD } from "./sigv4.ts";
+import { refuseUnsupported } from "./unsupported.ts";
+import { leaf, xmlResponse } from "./xml.ts";
+
+export type GatewayOptions = {
+  /** Whether reads wait for the master's newest version. A request may ask for the other mode. */
+  readonly reads: "linearizable" | "local";
+  /** Host names below it name a bucket. */
+  readonly domain: string | null;
+  readonly signatureV2: boolean;
+  /** Begins every request ID: unique to this process. */
+  readonly name: string;
+  readonly random: Services["random"];
+  health(): Health;
+  /** Null until the node's store is open. */
+  table(): TableNode | null;
+  logRoles(): LogRoles;
+  /** Null unless the node has the cluster's current secret. */
+  keyring(): Keyring | null;
+  onBug(error: unknown): void;
+};
+
+/** The JavaScript SDK presigns a PUT with the checksum of an empty body, whatever is sent later. */
+const EMPTY_CRC32 = "AAAAAA==";
+/** As long as the store lets its own requests wait for a leader. */
+const ELECTION_MS = 5_000;
+const ELECTION_POLL_MS = 20;
+
+export class Gateway {
+  /** Answered requests by `operation status`. */
+  readonly counts = new Map<string, number>();
+  private readonly options: GatewayOptions;
+  private services: Services | null = null;
+  private requestCount = 0;
+  /** The wait for a leader that began since the gate was last open. */
+  private election: Promise<void> | "none" | "never-open" = "never-open";
+
+  constructor(options: GatewayOptions) {
+    this.options = options;
+  }
+
+  /** Never rejects. */
+  async answer(request: S3Request): Promise<S3Response> {
+    const id = `${this.options.name}-${++this.requestCount}`;
+    let [call, operation]: [Call | null, string] = [null, "None"];
+    let response: S3Response;
+    try {
+      const services = this.openServices() ?? (await this.afterElection());
+      const target = parseTarget(request, this.options.domain);
+      const route = routeOf(request.method, target);
+      operation = route.name;
+      call = new Call(services, request, target);
+      await this.admit(call, route, target);
+      // Nothing is awaited between the check and the operation's first read: both see one version.
+      if (!isAllowed(call, route)) throw new S3Error("AccessDenied");
+      refuseUnsupported(request, route.conditions);
+      response = await route.run(call);
+    } catch (thrown) {
+      const error = asS3Error(thrown);
+      if (error === null) this.options.onBug(thrown);
+      response = errorResponse(error ?? new S3Error("InternalError"), id, call);
+    }
+    Object.assign(response.headers, call?.responseHeaders)["x-amz-request-id"] = id;
+    const counted = `${operation} ${response.status}`;
+    this.counts.set(counted, (this.counts.get(counted) ?? 0) + 1);
+    return response;
+  }
+
+  /** For requests, and for background work that needs keys. */
+  servicesOf(table: TableNode): Services {
+    const { options } = this;
+    this.services ??= {
+      table,
+      log: new LogClient(table.ports, options.logRoles),
+      // A rotation of the secret replaces it.
+      get keyring(): Keyring {
+        const keyring = options.keyring();
+        if (keyring !== null) return keyring;
+        throw new EngineError("NOT_READY", "this node does not have the cluster's secret");
+      },
+      signatureV2: options.signatureV2,
+      random: options.random,
+      transfers: new Transfers(table),
+    };
+    return this.services;
+  }
+
+  /** Null while the gate is shut. */
+  private openServices(): Services | null {
+    const table = this.options.table();
+    if (!this.options.health().ready || table === null) return null;
+    this.election = "none";
+    return this.servicesOf(table);
+  }
+
+  /** A node that has served holds its requests through an election. Any other shut gate refuses. */
+  private async afterElection(): Promise<Services> {
+    const table = this.options.table();
+    if (this.election === "none" && table !== null) this.election = this.waitForLeader(table);
+    await this.election;
+    const services = this.openServices();
+    if (services !== null) return services;
+    const health = this.options.health();
+    const missing = health.missing.map(({ task, step }) => `${task}: ${step}`).join(", ");
+    throw new S3Error("ServiceUnavailable", `This node is not ready (${missing || "starting"}).`, {
+      headers: { "retry-after": String(retryAfterSeconds(health)) },
+    });
+  }
+
+  private async waitForLeader({ ports }: TableNode): Promise<void> {
+    const lacksLeader = (): boolean => this.options.health().missing[0]?.step === "quorum";
+    for (const untilMs = ports.upMs() + ELECTION_MS; lacksLeader() && ports.upMs() < untilMs; )
+      await promised(sleep(ports, ELECTION_POLL_MS, "election"));
+  }
+
+  private async admit(call: Call, route: Route, target: Target): Promise<void> {
+    const { request, headers, services } = call;
+    const { ports } = services.table;
+    // A preflight repeats the URL of the real request, whose signature is for another method.
+    const claim = route.access === "none" ? null : claimOf(request, target, call.nowMs);
+    const minVersion = countOf("x-cairn-min-version", headers.get("x-cairn-min-version")) ?? 0;
+    const mode = headers.get("x-cairn-consistency") ?? this.options.reads;
+    if (mode !== "local" && mode !== "linearizable")
+      throw new S3Error("InvalidArgument", "x-cairn-consistency must be local or linearizable.");
+    const isRead = request.method === "GET" || request.method === "HEAD";
+    await promised(freshFor(ports, { isRead, mode, minVersion }));
+    call.read((rows) => {
+      call.found = bucketIn(rows, call.bucketName);
+      call.claimed = claim && services.keyring.find(rows, claim.accessKey);
+    });
+    if (call.found !== null) Object.assign(call.responseHeaders, corsHeaders(call));
+    hoistHeaders(request, target);
+    authenticate(call, target, claim);
+  }
+}
+
+function authenticate(call: Call, target: Target, claim: Claim | null): void {
+  const { claimed: key, request, services } = call;
+  const payloadHash = request.headers.get("x-amz-content-sha256") ?? UNSIGNED_PAYLOAD;
+  if (claim === null) {
+    call.caller = { key: null, payloadHash, signing: null };
+    return;
+  }
+  if (!("scope" in claim || services.signatureV2)) throw sigV2Refused();
+  if (key === null)
+    throw new S3Error("InvalidAccessKeyId", undefined, {
+      fields: { AWSAccessKeyId: claim.accessKey },
+    });
+  if ("scope" in claim) {
+    const { time, scope, signature } = claim;
+    const signer = { key: services.keyring.signingKeyOf(key, scope), time, scope };
+    verify(request, target, claim, signer);
+    call.caller = { key, payloadHash: claim.payloadHash, signing: { signer, seed: signature } };
+  } else {
+    verifyV2(request, target, claim, key.secretKey);
+    call.caller = { key, payloadHash, signing: null };
+  }
+}
+
+function isAllowed(call: Call, { access }: Route): boolean {
+  const { bucketName, key, caller, query } = call;
+  if (access === "key") return caller.key !== null;
+  if (access === "CreateBucket") return allows(caller.key?.grants ?? [], "a", bucketName, null);
+  const permissions = new Permissions(call);
+  switch (access) {
+    case "none":
+    case "form":
+      return true;
+    case "any":
+      return permissions.allows({ action: "ListBucket", right: null });
+    case "each-key":
+      return permissions.mayDeleteSome();
+    case "new-object":
+      return permissions.allowsNewObject(key);
+    case "ListBucket":
+    case "ListBucketVersions":
+    case "ListBucketMultipartUploads":
+      return permissions.allows({ action: access, key: query.get("prefix") });
+    default:
+      return permissions.allows({
+        action: access,
+        key: key || undefined,
+        versionId: query.get("versionId"),
+      });
+  }
+}
+
+/** A presigned URL carries its `x-amz-*` headers and its conditions as query parameters. */
+function hoistHeaders({ headers }: S3Request, { query }: Target): void {
+  for (const [given, value] of query) {
+    const name = given.toLowerCase();
+    if (!/^(x-amz-|if-)/.test(name) || AUTH_PARAMETERS.includes(given)) continue;
+    if (name === "x-amz-checksum-crc32" && value === EMPTY_CRC32) continue;
+    if (!/^[\w.-]+$/.test(name)) throw new S3Error("InvalidArgument", "Invalid parameter name.");
+    if (!headers.has(name)) headers.set(name, headerValue(name, value));
+  }
+}
+
+/** The fields by which S3 names what an error is about. */
+function subjectOf({ code }: S3Error, call: Call): Record<string, string | undefined> {
+  const { bucketName: BucketName, key, query, headers } = call;
+  if (code === "NoSuchUpload") return { UploadId: query.get("uploadId") };
+  // In a copy, what is missing may be the source.
+  if (headers.has("x-amz-copy-source") && call.found !== null) return {};
+  if (code === "NoSuchKey") return { Key: key || undefined };
+  if (code === "NoSuchVersion") return { Key: key, VersionId: query.get("versionId") };
+  return /^NoSuch|Bucket|NotFoundError$/.test(code) ? { BucketName } : {};
+}
+
+function errorResponse(error: S3Error, id: string, call: Call | null): S3Response {
+  const { code, message, status, extras } = error;
+  const fields = Object.entries({ ...(call && subjectOf(error, call)), ...extras.fields }).map(
+    ([name, value]) => leaf(name, value),
+  );
+  const named = [leaf("Code", code), leaf("Message", message), ...fields, leaf("RequestId", id)];
+  const response = xmlResponse("Error", ...named, leaf("HostId", id.replace(/-\d+$/, "")));
+  return { ...response, status, headers: { ...response.headers, ...extras.headers } };
+}

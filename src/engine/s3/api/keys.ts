@@ -1,0 +1,177 @@
+/**
+ * Access keys and their grants. The root key is derived from the cluster secret and has every
+ * right. The secrets of other keys are stored sealed with AES-256-GCM under the cluster secret, which
+ * is never in the store in the clear, so a dump or a sync of the store reveals none of them.
+ */
+import { hkdfSync } from "node:crypto";
+import { fromUtf8, utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { Rows } from "../metadata/rows.ts";
+import { keyRow, rowKeys } from "../metadata/schema.ts";
+import { KEY_BYTES, type Random, seal, unseal } from "./data/cipher.ts";
+import { isBucketName } from "./request.ts";
+import { signingKey } from "./sigv4.ts";
+
+/**
+ * Read, write, list, delete; admin: create, delete and configure the bucket; keep: set retentions and
+ * legal holds; and bypass governance retention.
+ */
+export type Right = "r" | "w" | "l" | "d" | "a" | "k" | "b";
+export type Grant = {
+  readonly bucket: string;
+  /** Null: the whole bucket. */
+  readonly prefix: string | null;
+  readonly rights: string;
+};
+export type Credentials = { readonly accessKey: string; readonly secretKey: string };
+export type AccessKey = Credentials & { readonly grants: readonly Grant[] };
+
+export const ALL_RIGHTS = "*:rwldakb";
+/** Signatures are accepted for any region. This one is reported to clients. */
+export const REGION = "us-east-1";
+export const KEY_RANDOM_BYTES = 42;
+export const DATA_KEY_CONTEXT = "cairn s3 data key";
+const SECRET_ID_BYTES = 8;
+const CACHED_COUNT_MAX = 4_096;
+
+/** `BUCKET[/PREFIX*]:RIGHTS`, where the bucket may be `*`. Throws USAGE. */
+export function parseGrant(text: string): Grant {
+  const [, bucket = "", prefix = null, rights = ""] =
+    /^([^/]+?)(?:\/(.{0,255})\*)?:([rwldakb]{1,7})$/su.exec(text) ?? [];
+  if (bucket !== "*" && !isBucketName(bucket))
+    throw new EngineError(
+      "USAGE",
+      `invalid grant ${JSON.stringify(text)}: expected BUCKET[/PREFIX*]:RIGHTS, with rights from rwldakb`,
+    );
+  return { bucket, prefix: prefix === "" ? null : prefix, rights };
+}
+
+/** `right` null: any right. `key` null: the operation concerns the whole bucket. */
+export function allows(
+  grants: readonly Grant[],
+  right: Right | null,
+  bucket: string,
+  key: string | null,
+): boolean {
+  return grants.some((grant) => {
+    if (grant.bucket !== "*" && grant.bucket !== bucket) return false;
+    if (right === null) return true;
+    const isInside = grant.prefix === null || key?.startsWith(grant.prefix) === true;
+    return isInside && grant.rights.includes(right);
+  });
+}
+
+/** From `KEY_RANDOM_BYTES` secret bytes. */
+export const credentialsOf = (random: Uint8Array): Credentials => ({
+  accessKey: `CK${random.slice(0, 9).toHex().toUpperCase()}`,
+  secretKey: random
+    .slice(12, KEY_RANDOM_BYTES)
+    .toBase64({ alphabet: "base64url" })
+    .replace(/[-_]/g, "x"),
+});
+
+export const derive = (secret: Uint8Array, purpose: string, length: number): Uint8Array =>
+  new Uint8Array(hkdfSync("sha256", secret, new Uint8Array(0), utf8(purpose), length));
+
+export const rootCredentials = (clusterSecret: Uint8Array): Credentials =>
+  credentialsOf(derive(clusterSecret, "cairn s3 root key", KEY_RANDOM_BYTES));
+
+/** Names a secret without revealing it. */
+export const secretIdOf = (clusterSecret: Uint8Array): string =>
+  derive(clusterSecret, "cairn secret id", SECRET_ID_BYTES).toHex();
+
+/** What is sealed: the secret of an access key, or the key of an encrypted object. */
+export type Purpose = "access" | "data";
+const SEALING = { access: "cairn s3 key sealing", data: "cairn s3 data key sealing" } as const;
+
+/** Seals with the current cluster secret, and also opens what the older ones sealed. */
+export class Keyring {
+  readonly id: string;
+  readonly secret: Uint8Array;
+  /** Newest first. */
+  readonly older: readonly Uint8Array[];
+  readonly root: AccessKey;
+  /** A key's secret and grants never change. Whether it is revoked is read on every request. */
+  private readonly opened = new Map<string, AccessKey>();
+  private readonly signingKeys = new Map<string, Uint8Array>();
+  private readonly sealingKeys = new Map<string, Uint8Array>();
+
+  constructor(secret: Uint8Array, older: readonly Uint8Array[] = []) {
+    this.id = secretIdOf(secret);
+    this.secret = secret;
+    this.older = older;
+    this.root = { ...rootCredentials(secret), grants: [parseGrant(ALL_RIGHTS)] };
+  }
+
+  oldRootKeys(): string[] {
+    return this.older.map((secret) => rootCredentials(secret).accessKey);
+  }
+
+  /** `age` 0 is the current secret. */
+  sealingKey(purpose: Purpose, age = 0): Uint8Array {
+    return cached(this.sealingKeys, `${purpose} ${age}`, () =>
+      derive(this.older[age - 1] ?? this.secret, SEALING[purpose], KEY_BYTES),
+    );
+  }
+
+  seal({ accessKey, secretKey }: Credentials, random: Random): Uint8Array {
+    return seal(this.sealingKey("access"), accessKey, utf8(secretKey), random);
+  }
+
+  /** Null if none of the secrets sealed it. */
+  open(purpose: Purpose, context: string, sealed: Uint8Array, fromAge = 0): Uint8Array | null {
+    for (let age = fromAge; age <= this.older.length; age++) {
+      const plain = unseal(this.sealingKey(purpose, age), context, sealed);
+      if (plain !== null) return plain;
+    }
+    return null;
+  }
+
+  /** Null unless an older secret sealed it. */
+  resealed(
+    purpose: Purpose,
+    context: string,
+    sealed: Uint8Array,
+    random: Random,
+  ): Uint8Array | null {
+    const plain = this.open(purpose, context, sealed, 1);
+    return plain && seal(this.sealingKey(purpose), context, plain, random);
+  }
+
+  isUnreadable(accessKey: string, row: { sealed: Uint8Array; isRevoked: boolean }): boolean {
+    return !row.isRevoked && this.open("access", accessKey, row.sealed) === null;
+  }
+
+  /** Null if the key is unknown or revoked. */
+  find(rows: Rows, accessKey: string): AccessKey | null {
+    const row = rows.get(rowKeys.accessKey(accessKey), keyRow);
+    if (row === null) return accessKey === this.root.accessKey ? this.root : null;
+    if (row.isRevoked) return null;
+    return cached(this.opened, accessKey, () => ({
+      accessKey,
+      secretKey: this.unseal(accessKey, row.sealed),
+      grants: row.grants.map(parseGrant),
+    }));
+  }
+
+  signingKeyOf({ accessKey, secretKey }: Credentials, scope: string): Uint8Array {
+    return cached(this.signingKeys, `${accessKey}/${scope}`, () => signingKey(secretKey, scope));
+  }
+
+  private unseal(accessKey: string, sealed: Uint8Array): string {
+    const plain = this.open("access", accessKey, sealed);
+    if (plain !== null) return fromUtf8(plain);
+    const detail = `key ${accessKey} was sealed with another cluster.secret than this node has`;
+    throw new EngineError("BAD_CONFIG", detail);
+  }
+}
+
+function cached<T>(cache: Map<string, T>, name: string, make: () => T): T {
+  let value = cache.get(name);
+  if (value === undefined) {
+    if (cache.size >= CACHED_COUNT_MAX) cache.clear();
+    value = make();
+    cache.set(name, value);
+  }
+  return value;
+}

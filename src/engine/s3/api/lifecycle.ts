@@ -1,0 +1,147 @@
+/**
+ * Get and put a bucket's lifecycle configuration. Rules may expire versions and abort uploads;
+ * transitions between storage classes are refused. `table/data/expiry.ts` applies the rules.
+ */
+import { DAY_MS, type LifecycleRule, settingOf } from "../metadata/lifecycle.ts";
+import { ok, tagIn, tagXml } from "./attributes.ts";
+import type { BucketRead, Call } from "./call.ts";
+import { S3Error } from "./errors.ts";
+import { countOf, type S3Response } from "./request.ts";
+import { element, isoTime, leaf, malformed, type XmlElement, xmlResponse } from "./xml.ts";
+
+const RULES_MAX = 1_000;
+const ID_LENGTH_MAX = 255;
+const DAYS_MAX = 1_000_000;
+const PREDICATES = ["Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"];
+/** It concerns only transitions, so it has no effect. Terraform waits until it reads it back. */
+const MINIMUM_HEADER = "x-amz-transition-default-minimum-object-size";
+const MINIMUMS = ["all_storage_classes_128K", "varies_by_storage_class"] as const;
+
+/** With what is needed to return it as it was written, which Terraform also waits for. */
+type StoredRule = LifecycleRule & {
+  /** The header's value. The setting is a list of rules, so each rule carries it. */
+  readonly minimum?: string;
+  /** Whether the filter has these elements, even where they say nothing. */
+  readonly hasPrefix?: boolean;
+  readonly hasAnd?: boolean;
+};
+
+const numberIn = (parent: XmlElement | null | undefined, name: string): number | null =>
+  countOf(name, parent?.text(name));
+
+function daysIn(parent: XmlElement | null | undefined, name: string): number | null {
+  const days = numberIn(parent, name);
+  if (days === 0 || (days ?? 0) > DAYS_MAX)
+    throw new S3Error("InvalidArgument", `${name} must be 1 to ${DAYS_MAX}.`);
+  return days;
+}
+
+function dateIn(expiration: XmlElement | null): number | null {
+  const text = expiration?.text("Date") ?? null;
+  if (text === null) return null;
+  const ms = /^\d{4}-\d\d-\d\d/.test(text) ? Date.parse(text) : Number.NaN;
+  if (ms % DAY_MS !== 0)
+    throw new S3Error("InvalidArgument", "Date must be midnight UTC, in ISO 8601 format.");
+  return ms;
+}
+
+function ruleIn(xml: XmlElement, at: number): StoredRule {
+  const status = xml.required("Status");
+  if (status !== "Enabled" && status !== "Disabled")
+    throw malformed("Status must be Enabled or Disabled.");
+  const outer = xml.child("Filter") ?? undefined;
+  const filter = outer?.child("And") ?? outer;
+  const isMixed = filter !== outer && PREDICATES.some((name) => outer?.all(name).length);
+  if (isMixed || (outer !== undefined && xml.text("Prefix") !== null))
+    throw malformed("All conditions of a rule must be inside one Filter or And element.");
+  const expiration = xml.child("Expiration");
+  const noncurrent = xml.child("NoncurrentVersionExpiration");
+  const rule: StoredRule = {
+    id: xml.text("ID") || `rule-${at + 1}`,
+    isEnabled: status === "Enabled",
+    prefix: (filter ?? xml).text("Prefix") ?? "",
+    isLegacy: outer === undefined,
+    hasPrefix: (filter ?? xml).text("Prefix") !== null,
+    hasAnd: filter !== outer,
+    tags: filter?.all("Tag").map(tagIn) ?? [],
+    sizeAbove: numberIn(filter, "ObjectSizeGreaterThan"),
+    sizeBelow: numberIn(filter, "ObjectSizeLessThan"),
+    days: daysIn(expiration, "Days"),
+    dateMs: dateIn(expiration),
+    expiresMarkers: expiration?.flag("ExpiredObjectDeleteMarker") ?? null,
+    noncurrentDays: daysIn(noncurrent, "NoncurrentDays"),
+    noncurrentKept: numberIn(noncurrent, "NewerNoncurrentVersions"),
+    abortDays: daysIn(xml.child("AbortIncompleteMultipartUpload"), "DaysAfterInitiation"),
+  };
+  if (rule.id.length > ID_LENGTH_MAX)
+    throw new S3Error("InvalidArgument", `A rule's ID has at most ${ID_LENGTH_MAX} characters.`);
+  if (rule.noncurrentKept !== null && rule.noncurrentDays === null)
+    throw malformed("NewerNoncurrentVersions needs NoncurrentDays.");
+  if (rule.days !== null && rule.dateMs !== null) throw malformed("Give Days or Date, not both.");
+  const { days, dateMs, expiresMarkers, noncurrentDays, abortDays } = rule;
+  if ((days ?? dateMs ?? expiresMarkers ?? noncurrentDays ?? abortDays) === null)
+    throw new S3Error("InvalidRequest", "A rule needs at least one action.");
+  if (abortDays !== null && (rule.tags.length > 0 || (rule.sizeAbove ?? rule.sizeBelow) !== null))
+    throw new S3Error("InvalidRequest", "Uploads can be filtered by prefix only.");
+  return rule;
+}
+
+export async function putLifecycle(call: Call): Promise<S3Response> {
+  const rules = (await call.xml("LifecycleConfiguration")).all("Rule").map(ruleIn);
+  if (rules.length === 0 || rules.length > RULES_MAX)
+    throw malformed(`A lifecycle configuration has 1 to ${RULES_MAX} rules.`);
+  if (new Set(rules.map(({ id }) => id)).size < rules.length)
+    throw new S3Error("InvalidArgument", "Rules must have distinct IDs.");
+  const minimum = call.headers.get(MINIMUM_HEADER) || MINIMUMS[0];
+  if (!MINIMUMS.some((each) => each === minimum))
+    throw new S3Error("InvalidArgument", `${MINIMUM_HEADER} must be ${MINIMUMS.join(" or ")}.`);
+  const json = JSON.stringify(rules.map((rule): StoredRule => ({ ...rule, minimum })));
+  await call.commit({ kind: "configure", ...call.inBucket, name: "lifecycle", json });
+  call.responseHeaders[MINIMUM_HEADER] = minimum;
+  return ok();
+}
+
+function filterXml(rule: StoredRule): string {
+  const { isLegacy, prefix, tags, sizeAbove, sizeBelow, hasPrefix, hasAnd } = rule;
+  if (isLegacy) return leaf("Prefix", prefix);
+  const predicates = [
+    leaf("Prefix", hasPrefix ? prefix : prefix || null),
+    ...tags.map(tagXml),
+    leaf("ObjectSizeGreaterThan", sizeAbove),
+    leaf("ObjectSizeLessThan", sizeBelow),
+  ].filter((xml) => xml !== "");
+  return element(
+    "Filter",
+    ...(hasAnd || predicates.length > 1 ? [element("And", ...predicates)] : predicates),
+  );
+}
+
+const unlessEmpty = (name: string, ...children: readonly string[]): string =>
+  children.join("") === "" ? "" : element(name, ...children);
+
+const ruleXml = (rule: StoredRule): string =>
+  element(
+    "Rule",
+    leaf("ID", rule.id),
+    filterXml(rule),
+    leaf("Status", rule.isEnabled ? "Enabled" : "Disabled"),
+    unlessEmpty(
+      "Expiration",
+      leaf("Days", rule.days),
+      leaf("Date", rule.dateMs === null ? null : isoTime(rule.dateMs)),
+      leaf("ExpiredObjectDeleteMarker", rule.expiresMarkers),
+    ),
+    unlessEmpty(
+      "NoncurrentVersionExpiration",
+      leaf("NoncurrentDays", rule.noncurrentDays),
+      leaf("NewerNoncurrentVersions", rule.noncurrentKept),
+    ),
+    unlessEmpty("AbortIncompleteMultipartUpload", leaf("DaysAfterInitiation", rule.abortDays)),
+  );
+
+export function getLifecycle(call: BucketRead): S3Response {
+  const rules = call.read((rows) => settingOf<StoredRule[]>(rows, call.bucket.id, "lifecycle"));
+  if (rules === null) throw new S3Error("NoSuchLifecycleConfiguration");
+  call.responseHeaders[MINIMUM_HEADER] = rules[0]?.minimum ?? MINIMUMS[0];
+  return xmlResponse("LifecycleConfiguration", rules.map(ruleXml).join(""));
+}

@@ -1,0 +1,101 @@
+/**
+ * The retention and legal hold of a version, in the headers of a write and of a read.
+ */
+import type { LockMode, Locks, Retention } from "../../metadata/schema.ts";
+import type { Action } from "../access/actions.ts";
+import type { Call } from "../call.ts";
+import { refusalOf, S3Error } from "../errors.ts";
+
+type Headers = ReadonlyMap<string, string>;
+
+/** In CreateBucket. */
+export const LOCK_ENABLED_HEADER = "x-amz-bucket-object-lock-enabled";
+export const BYPASS_HEADER = "x-amz-bypass-governance-retention";
+const MODE_HEADER = "x-amz-object-lock-mode";
+const UNTIL_HEADER = "x-amz-object-lock-retain-until-date";
+const HOLD_HEADER = "x-amz-object-lock-legal-hold";
+const ISO_TIME = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$/;
+const UNTIL_MS_MAX = Date.UTC(10_000, 0) - 1;
+
+export const isLockMode = (text: string): text is LockMode =>
+  text === "GOVERNANCE" || text === "COMPLIANCE";
+
+/** `afterMs` is the present. */
+export function untilMsOf(text: string, afterMs: number): number {
+  const [, day] = ISO_TIME.exec(text) ?? [];
+  const untilMs = Date.parse(text);
+  // The parser takes 30 February for a day in March.
+  if (day === undefined || !(untilMs <= UNTIL_MS_MAX) || !new Date(day).toJSON()?.startsWith(day))
+    throw new S3Error(
+      "InvalidArgument",
+      "The retain until date must be in ISO 8601 with a time zone, such as 2030-01-31T00:00:00Z.",
+    );
+  if (untilMs <= afterMs)
+    throw new S3Error("InvalidArgument", "The retain until date must be in the future.");
+  return untilMs;
+}
+
+export const untilText = ({ untilMs }: Retention): string => new Date(untilMs).toISOString();
+export const holdText = (isHeld: boolean): string => (isHeld ? "ON" : "OFF");
+
+export function flagIn(headers: Headers, name: string): boolean {
+  const value = headers.get(name)?.toLowerCase() || "false";
+  if (value !== "true" && value !== "false")
+    throw new S3Error("InvalidArgument", `${name} must be true or false.`);
+  return value === "true";
+}
+
+function retentionIn(headers: Headers, afterMs: number): Retention | null {
+  const [mode, until] = [headers.get(MODE_HEADER), headers.get(UNTIL_HEADER)];
+  if (!mode && !until) return null;
+  if (!mode || !until)
+    throw new S3Error("InvalidArgument", `${MODE_HEADER} and ${UNTIL_HEADER} go together.`);
+  if (!isLockMode(mode))
+    throw new S3Error("InvalidArgument", `${MODE_HEADER} must be GOVERNANCE or COMPLIANCE.`);
+  return { mode, untilMs: untilMsOf(until, afterMs) };
+}
+
+const holdIn = (headers: Headers): string => headers.get(HOLD_HEADER)?.toUpperCase() ?? "";
+
+export function locksIn(headers: Headers, call: Call): Locks {
+  const [{ lock }, retention, hold] = [
+    call.bucket,
+    retentionIn(headers, call.nowMs),
+    holdIn(headers),
+  ];
+  if (!["", "ON", "OFF"].includes(hold))
+    throw new S3Error("InvalidArgument", `${HOLD_HEADER} must be ON or OFF.`);
+  if (lock === null && (retention !== null || hold === "ON")) throw refusalOf("NoObjectLock");
+  return { retention, isHeld: lock === null || hold === "" ? null : hold === "ON" };
+}
+
+/** An upload gets its locks when it begins. A completion that names others must not seem to set them. */
+export function checkRepeatedLocks(headers: Headers, { retention, isHeld }: Locks): void {
+  const given = retentionIn(headers, 0);
+  const isSame = given?.mode === retention?.mode && given?.untilMs === retention?.untilMs;
+  if ((given !== null && !isSame) || (holdIn(headers) === "ON" && isHeld !== true))
+    throw new S3Error("InvalidRequest", "The locks of an upload are set when it is created.");
+}
+
+/** What a write with these headers needs besides PutObject. */
+export function lockActionsOf(headers: Headers): Action[] {
+  const actions: Action[] = [];
+  if (headers.get(MODE_HEADER)) actions.push("PutObjectRetention");
+  if (holdIn(headers) === "ON") actions.push("PutObjectLegalHold");
+  return actions;
+}
+
+/** As in S3, a reader sees only what it could also ask for. */
+export function lockHeaders(
+  { retention, isHeld }: Locks,
+  allows: (action: Action) => boolean,
+): Record<string, string> {
+  return {
+    ...(retention !== null &&
+      allows("GetObjectRetention") && {
+        [MODE_HEADER]: retention.mode,
+        [UNTIL_HEADER]: untilText(retention),
+      }),
+    ...(isHeld !== null && allows("GetObjectLegalHold") && { [HOLD_HEADER]: holdText(isHeld) }),
+  };
+}

@@ -1,0 +1,115 @@
+/**
+ * The operations of Object Lock: a bucket's configuration, and a version's retention and legal hold.
+ * The master decides what a lock forbids (`table/locks.ts`).
+ */
+import type { Retention, RetentionRule } from "../../metadata/schema.ts";
+import { Permissions } from "../access/permissions.ts";
+import { ok } from "../attributes.ts";
+import type { Call } from "../call.ts";
+import { refusalOf, S3Error } from "../errors.ts";
+import { checkVersionId, openTarget } from "../object-read.ts";
+import type { S3Response } from "../request.ts";
+import { element, leaf, malformed, type XmlElement, xmlResponse } from "../xml.ts";
+import { flagIn, holdText, isLockMode, untilMsOf, untilText } from "./headers.ts";
+
+const YEARS_MAX = 100;
+const DAYS_MAX = 36_500;
+/** In PutObjectRetention: the date may have passed. A restore must not judge that by its own clock. */
+export const ANY_DATE_HEADER = "x-cairn-any-date";
+
+const ruleXml = ({ mode, count, isYears }: RetentionRule): string =>
+  element(
+    "Rule",
+    element("DefaultRetention", leaf("Mode", mode), leaf(isYears ? "Years" : "Days", count)),
+  );
+
+export const configurationXml = (rule: RetentionRule | null): string =>
+  leaf("ObjectLockEnabled", "Enabled") + (rule === null ? "" : ruleXml(rule));
+
+export const retentionXml = (retention: Retention): string =>
+  leaf("Mode", retention.mode) + leaf("RetainUntilDate", untilText(retention));
+
+export function getLockConfiguration({ bucket: { lock } }: Call): S3Response {
+  if (lock === null) throw new S3Error("ObjectLockConfigurationNotFoundError");
+  return xmlResponse("ObjectLockConfiguration", configurationXml(lock.rule));
+}
+
+function modeIn(parent: XmlElement): Retention["mode"] {
+  const mode = parent.required("Mode");
+  if (!isLockMode(mode)) throw malformed("Mode must be GOVERNANCE or COMPLIANCE.");
+  return mode;
+}
+
+function ruleIn(rule: XmlElement): RetentionRule {
+  const retention = rule.child("DefaultRetention");
+  if (retention === null) throw malformed("Rule has no DefaultRetention.");
+  const [mode, days, years] = [modeIn(retention), retention.text("Days"), retention.text("Years")];
+  const text = (days ?? years ?? "").trim();
+  if ((days !== null && years !== null) || !/^-?\d+$/.test(text))
+    throw malformed("DefaultRetention needs a whole number of either Days or Years.");
+  const [count, isYears] = [Number(text), years !== null];
+  if (count < 1 || count > (isYears ? YEARS_MAX : DAYS_MAX))
+    throw new S3Error(
+      "InvalidRetentionPeriod",
+      `The default retention must be 1 to ${DAYS_MAX} days, or 1 to ${YEARS_MAX} years.`,
+    );
+  return { mode, count, isYears };
+}
+
+export async function putLockConfiguration(call: Call): Promise<S3Response> {
+  const root = await call.xml("ObjectLockConfiguration");
+  if (root.required("ObjectLockEnabled") !== "Enabled")
+    throw malformed("ObjectLockEnabled must be Enabled. Object Lock cannot be turned off.");
+  const rule = root.child("Rule");
+  await call.commit({ kind: "set-lock", ...call.inBucket, rule: rule && ruleIn(rule) });
+  return ok();
+}
+
+function requireLock({ bucket }: Call): void {
+  if (bucket.lock === null) throw refusalOf("NoObjectLock");
+}
+
+function versionNamedBy(call: Call) {
+  requireLock(call);
+  return {
+    ...call.inBucket,
+    key: call.key,
+    versionId: checkVersionId(call.query.get("versionId")),
+  };
+}
+
+export function getRetention(call: Call): S3Response {
+  requireLock(call);
+  const { retention } = openTarget(call).version;
+  if (retention === null) throw new S3Error("NoSuchObjectLockConfiguration");
+  return xmlResponse("Retention", retentionXml(retention));
+}
+
+/** An empty document removes the retention. */
+export async function putRetention(call: Call): Promise<S3Response> {
+  const named = versionNamedBy(call);
+  const bypasses = new Permissions(call).bypassesGovernance(call.key);
+  const root = await call.xml("Retention");
+  const afterMs = flagIn(call.headers, ANY_DATE_HEADER) ? 0 : call.nowMs;
+  const retention =
+    root.text("Mode") || root.text("RetainUntilDate")
+      ? { mode: modeIn(root), untilMs: untilMsOf(root.required("RetainUntilDate"), afterMs) }
+      : null;
+  await call.commit({ kind: "retain", ...named, retention, bypasses, agreedMs: null });
+  return ok();
+}
+
+export function getLegalHold(call: Call): S3Response {
+  requireLock(call);
+  const { isHeld } = openTarget(call).version;
+  if (isHeld === null) throw new S3Error("NoSuchObjectLockConfiguration");
+  return xmlResponse("LegalHold", leaf("Status", holdText(isHeld)));
+}
+
+export async function putLegalHold(call: Call): Promise<S3Response> {
+  const named = versionNamedBy(call);
+  const status = (await call.xml("LegalHold")).required("Status");
+  if (status !== "ON" && status !== "OFF") throw malformed("Status must be ON or OFF.");
+  await call.commit({ kind: "hold", ...named, isHeld: status === "ON" });
+  return ok();
+}

@@ -1,0 +1,353 @@
+/**
+ * Multipart uploads. The gateway validates the list of a CompleteMultipartUpload and computes the
+ * object's ETag and checksum, so that the master only has to check that no part changed since.
+ */
+import { joinBytes } from "../../base/bytes.ts";
+import type { CommandOf, CopySource } from "../metadata/commands.ts";
+import { parseUploadId, uploadIdOf } from "../metadata/format.ts";
+import {
+  type Checksum,
+  completedRow,
+  manifestRow,
+  PART_COUNT_MAX,
+  type Part,
+  partRow,
+  rowKeys,
+  type Upload,
+  uploadRow,
+} from "../metadata/schema.ts";
+import {
+  attributesIn,
+  NO_CONTENT,
+  OWNER,
+  storageClassOf,
+  unquoted,
+  writeConditions,
+} from "./attributes.ts";
+import { digestsOfParts } from "./audit/digests.ts";
+import { type Call, LONG_XML_BYTES_MAX } from "./call.ts";
+import {
+  ALGORITHM_NAMES,
+  type Algorithm,
+  checksumIn,
+  combinedCrcOf,
+  compositeOf,
+  headerOf,
+  isCrc,
+  parseAlgorithm,
+  typeOf,
+} from "./checksums.ts";
+import {
+  announce,
+  checkGivenKey,
+  type DataKey,
+  dataKeyOf,
+  encryptionOf,
+  newDataKey,
+  sealerFor,
+} from "./data/encryption.ts";
+import {
+  checkQuota,
+  DEFAULT_ALGORITHM,
+  type Stored,
+  type Summary,
+  storeData,
+} from "./data/object-data.ts";
+import { S3Error } from "./errors.ts";
+import { checkRepeatedLocks } from "./lock/headers.ts";
+import { checksumXml, partNumberOf } from "./object-read.ts";
+import { dataPayload } from "./object-write.ts";
+import type { Source } from "./payload.ts";
+import { countOf, type S3Response } from "./request.ts";
+import {
+  element,
+  isoTime,
+  leaf,
+  malformed,
+  parseXml,
+  type XmlElement,
+  xmlResponse,
+} from "./xml.ts";
+
+const PART_BYTES_MIN = 5 * 1_024 * 1_024;
+const OBJECT_BYTES_MAX = 5 * 1_024 ** 4;
+const PARTS_PAGE = 1_000;
+
+const typeText = ({ isFullObject }: Pick<Upload, "isFullObject">): string =>
+  isFullObject ? "FULL_OBJECT" : "COMPOSITE";
+
+function uploadIn({ query }: Call): number {
+  const id = parseUploadId(query.get("uploadId") ?? "");
+  if (id === null) throw new S3Error("NoSuchUpload");
+  return id;
+}
+
+function openUpload(call: Call, id: number): Upload {
+  const key = rowKeys.upload(call.bucket.id, call.key, id);
+  const upload = call.read((rows) => rows.get(key, uploadRow));
+  if (upload === null) throw new S3Error("NoSuchUpload");
+  return upload;
+}
+
+export async function createUpload(call: Call): Promise<S3Response> {
+  const { headers, key, bucketName } = call;
+  const [name, type] = [headers.get(headerOf("algorithm")), headers.get(headerOf("type"))];
+  const algorithm = name === undefined ? null : parseAlgorithm(name);
+  const isFullObject = type === undefined ? algorithm === "CRC64NVME" : type === "FULL_OBJECT";
+  const isPossible =
+    algorithm !== null && (isFullObject ? isCrc(algorithm) : algorithm !== "CRC64NVME");
+  if (type !== undefined && (!isPossible || type !== typeText({ isFullObject })))
+    throw new S3Error("InvalidRequest", "The checksum type does not suit the checksum algorithm.");
+  const { random } = call.services;
+  const sealer = sealerFor(call);
+  const upload = {
+    ...attributesIn(call),
+    algorithm: algorithm ?? "",
+    isFullObject,
+    encryption: encryptionOf(newDataKey(sealer, random), random),
+  };
+  const { stamp } = await call.commit({ kind: "begin", ...call.inBucket, key, ...upload });
+  announce(call, sealer);
+  if (algorithm !== null) {
+    call.responseHeaders[headerOf("algorithm")] = algorithm;
+    call.responseHeaders[headerOf("type")] = typeText(upload);
+  }
+  return xmlResponse(
+    "InitiateMultipartUploadResult",
+    leaf("Bucket", bucketName),
+    leaf("Key", key),
+    leaf(
+      "UploadId",
+      call.services.table.ports.read((rows) => uploadIdOf(rows, stamp)),
+    ),
+  );
+}
+
+/** The part that a request writes, and what its upload demands of it. */
+export type PartTarget = {
+  readonly named: Pick<
+    CommandOf<"part">,
+    "by" | "bucket" | "bucketId" | "key" | "upload" | "number"
+  >;
+  readonly algorithm: Algorithm | null;
+  readonly dataKey: DataKey | null;
+};
+
+export function openPart(call: Call): PartTarget {
+  const number = partNumberOf(call.query.get("partNumber"));
+  if (number === null) throw new S3Error("InvalidArgument", "partNumber is missing.");
+  const upload = uploadIn(call);
+  const { algorithm, encryption } = openUpload(call, upload);
+  return {
+    named: { ...call.inBucket, key: call.key, upload, number },
+    algorithm: algorithm === "" ? null : parseAlgorithm(algorithm),
+    dataKey: dataKeyOf(call, encryption, "part"),
+  };
+}
+
+export function storePart(
+  call: Call,
+  { named, algorithm, dataKey }: PartTarget,
+  data: Source,
+  size: number,
+  source: CopySource | null,
+): Promise<Stored> {
+  if (algorithm !== null && (data.algorithm ?? algorithm) !== algorithm)
+    throw new S3Error("InvalidRequest", `The upload was created for ${algorithm} checksums.`);
+  checkQuota(
+    call,
+    size,
+    (rows) => rows.get(rowKeys.part(named.upload, named.number), partRow)?.size ?? 0,
+  );
+  return storeData(call, data, {
+    algorithm: algorithm ?? data.algorithm,
+    dataKey,
+    mayBeInline: false,
+    command: ({ chunk, digests }, summary) => ({
+      kind: "part",
+      ...named,
+      ...summary,
+      chunk,
+      source,
+      digests,
+    }),
+  });
+}
+
+export async function receivePart(call: Call): Promise<S3Response> {
+  const target = openPart(call);
+  const payload = dataPayload(call);
+  const { etag, checksum } = await storePart(call, target, payload, payload.length ?? 0, null);
+  const shown = (target.algorithm ?? payload.algorithm) && checksum;
+  const sums = shown === null ? {} : { [headerOf(shown.algorithm)]: shown.value };
+  return { status: 200, headers: { etag: `"${etag}"`, ...sums } };
+}
+
+/** The stored parts that the request lists, after checking their order, ETags and checksums. */
+function chosenParts(listed: readonly XmlElement[], stored: ReadonlyMap<number, Part>): Part[] {
+  const numbers = listed.map((part) => countOf("PartNumber", part.required("PartNumber")) ?? 0);
+  if (numbers.some((number, at) => at > 0 && number <= (numbers[at - 1] ?? 0)))
+    throw new S3Error("InvalidPartOrder");
+  const parts = listed.map((wanted, at) => {
+    const part = stored.get(numbers[at] ?? 0);
+    if (part?.etag !== unquoted(wanted.required("ETag"))) throw new S3Error("InvalidPart");
+    for (const algorithm of ALGORITHM_NAMES) {
+      const value = wanted.text(`Checksum${algorithm}`);
+      if (value && (part.checksum?.algorithm !== algorithm || part.checksum.value !== value))
+        throw new S3Error("InvalidPart");
+    }
+    return part;
+  });
+  if (parts.slice(0, -1).some(({ size }) => size < PART_BYTES_MIN))
+    throw new S3Error("EntityTooSmall");
+  return parts;
+}
+
+/** An upload without a declared algorithm still gets a checksum if its parts share a CRC. */
+function objectChecksum(upload: Upload, parts: readonly Part[]): Checksum | null {
+  const name = upload.algorithm || parts[0]?.checksum?.algorithm;
+  if (name === undefined || parts.some(({ checksum }) => checksum?.algorithm !== name)) return null;
+  const algorithm = parseAlgorithm(name);
+  if (upload.algorithm !== "" && !upload.isFullObject)
+    return { algorithm, value: compositeOf(algorithm, parts) };
+  return isCrc(algorithm) ? { algorithm, value: combinedCrcOf(algorithm, parts) } : null;
+}
+
+function checkObject({ headers }: Call, checksum: Checksum | null, size: number): void {
+  if (size > OBJECT_BYTES_MAX) throw new S3Error("EntityTooLarge");
+  const sizeName = "x-amz-mp-object-size";
+  if ((countOf(sizeName, headers.get(sizeName)) ?? size) !== size)
+    throw new S3Error("InvalidRequest", `${sizeName} is not the size of the parts.`);
+  const given = checksumIn(headers);
+  if (given === null) return;
+  const values = [checksum?.value, checksum?.value.replace(/-.*/, "")];
+  if (given.algorithm !== checksum?.algorithm || !values.includes(given.value))
+    throw new S3Error(
+      "BadDigest",
+      `The ${given.algorithm} you specified does not match the parts.`,
+    );
+}
+
+export async function completeUpload(call: Call): Promise<S3Response> {
+  const { key, bucket } = call;
+  const id = uploadIn(call);
+  const body = await call.payload(LONG_XML_BYTES_MAX, false).bytes();
+  const listed = parseXml(body, "CompleteMultipartUpload").all("Part");
+  if (listed.length === 0 || listed.length > PART_COUNT_MAX)
+    throw malformed(`The upload must have 1 to ${PART_COUNT_MAX} parts.`);
+  const { upload, completed, stored } = call.read((rows) => {
+    const upload = rows.get(rowKeys.upload(bucket.id, key, id), uploadRow);
+    const parts =
+      upload === null
+        ? rows.get(rowKeys.manifest(id), manifestRow)?.parts
+        : Array.from(rows.scan(rowKeys.partsOf(id)), ({ value }) => partRow.decode(value));
+    const stored = parts && new Map(parts.map((part) => [part.number, part]));
+    return { upload, completed: rows.get(rowKeys.completed(id), completedRow), stored };
+  });
+  if (upload === null || stored === undefined) {
+    const isRepeat = completed?.bucket === bucket.id && completed.key === key;
+    if (!isRepeat || (stored && etagOf(chosenParts(listed, stored)) !== completed.etag))
+      throw new S3Error("NoSuchUpload");
+    if (completed.versionId !== "") call.responseHeaders["x-amz-version-id"] = completed.versionId;
+    return completion(call, completed, namesChecksum(call, listed));
+  }
+  checkGivenKey(call, upload.encryption);
+  checkRepeatedLocks(call.headers, upload);
+  const parts = chosenParts(listed, stored);
+  const result = { etag: etagOf(parts), checksum: objectChecksum(upload, parts) };
+  const size = parts.reduce((sum, part) => sum + part.size, 0);
+  checkObject(call, result.checksum, size);
+  const type = call.headers.get(headerOf("type"));
+  if (type !== undefined && upload.algorithm !== "" && type !== typeText(upload))
+    throw new S3Error(
+      "BadDigest",
+      `The upload was created with the checksum type ${typeText(upload)}.`,
+    );
+  const named = { ...call.inBucket, key, upload: id };
+  const conditions = writeConditions(call);
+  const digests = call.audit() && (await digestsOfParts(call.services, upload, parts));
+  await call.commit({
+    kind: "complete",
+    ...named,
+    parts,
+    ...result,
+    ...conditions,
+    digests,
+    agreedMs: null,
+  });
+  announce(call, upload.encryption);
+  return completion(call, result, upload.algorithm !== "" || namesChecksum(call, listed));
+}
+
+const namesChecksum = ({ headers }: Call, listed: readonly XmlElement[]): boolean =>
+  ALGORITHM_NAMES.some((name) => headers.has(headerOf(name)) || listed[0]?.text(`Checksum${name}`));
+
+function etagOf(parts: readonly Part[]): string {
+  const digests = joinBytes(parts.map(({ etag }) => Uint8Array.fromHex(etag)));
+  return `${Bun.MD5.hash(digests, "hex")}-${parts.length}`;
+}
+
+/** The default checksum is shown only to a client that uses checksums: MinIO's Java client cannot parse it. */
+function completion(
+  call: Call,
+  { etag, checksum: stored }: Summary,
+  usesChecksums: boolean,
+): S3Response {
+  const checksum = usesChecksums || stored?.algorithm !== DEFAULT_ALGORITHM ? stored : null;
+  return xmlResponse(
+    "CompleteMultipartUploadResult",
+    leaf("Location", call.urlOf(call.key)),
+    leaf("Bucket", call.bucketName),
+    leaf("Key", call.key),
+    leaf("ETag", `"${etag}"`),
+    checksumXml(checksum),
+    leaf("ChecksumType", checksum && typeOf(checksum)),
+  );
+}
+
+export async function abortUpload(call: Call): Promise<S3Response> {
+  await call.commit({ kind: "abort", ...call.inBucket, key: call.key, upload: uploadIn(call) });
+  return NO_CONTENT();
+}
+
+export const uploadXml = (upload: Upload): string =>
+  element("Initiator", OWNER) +
+  element("Owner", OWNER) +
+  leaf("StorageClass", storageClassOf(upload)) +
+  (upload.algorithm === ""
+    ? ""
+    : leaf("ChecksumAlgorithm", upload.algorithm) + leaf("ChecksumType", typeText(upload)));
+
+export function listParts(call: Call): S3Response {
+  const { query } = call;
+  const id = uploadIn(call);
+  const upload = openUpload(call, id);
+  checkGivenKey(call, upload.encryption);
+  const marker = countOf("part-number-marker", query.get("part-number-marker")) ?? 0;
+  const countMax = Math.min(countOf("max-parts", query.get("max-parts")) ?? PARTS_PAGE, PARTS_PAGE);
+  const found = call.read((rows) =>
+    rows.page(rowKeys.partsOf(id), rowKeys.part(id, marker + 1), countMax + 1),
+  );
+  const parts = found.slice(0, countMax).map(({ value }) => partRow.decode(value));
+  return xmlResponse(
+    "ListPartsResult",
+    leaf("Bucket", call.bucketName),
+    leaf("Key", call.key),
+    leaf("UploadId", query.get("uploadId")),
+    uploadXml(upload),
+    leaf("PartNumberMarker", marker),
+    leaf("NextPartNumberMarker", parts.at(-1)?.number ?? marker),
+    leaf("MaxParts", countMax),
+    leaf("IsTruncated", found.length > countMax),
+    ...parts.map((part) =>
+      element(
+        "Part",
+        leaf("PartNumber", part.number),
+        leaf("LastModified", isoTime(part.modifiedMs)),
+        leaf("ETag", `"${part.etag}"`),
+        leaf("Size", part.size),
+        upload.algorithm === "" ? "" : checksumXml(part.checksum),
+      ),
+    ),
+  );
+}

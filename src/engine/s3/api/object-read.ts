@@ -1,0 +1,239 @@
+/**
+ * GetObject, HeadObject and the other reads of one object. Headers and chunk list come from one
+ * version of the metadata. The first block is read and verified before the status line is sent.
+ */
+import { type Located, locate } from "../chunks/reader.ts";
+import { findVersion } from "../metadata/objects.ts";
+import {
+  type Bucket,
+  type ObjectVersion,
+  PART_COUNT_MAX,
+  type Part,
+  parseStampId,
+  versionIdOf,
+  versionOf,
+} from "../metadata/schema.ts";
+import { Permissions } from "./access/permissions.ts";
+import {
+  CONTENT_HEADERS,
+  expirationHeader,
+  storageClassOf,
+  taggingResponse,
+  unquoted,
+} from "./attributes.ts";
+import type { Call } from "./call.ts";
+import { checksumHeaders, headerOf, typeOf } from "./checksums.ts";
+import { announce, dataKeyOf } from "./data/encryption.ts";
+import { type Range, readData } from "./data/object-data.ts";
+import { S3Error } from "./errors.ts";
+import { lockHeaders } from "./lock/headers.ts";
+import { countOf, headerValue, type S3Response } from "./request.ts";
+import { element, leaf, xmlResponse } from "./xml.ts";
+
+export const OVERRIDES = CONTENT_HEADERS.map((name) => `response-${name}`);
+const PARTS_PAGE = 1_000;
+
+export type Opened = Located & { readonly isCurrent: boolean };
+
+export function checkVersionId(versionId: string | null | undefined): string | null {
+  if (versionId === undefined || versionId === null) return null;
+  if (versionId !== "null" && parseStampId(versionId) === null)
+    throw new S3Error("InvalidArgument", "Invalid version id specified");
+  return versionId;
+}
+
+export function partNumberOf(text: string | undefined): number | null {
+  const number = countOf("partNumber", text);
+  if (number !== null && (number < 1 || number > PART_COUNT_MAX))
+    throw new S3Error("InvalidArgument", `partNumber must be 1 to ${PART_COUNT_MAX}.`);
+  return number;
+}
+
+/** Throws if there is no such version, or if it is a delete marker. */
+export function openObject(call: Call, bucket: Bucket, key: string, id: string | null): Opened {
+  return call.read((rows) => {
+    const found = findVersion(rows, bucket, key, id);
+    if (found === null)
+      throw new S3Error(id === null ? "NoSuchKey" : "NoSuchVersion", undefined, {
+        headers: { "x-amz-delete-marker": "false" },
+      });
+    const { version } = found;
+    if (!version.isMarker) return { ...found, ...locate(rows, version) };
+    const headers = { "x-amz-delete-marker": "true", "x-amz-version-id": versionIdOf(version) };
+    throw new S3Error(id === null ? "NoSuchKey" : "MethodNotAllowed", undefined, { headers });
+  });
+}
+
+export function openTarget(call: Call): Opened {
+  const { bucket, key, query, responseHeaders } = call;
+  const opened = openObject(call, bucket, key, checkVersionId(query.get("versionId")));
+  responseHeaders["x-cairn-version"] = String(versionOf(opened.version.stamp));
+  if (bucket.versioning !== "") responseHeaders["x-amz-version-id"] = versionIdOf(opened.version);
+  return opened;
+}
+
+/** RFC 9110 section 13.2.2. `prefix` is empty, or names the conditions on the source of a copy. */
+export function readConditions(
+  headers: Call["headers"],
+  prefix: string,
+  { etag, modifiedMs }: ObjectVersion,
+): "met" | "failed" | "not-modified" {
+  const matches = (list: string, isWeak: boolean): boolean =>
+    list
+      .split(",")
+      .map((each) => unquoted(isWeak ? each.trim().replace(/^W\//, "") : each))
+      .some((each) => each === "*" || each === etag);
+  const modified = modifiedMs - (modifiedMs % 1_000);
+  const dateIn = (name: string): number => Date.parse(headers.get(prefix + name) ?? "");
+  const ifMatch = headers.get(`${prefix}if-match`);
+  if (ifMatch === undefined ? modified > dateIn("if-unmodified-since") : !matches(ifMatch, false))
+    return "failed";
+  const ifNone = headers.get(`${prefix}if-none-match`);
+  if (ifNone === undefined ? modified <= dateIn("if-modified-since") : matches(ifNone, true))
+    return "not-modified";
+  return "met";
+}
+
+/** Null for the whole object: no Range, several ranges, or one that is not valid syntax. */
+function rangeIn(header: string | undefined, size: number): Range | null {
+  const [, first = "", last = ""] = /^bytes=(\d*)-(\d*)$/.exec(header ?? "") ?? [];
+  if (first === "" && last === "") return null;
+  if (first !== "" && last !== "" && Number(last) < Number(first)) return null;
+  const from = first === "" ? Math.max(0, size - Number(last)) : Number(first);
+  if (from >= size)
+    throw new S3Error("InvalidRange", undefined, {
+      headers: { "content-range": `bytes */${size}` },
+      fields: { RangeRequested: header ?? "", ActualObjectSize: String(size) },
+    });
+  return { from, to: first === "" || last === "" ? size : Math.min(size, Number(last) + 1) };
+}
+
+function partRange({ version, parts }: Opened, number: number): Range {
+  const sizes = (parts ?? [version]).map(({ size }) => size);
+  const size = sizes[number - 1];
+  if (size === undefined) throw new S3Error("InvalidPart", "The object has no such part.");
+  const from = sizes.slice(0, number - 1).reduce((sum, each) => sum + each, 0);
+  return { from, to: from + size };
+}
+
+function objectHeaders(call: Call, { version, isCurrent }: Opened): Record<string, string> {
+  const headers: Record<string, string> = {
+    etag: `"${version.etag}"`,
+    "last-modified": new Date(version.modifiedMs).toUTCString(),
+    "accept-ranges": "bytes",
+    "content-type": "binary/octet-stream",
+  };
+  for (const { name, value } of version.headers) headers[name] = value;
+  if (version.tags.length > 0) headers["x-amz-tagging-count"] = String(version.tags.length);
+  if (version.isReduced) headers["x-amz-storage-class"] = storageClassOf(version);
+  if (isCurrent) Object.assign(headers, expirationHeader(call, version));
+  if (call.bucket.lock !== null) {
+    const permissions = new Permissions(call);
+    const named = { key: call.key, versionId: call.query.get("versionId") };
+    Object.assign(
+      headers,
+      lockHeaders(version, (action) => permissions.allows({ action, ...named })),
+    );
+  }
+  for (const [name, value] of call.query) {
+    if (!OVERRIDES.includes(name)) continue;
+    if (call.caller.key === null)
+      throw new S3Error("InvalidRequest", `${name} is only allowed in a signed request.`);
+    headers[name.slice("response-".length)] = headerValue(name, value);
+  }
+  return headers;
+}
+
+/** GET and HEAD. */
+export async function getObject(call: Call): Promise<S3Response> {
+  const opened = openTarget(call);
+  const { version, parts } = opened;
+  const dataKey = dataKeyOf(call, version.encryption, "read");
+  announce(call, dataKey?.sealer);
+  const headers = objectHeaders(call, opened);
+  const outcome = readConditions(call.headers, "", version);
+  if (outcome === "failed") throw new S3Error("PreconditionFailed");
+  if (outcome === "not-modified") return { status: 304, headers };
+  const number = partNumberOf(call.query.get("partNumber"));
+  if (number !== null && call.headers.has("range"))
+    throw new S3Error("InvalidRequest", "Range and partNumber cannot be used together.");
+  const ifRange = call.headers.get("if-range");
+  const isSame = [undefined, headers["etag"], headers["last-modified"]].includes(ifRange);
+  const asked =
+    number === null
+      ? rangeIn(isSame ? call.headers.get("range") : undefined, version.size)
+      : partRange(opened, number);
+  const range = asked ?? { from: 0, to: version.size };
+  const length = range.to - range.from;
+  const isPartial = asked !== null && length > 0;
+  headers["content-length"] = String(length);
+  if (isPartial) headers["content-range"] = `bytes ${range.from}-${range.to - 1}/${version.size}`;
+  if (number !== null && parts !== null) headers["x-amz-mp-parts-count"] = String(parts.length);
+  if (call.headers.get("x-amz-checksum-mode")?.toUpperCase() === "ENABLED") {
+    const ofPart = number === null ? null : (parts?.[number - 1]?.checksum ?? null);
+    if (ofPart !== null || length === version.size)
+      Object.assign(headers, checksumHeaders(version.checksum));
+    if (ofPart !== null) headers[headerOf(ofPart.algorithm)] = ofPart.value;
+  }
+  const status = isPartial ? 206 : 200;
+  if (call.request.method === "HEAD" || length === 0) return { status, headers };
+  const close = call.services.transfers.begin();
+  let isStreaming = false;
+  try {
+    const next = readData(call.services, opened, range, dataKey);
+    const body = (await next()) ?? new Uint8Array(0);
+    isStreaming = body.length < length;
+    return isStreaming
+      ? { status, headers, body, rest: { next, close } }
+      : { status, headers, body };
+  } finally {
+    if (!isStreaming) close();
+  }
+}
+
+export const getObjectTagging = (call: Call): S3Response =>
+  taggingResponse(openTarget(call).version.tags);
+
+export const checksumXml = (checksum: Part["checksum"]): string =>
+  checksum === null ? "" : leaf(`Checksum${checksum.algorithm}`, checksum.value);
+
+export function getObjectAttributes(call: Call): S3Response {
+  const { version, parts } = openTarget(call);
+  dataKeyOf(call, version.encryption, "read");
+  const { checksum } = version;
+  const wanted = (call.headers.get("x-amz-object-attributes") ?? "").split(/ *, */);
+  const attributes: Readonly<Record<string, () => string>> = {
+    ETag: () => leaf("ETag", version.etag),
+    Checksum: () =>
+      checksum === null
+        ? ""
+        : element("Checksum", checksumXml(checksum), leaf("ChecksumType", typeOf(checksum))),
+    ObjectParts: () => (parts === null ? "" : partsXml(call, parts)),
+    StorageClass: () => leaf("StorageClass", storageClassOf(version)),
+    ObjectSize: () => leaf("ObjectSize", version.size),
+  };
+  if (!wanted.every((name) => Object.hasOwn(attributes, name)))
+    throw new S3Error("InvalidArgument", "x-amz-object-attributes names an unknown attribute.");
+  call.responseHeaders["last-modified"] = new Date(version.modifiedMs).toUTCString();
+  const asked = Object.entries(attributes).filter(([name]) => wanted.includes(name));
+  return xmlResponse("GetObjectAttributesResponse", ...asked.map(([, xml]) => xml()));
+}
+
+function partsXml({ headers }: Call, parts: readonly Part[]): string {
+  const [countMax, marker] = ["x-amz-max-parts", "x-amz-part-number-marker"].map((name) =>
+    countOf(name, headers.get(name)),
+  );
+  const rest = parts.filter(({ number }) => number > (marker ?? 0));
+  const page = rest.slice(0, Math.min(countMax ?? PARTS_PAGE, PARTS_PAGE));
+  return element(
+    "ObjectParts",
+    leaf("PartsCount", parts.length),
+    leaf("PartNumberMarker", marker ?? 0),
+    leaf("NextPartNumberMarker", page.at(-1)?.number),
+    leaf("MaxParts", countMax ?? PARTS_PAGE),
+    leaf("IsTruncated", page.length < rest.length),
+    ...page.map(({ number, size, checksum }) =>
+      element("Part", leaf("PartNumber", number), leaf("Size", size), checksumXml(checksum)),
+    ),
+  );
+}

@@ -1,0 +1,205 @@
+/**
+ * PutObject, DeleteObject, DeleteObjects and object tagging. Conditions on a write travel
+ * with its command and are evaluated by the master.
+ */
+
+import { DELETE_COUNT_MAX } from "../../wire/s3-messages.ts";
+import { NO_RESULT } from "../metadata/change.ts";
+import { type Deletion, deletionOf } from "../metadata/commands.ts";
+import { findVersion } from "../metadata/objects.ts";
+import type { Attributes, Pairs } from "../metadata/schema.ts";
+import type { Done } from "../metadata/service.ts";
+import { Permissions } from "./access/permissions.ts";
+import {
+  attributesIn,
+  expirationHeader,
+  NO_CONTENT,
+  tagsIn,
+  unquoted,
+  writeConditions,
+} from "./attributes.ts";
+import { BODY_BYTES_MAX, type Call, LONG_XML_BYTES_MAX } from "./call.ts";
+import { checksumHeaders } from "./checksums.ts";
+import { encryptionOf, newDataKey, sealerFor } from "./data/encryption.ts";
+import { checkQuota, type Stored, storeData } from "./data/object-data.ts";
+import { asS3Error, refusalOf, S3Error } from "./errors.ts";
+import { checkVersionId } from "./object-read.ts";
+import type { Payload, Source } from "./payload.ts";
+import { checkKey, countOf, type S3Response } from "./request.ts";
+import { element, leaf, malformed, type XmlElement, xmlResponse } from "./xml.ts";
+
+/** The body of a PutObject or UploadPart. */
+export function dataPayload(call: Call): Payload {
+  const payload = call.payload(BODY_BYTES_MAX);
+  if (payload.length === null && !call.headers.has("transfer-encoding"))
+    throw new S3Error("MissingContentLength");
+  return payload;
+}
+
+/** Throws QuotaExceeded if an object of this size cannot be stored under the key. */
+export function checkRoomFor(call: Call, key: string, size: number): void {
+  const { bucket } = call;
+  checkQuota(call, size, (rows) =>
+    bucket.versioning === "Enabled"
+      ? 0
+      : (findVersion(rows, bucket, key, "null")?.version.size ?? 0),
+  );
+}
+
+/** `headers` are those of the request, or the fields of a form. */
+export function storeObject(
+  call: Call,
+  key: string,
+  source: Source,
+  attributes: Attributes,
+  headers: Call["headers"] = call.headers,
+): Promise<Stored> {
+  const { random } = call.services;
+  const dataKey = newDataKey(sealerFor(call, headers), random);
+  const fixed = {
+    ...call.inBucket,
+    key,
+    ...attributes,
+    ...writeConditions(call),
+    encryption: encryptionOf(dataKey, random),
+    source: null,
+    agreedMs: null,
+  };
+  return storeData(call, source, {
+    algorithm: source.algorithm,
+    dataKey,
+    mayBeInline: true,
+    command: (data, summary) => ({ kind: "put", ...fixed, ...summary, ...data }),
+  });
+}
+
+export async function receiveObject(call: Call): Promise<S3Response> {
+  const attributes = attributesIn(call);
+  const payload = dataPayload(call);
+  checkRoomFor(call, call.key, payload.length ?? 0);
+  const stored = await storeObject(call, call.key, payload, attributes);
+  const { etag, checksum, size, done } = stored;
+  const expiration = expirationHeader(call, {
+    size,
+    tags: attributes.tags,
+    modifiedMs: done.timeMs,
+  });
+  return {
+    status: 200,
+    headers: { etag: `"${etag}"`, ...checksumHeaders(checksum), ...expiration },
+  };
+}
+
+type Given = string | null | undefined;
+
+function conditional(base: Deletion, etag: Given, size: Given, modified: Given): Deletion {
+  const modifiedMs = typeof modified === "string" ? Date.parse(modified) : null;
+  if (modifiedMs !== null && !(modifiedMs >= 0))
+    throw new S3Error("InvalidArgument", "The last-modified time of the condition is not valid.");
+  return {
+    ...base,
+    ifMatch: typeof etag === "string" ? unquoted(etag) : null,
+    ifSize: countOf("The size of the condition", size),
+    ifModifiedS: modifiedMs === null ? null : Math.floor(modifiedMs / 1_000),
+  };
+}
+
+export async function deleteObject(call: Call): Promise<S3Response> {
+  const { headers, key, query } = call;
+  const item = conditional(
+    deletionOf(key, checkVersionId(query.get("versionId"))),
+    headers.get("if-match"),
+    headers.get("x-amz-if-match-size"),
+    headers.get("x-amz-if-match-last-modified-time"),
+  );
+  const [result] = await deleteAll(call, new Permissions(call), [item]);
+  if (result?.error !== "") throw refusalOf(result?.error ?? "");
+  if (result.versionId !== "") call.responseHeaders["x-amz-version-id"] = result.versionId;
+  if (result.isMarker) call.responseHeaders["x-amz-delete-marker"] = "true";
+  return NO_CONTENT();
+}
+
+function deletionIn(permissions: Permissions, object: XmlElement): Deletion | S3Error {
+  const key = object.required("Key");
+  try {
+    if (key === "") throw new S3Error("InvalidArgument", "The key is empty.");
+    const base = deletionOf(checkKey(key), checkVersionId(object.text("VersionId") || null));
+    permissions.require({ action: "DeleteObject", key, versionId: base.versionId });
+    return conditional(
+      base,
+      object.text("ETag"),
+      object.text("Size"),
+      object.text("LastModifiedTime"),
+    );
+  } catch (error) {
+    if (error instanceof S3Error) return error;
+    throw error;
+  }
+}
+
+/**
+ * One result for each item. A command has neighbours that all bypass governance retention, or of which
+ * none does. The master may stop early, and is then sent the rest.
+ */
+async function deleteAll(
+  call: Call,
+  permissions: Permissions,
+  all: readonly Deletion[],
+): Promise<Done["items"]> {
+  const results: Done["items"][number][] = [];
+  const bypassing = all.map(({ key }) => permissions.bypassesGovernance(key));
+  while (results.length < all.length) {
+    const [rest, bypasses = null] = [all.slice(results.length), bypassing[results.length]];
+    const end = bypassing.indexOf(bypasses === null ? true : null, results.length);
+    const items = end < 0 ? rest : all.slice(results.length, end);
+    try {
+      const command = { ...call.inBucket, items, bypasses, agreedMs: null };
+      results.push(...(await call.commit({ kind: "delete", ...command })).items);
+    } catch (thrown) {
+      // Once some keys are deleted, the request as a whole can no longer be refused.
+      const error = results.length === 0 ? undefined : asS3Error(thrown)?.code;
+      if (error === undefined) throw thrown;
+      results.push(...rest.map(() => ({ ...NO_RESULT, error })));
+    }
+  }
+  return results;
+}
+
+/** Each key is authorised on its own. */
+export async function deleteObjects(call: Call): Promise<S3Response> {
+  const root = await call.xml("Delete", LONG_XML_BYTES_MAX);
+  const objects = root.all("Object");
+  if (objects.length === 0 || objects.length > DELETE_COUNT_MAX)
+    throw malformed(`Delete must name 1 to ${DELETE_COUNT_MAX} objects.`);
+  const isQuiet = root.text("Quiet") === "true";
+  const permissions = new Permissions(call);
+  const asked = objects.map((object) => ({ object, item: deletionIn(permissions, object) }));
+  const items = asked.flatMap(({ item }) => (item instanceof S3Error ? [] : [item]));
+  const results = (await deleteAll(call, permissions, items)).values();
+  const lines = asked.map(({ object, item }) => {
+    const named = leaf("Key", object.text("Key")) + leaf("VersionId", object.text("VersionId"));
+    const result = item instanceof S3Error ? undefined : results.next().value;
+    if (result?.error !== "") {
+      const { code, message } = item instanceof S3Error ? item : refusalOf(result?.error ?? "");
+      return element("Error", named, leaf("Code", code), leaf("Message", message));
+    }
+    const marker = leaf("DeleteMarker", true) + leaf("DeleteMarkerVersionId", result.versionId);
+    return isQuiet ? "" : element("Deleted", named, result.isMarker ? marker : "");
+  });
+  return xmlResponse("DeleteResult", lines.join(""));
+}
+
+async function setTags(call: Call, tags: Pairs): Promise<void> {
+  const versionId = checkVersionId(call.query.get("versionId"));
+  await call.commit({ kind: "tag", ...call.inBucket, key: call.key, versionId, tags });
+}
+
+export async function putObjectTagging(call: Call): Promise<S3Response> {
+  await setTags(call, tagsIn(await call.xml("Tagging")));
+  return { status: 200, headers: {} };
+}
+
+export async function deleteObjectTagging(call: Call): Promise<S3Response> {
+  await setTags(call, []);
+  return NO_CONTENT();
+}

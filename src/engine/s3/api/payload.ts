@@ -1,0 +1,167 @@
+/**
+ * The body of a request, in every form that `x-amz-content-sha256` can announce. `pipe` hands the
+ * decoded data on as it arrives. It returns only after the length, the payload hash, the chunk
+ * signatures, Content-MD5 and the checksum have all been verified.
+ */
+import { fromBase64, joinBytes } from "../../base/bytes.ts";
+import type { Checksum } from "../metadata/schema.ts";
+import { type Algorithm, algorithmIn, checksumIn, hasherOf, headerOf } from "./checksums.ts";
+import { ChunkedBody, type ChunkSigning } from "./chunked.ts";
+import { notImplemented, S3Error } from "./errors.ts";
+import { countOf, type S3Request } from "./request.ts";
+import { UNSIGNED_PAYLOAD } from "./sigv4.ts";
+
+const STREAMING_FORMS = new Map([
+  ["STREAMING-UNSIGNED-PAYLOAD-TRAILER", { isSigned: false }],
+  ["STREAMING-AWS4-HMAC-SHA256-PAYLOAD", { isSigned: true }],
+  ["STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER", { isSigned: true }],
+]);
+
+export type Sink = (data: Uint8Array) => Promise<void> | void;
+export type Digested = {
+  readonly size: number;
+  readonly etag: string;
+  readonly checksum: Checksum;
+};
+/** Object data on its way in: a request body, a form's file, or the source of a copy. */
+export type Source = {
+  /** The algorithm of the checksum that came with the data. */
+  readonly algorithm: Algorithm | null;
+  pipe(sink: Sink, algorithm: Algorithm): Promise<Digested>;
+};
+
+/** Passes data to a sink, and computes its MD5 and checksum. */
+export async function digestInto(
+  read: () => Promise<Uint8Array | null>,
+  sink: Sink,
+  algorithm: Algorithm,
+  bytesMax: number,
+): Promise<Digested> {
+  const [md5, hasher] = [new Bun.CryptoHasher("md5"), hasherOf(algorithm)];
+  let size = 0;
+  for (let data = await read(); data !== null; data = await read()) {
+    size += data.length;
+    if (size > bytesMax) throw new S3Error("EntityTooLarge");
+    md5.update(data);
+    hasher.update(data);
+    await sink(data);
+  }
+  const checksum = { algorithm, value: hasher.digest().toBase64() };
+  return { size, etag: md5.digest("hex"), checksum };
+}
+
+type BodyRequest = Pick<S3Request, "headers" | "read">;
+type PayloadOptions = {
+  readonly hash: string;
+  readonly signing: ChunkSigning | null;
+  readonly bytesMax: number;
+  /** In CompleteMultipartUpload, a checksum header describes the object and not the body. */
+  readonly isChecksumOfBody: boolean;
+};
+
+export class Payload implements Source {
+  readonly algorithm: Algorithm | null;
+  /** Of the decoded data; null if it was not announced. */
+  readonly length: number | null;
+  private readonly request: BodyRequest;
+  private readonly bytesMax: number;
+  private readonly sha256: string | null;
+  private readonly md5: string | null;
+  private readonly expected: string | null;
+  private readonly chunked: ChunkedBody | null = null;
+
+  /** Checks the headers. Nothing is read yet. */
+  constructor(request: BodyRequest, { hash, signing, bytesMax, isChecksumOfBody }: PayloadOptions) {
+    const { headers } = request;
+    this.request = request;
+    this.bytesMax = bytesMax;
+    const form = STREAMING_FORMS.get(hash);
+    this.sha256 = /^[0-9a-f]{64}$/i.test(hash) ? hash.toLowerCase() : null;
+    if (hash.startsWith("STREAMING-AWS4-ECDSA")) throw notImplemented("Signature Version 4A");
+    if (form === undefined && this.sha256 === null && hash !== UNSIGNED_PAYLOAD)
+      throw new S3Error("InvalidArgument", "x-amz-content-sha256 is not a known payload form.");
+    if (form === undefined && claimsFraming(headers, hash))
+      throw new S3Error(
+        "InvalidRequest",
+        "An aws-chunked body needs a STREAMING form in x-amz-content-sha256.",
+      );
+    if (form?.isSigned && signing === null) throw new S3Error("AccessDenied");
+    if (form !== undefined)
+      this.chunked = new ChunkedBody(() => request.read(), form.isSigned ? signing : null);
+    const lengthName = form === undefined ? "content-length" : "x-amz-decoded-content-length";
+    this.length = countOf(lengthName, headers.get(lengthName));
+    this.md5 = md5In(headers.get("content-md5"));
+    const given = isChecksumOfBody ? checksumIn(headers) : null;
+    const trailer = headers.get("x-amz-trailer")?.toLowerCase();
+    const trailing = trailer === undefined ? null : algorithmIn(trailer);
+    if (trailer !== undefined && (trailing === null || form === undefined || given !== null))
+      throw new S3Error("InvalidRequest", "x-amz-trailer must name the body's only checksum.");
+    this.algorithm = given?.algorithm ?? trailing;
+    this.expected = given?.value ?? null;
+  }
+
+  async pipe(sink: Sink, algorithm: Algorithm): Promise<Digested> {
+    const { chunked, request, length } = this;
+    if ((length ?? 0) > this.bytesMax) throw new S3Error("EntityTooLarge");
+    const sha256 = this.sha256 === null ? null : new Bun.CryptoHasher("sha256");
+    // The stored checksum may be of another algorithm than the one that is verified.
+    const other = this.algorithm && this.algorithm !== algorithm ? hasherOf(this.algorithm) : null;
+    const read = async (): Promise<Uint8Array | null> => {
+      const data = await (chunked ?? request).read();
+      if (data !== null) {
+        sha256?.update(data);
+        other?.update(data);
+      }
+      return data;
+    };
+    const digested = await digestInto(read, sink, algorithm, this.bytesMax);
+    if (length !== null && digested.size !== length) throw new S3Error("IncompleteBody");
+    if (sha256 !== null && sha256.digest("hex") !== this.sha256)
+      throw new S3Error("XAmzContentSHA256Mismatch");
+    if (this.md5 !== null && this.md5 !== digested.etag)
+      throw new S3Error("BadDigest", "The Content-MD5 you specified does not match the body.");
+    this.verifyChecksum(other?.digest().toBase64() ?? digested.checksum.value);
+    return digested;
+  }
+
+  /** The whole body of a request that carries a document. */
+  async bytes(): Promise<Uint8Array> {
+    const pieces: Uint8Array[] = [];
+    try {
+      await this.pipe((data) => void pieces.push(data), this.algorithm ?? "CRC32");
+    } catch (error) {
+      if (!(error instanceof S3Error) || error.code !== "EntityTooLarge") throw error;
+      throw new S3Error("MaxMessageLengthExceeded");
+    }
+    return joinBytes(pieces);
+  }
+
+  private verifyChecksum(computed: string): void {
+    const { algorithm } = this;
+    const isTrailing = algorithm !== null && this.expected === null;
+    const trailers = this.chunked?.trailers ?? new Map<string, string>();
+    if (trailers.size !== Number(isTrailing)) throw new S3Error("MalformedTrailerError");
+    if (algorithm === null) return;
+    const expected = this.expected ?? trailers.get(headerOf(algorithm));
+    if (expected === undefined) throw new S3Error("MalformedTrailerError");
+    if (expected !== computed)
+      throw new S3Error("BadDigest", `The ${algorithm} you specified does not match the body.`);
+  }
+}
+
+/**
+ * Whether the other headers say that the body is in aws-chunked frames, which would be stored as
+ * data. Beside the hash of a plain body, `Content-Encoding: aws-chunked` alone is only metadata.
+ */
+function claimsFraming(headers: ReadonlyMap<string, string>, hash: string): boolean {
+  const decoded = headers.get("x-amz-decoded-content-length");
+  if (decoded !== undefined) return decoded !== headers.get("content-length");
+  return hash === UNSIGNED_PAYLOAD && /aws-chunked/i.test(headers.get("content-encoding") ?? "");
+}
+
+function md5In(header: string | undefined): string | null {
+  if (header === undefined) return null;
+  const digest = fromBase64(header);
+  if (digest?.length !== 16) throw new S3Error("InvalidDigest");
+  return digest.toHex();
+}

@@ -1,0 +1,118 @@
+/**
+ * An S3 request and its response, without sockets, and the parsing of the request target. The target
+ * is percent-decoded exactly once and never normalised: `a/../b` and `x//y` are keys like any other.
+ */
+import { utf8 } from "../../base/bytes.ts";
+import { OBJECT_KEY_BYTES_MAX } from "../metadata/schema.ts";
+import { S3Error } from "./errors.ts";
+
+export type S3Request = {
+  readonly method: string;
+  /** As in the request line. */
+  readonly target: string;
+  /** By lower-case name. Repeated headers are joined by commas. Each character is one byte. */
+  readonly headers: Map<string, string>;
+  /** The client's IP address. */
+  readonly address: string;
+  /** Whether the connection uses TLS. */
+  readonly isSecure: boolean;
+  /** Whether the client has closed the connection. */
+  isGone(): boolean;
+  /** The next piece of the body, or null at its end. The first call sends `100 Continue`. */
+  read(): Promise<Uint8Array | null>;
+};
+
+export type S3Response = {
+  readonly status: number;
+  readonly headers: Record<string, string>;
+  readonly body?: string | Uint8Array;
+  /** Follows `body`. If `next` throws, the connection must be reset. `close` is always called. */
+  readonly rest?: { next(): Promise<Uint8Array | null>; close(): void };
+};
+
+export type Target = {
+  /** Not decoded. */
+  readonly path: string;
+  readonly query: ReadonlyMap<string, string>;
+  /** Empty for the service itself. */
+  readonly bucket: string;
+  /** Empty for a bucket. */
+  readonly key: string;
+};
+
+export function decode(text: string): string {
+  try {
+    if (/[^\x21-\x7e]/.test(text)) throw new URIError();
+    return text.includes("%") ? decodeURIComponent(text) : text;
+  } catch {
+    throw new S3Error("InvalidURI");
+  }
+}
+
+/** RFC 3986 percent-encoding, as SigV4 defines it. */
+export const encode = (text: string): string =>
+  encodeURIComponent(text).replace(
+    /[!'()*]/g,
+    (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`,
+  );
+
+export const encodePath = (text: string): string => encode(text).replaceAll("%2F", "/");
+
+export function checkKey(key: string): string {
+  if (key.length * 3 > OBJECT_KEY_BYTES_MAX && utf8(key).length > OBJECT_KEY_BYTES_MAX)
+    throw new S3Error("KeyTooLongError");
+  if (key.includes("\0")) throw new S3Error("InvalidURI", "A key must not contain a NUL byte.");
+  return key;
+}
+
+export const isBucketName = (name: string): boolean =>
+  /^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/.test(name) && !/\.\.|\.-|-\.|^\d+(\.\d+){3}$/.test(name);
+
+export function parseQuery(text: string): Map<string, string> {
+  const query = new Map<string, string>();
+  for (const pair of text.split("&")) {
+    if (pair === "") continue;
+    const [raw = "", ...rest] = pair.replaceAll("+", "%20").split("=");
+    const name = decode(raw);
+    if (query.has(name)) throw new S3Error("InvalidArgument", `${name} is given twice.`);
+    query.set(name, decode(rest.join("=")));
+  }
+  return query;
+}
+
+/** With a `domain`, a host name below it names the bucket (virtual-host style). */
+export function parseTarget({ target, headers }: S3Request, domain: string | null): Target {
+  if (!target.startsWith("/")) throw new S3Error("InvalidURI");
+  const mark = target.indexOf("?");
+  const path = mark < 0 ? target : target.slice(0, mark);
+  const query = parseQuery(mark < 0 ? "" : target.slice(mark + 1));
+  if (domain !== null) {
+    const host = (headers.get("host") ?? "").toLowerCase().replace(/:\d+$/, "");
+    if (host.endsWith(`.${domain}`)) {
+      const bucket = host.slice(0, -domain.length - 1);
+      return { path, query, bucket, key: checkKey(decode(path.slice(1))) };
+    }
+  }
+  const slash = path.indexOf("/", 1);
+  const bucket = decode(slash < 0 ? path.slice(1) : path.slice(1, slash));
+  const key = slash < 0 ? "" : checkKey(decode(path.slice(slash + 1)));
+  if (bucket === "" && path !== "/") throw new S3Error("InvalidURI");
+  return { path, query, bucket, key };
+}
+
+/** A non-negative integer from a header, parameter or element. Null if it is absent. */
+export function countOf(name: string, text: string | null | undefined): number | null {
+  if (text === undefined || text === null) return null;
+  if (!/^\d{1,15}$/.test(text))
+    throw new S3Error("InvalidArgument", `${name} must be a non-negative integer.`);
+  return Number(text);
+}
+
+/** The UTF-8 bytes of a text, one character each, as a header value. Refuses control characters. */
+export function headerValue(name: string, text: string): string {
+  if (/^[\x20-\x7e]*$/.test(text)) return text;
+  const bytes = utf8(text);
+  if (bytes.some((byte) => (byte < 0x20 && byte !== 0x09) || byte === 0x7f))
+    throw new S3Error("InvalidArgument", `${name} contains a control character.`);
+  return Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
+}

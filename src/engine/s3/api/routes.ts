@@ -1,0 +1,263 @@
+/**
+ * The one table of S3 operations: method, level and sub-resource, the access that each needs, and
+ * the query parameters and conditions that it honours. A request that matches no row is refused.
+ */
+import type { SettingName } from "../metadata/schema.ts";
+import { getAcl, putBucketAcl, putObjectAcl } from "./access/acl-operations.ts";
+import type { Action } from "./access/actions.ts";
+import {
+  getOwnership,
+  getPolicy,
+  getPolicyStatus,
+  getPublicAccessBlock,
+  putOwnership,
+  putPolicy,
+  putPublicAccessBlock,
+} from "./access/policy-operations.ts";
+import { getBucketTagging, putBucketTagging } from "./attributes.ts";
+import { getAudit, getProof, putAudit } from "./audit/operations.ts";
+import {
+  createBucket,
+  deleteBucket,
+  deleteSetting,
+  emptySetting,
+  getLocation,
+  getRequestPayment,
+  getVersioning,
+  headBucket,
+  listBuckets,
+  missingSetting,
+  putVersioning,
+} from "./bucket.ts";
+import type { Call } from "./call.ts";
+import { putObject, uploadPart } from "./copy.ts";
+import { getCors, preflight, putCors } from "./cors.ts";
+import { getBucketEncryption, putBucketEncryption } from "./data/encryption.ts";
+import { notImplemented, S3Error } from "./errors.ts";
+import { getLifecycle, putLifecycle } from "./lifecycle.ts";
+import { listBucket, listBucketUploads, listBucketVersions } from "./list.ts";
+import {
+  getLegalHold,
+  getLockConfiguration,
+  getRetention,
+  putLegalHold,
+  putLockConfiguration,
+  putRetention,
+} from "./lock/operations.ts";
+import { abortUpload, completeUpload, createUpload, listParts } from "./multipart.ts";
+import { getObject, getObjectAttributes, getObjectTagging } from "./object-read.ts";
+import {
+  deleteObject,
+  deleteObjects,
+  deleteObjectTagging,
+  putObjectTagging,
+} from "./object-write.ts";
+import { postObject } from "./post.ts";
+import type { S3Response, Target } from "./request.ts";
+import { isRefusedParameter } from "./unsupported.ts";
+
+/**
+ * The action that the caller must be allowed, or one of these:
+ * `key`: any valid access key. `any`: any grant on the bucket, or leave to list it. `new-object`:
+ * PutObject, and what the object's ACL and tags need. `each-key`: the operation checks each key.
+ * `form`: the operation authenticates the form. `none`: public.
+ */
+export type Access = Action | "key" | "any" | "new-object" | "each-key" | "form" | "none";
+
+export type Route = {
+  readonly name: string;
+  readonly access: Access;
+  readonly run: (call: Call) => S3Response | Promise<S3Response>;
+  /** Those of the `SELECTORS` that it honours. */
+  readonly parameters: readonly string[];
+  /** The conditional headers that it honours. */
+  readonly conditions: readonly string[];
+};
+
+const route = (
+  name: string,
+  access: Access,
+  run: Route["run"],
+  parameters = "",
+  conditions = "",
+): Route => ({
+  name,
+  access,
+  run,
+  parameters: parameters.split(" "),
+  conditions: conditions.split(" "),
+});
+
+/** An operation that has the name of its action. */
+const named = (action: Action, run: Route["run"], parameters = "", conditions = ""): Route =>
+  route(action, action, run, parameters, conditions);
+
+const ON_ETAG = "if-match if-none-match";
+const ON_VERSION = `${ON_ETAG} if-modified-since if-unmodified-since`;
+const OF_READ = `${ON_VERSION} range if-range`;
+const OF_COPY = `x-amz-copy-source ${ON_VERSION.replaceAll("if-", "x-amz-copy-source-if-")}`;
+const OF_DELETE = "if-match x-amz-if-match-size x-amz-if-match-last-modified-time";
+
+type Step = readonly [Action, Route["run"]];
+
+/** Get, put and delete one setting of a bucket. As in S3, deleting needs the action of putting. */
+const setting = (
+  resource: string,
+  name: SettingName,
+  title: string,
+  get: Step,
+  put: Step,
+): Record<string, Route> => ({
+  [`GET /bucket?${resource}`]: route(`Get${title}`, ...get),
+  [`PUT /bucket?${resource}`]: route(`Put${title}`, ...put),
+  [`DELETE /bucket?${resource}`]: route(`Delete${title}`, put[0], deleteSetting(name)),
+});
+
+/** By `METHOD /`, `METHOD /bucket` or `METHOD /bucket/key`, and `?subresource`. */
+export const ROUTES: ReadonlyMap<string, Route> = new Map(
+  Object.entries({
+    "GET /": route("ListBuckets", "key", listBuckets),
+    "PUT /bucket": named("CreateBucket", createBucket),
+    "DELETE /bucket": named("DeleteBucket", deleteBucket),
+    "HEAD /bucket": route("HeadBucket", "any", headBucket),
+    "GET /bucket": route("ListObjects", "ListBucket", listBucket),
+    "GET /bucket?versions": route("ListObjectVersions", "ListBucketVersions", listBucketVersions),
+    "GET /bucket?uploads": route(
+      "ListMultipartUploads",
+      "ListBucketMultipartUploads",
+      listBucketUploads,
+    ),
+    "GET /bucket?location": named("GetBucketLocation", getLocation),
+    "GET /bucket?requestPayment": named("GetBucketRequestPayment", getRequestPayment),
+    "GET /bucket?versioning": named("GetBucketVersioning", getVersioning),
+    "PUT /bucket?versioning": named("PutBucketVersioning", putVersioning),
+    "GET /bucket?cairn-audit": route("GetBucketAudit", "key", getAudit),
+    "PUT /bucket?cairn-audit": named("PutBucketAudit", putAudit),
+    "GET /bucket?acl": named("GetBucketAcl", getAcl),
+    "PUT /bucket?acl": named("PutBucketAcl", putBucketAcl),
+    "GET /bucket?policy": named("GetBucketPolicy", getPolicy),
+    "PUT /bucket?policy": named("PutBucketPolicy", putPolicy),
+    "DELETE /bucket?policy": named("DeleteBucketPolicy", deleteSetting("policy")),
+    "GET /bucket?policyStatus": named("GetBucketPolicyStatus", getPolicyStatus),
+    ...setting(
+      "publicAccessBlock",
+      "publicAccessBlock",
+      "PublicAccessBlock",
+      ["GetBucketPublicAccessBlock", getPublicAccessBlock],
+      ["PutBucketPublicAccessBlock", putPublicAccessBlock],
+    ),
+    ...setting(
+      "ownershipControls",
+      "ownership",
+      "BucketOwnershipControls",
+      ["GetBucketOwnershipControls", getOwnership],
+      ["PutBucketOwnershipControls", putOwnership],
+    ),
+    ...setting(
+      "cors",
+      "cors",
+      "BucketCors",
+      ["GetBucketCORS", getCors],
+      ["PutBucketCORS", putCors],
+    ),
+    ...setting(
+      "lifecycle",
+      "lifecycle",
+      "BucketLifecycle",
+      ["GetLifecycleConfiguration", getLifecycle],
+      ["PutLifecycleConfiguration", putLifecycle],
+    ),
+    ...setting(
+      "tagging",
+      "tagging",
+      "BucketTagging",
+      ["GetBucketTagging", getBucketTagging],
+      ["PutBucketTagging", putBucketTagging],
+    ),
+    ...setting(
+      "encryption",
+      "encryption",
+      "BucketEncryption",
+      ["GetEncryptionConfiguration", getBucketEncryption],
+      ["PutEncryptionConfiguration", putBucketEncryption],
+    ),
+    "GET /bucket?accelerate": named(
+      "GetAccelerateConfiguration",
+      emptySetting("AccelerateConfiguration"),
+    ),
+    "GET /bucket?logging": named("GetBucketLogging", emptySetting("BucketLoggingStatus")),
+    "GET /bucket?notification": named(
+      "GetBucketNotification",
+      emptySetting("NotificationConfiguration"),
+    ),
+    "GET /bucket?object-lock": named("GetBucketObjectLockConfiguration", getLockConfiguration),
+    "PUT /bucket?object-lock": named("PutBucketObjectLockConfiguration", putLockConfiguration),
+    "GET /bucket?replication": named(
+      "GetReplicationConfiguration",
+      missingSetting("ReplicationConfigurationNotFoundError"),
+    ),
+    "GET /bucket?website": named("GetBucketWebsite", missingSetting("NoSuchWebsiteConfiguration")),
+    "POST /bucket?delete": route("DeleteObjects", "each-key", deleteObjects),
+    "POST /bucket": route("PostObject", "form", postObject, "", ON_ETAG),
+    "OPTIONS /bucket": route("Preflight", "none", preflight),
+    "OPTIONS /bucket/key": route("Preflight", "none", preflight),
+    "GET /bucket/key": named("GetObject", getObject, "versionId partNumber", OF_READ),
+    "HEAD /bucket/key": route(
+      "HeadObject",
+      "GetObject",
+      getObject,
+      "versionId partNumber",
+      OF_READ,
+    ),
+    "PUT /bucket/key": route("PutObject", "new-object", putObject, "", `${ON_ETAG} ${OF_COPY}`),
+    "DELETE /bucket/key": named("DeleteObject", deleteObject, "versionId", OF_DELETE),
+    "GET /bucket/key?attributes": route(
+      "GetObjectAttributes",
+      "GetObject",
+      getObjectAttributes,
+      "versionId",
+    ),
+    "GET /bucket/key?cairn-proof": route("GetObjectProof", "GetObject", getProof, "versionId"),
+    "GET /bucket/key?acl": named("GetObjectAcl", getAcl, "versionId"),
+    "PUT /bucket/key?acl": named("PutObjectAcl", putObjectAcl, "versionId"),
+    "GET /bucket/key?tagging": named("GetObjectTagging", getObjectTagging, "versionId"),
+    "PUT /bucket/key?tagging": named("PutObjectTagging", putObjectTagging, "versionId"),
+    "DELETE /bucket/key?tagging": named("DeleteObjectTagging", deleteObjectTagging, "versionId"),
+    "GET /bucket/key?retention": named("GetObjectRetention", getRetention, "versionId"),
+    "PUT /bucket/key?retention": named("PutObjectRetention", putRetention, "versionId"),
+    "GET /bucket/key?legal-hold": named("GetObjectLegalHold", getLegalHold, "versionId"),
+    "PUT /bucket/key?legal-hold": named("PutObjectLegalHold", putLegalHold, "versionId"),
+    "POST /bucket/key?uploads": route("CreateMultipartUpload", "new-object", createUpload),
+    "PUT /bucket/key?uploadId": route(
+      "UploadPart",
+      "PutObject",
+      uploadPart,
+      "partNumber",
+      `${OF_COPY} x-amz-copy-source-range`,
+    ),
+    "POST /bucket/key?uploadId": route(
+      "CompleteMultipartUpload",
+      "PutObject",
+      completeUpload,
+      "",
+      ON_ETAG,
+    ),
+    "DELETE /bucket/key?uploadId": named("AbortMultipartUpload", abortUpload),
+    "GET /bucket/key?uploadId": route("ListParts", "ListMultipartUploadParts", listParts),
+  }),
+);
+
+export function routeOf(method: string, { bucket, key, query }: Target): Route {
+  const base = `${method} ${bucket === "" ? "/" : key === "" ? "/bucket" : "/bucket/key"}`;
+  const resource = [...query.keys()].find((name) => ROUTES.has(`${base}?${name}`));
+  const found = ROUTES.get(resource === undefined ? base : `${base}?${resource}`);
+  // A preflight repeats the parameters of the real request.
+  if (found?.run === preflight) return found;
+  for (const [name, value] of query) {
+    if (name === resource || found?.parameters.includes(name)) continue;
+    if (isRefusedParameter({ method, isObject: key !== "" }, name, value))
+      throw notImplemented(`${base}?${name}`);
+  }
+  if (found === undefined) throw new S3Error("MethodNotAllowed");
+  return found;
+}

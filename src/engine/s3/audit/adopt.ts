@@ -1,0 +1,112 @@
+/**
+ * Records the versions that a bucket had before its audit began. The master reads and hashes them in
+ * the order of a listing, while clients go on writing. A version that is recorded already is passed
+ * over, so a new master can begin again at the top.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { commit, scanPages, type TablePorts } from "../chunks/ports.ts";
+import { type Located, locate } from "../chunks/reader.ts";
+import type { Adopted } from "../metadata/commands.ts";
+import { listVersions, type Query } from "../metadata/listing.ts";
+import { findVersion } from "../metadata/objects.ts";
+import type { Rows } from "../metadata/rows.ts";
+import {
+  type Audit,
+  bucketRow,
+  type Digest,
+  keyParts,
+  objectRow,
+  prefixes,
+  rowKeys,
+  versionIdOf,
+} from "../metadata/schema.ts";
+import { auditOf, isRecorded } from "./trail.ts";
+
+const PAGE_VERSIONS = 256;
+/** A command goes out once its versions have this many parts or bytes. */
+const DIGEST_COUNT_MAX = 1_000;
+const READ_BYTES_MAX = 64 * 1_024 * 1_024;
+const RETRY_MS = 10_000;
+
+/** Reads a version, and gives the digest of each part, or the one of its bytes. */
+export type HashVersion = (located: Located) => Task<readonly Digest[]>;
+
+/** `retryAtMs` has, by audit, when to try again the versions that could not be read. */
+export function* adoptAll(
+  ports: TablePorts,
+  hash: HashVersion,
+  retryAtMs: Map<string, number>,
+): Task {
+  for (const [id, atMs] of retryAtMs) if (ports.upMs() >= atMs) retryAtMs.delete(id);
+  if (ports.leader() !== ports.self) return;
+  yield* scanPages(ports, prefixes.auditWork, function* (page) {
+    for (const { key } of page) {
+      const bucketId = keyParts.number(key);
+      const audit = ports.read((rows) => auditOf(rows, bucketId));
+      if (audit?.phase !== "adopting" || retryAtMs.has(audit.id)) continue;
+      yield* adopt(ports, hash, bucketId, audit);
+      retryAtMs.set(audit.id, ports.upMs() + RETRY_MS);
+    }
+  });
+}
+
+function* adopt(ports: TablePorts, hash: HashVersion, bucketId: number, audit: Audit): Task {
+  const named = { by: "", bucket: audit.bucket, bucketId, id: audit.id };
+  const items: Adopted[] = [];
+  const unsent = { digestCount: 0, bytes: 0 };
+  function* send(isLast: boolean): Task<boolean> {
+    Object.assign(unsent, { digestCount: 0, bytes: 0 });
+    const done = yield* commit(ports, {
+      kind: "audit-adopt",
+      ...named,
+      items: items.splice(0),
+      isLast,
+    });
+    return done.error === "" && ports.leader() === ports.self;
+  }
+  const fixed = { bucket: bucketId, prefix: "", delimiter: "", countMax: PAGE_VERSIONS };
+  let isComplete = true;
+  for (let query: Query = { ...fixed, marker: "", stampMarker: null }; ; ) {
+    const { entries, next } = ports.read((rows) => listVersions(rows, query));
+    for (const { key, row, head } of entries) {
+      if (isRecorded(audit, objectRow.decode(row.value))) continue;
+      const item = { key, versionId: versionIdOf(head), stamp: head.stamp };
+      const located = ports.read((rows) => stillThere(rows, audit.bucket, item));
+      if (located === null) continue;
+      try {
+        const isReadable = !head.isMarker && located.version.encryption?.isCustomer !== true;
+        const digests = isReadable ? yield* hash(located) : [];
+        items.push({ ...item, digests });
+        unsent.digestCount += digests.length;
+        unsent.bytes += head.size;
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+        // The next pass tries this one again. The others need not wait for it.
+        isComplete = false;
+        ports.mark(
+          "table.work-postponed",
+          `the audit of ${audit.bucket} cannot read ${JSON.stringify(key)}: ${error.message}`,
+        );
+      }
+      const isFull = unsent.digestCount >= DIGEST_COUNT_MAX || unsent.bytes >= READ_BYTES_MAX;
+      if (isFull && !(yield* send(false))) return;
+    }
+    const isLast = next === null && isComplete;
+    if ((items.length > 0 || isLast) && !(yield* send(isLast))) return;
+    if (next === null) return;
+    query = { ...fixed, marker: next.marker, stampMarker: next.entry?.head.stamp ?? null };
+    yield* sleep(ports, 1, "adopt");
+  }
+}
+
+function stillThere(
+  rows: Rows,
+  name: string,
+  { key, versionId, stamp }: Omit<Adopted, "digests">,
+): Located | null {
+  const bucket = rows.get(rowKeys.bucket(name), bucketRow);
+  const version = bucket && findVersion(rows, bucket, key, versionId)?.version;
+  return version?.stamp === stamp ? locate(rows, version) : null;
+}

@@ -1,0 +1,30 @@
+/**
+ * The records that are not in the log yet, for status and metrics.
+ */
+import { fromUtf8 } from "../../base/bytes.ts";
+import { AS_STORED, type Rows } from "../metadata/rows.ts";
+import { keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
+import { parseRecord } from "./record.ts";
+import { auditOf } from "./trail.ts";
+
+const BUCKET_COUNT_MAX = 1_000;
+
+export type Backlog = {
+  readonly auditBacklog: number;
+  /** When the oldest of them was written. */
+  readonly auditWaitsSinceMs: number | null;
+};
+
+export function backlogOf(rows: Rows): Backlog {
+  let auditBacklog = 0;
+  const times: number[] = [];
+  for (const { key } of rows.page(prefixes.auditWork, prefixes.auditWork, BUCKET_COUNT_MAX)) {
+    const bucketId = keyParts.number(key);
+    const { count = 0, logged = 0 } = auditOf(rows, bucketId) ?? {};
+    auditBacklog += count - logged;
+    const oldest = rows.get(rowKeys.record(bucketId, logged), AS_STORED);
+    const record = oldest && parseRecord(fromUtf8(oldest));
+    if (record) times.push(record.timeMs);
+  }
+  return { auditBacklog, auditWaitsSinceMs: times.length === 0 ? null : Math.min(...times) };
+}

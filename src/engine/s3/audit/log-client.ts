@@ -1,0 +1,66 @@
+/**
+ * How S3 reaches the cluster's own log. The node need not have a role in it: it asks a storage node
+ * to add entries, and a frontend what it has published.
+ */
+import { joinBytes } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { Hash, NodeId } from "../../base/ids.ts";
+import { type Host, within } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { bundleOf } from "../../log/format/entry.ts";
+import { type Answer, type AnswerOf, type Request, refusalError } from "../../wire/messages.ts";
+
+const ANSWER_MS = 2_000;
+
+export type LogRoles = {
+  readonly storages: readonly NodeId[];
+  readonly frontends: readonly NodeId[];
+};
+
+export class LogClient {
+  private readonly host: Host;
+  private readonly roles: () => LogRoles;
+  private turn = 0;
+
+  constructor(host: Host, roles: () => LogRoles) {
+    this.host = host;
+    this.roles = roles;
+  }
+
+  /** Goes on with other nodes. One that answers may still be cut off from the merge. */
+  moveOn(): void {
+    this.turn++;
+  }
+
+  *add(entries: readonly Uint8Array[]): Task {
+    yield* this.ask("storages", { kind: "chunk.log-add", bundle: bundleOf(entries) }, "chunk.ack");
+  }
+
+  /** How many of the first leaves are published. With `proves`, also the proof of the first one. */
+  *find(leaves: readonly Hash[], proves = false): Task<AnswerOf<"chunk.log-has">> {
+    const request = { kind: "chunk.log-find", hashes: joinBytes(leaves), proves } as const;
+    return yield* this.ask("frontends", request, "chunk.log-has");
+  }
+
+  /** Tries each node of the role once, this one first. */
+  private *ask<Kind extends Answer["kind"]>(
+    role: keyof LogRoles,
+    request: Request,
+    kind: Kind,
+  ): Task<AnswerOf<Kind>> {
+    const { host } = this;
+    const nodes = this.roles()[role];
+    const from = Math.max(0, nodes.indexOf(host.self)) + this.turn;
+    let failure = new EngineError("UNAVAILABLE", `none of the log's ${role} answers`);
+    for (let at = 0; at < nodes.length; at++) {
+      const call = host.call(nodes[(from + at) % nodes.length] as NodeId, request);
+      const answer = (yield* within(host, ANSWER_MS, call)) ? call.result() : null;
+      if (answer?.kind === kind) {
+        this.turn += at;
+        return answer as AnswerOf<Kind>;
+      }
+      if (answer?.kind === "refused") failure = refusalError(answer);
+    }
+    throw failure;
+  }
+}

@@ -1,0 +1,190 @@
+/**
+ * The public formats of an audited bucket (docs/design/audit.md): the record of one change, the
+ * signed leaf that commits the log to it, and the digest of an object's bytes.
+ */
+import { fromBase64, fromUtf8, utf8 } from "../../base/bytes.ts";
+import { signEd25519, verifyEd25519, verifyEd25519InPool } from "../../base/ed25519.ts";
+import type { Digest } from "../metadata/schema.ts";
+
+/** These change which versions the bucket has. `adopt` names one from before the audit began. */
+export const VERSION_OPS: readonly string[] = ["put", "adopt", "mark", "delete"];
+
+export type AuditRecord = {
+  readonly bucket: string;
+  readonly seq: number;
+  /** The hash of the record before, or the audit's ID in a `start`. */
+  readonly prev: string;
+  readonly timeMs: number;
+  /** An access key, `anonymous`, `lifecycle` or `cairn`. */
+  readonly by: string;
+  readonly op: string;
+  readonly key?: string | undefined;
+  readonly version?: string | undefined;
+  /** Orders the versions of a key. */
+  readonly stamp?: number | undefined;
+  readonly size?: number | undefined;
+  /** Absent from a delete marker. */
+  readonly etag?: string | undefined;
+  /** Absent under a customer key. With `parts`, it is the hash of their list. */
+  readonly sha256?: string | undefined;
+  readonly parts?: number | undefined;
+  /** For people: the name of a setting, or its new value. */
+  readonly detail?: string | undefined;
+  /** Keeps the hash from confirming a guess at the rest. */
+  readonly salt: string;
+};
+
+/** In the order of the text. */
+const FIELD_TYPES: Readonly<Record<keyof AuditRecord, "string" | "number">> = {
+  bucket: "string",
+  seq: "number",
+  prev: "string",
+  timeMs: "number",
+  by: "string",
+  op: "string",
+  key: "string",
+  version: "string",
+  stamp: "number",
+  size: "number",
+  etag: "string",
+  sha256: "string",
+  parts: "number",
+  detail: "string",
+  salt: "string",
+};
+const FIELDS = Object.keys(FIELD_TYPES) as (keyof AuditRecord)[];
+const OF_ALL: readonly (keyof AuditRecord)[] = [
+  "bucket",
+  "seq",
+  "prev",
+  "timeMs",
+  "by",
+  "op",
+  "salt",
+];
+const OF_VERSIONS: readonly (keyof AuditRecord)[] = [...OF_ALL, "key", "version", "stamp"];
+/** The largest that a Date holds. */
+const TIME_MS_MAX = 8.64e15;
+
+export const hashOf = (text: string | Uint8Array): string => Bun.SHA256.hash(text, "hex");
+
+/** One line of JSON. */
+export const recordText = (record: AuditRecord): string => JSON.stringify(record, FIELDS);
+
+/** Null unless the text is exactly what `recordText` gives. */
+export function parseRecord(text: string): AuditRecord | null {
+  let record: AuditRecord;
+  try {
+    record = { ...JSON.parse(text) };
+  } catch {
+    return null;
+  }
+  const required = VERSION_OPS.includes(record.op) ? OF_VERSIONS : OF_ALL;
+  const isValid = FIELDS.every((name) => {
+    const value = record[name];
+    if (value === undefined) return !required.includes(name);
+    if (FIELD_TYPES[name] === "string") return typeof value === "string";
+    return Number.isSafeInteger(value) && Number(value) >= 0;
+  });
+  return isValid && record.timeMs <= TIME_MS_MAX && recordText(record) === text ? record : null;
+}
+
+export const partsText = (parts: readonly Digest[]): string =>
+  parts.map(({ size, sha256 }) => `${size} ${sha256}\n`).join("");
+
+/** Null unless the text is the list that the record's digest covers. */
+export function parseParts(text: string, record: Pick<AuditRecord, "sha256">): Digest[] | null {
+  if (hashOf(text) !== record.sha256) return null;
+  const parts = Array.from(text.matchAll(/^(\d{1,15}) ([0-9a-f]{64})$/gm), ([, size, sha256]) => ({
+    size: Number(size),
+    sha256: sha256 as string,
+  }));
+  return partsText(parts) === text ? parts : null;
+}
+
+/** Hashes a stream in pieces of the given sizes. The last piece takes whatever remains. */
+export class PieceHasher {
+  private readonly sizes: readonly number[];
+  private readonly done: Digest[] = [];
+  private hasher = new Bun.CryptoHasher("sha256");
+  private size = 0;
+
+  constructor(sizes: readonly number[] = []) {
+    this.sizes = sizes;
+  }
+
+  update(data: Uint8Array): void {
+    let rest = data;
+    for (let room = this.room(); rest.length > room; room = this.room()) {
+      this.take(rest.subarray(0, room));
+      this.endPiece();
+      rest = rest.subarray(room);
+    }
+    this.take(rest);
+  }
+
+  finish(): Digest[] {
+    do this.endPiece();
+    while (this.done.length < this.sizes.length);
+    return this.done;
+  }
+
+  private room(): number {
+    const isLast = this.done.length >= this.sizes.length - 1;
+    return isLast ? Number.POSITIVE_INFINITY : (this.sizes[this.done.length] ?? 0) - this.size;
+  }
+
+  private take(data: Uint8Array): void {
+    this.hasher.update(data);
+    this.size += data.length;
+  }
+
+  private endPiece(): void {
+    this.done.push({ size: this.size, sha256: this.hasher.digest("hex") });
+    this.hasher = new Bun.CryptoHasher("sha256");
+    this.size = 0;
+  }
+}
+
+/** What a record's `sha256` is for these pieces. */
+export const digestOf = (pieces: readonly Digest[], isMultipart: boolean): string | undefined =>
+  isMultipart && pieces.length > 0 ? hashOf(partsText(pieces)) : pieces[0]?.sha256;
+
+/** `id` is the public key of the bucket's audit, in hex. */
+export type Leaf = { readonly id: string; readonly seq: number; readonly hash: string };
+
+const LEAF_START = "cairn/s3-audit@v1";
+const LEAF_FORM = /^(\S+ ([0-9a-f]{64}) (0|[1-9]\d{0,14}) ([0-9a-f]{64})) (\S{88})$/;
+const LEAF_BYTES_MAX = 256;
+
+export function signLeaf(seed: Uint8Array, { id, seq, hash }: Leaf): Uint8Array {
+  const body = `${LEAF_START} ${id} ${seq} ${hash}`;
+  return utf8(`${body} ${signEd25519(seed, utf8(body)).toBase64()}`);
+}
+
+type Claimed = readonly [leaf: Leaf, ...signed: Parameters<typeof verifyEd25519>];
+
+function claimedBy(entry: Uint8Array, wantedId: string): Claimed | null {
+  const text = entry.length > LEAF_BYTES_MAX ? "" : fromUtf8(entry);
+  if (!text.startsWith(`${LEAF_START} ${wantedId}`) || text.length !== entry.length) return null;
+  const [, body = "", id = "", seq = "", hash = "", signed = ""] = LEAF_FORM.exec(text) ?? [];
+  const signature = fromBase64(signed);
+  if (body === "" || signature?.toBase64() !== signed) return null;
+  return [{ id, seq: Number(seq), hash }, Uint8Array.fromHex(id), utf8(body), signature];
+}
+
+/** Null unless the entry is a leaf that the key of this ID signed. Without an ID, any key will do. */
+export function openLeaf(entry: Uint8Array, wantedId = ""): Leaf | null {
+  const claimed = claimedBy(entry, wantedId);
+  if (claimed === null) return null;
+  const [leaf, ...signed] = claimed;
+  return verifyEd25519(...signed) ? leaf : null;
+}
+
+/** The same on another thread. */
+export async function openLeafInPool(entry: Uint8Array, wantedId: string): Promise<Leaf | null> {
+  const claimed = claimedBy(entry, wantedId);
+  if (claimed === null) return null;
+  const [leaf, ...signed] = claimed;
+  return (await verifyEd25519InPool(...signed)) ? leaf : null;
+}

@@ -1,0 +1,170 @@
+/**
+ * Carries the records of audited buckets into the log. The master signs a leaf for each record after
+ * a bucket's cursor, adds it, and moves the cursor once the leaf is published. Signatures are
+ * deterministic and the log holds equal bytes once, so any master may send any leaf again.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Hash } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
+import { leafHash } from "../../log/format/merkle.ts";
+import { AUDIT_ITEMS_MAX, LEAF_COUNT_MAX } from "../../wire/s3-messages.ts";
+import { commit, type TablePorts } from "../chunks/ports.ts";
+import { AS_STORED, after, type Rows } from "../metadata/rows.ts";
+import { type Audit, keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
+import type { LogClient } from "./log-client.ts";
+import { hashOf, signLeaf } from "./record.ts";
+import { auditOf } from "./trail.ts";
+
+/** Leaves that are added and not yet published. */
+const WINDOW_COUNT = 8_192;
+/** Leaves that are signed in one turn of the event loop. */
+const BATCH_COUNT = 256;
+/** After this long without a published leaf, all are sent again. */
+const STALL_MS = 5_000;
+const SAVE_MS = 1_000;
+/** A round of the merge costs as much as dozens of PUTs, so after this many leaves the next ones gather. */
+const BUSY_COUNT = 8;
+const GATHER_MS = 500;
+
+/** Opens the signing key of a bucket. Throws an EngineError if this node cannot. */
+export type SeedOf = (audit: Audit) => Uint8Array;
+type Sent = { readonly bucketId: number; readonly seq: number; readonly hash: Hash };
+
+export function leafOf(
+  rows: Rows,
+  bucketId: number,
+  seq: number,
+  audit: Audit,
+  seed: Uint8Array,
+): Uint8Array {
+  const text = rows.get(rowKeys.record(bucketId, seq), AS_STORED);
+  if (text === null) throw new EngineError("NOT_FOUND", `record ${seq} of ${audit.id} is missing`);
+  return signLeaf(seed, { id: audit.id, seq, hash: hashOf(text) });
+}
+
+export class Relay {
+  private readonly ports: TablePorts;
+  private readonly log: LogClient;
+  private readonly seedOf: SeedOf;
+  /** In the order of sending, and so in order within each bucket. */
+  private flight: Sent[] = [];
+  /** By bucket: the record after those that were sent, and after those seen in the log. */
+  private readonly sent = new Map<number, number>();
+  private readonly published = new Map<number, number>();
+  /** The buckets take turns: the next batch begins at this row. */
+  private from: Uint8Array = prefixes.auditWork;
+  private progressMs = 0;
+  private gathersUntilMs = 0;
+  private savedMs = Number.NEGATIVE_INFINITY;
+
+  constructor(ports: TablePorts, log: LogClient, seedOf: SeedOf) {
+    this.ports = ports;
+    this.log = log;
+    this.seedOf = seedOf;
+  }
+
+  *turn(): Task {
+    const { ports } = this;
+    if (ports.leader() !== ports.self) {
+      this.forget();
+      this.published.clear();
+      return;
+    }
+    yield* this.confirm();
+    if (ports.upMs() - this.savedMs >= SAVE_MS) yield* this.save();
+    if (ports.upMs() < this.gathersUntilMs) return;
+    const [startMs, before] = [ports.upMs(), this.flight.length];
+    while (this.flight.length < WINDOW_COUNT && (yield* this.send()) === BATCH_COUNT);
+    if (this.flight.length - before >= BUSY_COUNT) this.gathersUntilMs = startMs + GATHER_MS;
+  }
+
+  private forget(): void {
+    this.flight = [];
+    this.sent.clear();
+  }
+
+  private *confirm(): Task {
+    const { ports, log } = this;
+    while (this.flight.length > 0) {
+      const asked = this.flight.slice(0, LEAF_COUNT_MAX);
+      const { count } = yield* log.find(asked.map(({ hash }) => hash));
+      for (const { bucketId, seq } of this.flight.splice(0, count))
+        this.published.set(bucketId, seq + 1);
+      if (count > 0) this.progressMs = ports.upMs();
+      if (count < asked.length) break;
+    }
+    if (this.flight.length === 0 || ports.upMs() - this.progressMs < STALL_MS) return;
+    ports.mark(
+      "table.work-postponed",
+      `${this.flight.length} leaves are not published yet, and are sent again`,
+    );
+    this.forget();
+    log.moveOn();
+  }
+
+  /** Returns how many leaves it added. */
+  private *send(): Task<number> {
+    const batch = this.ports.read((rows) => this.nextBatch(rows));
+    if (batch.length === 0) return 0;
+    yield* this.log.add(batch.map(({ leaf }) => leaf));
+    if (this.flight.length === 0) this.progressMs = this.ports.upMs();
+    for (const { bucketId, seq, leaf } of batch) {
+      this.flight.push({ bucketId, seq, hash: leafHash(leaf) });
+      this.sent.set(bucketId, seq + 1);
+    }
+    return batch.length;
+  }
+
+  private nextBatch(rows: Rows): { bucketId: number; seq: number; leaf: Uint8Array }[] {
+    const batch: ReturnType<Relay["nextBatch"]> = [];
+    const page = rows.page(prefixes.auditWork, this.from, AUDIT_ITEMS_MAX);
+    const isResumed = this.from !== prefixes.auditWork;
+    for (const { key } of page) {
+      this.from = after(key);
+      const bucketId = keyParts.number(key);
+      const audit = auditOf(rows, bucketId);
+      if (audit === null) continue;
+      const known = [this.sent, this.published].map((counts) => counts.get(bucketId) ?? 0);
+      const from = Math.max(audit.logged, ...known);
+      const to = Math.min(audit.count, from + BATCH_COUNT - batch.length);
+      if (from >= to) continue;
+      try {
+        const seed = this.seedOf(audit);
+        for (let seq = from; seq < to; seq++)
+          batch.push({ bucketId, seq, leaf: leafOf(rows, bucketId, seq, audit, seed) });
+      } catch (error) {
+        // A lost key or record holds up only its own bucket.
+        if (!(error instanceof EngineError)) throw error;
+        this.ports.mark("table.work-postponed", error.message);
+      }
+      if (batch.length === BATCH_COUNT) return batch;
+    }
+    if (page.length === AUDIT_ITEMS_MAX) return batch;
+    this.from = prefixes.auditWork;
+    return batch.length === 0 && isResumed ? this.nextBatch(rows) : batch;
+  }
+
+  /** Commits the cursors. That also lets the master remove the records of deleted buckets. */
+  private *save(): Task {
+    const { ports, published, sent } = this;
+    const items = ports.read((rows) => {
+      const ended = rows
+        .page(prefixes.auditWork, prefixes.auditWork, AUDIT_ITEMS_MAX)
+        .map(({ key }) => keyParts.number(key))
+        .filter((bucketId) => {
+          const audit = auditOf(rows, bucketId);
+          return audit?.phase === "deleted" && audit.logged === audit.count;
+        });
+      return [...new Set([...published.keys(), ...ended])]
+        .slice(0, AUDIT_ITEMS_MAX)
+        .map((bucketId) => ({ bucketId, count: published.get(bucketId) ?? 0 }));
+    });
+    this.savedMs = ports.upMs();
+    if (items.length === 0) return;
+    yield* commit(ports, { kind: "audit-logged", items });
+    for (const { bucketId, count } of items) {
+      published.delete(bucketId);
+      if (sent.get(bucketId) === count) sent.delete(bucketId);
+    }
+  }
+}

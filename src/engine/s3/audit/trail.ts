@@ -1,0 +1,148 @@
+/**
+ * The records of an audited bucket, as the master writes them: in the commit of the change itself,
+ * numbered without gaps, and each with the hash of the one before.
+ */
+import { utf8 } from "../../base/bytes.ts";
+import type { CommandOf } from "../metadata/commands.ts";
+import { locksText } from "../metadata/locks.ts";
+import { Refusal } from "../metadata/refusal.ts";
+import { NO_VALUE, type Rows } from "../metadata/rows.ts";
+import {
+  type Audit,
+  auditRow,
+  type Digest,
+  digestsRow,
+  type ObjectVersion,
+  rowKeys,
+  versionIdOf,
+} from "../metadata/schema.ts";
+import { type AuditRecord, digestOf, hashOf, recordText } from "./record.ts";
+
+/** With this many records waiting for the log, the bucket refuses changes. */
+export const BACKLOG_COUNT_MAX = 1_000_000;
+/** Rows of deleted buckets that one command removes. */
+const FORGOTTEN_COUNT_MAX = 4_096;
+const SALT_LENGTH = 32;
+
+type Noted = Omit<AuditRecord, "bucket" | "seq" | "prev" | "timeMs" | "by" | "salt">;
+/** `bucketId` is 0 for a command about no bucket. */
+export type Cause = { readonly bucketId: number; readonly by: string };
+
+export const auditOf = (rows: Rows, bucket: number): Audit | null =>
+  rows.get(rowKeys.audit(bucket), auditRow);
+
+/** Whether the version has a record under the audit's current ID. */
+export const isRecorded = ({ first }: Audit, { auditSeq }: ObjectVersion): boolean =>
+  auditSeq !== null && auditSeq >= first;
+
+/** The records of one command. In a bucket that is not audited, it does nothing. */
+export class Trail {
+  /** Who makes the next change. */
+  by: string;
+  private readonly rows: Rows;
+  private readonly cause: Cause;
+  private readonly timeMs: number;
+  private state: Audit | null;
+  private isChanged = false;
+
+  constructor(rows: Rows, cause: Cause, timeMs: number) {
+    this.rows = rows;
+    this.cause = cause;
+    this.timeMs = timeMs;
+    this.by = cause.by || "anonymous";
+    this.state = cause.bucketId === 0 ? null : auditOf(rows, cause.bucketId);
+  }
+
+  get audit(): Audit | null {
+    return this.state;
+  }
+
+  /** Begins the audit, or begins it again under a new ID in place of `replaces`. */
+  start({ bucket, id, sealedSeed, saltKey, replaces }: CommandOf<"audit-start">): void {
+    const { state } = this;
+    if ((state?.id ?? null) !== replaces) throw new Refusal("OperationAborted");
+    const first = state?.count ?? 0;
+    const numbers = { first, count: first, logged: first };
+    this.state = { bucket, id, sealedSeed, saltKey, ...numbers, head: id, phase: "adopting" };
+    this.note({ op: "start" });
+  }
+
+  /** `ready`: every version has a record. `deleted`: the bucket is gone. */
+  enter(phase: "ready" | "deleted"): void {
+    if (this.state === null) return;
+    this.state = { ...this.state, phase };
+    this.note({ op: phase });
+  }
+
+  /** Returns the record's number. */
+  note(noted: Noted): number | null {
+    const { state, rows, timeMs, by } = this;
+    if (state === null) return null;
+    const { bucketId } = this.cause;
+    const { bucket, count: seq, head: prev, logged } = state;
+    if (seq - logged >= BACKLOG_COUNT_MAX) throw new Refusal("AuditBacklog");
+    const salt = hashOf(`${state.saltKey} ${seq}`).slice(0, SALT_LENGTH);
+    const text = utf8(recordText({ bucket, seq, prev, timeMs, by, ...noted, salt }));
+    rows.put(rowKeys.record(bucketId, seq), text);
+    if (seq === logged) rows.put(rowKeys.auditWork(bucketId), NO_VALUE);
+    this.state = { ...state, count: seq + 1, head: hashOf(text) };
+    this.isChanged = true;
+    return seq;
+  }
+
+  /** A change to a version that leaves its bytes alone. */
+  noteOn(op: string, key: string, version: ObjectVersion, detail?: string): void {
+    this.note({ op, key, version: versionIdOf(version), stamp: version.stamp, detail });
+  }
+
+  /** `digests` are those of the object's parts, or the one of its bytes. */
+  noteVersion(
+    op: "put" | "adopt",
+    key: string,
+    version: Omit<ObjectVersion, "auditSeq">,
+    digests: readonly Digest[] | null,
+  ): number | null {
+    if (this.state === null) return null;
+    const { stamp, size, etag, isMarker, manifest, encryption } = version;
+    const named = { key, version: versionIdOf(version), stamp };
+    if (isMarker) return this.note({ op: op === "put" ? "mark" : op, ...named });
+    // The gateway read the body before the audit began. The client sends it again.
+    if (digests === null) throw new Refusal("AuditBegan");
+    // Only the client may reveal anything about the data under its key.
+    const pieces = encryption?.isCustomer === true ? [] : digests;
+    const parts = manifest === null || pieces.length === 0 ? undefined : pieces.length;
+    const sha256 = digestOf(pieces, manifest !== null);
+    if (parts !== undefined)
+      this.rows.put(
+        rowKeys.recordParts(this.cause.bucketId, this.state.count),
+        digestsRow.encode({ digests: pieces }),
+      );
+    return this.note({ op, ...named, size, etag, sha256, parts, detail: locksText(version) });
+  }
+
+  settle(): void {
+    if (this.isChanged && this.state !== null)
+      this.rows.put(rowKeys.audit(this.cause.bucketId), auditRow.encode(this.state));
+  }
+}
+
+/** Moves the cursors of the relay. A deleted bucket's records go once all of them are in the log. */
+export function noteLogged(rows: Rows, { items }: CommandOf<"audit-logged">): void {
+  let room = FORGOTTEN_COUNT_MAX;
+  for (const { bucketId, count } of items) {
+    const before = auditOf(rows, bucketId);
+    if (before === null) continue;
+    const audit = { ...before, logged: Math.min(before.count, Math.max(before.logged, count)) };
+    rows.put(rowKeys.audit(bucketId), auditRow.encode(audit));
+    if (audit.logged < audit.count || audit.phase === "adopting") continue;
+    if (audit.phase === "deleted") {
+      const prefix = rowKeys.recordsOf(bucketId);
+      const page = room === 0 ? [] : rows.page(prefix, prefix, room);
+      for (const { key } of page) rows.delete(key);
+      room -= page.length;
+      if (room === 0) continue;
+      rows.delete(rowKeys.audit(bucketId));
+    }
+    rows.delete(rowKeys.auditWork(bucketId));
+  }
+}

@@ -1,0 +1,34 @@
+/**
+ * The background work of audited buckets on one node. Only the master does any.
+ */
+import type { Future } from "../../host/task.ts";
+import type { TableNode } from "../chunks/node.ts";
+import { prefixes } from "../metadata/schema.ts";
+import { adoptAll, type HashVersion } from "./adopt.ts";
+import type { LogClient } from "./log-client.ts";
+import { Relay, type SeedOf } from "./relay.ts";
+
+const RELAY_MS = 100;
+const IDLE_MS = 1_000;
+
+/** The futures end only with an error that is a bug. */
+export function startAuditWork(
+  table: TableNode,
+  log: LogClient,
+  seedOf: SeedOf,
+  hash: HashVersion,
+): Future<void>[] {
+  const { ports } = table;
+  const relay = new Relay(ports, log, seedOf);
+  const retryAtMs = new Map<string, number>();
+  let isNeeded = false;
+  function* turn(): ReturnType<Relay["turn"]> {
+    isNeeded =
+      ports.leader() === ports.self && ports.read((rows) => rows.first(prefixes.audit) !== null);
+    yield* relay.turn();
+  }
+  return [
+    table.every(() => (isNeeded ? RELAY_MS : IDLE_MS), turn),
+    table.every(IDLE_MS, () => adoptAll(ports, hash, retryAtMs)),
+  ];
+}

@@ -1,0 +1,52 @@
+/**
+ * A chunk is the body of one PUT or part, cut into blocks of a fixed size. Each block ends in an
+ * xxHash3-64 of its data, seeded with the chunk's ID and the block's index, so a correct block in
+ * the wrong place fails too. Blocks have the same form on the wire and on disk.
+ */
+import { putBytes, readU32be, writeU32be } from "../../base/bytes.ts";
+import type { ChunkId } from "../metadata/schema.ts";
+
+export const CHECKSUM_BYTES = 8;
+
+export const blockCountOf = (size: number, blockBytes: number): number =>
+  Math.ceil(size / blockBytes);
+
+/** The bytes that a chunk of this size takes in a chunk store. */
+export const storedBytesOf = (size: number, blockBytes: number): number =>
+  size + blockCountOf(size, blockBytes) * CHECKSUM_BYTES;
+
+/**
+ * The format has a 32-bit seed. This runtime's XXH3 would ignore the upper half by itself, but a
+ * later one may not.
+ */
+const checksumOf = (id: ChunkId, index: number, data: Uint8Array): bigint =>
+  Bun.hash.xxHash3(data, Bun.hash.xxHash3(`${id}/${index}`) & 0xffff_ffffn);
+
+/** Joins `length` bytes of data and appends their checksum. */
+export function makeBlock(
+  id: ChunkId,
+  index: number,
+  pieces: readonly Uint8Array[],
+  length: number,
+): Uint8Array {
+  const block = new Uint8Array(length + CHECKSUM_BYTES);
+  let at = 0;
+  for (const piece of pieces) {
+    putBytes(block, at, piece);
+    at += piece.length;
+  }
+  const sum = checksumOf(id, index, block.subarray(0, length));
+  writeU32be(block, length, Number(sum >> 32n));
+  writeU32be(block, length + 4, Number(sum & 0xffff_ffffn));
+  return block;
+}
+
+export const dataOf = (block: Uint8Array): Uint8Array =>
+  block.subarray(0, block.length - CHECKSUM_BYTES);
+
+export function isIntact(id: ChunkId, index: number, block: Uint8Array): boolean {
+  const length = block.length - CHECKSUM_BYTES;
+  if (length <= 0) return false;
+  const stored = (BigInt(readU32be(block, length)) << 32n) | BigInt(readU32be(block, length + 4));
+  return stored === checksumOf(id, index, dataOf(block));
+}

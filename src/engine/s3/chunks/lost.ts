@@ -1,0 +1,58 @@
+/**
+ * Finds the objects that lost chunks belong to. A chunk's row does not name its objects, so this
+ * reads every object's row.
+ */
+import type { Task } from "../../host/task.ts";
+import type { Row } from "../metadata/rows.ts";
+import {
+  bucketRow,
+  type ChunkId,
+  keyParts,
+  objectRow,
+  prefixes,
+  versionIdOf,
+} from "../metadata/schema.ts";
+import { scanPages, type TablePorts } from "./ports.ts";
+import { partsOf } from "./reader.ts";
+
+/** Further objects are counted, not named. */
+const NAMED_MAX = 1_000;
+
+export type LostObject = {
+  readonly bucket: string;
+  readonly key: string;
+  readonly versionId: string;
+  readonly isCurrent: boolean;
+};
+export type LostObjects = { readonly lost: LostObject[]; lostCount: number };
+
+export function* findLostObjects(
+  ports: TablePorts,
+  chunks: ReadonlySet<ChunkId>,
+): Task<LostObjects> {
+  const found: LostObjects = { lost: [], lostCount: 0 };
+  const buckets = new Map<number, string>();
+  const scan = (prefix: Uint8Array, visit: (row: Row) => void): Task<void> =>
+    // biome-ignore lint/correctness/useYield: a page needs no waiting
+    scanPages(ports, prefix, function* (page) {
+      for (const row of page) visit(row);
+    });
+  const check = ({ key, value }: Row, isCurrent: boolean): void => {
+    const version = objectRow.decode(value);
+    const pieces = ports.read((rows) => partsOf(rows, version)) ?? [version];
+    if (!pieces.some(({ chunk }) => chunk !== null && chunks.has(chunk))) return;
+    if (++found.lostCount > NAMED_MAX) return;
+    found.lost.push({
+      bucket: buckets.get(keyParts.number(key)) ?? "",
+      key: isCurrent ? keyParts.currentKey(key) : keyParts.stampedKey(key),
+      versionId: versionIdOf(version),
+      isCurrent,
+    });
+  };
+  yield* scan(prefixes.bucket, ({ key, value }) =>
+    buckets.set(bucketRow.decode(value).id, keyParts.name(key)),
+  );
+  yield* scan(prefixes.current, (row) => check(row, true));
+  yield* scan(prefixes.older, (row) => check(row, false));
+  return found;
+}

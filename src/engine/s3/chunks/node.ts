@@ -1,0 +1,339 @@
+/**
+ * The S3 data path of one node: the chunk store, the writers and readers of its gateway, and the
+ * background work. The real node and the simulator both run this class. A cluster that has never
+ * used S3 commits nothing and sends nothing from here.
+ */
+
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { within } from "../../host/host.ts";
+import { Future, spawnQueued, type Task } from "../../host/task.ts";
+import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import type { TableCommand } from "../metadata/commands.ts";
+import { isUpgraded, isUsed, needsUpgrade, TABLE_FORMAT } from "../metadata/format.ts";
+import { type Chunk, type ChunkId, COPY_COUNT } from "../metadata/schema.ts";
+import type { Done } from "../metadata/service.ts";
+import { AgreedClock } from "./clock.ts";
+import { type CollectOptions, Collector, type CollectReport, emptyCollect } from "./collector.ts";
+import { type ExpiryReport, expire } from "./expiry.ts";
+import { findLostObjects } from "./lost.ts";
+import { Placement } from "./placement.ts";
+import { catchUp, commit, type TablePorts } from "./ports.ts";
+import { ChunkReader, type Span } from "./reader.ts";
+import { type Census, rebalance, takeCensus } from "./rebalance.ts";
+import { emptyRepair, Repairer, type RepairReport } from "./repair.ts";
+import { Sessions } from "./sessions.ts";
+import { ChunkStore } from "./store.ts";
+import { FORMAT_CHUNK, Upgrader } from "./upgrade.ts";
+import { ChunkWriter } from "./writer.ts";
+
+const PROBE_DOWN_MS = 1_000;
+const PROBE_ALL_MS = 15_000;
+const DEDICATE_MS = 1_000;
+const WITHDRAW_AFTER_MS = 5_000;
+const REPAIR_MS = 2_000;
+/** A pass that could not repair everything is repeated after this long. */
+const RETRY_MS = 30_000;
+const REBALANCE_MS = 5_000;
+const FLOOR_MS = 60_000;
+const COLLECT_MS = 600_000;
+const EXPIRE_MS = 600_000;
+const AUDIT_MS = 6 * 3_600_000;
+const SCRUB_MS = 7 * 86_400_000;
+/** 16 MiB/s. */
+const SCRUB_BYTES_PER_MS = 16_777;
+/** Blocks in flight for all transfers of a node together, and for one of them. */
+const BLOCKS_IN_FLIGHT = 64;
+const WINDOW_BLOCKS_MAX = 8;
+
+type PeriodMs = number | (() => number);
+
+/** One body on its way to the chunk stores. Call `commit` or `abandon` at the end. */
+export type BodyWriter = {
+  /** The chunk's ID. Whoever asks for it must write some data. */
+  id(): Task<ChunkId>;
+  write(data: Uint8Array): Task<void>;
+  /** Waits until the next block could be sent at once. */
+  drain(): Task<void>;
+  /** Makes the data durable, then sends the command that references it. Null: the body is empty. */
+  commit(command: (chunk: Chunk | null) => TableCommand): Task<Done>;
+  /** Does nothing after a commit. */
+  abandon(): void;
+};
+
+export class TableNode {
+  readonly ports: TablePorts;
+  readonly store: ChunkStore;
+  readonly placement: Placement;
+  readonly sessions: Sessions;
+  readonly collector: Collector;
+  readonly upgrader: Upgrader;
+  readonly clock: AgreedClock;
+  /** Of the newest collector pass; null before the first. */
+  lastCollect: CollectReport | null = null;
+  /** Uploads and downloads in progress. They share `BLOCKS_IN_FLIGHT`. */
+  transferCount = 0;
+  /** This node is the master of a slaves-only cluster, and has closed its S3 port. */
+  isWithdrawn = false;
+  private leadsSinceMs = 0;
+  readonly repairer: Repairer;
+  private reviewedMs = 0;
+  private audited = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
+  private balanced = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
+
+  constructor(ports: TablePorts) {
+    this.ports = ports;
+    this.store = new ChunkStore(ports);
+    this.placement = new Placement(ports);
+    this.upgrader = new Upgrader(ports);
+    this.clock = new AgreedClock(ports);
+    this.sessions = new Sessions(ports);
+    this.repairer = new Repairer(ports, this.placement, this.sessions, this.store);
+    this.collector = new Collector(ports, this.repairer, this.store);
+  }
+
+  /** Answers a `chunk.*` request. */
+  *answer(body: Request): Task<Answer> {
+    if (body.kind === "chunk.read" && body.id === FORMAT_CHUNK)
+      return { kind: "chunk.block", block: Uint8Array.of(TABLE_FORMAT) };
+    if (body.kind === "chunk.clock") return { kind: "chunk.clock-is", ...this.clock.read() };
+    if (body.kind !== "chunk.serves") return yield* this.store.answer(body);
+    return this.ports.isGateOpen() ? { kind: "chunk.ack" } : refused("NOT_READY", "gate shut");
+  }
+
+  /** Sends a command to the master, after upgrading the rows if it needs that. */
+  *commit(command: TableCommand): Task<Done> {
+    if (needsUpgrade(command)) yield* this.upgrader.require();
+    // While a new cluster has all its nodes. Later, one that is down would delay the upgrade.
+    if (command.kind === "create-bucket") yield* this.upgrader.obstacle();
+    return yield* commit(this.ports, yield* this.clock.dated(command));
+  }
+
+  /**
+   * The largest object that may be inline now. Every member stores such an object, so there is none
+   * while the master is to carry no data, or while a member is short of space.
+   */
+  inlineBytesMax(): number {
+    const { ports, placement, store } = this;
+    const { gateway, inlineBytes } = ports.settings;
+    const isAllowed =
+      gateway === "all" && !placement.isAnyCrowded && store.isRoomy && ports.read(isUpgraded);
+    return isAllowed ? inlineBytes : 0;
+  }
+
+  openWriter(): BodyWriter {
+    const { ports, placement, sessions, window, upgrader, clock } = this;
+    let writer: ChunkWriter | null = null;
+    function* opened(): Task<ChunkWriter> {
+      writer ??= new ChunkWriter(ports, placement, yield* sessions.open(), window);
+      return writer;
+    }
+    return {
+      *id() {
+        return (yield* opened()).id;
+      },
+      *write(data) {
+        if (data.length > 0) yield* (yield* opened()).write(data);
+      },
+      *drain() {
+        if (writer !== null) yield* writer.drain();
+      },
+      *commit(command) {
+        const chunk = writer && (yield* writer.finish());
+        const body = yield* clock.dated(command(chunk));
+        if (needsUpgrade(body)) yield* upgrader.require();
+        if (chunk === null) return yield* commit(ports, body);
+        writer = null;
+        return yield* sessions.commit(chunk.id, body);
+      },
+      abandon() {
+        if (writer === null) return;
+        writer.abandon();
+        sessions.close(writer.id);
+        writer = null;
+      },
+    };
+  }
+
+  openReader(spans: readonly Span[]): ChunkReader {
+    return new ChunkReader(this.ports, this.placement, spans, this.window);
+  }
+
+  /** First half of `cairn s3 gc`, on every node: expires metadata and raises the commit floor. */
+  *prepareCollect(report: ExpiryReport): Task<void> {
+    yield* catchUp(this.ports);
+    yield* expire(this.ports, this.clock, this.isGone, report);
+    yield* this.sessions.raiseFloor();
+  }
+
+  *collect(report: CollectReport, options: CollectOptions): Task<void> {
+    yield* catchUp(this.ports);
+    yield* this.collector.pass(report, options);
+    if (this.collector.wantsFence && !options.isDryRun) {
+      yield* this.sessions.booted();
+      yield* this.sessions.raiseFloor();
+      Object.assign(report, { ...emptyCollect(), deleted: report.deleted });
+      yield* this.collector.pass(report, options);
+    }
+    if (!options.isDryRun) this.lastCollect = report;
+  }
+
+  /**
+   * Reads all of this node's copies at full speed, and repairs what is damaged or lacking. If
+   * chunks are lost, it adds `LostObjects` to the report.
+   */
+  *scrub(report: RepairReport): Task<void> {
+    yield* catchUp(this.ports);
+    yield* this.placement.probe(this.ports.members());
+    yield* this.repairer.pass(report, { reads: true });
+    yield* this.repairer.review(null);
+    const lost = new Set(this.repairer.failures(true));
+    if (lost.size > 0) Object.assign(report, yield* findLostObjects(this.ports, lost));
+  }
+
+  /** Counts the chunks that depend on a node. */
+  *census(node: NodeId, census: Census): Task<void> {
+    yield* catchUp(this.ports);
+    yield* this.placement.probe(this.ports.members());
+    yield* takeCensus(this, node, census);
+  }
+
+  /** Copies this node's share of a leaving node's chunks, and checks its own copies of the others. */
+  *relieve(node: NodeId, report: RepairReport): Task<void> {
+    yield* catchUp(this.ports);
+    yield* this.placement.probe(this.ports.members());
+    yield* this.repairer.passOver(node, report);
+  }
+
+  /** Starts the background work. The futures end only with an error that is a bug. */
+  start(): Future<void>[] {
+    const { ports, placement, repairer } = this;
+    const down = (): NodeId[] => ports.members().filter((node) => placement.isDown(node));
+    const { gcGraceMs: graceMs } = ports.settings;
+    this.store.chunks.removeDrafts();
+    this.clock.read();
+    repairer.recall();
+    this.leadsSinceMs = ports.upMs();
+    const collectMs = Math.min(COLLECT_MS, Math.max(graceMs, FLOOR_MS));
+    return [
+      ...(ports.settings.gateway === "slaves-only"
+        ? [this.repeat(DEDICATE_MS, () => this.dedicateMaster())]
+        : []),
+      this.every(PROBE_DOWN_MS, () => placement.probe(down())),
+      this.every(PROBE_ALL_MS, () => placement.probe(ports.members())),
+      this.every(REPAIR_MS, () => this.repair()),
+      this.every(REBALANCE_MS, () => this.rebalance()),
+      this.every(FLOOR_MS, () => this.sessions.raiseFloor()),
+      this.every(collectMs, () => this.collect(emptyCollect(), { graceMs, isDryRun: false })),
+      this.every(EXPIRE_MS, () => this.expireAtMaster()),
+      this.every(SCRUB_MS, () =>
+        repairer.pass(emptyRepair(), { reads: true, bytesPerMs: SCRUB_BYTES_PER_MS }),
+      ),
+    ];
+  }
+
+  private readonly isGone = (node: NodeId): boolean => this.placement.isGone(node);
+
+  private readonly window = (): number =>
+    Math.max(1, Math.min(WINDOW_BLOCKS_MAX, Math.floor(BLOCKS_IN_FLIGHT / this.transferCount)));
+
+  /**
+   * Runs `work` again and again, `periodMs` after its last run ended. Each run is a task of its own,
+   * so that none is suspended in between: the REPL cannot checkpoint a generator.
+   */
+  private repeat(periodMs: PeriodMs, work: () => Task<void>): Future<void> {
+    const failed = new Future<void>();
+    function* turn(): Task<void> {
+      try {
+        yield* work();
+        wait();
+      } catch (error) {
+        failed.reject(error);
+      }
+    }
+    const wait = (): void => {
+      const ms = typeof periodMs === "number" ? periodMs : periodMs();
+      this.ports.timer(ms, "period", () => spawnQueued(turn()));
+    };
+    wait();
+    return failed;
+  }
+
+  /** Repeats work that a failure only postpones, once the cluster uses S3. */
+  every(periodMs: PeriodMs, work: () => Task<void>): Future<void> {
+    const { ports } = this;
+    return this.repeat(periodMs, function* () {
+      try {
+        if (ports.read(isUsed) && ports.members().includes(ports.self)) yield* work();
+      } catch (error) {
+        // No quorum, a store sync, a full disk: the next period tries again.
+        if (!(error instanceof EngineError)) throw error;
+        ports.mark("table.work-postponed", error.message);
+      }
+    });
+  }
+
+  /** The master closes its S3 port once it has led for a while, as long as some slave serves. */
+  private *dedicateMaster(): Task<void> {
+    const { ports } = this;
+    if (ports.leader() !== ports.self) this.leadsSinceMs = ports.upMs();
+    const withdraws =
+      ports.upMs() - this.leadsSinceMs >= WITHDRAW_AFTER_MS && (yield* this.slaveServes());
+    if (withdraws === this.isWithdrawn) return;
+    try {
+      yield* ports.setServing(!withdraws);
+      this.isWithdrawn = withdraws;
+      if (withdraws) ports.mark("table.master-withdraws", "closes its S3 port");
+      else ports.mark("table.serves-again", "opens its S3 port");
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      ports.mark("table.work-postponed", error.message);
+    }
+  }
+
+  private *slaveServes(): Task<boolean> {
+    const { ports, placement } = this;
+    for (const node of placement.sources(ports.members())) {
+      if (node === ports.self) continue;
+      const answer = ports.call(node, { kind: "chunk.serves" });
+      const isAnswered = yield* within(ports, DEDICATE_MS, answer);
+      if (isAnswered && answer.result().kind === "chunk.ack") return true;
+    }
+    return false;
+  }
+
+  private *expireAtMaster(): Task<void> {
+    if (this.ports.leader() !== this.ports.self) return;
+    yield* expire(this.ports, this.clock, this.isGone, { versions: 0, uploads: 0 });
+  }
+
+  /** Runs after a start, when the members change, and every few hours. */
+  private *rebalance(): Task<void> {
+    const { ports, placement, repairer, store, balanced } = this;
+    const staying = placement.staying();
+    const nodes = staying.join();
+    if (staying.length <= COPY_COUNT || ports.settings.rebalanceBytesPerSecond === 0) return;
+    if (nodes === balanced.nodes && ports.upMs() - balanced.atMs < AUDIT_MS) return;
+    if (!placement.isSettled || !store.isRoomy) return;
+    yield* catchUp(ports);
+    const isComplete = yield* rebalance({ ports, placement, repairer, store });
+    this.balanced = { nodes, atMs: ports.upMs() - (isComplete ? 0 : AUDIT_MS - RETRY_MS) };
+  }
+
+  /** Walks all chunks after a start, when the set of usable nodes changes, and every few hours. */
+  private *repair(): Task<void> {
+    const { ports, repairer } = this;
+    const report = emptyRepair();
+    const isReviewDue = ports.upMs() - this.reviewedMs >= RETRY_MS;
+    if (isReviewDue) this.reviewedMs = ports.upMs();
+    yield* repairer.review(isReviewDue ? emptyRepair() : null);
+    yield* repairer.checkSuspects(report);
+    yield* repairer.payOwed(report);
+    const usable = ports.members().filter((node) => !this.isGone(node));
+    const nodes = `${usable} ${ports.leaving()}`;
+    if (nodes === this.audited.nodes && ports.upMs() - this.audited.atMs < AUDIT_MS) return;
+    yield* catchUp(ports);
+    yield* repairer.pass(report, { reads: false });
+    this.audited = { nodes, atMs: ports.upMs() - (report.failed > 0 ? AUDIT_MS - RETRY_MS : 0) };
+  }
+}

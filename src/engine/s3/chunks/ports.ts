@@ -1,0 +1,124 @@
+/**
+ * What the data path of S3 needs from its node: the common host, and the little that is S3's own.
+ * `node/s3/ports.ts` provides the real ports, and `sim/table/node.ts` the simulated ones. Nothing in
+ * this folder does I/O in any other way.
+ */
+
+import type { Batch } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { type Host, sleep } from "../../host/host.ts";
+import type { Future, Task } from "../../host/task.ts";
+import { type Answer, refusalError } from "../../wire/messages.ts";
+import { commands, type TableCommand } from "../metadata/commands.ts";
+import { after, type Row, type Rows } from "../metadata/rows.ts";
+import type { Done } from "../metadata/service.ts";
+
+export type TableSettings = {
+  /** `slaves-only`: the master serves no S3 requests and is given no new chunks. */
+  readonly gateway: "all" | "slaves-only";
+  /** Garbage is kept this long, so that downloads in progress can finish. */
+  readonly gcGraceMs: number;
+  /** The chunks of a node that is unreachable this long are copied to other nodes. */
+  readonly goneAfterMs: number;
+  /** A multipart upload that gets no part for this long is aborted. */
+  readonly uploadExpiryMs: number;
+  /** An object of up to this size travels in its metadata commit, and every member stores it. */
+  readonly inlineBytes: number;
+  /** The rate at which a node takes over its share of existing chunks. 0: it takes none. */
+  readonly rebalanceBytesPerSecond: number;
+  readonly blockBytes: number;
+};
+
+export const DEFAULT_SETTINGS: TableSettings = {
+  gateway: "all",
+  gcGraceMs: 3_600_000,
+  goneAfterMs: 600_000,
+  uploadExpiryMs: 7 * 86_400_000,
+  inlineBytes: 4_096,
+  rebalanceBytesPerSecond: 16 * 1_024 * 1_024,
+  blockBytes: 256 * 1_024,
+};
+
+/** The database `small`, by chunk ID. */
+export type SmallChunks = {
+  /** A chunk with no more data than this, and of one block, goes here. */
+  readonly bytesMax: number;
+  /** Undefined also for a damaged row. */
+  get(key: Uint8Array): Uint8Array | undefined;
+  keys(from: Uint8Array, countMax: number): readonly Uint8Array[];
+  /** Done when the batch is durable. Gives false if the disk is full. */
+  commit(batch: Batch): Future<boolean>;
+  /** Space inside the database's file that deleted rows have left. */
+  freePageBytes(): number;
+};
+
+/** `files` is the folder of the chunks. `call` also reaches this node's own chunk store. */
+export type TablePorts = Host & {
+  readonly settings: TableSettings;
+  readonly small: SmallChunks;
+  /** Reads the newest chosen state that this node knows. Throws NOT_READY during a store sync. */
+  read<T>(work: (rows: Rows) => T): T;
+  leader(): NodeId | null;
+  /** The members that are being removed. */
+  leaving(): readonly NodeId[];
+  /** Whether this node's gateway listens and is ready. */
+  isGateOpen(): boolean;
+  /** Opens or closes the gateway's port. */
+  setServing(isServing: boolean): Future<void>;
+};
+
+/**
+ * Sends a command to the master, once. It returns when this node's replica holds the result.
+ * Throws PAXOS_NO_QUORUM if nothing happened, and PAXOS_OUTCOME_UNKNOWN if nobody can tell.
+ */
+export function* commit(ports: TablePorts, command: TableCommand): Task<Done> {
+  const body = commands.encode(command);
+  const answer = yield* ports.ask({ kind: "table.command", body });
+  if (answer.kind === "table.done") return answer;
+  if (answer.kind === "refused" && answer.code === "USAGE")
+    throw new EngineError("NOT_READY", "the leader runs an older release; upgrade every node");
+  throw unexpected(answer);
+}
+
+/** Waits until this replica has all that the master committed, or only `minVersion` if `local`. */
+export function* catchUp(ports: TablePorts, local = false, minVersion = 0): Task<void> {
+  const answer = yield* ports.ask({ kind: "table.read", local, minVersion });
+  if (answer.kind !== "table.version") throw unexpected(answer);
+}
+
+export type Consistency = "local" | "linearizable";
+
+/** Waits until this replica is fresh enough for an S3 request. */
+export function* freshFor(
+  ports: TablePorts,
+  asked: { readonly isRead: boolean; readonly mode: Consistency; readonly minVersion: number },
+): Task {
+  // A write is never admitted on older metadata, which could lack a Deny of the policy.
+  const isLocal = asked.isRead && asked.mode === "local";
+  if (!isLocal || asked.minVersion > 0) yield* catchUp(ports, isLocal, asked.minVersion);
+}
+
+const unexpected = (answer: Answer): EngineError =>
+  answer.kind === "refused"
+    ? refusalError(answer)
+    : new EngineError("FAILED", `unexpected answer ${answer.kind}`);
+
+/** Rows read in one turn of the event loop by a background scan. */
+const PAGE_ROWS = 256;
+
+/** Scans all rows with a prefix, a page at a time, and lets other work run between pages. */
+export function* scanPages(
+  ports: TablePorts,
+  prefix: Uint8Array,
+  work: (page: readonly Row[]) => Task<void>,
+): Task<void> {
+  for (let from = prefix; ; ) {
+    const page = ports.read((rows) => rows.page(prefix, from, PAGE_ROWS));
+    yield* work(page);
+    const last = page[PAGE_ROWS - 1];
+    if (last === undefined) return;
+    from = after(last.key);
+    yield* sleep(ports, 1, "scan");
+  }
+}

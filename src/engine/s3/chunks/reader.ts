@@ -1,0 +1,162 @@
+/**
+ * Reads byte ranges of chunks, block by block, with read-ahead. Every block is verified before it
+ * is handed on. If a holder fails, is slow or returns a damaged block, the same block is read from
+ * the next holder, so a download survives the loss of a replica in mid-stream.
+ */
+
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { within } from "../../host/host.ts";
+import { type Future, firstOf, spawn, type Task } from "../../host/task.ts";
+import type { Answer } from "../../wire/messages.ts";
+import { inlineOf } from "../metadata/objects.ts";
+import type { Rows } from "../metadata/rows.ts";
+import {
+  type ChunkId,
+  chunkName,
+  chunkRow,
+  manifestRow,
+  type ObjectVersion,
+  type Part,
+  rowKeys,
+} from "../metadata/schema.ts";
+import { CHECKSUM_BYTES, dataOf, isIntact } from "./blocks.ts";
+import type { Placement } from "./placement.ts";
+import type { TablePorts } from "./ports.ts";
+
+/** A holder that takes longer for one block is not waited for alone. */
+const SLOW_MS = 1_000;
+
+type Sized = { readonly id: ChunkId; readonly size: number };
+/** Bytes `[from, to)` of a chunk. */
+export type Span = Sized & { readonly from: number; readonly to: number };
+type Piece = Pick<Part, "chunk" | "size">;
+
+export const partsOf = (rows: Rows, { manifest }: ObjectVersion): readonly Part[] | null =>
+  manifest === null ? null : (rows.get(rowKeys.manifest(manifest), manifestRow)?.parts ?? []);
+
+/** A version with what says where its data is, all read from one state. */
+export type Located = {
+  readonly version: ObjectVersion;
+  /** Null unless the object came from a multipart upload. */
+  readonly parts: readonly Part[] | null;
+  readonly inline: Uint8Array | null;
+};
+
+export const locate = (rows: Rows, version: ObjectVersion): Located => ({
+  version,
+  parts: partsOf(rows, version),
+  inline: inlineOf(rows, version),
+});
+
+/** The spans that hold bytes `[from, to)` of an object made of these pieces. */
+export function spansOf(pieces: readonly Piece[], from: number, to: number): Span[] {
+  const spans: Span[] = [];
+  let start = 0;
+  for (const { chunk: id, size } of pieces) {
+    const span = { size, from: Math.max(from - start, 0), to: Math.min(to - start, size) };
+    if (id !== null && span.from < span.to) spans.push({ id, ...span });
+    start += size;
+  }
+  return spans;
+}
+
+export function isBlockOf(
+  { id, size }: Sized,
+  index: number,
+  block: Uint8Array,
+  blockBytes: number,
+): boolean {
+  const length = Math.min(blockBytes, size - index * blockBytes) + CHECKSUM_BYTES;
+  return block.length === length && isIntact(id, index, block);
+}
+
+/** One verified block, from the first of these nodes that has it. Throws if none has. */
+export function* readBlock(
+  ports: TablePorts,
+  placement: Placement,
+  chunk: Sized,
+  index: number,
+  sources: readonly NodeId[],
+): Task<Uint8Array> {
+  const { id } = chunk;
+  const waiting = new Map<NodeId, Future<Answer>>();
+  let isUnreachable = false;
+  for (let next = 0; next < sources.length || waiting.size > 0; next++) {
+    const source = sources[next];
+    if (source !== undefined)
+      waiting.set(source, ports.call(source, { kind: "chunk.read", id, index }));
+    const any = firstOf([...waiting.values()]);
+    if (source === undefined) yield* any;
+    else if (!(yield* within(ports, SLOW_MS, any))) placement.failed(source);
+    for (const [node, call] of waiting) {
+      if (!call.isDone) continue;
+      waiting.delete(node);
+      const answer = call.result();
+      if (answer.kind !== "chunk.block") {
+        isUnreachable = true;
+        placement.failed(node);
+        continue;
+      }
+      const { block } = answer;
+      if (block !== null && isBlockOf(chunk, index, block, ports.settings.blockBytes)) return block;
+      const fault = block === null ? "missing" : "damaged";
+      ports.mark("table.bad-block", `block ${index} of ${chunkName(id)} is ${fault} on ${node}`);
+      ports.call(node, { kind: "chunk.suspect", id });
+    }
+  }
+  throw new EngineError(
+    isUnreachable ? "UNAVAILABLE" : "CHUNK_UNREADABLE",
+    `no intact copy of block ${index} of chunk ${chunkName(id)} on ${sources.join(", ")}`,
+  );
+}
+
+export class ChunkReader {
+  private readonly ports: TablePorts;
+  private readonly placement: Placement;
+  private readonly window: () => number;
+  private readonly planned: Generator<Task<Uint8Array>>;
+  private readonly ahead: Future<Uint8Array>[] = [];
+
+  constructor(
+    ports: TablePorts,
+    placement: Placement,
+    spans: readonly Span[],
+    window: () => number,
+  ) {
+    this.ports = ports;
+    this.placement = placement;
+    this.window = window;
+    this.planned = this.plan(spans);
+  }
+
+  /** The next piece of data, or null after the last. Throws UNAVAILABLE or CHUNK_UNREADABLE. */
+  *next(): Task<Uint8Array | null> {
+    while (this.ahead.length < this.window()) {
+      const { done, value } = this.planned.next();
+      if (done === true) break;
+      this.ahead.push(spawn(value));
+    }
+    const first = this.ahead.shift();
+    return first === undefined ? null : yield* first;
+  }
+
+  private *plan(spans: readonly Span[]): Generator<Task<Uint8Array>> {
+    const { ports } = this;
+    const { blockBytes } = ports.settings;
+    for (const span of spans) {
+      // An object that was deleted during the download has no row. Its chunks may still exist.
+      const row = ports.read((rows) => rows.get(rowKeys.chunk(span.id), chunkRow));
+      const holders = row?.holders ?? ports.members();
+      for (let index = Math.floor(span.from / blockBytes); index * blockBytes < span.to; index++)
+        yield this.piece(span, index, holders);
+    }
+  }
+
+  private *piece(span: Span, index: number, holders: readonly NodeId[]): Task<Uint8Array> {
+    const { ports, placement } = this;
+    const block = yield* readBlock(ports, placement, span, index, placement.sources(holders));
+    const start = index * ports.settings.blockBytes;
+    return dataOf(block).subarray(Math.max(span.from - start, 0), span.to - start);
+  }
+}

@@ -1,0 +1,99 @@
+/**
+ * Chunk IDs and the commit floor of this node. A process takes a boot number through Paxos before
+ * its first chunk, and counts its chunks within that boot. It raises its floor past the IDs that it
+ * is done with. The master refuses to commit an ID below the floor or of an earlier boot, so a
+ * chunk without a row and below the floor is garbage for ever, however late a command arrives.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { type Future, spawn, type Task } from "../../host/task.ts";
+import type { TableCommand } from "../metadata/commands.ts";
+import {
+  bootOf,
+  type ChunkId,
+  chunkIdOf,
+  chunkName,
+  counterOf,
+  rowKeys,
+} from "../metadata/schema.ts";
+import type { Done } from "../metadata/service.ts";
+import { commit, type TablePorts } from "./ports.ts";
+
+type Boot = {
+  readonly number: number;
+  next: number;
+  floor: number;
+  /** Counters that may still be committed, in ascending order. */
+  readonly open: Set<number>;
+};
+
+export class Sessions {
+  private readonly ports: TablePorts;
+  private boot: Boot | null = null;
+  private booting: Future<Boot> | null = null;
+
+  constructor(ports: TablePorts) {
+    this.ports = ports;
+  }
+
+  /** Null until this process has booted. */
+  get bootNumber(): number | null {
+    return this.boot?.number ?? null;
+  }
+
+  /** A new chunk ID, which stays above the floor until `close`. */
+  *open(): Task<ChunkId> {
+    const boot = yield* this.booted();
+    boot.open.add(boot.next);
+    return chunkIdOf(boot.number, boot.next++);
+  }
+
+  close(id: ChunkId): void {
+    if (this.boot?.number === bootOf(id)) this.boot.open.delete(counterOf(id));
+  }
+
+  /** Sends the command that uses an open ID, and closes the ID whatever the outcome. */
+  *commit(id: ChunkId, command: TableCommand): Task<Done> {
+    try {
+      const done = yield* commit(this.ports, command);
+      if (done.error !== "SessionOver") return done;
+      this.forget(bootOf(id));
+      this.ports.mark("table.fenced", `chunk ${chunkName(id)} is below the commit floor`);
+      throw new EngineError("TABLE_SESSION_OVER", `${this.ports.self} was fenced during the write`);
+    } finally {
+      this.close(id);
+    }
+  }
+
+  /** Raises the floor to the oldest open ID. After a restart or a fence, takes a new boot instead. */
+  *raiseFloor(): Task<void> {
+    const { ports, bootNumber } = this;
+    if (bootNumber !== null && !ports.read((rows) => rows.has(rowKeys.boot(bootNumber))))
+      this.forget(bootNumber);
+    const { boot } = this;
+    if (boot === null) {
+      if (ports.read((rows) => rows.has(rowKeys.node(ports.self)))) yield* this.booted();
+      return;
+    }
+    const [floor = boot.next] = boot.open;
+    if (floor === boot.floor) return;
+    const { error } = yield* commit(ports, { kind: "floor", boot: boot.number, floor });
+    if (error === "") boot.floor = Math.max(boot.floor, floor);
+    else this.forget(boot.number);
+  }
+
+  *booted(): Task<Boot> {
+    if (this.boot !== null) return this.boot;
+    if (this.booting === null || this.booting.isDone) this.booting = spawn(this.takeBoot());
+    return yield* this.booting;
+  }
+
+  private *takeBoot(): Task<Boot> {
+    const { stamp } = yield* commit(this.ports, { kind: "boot", node: this.ports.self });
+    this.boot = { number: stamp, next: 1, floor: 1, open: new Set() };
+    return this.boot;
+  }
+
+  private forget(number: number): void {
+    if (this.boot?.number === number) this.boot = null;
+  }
+}

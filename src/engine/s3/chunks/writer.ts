@@ -1,0 +1,146 @@
+/**
+ * Streams one chunk from a gateway to its chunk stores. Blocks go to all targets at once, within a
+ * window. The last block seals the chunk, and its acknowledgement means that the copy is durable.
+ * A store that fails or falls behind is dropped; the write fails when too few are left.
+ */
+
+import { joinBytes, letGo } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { within } from "../../host/host.ts";
+import { Future, type Task } from "../../host/task.ts";
+import { type Chunk, type ChunkId, chunkName } from "../metadata/schema.ts";
+import { makeBlock } from "./blocks.ts";
+import type { Placement } from "./placement.ts";
+import type { TablePorts } from "./ports.ts";
+
+/** Once enough stores have caught up, the others get this long before they are dropped. */
+const LAG_MS = 500;
+/** A slow client sends a block in many small pieces, and each costs more memory than its data. */
+const PIECE_COUNT_MAX = 512;
+
+type Target = { readonly node: NodeId; pending: number; failure: string | null };
+
+export class ChunkWriter {
+  readonly id: ChunkId;
+  private readonly ports: TablePorts;
+  private readonly placement: Placement;
+  /** Unacknowledged blocks allowed per store. It shrinks when the node has many transfers. */
+  private readonly window: () => number;
+  private readonly targets: readonly Target[];
+  private pieces: Uint8Array[] = [];
+  private heldBytes = 0;
+  private size = 0;
+  private index = 0;
+  private changed = new Future<void>();
+
+  constructor(ports: TablePorts, placement: Placement, id: ChunkId, window: () => number) {
+    this.id = id;
+    this.ports = ports;
+    this.placement = placement;
+    this.window = window;
+    this.targets = placement.targets(id).map((node) => ({ node, pending: 0, failure: null }));
+  }
+
+  /** The caller must not change `data` afterwards. Waits while the window is full. */
+  *write(data: Uint8Array): Task<void> {
+    const { blockBytes } = this.ports.settings;
+    for (let rest = data; rest.length > 0; ) {
+      // A full block is held until more data comes, because it may be the last one.
+      if (this.heldBytes === blockBytes) {
+        yield* this.drain();
+        this.send(false);
+      }
+      const piece = rest.subarray(0, blockBytes - this.heldBytes);
+      if (this.pieces.push(piece) > PIECE_COUNT_MAX) this.pieces = [joinBytes(this.pieces)];
+      this.heldBytes += piece.length;
+      this.size += piece.length;
+      rest = rest.subarray(piece.length);
+    }
+  }
+
+  /** Waits until the window has room for another block. */
+  *drain(): Task<void> {
+    yield* this.drainTo(this.window() - 1);
+  }
+
+  /** Returns when enough copies are durable. Throws CHUNK_FULL or UNAVAILABLE otherwise. */
+  *finish(): Task<Chunk> {
+    yield* this.drainTo(0);
+    this.send(true);
+    yield* this.drainTo(0);
+    return { id: this.id, size: this.size, holders: this.live().map(({ node }) => node) };
+  }
+
+  abandon(): void {
+    this.ports.mark("table.abandoned", `chunk ${chunkName(this.id)} is abandoned`);
+    for (const target of this.live()) this.drop(target, "abandoned");
+  }
+
+  private live(): Target[] {
+    return this.targets.filter(({ failure }) => failure === null);
+  }
+
+  private send(isLast: boolean): void {
+    const { id } = this;
+    const index = this.index++;
+    const block = makeBlock(id, index, this.pieces, this.heldBytes);
+    [this.pieces, this.heldBytes] = [[], 0];
+    const live = this.live();
+    let unanswered = live.length;
+    for (const target of live) {
+      target.pending++;
+      const call = this.ports.call(target.node, { kind: "chunk.write", id, index, isLast, block });
+      call.onDone(() => {
+        const answer = call.result();
+        target.pending--;
+        if (--unanswered === 0) letGo(block);
+        if (answer.kind === "refused") {
+          this.placement.failed(target.node);
+          this.drop(target, answer.code);
+        }
+        this.changed.resolve();
+      });
+    }
+  }
+
+  private drop(target: Target, failure: string): void {
+    if (target.failure !== null) return;
+    target.failure = failure;
+    if (this.index > 0) this.ports.call(target.node, { kind: "chunk.abandon", id: this.id });
+  }
+
+  /** Waits until every remaining store has at most `limit` unacknowledged blocks. */
+  private *drainTo(limit: number): Task<void> {
+    const { ports, placement } = this;
+    let deadlineMs: number | null = null;
+    for (;;) {
+      const live = this.live();
+      if (live.length < placement.ackCount) throw this.failure();
+      const behind = live.filter(({ pending }) => pending > limit);
+      if (behind.length === 0) return;
+      this.changed = new Future();
+      if (live.length - behind.length < placement.ackCount) {
+        yield* this.changed;
+        continue;
+      }
+      deadlineMs ??= ports.upMs() + LAG_MS;
+      if (yield* within(ports, Math.max(0, deadlineMs - ports.upMs()), this.changed)) continue;
+      for (const target of behind) {
+        ports.mark("table.slow-store", `${target.node} is too slow for ${chunkName(this.id)}`);
+        placement.failed(target.node);
+        this.drop(target, "TIMEOUT");
+      }
+    }
+  }
+
+  private failure(): EngineError {
+    const failed = this.targets.filter(({ failure }) => failure !== null);
+    const reasons = failed.map(({ node, failure }) => `${node}: ${failure}`).join(", ");
+    const isFull = failed.some(({ failure }) => failure === "CHUNK_FULL");
+    return new EngineError(
+      isFull ? "CHUNK_FULL" : "UNAVAILABLE",
+      `fewer than ${this.placement.ackCount} nodes could store the data (${reasons})`,
+    );
+  }
+}

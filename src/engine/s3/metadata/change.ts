@@ -1,0 +1,130 @@
+/**
+ * One command under evaluation at the master: its rows, its stamp, and the bookkeeping of chunks.
+ * A chunk is live exactly while it has a row. The commit floor decides whether it may still get one.
+ * A copy adds a reference to a chunk or manifest that has its row, and the last reference takes it away.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { allMembers, decodeMap, leavingOf } from "../../paxos/cluster-map.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import { type Cause, Trail } from "../audit/trail.ts";
+import { Refusal } from "./refusal.ts";
+import { NO_VALUE, type Rows } from "./rows.ts";
+import {
+  bootOf,
+  bootRow,
+  type Chunk,
+  type ChunkId,
+  COPY_COUNT,
+  chunkRow,
+  counterOf,
+  manifestRow,
+  PART_COUNT_MAX,
+  rowKeys,
+  sharesRow,
+} from "./schema.ts";
+import { Meter } from "./usage.ts";
+
+/** What a command did to one key. */
+export type Result = { readonly versionId: string; readonly isMarker: boolean };
+export const NO_RESULT: Result = { versionId: "", isMarker: false };
+
+const mapRow = { decode: decodeMap, encode: () => NO_VALUE };
+
+export const votersIn = (rows: Rows): readonly NodeId[] =>
+  rows.get(replicatedKeys.clusterMap(), mapRow)?.members.map(({ id }) => id) ?? [];
+
+/** Whether the master would still accept a first reference to this chunk. Once false, it stays so. */
+export function isAboveFloor(rows: Rows, id: ChunkId): boolean {
+  const boot = rows.get(rowKeys.boot(bootOf(id)), bootRow);
+  return boot !== null && counterOf(id) >= boot.floor;
+}
+
+export class Change {
+  readonly rows: Rows;
+  readonly stamp: number;
+  readonly timeMs: number;
+  /** Of the command's bucket. */
+  readonly meter: Meter;
+  readonly trail: Trail;
+  /** Chunks that this command may still release. It bounds the size of a proposal. */
+  private dropBudget = PART_COUNT_MAX;
+
+  constructor(rows: Rows, stamp: number, timeMs: number, cause: Cause) {
+    this.meter = new Meter(rows, cause.bucketId);
+    this.trail = new Trail(rows, cause, timeMs);
+    this.rows = rows;
+    this.stamp = stamp;
+    this.timeMs = timeMs;
+  }
+
+  /** The first reference to a chunk. */
+  addChunk(chunk: Chunk | null): void {
+    if (chunk === null) return;
+    if (!isAboveFloor(this.rows, chunk.id)) throw new Refusal("SessionOver");
+    this.putChunk(chunk);
+  }
+
+  putChunk(chunk: Chunk): void {
+    this.rows.put(rowKeys.chunk(chunk.id), chunkRow.encode(chunk));
+    if (chunk.holders.length < COPY_COUNT && chunk.holders.length < this.stayingCount())
+      this.rows.put(rowKeys.owed(chunk.id), NO_VALUE);
+  }
+
+  /** A further reference to the data of a version or part that exists. */
+  share({
+    chunk,
+    manifest,
+  }: {
+    readonly chunk: ChunkId | null;
+    readonly manifest: number | null;
+  }): void {
+    if (chunk !== null) this.addShares(rowKeys.chunkShares(chunk), 1);
+    if (manifest !== null) this.addShares(rowKeys.manifestShares(manifest), 1);
+  }
+
+  dropChunk(id: ChunkId | null): void {
+    if (id === null) return;
+    this.dropBudget--;
+    if (this.addShares(rowKeys.chunkShares(id), -1)) return;
+    this.rows.delete(rowKeys.chunk(id));
+    this.settleOwed(id);
+  }
+
+  settleOwed(id: ChunkId): void {
+    if (this.rows.has(rowKeys.owed(id))) this.rows.delete(rowKeys.owed(id));
+  }
+
+  /** Frees the chunks of a multipart object, or leaves that to a later command if they are many. */
+  dropManifest(upload: number): void {
+    if (this.addShares(rowKeys.manifestShares(upload), -1)) return;
+    const parts =
+      this.dropBudget > 0
+        ? (this.rows.get(rowKeys.manifest(upload), manifestRow)?.parts ?? [])
+        : null;
+    if (parts === null || parts.length > this.dropBudget) {
+      this.dropBudget = 0;
+      this.rows.put(rowKeys.dropped(upload), NO_VALUE);
+      return;
+    }
+    for (const { chunk } of parts) this.dropChunk(chunk);
+    this.rows.delete(rowKeys.manifest(upload));
+  }
+
+  members(): readonly NodeId[] {
+    const map = this.rows.get(replicatedKeys.clusterMap(), mapRow);
+    return map === null ? [] : allMembers(map).map(({ id }) => id);
+  }
+
+  private stayingCount(): number {
+    const map = this.rows.get(replicatedKeys.clusterMap(), mapRow);
+    return map === null ? 0 : allMembers(map).length - leavingOf(map).length;
+  }
+
+  /** Returns false, and changes nothing, if there is no share to take away. */
+  private addShares(key: Uint8Array, step: 1 | -1): boolean {
+    const count = (this.rows.get(key, sharesRow)?.count ?? 0) + step;
+    if (count > 0) this.rows.put(key, sharesRow.encode({ count }));
+    else if (count === 0) this.rows.delete(key);
+    return count >= 0;
+  }
+}

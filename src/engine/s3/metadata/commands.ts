@@ -1,0 +1,203 @@
+/**
+ * The metadata changes that a gateway sends to the master (the Paxos leader). A command names
+ * chunks, and carries only the data of an inline object. `by` is the access key that asked, so that the master can
+ * refuse a key that the sending node does not yet know to be revoked; it is empty for a node's own work.
+ */
+import {
+  added,
+  bytes,
+  flag,
+  list,
+  type MessageOf,
+  messages,
+  nullable,
+  struct,
+  text,
+  u8,
+  u32,
+  u53,
+} from "../../wire/codec.ts";
+import { AUDIT_ITEMS_MAX, chunkId, DELETE_COUNT_MAX } from "../../wire/s3-messages.ts";
+import {
+  aclName,
+  addedFields,
+  attributeFields,
+  auditKeyFields,
+  bucketLock,
+  bucketName,
+  checksum,
+  digests,
+  grants,
+  holders,
+  inlineData,
+  nodeName,
+  OBJECT_KEY_BYTES_MAX,
+  objectKey,
+  pairs,
+  parts,
+  retention,
+  retentionRule,
+  SETTING_NAMES,
+  secretFields,
+  secretId,
+  settingJson,
+  uploadFields,
+  versioning,
+} from "./schema.ts";
+
+const accessKey = text(128);
+const sealed = bytes(256);
+const settingName = text(32);
+const etag = text(64);
+const versionId = nullable(text(16));
+/** The ID tells a bucket from an earlier one with the same name. */
+const inBucket = { by: accessKey, bucket: bucketName, bucketId: u53 };
+const ofUpload = { ...inBucket, key: objectKey, upload: u53 };
+const chunk = nullable(struct({ id: chunkId, size: u53, holders }));
+/** Each is an unquoted ETag or `*`. */
+const conditions = { ifMatch: nullable(etag), ifNoneMatch: nullable(etag) };
+/**
+ * The version that a copy has read. The copy is committed only while that is still there.
+ * `isShared`: the command's data is that of the source, and not a new chunk.
+ */
+const source = struct({
+  bucket: bucketName,
+  key: objectKey,
+  versionId,
+  stamp: u53,
+  isShared: flag,
+  keepsTags: flag,
+});
+const copied = { source: added(3, source) };
+/** In an audited bucket: of the body, or of each part. Empty under a customer key. */
+const digested = { digests: added(5, digests) };
+/** In a bucket with Object Lock: the time on which the voters agree. `data/clock.ts` fills it in. */
+const dated = { agreedMs: added(8, u53) };
+/** `bypasses`: the sender asks to bypass governance retention, and is allowed to. */
+const release = { ...dated, bypasses: added(9, flag) };
+const adopted = struct({ key: objectKey, versionId: text(16), stamp: u53, digests });
+const deletion = struct({
+  key: objectKey,
+  versionId,
+  ifMatch: nullable(etag),
+  ifSize: nullable(u53),
+  ifModifiedS: nullable(u53),
+  /** Lifecycle expiry deletes only the version that it examined. */
+  ifStamp: nullable(u53),
+});
+
+export const commands = messages({
+  boot: [1, { node: nodeName }],
+  floor: [2, { boot: u53, floor: u53 }],
+  /** Ends the boot of a node that is gone, so that its uncommitted chunks become garbage. */
+  fence: [3, { boot: u53 }],
+  /** `guard` is a fresh chunk ID of the sender: its commit floor fences this command too. */
+  placed: [4, { guard: chunkId, chunk: chunkId, node: nodeName, replaces: holders }],
+  "drop-manifest": [5, { upload: u53 }],
+  "forget-completed": [6, { uploads: list(u53, DELETE_COUNT_MAX) }],
+  "expire-upload": [7, { bucketId: u53, key: objectKey, upload: u53, activeMs: u53 }],
+  "create-key": [8, { accessKey, sealed, grants }],
+  "revoke-key": [9, { accessKey }],
+  "create-bucket": [
+    10,
+    {
+      by: accessKey,
+      bucket: bucketName,
+      isPublic: flag,
+      settings: added(
+        1,
+        list(struct({ name: settingName, json: settingJson }), SETTING_NAMES.length),
+      ),
+      lock: bucketLock,
+    },
+  ],
+  "delete-bucket": [11, inBucket],
+  "set-bucket": [12, { ...inBucket, versioning: nullable(versioning), isPublic: nullable(flag) }],
+  configure: [13, { ...inBucket, name: settingName, json: nullable(settingJson) }],
+  put: [
+    14,
+    {
+      ...inBucket,
+      key: objectKey,
+      ...attributeFields,
+      etag,
+      checksum,
+      chunk,
+      ...conditions,
+      ...addedFields,
+      ...copied,
+      /** In place of `chunk`. */
+      inline: added(4, inlineData),
+      ...digested,
+      ...dated,
+    },
+  ],
+  delete: [15, { ...inBucket, items: list(deletion, DELETE_COUNT_MAX), ...release }],
+  tag: [16, { ...inBucket, key: objectKey, versionId, tags: pairs }],
+  begin: [17, { ...inBucket, key: objectKey, ...uploadFields, ...addedFields }],
+  part: [18, { ...ofUpload, number: u32, etag, checksum, chunk, ...copied, ...digested }],
+  complete: [19, { ...ofUpload, parts, etag, checksum, ...conditions, ...digested, ...dated }],
+  abort: [20, ofUpload],
+  /** `readers` are the nodes that have said that they read this format. */
+  upgrade: [21, { format: u8, readers: list(nodeName, 256) }],
+  /** With `ifStamp`, only the version that the sender examined is changed. */
+  "set-acl": [
+    22,
+    { ...inBucket, key: objectKey, versionId, acl: nullable(aclName), ifStamp: nullable(u53) },
+  ],
+  /** Begins to count the bucket's usage, or counts some more of its rows. */
+  count: [23, inBucket],
+  /** Only once the bucket is counted. Null removes the counts too. */
+  "set-quota": [24, { ...inBucket, quotaBytes: nullable(u53) }],
+  /** Ends the hold that a recovery put on garbage collection. */
+  "release-gc": [25, {}],
+  /** Only if `replaces` is the current secret, or null while the store names none. */
+  "set-secret": [
+    26,
+    {
+      replaces: nullable(secretId),
+      ...secretFields,
+      oldRoot: nullable(struct({ accessKey, sealed, grants })),
+    },
+  ],
+  reseal: [
+    27,
+    {
+      items: list(
+        struct({ key: bytes(2 * OBJECT_KEY_BYTES_MAX), was: sealed, now: sealed }),
+        DELETE_COUNT_MAX,
+      ),
+    },
+  ],
+  /** `replaces` is the ID of the bucket's audit, or null if it has none. */
+  "audit-start": [28, { ...inBucket, ...auditKeyFields, replaces: nullable(auditKeyFields.id) }],
+  /** `isLast`: every version from before the audit with this ID has been offered. */
+  "audit-adopt": [
+    29,
+    { ...inBucket, id: auditKeyFields.id, items: list(adopted, AUDIT_ITEMS_MAX), isLast: flag },
+  ],
+  /** The first `count` records of each bucket are published. */
+  "audit-logged": [30, { items: list(struct({ bucketId: u53, count: u53 }), AUDIT_ITEMS_MAX) }],
+  /** Turns Object Lock on, or changes the default retention. */
+  "set-lock": [31, { ...inBucket, rule: nullable(retentionRule) }],
+  retain: [
+    32,
+    { ...inBucket, key: objectKey, versionId, retention: nullable(retention), ...release },
+  ],
+  hold: [33, { ...inBucket, key: objectKey, versionId, isHeld: flag }],
+});
+
+export type TableCommand = MessageOf<typeof commands>;
+export type CommandOf<Kind extends TableCommand["kind"]> = Extract<TableCommand, { kind: Kind }>;
+export type CopySource = ReturnType<typeof source.read>;
+export type Adopted = ReturnType<typeof adopted.read>;
+export type Deletion = ReturnType<typeof deletion.read>;
+
+export const deletionOf = (key: string, versionId: string | null = null): Deletion => ({
+  key,
+  versionId,
+  ifMatch: null,
+  ifSize: null,
+  ifModifiedS: null,
+  ifStamp: null,
+});

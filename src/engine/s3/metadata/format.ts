@@ -1,0 +1,65 @@
+/**
+ * The format of the S3 rows. A node of an older release stops at a version that records a format
+ * which it cannot read (paxos/formats.ts). So the format is raised by a command of its own, once every
+ * member reads it, and until then the master refuses every command that would write a newer row.
+ */
+import { replicatedKeys } from "../../store/keys.ts";
+import type { RecordCodec } from "../../wire/record.ts";
+import type { TableCommand } from "./commands.ts";
+import type { Rows } from "./rows.ts";
+import { FIRST_SETTING_NAMES, parseStampId, stampId, versionOf } from "./schema.ts";
+
+/** Format 2 added the stamps of the versions after a recovery. docs/design/s3.md lists what 3 adds. */
+export const TABLE_FORMAT = 3;
+
+export const FORMAT_KEY = replicatedKeys.serviceFormat("table");
+export const formatRow: RecordCodec<number> = {
+  encode: (format) => Uint8Array.of(format),
+  decode: (raw) => raw[0] ?? 0,
+};
+
+/** Whether any S3 row has ever been written. */
+export const isUsed = (rows: Rows): boolean => rows.has(replicatedKeys.serviceLast("table"));
+
+/** Once true, it stays so. */
+export const isUpgraded = (rows: Rows): boolean =>
+  (rows.get(FORMAT_KEY, formatRow) ?? 0) >= TABLE_FORMAT;
+
+/**
+ * An upload's ID as clients see it. It begins with a letter, because MinIO's JavaScript client reads
+ * one of only digits as a number. Uploads from before the upgrade keep the ID that older nodes know.
+ */
+export function uploadIdOf(rows: Rows, stamp: number): string {
+  const isNew = isUpgraded(rows) && versionOf(stamp) >= (rows.writtenAt(FORMAT_KEY) ?? 0);
+  return (isNew ? "u" : "") + stampId(stamp);
+}
+
+export const parseUploadId = (id: string): number | null => parseStampId(id.replace(/^u/, ""));
+
+/** Whether the command writes what only format 3 has. */
+export function needsUpgrade(command: TableCommand): boolean {
+  switch (command.kind) {
+    case "set-acl":
+    case "count":
+    case "set-quota":
+    case "set-secret":
+    case "reseal":
+    case "audit-start":
+    case "set-lock":
+      return true;
+    case "create-key":
+      return command.grants.some((grant) => /:[a-z]*[kb][a-z]*$/.test(grant));
+    case "create-bucket":
+      return (command.settings ?? command.lock) !== null;
+    case "configure":
+      return command.json !== null && !FIRST_SETTING_NAMES.some((name) => name === command.name);
+    case "put":
+      return (command.acl ?? command.encryption ?? command.source ?? command.inline) !== null;
+    case "begin":
+      return (command.acl ?? command.encryption) !== null;
+    case "part":
+      return command.source !== null;
+    default:
+      return false;
+  }
+}

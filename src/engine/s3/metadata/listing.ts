@@ -1,0 +1,143 @@
+/**
+ * Pages of a bucket's objects, versions and uploads, in the byte order of their keys. When a key
+ * falls under a common prefix, the scan seeks past that prefix, so a page costs as much as the
+ * entries it returns, however many keys lie below them.
+ */
+import { compareBytes, utf8 } from "../../base/bytes.ts";
+import { after, endOf, type Row, type Rows } from "./rows.ts";
+import {
+  decodeHead,
+  keyParts,
+  type ObjectHead,
+  rowKeys,
+  type Upload,
+  uploadRow,
+} from "./schema.ts";
+
+export type Query = {
+  readonly bucket: number;
+  readonly prefix: string;
+  readonly delimiter: string;
+  /** The page begins after this key. Empty: at the first key. */
+  readonly marker: string;
+  /** With versions and uploads: the page begins inside the marker's key, after this stamp. */
+  readonly stampMarker: number | null;
+  readonly countMax: number;
+};
+
+export type Page<Entry> = {
+  readonly entries: readonly Entry[];
+  readonly prefixes: readonly string[];
+  /** Where the next page begins; null on the last page. `entry` is null after a common prefix. */
+  readonly next: { readonly marker: string; readonly entry: Entry | null } | null;
+};
+
+type Keyed = { readonly key: string };
+export type ListedObject = Keyed & { readonly row: Row };
+export type ListedVersion = ListedObject & {
+  readonly head: ObjectHead;
+  readonly isLatest: boolean;
+};
+export type ListedUpload = Keyed & { readonly id: number; readonly upload: Upload };
+
+/** `source(skipped)` gives the entries from the marker on, or those after a common prefix. */
+function pageOf<Entry extends Keyed>(
+  { prefix, delimiter, marker, countMax }: Query,
+  source: (skipped: string | null) => Iterable<Entry>,
+): Page<Entry> {
+  const entries: Entry[] = [];
+  const prefixes: string[] = [];
+  let last: Page<Entry>["next"] = null;
+  let skipped = null as string | null;
+  for (let isDone = countMax === 0; !isDone; ) {
+    isDone = true;
+    for (const entry of source(skipped)) {
+      const at: number = delimiter === "" ? -1 : entry.key.indexOf(delimiter, prefix.length);
+      const common: string | null = at < 0 ? null : entry.key.slice(0, at + delimiter.length);
+      const isNew = common === null || !marker.startsWith(common);
+      if (isNew && entries.length + prefixes.length === countMax)
+        return { entries, prefixes, next: last };
+      if (isNew) last = { marker: common ?? entry.key, entry: common === null ? entry : null };
+      if (common === null) {
+        entries.push(entry);
+        continue;
+      }
+      if (isNew) prefixes.push(common);
+      [skipped, isDone] = [common, false];
+      break;
+    }
+  }
+  return { entries, prefixes, next: null };
+}
+
+function* currents(rows: Rows, query: Query, skipped: string | null): Generator<ListedObject> {
+  const keyOf = (key: string): Uint8Array => rowKeys.current(query.bucket, key);
+  const from = skipped === null ? after(keyOf(query.marker)) : endOf(keyOf(skipped));
+  for (const row of rows.scan(keyOf(query.prefix), from))
+    yield { key: keyParts.currentKey(row.key), row };
+}
+
+export const listObjects = (rows: Rows, query: Query): Page<ListedObject> =>
+  pageOf(query, (skipped) => currents(rows, query, skipped));
+
+function olderStart({ bucket, marker, stampMarker }: Query, skipped: string | null): Uint8Array {
+  if (skipped !== null) return endOf(rowKeys.olderFrom(bucket, skipped));
+  if (stampMarker === null) return endOf(rowKeys.olderOf(bucket, marker));
+  return after(rowKeys.older(bucket, marker, stampMarker));
+}
+
+/** The current and the older rows merged: for each key, its newest version first. */
+function* versions(rows: Rows, query: Query, skipped: string | null): Generator<ListedVersion> {
+  const current = currents(rows, query, skipped);
+  // The marker's own version may be gone, and an older one may have become current since.
+  if (skipped === null && query.stampMarker !== null) yield* promoted(rows, query);
+  let seen = query.marker;
+  let next = current.next();
+  function* currentsUpTo(key: string | null): Generator<ListedVersion> {
+    for (; next.done !== true; next = current.next()) {
+      if (key !== null && compareBytes(utf8(next.value.key), utf8(key)) > 0) return;
+      seen = next.value.key;
+      yield { ...next.value, head: decodeHead(next.value.row.value), isLatest: true };
+    }
+  }
+  try {
+    const prefix = rowKeys.olderFrom(query.bucket, query.prefix);
+    for (const row of rows.scan(prefix, olderStart(query, skipped))) {
+      const key = keyParts.stampedKey(row.key);
+      yield* currentsUpTo(key);
+      const isLatest = key !== seen;
+      seen = key;
+      yield { key, row, head: decodeHead(row.value), isLatest };
+    }
+    yield* currentsUpTo(null);
+  } finally {
+    current.return(undefined);
+  }
+}
+
+function* promoted(rows: Rows, query: Query): Generator<ListedVersion> {
+  const key = rowKeys.current(query.bucket, query.marker);
+  const row = query.marker.startsWith(query.prefix) ? rows.first(key) : null;
+  if (row === null || row.key.length !== key.length) return;
+  const head = decodeHead(row.value);
+  if (head.stamp < (query.stampMarker ?? 0)) yield { key: query.marker, row, head, isLatest: true };
+}
+
+export const listVersions = (rows: Rows, query: Query): Page<ListedVersion> =>
+  pageOf(query, (skipped) => versions(rows, query, skipped));
+
+export function listUploads(rows: Rows, query: Query): Page<ListedUpload> {
+  const { bucket, marker, stampMarker } = query;
+  return pageOf(query, function* (skipped) {
+    const from =
+      skipped === null
+        ? after(rowKeys.upload(bucket, marker, stampMarker ?? Number.MAX_SAFE_INTEGER))
+        : endOf(rowKeys.uploadsFrom(bucket, skipped));
+    for (const { key, value } of rows.scan(rowKeys.uploadsFrom(bucket, query.prefix), from))
+      yield {
+        key: keyParts.stampedKey(key),
+        id: keyParts.upload(key),
+        upload: uploadRow.decode(value),
+      };
+  });
+}

@@ -1,0 +1,130 @@
+/**
+ * Reads and writes the rows of the S3 service over a view of the replicated store. Reads see the
+ * writes made through the same object. An object key may be as long as a store key, so a row key
+ * can exceed the store's limit: such a row is kept under a hash of its first bytes, and a stub
+ * holds its place in the key order. Callers never see the difference.
+ */
+import { compareBytes, concatBytes } from "../../base/bytes.ts";
+import type { Op } from "../../base/effects.ts";
+import { emptyLayer, lay, opsOf } from "../../paxos/services/layer.ts";
+import { overlaid, type View } from "../../paxos/services/view.ts";
+import type { RecordCodec } from "../../wire/record.ts";
+import { prefixes } from "./schema.ts";
+
+export type Row = { readonly key: Uint8Array; readonly value: Uint8Array };
+
+/** Longer keys are split here. A stub is one byte longer, so it is never a row's own key. */
+const SPLIT_BYTES = 960;
+const ZERO = Uint8Array.of(0);
+export const NO_VALUE = new Uint8Array(0);
+/** For a row that has no fields. */
+export const AS_STORED: RecordCodec<Uint8Array> = { encode: (raw) => raw, decode: (raw) => raw };
+
+const stubOf = (key: Uint8Array): Uint8Array => concatBytes(key.slice(0, SPLIT_BYTES), ZERO);
+
+function tailsOf(key: Uint8Array): Uint8Array {
+  const hash = new Uint8Array(32);
+  Bun.SHA256.hash(key.slice(0, SPLIT_BYTES), hash);
+  return concatBytes(prefixes.tail, hash);
+}
+
+const storedKey = (key: Uint8Array): Uint8Array =>
+  key.length <= SPLIT_BYTES ? key : concatBytes(tailsOf(key), key.slice(SPLIT_BYTES));
+
+/** The first key after all keys with this prefix. */
+export function endOf(prefix: Uint8Array): Uint8Array {
+  let length = prefix.length;
+  while (prefix[length - 1] === 0xff) length--;
+  const end = prefix.slice(0, length);
+  end[length - 1] = (end[length - 1] as number) + 1;
+  return end;
+}
+
+/** The first key after this one. */
+export const after = (key: Uint8Array): Uint8Array => concatBytes(key, ZERO);
+
+export class Rows {
+  /** The Paxos version that is read, or being proposed. */
+  readonly version: number;
+  /** Of the keys and values that were written. */
+  writtenBytes = 0;
+  private readonly written = emptyLayer();
+  private readonly view: View;
+  /** By their tails' prefix: the stubs that may have lost their last row. */
+  private readonly doubtful = new Map<string, Uint8Array>();
+
+  constructor(view: View, version: number) {
+    this.version = version;
+    this.view = overlaid(view, this.written);
+  }
+
+  has(key: Uint8Array): boolean {
+    return this.view.get(storedKey(key)) !== null;
+  }
+
+  /** The version that last wrote the row. */
+  writtenAt(key: Uint8Array): number | null {
+    return this.view.get(storedKey(key))?.version ?? null;
+  }
+
+  get<T>(key: Uint8Array, codec: RecordCodec<T>): T | null {
+    const found = this.view.get(storedKey(key));
+    return found === null ? null : codec.decode(found.value);
+  }
+
+  /** The rows whose key has this prefix, in order, beginning at `from` if that is later. */
+  *scan(prefix: Uint8Array, from: Uint8Array = prefix): Generator<Row> {
+    const [low, high] = [compareBytes(from, prefix) > 0 ? from : prefix, endOf(prefix)];
+    if (compareBytes(low, high) >= 0) return;
+    const isLong = low.length > SPLIT_BYTES;
+    const storedHigh = high.length > SPLIT_BYTES ? after(stubOf(high)) : high;
+    for (const row of this.view.range(isLong ? stubOf(low) : low, storedHigh)) {
+      if (row.key.length <= SPLIT_BYTES) yield row;
+      else yield* this.longRows(row.key.slice(0, SPLIT_BYTES), low, high);
+    }
+  }
+
+  first(prefix: Uint8Array, from?: Uint8Array): Row | null {
+    for (const row of this.scan(prefix, from)) return row;
+    return null;
+  }
+
+  page(prefix: Uint8Array, from: Uint8Array, count: number): Row[] {
+    const rows: Row[] = [];
+    for (const row of this.scan(prefix, from)) if (rows.push(row) === count) break;
+    return rows;
+  }
+
+  put(key: Uint8Array, value: Uint8Array): void {
+    if (key.length > SPLIT_BYTES) this.write({ op: "put", key: stubOf(key), value: NO_VALUE });
+    this.write({ op: "put", key: storedKey(key), value });
+  }
+
+  delete(key: Uint8Array): void {
+    this.write({ op: "del", key: storedKey(key) });
+    if (key.length > SPLIT_BYTES) this.doubtful.set(tailsOf(key).toHex(), stubOf(key));
+  }
+
+  /** What was written, each row once. */
+  ops(): Op[] {
+    for (const stub of this.doubtful.values())
+      if (this.first(tailsOf(stub)) === null) this.write({ op: "del", key: stub });
+    this.doubtful.clear();
+    return opsOf(this.written);
+  }
+
+  private write(op: Op): void {
+    this.writtenBytes += op.key.length + (op.op === "put" ? op.value.length : 0);
+    lay(this.written, this.version, [op]);
+  }
+
+  private *longRows(start: Uint8Array, low: Uint8Array, high: Uint8Array): Generator<Row> {
+    const tails = tailsOf(start);
+    const from = compareBytes(low, start) > 0 ? storedKey(low) : tails;
+    for (const { key: stored, value } of this.view.range(from, endOf(tails))) {
+      const key = concatBytes(start, stored.slice(tails.length));
+      if (compareBytes(key, high) >= 0) return;
+      yield { key, value };
+    }
+  }
+}

@@ -1,0 +1,300 @@
+/**
+ * The Paxos service `table`: the S3 metadata. The master evaluates commands in arrival order, and
+ * each sees the earlier ones of its proposal, so conditional writes are linearizable. A command is
+ * all or nothing. Reads do not pass through here: `table.read` only waits for a version.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { invariant, unreachable } from "../../base/invariant.ts";
+import { CLOCK_VERSIONS_FROM } from "../../paxos/leap.ts";
+import type { Effected, Service } from "../../paxos/services/services.ts";
+import { type AnswerOf, refused } from "../../wire/messages.ts";
+import { noteLogged } from "../audit/trail.ts";
+import { Change, isAboveFloor, NO_RESULT } from "./change.ts";
+import { type CommandOf, commands, type TableCommand } from "./commands.ts";
+import { FORMAT_KEY, formatRow, isUpgraded, needsUpgrade, TABLE_FORMAT } from "./format.ts";
+import { ruleText } from "./locks.ts";
+import {
+  adoptVersions,
+  deleteObjects,
+  hold,
+  putObject,
+  retain,
+  setAcl,
+  tagObject,
+} from "./objects.ts";
+import { Refusal } from "./refusal.ts";
+import { NO_VALUE, Rows } from "./rows.ts";
+import {
+  type Bucket,
+  bootRow,
+  bucketRow,
+  COPY_COUNT,
+  chunkRow,
+  indexCountAt,
+  keyRow,
+  prefixes,
+  rowKeys,
+  SETTING_NAMES,
+  settingRow,
+  stampOf,
+  stampRow,
+  usageRow,
+} from "./schema.ts";
+import { resealRows, setSecret } from "./sealed.ts";
+import { abortUpload, beginUpload, completeUpload, putPart } from "./uploads.ts";
+import { countMore, usageOf } from "./usage.ts";
+
+export type Done = AnswerOf<"table.done">;
+type Outcome = Partial<Pick<Done, "error" | "versionId" | "isMarker" | "items">>;
+type InBucket = Extract<TableCommand, { bucketId: number; bucket: string }>;
+
+const WRITES = [prefixes.bucket];
+/** The history of this service is not read, so it keeps only each row's kind. */
+const NAME_BYTES = 7;
+/**
+ * A longer command is proposed alone. Its rows may be too large to be proposed beside other versions,
+ * and the leader would evaluate it again at every event until those are chosen.
+ */
+const BATCHED_BYTES_MAX = 256 * 1_024;
+
+export const tableService: Service = {
+  name: "table",
+  format: TABLE_FORMAT,
+  formatAt: (version) => (version < CLOCK_VERSIONS_FROM ? 1 : 2),
+  placesAt: indexCountAt,
+  seesBatch: true,
+  handles: ({ kind }) => kind === "table.command" || kind === "table.read",
+  keysOf: ({ kind }) => (kind === "table.command" ? WRITES : []),
+  isAlone: (body) => body.kind === "table.command" && body.body.length > BATCHED_BYTES_MAX,
+  evaluate({ body }, view, version, { index, timeMs }): Effected {
+    invariant(body.kind === "table.command", `table does not write ${body.kind}`);
+    const stamp = stampOf(version, index);
+    if (stamp === null) {
+      const text = `S3 is read-only: the store's version ${version} is too large for S3's IDs; copy the objects to a new cluster`;
+      return { ops: [], outcome: refused("NOT_ALLOWED", text) };
+    }
+    const done: Done = { kind: "table.done", stamp, timeMs, error: "", ...NO_RESULT, items: [] };
+    try {
+      const command = commands.decode(body.body);
+      const bucketId = "bucketId" in command ? command.bucketId : 0;
+      const cause = { bucketId, by: "by" in command ? command.by : "" };
+      const change = new Change(new Rows(view, version), stamp, timeMs, cause);
+      const outcome = { ...done, ...apply(change, command) };
+      if (!change.meter.settle()) throw new Refusal("QuotaExceeded");
+      change.trail.settle();
+      return { ops: change.rows.ops(), outcome };
+    } catch (error) {
+      if (error instanceof Refusal) return { ops: [], outcome: { ...done, error: error.code } };
+      if (error instanceof EngineError && error.code === "FRAME_CORRUPT")
+        return { ops: [], outcome: refused("USAGE", `unknown S3 command: ${error.message}`) };
+      throw error;
+    }
+  },
+  read: (_body, _view, version) => ({ kind: "table.version", version }),
+  nameOf: (key) => key.slice(NAME_BYTES - 1, NAME_BYTES),
+};
+
+function apply(change: Change, command: TableCommand): Outcome {
+  const { rows, stamp, timeMs } = change;
+  if ("by" in command && rows.get(rowKeys.accessKey(command.by), keyRow)?.isRevoked === true)
+    throw new Refusal("InvalidAccessKeyId");
+  if (needsUpgrade(command) && !isUpgraded(rows)) throw new Refusal("ServiceUnavailable");
+  switch (command.kind) {
+    case "upgrade": {
+      const isRead = change.members().every((node) => command.readers.includes(node));
+      if (!isRead || command.format !== TABLE_FORMAT) throw new Refusal("PreconditionFailed");
+      if (!isUpgraded(rows)) rows.put(FORMAT_KEY, formatRow.encode(TABLE_FORMAT));
+      return {};
+    }
+    case "boot": {
+      const before = rows.get(rowKeys.node(command.node), stampRow);
+      if (before !== null) rows.delete(rowKeys.boot(before.stamp));
+      rows.put(rowKeys.node(command.node), stampRow.encode({ stamp }));
+      rows.put(rowKeys.boot(stamp), bootRow.encode({ node: command.node, floor: 0 }));
+      return {};
+    }
+    case "floor": {
+      const boot = rows.get(rowKeys.boot(command.boot), bootRow);
+      if (boot === null) throw new Refusal("SessionOver");
+      if (command.floor > boot.floor)
+        rows.put(rowKeys.boot(command.boot), bootRow.encode({ ...boot, floor: command.floor }));
+      return {};
+    }
+    case "fence":
+      rows.delete(rowKeys.boot(command.boot));
+      return {};
+    case "release-gc":
+      if (rows.has(rowKeys.gcHold())) rows.delete(rowKeys.gcHold());
+      return {};
+    case "placed":
+      place(change, command);
+      return {};
+    case "drop-manifest":
+      if (rows.has(rowKeys.dropped(command.upload))) change.dropManifest(command.upload);
+      rows.delete(rowKeys.dropped(command.upload));
+      return {};
+    case "forget-completed":
+      for (const upload of command.uploads) rows.delete(rowKeys.completed(upload));
+      return {};
+    case "expire-upload":
+      abortUpload(change, command);
+      return {};
+    case "create-key": {
+      const key = rowKeys.accessKey(command.accessKey);
+      if (rows.has(key)) throw new Refusal("InvalidAccessKeyId");
+      rows.put(key, keyRow.encode({ ...command, createdMs: timeMs, isRevoked: false }));
+      return {};
+    }
+    case "revoke-key": {
+      const key = rowKeys.accessKey(command.accessKey);
+      const found = rows.get(key, keyRow) ?? { grants: [], createdMs: 0 };
+      rows.put(key, keyRow.encode({ ...found, sealed: NO_VALUE, isRevoked: true }));
+      return {};
+    }
+    case "set-secret":
+      setSecret(change, command);
+      return {};
+    case "reseal":
+      resealRows(change, command);
+      return {};
+    case "audit-logged":
+      noteLogged(rows, command);
+      return {};
+    case "create-bucket": {
+      const key = rowKeys.bucket(command.bucket);
+      if (rows.has(key)) throw new Refusal("BucketAlreadyOwnedByYou");
+      const versioning = command.lock === null ? "" : "Enabled";
+      rows.put(key, bucketRow.encode({ ...command, id: stamp, createdMs: timeMs, versioning }));
+      for (const setting of command.settings ?? []) configure(rows, stamp, setting);
+      return {};
+    }
+    default: {
+      const bucket = rows.get(rowKeys.bucket(command.bucket), bucketRow);
+      if (bucket?.id !== command.bucketId) throw new Refusal("NoSuchBucket");
+      return applyInBucket(change, bucket, command);
+    }
+  }
+}
+
+function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outcome {
+  const { rows, trail } = change;
+  switch (command.kind) {
+    case "delete-bucket":
+      // Open uploads do not count: the expiry pass aborts those of a bucket that is gone.
+      if (!isEmpty(rows, bucket)) throw new Refusal("BucketNotEmpty");
+      trail.enter("deleted");
+      rows.delete(rowKeys.bucket(command.bucket));
+      rows.delete(rowKeys.usage(bucket.id));
+      for (const name of SETTING_NAMES) rows.delete(rowKeys.setting(bucket.id, name));
+      return {};
+    case "set-bucket": {
+      const versioning = command.versioning ?? bucket.versioning;
+      // Without versioning, a write would replace a locked "null" version.
+      if (bucket.lock !== null && versioning !== "Enabled") throw new Refusal("InvalidBucketState");
+      const isPublic = command.isPublic ?? bucket.isPublic;
+      const changed = { ...bucket, versioning, isPublic };
+      rows.put(rowKeys.bucket(command.bucket), bucketRow.encode(changed));
+      if (versioning !== bucket.versioning)
+        trail.note({ op: "configure", detail: `versioning ${versioning}` });
+      if (isPublic !== bucket.isPublic)
+        trail.note({ op: "configure", detail: isPublic ? "public" : "not public" });
+      return {};
+    }
+    case "set-lock": {
+      const { rule } = command;
+      if (bucket.versioning !== "Enabled") throw new Refusal("InvalidBucketState");
+      rows.put(rowKeys.bucket(command.bucket), bucketRow.encode({ ...bucket, lock: { rule } }));
+      trail.note({ op: "configure", detail: `object lock, ${ruleText(rule)}` });
+      return {};
+    }
+    case "configure":
+      configure(rows, bucket.id, command);
+      trail.note({
+        op: "configure",
+        detail: command.json === null ? `${command.name} removed` : command.name,
+      });
+      return {};
+    case "audit-start":
+      trail.start(command);
+      if (isEmpty(rows, bucket)) trail.enter("ready");
+      return {};
+    case "audit-adopt":
+      adoptVersions(change, bucket, command);
+      return {};
+    case "put":
+      return putObject(change, bucket, command);
+    case "delete": {
+      const items = deleteObjects(change, bucket, command).map((result) =>
+        typeof result === "string" ? { ...NO_RESULT, error: result } : { ...result, error: "" },
+      );
+      return { items };
+    }
+    case "count":
+      countMore(rows, bucket.id);
+      return {};
+    case "set-quota": {
+      trail.by = "cairn";
+      trail.note({ op: "configure", detail: `quota ${command.quotaBytes ?? "removed"}` });
+      if (command.quotaBytes === null) {
+        rows.delete(rowKeys.usage(bucket.id));
+        return {};
+      }
+      const usage = usageOf(rows, bucket.id);
+      if (usage?.countedTo !== null) throw new Refusal("PreconditionFailed");
+      rows.put(
+        rowKeys.usage(bucket.id),
+        usageRow.encode({ ...usage, quotaBytes: command.quotaBytes }),
+      );
+      return {};
+    }
+    case "tag":
+      return tagObject(change, bucket, command);
+    case "set-acl":
+      return setAcl(change, bucket, command);
+    case "retain":
+      return retain(change, bucket, command);
+    case "hold":
+      return hold(change, bucket, command);
+    case "begin":
+      beginUpload(change, bucket, command);
+      return {};
+    case "part":
+      putPart(change, command);
+      return {};
+    case "complete":
+      return completeUpload(change, bucket, command);
+    case "abort":
+      abortUpload(change, command);
+      return {};
+    default:
+      return unreachable(command);
+  }
+}
+
+const isEmpty = (rows: Rows, { id }: Bucket): boolean =>
+  (rows.first(rowKeys.current(id, "")) ?? rows.first(rowKeys.olderFrom(id, ""))) === null;
+
+function configure(
+  rows: Rows,
+  bucket: number,
+  setting: Pick<CommandOf<"configure">, "name" | "json">,
+): void {
+  const name = SETTING_NAMES.find((each) => each === setting.name);
+  if (name === undefined) throw new Refusal("NotImplemented");
+  const key = rowKeys.setting(bucket, name);
+  if (setting.json === null) rows.delete(key);
+  else rows.put(key, settingRow.encode({ json: setting.json }));
+}
+
+/** Lists a node as a holder. One of `replaces` makes room for it if the chunk has enough. */
+function place(change: Change, { guard, chunk: id, node, replaces }: CommandOf<"placed">): void {
+  if (!isAboveFloor(change.rows, guard)) throw new Refusal("SessionOver");
+  const chunk = change.rows.get(rowKeys.chunk(id), chunkRow);
+  if (chunk === null || chunk.holders.includes(node)) return;
+  const isComplete = chunk.holders.length >= COPY_COUNT;
+  const leaving = isComplete ? chunk.holders.find((each) => replaces.includes(each)) : null;
+  if (leaving === undefined) return;
+  const holders = [...chunk.holders.filter((each) => each !== leaving), node];
+  change.settleOwed(id);
+  change.putChunk({ id, size: chunk.size, holders });
+}

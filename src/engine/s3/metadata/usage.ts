@@ -1,0 +1,106 @@
+/**
+ * How much a bucket holds, and its quota. A bucket with a quota keeps running counts. To begin them,
+ * `count` commands walk its rows in key order, and every other command accounts for the rows that it
+ * changes behind that walk. The counts are therefore exact, however the two interleave.
+ */
+import { compareBytes } from "../../base/bytes.ts";
+import { NO_VALUE, type Row, type Rows } from "./rows.ts";
+import { decodeHead, keyParts, partRow, rowKeys, type Usage, usageRow } from "./schema.ts";
+
+/** Rows that one step of a count reads, besides the parts of its last upload. */
+const COUNT_ROWS_MAX = 4_096;
+const NONE = { count: 0, bytes: 0 };
+export const UNCOUNTED: Usage = {
+  current: NONE,
+  older: NONE,
+  parts: NONE,
+  quotaBytes: null,
+  countedTo: NO_VALUE,
+};
+
+type Kind = "current" | "older" | "parts";
+
+export const usageOf = (rows: Rows, bucket: number): Usage | null =>
+  rows.get(rowKeys.usage(bucket), usageRow);
+
+/** What the quota limits. A copy counts in full, although it shares its data. */
+export const usedBytesOf = ({ current, older, parts }: Usage): number =>
+  current.bytes + older.bytes + parts.bytes;
+
+const plus = (usage: Usage, kind: Kind, count: number, bytes: number): Usage => ({
+  ...usage,
+  [kind]: { count: usage[kind].count + count, bytes: usage[kind].bytes + bytes },
+});
+
+/** The changes that one command makes to the usage of its bucket. */
+export class Meter {
+  private readonly rows: Rows;
+  private readonly bucket: number;
+  private readonly before: Usage | null;
+  private usage: Usage | null;
+
+  constructor(rows: Rows, bucket: number) {
+    this.rows = rows;
+    this.bucket = bucket;
+    this.before = usageOf(rows, bucket);
+    this.usage = this.before;
+  }
+
+  /** A version or a part has come (1) or gone (-1). The row of a part is that of its upload. */
+  note(kind: Kind, row: Uint8Array, sign: 1 | -1, size: number): void {
+    const { usage } = this;
+    if (usage !== null && (usage.countedTo === null || compareBytes(row, usage.countedTo) < 0))
+      this.usage = plus(usage, kind, sign, sign * size);
+  }
+
+  /** Writes the new usage. Returns false if the bucket has grown, and is above its quota. */
+  settle(): boolean {
+    const { before, usage } = this;
+    if (usage === null || before === null || usage === before) return true;
+    this.rows.put(rowKeys.usage(this.bucket), usageRow.encode(usage));
+    return (
+      usage.quotaBytes === null ||
+      usedBytesOf(usage) <= Math.max(usage.quotaBytes, usedBytesOf(before))
+    );
+  }
+}
+
+export function countMore(rows: Rows, bucket: number): void {
+  const usage = countedOn(rows, bucket, "", usageOf(rows, bucket) ?? UNCOUNTED);
+  rows.put(rowKeys.usage(bucket), usageRow.encode(usage));
+}
+
+/** Adds the next rows whose object key has this prefix. */
+export function countedOn(rows: Rows, bucket: number, prefix: string, before: Usage): Usage {
+  const from = before.countedTo;
+  if (from === null) return before;
+  let [usage, readCount, countedTo] = [before, 0, null as Uint8Array | null];
+  for (const [kind, { key, value }] of countedRows(rows, bucket, prefix, from)) {
+    if (readCount++ >= COUNT_ROWS_MAX) {
+      countedTo = key;
+      break;
+    }
+    if (kind === "parts")
+      for (const part of rows.scan(rowKeys.partsOf(keyParts.upload(key)))) {
+        usage = plus(usage, kind, 1, partRow.decode(part.value).size);
+        readCount++;
+      }
+    else {
+      const { isMarker, size } = decodeHead(value);
+      if (!isMarker) usage = plus(usage, kind, 1, size);
+    }
+  }
+  return { ...usage, countedTo };
+}
+
+/** The three prefixes are in key order. */
+function* countedRows(
+  rows: Rows,
+  bucket: number,
+  prefix: string,
+  from: Uint8Array,
+): Generator<[Kind, Row]> {
+  for (const row of rows.scan(rowKeys.uploadsFrom(bucket, prefix), from)) yield ["parts", row];
+  for (const row of rows.scan(rowKeys.current(bucket, prefix), from)) yield ["current", row];
+  for (const row of rows.scan(rowKeys.olderFrom(bucket, prefix), from)) yield ["older", row];
+}

@@ -1,0 +1,238 @@
+/**
+ * Formats the output of merge scenarios: one line per step result, the marks that were hit, and
+ * each node's progress. Read-only. Hashes are shortened, because scenarios are about events, not
+ * bytes.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { StepResult } from "../../log/merge/config.ts";
+import { readCurrentSize, readLatch, readPosition } from "../../log/merge/files.ts";
+import { choose, formula } from "../../log/merge/publish/choose.ts";
+import { readEdge, rows } from "../../log/merge/records.ts";
+import { readCounters } from "../../log/merge/storage/state.ts";
+import { errorLine } from "../story/verbs.ts";
+import { DAEMON, labelOf } from "../world/process.ts";
+import { isNeverHidden, withMark } from "../world/trace.ts";
+import type { StoryCluster } from "./story.ts";
+import type { MergeProcess } from "./world.ts";
+
+const MARKED = /^(.*?)\s+\[([\w.-]+)\]$/;
+/** Trace lines that no step reports itself, because the event ended it. */
+const ENDINGS = /: crash (before|after) |^\S+: its folder is /;
+
+/** A position's age is shown once it is this old. */
+const OLD_MS = 10_000;
+
+/** Shortens every hash to its first eight digits. */
+export const shortened = (text: string): string =>
+  text.replaceAll(/\b([0-9a-f]{8})[0-9a-f]{56}\b/g, "$1…");
+
+/**
+ * The trace of `act`, then the lines that it returns. With `trace on` the whole trace, otherwise
+ * only marks and endings.
+ */
+export function told(story: StoryCluster, act: () => readonly string[]): string[] {
+  const { trace } = story.world;
+  const before = trace.position;
+  const lines = act();
+  const said = trace.since(before);
+  return merged(
+    story.tracing
+      ? said
+      : said.filter((line) => MARKED.test(line) || ENDINGS.test(line) || isNeverHidden(line)),
+    lines,
+  ).map(shortened);
+}
+
+/**
+ * Merges a marked trace line into an answer line that repeats it, and collapses duplicate lines
+ * with a count.
+ */
+function merged(said: readonly string[], lines: readonly string[]): string[] {
+  const left = [...said];
+  const own = lines.map((line) => {
+    const at = left.findLastIndex((each) => repeats(each, line));
+    const mark = at < 0 ? undefined : MARKED.exec(left.splice(at, 1)[0] ?? "")?.[2];
+    return mark === undefined ? line : withMark(line, mark);
+  });
+  return [...counted(left), ...own];
+}
+
+/** Whether an answer line contains the text or the error of a marked trace line. */
+function repeats(said: string, line: string): boolean {
+  const text = MARKED.exec(said)?.[1];
+  if (text === undefined) return false;
+  const words = text.slice(text.indexOf(": ") + 2);
+  const detail = words.replace(/^([A-Z_]+|gate shut|latched: [A-Z_]+): /, "");
+  return detail.length > 16 && line.includes(detail);
+}
+
+function counted(lines: readonly string[]): string[] {
+  const counts = new Map<string, number>();
+  for (const line of lines) counts.set(line, (counts.get(line) ?? 0) + 1);
+  return [...counts].map(([line, count]) => (count === 1 ? line : manyTimes(line, count)));
+}
+
+function manyTimes(line: string, count: number): string {
+  const [, text = line, mark] = MARKED.exec(line) ?? [];
+  return mark === undefined
+    ? `${text} (${count} times)`
+    : withMark(`${text} (${count} times)`, mark);
+}
+
+// ------------------------------------------------------------------ results of steps
+
+/** Lines about a step's process, whether or not it has ended. */
+export function stepLines(process: MergeProcess, said: readonly string[]): string[] {
+  const label = labelOf(process);
+  if (process.end === null) return [`${label}: still at work`];
+  if (process.end.kind !== "done") return []; // the trace reports how it ended
+  const result = process.end.body as StepResult;
+  const marked = said.filter((line) => MARKED.test(line));
+  const notes = result.notes.filter(
+    (note) =>
+      !marked.some((line) => line.includes(note)) &&
+      !(result.error?.detail.includes(note) ?? false),
+  );
+  const failed =
+    result.error === undefined
+      ? []
+      : [`${label}: ${errorLine(result.error.code, result.error.detail)}`];
+  return [...notes.map((note) => `${label}: ${note}`), ...failed, ...outcome(process.node, result)];
+}
+
+function outcome(primary: NodeId, { step, target, counts, changed, error }: StepResult): string[] {
+  const count = (name: string): number => counts[name] ?? 0;
+  switch (step) {
+    case "fetch":
+      return error !== undefined ? [] : [`queue.${target} +${count("fetched")}`];
+    case "queue": {
+      const held = count("held") === 0 ? "" : `, ${count("held")} held`;
+      return error !== undefined
+        ? []
+        : [
+            `${primary}: ${count("sequenced")} sequenced, ${count("repeats")} repeats${held}, currentsize ${count("size")}`,
+          ];
+    }
+    case "promote":
+      return changed
+        ? [
+            `${primary}: promoted with ${count("signed")} signed entries, ${count("pulled")} of them fetched now`,
+          ]
+        : [];
+    case "backup":
+      return changed ? [] : [`position.${target} stays ${count("position")}`];
+    default: {
+      if (error !== undefined && !changed) return [];
+      const cosigned = count("cosigned") === 0 ? "" : `, ${count("cosigned")} cosigned`;
+      return [
+        `${primary}: ${changed ? "signed" : "still signed"} ${count("signed")}${cosigned}, ${count("published")} of ${count("frontends")} frontends serve it`,
+      ];
+    }
+  }
+}
+
+// ------------------------------------------------------------------ status
+
+/** `a b p s1 f up, signed 90, epoch 1` */
+export function statusLine(story: StoryCluster): string {
+  const { world } = story;
+  const isUp = (id: NodeId): boolean => world.running(id, DAEMON) !== null;
+  const up = story.nodesByRole.filter((id) => isUp(id) && !world.node(id).paused);
+  const paused = story.nodesByRole.filter((id) => isUp(id) && world.node(id).paused);
+  const down = story.nodesByRole.filter((id) => !isUp(id));
+  const groups = [
+    [up, "up"],
+    [paused, "paused"],
+    [down, "down"],
+  ] as const;
+  const nodes = groups.flatMap(([ids, what]) =>
+    ids.length === 0 ? [] : [`${ids.join(" ")} ${what}`],
+  );
+  return [
+    ...nodes,
+    `signed ${story.signedSize ?? "nothing"}`,
+    `epoch ${story.config(story.primary).epoch}`,
+  ].join(", ");
+}
+
+/** Files of the primary, then each copy and storage node from its own disk. */
+export function statusLines(story: StoryCluster): string[] {
+  const { primary, secondaries, frontends, storages } = story.shape;
+  const config = story.config(primary);
+  const { log } = config;
+  const snap = story.snapOf(primary);
+  const current = readCurrentSize(snap, config);
+  const latch = readLatch(snap, config);
+  const stage = rows.stage(snap, log);
+  const order = readEdge(snap, log).size;
+  const lines = [
+    `${primary}: order ${order}, currentsize ${current.kind === "ok" ? current.value.size : current.kind}, signed ${story.signedSize ?? "nothing"}`,
+    ...(stage === null ? [] : [`${primary}: staged ${stage.size}`]),
+    ...(latch.kind === "missing"
+      ? []
+      : [
+          `${primary}: latched, ${latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why}`,
+        ]),
+  ];
+  for (const id of secondaries) {
+    const position = readPosition(snap, config, id);
+    const { orderSize, storedSize, verifiedSize } = rows.copy(story.snapOf(id), log);
+    const cosigned = rows.cosigned(story.snapOf(id), log);
+    lines.push(
+      `${id}: position ${position.kind === "ok" ? position.value.size : position.kind}, order ${orderSize}, stored ${storedSize}, verified ${verifiedSize}, cosigned ${cosigned?.size ?? "nothing"}`,
+    );
+  }
+  for (const id of frontends)
+    lines.push(`${id}: serves ${rows.published(story.snapOf(id), log)?.size ?? "nothing"}`);
+  for (const id of storages) {
+    const { nextSeq, settledSeq } = readCounters(story.snapOf(id), story.config(id));
+    lines.push(`${id}: took ${nextSeq} entries, ${settledSeq} settled`);
+  }
+  return lines.map(shortened);
+}
+
+/**
+ * `merge explain`: the effective formula with its numbers, the unused alternative, and who is being
+ * waited for.
+ */
+export function explainLines(story: StoryCluster, k: number): string[] {
+  const { primary } = story.shape;
+  const choice = choose(story.snapOf(primary), story.config(primary), k);
+  const { standings, currentSize } = choice;
+  const positions = standings.map(
+    ({ secondary, size, timeMs }) =>
+      `position.${secondary} ${size}${ageText(story.timeMs(primary), timeMs)}`,
+  );
+  const worthless = standings.flatMap(({ secondary, why }) =>
+    why === null ? [] : [`position.${secondary} counts for nothing: ${why}`],
+  );
+  const sizes = standings.map((each) => each.size).sort((a, b) => b - a);
+  const inForce =
+    k > standings.length ? `backupquorum ${k}, secondaries ${standings.length}` : formula(choice);
+  const other =
+    choice.otherReading === null
+      ? `desc([${sizes.join(", ")}])[${k}]: none`
+      : `desc([${sizes.join(", ")}])[${k}] = ${choice.otherReading}`;
+  const width = Math.max(inForce.length, other.length);
+  const missing = standings
+    .filter(({ secondary }) => choice.behind.includes(secondary))
+    .map(({ secondary, size }) => `${secondary} ${currentSize - size}`);
+  const toSign =
+    choice.missingCount === 0 || k > standings.length
+      ? ""
+      : ` To sign ${currentSize}, ${choice.missingCount} must verify more: ${missing.join(", ")}.`;
+  return [
+    [`currentsize ${currentSize} ${primary}`, ...positions, `backupquorum = ${k}`].join("     "),
+    ...(choice.currentWhy === null ? [] : [choice.currentWhy]),
+    ...worthless,
+    `  effective       ${inForce.padEnd(width)}     ${k > standings.length ? "impossible" : `${choice.counted.length} secondaries verified it`}`,
+    `  other reading   ${other.padEnd(width)}     without the primary in the list: one more copy than configured; not used`,
+    `signed ${story.signedSize ?? "nothing"}.${toSign}`,
+  ].map(shortened);
+}
+
+/** Shows the age of a position that was written long ago. */
+const ageText = (nowMs: number, timeMs: number | null): string =>
+  timeMs === null || nowMs - timeMs < OLD_MS
+    ? ""
+    : ` (${Math.floor((nowMs - timeMs) / 1_000)} s old)`;

@@ -1,0 +1,117 @@
+/**
+ * A checked run of a merge cluster. It tracks clients' adds to their receipts and checks every
+ * invariant after every event. At the end the faults stop, and all promises must be fulfilled
+ * within a bounded number of rounds (I9). Seed runs, the crash grid and campaigns differ only in
+ * what they do in between.
+ */
+
+import type { NodeId } from "../../base/ids.ts";
+import { bundleOf } from "../../log/format/entry.ts";
+import { readEdge, rows } from "../../log/merge/records.ts";
+import { healLinks, healNode } from "../seeds/seed-run.ts";
+import { DiskSnapshot } from "../world/disk.ts";
+import { runFor } from "../world/steer.ts";
+import { MergeAdds } from "./adds.ts";
+import { MergeCheckers } from "./checkers.ts";
+import { MergeCluster, type MergeWorldOptions, resultOf } from "./world.ts";
+
+/** A healed cluster must sign and publish everything it promised within this many rounds. */
+const HEALED_ROUNDS_MAX = 12;
+/** No message is delayed for longer. */
+const LATE_MS = 6_000;
+
+export class MergeRun {
+  readonly cluster: MergeCluster;
+  readonly checkers: MergeCheckers;
+  private readonly adds: MergeAdds;
+  private restored = false;
+
+  /** Starts a cluster and makes its first head. */
+  constructor(options: MergeWorldOptions) {
+    this.cluster = new MergeCluster(options);
+    this.checkers = new MergeCheckers(this.cluster);
+    this.adds = new MergeAdds(this.checkers);
+    this.cluster.startNodes();
+    this.cluster.init();
+    this.cluster.world.addCheck(() => this.adds.check() ?? this.checkers.check());
+  }
+
+  add(storage: NodeId, entries: readonly Uint8Array[]): void {
+    this.adds.follow(
+      this.cluster.world.request(
+        storage,
+        { kind: "add", bundle: bundleOf(entries) },
+        this.cluster.service,
+      ),
+    );
+  }
+
+  /** Wipes the disk of a node other than the primary. */
+  wipe(id: NodeId): void {
+    const { world } = this.cluster;
+    world.crashNode(id);
+    this.checkers.diskReplaced(id);
+    world.restoreFolder(id, null);
+    world.startNode(id);
+  }
+
+  /** Restores a saved copy of a node's directory. */
+  restore(id: NodeId, name: string): void {
+    const { world } = this.cluster;
+    this.restored = true;
+    this.checkers.doubtful = true;
+    world.crashNode(id);
+    this.checkers.diskReplaced(id);
+    world.restoreFolder(id, name);
+    world.startNode(id);
+  }
+
+  /** Ends every fault, restarts every node, and runs rounds until nothing is outstanding. Returns what still is. */
+  heal(): string | null {
+    const { world, nodeIds } = this.cluster;
+    healLinks(world);
+    for (const frame of world.network.release({ kind: "*", from: "*", to: "*" }))
+      world.courier.launch(frame, 0);
+    for (const id of nodeIds) {
+      healNode(world, id);
+      world.crashNode(id, "none");
+    }
+    this.cluster.startNodes();
+    // A promotion may still be on its way to the register.
+    if (this.cluster.shape.isPromotable === true) {
+      runFor(world, LATE_MS);
+      for (const id of nodeIds) this.cluster.follow(id);
+    }
+    let shut = false;
+    for (let round = 0; round < HEALED_ROUNDS_MAX && world.violations.length === 0; round++) {
+      for (const group of this.cluster.roundSteps) {
+        const results = this.cluster.runSteps(group).map(resultOf);
+        shut ||= results.some(
+          (result) =>
+            result?.error !== undefined && (this.restored || result.error.code === "MERGE_LATCHED"),
+        );
+      }
+      if (this.unfinished() === null) return null;
+    }
+    const missing = this.unfinished();
+    // a restored directory is rightly kept from signing; the seed only requires that nothing wrong
+    // was signed
+    return missing === null || (this.restored && shut) ? null : `I9 ${missing}`;
+  }
+
+  /** What a healed cluster has yet to do, or null. */
+  private unfinished(): string | null {
+    const { shape, world } = this.cluster;
+    const { log } = this.cluster.config(shape.primary);
+    const snapOf = (id: NodeId): DiskSnapshot => new DiskSnapshot(world.node(id).disk, id);
+    const order = readEdge(snapOf(shape.primary), log).size;
+    const signed = this.cluster.register()?.head?.size ?? 0;
+    if (signed !== order) return `signed ${signed}, order ${order}`;
+    const behind = shape.frontends.filter(
+      (id) => (rows.published(snapOf(id), log)?.size ?? 0) !== signed,
+    );
+    if (behind.length > 0) return `${behind.join(", ")} does not serve ${signed}`;
+    const lost = this.restored ? null : this.checkers.receiptMissing();
+    return lost === null ? null : `receipt of ${lost.slice(0, 12)} is not in the order`;
+  }
+}

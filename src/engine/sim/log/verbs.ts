@@ -1,0 +1,344 @@
+/**
+ * Merge verbs that mirror real commands: adding entries, running steps and showing status. Each
+ * prints its result and the marks that were hit; `trace on` adds every message.
+ */
+
+import type { StepName } from "../../assembly/assemble.ts";
+import { toHex, utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { leafHash } from "../../log/format/merkle.ts";
+import { certificatesOf } from "../../log/format/pem.ts";
+import { rows } from "../../log/merge/records.ts";
+import type { Scene, Verb } from "../story/area.ts";
+import { errorLine } from "../story/verbs.ts";
+import type { Words } from "../story/words.ts";
+import type { ClientCall } from "../world/process.ts";
+import { runFor, runNow } from "../world/steer.ts";
+import { receiptOf } from "./adds.ts";
+import { explainLines, statusLines, stepLines, told } from "./report.ts";
+import type { StoryCluster } from "./story.ts";
+import { type MergeProcess, type MergeReply, processName, resultOf } from "./world.ts";
+
+export type MergeScene = Scene & { readonly story: StoryCluster };
+
+/** Maximum rounds per verb. A story that needs more repeats the verb. */
+const ROUNDS_MAX = 100;
+const ENTRIES_MAX = 100_000;
+
+export const mergeVerbs: readonly Verb<MergeScene>[] = [
+  {
+    name: "add",
+    forms: ["NODE TEXT…", "NODE count=N [from=N] [bytes=N]", "NODE pem=LINE|LINE|…"],
+    example: "add a count=60",
+    summary:
+      "add entries at a storage node: given texts, generated ones (from= repeats earlier ones), or the certificates in a PEM text",
+    run: ({ story }, words) => add(story, words),
+  },
+  {
+    name: "round",
+    forms: ["[adds=a:60,b:40] [repeat=N] [steps=fetch,queue,backup:s1,dist]"],
+    example: "round adds=a:60,b:40 repeat=10 steps=fetch,queue,backup:s1",
+    summary:
+      "add entries, then run steps in order (default: all); with repeat=N, each add starts with N entries of the previous one",
+    run: ({ story }, words) => round(story, words),
+  },
+  {
+    name: "merge fetch",
+    forms: ["[storage=NODE] [start]"],
+    example: "merge fetch storage=a",
+    summary:
+      "run all fetchers in parallel, then the queue handler; with storage=, only that fetcher",
+    run({ story }, words) {
+      const storage = words.key("storage");
+      const only =
+        storage === null
+          ? story.roundSteps.slice(0, 2)
+          : [
+              [
+                {
+                  step: "fetch",
+                  storage: member(story.shape.storages, storage, "storage node"),
+                } as const,
+              ],
+            ];
+      return steps(story, words, only);
+    },
+  },
+  {
+    name: "merge queue",
+    forms: ["[start]"],
+    example: "merge queue",
+    summary: "run the queue handler: deduplicate, pull, order, commit",
+    run: ({ story }, words) => steps(story, words, [[{ step: "queue" }]]),
+  },
+  {
+    name: "merge backup",
+    forms: ["[NODE] [chunks=N] [start]"],
+    example: "merge backup s1",
+    summary:
+      "copy to all secondaries in parallel, or to one; with chunks=N, kill the step after N chunks of entries are stored",
+    run: ({ story }, words) => backup(story, words),
+  },
+  {
+    name: "merge dist",
+    forms: ["[start]"],
+    example: "merge dist",
+    summary:
+      "sign what the quorum verified, and publish it; with `start`, only start the step and advance it with `run`, `step` or `deliver`",
+    run: ({ story }, words) => steps(story, words, [[{ step: "dist" }]]),
+  },
+  {
+    name: "log init",
+    forms: ["[start]"],
+    example: "log init",
+    summary:
+      "sign the first head, of size 0; a world already has it unless it was created with init=no",
+    run: ({ story }, words) => steps(story, words, [[{ step: "init" }]]),
+  },
+  {
+    name: "merge run",
+    forms: ["[rounds=N] [mode=sequence|parallel]"],
+    example: "merge run rounds=3 mode=parallel",
+    summary:
+      "run rounds of all steps and print what changed: in sequence, or in parallel with each idle step started every 50 ms",
+    run: ({ story }, words) => runRounds(story, words),
+  },
+  {
+    name: "merge status",
+    forms: [""],
+    example: "merge status",
+    summary:
+      "show the sizes on every disk: order, currentsize, positions, signed and served heads, entries on storage nodes",
+    isReading: true,
+    run: ({ story }) => statusLines(story),
+  },
+  {
+    name: "merge explain",
+    forms: ["[k=N]"],
+    example: "merge explain k=2",
+    summary: "explain which size can be signed; with k=, for another backupquorum",
+    isReading: true,
+    run({ story }, words) {
+      const k = words.count("k", story.config(story.primary).backupquorum);
+      return explainLines(story, k);
+    },
+  },
+  {
+    name: "trace",
+    forms: ["on", "off"],
+    example: "trace on",
+    summary: "print every message, timer and flush, or only actions and marks",
+    run({ story }, words) {
+      const isOn = words.either("on", "off");
+      words.done();
+      story.tracing = isOn;
+      return [story.tracing ? "every message is shown" : "actions and marks are shown"];
+    },
+  },
+];
+
+// ------------------------------------------------------------------ entries
+
+function add(story: StoryCluster, words: Words): string[] {
+  const storage = member(story.shape.storages, words.text("node"), "storage node");
+  const pem = words.key("pem");
+  const isGenerated = words.has("count");
+  const count = words.count("count", 0);
+  const from = words.count("from", story.nextEntry);
+  const bytes = words.count("bytes", 0);
+  const texts = words.rest().map(utf8);
+  if (count > ENTRIES_MAX) throw words.refuse(`count is ${count}, at most ${ENTRIES_MAX}`);
+  const certificates = pem === null ? [] : [...certificatesOf(pem.replaceAll("|", "\n"))];
+  const entries = [
+    ...texts,
+    ...certificates,
+    ...(isGenerated ? story.generate(count, from, bytes) : []),
+  ];
+  if (entries.length === 0) throw words.refuse("no entry is given");
+  return told(story, () => addLines(story, storage, entries));
+}
+
+function addLines(story: StoryCluster, storage: NodeId, entries: readonly Uint8Array[]): string[] {
+  const call = story.add(storage, entries);
+  const receipt = receiptOf(call);
+  if (receipt === null) return [unanswered(storage, call)];
+  if (entries.length > 4) return [`${storage}: ${entries.length} receipts`];
+  const lines = new TextDecoder().decode(receipt.lines).trimEnd().split("\n");
+  return entries.map(
+    (entry, i) =>
+      `${storage}: receipt ${Bun.hash
+        .crc32(lines[i] ?? "")
+        .toString(16)
+        .padStart(8, "0")} for leaf ${toHex(leafHash(entry))}`,
+  );
+}
+
+function unanswered(storage: NodeId, { state, body }: ClientCall<MergeReply>): string {
+  if (state === "waiting") return `${storage}: no answer yet, the client gave up`;
+  if (state === "lost") return `${storage}: the client lost its connection`;
+  if (body !== null && "kind" in body && body.kind === "refused")
+    return errorLine(body.code, body.text);
+  return `${storage}: an answer that is no receipt`;
+}
+
+/** `a:60,b:40`: the second batch begins with the last `repeat` entries of the first. */
+function round(story: StoryCluster, words: Words): string[] {
+  const adds = (words.key("adds") ?? "").split(",").filter((each) => each !== "");
+  const repeat = words.count("repeat", 0);
+  const names = words.key("steps");
+  const batches = adds.map((text) => {
+    const [, node = "", count = ""] = /^([a-z0-9-]+):(\d{1,6})$/.exec(text) ?? [];
+    if (node === "") throw words.refuse(`adds=${text}: expected NODE:COUNT`);
+    return { storage: member(story.shape.storages, node, "storage node"), count: Number(count) };
+  });
+  const groups =
+    names === null
+      ? story.roundSteps
+      : names.split(",").map((name) => stepsNamed(story, name, words));
+  words.done();
+  const added = batches.flatMap(({ storage, count }, i) =>
+    told(story, () =>
+      addLines(
+        story,
+        storage,
+        story.generate(count, Math.max(0, story.nextEntry - (i === 0 ? 0 : repeat))),
+      ),
+    ),
+  );
+  return [...added, ...groups.flatMap((group) => runGroup(story, group))];
+}
+
+// ------------------------------------------------------------------ steps
+
+/** `fetch`, `fetch:a`, `queue`, `backup`, `backup:s1`, `dist`. */
+function stepsNamed(story: StoryCluster, text: string, words: Words): readonly StepName[] {
+  const [name = "", target] = text.split(":");
+  const { storages, secondaries } = story.shape;
+  if (name === "fetch")
+    return (target === undefined ? storages : [member(storages, target, "storage node")]).map(
+      (storage) => ({ step: "fetch", storage }),
+    );
+  if (name === "backup")
+    return (target === undefined ? secondaries : [member(secondaries, target, "secondary")]).map(
+      (secondary) => ({ step: "backup", secondary }),
+    );
+  if ((name === "queue" || name === "dist") && target === undefined) return [{ step: name }];
+  throw words.refuse(
+    `unknown step ${text}: expected fetch, fetch:NODE, queue, backup, backup:NODE or dist`,
+  );
+}
+
+export function steps(
+  story: StoryCluster,
+  words: Words,
+  groups: readonly (readonly StepName[])[],
+): string[] {
+  const isStart = words.flag("start");
+  words.done();
+  if (!isStart) return groups.flatMap((group) => runGroup(story, group));
+  return told(story, () => {
+    const started = (groups[0] ?? []).map((step) => story.startStep(step));
+    runNow(story.world);
+    return started.map((process) => `${process.node} ${process.name}: started`);
+  });
+}
+
+function runGroup(story: StoryCluster, group: readonly StepName[]): string[] {
+  return told(story, () => {
+    const before = story.world.trace.position;
+    const ended = story.runSteps(group);
+    const said = story.world.trace.since(before);
+    return ended.flatMap((process) => stepLines(process, said));
+  });
+}
+
+function backup(story: StoryCluster, words: Words): string[] {
+  const { secondaries } = story.shape;
+  const named = words.has("chunks") ? words.text("node") : words.next(/^(?!start$).+$/);
+  const targets = named === null ? secondaries : [member(secondaries, named, "secondary")];
+  if (!words.has("chunks"))
+    return steps(story, words, [targets.map((secondary) => ({ step: "backup", secondary }))]);
+  const chunks = words.count("chunks", 1);
+  words.done();
+  return told(story, () => backupSome(story, targets[0] as NodeId, chunks));
+}
+
+/** An interrupted copy: kills the step once this many chunks of entries are acknowledged. */
+function backupSome(story: StoryCluster, secondary: NodeId, chunks: number): string[] {
+  const { world } = story;
+  const process = story.startStep({ step: "backup", secondary });
+  let stored = 0;
+  const outer = world.onBoundary;
+  world.onBoundary = ({ node, kind, what, when }) => {
+    if (node === secondary && kind === "answer" && what === "copy.stored" && when === "after")
+      stored++;
+  };
+  while (
+    process.end === null &&
+    stored < chunks &&
+    (world.nextMs() ?? Number.POSITIVE_INFINITY) < Number.POSITIVE_INFINITY
+  )
+    world.step();
+  world.onBoundary = outer;
+  if (process.end !== null) return stepLines(process, []);
+  world.kill(process);
+  const { orderSize, storedSize, verifiedSize } = rows.copy(
+    story.snapOf(secondary),
+    story.config(secondary).log,
+  );
+  return [`${secondary}: ${storedSize} of ${orderSize} stored, ${verifiedSize} verified`];
+}
+
+function runRounds(story: StoryCluster, words: Words): string[] {
+  const rounds = words.count("rounds", 1);
+  const mode = words.oneOf("mode", ["sequence", "parallel"], "sequence");
+  words.done();
+  if (rounds < 1 || rounds > ROUNDS_MAX)
+    throw words.refuse(`rounds is ${rounds}, expected 1 to ${ROUNDS_MAX}`);
+  const lines: string[] = [];
+  for (let number = 1; number <= rounds; number++) {
+    const changed =
+      mode === "sequence"
+        ? story.roundSteps.flatMap((group) => told(story, () => changes(story.runSteps(group))))
+        : sideBySide(story);
+    lines.push(...changed.map((line) => `${number}: ${line}`));
+  }
+  return lines.length === 0 ? ["nothing changed"] : lines;
+}
+
+/**
+ * Starts each step that is not running, lets one interval pass, and reports the steps that ended or
+ * are still running.
+ */
+function sideBySide(story: StoryCluster): string[] {
+  const { world, primary } = story;
+  return told(story, () => {
+    for (const step of story.roundSteps.flat())
+      if (world.running(primary, processName(step)) === null) story.startStep(step);
+    const running = story.steps().filter(({ node }) => node === primary);
+    runFor(world, story.config(primary).intervalMs);
+    return changes(running);
+  });
+}
+
+const changes = (processes: readonly MergeProcess[]): string[] =>
+  processes
+    .filter(
+      (process) =>
+        process.end === null ||
+        resultOf(process)?.changed !== false ||
+        resultOf(process)?.error !== undefined,
+    )
+    .flatMap((process) => stepLines(process, []));
+
+/** The node with this name among `nodes`. */
+export function member(nodes: readonly NodeId[], name: string, what: string): NodeId {
+  const found = nodes.find((id) => id === name);
+  if (found === undefined)
+    throw new EngineError(
+      "UNKNOWN_NODE",
+      `${name} is not a ${what}; choose from: ${nodes.join(", ") || "none"}`,
+    );
+  return found;
+}

@@ -1,0 +1,168 @@
+/**
+ * Outside witnesses in a simulated merge: nodes that answer C2SP tlog-witness from one row on their
+ * disk, and the policy that each member has. The faults are here; dist knows nothing of them.
+ */
+import {
+  concatBytes,
+  equalBytes,
+  fromBase64,
+  fromUtf8,
+  readU64be,
+  u64be,
+  utf8,
+} from "../../base/bytes.ts";
+import { publicKeyOf } from "../../base/ed25519.ts";
+import type { Core, Effect, Event, Snapshot } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import { type NodeId, nodeId } from "../../base/ids.ts";
+import { openCheckpoint } from "../../log/format/checkpoint.ts";
+import { cosign } from "../../log/format/cosignature.ts";
+import { EMPTY_ROOT } from "../../log/format/merkle.ts";
+import { vkeyOf } from "../../log/format/note.ts";
+import { checkPolicy, type Policy, parsePolicy } from "../../log/format/policy.ts";
+import { checkConsistency } from "../../log/format/proof.ts";
+import type { Head, MergeConfig, WitnessPolicy } from "../../log/merge/config.ts";
+import { witnessPolicyOf } from "../../log/merge/publish/witness-policy.ts";
+import type { Answer, AnswerOf, Request, RequestOf } from "../../wire/messages.ts";
+
+/** `late` gives its previous answer to every other request, as the real transport may. */
+export const CONDUCTS = ["honest", "late", "garbled"] as const;
+/** What a member's `witnessPolicy` names: the quorum, `quorum none`, or nothing. */
+export const POLICIES = ["quorum", "none", "unset"] as const;
+
+export type WitnessShape = { readonly count: number; readonly needed: number };
+type LogKeys = Pick<MergeConfig, "origin" | "logPublicKey" | "secondaries">;
+type Tree = Pick<Head, "size" | "root">;
+type Out = Effect<Request, Answer>;
+type Asked = {
+  readonly id: number;
+  readonly body: RequestOf<"witness.add">;
+  readonly timeMs: number;
+};
+type State = {
+  /** Requests wait here while a write is on its way to disk. */
+  readonly waiting: Asked[];
+  isWriting: boolean;
+  lastTicket: number;
+  previous: AnswerOf<"witness.answered"> | null;
+};
+
+const ROW = utf8("witnessed");
+
+export function witnessedBy(snap: Snapshot): Tree {
+  const raw = snap.get("local", ROW);
+  return raw === undefined
+    ? { size: 0, root: EMPTY_ROOT }
+    : { size: readU64be(raw, 0) ?? 0, root: raw.slice(8) };
+}
+
+export class Witnesses {
+  readonly ids: readonly NodeId[];
+  readonly conducts = new Map<NodeId, (typeof CONDUCTS)[number]>();
+  /** By member; the default is `quorum`. */
+  readonly policies = new Map<NodeId, (typeof POLICIES)[number]>();
+  /** A member was given `quorum none`, so checkpoints may lack the quorum. */
+  isWaived = false;
+  private readonly log: LogKeys;
+  private readonly seeds: ReadonlyMap<NodeId, Uint8Array>;
+  private readonly policy: Policy;
+  private readonly asked: WitnessPolicy;
+
+  constructor({ count, needed }: WitnessShape, log: LogKeys, seedOf: (id: NodeId) => Uint8Array) {
+    this.ids = Array.from({ length: count }, (_, at) => nodeId(`w${at + 1}`));
+    this.log = log;
+    this.seeds = new Map(this.ids.map((id) => [id, seedOf(id)]));
+    const lines = [...this.seeds].map(
+      ([id, seed]) => `witness ${id} ${vkeyOf(id, 4, publicKeyOf(seed))} http://${id}\n`,
+    );
+    this.policy = parsePolicy(
+      `${lines.join("")}group g ${needed} ${this.ids.join(" ")}\nquorum g\n`,
+    );
+    const asked = witnessPolicyOf(this.policy, log);
+    const witnesses = asked.witnesses.map((each) => ({ ...each, peer: nodeId(each.name) }));
+    this.asked = { ...asked, witnesses };
+  }
+
+  /** The part of a member's config. */
+  configOf(member: NodeId): Pick<MergeConfig, "witnessPolicy"> {
+    const kind = this.policies.get(member) ?? "quorum";
+    if (kind === "unset") return {};
+    return { witnessPolicy: kind === "none" ? { ...this.asked, quorum: null } : this.asked };
+  }
+
+  /** Why a verifier with the policy rejects this published head, or null. */
+  objectionTo({ size, note }: Head): string | null {
+    const { origin, logPublicKey: publicKey } = this.log;
+    if (size === 0 || this.isWaived) return null;
+    try {
+      checkPolicy(fromUtf8(note), this.policy, { origin, name: origin, type: 1, publicKey });
+      return null;
+    } catch (error) {
+      if (error instanceof EngineError) return error.message;
+      throw error;
+    }
+  }
+
+  coreOf(id: NodeId): Core<Request, Answer, Request, Answer> {
+    const state: State = { waiting: [], isWriting: false, lastTicket: 0, previous: null };
+    const step = (event: Event<Request, Answer>, snap: Snapshot): Out[] => {
+      if (event.kind === "request" && event.body.kind === "witness.add")
+        state.waiting.push({ id: event.id, body: event.body, timeMs: event.timeMs });
+      if (event.kind === "full") state.previous = null;
+      if (event.kind === "full" || event.kind === "stored") state.isWriting = false;
+      const effects: Out[] = [];
+      while (!state.isWriting && state.waiting.length > 0)
+        effects.push(...this.serve(id, state, state.waiting.shift() as Asked, snap));
+      return effects;
+    };
+    return { name: "witness", memory: state, step };
+  }
+
+  private serve(self: NodeId, state: State, { id, body, timeMs }: Asked, snap: Snapshot): Out[] {
+    const conduct = this.conducts.get(self);
+    const { previous } = state;
+    state.previous = null;
+    if (conduct === "late" && previous !== null) return [{ kind: "answer", id, body: previous }];
+    const answer = (status: number, text: string): Out => {
+      const { oldSize, size } = body;
+      state.previous = { kind: "witness.answered", oldSize, size, status, body: utf8(text) };
+      return { kind: "answer", id, body: state.previous };
+    };
+    const text = fromUtf8(body.body);
+    const gap = text.indexOf("\n\n");
+    const [old = "", ...proof] = text.slice(0, gap).split("\n");
+    const note = text.slice(gap + 2);
+    const { origin, logPublicKey: publicKey } = this.log;
+    const next = openCheckpoint(utf8(note), { origin, publicKey });
+    const known = witnessedBy(snap);
+    if (old !== `old ${known.size}`) return [answer(409, `${known.size}\n`)];
+    if (!isConsistent(known, next, proof)) return [answer(422, "bad consistency proof\n")];
+    const seed = conduct === "garbled" ? EMPTY_ROOT : (this.seeds.get(self) as Uint8Array);
+    const line = cosign({ name: self, seed, note, timeSeconds: Math.floor(timeMs / 1_000) });
+    const value = concatBytes(u64be(next.size), next.root);
+    state.isWriting = true;
+    return [
+      {
+        kind: "write",
+        ticket: ++state.lastTicket,
+        db: "local",
+        batch: [{ op: "put", key: ROW, value }],
+      },
+      answer(200, line),
+    ];
+  }
+}
+
+function isConsistent(old: Tree, next: Tree, proof: readonly string[]): boolean {
+  if (old.size === 0) return proof.length === 0;
+  if (old.size === next.size) return proof.length === 0 && equalBytes(old.root, next.root);
+  try {
+    const path = concatBytes(...proof.map((line) => fromBase64(line) ?? utf8("")));
+    const sizes = { oldSize: old.size, newSize: next.size };
+    checkConsistency({ ...sizes, oldRoot: old.root, newRoot: next.root, path });
+    return true;
+  } catch (error) {
+    if (error instanceof EngineError) return false;
+    throw error;
+  }
+}

@@ -1,0 +1,359 @@
+/**
+ * A simulated merge cluster, for scenarios and seed runs: nodes with roles and seed-derived keys,
+ * each node's daemon and register, and the step processes. `assembly/assemble.ts` builds them, as
+ * it does for real nodes.
+ */
+
+import { assembleDaemon, assembleStep, type StepName } from "../../assembly/assemble.ts";
+import { utf8 } from "../../base/bytes.ts";
+import { publicKeyOf } from "../../base/ed25519.ts";
+import type { Core } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";
+import type {
+  AddAnswer,
+  AddRequest,
+  MergeConfig,
+  SpaceRequest,
+  StepResult,
+} from "../../log/merge/config.ts";
+import { rows } from "../../log/merge/records.ts";
+import { type RegisterRow, registerRecord, type Term } from "../../paxos/services/register.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
+import type { PaxosCheckers } from "../paxos/checkers.ts";
+import type { PaxosCluster } from "../paxos/world.ts";
+import type { WireCodec } from "../world/courier.ts";
+import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
+import type { LinkFaults } from "../world/network.ts";
+import { DAEMON, type Keep, LOG, type Process } from "../world/process.ts";
+import { World } from "../world/world.ts";
+import { simulatedRegister } from "./register.ts";
+import { type Followed, followedDisk, rolesUnder } from "./terms.ts";
+import { Witnesses, type WitnessShape } from "./witnesses.ts";
+
+export type MergeIn = Request | AddRequest | SpaceRequest;
+export type MergeReply = Answer | AddAnswer | StepResult;
+export type MergeWorld = World<MergeIn, Answer, Request, MergeReply>;
+export type MergeProcess = Process<MergeIn, Answer, Request, MergeReply>;
+type MergeCore = Core<MergeIn, Answer, Request, MergeReply>;
+
+export type MergeShape = {
+  readonly storages: readonly NodeId[];
+  readonly primary: NodeId;
+  readonly secondaries: readonly NodeId[];
+  readonly frontends: readonly NodeId[];
+  readonly backupquorum: number;
+  readonly storagequorum: number;
+  readonly cosign: "prefer" | "require";
+  /** The register is served by a node of its own instead of the primary, and so outlives it. */
+  readonly isPromotable?: boolean;
+  readonly witnesses?: WitnessShape;
+};
+type OpenShape = { -readonly [Name in keyof MergeShape]: MergeShape[Name] };
+
+export const REGISTER_NODE = nodeId("paxos");
+
+export type MergeWorldOptions = {
+  readonly seed: number;
+  readonly shape: MergeShape;
+  readonly recording: boolean;
+  readonly link?: Partial<LinkFaults>;
+  readonly flushMs?: readonly [number, number];
+  readonly keep?: Keep;
+  /** The log runs on these nodes, and its register is theirs. Without them it has a world of its own. */
+  readonly replicas?: Replicas;
+};
+
+/** `checkers` know what Paxos has chosen, before any store has it. */
+export type Replicas = { readonly paxos: PaxosCluster; readonly checkers: PaxosCheckers };
+const LOG_REQUEST = /^(storage|copy|backup|dist|log)\./;
+
+const wire: WireCodec<MergeIn, Answer, Request, MergeReply> = {
+  encodeRequest: (body) => requests.encode(body),
+  decodeRequest: (raw) => requests.decode(raw),
+  encodeAnswer: (body) => answers.encode(body as Answer),
+  decodeAnswer: (raw) => answers.decode(raw),
+};
+
+/** A node that gets an old or empty directory catches up with the replicated store. */
+class ReplicatedWorld extends World<MergeIn, Answer, Request, MergeReply> {
+  override restoreFolder(id: NodeId, name: string | null): void {
+    const { replicated } = this.diskOf(id).dbs;
+    super.restoreFolder(id, name);
+    this.changeDisk(id, (disk) => ({ ...disk, dbs: { ...disk.dbs, replicated } }));
+  }
+}
+
+/** A merge cluster in a world: what stories and seed runs act on. */
+export class MergeCluster {
+  /** Called when a node has followed a term, with the disk and the epoch that it had before. */
+  onFollow: ((id: NodeId, before: DiskImage, epoch: number) => void) | null = null;
+  protected readonly open: OpenShape;
+  /** The term that each node follows, once there is one. */
+  private readonly terms = new Map<NodeId, Term>();
+  private newestEpoch = 1;
+  readonly nodeIds: readonly NodeId[];
+  readonly world: MergeWorld;
+  readonly witnesses: Witnesses | null;
+  /** The name of the process that has a node's storage role and its copy of the log. */
+  readonly service: string;
+  private readonly seed: number;
+  private readonly replicas: Replicas | undefined;
+  /** How often each node's daemon has started, which names its runs. */
+  private readonly boots = new Map<NodeId, number>();
+  /** The config shared by all nodes. Cached, since deriving keys is slow. */
+  private readonly common: Omit<
+    MergeConfig,
+    "self" | "boot" | "logSeed" | "cosignerSeed" | "receiptSeed"
+  >;
+
+  constructor({ seed, shape, replicas, ...rest }: MergeWorldOptions) {
+    this.replicas = replicas;
+    this.service = replicas === undefined ? DAEMON : LOG;
+    this.seed = seed;
+    this.open = { ...shape };
+    this.nodeIds = [
+      ...new Set([...shape.storages, shape.primary, ...shape.secondaries, ...shape.frontends]),
+    ].sort();
+    this.common = this.commonConfig();
+    const seedOf = (id: NodeId): Uint8Array => this.secret(id, "witness");
+    const witnesses = shape.witnesses && new Witnesses(shape.witnesses, this.common, seedOf);
+    this.witnesses = witnesses ?? null;
+    if (replicas === undefined) {
+      // A primary without secondaries stands for a cluster of one, whose register can be rolled back.
+      const Kind = shape.secondaries.length > 0 ? ReplicatedWorld : World;
+      this.world = new Kind({ seed, wire, periodic: () => false, ...rest });
+      for (const id of new Set([...this.nodeIds, this.registerNode])) this.world.addNode(id, {});
+    } else {
+      this.world = replicas.paxos.world as unknown as MergeWorld;
+      this.world.courier.serviceOf = ({ kind }) => (LOG_REQUEST.test(kind) ? LOG : DAEMON);
+    }
+    for (const id of this.nodeIds)
+      this.world.setService(id, this.service, () => {
+        this.boots.set(id, (this.boots.get(id) ?? 0) + 1);
+        return assembleDaemon(this.config(id)) as MergeCore;
+      });
+    for (const id of witnesses?.ids ?? []) {
+      this.world.addNode(id, {});
+      this.world.setService(id, DAEMON, () => witnesses?.coreOf(id) as MergeCore);
+    }
+    if (replicas !== undefined) return;
+    const { registerNode } = this;
+    this.world.setService(
+      registerNode,
+      REGISTER,
+      () => simulatedRegister(this.config(registerNode)) as MergeCore,
+    );
+    if (shape.isPromotable === true) this.world.courier.registerNode = REGISTER_NODE;
+  }
+
+  /** The roles in the newest term that any node follows. */
+  get shape(): MergeShape {
+    return this.open;
+  }
+
+  /** The node that has the register. With replicas, each has a copy. */
+  get registerNode(): NodeId {
+    const isApart = this.shape.isPromotable === true && this.replicas === undefined;
+    return isApart ? REGISTER_NODE : this.shape.primary;
+  }
+
+  /** Changes whenever the register may have. */
+  get registerVersion(): unknown {
+    return this.replicas?.checkers.newest ?? this.world.diskOf(this.registerNode);
+  }
+
+  /** As decided. */
+  register(): RegisterRow | null {
+    const { replicas, registerNode, common } = this;
+    if (replicas === undefined)
+      return rows.register(
+        new DiskSnapshot(this.world.diskOf(registerNode), registerNode),
+        common.log,
+      );
+    const { value } = replicas.checkers.valueAt(
+      replicatedKeys.register(common.log),
+      Number.POSITIVE_INFINITY,
+    );
+    return value === null ? null : registerRecord.decode(value);
+  }
+
+  /** Its rows after an earlier `registerVersion`, oldest first. One event can decide several versions. */
+  registerRowsAfter(seen: unknown): RegisterRow[] {
+    const { replicas, common } = this;
+    if (replicas === undefined) return [this.register() ?? []].flat();
+    const key = replicatedKeys.register(common.log);
+    const found: RegisterRow[] = [];
+    let { version, value } = replicas.checkers.valueAt(key, Number.POSITIVE_INFINITY);
+    while (value !== null && version > Number(seen)) {
+      found.unshift(registerRecord.decode(value));
+      ({ version, value } = replicas.checkers.valueAt(key, version - 1));
+    }
+    return found;
+  }
+
+  /** The steps that run now. */
+  steps(): MergeProcess[] {
+    return [...this.world.live()].filter(
+      ({ node, name }) => !this.world.node(node).services.has(name),
+    );
+  }
+
+  epochOf(id: NodeId): number {
+    return this.terms.get(id)?.epoch ?? 1;
+  }
+
+  /** Whether the node is the primary of the newest term, and knows it. */
+  isPrimary(id: NodeId): boolean {
+    return id === this.shape.primary && this.epochOf(id) === this.newestEpoch;
+  }
+
+  /** Restarts a node's merge under the register's newest term. Null if there is no newer one. */
+  follow(id: NodeId): Followed | null {
+    const { world, replicas } = this;
+    if (replicas?.paxos.isCopying(id) === true) return null;
+    const registerNode = replicas === undefined ? this.registerNode : id;
+    const config = this.config(id);
+    const register = { id: registerNode, disk: world.diskOf(registerNode) };
+    if (followedDisk(world.diskOf(id), config, register) === null) return null;
+    for (const process of [...world.live()])
+      if (process.node === id && (replicas === undefined || process.name !== DAEMON))
+        world.kill(process);
+    const before = world.diskOf(id);
+    const followed = followedDisk(before, config, register);
+    if (followed === null) return null;
+    const { term, disk } = followed;
+    world.changeDisk(id, () => disk);
+    this.terms.set(id, term);
+    if (term.epoch > this.newestEpoch) Object.assign(this.open, rolesUnder(this.common, term));
+    this.newestEpoch = Math.max(this.newestEpoch, term.epoch);
+    this.onFollow?.(id, before, config.epoch);
+    world.startNode(id);
+    return followed;
+  }
+
+  /** This node's equivalent of config.toml. Keys are derived from the seed and the name. */
+  config(self: NodeId): MergeConfig {
+    const term = this.terms.get(self);
+    const roles = term === undefined ? this.common : rolesUnder(this.common, term);
+    return {
+      ...this.common,
+      ...roles,
+      ...this.witnesses?.configOf(self),
+      epoch: this.epochOf(self),
+      self,
+      boot: `${self}.${this.boots.get(self) ?? 0}`,
+      logSeed: self === roles.primary ? this.secret(this.common.primary, "log") : null,
+      cosignerSeed: this.secret(self, "cosigner"),
+      receiptSeed: this.secret(self, "receipt"),
+    };
+  }
+
+  private commonConfig(): MergeCluster["common"] {
+    const origin = `sim.example/${this.seed}`;
+    const keys = (purpose: string): Record<string, Uint8Array> =>
+      Object.fromEntries(this.nodeIds.map((id) => [id, publicKeyOf(this.secret(id, purpose))]));
+    return {
+      ...this.shape,
+      log: this.replicas?.paxos.log ?? sha256(origin).slice(0, 8),
+      origin,
+      logName: "main",
+      folder: "merge",
+      epoch: 1,
+      promiseMs: 600_000,
+      intervalMs: 50,
+      cosignWaitMs: 200,
+      storageKeepMs: 3_600_000,
+      logPublicKey: publicKeyOf(this.secret(this.shape.primary, "log")),
+      cosignerKeys: keys("cosigner"),
+      receiptKeys: keys("receipt"),
+    };
+  }
+
+  private secret(id: NodeId, purpose: string): Uint8Array {
+    return sha256(`${this.seed}/${id}/${purpose}`);
+  }
+
+  startNodes(
+    ids: readonly NodeId[] = [
+      ...new Set([...this.nodeIds, this.registerNode, ...(this.witnesses?.ids ?? [])]),
+    ],
+  ): void {
+    for (const id of ids) this.world.startNode(id);
+  }
+
+  /** Starts a step; refused with MERGE_STEP_BUSY while another instance of it runs. */
+  startStep(
+    name: StepName,
+    id = name.step === "promote" ? name.node : this.shape.primary,
+  ): MergeProcess {
+    if (this.world.running(id, DAEMON) === null)
+      throw new EngineError("UNAVAILABLE", `${id} is down`);
+    const config = this.config(id);
+    if (name.step !== "promote" && config.primary !== id)
+      throw new EngineError("NOT_READY", `${id} does not know yet that it is the primary`);
+    const core = assembleStep(config, name) as unknown as MergeCore;
+    return this.world.startProcess(id, core.name, core);
+  }
+
+  get roundSteps(): readonly (readonly StepName[])[] {
+    return roundOf(this.shape);
+  }
+
+  /** Runs the world until these steps have ended, at most `limitMs` of virtual time. */
+  runSteps(steps: readonly StepName[], limitMs = 60_000): MergeProcess[] {
+    const started = steps.map((step) => this.startStep(step));
+    const endMs = this.world.nowMs + limitMs;
+    while (
+      started.some((process) => process.end === null) &&
+      (this.world.nextMs() ?? Number.POSITIVE_INFINITY) <= endMs
+    )
+      this.world.step();
+    return started;
+  }
+
+  /** Makes the first head; the nodes must be up. */
+  init(): void {
+    const [made] = this.runSteps([{ step: "init" }]);
+    const result = made === undefined ? null : resultOf(made);
+    if (result === null || result.error !== undefined)
+      throw new EngineError(
+        "FAILED",
+        `the first head was not made: ${result?.error?.detail ?? "no result"}`,
+      );
+  }
+}
+
+function sha256(text: string): Uint8Array {
+  const out = new Uint8Array(32);
+  Bun.SHA256.hash(utf8(text), out);
+  return out;
+}
+
+export function resultOf(process: MergeProcess): StepResult | null {
+  return process.end?.kind === "done" ? (process.end.body as StepResult) : null;
+}
+
+/** Names of a comma-separated list, checked. */
+export const namesOf = (text: string): NodeId[] => (text === "" ? [] : text.split(",").map(nodeId));
+
+/** Every step of one round, in order: each group may run side by side. */
+export function roundOf({
+  storages,
+  secondaries,
+}: Pick<MergeShape, "storages" | "secondaries">): readonly (readonly StepName[])[] {
+  return [
+    storages.map((storage) => ({ step: "fetch", storage }) as const),
+    [{ step: "queue" }],
+    secondaries.map((secondary) => ({ step: "backup", secondary }) as const),
+    [{ step: "dist" }],
+  ];
+}
+
+export const processName = (step: StepName): string =>
+  step.step === "fetch"
+    ? `fetch.${step.storage}`
+    : step.step === "backup"
+      ? `backup.${step.secondary}`
+      : step.step;

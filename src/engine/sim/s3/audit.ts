@@ -1,0 +1,168 @@
+/**
+ * The audit of the simulated bucket: the production relay on each node, joined to the simulated log
+ * of the same nodes, and the production auditor, which reads their disks.
+ */
+import { fromUtf8 } from "../../base/bytes.ts";
+import { publicKeyOf } from "../../base/ed25519.ts";
+import type { Snapshot } from "../../base/effects.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
+import { bundleOffsets, entryAt } from "../../log/format/entry.ts";
+import { LogReader } from "../../log/format/reader.ts";
+import { publishedCount } from "../../log/merge/find.ts";
+import { rows as logRows } from "../../log/merge/records.ts";
+import { Auditor, finding, type Listed, noMemory, versionName } from "../../s3/audit/auditor.ts";
+import { LogClient } from "../../s3/audit/log-client.ts";
+import { digestOf, hashOf, openLeaf, PieceHasher } from "../../s3/audit/record.ts";
+import { auditOf } from "../../s3/audit/trail.ts";
+import { startAuditWork } from "../../s3/audit/work.ts";
+import type { TableNode } from "../../s3/chunks/node.ts";
+import { type Located, locate, spansOf } from "../../s3/chunks/reader.ts";
+import { listVersions } from "../../s3/metadata/listing.ts";
+import { findVersion } from "../../s3/metadata/objects.ts";
+import type { Rows } from "../../s3/metadata/rows.ts";
+import { type Audit, type Digest, rowKeys, versionIdOf } from "../../s3/metadata/schema.ts";
+import type { Answer, RequestOf } from "../../wire/messages.ts";
+import type { MergeCluster } from "../log/world.ts";
+import { type Asked, inBucket } from "./clients.ts";
+import { BUCKET, bucketOf } from "./cluster.ts";
+import type { NodeAudit } from "./node.ts";
+import type { TableScene } from "./scene.ts";
+
+/** There is no cluster secret here, so the seed is stored as it is. */
+const SEED = new Uint8Array(32).fill(7);
+const KEY = { id: publicKeyOf(SEED).toHex(), sealedSeed: SEED, saltKey: hashOf("salt") };
+
+export function listedIn(rows: Rows, bucket: number): Listed[] {
+  const all = {
+    bucket,
+    prefix: "",
+    delimiter: "",
+    marker: "",
+    stampMarker: null,
+    countMax: Number.POSITIVE_INFINITY,
+  };
+  return listVersions(rows, all).entries.map(({ key, head, isLatest }) => ({
+    key,
+    version: versionIdOf(head),
+    isLatest,
+    ...(head.isMarker ? {} : { size: head.size, etag: head.etag }),
+  }));
+}
+
+function* hashVersion(table: TableNode, { version, parts, inline }: Located): Task<Digest[]> {
+  const hasher = new PieceHasher(parts?.map(({ size }) => size));
+  const reader = table.openReader(spansOf(parts ?? [version], 0, version.size));
+  for (let piece = inline ?? (yield* reader.next()); piece !== null; piece = yield* reader.next())
+    hasher.update(piece);
+  return hasher.finish();
+}
+
+export class SimulatedAudit implements NodeAudit {
+  private readonly scene: TableScene;
+  private readonly log: MergeCluster;
+
+  constructor(scene: TableScene, log: MergeCluster) {
+    this.scene = scene;
+    this.log = log;
+  }
+
+  /** Until the first call, no node runs a relay. */
+  begin(via: NodeId): Asked {
+    const { cluster, clients } = this.scene;
+    cluster.runAudit(this);
+    return clients.operate(via, "audit on", function* (table) {
+      const { error } = yield* table.commit({
+        kind: "audit-start",
+        ...inBucket(table),
+        ...KEY,
+        replaces: null,
+      });
+      return error === "" ? "200" : `409 ${error}`;
+    });
+  }
+
+  startOn(table: TableNode): void {
+    const client = new LogClient(table.ports, () => this.log.shape);
+    const all = startAuditWork(
+      table,
+      client,
+      ({ sealedSeed }) => sealedSeed,
+      (located) => hashVersion(table, located),
+    );
+    for (const work of all) work.onDone(() => work.result());
+  }
+
+  /** An add is acknowledged before its receipt, so here it is lost far more often than in a real log. */
+  answer(
+    node: NodeId,
+    snap: Snapshot,
+    body: RequestOf<"chunk.log-add" | "chunk.log-find">,
+  ): Answer {
+    const { log } = this;
+    if (body.kind === "chunk.log-find")
+      return {
+        kind: "chunk.log-has",
+        count: publishedCount(snap, log.config(node), body.hashes).count,
+        proof: "",
+      };
+    log.world.request(node, { kind: "add", bundle: body.bundle }, log.service);
+    return { kind: "chunk.ack" };
+  }
+
+  /** At the node that knows the most. Null unless the bucket is audited. */
+  state(): Audit | null {
+    const { cluster } = this.scene;
+    const rows = cluster.rowsAt(cluster.newest());
+    return rows && auditOf(rows, bucketOf(rows).id);
+  }
+
+  records(rows: Rows): string[] {
+    return Array.from(rows.scan(rowKeys.recordTexts(bucketOf(rows).id)), ({ value }) =>
+      fromUtf8(value),
+    );
+  }
+
+  /** What the node has published. */
+  entries(node: NodeId, snap: Snapshot): Uint8Array[] {
+    const { log } = this.log.config(node);
+    const size = logRows.published(snap, log)?.size ?? 0;
+    if (size === 0) return [];
+    const { bundle } = new LogReader(snap, log).entries(0, size, Number.MAX_SAFE_INTEGER);
+    const offsets = bundleOffsets(bundle);
+    return Array.from({ length: size }, (_, at) => entryAt(bundle, offsets, at));
+  }
+
+  /** As `cairn s3 audit --deep`. The outcome begins with `passes` if all is well. */
+  check(via: NodeId): Asked {
+    const { cluster, clients } = this.scene;
+    const auditor = new Auditor(noMemory(BUCKET, KEY.id, 0));
+    const checkRows = (rows: Rows): Map<string, Located> => {
+      for (const text of this.records(rows)) auditor.addRecord(text);
+      for (const [index, entry] of this.entries(via, cluster.snapOf(via)).entries())
+        auditor.addLeaf(openLeaf(entry, auditor.id), index);
+      const bucket = bucketOf(rows);
+      if (auditor.isReady) auditor.compare(listedIn(rows, bucket.id));
+      return new Map(
+        auditor.versions().flatMap(({ key }) => {
+          const found = findVersion(rows, bucket, key, null);
+          return found === null ? [] : [[key, locate(rows, found.version)]];
+        }),
+      );
+    };
+    return clients.operate(via, "audit check", function* (table) {
+      const objects = table.ports.read(checkRows);
+      const [awaited] = auditor.awaited.keys();
+      if (!auditor.isReady) return "not all objects have a record yet";
+      if (awaited !== undefined) return `record ${awaited} is not in the log yet`;
+      for (const recorded of auditor.versions()) {
+        const located = objects.get(recorded.key) as Located;
+        if (
+          digestOf(yield* hashVersion(table, located), located.parts !== null) !== recorded.sha256
+        )
+          throw finding(`${versionName(recorded)} has other bytes than record ${recorded.seq}`);
+      }
+      return `passes: records ${auditor.count}, objects ${objects.size}`;
+    });
+  }
+}

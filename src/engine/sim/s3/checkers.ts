@@ -1,0 +1,168 @@
+/**
+ * The invariants of the simulated S3 cluster that concern its state, checked after every event:
+ *   S-refs     the chunk rows are exactly the chunks that objects, parts and manifests name, and
+ *              each chunk and manifest counts its references; the same for the rows of inline data
+ *   S-usage    the running counts of the bucket are what its rows add up to
+ *   S-copies   a committed chunk lists at least two holders
+ *   S-holders  a listed holder has the whole chunk on disk, unless a fault was injected there
+ * And once the faults have ended and the operator's commands have run:
+ *   S-clean    every chunk has all its copies, intact, and the disks hold nothing else
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { Rows } from "../../s3/metadata/rows.ts";
+import {
+  type Chunk,
+  type ChunkId,
+  COPY_COUNT,
+  chunkName,
+  chunkRow,
+  isInline,
+  keyParts,
+  manifestRow,
+  objectRow,
+  partRow,
+  prefixes,
+  rowKeys,
+  sharesRow,
+} from "../../s3/metadata/schema.ts";
+import { countedOn, UNCOUNTED, usageOf } from "../../s3/metadata/usage.ts";
+import type { Tree } from "../../store/tree.ts";
+import { BUCKET, bucketOf, type TableCluster } from "./cluster.ts";
+
+export const liveChunks = (rows: Rows): Chunk[] =>
+  Array.from(rows.scan(prefixes.chunk), ({ key, value }) => ({
+    id: keyParts.chunk(key),
+    ...chunkRow.decode(value),
+  }));
+
+/** What is wrong with the references to chunks and manifests. The simulator checks this after every version. */
+export function referenceFault(rows: Rows): string | null {
+  const versions = [...rows.scan(prefixes.current), ...rows.scan(prefixes.older)].map(({ value }) =>
+    objectRow.decode(value),
+  );
+  const manifests = [...rows.scan(prefixes.manifest)];
+  const times = <T>(item: T, shares: Uint8Array): T[] =>
+    Array(1 + (rows.get(shares, sharesRow)?.count ?? 0)).fill(item);
+  const named = [
+    ...versions,
+    ...Array.from(rows.scan(prefixes.part), ({ value }) => partRow.decode(value)),
+    ...manifests.flatMap(({ value }) => manifestRow.decode(value).parts),
+  ]
+    .flatMap(({ chunk }) => chunk ?? [])
+    .sort();
+  const live = liveChunks(rows).flatMap(({ id }) => times(id, rowKeys.chunkShares(id)));
+  if (named.join() !== live.join())
+    return `names chunks ${named.map(chunkName)} and has rows of ${live.map(chunkName)}`;
+  const inline = versions
+    .filter(isInline)
+    .map(({ stamp }) => stamp)
+    .sort((a, b) => a - b);
+  const data = Array.from(rows.scan(prefixes.inline), ({ key }) => keyParts.number(key));
+  if (inline.join() !== data.join()) return `has inline versions ${inline} and data of ${data}`;
+  const used = [
+    ...versions.flatMap(({ manifest }) => manifest ?? []),
+    ...Array.from(rows.scan(prefixes.dropped), ({ key }) => keyParts.number(key)),
+  ].sort((a, b) => a - b);
+  const kept = manifests
+    .map(({ key }) => keyParts.number(key))
+    .flatMap((id) => times(id, rowKeys.manifestShares(id)));
+  return used.join() === kept.join() ? null : `names manifests ${used} and has rows of ${kept}`;
+}
+
+function isUsageRight(rows: Rows): boolean {
+  if (!rows.has(rowKeys.bucket(BUCKET))) return true;
+  const { id } = bucketOf(rows);
+  const kept = usageOf(rows, id);
+  return kept === null || Bun.deepEquals(kept, countedOn(rows, id, "", UNCOUNTED));
+}
+
+export class TableCheckers {
+  /** Of the newest version that any node has known to be chosen. */
+  chunks: readonly Chunk[] = [];
+  private readonly cluster: TableCluster;
+  private version = 0;
+  /** `node/chunk` of the copies that a fault has damaged or removed. */
+  private readonly harmed = new Set<string>();
+  /** The copies that were found intact, while the disk has not lost anything since. */
+  private readonly disks = new Map<
+    NodeId,
+    { small: Tree; lossCount: number; intact: Set<ChunkId> }
+  >();
+
+  constructor(cluster: TableCluster) {
+    this.cluster = cluster;
+  }
+
+  check(): string | null {
+    const { cluster } = this;
+    const newest = cluster.newest();
+    const rows = cluster.versionAt(newest) > this.version ? cluster.rowsAt(newest) : null;
+    const haveDisksChanged = this.readDisks();
+    if (rows === null) return haveDisksChanged ? this.checkHolders() : null;
+    this.version = rows.version;
+    this.chunks = liveChunks(rows);
+    const fault = referenceFault(rows);
+    if (fault !== null) return `S-refs version ${rows.version} ${fault}`;
+    if (!isUsageRight(rows)) return `S-usage the counts of version ${rows.version} are wrong`;
+    const thin = this.chunks.find(
+      ({ holders }) => holders.length < Math.min(2, cluster.ids.length),
+    );
+    if (thin !== undefined)
+      return `S-copies ${chunkName(thin.id)} is committed on ${thin.holders} alone`;
+    return this.checkHolders();
+  }
+
+  checkClean(): string | null {
+    const { cluster } = this;
+    const { ids } = cluster;
+    for (const chunk of this.chunks) {
+      const intact = chunk.holders.filter((id) => cluster.chunksAt(id).isIntact(chunk));
+      if (intact.length !== Math.min(COPY_COUNT, ids.length))
+        return `S-clean ${chunkName(chunk.id)} is intact on ${intact} only`;
+    }
+    for (const node of ids) {
+      const stored = cluster.chunksAt(node);
+      for (const id of stored.ids())
+        if (!this.chunks.some((chunk) => chunk.id === id && chunk.holders.includes(node)))
+          return `S-clean ${node} still has ${chunkName(id)}`;
+      for (const draft of stored.drafts()) return `S-clean ${node} still has the draft ${draft}`;
+    }
+    return null;
+  }
+
+  wasHarmed({ id }: Chunk): boolean {
+    return this.cluster.ids.some((node) => this.harmed.has(`${node}/${id}`));
+  }
+
+  /** Flips a bit of one block on a node's disk, or removes the copy if `index` is null. */
+  harm(node: NodeId, id: ChunkId, index: number | null): boolean {
+    if (!this.cluster.chunksAt(node).harm(id, index)) return false;
+    this.harmed.add(`${node}/${id}`);
+    return true;
+  }
+
+  private readDisks(): boolean {
+    const { ids, world } = this.cluster;
+    let hasChanged = false;
+    for (const id of ids) {
+      const [{ small }, { lossCount }] = [world.node(id).disk.dbs, world.filesOf(id, "chunks")];
+      const known = this.disks.get(id);
+      if (known?.small === small && known.lossCount === lossCount) continue;
+      this.disks.set(id, { small, lossCount, intact: new Set() });
+      hasChanged = true;
+    }
+    return hasChanged;
+  }
+
+  private checkHolders(): string | null {
+    for (const chunk of this.chunks)
+      for (const node of chunk.holders) {
+        const intact = this.disks.get(node)?.intact;
+        if (intact?.has(chunk.id) || this.harmed.has(`${node}/${chunk.id}`)) continue;
+        if (!this.cluster.chunksAt(node).isIntact(chunk))
+          return `S-holders ${node} is listed for ${chunkName(chunk.id)} and has no intact copy`;
+        intact?.add(chunk.id);
+      }
+    return null;
+  }
+}

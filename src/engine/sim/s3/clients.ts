@@ -1,0 +1,441 @@
+/**
+ * The clients of the simulated S3 cluster. They call the data path as the gateway does, and check
+ * what they are told:
+ *   S-bytes   a GET that ends cleanly has the whole body of one write
+ *   S-cut     a PUT whose client hung up is never visible
+ *   S-order   a GET sees every write that was acknowledged before it began, or a later one
+ *   S-own     a node acknowledges a write only when its own replica has it
+ *   S-copy    no write to its source lies between the version that a copy read and the copy
+ *   S-once    a key that is only written with If-None-Match, and never deleted, has one winner
+ */
+import { equalBytes, joinBytes } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { nextBytes, prng } from "../../base/prng.ts";
+import type { Task } from "../../host/task.ts";
+import { hashOf } from "../../s3/audit/record.ts";
+import { auditOf } from "../../s3/audit/trail.ts";
+import type { TableNode } from "../../s3/chunks/node.ts";
+import { type Consistency, commit, freshFor } from "../../s3/chunks/ports.ts";
+import { partsOf, spansOf } from "../../s3/chunks/reader.ts";
+import { type CommandOf, deletionOf, type TableCommand } from "../../s3/metadata/commands.ts";
+import { findVersion, inlineOf } from "../../s3/metadata/objects.ts";
+import {
+  type Digest,
+  isInline,
+  type Part,
+  partRow,
+  rowKeys,
+  stampText,
+  versionOf,
+} from "../../s3/metadata/schema.ts";
+import type { Done } from "../../s3/metadata/service.ts";
+import type { ClientCall } from "../world/process.ts";
+import { BUCKET, bucketOf, type TableCluster } from "./cluster.ts";
+
+/** A request. It has an outcome once it is answered, and never if its node dies first. */
+export type Asked = {
+  readonly text: string;
+  call: ClientCall<unknown> | null;
+  outcome: string | null;
+};
+
+export const outcomeOf = ({ call, outcome }: Asked): string | null =>
+  outcome ?? (call?.state === "lost" ? "connection lost" : null);
+
+type History = {
+  /** Of the newest acknowledged write or delete. */
+  stamp: number;
+  isDeleted: boolean;
+  /** Deletes that were sent and not acknowledged. They may take effect at any time. */
+  openDeletes: number;
+  /** Whether anything but a conditional PUT was sent. */
+  isMixed: boolean;
+  winners: number;
+  /** The stamps of all acknowledged writes and deletes. */
+  readonly stamps: number[];
+  /** Of each copy from this key: the stamp that it read, and its own. */
+  readonly copies: (readonly [number, number])[];
+};
+
+type Data = Pick<CommandOf<"put">, "chunk" | "inline" | "digests">;
+
+export const NO_ATTRIBUTES = {
+  isReduced: false,
+  headers: [],
+  tags: [],
+  checksum: null,
+  acl: null,
+  encryption: null,
+  source: null,
+  inline: null,
+  digests: null,
+  retention: null,
+  isHeld: null,
+  agreedMs: null,
+} as const;
+const STATUS: Readonly<Record<string, number>> = {
+  ConditionalRequestConflict: 409,
+  PreconditionFailed: 412,
+  NoSuchUpload: 404,
+  AuditBegan: 503,
+};
+
+const answerOf = ({ error }: Done, text: string): string =>
+  error === "" ? text : `${STATUS[error] ?? 400} ${error}`;
+
+export class TableClients {
+  readonly asked: Asked[] = [];
+  /** S3 requests that each node has accepted. */
+  readonly served = new Map<NodeId, number>();
+  readonly histories = new Map<string, History>();
+  /** By key: the ID of the open upload. */
+  readonly uploads = new Map<string, number>();
+  violation: string | null = null;
+  private readonly cluster: TableCluster;
+  /** By ETag, which is `w` and a number. Null: the client hung up. */
+  private readonly bodies = new Map<string, Uint8Array | null>();
+
+  constructor(cluster: TableCluster) {
+    this.cluster = cluster;
+  }
+
+  put(
+    via: NodeId,
+    key: string,
+    size: number,
+    how: { cut?: number | null; isOnce?: boolean } = {},
+  ): Asked {
+    const { cut = null, isOnce = false } = how;
+    const history = this.historyOf(key);
+    history.isMixed ||= !isOnce;
+    const ifNoneMatch = isOnce ? "*" : null;
+    return this.request(via, `put ${key}`, (table) =>
+      this.store(
+        table,
+        size,
+        cut,
+        (etag, data) => {
+          const named = { ...inBucket(table), key, ...NO_ATTRIBUTES };
+          return { kind: "put", ...named, etag, ...data, ifMatch: null, ifNoneMatch };
+        },
+        (done) => this.written(key, done, isOnce),
+        table.inlineBytesMax(),
+      ),
+    );
+  }
+
+  begin(via: NodeId, key: string): Asked {
+    const { uploads } = this;
+    return this.request(via, `upload ${key} begin`, function* (table) {
+      const named = { ...inBucket(table), key, ...NO_ATTRIBUTES };
+      const done = yield* commit(table.ports, {
+        kind: "begin",
+        ...named,
+        algorithm: "",
+        isFullObject: false,
+      });
+      uploads.set(key, done.stamp);
+      return `200 upload ${stampText(done.stamp)}`;
+    });
+  }
+
+  part(via: NodeId, key: string, number: number, size: number): Asked {
+    const upload = this.uploads.get(key) ?? 0;
+    return this.request(via, `upload ${key} part ${number}`, (table) =>
+      this.store(
+        table,
+        size,
+        null,
+        (etag, { chunk, digests }) => {
+          return {
+            kind: "part",
+            ...inBucket(table),
+            key,
+            upload,
+            number,
+            etag,
+            checksum: null,
+            chunk,
+            source: null,
+            digests,
+          };
+        },
+        () => {},
+      ),
+    );
+  }
+
+  /** Shares the source's data: all of it, or its first chunk as this part of the key's upload. */
+  copy(via: NodeId, from: string, key: string, number: number | null = null): Asked {
+    this.historyOf(key).isMixed = true;
+    const text = `copy ${from} ${key}${number === null ? "" : ` part ${number}`}`;
+    return this.request(via, text, (table) => this.copying(table, from, key, number));
+  }
+
+  /** Begins the running counts of the bucket, as a quota does. */
+  count(via: NodeId): Asked {
+    return this.operate(via, "count", function* (table) {
+      return answerOf(yield* table.commit({ kind: "count", ...inBucket(table) }), "200");
+    });
+  }
+
+  complete(via: NodeId, key: string): Asked {
+    this.historyOf(key).isMixed = true;
+    const upload = this.uploads.get(key) ?? 0;
+    return this.request(via, `upload ${key} complete`, (table) =>
+      this.completing(table, key, upload),
+    );
+  }
+
+  abort(via: NodeId, key: string): Asked {
+    const upload = this.uploads.get(key) ?? 0;
+    return this.request(via, `upload ${key} abort`, function* (table) {
+      return answerOf(
+        yield* commit(table.ports, { kind: "abort", ...inBucket(table), key, upload }),
+        "204",
+      );
+    });
+  }
+
+  remove(via: NodeId, key: string): Asked {
+    const history = this.historyOf(key);
+    history.isMixed = true;
+    return this.request(via, `rm ${key}`, function* (table) {
+      history.openDeletes++;
+      const items = [deletionOf(key)];
+      const command = { ...inBucket(table), items, agreedMs: null, bypasses: null };
+      const { stamp } = yield* commit(table.ports, { kind: "delete", ...command });
+      history.openDeletes--;
+      history.stamps.push(stamp);
+      if (stamp > history.stamp) Object.assign(history, { stamp, isDeleted: true });
+      return `204 stamp ${stampText(stamp)}`;
+    });
+  }
+
+  get(via: NodeId, key: string, isLocal = false): Asked {
+    const before = isLocal ? null : { ...this.historyOf(key) };
+    return this.request(
+      via,
+      `get ${key}`,
+      (table) => this.getting(table, key, before),
+      isLocal ? "local" : "linearizable",
+    );
+  }
+
+  /** Starts any work on a node. Engine errors become the outcome. */
+  operate(via: NodeId, text: string, work: (table: TableNode) => Task<string>): Asked {
+    const { cluster } = this;
+    const asked: Asked = { text: `${text} at ${via}`, call: null, outcome: null };
+    this.asked.push(asked);
+    if (cluster.nodeAt(via) === null)
+      return Object.assign(asked, { outcome: "connection refused" });
+    asked.call = cluster.run(via, function* (table) {
+      try {
+        asked.outcome = yield* work(table);
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+        const status = error.code === "CHUNK_FULL" ? 507 : error.row.exit === 6 ? 503 : 500;
+        asked.outcome =
+          error.code === "S3_AUDIT" ? `fails: ${error.message}` : `${status} ${error.code}`;
+      }
+    });
+    return asked;
+  }
+
+  /** `mode` is null for a write. */
+  private request(
+    via: NodeId,
+    text: string,
+    work: (table: TableNode) => Task<string>,
+    mode: Consistency | null = null,
+  ): Asked {
+    const { cluster, served } = this;
+    return this.operate(via, text, function* (table) {
+      if (cluster.nodeAt(via)?.isServing === false) return "connection refused";
+      served.set(via, (served.get(via) ?? 0) + 1);
+      if (!table.ports.isGateOpen()) return "503 the gate is shut";
+      // Nodes here default to local reads, which a write must ignore.
+      yield* freshFor(table.ports, { isRead: mode !== null, mode: mode ?? "local", minVersion: 0 });
+      table.transferCount++;
+      try {
+        return yield* work(table);
+      } finally {
+        table.transferCount--;
+      }
+    });
+  }
+
+  private historyOf(key: string): History {
+    const empty = {
+      stamp: 0,
+      isDeleted: true,
+      openDeletes: 0,
+      isMixed: false,
+      winners: 0,
+      stamps: [],
+      copies: [],
+    };
+    const history = this.histories.get(key) ?? empty;
+    this.histories.set(key, history);
+    return history;
+  }
+
+  private written(key: string, { stamp }: Done, isOnce: boolean): void {
+    const history = this.historyOf(key);
+    if (stamp > history.stamp) Object.assign(history, { stamp, isDeleted: false });
+    history.stamps.push(stamp);
+    this.checkCopies(key);
+    if (isOnce && ++history.winners > 1 && !history.isMixed)
+      this.violation ??= `S-once two conditional writers of ${key} succeeded`;
+  }
+
+  private checkCopies(key: string): void {
+    const { stamps, copies } = this.historyOf(key);
+    if (copies.some(([read, own]) => stamps.some((stamp) => read < stamp && stamp < own)))
+      this.violation ??= `S-copy a replaced version of ${key} was copied`;
+  }
+
+  private *copying(
+    table: TableNode,
+    from: string,
+    key: string,
+    number: number | null,
+  ): Task<string> {
+    const { ports } = table;
+    const version = ports.read((rows) => findVersion(rows, bucketOf(rows), from, null)?.version);
+    if (version === undefined) return "404 NoSuchKey";
+    if (number !== null && isInline(version)) return "400 a part cannot share inline data";
+    const [first] = ports.read((rows) => partsOf(rows, version)) ?? [];
+    const { etag, size, chunk: id } = number === null ? version : (first ?? version);
+    const source = {
+      bucket: BUCKET,
+      key: from,
+      versionId: null,
+      stamp: version.stamp,
+      isShared: true,
+      keepsTags: true,
+    };
+    const named = { ...inBucket(table), key, ...NO_ATTRIBUTES, etag, source };
+    const upload = this.uploads.get(key) ?? 0;
+    const done = yield* table.commit(
+      number === null
+        ? { kind: "put", ...named, chunk: null, ifMatch: null, ifNoneMatch: null }
+        : {
+            kind: "part",
+            ...named,
+            upload,
+            number,
+            chunk: id === null ? null : { id, size, holders: [] },
+          },
+    );
+    if (done.error === "") {
+      this.historyOf(from).copies.push([version.stamp, done.stamp]);
+      this.checkCopies(from);
+      if (number === null) this.written(key, done, false);
+    }
+    return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
+  }
+
+  private *store(
+    table: TableNode,
+    size: number,
+    cut: number | null,
+    command: (etag: string, data: Data) => TableCommand,
+    stored: (done: Done) => void,
+    inlineBytesMax = 0,
+  ): Task<string> {
+    const etag = `w${this.bodies.size + 1}`;
+    const body = nextBytes(prng(this.bodies.size), size);
+    this.bodies.set(etag, cut === null ? body : null);
+    const digests = isAudited(table) ? [{ size, sha256: hashOf(body) }] : null;
+    const writer = table.openWriter();
+    try {
+      const inline = size > 0 && size <= inlineBytesMax ? body : null;
+      if (inline === null) yield* writer.write(body.subarray(0, cut ?? size));
+      if (cut !== null) return `hung up after ${cut} of ${size} bytes`;
+      const done = yield* writer.commit((chunk) => command(etag, { chunk, inline, digests }));
+      if (done.error === "") stored(done);
+      if (done.error === "" && table.ports.read(({ version }) => version) < versionOf(done.stamp))
+        this.violation ??= `S-own ${table.ports.self} answered before its replica had the write`;
+      return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
+    } finally {
+      writer.abandon();
+    }
+  }
+
+  private *completing(table: TableNode, key: string, upload: number): Task<string> {
+    const { ports } = table;
+    const parts = ports.read((rows) =>
+      Array.from(rows.scan(rowKeys.partsOf(upload)), ({ value }) => partRow.decode(value)),
+    );
+    if (parts.length === 0) return "400 no parts";
+    const etag = parts
+      .map((part) => part.etag)
+      .join("+")
+      .slice(0, 64);
+    this.bodies.set(
+      etag,
+      joinBytes(parts.map((part) => this.bodies.get(part.etag) ?? new Uint8Array())),
+    );
+    const named = { ...inBucket(table), key, upload, ifMatch: null, ifNoneMatch: null };
+    const digestOf = ({ size, etag }: Part): Digest => ({
+      size,
+      sha256: hashOf(this.bodies.get(etag) ?? ""),
+    });
+    const digests = isAudited(table) ? parts.map(digestOf) : null;
+    const done = yield* commit(ports, {
+      kind: "complete",
+      ...named,
+      parts,
+      etag,
+      checksum: null,
+      digests,
+      agreedMs: null,
+    });
+    if (done.error === "") this.written(key, done, false);
+    return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
+  }
+
+  private *getting(table: TableNode, key: string, before: History | null): Task<string> {
+    const { ports } = table;
+    const { version, parts, inline } = ports.read((rows) => {
+      const version = findVersion(rows, bucketOf(rows), key, null)?.version;
+      return {
+        version,
+        parts: version && partsOf(rows, version),
+        inline: version && inlineOf(rows, version),
+      };
+    });
+    if (version === undefined) {
+      const now = this.historyOf(key);
+      const mayBeDeleted = before?.isDeleted || now.openDeletes > 0 || now.stamp !== before?.stamp;
+      if (!mayBeDeleted) this.violation ??= `S-order ${key} is missing at ${ports.self}`;
+      return "404 NoSuchKey";
+    }
+    const { etag, stamp, size } = version;
+    if (stamp < (before?.stamp ?? 0))
+      this.violation ??= `S-order ${ports.self} returned ${key} of stamp ${stampText(stamp)}, which was replaced`;
+    const body = this.bodies.get(etag);
+    if (!body) this.violation ??= `S-cut ${key} shows ${etag}, whose client hung up`;
+    const reader = table.openReader(spansOf(parts ?? [version], 0, size));
+    const pieces: Uint8Array[] = inline ? [inline] : [];
+    try {
+      for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next())
+        pieces.push(piece);
+    } catch (error) {
+      if (pieces.length === 0 || !(error instanceof EngineError)) throw error;
+      return `connection reset after ${joinBytes(pieces).length} of ${size} bytes`;
+    }
+    if (body && !equalBytes(joinBytes(pieces), body))
+      this.violation ??= `S-bytes ${ports.self} returned other bytes than ${etag} of ${key}`;
+    return `200 etag ${etag}, ${size} bytes`;
+  }
+}
+
+const isAudited = ({ ports }: TableNode): boolean =>
+  ports.read((rows) => auditOf(rows, bucketOf(rows).id)) !== null;
+
+export function inBucket({ ports }: TableNode): { by: string; bucket: string; bucketId: number } {
+  return { by: "", bucket: BUCKET, bucketId: ports.read(bucketOf).id };
+}

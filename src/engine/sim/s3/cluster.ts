@@ -1,0 +1,177 @@
+/**
+ * A simulated S3 cluster with one bucket, `docs`: the data path as a layer on each node of a Paxos
+ * cluster. HTTP and signatures are not part of it.
+ */
+
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { sleep } from "../../host/host.ts";
+import { bundleCount } from "../../log/format/entry.ts";
+import { commit, DEFAULT_SETTINGS, type TableSettings } from "../../s3/chunks/ports.ts";
+import { commands } from "../../s3/metadata/commands.ts";
+import type { Rows } from "../../s3/metadata/rows.ts";
+import { type Bucket, bucketRow, chunkName, rowKeys, stampText } from "../../s3/metadata/schema.ts";
+import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
+import type { HostWorld } from "../host/world.ts";
+import { PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
+import { describeBody } from "../world/describe.ts";
+import { DiskSnapshot } from "../world/disk.ts";
+import { type ClientCall, DAEMON } from "../world/process.ts";
+import { runFor } from "../world/steer.ts";
+import { type Job, type NodeAudit, type NodeRequest, SimulatedNode } from "./node.ts";
+import { StoredChunks } from "./stored.ts";
+
+export const BUCKET = "docs";
+const READY_MS = 20_000;
+/** Lets the last commit reach every node's store. */
+const QUIET_MS = 100;
+
+/** Either a cluster that has other services too, or the options of a new one. */
+export type ClusterOptions = { readonly settings: Partial<TableSettings> } & (
+  | Omit<PaxosWorldOptions, "recording">
+  | { readonly paxos: PaxosCluster }
+);
+
+export class TableCluster {
+  readonly world: HostWorld<NodeRequest, Answer>;
+  readonly ids: readonly NodeId[];
+  readonly settings: TableSettings;
+  private readonly nodes = new Map<NodeId, SimulatedNode>();
+  private audit: NodeAudit | null = null;
+
+  constructor({ settings, ...options }: ClusterOptions) {
+    const paxos =
+      "paxos" in options
+        ? options.paxos
+        : new PaxosCluster({ ...options, recording: false, describe: describeTable });
+    this.settings = { ...DEFAULT_SETTINGS, inlineBytes: 0, ...settings };
+    this.ids = paxos.nodeIds;
+    this.world = paxos.addLayer<NodeRequest>("chunks", (host) => {
+      const replica = paxos.coreOf(host.self);
+      const node = new SimulatedNode({ ...host, settings: this.settings, replica });
+      node.audit = this.audit;
+      this.nodes.set(host.self, node);
+      return node;
+    });
+  }
+
+  /** Starts every node and creates the bucket. */
+  begin(): void {
+    const { world, ids } = this;
+    for (const id of ids) world.startNode(id);
+    runFor(world, READY_MS, () => ids.every((id) => this.isGateOpen(id)));
+    this.run(ids[0] as NodeId, function* ({ ports, upgrader }) {
+      // Inline objects need format 3, and so an answer from every member. Some links may be new.
+      while (ports.settings.inlineBytes > 0 && (yield* upgrader.obstacle()) !== null)
+        yield* sleep(ports, QUIET_MS, "upgrade");
+      yield* commit(ports, {
+        kind: "create-bucket",
+        by: "",
+        bucket: BUCKET,
+        isPublic: false,
+        settings: null,
+        lock: null,
+      });
+    });
+    const isKnown = (id: NodeId): boolean => this.rowsAt(id)?.has(rowKeys.bucket(BUCKET)) === true;
+    if (runFor(world, READY_MS, () => ids.every(isKnown)) !== "met")
+      throw new EngineError("FAILED", "the simulated cluster did not start");
+    runFor(world, QUIET_MS);
+  }
+
+  /** Starts the relay on the nodes that run, and on each that starts later. */
+  runAudit(audit: NodeAudit): void {
+    if (this.audit !== null) return;
+    this.audit = audit;
+    for (const [id, node] of this.nodes) {
+      node.audit = audit;
+      if (node.hasStarted)
+        this.run(id, function* (table) {
+          yield* sleep(table.ports, 0, "audit");
+          audit.startOn(table);
+        });
+    }
+  }
+
+  /** Null while the node is down. */
+  nodeAt(id: NodeId): SimulatedNode | null {
+    return this.world.node(id).running.has(DAEMON) ? (this.nodes.get(id) ?? null) : null;
+  }
+
+  isGateOpen(id: NodeId): boolean {
+    return this.nodeAt(id)?.isGateOpen() === true;
+  }
+
+  snapOf(id: NodeId): DiskSnapshot {
+    return new DiskSnapshot(this.world.node(id).disk, id);
+  }
+
+  chunksAt(id: NodeId): StoredChunks {
+    return new StoredChunks(this.world, id, this.settings.blockBytes);
+  }
+
+  /** A full disk has no room for chunks. Metadata still fits. */
+  setFull(id: NodeId, isFull: boolean): void {
+    this.world.filesOf(id, "chunks").leaveFree(isFull ? 0 : null);
+  }
+
+  rowsAt(id: NodeId): Rows | null {
+    const node = this.nodeAt(id);
+    return node?.isWhole === true ? node.rows(this.snapOf(id)) : null;
+  }
+
+  versionAt(id: NodeId): number {
+    const node = this.nodeAt(id);
+    return node?.isWhole === true ? node.replica.state.last : 0;
+  }
+
+  /** The running node that knows the most versions. */
+  newest(): NodeId {
+    return this.ids.reduce((best, id) => (this.versionAt(id) > this.versionAt(best) ? id : best));
+  }
+
+  master(): NodeId | null {
+    const leads = (id: NodeId): boolean =>
+      this.nodeAt(id)?.replica.facts(this.world.nowMs).isSettledLeader === true;
+    return this.ids.find(leads) ?? null;
+  }
+
+  /** The call's state becomes `lost` if the node is down, or when it dies. */
+  run(id: NodeId, run: Job["run"]): ClientCall<Answer> {
+    return this.world.request(id, { kind: "job", run });
+  }
+}
+
+export function bucketOf(rows: Rows): Bucket {
+  const bucket = rows.get(rowKeys.bucket(BUCKET), bucketRow);
+  if (bucket === null) throw new EngineError("NOT_READY", "this replica has no bucket yet");
+  return bucket;
+}
+
+/** A message in one line. A forwarded command or its result is shown by what it carries. */
+export function describeTable(unknown: unknown): string {
+  const body = unknown as Request | Answer;
+  switch (body.kind) {
+    case "table.command": {
+      const command = commands.decode(body.body);
+      const key = "key" in command ? ` ${command.key}` : "";
+      return `table.command ${command.kind}${key} (${body.body.length}B)`;
+    }
+    case "table.done":
+      return `table.done stamp=${stampText(body.stamp)} ${body.error}`.trimEnd();
+    case "paxos.call":
+      return `paxos.call ${describeTable(requests.decode(body.body))}`;
+    case "paxos.result":
+      return `paxos.result ${describeTable(answers.decode(body.body))}`;
+    case "chunk.log-add":
+      return `chunk.log-add leaves=${bundleCount(body.bundle)}`;
+    case "refused":
+      return `refused ${body.code}`;
+    default: {
+      if (body.kind.startsWith("paxos."))
+        return "version" in body ? `${body.kind} version=${body.version}` : body.kind;
+      const isOfChunk = body.kind.startsWith("chunk.") && "id" in body;
+      return describeBody(isOfChunk ? { ...body, id: chunkName(String(body.id)) } : body);
+    }
+  }
+}

@@ -1,0 +1,131 @@
+/**
+ * The S3 data path of one simulated node (`table/data`), on a simulated host. A request to the
+ * node's own chunk store is a message to itself.
+ */
+import type { ReplicaCore } from "../../assembly/assemble.ts";
+import type { Snapshot } from "../../base/effects.ts";
+import { EngineError, unlessDamaged } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { Future, Scope, type Task } from "../../host/task.ts";
+import { allMembers, leavingOf } from "../../paxos/cluster-map.ts";
+import { viewAt } from "../../paxos/services/view.ts";
+import { TableNode } from "../../s3/chunks/node.ts";
+import type { SmallChunks, TablePorts, TableSettings } from "../../s3/chunks/ports.ts";
+import { Rows } from "../../s3/metadata/rows.ts";
+import { LAST_KEY } from "../../store/keys.ts";
+import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
+import { type Asked, SimHost, type SimHostOptions } from "../host/host.ts";
+
+/** Work that a client or an operator starts on a node. It is never sent over a link. */
+export type Job = { readonly kind: "job"; readonly run: (table: TableNode) => Task };
+export type NodeRequest = Request | Job;
+
+/** Joins a node to the log, in a world that has one. */
+export type NodeAudit = {
+  startOn(table: TableNode): void;
+  answer(node: NodeId, snap: Snapshot, body: RequestOf<"chunk.log-add" | "chunk.log-find">): Answer;
+};
+
+const PERIODIC_TIMER = /^table\.period\./;
+
+type Replica = Pick<ReplicaCore, "state" | "facts">;
+type NodeOptions = SimHostOptions<NodeRequest> & {
+  readonly settings: TableSettings;
+  /** The replica within `inner`. */
+  readonly replica: Replica;
+};
+
+export class SimulatedNode extends SimHost<Job> implements TablePorts {
+  readonly settings: TableSettings;
+  readonly table: TableNode;
+  /** False while a slaves-only master has closed its S3 port. */
+  isServing = true;
+  /** A chunk of one block is small. */
+  readonly small: SmallChunks;
+  readonly replica: Replica;
+  audit: NodeAudit | null = null;
+  hasStarted = false;
+  private readonly tasks = new Scope();
+
+  constructor({ settings, replica, ...options }: NodeOptions) {
+    super("table", {
+      ...options,
+      members: () => allMembers(replica.state.map).map(({ id }) => id),
+    });
+    this.settings = settings;
+    this.replica = replica;
+    this.small = {
+      bytesMax: settings.blockBytes,
+      get: (key) => unlessDamaged(() => this.snap.get("small", key)),
+      keys: (from, countMax) => smallKeysIn(this.snap, from).slice(0, countMax),
+      commit: (batch) => this.commit("small", batch),
+      freePageBytes: () => 0,
+    };
+    this.table = new TableNode(this);
+  }
+
+  /** False while the node copies another node's store. */
+  get isWhole(): boolean {
+    return this.replica.state.phase !== "syncing";
+  }
+
+  /** Whether no task waits: the only timers are those of periodic work. */
+  get isAtRest(): boolean {
+    return this.isIdleBut(PERIODIC_TIMER);
+  }
+
+  rows(snap: Snapshot): Rows {
+    if (!this.isWhole)
+      throw new EngineError("NOT_READY", "this node is copying another node's store");
+    const { state } = this.replica;
+    return new Rows(viewAt({ state, snap }, state.last), state.last);
+  }
+
+  read<T>(work: (rows: Rows) => T): T {
+    return work(this.rows(this.snap));
+  }
+
+  leader(): NodeId | null {
+    return this.replica.state.leader;
+  }
+
+  leaving(): readonly NodeId[] {
+    return leavingOf(this.replica.state.map);
+  }
+
+  isGateOpen(): boolean {
+    const { phase, leader, isSettledLeader } = this.replica.facts(this.upMs());
+    const hasLeader =
+      phase === "leading" ? isSettledLeader : phase === "following" && leader !== null;
+    return this.isServing && hasLeader;
+  }
+
+  setServing(isServing: boolean): Future<void> {
+    this.isServing = isServing;
+    return new Future<void>().resolve();
+  }
+
+  protected start(): void {
+    for (const work of this.table.start()) work.onDone(() => work.result());
+    this.hasStarted = true;
+    this.audit?.startOn(this.table);
+  }
+
+  protected serve({ id, body }: Asked<NodeRequest>): boolean {
+    if (body.kind === "job") this.tasks.run(body.run(this.table));
+    else if (
+      this.audit !== null &&
+      (body.kind === "chunk.log-add" || body.kind === "chunk.log-find")
+    )
+      this.emit({ kind: "answer", id, body: this.audit.answer(this.self, this.snap, body) });
+    else if (body.kind.startsWith("chunk."))
+      this.tasks.run(this.table.answer(body), (answer) =>
+        this.emit({ kind: "answer", id, body: answer }),
+      );
+    else return false;
+    return true;
+  }
+}
+
+export const smallKeysIn = (snap: Snapshot, from: Uint8Array): Uint8Array[] =>
+  Array.from(snap.range("small", from, LAST_KEY), ([key]) => key);

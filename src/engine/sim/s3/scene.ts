@@ -1,0 +1,67 @@
+/**
+ * A simulated S3 cluster with its clients and checkers, and the operator's work on it. Scenarios
+ * and seed runs both begin here.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { emptyCollect } from "../../s3/chunks/collector.ts";
+import { emptyRepair } from "../../s3/chunks/repair.ts";
+import { runFor } from "../world/steer.ts";
+import { TableCheckers } from "./checkers.ts";
+import { type Asked, outcomeOf, TableClients } from "./clients.ts";
+import { type ClusterOptions, TableCluster } from "./cluster.ts";
+
+/** Longer than any request stays without an answer. */
+const ANSWER_MS = 30_000;
+
+export class TableScene {
+  readonly cluster: TableCluster;
+  readonly world: TableCluster["world"];
+  readonly clients: TableClients;
+  readonly checkers: TableCheckers;
+  /** Whether verbs print every message, or only marks and outcomes. */
+  tracing = false;
+
+  constructor(options: ClusterOptions) {
+    this.cluster = new TableCluster(options);
+    this.world = this.cluster.world;
+    this.clients = new TableClients(this.cluster);
+    this.checkers = new TableCheckers(this.cluster);
+    this.world.addCheck(() => {
+      const { violation } = this.clients;
+      this.clients.violation = null;
+      return violation ?? this.checkers.check();
+    });
+  }
+
+  wait(asked: readonly Asked[]): void {
+    runFor(this.world, ANSWER_MS, () => asked.every((each) => outcomeOf(each) !== null));
+  }
+
+  /** Runs the expiry pass on a node and raises its commit floor. */
+  expire(id: NodeId): Asked {
+    return this.clients.operate(id, "expire", function* (table) {
+      const report = { versions: 0, uploads: 0 };
+      yield* table.prepareCollect(report);
+      return `${report.uploads} uploads expired`;
+    });
+  }
+
+  /** With `isStale`, the node does not ask the master first, and goes by what its replica has. */
+  collect(id: NodeId, isStale = false): Asked {
+    return this.clients.operate(id, "gc", function* (table) {
+      const [report, options] = [emptyCollect(), { graceMs: 0, isDryRun: false }];
+      yield* isStale ? table.collector.pass(report, options) : table.collect(report, options);
+      const { live, pending, deleted } = report;
+      return `${live.chunks} live, ${pending.chunks} pending, ${deleted.chunks} deleted`;
+    });
+  }
+
+  scrub(id: NodeId): Asked {
+    return this.clients.operate(id, "scrub", function* (table) {
+      const report = emptyRepair();
+      yield* table.scrub(report);
+      const { chunks, damaged, repaired, copied, failed } = report;
+      return `${chunks} read, ${damaged} damaged, ${repaired} repaired, ${copied} copied, ${failed} failed`;
+    });
+  }
+}

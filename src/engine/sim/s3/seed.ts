@@ -1,0 +1,233 @@
+/**
+ * One random run of the S3 cluster: clients that write, copy and read, garbage collection without any grace period, and scrub,
+ * under power cuts, kills, failed fsyncs, pauses, partitions, late messages, full disks and damaged copies. Then the faults
+ * end, the operator's commands run, and every object and every disk is checked.
+ */
+
+import type { NodeId } from "../../base/ids.ts";
+import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import type { TableSettings } from "../../s3/chunks/ports.ts";
+import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import type { SeedOptions, SeedReport } from "../story/area.ts";
+import { DAEMON } from "../world/process.ts";
+import { runFor } from "../world/steer.ts";
+import { outcomeOf } from "./clients.ts";
+import { TableScene } from "./scene.ts";
+
+const EVENTS_MAX = 4_000;
+const BLOCK_BYTES = 16;
+const KEYS = ["k1", "k2", "k3", "k4"];
+/** Longer than the timeout of a link, so that every open request has ended. */
+const SETTLE_MS = 12_000;
+const READY_MS = 60_000;
+
+export function runTableSeed(seed: number, how: SeedOptions = {}): SeedReport {
+  const dice = prng(seed ^ 0x5333_5333);
+  const drawnCount = nextOf(dice, [3, 3, 4, 5]);
+  const flushMs = [0, nextOf(dice, [1, 8, 40])] as const;
+  const scene = new TableScene({
+    seed,
+    nodeCount: how.nodeCount ?? drawnCount,
+    flushMs,
+    keep: "random",
+    settings: drawSettings(dice),
+  });
+  const { world, cluster } = scene;
+  const faults = {
+    delayMs: [1, nextOf(dice, [2, 10, 30])] as const,
+    loss: nextOf(dice, [0, 0, 0.005]),
+    repeat: nextOf(dice, [0, 0.02]),
+    corrupt: 0,
+  };
+  // A node's messages to itself stand for function calls, which no network touches.
+  for (const from of cluster.ids)
+    for (const to of cluster.ids) if (from !== to) world.network.setLink(from, to, faults);
+  for (const id of cluster.ids) world.filesOf(id, "chunks").syncMs = flushMs;
+  const begin = (): SeedPart => tablePart(scene, dice);
+  return runSeed(world, how, { seed, dice, events: EVENTS_MAX, driftMax: 50, begin });
+}
+
+export const drawSettings = (dice: Prng): Partial<TableSettings> => ({
+  blockBytes: BLOCK_BYTES,
+  inlineBytes: nextOf(dice, [0, 8, 8, 24]),
+  goneAfterMs: nextOf(dice, [500, 3_000, 600_000]),
+});
+
+/** Starts the nodes and creates the bucket. */
+export function tablePart(scene: TableScene, dice: Prng): SeedPart {
+  scene.cluster.begin();
+  const actions = new Actions(scene, dice);
+  return { act: () => actions.act(), recover: () => recover(scene) };
+}
+
+class Actions {
+  private readonly scene: TableScene;
+  private readonly dice: Prng;
+  private readonly weighted: readonly ((id: NodeId, key: string) => unknown)[];
+  private onceCount = 0;
+
+  constructor(scene: TableScene, dice: Prng) {
+    this.scene = scene;
+    this.dice = dice;
+    const { clients, cluster, world } = scene;
+    const size = (): number => nextBelow(dice, nextOf(dice, [2, 5, 14]) * BLOCK_BYTES);
+    const table: readonly (readonly [number, (id: NodeId, key: string) => unknown])[] = [
+      [10, (id, key) => clients.put(id, key, size())],
+      [2, (id, key) => clients.put(id, key, 4 * BLOCK_BYTES, { cut: nextBelow(dice, 64) })],
+      [10, (id, key) => clients.get(id, key, nextChance(dice, 0.2))],
+      [2, (id, key) => clients.remove(id, key)],
+      [5, (id, key) => clients.copy(id, nextOf(dice, KEYS), key)],
+      [0.5, (id) => clients.count(id)],
+      [2, () => this.race(size())],
+      [5, (id) => this.upload(id, size())],
+      [3, (id) => scene.expire(id)],
+      [4, () => cluster.ids.map((id) => scene.collect(id, nextChance(dice, 0.7)))],
+      [1, (id) => scene.scrub(id)],
+      [2, () => this.harm()],
+      [2, (id) => this.crash(id)],
+      [4, (id) => this.mend(id)],
+      [1, (id) => world.network.cut(id, nextOf(dice, cluster.ids))],
+      [0.5, (id) => cluster.nodeAt(id) && world.pauseNode(id)],
+      [0.5, (id) => cluster.setFull(id, true)],
+      [0.5, (id) => this.failSync(id)],
+      [1, (id) => this.delayCommand(id, size())],
+      [0.5, (id) => this.delayRepair(id)],
+      [0.5, (id) => this.collectBehind(id, size())],
+      [1, () => runFor(world, nextBelow(dice, 3_000))],
+    ];
+    this.weighted = table.flatMap(([weight, action]) => Array(2 * weight).fill(action));
+  }
+
+  act(): void {
+    const { dice, scene } = this;
+    nextOf(dice, this.weighted)(nextOf(dice, scene.cluster.ids), nextOf(dice, KEYS));
+  }
+
+  private race(size: number): void {
+    const key = `once${++this.onceCount}`;
+    for (const id of this.scene.cluster.ids)
+      this.scene.clients.put(id, key, size, { isOnce: true });
+  }
+
+  private upload(id: NodeId, size: number): void {
+    const { dice } = this;
+    const { clients, cluster } = this.scene;
+    const key = "k1";
+    const step = clients.uploads.has(key) ? nextBelow(dice, 8) : 0;
+    if (step === 0) clients.begin(id, key);
+    else if (step === 1) clients.abort(id, key);
+    else if (step === 2) clients.copy(id, nextOf(dice, KEYS), key, 1 + nextBelow(dice, 2));
+    else clients.part(id, key, 1 + nextBelow(dice, 2), size);
+    if (step >= 6) clients.complete(nextOf(dice, cluster.ids), key);
+    if (step === 1 || step >= 6) clients.uploads.delete(key);
+  }
+
+  /** At most one copy of a chunk, so that an intact one always remains. */
+  private harm(): void {
+    const { dice } = this;
+    const { checkers } = this.scene;
+    const chunks = checkers.chunks.filter((chunk) => !checkers.wasHarmed(chunk));
+    if (chunks.length === 0) return;
+    const { id, holders, size } = nextOf(dice, chunks);
+    const index = nextChance(dice, 0.3) ? null : nextBelow(dice, Math.ceil(size / BLOCK_BYTES));
+    checkers.harm(nextOf(dice, holders), id, index);
+  }
+
+  private crash(id: NodeId): void {
+    const { cluster, world } = this.scene;
+    if (cluster.nodeAt(id) !== null && nextChance(this.dice, 0.3)) world.killByName(id, DAEMON);
+    else world.crashNode(id);
+    if (nextChance(this.dice, 0.6)) world.startNode(id);
+  }
+
+  private failSync(id: NodeId): void {
+    this.scene.world.filesOf(id, "chunks").failsNextSync = true;
+  }
+
+  private mend(id: NodeId): void {
+    const { cluster, world } = this.scene;
+    const down = cluster.ids.find((each) => !cluster.nodeAt(each) || world.node(each).paused) ?? id;
+    healNode(world, down);
+    world.startNode(down);
+    cluster.setFull(id, false);
+    for (const from of cluster.ids)
+      for (const to of cluster.ids) if (world.network.isCut(from, to)) world.network.heal(from, to);
+  }
+
+  /** The next command of this node reaches the master after its sender has given up and collected. */
+  private delayCommand(id: NodeId, size: number): void {
+    const { scene, dice } = this;
+    const { world, cluster } = scene;
+    const match = { kind: "paxos.call", from: id, to: "*" };
+    world.network.hold(match);
+    scene.clients.put(id, nextOf(dice, KEYS), size);
+    runFor(world, 500, () => world.network.held.length > 0);
+    const frames = world.network.release(match);
+    if (frames.length > 0) {
+      runFor(world, 5_500);
+      scene.wait([scene.expire(id)]);
+      scene.wait(cluster.ids.map((each) => scene.collect(each)));
+    }
+    for (const frame of frames) world.courier.launch(frame, 1);
+  }
+
+  /** A holder dies, and this node's `placed` command is late: it collects before that arrives. */
+  private delayRepair(id: NodeId): void {
+    const { scene, dice } = this;
+    const { world, cluster } = scene;
+    const chunk = scene.checkers.chunks.find(({ holders }) => !holders.includes(id));
+    const victim = chunk?.holders.find((each) => each !== cluster.master());
+    if (victim === undefined || cluster.settings.goneAfterMs > 3_000) return;
+    scene.wait([scene.clients.put(id, "k2", 1)]);
+    const match = { kind: "paxos.call", from: id, to: "*" };
+    world.network.hold(match);
+    world.crashNode(victim);
+    scene.scrub(id);
+    runFor(world, 6_000, () => world.network.held.length > 0);
+    const frames = world.network.release(match);
+    scene.wait([scene.collect(id, nextChance(dice, 0.5))]);
+    for (const frame of frames) world.courier.launch(frame, 1);
+    world.startNode(victim);
+  }
+
+  /** A store that hears no Paxos gets the chunk of a boot that it does not know, and collects. */
+  private collectBehind(id: NodeId, size: number): void {
+    const { scene } = this;
+    const { world, cluster } = scene;
+    const master = cluster.master();
+    const writer = cluster.ids.find((each) => each !== id && each !== master);
+    if (master === null || writer === undefined) return;
+    world.crashNode(writer);
+    world.startNode(writer);
+    runFor(world, 3_000, () => cluster.isGateOpen(writer));
+    world.network.cut(master, id);
+    scene.wait([scene.clients.put(writer, "k3", size)]);
+    scene.collect(id, true);
+  }
+}
+
+/** Ends all faults. Returns what is wrong afterwards. */
+function recover(scene: TableScene): string | null {
+  const { world, cluster, clients, checkers } = scene;
+  const { ids } = cluster;
+  healLinks(world);
+  for (const id of ids) {
+    cluster.setFull(id, false);
+    world.filesOf(id, "chunks").failsNextSync = false;
+    healNode(world, id);
+    world.startNode(id);
+  }
+  runFor(world, SETTLE_MS);
+  if (runFor(world, READY_MS, () => ids.every((id) => cluster.isGateOpen(id))) !== "met")
+    return "S-live some gate stays shut after the faults have ended";
+  scene.wait(ids.map((id) => scene.scrub(id)));
+  scene.wait(ids.map((id) => scene.expire(id)));
+  scene.wait(ids.map((id) => scene.collect(id)));
+  const gets = [...clients.histories.keys()].map((key, at) =>
+    clients.get(ids[at % ids.length] as NodeId, key),
+  );
+  scene.wait(gets);
+  const failed = gets.find((get) => !/^(200|404)/.test(outcomeOf(get) ?? ""));
+  if (failed !== undefined) return `S-live ${failed.text}: ${outcomeOf(failed)}`;
+  return checkers.checkClean();
+}

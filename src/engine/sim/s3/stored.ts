@@ -1,0 +1,81 @@
+/**
+ * The chunks on one simulated disk, seen from outside the node: for checkers and injected faults.
+ */
+
+import type { NodeId } from "../../base/ids.ts";
+import { CHECKSUM_BYTES, storedBytesOf } from "../../s3/chunks/blocks.ts";
+import { chunkPath, DRAFTS_FOLDER, SEALED_FOLDER } from "../../s3/chunks/chunks.ts";
+import { isBlockOf } from "../../s3/chunks/reader.ts";
+import type { Chunk, ChunkId } from "../../s3/metadata/schema.ts";
+import type { Answer } from "../../wire/messages.ts";
+import type { SimFiles } from "../host/files.ts";
+import type { HostWorld } from "../host/world.ts";
+import { applyFlush, DiskSnapshot } from "../world/disk.ts";
+import { type NodeRequest, smallKeysIn } from "./node.ts";
+
+type Disks = HostWorld<NodeRequest, Answer>;
+
+export class StoredChunks {
+  readonly files: SimFiles;
+  private readonly world: Disks;
+  private readonly node: NodeId;
+  private readonly blockBytes: number;
+
+  constructor(world: Disks, node: NodeId, blockBytes: number) {
+    this.world = world;
+    this.node = node;
+    this.blockBytes = blockBytes;
+    this.files = world.filesOf(node, "chunks");
+  }
+
+  ids(): ChunkId[] {
+    const { files } = this;
+    const shards = files.list(SEALED_FOLDER);
+    return [
+      ...smallKeysIn(this.snap, new Uint8Array(1)).map((key) => key.toHex()),
+      ...shards.flatMap((shard) => files.list(`${SEALED_FOLDER}/${shard}`)),
+    ];
+  }
+
+  drafts(): readonly string[] {
+    return this.files.list(DRAFTS_FOLDER);
+  }
+
+  /** Empty without a copy. */
+  contentOf(id: ChunkId): Uint8Array {
+    const row = this.snap.get("small", Uint8Array.fromHex(id));
+    if (row !== undefined) return row;
+    const content = new Uint8Array(this.files.size(chunkPath(id)));
+    this.files.readNow(chunkPath(id), 0, content, 0, content.length);
+    return content;
+  }
+
+  isIntact(chunk: Chunk): boolean {
+    const [content, stride] = [this.contentOf(chunk.id), this.blockBytes + CHECKSUM_BYTES];
+    for (let at = 0; at < content.length; at += stride)
+      if (!isBlockOf(chunk, at / stride, content.subarray(at, at + stride), this.blockBytes))
+        return false;
+    return content.length === storedBytesOf(chunk.size, this.blockBytes);
+  }
+
+  /** Flips a bit of one block, or removes the copy if `index` is null. False if there is none. */
+  harm(id: ChunkId, index: number | null): boolean {
+    const [key, content] = [Uint8Array.fromHex(id), this.contentOf(id)];
+    const at = (index ?? 0) * (this.blockBytes + CHECKSUM_BYTES);
+    if (at >= content.length) return false;
+    if (this.snap.get("small", key) !== undefined) {
+      const value = content.with(at, (content[at] ?? 0) ^ 1);
+      const op =
+        index === null ? ({ op: "del", key } as const) : ({ op: "put", key, value } as const);
+      this.world.changeDisk(this.node, (disk) =>
+        applyFlush(disk, { change: "commit", db: "small", batch: [op] }),
+      );
+    } else if (index === null) this.files.remove(chunkPath(id));
+    else this.files.flip(chunkPath(id), at);
+    return true;
+  }
+
+  private get snap(): DiskSnapshot {
+    return new DiskSnapshot(this.world.node(this.node).disk, this.node);
+  }
+}

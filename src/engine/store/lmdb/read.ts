@@ -1,0 +1,341 @@
+/**
+ * Reads an LMDB environment: one read transaction across its databases. LMDB reuses its buffers on
+ * the next call, so every key and value is first copied into a plain array (a Buffer's `slice`
+ * would be a view). LMDB finds the keys that exist. Scans and misses go through `lmdb-tree.ts`,
+ * which verifies that no row is hidden. Closing the environment closes everything open here. Hot
+ * path.
+ */
+import { compareBytes, utf8 } from "../../base/bytes.ts";
+import type { Batch } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
+import type { RowBlock } from "../row-block.ts";
+import { StoredSnapshot } from "../stored-snapshot.ts";
+import type { RangeOptions } from "../types.ts";
+import { keyText } from "../value.ts";
+import { type PageFile, rootIn, rowCountIn, type TreeRoot } from "./pages.ts";
+import { TreeCursor } from "./tree.ts";
+
+/** What is used of lmdb's database handle: its own types leave some of this out. */
+export interface Native {
+  put(
+    key: Uint8Array | LentRow,
+    value: Uint8Array | LentRow,
+    options?: { readonly append: boolean },
+  ): Promise<unknown>;
+  remove(key: Uint8Array | LentRow): unknown;
+  getBinaryFast(
+    key: Uint8Array,
+    options: { readonly transaction: Transaction },
+  ): Uint8Array | undefined;
+  getKeys(range: Range & { transaction?: Transaction }): Iterable<Uint8Array>;
+  getStats(): object;
+  clearSync(): void;
+}
+
+export interface NativeRoot extends Native {
+  openDB(options: object): Native;
+  batch(write: () => void): Promise<unknown>;
+  childTransaction(write: () => void): Promise<unknown>;
+  transactionSync(write: () => void): void;
+  resetReadTxn(): void;
+  useReadTransaction(): Transaction;
+  readerCheck(): number;
+  close(): Promise<void>;
+}
+
+type Transaction = { done(): void };
+type Range = {
+  readonly start: Uint8Array | undefined;
+  readonly end: Uint8Array | undefined;
+  readonly limit?: number;
+  readonly reverse?: boolean;
+  readonly inclusiveEnd?: boolean;
+};
+
+/** LMDB refuses empty keys, so this is the least. */
+const LEAST_KEY = Uint8Array.of(0);
+
+/** A plain view of LMDB's reused buffer, cached while the buffer stays the same. */
+function plainView(): (buffer: Uint8Array, length: number) => Uint8Array {
+  let of: ArrayBufferLike | null = null;
+  let view: Uint8Array = new Uint8Array(0);
+  return (buffer, length) => {
+    if (buffer.buffer !== of || view.byteOffset !== buffer.byteOffset || view.length < length) {
+      of = buffer.buffer;
+      view = new Uint8Array(of, buffer.byteOffset);
+    }
+    return view;
+  };
+}
+
+const valueView = plainView();
+const keyView = plainView();
+const peek = (buffer: Uint8Array, length: number): Uint8Array =>
+  valueView(buffer, length).subarray(0, length);
+
+/** A row that LMDB's writer reads in place from a shared buffer, through the first four fields. */
+export class LentRow {
+  readonly buffer: ArrayBufferLike;
+  start = 0;
+  end = 0;
+  /** The buffer's address, which lmdb fills in. */
+  address = 0;
+  private readonly bytes: Uint8Array;
+  private keyAt = 0;
+  private keyEnd = 0;
+  constructor(bytes: Uint8Array) {
+    this.bytes = bytes;
+    this.buffer = bytes.buffer;
+  }
+  /** The next row: its key is `[keyAt, keyEnd)` of the bytes, its stored value `[storedAt, storedEnd)`. */
+  move(keyAt: number, keyEnd: number, storedAt: number, storedEnd: number): this {
+    this.keyAt = keyAt;
+    this.keyEnd = keyEnd;
+    this.start = this.bytes.byteOffset + storedAt;
+    this.end = this.bytes.byteOffset + storedEnd;
+    return this;
+  }
+  writeKey(target: Uint8Array, start: number): number {
+    const { bytes, keyAt, keyEnd } = this;
+    for (let i = keyAt; i < keyEnd; i++) target[start + i - keyAt] = bytes[i] as number;
+    return start + keyEnd - keyAt;
+  }
+}
+
+/** How every database is opened: keys copied out as plain arrays, values as plain views of the reused buffer. */
+export const rawBytes = {
+  keyEncoder: {
+    writeKey(key: Uint8Array | LentRow, target: Uint8Array, start: number): number {
+      if (key instanceof LentRow) return key.writeKey(target, start);
+      target.set(key, start);
+      return start + key.length;
+    },
+    readKey: (target: Uint8Array, start: number, end: number): Uint8Array =>
+      keyView(target, end).slice(start, end),
+  },
+  encoder: {
+    encode: (value: Uint8Array | LentRow): Uint8Array | LentRow => value,
+    decode: (buffer: Uint8Array, length?: number): Uint8Array =>
+      peek(buffer, length ?? buffer.length),
+  },
+} as const;
+
+type Named = { readonly name: string; readonly db: Native };
+
+/**
+ * A damaged value fails its checksum, but a damaged tree page makes LMDB itself fail. This maps
+ * that to STORE_CORRUPT.
+ */
+export function pageFailure(name: string, cause: unknown): unknown {
+  return cause instanceof Error && /^MDB_(?!READERS_FULL|DBS_FULL)/.test(cause.message)
+    ? new EngineError("STORE_CORRUPT", `${name}: ${cause.message}`, { cause })
+    : cause;
+}
+
+/** One read transaction, shared by the snapshots made through it and ended with the last of them. */
+export class ReadTransaction {
+  private readonly root: NativeRoot;
+  private readonly transaction: Transaction;
+  private readonly through: { readonly transaction: Transaction };
+  private readonly onEnd: (transaction: ReadTransaction) => void;
+  private ended = false;
+  private readonly iterators = new Set<Iterator<unknown>>();
+  constructor(root: NativeRoot, onEnd: (transaction: ReadTransaction) => void) {
+    this.root = root;
+    root.resetReadTxn(); // a transaction of this turn of the event loop may be older than another process's commit
+    this.transaction = root.useReadTransaction();
+    this.through = { transaction: this.transaction };
+    this.onEnd = onEnd;
+  }
+  /** A view that the next read of any store overwrites. */
+  read(db: Native, key: Uint8Array): Uint8Array | undefined {
+    this.checkOpen();
+    if (key.length === 0) return undefined;
+    const buffer = db.getBinaryFast(key, this.through);
+    return buffer === undefined ? undefined : peek(buffer, buffer.length);
+  }
+  /** As copies. */
+  keys({ name, db }: Named, from?: Uint8Array, to?: Uint8Array): Iterable<Uint8Array> {
+    this.checkOpen();
+    if (isEmpty(from, to)) return [];
+    const range = db.getKeys({ start: startOf(from), end: to, transaction: this.transaction });
+    return this.walk(name, range);
+  }
+  /**
+   * An LMDB cursor must be closed before its transaction, so ending the transaction ends this walk
+   * too.
+   */
+  private *walk(name: string, range: Iterable<Uint8Array>): Generator<Uint8Array> {
+    const iterator = range[Symbol.iterator]();
+    this.iterators.add(iterator);
+    try {
+      for (let next = iterator.next(); next.done !== true; next = iterator.next()) {
+        yield next.value;
+        this.checkOpen();
+      }
+    } catch (error) {
+      throw pageFailure(name, error);
+    } finally {
+      if (this.iterators.delete(iterator)) iterator.return?.();
+    }
+  }
+  /**
+   * A database's record in the table of databases, which locates its root page. A view that the
+   * next read overwrites.
+   */
+  databaseRecord(name: string): Uint8Array {
+    const record = this.read(this.root, utf8(`${name}\0`));
+    if (record === undefined)
+      throw new EngineError("STORE_CORRUPT", `${name}: not in the table of databases`);
+    return record;
+  }
+  end(): void {
+    if (this.ended) return;
+    this.ended = true;
+    for (const iterator of this.iterators) iterator.return?.();
+    this.iterators.clear();
+    this.transaction.done();
+    this.onEnd(this);
+  }
+  checkOpen(): void {
+    invariant(!this.ended, "a read transaction is used while it is open");
+  }
+}
+
+const isEmpty = (from?: Uint8Array, to?: Uint8Array): boolean =>
+  to !== undefined && (to.length === 0 || (from !== undefined && compareBytes(from, to) >= 0));
+const startOf = (from?: Uint8Array): Uint8Array =>
+  from === undefined || from.length === 0 ? LEAST_KEY : from;
+
+/** Where the rows of one database are found. */
+export type Place = {
+  readonly label: string;
+  readonly name: string;
+  readonly db: Native;
+  readonly file: PageFile;
+  /** Cursors that no read is using. The last still holds the pages of the last read. */
+  readonly cursors: TreeCursor[];
+  /** Made by the first copy of whole blocks. It reads ahead, which single rows do not need. */
+  blockCursor: TreeCursor | null;
+  readonly trustsMisses: boolean;
+  readonly onDamage: (error: EngineError) => void;
+};
+
+/** More cursors than this are needed only for a moment. */
+const CURSORS_KEPT = 8;
+
+/** One database as of a read transaction. `onClose` is called once. */
+export class LmdbSnapshot extends StoredSnapshot {
+  readonly db: Native;
+  private readonly place: Place;
+  private readonly transaction: ReadTransaction;
+  private root: TreeRoot | null = null;
+  constructor(place: Place, transaction: ReadTransaction, onClose: () => void) {
+    super(place.label, onClose);
+    this.db = place.db;
+    this.place = place;
+    this.transaction = transaction;
+  }
+  /**
+   * Throws STORE_CORRUPT unless the batch finds the rows that it replaces or erases. Otherwise it
+   * could miss a row, or overwrite the damaged row that alone shows that another key is lost.
+   */
+  checkPlaces(batch: Batch): void {
+    const keys: Uint8Array[] = [];
+    for (const op of batch) {
+      keys.push(op.key);
+      if (op.op === "delRange") keys.push(op.end);
+    }
+    try {
+      const cursor = this.takeCursor();
+      for (const key of keys.sort(compareBytes)) cursor.verify(key); // in order: each page is read once
+      this.giveBack(cursor);
+    } catch (error) {
+      throw this.failed(error);
+    }
+  }
+  override rowCount(): number {
+    return rowCountIn(this.transaction.databaseRecord(this.place.name));
+  }
+  protected override find(key: Uint8Array): Uint8Array | undefined {
+    const stored = this.transaction.read(this.db, key);
+    if (stored !== undefined || this.place.trustsMisses) return stored;
+    const cursor = this.takeCursor();
+    if (cursor.verify(key)) throw cursor.misplaced(key);
+    this.giveBack(cursor);
+    return undefined;
+  }
+  /** The rows just outside the range are checked too: a damaged key may belong inside it. */
+  protected override *rows(
+    from?: Uint8Array,
+    to?: Uint8Array,
+    { reverse = false, limit = Number.POSITIVE_INFINITY, onDamaged }: RangeOptions = {},
+  ): Generator<readonly [Uint8Array, Uint8Array]> {
+    this.transaction.checkOpen();
+    if (isEmpty(from, to) || limit <= 0) return;
+    const isChecked = onDamaged === undefined && !this.place.trustsMisses;
+    const [by, start, end] = reverse ? ([-1, to, from] as const) : ([1, from, to] as const);
+    const cursor = this.takeCursor();
+    try {
+      if (start !== undefined && isChecked) cursor.verifyFromRoot(start);
+      let isOnRow = cursor.begin(start, by);
+      for (let left = limit; isOnRow; isOnRow = cursor.step(by)) {
+        if (end !== undefined && cursor.compare(end) >= 0 !== reverse) {
+          if (isChecked) cursor.checkRow();
+          return;
+        }
+        yield [cursor.key(), cursor.value()];
+        this.transaction.checkOpen();
+        if (--left === 0) return;
+      }
+    } finally {
+      this.giveBack(cursor);
+    }
+  }
+  protected override failed(error: unknown): unknown {
+    const failure = pageFailure(this.name, error);
+    if (failure instanceof EngineError && failure.code === "STORE_CORRUPT")
+      this.place.onDamage(failure);
+    return failure;
+  }
+  private takeCursor(): TreeCursor {
+    const { cursors, file, label } = this.place;
+    return this.onRoot(cursors.pop() ?? new TreeCursor(file, label));
+  }
+  private onRoot(cursor: TreeCursor): TreeCursor {
+    this.root ??= rootIn(this.transaction.databaseRecord(this.place.name));
+    return cursor.use(this.root);
+  }
+  private giveBack(cursor: TreeCursor): void {
+    if (this.place.cursors.length < CURSORS_KEPT) this.place.cursors.push(cursor);
+  }
+  override *keys(from?: Uint8Array, to?: Uint8Array): Generator<Uint8Array> {
+    yield* this.transaction.keys(this, from, to);
+  }
+  /** A damaged branch page may make a scan skip a row, or send a lookup to the wrong leaf. */
+  override *checkedKeys(): Generator<Uint8Array> {
+    let last: Uint8Array = new Uint8Array(0);
+    for (const key of this.transaction.keys(this)) {
+      if (compareBytes(last, key) >= 0 || this.isLost(key))
+        throw this.failed(
+          new EngineError("STORE_CORRUPT", `${this.name}: key ${keyText(key)} is out of place`),
+        );
+      last = key;
+      yield key;
+    }
+  }
+  private isLost(key: Uint8Array): boolean {
+    try {
+      return this.transaction.read(this.db, key) === undefined;
+    } catch (error) {
+      throw pageFailure(this.name, error);
+    }
+  }
+  protected override addRows(block: RowBlock, from: Uint8Array): void {
+    const { place } = this;
+    this.transaction.checkOpen();
+    place.blockCursor ??= new TreeCursor(place.file, place.label, { readsAhead: true });
+    this.onRoot(place.blockCursor).addRows(block, from);
+  }
+}

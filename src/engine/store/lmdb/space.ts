@@ -1,0 +1,79 @@
+/**
+ * Reserves disk space for the data file before it grows. LMDB 3.5.6 overruns a buffer if the disk
+ * fills while it writes a page, so a commit starts only once there is room for all that it may add.
+ * Free pages inside the file do not count: a long value needs adjacent ones, and a snapshot pins
+ * those freed after it. The reservation does not change the file's length and survives restarts, so
+ * deletes still work on a full disk. Without fallocate (ZFS, macOS) only the free space is checked,
+ * and another process may take it first.
+ */
+import { closeSync, openSync, statSync } from "node:fs";
+import { dirname } from "node:path";
+import { fallocate, roomBytesOf } from "../os/file-system.ts";
+
+export class FileSpace {
+  private readonly path: string;
+  /** Kept open, so that a process that runs out of descriptors can still commit. */
+  private readonly fd: number;
+  /** The offset up to which space is reserved, or 0 if unknown. */
+  private reservedTo = 0;
+
+  constructor(path: string) {
+    this.path = path;
+    this.fd = openSync(path, "r+");
+  }
+
+  /** Reserves `[from, from + bytes)` for the file, `from` being its end, and more ahead where there is room. False: the disk is full. */
+  reserve(from: number, bytes: number): boolean {
+    if (from + bytes <= this.reservedTo) return true;
+    const mayHave = this.behind(from);
+    for (const askBytes of [bytes + AHEAD_BYTES, bytes]) {
+      // If asked for too much, ext4 allocates what is left and then fails.
+      if (mayHave < askBytes || !fallocate(this.fd, "reserve", from, askBytes)) continue;
+      this.reservedTo = from + askBytes;
+      return true;
+    }
+    return mayHave >= bytes && !fallocate(this.fd, "reserve", 0, 1); // the first page is allocated, so this fails only if fallocate is unsupported
+  }
+
+  /** The space reserved beyond the file's end, plus the disk's free space. */
+  behind(end: number): number {
+    return (
+      Math.max(0, statSync(this.path).blocks * BLOCK_BYTES - end) + roomBytesOf(dirname(this.path))
+    );
+  }
+
+  /**
+   * Whether the disk is nearly full. All writers of the file share the reservation, so another
+   * process may use it up first.
+   */
+  get isTight(): boolean {
+    return roomBytesOf(dirname(this.path)) < TIGHT_BYTES;
+  }
+
+  /** Whether the file has reserved space, in which case a failed write did not hit a full disk. */
+  get hasRoom(): boolean {
+    return this.reservedTo > 0;
+  }
+
+  /** The file was truncated, which also released its reservation. */
+  wasCut(): void {
+    this.reservedTo = 0;
+  }
+
+  close(): void {
+    closeSync(this.fd);
+  }
+}
+
+/** Reserved in advance if available, so that most commits need no call. */
+const AHEAD_BYTES = 4 * 1_024 * 1_024;
+/** More than several processes write in one transaction each. */
+const TIGHT_BYTES = 256 * 1_024 * 1_024;
+/** The unit of `stat`'s block count, on every file system. */
+const BLOCK_BYTES = 512;
+
+/** The space that a data file has reserved beyond its end. */
+export function reservedBytesOf(path: string): number {
+  const { blocks, size } = statSync(path);
+  return Math.max(0, blocks * BLOCK_BYTES - size);
+}

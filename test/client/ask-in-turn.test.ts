@@ -1,0 +1,95 @@
+/** What becomes of a request whose node breaks off or hangs: nothing is done twice, and a node that says nothing leaves time for the next. */
+import { expect, spyOn, test } from "bun:test";
+import { askNode } from "../../src/engine/client/cluster.ts";
+import { askKv } from "../../src/engine/client/kv.ts";
+import { postCluster } from "../../src/engine/client/operate.ts";
+import { answer, clusterOf, FakeNode } from "../cmd/fake-node.ts";
+import { UpBench } from "../node/up-bench.ts";
+
+const TIMEOUT_MS = 20_000;
+
+const isRead = (head: string): boolean => head.startsWith("GET ");
+const effects = ({ asked }: FakeNode): string[] =>
+  asked.filter((request) => !request.startsWith("GET "));
+
+test("a write whose connection breaks is sent once and has an unknown outcome, also if the node then dies", async () => {
+  for (const isGone of [false, true])
+    for (const method of ["PUT", "DELETE", "POST"] as const) {
+      using first: FakeNode = new FakeNode("a", (head) => {
+        if (isRead(head)) return answer("{}");
+        if (isGone) first.stopListening();
+        return null;
+      });
+      using second = new FakeNode("b", () => answer("{}", { "x-cairn-version": 9 }));
+      const cluster = clusterOf(first, second);
+      await Promise.all(
+        Array.from({ length: 4 }, () => askNode(first.client, "/status", TIMEOUT_MS)),
+      ); // connections that may be used again
+      const done =
+        method === "POST"
+          ? postCluster(cluster, "/do", {}, TIMEOUT_MS)
+          : askKv(cluster, { method, path: "k" }, TIMEOUT_MS);
+      const outcome = await done.then(
+        () => "done",
+        ({ code }) => code,
+      );
+      expect([method, isGone, outcome, effects(first).length, effects(second)]).toEqual([
+        method,
+        isGone,
+        "PAXOS_OUTCOME_UNKNOWN",
+        1,
+        [],
+      ]);
+    }
+});
+
+test("a 200 from a server that is not a Cairn store is rejected", async () => {
+  using stranger = new FakeNode("a", () => answer('{"name":"other"}'));
+  const oneRoundMs = 690; // from 700 on there is time for a pause and a second one
+  const outcomeOf = (method: "GET" | "PUT"): Promise<unknown> =>
+    askKv(clusterOf(stranger), { method, path: "k" }, oneRoundMs).catch(({ code }) => code);
+  expect([await outcomeOf("PUT"), await outcomeOf("GET")]).toEqual([
+    "PAXOS_OUTCOME_UNKNOWN",
+    "UNAVAILABLE",
+  ]);
+});
+
+test("a node that hangs has its share of a short timeout, not all of it", async () => {
+  using hung = new FakeNode("a", () => "");
+  using gone = new FakeNode("b", () => "");
+  gone.stopListening();
+  using clock = spyOn(performance, "now").mockReturnValue(0); // the shares are those of a machine that loses no time
+  const asked = askKv(clusterOf(hung, gone), { method: "GET", path: "k" }, 600);
+  expect(await asked.catch(({ message }) => message)).toStartWith(
+    `a at ${hung.client.admin} did not answer within 300 ms; b at`,
+  );
+  expect(clock).toHaveBeenCalled();
+});
+
+test("a compare and its write share one timeout", async () => {
+  const GIVEN_MS = 200;
+  const patiencesMs: number[] = [];
+  using node = new FakeNode("a", async (head) => {
+    if (head.startsWith("GET /health")) return answer("{}");
+    patiencesMs.push(Number(/x-cairn-timeout-ms: (\d+)/i.exec(head)?.[1]));
+    for (const untilMs = performance.now() + GIVEN_MS; performance.now() < untilMs; )
+      await Bun.sleep(GIVEN_MS);
+    return answer("old", { "x-cairn-version": 3, "x-cairn-read-version": 3 });
+  });
+  await using bench = await UpBench.open();
+  const { status } = await bench.run(
+    "kv",
+    "cas",
+    "k",
+    "new",
+    "--expect",
+    "old",
+    "--cluster",
+    node.client.admin,
+    "--timeout",
+    `${TIMEOUT_MS}ms`,
+  );
+  const [readMs = 0, writtenMs = 0] = patiencesMs;
+  expect([status, patiencesMs.length]).toEqual([0, 2]);
+  expect(writtenMs).toBeLessThanOrEqual(readMs - GIVEN_MS);
+});

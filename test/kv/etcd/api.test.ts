@@ -1,0 +1,316 @@
+/** The etcd API on rows in memory: who may do what, locks, long reads, and a leader that stalls. */
+import { describe, expect, test } from "bun:test";
+import { utf8 } from "../../../src/engine/base/bytes.ts";
+import { type Credentials, tokenHash, tokenText } from "../../../src/engine/kv/etcd/access.ts";
+import { EtcdApi, type StreamName } from "../../../src/engine/kv/etcd/api.ts";
+import { toEtcdError } from "../../../src/engine/kv/etcd/errors.ts";
+import { METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
+import { RevisionStore } from "../../../src/engine/kv/etcd/store.ts";
+import { prefixSpan } from "../../../src/engine/kv/spans.ts";
+import { type Answer, type Request, refused } from "../../../src/engine/wire/messages.ts";
+import { Bench, fill, put, remove, span, txn } from "./bench.ts";
+import { b64, type Json, prefix, text } from "./client.ts";
+
+const as = (secret: string | null, certificateName: string | null = null): Credentials => ({
+  secret,
+  certificateName,
+});
+const ADMIN = as("the-admin-token");
+const secretOf = (name: string, fill = 1): string => tokenText(name, new Uint8Array(32).fill(fill));
+const [SHOP, READER] = [as(secretOf("shop")), as(secretOf("reader"))];
+const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+const message = (name: MethodName, body: Json | string) =>
+  METHODS[name].fromJson(typeof body === "string" ? body : JSON.stringify(body), false);
+
+class Node {
+  readonly bench = new Bench().upgraded();
+  leader = "a";
+  /** Answers in the leader's place. */
+  instead: ((request: Request) => Promise<Answer>) | null = null;
+  /** Runs before each slice of a read, and each other look at the store. */
+  onLook = (): void => {};
+  readonly store = new RevisionStore({
+    ask: async (request) => {
+      if (request.kind === "table.read") return { kind: "table.version", version: 0 };
+      if (this.instead !== null) return this.instead(request);
+      const [answer] = this.bench.propose(request);
+      this.store.wake();
+      return answer!;
+    },
+    chosen: (work) => {
+      this.onLook();
+      return work(this.bench.view, this.bench.version);
+    },
+    readers: async () => [],
+    leader: () => this.leader,
+    turn,
+    randomId: () => 2n ** 62n + BigInt(this.bench.version),
+    watchesFailed: () => {},
+  });
+  readonly api = new EtcdApi({
+    store: this.store,
+    access: { token: ADMIN.secret, hosts: [] } as never,
+    clusterId: new Uint8Array(16),
+    self: "a",
+    facts: () => ({ leader: this.leader, term: 1, version: 1 }),
+    members: async () => [],
+    storeBytes: () => 0,
+    isReady: () => true,
+    isCutOff: () => false,
+  });
+
+  constructor() {
+    const own = { ...prefixSpan(utf8("shop/")), mayWrite: true };
+    const motd = { ...span("motd"), mayWrite: false };
+    for (const [name, grants] of [
+      ["shop", [own, motd]],
+      ["reader", [motd]],
+    ] as const)
+      this.bench.run({ kind: "create-token", name, hash: tokenHash(secretOf(name)), grants });
+    this.bench.run({ kind: "create-token", name: "kube", hash: null, grants: [own] });
+  }
+
+  async call(
+    name: Exclude<MethodName, "watch">,
+    body: Json | string,
+    who = ADMIN,
+    client = new AbortController(),
+  ): Promise<Json> {
+    try {
+      const response = await this.api.call(name, message(name, body), who, client);
+      return METHODS[name].toJson(response) as Json;
+    } catch (error) {
+      return { code: toEtcdError(error).grpc, message: toEtcdError(error).message };
+    }
+  }
+
+  stream(name: StreamName, who: Credentials) {
+    const got: Json[] = [];
+    const fail = (error: unknown): void => void got.push({ code: toEtcdError(error).grpc });
+    const send = (response: object): void => void got.push(METHODS[name].toJson(response) as Json);
+    const stream = this.api.stream(name, who, { send, fail, isFull: () => false });
+    const ask = (...bodies: Json[]): Promise<void> =>
+      stream.receive(bodies.map((body) => message(name, body))).catch(fail);
+    return { got, ask };
+  }
+}
+
+describe("tokens", () => {
+  test("only the admin token, a token's own secret or a named certificate gets in", async () => {
+    const node = new Node();
+    for (const [who, code] of [
+      [ADMIN, undefined],
+      [SHOP, undefined],
+      [as(null, "kube"), undefined],
+      [as(null), 3],
+      [as(secretOf("shop", 2)), 16],
+      [as(secretOf("kube")), 16],
+      [as("wrong", "kube"), 16],
+      [as(null, "shop"), 7],
+      [as(null, "nobody"), 7],
+    ] as const)
+      expect([who, (await node.call("put", { key: b64("shop/a") }, who))["code"]]).toEqual([
+        who,
+        code,
+      ]);
+    expect(await node.call("authenticate", { password: "wrong" })).toMatchObject({ code: 3 });
+    const watch = node.stream("watch", as(null));
+    await watch.ask({ create_request: prefix("shop/") });
+    expect(watch.got).toEqual([{ code: 3 }]);
+  });
+
+  test("a token reaches only its keys, in every part of a request", async () => {
+    const node = new Node();
+    const other = { key: b64("shop0") };
+    for (const [name, body] of [
+      ["range", { key: b64("shop") }],
+      ["range", { key: b64("shop/"), range_end: "AA==" }],
+      ["put", { key: b64("motd") }],
+      ["delete", { key: b64("motd") }],
+      ["txn", { compare: [other] }],
+      ["txn", { success: [{ request_put: other }] }],
+      ["txn", { failure: [{ request_txn: { success: [{ request_range: other }] } }] }],
+      ["compact", { revision: 1 }],
+      ["lock", { name: b64("shop0") }],
+      ["unlock", other],
+    ] as const)
+      expect([body, (await node.call(name, body, SHOP))["code"]]).toEqual([body, 7]);
+    expect(await node.call("range", { key: b64("motd") }, SHOP)).toHaveProperty("header");
+    expect(await node.call("grant", { TTL: 5 }, READER)).toMatchObject({ code: 7 });
+    const watch = node.stream("watch", SHOP);
+    await watch.ask({ create_request: other });
+    expect(watch.got).toMatchObject([{ canceled: true }]);
+  });
+
+  test("a token sees only its leases, and only its keys in them", async () => {
+    const node = new Node();
+    await node.call("grant", { ID: 1, TTL: 5 }, SHOP);
+    await node.call("grant", { ID: 2, TTL: 5 });
+    node.bench.run(txn(put("secret", "", 1n), put("shop/a", "", 1n)));
+    const { keys } = await node.call("timeToLive", { ID: 1, keys: true }, SHOP);
+    expect(keys.map(text)).toEqual(["shop/a"]);
+    expect((await node.call("leases", {}, SHOP))["leases"]).toEqual([{ ID: "1" }]);
+    for (const name of ["keepAlive", "timeToLive", "revoke"] as const)
+      expect(await node.call(name, { ID: 2 }, SHOP)).toMatchObject({ code: 7 });
+    expect(await node.call("put", { key: b64("shop/b"), lease: 2 }, SHOP)).toMatchObject({
+      code: 7,
+    });
+  });
+
+  test("a revoked token's streams end, also if its name is used again", async () => {
+    const node = new Node();
+    const [busy, quiet] = [node.stream("watch", SHOP), node.stream("watch", SHOP)];
+    const renewing = node.stream("keepAlive", SHOP);
+    await busy.ask({ create_request: prefix("shop/") });
+    await quiet.ask({ create_request: { key: b64("motd") } });
+    await renewing.ask({ ID: 1 });
+    node.bench.run({ kind: "revoke-token", name: "shop" });
+    node.bench.run({ kind: "create-token", name: "shop", hash: null, grants: [] });
+    await node.call("put", { key: b64("shop/secret") });
+    await turn();
+    await renewing.ask({ ID: 1 });
+    expect([busy.got.slice(1), renewing.got.slice(1)]).toEqual([[{ code: 7 }], [{ code: 7 }]]);
+    node.api.checkStreams();
+    expect(quiet.got.slice(1)).toEqual([{ code: 7 }]);
+  });
+});
+
+describe("leases", () => {
+  test("an ID that JSON gives as a number keeps all its digits", async () => {
+    const node = new Node();
+    const { ID } = await node.call("grant", { TTL: 5 });
+    for (const body of [`{"ID":${ID}}`, `{"ID": ${ID}}`])
+      expect(await node.call("keepAlive", body)).toMatchObject({ ID, TTL: "5" });
+  });
+
+  test("a keep-alive does not wait for a stalled leader, and a write is never sent twice", async () => {
+    const node = new Node();
+    await node.call("grant", { ID: 1, TTL: 5 });
+    const key = b64("k");
+    const stalled = Promise.withResolvers<Answer>();
+    node.instead = () => stalled.promise;
+    const write = node.call("txn", { failure: [], success: [{ request_put: { key } }] });
+    const renewal = node.call("keepAlive", { ID: 1 });
+    const read = node.call("txn", { success: [{ request_range: { key } }] });
+    await turn();
+    [node.instead, node.leader] = [null, "b"];
+    node.store.wake();
+    await turn();
+    await turn();
+    stalled.resolve(refused("PAXOS_NO_QUORUM", ""));
+    expect([await renewal, await read, await write]).toMatchObject([
+      { TTL: "5" },
+      { succeeded: true },
+      { code: 14 },
+    ]);
+    expect(node.bench.rows("kv/key/")).toEqual([]);
+  });
+
+  test("a keep-alive is sent again if the link to the leader is lost", async () => {
+    const node = new Node();
+    await node.call("grant", { ID: 1, TTL: 5 });
+    node.instead = async () => {
+      node.instead = null;
+      return refused("PAXOS_OUTCOME_UNKNOWN", "");
+    };
+    expect(await node.call("keepAlive", { ID: 1 })).toMatchObject({ TTL: "5" });
+  });
+});
+
+describe("a long read", () => {
+  function filled() {
+    const counted = { node: new Node(), looks: 0 };
+    fill(counted.node.bench, 3_000);
+    counted.node.onLook = () => void counted.looks++;
+    return counted;
+  }
+
+  test("of the newest state begins again if a sweep overtakes it", async () => {
+    const { node } = filled();
+    let looks = 0;
+    node.onLook = () => {
+      if (++looks !== 5) return;
+      for (const command of [remove("k999"), put("z"), { kind: "sweep", keepBytes: 0 } as const])
+        node.bench.run(command);
+    };
+    expect(await node.call("range", prefix("k"))).toMatchObject({ count: "2999" });
+  });
+
+  test("stops when its client leaves", async () => {
+    const [{ node }, client] = [filled(), new AbortController()];
+    client.abort();
+    expect(await node.call("range", prefix("k"), ADMIN, client)).toMatchObject({ code: 14 });
+  });
+
+  test("in pages counts the keys once, and still gives each page its count", async () => {
+    const counted = filled();
+    const { node } = counted;
+    const [counts, keys] = [[] as string[], [] as string[]];
+    for (let [key, revision] = ["k", 0]; ; ) {
+      const page = await node.call("range", {
+        ...prefix("k"),
+        key: b64(key),
+        revision,
+        limit: 100,
+      });
+      counts.push(page["count"]);
+      keys.push(...page["kvs"].map((row: Json) => text(row["key"])));
+      if (page["more"] !== true) break;
+      [key, revision] = [`${keys.at(-1)}\0`, revision || page["header"].revision];
+      node.bench.run(txn(remove(`k${counts.length}99`), put(`k${counts.length}99x`)));
+    }
+    expect(counts).toEqual(Array.from({ length: 30 }, (_, at) => `${3_000 - 100 * at}`));
+    expect(keys).toEqual(Array.from({ length: 3_000 }, (_, at) => `k${at}`).sort());
+    expect(counted.looks).toBeLessThan(60);
+  });
+});
+
+describe("the Lock service", () => {
+  async function contended() {
+    const node = new Node();
+    const lock = (lease: number, client?: AbortController) =>
+      node.call("lock", { name: b64("L"), lease }, ADMIN, client);
+    for (const ID of [1, 2, 3]) await node.call("grant", { ID, TTL: 5 });
+    expect(await lock(1)).toMatchObject({ key: b64("L/1") });
+    return { node, lock };
+  }
+  const settled = async (call: Promise<Json>): Promise<Json | null> => {
+    for (let count = 0; count < 5; count++) await turn();
+    return Promise.race([call, null]);
+  };
+
+  test("passes the lock on in order, and lets its holder ask again", async () => {
+    const { node, lock } = await contended();
+    const [second, third] = [lock(2), lock(3)];
+    expect(await lock(1)).toMatchObject({ key: b64("L/1") });
+    expect(await settled(second)).toBeNull();
+    await node.call("unlock", { key: b64("L/1") });
+    expect([await settled(second), await settled(third)]).toMatchObject([
+      { key: b64("L/2") },
+      null,
+    ]);
+    await node.call("revoke", { ID: 2 });
+    expect(await third).toMatchObject({ key: b64("L/3") });
+    expect(node.store.watches.count).toBe(0);
+  });
+
+  test("gives no lock to a lease that ended while it waited, nor to the one behind it", async () => {
+    const { node, lock } = await contended();
+    const [second, third] = [lock(2), lock(3)];
+    await turn();
+    await node.call("revoke", { ID: 2 });
+    expect([await settled(second), await settled(third)]).toMatchObject([{ code: 9 }, null]);
+  });
+
+  test("forgets a contender that leaves, unless it has asked again", async () => {
+    const { node, lock } = await contended();
+    const client = new AbortController();
+    const calls = [lock(2, client), lock(3, client)];
+    await turn();
+    const again = lock(3);
+    await turn();
+    client.abort();
+    await Promise.all(calls);
+    expect([node.bench.rows("kv/key/"), await settled(again)]).toEqual([["L/1", "L/3"], null]);
+  });
+});

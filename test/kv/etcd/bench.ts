@@ -1,0 +1,131 @@
+/** The `kv` service on rows in memory, with a clock that the test moves. */
+import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
+import { nodeId } from "../../../src/engine/base/ids.ts";
+import {
+  type KvCommand,
+  type KvResult,
+  type Operation,
+  requestOf,
+  results,
+} from "../../../src/engine/kv/commands.ts";
+import { Meter, type Reading, type Source } from "../../../src/engine/kv/range.ts";
+import { NO_BYTES, stateOf } from "../../../src/engine/kv/schema.ts";
+import { storeService } from "../../../src/engine/kv/service.ts";
+import { configMap, putMap } from "../../../src/engine/paxos/cluster-map.ts";
+import { emptyLayer, lay } from "../../../src/engine/paxos/services/layer.ts";
+import { evaluate } from "../../../src/engine/paxos/services/services.ts";
+import { overlaid } from "../../../src/engine/paxos/services/view.ts";
+import { encodeBatch } from "../../../src/engine/store/batch.ts";
+import { VALUE_BYTES_MAX } from "../../../src/engine/store/limits.ts";
+import type { Answer, Request } from "../../../src/engine/wire/messages.ts";
+
+export const put = (key: string, value: string | Uint8Array = "", lease = 0n): Operation => ({
+  kind: "put",
+  key: utf8(key),
+  value: typeof value === "string" ? utf8(value) : value,
+  lease,
+  wantsPrev: false,
+  keepsValue: false,
+  keepsLease: false,
+});
+export const span = (key: string, end = "") => ({ key: utf8(key), end: utf8(end) });
+export const remove = (key: string, end = ""): Operation => ({
+  kind: "delete",
+  ...span(key, end),
+  wantsPrev: false,
+});
+export const txn = (...success: Operation[]): Operation => ({
+  kind: "txn",
+  compares: [],
+  success,
+  failure: [],
+});
+export const plainPut = (key: string, value: string, ifMatch: number | null = null): Request => ({
+  kind: "kv.put",
+  key: utf8(key),
+  value: utf8(value),
+  ifMatch,
+  ifNoneMatch: false,
+});
+
+export class Bench {
+  readonly layer = emptyLayer();
+  readonly view = overlaid({ get: () => null, range: () => [] }, this.layer);
+  version = 1;
+  reign = {
+    upMs: 0,
+    isTight: false,
+    opsMax: Number.POSITIVE_INFINITY,
+    memory: new Map<string, unknown>(),
+  };
+
+  constructor() {
+    const members = ["a", "b"].map((name, at) => ({
+      id: nodeId(name),
+      number: at + 1,
+      rank: at + 1,
+      birth: new Uint8Array(8).fill(at + 1),
+    }));
+    lay(this.layer, 1, [putMap({ ...configMap(members), version: 1 })]);
+  }
+
+  get source(): Source {
+    return { view: this.view, state: stateOf(this.view)! };
+  }
+
+  upgraded(): this {
+    this.propose({ kind: "kv.upgrade", readers: ["a", "b"] });
+    return this;
+  }
+
+  /** One proposal. The answer to a request that waits for the next is undefined. */
+  propose(...bodies: Request[]): (Answer | undefined)[] {
+    const commands = bodies.map((body, id) => ({
+      id,
+      isForwarded: false,
+      deadlineMs: 0,
+      from: nodeId("a"),
+      body,
+    }));
+    const { view, version, reign } = this;
+    const done = evaluate([storeService], commands, view, version + 1, new Map(), 0, reign);
+    const { length } = encodeBatch(done.operations, null);
+    if (length > VALUE_BYTES_MAX - 1_024)
+      throw new Error(`the store refuses a batch of ${length} bytes`);
+    if (done.operations.length > reign.opsMax + 8)
+      throw new Error(`the disk has no room for ${done.operations.length} operations`);
+    if (done.operations.length > 0) lay(this.layer, ++this.version, done.operations);
+    return bodies.map((_, at) => done.outcomes.find(({ id }) => id === at)?.body);
+  }
+
+  run(command: KvCommand, caller = ""): KvResult {
+    return resultOf(this.propose(requestOf(command, caller))[0]);
+  }
+
+  /** The rows under a prefix, without it. */
+  rows(prefix: string): string[] {
+    const rows = this.view.range(utf8(prefix), utf8(`${prefix.slice(0, -1)}0`));
+    return Array.from(rows, ({ key }) => fromUtf8(key.subarray(prefix.length)));
+  }
+
+  /** Calls `between` at each pause. */
+  read<T>(begin: (source: Source, meter: Meter) => Reading<T>, rows = 1e9, between = () => {}): T {
+    const reading = begin(this.source, new Meter(rows, 1e9));
+    for (let step = reading.next(); ; step = reading.next([this.source, new Meter(rows, 1e9)])) {
+      if (step.done === true) return step.value;
+      between();
+    }
+  }
+}
+
+export function fill(bench: Bench, count: number, lease = 0n): void {
+  for (let from = 0; from < count; from += 125)
+    bench.run(txn(...Array.from({ length: 125 }, (_, at) => put(`k${from + at}`, "", lease))));
+}
+
+export function resultOf(answer: Answer | undefined): KvResult {
+  if (answer?.kind !== "kv.done") throw new Error(`the answer is ${JSON.stringify(answer)}`);
+  return results.decode(answer.body);
+}
+
+export const EVERY_KEY = { key: NO_BYTES, end: Uint8Array.of(0) };

@@ -1,0 +1,82 @@
+/** The campaigns of the etcd API, for `scripts/campaign.ts`. */
+import { dirname, join } from "node:path";
+import { BINARY, emptyFolder } from "../../cli/run-cairn.ts";
+import { runDifferential } from "./differential-run.ts";
+import { runHistory } from "./history-run.ts";
+import { runKubernetes } from "./kubernetes-run.ts";
+import { runPatroni } from "./patroni-run.ts";
+import { runRevisionSeeds } from "./seed-run.ts";
+import { runBesideEarlier, runBesideEtcd } from "./speed-run.ts";
+
+type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
+type Campaign = { name: string; means: string; run(words: readonly string[]): Promise<Outcome> };
+
+async function runRecipes(): Promise<Outcome> {
+  const go = "cd test/interop/etcd && go run ./recipes $ETCDCTL_ENDPOINTS";
+  await using data = await emptyFolder();
+  const child = Bun.spawn([BINARY, "up", "--data", data.path, "--run", go], { stdout: "pipe" });
+  const says = (await child.stdout.text()).trim().split("\n");
+  return { isOk: (await child.exited) === 0, says };
+}
+
+/** `besideEtcd` builds the program that loads both stores, with etcd beside it. */
+export const etcdCampaigns = (
+  outcomeOf: (run: Promise<readonly string[]>) => Promise<Outcome>,
+  besideEtcd: (run: (peer: string) => Promise<Outcome>) => Promise<Outcome>,
+): Campaign[] => [
+  {
+    name: "etcd-kubernetes",
+    means: "kube-apiserver on three nodes while the leader is killed (etcd-kubernetes [PROGRAM])",
+    run: ([program]) => runKubernetes(program),
+  },
+  {
+    name: "etcd-patroni",
+    means: "Patroni fails a PostgreSQL primary over; wants patroni, initdb and psql on the path",
+    run: () => outcomeOf(runPatroni()),
+  },
+  {
+    name: "etcd-history",
+    means:
+      "transactions, watches and locks through 40 kills, pauses and partitions, which wants Go (etcd-history [FAULTS])",
+    run: ([count]) => outcomeOf(runHistory(Number(count ?? 40))),
+  },
+  {
+    name: "etcd-seeds",
+    means: "1000 seeds of transactions and leases through simulated faults (etcd-seeds [N|A..B])",
+    async run([seeds = "1000"]) {
+      const [last = 0, first] = seeds.split("..").map(Number).reverse();
+      return runRevisionSeeds(last, first);
+    },
+  },
+  {
+    name: "etcd-recipes",
+    means:
+      "the locks, elections and transactions of etcd's Go client on three nodes, which wants Go",
+    run: runRecipes,
+  },
+  {
+    name: "etcd-differential",
+    means:
+      "the same seeded requests to etcd and to Cairn, which wants Go (etcd-differential [SEEDS] [REQUESTS])",
+    run: ([seeds, count]) =>
+      besideEtcd((peer) =>
+        runDifferential(join(dirname(peer), "etcd"), Number(seeds ?? 10), Number(count ?? 5_000)),
+      ),
+  },
+  {
+    name: "etcd-speed",
+    means:
+      "puts, reads and 1,000 watchers beside etcd, by etcd's Go client (etcd-speed [ROUNDS] [SECONDS])",
+    run: ([rounds, seconds]) =>
+      besideEtcd((peer) => outcomeOf(runBesideEtcd(peer, Number(rounds ?? 3), seconds ?? "4"))),
+  },
+  {
+    name: "kv-earlier",
+    means:
+      "puts on /kv/ beside an earlier release, without and with revisions (kv-earlier BINARY [ROUNDS] [SECONDS])",
+    run: ([earlier = "cairn", rounds, seconds]) =>
+      besideEtcd((peer) =>
+        outcomeOf(runBesideEarlier(peer, earlier, Number(rounds ?? 3), seconds ?? "4")),
+      ),
+  },
+];

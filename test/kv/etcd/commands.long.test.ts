@@ -1,0 +1,97 @@
+/** `cairn lock`, expiring keys and the commands for many keys, where a transcript cannot show them. */
+import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { shell } from "../../cli/run-cairn.ts";
+import { Cluster } from "../../cluster/cluster.ts";
+
+setDefaultTimeout(90_000);
+const live = new Cluster();
+beforeAll(() => live.open(["--nodes", "1"]), 60_000);
+afterAll(() => live[Symbol.asyncDispose]());
+const sh = (line: string) =>
+  shell(line, { folder: live.bench.folder, env: { CAIRN_CLUSTER: live.bench.data } });
+const waitFor = (path: string): string => `until [ -e ${path} ]; do sleep 0.05; done`;
+
+test("holders of a lock run one at a time, with rising numbers", async () => {
+  const hold = "mkdir held && echo $CAIRN_FENCE >> fences && sleep 0.2 && rmdir held";
+  const ran = await sh(
+    `for n in 1 2 3; do cairn lock L -- sh -c '${hold}' & done; wait; cat fences; cairn kv scan L/`,
+  );
+  const fences = ran.stdout.trim().split("\n").map(Number);
+  expect([fences.length, ran.stderr]).toEqual([3, ""]);
+  expect(fences).toEqual([...new Set(fences)].sort((a, b) => a - b));
+});
+
+test("the lock and the key of a client that died expire", async () => {
+  const ran = await sh(`cairn kv put brief v --ttl 2s > /dev/null
+    cairn lock D --ttl 4s -- sh -c 'echo $$ > pid; mv pid dying; exec sleep 60' > /dev/null 2>&1 & ${waitFor("dying")}
+    cairn lock D --wait 0 -- true; echo $?
+    kill -9 $! $(cat dying); cairn lock D -- echo next; cairn kv get brief; echo $?`);
+  expect(ran.stdout).toBe("6\nnext\n3\n");
+});
+
+test("a command is stopped if its key is deleted", async () => {
+  const ran = await sh(`cairn lock K -- sh -c 'touch k; exec sleep 40' & ${waitFor("k")}
+    cairn kv delete --prefix K/; wait $!; echo $?`);
+  expect([ran.stdout, ran.stderr]).toEqual([
+    "1\n5\n",
+    expect.stringContaining("its key was deleted"),
+  ]);
+});
+
+test("more than one request can hold is imported, exported and deleted", async () => {
+  const rows = [
+    ...Array.from({ length: 6 }, (_, at) => ({
+      key: `m/large${at}`,
+      value: "x".repeat(1_024 * 1_024),
+    })),
+    ...Array.from({ length: 300 }, (_, at) => ({ key: `m/small${100 + at}`, value: `${at}` })),
+    { keyBase64: "bS//", valueBase64: "/wA=" },
+  ];
+  await Bun.write(
+    `${live.bench.folder}/rows`,
+    rows.map((row) => `${JSON.stringify(row)}\n`).join(""),
+  );
+  const ran =
+    await sh(`set -e; cairn kv import rows; sed 's/x\\{9,\\}//' rows | cairn kv import; cairn kv import rows
+    cairn kv export m/ | cmp - rows; cairn kv put m0 stays > /dev/null; cairn kv delete --prefix m/; cairn kv scan m --keys-only`);
+  expect(ran.stdout, ran.stderr).toBe("307\n307\n307\n307\nm0\n");
+});
+
+test("an import with a line that is not UTF-8, or not JSON, writes nothing", async () => {
+  for (const [line, why] of [
+    [String.raw`{"key":"bad/2","value":"caf\351"}`, "it is not UTF-8"],
+    ['{"key":"bad/2","value":""},', "expected one JSON object on each line"],
+  ]) {
+    const ran = await sh(
+      `printf '{"key":"bad/1","value":""}\\n${line}' | cairn kv import; echo $?; cairn kv export bad/`,
+    );
+    expect([ran.stdout, ran.stderr]).toEqual(["2\n", expect.stringContaining(`line 2: ${why}`)]);
+  }
+});
+
+test("an expiring key is not sent to a node of 0.1.0, which would keep it", async () => {
+  const methods: string[] = [];
+  await using old = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    fetch({ method, url }) {
+      methods.push(method);
+      const message = `${new URL(url).pathname}: there are /health, /status, /kv/`;
+      return Response.json({ error: { code: "NOT_FOUND", message } }, { status: 404 });
+    },
+  });
+  const ran = await sh(`cairn kv put k v --ttl 30s --timeout 3s --cluster ${old.url.origin}`);
+  expect(ran.stderr).toContain("runs an older release");
+  expect(methods).not.toContain("PUT");
+});
+
+test("a command that ignores SIGTERM is killed if the cluster stops answering", async () => {
+  const pid = await live.pidOf("a");
+  const ran =
+    await sh(`cairn lock S --ttl 5s -- sh -c 'trap "" TERM; echo $$ > pid; mv pid s; exec sleep 40' & ${waitFor("s")}
+    kill -STOP ${pid}; wait $!; echo $?; kill -CONT ${pid}; kill -0 $(cat s) 2> /dev/null || echo gone`);
+  expect([ran.stdout, ran.stderr]).toEqual([
+    "5\ngone\n",
+    expect.stringContaining("could not be renewed"),
+  ]);
+});

@@ -1,0 +1,85 @@
+/**
+ * The campaign `etcd-differential`: the same seeded requests go to a fresh etcd and to three fresh nodes, and every
+ * answer and watch event must be equal. With REWRITE=1 it also records etcd's answers for `differential.test.ts`.
+ */
+import { join } from "node:path";
+import { freePorts } from "../../../src/engine/node/folder/cluster-folder.ts";
+import { Cluster } from "../../cluster/cluster.ts";
+import { eventually } from "../../cluster/eventually.ts";
+import { Client } from "./client.ts";
+import { linesOf } from "./script.ts";
+
+export const RECORDED = {
+  path: join(import.meta.dir, "..", "..", "..", "fixtures", "etcd", "answers.txt.gz"),
+  seed: 1,
+  count: 1_000,
+};
+
+async function etcdLines(
+  etcd: string,
+  dir: string,
+  seed: number,
+  count: number,
+): Promise<string[]> {
+  const [url, peer] = (await freePorts(2, [])).map((port) => `http://127.0.0.1:${port}`) as [
+    string,
+    string,
+  ];
+  const urls = [
+    "--listen-client-urls",
+    url,
+    "--advertise-client-urls",
+    url,
+    "--listen-peer-urls",
+    peer,
+  ];
+  const own = ["--initial-advertise-peer-urls", peer, "--initial-cluster", `default=${peer}`];
+  await using _ = Bun.spawn([etcd, "--data-dir", dir, "--unsafe-no-fsync", ...urls, ...own], {
+    stderr: "ignore",
+  });
+  using client = new Client(url);
+  await eventually(
+    () =>
+      fetch(`${url}/health`).then(
+        ({ ok }) => ok,
+        () => false,
+      ),
+    (isUp) => isUp,
+  );
+  return await Array.fromAsync(linesOf(client, seed, count));
+}
+
+/** The first line that differs, or null. */
+export async function differenceFrom(
+  lines: readonly string[],
+  client: Client,
+  seed: number,
+  count: number,
+): Promise<string | null> {
+  let at = 0;
+  for await (const line of linesOf(client, seed, count))
+    if (line !== lines[at++])
+      return `seed ${seed}, line ${at}\netcd:  ${lines[at - 1]}\ncairn: ${line}`;
+  return at === lines.length ? null : `seed ${seed}: ${at} lines instead of ${lines.length}`;
+}
+
+export async function runDifferential(etcd: string, seeds: number, count: number) {
+  let total = 0;
+  for (let seed = 1; seed <= seeds; seed++) {
+    await using live = await new Cluster().open();
+    const dir = join(live.bench.folder, "etcd");
+    if (seed === RECORDED.seed && process.env["REWRITE"] === "1") {
+      const lines = await etcdLines(etcd, `${dir}-recorded`, seed, RECORDED.count);
+      await Bun.write(RECORDED.path, Bun.gzipSync(lines.join("\n"), { level: 9 }));
+    }
+    const lines = await etcdLines(etcd, dir, seed, count);
+    using client = new Client(live.node(seed % 3).etcd);
+    const difference = await differenceFrom(lines, client, seed, count);
+    if (difference !== null) return { isOk: false, says: [difference] };
+    total += lines.length;
+  }
+  return {
+    isOk: true,
+    says: [`${seeds} seeds of ${count} requests: all ${total} lines are equal`],
+  };
+}

@@ -1,0 +1,146 @@
+/**
+ * Transactions and leases in a simulated cluster whose nodes crash, pause and are cut off. Revisions order the writes,
+ * so the history is checked against the events that every node ends up with.
+ */
+import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
+import { nextBelow, nextChance, nextOf, prng } from "../../../src/engine/base/prng.ts";
+import { type KvCommand, type KvResult, requestOf } from "../../../src/engine/kv/commands.ts";
+import { changesAt, entryAt } from "../../../src/engine/kv/range.ts";
+import { wholeRange } from "../../../src/engine/kv/txn.ts";
+import { type PaxosCall, PaxosCluster } from "../../../src/engine/sim/paxos/world.ts";
+import { runFor } from "../../../src/engine/sim/world/steer.ts";
+import { put, resultOf, span } from "./bench.ts";
+
+const STEPS = 150;
+const TTL_MS = 2_000;
+/** Answers are collected this often. */
+const STEP_MS = 80;
+
+type Asked = {
+  readonly call: PaxosCall;
+  readonly command: KvCommand;
+  readonly sentMs: number;
+  /** The newest revision that had been answered when it was sent. */
+  readonly floor: number;
+};
+
+/** Throws if a promise is broken. Returns how many swaps succeeded, and how many leases expired. */
+function runSeed(seed: number): readonly [number, number] {
+  const random = prng(seed);
+  const cluster = new PaxosCluster({ seed, nodeCount: 3, recording: false });
+  const { world, nodeIds } = cluster;
+  const must = (holds: boolean, what: string): void => {
+    if (!holds) throw new Error(`seed ${seed}: ${what}`);
+  };
+  cluster.startNodes();
+  runFor(world, 3_000);
+  cluster.request(nodeIds[0]!, { kind: "kv.upgrade", readers: nodeIds });
+  runFor(world, 1_000);
+
+  let open: Asked[] = [];
+  let [floor, seenMod, lease, expired] = [0, 0, 1n, 0];
+  const promisedUntilMs = new Map<bigint, number>();
+  const swaps = new Map<number, string>();
+  const ask = (command: KvCommand): void => {
+    const node = nextOf(random, nodeIds);
+    if (!cluster.isUp(node)) return;
+    open.push({
+      call: cluster.request(node, requestOf(command)),
+      command,
+      sentMs: world.nowMs,
+      floor,
+    });
+  };
+  function hear({ command, sentMs, ...asked }: Asked, result: KvResult): void {
+    if (result.kind === "failed" || command.kind === "expire") return;
+    const wrote = result.kind === "txn" && result.succeeded;
+    must(result.revision >= asked.floor + Number(wrote), `${command.kind} went back in time`);
+    floor = Math.max(floor, result.revision);
+    if (result.kind === "txn" && command.kind === "txn") {
+      const [first] = result.results;
+      seenMod = first?.kind === "range" ? (first.entries[0]?.modRevision ?? 0) : result.revision;
+      must(!wrote || !swaps.has(result.revision), `two swaps have revision ${result.revision}`);
+      const [written] = command.success;
+      if (wrote && written?.kind === "put") swaps.set(result.revision, fromUtf8(written.value));
+    } else if (result.kind === "renewed" && command.kind === "renew") {
+      for (const id of command.ids.filter((_, at) => result.ttlsSeconds[at] !== 0))
+        promisedUntilMs.set(id, Math.max(promisedUntilMs.get(id) ?? 0, sentMs + TTL_MS));
+    } else if (result.kind === "lease" && "id" in command) {
+      const untilMs = promisedUntilMs.get(command.id) ?? 0;
+      if (command.kind !== "time-to-live" && result.ttlSeconds > 0)
+        promisedUntilMs.set(command.id, Math.max(untilMs, sentMs + TTL_MS));
+      if (command.kind === "time-to-live" && result.ttlSeconds === 0 && command.id === lease) {
+        must(world.nowMs >= untilMs, `lease ${lease} ended ${untilMs - world.nowMs} ms early`);
+        [lease, expired] = [lease + 1n, expired + 1];
+      }
+    }
+  }
+
+  for (let step = 0; step < STEPS; step++) {
+    const node = nextChance(random, 0.6)
+      ? (cluster.leader() ?? nodeIds[0]!)
+      : nextOf(random, nodeIds);
+    const fault = nextBelow(random, 100);
+    if (fault === 0 && cluster.isUp(node)) world.crashNode(node);
+    else if (fault === 1 && cluster.isUp(node)) world.pauseNode(node);
+    else if (fault === 2) for (const other of nodeIds) world.network.cut(node, other);
+    else if (fault < 9) {
+      world.network.heal();
+      cluster.reviveNodes();
+    }
+    // Each value names the revision that it replaces.
+    for (const client of ["x", "y"]) {
+      const compare = {
+        ...span("k"),
+        target: "modRevision",
+        relation: "=",
+        value: utf8(""),
+      } as const;
+      const read = { ...wholeRange(span("k")), kind: "range" } as const;
+      ask({
+        kind: "txn",
+        compares: [{ ...compare, number: BigInt(seenMod) }],
+        success: [put("k", `${seenMod} ${client}${step}`)],
+        failure: [read],
+      });
+    }
+    ask({ kind: "expire" });
+    if (!promisedUntilMs.has(lease)) ask({ kind: "grant", id: lease, ttlSeconds: TTL_MS / 1_000 });
+    if (nextChance(random, 0.05)) ask({ kind: "renew", ids: [lease] });
+    else if (promisedUntilMs.has(lease)) ask({ kind: "time-to-live", id: lease, wantsKeys: false });
+    runFor(world, STEP_MS);
+    for (const asked of open)
+      if (asked.call.body?.kind === "kv.done") hear(asked, resultOf(asked.call.body));
+    open = open.filter(({ call }) => call.state === "waiting");
+  }
+
+  world.network.heal();
+  cluster.reviveNodes();
+  runFor(world, 12_000);
+  must(world.violations.length === 0, JSON.stringify(world.violations));
+  for (const node of nodeIds) {
+    const source = cluster.revisionsOf(node)!;
+    must(source.state.revision >= floor, `${node} lacks revision ${floor}`);
+    for (let revision = 2; revision <= source.state.revision; revision++)
+      for (const { key, before, after } of changesAt(source, revision)) {
+        const value = fromUtf8(entryAt(source.view, key, after!).value);
+        must(
+          value.startsWith(`${before?.modRevision ?? 0} `),
+          `${revision} replaced another value`,
+        );
+        must((swaps.get(revision) ?? value) === value, `${node} has another write at ${revision}`);
+      }
+  }
+  return [swaps.size, expired];
+}
+
+export function runRevisionSeeds(last: number, first = 1) {
+  const count = last - first + 1;
+  let [swaps, expired] = [0, 0];
+  for (let seed = first; seed <= last; seed++) {
+    const done = runSeed(seed);
+    [swaps, expired] = [swaps + done[0], expired + done[1]];
+  }
+  const says = [`${count} seeds: ${swaps} swaps and ${expired} expired leases, no violation`];
+  return { isOk: swaps > count && expired > 0, says };
+}

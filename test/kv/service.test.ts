@@ -1,0 +1,445 @@
+/** The `kv` service in format 2: what etcd's answers cannot show, such as batches, time, limits and the rows. */
+import { describe, expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
+import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
+import { type Entry, type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
+import { listLeases } from "../../src/engine/kv/leases.ts";
+import { Meter, readRange } from "../../src/engine/kv/range.ts";
+import { leapOps, putState, stateOf } from "../../src/engine/kv/schema.ts";
+import { storeService } from "../../src/engine/kv/service.ts";
+import { tokenOf } from "../../src/engine/kv/tokens.ts";
+import { wholeRange } from "../../src/engine/kv/txn.ts";
+import { type Notice, Watches, type WatchRequest } from "../../src/engine/kv/watches.ts";
+import { newerFormat } from "../../src/engine/paxos/services/formats.ts";
+import { kvService } from "../../src/engine/paxos/services/kv.ts";
+import { lay, opsOf } from "../../src/engine/paxos/services/layer.ts";
+import { historyNames } from "../../src/engine/paxos/services/services.ts";
+import { TIGHT_OPS } from "../../src/engine/paxos/space.ts";
+import { replicatedKeys } from "../../src/engine/store/keys.ts";
+import { onlyComputes } from "../only-computes.ts";
+import {
+  Bench,
+  EVERY_KEY,
+  fill,
+  plainPut,
+  put,
+  remove,
+  resultOf,
+  span,
+  txn,
+} from "./etcd/bench.ts";
+import { runRevisionSeeds } from "./etcd/seed-run.ts";
+
+onlyComputes();
+
+const MIB = new Uint8Array(1_024 * 1_024);
+const textOf = ({ key, value, createRevision, modRevision, version }: Entry): string =>
+  `${fromUtf8(key)}=${fromUtf8(value)} ${createRevision} ${modRevision} ${version}`;
+const listed = (bench: Bench, revision = 0, rows?: number, between?: () => void): string[] =>
+  bench
+    .read((...at) => readRange({ ...wholeRange(EVERY_KEY), revision }, ...at), rows, between)
+    .entries.map(textOf);
+const failed = (fault: string) => ({ kind: "failed", fault }) as never;
+
+describe("formats", () => {
+  test("the store stays in format 1 until every member is known to read format 2", () => {
+    const bench = new Bench();
+    bench.propose(plainPut("k", "v"));
+    for (const asked of [requestOf(put("k")), { kind: "kv.upgrade", readers: ["a"] } as const])
+      expect(bench.propose(asked)).toMatchObject([{ kind: "refused", code: "NOT_READY" }]);
+    expect(newerFormat([kvService], opsOf(bench.layer))).toBeNull();
+    expect(newerFormat([kvService], opsOf(bench.upgraded().layer))).toContain("format 2");
+    expect(newerFormat([storeService], opsOf(bench.layer))).toBeNull();
+  });
+
+  test("a key of format 1 has its version as its revision, and keeps its past", () => {
+    const bench = new Bench();
+    bench.propose(plainPut("a", "1"));
+    bench.propose(plainPut("b", "2"));
+    bench.upgraded().run(txn(put("a", "3"), remove("b")));
+    expect(listed(bench)).toEqual(["a=3 2 5 2"]);
+    expect(listed(bench, 4)).toEqual(["a=1 2 2 1", "b=2 3 3 1"]);
+    expect(() => listed(bench, 3)).toThrow("compacted");
+  });
+
+  test("the rows of format 2 are written and read as they were first released", () => {
+    const bench = new Bench();
+    bench.propose(plainPut("old", "0"));
+    bench.upgraded().run({ kind: "grant", id: -2n, ttlSeconds: 30 }, "app");
+    for (const command of [put("a", "1", -2n), txn(put("a", "2", -2n), put("b")), remove("old")])
+      bench.run(command);
+    const token = {
+      hash: new Uint8Array(32).fill(7),
+      grants: [{ ...span("a", "b"), mayWrite: true }],
+    };
+    bench.run({ kind: "create-token", name: "app", ...token });
+    bench.run({ kind: "announce", node: "a", url: "http://a:7106" });
+    const lines = Array.from(
+      bench.view.range(utf8("kv/"), utf8("kv0")),
+      ({ key, value, version }) => `${key.toHex()} ${version} ${value.toHex()}\n`,
+    );
+    const path = join(import.meta.dir, "../../fixtures/formats/kv-v2/rows.txt");
+    expect(lines.join("")).toBe(readFileSync(path, "utf8"));
+    expect(listed(bench, 4)).toEqual(["a=1 4 4 1", "old=0 2 2 1"]);
+    expect(tokenOf(bench.view, "app")).toEqual(token);
+  });
+
+  test("a recovery raises the revision and compacts, also if the upgrade comes after it", () => {
+    const bench = new Bench().upgraded();
+    bench.run(put("a", "1"));
+    for (const [isFromClock, revision] of [
+      [true, 5e14],
+      [false, 5e14 + 1e12],
+    ] as const) {
+      lay(bench.layer, ++bench.version, leapOps(bench.view, { version: 5e12, isFromClock }));
+      expect(stateOf(bench.view)).toMatchObject({ revision, compacted: revision });
+    }
+    expect(listed(bench)).toEqual(["a=1 2 2 1"]);
+    bench.run({ kind: "sweep", keepBytes: 1e9 });
+    expect([bench.rows("kv/rev/"), bench.source.state.historyBytes]).toEqual([[], 0]);
+
+    const late = new Bench();
+    late.version = 5e12;
+    lay(late.layer, 5e12, [
+      { op: "put", key: replicatedKeys.passedOver(), value: new Uint8Array(16) },
+    ]);
+    expect(late.upgraded().source.state.revision).toBe(5e14 + 100);
+  });
+});
+
+describe("a proposal", () => {
+  test("gives each request a revision, and lets it see those before it", () => {
+    const bench = new Bench().upgraded();
+    const read = requestOf({ kind: "range", ...wholeRange(EVERY_KEY) });
+    const answers = bench.propose(requestOf(put("a", "1")), plainPut("b", "2"), read);
+    expect(answers[1]).toEqual({ kind: "kv.written", version: 3 });
+    expect(resultOf(answers[2])).toMatchObject({ revision: 3, count: 2 });
+    expect(listed(bench)).toEqual(["a=1 2 2 1", "b=2 3 3 1"]);
+    const history = bench.view.get(replicatedKeys.history("kv", 2))!;
+    expect(historyNames(history.value).map(fromUtf8)).toEqual(["a", "b"]);
+  });
+
+  test("writes each key once, so a key and a version still name one value", () => {
+    const bench = new Bench().upgraded();
+    bench.run(put("a"));
+    const later = [plainPut("a", "x"), plainPut("a", "y", 9), requestOf(txn(put("c"), put("a")))];
+    const answers = bench.propose(requestOf(remove("a")), ...later, requestOf(put("b")));
+    expect(answers.map((answer) => answer?.kind)).toEqual(["kv.done", ...Array(3), "kv.done"]);
+    expect(bench.rows("kv/key/")).toEqual(["b"]);
+  });
+
+  test("ends once its commands have read much, even if they write nothing", () => {
+    const bench = new Bench().upgraded();
+    fill(bench, 3_000);
+    const count = requestOf({ kind: "range", ...wholeRange(EVERY_KEY), countOnly: true });
+    const answers = bench.propose(count, count, count);
+    expect(answers.map((answer) => answer?.kind)).toEqual(["kv.done", "kv.done", undefined]);
+  });
+
+  test("never exceeds what the store takes as one value", () => {
+    const bench = new Bench().upgraded();
+    const long = (at: number): string => `long${at}`.padEnd(1_000);
+    for (const key of ["a", "b", "c"]) bench.run(put(key, MIB));
+    bench.run({ kind: "grant", id: 1n, ttlSeconds: 2 });
+    for (let from = 0; from < 1_000; from += 100)
+      bench.run(txn(...Array.from({ length: 100 }, (_, at) => put(long(from + at), "", 1n))));
+    bench.run({ kind: "compact", revision: bench.source.state.revision });
+    const filler = (key: string): KvCommand => put(key, MIB.subarray(2_000));
+    for (const command of [remove("a", "d"), { kind: "revoke", id: 1n } as const]) {
+      expect(
+        bench.propose(requestOf(filler(`z${bench.version}`)), requestOf(command))[1],
+      ).toBeUndefined();
+      expect(bench.run(command).kind).not.toBe("failed");
+    }
+    const swept = bench.propose(
+      ...[filler("y"), { kind: "sweep", keepBytes: 0 } as const].map((it) => requestOf(it)),
+    );
+    expect(resultOf(swept[1])).toMatchObject({ more: true });
+  });
+
+  test("refuses a request with too many keys or bytes, which changes nothing", () => {
+    const bench = new Bench().upgraded();
+    fill(bench, 10_125);
+    for (let at = 0; at < 5; at++) bench.run(put(`large${at}`, MIB));
+    const { version } = bench;
+    expect(bench.run(txn(put("a"), remove("k", "l")))).toEqual(failed("too-wide"));
+    expect(bench.run(remove("l", "m"))).toEqual(failed("too-wide"));
+    expect(bench.run(txn(...[0, 1, 2, 3, 4].map((at) => put(`large${at}`))))).toEqual(
+      failed("too-wide"),
+    );
+    expect(bench.version).toBe(version);
+    expect(bench.run(remove("l", "large3"))).toMatchObject({ count: 3 });
+    expect(bench.run(remove("k", "k9"))).toMatchObject({ count: 9_014 });
+  });
+});
+
+describe("history", () => {
+  test("a read that pauses while others write sees exactly its revision", () => {
+    const [bench, random] = [new Bench().upgraded(), prng(1)];
+    const states = new Map<number, string[]>([[1, []]]);
+    const write = (): void => {
+      const key = `k${nextBelow(random, 30)}`;
+      bench.run(nextOf(random, [put(key, `${bench.version}`), put(key), remove(key, `${key}3`)]));
+      states.set(bench.source.state.revision, listed(bench));
+    };
+    for (let round = 0; round < 60; round++) {
+      write();
+      const newest = bench.source.state.revision;
+      const revision = nextOf(random, [0, Math.max(1, newest - nextBelow(random, 40))]);
+      expect(listed(bench, revision, 6, write)).toEqual(states.get(revision || newest)!);
+    }
+  });
+
+  test("a read outlasts a compaction, and fails only if what it needs is erased first", () => {
+    const bench = new Bench().upgraded();
+    fill(bench, 125);
+    const compact = (): void => {
+      bench.run({ kind: "sweep", keepBytes: 0 });
+      bench.run(put("k99", `${bench.version}`));
+      bench.run({ kind: "compact", revision: bench.source.state.revision });
+    };
+    const before = listed(bench);
+    expect(listed(bench, 0, 10, compact)).toEqual(before);
+    expect(() => listed(bench, 0, 10, () => [1, 2, 3].forEach(compact))).toThrow("compacted");
+    bench.reign.isTight = true;
+    expect(() => listed(bench, 0, 10, () => bench.run(put("k99")))).toThrow("compacted");
+  });
+
+  test("sweeps erase what is compacted, and keep the rest within the setting", () => {
+    const bench = new Bench().upgraded();
+    for (let at = 0; at < 20; at++) bench.run(put("k", `${at}`.padEnd(1_000)));
+    bench.run({ kind: "compact", revision: 6 });
+    bench.run({ kind: "sweep", keepBytes: 1e9 });
+    expect([bench.rows("kv/rev/").length, bench.rows("kv/old/").length]).toEqual([16, 16]);
+    expect(listed(bench, 6)[0]).toStartWith("k=4 ");
+    bench.run({ kind: "sweep", keepBytes: 5_000 });
+    expect(bench.source.state).toMatchObject({ compacted: 18, historyBytes: 4 * 1_162 });
+    bench.run({ kind: "sweep", keepBytes: 0 });
+    expect([bench.rows("kv/rev/").length, bench.rows("kv/old/").length]).toEqual([1, 1]);
+    expect(listed(bench)[0]).toStartWith("k=19 ");
+  });
+
+  test("on a nearly full disk a delete keeps no old value, and compacts", () => {
+    const bench = new Bench().upgraded();
+    bench.run(put("k", MIB));
+    bench.reign.isTight = true;
+    bench.run(remove("k"));
+    expect([bench.rows("kv/old/"), bench.source.state.compacted]).toEqual([[], 3]);
+  });
+});
+
+test("on a nearly full disk no version has more operations than fit", () => {
+  const bench = new Bench().upgraded();
+  for (let id = 1n; id <= 300n; id++) bench.run({ kind: "grant", id, ttlSeconds: 10 });
+  for (const lease of [0n, 1n]) fill(bench, 500, lease);
+  bench.reign.opsMax = TIGHT_OPS;
+  expect(bench.run(remove("k", "k2"))).toEqual(failed("too-wide"));
+  const answers = bench.propose(
+    ...[remove("k10", "k12"), remove("k12", "k14")].map((it) => requestOf(it)),
+  );
+  expect([resultOf(answers[0]), answers[1]]).toMatchObject([{ count: 22 }, undefined]);
+  bench.reign.upMs = 10_000;
+  for (const command of [{ kind: "expire" }, { kind: "sweep", keepBytes: 0 }] as const)
+    while ((bench.run(command) as { more: boolean }).more);
+  bench.run(put("last"));
+  bench.run({ kind: "sweep", keepBytes: 0 });
+  const left = ["key", "lease", "old"].map((name) => bench.rows(`kv/${name}/`));
+  expect([left, bench.source.state.historyBytes]).toEqual([[["last"], [], []], 164]);
+});
+
+describe("a lease", () => {
+  const leased = (): Bench => {
+    const bench = new Bench().upgraded();
+    bench.run({ kind: "grant", id: 1n, ttlSeconds: 10 });
+    bench.run(txn(put("a", "", 1n), put("b", "", 1n)));
+    return bench;
+  };
+  const keysAt = (bench: Bench, upMs: number): string[] => {
+    bench.reign.upMs = upMs;
+    bench.run({ kind: "expire" });
+    return bench.rows("kv/key/");
+  };
+
+  test("expires with its keys in one revision, and not before its renewed time", () => {
+    const bench = leased();
+    expect(keysAt(bench, 9_999)).toEqual(["a", "b"]);
+    expect(bench.run({ kind: "renew", ids: [1n] })).toMatchObject({ ttlsSeconds: [10] });
+    expect(keysAt(bench, 19_998)).toEqual(["a", "b"]);
+    expect(keysAt(bench, 19_999)).toEqual([]);
+    expect(bench.source.state).toMatchObject({ revision: 3, leaseCount: 0 });
+    expect([...bench.rows("kv/leased/"), ...bench.rows("kv/lease/")]).toEqual([]);
+    expect(bench.run({ kind: "renew", ids: [1n] })).toMatchObject({ ttlsSeconds: [0] });
+  });
+
+  test("gets its whole time again from a new leader", () => {
+    const bench = leased();
+    bench.reign.memory = new Map();
+    expect([keysAt(bench, 50_000), keysAt(bench, 59_999), keysAt(bench, 60_000)]).toEqual([
+      ["a", "b"],
+      ["a", "b"],
+      [],
+    ]);
+  });
+
+  test("does not take a key that was put again without it", () => {
+    const bench = leased();
+    bench.propose(plainPut("a", "mine"));
+    expect(keysAt(bench, 10_000)).toEqual(["a"]);
+  });
+
+  test("expires although one of its keys is written all the time", () => {
+    const bench = leased();
+    bench.reign.upMs = 10_000;
+    const [write, expire] = [requestOf(put("a", "", 1n)), requestOf({ kind: "expire" })];
+    expect(bench.propose(write, expire)[1]).toBeUndefined();
+    expect(resultOf(bench.propose(expire, write)[1])).toEqual(failed("lease-not-found"));
+  });
+
+  test("with too many keys for one revision is gone at once, and a new leader finishes it", () => {
+    const bench = leased();
+    fill(bench, 10_125, 1n);
+    expect(bench.run({ kind: "revoke", id: 1n })).toMatchObject({ more: true });
+    bench.reign.memory = new Map();
+    expect(bench.run({ kind: "renew", ids: [1n] })).toMatchObject({ ttlsSeconds: [0] });
+    expect(bench.read((...at) => listLeases("", ...at))).toEqual([]);
+    expect(keysAt(bench, 0)).toEqual([]);
+  });
+
+  test("that is half revoked loses its other keys in small steps", () => {
+    const bench = leased();
+    fill(bench, 11_500, 1n);
+    const left = [1, 2, 3].map(() => {
+      bench.run({ kind: "revoke", id: 1n });
+      return bench.rows("kv/key/").length;
+    });
+    expect(left).toEqual([1_502, 502, 0]);
+  });
+
+  test("beyond the limit is refused, until another ends", () => {
+    const bench = leased();
+    lay(bench.layer, ++bench.version, [putState({ ...bench.source.state, leaseCount: 100_000 })]);
+    const another = { kind: "grant", id: 2n, ttlSeconds: 10 } as const;
+    expect(bench.run(another)).toEqual(failed("too-many-leases"));
+    bench.run({ kind: "revoke", id: 1n });
+    expect(bench.run(another)).toMatchObject({ ttlSeconds: 10 });
+  });
+
+  test("of one token is closed to another", () => {
+    const bench = new Bench().upgraded();
+    bench.run({ kind: "grant", id: 1n, ttlSeconds: 10 }, "one");
+    for (const command of [
+      put("a", "", 1n),
+      { kind: "renew", ids: [1n] },
+      { kind: "revoke", id: 1n },
+      { kind: "time-to-live", id: 1n, wantsKeys: true },
+    ] as const)
+      expect(bench.run(command, "other")).toEqual(failed("denied"));
+    const lists = ["one", "other", ""].map((name) =>
+      bench.read((...at) => listLeases(name, ...at)),
+    );
+    expect(lists).toEqual([[1n], [], [1n]]);
+  });
+});
+
+test("swaps are linearizable and no lease ends early, through simulated faults", () => {
+  expect(runRevisionSeeds(4)).toMatchObject({ isOk: true });
+});
+
+describe("watches", () => {
+  const ALL: WatchRequest = {
+    ...span("\0", "\0"),
+    id: 0n,
+    fromRevision: 2,
+    wantsPuts: true,
+    wantsDeletes: true,
+    wantsPrev: false,
+    wantsProgress: true,
+    wantsFragments: false,
+  };
+  function watching(watches: Watches, revision: number, keys = span("\0", "\0")) {
+    const listener = { got: [] as Notice[], isBlocked: false };
+    const stream = watches.open({
+      send: (notice) => void listener.got.push(notice),
+      isFull: () => listener.isBlocked,
+    });
+    watches.create(stream, { ...ALL, ...keys }, revision);
+    listener.got.length = 0;
+    return Object.assign(listener, { stream });
+  }
+  const brief = ({ got }: { got: Notice[] }): string[] =>
+    got.map(({ events, revision, compacted }) =>
+      compacted === undefined
+        ? `${events?.length ?? "progress"}@${revision}`
+        : `compacted@${compacted}`,
+    );
+
+  test("beyond the limit are refused, until others end", () => {
+    const watches = new Watches();
+    const first = watching(watches, 1);
+    while (watches.count < 20_000) watches.create(first.stream, ALL, 1);
+    watches.create(first.stream, ALL, 1);
+    expect(first.got.slice(-2).map(({ isCanceled }) => isCanceled)).toEqual([undefined, true]);
+    watches.close(first.stream);
+    expect(watching(watches, 1).stream.watches.size).toBe(1);
+  });
+
+  test("progress never overtakes an event", () => {
+    const [bench, watches] = [new Bench().upgraded(), new Watches()];
+    fill(bench, 1_500);
+    const one = watching(watches, 13);
+    watches.askProgress(one.stream, 13);
+    one.isBlocked = true;
+    watches.advance(bench.source, new Meter(0, 0));
+    one.isBlocked = false;
+    watches.tellProgress();
+    watches.resume(one.stream);
+    while (watches.advance(bench.source, new Meter(0, 0)));
+    for (const _ of ["not after an event", "now"]) watches.tellProgress();
+    expect(brief(one)).toEqual(["1000@9", "500@13", "progress@13", "progress@13"]);
+  });
+
+  test("one of a single key passes other keys' changes, and never its own", () => {
+    const [bench, watches] = [new Bench().upgraded(), new Watches()];
+    const one = watching(watches, 1, span("k", ""));
+    watches.advance(bench.source, new Meter(1e9, 1e9));
+    one.isBlocked = true;
+    for (const key of ["j", "k", "l"]) {
+      bench.run(put(key, "1"));
+      watches.advance(bench.source, new Meter(1e9, 1e9));
+    }
+    bench.run({ kind: "compact", revision: 3 });
+    one.isBlocked = false;
+    watches.resume(one.stream);
+    watches.advance(bench.source, new Meter(1e9, 1e9));
+    for (const key of ["m", "k"]) bench.run(put(key, "2"));
+    while (watches.advance(bench.source, new Meter(0, 0)));
+    expect(brief(one)).toEqual(["1@4", "1@6"]);
+  });
+
+  test("one that does not read holds nobody up, and later catches up or learns of the compaction", () => {
+    const [bench, watches] = [new Bench().upgraded(), new Watches()];
+    const [quick, slow, lost] = [watching(watches, 1), watching(watches, 1), watching(watches, 1)];
+    const advance = () => watches.advance(bench.source, new Meter(1e9, 1e9));
+    [slow.isBlocked, lost.isBlocked] = [true, true];
+    for (const value of ["1", "2"]) {
+      bench.run(put("k", value));
+      advance();
+    }
+    for (const each of [slow, lost]) {
+      each.isBlocked = false;
+      watches.resume(each.stream);
+      advance();
+      bench.run({ kind: "compact", revision: 3 });
+    }
+    expect([quick, slow, lost].map(brief)).toEqual([["1@2", "1@3"], ["2@3"], ["compacted@3"]]);
+    expect(slow.got[0]!.events!.map(({ entry }) => textOf(entry))).toEqual([
+      "k=1 2 2 1",
+      "k=2 2 3 2",
+    ]);
+    expect(watches.count).toBe(2);
+    for (const _ of ["answered", "unknown"]) watches.cancel(lost.stream, 0n, 3);
+    expect(lost.got.slice(1)).toEqual([{ id: 0n, revision: 3, isCanceled: true }]);
+  });
+});
