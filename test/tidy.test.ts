@@ -41,20 +41,20 @@ describe("each rule finds a planted mistake", () => {
     [
       "an import that goes up",
       [
-        main("../engine/log/a.ts", "../engine/merge/b.ts"),
-        file("src/engine/log/a.ts", 'import type { B } from "../merge/b.ts";\n'),
-        file("src/engine/merge/b.ts", ""),
+        main("../engine/log/a.ts", "../engine/s3/b.ts"),
+        file("src/engine/log/a.ts", 'import type { B } from "../s3/b.ts";\n'),
+        file("src/engine/s3/b.ts", ""),
       ],
-      ["src/engine/log/a.ts:4: log imports merge, which lies above it"],
+      ["src/engine/log/a.ts:4: log imports s3, which lies above it"],
     ],
     [
       "an import of a neighbour, spread over lines",
       [
-        main("../engine/log/a.ts", "../engine/sync/b.ts"),
-        file("src/engine/log/a.ts", 'export {\n  b,\n} from "../sync/b.ts";\n'),
+        main("../engine/paxos/a.ts", "../engine/sync/b.ts"),
+        file("src/engine/paxos/a.ts", 'export {\n  b,\n} from "../sync/b.ts";\n'),
         file("src/engine/sync/b.ts", ""),
       ],
-      ["src/engine/log/a.ts:6: log imports sync of the same layer"],
+      ["src/engine/paxos/a.ts:6: paxos imports sync of the same layer"],
     ],
     [
       "the real driver in the simulator, even asked for late",
@@ -64,6 +64,25 @@ describe("each rule finds a planted mistake", () => {
         file("src/engine/node/driver.ts", ""),
       ],
       ["src/engine/sim/a.ts:4: the simulator imports src/engine/node/driver.ts"],
+    ],
+    [
+      "a client of real clusters in the simulator",
+      [
+        main("../engine/sim/a.ts"),
+        file("src/engine/sim/a.ts", 'import "../client/b.ts";\n'),
+        file("src/engine/client/b.ts", ""),
+      ],
+      ["src/engine/sim/a.ts:4: the simulator imports src/engine/client/b.ts"],
+    ],
+    [
+      "the log's merge in another service",
+      [
+        main("../engine/s3/a.ts"),
+        file("src/engine/s3/a.ts", 'import "../log/format/b.ts";\nimport "../log/merge/c.ts";\n'),
+        file("src/engine/log/format/b.ts", ""),
+        file("src/engine/log/merge/c.ts", ""),
+      ],
+      ["src/engine/s3/a.ts:5: s3 imports src/engine/log/merge/c.ts"],
     ],
     [
       "a cycle",

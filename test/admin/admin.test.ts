@@ -1,12 +1,8 @@
-/** The admin port's answers to requests as a handler sees them (engine/gateway/admin.ts): who may ask, with which method and patience, and when to ask again. */
+/** The admin port's answers to requests as a handler sees them (engine/admin/admin.ts): who may ask, with which method and patience, and when to ask again. */
 import { expect, test } from "bun:test";
-import {
-  type AdminView,
-  answerAdmin,
-  healthAnswer,
-  type Missing,
-  metricsText,
-} from "../../src/engine/admin/admin.ts";
+import { type AdminView, answerAdmin } from "../../src/engine/admin/admin.ts";
+import { healthAnswer, type Missing } from "../../src/engine/http/health.ts";
+import { metricsText } from "../../src/engine/http/metrics.ts";
 import { failureAnswer, type HttpAnswer, type HttpRequest } from "../../src/engine/http/types.ts";
 
 const VIEW: AdminView = {

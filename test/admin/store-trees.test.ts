@@ -1,5 +1,5 @@
 /**
- * Digests of a store over the admin port (engine/gateway/store-trees.ts), on rows in memory: a tree lives as long as the
+ * Digests of a store over the admin port (engine/admin/store-trees.ts), on rows in memory: a tree lives as long as the
  * answer that made it, its snapshot as long as anybody reads it, and what is asked of either is checked.
  */
 import { expect, test } from "bun:test";

@@ -5,7 +5,7 @@
 import { rmSync } from "node:fs";
 import { open, readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { inLanes } from "../../src/engine/backup/in-order.ts";
+import { inLanes } from "../../src/engine/base/in-order.ts";
 import { BINARY } from "../cli/run-cairn.ts";
 import { NodeClients } from "../cluster/service-load.ts";
 import { randomBytes } from "../s3/cluster.ts";

@@ -1,4 +1,4 @@
-/** A store is opened by another process, slowly, while this one commits (`store/lmdb-lock.ts`). */
+/** A store is opened by another process, slowly, while this one commits (`store/lmdb/lock.ts`). */
 import { expect, test } from "bun:test";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";

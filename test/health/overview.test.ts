@@ -1,10 +1,10 @@
 import { expect, spyOn, test } from "bun:test";
 import { obstacles } from "../../src/cmd/node/drain.ts";
 import { statusLines } from "../../src/cmd/status/screen.ts";
-import { metricsText } from "../../src/engine/admin/admin.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { assess, examine } from "../../src/engine/health/assess.ts";
 import type { Overview } from "../../src/engine/health/overview.ts";
+import { metricsText } from "../../src/engine/http/metrics.ts";
 import { Monitor, type MonitorOptions } from "../../src/engine/node/daemon/monitor.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { gather, type Source } from "../../src/engine/node/overview/gather.ts";

@@ -1,7 +1,7 @@
 /** Damages the file of a node's log where a given row lies, and reads what the node reports. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Damage } from "../../src/engine/admin/admin.ts";
+import type { Damage } from "../../src/engine/http/health.ts";
 import { openEnvironmentSync } from "../../src/engine/store/lmdb/store.ts";
 import { checksumOf } from "../../src/engine/store/value.ts";
 

@@ -6,7 +6,7 @@ import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import type { View } from "../../src/engine/paxos/services/view.ts";
 import { commands } from "../../src/engine/s3/metadata/commands.ts";
 import { parseStampId, stampId, stampOf, versionOf } from "../../src/engine/s3/metadata/schema.ts";
-import { tableService } from "../../src/engine/s3/metadata/service.ts";
+import { s3Service } from "../../src/engine/s3/metadata/service.ts";
 
 const NOW_MS = Date.parse("2027-03-01");
 const DAY_MS = 86_400_000;
@@ -43,7 +43,7 @@ test("stamps rise over a monthly recovery for 45 years, and give their versions 
 const EMPTY: View = { get: () => null, range: () => [] };
 const boots = (count: number, version: number): ReturnType<typeof evaluate> =>
   evaluate(
-    [tableService],
+    [s3Service],
     Array.from({ length: count }, (_, id) => ({
       id,
       isForwarded: false,

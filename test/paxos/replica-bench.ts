@@ -1,17 +1,13 @@
 /** One replica on a bench: member `a` of three, whose peers b and c are played by the test. */
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
+import { PAXOS_TIMING, type PaxosConfig } from "../../src/engine/paxos/config.ts";
 import { LAG_COUNT } from "../../src/engine/paxos/history.ts";
 import { stepPaxos } from "../../src/engine/paxos/paxos.ts";
 import { clusterService } from "../../src/engine/paxos/services/cluster.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
 import { logService } from "../../src/engine/paxos/services/log.ts";
-import {
-  initialPaxos,
-  PAXOS_TIMING,
-  type PaxosConfig,
-  type PaxosState,
-} from "../../src/engine/paxos/state.ts";
+import { initialPaxos, type PaxosState } from "../../src/engine/paxos/state.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 import { CoreBench, type Disk, newDisk } from "../log/merge/core-bench.ts";

@@ -1,14 +1,14 @@
 /** The background work of simulated S3 nodes: damage outlives a restart, and rebalancing keeps its rate. */
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import type { TableSettings } from "../../src/engine/s3/chunks/ports.ts";
-import { TableScene } from "../../src/engine/sim/s3/scene.ts";
+import type { S3Settings } from "../../src/engine/s3/chunks/ports.ts";
+import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 
 const [A, D] = ["a", "d"] as [NodeId, NodeId];
 
-function begun(nodeCount: number, settings: Partial<TableSettings>): TableScene {
-  const scene = new TableScene({ seed: 1, nodeCount, settings });
+function begun(nodeCount: number, settings: Partial<S3Settings>): S3Scene {
+  const scene = new S3Scene({ seed: 1, nodeCount, settings });
   scene.cluster.begin();
   return scene;
 }

@@ -6,15 +6,15 @@ import { Future, spawn } from "../../src/engine/host/task.ts";
 import { emptyLayer, lay } from "../../src/engine/paxos/services/layer.ts";
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
-import type { TablePorts } from "../../src/engine/s3/chunks/ports.ts";
+import type { S3Ports } from "../../src/engine/s3/chunks/ports.ts";
 import { Upgrader } from "../../src/engine/s3/chunks/upgrade.ts";
 import {
   type CopySource,
   commands,
   deletionOf,
-  type TableCommand,
+  type S3Command,
 } from "../../src/engine/s3/metadata/commands.ts";
-import { isUpgraded, TABLE_FORMAT } from "../../src/engine/s3/metadata/format.ts";
+import { isUpgraded, S3_FORMAT } from "../../src/engine/s3/metadata/format.ts";
 import { listVersions } from "../../src/engine/s3/metadata/listing.ts";
 import { findVersion } from "../../src/engine/s3/metadata/objects.ts";
 import { Rows } from "../../src/engine/s3/metadata/rows.ts";
@@ -25,7 +25,7 @@ import {
   rowKeys,
   versionIdOf,
 } from "../../src/engine/s3/metadata/schema.ts";
-import { tableService } from "../../src/engine/s3/metadata/service.ts";
+import { s3Service } from "../../src/engine/s3/metadata/service.ts";
 import { countedOn, UNCOUNTED, usageOf } from "../../src/engine/s3/metadata/usage.ts";
 import { referenceFault } from "../../src/engine/sim/s3/checkers.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
@@ -63,7 +63,7 @@ test("nothing of format 3 is written before every member reads it", () => {
   const source = sourceOf("k", master.put("k").stamp);
   const upload = master.run({ kind: "begin", ...PLAIN, key: "k" }).stamp;
   const encryption = { isCustomer: false, sealedKey: new Uint8Array(60) };
-  const newer: TableCommand[] = [
+  const newer: S3Command[] = [
     { kind: "part", ...PLAIN, key: "k", upload, number: 1, source },
     { kind: "put", ...PLAIN, key: "copy", source },
     { kind: "put", ...PLAIN, key: "k", acl: "private" },
@@ -104,35 +104,35 @@ test("nothing of format 3 is written before every member reads it", () => {
 test("a new leader records the format of a first upgrade, and never lowers it", () => {
   const layer = emptyLayer();
   const view = overlaid({ get: () => null, range: () => [] }, layer);
-  const proposed: TableCommand[] = [
-    { kind: "upgrade", format: TABLE_FORMAT, readers: [] },
+  const proposed: S3Command[] = [
+    { kind: "upgrade", format: S3_FORMAT, readers: [] },
     { kind: "fence", boot: 1 },
   ];
   for (const [version, command] of proposed.entries()) {
     const body = { kind: "table.command", body: commands.encode(command) } as const;
     const queue = [{ id: 1, isForwarded: false, deadlineMs: 0, from: CLIENT, body }];
-    lay(layer, version, evaluate([tableService], queue, view, version).operations);
+    lay(layer, version, evaluate([s3Service], queue, view, version).operations);
     expect(isUpgraded(new Rows(view, version))).toBe(true);
   }
 });
 
 test("the upgrade waits for a member that is old or silent, and names it", () => {
   const master = new Master();
-  const current: Answer = { kind: "chunk.block", block: Uint8Array.of(TABLE_FORMAT) };
+  const current: Answer = { kind: "chunk.block", block: Uint8Array.of(S3_FORMAT) };
   const answers: Record<string, Answer> = {
     a: current,
     b: { kind: "chunk.block", block: null },
     c: refused("UNAVAILABLE", "down"),
   };
   let upMs = 0;
-  const ports: Partial<TablePorts> = {
+  const ports: Partial<S3Ports> = {
     ask: (body) => new Future<Answer>().resolve(master.ask(body)),
     call: (to: NodeId) => new Future<Answer>().resolve(answers[to]!),
     read: (work) => work(master.rows),
     members: () => MEMBERS,
     upMs: () => upMs,
   };
-  const upgrader = new Upgrader(ports as TablePorts);
+  const upgrader = new Upgrader(ports as S3Ports);
   expect(() => spawn(upgrader.require()).result()).toThrow(
     "b runs an older one, and c does not answer",
   );
@@ -271,7 +271,7 @@ test("after any commands, references and counts are exact, and each key's newest
               key,
               upload,
               parts: stored.slice(picks[0]! % 2),
-            } as TableCommand).error,
+            } as S3Command).error,
           ).toBe("");
           uploads.delete(key);
         } else if (kind === "delete") master.delete(key);

@@ -8,7 +8,7 @@ import {
   type Part,
   prefixes,
 } from "../../src/engine/s3/metadata/schema.ts";
-import { tableService } from "../../src/engine/s3/metadata/service.ts";
+import { s3Service } from "../../src/engine/s3/metadata/service.ts";
 import { usageOf } from "../../src/engine/s3/metadata/usage.ts";
 import { referenceFault } from "../../src/engine/sim/s3/checkers.ts";
 import { DELETE_COUNT_MAX } from "../../src/engine/wire/s3-messages.ts";
@@ -132,9 +132,7 @@ test("uploads of 10,000 parts are completed, copied, replaced, deleted and abort
   let stamp = 0;
   for (const key of ["one", "one", "two"]) {
     const command = { kind: "complete", ...PLAIN, key, ...fullUpload(master, key) } as const;
-    expect(tableService.isAlone({ kind: "table.command", body: commands.encode(command) })).toBe(
-      true,
-    );
+    expect(s3Service.isAlone({ kind: "table.command", body: commands.encode(command) })).toBe(true);
     stamp = master.run(command).stamp;
     expectBounded();
   }

@@ -30,7 +30,7 @@ import {
   rowKeys,
   versionOf,
 } from "../../src/engine/s3/metadata/schema.ts";
-import { tableService } from "../../src/engine/s3/metadata/service.ts";
+import { s3Service } from "../../src/engine/s3/metadata/service.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { openChunks } from "./disk-chunks.ts";
 
@@ -108,8 +108,8 @@ test("format 2 of S3: stamps from before and after a recovery give their version
       ["after", "written after the recovery", 5_409_654_179_405],
       ["before", "written before the recovery", 7],
     ]);
-    expect(() => checkFormats([tableService], snap)).not.toThrow();
-    expect(() => checkFormats([{ ...tableService, format: 1 }], snap)).toThrow("have format 2");
+    expect(() => checkFormats([s3Service], snap)).not.toThrow();
+    expect(() => checkFormats([{ ...s3Service, format: 1 }], snap)).toThrow("have format 2");
   }));
 
 test("the term of a promotion reads as it was written", () =>

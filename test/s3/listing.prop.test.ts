@@ -5,7 +5,7 @@ import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { Future, spawn } from "../../src/engine/host/task.ts";
 import { AgreedClock } from "../../src/engine/s3/chunks/clock.ts";
 import { expire } from "../../src/engine/s3/chunks/expiry.ts";
-import type { TablePorts } from "../../src/engine/s3/chunks/ports.ts";
+import type { S3Ports } from "../../src/engine/s3/chunks/ports.ts";
 import { deletionOf } from "../../src/engine/s3/metadata/commands.ts";
 import { DAY_MS, type LifecycleRule } from "../../src/engine/s3/metadata/lifecycle.ts";
 import {
@@ -157,15 +157,15 @@ test("lifecycle rules expire a current version, then the noncurrent ones, then t
     noncurrentDays: 3,
   };
   master.run({ kind: "configure", ...inBucket, name: "lifecycle", json: JSON.stringify([rule]) });
-  const ports: Pick<TablePorts, "ask" | "read" | "timeMs"> = {
+  const ports: Pick<S3Ports, "ask" | "read" | "timeMs"> = {
     ask: (body) => new Future<Answer>().resolve(master.ask(body)),
     read: (work) => work(master.rows),
     timeMs: () => master.timeMs,
   };
   const onDay = (day: number): string => {
     master.timeMs = day * DAY_MS;
-    const clock = new AgreedClock(ports as TablePorts);
-    spawn(expire(ports as TablePorts, clock, () => false, { versions: 0, uploads: 0 })).result();
+    const clock = new AgreedClock(ports as S3Ports);
+    spawn(expire(ports as S3Ports, clock, () => false, { versions: 0, uploads: 0 })).result();
     return listVersions(master.rows, WHOLE)
       .entries.map(({ key, head }) => (head.isMarker ? "marker" : key))
       .join(" ");

@@ -9,12 +9,12 @@ import {
   type CommandOf,
   commands,
   deletionOf,
-  type TableCommand,
+  type S3Command,
 } from "../../src/engine/s3/metadata/commands.ts";
-import { TABLE_FORMAT } from "../../src/engine/s3/metadata/format.ts";
+import { S3_FORMAT } from "../../src/engine/s3/metadata/format.ts";
 import { Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { type Chunk, chunkIdOf, stampOf } from "../../src/engine/s3/metadata/schema.ts";
-import { type Done, tableService } from "../../src/engine/s3/metadata/service.ts";
+import { type Done, s3Service } from "../../src/engine/s3/metadata/service.ts";
 import { KEY_BYTES_MAX } from "../../src/engine/store/limits.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 
@@ -81,7 +81,7 @@ export class Master {
     const command = { id: 1, isForwarded: false, deadlineMs: 0, from: CLIENT, body };
     const place = { index: 0, timeMs: this.timeMs };
     this.cost = { reads: 0, bytes: 0 };
-    const { ops, outcome } = tableService.evaluate(command, this.view, ++this.version, place);
+    const { ops, outcome } = s3Service.evaluate(command, this.view, ++this.version, place);
     const overlong = ops.filter(({ key }) => key.length > KEY_BYTES_MAX);
     if (overlong.length > 0) expect(overlong).toEqual([]);
     for (const op of ops)
@@ -94,12 +94,12 @@ export class Master {
     return outcome;
   }
 
-  run(command: TableCommand): Done {
+  run(command: S3Command): Done {
     return this.ask({ kind: "table.command", body: commands.encode(command) }) as Done;
   }
 
   upgrade(readers = MEMBERS): Done {
-    return this.run({ kind: "upgrade", format: TABLE_FORMAT, readers });
+    return this.run({ kind: "upgrade", format: S3_FORMAT, readers });
   }
 
   /** One that may be committed. */

@@ -5,7 +5,7 @@ import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import { SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/chunks.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/clients.ts";
-import { TableScene } from "../../src/engine/sim/s3/scene.ts";
+import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
 import { DAEMON, type Keep } from "../../src/engine/sim/world/process.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { onlyComputes } from "../only-computes.ts";
@@ -16,29 +16,29 @@ onlyComputes();
 const BLOCK_BYTES = 3_000;
 const [B, C] = ["b", "c"] as [NodeId, NodeId];
 
-function begin(seed = 1): TableScene {
+function begin(seed = 1): S3Scene {
   const settings = { blockBytes: BLOCK_BYTES };
-  const scene = new TableScene({ seed, nodeCount: 3, flushMs: [3, 3], settings });
+  const scene = new S3Scene({ seed, nodeCount: 3, flushMs: [3, 3], settings });
   scene.cluster.begin();
   scene.wait([scene.clients.put(B, "first", 1)]); // commits the gateway's boot
   return scene;
 }
 
-function startAll({ world, cluster }: TableScene): void {
+function startAll({ world, cluster }: S3Scene): void {
   for (const id of cluster.ids) world.startNode(id);
   expect(runFor(world, 30_000, () => cluster.ids.every((id) => cluster.isGateOpen(id)))).toBe(
     "met",
   );
 }
 
-function cutAll(scene: TableScene, keep: Keep): void {
+function cutAll(scene: S3Scene, keep: Keep): void {
   for (const id of scene.cluster.ids) scene.world.crashNode(id, keep);
   runFor(scene.world, 100); // blocks in flight find nobody
   startAll(scene);
 }
 
 /** Runs `fault` after the first, the second… event of one PUT, and at last after its answer. */
-function atEveryStep(size: number, fault: (scene: TableScene) => void): void {
+function atEveryStep(size: number, fault: (scene: S3Scene) => void): void {
   let count = 0;
   for (let isAnswered = false; !isAnswered; count++) {
     const scene = begin(count);

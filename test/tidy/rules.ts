@@ -15,34 +15,39 @@ type Import = {
   readonly to: string | null;
 };
 
-/** Lower may not import higher; folders of one row never import each other, except where `SIDEWAYS` says so. */
+/** Lower may not import higher, and folders of one row never import each other. */
 const LAYERS: readonly (readonly string[])[] = [
   ["base"],
   ["store", "wire"],
-  ["paxos", "sync", "log", "host"],
-  ["kv", "merge", "table", "volume"],
-  ["assembly"],
-  ["gateway"],
+  ["paxos", "sync", "host", "http"],
+  ["log"],
+  ["kv", "volume", "s3"],
+  ["assembly", "admin"],
+  ["health"],
   ["node"],
-  ["sim", "page"],
+  ["client"],
+  ["backup", "sim", "page"],
   ["repl"],
   ["cmd"],
 ];
 /** The simulator runs the shipping cores without ever touching what performs effects for real. */
-const NOT_FOR_SIM = /^src\/engine\/node\//;
+const NOT_FOR_SIM = /^src\/engine\/(node|client)\//;
+/** The other services know the log's formats, and nothing of how it is merged or served. */
+const OTHER_SERVICES = /^src\/engine\/(kv|volume|s3)\//;
+const INSIDE_OF_LOG = /^src\/engine\/log\/(?!format\/)/;
 /** Computation only: these built-ins know no clock, socket, file or process. */
 const PURE_BUILTINS: readonly string[] = ["node:crypto", "node:zlib", "node:path"];
 /** The store on disk is LMDB, its data file and their bytes, and the system's calls for them; all else in store/ is computation. */
-const STORE_ON_DISK = /^src\/engine\/store\/(lmdb(-\w+)*|libc|file-system|owner)\.ts$/;
+const STORE_ON_DISK = /^src\/engine\/store\/(lmdb|os)\//;
 const PAGE = /^src\/engine\/page\//;
 /** Files, the calls for them that node:fs lacks, and the system's error numbers. */
 const FOR_STORE_ON_DISK: readonly string[] = ["node:fs", "node:fs/promises", "bun:ffi", "node:os"];
 const PACKAGES: Readonly<Record<string, RegExp>> = {
   lmdb: STORE_ON_DISK,
   tweetnacl: /^src\/engine\/(wire|node)\//,
-  "hash-wasm": /^src\/engine\/gateway\/s3\//,
-  protobufjs: /^src\/engine\/gateway\/etcd\//,
-  "protobufjs/ext/protojson.js": /^src\/engine\/gateway\/etcd\//,
+  "hash-wasm": /^src\/engine\/s3\/api\//,
+  protobufjs: /^src\/engine\/kv\/etcd\//,
+  "protobufjs/ext/protojson.js": /^src\/engine\/kv\/etcd\//,
   preact: PAGE,
   "preact/hooks": PAGE,
   uplot: PAGE,
@@ -52,7 +57,7 @@ const PACKAGES: Readonly<Record<string, RegExp>> = {
 };
 const ENTRY_POINTS: readonly string[] = ["src/cmd/main.ts", "src/engine/page/main.tsx"];
 const TOP = /^src\/(cmd|repl)\//;
-const WORLD = /^src\/(engine\/(node|page)|cmd|repl)\//;
+const WORLD = /^src\/(engine\/(node|client|backup|page)|cmd|repl)\//;
 const BANNED_NAMES =
   /(?<![\w.])(Date\.now|new Date\(\)|Math\.random|setTimeout|setInterval|setImmediate|fetch\(|process\.(?:env|exit|exitCode|argv|execPath|hrtime|pid|stdout|stderr|stdin|cwd|chdir|kill|uptime|nextTick|memoryUsage|cpuUsage)\b|performance\.now|Bun\.(?:sleep|nanoseconds|serve|listen|connect|spawn|spawnSync|file|write|env)|crypto\.getRandomValues|randomBytes|randomUUID|console\.\w+)/g;
 const HEADER = /^\/\*\*\n( \*.*\n)+? \*\/\n/;
@@ -109,6 +114,11 @@ function layerRules(imports: readonly Import[]): Finding[] {
       return finding(
         `the simulator imports ${to}`,
         "build nodes through assembly/; effects are performed by sim/world/world.ts",
+      );
+    if (OTHER_SERVICES.test(from.path) && INSIDE_OF_LOG.test(to))
+      return finding(
+        `${folderOf(from.path)} imports ${to}`,
+        "another service may import only log/format: pass the rest in from node/",
       );
     const [mine, theirs] = [rankOf(from.path), rankOf(to)];
     if (mine === null || theirs === null)
@@ -241,7 +251,7 @@ function bannedNames(source: Source): Finding[] {
       );
   if (!source.path.startsWith("src/engine/node/") && !STORE_ON_DISK.test(source.path))
     for (const match of code.matchAll(/(?<![\w.])Buffer\b/g))
-      report(match, "signatures say Uint8Array; Buffer stays inside node/ and store/lmdb.ts");
+      report(match, "signatures say Uint8Array; Buffer stays inside node/ and store/lmdb/");
   return found;
 }
 

@@ -105,7 +105,7 @@ class Machine {
   private recovered(store: BlockStore): void {
     const { applied, top } = store.position;
     expect(applied).toBeGreaterThanOrEqual(this.durable);
-    // A transaction that went to both layers may be there in part, which `top` tells the owner.
+    // A transaction that went to both slots may be there in part, which `top` tells the owner.
     if (top.seq > applied) {
       store.read(FIRST, COUNT, DATA_READ, 0);
       const isOld = (at: number) => DATA_READ[at * BLOCK_BYTES] !== top.seq;
@@ -124,8 +124,8 @@ class Machine {
 function* workload(machine: Machine, store: BlockStore): Task {
   const checkpointer = new Checkpointer(store);
   for (let round = 0; round < 3; round++) {
-    if (round === 1 && !store.table.hasLayers)
-      store.table.hasLayers = yield* store.changeState({ spare: [] });
+    if (round === 1 && !store.table.hasSlots)
+      store.table.hasSlots = yield* store.changeState({ spare: [] });
     machine.put(store, DATA, 0, 10);
     yield* machine.flush(store);
     machine.put(store, DATA, 2, 10);
@@ -144,7 +144,7 @@ function* workload(machine: Machine, store: BlockStore): Task {
   yield* overwrites(machine, store, checkpointer);
 }
 
-/** Goes back and forth between the layers, with and without flushes, sweeps and checkpoints. */
+/** Goes back and forth between the slots, with and without flushes, sweeps and checkpoints. */
 function* overwrites(machine: Machine, store: BlockStore, checkpointer: Checkpointer): Task {
   const sweep = () =>
     store.extents.sweep(

@@ -8,6 +8,7 @@ import type { Manifest } from "../../engine/backup/repository/manifest.ts";
 import type { Repository } from "../../engine/backup/repository/repository.ts";
 import type { Target } from "../../engine/backup/repository/target.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { counted } from "../../engine/base/text.ts";
 import { parseTarget, TARGET_FORMS } from "../../engine/node/config/publish-config.ts";
 import type { Context, OptionSpec } from "../cli/spec.ts";
 
@@ -125,9 +126,6 @@ export const summaryOf = (
   volumes: volumes.map(({ name }) => name),
   skippedVolumes: skipped,
 });
-
-export const counted = (count: number, noun: string, plural = `${noun}s`): string =>
-  `${count} ${count === 1 ? noun : plural}`;
 
 export const summaryText = ({ keys, logSize, objects, volumes, skippedVolumes }: Summary): string =>
   [

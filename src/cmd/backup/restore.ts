@@ -5,16 +5,15 @@
 
 import type { Manifest } from "../../engine/backup/repository/manifest.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { counted, shellWord } from "../../engine/base/text.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { namedFolder } from "../../engine/node/os/make-folder.ts";
-import { shellWord } from "../../engine/node/os/start-command.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { machineNames } from "../node/machine-name.ts";
 import {
-  counted,
   fromOption,
   openRepository,
   summaryOf,

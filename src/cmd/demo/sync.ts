@@ -17,6 +17,7 @@ import {
 } from "../../engine/client/cluster.ts";
 import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
 import { askKv, encodeKey } from "../../engine/client/kv.ts";
+import { random } from "../../engine/node/os/random.ts";
 import type { DemoCluster } from "./cluster.ts";
 
 /** So that the copy takes a moment. */
@@ -82,7 +83,7 @@ async function writePast(stage: Stage, others: ClientCluster, last: number): Pro
   let [written, isOver] = [0, false];
   const lane = async (): Promise<void> => {
     while (!isOver && !signal.aborted) {
-      const body = crypto.getRandomValues(new Uint8Array(VALUE_BYTES));
+      const body = random(VALUE_BYTES);
       await askKv(
         others,
         {

@@ -2,10 +2,10 @@
  * The checks of `cairn doctor` that concern the nodes' machines and settings (docs/operations.md).
  */
 
+import { shellWord } from "../../engine/base/text.ts";
 import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
 import { CERTIFICATE_MS_MIN } from "../../engine/health/overview.ts";
 import { exposedFiles } from "../../engine/node/config/key-files.ts";
-import { shellWord } from "../../engine/node/os/start-command.ts";
 import { type Finding, listOf, type Survey, type Surveyed } from "./survey.ts";
 
 /** A check names the node, the problem and what to do. */

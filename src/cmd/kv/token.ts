@@ -1,12 +1,14 @@
 /**
  * `cairn token`: access to some keys of the store, for an application (docs/security.md).
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
 import { askInTurn } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { ETCD_ERRORS, listIn, NOT_DONE, postKv, UPGRADE_TOLD } from "../../engine/client/etcd.ts";
 import type { Fields } from "../../engine/client/http-answer.ts";
 import { cellOf } from "../../engine/client/kv.ts";
+import { random } from "../../engine/node/os/random.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 
@@ -55,7 +57,7 @@ const create = command({
     if (grants.length === 0) throw new EngineError("USAGE", "pass at least one --grant");
     if (certificate && ctx.args.name === undefined)
       throw new EngineError("USAGE", "--certificate needs the certificate's common name");
-    const name = ctx.args.name ?? `t${crypto.getRandomValues(new Uint8Array(4)).toHex()}`;
+    const name = ctx.args.name ?? `t${random(4).toHex()}`;
     const made = await ask(ctx, "POST", "/tokens", { name, grants, certificate });
     await ctx.answer(made, cellOf(made["token"] ?? name, null));
   },

@@ -16,7 +16,6 @@ import {
   askedFirst,
   askLog,
   type LogAccess,
-  logOption,
   openLogAccess,
   worstOf,
 } from "../../engine/client/log.ts";
@@ -30,6 +29,7 @@ import type { Receipted } from "../../engine/log/merge/storage/check-receipt.ts"
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { command } from "../cli/spec.ts";
 import { countedEntries, type EntryForm, readEntries } from "./entries.ts";
+import { logOption } from "./options.ts";
 import { openReceiptCheck, type ReceiptCheck } from "./receipts.ts";
 
 /** One signature covers 256 entries, one commit many batches: large enough for both, small against the node's 8 MiB. */

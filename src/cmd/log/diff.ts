@@ -5,7 +5,7 @@
  */
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { logOption, openLogAccess } from "../../engine/client/log.ts";
+import { openLogAccess } from "../../engine/client/log.ts";
 import { newestSource, readHead } from "../../engine/client/log-head.ts";
 import { ProvenTiles } from "../../engine/client/proven-tiles.ts";
 import { BUNDLE_COUNT } from "../../engine/log/format/entry.ts";
@@ -13,6 +13,7 @@ import { checkConsistency } from "../../engine/log/format/proof.ts";
 import { command } from "../cli/spec.ts";
 import { parseCount } from "../cli/units.ts";
 import { countedEntries } from "./entries.ts";
+import { logOption } from "./options.ts";
 import { entryLine, entryRow } from "./tail.ts";
 
 export const logDiff = command({

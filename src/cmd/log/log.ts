@@ -6,13 +6,14 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { primaryDir } from "../../engine/client/cluster.ts";
-import { logOption, mustBeMain } from "../../engine/client/log.ts";
-import { logCheckpoint } from "../../engine/client/log-head.ts";
+import { mustBeMain } from "../../engine/client/log.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { failureOf, resultText } from "../merge/merge.ts";
 import { logAdd } from "./add.ts";
+import { logCheckpoint } from "./checkpoint.ts";
 import { logDiff } from "./diff.ts";
+import { logOption } from "./options.ts";
 import { logProof } from "./proof.ts";
 import { logPublish } from "./publish.ts";
 import { logScrub } from "./scrub.ts";

@@ -14,7 +14,6 @@ import {
   clusterSource,
   firstAnswer,
   type LogAccess,
-  logOption,
   openLogAccess,
 } from "../../engine/client/log.ts";
 import { mustHaveSize, newestSource, readHead } from "../../engine/client/log-head.ts";
@@ -27,6 +26,7 @@ import { writeNamedFile } from "../../engine/node/os/write-file.ts";
 import { command } from "../cli/spec.ts";
 import { parseCount } from "../cli/units.ts";
 import { readEntryFile } from "./entries.ts";
+import { logOption } from "./options.ts";
 
 type Wanted = { readonly index: number } | { readonly leaf: Hash };
 

@@ -3,10 +3,11 @@
  */
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { logOption, openLogAccess } from "../../engine/client/log.ts";
+import { openLogAccess } from "../../engine/client/log.ts";
 import { newestSource } from "../../engine/client/log-head.ts";
 import { parseTarget, TARGET_FORMS } from "../../engine/node/config/publish-config.ts";
 import { command } from "../cli/spec.ts";
+import { logOption } from "./options.ts";
 
 const PROGRESS_MS = 2_000;
 

@@ -7,12 +7,13 @@ import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { askNode, type ClientNode, namedNode } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
-import { logOption, mustBeMain } from "../../engine/client/log.ts";
+import { mustBeMain } from "../../engine/client/log.ts";
 import { postNode } from "../../engine/client/operate.ts";
 import { SCRUB_PATH, type ScrubMode } from "../../engine/log/api/scrub.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { command } from "../cli/spec.ts";
 import { countedEntries } from "./entries.ts";
+import { logOption } from "./options.ts";
 
 const ASK_EVERY_MS = 100;
 

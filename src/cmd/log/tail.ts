@@ -6,7 +6,7 @@
 import { X509Certificate } from "node:crypto";
 import { equalBytes, fromUtf8, toBase64, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { logOption, openLogAccess } from "../../engine/client/log.ts";
+import { openLogAccess } from "../../engine/client/log.ts";
 import { newestSource, readHead } from "../../engine/client/log-head.ts";
 import { type ProvenEntry, ProvenTiles } from "../../engine/client/proven-tiles.ts";
 import type { Checkpoint } from "../../engine/log/format/checkpoint.ts";
@@ -16,6 +16,7 @@ import type { LogSource } from "../../engine/log/format/verify.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { unlessTold, untilTold } from "../cli/until-told.ts";
+import { logOption } from "./options.ts";
 
 /** The default number of entries, as with `tail`. */
 const LAST_COUNT = 10;

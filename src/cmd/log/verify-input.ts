@@ -7,10 +7,8 @@ import { isUtf8 } from "node:buffer";
 import { fromUtf8, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { byteOrderMarkOf, decodeText, withLf } from "../../engine/base/text.ts";
-import { parseCheckpoint } from "../../engine/log/format/checkpoint.ts";
 import { isCosignerType } from "../../engine/log/format/key-types.ts";
-import type { LogKey } from "../../engine/log/format/log-key.ts";
-import { NOTE_BYTES_MAX, parseNote, parseVkey, type Vkey } from "../../engine/log/format/note.ts";
+import { NOTE_BYTES_MAX, parseVkey, type Vkey } from "../../engine/log/format/note.ts";
 import { type Policy, parsePolicy, policyText } from "../../engine/log/format/policy.ts";
 import { type LogProof, parseProof } from "../../engine/log/format/proof-file.ts";
 import { POLICY_LIMIT, type SizeLimit } from "../../engine/node/os/read-whole.ts";
@@ -86,21 +84,4 @@ function parsedKey(option: string, text: string): Vkey {
       ? new EngineError("BAD_OPTION", `${option}: ${cause.message}`, { cause })
       : cause;
   }
-}
-
-/** The origin that a checkpoint claims, before anything is verified. */
-export const claimedOrigin = (note: string): string => parseCheckpoint(parseNote(note).body).origin;
-
-/**
- * A key given with --vkey is trusted for whichever origin it signs. A witness signs the checkpoints
- * of many logs, so a key of a cosigner's type stands only for the log of its own name.
- */
-export function keyForNote(given: Vkey, note: string): LogKey {
-  const origin = claimedOrigin(note);
-  if (origin !== given.name && isCosignerType(given.type))
-    throw new EngineError(
-      "BAD_OPTION",
-      `--vkey: ${given.name} has a cosigner's key of type ${given.type}, and the log is ${JSON.stringify(origin)}; pass a witness with --cosigner`,
-    );
-  return { ...given, origin };
 }

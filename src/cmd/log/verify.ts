@@ -9,6 +9,7 @@ import { join, resolve } from "node:path";
 import { fromHex, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type Hash } from "../../engine/base/ids.ts";
+import { claimedOrigin, keyForNote } from "../../engine/client/claimed-origin.ts";
 import {
   type ClientCluster,
   logAddresses,
@@ -18,7 +19,6 @@ import {
 import {
   cosignersOf,
   knownCosigners,
-  logOption,
   mustBeMain,
   openLogAccess,
   urlSource,
@@ -42,11 +42,10 @@ import { fileError } from "../../engine/node/os/write-file.ts";
 import { eachCopy } from "../cli/each-copy.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { countedEntries, readEntryFile } from "./entries.ts";
+import { logOption } from "./options.ts";
 import {
-  claimedOrigin,
   cosignerKey,
   inFile,
-  keyForNote,
   logKey,
   readCheckpoint,
   readPolicy,

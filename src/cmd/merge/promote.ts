@@ -14,13 +14,14 @@ import {
 } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
-import { logOption, mustBeMain } from "../../engine/client/log.ts";
+import { mustBeMain } from "../../engine/client/log.ts";
 import { postNode } from "../../engine/client/operate.ts";
 import { PROMOTE_PATH } from "../../engine/log/api/promote.ts";
 import { isLoopback } from "../../engine/node/os/endpoint.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { asOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
+import { logOption } from "../log/options.ts";
 import { type NodeView, viewOf } from "./view.ts";
 
 /** A node that runs answers within milliseconds. */

@@ -7,10 +7,11 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { askNodes } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import { logOption, mustBeMain } from "../../engine/client/log.ts";
+import { mustBeMain } from "../../engine/client/log.ts";
 import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
+import { logOption } from "../log/options.ts";
 import { burn, burnText } from "./burn.ts";
 import { colours, drawMerge, plain } from "./picture.ts";
 import {

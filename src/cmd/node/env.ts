@@ -3,6 +3,7 @@
  * sets the same ones. A node's answers are quoted, since a shell evaluates the output.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { shellWord } from "../../engine/base/text.ts";
 import {
   askNode,
   askNodes,
@@ -10,7 +11,6 @@ import {
   resolveCluster,
 } from "../../engine/client/cluster.ts";
 import { Reported } from "../../engine/health/reported.ts";
-import { shellWord } from "../../engine/node/os/start-command.ts";
 import { command } from "../cli/spec.ts";
 
 /** A node that runs answers within milliseconds. */

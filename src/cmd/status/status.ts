@@ -7,7 +7,7 @@ import { askNode, type ClientCluster, resolveCluster } from "../../engine/client
 import { gatherFrom } from "../../engine/client/health.ts";
 import { assess } from "../../engine/health/assess.ts";
 import type { Overview, State } from "../../engine/health/overview.ts";
-import { isRefusal } from "../../engine/node/overview/gather.ts";
+import { isRefusal } from "../../engine/health/reports.ts";
 import { type Polled, watchAnswer } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { statusLines } from "./screen.ts";

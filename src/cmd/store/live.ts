@@ -1,6 +1,6 @@
 /**
  * The client for comparing a running node's replicated store over its admin port
- * (engine/gateway/store-trees.ts). One response stays open for the whole comparison and pins the
+ * (engine/admin/store-trees.ts). One response stays open for the whole comparison and pins the
  * snapshot; the other requests query its tree. Responses are validated for form only.
  */
 
@@ -21,6 +21,7 @@ import { askNode, type ClientNode, resolveCluster } from "../../engine/client/cl
 import { wholeCluster } from "../../engine/client/discover.ts";
 import type { Fields } from "../../engine/client/http-answer.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
+import { random } from "../../engine/node/os/random.ts";
 import { DIGEST_BYTES } from "../../engine/store/digest.ts";
 import type { DigestSet, NodeSet } from "../../engine/store/digest-levels.ts";
 import type { OptionSpec } from "../cli/spec.ts";
@@ -79,7 +80,7 @@ export type LiveOptions = SideOptions & {
  */
 export async function liveSide(node: ClientNode, options: LiveOptions, of?: string): Promise<Side> {
   const { bounds, hasValues, seed, at, timeoutMs } = options;
-  const tree = crypto.getRandomValues(new Uint8Array(8)).toHex();
+  const tree = random(8).toHex();
   const query = new URLSearchParams({
     tree,
     seed: String(seed),

@@ -2,10 +2,11 @@
  * `cairn volume mirror add`, `remove` and `move`. They work while clients write.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { clientOf, nameArg, type VolumeClient, volumePath } from "../../engine/client/volume.ts";
+import { type VolumeClient, volumePath } from "../../engine/client/volume.ts";
 import { defaultQuorum } from "../../engine/volume/map.ts";
 import type { VolumeStatus } from "../../engine/volume/status.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
+import { clientOf, nameArg } from "./arguments.ts";
 import { awaitResync } from "./resync.ts";
 
 const ERRORS = [

@@ -2,10 +2,11 @@
  * `cairn volume set` and `cairn volume detach`: when a volume answers a write, and who may write.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { clientOf, nameArg, volumePath } from "../../engine/client/volume.ts";
+import { volumePath } from "../../engine/client/volume.ts";
 import { ANSWER_MODES } from "../../engine/volume/map.ts";
 import type { VolumeStatus } from "../../engine/volume/status.ts";
 import { command } from "../cli/spec.ts";
+import { clientOf, nameArg } from "./arguments.ts";
 import { exclusiveText } from "./view.ts";
 
 export const WINDOW_RISK =

@@ -2,12 +2,13 @@
  * The commands for snapshots and clones of volumes (docs/snapshots.md).
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { clientOf, nameArg, type VolumeClient, volumePath } from "../../engine/client/volume.ts";
+import { type VolumeClient, volumePath } from "../../engine/client/volume.ts";
 import type { SnapshotList, SnapshotStatus } from "../../engine/volume/layers/operator.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
 import type { VolumeStatus } from "../../engine/volume/status.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
+import { clientOf, nameArg } from "./arguments.ts";
 import { draftOf, NAME_FORM, placementOptions, reportCreated } from "./new-volume.ts";
 import { sizeOrDash } from "./view.ts";
 

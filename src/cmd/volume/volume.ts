@@ -4,13 +4,14 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { clientOf, nameArg, VolumeClient, volumePath } from "../../engine/client/volume.ts";
+import { VolumeClient, volumePath } from "../../engine/client/volume.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { checkNameAndSize } from "../../engine/volume/map.ts";
 import type { TxnStatus, VolumeStatus } from "../../engine/volume/status.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { untilTold } from "../cli/until-told.ts";
+import { clientOf, nameArg } from "./arguments.ts";
 import { volumeMirrorCommands } from "./mirror.ts";
 import { draftOf, NAME_FORM, placementOptions, reportCreated } from "./new-volume.ts";
 import { volumeResync } from "./resync.ts";

@@ -1,11 +1,13 @@
 /**
  * The admin endpoints `GET /health`, `GET /status` and `GET /metrics` (docs/http-api.md), as a pure
- * function of the request and the node's state. `http-access.ts` decides who may ask.
+ * function of the request and the node's state. `http/access.ts` decides who may ask.
  */
 
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { type AdminAccess, admitCaller, bearerOf, isToken } from "../http/access.ts";
+import { type Health, healthAnswer } from "../http/health.ts";
+import { type Metric, metricsAnswer } from "../http/metrics.ts";
 import {
   type HttpAnswer,
   type HttpHandler,
@@ -13,7 +15,6 @@ import {
   jsonAnswer,
   methodRefused,
   splitTarget,
-  textAnswer,
 } from "../http/types.ts";
 import { mustUnderstand } from "../http/writes.ts";
 import { type AskReplica, answerKv, KV_PATH, kvWriteOf } from "../kv/api/routes.ts";
@@ -30,44 +31,6 @@ import { answerMembers, answerOperate, OPERATE_PATHS, type Operator } from "./op
 import { answerTouched, type PinnedStore, TOUCHED_PATH } from "./store-rows.ts";
 import { DIGEST_PATH, DIGESTS_PATH, ROWS_PATH, type StoreTrees, TREE_PATH } from "./store-trees.ts";
 import { answerTrace, TRACE_PATH, type Tracer } from "./trace.ts";
-
-/** One step that a node still waits for; `etaMs` is null until it is known. */
-export type Missing = {
-  readonly task: "store" | "cluster";
-  readonly step: string;
-  readonly percent: number;
-  readonly etaMs: number | null;
-  readonly detail: string;
-};
-/** Damage that a node has found on its own disk. */
-export type Damage = {
-  readonly part: "store" | "journal" | "log";
-  readonly detail: string;
-  /** The command that repairs it. */
-  readonly repair: string;
-  /** The node is repairing it by itself, so the command is not needed yet. */
-  readonly isRepairing: boolean;
-  /** RFC 3339. */
-  readonly foundAt: string;
-};
-export type Health = {
-  readonly ready: boolean;
-  readonly missing: readonly Missing[];
-  /** Left out if there is none. */
-  readonly damage?: readonly Damage[];
-};
-
-export type Metric = {
-  readonly name: string;
-  readonly type: "counter" | "gauge" | "histogram";
-  readonly help: string;
-  readonly samples: readonly {
-    /** In a histogram: `_bucket`, `_sum` or `_count`. */
-    readonly suffix?: string;
-    readonly labels?: Readonly<Record<string, string>>;
-    readonly value: number;
-  }[];
-};
 
 /** The operations of the node's replica. */
 export type AdminReplica = Operator & {
@@ -114,7 +77,6 @@ export type AdminView = AdminAccess & {
 };
 
 const JSON_PATH = "/v3/";
-const RETRY_AFTER_S_MAX = 30;
 
 export function answerAdmin(
   request: HttpRequest,
@@ -257,18 +219,6 @@ const readers = new Map<
   [TOUCHED_PATH, (request, { store }) => answerTouched(request, store)],
 ]);
 
-/** 200 only when ready; else 503 with what is missing, and when to ask again. */
-export function healthAnswer(health: Health): HttpAnswer {
-  if (health.ready) return jsonAnswer(200, health);
-  const seconds = retryAfterSeconds(health);
-  return jsonAnswer(503, health, { "cache-control": "no-store", "retry-after": String(seconds) });
-}
-
-export function retryAfterSeconds({ missing }: Health): number {
-  const etaMs = Math.max(0, ...missing.map((each) => each.etaMs ?? 0));
-  return Math.min(Math.max(Math.ceil(etaMs / 1_000), 1), RETRY_AFTER_S_MAX);
-}
-
 /** The details name nodes, files and errors. A probe needs none of them. */
 const publicHealth = ({ ready, missing }: Health): Health => ({
   ready,
@@ -279,27 +229,4 @@ const publicHealth = ({ ready, missing }: Health): Health => ({
 function submitterStatus(status: object): object {
   const { id, addresses } = status as { id?: string; addresses?: { log?: string } };
   return { id, addresses: { log: addresses?.log } };
-}
-
-export const metricsAnswer = (metrics: readonly Metric[]): HttpAnswer =>
-  textAnswer(200, "text/plain; version=0.0.4; charset=utf-8", metricsText(metrics));
-
-/** Prometheus text format. */
-export function metricsText(metrics: readonly Metric[]): string {
-  const lines = metrics.flatMap(({ name, type, help, samples }) => [
-    `# HELP ${name} ${help}`,
-    `# TYPE ${name} ${type}`,
-    ...samples.map(
-      ({ suffix = "", labels = {}, value }) => `${name}${suffix}${labelText(labels)} ${value}`,
-    ),
-  ]);
-  return `${lines.join("\n")}\n`;
-}
-
-function labelText(labels: Readonly<Record<string, string>>): string {
-  const pairs = Object.entries(labels).map(
-    ([name, value]) =>
-      `${name}="${value.replace(/[\\"\n]/g, (char) => (char === "\n" ? "\\n" : `\\${char}`))}"`,
-  );
-  return pairs.length === 0 ? "" : `{${pairs.join(",")}}`;
 }

@@ -26,6 +26,7 @@ import { initialDist } from "../log/merge/publish/state.ts";
 import { initialFetch, type QueueEnd, queueEnd, stepFetch } from "../log/merge/queue/fetch.ts";
 import { initialQueue, stepQueue } from "../log/merge/queue/queue.ts";
 import { initialStorage, isStorageRequest, stepStorage } from "../log/merge/storage/storage.ts";
+import type { PaxosConfig } from "../paxos/config.ts";
 import {
   beginSync,
   endSync,
@@ -38,8 +39,8 @@ import {
 import { clusterService } from "../paxos/services/cluster.ts";
 import { logService, type RegisterOwner } from "../paxos/services/log.ts";
 import { serviceOf } from "../paxos/services/services.ts";
-import { initialPaxos, type PaxosConfig, type PaxosState } from "../paxos/state.ts";
-import { tableService } from "../s3/metadata/service.ts";
+import { initialPaxos, type PaxosState } from "../paxos/state.ts";
+import { s3Service } from "../s3/metadata/service.ts";
 import type { SyncCall, SyncPorts, SyncState } from "../sync/state.ts";
 import { stepSync } from "../sync/sync.ts";
 import { volumeService } from "../volume/service.ts";
@@ -233,13 +234,7 @@ export function assembleReplica(
   registers: readonly RegisterOwner[],
 ): ReplicaCore {
   const state = initialPaxos(config);
-  const services = [
-    clusterService,
-    storeService,
-    logService(registers),
-    volumeService,
-    tableService,
-  ];
+  const services = [clusterService, storeService, logService(registers), volumeService, s3Service];
   return {
     name: "replica",
     state,

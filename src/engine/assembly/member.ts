@@ -7,16 +7,12 @@
 import type { Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { birthCounts, majorityOf, memberOf } from "../paxos/cluster-map.ts";
+import type { PaxosConfig } from "../paxos/config.ts";
 import { setFollowed } from "../paxos/paxos.ts";
 import { commitP99Us } from "../paxos/proposer.ts";
+import { isFirstReign, isSettled, leasesHold } from "../paxos/queries.ts";
 import type { RegisterOwner } from "../paxos/services/log.ts";
-import {
-  isFirstReign,
-  isSettled,
-  leasesHold,
-  type PaxosConfig,
-  type PaxosState,
-} from "../paxos/state.ts";
+import type { PaxosState } from "../paxos/state.ts";
 import { heldFrom } from "../sync/hold.ts";
 import {
   initialSync,

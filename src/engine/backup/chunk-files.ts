@@ -5,11 +5,11 @@
 import { constants } from "node:fs";
 import { type FileHandle, mkdir, open } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import type { Advance } from "../../cmd/backup/progress.ts";
 import { letGo } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
+import { inLanes } from "../base/in-order.ts";
 import type { Disk } from "../node/disk/disk.ts";
 import { canSyncFileSystem, syncFileSystem } from "../node/host/syncfs.ts";
 import { SMALL_BYTES_MAX } from "../node/s3/ports.ts";
@@ -19,7 +19,7 @@ import { homesAmong } from "../s3/chunks/placement.ts";
 import { DEFAULT_SETTINGS } from "../s3/chunks/ports.ts";
 import { syncFolder } from "../store/os/file-system.ts";
 import { type Piece, readPieces } from "./chunks.ts";
-import { inLanes } from "./in-order.ts";
+import type { Advance } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
 
 const { blockBytes } = DEFAULT_SETTINGS;

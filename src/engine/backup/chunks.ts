@@ -4,14 +4,14 @@
  * has are not read again.
  */
 
-import type { Advance } from "../../cmd/backup/progress.ts";
 import { letGo, readU64be, writeU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
+import { inOrder } from "../base/in-order.ts";
 import { SPAN_BYTES_MAX, SPAN_COUNT_MAX } from "../node/daemon/backup-routes.ts";
 import type { Span } from "../s3/chunks/reader.ts";
 import type { ChunkId } from "../s3/metadata/schema.ts";
 import { bytesFrom } from "./admin-request.ts";
-import { inOrder } from "./in-order.ts";
+import type { Advance } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import type { BlobId, Keys } from "./repository/keys.ts";
 import { type BlobList, writeList } from "./repository/lists.ts";

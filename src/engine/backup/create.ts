@@ -2,11 +2,11 @@
  * Takes one backup of a running cluster (docs/design/backup.md).
  */
 
-import type { Progress } from "../../cmd/backup/progress.ts";
 import { EngineError } from "../base/errors.ts";
 import { secretIdOf } from "../s3/api/keys.ts";
 import { piecesOf, saveChunks } from "./chunks.ts";
 import { saveLog } from "./log.ts";
+import type { Progress } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import { damageIn, type Repository } from "./repository/repository.ts";

@@ -4,11 +4,11 @@
  * earlier backup has are not read again.
  */
 
-import type { Advance } from "../../cmd/backup/progress.ts";
 import { equalBytes, fromUtf8, utf8 } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { HASH_BYTES } from "../base/ids.ts";
+import { inOrder } from "../base/in-order.ts";
 import { logAddresses } from "../client/cluster.ts";
 import { newestSource } from "../client/log-head.ts";
 import { ProvenTiles } from "../client/proven-tiles.ts";
@@ -27,7 +27,7 @@ import type { Disk } from "../node/disk/disk.ts";
 import { withoutCosignatures } from "../node/folder/rewind-log.ts";
 import { registerRecord } from "../paxos/services/register.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { inOrder } from "./in-order.ts";
+import type { Advance } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import type { BlobId, Keys } from "./repository/keys.ts";
 import { readList, writeList } from "./repository/lists.ts";

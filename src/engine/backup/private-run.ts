@@ -9,10 +9,10 @@ import { writeConfig } from "../node/config/write-config.ts";
 import { type Cluster, freePorts } from "../node/folder/cluster-folder.ts";
 import { portsOn } from "../node/folder/derived-config.ts";
 import { LOOPBACK_HOST } from "../node/os/endpoint.ts";
+import { random } from "../node/os/random.ts";
 import { CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
 import { replaceFile } from "../node/os/replace-file.ts";
 import { ClusterProcesses } from "../node/up/cluster-processes.ts";
-import { random } from "./repository/keys.ts";
 
 export async function runPrivately(
   cluster: Cluster,

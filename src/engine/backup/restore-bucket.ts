@@ -3,9 +3,9 @@
  * written again, oldest first and in the same parts. The bucket stays private until it is complete.
  */
 
-import { counted } from "../../cmd/backup/options.ts";
-import type { Advance } from "../../cmd/backup/progress.ts";
 import { EngineError } from "../base/errors.ts";
+import { inLanes } from "../base/in-order.ts";
+import { counted } from "../base/text.ts";
 import { uploadInParts } from "../client/multipart.ts";
 import type { S3Client, S3Stream } from "../client/s3.ts";
 import { headerOf, isCrc, parseAlgorithm, typeOf } from "../s3/api/checksums.ts";
@@ -17,7 +17,7 @@ import { decode, encode, isBucketName } from "../s3/api/request.ts";
 import { element, leaf } from "../s3/api/xml.ts";
 import { partsOf } from "../s3/chunks/reader.ts";
 import { inlineOf } from "../s3/metadata/objects.ts";
-import { after, endOf } from "../s3/metadata/rows.ts";
+import { after } from "../s3/metadata/rows.ts";
 import {
   type Checksum,
   decodeHead,
@@ -28,10 +28,11 @@ import {
   rowKeys,
 } from "../s3/metadata/schema.ts";
 import { sealedSizeOf } from "../s3/metadata/segments.ts";
+import { endOf } from "../store/keys.ts";
 import { AnyGateway } from "./any-gateway.ts";
 import { type BucketCopy, createLike, finishLike } from "./bucket-settings.ts";
 import { piecesOf, readPieces } from "./chunks.ts";
-import { inLanes } from "./in-order.ts";
+import type { Advance } from "./progress.ts";
 import type { OpenBackup } from "./repository/repository.ts";
 import type { Destination } from "./restore-volume.ts";
 import { openSavedBucket, type SavedBucket } from "./saved-bucket.ts";

@@ -5,7 +5,6 @@
  */
 import { lstat, mkdir, readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { Progress } from "../../cmd/backup/progress.ts";
 import { utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { sizeText } from "../base/text.ts";
@@ -34,6 +33,7 @@ import { restoreChunks } from "./chunk-files.ts";
 import { ChunkList, piecesOf } from "./chunks.ts";
 import { restoreLog } from "./log.ts";
 import { runPrivately } from "./private-run.ts";
+import type { Progress } from "./progress.ts";
 import type { OpenBackup } from "./repository/repository.ts";
 import { restoreVolume } from "./restore-volume.ts";
 import { hasPrefix, type Put, readRows } from "./rows.ts";

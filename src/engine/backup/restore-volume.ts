@@ -3,9 +3,9 @@
  * time, so each block is written once, and blocks of zeros not at all.
  */
 
-import type { Progress } from "../../cmd/backup/progress.ts";
 import { equalBytes, letGo } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
+import { inLanes } from "../base/in-order.ts";
 import { askInTurn } from "../client/ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "../client/cluster.ts";
 import { VolumeClient, volumePath } from "../client/volume.ts";
@@ -13,7 +13,7 @@ import { defaultQuorum } from "../volume/map.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
 import { streamFrom } from "./admin-request.ts";
 import { decodeExtents, type Extent, WINDOW_BYTES } from "./extents.ts";
-import { inLanes } from "./in-order.ts";
+import type { Progress } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import { type BlobList, readList } from "./repository/lists.ts";
 import type { SavedVolume } from "./repository/manifest.ts";

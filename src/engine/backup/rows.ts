@@ -3,7 +3,6 @@
  * a change to one row leaves the other pages as they were.
  */
 
-import type { Advance } from "../../cmd/backup/progress.ts";
 import { concatBytes, equalBytes, readU32be, utf8 } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
@@ -17,6 +16,7 @@ import { mapRow } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { streamFrom } from "./admin-request.ts";
 import { ChunkList } from "./chunks.ts";
+import type { Advance } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import type { BlobId } from "./repository/keys.ts";
 import { readList, writeList } from "./repository/lists.ts";

@@ -5,7 +5,6 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { Progress } from "../../cmd/backup/progress.ts";
 import { concatBytes, equalBytes, u64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import type { View } from "../paxos/services/view.ts";
@@ -14,6 +13,7 @@ import { Keyring } from "../s3/api/keys.ts";
 import { Rows } from "../s3/metadata/rows.ts";
 import { type Bucket, bucketRow, prefixes, rowKeys, secretRow } from "../s3/metadata/schema.ts";
 import { openEnvironmentSync } from "../store/lmdb/store.ts";
+import type { Progress } from "./progress.ts";
 import type { OpenBackup } from "./repository/repository.ts";
 import { hasPrefix, readRows } from "./rows.ts";
 

@@ -3,7 +3,6 @@
  * to the nodes in turn, and pass over one that fails.
  */
 
-import type { Context } from "../../cmd/cli/spec.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { told } from "../client/ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "../client/cluster.ts";
@@ -11,7 +10,7 @@ import { wholeCluster } from "../client/discover.ts";
 import type { Fields } from "../client/http-answer.ts";
 import { postNode } from "../client/operate.ts";
 import { HOLD_MS } from "../node/daemon/backup-routes.ts";
-import { random } from "./repository/keys.ts";
+import { random } from "../node/os/random.ts";
 
 const RENEW_MS = HOLD_MS / 6;
 /** A node that runs answers within milliseconds. */
@@ -28,6 +27,13 @@ const PASSING: readonly ErrorCode[] = [
 ];
 
 type Told = { readonly node: ClientNode; readonly answer: Fields | EngineError };
+
+type SourceOptions = {
+  /** As given with `--cluster`. */
+  readonly cluster: string | undefined;
+  readonly timeoutMs: number;
+  readonly note: (text: string) => void;
+};
 
 export class Source implements AsyncDisposable {
   readonly cluster: ClientCluster;
@@ -46,11 +52,11 @@ export class Source implements AsyncDisposable {
     this.timeoutMs = timeoutMs;
   }
 
-  static async open(ctx: Pick<Context, "cluster" | "timeoutMs" | "note">): Promise<Source> {
-    const source = new Source(await wholeCluster(ctx.cluster), ctx.timeoutMs);
+  static async open({ cluster, timeoutMs, note }: SourceOptions): Promise<Source> {
+    const source = new Source(await wholeCluster(cluster), timeoutMs);
     const failed = await source.hold();
     if (source.usable.length === 0) throw told(failed, source.cluster.name);
-    for (const { message } of failed) ctx.note(`going on without a node: ${message}`);
+    for (const { message } of failed) note(`going on without a node: ${message}`);
     source.timer = setInterval(() => void source.hold(), RENEW_MS).unref();
     return source;
   }

@@ -3,9 +3,9 @@
  * saved volume has all its data, and each later backup adds a layer of the blocks that have changed.
  */
 
-import type { Advance, Progress } from "../../cmd/backup/progress.ts";
 import { letGo } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
+import { inOrder } from "../base/in-order.ts";
 import { askNode } from "../client/cluster.ts";
 import type { Fields } from "../client/http-answer.ts";
 import { postNode } from "../client/operate.ts";
@@ -16,7 +16,7 @@ import { mayHoldData } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { bytesFrom } from "./admin-request.ts";
 import { type Extent, encodeExtents, WINDOW_BYTES } from "./extents.ts";
-import { inOrder } from "./in-order.ts";
+import type { Advance, Progress } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import type { BlobId } from "./repository/keys.ts";
 import { entriesIn, writeList } from "./repository/lists.ts";

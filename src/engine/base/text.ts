@@ -1,6 +1,6 @@
 /**
  * Text from outside. Decodes it as editors save it: UTF-8 with or without a byte order mark, or
- * UTF-16 or UTF-32 with one. Escapes it for terminals. Also prints sizes for people.
+ * UTF-16 or UTF-32 with one. Escapes it for terminals and shells. Also prints sizes and counts for people.
  */
 export type ByteOrderMark = {
   readonly encoding: "UTF-8" | "UTF-16LE" | "UTF-16BE" | "UTF-32LE" | "UTF-32BE";
@@ -68,3 +68,11 @@ export function sizeText(bytes: number): string {
     value = Number((bytes / 1_024 ** ++power).toFixed(1));
   return `${value} ${SIZE_UNITS[power]}`;
 }
+
+/** A number with its noun: `1 key`, `2 keys`. */
+export const counted = (count: number, noun: string, plural = `${noun}s`): string =>
+  `${count} ${count === 1 ? noun : plural}`;
+
+/** Quotes text as one shell word (POSIX 2.2.2), unless it has no special characters. */
+export const shellWord = (text: string): string =>
+  /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;

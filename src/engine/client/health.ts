@@ -1,7 +1,9 @@
 /**
  * Gathers the nodes' reports for the commands that use the health model (docs/monitoring.md).
  */
-import { ASK_MS, type Gathered, gather, getFrom } from "../node/overview/gather.ts";
+
+import type { Gathered } from "../health/reports.ts";
+import { ASK_MS, gather, getFrom } from "../node/overview/gather.ts";
 import type { ClientCluster } from "./cluster.ts";
 
 export function gatherFrom({ nodes }: ClientCluster, timeoutMs: number): Promise<Gathered> {

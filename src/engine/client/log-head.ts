@@ -1,10 +1,7 @@
 /**
  * Fetches a log's head and verifies its signature, and its cosignatures if the cosigners are known.
- * Also `cairn log checkpoint`, which prints the head, to be saved for a later `log verify --old`.
  */
 
-import { command } from "../../cmd/cli/spec.ts";
-import { toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import type { Checkpoint } from "../log/format/checkpoint.ts";
 import { cosignedAt } from "../log/format/cosignature.ts";
@@ -12,16 +9,7 @@ import { type LogKey, verifyCheckpoint } from "../log/format/log-key.ts";
 import { noteText, parseNote, signaturesOf, type Vkey } from "../log/format/note.ts";
 import { parseProof } from "../log/format/proof-file.ts";
 import type { LogSource } from "../log/format/verify.ts";
-import {
-  askedFirst,
-  clusterSource,
-  knownCosigners,
-  type LogAccess,
-  logOption,
-  openLogAccess,
-  urlSource,
-  worstOf,
-} from "./log.ts";
+import { askedFirst, clusterSource, type LogAccess, urlSource, worstOf } from "./log.ts";
 
 type FoundHead = VerifiedHead & { readonly address: string };
 export type VerifiedHead = { readonly checkpoint: Checkpoint; readonly note: Uint8Array };
@@ -156,47 +144,3 @@ export function cosignedBy(
     return timeSeconds === null ? [] : [{ name: vkey.name, timeSeconds }];
   });
 }
-
-export const logCheckpoint = command({
-  name: "log checkpoint",
-  summary: "Verify and print the log's signed head",
-  args: [],
-  options: [
-    {
-      name: "size",
-      form: "count",
-      value: "N",
-      means: "the head of this size instead of the newest",
-    },
-    logOption,
-  ],
-  errors: [
-    "UNAVAILABLE",
-    "LOG_SIGNATURE",
-    "LOG_PROOF",
-    "LOG_RANGE",
-    "LOG_UNINITIALISED",
-    "NOT_FOUND",
-  ],
-  examples: ["cairn log checkpoint", "cairn log checkpoint --json"],
-  async run(ctx) {
-    const access = await openLogAccess(ctx);
-    const { checkpoint, note } = await readHead(
-      newestSource(access),
-      access.vkey,
-      ctx.options.size,
-    );
-    const cosigned = cosignedBy(note, await knownCosigners(access.cluster));
-    const text = noteText(note);
-    await ctx.answer(
-      {
-        origin: checkpoint.origin,
-        size: checkpoint.size,
-        root: toHex(checkpoint.root),
-        cosigned,
-        note: text,
-      },
-      text,
-    );
-  },
-});

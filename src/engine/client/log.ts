@@ -5,7 +5,6 @@
  */
 
 import { existsSync } from "node:fs";
-import type { OptionSpec } from "../../cmd/cli/spec.ts";
 import { EngineError } from "../base/errors.ts";
 import { cosignerName } from "../log/format/cosignature.ts";
 import { parseVkey, type Vkey } from "../log/format/note.ts";
@@ -48,14 +47,6 @@ const SOON_MS = 1_000;
  * preference.
  */
 const SAYS_LITTLE: readonly string[] = ["UNAVAILABLE", "TIMEOUT", "NOT_READY", "LOG_UNINITIALISED"];
-
-export const logOption = {
-  name: "log",
-  form: "string",
-  value: "NAME",
-  default: "main",
-  means: "the log; a cluster has only one",
-} as const satisfies OptionSpec;
 
 /** A cluster's log: where it is served, and the key it is verified with. */
 export type LogAccess = LogAddresses & {

@@ -2,12 +2,11 @@
  * Calls the volume routes of a cluster's admin ports. Any node can answer, so they are tried in turn.
  */
 
-import type { Context } from "../../cmd/cli/spec.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { VOLUME_NAME } from "../volume/map.ts";
 import type { VolumeStatus } from "../volume/status.ts";
 import { askInTurn } from "./ask-in-turn.ts";
-import { askNode, type ClientCluster, type ClientNode, resolveCluster } from "./cluster.ts";
+import { askNode, type ClientCluster, type ClientNode } from "./cluster.ts";
 import type { Fields } from "./http-answer.ts";
 import { postNode } from "./operate.ts";
 
@@ -52,14 +51,6 @@ export class VolumeClient {
     })) as T;
   }
 }
-
-export const nameArg = { name: "name", means: "the volume" } as const;
-
-export const clientOf = async ({
-  cluster,
-  timeoutMs,
-}: Pick<Context, "cluster" | "timeoutMs">): Promise<VolumeClient> =>
-  new VolumeClient(await resolveCluster(cluster), timeoutMs);
 
 /** A node of an older release answers with the list of its routes. Another node may be newer. */
 function ofRelease({ id }: ClientNode, error: unknown): unknown {

@@ -3,7 +3,7 @@
  * and the problems that an operator should look at. `cairn status`, `doctor`, `node drain`, the page
  * and the cluster's metrics all show its result. Pure.
  */
-import type { Gathered } from "../node/overview/gather.ts";
+import { counted } from "../base/text.ts";
 import { isSet, nodeProblems, type Seen, type SeenNode, seenIn } from "./members.ts";
 import type {
   EventOverview,
@@ -25,6 +25,7 @@ import {
   quorumText,
 } from "./quorums.ts";
 import { metricSum, NOTHING, type Reported } from "./reported.ts";
+import type { Gathered } from "./reports.ts";
 import { signingOf } from "./signing.ts";
 
 const VOLUMES_MAX = 100;
@@ -103,9 +104,6 @@ export function plainQuorum(quorum: JudgedQuorum): Overview["quorums"][number] {
   const { name, members, available, needed, margin } = quorum;
   return { name, members, available, needed, margin };
 }
-
-const counted = (count: number, noun: string, plural = `${noun}s`): string =>
-  `${count} ${count === 1 ? noun : plural}`;
 
 const NO_QUORUM: Verdict = { state: "unavailable", summary: "no quorum", problems: [] };
 

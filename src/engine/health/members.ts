@@ -2,11 +2,10 @@
  * The first part of the health model (docs/monitoring.md): the state of each node, whether the
  * others reach it, and its own problems. Pure.
  */
-import { sizeText } from "../base/text.ts";
-import { shellWord } from "../node/os/start-command.ts";
-import { isRefusal, type NodeReport } from "../node/overview/gather.ts";
+import { shellWord, sizeText } from "../base/text.ts";
 import { type NodeOverview, type Problem, REQUEST_SERVICES } from "./overview.ts";
 import { metricSum, NOTHING, type Reported } from "./reported.ts";
+import { isRefusal, type NodeReport } from "./reports.ts";
 
 /** A node, with what it reported. The report is empty if it did not answer. */
 export type SeenNode = NodeOverview & Pick<NodeReport, "status" | "metrics" | "events">;

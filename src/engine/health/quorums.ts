@@ -7,7 +7,7 @@ import { hasNoInodes, isSet, type Seen, type SeenNode } from "./members.ts";
 import type { Quorum, Service, VolumeOverview } from "./overview.ts";
 import type { Reported } from "./reported.ts";
 
-/** Copies of an S3 chunk before a PUT succeeds (table/data/placement.ts). */
+/** Copies of an S3 chunk before a PUT succeeds (s3/chunks/placement.ts). */
 const S3_COPY_COUNT = 2;
 
 export const LOG_PRIMARY = "log primary";

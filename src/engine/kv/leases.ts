@@ -3,7 +3,7 @@
  * has the deadlines, so a new leader starts every lease's time afresh. Renewing and expiring are
  * commands in one queue, which puts them in one order.
  */
-import { endOf } from "../paxos/services/kv.ts";
+import { endOf } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
 import { type Draft, revise, WAITS } from "./draft.ts";
 import { Meter, newestEntry, type Reading, type Source } from "./range.ts";

@@ -4,9 +4,9 @@
  */
 import { compareBytes, concatBytes, toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { endOf, userKeyOf } from "../paxos/services/kv.ts";
+import { userKeyOf } from "../paxos/services/kv.ts";
 import type { Found, View } from "../paxos/services/view.ts";
-import { replicatedKeys } from "../store/keys.ts";
+import { endOf, replicatedKeys } from "../store/keys.ts";
 import { type Entry, KvFault, type Range, type RangeResult } from "./commands.ts";
 import {
   type Change,

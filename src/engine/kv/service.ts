@@ -1,16 +1,16 @@
 /**
  * The `kv` service with revisions, transactions and leases (docs/design/revisions.md). A store stays
- * in format 1, which paxos/service-kv.ts evaluates, until `kv.upgrade`. From then on every write,
+ * in format 1, which paxos/services/kv.ts evaluates, until `kv.upgrade`. From then on every write,
  * also a plain put or delete, takes a revision.
  */
 import { utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { allMembers, decodeMap } from "../paxos/cluster-map.ts";
 import type { Command } from "../paxos/services/command.ts";
-import { endOf, kvService } from "../paxos/services/kv.ts";
+import { kvService } from "../paxos/services/kv.ts";
 import type { Effected, Proposal, Service } from "../paxos/services/services.ts";
 import type { View } from "../paxos/services/view.ts";
-import { replicatedKeys } from "../store/keys.ts";
+import { endOf, replicatedKeys } from "../store/keys.ts";
 import { type Answer, type RequestOf, refused } from "../wire/messages.ts";
 import { commands, type KvCommand, KvFault, type KvResult, results } from "./commands.ts";
 import { Draft, revise, WAITS } from "./draft.ts";

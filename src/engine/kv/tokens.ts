@@ -3,8 +3,8 @@
  * write. The store has only the hash of a secret.
  */
 import { fromUtf8 } from "../base/bytes.ts";
-import { endOf } from "../paxos/services/kv.ts";
 import type { View } from "../paxos/services/view.ts";
+import { endOf } from "../store/keys.ts";
 import { KvFault, type Operation } from "./commands.ts";
 import type { Draft } from "./draft.ts";
 import { rowKeys, type Token, tokenRow } from "./schema.ts";

@@ -8,11 +8,11 @@
 
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
-import type { Health, Missing } from "../admin/admin.ts";
 import type { DaemonAnswer, DaemonRequest } from "../assembly/assemble.ts";
 import { toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
+import type { Health, Missing } from "../http/health.ts";
 import { settingsOf } from "../paxos/cluster-map.ts";
 import type { Answer } from "../wire/messages.ts";
 import type { NodeConfig } from "./config/config.ts";
@@ -30,7 +30,6 @@ import { reportToSupervisor } from "./daemon/supervisor.ts";
 import { warnOfWeakFlush } from "./daemon/weak-flush.ts";
 import { DamageRegistry } from "./damage.ts";
 import { type Disk, openDisk } from "./disk/disk.ts";
-
 import { markForRecheck } from "./disk/recheck.ts";
 import { describeFailure } from "./driver.ts";
 import { EventLog, type Note } from "./events/event-log.ts";
@@ -48,6 +47,7 @@ import { TermWatch } from "./log/term-watch.ts";
 import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
 import { bindable } from "./os/own-name.ts";
+import { random } from "./os/random.ts";
 import { type DecidedMembers, watchDecidedMembers } from "./replica/decided-members.ts";
 import { missingOf, step } from "./replica/health.ts";
 import { openReplica, type Replica } from "./replica/replica.ts";
@@ -132,7 +132,7 @@ class NodeDaemon implements Daemon, AdminParts {
   readonly s3: S3Host;
   readonly clients: ClientPorts;
   private readonly startedMs = performance.now();
-  readonly boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
+  readonly boot = toHex(random(16));
   readonly events: EventLog;
   private readonly marks: Marks;
   private readonly damage = new DamageRegistry((text, level) => this.events.note(text, level));

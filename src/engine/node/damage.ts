@@ -4,7 +4,8 @@
  * `/metrics` all show this one list (docs/operations.md). It repairs nothing itself.
  */
 
-import type { Damage, Metric } from "../admin/admin.ts";
+import type { Damage } from "../http/health.ts";
+import type { Metric } from "../http/metrics.ts";
 import type { Note } from "./events/event-log.ts";
 
 export type DamagePart = Damage["part"];

@@ -4,8 +4,9 @@
  * changes anything.
  */
 
-import type { Health, Metric } from "../admin/admin.ts";
 import { toHex } from "../base/bytes.ts";
+import type { Health } from "../http/health.ts";
+import type { Metric } from "../http/metrics.ts";
 import type { LogStatus, MergeStatus } from "../log/api/status.ts";
 import { isNonVoter, leavingOf, nonVotersOf } from "../paxos/cluster-map.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";

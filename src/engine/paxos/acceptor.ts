@@ -11,21 +11,13 @@ import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { memberOf } from "./cluster-map.ts";
+import { refuse, scopeOf, writeVote } from "./effects.ts";
 import { commitUpTo, compareHistory, fetchFrom } from "./learner.ts";
+import { canVote, unappliedAt } from "./queries.ts";
 import { decodedEntry, follows, heldHash, putAccepted, putVote } from "./records.ts";
 import { remember } from "./remembered.ts";
 import { abstains, fall, isBehindDisk, isStranger, see } from "./standing.ts";
-import {
-  canVote,
-  type Entry,
-  type PaxosEffect,
-  type PaxosState,
-  refuse,
-  scopeOf,
-  type Turn,
-  unappliedAt,
-  writeVote,
-} from "./state.ts";
+import type { Entry, PaxosEffect, PaxosState, Turn } from "./state.ts";
 
 /** Limit on accepted but unapplied bytes: after a restart they must all fit in one LAST frame. */
 const ACCEPTED_BYTES_MAX = 12 * 1_024 * 1_024;

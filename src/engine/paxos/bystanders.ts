@@ -6,14 +6,8 @@
  */
 import type { NodeId } from "../base/ids.ts";
 import { majorityOf } from "./cluster-map.ts";
-import {
-  isSettled,
-  type Leading,
-  newestMap,
-  othersOf,
-  type PaxosState,
-  type Turn,
-} from "./state.ts";
+import { isSettled, newestMap, othersOf } from "./queries.ts";
+import type { Leading, PaxosState, Turn } from "./state.ts";
 
 /** Interval at which bystanders are told what is chosen. */
 export const BYSTANDER_MS = 25;

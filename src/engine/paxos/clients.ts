@@ -24,24 +24,13 @@ import {
 } from "../wire/messages.ts";
 import { sameBallot } from "./ballot.ts";
 import { involve } from "./bystanders.ts";
+import { type Refusal, refuse, scopeOf, send } from "./effects.ts";
+import { isInSuccession, isSettled, leasesHold } from "./queries.ts";
 import type { Call, Command, Outcome } from "./services/command.ts";
 import { bytesOf, serviceOf } from "./services/services.ts";
 import { type View, viewAt } from "./services/view.ts";
 import { silenceText } from "./silence.ts";
-import {
-  type Entry,
-  expectSuccessor,
-  isInSuccession,
-  isSettled,
-  leasesHold,
-  type PaxosState,
-  type Read,
-  type Refusal,
-  refuse,
-  scopeOf,
-  send,
-  type Turn,
-} from "./state.ts";
+import { type Entry, expectSuccessor, type PaxosState, type Read, type Turn } from "./state.ts";
 
 /** Limits on requests and bytes waiting for a proposal. Beyond them, new requests are rejected. */
 const QUEUE_COUNT_MAX = 16_384;

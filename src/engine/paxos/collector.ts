@@ -10,25 +10,16 @@ import type { NodeId } from "../base/ids.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, compareBallots, nextBallot, sameBallot } from "./ballot.ts";
 import { birthCounts, type ClusterMap, majorityOf, mapIn, memberOf } from "./cluster-map.ts";
+import { scopeOf, send, writeVote } from "./effects.ts";
 import { learn } from "./history.ts";
 import { checkIfBehind, compareHistory, fetchFrom } from "./learner.ts";
 import { renew } from "./lease.ts";
 import { lead } from "./proposer.ts";
+import { othersOf, selfOf } from "./queries.ts";
 import { decodedEntry, follows, putVote } from "./records.ts";
 import { remember, showsLess } from "./remembered.ts";
 import { COLLECT_TIMER, demote, ELECT_TIMER, fall, see } from "./standing.ts";
-import {
-  type Collecting,
-  type Entry,
-  enter,
-  othersOf,
-  type PaxosState,
-  scopeOf,
-  selfOf,
-  send,
-  type Turn,
-  writeVote,
-} from "./state.ts";
+import { type Collecting, type Entry, enter, type PaxosState, type Turn } from "./state.ts";
 
 /**
  * After this many won elections in a row without a finished collect, the others evidently cannot

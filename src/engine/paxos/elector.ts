@@ -11,7 +11,9 @@ import { replicatedKeys } from "../store/keys.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { anyMemberOf, birthCounts, invitationRow, majorityOf, memberOf } from "./cluster-map.ts";
 import { startCollect } from "./collector.ts";
+import { refuse, scopeOf, send, writeVote } from "./effects.ts";
 import { takeUp } from "./lease.ts";
+import { canVote, isInSuccession, isSuccessor, othersOf, selfOf } from "./queries.ts";
 import { putVote } from "./records.ts";
 import {
   abstains,
@@ -23,20 +25,7 @@ import {
   probe,
   see,
 } from "./standing.ts";
-import {
-  canVote,
-  enter,
-  isInSuccession,
-  isSuccessor,
-  othersOf,
-  type PaxosState,
-  refuse,
-  scopeOf,
-  selfOf,
-  send,
-  type Turn,
-  writeVote,
-} from "./state.ts";
+import { enter, type PaxosState, type Turn } from "./state.ts";
 
 /** The rank of a member that has demoted itself. */
 const LAST_RANK = 2 ** 32 - 1;

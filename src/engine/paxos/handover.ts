@@ -9,21 +9,17 @@ import { CLIENT, type NodeId } from "../base/ids.ts";
 import { type RequestOf, refused } from "../wire/messages.ts";
 import { setQueue } from "./clients.ts";
 import type { Member } from "./cluster-map.ts";
+import { refuse, scopeOf, send } from "./effects.ts";
 import { standNow } from "./elector.ts";
 import { checkIfBehind, commitUpTo } from "./learner.ts";
 import { admitsLease } from "./lease.ts";
+import { leaseHolds, othersOf, selfOf } from "./queries.ts";
 import { abstains, fall } from "./standing.ts";
 import {
   expectSuccessor,
   type Handover,
   type Leading,
-  leaseHolds,
-  othersOf,
   type PaxosState,
-  refuse,
-  scopeOf,
-  selfOf,
-  send,
   type Turn,
 } from "./state.ts";
 

@@ -12,12 +12,13 @@ import { lastOp } from "../store/versions.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { settleOutcomes } from "./clients.ts";
 import { mapIn } from "./cluster-map.ts";
+import { moveAhead, writeApply } from "./effects.ts";
 import { follows } from "./records.ts";
 import { newerFormat } from "./services/formats.ts";
 import { emptyLayer, layOver, opsOf } from "./services/layer.ts";
 import { waitingLayer } from "./services/view.ts";
 import { isPartDue, takePart } from "./space.ts";
-import { type Entry, moveAhead, type PaxosState, type Turn, writeApply } from "./state.ts";
+import type { Entry, PaxosState, Turn } from "./state.ts";
 import { firstIn, hasErasedEnough } from "./trim.ts";
 
 /**

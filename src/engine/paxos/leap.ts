@@ -17,7 +17,7 @@ const VERSIONS_PER_MS = 20;
 const LOST_VERSIONS_MAX = 10_000_000_000;
 /**
  * Fixed jumps can lead to versions from here up to CLOCK_VERSIONS_FROM. Their S3 stamps would
- * collide with those of versions from the clock (table/schema.ts).
+ * collide with those of versions from the clock (s3/metadata/schema.ts).
  */
 export const PLAIN_VERSIONS_END = 2 ** 36;
 

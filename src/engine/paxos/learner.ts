@@ -12,9 +12,11 @@ import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { RECENT_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, NO_BALLOT, sameBallot } from "./ballot.ts";
 import { isNonVoter } from "./cluster-map.ts";
+import { moveAhead, refuse, scopeOf, send } from "./effects.ts";
 import { hasLagRoom, learn } from "./history.ts";
+import { unappliedAt } from "./queries.ts";
 import { decodedEntry, heldHash } from "./records.ts";
-import { moveAhead, refuse, scopeOf, send, type Turn, unappliedAt } from "./state.ts";
+import type { Turn } from "./state.ts";
 
 export const FETCH_TIMER = "fetch";
 /**

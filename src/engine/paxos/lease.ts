@@ -12,26 +12,14 @@ import { ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
 import { unask } from "./clients.ts";
 import { birthCounts, isNonVoter, majorityOf, memberOf, nonVotersOf } from "./cluster-map.ts";
+import { refuse, scopeOf, send, writeVote } from "./effects.ts";
 import { checkIfBehind, commitUpTo, compareHistory, fetchFrom } from "./learner.ts";
 import { beginAgain, commitP99Us } from "./proposer.ts";
+import { leaseHolds, leaseRuns, leasesHold, mapOf, othersOf } from "./queries.ts";
 import { putVote } from "./records.ts";
 import { firstOrRoom, hearRoom } from "./space.ts";
 import { demote, ELECT_TIMER, fall, RENEW_TIMER, see } from "./standing.ts";
-import {
-  enter,
-  type Leading,
-  leaseHolds,
-  leaseRuns,
-  leasesHold,
-  mapOf,
-  othersOf,
-  type PaxosState,
-  refuse,
-  scopeOf,
-  send,
-  type Turn,
-  writeVote,
-} from "./state.ts";
+import { enter, type Leading, type PaxosState, type Turn } from "./state.ts";
 
 /**
  * A leader steps down after this many lease periods without a majority's leases, so that another

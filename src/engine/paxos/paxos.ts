@@ -31,6 +31,7 @@ import {
 } from "./clients.ts";
 import type { Member } from "./cluster-map.ts";
 import { choose as chooseFound, onCollectTimer, onLast, onPromiseStored } from "./collector.ts";
+import { moveAhead, refuse, scopeOf } from "./effects.ts";
 import { join, onAck, onElect, onElectRefused, onElectTimer, onVictory } from "./elector.ts";
 import {
   advanceHandover,
@@ -67,6 +68,7 @@ import {
   TELL_TIMER,
   tell,
 } from "./proposer.ts";
+import { isSettled, leaseHolds, leasesHold, othersOf } from "./queries.ts";
 import { load, loadVotes } from "./records.ts";
 import { knownOf } from "./remembered.ts";
 import { checkFormats } from "./services/formats.ts";
@@ -84,19 +86,7 @@ import {
   RENEW_TIMER,
   see,
 } from "./standing.ts";
-import {
-  enter,
-  isSettled,
-  leaseHolds,
-  leasesHold,
-  moveAhead,
-  othersOf,
-  type PaxosEffect,
-  type PaxosState,
-  refuse,
-  scopeOf,
-  type Turn,
-} from "./state.ts";
+import { enter, type PaxosEffect, type PaxosState, type Turn } from "./state.ts";
 import { trimInFlight } from "./trim.ts";
 
 const SPACE_TIMER = "space";

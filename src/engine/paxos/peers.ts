@@ -13,21 +13,12 @@ import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { accept } from "./acceptor.ts";
 import { ballotText, compareBallots } from "./ballot.ts";
 import { isNonVoter, memberOf } from "./cluster-map.ts";
+import { refuse, scopeOf, send, writeVote } from "./effects.ts";
+import { canVote, newestMap, othersOf, selfOf } from "./queries.ts";
 import { decodedEntry } from "./records.ts";
 import { knownOf } from "./remembered.ts";
 import { fall } from "./standing.ts";
-import {
-  canVote,
-  newestMap,
-  othersOf,
-  type PaxosState,
-  refuse,
-  scopeOf,
-  selfOf,
-  send,
-  type Turn,
-  writeVote,
-} from "./state.ts";
+import type { PaxosState, Turn } from "./state.ts";
 
 /** The newest version that this disk holds, accepted or chosen. */
 export const topOf = ({ last, accepted }: PaxosState): number => Math.max(last, ...accepted.keys());

@@ -25,7 +25,18 @@ import {
   nonVotersOf,
   putMap,
 } from "./cluster-map.ts";
+import { moveAhead, scopeOf, send } from "./effects.ts";
 import { hasLagRoomForClients, learn } from "./history.ts";
+import {
+  isSettled,
+  leaseHolds,
+  leasesHold,
+  mapFor,
+  mapOf,
+  newestMap,
+  othersOf,
+  selfOf,
+} from "./queries.ts";
 import { entryOf } from "./records.ts";
 import { remember } from "./remembered.ts";
 import type { Outcome } from "./services/command.ts";
@@ -34,23 +45,7 @@ import { viewAt } from "./services/view.ts";
 import { silenceText } from "./silence.ts";
 import { admit, affordableOps, isMajorityTight, NO_ROOM, useRoom } from "./space.ts";
 import { fall, see, WRITING_MAX } from "./standing.ts";
-import {
-  type Entry,
-  isSettled,
-  type Leading,
-  leaseHolds,
-  leasesHold,
-  mapFor,
-  mapOf,
-  moveAhead,
-  newestMap,
-  othersOf,
-  type PaxosState,
-  scopeOf,
-  selfOf,
-  send,
-  type Turn,
-} from "./state.ts";
+import type { Entry, Leading, PaxosState, Turn } from "./state.ts";
 import { dueTrim, trimFacts } from "./trim.ts";
 
 const IN_FLIGHT_MAX = 4;

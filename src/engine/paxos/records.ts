@@ -15,9 +15,10 @@ import { bytes, type Infer, u32, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
 import { type Ballot, compareBallots, NO_BALLOT } from "./ballot.ts";
 import { type ClusterMap, configMap, decodeMap } from "./cluster-map.ts";
+import { unappliedAt } from "./queries.ts";
 import { loadMemory } from "./remembered.ts";
 import { emptyLayer } from "./services/layer.ts";
-import { type Entry, type PaxosState, unappliedAt } from "./state.ts";
+import type { Entry, PaxosState } from "./state.ts";
 
 /**
  * Number of newest versions whose hash chain is checked at start. A torn or swapped store shows

@@ -4,7 +4,8 @@
  */
 import type { NodeId } from "../base/ids.ts";
 import type { Member } from "./cluster-map.ts";
-import { leaseHolds, othersOf, type PaxosState } from "./state.ts";
+import { leaseHolds, othersOf } from "./queries.ts";
+import type { PaxosState } from "./state.ts";
 
 /**
  * A member counts as silent after this many lease periods. One may pass during a normal election.

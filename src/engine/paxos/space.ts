@@ -9,10 +9,11 @@ import { decodeBatch } from "../store/batch.ts";
 import { lastOp, versionOps } from "../store/versions.ts";
 import { type Answer, refused } from "../wire/messages.ts";
 import { majorityOf } from "./cluster-map.ts";
+import { leaseHolds, othersOf } from "./queries.ts";
 import type { Command } from "./services/command.ts";
 import { emptyLayer, lay, opsOf } from "./services/layer.ts";
 import { bytesOf } from "./services/services.ts";
-import { type Leading, leaseHolds, othersOf, type PaxosState } from "./state.ts";
+import type { Leading, PaxosState } from "./state.ts";
 
 /** A value is stored under its key, in its version, and for a while in the journal. */
 const COPY_COUNT = 3;

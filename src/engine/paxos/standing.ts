@@ -8,19 +8,9 @@ import { CLOCK_MARGIN } from "../base/effects.ts";
 import { type Ballot, compareBallots } from "./ballot.ts";
 import { dropHeldBack, unask } from "./clients.ts";
 import { anyMemberOf, memberOf } from "./cluster-map.ts";
-import {
-  canVote,
-  enter,
-  leaseRuns,
-  newestMap,
-  othersOf,
-  type PaxosState,
-  type Refusal,
-  refuse,
-  scopeOf,
-  send,
-  type Turn,
-} from "./state.ts";
+import { type Refusal, refuse, scopeOf, send } from "./effects.ts";
+import { canVote, leaseRuns, newestMap, othersOf } from "./queries.ts";
+import { enter, type PaxosState, type Turn } from "./state.ts";
 
 export const ELECT_TIMER = "elect";
 export const RENEW_TIMER = "renew";

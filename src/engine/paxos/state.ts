@@ -3,71 +3,19 @@
  * `Turn`, changes the state in place and appends its effects. Fields that are on disk say so. All
  * others are lost with the process, and safety does not depend on them.
  */
-import { u64be } from "../base/bytes.ts";
-import { answer, mark } from "../base/effect-list.ts";
-import type { Batch, Effect, Op, Snapshot } from "../base/effects.ts";
+
+import type { Batch, Effect, Snapshot } from "../base/effects.ts";
 import type { Hash, NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
-import { acceptsKeys } from "../store/keys.ts";
 import { ZERO_HASH } from "../store/versions.ts";
 import type { Answer, Request } from "../wire/messages.ts";
 import { type Ballot, NO_BALLOT } from "./ballot.ts";
-import {
-  birthCounts,
-  type ClusterMap,
-  configMap,
-  type Member,
-  majorityOf,
-  memberOf,
-} from "./cluster-map.ts";
-import { type Memory, takeUnwritten } from "./remembered.ts";
+import { type ClusterMap, configMap, type Member } from "./cluster-map.ts";
+import type { PaxosConfig } from "./config.ts";
+import type { Memory } from "./remembered.ts";
 import type { Call, Command, Outcome } from "./services/command.ts";
 import { emptyLayer, type Layer } from "./services/layer.ts";
 import type { Service } from "./services/services.ts";
-
-export type PaxosTiming = {
-  /** The leader counts from sending, minus the margin; a follower counts from receipt. */
-  readonly leaseMs: number;
-  readonly renewMs: number;
-  /** Timeout after which an undecided election is retried. */
-  readonly electMs: number;
-  readonly collectMs: number;
-  /** Timeout of a client request. */
-  readonly requestMs: number;
-  /**
-   * A new leader does not trim for this long, by which time its predecessor's holds have expired.
-   */
-  readonly trimWaitMs: number;
-};
-
-export const PAXOS_TIMING: PaxosTiming = {
-  leaseMs: 1_000,
-  renewMs: 300,
-  electMs: 250,
-  collectMs: 1_000,
-  requestMs: 5_000,
-  trimWaitMs: 60_000,
-};
-
-export type PaxosConfig = {
-  /** The first 8 bytes of the cluster ID. */
-  readonly cluster: Uint8Array;
-  readonly self: NodeId;
-  /** The disk ID: random, created with the data directory. */
-  readonly birth: Uint8Array;
-  /** The disk is a backup that has not been recovered, so it has no vote. */
-  readonly isBackup?: boolean;
-  /** The cluster map of version 0. */
-  readonly members: readonly Member[];
-  readonly timing: PaxosTiming;
-  /** A trim keeps at least this many versions (`paxos_min`). */
-  readonly keepCount: number;
-  /**
-   * How many chosen versions may wait to be applied. A killed node loses them, so trimming keeps
-   * them for its return.
-   */
-  readonly lagCount: number;
-};
 
 /**
  * A chosen version that waits to be applied. It has few fields, because there are thousands and the
@@ -443,187 +391,9 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
   };
 }
 
-// ------------------------------------------------------------------ queries
-
-/** A chosen version that is not applied. */
-export const unappliedAt = ({ unapplied }: PaxosState, version: number): Chosen | undefined =>
-  unapplied[version - (unapplied[0]?.version ?? 0)];
-
-export const selfOf = (state: PaxosState): Member | null => memberOf(state.map, state.config.self);
-
-/** Members other than this node: nobody sends to itself. */
-export const othersOf = ({ map, config }: PaxosState): readonly Member[] =>
-  map.members.filter(({ id }) => id !== config.self);
-
-/** Whether this node's disk counts, and nothing is in doubt about it. */
-export function canVote(state: PaxosState): boolean {
-  const self = selfOf(state);
-  return (
-    state.phase !== "syncing" &&
-    !state.isInDoubt &&
-    !state.isRegressed &&
-    state.config.isBackup !== true &&
-    self !== null &&
-    birthCounts(state.map, self.number, state.config.birth)
-  );
-}
-
-export const leaseRuns = ({ lease }: PaxosState, upMs: number): boolean =>
-  lease !== null && lease.untilMs > upMs;
-
-/** Whether a planned change of leader is under way, or has just ended. */
-export const isInSuccession = ({ succession }: PaxosState, upMs: number): boolean =>
-  succession !== null && succession.untilMs > upMs;
-
-export const isSuccessor = (state: PaxosState, { number }: Member, upMs: number): boolean =>
-  isInSuccession(state, upMs) && state.succession?.number === number;
-
 /** `number` is null if only the resignation is known. */
 export function expectSuccessor({ state, upMs }: Turn, number: number | null): void {
   state.succession = { number, untilMs: upMs + state.config.timing.leaseMs };
-}
-
-/** The newest known cluster map: chosen, or proposed by this leader. */
-export const newestMap = ({ leading, map }: PaxosState): ClusterMap =>
-  leading?.maps.at(-1)?.map ?? map;
-
-/**
- * The map in which to look up a peer: the newest, or the chosen one for a member that is being
- * removed, whose vote the removal may need.
- */
-export const mapOf = (state: PaxosState, peer: NodeId): ClusterMap =>
-  memberOf(newestMap(state), peer) === null ? state.map : newestMap(state);
-
-/** The map that decides a version: the newest one from a lower version. */
-export const mapFor = ({ leading, map }: PaxosState, version: number): ClusterMap =>
-  leading?.maps.findLast((each) => each.version < version)?.map ?? map;
-
-/**
- * Whether this is the cluster's first settled leader: a majority had neither chosen nor accepted
- * anything, so no hold was ever granted.
- */
-export const isFirstReign = ({ ownVersion }: Leading): boolean => ownVersion === 1;
-
-export const isSettled = ({ leading, last }: PaxosState): boolean =>
-  leading !== null && last >= leading.ownVersion;
-
-/** Whether a member's lease holds at this moment, as the leader counts it. */
-export const leaseHolds = (
-  { heldUntilMs }: Leading,
-  { number }: Pick<Member, "number">,
-  upMs: number,
-): boolean => (heldUntilMs.get(number) ?? 0) > upMs;
-
-/** Whether a majority's leases hold at this moment, this member's own included. */
-export function leasesHold({ leading, map, config }: PaxosState, upMs: number): boolean {
-  if (leading === null) return false;
-  let count = 0;
-  for (const member of map.members)
-    if (member.id === config.self || leaseHolds(leading, member, upMs)) count++;
-  return count >= majorityOf(map);
-}
-
-// ------------------------------------------------------------------ effects
-
-/**
- * The fields of every Paxos message. BEGIN and ACCEPT list them explicitly, to save each put the
- * cost of a spread.
- */
-export const scopeOf = ({
-  config,
-  epoch,
-}: PaxosState): {
-  readonly cluster: Uint8Array;
-  readonly epoch: number;
-  readonly birth: Uint8Array;
-} => ({
-  cluster: config.cluster,
-  epoch,
-  birth: config.birth,
-});
-
-export function send({ state, out, upMs }: Turn, to: NodeId, body: Request): number {
-  if (!state.unansweredMs.has(to)) state.unansweredMs.set(to, upMs);
-  const requestId = ++state.lastRequestId;
-  out.push({ kind: "send", to, requestId, body });
-  return requestId;
-}
-
-/** The reasons for which a member refuses a request. */
-export type Refusal =
-  | "stranger"
-  | "synchronizing"
-  | "quiet"
-  | "leased"
-  | "behind"
-  | "promised"
-  | "epoch"
-  | "rank"
-  | "gap"
-  | "stale"
-  | "trimmed"
-  | "not-leader"
-  | "resigned"
-  | "unfit"
-  | "busy";
-
-export function refuse(turn: Turn, id: number, why: Refusal, text: string): void {
-  const { state } = turn;
-  mark(turn, `paxos.${why}`, text);
-  const { promised, first, last } = state;
-  answer(turn, id, {
-    kind: "paxos.refused",
-    ...scopeOf(state),
-    why,
-    promised,
-    first,
-    last,
-    leader: state.leader ?? "",
-  });
-}
-
-/**
- * Commits this member's vote state, along with what it remembers of its peers. Effects listed after
- * it wait for it. It also deletes the accepted rows of applied versions, which are redundant by
- * then.
- */
-export function writeVote({ state, out, upMs }: Turn, purpose: Purpose, rows: Batch): void {
-  const batch: Op[] = [];
-  if (state.applied > state.dropped && !state.isRegressed) {
-    batch.push(
-      {
-        op: "delRange",
-        key: acceptsKeys.accepted(0),
-        end: acceptsKeys.accepted(state.applied + 1),
-      },
-      { op: "put", key: acceptsKeys.applied(), value: u64be(state.applied) },
-    );
-    state.dropped = state.applied;
-  }
-  for (const row of rows) batch.push(row);
-  takeUnwritten(state.memory, batch);
-  out.push({ kind: "write", ticket: ticketOf(state, purpose, upMs), db: "accepts", batch });
-}
-
-/**
- * Moves the effects from index `from` on ahead of this step's writes. They depend on none of them,
- * and a write may stall or be rejected.
- */
-export function moveAhead({ out }: Turn, from: number): void {
-  if (from === out.length) return;
-  const write = out.findIndex(({ kind }) => kind === "write");
-  if (write >= 0 && write < from) out.splice(write, 0, ...out.splice(from));
-}
-
-/** One commit of chosen versions to the store. It waits for no vote, and no vote for it. */
-export function writeApply({ state, out, upMs }: Turn, upTo: number, batch: Batch): void {
-  const ticket = ticketOf(state, { kind: "apply", upTo }, upMs);
-  out.push({ kind: "write", ticket, db: "replicated", batch });
-}
-
-function ticketOf(state: PaxosState, purpose: Purpose, sinceMs: number): number {
-  state.writing.set(++state.lastTicket, { purpose, sinceMs });
-  return state.lastTicket;
 }
 
 export function enter(turn: Turn, next: Phase): void {

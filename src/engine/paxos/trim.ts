@@ -9,10 +9,11 @@ import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { NUMBERED_MAX, putNumber } from "../store/versions.ts";
+import { isFirstReign, isSettled, leasesHold } from "./queries.ts";
 import { firstRowSince, historyVersion, type Service } from "./services/services.ts";
 import { type View, viewAt } from "./services/view.ts";
 import { isMajorityTight, TIGHT_COUNT } from "./space.ts";
-import { isFirstReign, isSettled, leasesHold, type PaxosState, type Turn } from "./state.ts";
+import type { PaxosState, Turn } from "./state.ts";
 
 /** A trim is worth a proposal only once this many versions beyond `keepCount` exist. */
 const slackOf = (keepCount: number): number => Math.ceil(keepCount / 2);

@@ -5,7 +5,7 @@
 
 import { logArea, mergeArea, promotionArea, witnessArea } from "./log/area.ts";
 import { auditArea, nodeArea } from "./node/area.ts";
-import { tableArea } from "./s3/area.ts";
+import { s3Area } from "./s3/area.ts";
 import type { Area } from "./story/area.ts";
 import { syncArea } from "./sync/area.ts";
 import { snapshotArea, volumeArea } from "./volume/area.ts";
@@ -16,7 +16,7 @@ export const areas: readonly Area[] = [
   promotionArea,
   witnessArea,
   syncArea,
-  tableArea,
+  s3Area,
   volumeArea,
   snapshotArea,
   nodeArea,

@@ -229,3 +229,15 @@ function replicatedOwner(raw: Uint8Array): { owner: string; what: string } {
   const what = /^[a-z]+/.exec(rest)?.[0]; // a version's number begins with a zero
   return { owner, what: what ?? (owner === "paxos" ? "version" : "row") };
 }
+
+/**
+ * The first key after all keys with this prefix. The prefix starts with letters, so it never
+ * overflows.
+ */
+export function endOf(prefix: Uint8Array): Uint8Array {
+  let length = prefix.length;
+  while (prefix[length - 1] === 0xff) length--;
+  const end = prefix.slice(0, length);
+  end[length - 1] = (end[length - 1] as number) + 1;
+  return end;
+}

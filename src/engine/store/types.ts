@@ -1,6 +1,6 @@
 /**
  * The store contract: an ordered map of byte strings with atomic, durable batches and stable
- * snapshots (docs/design/storage.md). `store/lmdb.ts` and `store/memory.ts` implement it, and
+ * snapshots (docs/design/storage.md). `store/lmdb/store.ts` and `store/memory.ts` implement it, and
  * `test/contract/store.ts` tests both.
  */
 import type { Batch, CopiedRows, Row } from "../base/effects.ts";

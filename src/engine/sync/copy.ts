@@ -11,12 +11,12 @@ import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { RequestOf } from "../wire/messages.ts";
 import { abandon } from "./abandon.ts";
+import { begin, chunkAck, isOurs } from "./begin.ts";
 import { walkOn } from "./delta.ts";
 import { afterCopy } from "./finish.ts";
 import { countRows } from "./packer.ts";
 import { count } from "./progress.ts";
 import { type CursorRow, runningDigest, syncRows } from "./records.ts";
-import { begin, chunkAck, isOurs } from "./requester.ts";
 import { MIB, scopeOf, type Turn, type WaitingChunk, write } from "./state.ts";
 
 /** Byte limit for the chunks of one commit. A larger fsync would delay all other writers. */

@@ -13,8 +13,9 @@ import { finishDigest } from "../store/digest.ts";
 import { hashOf, historyIn, NUMBERED_MAX, numberedSpan } from "../store/versions.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { abandon, closeScan, forget } from "./abandon.ts";
+import { chunkAck } from "./begin.ts";
+import { probe } from "./probe.ts";
 import { applyOps, decodeNext, syncRows } from "./records.ts";
-import { chunkAck, probe } from "./requester.ts";
 import { newScan, scanOn } from "./scan.ts";
 import { enterRequester, scopeOf, send, type Turn, timingOf, write } from "./state.ts";
 

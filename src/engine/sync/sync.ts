@@ -13,10 +13,12 @@ import { historyIn } from "../store/versions.ts";
 import type { Answer, Request } from "../wire/messages.ts";
 import { syncRequests } from "../wire/sync-messages.ts";
 import { abandon } from "./abandon.ts";
+import { isOurs, onAlive, onKeep, onStart } from "./begin.ts";
 import { onChunk, onCopied } from "./copy.ts";
 import { askAgain, onRangeDigests, onRangeRows, onWalkTimer } from "./delta.ts";
 import { onFinished, onRecent, onReplayed, onScan, onVerify, replayAgain } from "./finish.ts";
 import { onHoldFacts, onHoldRelease, onHoldRenew, onHoldReq, onHoldTimer } from "./hold.ts";
+import { decide, probe } from "./probe.ts";
 import { endWrite } from "./progress.ts";
 import {
   GIVEN_UP,
@@ -31,17 +33,11 @@ import { onRangeAsk, onTreeScan, replyRange } from "./ranges.ts";
 import {
   abstains,
   confirmLater,
-  decide,
-  isOurs,
-  onAlive,
   onCleared,
   onFlagged,
   onGrant,
-  onKeep,
   onProbeReply,
-  onStart,
   onWithdrawn,
-  probe,
   reload,
   startRequester,
 } from "./requester.ts";

@@ -118,7 +118,7 @@ export class LocalMirrors {
     const isCurrent = (node: NodeId): boolean =>
       releases.of(node, () => this.checkFormat()) === "current";
     this.mayUpgrade =
-      this.all().some(({ open }) => open?.store.table.hasLayers === true) ||
+      this.all().some(({ open }) => open?.store.table.hasSlots === true) ||
       host.members().filter(isCurrent).length === host.members().length;
   }
 

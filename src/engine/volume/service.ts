@@ -3,17 +3,17 @@
  * Deleting a volume leaves a tombstone. Nodes remove a mirror's files only on that evidence,
  * never because a map is missing: the store may have been restored from an older backup.
  */
+
 import { concatBytes } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
 import { behind, type Effected, type Service } from "../paxos/services/services.ts";
 import type { View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type Request, type RequestOf, refused } from "../wire/messages.ts";
-import { record } from "../wire/record.ts";
-import { formatOf, VOLUMES_MAX, type VolumeMap, volumeMapField } from "../wire/volume-messages.ts";
+import { formatOf, VOLUMES_MAX, type VolumeMap } from "../wire/volume-messages.ts";
 import { clonesOf, snapshotOf, treeOf } from "./layers/tree.ts";
+import { mapRow } from "./stored-map.ts";
 
-const mapRow = record("volume map", { map: volumeMapField });
 /** A store has a format from the first map on that needs it. */
 const FORMAT = 3;
 const FORMAT_KEY = replicatedKeys.serviceFormat("volume");

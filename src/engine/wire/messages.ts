@@ -24,7 +24,7 @@ import {
   u53,
 } from "./codec.ts";
 import { paxosAnswers, paxosRequests } from "./paxos-messages.ts";
-import { tableAnswers, tableRequests } from "./s3-messages.ts";
+import { s3Answers, s3Requests } from "./s3-messages.ts";
 import { syncAnswers, syncRequests } from "./sync-messages.ts";
 import { volumeAnswers, volumeRequests } from "./volume-messages.ts";
 
@@ -92,7 +92,7 @@ export const requests = messages({
   ...paxosRequests,
   ...syncRequests,
   ...volumeRequests,
-  ...tableRequests,
+  ...s3Requests,
 });
 export type Request = MessageOf<typeof requests>;
 export type RequestOf<Kind extends Request["kind"]> = Extract<Request, { kind: Kind }>;
@@ -182,7 +182,7 @@ export const answers = messages({
   ...paxosAnswers,
   ...syncAnswers,
   ...volumeAnswers,
-  ...tableAnswers,
+  ...s3Answers,
 });
 export type Answer = MessageOf<typeof answers>;
 export type AnswerOf<Kind extends Answer["kind"]> = Extract<Answer, { kind: Kind }>;

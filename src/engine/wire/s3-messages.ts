@@ -1,6 +1,6 @@
 /**
  * The messages of the S3 service, tags 220 to 250. `table.command` carries one metadata change to
- * the Paxos leader (`table/commands.ts` has its body). `chunk.*` moves object data between a
+ * the Paxos leader (`s3/metadata/commands.ts` has its body). `chunk.*` moves object data between a
  * gateway and the chunk stores, on links of their own.
  */
 import { fromHex, toHex } from "../base/bytes.ts";
@@ -51,7 +51,7 @@ const block = bytes(BLOCK_BYTES_MAX);
 /** `error` is an S3 error code, or empty. `versionId` is empty in a bucket without versioning. */
 const effect = { error: text(64), versionId: text(16), isMarker: flag };
 
-export const tableRequests = {
+export const s3Requests = {
   "table.command": [220, { body: bytes(COMMAND_BYTES_MAX) }],
   /** Answered once this replica has the leader's newest version, or `minVersion` if `local`. */
   "table.read": [221, { local: flag, minVersion: u53 }],
@@ -74,7 +74,7 @@ export const tableRequests = {
   "chunk.clock": [231, {}],
 } as const;
 
-export const tableAnswers = {
+export const s3Answers = {
   "table.done": [
     240,
     { stamp: u53, timeMs: u53, ...effect, items: list(struct(effect), DELETE_COUNT_MAX) },

@@ -54,9 +54,9 @@ export const volumeSyncMutants: readonly Mutant[] = [
     "false",
   ]),
   bug("sweep-before-sync", POWER_CUT, ["extents", "offset >= synced()", "false"]),
-  bug("newer-layer-stored", POWER_CUT, [
+  bug("newer-slot-stored", POWER_CUT, [
     "block-table",
-    "stored.layers[index] = before.layers[index] as number;",
+    "stored.slots[index] = before.slots[index] as number;",
     ";",
   ]),
   bug("placed-data-not-checked", POWER_CUT, [

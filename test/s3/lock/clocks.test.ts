@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import type { NodeId } from "../../../src/engine/base/ids.ts";
-import { deletionOf, type TableCommand } from "../../../src/engine/s3/metadata/commands.ts";
+import { deletionOf, type S3Command } from "../../../src/engine/s3/metadata/commands.ts";
 import { DAY_MS } from "../../../src/engine/s3/metadata/lifecycle.ts";
 import { listVersions } from "../../../src/engine/s3/metadata/listing.ts";
 import {
@@ -12,7 +12,7 @@ import {
   versionIdOf,
 } from "../../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../../src/engine/sim/s3/clients.ts";
-import { TableScene } from "../../../src/engine/sim/s3/scene.ts";
+import { S3Scene } from "../../../src/engine/sim/s3/scene.ts";
 import { runFor } from "../../../src/engine/sim/world/steer.ts";
 import { DELETE, PLAIN } from "../master.ts";
 
@@ -31,7 +31,7 @@ const EXPIRES_ALL = {
 };
 
 /** Two versions of `k`, each retained for five days, under a rule that expires them after one. */
-class Vault extends TableScene {
+class Vault extends S3Scene {
   private readonly named = { by: "", bucket: "vault", bucketId: 0 };
 
   constructor(nodeCount: number) {
@@ -79,7 +79,7 @@ class Vault extends TableScene {
     runFor(this.world, 1_500);
   }
 
-  private commit(via: NodeId, command: TableCommand): string | null {
+  private commit(via: NodeId, command: S3Command): string | null {
     const asked = this.clients.operate(via, command.kind, function* (table) {
       try {
         const { error, items } = yield* table.commit(command);

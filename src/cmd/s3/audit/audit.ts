@@ -1,11 +1,12 @@
 /**
  * `cairn s3 audit`: checks a bucket against the log, with no trust in the cluster.
  */
+
 import { EngineError } from "../../../engine/base/errors.ts";
+import { counted } from "../../../engine/base/text.ts";
 import { givenId, idOption } from "../../../engine/client/audit/records.ts";
 import { auditBucket } from "../../../engine/client/audit/run.ts";
 import { readState, writeState } from "../../../engine/client/audit/state-file.ts";
-import { trustOf, trustOptions } from "../../../engine/client/audit/trust.ts";
 import { openLogAccess, urlSource } from "../../../engine/client/log.ts";
 import { newestSource } from "../../../engine/client/log-head.ts";
 import type { LogSource } from "../../../engine/log/format/verify.ts";
@@ -18,6 +19,7 @@ import {
   nodeOption,
   S3_ERRORS,
 } from "../address.ts";
+import { trustOf, trustOptions } from "./trust-options.ts";
 
 async function logOf(
   { cluster, timeoutMs }: Pick<Context, "cluster" | "timeoutMs">,
@@ -26,9 +28,6 @@ async function logOf(
   if (url !== undefined) return urlSource(httpUrl("--log-url", url).href, timeoutMs);
   return newestSource(await openLogAccess({ cluster, timeoutMs, options: { log: "main" } }));
 }
-
-const counted = (count: number, noun: string): string =>
-  `${count} ${noun}${count === 1 ? "" : "s"}`;
 
 export const s3Audit = command({
   name: "s3 audit",

@@ -6,7 +6,6 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fromUtf8 } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { givenId, idOption } from "../../../engine/client/audit/records.ts";
-import { trustOf, trustOptions } from "../../../engine/client/audit/trust.ts";
 import type { S3Client } from "../../../engine/client/s3.ts";
 import { leafHash } from "../../../engine/log/format/merkle.ts";
 import { openProof } from "../../../engine/log/format/proof-file.ts";
@@ -25,6 +24,7 @@ import {
   shown,
 } from "../address.ts";
 import { versionOption, versionQuery } from "../transfer.ts";
+import { trustOf, trustOptions } from "./trust-options.ts";
 
 /** An object of 10,000 parts has about 800 kB. */
 const PROOF_LIMIT = { of: "a proof", bytesMax: 4 * 1_024 * 1_024 };

@@ -5,9 +5,10 @@
  */
 import { joinBytes, letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { inOrder } from "../in-order.ts";
+import { inOrder } from "../../base/in-order.ts";
+import { random } from "../../node/os/random.ts";
 import { BlobIndex, entriesOf, type Pack } from "./blob-index.ts";
-import { type BlobId, type Keys, random } from "./keys.ts";
+import type { BlobId, Keys } from "./keys.ts";
 import {
   DAMAGED,
   INDEX,

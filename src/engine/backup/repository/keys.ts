@@ -2,9 +2,11 @@
  * The key of a repository (docs/design/backup.md): the file that holds it under a passphrase, and what
  * it does. Everything else in the repository is compressed and then sealed with it.
  */
+
 import { createHmac, scrypt } from "node:crypto";
 import { fromHex, letGo, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { random } from "../../node/os/random.ts";
 import { KEY_BYTES, seal, unseal } from "../../s3/api/data/cipher.ts";
 import { derive } from "../../s3/api/keys.ts";
 
@@ -21,9 +23,6 @@ type Cost = Readonly<Record<"N" | "r" | "p", number>>;
 
 /** Names a blob: 16 bytes in hex. */
 export type BlobId = string;
-
-export const random = (length: number): Uint8Array =>
-  crypto.getRandomValues(new Uint8Array(length));
 
 export class Keys {
   private readonly sealing: Uint8Array;

@@ -7,8 +7,8 @@
 import { readFileSync, readlinkSync } from "node:fs";
 import { hostname } from "node:os";
 import { EngineError } from "../../base/errors.ts";
+import { random } from "../../node/os/random.ts";
 import { codeOf } from "../../store/os/file-system.ts";
-import { random } from "./keys.ts";
 import type { StoredFile, Target } from "./target.ts";
 
 export const LOCKS = "locks/";

@@ -4,7 +4,7 @@
  * prune also helps a target that is full.
  */
 import { EngineError } from "../../base/errors.ts";
-import { inLanes } from "../in-order.ts";
+import { inLanes } from "../../base/in-order.ts";
 import { entriesOf, type Pack } from "./blob-index.ts";
 import type { Blobs } from "./blobs.ts";
 import { entriesIn } from "./lists.ts";

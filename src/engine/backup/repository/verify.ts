@@ -3,9 +3,9 @@
  * is marked, so that later backups do not rely on it.
  */
 
-import type { Progress } from "../../../cmd/backup/progress.ts";
 import { letGo } from "../../base/bytes.ts";
-import { inOrder } from "../in-order.ts";
+import { inOrder } from "../../base/in-order.ts";
+import type { Progress } from "../progress.ts";
 import { entriesOf } from "./blob-index.ts";
 import { entriesIn } from "./lists.ts";
 import { listsOf } from "./manifest.ts";

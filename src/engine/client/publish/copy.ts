@@ -4,8 +4,10 @@
  * sees one whose tiles are missing. An interrupted run leaves the old checkpoint, and the next run
  * continues from there.
  */
+
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { inLanes } from "../../base/in-order.ts";
 import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { verifyCheckpoint } from "../../log/format/log-key.ts";
 import { noteText, parseNote, type Vkey } from "../../log/format/note.ts";
@@ -89,6 +91,7 @@ async function copyOnce(target: Target, options: CopyOptions): Promise<Copied | 
   let files = 0;
   await inLanes(
     piecesOf(isNewOnly ? (old?.size ?? 0) : 0, checkpoint.size),
+    LANES,
     async ({ level, n }) => {
       const path = tilePath(level, n, tileWidth(level, n, checkpoint.size));
       if (await create(target, path, await tiles.file(level, n))) files++;
@@ -176,13 +179,4 @@ async function create(target: Target, path: string, bytes: Uint8Array): Promise<
     throw new EngineError("UNAVAILABLE", `${target.name}: another publisher is writing ${path}`);
   if (!equalBytes(stored.bytes, bytes)) throw conflict(target, `${path} exists with other bytes`);
   return false;
-}
-
-/** After a failure, waits for the work in flight and starts no more. */
-async function inLanes<T>(items: Generator<T>, work: (item: T) => Promise<void>): Promise<void> {
-  const lane = async (): Promise<void> => {
-    for (const item of items) await work(item); // leaving the loop ends the generator for all
-  };
-  for (const result of await Promise.allSettled(Array.from({ length: LANES }, lane)))
-    if (result.status === "rejected") throw result.reason;
 }

@@ -4,6 +4,7 @@
  * access. Never overwrites a file and never fixes its mode: a key that others could read must be
  * replaced.
  */
+
 import {
   closeSync,
   constants,
@@ -21,6 +22,7 @@ import { fromHex, fromUtf8, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { syncFolderNow } from "../../store/os/file-system.ts";
 import { keyPairOf, publicKeyText, SEED_BYTES } from "../../wire/identity.ts";
+import { random } from "../os/random.ts";
 
 const OTHERS_MODE = 0o077;
 
@@ -49,10 +51,7 @@ export function readSeedFile(path: string): Uint8Array {
 }
 
 /** A new random seed in a new file of mode 0600, whole and durable once it has its name. Throws NODE_EXISTS where there is a file. */
-export function createSeedFile(
-  path: string,
-  seed: Uint8Array = crypto.getRandomValues(new Uint8Array(SEED_BYTES)),
-): Uint8Array {
+export function createSeedFile(path: string, seed: Uint8Array = random(SEED_BYTES)): Uint8Array {
   const draft = `${path}.${process.pid}`;
   const file = createFile(draft);
   try {

@@ -3,13 +3,13 @@
  * of a cluster should have the same values.
  */
 
-import { DEFAULT_SETTINGS, type TableSettings } from "../../s3/chunks/ports.ts";
+import { DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/ports.ts";
 import { INLINE_BYTES_MAX } from "../../s3/metadata/schema.ts";
 import { choiceForm, countForm, flagForm, type TomlSection, textForm } from "./toml-section.ts";
 
 const YEAR_MS = 365 * 86_400_000;
 
-export type S3Config = TableSettings & {
+export type S3Config = S3Settings & {
   readonly reads: "linearizable" | "local";
   readonly domain: string | null;
   readonly signatureV2: boolean;

@@ -3,17 +3,13 @@
  * the store, so each part is looked up when a request needs it.
  */
 
-import {
-  type AdminReplica,
-  type AdminView,
-  answerAdmin,
-  type Health,
-  metricsAnswer,
-} from "../../admin/admin.ts";
+import { type AdminReplica, type AdminView, answerAdmin } from "../../admin/admin.ts";
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Health } from "../../http/health.ts";
 import { readEmptyBody } from "../../http/json-body.ts";
+import { metricsAnswer } from "../../http/metrics.ts";
 import {
   type HttpAnswer,
   type HttpHandler,

@@ -5,12 +5,12 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Metric } from "../../admin/admin.ts";
 import type { PinnedStore } from "../../admin/store-rows.ts";
 import { concatBytes, joinBytes, utf8, writeU32be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { eachOf, promised, type Task } from "../../host/task.ts";
 import { type JsonBody, missingField, readEmptyBody, readJsonBody } from "../../http/json-body.ts";
+import type { Metric } from "../../http/metrics.ts";
 import {
   type HttpAnswer,
   type HttpHandler,
@@ -20,7 +20,7 @@ import {
   NO_STORE,
 } from "../../http/types.ts";
 import { errorLine } from "../../kv/api/line.ts";
-import type { TableNode } from "../../s3/chunks/node.ts";
+import type { S3Node } from "../../s3/chunks/node.ts";
 import { catchUp } from "../../s3/chunks/ports.ts";
 import type { Span } from "../../s3/chunks/reader.ts";
 import { replicatedKeys } from "../../store/keys.ts";
@@ -247,7 +247,7 @@ function spansOf(body: JsonBody): Span[] {
   return spans;
 }
 
-function* readSpans(table: TableNode, spans: readonly Span[]): Task<Uint8Array> {
+function* readSpans(table: S3Node, spans: readonly Span[]): Task<Uint8Array> {
   const reads = spans.map((span) => ({ span, pieces: [] as Uint8Array[] }));
   yield* eachOf(reads, SPAN_WIDTH, function* ({ span, pieces }) {
     const reader = table.openReader([span]);

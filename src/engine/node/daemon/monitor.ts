@@ -3,9 +3,9 @@
  * need a clock: whether entries have waited too long for the merge, or versions for the disk.
  */
 
-import type { Metric } from "../../admin/admin.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type Signing, STALLED_MS, signingOf } from "../../health/signing.ts";
+import type { Metric } from "../../http/metrics.ts";
 import { logStatus } from "../../log/api/status.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
 import type { NodeConfig } from "../config/config.ts";

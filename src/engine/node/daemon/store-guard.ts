@@ -7,6 +7,7 @@
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
+import { shellWord } from "../../base/text.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { isDamage } from "../../store/lmdb/audit.ts";
 import { fileBytesOf } from "../../store/lmdb/file.ts";
@@ -25,7 +26,6 @@ import {
 } from "../disk/store-repair.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { pause } from "../os/pause.ts";
-import { shellWord } from "../os/start-command.ts";
 import type { Replica } from "../replica/replica.ts";
 import { probeMember } from "../replica/twin.ts";
 

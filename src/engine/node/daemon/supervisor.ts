@@ -4,8 +4,8 @@
  */
 import { FFIType } from "bun:ffi";
 import { closeSync } from "node:fs";
-import type { Health } from "../../admin/admin.ts";
 import { escapeLine } from "../../base/text.ts";
+import type { Health } from "../../http/health.ts";
 import { fromLibc } from "../../store/os/libc.ts";
 
 const LOOK_MS = 100;

@@ -3,8 +3,10 @@
  * cluster map records the disk ID that each member votes with, so a replacement disk cannot vote
  * until the map names it (docs/design/paxos.md).
  */
+
 import { EngineError } from "../../base/errors.ts";
 import { localKeys } from "../../store/keys.ts";
+import { random } from "../os/random.ts";
 import type { Disk } from "./disk.ts";
 
 export const BIRTH_BYTES = 8;
@@ -13,7 +15,7 @@ export const BIRTH_BYTES = 8;
 export async function keptBirth(disk: Disk): Promise<Uint8Array> {
   const known = storedBirth(disk);
   if (known !== null) return known;
-  const birth = crypto.getRandomValues(new Uint8Array(BIRTH_BYTES));
+  const birth = random(BIRTH_BYTES);
   await disk.write({ db: "local", batch: [{ op: "put", key: localKeys.birth(), value: birth }] });
   return birth;
 }

@@ -85,7 +85,7 @@ export async function writeCopy<Name extends string>(
 /**
  * Puts the copy in the data file's place. The lock file describes the old one, so it goes first.
  * Other processes that have the old file open keep reading it, and none opens the environment
- * meanwhile (store/lmdb-lock.ts). False, with nothing changed, if one is opening it now.
+ * meanwhile (store/lmdb/lock.ts). False, with nothing changed, if one is opening it now.
  */
 export function replaceByCopy(folder: string): boolean {
   const [from, to] = [join(folder, COPY_FOLDER, "data.mdb"), join(folder, "data.mdb")];

@@ -43,6 +43,7 @@ import { type Disk, openDisk } from "../disk/disk.ts";
 import { mustBeClearable } from "../disk/recheck.ts";
 import { type Driver, openDriver } from "../driver.ts";
 import { lockFile } from "../os/lock.ts";
+import { random } from "../os/random.ts";
 import { Silence } from "../os/silence.ts";
 
 export type OfflineMode = "full" | "resume" | "delta";
@@ -392,7 +393,7 @@ class OfflineCopy {
       self: self.name,
       birth: birthOf(disk, self.name),
       members,
-      nonce: crypto.getRandomValues(new Uint8Array(NONCE_BYTES)),
+      nonce: random(NONCE_BYTES),
       limits: DEFAULT_LIMITS,
       timing: TIMING,
       isResuming: this.mode === "resume",

@@ -34,7 +34,7 @@ import { foundIn, type View } from "../../paxos/services/view.ts";
 import type { Entry } from "../../paxos/state.ts";
 import { trimVersions } from "../../paxos/trim.ts";
 import { gcHoldRow, rowKeys } from "../../s3/metadata/schema.ts";
-import { tableService } from "../../s3/metadata/service.ts";
+import { s3Service } from "../../s3/metadata/service.ts";
 import { encodeBatch } from "../../store/batch.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import {
@@ -285,12 +285,12 @@ class Draft {
 
   /** Adds the first version after a recovery or a restore, above any that was used before. */
   leap(changesOf: (version: number) => readonly Op[]): Leap {
-    const hasStamps = this.rows.get(replicatedKeys.serviceLast(tableService.name)) !== undefined;
+    const hasStamps = this.rows.get(replicatedKeys.serviceLast(s3Service.name)) !== undefined;
     const leap = leapFrom(historyOf(this.rows).last, Date.now(), hasStamps);
     this.decide(
       (version) => [
         ...changesOf(version),
-        ...formatOps(tableService, this.view, version),
+        ...formatOps(s3Service, this.view, version),
         ...leapOps(this.view, leap),
       ],
       leap.version,

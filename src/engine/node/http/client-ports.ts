@@ -3,8 +3,8 @@
  * descriptors, and one TLS certificate, which SIGHUP reloads.
  */
 
-import type { Metric } from "../../admin/admin.ts";
 import { EngineError } from "../../base/errors.ts";
+import type { Metric } from "../../http/metrics.ts";
 import type { HttpHandler } from "../../http/types.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { tokenChanges } from "../config/security-config.ts";

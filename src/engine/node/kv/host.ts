@@ -3,6 +3,7 @@
  * and erasing history, which it does with or without that port. The code for the protocol is loaded
  * when the first client comes.
  */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { viewOf } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -20,6 +21,7 @@ import type { ClientPorts } from "../http/client-ports.ts";
 import { HTTP_LIMITS, type HttpServer, listenHttp } from "../http/server.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { bindable } from "../os/own-name.ts";
+import { random } from "../os/random.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 import type { Replica } from "../replica/replica.ts";
 
@@ -38,8 +40,6 @@ const LIMITS = {
   // Leaves room for a few answers of the largest size.
   unreadBytesMax: 256 * 1_024 * 1_024,
 };
-
-const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Array(bytes));
 
 export type EtcdParts = {
   readonly node: NodeConfig;

@@ -17,6 +17,7 @@ import {
   startClient,
 } from "../../wire/handshake.ts";
 import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
+import { random } from "../os/random.ts";
 import {
   CHANNEL_LIMITS,
   Channel,
@@ -62,8 +63,7 @@ export function identityKeys(identity: LinkIdentity): HandshakeKeys {
   return keys;
 }
 
-export const freshEphemeral = (): Uint8Array =>
-  crypto.getRandomValues(new Uint8Array(EPHEMERAL_SEED_BYTES));
+export const freshEphemeral = (): Uint8Array => random(EPHEMERAL_SEED_BYTES);
 
 const lengthOf = (pieces: readonly Uint8Array[]): number =>
   pieces.reduce((sum, piece) => sum + piece.length, 0);

@@ -3,6 +3,7 @@
  * the primary, and the care of `log/` (docs/design/log.md). Damage there never ends the node. The
  * core and the loop are stopped for a repair and started again, which to them is a restart.
  */
+
 import { join } from "node:path";
 import { assembleDaemon, type DaemonAnswer, type DaemonRequest } from "../../assembly/assemble.ts";
 import { toHex } from "../../base/bytes.ts";
@@ -22,6 +23,7 @@ import type { EventLog } from "../events/event-log.ts";
 import type { Marks } from "../events/marks.ts";
 import { MemberLinks } from "../link/member-links.ts";
 import { type Lock, lockFile } from "../os/lock.ts";
+import { random } from "../os/random.ts";
 import { type MergeChild, startMergeChild } from "./child.ts";
 import { LogCare, type LogService } from "./log-care.ts";
 import { isRebuilding, openLog } from "./log-files.ts";
@@ -259,7 +261,7 @@ export class LogHost implements LogService {
     const config: MergeConfig = {
       ...node.merge,
       // It names a new disk of the storage role, and one run of the daemon may begin several.
-      boot: toHex(crypto.getRandomValues(new Uint8Array(16))),
+      boot: toHex(random(16)),
       get storages() {
         return node.merge.storages; // the current ones: a removed node stores nothing for others
       },

@@ -1,5 +1,5 @@
 /**
- * Routes of the log port (docs/http-api.md). Reads go to gateway/loghttp.ts; `add` and `add-many`
+ * Routes of the log port (docs/http-api.md). Reads go to log/api/reads.ts; `add` and `add-many`
  * go to this node's storage role. `?wait=` holds the request until the entries are sequenced or
  * signed here. If the wait times out, the response is 202 with the receipts, never an error for
  * stored entries. `add-many?receipts=batch` returns one line per signed batch, from which each

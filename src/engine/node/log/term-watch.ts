@@ -8,6 +8,7 @@ import { assembleStep } from "../../assembly/assemble.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { shellWord } from "../../base/text.ts";
 import {
   PROMOTE_PATH,
   type Promoted,
@@ -33,7 +34,6 @@ import type { EventLog } from "../events/event-log.ts";
 import { fetchNode } from "../http/fetch-node.ts";
 import { fetchReason } from "../os/endpoint.ts";
 import { pause } from "../os/pause.ts";
-import { shellWord } from "../os/start-command.ts";
 import { bodyOf } from "../overview/gather.ts";
 import { removeOrderFiles } from "./log-files.ts";
 import type { LogHost } from "./log-host.ts";

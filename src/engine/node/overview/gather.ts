@@ -7,6 +7,7 @@
 import { PATIENCE_HEADER } from "../../admin/admin.ts";
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import { NOTHING, Reported } from "../../health/reported.ts";
+import type { Gathered, NodeReport } from "../../health/reports.ts";
 import { type Credentials, fetchNode, headersOf } from "../http/fetch-node.ts";
 import { fetchReason } from "../os/endpoint.ts";
 import { readStream } from "../os/read-whole.ts";
@@ -23,29 +24,6 @@ export type Source = {
   /** The body of a successful GET. Throws an EngineError. */
   get(path: string): Promise<string>;
 };
-
-export type NodeReport = {
-  readonly id: string;
-  readonly admin: string;
-  /** Why `/status` failed. The other fields are then empty. */
-  readonly error: EngineError | null;
-  readonly status: Reported;
-  readonly metrics: string;
-  readonly events: Reported;
-  /** Whom it cannot reach. Empty for an older release. */
-  readonly peers: Reported;
-};
-
-export type Gathered = {
-  readonly reports: readonly NodeReport[];
-  /** `/volumes` and `/s3/status` of one ready node. */
-  readonly volumes: Reported;
-  readonly s3: Reported;
-};
-
-/** The node runs, but the caller's token or trusted certificates do not fit it. */
-export const isRefusal = (error: EngineError | null): boolean =>
-  error?.code === "NOT_ALLOWED" || error?.code === "TLS_UNTRUSTED";
 
 export async function gather(sources: readonly Source[]): Promise<Gathered> {
   const answers = await Promise.all(

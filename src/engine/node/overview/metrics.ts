@@ -1,8 +1,9 @@
 /**
  * The health model as Prometheus metrics, for `GET /overview/metrics` (docs/monitoring.md).
  */
-import type { Metric } from "../../admin/admin.ts";
+
 import type { Overview, State } from "../../health/overview.ts";
+import type { Metric } from "../../http/metrics.ts";
 import { gauge } from "../report.ts";
 
 const LEVELS: Readonly<Record<State, number>> = { healthy: 0, degraded: 1, unavailable: 2 };

@@ -3,7 +3,7 @@
  * disk space, a leader, or an operator if there is no leader and this disk may not vote. It only
  * formats the state that the replica reports.
  */
-import type { Missing } from "../../admin/admin.ts";
+import type { Missing } from "../../http/health.ts";
 import type { SyncStatus } from "../../sync/status.ts";
 import type { Replica } from "./replica.ts";
 

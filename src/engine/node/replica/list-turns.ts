@@ -5,7 +5,7 @@
  * not queued here.
  */
 import type { AskReplica } from "../../kv/api/routes.ts";
-import { PAXOS_TIMING } from "../../paxos/state.ts";
+import { PAXOS_TIMING } from "../../paxos/config.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 
 const AT_ONCE = 2;

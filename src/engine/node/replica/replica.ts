@@ -3,6 +3,7 @@
  * (docs/design/paxos.md, docs/design/store-sync.md). It shares the daemon's disk but has its own
  * driver and links, so a vote never waits for a merge chunk. Only the replica uses the store.
  */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Pinned, PinnedStore } from "../../admin/store-rows.ts";
 import { StoreTrees } from "../../admin/store-trees.ts";
@@ -20,17 +21,14 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import type { AskReplica } from "../../kv/api/routes.ts";
 import type { AppliedStore } from "../../kv/api/watch.ts";
 import { anyMemberOf, type ClusterMap, invitationRow } from "../../paxos/cluster-map.ts";
+import { PAXOS_TIMING, type PaxosConfig } from "../../paxos/config.ts";
 import { LAG_COUNT } from "../../paxos/history.ts";
 import { factsOf, type ReplicaFacts } from "../../paxos/paxos.ts";
+import { isInSuccession } from "../../paxos/queries.ts";
 import { type View, viewAt } from "../../paxos/services/view.ts";
 import { silentMembers } from "../../paxos/silence.ts";
 import { voteless } from "../../paxos/standing.ts";
-import {
-  isInSuccession,
-  PAXOS_TIMING,
-  type PaxosConfig,
-  type PaxosState,
-} from "../../paxos/state.ts";
+import type { PaxosState } from "../../paxos/state.ts";
 import { type TrimFacts, trimFacts } from "../../paxos/trim.ts";
 import { acceptsKeys, replicatedKeys } from "../../store/keys.ts";
 import { hasGrown } from "../../sync/provider.ts";
@@ -44,6 +42,7 @@ import { BIRTH_BYTES, birthOf } from "../disk/birth.ts";
 import type { Disk } from "../disk/disk.ts";
 import { type Driver, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
+import { random } from "../os/random.ts";
 import { listsInTurn } from "./list-turns.ts";
 import { withRecentRows } from "./recent-rows.ts";
 import { ReplicaTrace } from "./trace.ts";
@@ -396,7 +395,7 @@ function paxosConfig(node: NodeConfig, birth: Uint8Array): PaxosConfig {
  * does not know it.
  */
 function syncConfig({ cluster, self, birth }: PaxosConfig, node: NodeConfig): SyncConfig {
-  const nonce = crypto.getRandomValues(new Uint8Array(NONCE_BYTES));
+  const nonce = random(NONCE_BYTES);
   const fixed = {
     cluster,
     self,

@@ -4,17 +4,18 @@
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Health, Metric, Missing } from "../../admin/admin.ts";
 import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { futureOf, promised, spawn } from "../../host/task.ts";
+import type { Health, Missing } from "../../http/health.ts";
+import type { Metric } from "../../http/metrics.ts";
 import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
 import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
 import { startAudits } from "../../s3/api/audit/work.ts";
 import { loadChecksums } from "../../s3/api/checksums.ts";
 import { Gateway } from "../../s3/api/gateway.ts";
-import { TableNode } from "../../s3/chunks/node.ts";
+import { S3Node } from "../../s3/chunks/node.ts";
 import { isUpgraded, isUsed } from "../../s3/metadata/format.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -24,10 +25,11 @@ import type { RequestTimes } from "../http/request-times.ts";
 import type { Entrance } from "../http/server.ts";
 import type { LogPort } from "../log/log-routes.ts";
 import { bindable } from "../os/own-name.ts";
+import { random } from "../os/random.ts";
 import { step } from "../replica/health.ts";
 import type { Replica } from "../replica/replica.ts";
 import { answerForLog, isForLog } from "./log-requests.ts";
-import { NodeTablePorts } from "./ports.ts";
+import { NodeS3Ports } from "./ports.ts";
 import { ClusterSecret } from "./secret.ts";
 import { listenS3, S3_LIMITS, type S3Server } from "./server.ts";
 
@@ -37,8 +39,6 @@ const UPGRADE_RETRY_MS = 5_000;
 /** Requests in progress get this long when the node stops, and when a new master withdraws. */
 const STOP_GRACE_MS = 2_000;
 const WITHDRAW_GRACE_MS = 30_000;
-
-const random = (length: number): Uint8Array => crypto.getRandomValues(new Uint8Array(length));
 
 export type S3Hooks = {
   readonly entrance: Entrance;
@@ -62,8 +62,8 @@ export class S3Host {
   private readonly draining = new Set<S3Server>();
   private server: S3Server | null = null;
   private port = 0;
-  private ports: NodeTablePorts | null = null;
-  private table: TableNode | null = null;
+  private ports: NodeS3Ports | null = null;
+  private table: S3Node | null = null;
   private isClosed = false;
 
   constructor(node: NodeConfig, hooks: S3Hooks) {
@@ -103,7 +103,7 @@ export class S3Host {
 
   open(disk: Disk, replica: Replica): void {
     const { hooks } = this;
-    const ports = new NodeTablePorts({
+    const ports = new NodeS3Ports({
       config: this.node,
       disk,
       replica,
@@ -116,7 +116,7 @@ export class S3Host {
       isGateOpen: () => this.server !== null && hooks.health().ready && !this.secret.isWrong(),
       setServing: (isServing) => futureOf(this.setServing(isServing)),
     });
-    const table: TableNode = new TableNode(ports);
+    const table: S3Node = new S3Node(ports);
     this.ports = ports;
     this.table = table;
     for (const work of [...table.start(), ...startAudits(this.gateway.servicesOf(table))])
@@ -193,12 +193,12 @@ export class S3Host {
   }
 
   /** Throws NOT_READY while the node is starting or stopping. */
-  openTable(): TableNode {
+  openTable(): S3Node {
     if (this.table === null) throw new EngineError("NOT_READY", "the chunk store is not open");
     return this.table;
   }
 
-  get lastCollect(): TableNode["lastCollect"] {
+  get lastCollect(): S3Node["lastCollect"] {
     return this.table?.lastCollect ?? null;
   }
 
@@ -247,7 +247,7 @@ export class S3Host {
   }
 
   /** The master upgrades the rows of a cluster that uses S3 as soon as every member reads them. */
-  private async upgradeRows({ ports, upgrader }: TableNode): Promise<void> {
+  private async upgradeRows({ ports, upgrader }: S3Node): Promise<void> {
     for (;;) {
       await sleep(UPGRADE_RETRY_MS, undefined, { ref: false });
       if (this.isClosed) return;

@@ -1,12 +1,12 @@
 /**
- * The real `TablePorts`: the common host, the database of small chunks, and the replica's rows.
+ * The real `S3Ports`: the common host, the database of small chunks, and the replica's rows.
  */
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type Future, futureOf } from "../../host/task.ts";
 import { allMembers, leavingOf } from "../../paxos/cluster-map.ts";
 import { CHUNKS_FOLDER } from "../../s3/chunks/chunks.ts";
-import type { SmallChunks, TablePorts, TableSettings } from "../../s3/chunks/ports.ts";
+import type { S3Ports, S3Settings, SmallChunks } from "../../s3/chunks/ports.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
@@ -17,18 +17,18 @@ import type { Replica } from "../replica/replica.ts";
 export const SMALL_BYTES_MAX = 64 * 1_024;
 
 type Options = Pick<HostOptions, "config" | "mark" | "halt"> &
-  Pick<TablePorts, "isGateOpen" | "setServing"> & {
+  Pick<S3Ports, "isGateOpen" | "setServing"> & {
     readonly disk: Disk;
     readonly replica: Replica;
     /** Asks this node's own chunk store. */
     answer(request: Request): Future<Answer>;
   };
 
-export class NodeTablePorts extends NodeHost implements TablePorts {
-  readonly settings: TableSettings;
+export class NodeS3Ports extends NodeHost implements S3Ports {
+  readonly settings: S3Settings;
   readonly small: SmallChunks;
-  readonly isGateOpen: TablePorts["isGateOpen"];
-  readonly setServing: TablePorts["setServing"];
+  readonly isGateOpen: S3Ports["isGateOpen"];
+  readonly setServing: S3Ports["setServing"];
   private readonly replica: Replica;
   private readonly answer: Options["answer"];
 

@@ -12,7 +12,7 @@ import type { Rotated, SecretView } from "../../s3/admin/routes.ts";
 import { KEY_BYTES, type Random } from "../../s3/api/data/cipher.ts";
 import { keyringFor, secretFor, secretRowOf } from "../../s3/api/data/secret-row.ts";
 import { ALL_RIGHTS, Keyring, secretIdOf } from "../../s3/api/keys.ts";
-import type { TableNode } from "../../s3/chunks/node.ts";
+import type { S3Node } from "../../s3/chunks/node.ts";
 import { catchUp, commit, scanPages } from "../../s3/chunks/ports.ts";
 import { isUpgraded } from "../../s3/metadata/format.ts";
 import {
@@ -38,7 +38,7 @@ export class ClusterSecret implements SecretView {
   private readonly node: NodeConfig;
   private readonly random: Random;
   private readonly note: (text: string) => void;
-  private table: TableNode | null = null;
+  private table: S3Node | null = null;
   /** Of the newest secret that this node has, right or wrong. */
   private held: Keyring | null = null;
   /** What its file is known to hold. */
@@ -86,7 +86,7 @@ export class ClusterSecret implements SecretView {
   }
 
   /** Runs until `close`. */
-  async follow(table: TableNode): Promise<void> {
+  async follow(table: S3Node): Promise<void> {
     this.table = table;
     for (let round = 0; this.table !== null; round++) {
       try {
@@ -102,7 +102,7 @@ export class ClusterSecret implements SecretView {
     this.table = null;
   }
 
-  async rotate(table: TableNode, acceptsLoss: boolean): Promise<Rotated> {
+  async rotate(table: S3Node, acceptsLoss: boolean): Promise<Rotated> {
     const { node, random } = this;
     await promised(table.upgrader.require());
     await promised(catchUp(table.ports));
@@ -155,7 +155,7 @@ export class ClusterSecret implements SecretView {
     this.held = (this.row && keyringFor(this.row, secrets)) ?? this.held;
   }
 
-  private async step(table: TableNode, round: number): Promise<void> {
+  private async step(table: S3Node, round: number): Promise<void> {
     const { ports } = table;
     if (this.isWrong()) await this.search(table);
     if (this.held === null && this.node.listen.s3 !== null) await this.fetchFirst(table);
@@ -174,7 +174,7 @@ export class ClusterSecret implements SecretView {
   }
 
   /** Looks for the secret that the store names. Returns the members that did not answer. */
-  private async search(table: TableNode): Promise<NodeId[]> {
+  private async search(table: S3Node): Promise<NodeId[]> {
     const { secrets, silent } = await this.askMembers(table);
     this.take(secrets);
     return silent;
@@ -187,7 +187,7 @@ export class ClusterSecret implements SecretView {
   }
 
   /** Records a secret as the cluster's, if it opens every access key and most members do not have another. */
-  private async agree(table: TableNode, keyring: Keyring): Promise<void> {
+  private async agree(table: S3Node, keyring: Keyring): Promise<void> {
     const ids = (await this.askMembers(table)).secrets.map(secretIdOf);
     if (2 * ids.filter((id) => id === keyring.id).length < ids.length) return;
     await promised(catchUp(table.ports));
@@ -200,7 +200,7 @@ export class ClusterSecret implements SecretView {
   }
 
   /** The access keys that the keyring cannot open. */
-  private async count({ ports }: TableNode, keyring: Keyring): Promise<number> {
+  private async count({ ports }: S3Node, keyring: Keyring): Promise<number> {
     let unreadable = 0;
     await promised(
       // biome-ignore lint/correctness/useYield: a page needs no waiting
@@ -217,7 +217,7 @@ export class ClusterSecret implements SecretView {
    * If every member says that it has no secret, the first member by name generates it. No other
    * node ever does, so a cluster cannot end up with two.
    */
-  private async fetchFirst(table: TableNode): Promise<void> {
+  private async fetchFirst(table: S3Node): Promise<void> {
     const { secrets, silent, first } = await this.askMembers(table);
     let [secret = null] = secrets;
     if (secret === null && silent.length === 0 && first !== undefined)
@@ -229,7 +229,7 @@ export class ClusterSecret implements SecretView {
     this.take([secret]);
   }
 
-  private async askMembers(table: TableNode) {
+  private async askMembers(table: S3Node) {
     const names = this.node.members.map(({ name }) => name).sort();
     const answers = await Promise.all(names.map((name) => this.ask(table, name, false)));
     return {
@@ -239,7 +239,7 @@ export class ClusterSecret implements SecretView {
     };
   }
 
-  private async ask({ ports }: TableNode, to: NodeId, create: boolean): Promise<Answer> {
+  private async ask({ ports }: S3Node, to: NodeId, create: boolean): Promise<Answer> {
     if (to === this.node.self.name) return this.answer(create);
     return promised(ports.call(to, { kind: "chunk.secret", create }));
   }

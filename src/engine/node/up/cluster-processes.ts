@@ -6,9 +6,9 @@
  */
 
 import { join } from "node:path";
-import type { Health } from "../../admin/admin.ts";
 import { EngineError, errorCodeOf, errorTable, isErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Health } from "../../http/health.ts";
 import { loadNode, type NodeConfig } from "../config/config.ts";
 import { readRunning } from "../config/running.ts";
 import { urlOf } from "../config/security-config.ts";

@@ -1,7 +1,7 @@
 /**
  * The volume metrics of a node (docs/volumes.md). Each volume is reported by its owner alone.
  */
-import type { Metric } from "../../admin/admin.ts";
+import type { Metric } from "../../http/metrics.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { type MirrorStatus, ownerStatus, type VolumeStatus } from "../../volume/status.ts";
 

@@ -4,9 +4,9 @@
  * bounded pieces.
  */
 
-import type { Metric } from "../../admin/admin.ts";
 import type { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Metric } from "../../http/metrics.ts";
 import { VolumeNode } from "../../volume/node.ts";
 import type { Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";

@@ -3,9 +3,10 @@
  * key's version is the version that wrote it. A version writes each key at most once, so `If-Match`
  * is exact.
  */
+
 import { compareBytes, comparePieces, concatBytes, piece } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
-import { replicatedKeys } from "../../store/keys.ts";
+import { endOf, replicatedKeys } from "../../store/keys.ts";
 import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
 import { KV_ROWS_MAX } from "../../wire/paxos-messages.ts";
 import type { Command } from "./command.ts";
@@ -95,16 +96,4 @@ function scan(
     rows.push({ key: userKeyOf(key), value, version });
   }
   return { kind: "kv.rows", rows, readVersion, more: false };
-}
-
-/**
- * The first key after all keys with this prefix. The prefix starts with letters, so it never
- * overflows.
- */
-export function endOf(prefix: Uint8Array): Uint8Array {
-  let length = prefix.length;
-  while (prefix[length - 1] === 0xff) length--;
-  const end = prefix.slice(0, length);
-  end[length - 1] = (end[length - 1] as number) + 1;
-  return end;
 }

@@ -4,10 +4,10 @@
  * Also the metrics of the S3 service.
  */
 
-import type { Health, Metric } from "../../admin/admin.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 import { type Future, promised, spawn, type Task } from "../../host/task.ts";
+import type { Health } from "../../http/health.ts";
 import {
   type BodyLimit,
   type JsonBody,
@@ -15,6 +15,7 @@ import {
   readEmptyBody,
   readJsonBody,
 } from "../../http/json-body.ts";
+import type { Metric } from "../../http/metrics.ts";
 import {
   type HttpAnswer,
   type HttpRequest,
@@ -34,7 +35,7 @@ import {
 } from "../api/keys.ts";
 import { backlogOf } from "../audit/backlog.ts";
 import { emptyCollect } from "../chunks/collector.ts";
-import type { TableNode } from "../chunks/node.ts";
+import type { S3Node } from "../chunks/node.ts";
 import { catchUp, commit, scanPages } from "../chunks/ports.ts";
 import { emptyCensus } from "../chunks/rebalance.ts";
 import { emptyRepair } from "../chunks/repair.ts";
@@ -59,13 +60,13 @@ export type SecretView = {
   keyring(): Keyring | null;
   /** Whether the store names a secret that this node does not have. */
   isWrong(): boolean;
-  rotate(table: TableNode, acceptsLoss: boolean): Promise<Rotated>;
+  rotate(table: S3Node, acceptsLoss: boolean): Promise<Rotated>;
 };
 
 export type S3View = {
   url(): string | null;
   health(): Health;
-  table(): TableNode | null;
+  table(): S3Node | null;
   readonly secret: SecretView;
   random(length: number): Uint8Array;
 };
@@ -130,7 +131,7 @@ export class S3Admin {
     throw new EngineError("NOT_FOUND", `${path}: there are ${[...this.routes.keys()].join(", ")}`);
   }
 
-  private get table(): TableNode {
+  private get table(): S3Node {
     const table = this.view.table();
     if (table === null) throw new EngineError("NOT_READY", "the node's store is not open");
     return table;
@@ -302,7 +303,7 @@ function jobOf(body: JsonBody): JobRequest {
 }
 
 export function s3Metrics(
-  table: TableNode,
+  table: S3Node,
   gateway: Gateway,
   isListening: boolean,
   isReady: boolean,

@@ -9,9 +9,9 @@ import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { bucketIn } from "../api/call.ts";
 import { isBucketName } from "../api/request.ts";
-import type { TableNode } from "../chunks/node.ts";
+import type { S3Node } from "../chunks/node.ts";
 import { catchUp } from "../chunks/ports.ts";
-import type { TableCommand } from "../metadata/commands.ts";
+import type { S3Command } from "../metadata/commands.ts";
 import { after, type Rows } from "../metadata/rows.ts";
 import {
   type Bucket,
@@ -39,7 +39,7 @@ function bucketNamed(rows: Rows, name: string | undefined): Bucket {
 }
 
 /** A page of bucket names. */
-export function* bucketNames({ ports }: TableNode, { after: last = "" }: Query): Task<object> {
+export function* bucketNames({ ports }: S3Node, { after: last = "" }: Query): Task<object> {
   if (last !== "" && !isBucketName(last))
     throw new EngineError("USAGE", "after must be the name of a bucket");
   yield* catchUp(ports);
@@ -50,7 +50,7 @@ export function* bucketNames({ ports }: TableNode, { after: last = "" }: Query):
 }
 
 export function* readUsage(
-  { ports }: TableNode,
+  { ports }: S3Node,
   { bucket: name, prefix = "", from = "" }: Query,
 ): Task<UsagePage> {
   const countedTo = from.length <= 4 * OBJECT_KEY_BYTES_MAX ? fromHex(from) : null;
@@ -80,7 +80,7 @@ export function* readUsage(
 }
 
 export function* setQuota(
-  table: TableNode,
+  table: S3Node,
   { bucket: name, quotaBytes }: QuotaRequest,
 ): Task<QuotaAnswer> {
   const { ports } = table;
@@ -92,7 +92,7 @@ export function* setQuota(
     isSet,
     usedBytes: usedBytesOf(kept() ?? UNCOUNTED),
   });
-  function* succeeds(command: TableCommand): Task<boolean> {
+  function* succeeds(command: S3Command): Task<boolean> {
     const { error } = yield* table.commit(command);
     if (error === "NoSuchBucket")
       throw new EngineError("NOT_FOUND", `the bucket ${name} was deleted`);

@@ -6,8 +6,8 @@
 import { promised } from "../../host/task.ts";
 import type { LogClient } from "../audit/log-client.ts";
 import { auditOf } from "../audit/trail.ts";
-import type { TableNode } from "../chunks/node.ts";
-import type { TableCommand } from "../metadata/commands.ts";
+import type { S3Node } from "../chunks/node.ts";
+import type { S3Command } from "../metadata/commands.ts";
 import type { Rows } from "../metadata/rows.ts";
 import { type Audit, type Bucket, bucketRow, rowKeys, versionOf } from "../metadata/schema.ts";
 import type { Done } from "../metadata/service.ts";
@@ -28,7 +28,7 @@ export const LONG_XML_BYTES_MAX = 4 * 1_024 * 1_024;
 export const BODY_BYTES_MAX = 5 * 1_024 ** 3;
 
 export type Services = {
-  readonly table: TableNode;
+  readonly table: S3Node;
   readonly log: LogClient;
   readonly keyring: Keyring;
   /** Whether Signature Version 2 is accepted. */
@@ -118,7 +118,7 @@ export class Call {
     });
   }
 
-  async commit(command: TableCommand): Promise<Done> {
+  async commit(command: S3Command): Promise<Done> {
     this.checkConnected();
     return this.checked(await promised(this.services.table.commit(command)));
   }

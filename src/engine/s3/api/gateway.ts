@@ -4,12 +4,12 @@
  * read. Access is denied unless something allows it. This layer knows no sockets.
  */
 
-import { type Health, retryAfterSeconds } from "../../admin/admin.ts";
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import { promised } from "../../host/task.ts";
+import { type Health, retryAfterSeconds } from "../../http/health.ts";
 import { LogClient, type LogRoles } from "../audit/log-client.ts";
-import type { TableNode } from "../chunks/node.ts";
+import type { S3Node } from "../chunks/node.ts";
 import { freshFor } from "../chunks/ports.ts";
 import { Permissions } from "./access/permissions.ts";
 import { AUTH_PARAMETERS, type Claim, claimOf, sigV2Refused, verify, verifyV2 } from "./auth.ts";
@@ -42,7 +42,7 @@ export type GatewayOptions = {
   readonly random: Services["random"];
   health(): Health;
   /** Null until the node's store is open. */
-  table(): TableNode | null;
+  table(): S3Node | null;
   logRoles(): LogRoles;
   /** Null unless the node has the cluster's current secret. */
   keyring(): Keyring | null;
@@ -96,7 +96,7 @@ export class Gateway {
   }
 
   /** For requests, and for background work that needs keys. */
-  servicesOf(table: TableNode): Services {
+  servicesOf(table: S3Node): Services {
     const { options } = this;
     this.services ??= {
       table,
@@ -136,7 +136,7 @@ export class Gateway {
     });
   }
 
-  private async waitForLeader({ ports }: TableNode): Promise<void> {
+  private async waitForLeader({ ports }: S3Node): Promise<void> {
     const lacksLeader = (): boolean => this.options.health().missing[0]?.step === "quorum";
     for (const untilMs = ports.upMs() + ELECTION_MS; lacksLeader() && ports.upMs() < untilMs; )
       await promised(sleep(ports, ELECTION_POLL_MS, "election"));

@@ -6,7 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import { commit, scanPages, type TablePorts } from "../chunks/ports.ts";
+import { commit, type S3Ports, scanPages } from "../chunks/ports.ts";
 import { type Located, locate } from "../chunks/reader.ts";
 import type { Adopted } from "../metadata/commands.ts";
 import { listVersions, type Query } from "../metadata/listing.ts";
@@ -34,11 +34,7 @@ const RETRY_MS = 10_000;
 export type HashVersion = (located: Located) => Task<readonly Digest[]>;
 
 /** `retryAtMs` has, by audit, when to try again the versions that could not be read. */
-export function* adoptAll(
-  ports: TablePorts,
-  hash: HashVersion,
-  retryAtMs: Map<string, number>,
-): Task {
+export function* adoptAll(ports: S3Ports, hash: HashVersion, retryAtMs: Map<string, number>): Task {
   for (const [id, atMs] of retryAtMs) if (ports.upMs() >= atMs) retryAtMs.delete(id);
   if (ports.leader() !== ports.self) return;
   yield* scanPages(ports, prefixes.auditWork, function* (page) {
@@ -52,7 +48,7 @@ export function* adoptAll(
   });
 }
 
-function* adopt(ports: TablePorts, hash: HashVersion, bucketId: number, audit: Audit): Task {
+function* adopt(ports: S3Ports, hash: HashVersion, bucketId: number, audit: Audit): Task {
   const named = { by: "", bucket: audit.bucket, bucketId, id: audit.id };
   const items: Adopted[] = [];
   const unsent = { digestCount: 0, bytes: 0 };

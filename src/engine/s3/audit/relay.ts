@@ -8,7 +8,7 @@ import type { Hash } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
 import { leafHash } from "../../log/format/merkle.ts";
 import { AUDIT_ITEMS_MAX, LEAF_COUNT_MAX } from "../../wire/s3-messages.ts";
-import { commit, type TablePorts } from "../chunks/ports.ts";
+import { commit, type S3Ports } from "../chunks/ports.ts";
 import { AS_STORED, after, type Rows } from "../metadata/rows.ts";
 import { type Audit, keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
 import type { LogClient } from "./log-client.ts";
@@ -43,7 +43,7 @@ export function leafOf(
 }
 
 export class Relay {
-  private readonly ports: TablePorts;
+  private readonly ports: S3Ports;
   private readonly log: LogClient;
   private readonly seedOf: SeedOf;
   /** In the order of sending, and so in order within each bucket. */
@@ -57,7 +57,7 @@ export class Relay {
   private gathersUntilMs = 0;
   private savedMs = Number.NEGATIVE_INFINITY;
 
-  constructor(ports: TablePorts, log: LogClient, seedOf: SeedOf) {
+  constructor(ports: S3Ports, log: LogClient, seedOf: SeedOf) {
     this.ports = ports;
     this.log = log;
     this.seedOf = seedOf;

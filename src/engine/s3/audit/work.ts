@@ -2,7 +2,7 @@
  * The background work of audited buckets on one node. Only the master does any.
  */
 import type { Future } from "../../host/task.ts";
-import type { TableNode } from "../chunks/node.ts";
+import type { S3Node } from "../chunks/node.ts";
 import { prefixes } from "../metadata/schema.ts";
 import { adoptAll, type HashVersion } from "./adopt.ts";
 import type { LogClient } from "./log-client.ts";
@@ -13,7 +13,7 @@ const IDLE_MS = 1_000;
 
 /** The futures end only with an error that is a bug. */
 export function startAuditWork(
-  table: TableNode,
+  table: S3Node,
   log: LogClient,
   seedOf: SeedOf,
   hash: HashVersion,

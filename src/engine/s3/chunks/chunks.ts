@@ -14,7 +14,7 @@ import type { Space } from "../../store/os/file-system.ts";
 import { after } from "../metadata/rows.ts";
 import type { ChunkId } from "../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "./blocks.ts";
-import type { TablePorts } from "./ports.ts";
+import type { S3Ports } from "./ports.ts";
 import { type Seal, SealGroups } from "./seal-groups.ts";
 
 /** In the node's directory. The others are inside it. */
@@ -29,8 +29,8 @@ const PAGE_COUNT = 256;
 const RESERVE_SHARE = 0.05;
 const RESERVE_BYTES = { min: 64 * 1_024 ** 2, max: 1_024 ** 3 };
 
-export type ChunkPorts = Pick<TablePorts, "files" | "small" | "halt" | "upMs" | "timer"> & {
-  readonly settings: Pick<TablePorts["settings"], "blockBytes">;
+export type ChunkPorts = Pick<S3Ports, "files" | "small" | "halt" | "upMs" | "timer"> & {
+  readonly settings: Pick<S3Ports["settings"], "blockBytes">;
 };
 
 export const reserveOf = ({ totalBytes }: Space): number =>

@@ -8,9 +8,9 @@ import { majorityAmong } from "../../base/majority.ts";
 import { within } from "../../host/host.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
 import { votersIn } from "../metadata/change.ts";
-import type { TableCommand } from "../metadata/commands.ts";
+import type { S3Command } from "../metadata/commands.ts";
 import { bucketRow, rowKeys } from "../metadata/schema.ts";
-import type { TablePorts } from "./ports.ts";
+import type { S3Ports } from "./ports.ts";
 
 const ANSWER_MS = 2_000;
 /** The answers of one round serve this long. */
@@ -40,12 +40,12 @@ function isClose(round: Round, of: keyof Reading, withinMs = CLOSE_MS): boolean 
 }
 
 export class AgreedClock {
-  private readonly ports: TablePorts;
+  private readonly ports: S3Ports;
   /** The wall clock less the monotonic one, at the first reading. */
   private originMs: number | null = null;
   private last: { readonly atMs: number; readonly round: Future<Round> } | null = null;
 
-  constructor(ports: TablePorts) {
+  constructor(ports: S3Ports) {
     this.ports = ports;
   }
 
@@ -72,7 +72,7 @@ export class AgreedClock {
   }
 
   /** The command with the time that it needs, if any. */
-  *dated(command: TableCommand): Task<TableCommand> {
+  *dated(command: S3Command): Task<S3Command> {
     if (!("agreedMs" in command)) return command;
     const lock = this.ports.read(
       (rows) => rows.get(rowKeys.bucket(command.bucket), bucketRow)?.lock ?? null,

@@ -22,7 +22,7 @@ import {
   rowKeys,
   versionOf,
 } from "../metadata/schema.ts";
-import type { TablePorts } from "./ports.ts";
+import type { S3Ports } from "./ports.ts";
 import type { Repairer } from "./repair.ts";
 import type { ChunkStore } from "./store.ts";
 
@@ -50,7 +50,7 @@ export function emptyCollect(): CollectReport {
 export class Collector {
   /** Set when the last pass kept a copy only because this node had not fenced its own commands. */
   wantsFence = false;
-  private readonly ports: TablePorts;
+  private readonly ports: S3Ports;
   private readonly repairer: Repairer;
   private readonly store: ChunkStore;
   private garbageSinceMs = new Map<ChunkId, number>();
@@ -60,7 +60,7 @@ export class Collector {
     { readonly sinceMs: number; readonly untilMs: number }
   >();
 
-  constructor(ports: TablePorts, repairer: Repairer, store: ChunkStore) {
+  constructor(ports: S3Ports, repairer: Repairer, store: ChunkStore) {
     this.ports = ports;
     this.repairer = repairer;
     this.store = store;

@@ -32,7 +32,7 @@ import {
   versionOf,
 } from "../metadata/schema.ts";
 import type { AgreedClock } from "./clock.ts";
-import { commit, scanPages, type TablePorts } from "./ports.ts";
+import { commit, type S3Ports, scanPages } from "./ports.ts";
 
 const PAGE_VERSIONS = 256;
 
@@ -42,7 +42,7 @@ type Ruled = { readonly name: string; readonly rules: readonly LifecycleRule[] }
 type Newer = { key: string; noncurrentCount: number; modifiedMs: number };
 
 export function* expire(
-  ports: TablePorts,
+  ports: S3Ports,
   clock: AgreedClock,
   isGone: (node: NodeId) => boolean,
   report: ExpiryReport,
@@ -98,7 +98,7 @@ export function* expire(
 
 /** A bucket with Object Lock goes by `agreedMs`, so that a wrong clock does not even hide a version. */
 function* expireVersions(
-  ports: TablePorts,
+  ports: S3Ports,
   bucketId: number,
   { name, rules }: Ruled,
   agreedMs: number | null,

@@ -12,7 +12,7 @@ import {
   prefixes,
   versionIdOf,
 } from "../metadata/schema.ts";
-import { scanPages, type TablePorts } from "./ports.ts";
+import { type S3Ports, scanPages } from "./ports.ts";
 import { partsOf } from "./reader.ts";
 
 /** Further objects are counted, not named. */
@@ -26,10 +26,7 @@ export type LostObject = {
 };
 export type LostObjects = { readonly lost: LostObject[]; lostCount: number };
 
-export function* findLostObjects(
-  ports: TablePorts,
-  chunks: ReadonlySet<ChunkId>,
-): Task<LostObjects> {
+export function* findLostObjects(ports: S3Ports, chunks: ReadonlySet<ChunkId>): Task<LostObjects> {
   const found: LostObjects = { lost: [], lostCount: 0 };
   const buckets = new Map<number, string>();
   const scan = (prefix: Uint8Array, visit: (row: Row) => void): Task<void> =>

@@ -9,8 +9,8 @@ import type { NodeId } from "../../base/ids.ts";
 import { within } from "../../host/host.ts";
 import { Future, spawnQueued, type Task } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
-import type { TableCommand } from "../metadata/commands.ts";
-import { isUpgraded, isUsed, needsUpgrade, TABLE_FORMAT } from "../metadata/format.ts";
+import type { S3Command } from "../metadata/commands.ts";
+import { isUpgraded, isUsed, needsUpgrade, S3_FORMAT } from "../metadata/format.ts";
 import { type Chunk, type ChunkId, COPY_COUNT } from "../metadata/schema.ts";
 import type { Done } from "../metadata/service.ts";
 import { AgreedClock } from "./clock.ts";
@@ -18,7 +18,7 @@ import { type CollectOptions, Collector, type CollectReport, emptyCollect } from
 import { type ExpiryReport, expire } from "./expiry.ts";
 import { findLostObjects } from "./lost.ts";
 import { Placement } from "./placement.ts";
-import { catchUp, commit, type TablePorts } from "./ports.ts";
+import { catchUp, commit, type S3Ports } from "./ports.ts";
 import { ChunkReader, type Span } from "./reader.ts";
 import { type Census, rebalance, takeCensus } from "./rebalance.ts";
 import { emptyRepair, Repairer, type RepairReport } from "./repair.ts";
@@ -56,13 +56,13 @@ export type BodyWriter = {
   /** Waits until the next block could be sent at once. */
   drain(): Task<void>;
   /** Makes the data durable, then sends the command that references it. Null: the body is empty. */
-  commit(command: (chunk: Chunk | null) => TableCommand): Task<Done>;
+  commit(command: (chunk: Chunk | null) => S3Command): Task<Done>;
   /** Does nothing after a commit. */
   abandon(): void;
 };
 
-export class TableNode {
-  readonly ports: TablePorts;
+export class S3Node {
+  readonly ports: S3Ports;
   readonly store: ChunkStore;
   readonly placement: Placement;
   readonly sessions: Sessions;
@@ -81,7 +81,7 @@ export class TableNode {
   private audited = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
   private balanced = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
 
-  constructor(ports: TablePorts) {
+  constructor(ports: S3Ports) {
     this.ports = ports;
     this.store = new ChunkStore(ports);
     this.placement = new Placement(ports);
@@ -95,14 +95,14 @@ export class TableNode {
   /** Answers a `chunk.*` request. */
   *answer(body: Request): Task<Answer> {
     if (body.kind === "chunk.read" && body.id === FORMAT_CHUNK)
-      return { kind: "chunk.block", block: Uint8Array.of(TABLE_FORMAT) };
+      return { kind: "chunk.block", block: Uint8Array.of(S3_FORMAT) };
     if (body.kind === "chunk.clock") return { kind: "chunk.clock-is", ...this.clock.read() };
     if (body.kind !== "chunk.serves") return yield* this.store.answer(body);
     return this.ports.isGateOpen() ? { kind: "chunk.ack" } : refused("NOT_READY", "gate shut");
   }
 
   /** Sends a command to the master, after upgrading the rows if it needs that. */
-  *commit(command: TableCommand): Task<Done> {
+  *commit(command: S3Command): Task<Done> {
     if (needsUpgrade(command)) yield* this.upgrader.require();
     // While a new cluster has all its nodes. Later, one that is down would delay the upgrade.
     if (command.kind === "create-bucket") yield* this.upgrader.obstacle();

@@ -6,7 +6,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { eachOf, type Task } from "../../host/task.ts";
 import { type ChunkId, COPY_COUNT } from "../metadata/schema.ts";
-import type { TablePorts } from "./ports.ts";
+import type { S3Ports } from "./ports.ts";
 
 /** Durable copies before a PUT is committed, in a cluster with at least that many members. */
 const ACK_COUNT = 2;
@@ -18,13 +18,13 @@ export const homesAmong = (nodes: readonly NodeId[], id: ChunkId): NodeId[] =>
   nodes.toSorted((a, b) => scoreOf(id, a) - scoreOf(id, b)).slice(0, COPY_COUNT);
 
 export class Placement {
-  private readonly ports: TablePorts;
+  private readonly ports: S3Ports;
   /** Stores that failed or were slow, with the time of the first failure. */
   private readonly downSinceMs = new Map<NodeId, number>();
   /** Stores that answered their last probe, but have little or no room. */
   private readonly crowded = new Set<NodeId>();
 
-  constructor(ports: TablePorts) {
+  constructor(ports: S3Ports) {
     this.ports = ports;
   }
 

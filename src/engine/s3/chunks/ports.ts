@@ -1,6 +1,6 @@
 /**
  * What the data path of S3 needs from its node: the common host, and the little that is S3's own.
- * `node/s3/ports.ts` provides the real ports, and `sim/table/node.ts` the simulated ones. Nothing in
+ * `node/s3/ports.ts` provides the real ports, and `sim/s3/node.ts` the simulated ones. Nothing in
  * this folder does I/O in any other way.
  */
 
@@ -10,11 +10,11 @@ import type { NodeId } from "../../base/ids.ts";
 import { type Host, sleep } from "../../host/host.ts";
 import type { Future, Task } from "../../host/task.ts";
 import { type Answer, refusalError } from "../../wire/messages.ts";
-import { commands, type TableCommand } from "../metadata/commands.ts";
+import { commands, type S3Command } from "../metadata/commands.ts";
 import { after, type Row, type Rows } from "../metadata/rows.ts";
 import type { Done } from "../metadata/service.ts";
 
-export type TableSettings = {
+export type S3Settings = {
   /** `slaves-only`: the master serves no S3 requests and is given no new chunks. */
   readonly gateway: "all" | "slaves-only";
   /** Garbage is kept this long, so that downloads in progress can finish. */
@@ -30,7 +30,7 @@ export type TableSettings = {
   readonly blockBytes: number;
 };
 
-export const DEFAULT_SETTINGS: TableSettings = {
+export const DEFAULT_SETTINGS: S3Settings = {
   gateway: "all",
   gcGraceMs: 3_600_000,
   goneAfterMs: 600_000,
@@ -54,8 +54,8 @@ export type SmallChunks = {
 };
 
 /** `files` is the folder of the chunks. `call` also reaches this node's own chunk store. */
-export type TablePorts = Host & {
-  readonly settings: TableSettings;
+export type S3Ports = Host & {
+  readonly settings: S3Settings;
   readonly small: SmallChunks;
   /** Reads the newest chosen state that this node knows. Throws NOT_READY during a store sync. */
   read<T>(work: (rows: Rows) => T): T;
@@ -72,7 +72,7 @@ export type TablePorts = Host & {
  * Sends a command to the master, once. It returns when this node's replica holds the result.
  * Throws PAXOS_NO_QUORUM if nothing happened, and PAXOS_OUTCOME_UNKNOWN if nobody can tell.
  */
-export function* commit(ports: TablePorts, command: TableCommand): Task<Done> {
+export function* commit(ports: S3Ports, command: S3Command): Task<Done> {
   const body = commands.encode(command);
   const answer = yield* ports.ask({ kind: "table.command", body });
   if (answer.kind === "table.done") return answer;
@@ -82,7 +82,7 @@ export function* commit(ports: TablePorts, command: TableCommand): Task<Done> {
 }
 
 /** Waits until this replica has all that the master committed, or only `minVersion` if `local`. */
-export function* catchUp(ports: TablePorts, local = false, minVersion = 0): Task<void> {
+export function* catchUp(ports: S3Ports, local = false, minVersion = 0): Task<void> {
   const answer = yield* ports.ask({ kind: "table.read", local, minVersion });
   if (answer.kind !== "table.version") throw unexpected(answer);
 }
@@ -91,7 +91,7 @@ export type Consistency = "local" | "linearizable";
 
 /** Waits until this replica is fresh enough for an S3 request. */
 export function* freshFor(
-  ports: TablePorts,
+  ports: S3Ports,
   asked: { readonly isRead: boolean; readonly mode: Consistency; readonly minVersion: number },
 ): Task {
   // A write is never admitted on older metadata, which could lack a Deny of the policy.
@@ -109,7 +109,7 @@ const PAGE_ROWS = 256;
 
 /** Scans all rows with a prefix, a page at a time, and lets other work run between pages. */
 export function* scanPages(
-  ports: TablePorts,
+  ports: S3Ports,
   prefix: Uint8Array,
   work: (page: readonly Row[]) => Task<void>,
 ): Task<void> {

@@ -22,7 +22,7 @@ import {
 } from "../metadata/schema.ts";
 import { CHECKSUM_BYTES, dataOf, isIntact } from "./blocks.ts";
 import type { Placement } from "./placement.ts";
-import type { TablePorts } from "./ports.ts";
+import type { S3Ports } from "./ports.ts";
 
 /** A holder that takes longer for one block is not waited for alone. */
 const SLOW_MS = 1_000;
@@ -73,7 +73,7 @@ export function isBlockOf(
 
 /** One verified block, from the first of these nodes that has it. Throws if none has. */
 export function* readBlock(
-  ports: TablePorts,
+  ports: S3Ports,
   placement: Placement,
   chunk: Sized,
   index: number,
@@ -112,18 +112,13 @@ export function* readBlock(
 }
 
 export class ChunkReader {
-  private readonly ports: TablePorts;
+  private readonly ports: S3Ports;
   private readonly placement: Placement;
   private readonly window: () => number;
   private readonly planned: Generator<Task<Uint8Array>>;
   private readonly ahead: Future<Uint8Array>[] = [];
 
-  constructor(
-    ports: TablePorts,
-    placement: Placement,
-    spans: readonly Span[],
-    window: () => number,
-  ) {
+  constructor(ports: S3Ports, placement: Placement, spans: readonly Span[], window: () => number) {
     this.ports = ports;
     this.placement = placement;
     this.window = window;

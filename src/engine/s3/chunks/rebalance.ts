@@ -8,7 +8,7 @@ import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { COPY_COUNT, chunkRow, keyParts, prefixes } from "../metadata/schema.ts";
 import type { Placement } from "./placement.ts";
-import { scanPages, type TablePorts } from "./ports.ts";
+import { type S3Ports, scanPages } from "./ports.ts";
 import { emptyRepair, type Repairer } from "./repair.ts";
 import type { ChunkStore } from "./store.ts";
 
@@ -16,7 +16,7 @@ import type { ChunkStore } from "./store.ts";
 const MOVE_BYTES_MIN = 64 * 1_024;
 
 type Parts = {
-  readonly ports: TablePorts;
+  readonly ports: S3Ports;
   readonly placement: Placement;
   readonly repairer: Repairer;
   readonly store: ChunkStore;

@@ -21,7 +21,7 @@ import {
 } from "../metadata/schema.ts";
 import { blockCountOf, storedBytesOf } from "./blocks.ts";
 import type { Placement } from "./placement.ts";
-import { scanPages, type TablePorts } from "./ports.ts";
+import { type S3Ports, scanPages } from "./ports.ts";
 import { isBlockOf, readBlock } from "./reader.ts";
 import type { Sessions } from "./sessions.ts";
 import type { ChunkStore } from "./store.ts";
@@ -59,7 +59,7 @@ export type Depth = { readonly reads: boolean; readonly bytesPerMs?: number };
 export class Repairer {
   /** Held while chunks are copied or deleted, so that the collector never races a copy. */
   readonly lock = new Lock();
-  private readonly ports: TablePorts;
+  private readonly ports: S3Ports;
   private readonly placement: Placement;
   private readonly sessions: Sessions;
   private readonly store: ChunkStore;
@@ -68,7 +68,7 @@ export class Repairer {
   /** Of the newest `placed` command that this process sent. */
   private lastGuard: ChunkId | null = null;
 
-  constructor(ports: TablePorts, placement: Placement, sessions: Sessions, store: ChunkStore) {
+  constructor(ports: S3Ports, placement: Placement, sessions: Sessions, store: ChunkStore) {
     this.ports = ports;
     this.placement = placement;
     this.sessions = sessions;

@@ -6,7 +6,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { type Future, spawn, type Task } from "../../host/task.ts";
-import type { TableCommand } from "../metadata/commands.ts";
+import type { S3Command } from "../metadata/commands.ts";
 import {
   bootOf,
   type ChunkId,
@@ -16,7 +16,7 @@ import {
   rowKeys,
 } from "../metadata/schema.ts";
 import type { Done } from "../metadata/service.ts";
-import { commit, type TablePorts } from "./ports.ts";
+import { commit, type S3Ports } from "./ports.ts";
 
 type Boot = {
   readonly number: number;
@@ -27,11 +27,11 @@ type Boot = {
 };
 
 export class Sessions {
-  private readonly ports: TablePorts;
+  private readonly ports: S3Ports;
   private boot: Boot | null = null;
   private booting: Future<Boot> | null = null;
 
-  constructor(ports: TablePorts) {
+  constructor(ports: S3Ports) {
     this.ports = ports;
   }
 
@@ -52,7 +52,7 @@ export class Sessions {
   }
 
   /** Sends the command that uses an open ID, and closes the ID whatever the outcome. */
-  *commit(id: ChunkId, command: TableCommand): Task<Done> {
+  *commit(id: ChunkId, command: S3Command): Task<Done> {
     try {
       const done = yield* commit(this.ports, command);
       if (done.error !== "SessionOver") return done;

@@ -10,7 +10,7 @@ import { type Answer, type Request, type RequestOf, refused } from "../../wire/m
 import { type ChunkId, chunkName } from "../metadata/schema.ts";
 import { CHECKSUM_BYTES, isIntact } from "./blocks.ts";
 import { DiskChunks, type Draft } from "./chunks.ts";
-import type { TablePorts } from "./ports.ts";
+import type { S3Ports } from "./ports.ts";
 
 /** Unsealed chunks at one time: one for each connection of 16 gateways. */
 const STAGED_COUNT_MAX = 65_536;
@@ -27,10 +27,10 @@ export class ChunkStore {
   readonly suspects = new Set<ChunkId>();
   readonly traffic = { writtenBytes: 0, readBytes: 0 };
   readonly chunks: DiskChunks;
-  private readonly ports: TablePorts;
+  private readonly ports: S3Ports;
   private readonly staging = new Map<ChunkId, Staging>();
 
-  constructor(ports: TablePorts) {
+  constructor(ports: S3Ports) {
     this.ports = ports;
     this.chunks = new DiskChunks(ports);
   }

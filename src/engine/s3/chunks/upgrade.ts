@@ -8,9 +8,9 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { within } from "../../host/host.ts";
 import { eachOf, type Future, spawn, type Task } from "../../host/task.ts";
-import { isUpgraded, TABLE_FORMAT } from "../metadata/format.ts";
+import { isUpgraded, S3_FORMAT } from "../metadata/format.ts";
 import { chunkIdOf } from "../metadata/schema.ts";
-import { commit, type TablePorts } from "./ports.ts";
+import { commit, type S3Ports } from "./ports.ts";
 
 /** No boot has the number 0. */
 export const FORMAT_CHUNK = chunkIdOf(0, 0);
@@ -19,11 +19,11 @@ const ANSWER_MS = 2_000;
 const RETRY_MS = 1_000;
 
 export class Upgrader {
-  private readonly ports: TablePorts;
+  private readonly ports: S3Ports;
   private attempt: Future<string | null> | null = null;
   private failedMs = 0;
 
-  constructor(ports: TablePorts) {
+  constructor(ports: S3Ports) {
     this.ports = ports;
   }
 
@@ -61,7 +61,7 @@ export class Upgrader {
     const faults: string[] = [];
     yield* eachOf(readers, readers.length, (node) => this.ask(node, faults));
     if (faults.length === 0) {
-      const { error } = yield* commit(ports, { kind: "upgrade", format: TABLE_FORMAT, readers });
+      const { error } = yield* commit(ports, { kind: "upgrade", format: S3_FORMAT, readers });
       if (error === "") return null;
       faults.push("the members have just changed");
     }
@@ -74,6 +74,6 @@ export class Upgrader {
     const answer = (yield* within(this.ports, ANSWER_MS, call)) ? call.result() : null;
     if (answer?.kind !== "chunk.block") {
       if (!mayBeDown) faults.push(`${node} does not answer`);
-    } else if ((answer.block?.[0] ?? 0) < TABLE_FORMAT) faults.push(`${node} runs an older one`);
+    } else if ((answer.block?.[0] ?? 0) < S3_FORMAT) faults.push(`${node} runs an older one`);
   }
 }

@@ -12,7 +12,7 @@ import { Future, type Task } from "../../host/task.ts";
 import { type Chunk, type ChunkId, chunkName } from "../metadata/schema.ts";
 import { makeBlock } from "./blocks.ts";
 import type { Placement } from "./placement.ts";
-import type { TablePorts } from "./ports.ts";
+import type { S3Ports } from "./ports.ts";
 
 /** Once enough stores have caught up, the others get this long before they are dropped. */
 const LAG_MS = 500;
@@ -23,7 +23,7 @@ type Target = { readonly node: NodeId; pending: number; failure: string | null }
 
 export class ChunkWriter {
   readonly id: ChunkId;
-  private readonly ports: TablePorts;
+  private readonly ports: S3Ports;
   private readonly placement: Placement;
   /** Unacknowledged blocks allowed per store. It shrinks when the node has many transfers. */
   private readonly window: () => number;
@@ -34,7 +34,7 @@ export class ChunkWriter {
   private index = 0;
   private changed = new Future<void>();
 
-  constructor(ports: TablePorts, placement: Placement, id: ChunkId, window: () => number) {
+  constructor(ports: S3Ports, placement: Placement, id: ChunkId, window: () => number) {
     this.id = id;
     this.ports = ports;
     this.placement = placement;

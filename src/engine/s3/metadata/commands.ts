@@ -187,8 +187,8 @@ export const commands = messages({
   hold: [33, { ...inBucket, key: objectKey, versionId, isHeld: flag }],
 });
 
-export type TableCommand = MessageOf<typeof commands>;
-export type CommandOf<Kind extends TableCommand["kind"]> = Extract<TableCommand, { kind: Kind }>;
+export type S3Command = MessageOf<typeof commands>;
+export type CommandOf<Kind extends S3Command["kind"]> = Extract<S3Command, { kind: Kind }>;
 export type CopySource = ReturnType<typeof source.read>;
 export type Adopted = ReturnType<typeof adopted.read>;
 export type Deletion = ReturnType<typeof deletion.read>;

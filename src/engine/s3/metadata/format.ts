@@ -5,12 +5,12 @@
  */
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RecordCodec } from "../../wire/record.ts";
-import type { TableCommand } from "./commands.ts";
+import type { S3Command } from "./commands.ts";
 import type { Rows } from "./rows.ts";
 import { FIRST_SETTING_NAMES, parseStampId, stampId, versionOf } from "./schema.ts";
 
 /** Format 2 added the stamps of the versions after a recovery. docs/design/s3.md lists what 3 adds. */
-export const TABLE_FORMAT = 3;
+export const S3_FORMAT = 3;
 
 export const FORMAT_KEY = replicatedKeys.serviceFormat("table");
 export const formatRow: RecordCodec<number> = {
@@ -23,7 +23,7 @@ export const isUsed = (rows: Rows): boolean => rows.has(replicatedKeys.serviceLa
 
 /** Once true, it stays so. */
 export const isUpgraded = (rows: Rows): boolean =>
-  (rows.get(FORMAT_KEY, formatRow) ?? 0) >= TABLE_FORMAT;
+  (rows.get(FORMAT_KEY, formatRow) ?? 0) >= S3_FORMAT;
 
 /**
  * An upload's ID as clients see it. It begins with a letter, because MinIO's JavaScript client reads
@@ -37,7 +37,7 @@ export function uploadIdOf(rows: Rows, stamp: number): string {
 export const parseUploadId = (id: string): number | null => parseStampId(id.replace(/^u/, ""));
 
 /** Whether the command writes what only format 3 has. */
-export function needsUpgrade(command: TableCommand): boolean {
+export function needsUpgrade(command: S3Command): boolean {
   switch (command.kind) {
     case "set-acl":
     case "count":

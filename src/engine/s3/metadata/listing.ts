@@ -4,7 +4,8 @@
  * entries it returns, however many keys lie below them.
  */
 import { compareBytes, utf8 } from "../../base/bytes.ts";
-import { after, endOf, type Row, type Rows } from "./rows.ts";
+import { endOf } from "../../store/keys.ts";
+import { after, type Row, type Rows } from "./rows.ts";
 import {
   decodeHead,
   keyParts,

@@ -4,10 +4,12 @@
  * can exceed the store's limit: such a row is kept under a hash of its first bytes, and a stub
  * holds its place in the key order. Callers never see the difference.
  */
+
 import { compareBytes, concatBytes } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";
 import { emptyLayer, lay, opsOf } from "../../paxos/services/layer.ts";
 import { overlaid, type View } from "../../paxos/services/view.ts";
+import { endOf } from "../../store/keys.ts";
 import type { RecordCodec } from "../../wire/record.ts";
 import { prefixes } from "./schema.ts";
 
@@ -30,15 +32,6 @@ function tailsOf(key: Uint8Array): Uint8Array {
 
 const storedKey = (key: Uint8Array): Uint8Array =>
   key.length <= SPLIT_BYTES ? key : concatBytes(tailsOf(key), key.slice(SPLIT_BYTES));
-
-/** The first key after all keys with this prefix. */
-export function endOf(prefix: Uint8Array): Uint8Array {
-  let length = prefix.length;
-  while (prefix[length - 1] === 0xff) length--;
-  const end = prefix.slice(0, length);
-  end[length - 1] = (end[length - 1] as number) + 1;
-  return end;
-}
 
 /** The first key after this one. */
 export const after = (key: Uint8Array): Uint8Array => concatBytes(key, ZERO);

@@ -10,8 +10,8 @@ import type { Effected, Service } from "../../paxos/services/services.ts";
 import { type AnswerOf, refused } from "../../wire/messages.ts";
 import { noteLogged } from "../audit/trail.ts";
 import { Change, isAboveFloor, NO_RESULT } from "./change.ts";
-import { type CommandOf, commands, type TableCommand } from "./commands.ts";
-import { FORMAT_KEY, formatRow, isUpgraded, needsUpgrade, TABLE_FORMAT } from "./format.ts";
+import { type CommandOf, commands, type S3Command } from "./commands.ts";
+import { FORMAT_KEY, formatRow, isUpgraded, needsUpgrade, S3_FORMAT } from "./format.ts";
 import { ruleText } from "./locks.ts";
 import {
   adoptVersions,
@@ -46,7 +46,7 @@ import { countMore, usageOf } from "./usage.ts";
 
 export type Done = AnswerOf<"table.done">;
 type Outcome = Partial<Pick<Done, "error" | "versionId" | "isMarker" | "items">>;
-type InBucket = Extract<TableCommand, { bucketId: number; bucket: string }>;
+type InBucket = Extract<S3Command, { bucketId: number; bucket: string }>;
 
 const WRITES = [prefixes.bucket];
 /** The history of this service is not read, so it keeps only each row's kind. */
@@ -57,9 +57,9 @@ const NAME_BYTES = 7;
  */
 const BATCHED_BYTES_MAX = 256 * 1_024;
 
-export const tableService: Service = {
+export const s3Service: Service = {
   name: "table",
-  format: TABLE_FORMAT,
+  format: S3_FORMAT,
   formatAt: (version) => (version < CLOCK_VERSIONS_FROM ? 1 : 2),
   placesAt: indexCountAt,
   seesBatch: true,
@@ -94,7 +94,7 @@ export const tableService: Service = {
   nameOf: (key) => key.slice(NAME_BYTES - 1, NAME_BYTES),
 };
 
-function apply(change: Change, command: TableCommand): Outcome {
+function apply(change: Change, command: S3Command): Outcome {
   const { rows, stamp, timeMs } = change;
   if ("by" in command && rows.get(rowKeys.accessKey(command.by), keyRow)?.isRevoked === true)
     throw new Refusal("InvalidAccessKeyId");
@@ -102,8 +102,8 @@ function apply(change: Change, command: TableCommand): Outcome {
   switch (command.kind) {
     case "upgrade": {
       const isRead = change.members().every((node) => command.readers.includes(node));
-      if (!isRead || command.format !== TABLE_FORMAT) throw new Refusal("PreconditionFailed");
-      if (!isUpgraded(rows)) rows.put(FORMAT_KEY, formatRow.encode(TABLE_FORMAT));
+      if (!isRead || command.format !== S3_FORMAT) throw new Refusal("PreconditionFailed");
+      if (!isUpgraded(rows)) rows.put(FORMAT_KEY, formatRow.encode(S3_FORMAT));
       return {};
     }
     case "boot": {

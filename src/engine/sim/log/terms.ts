@@ -1,6 +1,6 @@
 /**
  * Promotion in a simulated merge cluster: a node's config under a term, and following a term as a
- * real node's host does (`node/merge/term-watch.ts`). A node reads the terms from the register's
+ * real node's host does (`node/log/term-watch.ts`). A node reads the terms from the register's
  * disk, which stands for its own replica of the store.
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";

@@ -9,9 +9,9 @@ import { logVerbs } from "../log/log-verbs.ts";
 import { promotionVerbs } from "../log/promotion-verbs.ts";
 import { StoryCluster } from "../log/story.ts";
 import { type MergeScene, mergeVerbs } from "../log/verbs.ts";
-import { BLOCK_BYTES, tableConditions, tableVerbs } from "../s3/area.ts";
+import { BLOCK_BYTES, s3Conditions, s3Verbs } from "../s3/area.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
-import { TableScene } from "../s3/scene.ts";
+import { S3Scene } from "../s3/scene.ts";
 import { type Area, type Condition, defineArea, type Scene, type Verb } from "../story/area.ts";
 import { markNames } from "../story/mark-names.ts";
 import type { Words } from "../story/words.ts";
@@ -30,7 +30,7 @@ type NodeScene = Scene & {
   readonly store: PaxosScene;
   readonly log: MergeScene;
   readonly volumes: VolumeScene;
-  readonly s3: TableScene;
+  readonly s3: S3Scene;
   readonly audit: SimulatedAudit;
 };
 type PartName = Exclude<keyof NodeScene, "world" | "audit">;
@@ -61,7 +61,7 @@ function makeWorld(words: Words): NodeScene {
   });
   const { world, nodeIds } = paxos;
   world.trace.recording = false;
-  const s3 = new TableScene({ paxos, settings: { blockBytes: BLOCK_BYTES } });
+  const s3 = new S3Scene({ paxos, settings: { blockBytes: BLOCK_BYTES } });
   const volumes = new VolumeStory({ paxos, limits: STORY_LIMITS });
   s3.cluster.begin();
   volumes.create({ name: "v", sizeBytes: VOLUME_BYTES });
@@ -114,7 +114,7 @@ const conditions = [
   ...conditionsOf("store", syncConditions),
   ...conditionsOf("log", mergeConditions),
   ...conditionsOf("volumes", volumeConditions),
-  ...conditionsOf("s3", tableConditions),
+  ...conditionsOf("s3", s3Conditions),
 ];
 
 const answered: Condition<NodeScene> = {
@@ -162,7 +162,7 @@ export const nodeArea: Area = defineArea<NodeScene>({
     ...verbsOf("volumes", volumeVerbs),
     ...verbsOf("store", [...storeVerbs, ...revisionVerbs, ...syncVerbs]),
     ...verbsOf("log", allLogVerbs),
-    ...verbsOf("s3", tableVerbs),
+    ...verbsOf("s3", s3Verbs),
     auditVerb,
     trace,
   ],

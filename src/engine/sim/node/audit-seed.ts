@@ -13,8 +13,8 @@ import { MergeRun } from "../log/run.ts";
 import { PaxosCluster } from "../paxos/world.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { inBucket, NO_ATTRIBUTES, outcomeOf } from "../s3/clients.ts";
-import { TableScene } from "../s3/scene.ts";
-import { drawSettings, tablePart } from "../s3/seed.ts";
+import { S3Scene } from "../s3/scene.ts";
+import { drawSettings, s3Part } from "../s3/seed.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { drawMembers, SyncPart } from "../sync/seed.ts";
@@ -50,8 +50,8 @@ export function runAuditSeed(seed: number, how: SeedOptions = {}): SeedReport {
 function auditParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
   const { world, nodeIds } = paxos;
   const { checkers } = new SyncPart({ seed, dice, cluster: paxos, isAlone: false });
-  const s3 = new TableScene({ paxos, settings: drawSettings(dice) });
-  const table = tablePart(s3, dice);
+  const s3 = new S3Scene({ paxos, settings: drawSettings(dice) });
+  const table = s3Part(s3, dice);
   const log = new MergeRun({
     seed,
     shape: logRoles(nodeIds),
@@ -107,7 +107,7 @@ function auditParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
 }
 
 /** An empty object that the next expiry pass deletes. The clients' checkers do not know it. */
-function putExpired({ clients }: TableScene, via: NodeId, key: string): void {
+function putExpired({ clients }: S3Scene, via: NodeId, key: string): void {
   const data = { etag: "empty", chunk: null, digests: [{ size: 0, sha256: hashOf(utf8("")) }] };
   const conditions = { ifMatch: null, ifNoneMatch: null };
   clients.operate(via, `put ${key}`, function* (node) {

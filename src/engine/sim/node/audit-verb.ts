@@ -5,10 +5,10 @@ import { EngineError } from "../../base/errors.ts";
 import { hashOf, openLeaf, parseRecord } from "../../s3/audit/record.ts";
 import type { SimulatedAudit } from "../s3/audit.ts";
 import { outcomeOf } from "../s3/clients.ts";
-import type { TableScene } from "../s3/scene.ts";
+import type { S3Scene } from "../s3/scene.ts";
 import type { Scene, Verb } from "../story/area.ts";
 
-type AuditScene = Scene & { readonly s3: TableScene; readonly audit: SimulatedAudit };
+type AuditScene = Scene & { readonly s3: S3Scene; readonly audit: SimulatedAudit };
 
 const short = (hash: string): string => `${hash.slice(0, 8)}…`;
 

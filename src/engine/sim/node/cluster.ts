@@ -5,14 +5,13 @@
 import type { NodeId } from "../../base/ids.ts";
 import type { MergeShape } from "../log/world.ts";
 import type { PaxosWorldOptions } from "../paxos/world.ts";
-import { describeTable } from "../s3/cluster.ts";
+import { describeS3 } from "../s3/cluster.ts";
 import { describeVolume, volumeWire } from "../volume/cluster.ts";
 import { kindOf } from "../world/process.ts";
 
 export const ALL_MESSAGES: Pick<PaxosWorldOptions, "wire" | "describe"> = {
   wire: volumeWire,
-  describe: (body) =>
-    (/^(table|chunk)\./.test(kindOf(body)) ? describeTable : describeVolume)(body),
+  describe: (body) => (/^(table|chunk)\./.test(kindOf(body)) ? describeS3 : describeVolume)(body),
 };
 
 /** As `cairn up` gives them: every node stores and serves, and the first is the primary. */

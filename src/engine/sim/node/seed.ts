@@ -7,8 +7,8 @@ import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.
 import { promotionPart } from "../log/promotion-seed.ts";
 import { MergeRun } from "../log/run.ts";
 import { PaxosCluster } from "../paxos/world.ts";
-import { TableScene } from "../s3/scene.ts";
-import { drawSettings, tablePart } from "../s3/seed.ts";
+import { S3Scene } from "../s3/scene.ts";
+import { drawSettings, s3Part } from "../s3/seed.ts";
 import { drawClockRates, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { drawMembers, SyncPart } from "../sync/seed.ts";
@@ -41,10 +41,10 @@ export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
 function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
   const { world, nodeIds } = paxos;
   const store = new SyncPart({ seed, dice, cluster: paxos, isAlone: false });
-  const s3 = new TableScene({ paxos, settings: drawSettings(dice) });
+  const s3 = new S3Scene({ paxos, settings: drawSettings(dice) });
   const volumes = new VolumeCluster({ paxos, limits: drawLimits(dice) });
   for (const id of nodeIds) world.filesOf(id, "chunks").syncMs = [0, nextOf(dice, [1, 8, 40])];
-  const table = tablePart(s3, dice);
+  const table = s3Part(s3, dice);
   const replicas = { paxos, checkers: store.checkers };
   const log = new MergeRun({ seed, shape: logRoles(nodeIds), recording: false, replicas });
   // The volume recovers first, because it ends with a power cut that the others must survive too.

@@ -10,6 +10,7 @@ import type { Batch, Op } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type Ballot, ballotText, compareBallots, NO_BALLOT } from "../../paxos/ballot.ts";
 import { type ClusterMap, configMap, majorityOf, mapIn } from "../../paxos/cluster-map.ts";
+import { isSettled, leasesHold } from "../../paxos/queries.ts";
 import {
   entryOf,
   readAccepted,
@@ -17,7 +18,7 @@ import {
   storedAccepted,
   storedVote,
 } from "../../paxos/records.ts";
-import { type Entry, isSettled, leasesHold, type PaxosState } from "../../paxos/state.ts";
+import type { Entry, PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { treeIterate } from "../../store/tree.ts";
 import { keyText, openStored } from "../../store/value.ts";

@@ -20,15 +20,11 @@ import { stateOf as revisionsIn } from "../../kv/schema.ts";
 import { type Ballot, ballotText } from "../../paxos/ballot.ts";
 import { SWEEP_TIMER } from "../../paxos/clients.ts";
 import type { ClusterMap, Member } from "../../paxos/cluster-map.ts";
+import { PAXOS_TIMING, type PaxosConfig, type PaxosTiming } from "../../paxos/config.ts";
 import { LAG_COUNT } from "../../paxos/history.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import { RENEW_TIMER } from "../../paxos/standing.ts";
-import {
-  PAXOS_TIMING,
-  type PaxosConfig,
-  type PaxosState,
-  type PaxosTiming,
-} from "../../paxos/state.ts";
+import type { PaxosState } from "../../paxos/state.ts";
 import { treeSnapshot, treeStat } from "../../store/memory.ts";
 import type { Tree } from "../../store/tree.ts";
 import { keyText } from "../../store/value.ts";

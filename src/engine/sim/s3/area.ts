@@ -15,18 +15,18 @@ import { nodeAmong, type Words } from "../story/words.ts";
 import { foldMarks, isNeverHidden } from "../world/trace.ts";
 import { type Asked, outcomeOf } from "./clients.ts";
 import { bucketOf } from "./cluster.ts";
-import { TableScene } from "./scene.ts";
-import { runTableSeed } from "./seed.ts";
+import { S3Scene } from "./scene.ts";
+import { runS3Seed } from "./seed.ts";
 
 export const BLOCK_BYTES = 1_000;
 const OBJECT_BYTES_MAX = 1_000_000;
 const LOAD_COUNT_MAX = 1_000;
 const KEY_FORM = /^[\w./-]{1,64}$/;
 
-function makeWorld(words: Words): TableScene {
+function makeWorld(words: Words): S3Scene {
   const nodeCount = words.count("nodes", 3, MEMBERS_COUNT_MAX);
   if (nodeCount === 0) throw words.refuse(`nodes is 0, expected 1 to ${MEMBERS_COUNT_MAX}`);
-  const scene = new TableScene({
+  const scene = new S3Scene({
     seed: words.count("seed", 1),
     nodeCount,
     settings: {
@@ -41,7 +41,7 @@ function makeWorld(words: Words): TableScene {
   return scene;
 }
 
-function status({ cluster }: TableScene): string[] {
+function status({ cluster }: S3Scene): string[] {
   const stateOf = (id: NodeId): string => {
     const node = cluster.nodeAt(id);
     if (node === null) return "down";
@@ -59,7 +59,7 @@ function status({ cluster }: TableScene): string[] {
 const lineOf = (asked: Asked): string => `${asked.text}: ${outcomeOf(asked) ?? "waiting"}`;
 
 /** What happens during `act`: everything with `trace on`, and otherwise the marks of S3. */
-function told(scene: TableScene, act: () => readonly string[]): string[] {
+function told(scene: S3Scene, act: () => readonly string[]): string[] {
   const { trace } = scene.world;
   const before = trace.position;
   using marks = trace.follow((line) => / \[table\.[a-z-]+\]$/.test(line) || isNeverHidden(line));
@@ -68,7 +68,7 @@ function told(scene: TableScene, act: () => readonly string[]): string[] {
 }
 
 /** Reads `via=` and `start`, then sends the request. Without `start` it waits for the answer. */
-function request(scene: TableScene, words: Words, send: (via: NodeId) => Asked): string[] {
+function request(scene: S3Scene, words: Words, send: (via: NodeId) => Asked): string[] {
   const { ids } = scene.cluster;
   const via = nodeAmong(ids, words.key("via") ?? ids.at(1) ?? "a");
   const isStarted = words.flag("start");
@@ -89,7 +89,7 @@ function keyIn(words: Words): string {
 const sizeIn = (words: Words): number => words.count("bytes", undefined, OBJECT_BYTES_MAX);
 
 /** The named node, or all that run. */
-function nodesIn({ cluster }: TableScene, words: Words): readonly NodeId[] {
+function nodesIn({ cluster }: S3Scene, words: Words): readonly NodeId[] {
   const name = words.optional("node");
   words.done();
   return name === null
@@ -97,17 +97,13 @@ function nodesIn({ cluster }: TableScene, words: Words): readonly NodeId[] {
     : [nodeAmong(cluster.ids, name)];
 }
 
-function everywhere(
-  scene: TableScene,
-  ids: readonly NodeId[],
-  send: (id: NodeId) => Asked,
-): string[] {
+function everywhere(scene: S3Scene, ids: readonly NodeId[], send: (id: NodeId) => Asked): string[] {
   const asked = ids.map(send);
   scene.wait(asked);
   return asked.map(lineOf);
 }
 
-function firstChunkOf({ cluster }: TableScene, key: string): ChunkId {
+function firstChunkOf({ cluster }: S3Scene, key: string): ChunkId {
   const rows = cluster.rowsAt(cluster.newest());
   const version = rows && findVersion(rows, bucketOf(rows), key, null)?.version;
   const id = version ? (version.chunk ?? partsOf(rows, version)?.[0]?.chunk) : null;
@@ -115,7 +111,7 @@ function firstChunkOf({ cluster }: TableScene, key: string): ChunkId {
   return id;
 }
 
-function chunkLines({ cluster, checkers }: TableScene): string[] {
+function chunkLines({ cluster, checkers }: S3Scene): string[] {
   const stored = cluster.ids.map((node) => ({
     node,
     chunks: new Set(cluster.chunksAt(node).ids()),
@@ -137,7 +133,7 @@ function chunkLines({ cluster, checkers }: TableScene): string[] {
   return lines.length === 0 ? ["no chunks"] : lines;
 }
 
-function upload(scene: TableScene, words: Words): string[] {
+function upload(scene: S3Scene, words: Words): string[] {
   const { clients } = scene;
   const [key, step] = [keyIn(words), words.text("step")];
   if (step === "begin" || step === "complete" || step === "abort")
@@ -148,7 +144,7 @@ function upload(scene: TableScene, words: Words): string[] {
 }
 
 /** Each client tries the nodes in turn, from its own first choice, until one takes the connection. */
-function load(scene: TableScene, count: number, size: number): string[] {
+function load(scene: S3Scene, count: number, size: number): string[] {
   const { cluster, clients } = scene;
   const { ids } = cluster;
   const listening = (from: number): NodeId =>
@@ -166,7 +162,7 @@ function load(scene: TableScene, count: number, size: number): string[] {
   ];
 }
 
-function traffic({ cluster, clients }: TableScene): string[] {
+function traffic({ cluster, clients }: S3Scene): string[] {
   const master = cluster.master();
   const line = (name: string, ids: readonly NodeId[]): string => {
     const sum = (of: (id: NodeId) => number | undefined): number =>
@@ -181,7 +177,7 @@ function traffic({ cluster, clients }: TableScene): string[] {
   ];
 }
 
-export const tableVerbs: readonly Verb<TableScene>[] = [
+export const s3Verbs: readonly Verb<S3Scene>[] = [
   {
     name: "put",
     forms: ["KEY BYTES [if-none-match] [start] [via=b] [cut=BYTES]"],
@@ -343,7 +339,7 @@ export const tableVerbs: readonly Verb<TableScene>[] = [
   },
 ];
 
-export const tableConditions: readonly Condition<TableScene>[] = [
+export const s3Conditions: readonly Condition<S3Scene>[] = [
   {
     name: "ANSWERED",
     summary: "ANSWERED: no client waits",
@@ -361,14 +357,14 @@ export const tableConditions: readonly Condition<TableScene>[] = [
   },
 ];
 
-export const tableArea: Area = defineArea<TableScene>({
+export const s3Area: Area = defineArea<S3Scene>({
   name: "table",
   summary: "the S3 service: gateways, master, chunk stores, garbage and repair",
   example: "world table nodes=4",
   forms: ["[nodes=3] [seed=1] [gateway=all|slaves-only] [gone-after=600000] [inline=0]"],
   makeWorld,
-  verbs: tableVerbs,
-  conditions: tableConditions,
+  verbs: s3Verbs,
+  conditions: s3Conditions,
   status,
   examples: {
     run: "run 5s until=ANSWERED show=table",
@@ -387,6 +383,6 @@ export const tableArea: Area = defineArea<TableScene>({
   marks: markNames(["table", "paxos"]),
   isPlain: ({ cluster }) => cluster.ids.every((id) => cluster.nodeAt(id)?.isAtRest ?? true),
   isRestless: true,
-  runSeed: runTableSeed,
+  runSeed: runS3Seed,
   nodeCounts: { min: 3, max: 7 },
 });

@@ -16,7 +16,7 @@ import { LogClient } from "../../s3/audit/log-client.ts";
 import { digestOf, hashOf, openLeaf, PieceHasher } from "../../s3/audit/record.ts";
 import { auditOf } from "../../s3/audit/trail.ts";
 import { startAuditWork } from "../../s3/audit/work.ts";
-import type { TableNode } from "../../s3/chunks/node.ts";
+import type { S3Node } from "../../s3/chunks/node.ts";
 import { type Located, locate, spansOf } from "../../s3/chunks/reader.ts";
 import { listVersions } from "../../s3/metadata/listing.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
@@ -27,7 +27,7 @@ import type { MergeCluster } from "../log/world.ts";
 import { type Asked, inBucket } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
 import type { NodeAudit } from "./node.ts";
-import type { TableScene } from "./scene.ts";
+import type { S3Scene } from "./scene.ts";
 
 /** There is no cluster secret here, so the seed is stored as it is. */
 const SEED = new Uint8Array(32).fill(7);
@@ -50,7 +50,7 @@ export function listedIn(rows: Rows, bucket: number): Listed[] {
   }));
 }
 
-function* hashVersion(table: TableNode, { version, parts, inline }: Located): Task<Digest[]> {
+function* hashVersion(table: S3Node, { version, parts, inline }: Located): Task<Digest[]> {
   const hasher = new PieceHasher(parts?.map(({ size }) => size));
   const reader = table.openReader(spansOf(parts ?? [version], 0, version.size));
   for (let piece = inline ?? (yield* reader.next()); piece !== null; piece = yield* reader.next())
@@ -59,10 +59,10 @@ function* hashVersion(table: TableNode, { version, parts, inline }: Located): Ta
 }
 
 export class SimulatedAudit implements NodeAudit {
-  private readonly scene: TableScene;
+  private readonly scene: S3Scene;
   private readonly log: MergeCluster;
 
-  constructor(scene: TableScene, log: MergeCluster) {
+  constructor(scene: S3Scene, log: MergeCluster) {
     this.scene = scene;
     this.log = log;
   }
@@ -82,7 +82,7 @@ export class SimulatedAudit implements NodeAudit {
     });
   }
 
-  startOn(table: TableNode): void {
+  startOn(table: S3Node): void {
     const client = new LogClient(table.ports, () => this.log.shape);
     const all = startAuditWork(
       table,

@@ -27,7 +27,7 @@ import {
 } from "../../s3/metadata/schema.ts";
 import { countedOn, UNCOUNTED, usageOf } from "../../s3/metadata/usage.ts";
 import type { Tree } from "../../store/tree.ts";
-import { BUCKET, bucketOf, type TableCluster } from "./cluster.ts";
+import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
 
 export const liveChunks = (rows: Rows): Chunk[] =>
   Array.from(rows.scan(prefixes.chunk), ({ key, value }) => ({
@@ -76,10 +76,10 @@ function isUsageRight(rows: Rows): boolean {
   return kept === null || Bun.deepEquals(kept, countedOn(rows, id, "", UNCOUNTED));
 }
 
-export class TableCheckers {
+export class S3Checkers {
   /** Of the newest version that any node has known to be chosen. */
   chunks: readonly Chunk[] = [];
-  private readonly cluster: TableCluster;
+  private readonly cluster: S3Cluster;
   private version = 0;
   /** `node/chunk` of the copies that a fault has damaged or removed. */
   private readonly harmed = new Set<string>();
@@ -89,7 +89,7 @@ export class TableCheckers {
     { small: Tree; lossCount: number; intact: Set<ChunkId> }
   >();
 
-  constructor(cluster: TableCluster) {
+  constructor(cluster: S3Cluster) {
     this.cluster = cluster;
   }
 

@@ -15,10 +15,10 @@ import { nextBytes, prng } from "../../base/prng.ts";
 import type { Task } from "../../host/task.ts";
 import { hashOf } from "../../s3/audit/record.ts";
 import { auditOf } from "../../s3/audit/trail.ts";
-import type { TableNode } from "../../s3/chunks/node.ts";
+import type { S3Node } from "../../s3/chunks/node.ts";
 import { type Consistency, commit, freshFor } from "../../s3/chunks/ports.ts";
 import { partsOf, spansOf } from "../../s3/chunks/reader.ts";
-import { type CommandOf, deletionOf, type TableCommand } from "../../s3/metadata/commands.ts";
+import { type CommandOf, deletionOf, type S3Command } from "../../s3/metadata/commands.ts";
 import { findVersion, inlineOf } from "../../s3/metadata/objects.ts";
 import {
   type Digest,
@@ -31,7 +31,7 @@ import {
 } from "../../s3/metadata/schema.ts";
 import type { Done } from "../../s3/metadata/service.ts";
 import type { ClientCall } from "../world/process.ts";
-import { BUCKET, bucketOf, type TableCluster } from "./cluster.ts";
+import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
 
 /** A request. It has an outcome once it is answered, and never if its node dies first. */
 export type Asked = {
@@ -84,7 +84,7 @@ const STATUS: Readonly<Record<string, number>> = {
 const answerOf = ({ error }: Done, text: string): string =>
   error === "" ? text : `${STATUS[error] ?? 400} ${error}`;
 
-export class TableClients {
+export class S3Clients {
   readonly asked: Asked[] = [];
   /** S3 requests that each node has accepted. */
   readonly served = new Map<NodeId, number>();
@@ -92,11 +92,11 @@ export class TableClients {
   /** By key: the ID of the open upload. */
   readonly uploads = new Map<string, number>();
   violation: string | null = null;
-  private readonly cluster: TableCluster;
+  private readonly cluster: S3Cluster;
   /** By ETag, which is `w` and a number. Null: the client hung up. */
   private readonly bodies = new Map<string, Uint8Array | null>();
 
-  constructor(cluster: TableCluster) {
+  constructor(cluster: S3Cluster) {
     this.cluster = cluster;
   }
 
@@ -224,7 +224,7 @@ export class TableClients {
   }
 
   /** Starts any work on a node. Engine errors become the outcome. */
-  operate(via: NodeId, text: string, work: (table: TableNode) => Task<string>): Asked {
+  operate(via: NodeId, text: string, work: (table: S3Node) => Task<string>): Asked {
     const { cluster } = this;
     const asked: Asked = { text: `${text} at ${via}`, call: null, outcome: null };
     this.asked.push(asked);
@@ -247,7 +247,7 @@ export class TableClients {
   private request(
     via: NodeId,
     text: string,
-    work: (table: TableNode) => Task<string>,
+    work: (table: S3Node) => Task<string>,
     mode: Consistency | null = null,
   ): Asked {
     const { cluster, served } = this;
@@ -296,12 +296,7 @@ export class TableClients {
       this.violation ??= `S-copy a replaced version of ${key} was copied`;
   }
 
-  private *copying(
-    table: TableNode,
-    from: string,
-    key: string,
-    number: number | null,
-  ): Task<string> {
+  private *copying(table: S3Node, from: string, key: string, number: number | null): Task<string> {
     const { ports } = table;
     const version = ports.read((rows) => findVersion(rows, bucketOf(rows), from, null)?.version);
     if (version === undefined) return "404 NoSuchKey";
@@ -338,10 +333,10 @@ export class TableClients {
   }
 
   private *store(
-    table: TableNode,
+    table: S3Node,
     size: number,
     cut: number | null,
-    command: (etag: string, data: Data) => TableCommand,
+    command: (etag: string, data: Data) => S3Command,
     stored: (done: Done) => void,
     inlineBytesMax = 0,
   ): Task<string> {
@@ -364,7 +359,7 @@ export class TableClients {
     }
   }
 
-  private *completing(table: TableNode, key: string, upload: number): Task<string> {
+  private *completing(table: S3Node, key: string, upload: number): Task<string> {
     const { ports } = table;
     const parts = ports.read((rows) =>
       Array.from(rows.scan(rowKeys.partsOf(upload)), ({ value }) => partRow.decode(value)),
@@ -397,7 +392,7 @@ export class TableClients {
     return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
   }
 
-  private *getting(table: TableNode, key: string, before: History | null): Task<string> {
+  private *getting(table: S3Node, key: string, before: History | null): Task<string> {
     const { ports } = table;
     const { version, parts, inline } = ports.read((rows) => {
       const version = findVersion(rows, bucketOf(rows), key, null)?.version;
@@ -433,9 +428,9 @@ export class TableClients {
   }
 }
 
-const isAudited = ({ ports }: TableNode): boolean =>
+const isAudited = ({ ports }: S3Node): boolean =>
   ports.read((rows) => auditOf(rows, bucketOf(rows).id)) !== null;
 
-export function inBucket({ ports }: TableNode): { by: string; bucket: string; bucketId: number } {
+export function inBucket({ ports }: S3Node): { by: string; bucket: string; bucketId: number } {
   return { by: "", bucket: BUCKET, bucketId: ports.read(bucketOf).id };
 }

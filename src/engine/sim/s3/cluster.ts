@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { bundleCount } from "../../log/format/entry.ts";
-import { commit, DEFAULT_SETTINGS, type TableSettings } from "../../s3/chunks/ports.ts";
+import { commit, DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/ports.ts";
 import { commands } from "../../s3/metadata/commands.ts";
 import type { Rows } from "../../s3/metadata/rows.ts";
 import { type Bucket, bucketRow, chunkName, rowKeys, stampText } from "../../s3/metadata/schema.ts";
@@ -27,15 +27,15 @@ const READY_MS = 20_000;
 const QUIET_MS = 100;
 
 /** Either a cluster that has other services too, or the options of a new one. */
-export type ClusterOptions = { readonly settings: Partial<TableSettings> } & (
+export type ClusterOptions = { readonly settings: Partial<S3Settings> } & (
   | Omit<PaxosWorldOptions, "recording">
   | { readonly paxos: PaxosCluster }
 );
 
-export class TableCluster {
+export class S3Cluster {
   readonly world: HostWorld<NodeRequest, Answer>;
   readonly ids: readonly NodeId[];
-  readonly settings: TableSettings;
+  readonly settings: S3Settings;
   private readonly nodes = new Map<NodeId, SimulatedNode>();
   private audit: NodeAudit | null = null;
 
@@ -43,7 +43,7 @@ export class TableCluster {
     const paxos =
       "paxos" in options
         ? options.paxos
-        : new PaxosCluster({ ...options, recording: false, describe: describeTable });
+        : new PaxosCluster({ ...options, recording: false, describe: describeS3 });
     this.settings = { ...DEFAULT_SETTINGS, inlineBytes: 0, ...settings };
     this.ids = paxos.nodeIds;
     this.world = paxos.addLayer<NodeRequest>("chunks", (host) => {
@@ -149,7 +149,7 @@ export function bucketOf(rows: Rows): Bucket {
 }
 
 /** A message in one line. A forwarded command or its result is shown by what it carries. */
-export function describeTable(unknown: unknown): string {
+export function describeS3(unknown: unknown): string {
   const body = unknown as Request | Answer;
   switch (body.kind) {
     case "table.command": {
@@ -160,9 +160,9 @@ export function describeTable(unknown: unknown): string {
     case "table.done":
       return `table.done stamp=${stampText(body.stamp)} ${body.error}`.trimEnd();
     case "paxos.call":
-      return `paxos.call ${describeTable(requests.decode(body.body))}`;
+      return `paxos.call ${describeS3(requests.decode(body.body))}`;
     case "paxos.result":
-      return `paxos.result ${describeTable(answers.decode(body.body))}`;
+      return `paxos.result ${describeS3(answers.decode(body.body))}`;
     case "chunk.log-add":
       return `chunk.log-add leaves=${bundleCount(body.bundle)}`;
     case "refused":

@@ -9,20 +9,20 @@ import type { NodeId } from "../../base/ids.ts";
 import { Future, Scope, type Task } from "../../host/task.ts";
 import { allMembers, leavingOf } from "../../paxos/cluster-map.ts";
 import { viewAt } from "../../paxos/services/view.ts";
-import { TableNode } from "../../s3/chunks/node.ts";
-import type { SmallChunks, TablePorts, TableSettings } from "../../s3/chunks/ports.ts";
+import { S3Node } from "../../s3/chunks/node.ts";
+import type { S3Ports, S3Settings, SmallChunks } from "../../s3/chunks/ports.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
 import { type Asked, SimHost, type SimHostOptions } from "../host/host.ts";
 
 /** Work that a client or an operator starts on a node. It is never sent over a link. */
-export type Job = { readonly kind: "job"; readonly run: (table: TableNode) => Task };
+export type Job = { readonly kind: "job"; readonly run: (table: S3Node) => Task };
 export type NodeRequest = Request | Job;
 
 /** Joins a node to the log, in a world that has one. */
 export type NodeAudit = {
-  startOn(table: TableNode): void;
+  startOn(table: S3Node): void;
   answer(node: NodeId, snap: Snapshot, body: RequestOf<"chunk.log-add" | "chunk.log-find">): Answer;
 };
 
@@ -30,14 +30,14 @@ const PERIODIC_TIMER = /^table\.period\./;
 
 type Replica = Pick<ReplicaCore, "state" | "facts">;
 type NodeOptions = SimHostOptions<NodeRequest> & {
-  readonly settings: TableSettings;
+  readonly settings: S3Settings;
   /** The replica within `inner`. */
   readonly replica: Replica;
 };
 
-export class SimulatedNode extends SimHost<Job> implements TablePorts {
-  readonly settings: TableSettings;
-  readonly table: TableNode;
+export class SimulatedNode extends SimHost<Job> implements S3Ports {
+  readonly settings: S3Settings;
+  readonly table: S3Node;
   /** False while a slaves-only master has closed its S3 port. */
   isServing = true;
   /** A chunk of one block is small. */
@@ -61,7 +61,7 @@ export class SimulatedNode extends SimHost<Job> implements TablePorts {
       commit: (batch) => this.commit("small", batch),
       freePageBytes: () => 0,
     };
-    this.table = new TableNode(this);
+    this.table = new S3Node(this);
   }
 
   /** False while the node copies another node's store. */

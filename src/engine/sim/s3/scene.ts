@@ -6,26 +6,26 @@ import type { NodeId } from "../../base/ids.ts";
 import { emptyCollect } from "../../s3/chunks/collector.ts";
 import { emptyRepair } from "../../s3/chunks/repair.ts";
 import { runFor } from "../world/steer.ts";
-import { TableCheckers } from "./checkers.ts";
-import { type Asked, outcomeOf, TableClients } from "./clients.ts";
-import { type ClusterOptions, TableCluster } from "./cluster.ts";
+import { S3Checkers } from "./checkers.ts";
+import { type Asked, outcomeOf, S3Clients } from "./clients.ts";
+import { type ClusterOptions, S3Cluster } from "./cluster.ts";
 
 /** Longer than any request stays without an answer. */
 const ANSWER_MS = 30_000;
 
-export class TableScene {
-  readonly cluster: TableCluster;
-  readonly world: TableCluster["world"];
-  readonly clients: TableClients;
-  readonly checkers: TableCheckers;
+export class S3Scene {
+  readonly cluster: S3Cluster;
+  readonly world: S3Cluster["world"];
+  readonly clients: S3Clients;
+  readonly checkers: S3Checkers;
   /** Whether verbs print every message, or only marks and outcomes. */
   tracing = false;
 
   constructor(options: ClusterOptions) {
-    this.cluster = new TableCluster(options);
+    this.cluster = new S3Cluster(options);
     this.world = this.cluster.world;
-    this.clients = new TableClients(this.cluster);
-    this.checkers = new TableCheckers(this.cluster);
+    this.clients = new S3Clients(this.cluster);
+    this.checkers = new S3Checkers(this.cluster);
     this.world.addCheck(() => {
       const { violation } = this.clients;
       this.clients.violation = null;

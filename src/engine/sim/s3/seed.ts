@@ -6,13 +6,13 @@
 
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
-import type { TableSettings } from "../../s3/chunks/ports.ts";
+import type { S3Settings } from "../../s3/chunks/ports.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { outcomeOf } from "./clients.ts";
-import { TableScene } from "./scene.ts";
+import { S3Scene } from "./scene.ts";
 
 const EVENTS_MAX = 4_000;
 const BLOCK_BYTES = 16;
@@ -21,11 +21,11 @@ const KEYS = ["k1", "k2", "k3", "k4"];
 const SETTLE_MS = 12_000;
 const READY_MS = 60_000;
 
-export function runTableSeed(seed: number, how: SeedOptions = {}): SeedReport {
+export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
   const dice = prng(seed ^ 0x5333_5333);
   const drawnCount = nextOf(dice, [3, 3, 4, 5]);
   const flushMs = [0, nextOf(dice, [1, 8, 40])] as const;
-  const scene = new TableScene({
+  const scene = new S3Scene({
     seed,
     nodeCount: how.nodeCount ?? drawnCount,
     flushMs,
@@ -43,30 +43,30 @@ export function runTableSeed(seed: number, how: SeedOptions = {}): SeedReport {
   for (const from of cluster.ids)
     for (const to of cluster.ids) if (from !== to) world.network.setLink(from, to, faults);
   for (const id of cluster.ids) world.filesOf(id, "chunks").syncMs = flushMs;
-  const begin = (): SeedPart => tablePart(scene, dice);
+  const begin = (): SeedPart => s3Part(scene, dice);
   return runSeed(world, how, { seed, dice, events: EVENTS_MAX, driftMax: 50, begin });
 }
 
-export const drawSettings = (dice: Prng): Partial<TableSettings> => ({
+export const drawSettings = (dice: Prng): Partial<S3Settings> => ({
   blockBytes: BLOCK_BYTES,
   inlineBytes: nextOf(dice, [0, 8, 8, 24]),
   goneAfterMs: nextOf(dice, [500, 3_000, 600_000]),
 });
 
 /** Starts the nodes and creates the bucket. */
-export function tablePart(scene: TableScene, dice: Prng): SeedPart {
+export function s3Part(scene: S3Scene, dice: Prng): SeedPart {
   scene.cluster.begin();
   const actions = new Actions(scene, dice);
   return { act: () => actions.act(), recover: () => recover(scene) };
 }
 
 class Actions {
-  private readonly scene: TableScene;
+  private readonly scene: S3Scene;
   private readonly dice: Prng;
   private readonly weighted: readonly ((id: NodeId, key: string) => unknown)[];
   private onceCount = 0;
 
-  constructor(scene: TableScene, dice: Prng) {
+  constructor(scene: S3Scene, dice: Prng) {
     this.scene = scene;
     this.dice = dice;
     const { clients, cluster, world } = scene;
@@ -207,7 +207,7 @@ class Actions {
 }
 
 /** Ends all faults. Returns what is wrong afterwards. */
-function recover(scene: TableScene): string | null {
+function recover(scene: S3Scene): string | null {
   const { world, cluster, clients, checkers } = scene;
   const { ids } = cluster;
   healLinks(world);

@@ -3,7 +3,8 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { PAXOS_TIMING, paxosTransitions } from "../../paxos/state.ts";
+import { PAXOS_TIMING } from "../../paxos/config.ts";
+import { paxosTransitions } from "../../paxos/state.ts";
 import { holdTransitions, providerTransitions, requesterTransitions } from "../../sync/phases.ts";
 import { DEFAULT_LIMITS, type Limits, SEED_LIMITS, SYNC_TIMING } from "../../sync/state.ts";
 import { leaseEnded, revisionVerbs } from "../kv/verbs.ts";

@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type KvResult, requestOf, results } from "../../kv/commands.ts";
 import { ballotText } from "../../paxos/ballot.ts";
-import { isSettled, leasesHold } from "../../paxos/state.ts";
+import { isSettled, leasesHold } from "../../paxos/queries.ts";
 import { historyIn } from "../../store/versions.ts";
 import type { Answer } from "../../wire/messages.ts";
 import { PaxosCheckers } from "../paxos/checkers.ts";
@@ -61,7 +61,7 @@ export class PaxosStory extends PaxosCluster {
     this.world.addCheck(() => this.tend());
   }
 
-  /** The timer of a real node (node/etcd/host.ts): whoever believes that it leads expires leases. */
+  /** The timer of a real node (node/kv/host.ts): whoever believes that it leads expires leases. */
   private tend(): null {
     if (!this.hasRevisions || this.world.nowMs < this.tendMs) return null;
     this.tendMs = this.world.nowMs + TEND_MS;

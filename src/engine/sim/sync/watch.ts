@@ -4,7 +4,7 @@
  * versions are remembered.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { isSettled, leasesHold } from "../../paxos/state.ts";
+import { isSettled, leasesHold } from "../../paxos/queries.ts";
 import type { Tree } from "../../store/tree.ts";
 import type { SyncState } from "../../sync/state.ts";
 import type { PaxosCluster } from "../paxos/world.ts";

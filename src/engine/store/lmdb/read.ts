@@ -1,7 +1,7 @@
 /**
  * Reads an LMDB environment: one read transaction across its databases. LMDB reuses its buffers on
  * the next call, so every key and value is first copied into a plain array (a Buffer's `slice`
- * would be a view). LMDB finds the keys that exist. Scans and misses go through `lmdb-tree.ts`,
+ * would be a view). LMDB finds the keys that exist. Scans and misses go through `lmdb/tree.ts`,
  * which verifies that no row is hidden. Closing the environment closes everything open here. Hot
  * path.
  */

@@ -1,5 +1,5 @@
 /**
- * Salvages rows from a damaged data file (docs/design/storage.md). The cursor of `lmdb-tree.ts`
+ * Salvages rows from a damaged data file (docs/design/storage.md). The cursor of `lmdb/tree.ts`
  * stops at the first damaged page. This goes on, and trusts nothing but each row's checksum.
  */
 import { compareBytes, equalBytes, utf8 } from "../../base/bytes.ts";

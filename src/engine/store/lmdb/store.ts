@@ -407,7 +407,7 @@ class LmdbEnvironment<Name extends string> {
     return this.queue.splice(0, count);
   }
 
-  /** Detects a full disk before LMDB runs into it (lmdb-space.ts). */
+  /** Detects a full disk before LMDB runs into it (lmdb/space.ts). */
   private noRoom(group: readonly Pending[]): EngineError | null {
     const fullSpareBytes = SPARE_PAGES * this.pageBytes;
     let [rowBytes, pageBytes] = [0, 0];

@@ -28,7 +28,7 @@ import {
 } from "./table-page.ts";
 import type { WriteQueue } from "./write-queue.ts";
 
-/** `backed` has a bit for each block that has space in its layer now. */
+/** `backed` has a bit for each block that has space in its slot now. */
 export type DirtyPage = Page & {
   journalAt: Float64Array;
   readonly journaled: Uint8Array;
@@ -47,9 +47,9 @@ export class BlockTable {
   /** Blocks that the next checkpoint gives space to, and blocks whose space it frees. */
   owedBlocks = 0;
   freedBlocks = 0;
-  /** False in format 1, where all data is in layer 0 or in the journal. */
-  hasLayers = false;
-  /** Pages with blocks whose other layer may still take space. Least recently written first. */
+  /** False in format 1, where all data is in slot 0 or in the journal. */
+  hasSlots = false;
+  /** Pages with blocks whose other slot may still take space. Least recently written first. */
   readonly spare = new Set<number>();
   private readonly budget: MirrorBudget;
   private readonly cached = new Map<number, Page>();
@@ -125,13 +125,13 @@ export class BlockTable {
   }
 
   /**
-   * Enters a run whose data is in `layer`, or else in the journal. `journalAt` is the offset of that
+   * Enters a run whose data is in `slot`, or else in the journal. `journalAt` is the offset of that
    * data, or of the record. Returns by how much the number of data blocks grew.
    */
-  set(run: Run, journalAt: number, layer: number | null): number {
+  set(run: Run, journalAt: number, slot: number | null): number {
     const { kind, first, count, epoch, seq, body } = run;
     const high = (Math.floor(seq / WORD) << 2) | kind;
-    const isJournaled = kind === DATA && layer === null;
+    const isJournaled = kind === DATA && slot === null;
     let grown = kind === DATA ? count : 0;
     for (let done = 0; done < count; ) {
       const number = pageNumberOf(first + done);
@@ -148,7 +148,7 @@ export class BlockTable {
         words[at + 3] = high;
         page.journalAt[index] = journalAt + (isJournaled ? done * BLOCK_BYTES : 0);
         setBit(page.journaled, index, isJournaled);
-        if (layer !== null) leavesSpace = moveTo(page, index, layer, true) || leavesSpace;
+        if (slot !== null) leavesSpace = moveTo(page, index, slot, true) || leavesSpace;
         this.count(page, index, 1);
       }
       if (leavesSpace) this.addSpare(number);
@@ -185,18 +185,18 @@ export class BlockTable {
    */
   *store(number: number, page: DirtyPage, cut: number, writes: WriteQueue): Task<boolean> {
     const isNewer = (offset: number): boolean => offset >= cut;
-    const stored = { ...page, words: page.words.slice(), layers: page.layers.slice() };
+    const stored = { ...page, words: page.words.slice(), slots: page.slots.slice() };
     if (page.journalAt.some(isNewer)) {
       const before = this.isStored(number) ? this.load(number) : BLANK;
       for (let index = 0; index < PAGE_BLOCKS; index++) {
         if (!isNewer(page.journalAt[index] as number)) continue;
-        stored.layers[index] = before.layers[index] as number;
+        stored.slots[index] = before.slots[index] as number;
         for (let at = index * ENTRY_WORDS; at < (index + 1) * ENTRY_WORDS; at++)
           stored.words[at] = before.words[at] as number;
       }
     }
     addChecks(number, stored);
-    const parts = partsOf(number, stored).slice(0, this.hasLayers ? 2 : 1);
+    const parts = partsOf(number, stored).slice(0, this.hasSlots ? 2 : 1);
     const written = parts.map(([at, bytes]) => writes.attempt(this.fileOf(number), at, bytes));
     yield* lastOf(written);
     if (!written.every((each) => each.result())) return false;
@@ -211,7 +211,7 @@ export class BlockTable {
       if (this.dirty.size === 0) this.budget.dirtyTables--;
       this.cache(number, {
         words: page.words,
-        layers: page.layers,
+        slots: page.slots,
         journalAt: null,
         journaled: null,
       });
@@ -219,11 +219,11 @@ export class BlockTable {
     return true;
   }
 
-  /** A checkpoint has given the blocks of a range their space in a layer, or has freed it. */
-  placed(page: DirtyPage, { first, count }: Range, layer: number, isBacked: boolean): void {
+  /** A checkpoint has given the blocks of a range their space in a slot, or has freed it. */
+  placed(page: DirtyPage, { first, count }: Range, slot: number, isBacked: boolean): void {
     for (let index = first & 255; index < (first & 255) + count; index++) {
       this.count(page, index, -1);
-      if (moveTo(page, index, layer, isBacked)) this.addSpare(pageNumberOf(first));
+      if (moveTo(page, index, slot, isBacked)) this.addSpare(pageNumberOf(first));
       this.count(page, index, 1);
     }
   }
@@ -288,10 +288,10 @@ export class BlockTable {
     let page = this.dirty.get(number);
     if (page === undefined) {
       const found = this.pageOf(block);
-      const { words, layers } = found === BLANK ? blankPage() : found;
+      const { words, slots } = found === BLANK ? blankPage() : found;
       page = {
         words,
-        layers,
+        slots,
         journalAt: new Float64Array(PAGE_BLOCKS),
         journaled: new Uint8Array(PAGE_BLOCKS / 8),
         backed: new Uint8Array(PAGE_BLOCKS / 8),
@@ -331,15 +331,15 @@ export class BlockTable {
   }
 }
 
-/** Returns whether the block leaves space behind in its other layer. */
+/** Returns whether the block leaves space behind in its other slot. */
 function moveTo(
-  { layers, backed }: DirtyPage,
+  { slots, backed }: DirtyPage,
   index: number,
-  layer: number,
+  slot: number,
   isBacked: boolean,
 ): boolean {
-  const leavesSpace = layers[index] !== layer && hasBit(backed, index);
-  layers[index] = layer;
+  const leavesSpace = slots[index] !== slot && hasBit(backed, index);
+  slots[index] = slot;
   setBit(backed, index, isBacked);
   return leavesSpace;
 }

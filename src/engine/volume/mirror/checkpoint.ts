@@ -53,7 +53,7 @@ export class Checkpointer {
     // A block that was written again after the cut was skipped: its newer record must be durable.
     yield* until((done) => journal.sync(done));
     const change = { replayFrom: cut, position, extents: [...table.extents.values()] };
-    if (!(yield* this.store.changeState(table.hasLayers ? { ...change, spare } : change)))
+    if (!(yield* this.store.changeState(table.hasSlots ? { ...change, spare } : change)))
       return false;
     journal.release(cut);
     return true;
@@ -67,38 +67,38 @@ export class Checkpointer {
     buffer: Uint8Array,
   ): Task<number> {
     const { host, table, extents, writes } = this.store;
-    const { words, layers } = page;
+    const { words, slots } = page;
     const isDue = (index: number): boolean => {
       const offset = page.journalAt[index] as number;
       const isPlaced = kindAt(words, index) === DATA && !hasBit(page.journaled, index);
       return offset !== 0 && offset < cut && !isPlaced;
     };
-    const moves: { range: Range; layer: number; written: Future<boolean> }[] = [];
+    const moves: { range: Range; slot: number; written: Future<boolean> }[] = [];
     let moved = 0;
     for (let from = 0, to = 1; from < PAGE_BLOCKS; from = to++) {
       if (!isDue(from)) continue;
-      const [kind, layer] = [kindAt(words, from), layers[from] as number];
-      // Data of either layer goes to that of its first block, which joins a split range again.
+      const [kind, slot] = [kindAt(words, from), slots[from] as number];
+      // Data of either slot goes to that of its first block, which joins a split range again.
       const belongs = (index: number): boolean =>
-        isDue(index) && kindAt(words, index) === kind && (kind === DATA || layers[index] === layer);
+        isDue(index) && kindAt(words, index) === kind && (kind === DATA || slots[index] === slot);
       while (to < PAGE_BLOCKS && belongs(to)) to++;
       const range = { first: number * PAGE_BLOCKS + from, count: to - from };
-      const [file, at] = [extents.fileOf(range.first, layer), extentOffset(range.first)];
+      const [file, at] = [extents.fileOf(range.first, slot), extentOffset(range.first)];
       const bytes = buffer.subarray(from * BLOCK_BYTES, to * BLOCK_BYTES);
       if (kind === DATA) {
         yield* this.readJournal(page.journalAt.slice(from, to), bytes);
-        moves.push({ range, layer, written: writes.attempt(file, at, bytes) });
+        moves.push({ range, slot, written: writes.attempt(file, at, bytes) });
         extents.unsynced.add(file);
       } else {
         if (kind === ZERO) this.provision(file, at, bytes.length);
         else host.files.punch(file, at, bytes.length);
-        table.placed(page, range, layer, kind === ZERO);
+        table.placed(page, range, slot, kind === ZERO);
       }
       moved += kind === DATA ? range.count : CALL_COST;
     }
     yield* lastOf(moves.map(({ written }) => written));
-    for (const { range, layer, written } of moves)
-      if (written.result()) table.placed(page, range, layer, true);
+    for (const { range, slot, written } of moves)
+      if (written.result()) table.placed(page, range, slot, true);
       else moved = -1;
     return moved;
   }

@@ -1,6 +1,6 @@
 /**
  * Where a mirror's blocks lie, outside the journal (docs/design/volume-layout.md). Each block has
- * a place at its own offset in each of two layers, and the table says which one holds its data. A
+ * a place at its own offset in each of two slots, and the table says which one holds its data. A
  * large write goes to the other one, so it is written once and cannot tear the flushed version.
  */
 
@@ -12,7 +12,7 @@ import type { Range } from "../runs.ts";
 import type { BlockTable } from "./block-table.ts";
 import { EXTENT_BLOCKS, kindAt, PAGE_BLOCKS, pageNumberOf, takesSpace } from "./table-page.ts";
 
-export type Placement = { readonly first: number; count: number; layer: number };
+export type Placement = { readonly first: number; count: number; slot: number };
 
 /** A block without data, whose places are both free. */
 const EITHER = -1;
@@ -20,7 +20,7 @@ const EITHER = -1;
 export const extentOffset = (block: number): number => (block % EXTENT_BLOCKS) * BLOCK_BYTES;
 
 export class Extents {
-  /** The page in which a checkpoint is writing, to either layer. */
+  /** The page in which a checkpoint is writing, to either slot. */
   busyPage: number | null = null;
   /** Files that the next checkpoint must sync. */
   readonly unsynced = new Set<string>();
@@ -35,26 +35,26 @@ export class Extents {
     this.table = table;
   }
 
-  fileOf(block: number, layer: number): string {
+  fileOf(block: number, slot: number): string {
     const extent = Math.floor(block / EXTENT_BLOCKS);
-    let name = this.names.get(2 * extent + layer);
+    let name = this.names.get(2 * extent + slot);
     if (name === undefined) {
-      name = `${this.folder}/extent.${extent}${layer === 0 ? "" : `.${layer}`}`;
-      this.names.set(2 * extent + layer, name);
+      name = `${this.folder}/extent.${extent}${slot === 0 ? "" : `.${slot}`}`;
+      this.names.set(2 * extent + slot, name);
     }
     return name;
   }
 
   /**
-   * Free places for all blocks of a range, or null. A block's other layer is free once its last
+   * Free places for all blocks of a range, or null. A block's other slot is free once its last
    * change is durable, which it is below the journal offset `synced`. A range that is split among
-   * the layers in short pieces gets none: it goes to the journal, and a checkpoint joins it again.
+   * the slots in short pieces gets none: it goes to the journal, and a checkpoint joins it again.
    */
   freePlaces({ first, count }: Range, synced: number): Placement[] | null {
     const places: Placement[] = [];
     let last: Placement | undefined;
     for (let block = first; block < first + count; ) {
-      const { words, layers, journalAt } = this.table.pageOf(block);
+      const { words, slots, journalAt } = this.table.pageOf(block);
       if (pageNumberOf(block) === this.busyPage) return null;
       if (block % EXTENT_BLOCKS === 0) last = undefined;
       for (
@@ -65,16 +65,16 @@ export class Extents {
         const changedAt = journalAt?.[index] ?? 0;
         if (changedAt >= synced) return null;
         const isEmpty = changedAt === 0 && !takesSpace(kindAt(words, index));
-        const layer = isEmpty ? EITHER : (layers[index] as number) ^ 1;
-        if (last?.layer === EITHER) last.layer = layer;
-        if (last === undefined || (layer !== EITHER && layer !== last.layer)) {
-          last = { first: block, count: 0, layer };
+        const slot = isEmpty ? EITHER : (slots[index] as number) ^ 1;
+        if (last?.slot === EITHER) last.slot = slot;
+        if (last === undefined || (slot !== EITHER && slot !== last.slot)) {
+          last = { first: block, count: 0, slot };
           places.push(last);
         }
         last.count++;
       }
     }
-    for (const place of places) place.layer = Math.max(0, place.layer);
+    for (const place of places) place.slot = Math.max(0, place.slot);
     const bytesMin = this.host.limits.directBytesMin;
     return places.every((place) => place.count * BLOCK_BYTES >= bytesMin) ? places : null;
   }
@@ -86,12 +86,12 @@ export class Extents {
       const first = number * PAGE_BLOCKS;
       yield* table.prefetch({ first, count: 1 });
       if (!isWanted()) return;
-      const { layers, journalAt } = table.pageOf(first);
+      const { slots, journalAt } = table.pageOf(first);
       // Until a change is durable, the spare place holds the flushed version.
       if (number === this.busyPage || journalAt?.some((offset) => offset >= synced())) continue;
       for (let from = 0, to = 1; from < PAGE_BLOCKS; from = to++) {
-        while (to < PAGE_BLOCKS && layers[to] === layers[from]) to++;
-        const file = this.fileOf(first, (layers[from] as number) ^ 1);
+        while (to < PAGE_BLOCKS && slots[to] === slots[from]) to++;
+        const file = this.fileOf(first, (slots[from] as number) ^ 1);
         host.files.punch(file, extentOffset(first + from), (to - from) * BLOCK_BYTES);
         this.unsynced.add(file);
       }

@@ -18,7 +18,7 @@ export const POSITION = 2;
 export const SYNCED = 3;
 /** The last record of a segment. */
 export const END = 4;
-/** Format 2: a run whose data is in the layer that `kind` names. Its body has only the checksums. */
+/** Format 2: a run whose data is in the slot that `kind` names. Its body has only the checksums. */
 export const PLACED = 5;
 
 export type Header = Omit<Run, "body"> & {

@@ -164,18 +164,11 @@ export class Journal {
   }
 
   /** Writes a run's data to a free place, and adds a record that says so. */
-  place(
-    run: Run,
-    layer: number,
-    file: string,
-    at: number,
-    data: Uint8Array,
-    after: Position,
-  ): void {
+  place(run: Run, slot: number, file: string, at: number, data: Uint8Array, after: Position): void {
     this.writes.add(file, at, data);
     this.placedFiles.add(file);
     this.placedBytes += data.length;
-    this.append(PLACED, { ...run, kind: layer }, after);
+    this.append(PLACED, { ...run, kind: slot }, after);
     this.placedEnd = this.end;
   }
 

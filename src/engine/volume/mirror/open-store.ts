@@ -44,13 +44,13 @@ export function* openStore(
     if (record.type === POSITION) position = { ...positionRecord.decode(record.body) };
     if (record.type !== RUN && record.type !== PLACED) return;
     if (record.type === PLACED) placedEnd = record.offset + 1;
-    enterRecord(table, record, record.offset, record.layer);
+    enterRecord(table, record, record.offset, record.slot);
     position.applied = record.applied;
     position.allocatedBlocks = record.allocatedBlocks;
     if (compareStamps(record, position.top) > 0)
       position.top = { epoch: record.epoch, seq: record.seq };
   });
-  table.hasLayers = state.spare !== null;
+  table.hasSlots = state.spare !== null;
   // A write or a checkpoint that was interrupted may have left a place behind in a changed page.
   for (const page of state.spare === null ? [] : [...state.spare, ...table.dirty.keys()])
     table.addSpare(page);

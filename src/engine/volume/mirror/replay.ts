@@ -32,7 +32,7 @@ export type Replayed = Header & {
   readonly offset: number;
   readonly body: Uint8Array;
   /** Null unless its data is in an extent. */
-  readonly layer: number | null;
+  readonly slot: number | null;
 };
 export type ReplayEnd = {
   readonly end: number;
@@ -109,8 +109,8 @@ function* firstTorn(
   let torn: number | null = null;
   for (const { offset, record, isWhole } of tail) {
     if (!isWhole) torn = offset;
-    else if (record !== null && record.layer !== null) {
-      const [file, at] = [extents.fileOf(record.first, record.layer), extentOffset(record.first)];
+    else if (record !== null && record.slot !== null) {
+      const [file, at] = [extents.fileOf(record.first, record.slot), extentOffset(record.first)];
       const body = new Uint8Array(runBytes(DATA, record.count));
       const data = body.subarray(record.body.length);
       body.set(record.body);
@@ -149,7 +149,7 @@ function* recordsIn(
     const isWhole = isPosition
       ? crc32(whole) === header.first
       : header.type === PLACED || sumsMatch(volume, { ...header, body: whole });
-    const place = header.type === PLACED ? { kind: DATA, layer: header.kind } : { layer: null };
+    const place = header.type === PLACED ? { kind: DATA, slot: header.kind } : { slot: null };
     const body = isPosition ? whole.slice() : whole.slice(0, header.count * SUM_BYTES);
     found.push({ offset, record: { ...header, ...place, offset, body }, isWhole });
     if (header.type === END) break;

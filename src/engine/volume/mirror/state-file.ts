@@ -58,18 +58,18 @@ const stateFields = {
   ),
 };
 /** Format 2 adds the pages whose spare places may still take space. */
-const layeredFields = { ...stateFields, spare: list(u32, SPARE_PAGES_MAX) };
+const slottedFields = { ...stateFields, spare: list(u32, SPARE_PAGES_MAX) };
 /** `spare` is null in format 1. */
 export type MirrorState = Infer<typeof stateFields> & { readonly spare: readonly number[] | null };
 const firstRecord = record("mirror state", stateFields);
-const layeredRecord = record("mirror state", layeredFields, 2);
+const slottedRecord = record("mirror state", slottedFields, 2);
 
 const encodeState = ({ spare, ...state }: MirrorState): Uint8Array =>
   spare === null
     ? firstRecord.encode(state)
-    : layeredRecord.encode({ ...state, spare: spare.slice(0, SPARE_PAGES_MAX) });
+    : slottedRecord.encode({ ...state, spare: spare.slice(0, SPARE_PAGES_MAX) });
 const decodeState = (raw: Uint8Array): MirrorState =>
-  raw[0] === 1 ? { ...firstRecord.decode(raw), spare: null } : layeredRecord.decode(raw);
+  raw[0] === 1 ? { ...firstRecord.decode(raw), spare: null } : slottedRecord.decode(raw);
 
 const CRC_BYTES = 4;
 const LENGTH_BYTES = 4;

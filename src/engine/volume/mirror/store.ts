@@ -104,12 +104,12 @@ export class BlockStore {
     if (takesSpace(run.kind) && !this.canPlace(parts)) return "nospace";
     if (isNewest) position.top = { epoch: run.epoch, seq: run.seq };
     let left = (places ?? parts).length;
-    const enter = (part: Run, layer: number | null): void => {
-      const grown = enterRecord(this.table, part, journal.end, layer);
+    const enter = (part: Run, slot: number | null): void => {
+      const grown = enterRecord(this.table, part, journal.end, slot);
       position.allocatedBlocks = Math.max(0, Math.min(WORD - 1, position.allocatedBlocks + grown));
       if (--left === 0) position.applied = applied; // only the last record completes the transaction
     };
-    for (const { first, count, layer } of places ?? []) {
+    for (const { first, count, slot } of places ?? []) {
       const [from, to] = [first - run.first, first - run.first + count];
       const sums = {
         ...run,
@@ -118,11 +118,11 @@ export class BlockStore {
         body: run.body.subarray(from * SUM_BYTES, to * SUM_BYTES),
       };
       const data = run.body.subarray(dataOffset(run, from), dataOffset(run, to));
-      enter(sums, layer);
+      enter(sums, slot);
       journal.place(
         sums,
-        layer,
-        this.extents.fileOf(first, layer),
+        slot,
+        this.extents.fileOf(first, slot),
         extentOffset(first),
         data,
         position,
@@ -214,7 +214,7 @@ export class BlockStore {
     const page = this.table.pageOf(first);
     const index = first & 255;
     const kind = kindAt(page.words, index);
-    const [offset, layer] = [journalOffset(page, index), page.layers[index] as number];
+    const [offset, slot] = [journalOffset(page, index), page.slots[index] as number];
     const countMax = Math.min(end - first, PAGE_BLOCKS - index);
     let count = 1;
     while (
@@ -222,11 +222,11 @@ export class BlockStore {
       kindAt(page.words, index + count) === kind &&
       (kind !== DATA ||
         (offset === 0
-          ? journalOffset(page, index + count) === 0 && page.layers[index + count] === layer
+          ? journalOffset(page, index + count) === 0 && page.slots[index + count] === slot
           : journalOffset(page, index + count) === offset + count * BLOCK_BYTES))
     )
       count++;
-    const file = offset === 0 ? this.extents.fileOf(first, layer) : this.journal.fileOf(offset);
+    const file = offset === 0 ? this.extents.fileOf(first, slot) : this.journal.fileOf(offset);
     const at = offset === 0 ? extentOffset(first) : offset % this.journal.segmentBytes;
     return { first, count, kind, file, at };
   }
@@ -261,7 +261,7 @@ export class BlockStore {
   /** Null if the run's data goes to the journal. */
   private placesFor(run: Run): Placement[] | null {
     const isLarge = run.kind === DATA && run.count * BLOCK_BYTES >= this.host.limits.directBytesMin;
-    return isLarge && this.table.hasLayers && this.budget.hasRoomForPlaces()
+    return isLarge && this.table.hasSlots && this.budget.hasRoomForPlaces()
       ? this.extents.freePlaces(run, this.journal.synced)
       : null;
   }
@@ -294,8 +294,8 @@ export function enterRecord(
   table: BlockTable,
   run: Run,
   offset: number,
-  layer: number | null,
+  slot: number | null,
 ): number {
-  const hasData = run.kind === DATA && layer === null;
-  return table.set(run, hasData ? offset + HEADER_BYTES + run.count * SUM_BYTES : offset, layer);
+  const hasData = run.kind === DATA && slot === null;
+  return table.set(run, hasData ? offset + HEADER_BYTES + run.count * SUM_BYTES : offset, slot);
 }

@@ -1,9 +1,9 @@
 /**
  * One page of a mirror's block table: kind, stamp and checksum of 256 blocks in 16 bytes each, and
- * for each block one byte that names the layer which holds its data. In `table.<extent>` the
- * entries of all pages come first, and their layers after them. Format 1 has no layers, so they read
+ * for each block one byte that names the slot which holds its data. In `table.<extent>` the
+ * entries of all pages come first, and their slots after them. Format 1 has no slots, so they read
  * as 0. A page may be torn, so every stored entry carries a 16-bit check of its own; an entry that
- * fails it reads as unknown. A wrong layer fails the block's checksum. Hot path.
+ * fails it reads as unknown. A wrong slot fails the block's checksum. Hot path.
  */
 import { END_BLOCK } from "../../wire/volume-layers.ts";
 import { DATA, HOLE, UNKNOWN, ZERO } from "../../wire/volume-messages.ts";
@@ -64,7 +64,7 @@ export function setUnknown(words: Uint32Array, index: number): void {
 
 export type Page = {
   readonly words: Uint32Array;
-  readonly layers: Uint8Array;
+  readonly slots: Uint8Array;
   /** For each block, where the journal has its last change, or 0 if it has none. Null: all are 0. */
   journalAt: Float64Array | null;
   /** A bit for each block whose last change left its data in the journal. */
@@ -73,17 +73,17 @@ export type Page = {
 
 export const blankPage = (): Page => ({
   words: new Uint32Array(PAGE_BLOCKS * ENTRY_WORDS),
-  layers: new Uint8Array(PAGE_BLOCKS),
+  slots: new Uint8Array(PAGE_BLOCKS),
   journalAt: null,
   journaled: null,
 });
 
 /** Where the parts of a page lie in its file, each with the page's bytes for it. */
-export function partsOf(number: number, { words, layers }: Page): [at: number, Uint8Array][] {
+export function partsOf(number: number, { words, slots }: Page): [at: number, Uint8Array][] {
   const index = number % PAGES_PER_EXTENT;
   return [
     [index * PAGE_BYTES, new Uint8Array(words.buffer)],
-    [PAGES_PER_EXTENT * PAGE_BYTES + index * PAGE_BLOCKS, layers],
+    [PAGES_PER_EXTENT * PAGE_BYTES + index * PAGE_BLOCKS, slots],
   ];
 }
 
@@ -95,12 +95,12 @@ export function addChecks(number: number, { words }: Page): void {
   }
 }
 
-export function removeChecks(number: number, { words, layers }: Page): void {
+export function removeChecks(number: number, { words, slots }: Page): void {
   for (let index = 0; index < PAGE_BLOCKS; index++) {
     const at = index * ENTRY_WORDS;
     const check = (words[at + 3] as number) >>> 16;
     words[at + 3] = (words[at + 3] as number) & 0xffff;
-    layers[index] = (layers[index] as number) & 1;
+    slots[index] = (slots[index] as number) & 1;
     if (check === checkOf(words, index, number)) continue;
     words.fill(HOLE, at, at + ENTRY_WORDS);
     setUnknown(words, index);

@@ -120,12 +120,12 @@ export class Upkeep {
 
   /** Moves a mirror of format 1 to format 2, in which large writes are written once. */
   upgrade(): void {
-    if (!this.isRunning && !this.store.table.hasLayers) this.tasks.run(this.upgrading());
+    if (!this.isRunning && !this.store.table.hasSlots) this.tasks.run(this.upgrading());
   }
 
   private *upgrading(): Task {
     this.isRunning = true;
-    this.store.table.hasLayers = yield* this.store.changeState({ spare: [] });
+    this.store.table.hasSlots = yield* this.store.changeState({ spare: [] });
     this.isRunning = false;
   }
 

@@ -1,5 +1,5 @@
 /**
- * AES-256-GCM for object data, in the segments of `table/segments.ts`, and for the keys of that data.
+ * AES-256-GCM for object data, in the segments of `s3/metadata/segments.ts`, and for the keys of that data.
  * Every nonce is random. A segment is bound to its chunk and its place there.
  */
 import { createCipheriv, createDecipheriv } from "node:crypto";

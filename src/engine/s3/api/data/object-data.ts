@@ -8,7 +8,7 @@ import { EngineError } from "../../../base/errors.ts";
 import { promised } from "../../../host/task.ts";
 import { PieceHasher } from "../../audit/record.ts";
 import { type Located, spansOf } from "../../chunks/reader.ts";
-import type { TableCommand } from "../../metadata/commands.ts";
+import type { S3Command } from "../../metadata/commands.ts";
 import type { Rows } from "../../metadata/rows.ts";
 import { type Checksum, type Chunk, type Digest, isInline } from "../../metadata/schema.ts";
 import type { Done } from "../../metadata/service.ts";
@@ -36,7 +36,7 @@ type Storing = {
   readonly dataKey: DataKey | null;
   /** False for a part. */
   readonly mayBeInline: boolean;
-  command(data: Data, summary: Summary): TableCommand;
+  command(data: Data, summary: Summary): S3Command;
 };
 
 /** Streams data to the chunk stores, and commits it only after the source has verified it. */

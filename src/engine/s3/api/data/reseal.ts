@@ -4,7 +4,7 @@
  * older secrets.
  */
 import type { Task } from "../../../host/task.ts";
-import { catchUp, commit, scanPages, type TablePorts } from "../../chunks/ports.ts";
+import { catchUp, commit, type S3Ports, scanPages } from "../../chunks/ports.ts";
 import { keyParts, prefixes } from "../../metadata/schema.ts";
 import { SEALED_ROWS, sealedIn } from "../../metadata/sealed.ts";
 import { DATA_KEY_CONTEXT, type Keyring, type Purpose } from "../keys.ts";
@@ -13,7 +13,7 @@ import type { Random } from "./cipher.ts";
 export type ResealReport = { keys: number; objects: number };
 
 export function* reseal(
-  ports: TablePorts,
+  ports: S3Ports,
   keyring: () => Keyring,
   random: Random,
   report: ResealReport,

@@ -3,7 +3,7 @@
  * while it waits for its client, so slow clients hold up nobody. An upload also takes one to commit.
  */
 import { Slots } from "../../../base/slots.ts";
-import type { TablePorts } from "../../chunks/ports.ts";
+import type { S3Ports } from "../../chunks/ports.ts";
 import { S3Error } from "../errors.ts";
 
 const READS_MAX = 256;
@@ -13,7 +13,7 @@ const WRITES_PER_TURN = 8;
 const WAITING_UPLOADS_MAX = 1_024;
 
 export type Release = () => void;
-type Table = { transferCount: number; readonly ports: Pick<TablePorts, "timer"> };
+type Table = { transferCount: number; readonly ports: Pick<S3Ports, "timer"> };
 
 export class Transfers {
   /** A transfer that has begun cannot be refused. The limit on connections bounds those that wait. */

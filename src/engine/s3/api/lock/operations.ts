@@ -1,6 +1,6 @@
 /**
  * The operations of Object Lock: a bucket's configuration, and a version's retention and legal hold.
- * The master decides what a lock forbids (`table/locks.ts`).
+ * The master decides what a lock forbids (`s3/metadata/locks.ts`).
  */
 import type { Retention, RetentionRule } from "../../metadata/schema.ts";
 import { Permissions } from "../access/permissions.ts";

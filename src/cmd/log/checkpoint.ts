@@ -1,0 +1,54 @@
+/**
+ * `cairn log checkpoint` prints the log's head, to be saved for a later `log verify --old`.
+ */
+
+import { toHex } from "../../engine/base/bytes.ts";
+import { knownCosigners, openLogAccess } from "../../engine/client/log.ts";
+import { cosignedBy, newestSource, readHead } from "../../engine/client/log-head.ts";
+import { noteText } from "../../engine/log/format/note.ts";
+import { command } from "../cli/spec.ts";
+import { logOption } from "./options.ts";
+
+export const logCheckpoint = command({
+  name: "log checkpoint",
+  summary: "Verify and print the log's signed head",
+  args: [],
+  options: [
+    {
+      name: "size",
+      form: "count",
+      value: "N",
+      means: "the head of this size instead of the newest",
+    },
+    logOption,
+  ],
+  errors: [
+    "UNAVAILABLE",
+    "LOG_SIGNATURE",
+    "LOG_PROOF",
+    "LOG_RANGE",
+    "LOG_UNINITIALISED",
+    "NOT_FOUND",
+  ],
+  examples: ["cairn log checkpoint", "cairn log checkpoint --json"],
+  async run(ctx) {
+    const access = await openLogAccess(ctx);
+    const { checkpoint, note } = await readHead(
+      newestSource(access),
+      access.vkey,
+      ctx.options.size,
+    );
+    const cosigned = cosignedBy(note, await knownCosigners(access.cluster));
+    const text = noteText(note);
+    await ctx.answer(
+      {
+        origin: checkpoint.origin,
+        size: checkpoint.size,
+        root: toHex(checkpoint.root),
+        cosigned,
+        note: text,
+      },
+      text,
+    );
+  },
+});

@@ -1,0 +1,49 @@
+/**
+ * The settings of one Paxos replica, fixed for the life of its process.
+ */
+import type { NodeId } from "../base/ids.ts";
+import type { Member } from "./cluster-map.ts";
+
+export type PaxosTiming = {
+  /** The leader counts from sending, minus the margin; a follower counts from receipt. */
+  readonly leaseMs: number;
+  readonly renewMs: number;
+  /** Timeout after which an undecided election is retried. */
+  readonly electMs: number;
+  readonly collectMs: number;
+  /** Timeout of a client request. */
+  readonly requestMs: number;
+  /**
+   * A new leader does not trim for this long, by which time its predecessor's holds have expired.
+   */
+  readonly trimWaitMs: number;
+};
+
+export const PAXOS_TIMING: PaxosTiming = {
+  leaseMs: 1_000,
+  renewMs: 300,
+  electMs: 250,
+  collectMs: 1_000,
+  requestMs: 5_000,
+  trimWaitMs: 60_000,
+};
+
+export type PaxosConfig = {
+  /** The first 8 bytes of the cluster ID. */
+  readonly cluster: Uint8Array;
+  readonly self: NodeId;
+  /** The disk ID: random, created with the data directory. */
+  readonly birth: Uint8Array;
+  /** The disk is a backup that has not been recovered, so it has no vote. */
+  readonly isBackup?: boolean;
+  /** The cluster map of version 0. */
+  readonly members: readonly Member[];
+  readonly timing: PaxosTiming;
+  /** A trim keeps at least this many versions (`paxos_min`). */
+  readonly keepCount: number;
+  /**
+   * How many chosen versions may wait to be applied. A killed node loses them, so trimming keeps
+   * them for its return.
+   */
+  readonly lagCount: number;
+};

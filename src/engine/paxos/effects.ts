@@ -1,0 +1,113 @@
+/**
+ * The effects that the parts of Paxos share: requests, refusals, and the two kinds of write.
+ */
+
+import { u64be } from "../base/bytes.ts";
+import { answer, mark } from "../base/effect-list.ts";
+import type { Batch, Op } from "../base/effects.ts";
+import type { NodeId } from "../base/ids.ts";
+import { acceptsKeys } from "../store/keys.ts";
+import type { Request } from "../wire/messages.ts";
+import { takeUnwritten } from "./remembered.ts";
+import type { PaxosState, Purpose, Turn } from "./state.ts";
+
+/**
+ * The fields of every Paxos message. BEGIN and ACCEPT list them explicitly, to save each put the
+ * cost of a spread.
+ */
+export const scopeOf = ({
+  config,
+  epoch,
+}: PaxosState): {
+  readonly cluster: Uint8Array;
+  readonly epoch: number;
+  readonly birth: Uint8Array;
+} => ({
+  cluster: config.cluster,
+  epoch,
+  birth: config.birth,
+});
+
+export function send({ state, out, upMs }: Turn, to: NodeId, body: Request): number {
+  if (!state.unansweredMs.has(to)) state.unansweredMs.set(to, upMs);
+  const requestId = ++state.lastRequestId;
+  out.push({ kind: "send", to, requestId, body });
+  return requestId;
+}
+
+/** The reasons for which a member refuses a request. */
+export type Refusal =
+  | "stranger"
+  | "synchronizing"
+  | "quiet"
+  | "leased"
+  | "behind"
+  | "promised"
+  | "epoch"
+  | "rank"
+  | "gap"
+  | "stale"
+  | "trimmed"
+  | "not-leader"
+  | "resigned"
+  | "unfit"
+  | "busy";
+
+export function refuse(turn: Turn, id: number, why: Refusal, text: string): void {
+  const { state } = turn;
+  mark(turn, `paxos.${why}`, text);
+  const { promised, first, last } = state;
+  answer(turn, id, {
+    kind: "paxos.refused",
+    ...scopeOf(state),
+    why,
+    promised,
+    first,
+    last,
+    leader: state.leader ?? "",
+  });
+}
+
+/**
+ * Commits this member's vote state, along with what it remembers of its peers. Effects listed after
+ * it wait for it. It also deletes the accepted rows of applied versions, which are redundant by
+ * then.
+ */
+export function writeVote({ state, out, upMs }: Turn, purpose: Purpose, rows: Batch): void {
+  const batch: Op[] = [];
+  if (state.applied > state.dropped && !state.isRegressed) {
+    batch.push(
+      {
+        op: "delRange",
+        key: acceptsKeys.accepted(0),
+        end: acceptsKeys.accepted(state.applied + 1),
+      },
+      { op: "put", key: acceptsKeys.applied(), value: u64be(state.applied) },
+    );
+    state.dropped = state.applied;
+  }
+  for (const row of rows) batch.push(row);
+  takeUnwritten(state.memory, batch);
+  out.push({ kind: "write", ticket: ticketOf(state, purpose, upMs), db: "accepts", batch });
+}
+
+/**
+ * Moves the effects from index `from` on ahead of this step's writes. They depend on none of them,
+ * and a write may stall or be rejected.
+ */
+export function moveAhead({ out }: Turn, from: number): void {
+  if (from === out.length) return;
+  const write = out.findIndex(({ kind }) => kind === "write");
+  if (write >= 0 && write < from) out.splice(write, 0, ...out.splice(from));
+}
+
+/** One commit of chosen versions to the store. It waits for no vote, and no vote for it. */
+export function writeApply({ state, out, upMs }: Turn, upTo: number, batch: Batch): void {
+  const ticket = ticketOf(state, { kind: "apply", upTo }, upMs);
+  out.push({ kind: "write", ticket, db: "replicated", batch });
+}
+
+function ticketOf(state: PaxosState, purpose: Purpose, sinceMs: number): number {
+  state.writing.set(++state.lastTicket, { purpose, sinceMs });
+  return state.lastTicket;
+}

@@ -1,0 +1,80 @@
+/**
+ * Questions that the parts of Paxos ask about a replica's state. None of them changes it.
+ */
+
+import type { NodeId } from "../base/ids.ts";
+import { birthCounts, type ClusterMap, type Member, majorityOf, memberOf } from "./cluster-map.ts";
+import type { Chosen, Leading, PaxosState } from "./state.ts";
+
+/** A chosen version that is not applied. */
+export const unappliedAt = ({ unapplied }: PaxosState, version: number): Chosen | undefined =>
+  unapplied[version - (unapplied[0]?.version ?? 0)];
+
+export const selfOf = (state: PaxosState): Member | null => memberOf(state.map, state.config.self);
+
+/** Members other than this node: nobody sends to itself. */
+export const othersOf = ({ map, config }: PaxosState): readonly Member[] =>
+  map.members.filter(({ id }) => id !== config.self);
+
+/** Whether this node's disk counts, and nothing is in doubt about it. */
+export function canVote(state: PaxosState): boolean {
+  const self = selfOf(state);
+  return (
+    state.phase !== "syncing" &&
+    !state.isInDoubt &&
+    !state.isRegressed &&
+    state.config.isBackup !== true &&
+    self !== null &&
+    birthCounts(state.map, self.number, state.config.birth)
+  );
+}
+
+export const leaseRuns = ({ lease }: PaxosState, upMs: number): boolean =>
+  lease !== null && lease.untilMs > upMs;
+
+/** Whether a planned change of leader is under way, or has just ended. */
+export const isInSuccession = ({ succession }: PaxosState, upMs: number): boolean =>
+  succession !== null && succession.untilMs > upMs;
+
+export const isSuccessor = (state: PaxosState, { number }: Member, upMs: number): boolean =>
+  isInSuccession(state, upMs) && state.succession?.number === number;
+
+/** The newest known cluster map: chosen, or proposed by this leader. */
+export const newestMap = ({ leading, map }: PaxosState): ClusterMap =>
+  leading?.maps.at(-1)?.map ?? map;
+
+/**
+ * The map in which to look up a peer: the newest, or the chosen one for a member that is being
+ * removed, whose vote the removal may need.
+ */
+export const mapOf = (state: PaxosState, peer: NodeId): ClusterMap =>
+  memberOf(newestMap(state), peer) === null ? state.map : newestMap(state);
+
+/** The map that decides a version: the newest one from a lower version. */
+export const mapFor = ({ leading, map }: PaxosState, version: number): ClusterMap =>
+  leading?.maps.findLast((each) => each.version < version)?.map ?? map;
+
+/**
+ * Whether this is the cluster's first settled leader: a majority had neither chosen nor accepted
+ * anything, so no hold was ever granted.
+ */
+export const isFirstReign = ({ ownVersion }: Leading): boolean => ownVersion === 1;
+
+export const isSettled = ({ leading, last }: PaxosState): boolean =>
+  leading !== null && last >= leading.ownVersion;
+
+/** Whether a member's lease holds at this moment, as the leader counts it. */
+export const leaseHolds = (
+  { heldUntilMs }: Leading,
+  { number }: Pick<Member, "number">,
+  upMs: number,
+): boolean => (heldUntilMs.get(number) ?? 0) > upMs;
+
+/** Whether a majority's leases hold at this moment, this member's own included. */
+export function leasesHold({ leading, map, config }: PaxosState, upMs: number): boolean {
+  if (leading === null) return false;
+  let count = 0;
+  for (const member of map.members)
+    if (member.id === config.self || leaseHolds(leading, member, upMs)) count++;
+  return count >= majorityOf(map);
+}

@@ -1,0 +1,207 @@
+/**
+ * The requester's side of a granted transfer, up to its first chunk (docs/design/store-sync.md):
+ * SYNC_START, the durable cursor, acks and keepalives.
+ */
+import { equalBytes } from "../base/bytes.ts";
+import { answer, arm, mark } from "../base/effect-list.ts";
+import type { NodeId } from "../base/ids.ts";
+import type { AnswerOf, RequestOf } from "../wire/messages.ts";
+import { closeWalk } from "./abandon.ts";
+import { newProgress } from "./progress.ts";
+import { type CursorRow, syncRows } from "./records.ts";
+import { seedOf } from "./scan.ts";
+import {
+  enterRequester,
+  type Requester,
+  scopeOf,
+  send,
+  type Turn,
+  timingOf,
+  write,
+} from "./state.ts";
+import { newWalk } from "./walk.ts";
+
+export const NO_DIGEST = new Uint8Array(32);
+
+export const FIRST_KEY = new Uint8Array(0);
+
+/**
+ * Handles SYNC_START, which describes the snapshot. A second one during the copy announces a newer
+ * snapshot that continues from the cursor. It may overtake its grant, as they travel on different
+ * links.
+ */
+export function onStart(turn: Turn, id: number, from: NodeId, body: RequestOf<"sync.start">): void {
+  const { requester } = turn.state;
+  if (requester.phase === "requested" && requester.provider === from) {
+    mark(turn, "sync.start-early", `${from} starts before its grant is here`);
+    requester.start = { id, body };
+  } else if (
+    isOurs(turn, from, body.transfer) &&
+    (requester.phase === "clearing" || requester.phase === "copying")
+  ) {
+    requester.start = { id, body };
+    begin(turn);
+  } else if (requester.durable !== null && isOurs(turn, from, body.transfer)) {
+    answer(turn, id, chunkAck(turn, requester.durable)); // every row is here already
+  } else {
+    mark(turn, "sync.foreign", `${from} speaks of another transfer`);
+    answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer: body.transfer });
+  }
+}
+
+/**
+ * Once the store is cleared and SYNC_START has arrived, makes the cursor durable and lets the
+ * provider send.
+ */
+export function begin(turn: Turn): void {
+  const { state } = turn;
+  const { requester } = state;
+  const { start, cursor, isCleared, awaited, transfer } = requester;
+  if (
+    start === null ||
+    !isCleared ||
+    awaited !== 0 ||
+    transfer === null ||
+    requester.waiting.has((cursor?.number ?? 0) + 1)
+  )
+    return;
+  // These chunks follow a lost one. They will be resent from the new snapshot.
+  for (const { id } of requester.waiting.values())
+    if (requester.durable !== null) answer(turn, id, chunkAck(turn, requester.durable));
+  requester.waiting.clear();
+  const { version, hash } = start.body;
+  if (cursor !== null && version < cursor.version) {
+    requester.start = null;
+    mark(turn, "sync.start-late", `a snapshot at ${version} after one at ${cursor.version}`);
+    return;
+  }
+  if (requester.isDelta) {
+    beginWalk(turn, transfer, start);
+    return;
+  }
+  requester.cursor =
+    cursor === null
+      ? freshCursor(transfer, version, hash)
+      : {
+          ...cursor,
+          version,
+          ...(equalBytes(cursor.transfer, transfer)
+            ? {}
+            : { transfer, number: 0, digest: NO_DIGEST }),
+        };
+  requester.start = null;
+  if (requester.phase === "clearing") {
+    enterRequester(state, "copying");
+    requester.progress = newProgress(
+      start.body,
+      cursor === null ? { keyCount: 0, liveBytes: 0 } : turn.ports.views.stat(),
+      turn.upMs,
+    );
+  }
+  write(turn, "begin", { db: "local", batch: [syncRows.putCursor(requester.cursor)] });
+  if (requester.resumes && cursor !== null)
+    mark(turn, "sync.resumed", `resumed: replay from ${cursor.oldest}, snapshot ${version}`);
+  answer(turn, start.id, chunkAck(turn, requester.cursor));
+}
+
+/**
+ * Starts a walk of the snapshot from its first key, skipping whatever an earlier walk made equal.
+ * From here on the store is not intact.
+ */
+function beginWalk(
+  turn: Turn,
+  transfer: Uint8Array,
+  { id, body }: NonNullable<Requester["start"]>,
+): void {
+  const { state, ports, upMs } = turn;
+  const { requester } = state;
+  requester.start = null;
+  if (requester.walk?.version === body.version && requester.cursor !== null) {
+    answer(turn, id, chunkAck(turn, requester.cursor)); // a duplicate
+    return;
+  }
+  closeWalk(turn);
+  requester.cursor = { ...freshCursor(transfer, body.version, body.hash), isDelta: true };
+  if (requester.phase === "clearing") enterRequester(state, "copying");
+  if (requester.flag !== null) requester.flag = { ...requester.flag, isCleared: true };
+  const flag = requester.flag === null ? [] : [syncRows.putFlag(requester.flag)];
+  write(turn, "begin", { db: "local", batch: [...flag, syncRows.putCursor(requester.cursor)] });
+  answer(turn, id, chunkAck(turn, requester.cursor));
+  requester.progress = newProgress(body, { keyCount: 0, liveBytes: 0 }, upMs);
+  requester.walk = newWalk({
+    version: body.version,
+    salt: transfer,
+    view: ports.views.open(),
+    seed: seedOf(state.config),
+  });
+  arm(turn, "x.walk", 0);
+}
+
+const freshCursor = (transfer: Uint8Array, version: number, hash: Uint8Array): CursorRow => ({
+  transfer,
+  oldest: version,
+  oldestHash: hash,
+  version,
+  cursor: FIRST_KEY,
+  number: 0,
+  digest: NO_DIGEST,
+  position: version,
+  positionHash: hash,
+  isDelta: false,
+});
+
+/** An ack with the durable position and the remaining window. */
+export function chunkAck(turn: Turn, row: CursorRow): AnswerOf<"sync.chunk-ack"> {
+  const { config, requester } = turn.state;
+  let bytes = config.limits.windowBytes;
+  for (const { body } of requester.waiting.values()) bytes -= body.batch.length;
+  const room = {
+    chunks: config.limits.windowChunks - requester.waiting.size,
+    bytes: Math.max(0, bytes),
+  };
+  return {
+    kind: "sync.chunk-ack",
+    ...scopeOf(turn),
+    transfer: row.transfer,
+    number: row.number,
+    cursor: row.cursor,
+    ...room,
+  };
+}
+
+/** Whether a message belongs to the current transfer. If so, the provider's timeout restarts. */
+export function isOurs(turn: Turn, from: NodeId, transfer: Uint8Array): boolean {
+  const { requester } = turn.state;
+  if (
+    requester.transfer === null ||
+    requester.provider !== from ||
+    !equalBytes(requester.transfer, transfer)
+  )
+    return false;
+  arm(turn, "x.patience", timingOf(turn).patienceMs);
+  return true;
+}
+
+/**
+ * Handles the provider's reply to a keepalive. It counts only if the provider owes us nothing: one
+ * that replies but whose own messages never arrive would be waited for forever.
+ */
+export function onAlive(turn: Turn, from: NodeId, transfer: Uint8Array): void {
+  const { phase, awaited, isCleared, walk } = turn.state.requester;
+  const isItsTurn =
+    awaited === 0 &&
+    ((phase === "clearing" && isCleared) || (phase === "copying" && walk === null));
+  if (!isItsTurn) isOurs(turn, from, transfer);
+}
+
+export function onKeep(turn: Turn): void {
+  const { provider, transfer } = turn.state.requester;
+  if (provider === null || transfer === null) return;
+  send(
+    turn,
+    provider,
+    { kind: "sync.keepalive", ...scopeOf(turn), transfer },
+    { what: "keepalive" },
+  );
+  arm(turn, "x.keep", timingOf(turn).keepaliveMs);
+}
