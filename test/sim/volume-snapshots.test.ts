@@ -1,85 +1,22 @@
 /** Snapshots in the cases that seeds do not reach: races in Paxos, old stores, lost blocks, full disks. */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { nodeId } from "../../src/engine/base/ids.ts";
-import { Future, spawn, type Task } from "../../src/engine/host/task.ts";
-import { STORY_LIMITS } from "../../src/engine/sim/volume/area.ts";
-import { type IoRequest, sectorsOf } from "../../src/engine/sim/volume/connection.ts";
+import { type Future, spawn } from "../../src/engine/host/task.ts";
 import { rot } from "../../src/engine/sim/volume/rot.ts";
-import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { commandOwner } from "../../src/engine/volume/asking.ts";
 import type { LayerCommand } from "../../src/engine/volume/layers/commands.ts";
 import {
-  type Asking,
   cloneSnapshot,
   deleteSnapshot,
   listSnapshots,
   rollBack,
   takeSnapshot,
 } from "../../src/engine/volume/layers/operator.ts";
-import { readBytes } from "../../src/engine/volume/layers/transfer.ts";
-import { isUntidy, PLAIN, readySnapshots, treeOf } from "../../src/engine/volume/layers/tree.ts";
-import type { Request } from "../../src/engine/wire/messages.ts";
-import { DATA } from "../../src/engine/wire/volume-messages.ts";
+import { changedRanges } from "../../src/engine/volume/layers/transfer.ts";
+import { PLAIN, readySnapshots } from "../../src/engine/volume/layers/tree.ts";
+import { a, BLOCK, b, byteAt, c, served } from "./served-volume.ts";
 
 setDefaultTimeout(120_000);
-const [a, b, c] = [nodeId("a"), nodeId("b"), nodeId("c")];
-const BLOCK = 4_096;
-
-function served() {
-  const story = new VolumeStory({ seed: 1, nodeCount: 3, recording: false, limits: STORY_LIMITS });
-  const volume = story.create({ name: "v", sizeBytes: 1_024 * BLOCK, answer: "applied" });
-  const { cluster } = story;
-  const io = (request: IoRequest, via = a) => {
-    story.ask(volume, { client: via, via, label: "" }, request, () => "");
-    const [sent] = volume.clients.get(via)!.open;
-    runFor(cluster.world, 5_000, () => !story.isWaiting);
-    return sent?.outcome;
-  };
-  return {
-    story,
-    volume,
-    cluster,
-    world: cluster.world,
-    map: () => story.mapOf(volume),
-    write: (first: number, count: number, byte: number, via = a, isFua = true) => {
-      const sectors = sectorsOf({ first, count });
-      return io({ kind: "write", content: DATA, sectors, value: byte * 0x0101_0101, isFua }, via);
-    },
-    on: <T>(snapshot: string, command: (asking: Asking) => Task<T>, name = "v"): T =>
-      cluster.finish(a, 60_000, (node) => command({ node, name, snapshot, timeoutMs: 5_000 })),
-    paxos: (request: Request) =>
-      cluster.finish(a, 5_000, function* ({ host }) {
-        return yield* host.ask(request);
-      }),
-    owner: () => cluster.activeOwner(volume.map.id)!,
-    /** The next call of this task of the owner waits, until the result is called. */
-    hold: <Name extends string>(
-      part: Record<Name, (...words: never[]) => Task<unknown>>,
-      name: Name,
-    ) => {
-      const [real, gate] = [part[name].bind(part), new Future<void>()];
-      part[name] = function* (...words) {
-        part[name] = real;
-        yield* gate;
-        return yield* real(...words);
-      };
-      return () => {
-        cluster.act(a, () => gate.resolve());
-        runFor(cluster.world, 500);
-      };
-    },
-    merge: () => {
-      runFor(cluster.world, 60_000, () => !isUntidy(treeOf(story.mapOf(volume))));
-      expect(treeOf(story.mapOf(volume)).freed).toEqual([]);
-    },
-  };
-}
-
-const byteAt = (block: number) =>
-  function* (asking: Asking): Task<number | undefined> {
-    return (yield* readBytes(asking, block * BLOCK, BLOCK))[0];
-  };
 
 test("Paxos refuses to take a clone's snapshot or volume away, and a clone of a snapshot that is gone", () => {
   const { on, map, paxos, world } = served();
@@ -290,4 +227,28 @@ test("a late repeat of a command neither brings a snapshot back nor rolls back a
   expect(map().tree?.snapshots).toEqual([]);
   on("two", takeSnapshot);
   expect(on("two", byteAt(0))).toBe(0xaa);
+});
+
+test("a clone takes no inherited block for a hole, and a trim hides one", () => {
+  const { write, on, clone } = served();
+  write(0, 2, 0xaa);
+  on("one", takeSnapshot);
+  const disk = clone("one");
+  expect(disk.isKnownHole(0)).toBe(false);
+  expect(disk.trim(0, 1)).toBeNull();
+  expect([disk.byteAt(0), disk.byteAt(1)]).toEqual([0, 0xaa]);
+});
+
+test("after a recovery, no earlier mark stands for the content of the volume", () => {
+  const { write, on, cluster, recoverFromC } = served();
+  write(0, 1, 0xaa);
+  const kept = on("kept", takeSnapshot);
+  cluster.kill(c);
+  write(0, 1, 0xbb);
+  const lost = on("lost", takeSnapshot);
+  recoverFromC();
+  on("now", takeSnapshot);
+  expect(on("now", byteAt(0))).toBe(0xaa);
+  for (const { mark } of [kept, lost])
+    expect(on("now", (asking) => changedRanges(asking, 0, mark)).isFull).toBe(true);
 });

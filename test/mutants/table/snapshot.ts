@@ -67,6 +67,16 @@ export const snapshotMutants: readonly Mutant[] = [
     "owner.quorumOf(roomOf) <= 0",
     "false",
   ]),
+  byTest("clone-untouched", "no inherited block for a hole", [
+    "layers/views",
+    "if (this.origin !== null) return false;",
+    ";",
+  ]),
+  byTest("recovery-keeps-branch", "no earlier mark stands", [
+    "layers/record",
+    "branch: «host.random()»",
+    "found.tree.branch",
+  ]),
   byTest("rollback-unnoticed", "a rollback is refused", [
     "layers/commands",
     "gateways.supersede();",

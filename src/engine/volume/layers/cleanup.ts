@@ -4,6 +4,7 @@
  * blocks themselves, so a new owner goes on where the last one stopped.
  */
 import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
 import { sleep } from "../../host/host.ts";
 import { type Task, until } from "../../host/task.ts";
 import { AREA_BLOCKS, type Layer, type Tree } from "../../wire/volume-layers.ts";
@@ -121,7 +122,8 @@ export class Cleanup {
     const begun = pairs.find(
       ({ lower, upper }) => layerOf(tree, lower.parent)?.area === upper.area,
     );
-    const pair = begun ?? (pairs[0] as Pair);
+    const pair = begun ?? pairs[0];
+    invariant(pair !== undefined, "an untidy tree has an area to empty or a layer to merge");
     const isUpwards = pair === begun || (yield* this.isLowerSmaller(pair));
     if (isUpwards === true) yield* this.merge(pair);
     else if (isUpwards === false)
@@ -294,13 +296,14 @@ function partsOf(run: Run, blocksMax: number): Run[] {
 /** Both lists are in ascending order. */
 function intersection(left: readonly Range[], right: readonly Range[]): Range[] {
   const both: Range[] = [];
-  for (let [a, b] = [0, 0]; a < left.length && b < right.length; ) {
-    const [one, other] = [left[a] as Range, right[b] as Range];
+  for (let a = 0, b = 0; ; ) {
+    const one = left[a];
+    const other = right[b];
+    if (one === undefined || other === undefined) return both;
     const first = Math.max(one.first, other.first);
     const end = Math.min(one.first + one.count, other.first + other.count);
     if (end > first) both.push({ first, count: end - first });
     if (end === one.first + one.count) a++;
     else b++;
   }
-  return both;
 }

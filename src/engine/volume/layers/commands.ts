@@ -85,7 +85,7 @@ function* takeSnapshot(owner: Owner, id: number, name: string): Task {
       );
     const [{ sizeBytes }, takenMs] = [map, Math.floor(host.timeMs())];
     const snapshot = { id, name, layer, sizeBytes, takenMs, isReady: false, branch, stamp };
-    return { ...withHead(tree, layer, stamp), snapshots: [...snapshots, snapshot] };
+    return withHead({ ...tree, snapshots: [...snapshots, snapshot] }, layer, stamp);
   });
   yield* completeSnapshot(owner, id);
 }

@@ -1,6 +1,7 @@
 /**
  * Finds the layer that holds each block of a range, from the mirrors' table entries.
  */
+import { invariant } from "../../base/invariant.ts";
 import type { Task } from "../../host/task.ts";
 import type { Layer } from "../../wire/volume-layers.ts";
 import { HOLE, UNKNOWN } from "../../wire/volume-messages.ts";
@@ -45,14 +46,15 @@ export function* locate(
   for (let from = 0, to = 1; from < count; from = to++) {
     const place = found[from] as number;
     while (found[to] === place) to++;
-    const layer = place === HOLE ? null : (layers[(place >> 2) - 1] as Level);
+    const layer = place === HOLE ? null : layers[(place >> 2) - 1];
+    invariant(layer !== undefined, "a block is found in one of the layers that were searched");
     pieces.push({ first: first + from, count: to - from, layer, kind: place & 3 });
   }
   return pieces;
 }
 
-/** A piece as the mirrors number it. It must have a layer. */
-export const placeOf = ({ first, count, layer }: Piece): Range => ({
-  first: startOf(layer as Level) + first,
-  count,
-});
+/** A piece as the mirrors number it. */
+export function placeOf({ first, count, layer }: Piece): Range {
+  invariant(layer !== null, "only a piece that a layer holds has a place");
+  return { first: startOf(layer) + first, count };
+}

@@ -88,8 +88,10 @@ function extentsOf(
       let [kind, count] = [piece.kind, piece.first + piece.count - block];
       if (piece.layer === null && below !== null) {
         while (end <= block && at < below.length) end += below[++at]?.count ?? 0;
-        if (at === below.length) return extents;
-        [kind, count] = [(below[at] as Extent).kind, Math.min(count, end - block)];
+        const inherited = below[at];
+        if (inherited === undefined) return extents;
+        kind = inherited.kind;
+        count = Math.min(count, end - block);
       }
       if (extents.length === ITEMS_MAX) return extents;
       addExtent(extents, kind, count);

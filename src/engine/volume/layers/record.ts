@@ -87,7 +87,7 @@ function decoded(volume: number, runs: readonly Run[]): Recorded | null {
   const bytes = new Uint8Array(RECORD.count * BLOCK_BYTES);
   let length = 0;
   for (const run of runs) {
-    if (run.kind !== DATA || !sumsMatch(volume, run) || compareStamps(run, runs[0] as Run) !== 0)
+    if (run.kind !== DATA || !sumsMatch(volume, run) || compareStamps(run, runs[0] ?? run) !== 0)
       break;
     copyBlocks(run, run.first, run.count, bytes, length);
     length += run.count * BLOCK_BYTES;

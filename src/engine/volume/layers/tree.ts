@@ -4,6 +4,7 @@
  * the chain from that layer down: for each block, the first layer that holds it.
  */
 import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
 import {
   AREA_BLOCKS,
   AREAS_MAX,
@@ -61,13 +62,14 @@ export const layerOf = ({ layers }: Tree, id: number): Layer | undefined =>
 export const childrenOf = ({ layers }: Tree, { id }: Layer): Layer[] =>
   layers.filter(({ parent }) => parent === id);
 
-/** The layer must exist. */
 export function chainOf(tree: Tree, id: number): Chain {
   const byId = new Map(tree.layers.map((layer) => [layer.id, layer]));
-  const chain: Layer[] = [];
-  for (let layer = byId.get(id); layer !== undefined; layer = byId.get(layer.parent))
+  const top = byId.get(id);
+  invariant(top !== undefined, "a chain starts at a layer of the tree");
+  const chain: [Layer, ...Layer[]] = [top];
+  for (let layer = byId.get(top.parent); layer !== undefined; layer = byId.get(layer.parent))
     chain.push(layer);
-  return chain as unknown as Chain;
+  return chain;
 }
 
 export const headChain = (tree: Tree): Chain => chainOf(tree, tree.head);
@@ -76,11 +78,29 @@ export const headChain = (tree: Tree): Chain => chainOf(tree, tree.head);
 export const isHeld = ({ head, snapshots }: Tree, { id }: Layer): boolean =>
   id === head || snapshots.some(({ layer }) => layer === id);
 
-export const changed = (tree: Tree, change: Partial<Tree>): Tree => ({
-  ...tree,
-  ...change,
-  serial: tree.serial + 1,
-});
+/** Every change of a tree passes through here, and is checked before anybody stores it. */
+export function changed(tree: Tree, change: Partial<Tree>): Tree {
+  const next = { ...tree, ...change, serial: tree.serial + 1 };
+  checkTree(next);
+  return next;
+}
+
+function checkTree(tree: Tree): void {
+  const { layers, head, snapshots, freed } = tree;
+  const ids = new Set(layers.map(({ id }) => id));
+  invariant(ids.size === layers.length, "each layer has an id of its own");
+  const reached = layers.filter(({ parent }) => parent === 0);
+  invariant(reached.length === 1, "a tree has one lowest layer");
+  for (const layer of reached) reached.push(...childrenOf(tree, layer));
+  invariant(reached.length === layers.length, "the parents of each layer lead to the lowest one");
+  invariant(ids.has(head), "the head is a layer of the tree");
+  invariant(!layers.some(({ parent }) => parent === head), "no layer lies on the head");
+  invariant(
+    snapshots.every(({ layer }) => ids.has(layer) && layer !== head),
+    "each snapshot names a layer that is no longer written",
+  );
+  invariant(!layers.some(({ area }) => freed.includes(area)), "no freed area has a layer");
+}
 
 export const withSpent = (tree: Tree, id: number): Tree => ({
   ...tree,
@@ -103,6 +123,7 @@ export function withHead(tree: Tree, parent: number, born: Stamp): Tree {
 
 /** Removes a layer that nothing needs any more. Its child, if it has one, takes its parent. */
 export function withoutLayer(tree: Tree, gone: Layer): Tree {
+  invariant(childrenOf(tree, gone).length < 2, "a layer that two others need stays");
   const layers = tree.layers.flatMap((layer) => {
     if (layer.parent !== gone.id) return layer.id === gone.id ? [] : layer;
     const born = layer.area === gone.area ? gone.born : layer.born;

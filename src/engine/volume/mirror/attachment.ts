@@ -89,15 +89,15 @@ export class Attachment {
     const { position, journal, host } = this.mirror.store;
     const { applied } = position;
     if (!position.isJoined) position.applied = Math.max(applied, message.cut);
-    const statuses = message.runs.map((run) => this.apply(run));
+    const statuses = message.runs.map((run) => ({ seq: run.seq, status: this.apply(run) }));
     const written = journal.commit();
     const last = this.unwritten.at(-1);
     const isShared =
       last?.written === written && last.entries.length + statuses.length <= ITEMS_MAX;
     const batch = isShared ? last : { written, entries: [], applied };
-    for (const [at, { seq }] of message.runs.entries())
-      addEntry(batch.entries, seq, statuses[at] as AckStatus);
-    if (statuses.includes("applied")) written.onDone(() => host.release(message));
+    for (const { seq, status } of statuses) addEntry(batch.entries, seq, status);
+    if (statuses.some(({ status }) => status === "applied"))
+      written.onDone(() => host.release(message));
     else host.release(message);
     if (isShared) return;
     this.unwritten.push(batch);

@@ -3,6 +3,7 @@
  * has changed stays in memory until a checkpoint stores it. Hot path.
  */
 import { readU32be } from "../../base/bytes.ts";
+import { invariant } from "../../base/invariant.ts";
 import type { Files } from "../../host/files.ts";
 import { lastOf, type Task } from "../../host/task.ts";
 import { BLOCK_BYTES, DATA, type Run, SUM_BYTES } from "../../wire/volume-messages.ts";
@@ -200,7 +201,9 @@ export class BlockTable {
     const written = parts.map(([at, bytes]) => writes.attempt(this.fileOf(number), at, bytes));
     yield* lastOf(written);
     if (!written.every((each) => each.result())) return false;
-    setBit((this.extents.get(number >>> 10) as Extent).stored, number % PAGES_PER_EXTENT, true);
+    const extent = this.extents.get(number >>> 10);
+    invariant(extent !== undefined, "the table lists the extent of each dirty page");
+    setBit(extent.stored, number % PAGES_PER_EXTENT, true);
     if (page.journalAt.some(isNewer)) {
       page.journalAt = page.journalAt.map((offset) => (isNewer(offset) ? offset : 0));
       for (let index = 0; index < PAGE_BLOCKS; index++)
@@ -240,7 +243,9 @@ export class BlockTable {
 
   /** Forgets the page that has been cached the longest. */
   evict(): void {
-    this.uncache(this.cached.keys().next().value as number);
+    const [oldest] = this.cached.keys();
+    invariant(oldest !== undefined, "only a table that caches a page is asked to evict one");
+    this.uncache(oldest);
   }
 
   fileOf(pageNumber: number): string {

@@ -5,6 +5,7 @@
  * asked meanwhile share the next. Segments are recycled, which saves allocation and makes their
  * syncs carry no file system metadata. Hot path.
  */
+import { invariant } from "../../base/invariant.ts";
 import type { Files } from "../../host/files.ts";
 import { type Future, lastOf, type Task, until } from "../../host/task.ts";
 import { HOLE, NO_BODY, type Run } from "../../wire/volume-messages.ts";
@@ -95,6 +96,7 @@ export class Journal {
     this.spares = segmentsIn(files, folder).filter(
       (segment) => segment < this.segmentOf(this.start),
     );
+    this.checkOffsets();
   }
 
   get unsyncedBytes(): number {
@@ -215,9 +217,11 @@ export class Journal {
 
   /** A checkpoint has made everything before `offset` unnecessary. */
   release(offset: number): void {
+    invariant(offset >= this.start, "the start of a journal only rises");
     for (let segment = this.segmentOf(this.start); segment < this.segmentOf(offset); segment++)
       this.spares.push(segment);
     this.start = offset;
+    this.checkOffsets();
   }
 
   /** Gives one spare segment back to the file system. Returns false if there is none. */
@@ -237,6 +241,13 @@ export class Journal {
     if (this.named.segment !== segment)
       this.named = { segment, file: segmentFile(this.folder, segment) };
     return this.named.file;
+  }
+
+  private checkOffsets(): void {
+    const { start, synced, end, vouched } = this;
+    invariant(start <= synced, "a journal releases only durable records");
+    invariant(synced <= end, "a journal syncs only records that it has");
+    invariant(vouched <= synced, "a journal vouches only for durable records");
   }
 
   /** Goes on in the next segment, with a file of more than `bytes`. */
@@ -314,6 +325,7 @@ export class Journal {
       this.vouched = stated;
       this.placedBytes -= placedBytes;
       this.isSyncing = false;
+      this.checkOffsets();
       for (const done of waiting) done();
       this.syncWaiting();
     };
