@@ -235,7 +235,7 @@ test("garbage collection keeps what is deleted until the hold of a backup expire
   expect(await deleted()).toBe(1);
 });
 
-test("kill -9 at 20 random moments of create and prune leaves every finished backup restorable", async () => {
+test("kill -9 at 4 random moments of create and prune leaves every finished backup restorable", async () => {
   const [s3, to] = [sdkAt(live, 0), copyOf("killed")];
   const locks = (): string[] => readdirSync(path("killed", "locks"));
   /** Kills it at a random moment after it has taken its lock. False if it finished first. */
@@ -261,7 +261,7 @@ test("kill -9 at 20 random moments of create and prune leaves every finished bac
     { words: ["create", "--to", to, "--cluster", live.bench.data], ms: 0, kills: 0 },
     { words: ["prune", "--from", to, "--keep", "2", "--yes"], ms: 0, kills: 0 },
   ];
-  for (let round = 0; steps.some(({ kills }) => kills < 10); round++) {
+  for (let round = 0; steps.some(({ kills }) => kills < 2); round++) {
     for (const Key of ["a", "b"])
       await s3.putObject({
         Bucket: "mixed",
@@ -271,7 +271,7 @@ test("kill -9 at 20 random moments of create and prune leaves every finished bac
     for (const step of steps) {
       const { isKilled, ms } = await run(
         step.words,
-        step.ms === 0 || step.kills === 10 ? 60_000 : Math.random() * step.ms,
+        step.ms === 0 || step.kills === 2 ? 60_000 : Math.random() * step.ms,
       );
       if (isKilled) step.kills++;
       else step.ms = ms;

@@ -3,9 +3,9 @@
 import { readList, writeList } from "../../src/engine/backup/repository/lists.ts";
 import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
 import type { Repository } from "../../src/engine/backup/repository/repository.ts";
-import type { Range, StoredFile, Target } from "../../src/engine/backup/repository/target.ts";
 import { joinBytes } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
+import type { Range, StoredFile, Target } from "../../src/engine/client/target/target.ts";
 
 export class MemoryTarget implements Target {
   readonly name = "memory";
@@ -45,6 +45,22 @@ export class MemoryTarget implements Target {
   async remove(path: string): Promise<void> {
     this.change(path);
     this.files.delete(path);
+  }
+
+  async replace(path: string, bytes: Uint8Array, old: Uint8Array | null): Promise<boolean> {
+    if (old === null && this.files.has(path)) return false;
+    await this.write(path, [bytes]);
+    return true;
+  }
+
+  async removeFolder(path: string): Promise<void> {
+    for (const each of this.paths(`${path}/`)) await this.remove(each);
+  }
+
+  async sync(): Promise<void> {}
+
+  async lock(): Promise<null> {
+    return null;
   }
 
   private change(path: string): void {

@@ -92,6 +92,20 @@ test("a long backup that is cut off is not begun again", async () => {
   expect(await save(target, data)).toBeLessThan(5 * 8 * 2 ** 20);
 });
 
+test("a backup that goes on after a pack could not be written is never finished", async () => {
+  const target = new MemoryTarget();
+  await using repository = await open(target, "create");
+  const blobs = await repository.openBlobs();
+  const data = randomBytes(100);
+  await blobs.putContent(data);
+  target.changesLeft = 0;
+  expect(await faultOf(blobs.store())).toBe("UNAVAILABLE: cut");
+  // The command takes this error for a node's, and saves the same rows from another node.
+  target.changesLeft = Number.POSITIVE_INFINITY;
+  await blobs.putContent(data);
+  expect(await faultOf(blobs.flush())).toBe("UNAVAILABLE: cut");
+});
+
 test("verify names any file that has a flipped bit, is cut short or is missing", async () => {
   const { target } = await threeBackups();
   target.changesLeft = 1; // leaves a pack that no index lists

@@ -5,9 +5,9 @@ import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, relative } from "node:path";
 import aws4 from "aws4";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { type Copied, copyLog, type Target } from "../../src/engine/client/publish/copy.ts";
-import { dirTarget } from "../../src/engine/client/publish/dir-target.ts";
-import { S3Target } from "../../src/engine/client/publish/s3-target.ts";
+import { type Copied, copyLog, PUBLISHED_FILES } from "../../src/engine/client/publish/copy.ts";
+import { openTarget } from "../../src/engine/client/target/open-target.ts";
+import type { Target } from "../../src/engine/client/target/target.ts";
 import { signCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
 import { parseTarget, readPublish } from "../../src/engine/node/config/publish-config.ts";
 import { TomlFile } from "../../src/engine/node/config/toml-section.ts";
@@ -16,6 +16,9 @@ import { type Files, filesOf, headOf, LOG_KEY } from "../log/format/log-files.ts
 import { seedOf } from "../log/format/note-vectors.ts";
 
 const PATIENCE = { timeoutMs: 30_000 };
+
+const dirTarget = (path: string): Target =>
+  openTarget({ name: "dir", kind: "dir", path }, PUBLISHED_FILES, PATIENCE);
 
 const publish = (target: Target, files: Files, isNewOnly = false): Promise<Copied> =>
   copyLog(target, {
@@ -37,7 +40,7 @@ describe("a directory", () => {
   test("gets every file of each size, and loses partial tiles once they are full", async () => {
     await using folder = await emptyFolder();
     const dir = join(folder.path, "new", "log");
-    const target = dirTarget("dir", dir, PATIENCE);
+    const target = dirTarget(dir);
     for (const size of [0, 1, 255, 256, 257, 258, 600]) {
       await publish(target, filesOf(size), true);
       const found = filesIn(dir);
@@ -51,7 +54,7 @@ describe("a directory", () => {
 
   test("a lost tile is written again, and a changed one stops publishing", async () => {
     await using folder = await emptyFolder();
-    const target = dirTarget("dir", folder.path, PATIENCE);
+    const target = dirTarget(folder.path);
     await publish(target, filesOf(300));
     const tile = join(folder.path, "tile/0/000");
     rmSync(tile);
@@ -77,7 +80,7 @@ describe("a directory", () => {
   ])("with %s is left alone", async (_name, checkpoint, code) => {
     await using folder = await emptyFolder();
     writeFileSync(join(folder.path, "checkpoint"), checkpoint);
-    const target = dirTarget("dir", folder.path, PATIENCE);
+    const target = dirTarget(folder.path);
     await expect(publish(target, filesOf(10))).rejects.toMatchObject({ code });
     expect(filesIn(folder.path)).toEqual(new Map([["checkpoint", checkpoint]]));
   });
@@ -87,7 +90,7 @@ describe("a directory", () => {
     const files = filesOf(300);
     const bundle = files.get("tile/entries/000") as Uint8Array;
     files.set("tile/entries/000", bundle.with(-1, (bundle.at(-1) as number) ^ 1));
-    await expect(publish(dirTarget("dir", folder.path, PATIENCE), files)).rejects.toMatchObject({
+    await expect(publish(dirTarget(folder.path), files)).rejects.toMatchObject({
       code: "LOG_ENTRY_MISMATCH",
     });
     const found = filesIn(folder.path);
@@ -129,10 +132,11 @@ function bucket(
       return new Response();
     },
   });
-  const target = new S3Target(
+  const target = openTarget(
     { name: "s3", kind: "s3", bucket: "bucket", prefix: "log/" },
-    { endpoint: server.url.origin, region: null, accessKey: "key", secretKey: "secret" },
+    PUBLISHED_FILES,
     { timeoutMs },
+    { endpoint: server.url.origin, accessKey: "key", secretKey: "secret" },
   );
   return { objects, written, target, [Symbol.asyncDispose]: () => server.stop(true) };
 }
@@ -202,16 +206,17 @@ describe("credentials", () => {
       fetch(request) {
         urls.push(new URL(request.url));
         return new Response(
-          "<ListBucketResult><Contents><Key>log/0.p/7</Key></Contents></ListBucketResult>",
+          "<ListBucketResult><Contents><Key>log/0.p/7</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>",
         );
       },
     });
     const args = [
       { name: "s3", kind: "s3", bucket: "bucket", prefix: "log/" },
-      { endpoint: server.url.origin + base, region: null, accessKey, secretKey: "secret" },
+      PUBLISHED_FILES,
       PATIENCE,
+      { endpoint: server.url.origin + base, region: null, accessKey, secretKey: "secret" },
     ];
-    const source = join(import.meta.dir, "../../src/engine/client/publish/s3-target.ts");
+    const source = join(import.meta.dir, "../../src/engine/client/target/s3-target.ts");
     const script = `const { S3Target } = await import(${JSON.stringify(source)});
       await new S3Target(...${JSON.stringify(args)}).removeFolder("0.p");`;
     expect(await Bun.spawn([process.execPath, "-e", script], { env: ENVIRONMENT }).exited).toBe(0);

@@ -1,6 +1,7 @@
 /** Every deliberate bug. */
 import type { Mutant } from "./mutant.ts";
 import { auditMutants } from "./table/audit.ts";
+import { backupMutants } from "./table/backup.ts";
 import { guardMutants } from "./table/guards.ts";
 import { kvMutants } from "./table/kv.ts";
 import { mergeMutants } from "./table/merge.ts";
@@ -27,6 +28,7 @@ export const mutants: readonly Mutant[] = [
   ...volumeMutants,
   ...volumeSyncMutants,
   ...snapshotMutants,
+  ...backupMutants,
   ...guardMutants,
   ...nodeMutants,
   ...kvMutants,

@@ -6,9 +6,9 @@
 import type { Purpose } from "../../engine/backup/repository/lock.ts";
 import type { Manifest } from "../../engine/backup/repository/manifest.ts";
 import type { Repository } from "../../engine/backup/repository/repository.ts";
-import type { Target } from "../../engine/backup/repository/target.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { counted } from "../../engine/base/text.ts";
+import type { Target } from "../../engine/client/target/target.ts";
 import { parseTarget, TARGET_FORMS } from "../../engine/node/config/publish-config.ts";
 import type { Context, OptionSpec } from "../cli/spec.ts";
 
@@ -54,15 +54,9 @@ export async function targetIn<Name extends string>(
       "BAD_OPTION",
       `--${option} ${JSON.stringify(name)}: the shell did not expand ~; use $HOME`,
     );
-  if (target.kind === "dir")
-    return new (await import("../../engine/backup/repository/dir-target.ts")).DirTarget(
-      name,
-      target.path,
-    );
-  return new (await import("../../engine/backup/repository/s3-target.ts")).S3Target(
-    target,
-    timeoutMs,
-  );
+  const { openTarget } = await import("../../engine/client/target/open-target.ts");
+  const { BACKUP_FILES } = await import("../../engine/backup/repository/repository.ts");
+  return openTarget(target, BACKUP_FILES, { timeoutMs, retryMs: [200, 1_000, 4_000] });
 }
 
 export async function openRepository(target: Target, purpose: Purpose | null): Promise<Repository> {

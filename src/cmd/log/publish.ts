@@ -55,10 +55,9 @@ export const logPublish = command({
     const { endpoint = null } = ctx.options;
     if (endpoint !== null && where.kind !== "s3")
       throw new EngineError("BAD_OPTION", "--endpoint applies only to an s3: target");
-    const { openTarget } = await import("../../engine/client/publish/open-target.ts");
-    const { copyLog } = await import("../../engine/client/publish/copy.ts");
-    const s3 = { endpoint, region: null, accessKey: null, secretKey: null };
-    const target = openTarget(where, s3, { timeoutMs: ctx.timeoutMs });
+    const { openTarget } = await import("../../engine/client/target/open-target.ts");
+    const { copyLog, PUBLISHED_FILES } = await import("../../engine/client/publish/copy.ts");
+    const target = openTarget(where, PUBLISHED_FILES, { timeoutMs: ctx.timeoutMs }, { endpoint });
     const access = await openLogAccess(ctx);
     let notedMs = performance.now();
     const { checkpoint, previousSize, files } = await copyLog(target, {

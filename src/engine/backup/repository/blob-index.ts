@@ -3,6 +3,7 @@
  * of blobs, so they are kept in typed arrays, at about 40 bytes each. Entries are numbered in the order
  * in which they were added, and those of one pack are consecutive.
  */
+import { invariant } from "../../base/invariant.ts";
 import { type BlobId, ID_BYTES } from "./keys.ts";
 
 const ID_WORDS = ID_BYTES / 4;
@@ -38,7 +39,8 @@ export class BlobIndex {
 
   /** Appends a blob to the newest pack. Of two copies of a blob the later is found, unless it is doubtful. */
   add(id: BlobId, length: number, isDoubtful = false): void {
-    const pack = this.packs.at(-1) as Pack;
+    const pack = this.packs.at(-1);
+    invariant(pack !== undefined, "a blob is added to a pack that has begun");
     if (this.count % SEGMENT_ENTRIES === 0)
       this.segments.push(new Uint32Array(SEGMENT_ENTRIES * ENTRY_WORDS));
     if (2 * this.count >= this.slots.length) this.grow();
@@ -54,7 +56,7 @@ export class BlobIndex {
   /** The blob's entry, or -1. */
   find(id: BlobId): number {
     askedBytes.setFromHex(id);
-    return (this.slots[this.slotOf(asked)] as number) - 1;
+    return (this.slots[this.slotOf(asked)] ?? 0) - 1;
   }
 
   idAt(entry: number): BlobId {
@@ -63,21 +65,24 @@ export class BlobIndex {
   }
 
   placeAt(entry: number): Place {
-    const [pack = 0, from = 0, length = 0] = this.entry(entry).subarray(ID_WORDS);
-    return { pack: this.packs[pack] as Pack, from, to: from + length };
+    const [number = 0, from = 0, length = 0] = this.entry(entry).subarray(ID_WORDS);
+    const pack = this.packs[number];
+    invariant(pack !== undefined && entry < this.count, "an entry of the index has its pack");
+    return { pack, from, to: from + length };
   }
 
   private entry(entry: number): Uint32Array {
     const at = (entry % SEGMENT_ENTRIES) * ENTRY_WORDS;
-    const segment = this.segments[Math.floor(entry / SEGMENT_ENTRIES)] as Uint32Array;
+    const segment = this.segments[Math.floor(entry / SEGMENT_ENTRIES)];
+    invariant(segment !== undefined, "only an entry that was added is looked up");
     return segment.subarray(at, at + ENTRY_WORDS);
   }
 
   /** The slot that has this ID, or the free one where it belongs. IDs are evenly spread. */
   private slotOf(id: Uint32Array): number {
     const mask = this.slots.length - 1;
-    for (let slot = (id[0] as number) & mask; ; slot = (slot + 1) & mask) {
-      const found = this.slots[slot] as number;
+    for (let slot = (id[0] ?? 0) & mask; ; slot = (slot + 1) & mask) {
+      const found = this.slots[slot] ?? 0;
       if (found === 0) return slot;
       const other = this.entry(found - 1);
       if (other[0] === id[0] && other[1] === id[1] && other[2] === id[2] && other[3] === id[3])

@@ -6,6 +6,8 @@
 import { joinBytes, letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { inOrder } from "../../base/in-order.ts";
+import { invariant } from "../../base/invariant.ts";
+import type { Target } from "../../client/target/target.ts";
 import { random } from "../../node/os/random.ts";
 import { BlobIndex, entriesOf, type Pack } from "./blob-index.ts";
 import type { BlobId, Keys } from "./keys.ts";
@@ -23,7 +25,6 @@ import {
   readTable,
   sealTable,
 } from "./pack-format.ts";
-import type { Target } from "./target.ts";
 
 /** A pack is closed when it reaches this size. */
 const PACK_BYTES = 8 * 1_024 * 1_024;
@@ -49,6 +50,8 @@ export class Blobs {
   private readonly keys: Keys;
   private filling: { readonly pack: Pack; readonly parts: Uint8Array[] } | null = null;
   private readonly writes: Promise<void>[] = [];
+  /** The first write that failed. The index still has the blobs of its pack, so no work may follow. */
+  private failure: { readonly error: unknown } | null = null;
   /** Packs that no index file lists. */
   private readonly unlisted: Pack[] = [];
 
@@ -68,6 +71,11 @@ export class Blobs {
 
   isMarked({ name }: Pick<Pack, "name">): boolean {
     return this.files.has(DAMAGED + name);
+  }
+
+  /** Whether the pack is in the target, and durable. */
+  isStored({ name }: Pack): boolean {
+    return this.files.has(packPath(name));
   }
 
   has(id: BlobId): boolean {
@@ -104,6 +112,10 @@ export class Blobs {
   /** The same, and lists the packs that no index file does. */
   async flush(): Promise<void> {
     await this.store();
+    invariant(
+      this.index.packs.every((pack) => this.isStored(pack)),
+      "every pack is stored before a manifest names its blobs",
+    );
     await this.writeIndex(this.unlisted.splice(0));
   }
 
@@ -114,7 +126,7 @@ export class Blobs {
 
   /** After a failure: waits for the writes that have begun. The next run finds those packs. */
   async abandon(): Promise<void> {
-    await Promise.allSettled(this.writes.splice(0));
+    await Promise.all(this.writes.splice(0));
   }
 
   /** The blobs in the order asked for, with `width` reads ahead. Throws BACKUP_DAMAGED. */
@@ -142,18 +154,21 @@ export class Blobs {
   }
 
   async writeIndex(packs: readonly Pack[]): Promise<void> {
-    const listed = (pack: Pack) => ({
-      name: Uint8Array.fromHex(pack.name),
-      size: this.files.get(packPath(pack.name)) ?? 0,
-      blobs: this.tableOf(pack),
-    });
-    for (let [from, to, count] = [0, 0, 0]; to < packs.length; ) {
-      count += (packs[to++] as Pack).count;
-      if (count < INDEX_BLOBS && to < packs.length) continue;
+    const listed = (pack: Pack) => {
+      const size = this.files.get(packPath(pack.name));
+      invariant(size !== undefined, "an index file lists only packs that are stored");
+      return { name: Uint8Array.fromHex(pack.name), size, blobs: this.tableOf(pack) };
+    };
+    const group: Pack[] = [];
+    let count = 0;
+    for (const pack of packs) {
+      group.push(pack);
+      count += pack.count;
+      if (count < INDEX_BLOBS && pack !== packs.at(-1)) continue;
       const path = INDEX + random(16).toHex();
-      const data = indexFile.encode({ packs: packs.slice(from, to).map(listed) });
+      const data = indexFile.encode({ packs: group.splice(0).map(listed) });
       await this.write(path, [this.keys.seal(path, data)]);
-      [from, count] = [to, 0];
+      count = 0;
     }
   }
 
@@ -220,12 +235,16 @@ export class Blobs {
       this.unlisted.push(pack);
       for (const part of new Set([...parts, ...whole])) letGo(part);
     });
-    written.catch(() => {}); // `settle` throws it
-    this.writes.push(written);
+    this.writes.push(
+      written.catch((error: unknown) => {
+        this.failure ??= { error };
+      }),
+    );
   }
 
   private async settle(count: number): Promise<void> {
     while (this.writes.length > count) await this.writes.shift();
+    if (this.failure !== null) throw this.failure.error;
   }
 
   private async write(path: string, parts: readonly Uint8Array[]): Promise<void> {
@@ -250,7 +269,7 @@ export class Blobs {
     const { index, target } = this;
     const read = async ({ first, last }: Run) => {
       const [{ pack, from }, { to }] = [index.placeAt(first), index.placeAt(last)];
-      if (!this.files.has(packPath(pack.name))) await this.store(); // it is still being written
+      if (!this.isStored(pack)) await this.store(); // it is still being written
       const bytes = await target.read(packPath(pack.name), { from, to });
       if (bytes !== null) return { first, last, bytes, start: from };
       throw new EngineError("BACKUP_DAMAGED", `${target.name}: ${packPath(pack.name)} is missing`);

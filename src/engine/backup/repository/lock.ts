@@ -7,9 +7,9 @@
 import { readFileSync, readlinkSync } from "node:fs";
 import { hostname } from "node:os";
 import { EngineError } from "../../base/errors.ts";
+import type { StoredFile, Target } from "../../client/target/target.ts";
 import { random } from "../../node/os/random.ts";
 import { codeOf } from "../../store/os/file-system.ts";
-import type { StoredFile, Target } from "./target.ts";
 
 export const LOCKS = "locks/";
 const RENEW_MS = 20_000;
@@ -43,8 +43,8 @@ function isRunning(pid: number): boolean {
 }
 
 export class RepositoryLock implements AsyncDisposable {
+  readonly purpose: Purpose;
   private readonly target: Target;
-  private readonly purpose: Purpose;
   private readonly space = pidSpace();
   private path: string;
   /** By the wall clock, which also runs while the machine sleeps. */

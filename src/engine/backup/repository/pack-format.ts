@@ -3,10 +3,10 @@
  * its blobs. An index file only repeats the tables of many packs, so none is needed to restore.
  */
 import { concatBytes, readU32be, writeU32be } from "../../base/bytes.ts";
+import type { Target } from "../../client/target/target.ts";
 import { fixed, list, struct, u32 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 import { ID_BYTES, type Keys } from "./keys.ts";
-import type { Target } from "./target.ts";
 
 export const PACKS = "packs/";
 export const INDEX = "index/";

@@ -5,6 +5,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { inLanes } from "../../base/in-order.ts";
+import { invariant } from "../../base/invariant.ts";
 import { entriesOf, type Pack } from "./blob-index.ts";
 import type { Blobs } from "./blobs.ts";
 import { entriesIn } from "./lists.ts";
@@ -65,6 +66,7 @@ export async function prune(
   note: (text: string) => void,
 ): Promise<number> {
   const { target, lock } = repository;
+  invariant(lock?.purpose === "prune", "a prune holds the lock to prune");
   const blobs = await repository.openBlobs();
   const { index, files } = blobs;
   const oldPaths = [...files.keys()];
@@ -74,8 +76,17 @@ export async function prune(
   });
   let freedBytes = 0;
   const removed = new Set<string>();
+  const packs = new Map(index.packs.map((pack) => [packPath(pack.name), pack]));
   const remove = async (path: string): Promise<void> => {
-    await lock?.confirm();
+    const pack = packs.get(path);
+    for (const entry of pack === undefined ? [] : usedIn(pack)) {
+      const home = index.placeAt(index.find(index.idAt(entry))).pack;
+      invariant(
+        home !== pack && blobs.isStored(home),
+        "a needed blob has a stored copy before its pack is removed",
+      );
+    }
+    await lock.confirm();
     await target.remove(path);
     removed.add(path);
     freedBytes += files.get(path) ?? 0;
@@ -88,7 +99,7 @@ export async function prune(
     );
   const pathOf = ({ name }: Pack): string => packPath(name);
 
-  await lock?.renew();
+  await lock.renew();
   for (const number of doomed) await remove(BACKUPS + number);
   const used = index.packs.filter((pack) => usedIn(pack).length > 0);
   const usedPaths = new Set(used.map(pathOf));

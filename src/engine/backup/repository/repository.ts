@@ -3,14 +3,25 @@
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
+import type { FileKind, Target } from "../../client/target/target.ts";
 import { Blobs } from "./blobs.ts";
-import { DRAFT_SUFFIX } from "./dir-target.ts";
 import { KEY_FILE, type Keys, newKeyFile, openKeyFile } from "./keys.ts";
 import { LOCKS, type Purpose, RepositoryLock } from "./lock.ts";
 import type { Manifest } from "./manifest.ts";
-import type { Target } from "./target.ts";
 
 export const BACKUPS = "backups/";
+
+export const BACKUP_FILES: FileKind = {
+  // The largest file is a pack that ends with a full bundle of the log. This leaves room to spare.
+  limit: { of: "a file of a backup", bytesMax: 64 * 1_024 * 1_024, code: "BACKUP_DAMAGED" },
+  fullCode: "BACKUP_FULL",
+  brokenCode: "FAILED",
+  bucketFullCode: "BACKUP_FULL",
+  isPublic: false,
+  draftOf: (name) => `${name}.tmp`,
+  headersOf: () => ({}),
+};
 
 /** `isNew`: it will protect a new repository. */
 export type Passphrase = (isNew: boolean) => Promise<string>;
@@ -62,6 +73,8 @@ export class Repository implements AsyncDisposable {
   static async withKeys(target: Target, keys: Keys, purpose: Purpose | null): Promise<Repository> {
     const lock = purpose && (await RepositoryLock.take(target, purpose));
     try {
+      // A command that changes the repository relies on what it finds there.
+      if (purpose === "create" || purpose === "prune") await target.sync();
       const numbers: number[] = [];
       for await (const { path } of target.list(BACKUPS))
         if (/^backups\/[1-9]\d{0,14}$/.test(path)) numbers.push(Number(path.slice(BACKUPS.length)));
@@ -107,9 +120,10 @@ export class Repository implements AsyncDisposable {
 
   /** Makes a backup exist, once its blobs are durable. Returns its number and the bytes written. */
   async commit(manifest: Manifest): Promise<{ number: number; bytes: number }> {
+    invariant(this.lock?.purpose === "create", "a backup is committed under the lock to create");
     const number = (this.numbers.at(-1) ?? 0) + 1;
     const sealed = this.keys.seal(BACKUPS + number, utf8(JSON.stringify(manifest)));
-    await this.lock?.renew();
+    await this.lock.renew();
     await this.target.write(BACKUPS + number, [sealed]);
     return { number, bytes: sealed.length };
   }
@@ -121,7 +135,7 @@ export class Repository implements AsyncDisposable {
 
 async function mustBeEmpty(target: Target, purpose: Purpose | null): Promise<void> {
   for await (const { path } of target.list("")) {
-    if (path.startsWith(LOCKS) || path === KEY_FILE + DRAFT_SUFFIX) continue;
+    if (path.startsWith(LOCKS) || path === BACKUP_FILES.draftOf(KEY_FILE)) continue;
     if (path === KEY_FILE)
       throw new EngineError("BACKUP_LOCKED", `another backup has just set up ${target.name}`);
     if (/^(backups\/\d+|(index|damaged|packs\/..)\/[0-9a-f]{32})$/.test(path))

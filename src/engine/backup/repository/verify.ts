@@ -5,13 +5,13 @@
 
 import { letGo } from "../../base/bytes.ts";
 import { inOrder } from "../../base/in-order.ts";
+import type { Range } from "../../client/target/target.ts";
 import type { Progress } from "../progress.ts";
 import { entriesOf } from "./blob-index.ts";
 import { entriesIn } from "./lists.ts";
 import { listsOf } from "./manifest.ts";
 import { DAMAGED, PACK_PATH, packPath, readTable } from "./pack-format.ts";
 import { BACKUPS, damageIn, type Repository } from "./repository.ts";
-import type { Range } from "./target.ts";
 
 const READS_MAX = 2;
 

@@ -19,25 +19,29 @@ import {
   tilesOf,
   tileWidth,
 } from "../../log/format/tile.ts";
-import type { LogSource } from "../../log/format/verify.ts";
+import { BUNDLE_BYTES_MAX, type LogSource } from "../../log/format/verify.ts";
 import { readHead } from "../log-head.ts";
 import { ProvenTiles } from "../proven-tiles.ts";
+import type { FileKind, Target } from "../target/target.ts";
 
-/** `version` identifies this content for `replace`. */
-export type StoredFile = { readonly bytes: Uint8Array; readonly version: string | null };
+const LOCK_FILE = ".publish.lock";
+const CHECKPOINT_HEADERS = {
+  "content-type": "text/plain; charset=utf-8",
+  "cache-control": "no-cache",
+};
+const TILE_HEADERS = {
+  "content-type": "application/octet-stream",
+  "cache-control": "public, max-age=31536000, immutable",
+};
 
-/** A place that holds files, by paths relative to the log's root. */
-export type Target = {
-  readonly name: string;
-  /** Keeps other publishers out, if the target has a way to. */
-  lock(): Promise<AsyncDisposable | null>;
-  read(path: string): Promise<StoredFile | null>;
-  /**
-   * Writes a whole file durably, if it is still `old`. False if another publisher got there first.
-   */
-  replace(path: string, bytes: Uint8Array, old: StoredFile | null): Promise<boolean>;
-  /** Removes a folder of partial tiles. */
-  removeFolder(path: string): Promise<void>;
+export const PUBLISHED_FILES: FileKind = {
+  limit: { of: "a file of a log", bytesMax: BUNDLE_BYTES_MAX, code: "LOG_PUBLISH_CONFLICT" },
+  fullCode: "STORE_FULL",
+  brokenCode: "STORE_SYNC_FAILED",
+  bucketFullCode: null,
+  isPublic: true,
+  draftOf: (name) => `.${name}.tmp`,
+  headersOf: (path) => (path === "checkpoint" ? CHECKPOINT_HEADERS : TILE_HEADERS),
 };
 
 export type CopyOptions = {
@@ -69,7 +73,7 @@ type Piece = { readonly level: TileLevel; readonly n: number };
  * LOG_HEAD_ROLLBACK if it is ahead of the source. Its checkpoint is then unchanged.
  */
 export async function copyLog(target: Target, options: CopyOptions): Promise<Copied> {
-  await using _lock = await target.lock();
+  await using _lock = await target.lock(LOCK_FILE);
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
     const copied = await copyOnce(target, options);
     if (copied !== null) return copied;
@@ -84,7 +88,7 @@ async function copyOnce(target: Target, options: CopyOptions): Promise<Copied | 
   const { source, vkey, isNewOnly } = options;
   // Read first, so that what another publisher wrote is not newer than the source's head.
   const stored = await target.read("checkpoint");
-  const old = stored === null ? null : publishedHead(target, stored.bytes, vkey);
+  const old = stored === null ? null : publishedHead(target, stored, vkey);
   const { checkpoint, note } = await readHead(source, vkey);
   const tiles = await ProvenTiles.open(source, checkpoint);
   if (old !== null) await mustExtend(target, tiles, old);
@@ -98,8 +102,7 @@ async function copyOnce(target: Target, options: CopyOptions): Promise<Copied | 
       options.onProgress?.(files);
     },
   );
-  const isNew =
-    old?.size !== checkpoint.size || (stored !== null && supersedes(note, stored.bytes));
+  const isNew = old?.size !== checkpoint.size || (stored !== null && supersedes(note, stored));
   if (isNew && !(await target.replace("checkpoint", note, stored))) return null;
   for (const folder of completedPartials(old?.size ?? 0, checkpoint.size))
     await target.removeFolder(folder).catch((cause: unknown) => {
@@ -177,6 +180,6 @@ async function create(target: Target, path: string, bytes: Uint8Array): Promise<
   }
   if (stored === null)
     throw new EngineError("UNAVAILABLE", `${target.name}: another publisher is writing ${path}`);
-  if (!equalBytes(stored.bytes, bytes)) throw conflict(target, `${path} exists with other bytes`);
+  if (!equalBytes(stored, bytes)) throw conflict(target, `${path} exists with other bytes`);
   return false;
 }

@@ -14,8 +14,8 @@ import { pause } from "../../node/os/pause.ts";
 import { replaceFile } from "../../node/os/replace-file.ts";
 import { type LogAccess, openLogAccess } from "../log.ts";
 import { newestSource, readHead } from "../log-head.ts";
-import { copyLog } from "./copy.ts";
-import { openTarget } from "./open-target.ts";
+import { openTarget } from "../target/open-target.ts";
+import { copyLog, PUBLISHED_FILES } from "./copy.ts";
 
 /** A target gets at most one checkpoint in this time. */
 const POLL_MS = 1_000;
@@ -129,7 +129,12 @@ class Publisher {
         newest.checkpoint.size < (state.size ?? -1) ||
         this.copied.get(where.name) === newest.note.toBase64();
       if (state.error === null && isCopied) return null;
-      const target = openTarget(where, node.publish.s3, { timeoutMs: REQUEST_MS, signal });
+      const target = openTarget(
+        where,
+        PUBLISHED_FILES,
+        { timeoutMs: REQUEST_MS, signal },
+        node.publish.s3,
+      );
       const { checkpoint } = await copyLog(target, {
         source,
         vkey: access.vkey,

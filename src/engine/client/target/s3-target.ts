@@ -1,34 +1,38 @@
 /**
- * A prefix in an S3 bucket as the target of backups. Every request may be repeated, so one that fails
- * for a passing reason is tried again.
+ * A prefix in an S3 bucket as a target. Every request may be repeated. Conditional writes keep a
+ * second writer from undoing the first.
  */
 import { joinBytes, letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { type Reply, S3Prefix, s3CodeOf } from "../../client/s3-prefix.ts";
-import type { PublishTarget } from "../../node/config/publish-config.ts";
+import type { PublishTarget, S3Access } from "../../node/config/publish-config.ts";
 import { parseXml } from "../../s3/api/xml.ts";
-import { FILE_BYTES_MAX, type Range, type StoredFile, type Target } from "./target.ts";
+import { type Reply, S3Prefix, s3CodeOf } from "./s3-prefix.ts";
+import type { FileKind, Patience, Range, StoredFile, Target } from "./target.ts";
 
-const RETRY_MS = [200, 1_000, 4_000];
 /** A transfer gets more time than the timeout, as if it ran at 64 KiB/s. */
 const SLOWEST_BYTES_PER_MS = 64;
-const FROM_ENVIRONMENT = { endpoint: null, region: null, accessKey: null, secretKey: null };
-const LIMIT = {
-  of: "a file of a backup",
-  bytesMax: FILE_BYTES_MAX,
-  code: "BACKUP_DAMAGED",
-} as const;
 
 export class S3Target implements Target {
   readonly name: string;
   private readonly prefix: string;
+  private readonly kind: FileKind;
+  private readonly retryMs: readonly number[];
   private readonly remote: S3Prefix;
+  /** The ETag of each whole file that `read` has returned. */
+  private readonly etags = new WeakMap<Uint8Array, string>();
 
-  /** Throws BAD_OPTION if the environment lacks the endpoint or the key. */
-  constructor(target: PublishTarget & { kind: "s3" }, timeoutMs: number) {
+  /** Throws BAD_OPTION if the endpoint or the key is missing. */
+  constructor(
+    target: PublishTarget & { kind: "s3" },
+    kind: FileKind,
+    patience: Patience,
+    access: S3Access,
+  ) {
     this.name = target.name;
     this.prefix = target.prefix;
-    this.remote = new S3Prefix(target, FROM_ENVIRONMENT, { timeoutMs }, LIMIT);
+    this.kind = kind;
+    this.retryMs = patience.retryMs ?? [];
+    this.remote = new S3Prefix(target, access, patience, kind.limit);
   }
 
   async *list(folder: string): AsyncGenerator<StoredFile> {
@@ -49,24 +53,33 @@ export class S3Target implements Target {
       headers: range === undefined ? {} : { range: `bytes=${range.from}-${range.to - 1}` },
       extraMs: (range === undefined ? 0 : range.to - range.from) / SLOWEST_BYTES_PER_MS,
     });
-    if (reply.status === 206) return reply.body;
-    if (reply.status === 200) return reply.body.subarray(range?.from, range?.to);
-    if (reply.status === 416) return new Uint8Array(0);
-    if (reply.status === 404 && s3CodeOf(reply) !== "NoSuchBucket") return null;
-    throw this.remote.refusal("GET", path, reply);
+    const { status, body, etag } = reply;
+    if (status === 206) return body;
+    if (status === 416) return new Uint8Array(0);
+    if (status === 404 && s3CodeOf(reply) !== "NoSuchBucket") return null;
+    if (status !== 200) throw this.remote.refusal("GET", path, reply);
+    if (range !== undefined) return body.subarray(range.from, range.to);
+    if (etag !== null) this.etags.set(body, etag);
+    return body;
   }
 
   async write(path: string, parts: readonly Uint8Array[]): Promise<void> {
     const body = joinBytes(parts);
-    const extraMs = body.length / SLOWEST_BYTES_PER_MS;
-    const reply = await this.send("PUT", path, { body, extraMs });
+    const reply = await this.put(path, body, {});
     letGo(body);
-    if (isFull(reply))
-      throw new EngineError(
-        "BACKUP_FULL",
-        `${this.name} has no room for ${path}: ${s3CodeOf(reply)}`,
-      );
-    if (reply.status !== 200) throw this.remote.refusal("PUT", path, reply);
+    this.mustBeWritten(path, reply);
+  }
+
+  async replace(path: string, bytes: Uint8Array, old: Uint8Array | null): Promise<boolean> {
+    const etag = old === null ? undefined : this.etags.get(old);
+    const condition =
+      old === null ? { "if-none-match": "*" } : etag === undefined ? {} : { "if-match": etag };
+    let reply = await this.put(path, bytes, condition);
+    // This store has no conditional writes. The caller has just looked at the file.
+    if (reply.status === 501) reply = await this.put(path, bytes, {});
+    if (reply.status === 412 || s3CodeOf(reply) === "ConditionalRequestConflict") return false;
+    this.mustBeWritten(path, reply);
+    return true;
   }
 
   async remove(path: string): Promise<void> {
@@ -75,8 +88,34 @@ export class S3Target implements Target {
       throw this.remote.refusal("DELETE", path, reply);
   }
 
+  async removeFolder(path: string): Promise<void> {
+    for await (const file of this.list(`${path}/`)) await this.remove(file.path);
+  }
+
+  /** A bucket shows an object only once it is durable. */
+  async sync(): Promise<void> {}
+
+  async lock(): Promise<null> {
+    return null;
+  }
+
+  private put(path: string, body: Uint8Array, condition: Record<string, string>): Promise<Reply> {
+    const headers = { ...this.kind.headersOf(path), ...condition };
+    return this.send("PUT", path, { body, headers, extraMs: body.length / SLOWEST_BYTES_PER_MS });
+  }
+
+  private mustBeWritten(path: string, reply: Reply): void {
+    const { bucketFullCode } = this.kind;
+    if (isFull(reply) && bucketFullCode !== null)
+      throw new EngineError(
+        bucketFullCode,
+        `${this.name} has no room for ${path}: ${s3CodeOf(reply)}`,
+      );
+    if (reply.status !== 200) throw this.remote.refusal("PUT", path, reply);
+  }
+
   private async send(...request: Parameters<S3Prefix["send"]>): Promise<Reply> {
-    for (const waitMs of RETRY_MS) {
+    for (const waitMs of this.retryMs) {
       const reply = await this.remote.send(...request).catch((error: unknown) => {
         if (error instanceof EngineError && ["UNAVAILABLE", "TIMEOUT"].includes(error.code))
           return null;

@@ -6,17 +6,18 @@
 
 import { unescape as unescapePath } from "node:querystring";
 import { getCACertificates } from "node:tls";
-import { EngineError } from "../base/errors.ts";
+import { EngineError } from "../../base/errors.ts";
 import {
   endpointUrlForm,
   type PublishTarget,
   type S3Access,
-} from "../node/config/publish-config.ts";
-import { clientTls } from "../node/http/fetch-node.ts";
-import { fetchReason, isLoopback } from "../node/os/endpoint.ts";
-import { readStream, type SizeLimit } from "../node/os/read-whole.ts";
-import type { Credentials } from "../s3/api/keys.ts";
-import { S3Client } from "./s3.ts";
+} from "../../node/config/publish-config.ts";
+import { clientTls } from "../../node/http/fetch-node.ts";
+import { fetchReason, isLoopback } from "../../node/os/endpoint.ts";
+import { readStream, type SizeLimit } from "../../node/os/read-whole.ts";
+import type { Credentials } from "../../s3/api/keys.ts";
+import { S3Client } from "../s3.ts";
+import type { Patience } from "./target.ts";
 
 /** As long as the difference between clocks that S3 tolerates. */
 const SIGNATURE_S = 15 * 60;
@@ -28,8 +29,6 @@ export type Reply = {
   readonly body: Uint8Array;
   readonly etag: string | null;
 };
-
-export type Patience = { readonly timeoutMs: number; readonly signal?: AbortSignal | undefined };
 
 export class S3Prefix {
   private readonly name: string;

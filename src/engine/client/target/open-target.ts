@@ -1,0 +1,25 @@
+/**
+ * Opens a target by its kind.
+ */
+import type { PublishTarget, S3Access } from "../../node/config/publish-config.ts";
+import { DirTarget } from "./dir-target.ts";
+import { S3Target } from "./s3-target.ts";
+import type { FileKind, Patience, Target } from "./target.ts";
+
+const FROM_ENVIRONMENT: S3Access = {
+  endpoint: null,
+  region: null,
+  accessKey: null,
+  secretKey: null,
+};
+
+/** Throws BAD_OPTION if a bucket lacks its endpoint or key. */
+export const openTarget = (
+  where: PublishTarget,
+  kind: FileKind,
+  patience: Patience,
+  access: Partial<S3Access> = {},
+): Target =>
+  where.kind === "dir"
+    ? new DirTarget(where, kind, patience)
+    : new S3Target(where, kind, patience, { ...FROM_ENVIRONMENT, ...access });

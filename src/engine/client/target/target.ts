@@ -1,0 +1,63 @@
+/**
+ * Where backups are kept or the log is published: a directory, or a prefix in an S3 bucket. A target
+ * holds files that appear whole. It knows nothing of their content.
+ */
+import type { ErrorCode } from "../../base/errors.ts";
+import type { SizeLimit } from "../../node/os/read-whole.ts";
+
+export type StoredFile = {
+  /** Relative to the target, with slashes. */
+  readonly path: string;
+  readonly size: number;
+  /** By the target's own clock. */
+  readonly modifiedMs: number;
+};
+
+/** Bytes `[from, to)`. */
+export type Range = { readonly from: number; readonly to: number };
+
+/** What differs between the files of backups and those of a published log. */
+export type FileKind = {
+  readonly limit: SizeLimit;
+  /** The errors of a directory that has no room, and of one whose disk fails a write. */
+  readonly fullCode: ErrorCode;
+  readonly brokenCode: ErrorCode;
+  /** The error of a bucket that has no room. Null if the HTTP status decides. */
+  readonly bucketFullCode: ErrorCode | null;
+  /** Whether other users of the machine may read the files in a directory. */
+  readonly isPublic: boolean;
+  /** The name that a file has in a directory while it is being written. */
+  draftOf(name: string): string;
+  /** The headers of an object in a bucket. */
+  headersOf(path: string): Readonly<Record<string, string>>;
+};
+
+export type Patience = {
+  readonly timeoutMs: number;
+  readonly signal?: AbortSignal | undefined;
+  /** The waits before a failed request is sent again. */
+  readonly retryMs?: readonly number[];
+};
+
+export type Target = {
+  readonly name: string;
+  /** All files below a folder, which is empty or ends in a slash. */
+  list(folder: string): AsyncIterable<StoredFile>;
+  /** Null if there is no such file. A file that is too short gives fewer bytes. */
+  read(path: string, range?: Range): Promise<Uint8Array | null>;
+  /** Returns when the file is durable. */
+  write(path: string, parts: readonly Uint8Array[]): Promise<void>;
+  /**
+   * Writes a file unless another writer has changed it, and says whether it did. `old` is the array
+   * that `read` returned, or null for a new file. In a directory, the writers must hold a lock.
+   */
+  replace(path: string, bytes: Uint8Array, old: Uint8Array | null): Promise<boolean>;
+  /** Returns when the removal is durable. Succeeds also if the file is not there. */
+  remove(path: string): Promise<void>;
+  /** Removes a folder, whose path has no slash at its end. A power cut may undo this. */
+  removeFolder(path: string): Promise<void>;
+  /** Makes durable what a process had written or removed just before it was killed. */
+  sync(): Promise<void>;
+  /** Waits for the system's lock on a file. Null if the target has no such locks. */
+  lock(path: string): Promise<AsyncDisposable | null>;
+};
