@@ -1,41 +1,14 @@
 /** The admin port's answers to requests as a handler sees them (engine/admin/admin.ts): who may ask, with which method and patience, and when to ask again. */
 import { expect, test } from "bun:test";
-import { type AdminView, answerAdmin } from "../../src/engine/admin/admin.ts";
+import { ROUTES } from "../../src/engine/admin/table.ts";
 import { healthAnswer, type Missing } from "../../src/engine/http/health.ts";
 import { metricsText } from "../../src/engine/http/metrics.ts";
-import { failureAnswer, type HttpAnswer, type HttpRequest } from "../../src/engine/http/types.ts";
+import { type Sending, send } from "./in-process.ts";
 
-const VIEW: AdminView = {
-  token: null,
-  hosts: ["alpha"],
-  health: () => ({ ready: true, missing: [] }),
-  status: () => ({}),
-  metrics: () => [],
-  replica: () => null,
-};
-
-async function asked(
+const asked = async (
   target: string,
-  {
-    method = "GET",
-    headers = {},
-    view = {},
-  }: { method?: string; headers?: object; view?: Partial<AdminView> } = {},
-) {
-  const all = new Map(Object.entries({ host: "localhost", ...headers }));
-  const body = () => Promise.reject(new Error("no body"));
-  const request = {
-    method,
-    target,
-    header: (name: string) => all.get(name),
-    body,
-    signal: new AbortController().signal,
-  };
-  const answer: HttpAnswer = await (async () => answerAdmin(request, { ...VIEW, ...view }))().catch(
-    failureAnswer,
-  );
-  return answer.status;
-}
+  { method = "GET", ...rest }: Sending & { method?: string } = {},
+) => (await send(`${method} ${target}`, rest)).status;
 
 test("with a token configured, every request needs it", async () => {
   const view = { token: "secret" };
@@ -94,12 +67,10 @@ test("details of health need a token that may read, and the log token learns onl
   const step = { task: "store", step: "open", percent: 0, etaMs: null } as const;
   const health = { ready: false, missing: [{ ...step, detail: "/var/lib/cairn/a" }] };
   const status = { id: "a", dir: "/var/lib/cairn/a", addresses: { log: "there", peer: "here" } };
-  const view = { ...VIEW, ...TOKENS, health: () => health, status: () => status };
-  const get = async (target: string, authorization?: string): Promise<unknown> => {
-    const header = (name: string) => (name === "authorization" ? authorization : undefined);
-    const { body } = await answerAdmin({ method: "GET", target, header } as HttpRequest, view);
-    return JSON.parse(new TextDecoder().decode(body));
-  };
+  const view = { ...TOKENS, health: () => health, status: () => status as never };
+  const handlers = { "GET /health": view.health };
+  const get = async (target: string, authorization?: string): Promise<unknown> =>
+    (await send(`GET ${target}`, { view, handlers, headers: { authorization } })).said;
   expect(await get("/health")).toEqual({ ready: false, missing: [{ ...step, detail: "" }] });
   expect(await get("/health", "Bearer read")).toEqual(health);
   expect(await get("/status", "Bearer log")).toEqual({ id: "a", addresses: { log: "there" } });
@@ -138,8 +109,28 @@ test("read routes take GET and HEAD, and a client's timeout is whole millisecond
       patience,
       await asked("/status", { headers: { "x-cairn-timeout-ms": patience } }),
     ]).toEqual([patience, status]);
-  for (const target of ["/kv/x", "/members", "/store/digest"])
-    expect([target, await asked(target)]).toEqual([target, 503]); // no store yet
+});
+
+test("the read token gets exactly these routes", () => {
+  const open = Object.entries(ROUTES).filter(
+    ([, spec]) => "who" in spec && spec.who !== "application",
+  );
+  expect(open.map(([route]) => route.replace("GET ", "")).join(" ")).toBe(
+    "/health /status /metrics /events /peers /doctor /overview /overview/metrics /members /volumes /volumes/:name /s3/status",
+  );
+});
+
+test("a wrong method is told the right ones, and what this release lacks is marked", async () => {
+  const refusalOf = async (line: string, body = {}): Promise<string> => {
+    const { status, headers } = await send(line, { body });
+    return `${status} ${headers["allow"] ?? headers["x-cairn-unknown"]}`;
+  };
+  expect(await refusalOf("POST /kv/key")).toBe("405 GET, HEAD, PUT, DELETE");
+  expect(await refusalOf("PUT /kv/")).toBe("405 GET, HEAD");
+  expect(await refusalOf("HEAD /volumes/disk")).toBe("405 GET, DELETE");
+  expect(await refusalOf("GET /drain")).toBe("405 POST");
+  expect(await refusalOf("GET /constructor")).toBe("404 route");
+  expect(await refusalOf("POST /drain", { constructor: 1 })).toBe("400 field");
 });
 
 test("a node that is not ready sends a Retry-After of 1 to 30 seconds", () => {

@@ -1,11 +1,10 @@
 /** Changing members over the admin port: two decisions, of which the first may have been all that an earlier try came to. */
 import { expect, test } from "bun:test";
-import { answerOperate, type Operator } from "../../src/engine/admin/operate.ts";
-import { utf8 } from "../../src/engine/base/bytes.ts";
+import { type Operator, operateHandlers } from "../../src/engine/admin/operate.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import type { HttpRequest } from "../../src/engine/http/types.ts";
 import { publicKeysOf, publicKeyTexts } from "../../src/engine/wire/identity.ts";
 import { type Answer, type Request, refused } from "../../src/engine/wire/messages.ts";
+import { send } from "./in-process.ts";
 
 const done: Answer = { kind: "cluster.is", version: 7, members: [] };
 
@@ -31,17 +30,9 @@ async function endOf(
   body: object,
   operator: Partial<Operator>,
 ): Promise<number | string> {
-  const request = {
-    method: "POST",
-    target,
-    body: async () => utf8(JSON.stringify(body)),
-  } as unknown as HttpRequest;
-  try {
-    return (await answerOperate(request, () => operator as Operator)).status;
-  } catch (error) {
-    if (!(error instanceof EngineError)) throw error;
-    return error.code;
-  }
+  const handlers = operateHandlers(() => operator as Operator);
+  const { status, said } = await send(`POST ${target}`, { body, handlers });
+  return (said["error"]?.["code"] as string | undefined) ?? status;
 }
 
 const both = ["cluster.change", "cluster.forget"];

@@ -1,5 +1,6 @@
 /** A cluster given by address: the token from the environment, HOST:PORT, and HTTP proxies. */
 import { expect, test } from "bun:test";
+import { statusOf } from "../admin/made-up.ts";
 import { cairn } from "../cli/run-cairn.ts";
 
 /** Answers like a node, and records each path with its Authorization header. */
@@ -10,7 +11,7 @@ function recorder(hostname = "127.0.0.1") {
     port: 0,
     fetch({ url, headers }) {
       seen.push(`${new URL(url).pathname} ${headers.get("authorization")}`);
-      return Response.json({ id: "a", ready: true });
+      return Response.json(statusOf("a"));
     },
   });
   return { seen, port: server.port, [Symbol.asyncDispose]: () => server.stop(true) };

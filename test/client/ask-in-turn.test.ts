@@ -1,8 +1,10 @@
 /** What becomes of a request whose node breaks off or hangs: nothing is done twice, and a node that says nothing leaves time for the next. */
 import { expect, spyOn, test } from "bun:test";
-import { askNode } from "../../src/engine/client/cluster.ts";
+import { askCluster } from "../../src/engine/client/ask-in-turn.ts";
 import { askKv } from "../../src/engine/client/kv.ts";
-import { postCluster } from "../../src/engine/client/operate.ts";
+import { VolumeClient } from "../../src/engine/client/volume.ts";
+import { askNode, OlderRelease } from "../../src/engine/node/http/ask-node.ts";
+import { statusOf } from "../admin/made-up.ts";
 import { answer, clusterOf, FakeNode } from "../cmd/fake-node.ts";
 import { UpBench } from "../node/up-bench.ts";
 
@@ -23,11 +25,11 @@ test("a write whose connection breaks is sent once and has an unknown outcome, a
       using second = new FakeNode("b", () => answer("{}", { "x-cairn-version": 9 }));
       const cluster = clusterOf(first, second);
       await Promise.all(
-        Array.from({ length: 4 }, () => askNode(first.client, "/status", TIMEOUT_MS)),
+        Array.from({ length: 4 }, () => askNode(first.client, "GET /health", TIMEOUT_MS)),
       ); // connections that may be used again
       const done =
         method === "POST"
-          ? postCluster(cluster, "/do", {}, TIMEOUT_MS)
+          ? askCluster(cluster, "POST /drain", TIMEOUT_MS)
           : askKv(cluster, { method, path: "k" }, TIMEOUT_MS);
       const outcome = await done.then(
         () => "done",
@@ -52,6 +54,44 @@ test("a 200 from a server that is not a Cairn store is rejected", async () => {
     "PAXOS_OUTCOME_UNKNOWN",
     "UNAVAILABLE",
   ]);
+});
+
+test.each([
+  [{ members: 5 }, '"members" must be a list'],
+  [{ paxos: { applied: "9" } }, '"paxos.applied" must be a whole number, 0 or more'],
+  [{ missing: [null] }, '"missing[]" must be an object'],
+  [{ ready: undefined }, 'the field "ready" is missing'],
+  [{ paxos: { leaving: undefined } }, 'the field "paxos.leaving" is missing'],
+])("a status with %j is no answer", async (changes, fault) => {
+  using node = new FakeNode("a", () => answer(JSON.stringify(statusOf("a", changes))));
+  await expect(askNode(node.client, "GET /status", TIMEOUT_MS)).rejects.toMatchObject({
+    code: "UNAVAILABLE",
+    message: expect.stringContaining(fault),
+  });
+});
+
+test("the status of every release is an answer, and keeps the fields that a later one adds", async () => {
+  for (const release of [1, 2, 3]) {
+    const status = statusOf("a", { later: true }, release);
+    using node = new FakeNode("a", () => answer(JSON.stringify(status)));
+    expect<object>(await askNode(node.client, "GET /status", TIMEOUT_MS)).toEqual(status);
+  }
+});
+
+test.each([
+  ["/volumes: there are /health, /status", {}, true],
+  ["unknown path /volumes; the paths are /health", {}, true],
+  ["/volumes/v/set: the volume routes are /volumes", {}, true],
+  ['unknown field "exclusive"', {}, true],
+  ["any words at all", { "x-cairn-unknown": "route" }, true],
+  ['no volume named "v"', {}, false],
+])("the refusal %j with %j is passed over: %p", async (message, headers, isOlder) => {
+  const refusal = answer(JSON.stringify({ error: { code: "NOT_FOUND", message } }), headers);
+  using old = new FakeNode("a", () => refusal);
+  using next = new FakeNode("b", () => answer('{"volumes":[]}'));
+  const error = await askNode(old.client, "GET /volumes", TIMEOUT_MS).catch((error) => error);
+  const listed = await new VolumeClient(clusterOf(old, next), TIMEOUT_MS).list().catch(() => null);
+  expect([error instanceof OlderRelease, listed]).toEqual([isOlder, isOlder ? [] : null]);
 });
 
 test("a node that hangs has its share of a short timeout, not all of it", async () => {

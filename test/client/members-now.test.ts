@@ -6,7 +6,8 @@ import type { AnyContext, CommandSpec } from "../../src/cmd/cli/spec.ts";
 import { nodeRemove } from "../../src/cmd/node/remove.ts";
 import { nodeReplace } from "../../src/cmd/node/replace.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
-import { answer, FakeNode } from "../cmd/fake-node.ts";
+import { statusOf } from "../admin/made-up.ts";
+import { FakeNode, type Reply, routed } from "../cmd/fake-node.ts";
 import { UpBench } from "../node/up-bench.ts";
 
 setDefaultTimeout(30_000);
@@ -26,32 +27,38 @@ async function confirmedLate(
   };
   for (const lost of ["store", "accepts.0"]) rmSync(join(dir, lost), { recursive: true });
   let state = planned;
-  const said = (id: string): string => {
+  const bodies = (id: string): Record<string, object> => {
     const births = Object.entries({ a: "aa", b: "bb", c: state.birth }).filter(
       ([, birth]) => birth !== null,
     );
-    const census = { name: "census", isDone: true, report: { chunks: 0, last: 0 } };
+    const census = {
+      name: "census",
+      isDone: true,
+      report: { chunks: 0, short: 0, shortBytes: 0, last: 0, lastBytes: 0 },
+    };
     const members = births.map(([id, birth], at) => ({
       id,
       number: at + 1,
       rank: at + 1,
       birth,
-      roles: [],
+      ...{ roles: [], votes: true, isLeaving: false, refusesEntries: false },
     }));
-    return answer(
-      JSON.stringify({
-        id,
-        members,
-        version: 9,
-        paxos: { phase: "following", applied: 9 },
-        ...census,
-        obstacle: "c is down",
-      }),
-    );
+    const map = { version: 9, members };
+    const quorums = { backupquorum: 0, storagequorum: 0 };
+    return {
+      "GET /status": statusOf(id, { members: members.map((each) => ({ ...each, admin: "" })) }),
+      "GET /volumes": { volumes: [] },
+      "GET /members": map,
+      "GET /members/roles": { ...map, ...quorums, entries: null, obstacle: "c is down" },
+      "POST /members/change": map,
+      "POST /members/remove": map,
+      "POST /s3/job": census,
+    };
   };
-  using a = new FakeNode("a", () => said("a"));
-  using b = new FakeNode("b", () => said("b"));
-  using c = new FakeNode("c", () => (state.runs ? said("c") : null));
+  const said = (id: string): Reply => routed(() => bodies(id));
+  using a = new FakeNode("a", said("a"));
+  using b = new FakeNode("b", said("b"));
+  using c = new FakeNode("c", (head) => (state.runs ? said("c")(head) : null));
   const cluster = join(bench.data, "fakes.json");
   await Bun.write(
     cluster,

@@ -1,5 +1,5 @@
 /** Changes of membership on a cluster of real processes. */
-import type { Layout } from "../../src/engine/node/daemon/member-routes.ts";
+import type { Layout } from "../../src/engine/admin/answers.ts";
 import type { Cluster } from "./cluster.ts";
 import { eventually } from "./eventually.ts";
 

@@ -62,3 +62,9 @@ export const answer = (
     "",
     body,
   ].join("\r\n");
+
+/** Answers with the JSON for the request's method and path, or else with an empty object. */
+export const routed =
+  (bodies: () => Readonly<Record<string, object>>): Reply =>
+  (head) =>
+    answer(JSON.stringify(bodies()[/^\S+ [^\s?]+/.exec(head)?.[0] ?? ""] ?? {}));

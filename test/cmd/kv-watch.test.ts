@@ -1,8 +1,8 @@
 /** `kv watch` beside a node that hangs: it goes on at the next one, however long the silence was. The clock is the test's. */
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { changes } from "../../src/cmd/kv/watch.ts";
+import { askCluster } from "../../src/engine/client/ask-in-turn.ts";
 import { askKv } from "../../src/engine/client/kv.ts";
-import { postCluster } from "../../src/engine/client/operate.ts";
 import { answer, clusterOf, FakeNode } from "./fake-node.ts";
 
 const SILENCE_MS = 50;
@@ -84,5 +84,5 @@ test("after a proxy's 502, a watch or a read goes on, and a write has an unknown
   await expect(askKv(cluster, { method: "PUT", path: "k" }, TIMEOUT_MS)).rejects.toMatchObject(
     unknown,
   );
-  await expect(postCluster(cluster, "/drain", {}, TIMEOUT_MS)).rejects.toMatchObject(unknown);
+  await expect(askCluster(cluster, "POST /drain", TIMEOUT_MS)).rejects.toMatchObject(unknown);
 });

@@ -6,23 +6,21 @@ import { burn, burnText } from "../../src/cmd/merge/burn.ts";
 import { bar, colours, drawMerge } from "../../src/cmd/merge/picture.ts";
 import { explain, explainText, headLine } from "../../src/cmd/merge/status.ts";
 import { type MergeView, viewOf } from "../../src/cmd/merge/view.ts";
+import { type NodeStatus, nodeStatus } from "../../src/engine/admin/answers.ts";
+import { faultIn } from "../../src/engine/admin/shape.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { NodeAnswer } from "../../src/engine/client/cluster.ts";
+import { statusOf } from "../admin/made-up.ts";
 
 const NOW_MS = 1_700_000_000_000;
 const answer = (id: string, log: object | null): NodeAnswer => {
   const node = { id, admin: `http://${id}.example.org`, log: null, dir: null, token: null };
   if (log === null)
     return { node, value: null, error: new EngineError("UNAVAILABLE", `${id} is silent`) };
-  return {
-    node,
-    value: {
-      id,
-      roles: ["frontend"],
-      log: { origin: "example.org/log", primary: "p", epoch: 1, ...log },
-    },
-    error: null,
-  };
+  const sizes = { verifiedSize: null, publishedSize: null, storagequorum: null };
+  const own = { ...sizes, primary: "p", merge: undefined, ...log };
+  const value = statusOf(id, { roles: ["frontend"], members: [], log: own }) as NodeStatus;
+  return { node, value, error: null };
 };
 const standing = (secondary: string, size: number, ageMs = 0): object => ({
   secondary,
@@ -212,7 +210,11 @@ describe("no signed entry is lost while one copy is left; the rest is fetched ag
           ? each
           : {
               ...each,
-              value: { ...each.value, members: ["a", "b", "c"].map(roles), roles: ["storage"] },
+              value: {
+                ...each.value,
+                members: ["a", "b", "c"].map(roles),
+                roles: ["storage"],
+              } as NodeStatus,
             },
       ),
     );
@@ -281,14 +283,13 @@ describe("no signed entry is lost while one copy is left; the rest is fetched ag
 });
 
 describe("answers", () => {
-  test("any answer of a node gives a view, which holds only validated values", () => {
+  test("any answer of a node is refused, or gives a view that holds only validated values", () => {
+    const field = fc.constantFrom("standings", "latch", "gate", "k", "notes", "currentSize");
     fc.assert(
-      fc.property(fc.jsonValue(), fc.jsonValue(), (log, standings) => {
-        const node = { id: "x", admin: "http://x.example.org", log: null, dir: null, token: null };
-        const odd = viewOf([
-          { node, value: { log } as Readonly<Record<string, unknown>>, error: null },
-          answer("p", { merge: { ...merge, standings, latch: log, gate: standings } }),
-        ]);
+      fc.property(field, fc.oneof(fc.jsonValue(), fc.nat()), (name, value) => {
+        const status = statusOf("a", { log: { merge: { ...merge, [name]: value } } });
+        if (faultIn(nodeStatus, status) !== null) return;
+        const odd = viewOf([{ ...answer("p", {}), value: status as NodeStatus, error: null }]);
         expect(() => drawMerge(odd, { columns: 80 })).not.toThrow();
         for (const { size, secondary } of primary(odd).standings)
           expect([Number.isSafeInteger(size) && size >= 0, typeof secondary]).toEqual([

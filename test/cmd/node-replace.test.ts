@@ -4,12 +4,35 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { statusOf } from "../admin/made-up.ts";
 import { COMPILED, UpBench } from "../node/up-bench.ts";
-import { answer, FakeNode } from "./fake-node.ts";
+import { answer, FakeNode, routed } from "./fake-node.ts";
 
 setDefaultTimeout(30_000);
 
 const NOBODY = "http://127.0.0.1:1";
+
+const mapOf = (ids: readonly string[]): object => ({
+  version: 9,
+  members: ids.map((id, at) => ({ id, number: at + 1, rank: at + 1, birth: "00" })),
+});
+
+/** A member that follows, and decides a change as version 9. `changes` has other answers. */
+const member = (
+  id: string,
+  changes: () => Record<string, object> = () => ({}),
+  map = mapOf(["a", "b", "c"]),
+): FakeNode =>
+  new FakeNode(
+    id,
+    routed(() => ({
+      "GET /status": statusOf(id),
+      "GET /volumes": { volumes: [] },
+      "GET /members": map,
+      "POST /members/change": map,
+      ...changes(),
+    })),
+  );
 
 /** What replacing `lost` says, with the others up and telling of these members. */
 async function refusal(
@@ -17,19 +40,7 @@ async function refusal(
   others: readonly string[],
   members: readonly string[],
 ): Promise<string> {
-  const told = answer(
-    JSON.stringify({
-      members: members.map((id, at) => ({ id, number: at + 1, rank: at + 1, birth: "00" })),
-    }),
-  );
-  const nodes = others.map(
-    (id) =>
-      new FakeNode(id, (head) =>
-        head.startsWith("GET /members ")
-          ? told
-          : answer(JSON.stringify({ id, paxos: { phase: "following" } })),
-      ),
-  );
+  const nodes = others.map((id) => member(id, undefined, mapOf(members)));
   const addresses = nodes.map(({ client }) => client.admin).join(",");
   const words = [
     "node",
@@ -64,13 +75,6 @@ test("one of two members cannot decide alone, and no other node is reported miss
   );
 });
 
-const members = ["a", "b", "c"].map((id, at) => ({
-  id,
-  number: at + 1,
-  rank: at + 1,
-  birth: "00",
-}));
-
 /** The folder of one member of a new cluster of three, without what its disk held. */
 async function withLostDisk(bench: UpBench, at: number): Promise<string> {
   const { dir } = (await createCluster(bench.data, { nodeCount: 3, knobs: {} })).nodes[at] as {
@@ -83,16 +87,8 @@ async function withLostDisk(bench: UpBench, at: number): Promise<string> {
 test("replacing a primary that lost its log says that it will fetch one", async () => {
   await using bench = await UpBench.open();
   const dir = await withLostDisk(bench, 0);
-  const has = (id: string, verifiedSize: number): FakeNode => {
-    const said = JSON.stringify({
-      id,
-      members,
-      version: 9,
-      paxos: { phase: "following", applied: 9 },
-      log: { verifiedSize },
-    });
-    return new FakeNode(id, () => answer(said));
-  };
+  const has = (id: string, verifiedSize: number): FakeNode =>
+    member(id, () => ({ "GET /status": statusOf(id, { log: { verifiedSize } }) }));
   using b = has("b", 0);
   using c = has("c", 24);
   const replaced = await bench.run(
@@ -116,16 +112,7 @@ test("a replacement that only one store has is not reported as done, and the sam
   const dir = await withLostDisk(bench, 2);
   const applied = { a: 9, b: 8 };
   const node = (id: "a" | "b"): FakeNode =>
-    new FakeNode(id, () =>
-      answer(
-        JSON.stringify({
-          id,
-          members,
-          version: 9,
-          paxos: { phase: "following", applied: applied[id] },
-        }),
-      ),
-    );
+    member(id, () => ({ "GET /status": statusOf(id, { paxos: { applied: applied[id] } }) }));
   using a = node("a");
   using b = node("b");
   const words = [
@@ -153,14 +140,13 @@ async function besideFolders(
   deaf = ["a", "b"],
 ): Promise<{ readonly status: number; readonly posted: string[] }> {
   rmSync(join(bench.data, "c", "identity"));
-  const said = (id: string, head: string): object => {
-    if (head.startsWith("POST /members/change")) return decided;
-    if (head.startsWith("POST /members/keys") && deaf.includes(id))
-      return { error: { code: "NOT_READY", message: "it starts" } };
-    return { id, members, paxos: { phase: "following", applied: 9 } };
-  };
-  using a = new FakeNode("a", (head) => answer(JSON.stringify(said("a", head))));
-  using b = new FakeNode("b", (head) => answer(JSON.stringify(said("b", head))));
+  const starting = { error: { code: "NOT_READY", message: "it starts" } };
+  const said = (id: string) => () => ({
+    "POST /members/change": decided,
+    "POST /members/keys": deaf.includes(id) ? starting : {},
+  });
+  using a = member("a", said("a"));
+  using b = member("b", said("b"));
   const ready = join(bench.folder, "ready");
   writeFileSync(
     ready,
@@ -205,7 +191,7 @@ test("a member that took the keys updates its own config, so the file has only o
   await using bench = await UpBench.open();
   await withLostDisk(bench, 2);
   const [a, b] = [configOf(bench, "a"), configOf(bench, "b")];
-  expect((await besideFolders(bench, { version: 9 }, ["b"])).status).toBe(0);
+  expect((await besideFolders(bench, mapOf([]), ["b"])).status).toBe(0);
   expect([configOf(bench, "a") === a, configOf(bench, "b") === b]).toEqual([true, false]);
 });
 
@@ -214,7 +200,7 @@ test("a decided replacement is done, even if another folder's config cannot be w
   const dir = await withLostDisk(bench, 2);
   const before = configOf(bench, "b");
   mkdirSync(join(bench.data, "a", ".config.toml.tmp")); // where the file is written before it takes its place
-  expect((await besideFolders(bench, { version: 9 })).status).toBe(0);
+  expect((await besideFolders(bench, mapOf([]))).status).toBe(0);
   expect([existsSync(join(dir, "replacing")), configOf(bench, "b") === before]).toEqual([
     false,
     false,
@@ -225,20 +211,8 @@ test("only members are listed as not having taken the new keys", async () => {
   await using bench = await UpBench.open();
   const dir = await withLostDisk(bench, 2);
   rmSync(join(dir, "identity"));
-  const five = [...members, { id: "e" }, { id: "f" }];
-  const up = ["a", "b", "f"].map(
-    (id) =>
-      new FakeNode(id, () =>
-        answer(
-          JSON.stringify({
-            id,
-            members: five,
-            version: 9,
-            paxos: { phase: "following", applied: 9 },
-          }),
-        ),
-      ),
-  );
+  const five = mapOf(["a", "b", "c", "e", "f"]);
+  const up = ["a", "b", "f"].map((id) => member(id, undefined, five));
   const ready = join(bench.folder, "ready");
   writeFileSync(
     ready,

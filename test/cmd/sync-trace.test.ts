@@ -1,6 +1,7 @@
 /** `sync trace` beside a node that does not answer, and one that does and has nothing to tell: only the first is a timeout. And what `sync status` tells. */
 
 import { expect, test } from "bun:test";
+import { statusOf } from "../admin/made-up.ts";
 import { until } from "../cluster/eventually.ts";
 import { COMPILED } from "../node/up-bench.ts";
 import { answer, FakeNode } from "./fake-node.ts";
@@ -65,7 +66,7 @@ test("sync status lists below its table what each node does for others", async (
     provides: [{ ...sending, snapshotAgeMs: 2_100, fileGrowthBytes: 1_048_576 }],
     holds: [{ for: "b", phase: "active", lowest: 26, leftMs: 21_000 }],
   };
-  using node = new FakeNode("a", () => answer(JSON.stringify({ id: "a", sync })));
+  using node = new FakeNode("a", () => answer(JSON.stringify(statusOf("a", { sync }))));
   const child = Bun.spawn([...COMPILED, "sync", "status", "--cluster", node.client.admin], {
     stdin: "ignore",
     stdout: "pipe",
@@ -83,7 +84,7 @@ test("sync explain --trim says that a hold in its grace period is also renewed",
   const trim = { first: 26, next: 26, by: "hold", waitMs: 0 };
   const sync = { holds: [{ for: "b", phase: "grace", lowest: 26, leftMs: 21_000 }] };
   using node = new FakeNode("a", () =>
-    answer(JSON.stringify({ id: "a", paxos: { trim, last: 900 }, sync })),
+    answer(JSON.stringify(statusOf("a", { paxos: { trim, last: 900 }, sync }))),
   );
   const child = Bun.spawn(
     [...COMPILED, "sync", "explain", "--trim", "--cluster", node.client.admin],

@@ -1,56 +1,57 @@
 import { expect, spyOn, test } from "bun:test";
-import { obstacles } from "../../src/cmd/node/drain.ts";
+import { avoidedStores, obstacles } from "../../src/cmd/node/drain.ts";
 import { statusLines } from "../../src/cmd/status/screen.ts";
+import { utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { assess, examine } from "../../src/engine/health/assess.ts";
 import type { Overview } from "../../src/engine/health/overview.ts";
-import { metricsText } from "../../src/engine/http/metrics.ts";
+import { METRICS, metricsText } from "../../src/engine/http/metrics.ts";
 import { Monitor, type MonitorOptions } from "../../src/engine/node/daemon/monitor.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { gather, type Source } from "../../src/engine/node/overview/gather.ts";
+import { overviewMetrics } from "../../src/engine/node/overview/metrics.ts";
+import { QUIET_METRICS, s3StatusOf, statusOf, volumeOf } from "../admin/made-up.ts";
 
-const MEMBERS = [
-  { id: "a", roles: ["primary"] },
-  { id: "b", roles: ["secondary"] },
-  { id: "c", roles: ["secondary"] },
-];
-const MERGE = { signedSize: 5, size: 5, positions: { b: 5, c: 5 }, latch: null };
-const LOG = { primary: "a", backupquorum: 1, orderSize: 5, verifiedSize: 5, publishedSize: 5 };
+const IDS = ["a", "b", "c"];
 
 type Differences = {
   status?: object;
+  release?: number;
   silent?: string[];
   metrics?: string;
   volumes?: object[];
   s3?: object;
+  /** Other bodies by route. A string is sent as it is, and an error is thrown. */
+  bodies?: Record<string, unknown>;
 };
 
-/** A node without `/events`, as in an older release. `a` leads. */
-function node(
-  id: string,
-  { status, silent = [], metrics = "", volumes = [], s3 }: Differences = {},
-): Source {
+/** A node without `/events`. `a` leads. */
+function node(id: string, differences: Differences = {}): Source {
+  const { status, release = 3, silent = [], metrics = "", volumes = [], s3 } = differences;
   const bodies: Record<string, unknown> = {
-    "/status": {
-      id,
-      cluster: "c0ffee",
-      ready: true,
-      missing: [],
-      members: MEMBERS,
-      log: id === "a" ? { ...LOG, merge: MERGE } : LOG,
-      paxos: { leader: "a", isSettledLeader: id === "a", applied: 9, silent, voteless: null },
-      ...status,
-    },
-    "/volumes": { volumes },
-    "/s3/status": { buckets: 0, uploads: 0, underReplicated: 0, ...s3 },
+    "GET /status": statusOf(id, { paxos: { silent }, ...status }, release),
+    "GET /metrics": QUIET_METRICS + metrics,
+    ...(release >= 2 && { "GET /volumes": { volumes }, "GET /s3/status": s3StatusOf(id, s3) }),
+    ...(release >= 3 && { "GET /peers": { unreached: [] } }),
+    ...differences.bodies,
   };
-  const get = async (path: string): Promise<string> => {
-    if (path === "/metrics") return metrics;
-    if (path in bodies) return JSON.stringify(bodies[path]);
-    throw new EngineError("NOT_FOUND", path);
+  const get: Source["get"] = async (route) => {
+    const body = bodies[route] ?? { error: { code: "NOT_FOUND", message: "unknown path /" } };
+    if (body instanceof EngineError) throw body;
+    const text = typeof body === "string" ? body : JSON.stringify(body);
+    return { status: route in bodies ? 200 : 404, headers: new Headers(), body: utf8(text) };
   };
-  return { id, admin: `http://${id}`, get };
+  return { id, admin: `http://${id}`, token: null, get };
 }
+
+/** All three nodes, with the same differences. */
+const all = (differences: Differences = {}): Source[] => IDS.map((id) => node(id, differences));
+const step = (name: string, detail: string): object => ({
+  step: name,
+  percent: 42,
+  etaMs: null,
+  detail,
+});
 
 const dead = (id: string): Source => ({
   ...node(id),
@@ -60,8 +61,8 @@ const overviewOf = async (...sources: Source[]): Promise<Overview> =>
   assess(await gather(sources), new Date());
 const statesOf = ({ state, nodes }: Overview): string[] => [state, ...nodes.map((n) => n.state)];
 
-test("members that could not be asked count as the leader hears them", async () => {
-  expect(statesOf(await overviewOf(node("a")))).toEqual(["healthy", "ready", "up", "up"]);
+test("members that could not be asked are up if the leader hears them, and no more is known", async () => {
+  expect(statesOf(await overviewOf(node("a")))).toEqual(["degraded", "ready", "up", "up"]);
   const overview = await overviewOf(node("a", { silent: ["c"] }));
   expect(statesOf(overview)).toEqual(["degraded", "ready", "up", "down"]);
 });
@@ -76,7 +77,7 @@ test("a member that is heard but does not answer is unreachable, and still signs
 });
 
 test("the majority's view counts, not that of a node that is cut off", async () => {
-  const missing = [{ step: "quorum", detail: "no leader" }];
+  const missing = [step("quorum", "no leader")];
   const cutOff = node("c", { status: { ready: false, missing } });
   const overview = await overviewOf(cutOff, node("a"), node("b"));
   expect(statesOf(overview)).toEqual(["degraded", "ready", "ready", "waiting"]);
@@ -91,30 +92,33 @@ test("nodes that a recovery removed are down until they are replaced", async () 
 });
 
 test("a deposed primary that does not know it yet is not shown as the primary", async () => {
-  const log = { ...LOG, epoch: 2, primary: "b" };
+  const log = { epoch: 2, primary: "b" };
+  const { merge } = statusOf("a")["log"] as { merge: object };
   const overview = await overviewOf(
-    node("a", { status: { log: { ...LOG, epoch: 1, merge: MERGE } } }),
-    node("b", { status: { log: { ...log, merge: { ...MERGE, signedSize: 99 } } } }),
+    node("a"),
+    node("b", { status: { log: { ...log, merge: { ...merge, signedSize: 99 } } } }),
     node("c", { status: { log } }),
   );
   expect(overview.log).toMatchObject({ primary: "b", merge: { signedSize: 99 } });
 });
 
 test.each([
-  [{ publishedSize: null, merge: { ...MERGE, signedSize: null } }, "", "run `cairn log init` on a"],
-  [{ merge: { ...MERGE, latch: { code: "LOG_HEAD_FORK" } } }, "", "stopped with LOG_HEAD_FORK"],
-  [{ backupquorum: 2, merge: MERGE }, "", "only 1 of 2 secondaries are up"],
-  [{ merge: MERGE }, "cairn_log_stalled 1\n", "entries have waited"],
+  [{ publishedSize: null, merge: { signedSize: null } }, "", "run `cairn log init` on a"],
+  [{ merge: { latch: { code: "LOG_HEAD_FORK", detail: "" } } }, "", "stopped with LOG_HEAD_FORK"],
+  [{ backupquorum: 2 }, "", "only 1 of 2 secondaries are up"],
+  [{}, "cairn_log_stalled 1\n", "entries have waited"],
 ])("a log that cannot sign says why (%#)", async (log, metrics, why) => {
-  const primary = node("a", { status: { log: { ...LOG, ...log } }, metrics, silent: ["c"] });
+  const primary = node("a", { status: { log }, metrics, silent: ["c"] });
   const { state, services, problems } = await overviewOf(primary);
   expect([state, services.log.state]).toEqual(["degraded", "unavailable"]);
   expect(problems.at(-1)).toContain(why);
 });
 
 test("damage, low disk space and a sync are shown, with control characters escaped", async () => {
-  const damage = [{ part: "log", detail: "key \u001b[2J", repair: "cairn log scrub" }];
-  const missing = [{ step: "sync", percent: 42, detail: "copying" }];
+  const damage = [
+    { part: "log", detail: "key \u001b[2J", repair: "cairn log scrub", isRepairing: false },
+  ];
+  const missing = [step("sync", "copying")];
   const overview = await overviewOf(
     node("a", { metrics: "cairn_disk_low 1\n" }),
     node("b", { status: { damage } }),
@@ -128,25 +132,24 @@ test("damage, low disk space and a sync are shown, with control characters escap
 });
 
 test("of many volumes, the unhealthy ones come first and the rest are cut off", async () => {
-  const volumes = [...Array(500).keys()].map((n) => ({
-    name: `v${n}`,
-    state: n < 490 ? "ok" : "degraded",
-  }));
-  const overview = await overviewOf(node("a", { volumes }));
+  const volumes = [...Array(500).keys()].map((n) =>
+    volumeOf(`v${n}`, { state: n < 490 ? "ok" : "degraded" }),
+  );
+  const overview = await overviewOf(...all({ volumes }));
   expect([overview.volumeCount, overview.volumes?.length]).toEqual([500, 100]);
   expect(overview.volumes?.[0]?.name).toBe("v490");
   expect(overview.problems.slice(5)).toEqual(["5 more volumes with problems"]);
 });
 
 test("a leader whose release has no volumes is healthy, and another node lists them", async () => {
-  const leader = node("a");
-  const old: Source = {
-    ...leader,
-    get: (path) => leader.get(path === "/status" || path === "/metrics" ? path : "/unknown"),
-  };
-  expect(await overviewOf(old)).toMatchObject({ state: "healthy", volumes: [], s3: null });
-  const newer = node("b", { volumes: [{ name: "data", state: "ok" }] });
-  expect(await overviewOf(old, newer)).toMatchObject({ state: "healthy", volumeCount: 1 });
+  const old = all({ release: 1, bodies: { "GET /metrics": `${METRICS.diskLow} 0\n` } });
+  expect(await overviewOf(...old)).toMatchObject({ state: "healthy", volumes: [], s3: null });
+  const s3 = { isGcHeld: undefined, auditBacklog: undefined, auditWaitsSinceMs: undefined };
+  const newer = node("b", { release: 2, volumes: [volumeOf("data")], s3 });
+  expect(await overviewOf(...old.with(1, newer))).toMatchObject({
+    state: "healthy",
+    volumeCount: 1,
+  });
 });
 
 const obstaclesTo = async (id: string, ...sources: Source[]): Promise<string[]> =>
@@ -154,10 +157,7 @@ const obstaclesTo = async (id: string, ...sources: Source[]): Promise<string[]> 
 
 test("a half-removed member is a problem, and S3 cannot count on it", async () => {
   const cluster = (leaving: string[]): Source[] =>
-    MEMBERS.map(({ id }) => {
-      const paxos = { leader: "a", isSettledLeader: id === "a", leaving };
-      return node(id, { status: { paxos, security: { listen: { s3: "127.0.0.1:7105" } } } });
-    });
+    all({ status: { paxos: { leaving }, security: { listen: { s3: "127.0.0.1:7105" } } } });
   expect(await obstaclesTo("b", ...cluster([]))).toEqual([]);
   expect(await obstaclesTo("b", ...cluster(["c"]))).toEqual([
     expect.stringContaining("S3 needs 2 and would have 1"),
@@ -214,8 +214,8 @@ test("a node whose disk is stalled counts towards no quorum", async () => {
 
 test("the leader of another cluster at a member's address does not speak for this one", async () => {
   const stranger = node("a", {
-    status: { cluster: "x", members: MEMBERS.slice(0, 1) },
-    volumes: [{ name: "theirs", state: "ok" }],
+    status: { cluster: "x", members: [] },
+    volumes: [volumeOf("theirs")],
   });
   const paxos = { leader: "b", isSettledLeader: true, silent: ["a"] };
   const overview = await overviewOf(stranger, node("b", { status: { paxos } }), node("c"));
@@ -226,8 +226,7 @@ test("the leader of another cluster at a member's address does not speak for thi
 test("changes to audited buckets show while they wait for the log, and are a problem after a minute", async () => {
   const waiting = async (waitedMs: number) => {
     const s3 = { auditBacklog: 7, auditWaitsSinceMs: 1_000_000 - waitedMs };
-    const sources = ["a", "b", "c"].map((id) => node(id, { s3 }));
-    return assess(await gather(sources), new Date(1_000_000));
+    return assess(await gather(all({ s3 })), new Date(1_000_000));
   };
   expect((await waiting(59_000)).services.s3).toMatchObject({
     state: "healthy",
@@ -236,4 +235,81 @@ test("changes to audited buckets show while they wait for the log, and are a pro
   const { services, problems } = await waiting(130_000);
   expect(services.s3.state).toBe("degraded");
   expect(problems).toEqual([expect.stringContaining("oldest for 2 minutes")]);
+});
+
+test("a mirror that is stale or cannot be read does not count towards the write quorum", async () => {
+  const withMirror = (c: object): Source[] => all({ volumes: [volumeOf("data", {}, { c })] });
+  expect(await obstaclesTo("b", ...withMirror({}))).toEqual([]);
+  for (const mirror of [{ state: "stale" }, { reason: "its disk failed" }])
+    expect(await obstaclesTo("b", ...withMirror(mirror))).toEqual([
+      "volume data needs 2 and would have 1 (c not available)",
+    ]);
+});
+
+const LATE = new EngineError("TIMEOUT", "too late");
+
+test("another node is asked when the leader does not count S3 or list the volumes", async () => {
+  const known = { s3: { underReplicated: 7 }, volumes: [volumeOf("data")] };
+  for (const body of [LATE, "not JSON", s3StatusOf("a", { underReplicated: undefined })]) {
+    const leader = node("a", { bodies: { "GET /s3/status": body, "GET /volumes": body } });
+    const sources = [leader, node("b", { bodies: { "GET /s3/status": LATE } }), node("c", known)];
+    expect(await overviewOf(...sources)).toMatchObject({ volumes: [], s3: known.s3 });
+    expect(await obstaclesTo("b", ...sources)).toEqual(["S3 has chunks with too few copies"]);
+  }
+});
+
+const cWith = (differences: Differences): Source[] => all().with(2, node("c", differences));
+const without = (name: string): Source[] =>
+  cWith({ bodies: { "GET /metrics": QUIET_METRICS.replace(`${name} 0\n`, "") } });
+const OF_NODES = ["kv", "log", "s3"];
+
+test.each<[string, Source[], string[]]>([
+  ["/s3/status", all({ bodies: { "GET /s3/status": LATE } }), ["s3"]],
+  ["the count of chunks", all({ s3: { underReplicated: undefined } }), ["s3"]],
+  ["the audit backlog", all({ s3: { auditBacklog: undefined } }), ["s3"]],
+  ["/volumes", all({ bodies: { "GET /volumes": LATE } }), ["volumes"]],
+  ["a volume's mirrors", all({ volumes: [volumeOf("data", { mirrors: undefined })] }), ["volumes"]],
+  ["a node's address", all().slice(0, 2), OF_NODES],
+  ["a node's /status", cWith({ bodies: { "GET /status": LATE } }), OF_NODES],
+  ["a node's /metrics", cWith({ bodies: { "GET /metrics": LATE } }), OF_NODES],
+  ["a node's /peers", cWith({ bodies: { "GET /peers": LATE } }), OF_NODES],
+  ["a node's damage", cWith({ status: { damage: undefined } }), OF_NODES],
+  ["a node's secret", cWith({ status: { secret: undefined } }), OF_NODES],
+  ["a node's vote", cWith({ status: { paxos: { voteless: undefined } } }), OF_NODES],
+  ["a node's store", cWith({ status: { paxos: null } }), OF_NODES],
+  ["a node's log", cWith({ status: { log: null } }), OF_NODES],
+  ["the merge", all({ status: { log: { merge: undefined } } }), OF_NODES],
+  ["the gauge of lost chunks", without(METRICS.chunksLost), OF_NODES],
+  ["the gauge of a stalled disk", without(METRICS.diskStalled), OF_NODES],
+  ["the gauge of a stalled log", without(METRICS.logStalled), OF_NODES],
+  [
+    "a mirror's node",
+    all({ volumes: [volumeOf("data")] }).slice(0, 2),
+    ["kv", "log", "volumes", "s3"],
+  ],
+])("a missing report is no good news: %s", async (_, sources, unknown) => {
+  const health = examine(await gather(sources), new Date());
+  const { state, services } = health.overview;
+  const unwell = Object.entries(services).filter(([, each]) => each.state !== "healthy");
+  expect([state, unwell.map(([name, each]) => `${name} ${each.state}`)]).toEqual([
+    "degraded",
+    unknown.map((name) => `${name} unknown`),
+  ]);
+  expect(obstacles(health, "b")).not.toEqual([]);
+  const metrics = metricsText(overviewMetrics(health.overview));
+  for (const service of unknown)
+    for (const name of ["state", "unknown"])
+      expect(metrics).toContain(`cairn_cluster_service_${name}{service="${service}"} 1`);
+});
+
+test("a node that gives no report is in no margin, and the log's signing is unknown without the primary", async () => {
+  expect((await overviewOf(...all())).quorums[0]).toMatchObject({ name: "Paxos", margin: 1 });
+  const { quorums, log } = await overviewOf(dead("a"), node("b"), node("c"));
+  expect([quorums[0]?.margin, log?.signing]).toEqual([0, "unknown"]);
+});
+
+test("drain waits for a gateway that does not say which chunk stores it uses", async () => {
+  const health = examine(await gather(all()), new Date());
+  const silent = { node: { ...node("c"), log: null, dir: null }, value: null, error: LATE };
+  expect(avoidedStores(health, "b", [silent])).toEqual([expect.stringContaining("too late")]);
 });

@@ -3,6 +3,7 @@ import type { Mutant } from "./mutant.ts";
 import { auditMutants } from "./table/audit.ts";
 import { backupMutants } from "./table/backup.ts";
 import { guardMutants } from "./table/guards.ts";
+import { healthMutants } from "./table/health.ts";
 import { kvMutants } from "./table/kv.ts";
 import { mergeMutants } from "./table/merge.ts";
 import { nodeMutants } from "./table/node.ts";
@@ -30,6 +31,7 @@ export const mutants: readonly Mutant[] = [
   ...snapshotMutants,
   ...backupMutants,
   ...guardMutants,
+  ...healthMutants,
   ...nodeMutants,
   ...kvMutants,
 ];

@@ -2,6 +2,7 @@
  * What a person gets from `cairn up` on a terminal, and from `cairn env` in a shell.
  */
 import { expect, test } from "bun:test";
+import { statusOf } from "../admin/made-up.ts";
 import { cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
 import { openScreen } from "../repl/screen.ts";
 
@@ -37,7 +38,10 @@ test("what a node answers stays text in the shell, and a token in the URL is kep
   await using node = Bun.serve({
     hostname: "127.0.0.1",
     port: 0,
-    fetch: () => Response.json({ ready: true, log: { vkey: text } }),
+    fetch: () =>
+      Response.json(
+        statusOf("a", { log: { vkey: text }, url: null, accessKey: "", secretKey: "", region: "" }),
+      ),
   });
   await using folder = await emptyFolder();
   const line = `eval "$(cairn env --cluster http://:sesame@${node.url.host})"; printenv LOG_VKEY CAIRN_TOKEN; ls`;

@@ -6,8 +6,9 @@
  * same after each round.
  */
 import { readFileSync } from "node:fs";
+import type { NodeStatus } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
 import type { Context } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { runBeside } from "./beside.ts";
@@ -242,11 +243,10 @@ async function synced(
   while (performance.now() - beganMs < SYNC_MS) {
     signal.throwIfAborted();
     const { paxos, sync } = await statusOf(laggard);
-    if (sync["synchronizing"] === true && typeof sync["provider"] === "string")
-      ({ provider } = sync as { provider: string });
-    if (provider !== "-" && sync["synchronizing"] === false && sync["phase"] === "joined") {
-      target ??= Number((await statusOf(leader)).paxos["last"]);
-      if (Number(paxos["last"]) >= target)
+    if (sync?.synchronizing) provider = sync.provider ?? provider;
+    if (provider !== "-" && sync?.synchronizing === false && sync.phase === "joined") {
+      target ??= (await statusOf(leader)).paxos?.last ?? null;
+      if (target !== null && (paxos?.last ?? 0) >= target)
         return { seconds: (performance.now() - beganMs) / 1_000, provider };
     }
     await Bun.sleep(POLL_MS);
@@ -254,14 +254,8 @@ async function synced(
   throw new EngineError("TIMEOUT", `${laggard.id} has not copied the store within ${SYNC_MS} ms`);
 }
 
-async function statusOf({
-  admin,
-}: BenchNode): Promise<{ readonly paxos: Fields; readonly sync: Fields }> {
-  const status = fieldsOf(
-    await (await fetch(`${admin}/status`, { signal: AbortSignal.timeout(REQUEST_MS) })).json(),
-  );
-  return { paxos: fieldsOf(status["paxos"]), sync: fieldsOf(status["sync"]) };
-}
+const statusOf = ({ id, admin }: BenchNode): Promise<NodeStatus> =>
+  askNode({ id, admin, token: null }, "GET /status", REQUEST_MS);
 
 /** Samples the resident memory of processes and records the first and the peak value. */
 class MemoryWatch implements Disposable {

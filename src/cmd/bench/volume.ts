@@ -7,8 +7,8 @@
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { fieldsOf } from "../../engine/client/http-answer.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
+import { fieldsOf } from "../../engine/node/http/http-answer.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { unlessTold } from "../cli/until-told.ts";

@@ -8,7 +8,7 @@ import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { equalBytes, joinBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askNodes } from "../../engine/client/cluster.ts";
+import { askStatuses } from "../../engine/client/cluster.ts";
 import { findGateway, S3Client } from "../../engine/client/s3.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { type DemoCluster, nodeOf } from "./cluster.ts";
@@ -59,8 +59,8 @@ export async function showS3(show: Stage, number: number, writer: string): Promi
   show.act(`${number}  store an object over S3, read it at every node, and damage one copy`);
   // A node that was just restarted answers 503 until it has rejoined the cluster.
   await until("the start of every node", async () => {
-    const answers = await askNodes(cluster.client, "/health", WAIT_MS);
-    return answers.every(({ value }) => value?.["ready"] === true) || undefined;
+    const answers = await askStatuses(cluster.client, WAIT_MS);
+    return answers.every(({ value }) => value?.ready) || undefined;
   });
   const client = await clientAt(writer);
   await client.headersOf({ method: "PUT", path: "demo" });

@@ -9,14 +9,10 @@ import { utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import {
-  askNode,
-  type ClientCluster,
-  type ClientNode,
-  namedNode,
-} from "../../engine/client/cluster.ts";
-import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { type ClientCluster, type ClientNode, namedNode } from "../../engine/client/cluster.ts";
 import { askKv, encodeKey } from "../../engine/client/kv.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
+import type { Fields } from "../../engine/node/http/http-answer.ts";
 import { random } from "../../engine/node/os/random.ts";
 import type { DemoCluster } from "./cluster.ts";
 
@@ -132,24 +128,17 @@ async function awaitSync(
   const startMs = performance.now();
   let [phase, from, bytes] = ["", "", 0];
   for (;;) {
-    const status = await askNode(node, "/status", ASK_MS).catch(() => ({}) as Fields);
-    const sync = fieldsOf(status["sync"]);
-    if (sync["synchronizing"] === true) {
-      if (sync["phase"] !== phase)
-        stage.say(
-          `   ${node.id}: ${sync["phase"]}${typeof sync["provider"] === "string" ? `, from ${sync["provider"]}` : ""}`,
-        );
-      phase = String(sync["phase"]);
-      if (typeof sync["provider"] === "string") from = sync["provider"];
-      bytes = Math.max(
-        bytes,
-        Number(fieldsOf(fieldsOf(sync["copy"])["progress"])["bytesDone"] ?? 0),
-      );
+    const status = await askNode(node, "GET /status", ASK_MS).catch(() => null);
+    if (status?.sync?.synchronizing) {
+      const { provider, copy } = status.sync;
+      if (status.sync.phase !== phase)
+        stage.say(`   ${node.id}: ${status.sync.phase}${provider ? `, from ${provider}` : ""}`);
+      phase = status.sync.phase;
+      from = provider ?? from;
+      bytes = Math.max(bytes, copy?.progress?.bytesDone ?? 0);
     }
-    const isReady =
-      (await askNode(node, "/health", ASK_MS).catch(() => ({}) as Fields))["ready"] === true;
     if (
-      isReady &&
+      status?.ready &&
       (await paxosOf(node)).applied >=
         Math.max(...(await Promise.all(others.nodes.map(paxosOf))).map((view) => view.applied))
     )
@@ -192,18 +181,10 @@ async function sameKeys({ name, vkey, nodes }: ClientCluster): Promise<number> {
   return keys;
 }
 
-async function paxosOf(node: ClientNode): Promise<{
-  readonly first: number;
-  readonly last: number;
-  readonly applied: number;
-  readonly waitMs: number;
-}> {
-  const paxos = fieldsOf((await askNode(node, "/status", ASK_MS))["paxos"]);
-  const trim = fieldsOf(paxos["trim"]);
-  return {
-    first: Number(paxos["first"]),
-    last: Number(paxos["last"]),
-    applied: Number(paxos["applied"]),
-    waitMs: Number(trim["waitMs"] ?? 0),
-  };
+async function paxosOf(
+  node: ClientNode,
+): Promise<Record<"first" | "last" | "applied" | "waitMs", number>> {
+  const { paxos } = await askNode(node, "GET /status", ASK_MS);
+  if (paxos === null) throw new EngineError("NOT_READY", `the store of ${node.id} is not open`);
+  return { ...paxos, waitMs: paxos.trim?.waitMs ?? 0 };
 }

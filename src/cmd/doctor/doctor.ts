@@ -34,13 +34,17 @@ export const doctor = command({
   errors: ["NOT_FOUND"],
   examples: ["cairn doctor", "cairn doctor --cluster https://alpha:7102 --json"],
   async run(ctx) {
-    const report = await examine(ctx.cluster, ctx.timeoutMs);
+    const { unsure, ...report } = await examine(ctx.cluster, ctx.timeoutMs);
     if (!report.ok) ctx.exitWith(FOUND_PROBLEMS);
-    await ctx.answer(report, reportText(report));
+    await ctx.answer(report, reportText(report, unsure));
   },
 });
 
-async function examine(given: string | undefined, timeoutMs: number): Promise<Report> {
+/** `unsure` names the checks and quorums that lack a report. */
+async function examine(
+  given: string | undefined,
+  timeoutMs: number,
+): Promise<Report & { readonly unsure: readonly string[] }> {
   const machines = await import("./machines.ts");
   const { plainQuorum } = await import("../../engine/health/assess.ts");
   const { quorums } = await import("./quorums.ts");
@@ -56,7 +60,7 @@ async function examine(given: string | undefined, timeoutMs: number): Promise<Re
     if (!(error instanceof EngineError) || error.code !== "IDENTITY_MODE") throw error;
     const check = "key-files";
     const findings = [{ check, node: null, problem: error.message, fix: error.row.hint }];
-    return { ok: false, nodes: [], checks: [check], quorums: [], findings };
+    return { ok: false, nodes: [], checks: [check], quorums: [], findings, unsure: [] };
   }
   const { health } = surveyed;
   const shared = (name: Problem["check"]): Found[] =>
@@ -82,7 +86,15 @@ async function examine(given: string | undefined, timeoutMs: number): Promise<Re
   const findings = Object.entries(checks).flatMap(([check, all]) =>
     all.map((found) => ({ check, ...found })),
   );
+  const unknown = [
+    ...Object.entries(health.overview.services).flatMap(([name, { state }]) =>
+      state === "unknown" ? name : [],
+    ),
+    ...health.quorums.flatMap(({ name, unknown }) => (unknown.length > 0 ? name : [])),
+  ];
+  const lacksNode = health.nodes.some(({ isReached, gap }) => isReached && gap !== null);
   return {
+    unsure: [...unknown, ...(lacksNode ? Object.keys(checks) : [])],
     ok: findings.length === 0,
     nodes: surveyed.nodes.filter(({ status }) => status !== null).map(({ id }) => id),
     checks: Object.keys(checks),
@@ -91,13 +103,19 @@ async function examine(given: string | undefined, timeoutMs: number): Promise<Re
   };
 }
 
-function reportText({ nodes, checks, quorums, findings }: Report): string {
+function reportText(
+  { nodes, checks, quorums, findings }: Report,
+  unsure: readonly string[],
+): string {
   const rows = checks.map((name) => {
     const count = findings.filter(({ check }) => check === name).length;
     if (count > 0) return [name, count === 1 ? "1 finding" : `${count} findings`];
-    return [name, nodes.length === 0 ? "not checked" : "ok"];
+    return [name, nodes.length === 0 ? "not checked" : unsure.includes(name) ? "unknown" : "ok"];
   });
-  const margins = quorums.map(({ name, margin }) => `${name} ${margin < 0 ? "lost" : margin}`);
+  const margins = quorums.map(
+    ({ name, margin }) =>
+      `${name} ${unsure.includes(name) ? "unknown" : margin < 0 ? "lost" : margin}`,
+  );
   const paragraphs = [
     formatTable(rows),
     ...(margins.length === 0 ? [] : [escapeLine(`can lose: ${margins.join(", ")}`)]),

@@ -3,10 +3,9 @@
  */
 
 import { shellWord } from "../../engine/base/text.ts";
-import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
 import { CERTIFICATE_MS_MIN } from "../../engine/health/overview.ts";
 import { exposedFiles } from "../../engine/node/config/key-files.ts";
-import { type Finding, listOf, type Survey, type Surveyed } from "./survey.ts";
+import type { Finding, Survey, Surveyed } from "./survey.ts";
 
 /** A check names the node, the problem and what to do. */
 export type Found = Omit<Finding, "check">;
@@ -23,11 +22,11 @@ export const isOlder = ({ status, error }: Surveyed): boolean =>
 
 export function reachability({ nodes }: Survey): Found[] {
   const links = nodes.flatMap(({ id, facts }) =>
-    listOf(facts?.["peers"]).map((peer) => ({ from: id, peer })),
+    (facts?.peers ?? []).map((peer) => ({ from: id, peer })),
   );
-  const isDown = (id: unknown): boolean =>
+  const isDown = (id: string): boolean =>
     nodes.some((node) => node.id === id && node.status === null) &&
-    !links.some(({ peer }) => peer["id"] === id && peer["error"] === null);
+    !links.some(({ peer }) => peer.id === id && peer.error === null);
   const silent = nodes.flatMap((node): Found[] => {
     const { id, admin, error } = node;
     if (error === null || isOlder(node)) return [];
@@ -42,7 +41,7 @@ export function reachability({ nodes }: Survey): Found[] {
     return [{ node: id, problem: `gives no report: ${error.message}`, fix }];
   });
   const broken = links
-    .filter(({ peer }) => peer["error"] !== null && !isDown(peer["id"]))
+    .filter(({ peer }) => peer.error !== null && !isDown(peer.id))
     .map(({ from, peer: { id, address, error } }) => ({
       node: from,
       problem: `cannot reach ${id} at ${address}: ${error}`,
@@ -75,11 +74,11 @@ export function versions({ nodes }: Survey): Found[] {
   const fix = "finish the upgrade, one node at a time (Upgrade in docs/operations.md)";
   const found: Found[] = nodes.filter(isOlder).map(({ id, status }) => ({
     node: id,
-    problem: `runs an older release (${status?.["version"]}) that cannot report on its machine, so most checks leave it out`,
+    problem: `runs an older release (${status?.version}) that cannot report on its machine, so most checks leave it out`,
     fix,
   }));
   const current = nodes.filter((node) => node.status !== null && !isOlder(node));
-  const groups = [...Map.groupBy(current, ({ status }) => String(status?.["version"]))];
+  const groups = [...Map.groupBy(current, ({ status }) => status?.version)];
   const texts = groups.map(
     ([version, all]) => `${version} on ${all.map(({ id }) => id).join(", ")}`,
   );
@@ -94,11 +93,12 @@ export function versions({ nodes }: Survey): Found[] {
 
 export function descriptors({ nodes }: Survey): Found[] {
   return nodes.flatMap(({ id, status }) => {
-    const { limit, clients, clientsMax } = fieldsOf(status?.["descriptors"]);
+    if (status?.descriptors === undefined) return [];
+    const { limit, clients, clientsMax } = status.descriptors;
     const problem =
-      Number(limit) < DESCRIPTORS_MIN
+      limit < DESCRIPTORS_MIN
         ? `may open only ${limit} files, so it admits few clients`
-        : Number(clients) > CLIENTS_SHARE_MAX * Number(clientsMax)
+        : clients > CLIENTS_SHARE_MAX * clientsMax
           ? `its clients use ${clients} of the ${clientsMax} descriptors that they may have`
           : null;
     const fix = "raise the limit to 65536 or more (LimitNOFILE, `ulimit -n`) and restart the node";
@@ -109,29 +109,27 @@ export function descriptors({ nodes }: Survey): Found[] {
 /** A node that refuses to start with such a file cannot report it, so its directory is read. */
 export function keyFiles({ nodes }: Survey): Found[] {
   return nodes.flatMap(({ id, dir, facts }) => {
-    const files = facts?.["exposedFiles"] ?? (dir === null ? [] : exposedFiles(dir, null));
-    return listOf(files).map(({ path, mode }) => ({
+    const files = facts?.exposedFiles ?? (dir === null ? [] : exposedFiles(dir, null));
+    return files.map(({ path, mode }) => ({
       node: id,
       problem: `${path} holds a secret and has mode ${mode}`,
-      fix: `run \`chmod 600 ${shellWord(String(path))}\` there, and replace the secret if others may have read it`,
+      fix: `run \`chmod 600 ${shellWord(path)}\` there, and replace the secret if others may have read it`,
     }));
   });
 }
 
 export function ports({ nodes }: Survey): Found[] {
   return nodes.flatMap(({ id: node, facts, status }) => {
-    const { certificateExpires, clientCaPorts, oldTokens } = fieldsOf(status?.["security"]);
-    const open = listOf(facts?.["openPorts"]).filter(
-      ({ name }) => !(Array.isArray(clientCaPorts) && clientCaPorts.includes(name)),
-    );
+    const { certificateExpires, clientCaPorts = [], oldTokens = [] } = status?.security ?? {};
+    const open = facts?.openPorts.filter(({ name }) => !clientCaPorts.includes(name)) ?? [];
     const found = open.flatMap(({ name, address }) =>
-      weaknesses(String(name), facts ?? {}).map(([weakness, fix]) => ({
+      weaknesses(name, facts).map(([weakness, fix]) => ({
         node,
         problem: `its ${name} port ${address} is open to other machines, and ${weakness}`,
         fix: `${fix}, or listen on 127.0.0.1`,
       })),
     );
-    for (const setting of Array.isArray(oldTokens) ? oldTokens : [])
+    for (const setting of oldTokens)
       found.push({
         node,
         problem: `it still accepts listen.${setting}`,
@@ -150,17 +148,17 @@ export function ports({ nodes }: Survey): Found[] {
 }
 
 /** A node does not start with an open admin port and no token, so that is not checked. */
-function weaknesses(port: string, facts: Fields): (readonly [string, string])[] {
-  const isPlain = facts["hasTls"] !== true;
+function weaknesses(port: string, facts: Surveyed["facts"]): (readonly [string, string])[] {
+  const isPlain = facts?.hasTls !== true;
   if (port === "nbd") {
     // Without client certificates, TLS hides the data but keeps nobody out.
     const open = "anyone can read and write volumes";
     const fix = "set tls.clientCa, or make sure that a firewall admits only your clients";
-    return isPlain || facts["allowsPlainNbd"] === true
+    return isPlain || facts?.allowsPlainNbd === true
       ? [[`${open}, in clear text`, `${fix}; remove nbdAllowPlain and ${TLS_FIX}`]]
       : [[open, fix]];
   }
-  if (port === "log" && facts["hasLogToken"] !== true)
+  if (port === "log" && facts?.hasLogToken !== true)
     return [["anyone can add entries", "set listen.logToken"]];
   const secret = port === "s3" ? "objects cross" : "its token crosses";
   return isPlain ? [[`${secret} the network in clear text`, TLS_FIX]] : [];

@@ -8,7 +8,9 @@ import type { Survey } from "./survey.ts";
 
 export function quorums({ health }: Survey): Found[] {
   return health.quorums.flatMap((quorum) => {
-    const { members, margin, loss } = quorum;
+    const { members, unknown, loss } = quorum;
+    // A member whose state is unknown is a finding of its own.
+    const margin = quorum.margin + unknown.length;
     if (margin > 0 || (margin === 0 && members.length === 1)) return [];
     const effect = margin < 0 ? `so ${loss}` : `so after one more failure ${loss}`;
     return { node: null, problem: `${quorumText(quorum)}, ${effect}`, fix: quorumFix(quorum) };

@@ -6,7 +6,7 @@ import type { Survey } from "./survey.ts";
 
 /** Every recovery puts the hold, also on a cluster that has no use for S3. */
 export function heldGarbage({ s3 }: Survey): Found[] {
-  if (!s3.at("isGcHeld").isTrue || s3.at("buckets").number === 0) return [];
+  if (s3 === null || s3 === "none" || !s3.isGcHeld || s3.buckets === 0) return [];
   return [
     {
       node: null,

@@ -6,10 +6,9 @@ import type { Found } from "./machines.ts";
 import type { Survey } from "./survey.ts";
 
 export const answerModes = ({ volumes }: Survey): Found[] =>
-  volumes
-    .filter((volume) => volume.at("answer").text === "window")
-    .map((volume) => volume.at("name").text)
-    .map((name) => ({
+  (volumes ?? [])
+    .filter(({ answer }) => answer === "window")
+    .map(({ name }) => ({
       node: null,
       problem: `volume ${name}: ${WINDOW_RISK}`,
       fix: `run \`cairn volume set ${name} --answer applied\``,

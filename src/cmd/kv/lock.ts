@@ -5,18 +5,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { concatBytes, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { askInTurn, MAYBE_DONE } from "../../engine/client/ask-in-turn.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
-import {
-  askEtcd,
-  ETCD_ERRORS,
-  listIn,
-  MAYBE_DONE,
-  postEtcd,
-  UPGRADE_TOLD,
-} from "../../engine/client/etcd.ts";
-import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import { askEtcd, ETCD_ERRORS, listIn, postEtcd, UPGRADE_TOLD } from "../../engine/client/etcd.ts";
 import { bytesOf } from "../../engine/client/kv.ts";
+import { type Fields, fieldsOf } from "../../engine/node/http/http-answer.ts";
 import { command } from "../cli/spec.ts";
 import { stopCommand } from "../cli/stop-command.ts";
 import { prefixBounds } from "./many.ts";
@@ -121,6 +114,7 @@ class Contender {
     return askInTurn(this.cluster, {
       timeoutMs: Math.max(1, untilMs - performance.now()),
       tryNext: MAYBE_DONE,
+      ifOlder: "UNAVAILABLE",
       ask: async (node, leftMs) => {
         const sentMs = performance.now();
         const withinMs = Math.ceil(Math.min(leftMs, Math.max(500, RENEW_SHARE * this.ttlMs)));

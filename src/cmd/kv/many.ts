@@ -15,10 +15,10 @@ import {
   revisionOf,
   UPGRADE_TOLD,
 } from "../../engine/client/etcd.ts";
-import { type Fields, parseObject } from "../../engine/client/http-answer.ts";
 import { bytesOf } from "../../engine/client/kv.ts";
 import { textOrBase64 } from "../../engine/kv/api/line.ts";
 import { prefixSpan } from "../../engine/kv/spans.ts";
+import { type Fields, parseObject } from "../../engine/node/http/http-answer.ts";
 import { readBytes, readStream } from "../../engine/node/os/read-whole.ts";
 import { KV_KEY_BYTES_MAX, KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
 import { type Context, command } from "../cli/spec.ts";

@@ -2,23 +2,27 @@
  * `cairn token`: access to some keys of the store, for an application (docs/security.md).
  */
 
+import type { AnswerTo, JsonRoute } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { askInTurn, passingFor } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { ETCD_ERRORS, listIn, NOT_DONE, postKv, UPGRADE_TOLD } from "../../engine/client/etcd.ts";
-import type { Fields } from "../../engine/client/http-answer.ts";
+import { ETCD_ERRORS, UPGRADE_TOLD } from "../../engine/client/etcd.ts";
 import { cellOf } from "../../engine/client/kv.ts";
+import { type Asked, askNode } from "../../engine/node/http/ask-node.ts";
 import { random } from "../../engine/node/os/random.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 
-type Asked = Pick<Context, "cluster" | "timeoutMs">;
-
-const ask = async (ctx: Asked, method: string, path: string, body = {}): Promise<Fields> =>
-  askInTurn(await resolveCluster(ctx.cluster), {
-    timeoutMs: ctx.timeoutMs,
-    tryNext: NOT_DONE,
-    ask: (node, leftMs) => postKv(node, path, body, leftMs, method),
+const ask = async <R extends JsonRoute>(
+  { cluster, timeoutMs }: Pick<Context, "cluster" | "timeoutMs">,
+  route: R,
+  asked: Asked<R>,
+): Promise<AnswerTo<R>> =>
+  askInTurn(await resolveCluster(cluster), {
+    timeoutMs,
+    tryNext: passingFor(route),
+    ifOlder: "UNAVAILABLE",
+    ask: (node, leftMs) => askNode(node, route, leftMs, asked),
   });
 
 const create = command({
@@ -58,8 +62,8 @@ const create = command({
     if (certificate && ctx.args.name === undefined)
       throw new EngineError("USAGE", "--certificate needs the certificate's common name");
     const name = ctx.args.name ?? `t${random(4).toHex()}`;
-    const made = await ask(ctx, "POST", "/tokens", { name, grants, certificate });
-    await ctx.answer(made, cellOf(made["token"] ?? name, null));
+    const made = await ask(ctx, "POST /tokens", { body: { name, grants, certificate } });
+    await ctx.answer(made, cellOf(made.token ?? name, null));
   },
 });
 
@@ -71,11 +75,10 @@ const list = command({
   errors: ETCD_ERRORS,
   examples: ["cairn token list"],
   async run(ctx) {
-    const answer = await ask(ctx, "GET", "/tokens");
-    const tokens = listIn(answer, "tokens");
+    const { tokens } = await ask(ctx, "GET /tokens", {});
     const rows = tokens.map(({ name, certificate, grants }) =>
-      [name, certificate === true ? "certificate" : "secret", [grants].flat().join(" ")].map(
-        (cell) => cellOf(cell, null),
+      [name, certificate ? "certificate" : "secret", grants.join(" ")].map((cell) =>
+        cellOf(cell, null),
       ),
     );
     await ctx.answer(tokens, formatTable([["NAME", "PROOF", "GRANTS"], ...rows]));
@@ -91,7 +94,7 @@ const revoke = command({
   examples: ["cairn token revoke shop"],
   async run(ctx) {
     const { name } = ctx.args;
-    await ask(ctx, "POST", "/tokens/revoke", { name });
+    await ask(ctx, "POST /tokens/revoke", { body: { name } });
     await ctx.answer({ name }, `${name} is revoked`);
   },
 });

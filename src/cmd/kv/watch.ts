@@ -4,20 +4,13 @@
  * are trimmed before they are read, it ends with an error; nothing is skipped silently.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { MAYBE_DONE } from "../../engine/client/ask-in-turn.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
-import type { Fields } from "../../engine/client/http-answer.ts";
 import { askKv, bytesOf, CELLS_TOLD, cellOf, encodeKey } from "../../engine/client/kv.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
+import type { Fields } from "../../engine/node/http/http-answer.ts";
 import { command } from "../cli/spec.ts";
 
-/** Another node may have what this one has not. */
-const TRY_NEXT: readonly string[] = [
-  "UNAVAILABLE",
-  "TIMEOUT",
-  "NOT_READY",
-  "LOG_BUSY",
-  "PAXOS_NO_QUORUM",
-];
 /** Pause before reconnecting. */
 const AGAIN_MS = 200;
 
@@ -83,15 +76,11 @@ export async function* changes(
   for (let at = 0; !signal.aborted; at = (at + 1) % nodes.length) {
     const node = nodes[at];
     if (node === undefined) throw last;
-    const path = `/kv/?prefix=${encodeKey(prefix)}&watch=${told.upTo}`;
+    const rest = `?prefix=${encodeKey(prefix)}&watch=${told.upTo}`;
     try {
       told.begin();
-      for await (const line of streamLines(node, {
-        path,
-        timeoutMs: Math.ceil(timeoutMs / nodes.length),
-        silenceMs,
-        signal,
-      })) {
+      const following = { timeoutMs: Math.ceil(timeoutMs / nodes.length), silenceMs, signal };
+      for await (const line of streamLines(node, "GET /kv/*", { rest }, following)) {
         failingMs = null;
         if (told.isNew(line)) yield line;
       }
@@ -100,7 +89,7 @@ export async function* changes(
       if (!(error instanceof EngineError)) throw error;
       // While a token is being changed, another node may know it.
       const mayGoOn = error.code === "NOT_ALLOWED" && refusing.add(node).size < nodes.length;
-      if (!mayGoOn && !TRY_NEXT.includes(error.code)) throw error;
+      if (!mayGoOn && !MAYBE_DONE.includes(error.code)) throw error;
       last = error;
     }
     if (signal.aborted) return;

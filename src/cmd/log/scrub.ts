@@ -4,12 +4,11 @@
  * waits for the result, however long a large log takes.
  */
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
-import { askNode, type ClientNode, namedNode } from "../../engine/client/cluster.ts";
+import { type ClientNode, namedNode } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
 import { mustBeMain } from "../../engine/client/log.ts";
-import { postNode } from "../../engine/client/operate.ts";
-import { SCRUB_PATH, type ScrubMode } from "../../engine/log/api/scrub.ts";
+import type { ScrubMode, ScrubResult } from "../../engine/log/api/scrub.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { command } from "../cli/spec.ts";
 import { countedEntries } from "./entries.ts";
@@ -85,11 +84,10 @@ async function scrubNode(
     error: null,
   };
   try {
-    const { ticket } = await postNode(node, SCRUB_PATH, { mode }, timeoutMs);
-    const path = `${SCRUB_PATH}?ticket=${encodeURIComponent(String(ticket))}`;
+    const { ticket } = await askNode(node, "POST /log/scrub", timeoutMs, { body: { mode } });
     for (; !signal.aborted; await pause(ASK_EVERY_MS, signal)) {
-      const { result } = await askNode(node, path, timeoutMs);
-      if (result !== null) return rowOf(node.id, fieldsOf(result));
+      const { result } = await askNode(node, "GET /log/scrub", timeoutMs, { query: { ticket } });
+      if (result !== null) return rowOf(node.id, result);
     }
     return unknown;
   } catch (error) {
@@ -100,24 +98,11 @@ async function scrubNode(
   }
 }
 
-function rowOf(node: string, result: Fields): Row {
-  const text = (name: string): string | null => {
-    const value = result[name];
-    return typeof value === "string" ? value : null;
-  };
-  const damage = Array.isArray(result["damage"]) ? result["damage"].map(String) : [];
+function rowOf(node: string, result: Omit<ScrubResult, "rowCount">): Row {
+  const { size, damageCount, damage, why, repair, isRepaired, isRebuilt } = result;
   const untouched = damage.length === 0 ? "intact" : "damaged";
-  const mended = result["isRepaired"] === true ? "repaired" : untouched;
-  return {
-    node,
-    state: result["isRebuilt"] === true ? "rebuilt" : mended,
-    size: Number(result["size"]),
-    damageCount: Number(result["damageCount"]),
-    damage,
-    why: text("why"),
-    repair: text("repair"),
-    error: null,
-  };
+  const state = isRebuilt ? "rebuilt" : isRepaired ? "repaired" : untouched;
+  return { node, state, size, damageCount, damage, why, repair, error: null };
 }
 
 function linesOf({ node, state, size, damageCount, damage, why, repair, error }: Row): string[] {

@@ -6,17 +6,15 @@
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import {
-  askNodes,
+  askStatuses,
   type ClientCluster,
   type ClientNode,
   type NodeAnswer,
   namedNode,
 } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
 import { mustBeMain } from "../../engine/client/log.ts";
-import { postNode } from "../../engine/client/operate.ts";
-import { PROMOTE_PATH } from "../../engine/log/api/promote.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
 import { isLoopback } from "../../engine/node/os/endpoint.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { asOwnerOf } from "../../engine/store/os/owner.ts";
@@ -81,16 +79,16 @@ export const mergePromote = command({
     const cluster = await wholeCluster(ctx.cluster);
     mustBeMain(ctx.options.log, cluster.name);
     const node = namedNode(cluster, ctx.args.node);
-    const answers = await askNodes(cluster, "/status", Math.min(ctx.timeoutMs, STATUS_MS));
+    const answers = await askStatuses(cluster, Math.min(ctx.timeoutMs, STATUS_MS));
     const own = answers.find((each) => each.node === node);
     if (own?.error) throw own.error;
-    const log = fieldsOf(own?.value?.["log"]);
-    const { epoch, primary, backupquorum: before } = log;
-    if (typeof epoch !== "number" || typeof primary !== "string" || typeof before !== "number")
+    const log = own?.value.log;
+    if (log == null)
       throw new EngineError(
         "UNAVAILABLE",
         `${node.id} cannot be promoted now: its log is not open, or it runs an older release`,
       );
+    const { epoch, primary, backupquorum: before } = log;
     const backupquorum = ctx.options.backupquorum ?? before;
     if (primary === node.id && backupquorum === before)
       return ctx.answer(
@@ -98,8 +96,12 @@ export const mergePromote = command({
         `${primary} is the primary already, in epoch ${epoch}`,
       );
     mustAllFollow(answers);
-    if (answers.some(({ value }) => fieldsOf(value?.["log"])["needsWitnesses"] === true))
-      mustKnowWitnesses(node.id, log);
+    // A node that does know the witnesses checks its own policy.
+    if (log.needsWitnesses === undefined && answers.some(({ value }) => value?.log?.needsWitnesses))
+      throw new EngineError(
+        "UNAVAILABLE",
+        `upgrade ${node.id} first: its release would publish without the log's witnesses`,
+      );
     const { nodes, merge } = viewOf(answers);
     const targets = merge?.publish?.map(({ target }) => target) ?? [];
     const plan = { id: node.id, primary, epoch, backupquorum, nodes, targets };
@@ -112,14 +114,15 @@ export const mergePromote = command({
     if (!(await ctx.confirm(planText(plan)))) return;
 
     if (seed !== null && !isPrivate(node) && node.dir !== null) await putKey(node.dir, seed);
-    const key = seed !== null && isPrivate(node) ? toHex(seed) : null;
-    const done = await postNode(node, PROMOTE_PATH, { epoch, backupquorum, key }, ctx.timeoutMs);
+    const key = seed !== null && isPrivate(node) ? toHex(seed) : undefined;
+    const body = { epoch, backupquorum, key };
+    const done = await askNode(node, "POST /log/promote", ctx.timeoutMs, { body });
     const behind = await untilFollowed(cluster, nodes, epoch, ctx.signal);
     if (behind.length > 0)
       ctx.note(`not yet following the new primary: ${behind.join(", ")}; their output says why`);
     await ctx.answer(
       { ...done, was: primary, changed: true },
-      `${node.id} is the primary of epoch ${done["epoch"]}, and continues from ${done["size"]} signed entries`,
+      `${node.id} is the primary of epoch ${done.epoch}, and continues from ${done.size} signed entries`,
     );
   },
 });
@@ -139,20 +142,11 @@ type Plan = {
  * without a list of damage.
  */
 function mustAllFollow(answers: readonly NodeAnswer[]): void {
-  const old = answers.filter(({ value }) => value !== null && value["damage"] === undefined);
+  const old = answers.filter(({ value }) => value !== null && value.damage === undefined);
   if (old.length > 0)
     throw new EngineError(
       "UNAVAILABLE",
       `upgrade ${old.map(({ node }) => node.id).join(", ")} first: a release without promotion cannot follow a new primary`,
-    );
-}
-
-/** A node that does know them checks its own policy. */
-function mustKnowWitnesses(id: string, log: Fields): void {
-  if (log["needsWitnesses"] === undefined)
-    throw new EngineError(
-      "UNAVAILABLE",
-      `upgrade ${id} first: its release would publish without the log's witnesses`,
     );
 }
 
@@ -228,8 +222,8 @@ async function untilFollowed(
     before.some((each) => each.id === id && isUp(each)),
   );
   for (const untilMs = performance.now() + FOLLOW_MS; ; ) {
-    const answers = await askNodes({ ...cluster, nodes }, "/status", STATUS_MS);
-    const behind = answers.filter(({ value }) => fieldsOf(value?.["log"])["epoch"] === epoch);
+    const answers = await askStatuses({ ...cluster, nodes }, STATUS_MS);
+    const behind = answers.filter(({ value }) => value?.log?.epoch === epoch);
     if (behind.length === 0 || performance.now() > untilMs || signal.aborted)
       return behind.map(({ node }) => node.id);
     await pause(ASK_EVERY_MS, signal);

@@ -5,7 +5,7 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
-import { askNodes } from "../../engine/client/cluster.ts";
+import { askStatuses } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { mustBeMain } from "../../engine/client/log.ts";
 import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
@@ -58,7 +58,7 @@ export const mergeStatus = command({
     const paint = process.env["NO_COLOR"] ? plain : colours;
     await watchAnswer(ctx, WATCH_EVERY_MS, async (columns) => {
       // Even if no node answers: they may come back.
-      const view = viewOf(await askNodes(cluster, "/status", Math.min(ctx.timeoutMs, LOOK_MS)));
+      const view = viewOf(await askStatuses(cluster, Math.min(ctx.timeoutMs, LOOK_MS)));
       const row = statusRow(view);
       return {
         lines: [headLine(view), ...drawMerge(view, { columns, paint })],

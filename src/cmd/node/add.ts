@@ -8,8 +8,9 @@
 import { dirname, join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
+import { askCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import type { Fields } from "../../engine/client/http-answer.ts";
+import type { MapMember } from "../../engine/client/members-now.ts";
 import {
   mapVoters,
   membersNow,
@@ -17,7 +18,6 @@ import {
   nextRank,
   votersIn,
 } from "../../engine/client/members-now.ts";
-import { postCluster } from "../../engine/client/operate.ts";
 import { lackingRoles } from "../../engine/node/config/roles.ts";
 import type { AddPlan } from "../../engine/node/folder/add.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
@@ -76,12 +76,9 @@ export const nodeAdd = command({
     const cluster = await resolveCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
     const members = await membersNow(cluster, ctx.timeoutMs);
-    const member = members.find((each) => each["id"] === id);
+    const member = members.find((each) => each.id === id);
     if (member !== undefined)
-      throw new EngineError(
-        "NODE_EXISTS",
-        `${id} is already a member (number ${member["number"]})`,
-      );
+      throw new EngineError("NODE_EXISTS", `${id} is already a member (number ${member.number})`);
     const sibling = cluster.nodes.find(
       (node) => node.id !== id && node.dir !== null && hasConfig(node.dir),
     )?.dir;
@@ -106,7 +103,7 @@ export const nodeAdd = command({
     const staying = layout?.members.filter(({ isLeaving }) => !isLeaving) ?? [];
     const lacking = votes && layout !== null ? lackingRoles(staying, layout) : [];
     const obstacle = obstacleIn(layout);
-    const roles = [...(obstacle === null ? lacking : []), "frontend"];
+    const roles = [...(obstacle === null ? lacking : []), "frontend" as const];
     if (!(await ctx.confirm(planText(plan, votersIn(members), votes, roles)))) return;
 
     await makeFolder("--dir", dir);
@@ -117,8 +114,8 @@ export const nodeAdd = command({
       ctx.note(
         `${id} does not get the roles ${lacking.join(", ")}, which the cluster lacks: ${obstacle}. Use \`cairn node role\` later`,
       );
-    const invitation = { what: "add", rank: nextRank(members), birth: birth.toHex(), ...added };
-    const { version } = await postCluster(cluster, "/members/change", invitation, ctx.timeoutMs);
+    const body = { what: "add", rank: nextRank(members), birth: birth.toHex(), ...added } as const;
+    const { version } = await askCluster(cluster, "POST /members/change", ctx.timeoutMs, { body });
     await done();
     const where = plan.host === null ? "" : `move ${dir} to ${plan.host}, and there `;
     await ctx.answer(
@@ -130,7 +127,7 @@ export const nodeAdd = command({
 
 function planText(
   { id, dir, host }: AddPlan,
-  members: readonly Fields[],
+  members: readonly MapMember[],
   votes: boolean,
   roles: readonly string[],
 ): string {

@@ -2,19 +2,21 @@
  * `cairn node drain`: waits until the cluster can do without a node, and has that node hand over
  * its duties (docs/operations.md). It never stops the node.
  */
+
+import type { AnswerTo } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { escapeLine } from "../../engine/base/text.ts";
 import {
-  askNodes,
-  type ClientCluster,
+  askEach,
   type ClientNode,
+  type NodeAnswer,
   namedNode,
 } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { gatherFrom } from "../../engine/client/health.ts";
-import { postNode } from "../../engine/client/operate.ts";
 import { type Assessment, examine } from "../../engine/health/assess.ts";
 import { LOG_PRIMARY } from "../../engine/health/quorums.ts";
+import { askNode, OlderRelease } from "../../engine/node/http/ask-node.ts";
 import { ASK_MS } from "../../engine/node/overview/gather.ts";
 import { command } from "../cli/spec.ts";
 
@@ -44,7 +46,9 @@ export const nodeDrain = command({
     const awaitSpare = async (): Promise<Assessment> => {
       for (; ; await Bun.sleep(POLL_MS)) {
         const health = examine(await gatherFrom(cluster, ASK_MS), new Date());
-        const reasons = [...obstacles(health, id), ...(await avoidedStores(cluster, health, id))];
+        const others = cluster.nodes.filter((each) => isOther(health, id, each.id));
+        const stores = await askEach(others, (each) => askNode(each, "GET /s3/status", ASK_MS));
+        const reasons = [...obstacles(health, id), ...avoidedStores(health, id, stores)];
         if (reasons.length === 0) return health;
         const more = reasons.length > REASONS_MAX ? [`${reasons.length - REASONS_MAX} more`] : [];
         const text = [...reasons.slice(0, REASONS_MAX), ...more].join("; ");
@@ -72,7 +76,7 @@ export const nodeDrain = command({
 /** False if the node's release cannot. */
 export async function handOverDuties(node: ClientNode): Promise<boolean> {
   try {
-    await postNode(node, "/drain", {}, HAND_OVER_MS);
+    await askNode(node, "POST /drain", HAND_OVER_MS);
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     if (error.code === "NOT_FOUND") return false;
@@ -83,8 +87,9 @@ export async function handOverDuties(node: ClientNode): Promise<boolean> {
 }
 
 /** Why the others cannot do without the node now. */
-export function obstacles({ overview, quorums, brokenLinks }: Assessment, id: string): string[] {
-  const { leader, nodes, volumes, s3 } = overview;
+export function obstacles(health: Assessment, id: string): string[] {
+  const { nodes, quorums, brokenLinks, isS3Unknown } = health;
+  const { leader, volumes, s3 } = health.overview;
   if (nodes.length === 0) return ["no node answers"];
   if (leader === null) return ["the cluster has no leader"];
   const reasons = quorums.flatMap(({ name, members, available, needed }) => {
@@ -95,13 +100,21 @@ export function obstacles({ overview, quorums, brokenLinks }: Assessment, id: st
       missing.length === 0 ? "it has no other member" : `${missing.join(", ")} not available`;
     return `${name} needs ${needed} and would have ${left} (${why})`;
   });
-  for (const node of nodes.filter((each) => each.id !== id && each.isReached)) {
-    if (node.state === "unreachable") reasons.push(`${node.id} gives no report: ${node.detail}`);
-    if ((node.uptimeMs ?? STARTING_MS) < STARTING_MS) reasons.push(`${node.id} has just started`);
+  for (const node of nodes.filter(({ isReached }) => isReached)) {
+    // The node itself may be on its way down.
+    if (node.gap !== null && (node.id !== id || node.state === "ready"))
+      reasons.push(
+        node.state === "unreachable"
+          ? `${node.id} gives no report: ${node.detail}`
+          : `the state of ${node.id} is unknown: ${node.gap}`,
+      );
+    if (node.id !== id && (node.uptimeMs ?? STARTING_MS) < STARTING_MS)
+      reasons.push(`${node.id} has just started`);
   }
   for (const { from, to } of brokenLinks)
     if (from !== id && to !== id) reasons.push(`${from} cannot reach ${to}`);
   if (volumes === null) reasons.push("no node could list the volumes");
+  if (isS3Unknown) reasons.push("no node could count the chunks of S3");
   // The copies that a node lacks while it is down cannot be made before it returns.
   const isUp = nodes.some((node) => node.id === id && node.isReached);
   if (isUp && (s3?.underReplicated ?? 0) + (s3?.missingCopies ?? 0) > 0)
@@ -109,18 +122,20 @@ export function obstacles({ overview, quorums, brokenLinks }: Assessment, id: st
   return reasons;
 }
 
+const isOther = ({ nodes }: Assessment, id: string, other: string): boolean =>
+  other !== id && nodes.some((node) => node.id === other && node.isReached);
+
 /** A gateway avoids a chunk store that has failed until its next probe, even if the node is back. */
-async function avoidedStores(
-  cluster: ClientCluster,
-  { overview }: Assessment,
+export const avoidedStores = (
+  health: Assessment,
   id: string,
-): Promise<string[]> {
-  const others = overview.nodes.filter((node) => node.id !== id && node.isReached);
-  const nodes = cluster.nodes.filter((node) => others.some((other) => other.id === node.id));
-  const answers = await askNodes({ ...cluster, nodes }, "/s3/status", ASK_MS);
-  return answers.flatMap(({ node, value }) =>
-    others
-      .filter((other) => Array.isArray(value?.["down"]) && value["down"].includes(other.id))
-      .map((other) => `${node.id} does not use the chunk store of ${other.id} yet`),
-  );
-}
+  answers: readonly NodeAnswer<AnswerTo<"GET /s3/status">>[],
+): string[] =>
+  answers.flatMap(({ node, value, error }) => {
+    if (error instanceof OlderRelease) return [];
+    if (error !== null)
+      return `${node.id} does not say which chunk stores it uses: ${error.message}`;
+    return value.down
+      .filter((other) => isOther(health, id, other))
+      .map((other) => `${node.id} does not use the chunk store of ${other} yet`);
+  });

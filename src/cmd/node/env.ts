@@ -4,13 +4,8 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { shellWord } from "../../engine/base/text.ts";
-import {
-  askNode,
-  askNodes,
-  mustHaveAnswered,
-  resolveCluster,
-} from "../../engine/client/cluster.ts";
-import { Reported } from "../../engine/health/reported.ts";
+import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
 import { command } from "../cli/spec.ts";
 
 /** A node that runs answers within milliseconds. */
@@ -50,29 +45,18 @@ export const env = command({
   examples: ["cairn env", "cairn env --cluster /var/lib/cairn/a --json"],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
-    const answers = await askNodes(cluster, "/status", Math.min(ctx.timeoutMs, ASK_MS));
+    const answers = await askStatuses(cluster, Math.min(ctx.timeoutMs, ASK_MS));
     mustHaveAnswered(answers);
-    const ready = answers.find(({ value }) => value?.["ready"] === true);
-    if (ready === undefined)
+    const { node, value: status } = answers.find(({ value }) => value?.ready) ?? {};
+    if (node === undefined || status == null)
       throw new EngineError("NOT_READY", `no node of ${cluster.name} is ready`);
-    const { node } = ready;
-    const status = new Reported(ready.value);
-    const s3 = new Reported(await askNode(node, "/s3/access", ctx.timeoutMs));
-    const addresses = status.at("addresses");
+    const { url: s3, accessKey, secretKey } = await askNode(node, "GET /s3/access", ctx.timeoutMs);
+    const { log, nbd } = status.addresses;
     const variables = clientVariables(
       cluster.name,
-      {
-        admin: node.admin,
-        log: node.log ?? addresses.at("log").text,
-        nbd: addresses.at("nbd").text,
-        s3: s3.at("url").text,
-      },
-      {
-        vkey: cluster.vkey ?? status.at("log").at("vkey").text,
-        accessKey: s3.at("accessKey").text,
-        secretKey: s3.at("secretKey").text,
-      },
-      answers.map(({ value }) => new Reported(value).at("addresses").at("etcd").text),
+      { admin: node.admin, log: node.log ?? log, nbd, s3 },
+      { vkey: cluster.vkey ?? status.log?.vkey, accessKey, secretKey },
+      answers.map(({ value }) => value?.addresses.etcd),
     );
     // The cluster's name leaves out a token that was given in a URL.
     if (cluster.isPartial === true && node.token !== null) variables["CAIRN_TOKEN"] = node.token;

@@ -2,14 +2,17 @@
  * The log's side of the membership commands: reads and changes the members' roles, and waits until
  * the log no longer depends on a node that is about to lose one.
  */
+
+import type { Layout, MemberRoles, NodeStatus } from "../../engine/admin/answers.ts";
+import type { AnswerTo, BodyOf } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askInTurn } from "../../engine/client/ask-in-turn.ts";
-import { askNode, askNodes, type ClientCluster } from "../../engine/client/cluster.ts";
-import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
-import { postCluster } from "../../engine/client/operate.ts";
+import { askCluster } from "../../engine/client/ask-in-turn.ts";
+import type { ClientCluster } from "../../engine/client/cluster.ts";
+import { askStatuses } from "../../engine/client/cluster.ts";
 import type { Role } from "../../engine/node/config/config.ts";
+import type { ChangeableRole } from "../../engine/node/config/roles.ts";
 import { areSameRoles, decidedRoles, withRole } from "../../engine/node/config/roles.ts";
-import type { Layout, MemberRoles } from "../../engine/node/daemon/member-routes.ts";
+import { OlderRelease } from "../../engine/node/http/ask-node.ts";
 import { longWork } from "../cli/long-work.ts";
 import type { Context } from "../cli/spec.ts";
 
@@ -31,16 +34,9 @@ export const layoutOf = (
   timeoutMs: number,
   mayBeDown?: string,
 ): Promise<Layout | null> =>
-  askInTurn(cluster, {
-    timeoutMs,
-    tryNext: ["PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "TIMEOUT"],
-    ask: (node, leftMs) =>
-      askNode(node, `/members/roles${mayBeDown ? `?mayBeDown=${mayBeDown}` : ""}`, leftMs).then(
-        (layout) => layout as Layout, // made by this same program
-        (error: unknown) =>
-          error instanceof EngineError && error.code === "NOT_FOUND" ? null : Promise.reject(error),
-      ),
-  });
+  askCluster(cluster, "GET /members/roles", timeoutMs, { query: { mayBeDown } }).catch((error) =>
+    error instanceof OlderRelease ? null : Promise.reject(error),
+  );
 
 /** Why the members' settings cannot be changed now, or null. */
 export const obstacleIn = (layout: Layout | null): string | null =>
@@ -52,11 +48,17 @@ export function amendable(layout: Layout | null): Layout {
   throw new EngineError("NOT_READY", obstacleIn(layout) ?? "");
 }
 
-export const amend = (cluster: ClientCluster, change: object, timeoutMs: number): Promise<Fields> =>
-  postCluster(cluster, "/members/amend", change, timeoutMs);
+export type Amendment = BodyOf<"POST /members/amend">;
+
+export const amend = (
+  cluster: ClientCluster,
+  body: Amendment,
+  timeoutMs: number,
+): Promise<AnswerTo<"POST /members/amend">> =>
+  askCluster(cluster, "POST /members/amend", timeoutMs, { body });
 
 /** Roles as the cluster map records them. A primary that is replaced becomes a secondary. */
-export const recorded = (roles: readonly Role[]): Role[] =>
+export const recorded = (roles: readonly Role[]): ChangeableRole[] =>
   roles.map((role) => (role === "primary" ? "secondary" : role));
 
 export const plusRoles = (member: MemberRoles, roles: readonly Role[]): MemberRoles => ({
@@ -65,9 +67,9 @@ export const plusRoles = (member: MemberRoles, roles: readonly Role[]): MemberRo
 });
 
 /** The `/status` of the nodes that answer, by name. */
-export async function statusesOf(cluster: ClientCluster): Promise<ReadonlyMap<string, Fields>> {
-  const answers = await askNodes(cluster, "/status", STATUS_MS);
-  return new Map(answers.flatMap(({ value }) => (value ? [[String(value["id"]), value]] : [])));
+export async function statusesOf(cluster: ClientCluster): Promise<ReadonlyMap<string, NodeStatus>> {
+  const answers = await askStatuses(cluster, STATUS_MS);
+  return new Map(answers.flatMap(({ value }) => (value ? [[value.id, value]] : [])));
 }
 
 /** What is still missing, or null. The timeout starts again whenever that text changes. */
@@ -91,15 +93,13 @@ export function untilApplied(
   cluster: ClientCluster,
   changed: readonly MemberRoles[],
 ): Promise<void> {
-  const hasAll = (status: Fields): boolean => {
-    const known = status["members"] as readonly { id: string; roles: Role[] }[];
-    return changed.every(({ id, roles }) =>
-      known.some((each) => each.id === id && areSameRoles(recorded(each.roles), recorded(roles))),
+  const hasAll = ({ members }: NodeStatus): boolean =>
+    changed.every(({ id, roles }) =>
+      members.some((each) => each.id === id && areSameRoles(recorded(each.roles), recorded(roles))),
     );
-  };
   return until(waiter, async () => {
     const statuses = [...(await statusesOf(cluster))];
-    const late = statuses.filter(([, status]) => status["ready"] === true && !hasAll(status));
+    const late = statuses.filter(([, status]) => status.ready && !hasAll(status));
     return late.length === 0
       ? null
       : `the new roles are not in the config.toml of ${late.map(([id]) => id).join(", ")}`;
@@ -113,18 +113,16 @@ export async function untilBackedUp(
   staying: readonly MemberRoles[],
   backupquorum: number,
 ): Promise<void> {
-  const sizeOf = (status: Fields | undefined, name: string): number =>
-    Number(fieldsOf(status?.["log"])[name] ?? 0);
   const statuses = [...(await statusesOf(cluster)).values()];
-  const signedSize = Math.max(0, ...statuses.map((status) => sizeOf(status, "publishedSize")));
+  const signedSize = Math.max(0, ...statuses.map((status) => status.log?.publishedSize ?? 0));
   const secondaries = withRole(staying, "secondary");
   const wanted = Math.min(backupquorum, secondaries.length);
   await until(waiter, async () => {
     const now = await statusesOf(cluster);
-    const behind = secondaries.filter((id) => sizeOf(now.get(id), "verifiedSize") < signedSize);
+    const behind = secondaries.filter((id) => (now.get(id)?.log?.verifiedSize ?? 0) < signedSize);
     if (secondaries.length - behind.length >= wanted) return null;
     const sizes = behind.map((id) =>
-      now.has(id) ? `${id} has ${sizeOf(now.get(id), "storedSize")}` : `${id} does not answer`,
+      now.has(id) ? `${id} has ${now.get(id)?.log?.storedSize ?? 0}` : `${id} does not answer`,
     );
     return `${wanted} of the remaining secondaries must verify ${signedSize} entries, but ${sizes.join(", ")}`;
   });

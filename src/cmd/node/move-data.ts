@@ -2,20 +2,22 @@
  * The data side of `cairn node remove`: finds what depends on a member, and moves its S3 chunks and
  * volume mirrors to the members that stay. The nodes do the copying; this starts it and watches.
  */
+
+import type { JobReport, VolumeAnswer } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import type { ClientCluster } from "../../engine/client/cluster.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
-import type { Census } from "../../engine/s3/chunks/rebalance.ts";
-import type { RepairReport } from "../../engine/s3/chunks/repair.ts";
+import { OlderRelease } from "../../engine/node/http/ask-node.ts";
 import { ADDED_REASON } from "../../engine/volume/edits.ts";
-import type { VolumeStatus } from "../../engine/volume/status.ts";
 import { runJob } from "../s3/jobs.ts";
 import { mayHoldLastCopy } from "../volume/held-volumes.ts";
 import { moveMirror } from "../volume/mirror.ts";
 import type { Waiter } from "./log-roles.ts";
 
 const AGAIN_MS = 200;
+
+export type Census = JobReport<"census">;
 
 export const chunksText = (count: number, bytes: number): string =>
   `${count} S3 ${count === 1 ? "chunk" : "chunks"} (${sizeText(bytes)})`;
@@ -39,20 +41,23 @@ export async function censusOf(
 }
 
 /** All volumes. A release without volumes has none. */
-export const volumesIn = (cluster: ClientCluster, timeoutMs: number): Promise<VolumeStatus[]> =>
+export const volumesIn = (
+  cluster: ClientCluster,
+  timeoutMs: number,
+): Promise<readonly VolumeAnswer[]> =>
   new VolumeClient(cluster, timeoutMs).list().catch((error: unknown) => {
-    if (error instanceof EngineError && error.message.includes("without volumes")) return [];
+    if (error instanceof OlderRelease) return [];
     throw error;
   });
 
-export const hasMirrorOn = ({ mirrors }: VolumeStatus, id: string): boolean =>
+export const hasMirrorOn = ({ mirrors }: VolumeAnswer, id: string): boolean =>
   mirrors.some(({ node }) => node === id);
 
 /** What may exist only on this member, or null. */
 export function lastCopiesText(
   id: string,
   census: Census | null,
-  volumes: readonly VolumeStatus[],
+  volumes: readonly VolumeAnswer[],
 ): string | null {
   const names = volumes.filter((each) => mayHoldLastCopy(each, id)).map(({ name }) => name);
   const lost = [
@@ -74,7 +79,8 @@ export async function moveChunks(
 ): Promise<string | null> {
   let [untilMs, leastCount] = [0, Number.POSITIVE_INFINITY];
   for (;;) {
-    const progress = ({ copied }: RepairReport): string => `${copied} chunks of ${id} copied`;
+    const progress = ({ copied }: JobReport<"relieve">): string =>
+      `${copied} chunks of ${id} copied`;
     const ran = await runJob(waiter, others, { name: "relieve", node: id }, progress);
     const failing = ran.flatMap(({ node, result }) => {
       if (result instanceof EngineError) return [`${node.id}: ${result.message}`];
@@ -96,8 +102,8 @@ export async function moveChunks(
 
 /** Where a mirror goes: to where an interrupted move took it, or to the member with the fewest. */
 export function mirrorTarget(
-  volume: VolumeStatus,
-  volumes: readonly VolumeStatus[],
+  volume: VolumeAnswer,
+  volumes: readonly VolumeAnswer[],
   candidates: readonly string[],
 ): string | undefined {
   const begun = volume.mirrors.find(
@@ -119,7 +125,7 @@ export async function moveMirrors(
   const client = new VolumeClient(cluster, waiter.timeoutMs);
   for (let isMoved = true; isMoved; ) {
     isMoved = false;
-    const volumes = await volumesIn(cluster, waiter.timeoutMs);
+    const volumes = [...(await volumesIn(cluster, waiter.timeoutMs))];
     for (const [at, volume] of volumes.entries()) {
       const to = hasMirrorOn(volume, id) ? mirrorTarget(volume, volumes, candidates) : undefined;
       if (to === undefined) continue;

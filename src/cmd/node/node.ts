@@ -5,14 +5,9 @@
 
 import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
-import {
-  askNode,
-  askNodes,
-  mustHaveAnswered,
-  resolveCluster,
-} from "../../engine/client/cluster.ts";
-import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
-import { Reported } from "../../engine/health/reported.ts";
+import type { NodeAnswer } from "../../engine/client/cluster.ts";
+import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -207,7 +202,7 @@ const nodeStatus = command({
   examples: ["cairn node status", "cairn node status --json"],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
-    const answers = await askNodes(cluster, "/status", ctx.timeoutMs, ctx.note);
+    const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.note);
     const rows = answers.map(({ node, value, error }) =>
       error === null
         ? value
@@ -220,45 +215,30 @@ const nodeStatus = command({
     ]);
     await ctx.answer(rows, text);
     for (const { node, value } of answers) {
-      for (const each of missingIn(value)) ctx.note(`${node.id} is not ready: ${each}`);
-      if (value?.["ready"] === true) tellVoteless(ctx, node.id, value);
+      for (const { detail } of value?.missing ?? []) ctx.note(`${node.id} is not ready: ${detail}`);
+      if (value?.ready) tellVoteless(ctx, node.id, value);
     }
     mustHaveAnswered(answers);
   },
 });
 
-const missingIn = (status: Fields | null): unknown[] =>
-  Array.isArray(status?.["missing"])
-    ? status["missing"].map((each) => fieldsOf(each)["detail"])
-    : [];
-
-type Row = Awaited<ReturnType<typeof askNodes>>[number];
-
 /** The nodes with a mirror that is not clean. Empty if the volumes cannot be listed. */
-async function resyncingNodes(answers: readonly Row[], timeoutMs: number): Promise<unknown[]> {
-  const ready = answers.find(({ value }) => value?.["ready"] === true);
-  const listed = ready && (await askNode(ready.node, "/volumes", timeoutMs).catch(() => null));
-  return new Reported(listed)
-    .at("volumes")
-    .list.flatMap((volume) => volume.at("mirrors").list)
-    .filter((mirror) => mirror.at("state").text !== "clean")
-    .map((mirror) => mirror.at("node").text);
+async function resyncingNodes(
+  answers: readonly NodeAnswer[],
+  timeoutMs: number,
+): Promise<string[]> {
+  const ready = answers.find(({ value }) => value?.ready);
+  const listed = ready && (await askNode(ready.node, "GET /volumes", timeoutMs).catch(() => null));
+  const mirrors = listed?.volumes.flatMap((volume) => volume.mirrors) ?? [];
+  return mirrors.filter(({ state }) => state !== "clean").map(({ node }) => node);
 }
 
-function statusRow({ node, value, error }: Row, behind: readonly unknown[]): (string | number)[] {
+function statusRow({ node, value, error }: NodeAnswer, behind: readonly string[]): unknown[] {
   if (error !== null) return [node.id, error.code, "", "", "", "", node.admin];
-  const log = fieldsOf(value["log"]);
-  const cell = (name: string): string => String(log[name] ?? "-");
-  const roles = Array.isArray(value["roles"]) ? value["roles"].join(",") : "";
-  return [
-    String(value["id"]),
-    value["ready"] !== true ? "no" : behind.includes(value["id"]) ? "resyncing" : "yes",
-    roles,
-    cell("orderSize"),
-    cell("verifiedSize"),
-    cell("publishedSize"),
-    node.admin,
-  ];
+  const { id, ready, roles, log } = value;
+  const sizes = [log?.orderSize, log?.verifiedSize, log?.publishedSize].map((size) => size ?? "-");
+  const state = !ready ? "no" : behind.includes(id) ? "resyncing" : "yes";
+  return [id, state, roles.join(","), ...sizes, node.admin];
 }
 
 export const nodeCommands = [

@@ -12,8 +12,7 @@ import type { Db } from "../../engine/base/effects.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
 import { shellWord } from "../../engine/base/text.ts";
-import { askNodes, type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
-import { fieldsOf } from "../../engine/client/http-answer.ts";
+import { askStatuses, type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import { isBackup } from "../../engine/node/disk/backup-mark.ts";
 import type { Recovery, RecoveryPlan } from "../../engine/node/folder/recover.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
@@ -130,14 +129,10 @@ async function mustBeNewest(
       (node) => birthOf(node.id) !== undefined || leaving.some((each) => each === node.id),
     ),
   };
-  const answers = (await askNodes(others, "/status", timeoutMs)).filter(
-    ({ error }) => error === null,
-  );
+  const answers = (await askStatuses(others, timeoutMs)).filter(({ error }) => error === null);
   const up = answers.map(({ node }) => node.id);
   const voting = answers.flatMap(({ node, value }) =>
-    birthOf(node.id) === undefined || typeof fieldsOf(value?.["paxos"])["voteless"] === "string"
-      ? []
-      : [node.id],
+    birthOf(node.id) === undefined || value?.paxos?.voteless != null ? [] : [node.id],
   );
   const majority = majorityAmong(voters.length + 1);
   if (voters.length > 0 && voting.length + 1 >= majority)

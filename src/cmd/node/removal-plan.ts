@@ -2,17 +2,17 @@
  * Plans `cairn node remove`: what the member holds, who takes over its roles, and whether it may go
  * at all. It changes nothing.
  */
+
+import type { Layout, MemberRoles, VolumeAnswer } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
 import type { ClientCluster, NodeAnswer } from "../../engine/client/cluster.ts";
-import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import type { MapMember } from "../../engine/client/members-now.ts";
 import { membersNow, namesOf, votersIn } from "../../engine/client/members-now.ts";
 import { checkRoleChange, lackingRoles, withRole } from "../../engine/node/config/roles.ts";
-import type { Layout, MemberRoles } from "../../engine/node/daemon/member-routes.ts";
-import type { Census } from "../../engine/s3/chunks/rebalance.ts";
-import type { VolumeStatus } from "../../engine/volume/status.ts";
 import { mirrorsText, mustBeSpare } from "../volume/held-volumes.ts";
 import { layoutOf, obstacleIn, plusRoles, type Waiter } from "./log-roles.ts";
+import type { Census } from "./move-data.ts";
 import {
   censusOf,
   chunksText,
@@ -33,7 +33,7 @@ export type Removal = Asked & {
   readonly cluster: ClientCluster;
   /** The other members that are serving. */
   readonly others: ClientCluster;
-  readonly members: readonly Fields[];
+  readonly members: readonly MapMember[];
   readonly layout: Layout | null;
   /** Null for a node that is only invited, or that a recovery took out of the map. */
   readonly member: MemberRoles | null;
@@ -48,8 +48,8 @@ export type Removal = Asked & {
   readonly lowered: readonly string[];
   readonly census: Census | null;
   /** Its mirrors that will be moved, and the others that have data. */
-  readonly moved: readonly VolumeStatus[];
-  readonly left: readonly VolumeStatus[];
+  readonly moved: readonly VolumeAnswer[];
+  readonly left: readonly VolumeAnswer[];
   /** What is lost with it, or null. */
   readonly loss: string | null;
 };
@@ -63,20 +63,15 @@ export async function planRemoval(
 ): Promise<Removal> {
   const { id, acceptsLoss, lowerQuorums } = asked;
   const { timeoutMs } = waiter;
-  const nodes = answers.map(({ node, value }) => ({
-    ...node,
-    id: String(value?.["id"] ?? node.id),
-  }));
-  const configured = answers.flatMap(({ value }) =>
-    [value?.["members"] ?? []].flat().map(fieldsOf),
-  );
-  const known = configured.findLast((each) => each["id"] === id);
-  if ([known?.["roles"]].flat().includes("primary"))
+  const nodes = answers.map(({ node, value }) => ({ ...node, id: value?.id ?? node.id }));
+  const configured = answers.flatMap(({ value }) => value?.members ?? []);
+  const known = configured.findLast((each) => each.id === id);
+  if (known?.roles.includes("primary"))
     throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
   // A node must not decide its own removal.
   const rest = { ...given, nodes: nodes.filter((node) => node.id !== id) };
   const members = await membersNow(rest, timeoutMs);
-  const isMember = (name: string): boolean => members.some((each) => each["id"] === name);
+  const isMember = (name: string): boolean => members.some((each) => each.id === name);
   if (!isMember(id) && known === undefined && !nodes.some((node) => node.id === id))
     throw new EngineError(
       "UNKNOWN_NODE",
@@ -142,7 +137,7 @@ function inherited(
 
 export function planText(removal: Removal): string {
   const { id, members, member, obstacle, heirs, lowered, census, moved, left, loss } = removal;
-  const rest = votersIn(members).filter((each) => each["id"] !== id);
+  const rest = votersIn(members).filter((each) => each.id !== id);
   const wanted = majorityAmong(rest.length);
   const spare = rest.length - wanted;
   const isMoving = member !== null && obstacle === null;

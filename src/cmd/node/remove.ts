@@ -6,13 +6,15 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
-import { askNodes, type ClientCluster } from "../../engine/client/cluster.ts";
+import { askCluster } from "../../engine/client/ask-in-turn.ts";
+import type { ClientCluster } from "../../engine/client/cluster.ts";
+import { askStatuses } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { mustBeAsPlanned } from "../../engine/client/members-now.ts";
-import { postCluster } from "../../engine/client/operate.ts";
 import { command } from "../cli/spec.ts";
 import { mustBeSpare } from "../volume/held-volumes.ts";
 import { handOverDuties } from "./drain.ts";
+import type { Amendment } from "./log-roles.ts";
 import {
   amend,
   lowerQuorumsOption,
@@ -73,7 +75,7 @@ export const nodeRemove = command({
       const { version } = await keep(cluster, id, timeoutMs);
       return ctx.answer({ id, version }, `${id} stays a member, and takes new data again`);
     }
-    const answers = await askNodes(cluster, "/status", timeoutMs, ctx.note);
+    const answers = await askStatuses(cluster, timeoutMs, ctx.note);
     const { "accept-loss": acceptsLoss, "lower-quorums": lowerQuorums } = ctx.options;
     const removal = await planRemoval(ctx, cluster, answers, { id, acceptsLoss, lowerQuorums });
     const { others, members } = removal;
@@ -81,12 +83,12 @@ export const nodeRemove = command({
     await mustBeAsPlanned(others, members, id, timeoutMs);
 
     const isMarked = await markLeaving(ctx, removal);
-    let version: unknown = null;
+    let version: number | null = null;
     try {
       if (isMarked) await handOver(ctx, removal);
       await mustBeAsPlanned(others, members, id, timeoutMs);
       const body = lowerQuorums && removal.layout !== null ? { id, lowerQuorums } : { id };
-      ({ version } = await postCluster(others, "/members/remove", body, timeoutMs));
+      ({ version } = await askCluster(others, "POST /members/remove", timeoutMs, { body }));
     } catch (error) {
       // A listed node that is unknown to the cluster was removed by an earlier run.
       const isGone = error instanceof EngineError && error.code === "UNKNOWN_NODE";
@@ -113,7 +115,7 @@ const keep = (cluster: ClientCluster, id: string, timeoutMs: number) =>
 async function markLeaving(waiter: Waiter, removal: Removal): Promise<boolean> {
   const { id, others, member, heirs, obstacle, lowerQuorums } = removal;
   if (member === null || obstacle !== null) return false;
-  const change = (fields: object): Promise<unknown> =>
+  const change = (fields: Amendment): Promise<unknown> =>
     amend(others, { ...fields, mayBeDown: id }, waiter.timeoutMs);
   for (const heir of heirs)
     await change({

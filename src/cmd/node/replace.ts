@@ -7,16 +7,18 @@
  */
 
 import { join } from "node:path";
+import type { BodyOf } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
+import { askCluster } from "../../engine/client/ask-in-turn.ts";
 import {
-  askNode,
-  askNodes,
+  askEach,
+  askStatuses,
   type ClientCluster,
   type ClientNode,
   resolveCluster,
 } from "../../engine/client/cluster.ts";
-import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
+import type { MapMember } from "../../engine/client/members-now.ts";
 import {
   mapVoters,
   membersNow,
@@ -25,7 +27,7 @@ import {
   nextRank,
   votersIn,
 } from "../../engine/client/members-now.ts";
-import { postCluster, postNode } from "../../engine/client/operate.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
 import { endpointText } from "../../engine/node/os/endpoint.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
@@ -98,7 +100,7 @@ export const nodeReplace = command({
     if (known !== undefined) await mustBeStopped(known, ctx.timeoutMs);
     const others = { ...cluster, nodes: cluster.nodes.filter((node) => node.id !== id) };
     const members = await membersNow(others, ctx.timeoutMs);
-    const member = members.find((each) => each["id"] === id);
+    const member = members.find((each) => each.id === id);
     if (known === undefined && member === undefined)
       throw new EngineError(
         "UNKNOWN_NODE",
@@ -143,14 +145,16 @@ export const nodeReplace = command({
     if (host !== undefined)
       await amend(others, { id, roles: recorded(roles), mayBeDown: id }, ctx.timeoutMs);
     const moved = host === undefined ? {} : { ...address, isMoved: true };
-    const map = await postCluster(
-      others,
-      "/members/change",
-      { ...changeOf(members, member ?? null), id, birth: birth.toHex(), ...keys, ...moved },
-      ctx.timeoutMs,
-    );
+    const body = {
+      ...changeOf(members, member ?? null),
+      id,
+      birth: birth.toHex(),
+      ...keys,
+      ...moved,
+    };
+    const map = await askCluster(others, "POST /members/change", ctx.timeoutMs, { body });
     if (member !== undefined)
-      await untilStored(others, votersIn(members), id, Number(map["version"]), ctx.timeoutMs);
+      await untilStored(others, votersIn(members), id, map.version, ctx.timeoutMs);
     // Afterwards they compare the keys with their stores. New addresses come from there alone.
     const told = { id, ...keys, isDecided: true };
     const deaf = host === undefined ? await tellKeys(others, told, ctx.timeoutMs) : [];
@@ -166,20 +170,19 @@ export const nodeReplace = command({
       ctx.note(
         `${other} has not received the new keys of ${id}: ${error.message}. It gets them from the cluster when it is back, and cannot talk to ${id} until then. If only these two nodes are left, copy the [[member]] of ${id} from the new config.toml into that of ${other}`,
       );
-    const votes =
-      member === undefined ? "once it has the store" : `from version ${map["version"]} on`;
+    const votes = member === undefined ? "once it has the store" : `from version ${map.version} on`;
     const [nbd, s3] = [node.listen.nbd, node.listen.s3].map((at) => at && endpointText(at));
     if (isNewIdentity)
       ctx.note(`${id} listens for NBD on ${nbd ?? "no port"}, and for S3 on ${s3 ?? "no port"}`);
     const where = host === undefined ? "" : `move ${dir} to ${host}, and there `;
-    const text = `${id} ${member?.["votes"] === false ? "serves" : "votes"} with disk ${birth.toHex()} ${votes}; ${where}start it: ${startCommand(dir)}`;
+    const text = `${id} ${member?.votes === false ? "serves" : "votes"} with disk ${birth.toHex()} ${votes}; ${where}start it: ${startCommand(dir)}`;
     await ctx.answer(
       {
         id,
         dir,
         birth: birth.toHex(),
-        was: member?.["birth"] ?? null,
-        version: map["version"],
+        was: member?.birth ?? null,
+        version: map.version,
         isNewIdentity,
         ...keys,
         nbd,
@@ -191,12 +194,12 @@ export const nodeReplace = command({
 });
 
 async function mustBeStopped(node: ClientNode, timeoutMs: number): Promise<void> {
-  const status = await askNode(node, "/status", timeoutMs).catch((error: unknown) => {
+  const status = await askNode(node, "GET /status", timeoutMs).catch((error: unknown) => {
     if (error instanceof EngineError && (error.code === "UNAVAILABLE" || error.code === "TIMEOUT"))
       return null;
     throw error;
   });
-  if (status !== null && status["id"] === node.id)
+  if (status !== null && status.id === node.id)
     throw new EngineError("NODE_RUNNING", `${node.id} is running at ${node.admin}: stop it first`);
 }
 
@@ -204,17 +207,20 @@ async function mustBeStopped(node: ClientNode, timeoutMs: number): Promise<void>
  * A config still lists nodes that left the map when a survivor was recovered. For a node known only
  * by address, membership is unknown.
  */
-const mayBeMember = (id: string, members: readonly Fields[]): boolean =>
-  id.includes(":") || members.some((member) => member["id"] === id);
+const mayBeMember = (id: string, members: readonly MapMember[]): boolean =>
+  id.includes(":") || members.some((member) => member.id === id);
 
 /**
  * A node that left the map when a survivor was recovered returns as a new member. Its old number is
  * never reused.
  */
-function changeOf(members: readonly Fields[], member: Fields | null): Fields {
+function changeOf(
+  members: readonly MapMember[],
+  member: MapMember | null,
+): Pick<BodyOf<"POST /members/change">, "what" | "rank" | "was"> {
   return member === null
     ? { what: "add", rank: nextRank(members) }
-    : { what: "replace", rank: member["rank"], was: member["birth"] };
+    : { what: "replace", rank: member.rank, was: member.birth };
 }
 
 /**
@@ -223,17 +229,15 @@ function changeOf(members: readonly Fields[], member: Fields | null): Fields {
  */
 async function mustBeMajority(
   others: ClientCluster,
-  members: readonly Fields[],
+  members: readonly MapMember[],
   id: string,
   timeoutMs: number,
 ): Promise<void> {
-  const answers = await askNodes(others, "/status", timeoutMs);
+  const answers = await askStatuses(others, timeoutMs);
   const up = answers.flatMap(({ value }) =>
-    ["leading", "following"].includes(String(fieldsOf(value?.["paxos"])["phase"]))
-      ? value?.["id"]
-      : [],
+    ["leading", "following"].includes(value?.paxos?.phase ?? "") ? value?.id : [],
   );
-  const rest = members.flatMap((member) => (member["id"] === id ? [] : [member["id"]]));
+  const rest = members.flatMap((member) => (member.id === id ? [] : [member.id]));
   const silent = rest.filter((each) => !up.includes(each));
   const wanted = majorityAmong(members.length);
   if (rest.length - silent.length >= wanted) return;
@@ -257,7 +261,7 @@ async function mustBeMajority(
  */
 async function untilStored(
   others: ClientCluster,
-  members: readonly Fields[],
+  members: readonly MapMember[],
   id: string,
   version: number,
   timeoutMs: number,
@@ -266,14 +270,12 @@ async function untilStored(
   const untilMs = performance.now() + timeoutMs;
   const stored = new Set<unknown>();
   while (performance.now() < untilMs) {
-    for (const { value } of await askNodes(others, "/status", Math.min(timeoutMs, STATUS_MS)))
-      if (Number(fieldsOf(value?.["paxos"])["applied"]) >= version) stored.add(value?.["id"]);
-    if (members.filter((member) => stored.has(member["id"])).length >= wanted) return;
+    for (const { value } of await askStatuses(others, Math.min(timeoutMs, STATUS_MS)))
+      if ((value?.paxos?.applied ?? 0) >= version) stored.add(value?.id);
+    if (members.filter((member) => stored.has(member.id)).length >= wanted) return;
     await Bun.sleep(AGAIN_MS);
   }
-  const lacking = namesOf(
-    members.filter((member) => member["id"] !== id && !stored.has(member["id"])),
-  );
+  const lacking = namesOf(members.filter((member) => member.id !== id && !stored.has(member.id)));
   const text = `version ${version} replaces the disk of ${id}, but has not reached ${wanted} stores after ${timeoutMs} ms: it is missing on ${lacking}`;
   throw new EngineError(
     "TIMEOUT",
@@ -281,13 +283,18 @@ async function untilStored(
   );
 }
 
-function planText(id: string, dir: string, member: Fields | null, isNewIdentity: boolean): string {
+function planText(
+  id: string,
+  dir: string,
+  member: MapMember | null,
+  isNewIdentity: boolean,
+): string {
   const who = isNewIdentity
     ? "its identity is lost too, so a new one is created and written to the config.toml of every local or running member"
     : "its identity is kept";
   if (member === null)
     return `${id}, which is no longer a member, rejoins in ${dir} with an empty disk; ${who}.`;
-  return `${id}, member ${member["number"]}, starts again in ${dir} with an empty disk; ${who}. The old disk (ID ${member["birth"]}) can never rejoin. The other members commit this change without ${id}.`;
+  return `${id}, member ${member.number}, starts again in ${dir} with an empty disk; ${who}. The old disk (ID ${member.birth}) can never rejoin. The other members commit this change without ${id}.`;
 }
 
 /**
@@ -296,17 +303,11 @@ function planText(id: string, dir: string, member: Fields | null, isNewIdentity:
  */
 async function tellKeys(
   { nodes }: ClientCluster,
-  keys: object,
+  body: BodyOf<"POST /members/keys">,
   timeoutMs: number,
 ): Promise<(ClientNode & { readonly error: EngineError })[]> {
-  const told = nodes.map(async (node) => {
-    try {
-      await postNode(node, "/members/keys", keys, timeoutMs);
-      return [];
-    } catch (error) {
-      if (!(error instanceof EngineError)) throw error;
-      return [{ ...node, error }];
-    }
-  });
-  return (await Promise.all(told)).flat();
+  const told = await askEach(nodes, (node) =>
+    askNode(node, "POST /members/keys", timeoutMs, { body }),
+  );
+  return told.flatMap(({ node, error }) => (error === null ? [] : { ...node, error }));
 }

@@ -86,7 +86,7 @@ export const nodeRole = command({
       await untilBackedUp(ctx, cluster, after, layout.backupquorum);
     if (isDrained && role === "storage") {
       const closed = await amend(cluster, { id, refusesEntries: true, ifVersion }, timeoutMs);
-      ifVersion = Number(closed["version"]);
+      ifVersion = closed.version;
       await untilSigned(ctx, cluster, id).catch(async (error: unknown) => {
         await amend(cluster, { id, refusesEntries: member.isLeaving }, timeoutMs);
         throw error;

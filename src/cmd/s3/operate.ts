@@ -3,29 +3,25 @@
  * `scrub` start a job on every node and poll it.
  */
 
+import type { accessKey, JobReport } from "../../engine/admin/answers.ts";
+import type { Read } from "../../engine/admin/shape.ts";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { escapeLine, sizeText } from "../../engine/base/text.ts";
-import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { askCluster } from "../../engine/client/ask-in-turn.ts";
 import {
-  askNode,
-  askNodes,
+  askEach,
   type ClientNode,
   mustHaveAnswered,
   resolveCluster,
 } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import { postCluster } from "../../engine/client/operate.ts";
-import type { CollectReport } from "../../engine/s3/chunks/collector.ts";
-import type { ExpiryReport } from "../../engine/s3/chunks/expiry.ts";
-import type { LostObjects } from "../../engine/s3/chunks/lost.ts";
-import type { RepairReport } from "../../engine/s3/chunks/repair.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { formatDuration } from "../cli/units.ts";
 import { shown } from "./address.ts";
 import { type Ran, runJob } from "./jobs.ts";
 
-const KEYS_BYTES_MAX = 64 * 1_024 * 1_024;
 const errors = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
 
 export const keyCreate = command({
@@ -48,23 +44,14 @@ export const keyCreate = command({
   async run(ctx) {
     const grants = ctx.options.grant.length > 0 ? ctx.options.grant : ["*:rwlda"];
     const cluster = await resolveCluster(ctx.cluster);
-    const key = await postCluster(cluster, "/s3/keys", { grants }, ctx.timeoutMs);
+    const key = await askCluster(cluster, "POST /s3/keys", ctx.timeoutMs, { body: { grants } });
     const { accessKey, secretKey } = key;
     await ctx.answer(key, `AWS_ACCESS_KEY_ID=${accessKey}\nAWS_SECRET_ACCESS_KEY=${secretKey}`);
     ctx.note(`grants: ${grants.map(shown).join(" ")}; the secret is not shown again`);
   },
 });
 
-type ListedKey = {
-  accessKey: string;
-  grants: string[];
-  isRoot: boolean;
-  isRevoked: boolean;
-  wasRoot?: true;
-  isUnreadable?: true;
-};
-
-function stateOf({ isRevoked, isRoot, isUnreadable, wasRoot }: ListedKey): string {
+function stateOf({ isRevoked, isRoot, isUnreadable, wasRoot }: Read<typeof accessKey>): string {
   if (isRevoked) return "revoked";
   return isRoot ? "root" : isUnreadable ? "unreadable" : wasRoot ? "old-root" : "active";
 }
@@ -77,12 +64,8 @@ export const keyList = command({
   errors,
   examples: ["cairn s3 key list"],
   async run(ctx) {
-    const listed = await askInTurn(await resolveCluster(ctx.cluster), {
-      timeoutMs: ctx.timeoutMs,
-      tryNext: errors,
-      ask: (node, leftMs) => askNode(node, "/s3/keys", leftMs, KEYS_BYTES_MAX),
-    });
-    const keys = listed["keys"] as readonly ListedKey[];
+    const cluster = await resolveCluster(ctx.cluster);
+    const { keys } = await askCluster(cluster, "GET /s3/keys", ctx.timeoutMs);
     const rows = keys.map((key) => [key.accessKey, stateOf(key), key.grants.map(shown).join(" ")]);
     await ctx.answer(keys, formatTable([["KEY", "STATE", "GRANTS"], ...rows]));
   },
@@ -99,9 +82,11 @@ export const keyRevoke = command({
     const accessKey = ctx.args.key;
     const cluster = await resolveCluster(ctx.cluster);
     if (!(await ctx.confirm(`Revoke ${shown(accessKey)}. This cannot be undone.`))) return;
-    const revoked = await postCluster(cluster, "/s3/revoke", { accessKey }, ctx.timeoutMs);
+    const revoked = await askCluster(cluster, "POST /s3/revoke", ctx.timeoutMs, {
+      body: { accessKey },
+    });
     await ctx.answer(revoked, `revoked ${accessKey}`);
-    if (revoked["isRoot"] === true)
+    if (revoked.isRoot === true)
       ctx.note(
         "that was the root key, which the s3 commands use: `cairn secret rotate` makes a new one",
       );
@@ -118,15 +103,26 @@ export const s3Status = command({
   examples: ["cairn s3 status"],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
-    const answers = await askNodes(cluster, "/s3/status", ctx.timeoutMs, ctx.note);
-    const columns = ["version", "buckets", "uploads", "underReplicated", "transfers", "url"];
+    const answers = await askEach(
+      cluster.nodes,
+      (node) => askNode(node, "GET /s3/status", ctx.timeoutMs),
+      ctx.note,
+    );
+    const columns = [
+      "version",
+      "buckets",
+      "uploads",
+      "underReplicated",
+      "transfers",
+      "url",
+    ] as const;
     const rows = answers.map(({ node, value, error }) =>
       value === null
         ? [node.id, "-", error.code]
         : [
-            value["id"],
-            value["isMaster"] === true ? "master" : "slave",
-            value["gate"],
+            value.id,
+            value.isMaster ? "master" : "slave",
+            value.gate,
             ...columns.map((name) => value[name] ?? "-"),
           ],
     );
@@ -160,7 +156,7 @@ async function answerJobs<Report extends object>(
   for (const { result } of ran) if (result instanceof EngineError) throw result;
 }
 
-const tallyText = ({ chunks, bytes }: CollectReport["live"]): string =>
+const tallyText = ({ chunks, bytes }: JobReport<"collect">["live"]): string =>
   chunks === 0 ? "0" : `${chunks} (${sizeText(bytes)})`;
 
 export const s3Gc = command({
@@ -199,8 +195,8 @@ export const s3Gc = command({
         ? " That includes the chunks that the restored store does not know: a newer store, if one is found, can no longer use them."
         : "";
       if (!(await ctx.confirm(plan + released))) return;
-      if (release) await postCluster(cluster, "/s3/release-gc", {}, ctx.timeoutMs);
-      const text = ({ versions, uploads }: ExpiryReport): string =>
+      if (release) await askCluster(cluster, "POST /s3/release-gc", ctx.timeoutMs);
+      const text = ({ versions, uploads }: JobReport<"expire">): string =>
         `${versions} versions and ${uploads} uploads expired`;
       const ran = await runJob(ctx, cluster, { name: "expire" }, text);
       const total = { versions: 0, uploads: 0 };
@@ -212,14 +208,14 @@ export const s3Gc = command({
       if (total.versions + total.uploads > 0) ctx.note(text(total));
       failures = ran.filter(({ result }) => result instanceof EngineError);
     }
-    const ran = await runJob<CollectReport>(
+    const ran = await runJob(
       ctx,
       cluster,
       { name: "collect", graceMs, isDryRun },
       ({ live, deleted }) => `${tallyText(live)} live, ${tallyText(deleted)} garbage so far`,
     );
     // An older release reports no held chunks.
-    const isHeld = ran.some(({ result }) => "held" in result && result.held.chunks > 0);
+    const isHeld = ran.some(({ result }) => "live" in result && result.held?.chunks);
     const header = ["LIVE", "PENDING", "WAITING", isDryRun ? "WOULD DELETE" : "DELETED"];
     if (isHeld)
       ctx.note(
@@ -234,7 +230,7 @@ export const s3Gc = command({
 });
 
 /** Several nodes find the same objects. */
-function lostLines(reports: readonly Partial<LostObjects>[]): string[] {
+function lostLines(reports: readonly JobReport<"scrub">[]): string[] {
   const lines = reports
     .flatMap(({ lost = [] }) => lost)
     .map(({ bucket, key, versionId, isCurrent }) =>
@@ -255,7 +251,7 @@ export const s3Scrub = command({
   errors: [...errors, "CHUNK_UNREADABLE", "LOG_BUSY"],
   examples: ["cairn s3 scrub"],
   async run(ctx) {
-    const ran = await runJob<RepairReport & Partial<LostObjects>>(
+    const ran = await runJob(
       ctx,
       await wholeCluster(ctx.cluster),
       { name: "scrub" },

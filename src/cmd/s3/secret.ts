@@ -2,15 +2,12 @@
  * `cairn secret rotate`: one node commits a new cluster secret, and then seals the stored keys with it.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { askInTurn } from "../../engine/client/ask-in-turn.ts";
+import { askInTurn, NOT_DONE } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { postNode } from "../../engine/client/operate.ts";
-import type { Rotated } from "../../engine/s3/admin/routes.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
 import type { ResealReport } from "../../engine/s3/api/data/reseal.ts";
 import { command } from "../cli/spec.ts";
 import { runJob } from "./jobs.ts";
-
-const TRY_NEXT = ["NOT_READY", "UNAVAILABLE", "PAXOS_NO_QUORUM"] as const;
 
 export const secretRotate = command({
   name: "secret rotate",
@@ -25,7 +22,15 @@ export const secretRotate = command({
       means: "if no node has the secret any more, give up the keys and objects that it sealed",
     },
   ],
-  errors: [...TRY_NEXT, "TIMEOUT", "PAXOS_OUTCOME_UNKNOWN", "LOG_BUSY", "NEEDS_ANSWER"],
+  errors: [
+    "NOT_READY",
+    "UNAVAILABLE",
+    "PAXOS_NO_QUORUM",
+    "TIMEOUT",
+    "PAXOS_OUTCOME_UNKNOWN",
+    "LOG_BUSY",
+    "NEEDS_ANSWER",
+  ],
   examples: ["cairn secret rotate --yes"],
   async run(ctx) {
     const acceptsLoss = ctx.options["accept-loss"];
@@ -36,17 +41,15 @@ export const secretRotate = command({
     if (!(await ctx.confirm(`Replace the cluster secret and the root key of S3.${loss}`))) return;
     const [node, rotated] = await askInTurn(cluster, {
       timeoutMs: ctx.timeoutMs,
-      tryNext: TRY_NEXT,
-      async ask(to, leftMs) {
-        try {
-          return [to, await postNode(to, "/s3/rotate-secret", { acceptsLoss }, leftMs)] as const;
-        } catch (cause) {
-          if (!(cause instanceof EngineError) || cause.code !== "NOT_FOUND") throw cause;
-          throw new EngineError("NOT_READY", `${to.id} runs an older release; upgrade every node`);
-        }
-      },
+      tryNext: NOT_DONE,
+      ifOlder: "NOT_READY",
+      ask: async (to, leftMs) =>
+        [
+          to,
+          await askNode(to, "POST /s3/rotate-secret", leftMs, { body: { acceptsLoss } }),
+        ] as const,
     });
-    const { rootKey, oldRootKeys } = rotated as Rotated;
+    const { rootKey, oldRootKeys } = rotated;
     ctx.note(`the secret is replaced, and the root key is now ${rootKey}`);
     for (const oldRootKey of oldRootKeys)
       ctx.note(

@@ -5,10 +5,8 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { askInTurn } from "../../engine/client/ask-in-turn.ts";
-import { askNode, type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
-import { postCluster } from "../../engine/client/operate.ts";
-import type { QuotaAnswer, UsagePage } from "../../engine/s3/admin/usage.ts";
+import { askCluster } from "../../engine/client/ask-in-turn.ts";
+import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import { longWork } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -17,22 +15,10 @@ import { bucketPath, shown, splitPath } from "./address.ts";
 
 const BUSY = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
 
-const ask = (
-  cluster: ClientCluster,
-  path: string,
-  query: Record<string, string>,
-  timeoutMs: number,
-) =>
-  askInTurn(cluster, {
-    timeoutMs,
-    tryNext: BUSY,
-    ask: (node, leftMs) => askNode(node, `${path}?${new URLSearchParams(query)}`, leftMs),
-  });
-
 async function bucketsOf(cluster: ClientCluster, timeoutMs: number): Promise<string[]> {
   for (const names: string[] = []; ; ) {
-    const page = await ask(cluster, "/s3/buckets", { after: names.at(-1) ?? "" }, timeoutMs);
-    const buckets = page["buckets"] as string[];
+    const query = { after: names.at(-1) ?? "" };
+    const { buckets } = await askCluster(cluster, "GET /s3/buckets", timeoutMs, { query });
     if (buckets.length === 0) return names;
     names.push(...buckets);
   }
@@ -53,8 +39,10 @@ async function usageOf(
     partBytes: 0,
   };
   for (let from = ""; ; ) {
-    const page = await ask(cluster, "/s3/usage", { bucket, prefix, from }, timeoutMs);
-    const { current, older, parts, quotaBytes, next } = page as UsagePage;
+    const page = await askCluster(cluster, "GET /s3/usage", timeoutMs, {
+      query: { bucket, prefix, from },
+    });
+    const { current, older, parts, quotaBytes, next } = page;
     sum.objects += current.count;
     sum.objectBytes += current.bytes;
     sum.oldVersions += older.count;
@@ -123,8 +111,10 @@ export const bucketQuota = command({
     const cluster = await resolveCluster(ctx.cluster);
     const tell = longWork(ctx.note);
     for (;;) {
-      const answer = await postCluster(cluster, "/s3/quota", { bucket, quotaBytes }, ctx.timeoutMs);
-      const { isSet, usedBytes } = answer as QuotaAnswer;
+      const body = { bucket, quotaBytes };
+      const { isSet, usedBytes } = await askCluster(cluster, "POST /s3/quota", ctx.timeoutMs, {
+        body,
+      });
       if (!isSet) {
         tell(() => `${bucket}: ${sizeText(usedBytes)} counted so far`);
         continue;

@@ -3,7 +3,7 @@
  * a process of its own. So Ctrl-C really ends it, and it can ask for confirmation or read stdin.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { askNodes, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
+import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
 import { readStream, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
 import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
 import type { LiveCommands, LiveOutcome } from "../../repl/live.ts";
@@ -42,7 +42,7 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
   const { LiveSession } = await import("../../repl/live.ts");
   const { isOnTerminal, pathsLike, print, repl } = await import("../../repl/repl.ts");
   const cluster = await resolveCluster(ctx.cluster);
-  const answers = await askNodes(cluster, "/status", ctx.timeoutMs || CONNECT_MS, ctx.note);
+  const answers = await askStatuses(cluster, ctx.timeoutMs || CONNECT_MS, ctx.note);
   mustHaveAnswered(answers);
   const nodes = cluster.nodes.map(({ id }) => id);
   const specs = registry.filter(({ name, hidden }) => hidden !== true && OFFERED.test(name));

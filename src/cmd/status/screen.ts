@@ -2,11 +2,13 @@
  * The screen of `cairn status`: the cluster's state, a table of services, a table of nodes, and the
  * problems.
  */
+
+import type { OverviewAnswer } from "../../engine/admin/answers.ts";
 import { escapeLine } from "../../engine/base/text.ts";
-import { type NodeOverview, type Overview, roughDuration } from "../../engine/health/overview.ts";
+import { roughDuration } from "../../engine/health/overview.ts";
 import { formatTable } from "../cli/table.ts";
 
-export function statusLines(overview: Overview): string[] {
+export function statusLines(overview: OverviewAnswer): string[] {
   const { cluster, state, leader, services, nodes, problems } = overview;
   const table = (rows: readonly (readonly unknown[])[]): string[] =>
     formatTable(rows.map((row) => row.map((cell) => escapeLine(String(cell ?? "-"))))).split("\n");
@@ -30,12 +32,12 @@ export function statusLines(overview: Overview): string[] {
 }
 
 /** An older release does not report it. */
-const backupAge = ({ lastBackup, time }: Overview): string =>
+const backupAge = ({ lastBackup, time }: OverviewAnswer): string =>
   lastBackup
     ? `${roughDuration(Math.max(0, Date.parse(time) - Date.parse(lastBackup)))} ago`
     : "none";
 
-function nodeRow(node: NodeOverview, leader: string | null): unknown[] {
+function nodeRow(node: OverviewAnswer["nodes"][number], leader: string | null): unknown[] {
   const { id, state, sync, roles, applied, logSize, uptimeMs, admin } = node;
   const logRoles = roles.filter((role) => role === "primary" || role === "secondary");
   return [

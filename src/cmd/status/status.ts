@@ -2,12 +2,15 @@
  * `cairn status`: the nodes and all four services on one screen (docs/monitoring.md). It asks the
  * nodes that it knows. If the cluster has more members, one of those nodes asks the rest.
  */
+
+import type { OverviewAnswer } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askNode, type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
+import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import { gatherFrom } from "../../engine/client/health.ts";
 import { assess } from "../../engine/health/assess.ts";
-import type { Overview, State } from "../../engine/health/overview.ts";
+import type { State } from "../../engine/health/overview.ts";
 import { isRefusal } from "../../engine/health/reports.ts";
+import { asFailure, askNode } from "../../engine/node/http/ask-node.ts";
 import { type Polled, watchAnswer } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { statusLines } from "./screen.ts";
@@ -35,7 +38,7 @@ export const status = command({
 });
 
 /** Throws if no node answers: a node's own error, or UNAVAILABLE. */
-async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<Overview> {
+async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<OverviewAnswer> {
   const { nodes } = cluster;
   const gathered = await gatherFrom(cluster, timeoutMs);
   const errors = gathered.reports.flatMap(({ error }) => error ?? []);
@@ -51,13 +54,9 @@ async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<Ov
   if (own.nodes.every(({ admin }) => admin !== null)) return own;
   const answered = nodes.filter((_, at) => gathered.reports[at]?.error === null);
   for (const node of answered) {
-    try {
-      const told = await askNode(node, "/overview", timeoutMs);
-      if (Object.hasOwn(EXIT, String(told["state"]))) return told as Overview; // made by `assess`
-    } catch (error) {
-      // A node of an older release has no such route.
-      if (!(error instanceof EngineError)) throw error;
-    }
+    // A node of release 0.1.0 has no such route.
+    const told = await askNode(node, "GET /overview", timeoutMs).catch(asFailure);
+    if (!(told instanceof EngineError)) return told;
   }
   return own;
 }

@@ -8,9 +8,9 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { type ClientNode, namedNode, resolveCluster } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import { fieldsOf } from "../../engine/client/http-answer.ts";
-import { postNode } from "../../engine/client/operate.ts";
 import type { Compacted } from "../../engine/node/disk/compact.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
+import { countdown } from "../../engine/node/os/pause.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -96,9 +96,9 @@ async function compactStopped(dir: string): Promise<readonly Compacted[] | null>
   }
 }
 
-async function compactRunning(node: ClientNode, timeoutMs: number): Promise<Compacted[]> {
-  const untilMs = performance.now() + timeoutMs;
-  const { files } = await postNode(node, "/store/compact", {}, timeoutMs).catch(
+async function compactRunning(node: ClientNode, timeoutMs: number): Promise<readonly Compacted[]> {
+  const leftMs = countdown(timeoutMs);
+  const { files } = await askNode(node, "POST /store/compact", timeoutMs).catch(
     (cause: unknown) => {
       if (!(cause instanceof EngineError)) throw cause;
       if (cause.code === "NOT_FOUND")
@@ -110,12 +110,5 @@ async function compactRunning(node: ClientNode, timeoutMs: number): Promise<Comp
       throw new EngineError("TIMEOUT", `${cause.message}; run the command again to wait for it`);
     },
   );
-  if (files === null)
-    return compactRunning(node, Math.max(1, Math.ceil(untilMs - performance.now())));
-  return (Array.isArray(files) ? files : []).map(fieldsOf).map((each) => ({
-    file: String(each["file"]),
-    rows: Number(each["rows"]),
-    bytesBefore: Number(each["bytesBefore"]),
-    bytesAfter: Number(each["bytesAfter"]),
-  }));
+  return files ?? compactRunning(node, leftMs());
 }

@@ -5,22 +5,17 @@
  */
 
 import { existsSync } from "node:fs";
-import { TOUCHED_PATH, type Touched } from "../../engine/admin/store-rows.ts";
-import {
-  ASKED_NODES_MAX,
-  DIGEST_PATH,
-  DIGESTS_PATH,
-  nodesText,
-  ROWS_PATH,
-  TREE_PATH,
-} from "../../engine/admin/store-trees.ts";
+import type { Touched } from "../../engine/admin/store-rows.ts";
+import { ASKED_NODES_MAX, nodesText } from "../../engine/admin/store-trees.ts";
 import { fromHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { isAddressList, isUrl } from "../../engine/client/addresses.ts";
-import { askNode, type ClientNode, resolveCluster } from "../../engine/client/cluster.ts";
+import { type ClientNode, resolveCluster } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import type { Fields } from "../../engine/client/http-answer.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
+import type { Asked } from "../../engine/node/http/ask-node.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
+import type { Fields } from "../../engine/node/http/http-answer.ts";
 import { random } from "../../engine/node/os/random.ts";
 import { DIGEST_BYTES } from "../../engine/store/digest.ts";
 import type { DigestSet, NodeSet } from "../../engine/store/digest-levels.ts";
@@ -32,8 +27,6 @@ import type { Side, SideOptions, SideRow } from "./side.ts";
  * version.
  */
 const ANSWER_MS = 1_000;
-/** A node reports up to 100,000 touched keys of about 1,000 bytes each, in hex. */
-const TOUCHED_BYTES_MAX = 256 * 1_024 * 1_024;
 /** An interrupt ends the whole command. */
 const NEVER = new AbortController().signal;
 const DIGEST_CHARS = 2 * DIGEST_BYTES;
@@ -81,23 +74,15 @@ export type LiveOptions = SideOptions & {
 export async function liveSide(node: ClientNode, options: LiveOptions, of?: string): Promise<Side> {
   const { bounds, hasValues, seed, at, timeoutMs } = options;
   const tree = random(8).toHex();
-  const query = new URLSearchParams({
-    tree,
-    seed: String(seed),
-    at: String(at),
-    wait: String(Math.ceil(Math.max(timeoutMs - ANSWER_MS, timeoutMs / 2))),
-  });
-  if (of !== undefined) query.set("of", of);
-  for (const bound of ["from", "to"] as const) {
-    const key = bounds[bound];
-    if (key !== undefined) query.set(bound, key.toHex());
-  }
+  const wait = Math.ceil(Math.max(timeoutMs - ANSWER_MS, timeoutMs / 2));
+  const query = { tree, seed, at, wait, of, from: bounds.from?.toHex(), to: bounds.to?.toHex() };
   const isOver = new AbortController();
-  const lines = streamLines(node, {
-    path: `${TREE_PATH}?${query}`,
-    timeoutMs,
-    signal: isOver.signal,
-  });
+  const lines = streamLines(
+    node,
+    "GET /store/tree",
+    { query },
+    { timeoutMs, signal: isOver.signal },
+  );
   const last = await lastOf(node, lines);
   const root = Promise.withResolvers<DigestSet>();
   root.promise.catch(() => {}); // not unhandled: the other side may fail before anyone awaits this
@@ -114,14 +99,8 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
     const found: { nodes: number[]; digests: string[] } = { nodes: [], digests: [] };
     for (let from = 0; from < nodes.length; from += ASKED_NODES_MAX) {
       const asked = nodesText({ level, nodes: nodes.slice(from, from + ASKED_NODES_MAX) });
-      const said = digestsOf(
-        node,
-        await askNode(
-          node,
-          `${DIGESTS_PATH}?tree=${tree}&level=${level}&nodes=${asked}`,
-          timeoutMs,
-        ),
-      );
+      const query = { tree, level, nodes: asked };
+      const said = digestsOf(node, await askNode(node, "GET /store/digests", timeoutMs, { query }));
       for (const each of said.nodes) found.nodes.push(each);
       for (const each of said.digests) found.digests.push(each);
     }
@@ -132,7 +111,7 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
       const asked = nodesText({ level, nodes: wanted.slice(from, from + ASKED_NODES_MAX) });
       yield* rowsOf(
         node,
-        `${ROWS_PATH}?tree=${tree}&level=${level}&nodes=${asked}&values=${hasValues ? 1 : 0}`,
+        { query: { tree, level, nodes: asked, values: Number(hasValues) } },
         timeoutMs,
       );
     }
@@ -156,16 +135,23 @@ export async function liveDigest(
   node: ClientNode,
   timeoutMs: number,
 ): Promise<{ readonly version: number; readonly digest: string }> {
-  const lines = streamLines(node, { path: DIGEST_PATH, timeoutMs, signal: NEVER });
+  const lines = streamLines(node, "GET /store/digest", {}, { timeoutMs, signal: NEVER });
   const version = await lastOf(node, lines);
   for await (const { digest } of lines)
     if (typeof digest === "string" && fromHex(digest) !== null) return { version, digest };
   throw brokenOff(node);
 }
 
-async function* rowsOf(node: ClientNode, path: string, timeoutMs: number): AsyncGenerator<SideRow> {
+async function* rowsOf(
+  node: ClientNode,
+  asked: Asked<"GET /store/rows">,
+  timeoutMs: number,
+): AsyncGenerator<SideRow> {
   let count = 0;
-  for await (const line of streamLines(node, { path, timeoutMs, signal: NEVER })) {
+  for await (const line of streamLines(node, "GET /store/rows", asked, {
+    timeoutMs,
+    signal: NEVER,
+  })) {
     if (line["end"] === count) return;
     yield rowOf(node, line);
     count++;
@@ -236,22 +222,15 @@ async function askTouched(
   upTo: number,
   timeoutMs: number,
 ): Promise<Touched> {
-  const { keys, ranges } = await askNode(
-    node,
-    `${TOUCHED_PATH}?after=${after}&upTo=${upTo}`,
-    timeoutMs,
-    TOUCHED_BYTES_MAX,
-  );
-  const bytesOf = (text: unknown): Uint8Array => {
+  const query = { after, upTo };
+  const { keys, ranges } = await askNode(node, "GET /store/touched", timeoutMs, { query });
+  const bytesOf = (text: string | undefined): Uint8Array => {
     const key = fromHex(String(text));
     if (key === null) throw noSuch(node, `invalid key ${JSON.stringify(text)}`);
     return key;
   };
-  if (!Array.isArray(keys) || !Array.isArray(ranges)) throw noSuch(node, "invalid list of keys");
   return {
     keys: keys.map(bytesOf),
-    ranges: ranges.map(
-      (range: readonly unknown[]) => [bytesOf(range[0]), bytesOf(range[1])] as const,
-    ),
+    ranges: ranges.map(([from, to]) => [bytesOf(from), bytesOf(to)] as const),
   };
 }

@@ -3,13 +3,13 @@
  * `force` follows the sync to its end and reports the outcome. Tracing changes nothing.
  */
 
-import { TRACE_PATH, TRACE_WHATS } from "../../engine/admin/trace.ts";
+import { TRACE_WHATS } from "../../engine/admin/trace.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askNode, type ClientNode, namedNode } from "../../engine/client/cluster.ts";
+import { type ClientNode, namedNode } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
-import { postNode } from "../../engine/client/operate.ts";
+import { asFailure, askNode } from "../../engine/node/http/ask-node.ts";
+import type { Fields } from "../../engine/node/http/http-answer.ts";
 import { command } from "../cli/spec.ts";
 
 const nodeArg = { name: "node", means: "the node's name" } as const;
@@ -46,17 +46,9 @@ export const syncTrace = command({
     const cluster = await wholeCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
     if (peer !== undefined) namedNode(cluster, peer);
-    const query = new URLSearchParams(
-      Object.entries({ what: what.join(","), kind, peer, all: all ? "1" : undefined }).filter(
-        isGiven,
-      ),
-    );
+    const query = { what: what.join(","), kind, peer, all: all ? 1 : undefined };
     let count = -1;
-    for await (const line of streamLines(node, {
-      path: `${TRACE_PATH}?${query}`,
-      timeoutMs: ctx.timeoutMs,
-      signal: ctx.signal,
-    })) {
+    for await (const line of streamLines(node, "GET /sync/trace", { query }, ctx)) {
       if (count < 0) {
         ctx.note(`tracing ${node.id}`);
         count = 0;
@@ -70,9 +62,6 @@ export const syncTrace = command({
 });
 
 const goneText = ({ id, admin }: ClientNode): string => `${id} at ${admin} is no longer reachable`;
-
-const isGiven = (entry: [string, string | undefined]): entry is [string, string] =>
-  entry[1] !== undefined;
 
 function traceText({ timeMs, what, isSync: _, ...fields }: Fields): string {
   const time = typeof timeMs === "number" ? new Date(timeMs).toISOString().slice(11, 23) : "-";
@@ -129,22 +118,24 @@ export const syncForce = command({
   async run(ctx) {
     const cluster = await wholeCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
-    const { first, last } = fieldsOf((await askNode(node, "/status", ctx.timeoutMs))["paxos"]);
+    const { first, last } = (await askNode(node, "GET /status", ctx.timeoutMs)).paxos ?? {};
     const plan = `${node.id} will stop voting and serving, clear its store (versions ${first} to ${last}) and copy another node's. It keeps its identity and Paxos promises. Nothing is cleared until a majority without it has version ${last}.`;
     if (!(await ctx.confirm(plan))) return;
     const untilMs = performance.now() + ctx.timeoutMs;
     const refusal = new AbortController();
     const over = AbortSignal.any([ctx.signal, refusal.signal, AbortSignal.timeout(ctx.timeoutMs)]);
     let isAsked = false;
-    for await (const line of streamLines(node, {
-      path: `${TRACE_PATH}?what=mark`,
-      timeoutMs: ctx.timeoutMs,
-      signal: over,
-    })) {
+    const following = { timeoutMs: ctx.timeoutMs, signal: over };
+    for await (const line of streamLines(
+      node,
+      "GET /sync/trace",
+      { query: { what: "mark" } },
+      following,
+    )) {
       if (!isAsked) {
         // Tracing has started; the node responds once it has read everything that it will clear.
         isAsked = true;
-        postNode(node, "/sync/force", {}, Math.max(1, untilMs - performance.now())).catch(
+        askNode(node, "POST /sync/force", Math.max(1, untilMs - performance.now())).catch(
           (cause: unknown) => refusal.abort(diedOr(cause)),
         );
       }
@@ -153,10 +144,9 @@ export const syncForce = command({
       if (ENDS[mark] === false)
         throw new EngineError("SYNC_REFUSED", `${node.id}: ${line["text"]}`);
       if (ENDS[mark] === true) {
-        const { paxos, sync } = await askNode(node, "/status", ctx.timeoutMs);
-        const now = fieldsOf(paxos);
+        const { paxos, sync } = await askNode(node, "GET /status", ctx.timeoutMs);
         return ctx.answer(
-          { id: node.id, first: now["first"], last: now["last"], floor: fieldsOf(sync)["floor"] },
+          { id: node.id, first: paxos?.first, last: paxos?.last, floor: sync?.floor },
           `${node.id} has resynchronised its store`,
         );
       }
@@ -181,15 +171,9 @@ const diedOr = (cause: unknown): unknown =>
 
 /** What an unfinished node is waiting for, or the error if it no longer answers. */
 async function whatFor(node: ClientNode): Promise<string> {
-  try {
-    const { explain } = fieldsOf((await askNode(node, "/status", STATUS_MS))["sync"]);
-    return Array.isArray(explain) && explain.length > 1
-      ? explain.slice(1).join("; ")
-      : "`cairn sync status` shows its progress";
-  } catch (error) {
-    if (error instanceof EngineError) return error.message;
-    throw error;
-  }
+  const status = await askNode(node, "GET /status", STATUS_MS).catch(asFailure);
+  if (status instanceof EngineError) return status.message;
+  return status.sync?.explain.slice(1).join("; ") || "`cairn sync status` shows its progress";
 }
 
 const STATUS_MS = 500;

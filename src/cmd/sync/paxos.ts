@@ -3,15 +3,16 @@
  * It asks every node for its own view, and shows where the views differ.
  */
 
+import type { NodeStatus } from "../../engine/admin/answers.ts";
+import { askCluster } from "../../engine/client/ask-in-turn.ts";
 import {
-  askNodes,
+  askStatuses,
   type ClientCluster,
   mustHaveAnswered,
   resolveCluster,
 } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import { type Fields, fieldsOf } from "../../engine/client/http-answer.ts";
-import { postCluster } from "../../engine/client/operate.ts";
+import { countdown } from "../../engine/node/os/pause.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 
@@ -23,31 +24,24 @@ const status = command({
   errors: ["UNAVAILABLE", "NOT_FOUND"],
   examples: ["cairn paxos status", "cairn paxos status --json"],
   async run(ctx) {
-    const answers = await askNodes(
-      await resolveCluster(ctx.cluster),
-      "/status",
-      ctx.timeoutMs,
-      ctx.note,
-    );
+    const answers = await askStatuses(await resolveCluster(ctx.cluster), ctx.timeoutMs, ctx.note);
     const rows = answers.map(({ node, value, error }) =>
       error === null
-        ? { id: String(value["id"]), ...fieldsOf(value["paxos"]), error: null }
+        ? { id: value.id, ...value.paxos, error: null }
         : { id: node.id, error: { code: error.code, message: error.message } },
     );
     const table = answers.map(({ node, value, error }) => {
       if (error !== null) return [node.id, error.code];
-      const facts = fieldsOf(value["paxos"]);
+      const { id, paxos } = value;
       const isVoteless =
-        typeof facts["voteless"] === "string" ||
-        facts["isMember"] === false ||
-        [facts["nonVoters"]].flat().includes(value["id"]) ||
-        facts["phase"] === "syncing";
-      return [
-        String(value["id"]),
-        ...COLUMNS.map((name) => String(facts[name] ?? "-")),
-        isVoteless ? "no" : "yes",
-        trimCell(value),
-      ];
+        paxos !== null &&
+        (paxos.voteless !== null ||
+          !paxos.isMember ||
+          paxos.nonVoters?.includes(id) ||
+          paxos.phase === "syncing");
+      // Only the leader decides trimming, so only it reports that.
+      const trim = paxos?.trim ? `to ${paxos.trim.next}: ${reasonOf(paxos.trim, value)}` : "-";
+      return [id, ...COLUMNS.map((name) => paxos?.[name] ?? "-"), isVoteless ? "no" : "yes", trim];
     });
     await ctx.answer(
       rows,
@@ -65,24 +59,16 @@ const status = command({
 export function tellVoteless(
   { note }: Pick<Context, "note">,
   id: string,
-  status: Fields | null,
+  status: NodeStatus | null,
 ): void {
-  const why = fieldsOf(status?.["paxos"])["voteless"];
-  if (typeof why === "string")
+  const why = status?.paxos?.voteless;
+  if (why != null)
     note(
       `the vote of ${id} is not counted: ${why}; stop it, then run \`cairn node replace ${id}\`, or \`cairn node add\` if it was removed`,
     );
 }
 
 const COLUMNS = ["phase", "leader", "round", "first", "last", "applied"] as const;
-
-/** Only the leader decides trimming, so only it reports this. */
-function trimCell(value: Fields): string {
-  const trim = fieldsOf(value["paxos"])["trim"];
-  return trim === null || trim === undefined
-    ? "-"
-    : `to ${fieldsOf(trim)["next"]}: ${reasonOf(fieldsOf(trim), value)}`;
-}
 
 const trim = command({
   name: "paxos trim",
@@ -93,35 +79,25 @@ const trim = command({
   examples: ["cairn paxos trim", "cairn paxos trim --json"],
   async run(ctx) {
     const cluster = await wholeCluster(ctx.cluster);
-    const untilMs = performance.now() + ctx.timeoutMs;
+    const leftMs = countdown(ctx.timeoutMs);
     await untilApplied(cluster, Math.min(APPLIED_MS, ctx.timeoutMs / 4));
-    let done = await postCluster(
-      cluster,
-      "/paxos/trim",
-      {},
-      Math.max(1, untilMs - performance.now()),
-    );
-    const from = Number(done["first"]);
-    let versions = done["version"] === 0 ? [] : [done["version"]];
+    let done = await askCluster(cluster, "POST /paxos/trim", leftMs());
+    const from = done.first;
+    let versions = done.version === 0 ? [] : [done.version];
     // one proposal trims a limited number of versions, and those in flight finish by themselves
-    while (GOES_ON.includes(String(done["by"])) && performance.now() < untilMs) {
-      if (done["version"] === 0) await Bun.sleep(AGAIN_MS);
-      done = await postCluster(
-        cluster,
-        "/paxos/trim",
-        {},
-        Math.max(1, untilMs - performance.now()),
-      );
-      if (done["version"] !== 0) versions = [...versions, done["version"]];
+    while (GOES_ON.includes(done.by) && leftMs() > 1) {
+      if (done.version === 0) await Bun.sleep(AGAIN_MS);
+      done = await askCluster(cluster, "POST /paxos/trim", leftMs());
+      if (done.version !== 0) versions = [...versions, done.version];
     }
     const reason = reasonOf(done, (await askLeader(cluster, ctx.timeoutMs)).status);
-    const next = Number(done["next"]);
+    const { next } = done;
     const what =
       next > from
         ? `trimmed [${from}, ${next}) in version ${versions.join(", ")}`
         : `nothing was trimmed, the oldest version is still ${from}`;
     await ctx.answer(
-      { first: from, next, versions, by: done["by"], waitMs: done["waitMs"], reason },
+      { first: from, next, versions, by: done.by, waitMs: done.waitMs, reason },
       `${what}: ${reason}`,
     );
   },
@@ -139,16 +115,16 @@ const REASON_MS = 1_000;
 /** Within this time, a recent write is in every store and the leader knows it. */
 const APPLIED_MS = 2_500;
 
-/** The leader's status (empty if there is no leader), and the nodes that answered. */
+/** The leader's status (null if there is no leader), and the nodes that answered. */
 async function askLeader(
   cluster: ClientCluster,
   timeoutMs: number,
-): Promise<{ readonly status: Fields; readonly present: readonly unknown[] }> {
-  const statuses = (await askNodes(cluster, "/status", Math.min(timeoutMs, REASON_MS))).flatMap(
+): Promise<{ readonly status: NodeStatus | null; readonly present: readonly string[] }> {
+  const statuses = (await askStatuses(cluster, Math.min(timeoutMs, REASON_MS))).flatMap(
     ({ value }) => (value === null ? [] : [value]),
   );
   return {
-    status: statuses.find(({ paxos }) => fieldsOf(paxos)["phase"] === "leading") ?? {},
+    status: statuses.find(({ paxos }) => paxos?.phase === "leading") ?? null,
     present: statuses.map(({ id }) => id),
   };
 }
@@ -163,20 +139,23 @@ async function untilApplied(cluster: ClientCluster, withinMs: number): Promise<v
     await Bun.sleep(AGAIN_MS)
   ) {
     const { status, present } = await askLeader(cluster, withinMs);
-    const { by } = fieldsOf(fieldsOf(status["paxos"])["trim"]);
+    const by = status?.paxos?.trim?.by ?? "";
     if (by !== "apply" && !present.includes(by)) return;
   }
 }
 
 /** Why trimming goes no further, by the leader's status. */
-export function reasonOf({ by, waitMs }: Fields, status: Fields): string {
+export function reasonOf(
+  { by, waitMs }: { readonly by: string; readonly waitMs: number },
+  status: NodeStatus | null,
+): string {
   switch (by) {
     case "keep":
       return "the newest versions are kept";
     case "hold":
       return holdsOf(status) || "trimming is held for an unknown node";
     case "new-leader":
-      return `a new leader does not trim for ${Math.ceil(Number(waitMs) / 1_000)} s, as the previous leader's holds may still be live`;
+      return `a new leader does not trim for ${Math.ceil(waitMs / 1_000)} s, as the previous leader's holds may still be live`;
     case "apply":
       return "the leader has not applied more";
     case "commit":
@@ -192,14 +171,11 @@ export function reasonOf({ by, waitMs }: Fields, status: Fields): string {
   }
 }
 
-function holdsOf(status: Fields): string {
-  const holds = fieldsOf(status["sync"])["holds"];
-  if (!Array.isArray(holds)) return "";
-  return holds
-    .map(fieldsOf)
+function holdsOf(status: NodeStatus | null): string {
+  return (status?.sync?.holds ?? [])
     .map(
       (hold) =>
-        `held from ${hold["lowest"]} on for ${hold["for"]}, ${hold["phase"]}, ${Math.ceil(Number(hold["leftMs"]) / 1_000)} s left unless renewed`,
+        `held from ${hold.lowest} on for ${hold.for}, ${hold.phase}, ${Math.ceil(hold.leftMs / 1_000)} s left unless renewed`,
     )
     .join("; ");
 }

@@ -4,11 +4,11 @@
  */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
+import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { ClientCluster } from "../../engine/client/cluster.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
-import type { VolumeStatus } from "../../engine/volume/status.ts";
 
 const LIST_MS = 3_000;
 
@@ -31,7 +31,7 @@ export async function volumesOn(
   cluster: ClientCluster,
   id: string,
   timeoutMs: number,
-): Promise<VolumeStatus[]> {
+): Promise<VolumeAnswer[]> {
   const volumes = await new VolumeClient(cluster, Math.min(timeoutMs, LIST_MS))
     .list()
     .catch((error: unknown) => {
@@ -44,7 +44,7 @@ export async function volumesOn(
 }
 
 /** Throws VOLUME_CONFLICT if the member runs, and a volume could not start again without it. */
-export function mustBeSpare(id: string, volumes: readonly VolumeStatus[]): void {
+export function mustBeSpare(id: string, volumes: readonly VolumeAnswer[]): void {
   const needing = volumes.find(({ mirrors, writeQuorum }) => {
     const clean = mirrors.filter(({ state }) => state === "clean");
     const needed = Math.max(writeQuorum, clean.length - writeQuorum + 1);
@@ -61,7 +61,7 @@ export function mustBeSpare(id: string, volumes: readonly VolumeStatus[]): void 
 
 /** Whether a flushed write may be on this member's mirror and on no other. */
 export function mayHoldLastCopy(
-  { epoch, mirrors, writeQuorum }: VolumeStatus,
+  { epoch, mirrors, writeQuorum }: VolumeAnswer,
   id: string,
 ): boolean {
   const clean = mirrors.filter(({ state }) => state === "clean");
@@ -70,9 +70,9 @@ export function mayHoldLastCopy(
 }
 
 /** A sentence for the plan of `node remove` or `node replace`, with a leading space; or nothing. */
-export function mirrorsText(id: string, volumes: readonly VolumeStatus[], fate: string): string {
+export function mirrorsText(id: string, volumes: readonly VolumeAnswer[], fate: string): string {
   if (volumes.length === 0) return "";
-  const names = (list: readonly VolumeStatus[]): string => list.map(({ name }) => name).join(", ");
+  const names = (list: readonly VolumeAnswer[]): string => list.map(({ name }) => name).join(", ");
   const needed = volumes.filter((volume) => mayHoldLastCopy(volume, id));
   const risk =
     needed.length === 0

@@ -1,10 +1,11 @@
 /**
  * `cairn volume mirror add`, `remove` and `move`. They work while clients write.
  */
+
+import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { type VolumeClient, volumePath } from "../../engine/client/volume.ts";
+import type { VolumeClient } from "../../engine/client/volume.ts";
 import { defaultQuorum } from "../../engine/volume/map.ts";
-import type { VolumeStatus } from "../../engine/volume/status.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { clientOf, nameArg } from "./arguments.ts";
 import { awaitResync } from "./resync.ts";
@@ -23,16 +24,16 @@ const change = (
   name: string,
   action: "add" | "remove",
   body: { readonly node: string; readonly keepWriteQuorum?: true },
-): Promise<VolumeStatus> => client.post(volumePath(name, `${action}-mirror`), body);
+): Promise<VolumeAnswer> => client.ask(`POST /volumes/:name/${action}-mirror`, { name, body });
 
-const isFilled = ({ mirrors }: VolumeStatus, node: string): boolean =>
+const isFilled = ({ mirrors }: VolumeAnswer, node: string): boolean =>
   mirrors.some(({ id, state }) => id === node && state === "clean");
 
 /** The clean mirrors other than this node's. */
-const cleanCount = ({ mirrors }: VolumeStatus, node: string): number =>
+const cleanCount = ({ mirrors }: VolumeAnswer, node: string): number =>
   mirrors.filter(({ id, state }) => id !== node && state === "clean").length;
 
-function report(ctx: Pick<Context, "answer">, status: VolumeStatus): Promise<void> {
+function report(ctx: Pick<Context, "answer">, status: VolumeAnswer): Promise<void> {
   const nodes = status.mirrors.map(({ id, state }) =>
     state === "clean" ? id : `${id} (${state})`,
   );
@@ -47,7 +48,7 @@ export async function moveMirror(
   client: VolumeClient,
   { name, from, to }: Readonly<Record<"name" | "from" | "to", string>>,
   how: Pick<Context, "timeoutMs" | "note">,
-): Promise<VolumeStatus> {
+): Promise<VolumeAnswer> {
   const added = await change(client, name, "add", { node: to });
   if (!isFilled(added, to)) await awaitResync(client, name, to, how);
   return change(client, name, "remove", { node: from, keepWriteQuorum: true });
@@ -75,7 +76,7 @@ const add = command({
     }
     const writeQuorum = defaultQuorum(cleanCount(status, node) + 1);
     if (isDefault && writeQuorum > status.writeQuorum)
-      status = await client.post<VolumeStatus>(volumePath(name, "set"), { writeQuorum });
+      status = await client.ask("POST /volumes/:name/set", { name, body: { writeQuorum } });
     await report(ctx, status);
   },
 });

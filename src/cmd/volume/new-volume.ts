@@ -1,9 +1,11 @@
 /**
  * What `volume create` and `volume clone` share: the options of a new volume, and the report on it.
  */
+
+import type { VolumeAnswer } from "../../engine/admin/answers.ts";
+import type { BodyOf } from "../../engine/admin/table.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { DEFAULT_ANSWER } from "../../engine/volume/map.ts";
-import type { VolumeStatus } from "../../engine/volume/status.ts";
 import type { Context } from "../cli/spec.ts";
 import { answerOption, exclusiveOption, WINDOW_RISK } from "./settings.ts";
 
@@ -46,7 +48,10 @@ type Chosen = {
   readonly "reuse-name": boolean;
 };
 
-export const draftOf = (name: string, options: Chosen): object => ({
+export const draftOf = (
+  name: string,
+  options: Chosen,
+): BodyOf<"POST /volumes/:name/snapshots/:snapshot/clone"> => ({
   name,
   mirrors: options.mirrors,
   on: options.on?.split(","),
@@ -59,7 +64,7 @@ export const draftOf = (name: string, options: Chosen): object => ({
 
 export async function reportCreated(
   ctx: Pick<Context, "answer" | "note">,
-  status: VolumeStatus,
+  status: VolumeAnswer,
 ): Promise<void> {
   const nodes = status.mirrors.map(({ id }) => id).join(", ");
   await ctx.answer(

@@ -3,17 +3,19 @@
  * and can wait for the end and report how much was copied.
  */
 
+import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { VolumeClient, volumePath } from "../../engine/client/volume.ts";
-import type { MirrorStatus, VolumeStatus } from "../../engine/volume/status.ts";
+import { VolumeClient } from "../../engine/client/volume.ts";
 import { command } from "../cli/spec.ts";
 import { progress } from "./view.ts";
 
 const POLL_MS = 100;
 
-const isWhole = ({ state, isAttached, reason }: MirrorStatus): boolean =>
+type Mirror = VolumeAnswer["mirrors"][number];
+
+const isWhole = ({ state, isAttached, reason }: Mirror): boolean =>
   state === "clean" && isAttached && reason === null;
 
 /** Waits as long as the copy makes progress, and `timeoutMs` without any. Throws TIMEOUT. */
@@ -22,12 +24,12 @@ export async function awaitResync(
   name: string,
   mirror: string | undefined,
   how: { timeoutMs: number; note: (text: string) => void },
-): Promise<MirrorStatus[]> {
+): Promise<Mirror[]> {
   using shown = progress(how.note);
   let [untilMs, lastSign] = [0, ""];
   let leastBytes = Number.POSITIVE_INFINITY;
   for (;;) {
-    const status = await client.post<VolumeStatus>(volumePath(name, "resync"), { mirror });
+    const status = await client.ask("POST /volumes/:name/resync", { name, body: { mirror } });
     const mirrors = status.mirrors.filter(({ id }) => mirror === undefined || id === mirror);
     const [behind] = mirrors.filter((each) => !isWhole(each));
     if (behind === undefined && status.reason === null) return mirrors;
@@ -69,7 +71,10 @@ export const volumeResync = command({
     const { mirror, wait } = ctx.options;
     const client = new VolumeClient(await resolveCluster(ctx.cluster), ctx.timeoutMs);
     if (!wait) {
-      const { mirrors } = await client.post<VolumeStatus>(volumePath(name, "resync"), { mirror });
+      const { mirrors } = await client.ask("POST /volumes/:name/resync", {
+        name,
+        body: { mirror },
+      });
       const rows = mirrors
         .filter(({ id }) => mirror === undefined || id === mirror)
         .map(({ id, state, dirtyBytes }) => ({ mirror: id, state, dirtyBytes }));

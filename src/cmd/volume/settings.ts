@@ -2,9 +2,7 @@
  * `cairn volume set` and `cairn volume detach`: when a volume answers a write, and who may write.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { volumePath } from "../../engine/client/volume.ts";
 import { ANSWER_MODES } from "../../engine/volume/map.ts";
-import type { VolumeStatus } from "../../engine/volume/status.ts";
 import { command } from "../cli/spec.ts";
 import { clientOf, nameArg } from "./arguments.ts";
 import { exclusiveText } from "./view.ts";
@@ -63,8 +61,11 @@ export const volumeSet = command({
       exclusive: exclusive || shared ? exclusive : undefined,
     };
     const client = await clientOf(ctx);
-    const status = await client.post<VolumeStatus>(volumePath(ctx.args.name, "set"), settings);
-    const access = status.exclusive === null ? "shared" : exclusiveText(status.exclusive);
+    const status = await client.ask("POST /volumes/:name/set", {
+      name: ctx.args.name,
+      body: settings,
+    });
+    const access = status.exclusive == null ? "shared" : exclusiveText(status.exclusive);
     await ctx.answer(
       status,
       `${status.name}: answer mode ${status.answer}, write quorum ${status.writeQuorum}; ${access}`,
@@ -95,7 +96,7 @@ export const volumeDetach = command({
     if (host === "") return ctx.answer({ name, detached: null }, `no host writes to ${name}`);
     const plan = `Cut ${host} off from ${name}. Its connections are closed, and it cannot write again.`;
     if (!(await ctx.confirm(plan))) return;
-    await client.post<VolumeStatus>(volumePath(name, "detach"), { host });
+    await client.ask("POST /volumes/:name/detach", { name, body: { host } });
     await ctx.answer({ name, detached: host }, `detached ${host} from ${name}`);
   },
 });

@@ -2,10 +2,9 @@
  * The commands for snapshots and clones of volumes (docs/snapshots.md).
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { type VolumeClient, volumePath } from "../../engine/client/volume.ts";
-import type { SnapshotList, SnapshotStatus } from "../../engine/volume/layers/operator.ts";
+import type { VolumeClient } from "../../engine/client/volume.ts";
+import type { SnapshotStatus } from "../../engine/volume/layers/operator.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
-import type { VolumeStatus } from "../../engine/volume/status.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { clientOf, nameArg } from "./arguments.ts";
@@ -15,19 +14,19 @@ import { sizeOrDash } from "./view.ts";
 const snapshotArg = { name: "snapshot", means: "VOLUME:SNAPSHOT" } as const;
 
 /** Throws USAGE, NOT_FOUND. */
-function parsed(text: string): { volume: string; name: string; path: string } {
+function parsed(text: string): { readonly name: string; readonly snapshot: string } {
   const [, volume, name = ""] = /^([^:]+):(.+)$/s.exec(text) ?? [];
   if (volume === undefined)
     throw new EngineError("USAGE", `expected VOLUME:SNAPSHOT, got ${JSON.stringify(text)}`);
   if (!VOLUME_NAME.test(name))
     throw new EngineError("NOT_FOUND", `no snapshot named ${JSON.stringify(name)}`);
-  return { volume, name, path: volumePath(volume, `snapshots/${name}`) };
+  return { name: volume, snapshot: name };
 }
 
 /** Throws NOT_FOUND. */
 async function find(client: VolumeClient, text: string): Promise<SnapshotStatus> {
-  const { volume, name } = parsed(text);
-  const { snapshots } = await client.get<SnapshotList>(volumePath(volume, "snapshots"));
+  const { name: volume, snapshot: name } = parsed(text);
+  const { snapshots } = await client.ask("GET /volumes/:name/snapshots", { name: volume });
   const found = snapshots.find((each) => each.name === name);
   if (found !== undefined) return found;
   throw new EngineError(
@@ -55,8 +54,11 @@ const take = command({
   async run(ctx) {
     const { name, snapshot } = ctx.args;
     const client = await clientOf(ctx);
-    const taken = await client.post(volumePath(name, "snapshots"), { name: snapshot });
-    await ctx.answer(taken as SnapshotStatus, `took ${name}:${snapshot}`);
+    const taken = await client.ask("POST /volumes/:name/snapshots", {
+      name,
+      body: { name: snapshot },
+    });
+    await ctx.answer(taken, `took ${name}:${snapshot}`);
   },
 });
 
@@ -70,8 +72,9 @@ const list = command({
   errors: ["NOT_FOUND", "UNAVAILABLE"],
   examples: ["cairn volume snapshots vol0"],
   async run(ctx) {
-    const path = volumePath(ctx.args.name, "snapshots?space=true");
-    const { snapshots, isFreeing } = await (await clientOf(ctx)).get<SnapshotList>(path);
+    const client = await clientOf(ctx);
+    const asked = { name: ctx.args.name, query: { space: "true" } };
+    const { snapshots, isFreeing } = await client.ask("GET /volumes/:name/snapshots", asked);
     const rows = snapshots.map(({ name, takenAt, sizeBytes, heldBytes, clones }) => [
       name,
       takenAt.replace(/\.\d+/, ""),
@@ -97,13 +100,13 @@ const rollback = command({
   errors: ["NOT_FOUND", "NEEDS_ANSWER", "VOLUME_CONFLICT", "VOLUME_SUSPENDED"],
   examples: ["cairn volume rollback vol0:monday --yes"],
   async run(ctx) {
-    const { path } = parsed(ctx.args.snapshot);
+    const names = parsed(ctx.args.snapshot);
     const client = await clientOf(ctx);
     const { volume, name, takenAt } = await find(client, ctx.args.snapshot);
     const plan = `Put ${volume} back to ${name}, taken at ${takenAt}. Whatever was written since, and is in no snapshot, is lost.`;
     if (!(await ctx.confirm(plan))) return;
     await ctx.answer(
-      await client.post<object>(`${path}/rollback`, {}),
+      await client.ask("POST /volumes/:name/snapshots/:snapshot/rollback", names),
       `${volume} is back at ${name}`,
     );
   },
@@ -128,11 +131,14 @@ const clone = command({
   ],
   examples: ["cairn volume clone vol0:monday test"],
   async run(ctx) {
-    const { path } = parsed(ctx.args.snapshot);
+    const names = parsed(ctx.args.snapshot);
     const draft = draftOf(ctx.args.name, ctx.options);
     await reportCreated(
       ctx,
-      await (await clientOf(ctx)).post<VolumeStatus>(`${path}/clone`, draft),
+      await (await clientOf(ctx)).ask("POST /volumes/:name/snapshots/:snapshot/clone", {
+        ...names,
+        body: draft,
+      }),
     );
   },
 });
@@ -141,12 +147,15 @@ export async function deleteSnapshot(
   ctx: Pick<Context, "cluster" | "timeoutMs" | "confirm" | "answer">,
   text: string,
 ): Promise<void> {
-  const { path } = parsed(text);
+  const names = parsed(text);
   const client = await clientOf(ctx);
   const { takenAt } = await find(client, text);
   const plan = `Delete the snapshot ${text}, taken at ${takenAt}. This cannot be undone, and a client that reads it will get errors.`;
   if (await ctx.confirm(plan))
-    await ctx.answer(await client.post<object>(path, {}, "DELETE"), `deleted ${text}`);
+    await ctx.answer(
+      await client.ask("DELETE /volumes/:name/snapshots/:snapshot", names),
+      `deleted ${text}`,
+    );
 }
 
 export const snapshotCommands: readonly CommandSpec[] = [take, list, rollback, clone];

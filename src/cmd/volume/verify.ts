@@ -4,8 +4,7 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { VolumeClient, volumePath } from "../../engine/client/volume.ts";
-import type { CompareResult } from "../../engine/volume/commands.ts";
+import { VolumeClient } from "../../engine/client/volume.ts";
 import { AREA_BLOCKS } from "../../engine/wire/volume-layers.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -58,7 +57,10 @@ export async function compareMirrors(
   for (let [first, end] = [0, total.blocks]; first < end; ) {
     const done = Math.min(sizeBytes, (first % AREA_BLOCKS) * BLOCK_BYTES);
     shown.show(`comparing ${name}`, done, sizeBytes);
-    const region = await client.post<CompareResult>(volumePath(name, "verify"), { ...how, first });
+    const region = await client.ask("POST /volumes/:name/verify", {
+      name,
+      body: { ...how, first },
+    });
     for (const range of region.differing) {
       const [offset, bytes, last] = [
         (range.first % AREA_BLOCKS) * BLOCK_BYTES,

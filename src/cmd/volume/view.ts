@@ -1,8 +1,9 @@
 /**
  * Volume status and progress as text for people.
  */
+
+import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import type { VolumeStatus } from "../../engine/volume/status.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { longWork } from "../cli/long-work.ts";
 import { formatTable } from "../cli/table.ts";
@@ -11,7 +12,7 @@ import { formatTable } from "../cli/table.ts";
 export const sizeOrDash = (bytes: number | null): string =>
   bytes === null ? "-" : sizeText(bytes);
 
-export function listText(volumes: readonly VolumeStatus[]): string {
+export function listText(volumes: readonly VolumeAnswer[]): string {
   const rows = volumes.map(({ name, sizeBytes, allocatedBytes, owner, state, mirrors }) => [
     name,
     sizeText(sizeBytes),
@@ -28,10 +29,10 @@ export function listText(volumes: readonly VolumeStatus[]): string {
 export const exclusiveText = ({
   holder,
   detached,
-}: NonNullable<VolumeStatus["exclusive"]>): string =>
+}: NonNullable<VolumeAnswer["exclusive"]>): string =>
   `exclusive: ${holder || "no host"} writes${detached.length === 0 ? "" : `; detached: ${detached.join(", ")}`}`;
 
-export function statusText(status: VolumeStatus): string {
+export function statusText(status: VolumeAnswer): string {
   const { name, state, reason, window, clients, counters } = status;
   const mirrors = status.mirrors.map((mirror) => [
     mirror.id,
@@ -46,7 +47,7 @@ export function statusText(status: VolumeStatus): string {
     `${name}: ${state}${reason === null ? "" : `: ${reason}`}`,
     `size ${sizeText(status.sizeBytes)}, ${sizeOrDash(status.allocatedBytes)} used; owner ${status.owner}, epoch ${status.epoch}; write quorum ${status.writeQuorum}, answer mode ${status.answer}`,
     ...(status.origin == null ? [] : [`a clone of ${status.origin}`]),
-    ...(status.snapshotCount > 0 ? [`snapshots: ${status.snapshotCount}`] : []),
+    ...(status.snapshotCount ? [`snapshots: ${status.snapshotCount}`] : []),
     ...(status.exclusive == null ? [] : [exclusiveText(status.exclusive)]),
     formatTable([["MIRROR", "STATE", "PREFIX", "DIRTY", "PENDING", "READS", "REASON"], ...mirrors]),
     `window: ${window.count} transactions, ${sizeText(window.bytes)} of ${sizeText(window.bytesMax)}; ${sizeText(window.notDurableBytes)} not durable yet`,

@@ -2,12 +2,15 @@
  * `cairn volume`: create, inspect, delete and recover mirrored block volumes (docs/volumes.md).
  */
 
+import type { VolumeAnswer } from "../../engine/admin/answers.ts";
+import { type transaction, volume } from "../../engine/admin/answers.ts";
+import type { Read } from "../../engine/admin/shape.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { VolumeClient, volumePath } from "../../engine/client/volume.ts";
+import { VolumeClient } from "../../engine/client/volume.ts";
+import { mustFit } from "../../engine/node/http/ask-node.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { checkNameAndSize } from "../../engine/volume/map.ts";
-import type { TxnStatus, VolumeStatus } from "../../engine/volume/status.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { untilTold } from "../cli/until-told.ts";
@@ -22,6 +25,8 @@ import { listText, sizeOrDash, statusText } from "./view.ts";
 
 const FOLLOW_MS = 200;
 
+type Txn = Read<typeof transaction>;
+
 /** The keys that `volume list --json` prints. */
 function summaryOf({
   name,
@@ -31,7 +36,7 @@ function summaryOf({
   owner,
   writeQuorum,
   state,
-}: VolumeStatus): object {
+}: VolumeAnswer): object {
   return { name, sizeBytes, allocatedBytes, epoch, owner, writeQuorum, state };
 }
 
@@ -65,7 +70,8 @@ const create = command({
       throw new EngineError("USAGE", "volume create: --size is required, as in --size 1G");
     checkNameAndSize({ name, sizeBytes });
     const draft = { ...draftOf(name, ctx.options), sizeBytes };
-    await reportCreated(ctx, await (await clientOf(ctx)).post<VolumeStatus>("/volumes", draft));
+    const created = await (await clientOf(ctx)).ask("POST /volumes", { body: draft });
+    await reportCreated(ctx, mustFit(name, "POST /volumes", volume, created));
   },
 });
 
@@ -109,7 +115,7 @@ const txnRow = ({
   copies,
   tries,
   answered,
-}: TxnStatus): unknown[] => [
+}: Txn): unknown[] => [
   id,
   kind,
   offset,
@@ -137,8 +143,8 @@ const txns = command({
   examples: ["cairn volume txns vol0", "cairn volume txns vol0 --follow --json"],
   async run(ctx) {
     const client = await clientOf(ctx);
-    const poll = async (): Promise<TxnStatus[]> =>
-      (await client.get<{ txns: TxnStatus[] }>(volumePath(ctx.args.name, "txns"))).txns;
+    const poll = async (): Promise<readonly Txn[]> =>
+      (await client.ask("GET /volumes/:name/txns", { name: ctx.args.name })).txns;
     if (!ctx.options.follow) {
       const found = await poll();
       const head = ["ID", "KIND", "OFFSET", "BYTES", "AGE", "CLIENT", "ANSWERED", "COPIES"];
@@ -147,7 +153,7 @@ const txns = command({
         found.length === 0 ? "the window is empty" : formatTable([head, ...found.map(txnRow)]),
       );
     }
-    const stateOf = (txn: TxnStatus): string => JSON.stringify({ ...txn, ageMs: 0 });
+    const stateOf = (txn: Txn): string => JSON.stringify({ ...txn, ageMs: 0 });
     for (let seen = new Set<string>(); !ctx.signal.aborted; await pause(FOLLOW_MS, ctx.signal)) {
       const found = (await untilTold(poll(), ctx.signal)) ?? [];
       const news = found.filter((txn) => !seen.has(stateOf(txn)));
@@ -179,21 +185,19 @@ const remove = command({
     const client = await clientOf(ctx);
     const found =
       (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
-    if (found.snapshotCount > 0 && !ctx.options.snapshots)
+    if (found.snapshotCount && !ctx.options.snapshots)
       throw new EngineError(
         "VOLUME_CONFLICT",
         `${name} has snapshots; delete them first, or add --snapshots to delete them too`,
       );
     const plan = [
       `Delete ${name} (${sizeText(found.sizeBytes)}, ${sizeOrDash(found.allocatedBytes)} used) from ${found.mirrors.map(({ id }) => id).join(", ")}. This cannot be undone.`,
-      ...(found.snapshotCount > 0
-        ? [`Its snapshots (${found.snapshotCount}) are deleted too.`]
-        : []),
+      ...(found.snapshotCount ? [`Its snapshots (${found.snapshotCount}) are deleted too.`] : []),
       ...found.clients.map(({ id }) => `The client ${id} is connected, and will get errors.`),
     ];
     if (!(await ctx.confirm(plan.join("\n")))) return;
-    const path = volumePath(name) + (ctx.options.snapshots ? "?snapshots=true" : "");
-    const done = await client.post<{ retired?: string[] }>(path, {}, "DELETE");
+    const query = { snapshots: ctx.options.snapshots ? "true" : undefined };
+    const done = await client.ask("DELETE /volumes/:name", { name, query });
     await ctx.answer(done, `deleted ${name}`);
     if (done.retired?.includes(name) === true)
       ctx.note(`a client may still try to reconnect, so a new ${name} needs --reuse-name`);
@@ -221,7 +225,7 @@ const resize = command({
     if (sizeBytes === undefined)
       throw new EngineError("USAGE", "volume resize: --size is required, as in --size 20G");
     const client = await clientOf(ctx);
-    const after = await client.post<VolumeStatus>(volumePath(name, "resize"), { sizeBytes });
+    const after = await client.ask("POST /volumes/:name/resize", { name, body: { sizeBytes } });
     await ctx.answer(after, `${name} has ${sizeText(after.sizeBytes)}`);
     if (after.clients.length > 0) ctx.note("its clients see the new size when they connect again");
   },
@@ -259,8 +263,9 @@ const recover = command({
     const plan = `${name} is suspended: ${before.reason}.\nStart again from the most recent mirror that answers. Writes that it lacks are lost, and the other mirrors are overwritten.`;
     if (!(await ctx.confirm(plan))) return;
     const patient = new VolumeClient(client.cluster, Math.max(ctx.timeoutMs, 30_000));
-    const after = await patient.post<VolumeStatus>(volumePath(name, "recover"), {
-      acceptLoss: true,
+    const after = await patient.ask("POST /volumes/:name/recover", {
+      name,
+      body: { acceptLoss: true },
     });
     await ctx.answer(after, statusText(after));
   },

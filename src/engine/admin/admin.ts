@@ -1,185 +1,192 @@
 /**
- * The admin endpoints `GET /health`, `GET /status` and `GET /metrics` (docs/http-api.md), as a pure
- * function of the request and the node's state. `http/access.ts` decides who may ask.
+ * Answers a request to the admin port by the table of routes (docs/http-api.md): admits the caller,
+ * checks the method, the parameters and the body, and calls the route's handler.
  */
 
+import { fromUtf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { invariant } from "../base/invariant.ts";
 import { type AdminAccess, admitCaller, bearerOf, isToken } from "../http/access.ts";
 import { type Health, healthAnswer } from "../http/health.ts";
-import { type Metric, metricsAnswer } from "../http/metrics.ts";
 import {
+  errorAnswer,
   type HttpAnswer,
-  type HttpHandler,
   type HttpRequest,
+  type JsonAnswer,
   jsonAnswer,
   methodRefused,
   splitTarget,
 } from "../http/types.ts";
 import { mustUnderstand } from "../http/writes.ts";
-import { type AskReplica, answerKv, KV_PATH, kvWriteOf } from "../kv/api/routes.ts";
-import type { AppliedStore } from "../kv/api/watch.ts";
 import { callerOf, isApplicationToken } from "../kv/etcd/access.ts";
 import type { RevisionStore } from "../kv/etcd/store.ts";
-import { REVOKE_PATH, TOKENS_PATH } from "../kv/etcd/token-routes.ts";
 import { ADMINISTRATOR, type Caller } from "../kv/tokens.ts";
-import { PROMOTE_PATH } from "../log/api/promote.ts";
-import { SCRUB_PATH } from "../log/api/scrub.ts";
-import { answerVolumes, VOLUMES_PATH, writeRouteOf } from "../volume/api/routes.ts";
-import type { VolumeNode } from "../volume/node.ts";
-import { answerMembers, answerOperate, OPERATE_PATHS, type Operator } from "./operate.ts";
-import { answerTouched, type PinnedStore, TOUCHED_PATH } from "./store-rows.ts";
-import { DIGEST_PATH, DIGESTS_PATH, ROWS_PATH, type StoreTrees, TREE_PATH } from "./store-trees.ts";
-import { answerTrace, TRACE_PATH, type Tracer } from "./trace.ts";
+import type { nodeStatus, whereabouts } from "./answers.ts";
+import { faultIn, type Sent } from "./shape.ts";
+import {
+  type BodyOf,
+  CLUSTER_HEADER,
+  DEFAULT_BODY_LIMIT,
+  PATIENCE_HEADER,
+  type QueryOf,
+  ROUTES,
+  type Route,
+  type RouteSpec,
+  type Routes,
+  UNKNOWN_HEADER,
+} from "./table.ts";
 
-/** The operations of the node's replica. */
-export type AdminReplica = Operator & {
-  readonly store: AppliedStore & PinnedStore;
-  readonly trees: StoreTrees;
-  readonly trace: Tracer;
+/** A request that has passed the table's checks. */
+export type Call<R extends Route = Route> = {
+  readonly request: HttpRequest;
+  /** The segments of the path that the route has under these names. Otherwise empty. */
+  readonly name: string;
+  readonly snapshot: string;
+  readonly query: { get(name: QueryOf<R>): string | null };
+  readonly body: BodyOf<R>;
+  /** Whose grants apply to keys. */
+  readonly caller: Caller;
+  /** How long the caller waits. An undecided request is answered with what is known before then. */
+  readonly patienceMs: number | undefined;
 };
 
-export type AdminEtcd = {
-  readonly store: RevisionStore;
-  answerAdmin(request: HttpRequest, path: string): Promise<HttpAnswer>;
-};
+/** A plain object is answered with status 200. */
+export type Result<R extends Route> = Routes[R] extends { answer: infer S }
+  ? Sent<S> | JsonAnswer<Sent<S>>
+  : HttpAnswer;
 
-/** Request header: the client gives up after this many milliseconds. */
-export const PATIENCE_HEADER = "x-cairn-timeout-ms";
-export const PATIENCE_MS_MAX = 999_999_999;
-/** Request header: the ID of the cluster that the client means, in hex. */
-export const CLUSTER_HEADER = "x-cairn-cluster";
+export type Handlers<Some extends Route> = {
+  readonly [R in Some]: (call: Call<R>) => Result<R> | Promise<Result<R>>;
+};
+/** The routes whose path begins so. */
+export type Below<Path extends string> = Extract<Route, `${string} ${Path}${string}`>;
 
 export type AdminView = AdminAccess & {
   /** The ID of the node's cluster, in hex. */
   readonly cluster?: string;
   health(): Health;
-  status(): object;
-  metrics(): readonly Metric[];
-  /** The node's recent events. */
-  events?(): object;
-  /** The state of the whole cluster. */
-  overview?(request: HttpRequest): Promise<object>;
-  /** Null while the node has no replica. */
-  replica(): AdminReplica | null;
-  /** Null while the node is starting or stopping. */
-  volumes?(): VolumeNode | null;
-  /** Further routes by path, which need the node's disk or sockets. */
-  readonly own?: ReadonlyMap<string, HttpHandler>;
-  /** Answers the paths below `/s3/`. */
-  readonly s3?: HttpHandler;
-  /** Revisions, leases and tokens. Null while the node is starting or stopping. */
-  etcd?(): AdminEtcd | null;
-  /** Answers `/log/scrub`. */
-  readonly scrub?: HttpHandler;
-  /** Answers `/log/promote`. */
-  readonly promote?: HttpHandler;
+  status(): Sent<typeof nodeStatus>;
+  /** Has the applications' tokens. Throws NOT_READY. */
+  revisions(): RevisionStore;
+  readonly handlers: Handlers<Route>;
 };
 
-const JSON_PATH = "/v3/";
+/** The routes of one path, by method. */
+type Resource = {
+  readonly pattern: RegExp;
+  readonly routes: ReadonlyMap<string, Route>;
+  readonly allowed: readonly string[];
+};
+
+const specOf = (route: Route | undefined): RouteSpec => (route === undefined ? {} : ROUTES[route]);
+
+/** A map, not an object: paths are untrusted, and every object has a `constructor`. */
+const RESOURCES = new Map(
+  Map.groupBy(Object.keys(ROUTES) as Route[], (route) => route.replace(/^\S+ /, ""))
+    .entries()
+    .map(([path, all]): [string, Resource] => {
+      const routes = new Map(all.map((route) => [route.replace(/ .*/, ""), route]));
+      const allowed = [...routes].flatMap(([method, route]) =>
+        specOf(route).hasHead ? [method, "HEAD"] : [method],
+      );
+      const pattern = new RegExp(`^${path.replace(/:\w+/g, "([^/]+)").replace("*", ".*")}$`, "s");
+      return [path, { pattern, routes, allowed }];
+    }),
+);
+const WITH_PARAMETERS = [...RESOURCES].flatMap(([path, each]) => (/[:*]/.test(path) ? each : []));
 
 export function answerAdmin(
   request: HttpRequest,
   view: AdminView,
 ): HttpAnswer | Promise<HttpAnswer> {
-  const { path } = splitTarget(request.target);
-  const secret = bearerOf(request);
-  if (
-    secret !== null &&
-    isApplicationToken(secret) &&
-    !isToken(secret, view.token, view.old?.token)
-  )
-    return answerApplication(request, secret, view);
-  const caller = admitCaller(request, path, view);
-  mustBeOwnCluster(request, view);
-  if (caller === "anonymous" || caller === "submitter")
-    return path === "/health"
-      ? healthAnswer(publicHealth(view.health()))
-      : jsonAnswer(200, submitterStatus(view.status()));
-  const patienceMs = patienceOf(request);
-  if (request.method !== "GET" && request.method !== "HEAD")
-    mustUnderstand(
-      request,
-      path.startsWith(KV_PATH) ? kvWriteOf(request.method) : writeRouteOf(request.method, path),
-    );
-  const own = view.own?.get(path);
-  if (own !== undefined) return own(request);
-  if (path.startsWith("/s3/") && view.s3 !== undefined) return view.s3(request);
-  if (path === SCRUB_PATH && view.scrub !== undefined) return view.scrub(request);
-  if (path === PROMOTE_PATH && view.promote !== undefined) return view.promote(request);
-  if (path.startsWith(KV_PATH)) return answerKeys(request, view, patienceMs, ADMINISTRATOR);
-  if (path.startsWith(JSON_PATH) || path === TOKENS_PATH || path === REVOKE_PATH)
-    return openEtcd(view).answerAdmin(request, path);
-  if (path === VOLUMES_PATH || path.startsWith(`${VOLUMES_PATH}/`)) {
-    const volumes = view.volumes?.() ?? null;
-    if (volumes === null) throw new EngineError("NOT_READY", "the node's volumes are not open");
-    return answerVolumes(request, volumes, patienceMs);
-  }
-  const patient = (): AdminReplica => {
-    const replica = openReplica(view);
-    return { ...replica, ask: patiently(replica.ask, patienceMs) };
+  const { method } = request;
+  const { path, query } = splitTarget(request.target);
+  const resource = RESOURCES.get(path) ?? WITH_PARAMETERS.find(({ pattern }) => pattern.test(path));
+  const isRead = method === "GET" || method === "HEAD";
+  const route = resource?.routes.get(isRead ? "GET" : method) ?? resource?.routes.get("ANY");
+  const spec = specOf(route);
+
+  const dispatch = (caller: Caller): HttpAnswer | Promise<HttpAnswer> => {
+    const patienceMs = patienceOf(request);
+    if (!isRead) mustUnderstand(request, spec);
+    if (resource === undefined)
+      return unknown("route", errorAnswer("NOT_FOUND", `${path} is not a route of the admin port`));
+    if (route === undefined || !(resource.allowed.includes(method) || resource.routes.has("ANY")))
+      return methodRefused(method, resource.allowed.join(", "));
+    const [, name = "", snapshot = ""] = resource.pattern.exec(path) ?? [];
+    const handle = (body: object): HttpAnswer | Promise<HttpAnswer> => {
+      const handler = view.handlers[route] as (call: object) => object;
+      const result = handler({ request, name, snapshot, query, body, caller, patienceMs });
+      return spec.answer === undefined ? (result as HttpAnswer) : asJson(result);
+    };
+    return spec.body === undefined ? handle({}) : withBody(request, spec, handle);
   };
-  if (OPERATE_PATHS.includes(path)) return answerOperate(request, patient);
-  const [answer, reader] = [routes.get(path), readers.get(path)];
-  if (answer === undefined && reader === undefined)
-    throw new EngineError(
-      "NOT_FOUND",
-      `unknown path ${path}; the paths are ${[...routes.keys(), ...readers.keys(), KV_PATH, VOLUMES_PATH, ...OPERATE_PATHS, ...(view.own?.keys() ?? [])].join(", ")}`,
-    );
-  if (request.method !== "GET" && request.method !== "HEAD")
-    return methodRefused(request.method, "GET, HEAD");
-  if (answer !== undefined) return answer(view, request);
-  invariant(reader !== undefined, `${path} is a path of the admin port`);
-  return reader(request, patient());
-}
 
-/** Not a refusal of the request, so the client goes on to its other nodes. */
-function mustBeOwnCluster(request: HttpRequest, { cluster }: AdminView): void {
-  if ((request.header(CLUSTER_HEADER) ?? cluster) !== cluster)
+  const secret = bearerOf(request);
+  const isApplication =
+    secret !== null && isApplicationToken(secret) && !isToken(secret, view.token, view.old?.token);
+  const who = isApplication ? "application" : admitCaller(request, spec.who, view);
+  // Not a refusal of the request, so the client goes on to its other nodes.
+  if ((request.header(CLUSTER_HEADER) ?? view.cluster) !== view.cluster)
     throw new EngineError("UNAVAILABLE", "the node at this address belongs to another cluster");
+  if (who === "admin" || who === "reader") return dispatch(ADMINISTRATOR);
+  if (spec.who === "anyone") return healthAnswer(publicHealth(view.health()));
+  if (who !== "application") return jsonAnswer(200, submitterStatus(view.status()));
+  return callerOf({ secret, certificateName: null }, view, view.revisions()).then((caller) => {
+    if (caller === null) throw new EngineError("NOT_ALLOWED", "the token is wrong");
+    if (!resource?.routes.values().some((each) => specOf(each).who === "application"))
+      throw new EngineError("NOT_ALLOWED", "this token allows only keys: use the admin token");
+    return dispatch(caller);
+  });
 }
 
-async function answerApplication(
+const unknown = (what: "route" | "field", refusal: HttpAnswer): HttpAnswer => ({
+  ...refusal,
+  headers: { ...refusal.headers, [UNKNOWN_HEADER]: what },
+});
+
+async function asJson(result: object): Promise<HttpAnswer> {
+  const value = await result;
+  return "body" in value && value.body instanceof Uint8Array
+    ? (value as HttpAnswer)
+    : jsonAnswer(200, value);
+}
+
+/**
+ * A field of the wrong type is refused, and so is one that the route does not have: a misspelt
+ * `isDryRun` must not run the real thing. An empty body has no fields, and a field that is null
+ * counts as absent unless null has a meaning there.
+ */
+async function withBody(
   request: HttpRequest,
-  secret: string,
-  view: AdminView,
+  { body: shape = {}, bodyLimit = DEFAULT_BODY_LIMIT }: RouteSpec,
+  handle: (body: object) => HttpAnswer | Promise<HttpAnswer>,
 ): Promise<HttpAnswer> {
-  const { path } = splitTarget(request.target);
-  const isRead = request.method === "GET" || request.method === "HEAD";
-  mustBeOwnCluster(request, view);
-  if (isRead && path === "/health") return healthAnswer(publicHealth(view.health()));
-  const etcd = openEtcd(view);
-  const caller = await callerOf({ secret, certificateName: null }, view, etcd.store);
-  if (caller === null) throw new EngineError("NOT_ALLOWED", "the token is wrong");
-  if (path.startsWith(JSON_PATH)) return etcd.answerAdmin(request, path);
-  if (!path.startsWith(KV_PATH))
-    throw new EngineError("NOT_ALLOWED", "this token allows only keys: use the admin token");
-  if (!isRead) mustUnderstand(request, kvWriteOf(request.method));
-  return answerKeys(request, view, patienceOf(request), caller);
+  const body: Record<string, unknown> = {};
+  const bytes = await request.body(bodyLimit.bytesMax, bodyLimit.tooLarge);
+  for (const [name, value] of bytes.length === 0 ? [] : fieldsIn(bytes)) {
+    const field = Object.hasOwn(shape, name) ? shape[name] : undefined;
+    if (field === undefined)
+      return unknown("field", errorAnswer("USAGE", `unknown field ${JSON.stringify(name)}`));
+    if (value !== null || faultIn(field, null) === null) body[name] = value;
+  }
+  const fault = faultIn(shape, body);
+  if (fault !== null) throw new EngineError("USAGE", fault);
+  return handle(body);
 }
 
-function answerKeys(
-  request: HttpRequest,
-  view: AdminView,
-  patienceMs: number | undefined,
-  caller: Caller,
-): HttpAnswer | Promise<HttpAnswer> {
-  const { ask, store } = openReplica(view);
-  const revisions = (): RevisionStore => openEtcd(view).store;
-  return answerKv(request, patiently(ask, patienceMs), store, { caller, revisions });
+function fieldsIn(bytes: Uint8Array): [string, unknown][] {
+  let value: unknown;
+  try {
+    value = JSON.parse(fromUtf8(bytes));
+  } catch (cause) {
+    throw new EngineError("USAGE", "the body is not JSON", { cause });
+  }
+  if (typeof value !== "object" || value === null || Array.isArray(value))
+    throw new EngineError("USAGE", "the body is not a JSON object");
+  return Object.entries(value);
 }
 
-function openEtcd(view: AdminView): AdminEtcd {
-  const etcd = view.etcd?.() ?? null;
-  if (etcd === null) throw new EngineError("NOT_READY", "the node's store is not open");
-  return etcd;
-}
-
-const patiently = (ask: AskReplica, patienceMs: number | undefined): AskReplica =>
-  patienceMs === undefined ? ask : (body) => ask(body, patienceMs);
-
-/** How long the caller waits. An undecided request is answered with what is known before then. */
-function patienceOf(request: Pick<HttpRequest, "header">): number | undefined {
+function patienceOf(request: HttpRequest): number | undefined {
   const text = request.header(PATIENCE_HEADER);
   if (text === undefined) return undefined;
   if (!/^[1-9][0-9]{0,8}$/.test(text))
@@ -190,35 +197,6 @@ function patienceOf(request: Pick<HttpRequest, "header">): number | undefined {
   return Number(text);
 }
 
-function openReplica(view: AdminView): AdminReplica {
-  const replica = view.replica();
-  if (replica === null) throw new EngineError("NOT_READY", "the node's store is not open");
-  return replica;
-}
-
-/** Maps, not objects: paths are untrusted, and every object has a `constructor`. */
-const routes = new Map<string, (view: AdminView, request: HttpRequest) => ReturnType<HttpHandler>>([
-  ["/health", (view) => healthAnswer(view.health())],
-  ["/status", (view) => jsonAnswer(200, view.status())],
-  ["/events", (view) => jsonAnswer(200, view.events?.() ?? {})],
-  ["/overview", async (view, request) => jsonAnswer(200, (await view.overview?.(request)) ?? {})],
-  ["/metrics", (view) => metricsAnswer(view.metrics())],
-]);
-
-/** Read-only routes that need the replica. */
-const readers = new Map<
-  string,
-  (request: HttpRequest, replica: AdminReplica) => HttpAnswer | Promise<HttpAnswer>
->([
-  [TRACE_PATH, (request, { trace }) => answerTrace(request, trace)],
-  [TREE_PATH, (request, { trees }) => trees.answerTree(request)],
-  [DIGESTS_PATH, (request, { trees }) => trees.answerDigests(request)],
-  [ROWS_PATH, (request, { trees }) => trees.answerRows(request)],
-  [DIGEST_PATH, (_, { trees }) => trees.answerDigest()],
-  ["/members", (_, replica) => answerMembers(replica)],
-  [TOUCHED_PATH, (request, { store }) => answerTouched(request, store)],
-]);
-
 /** The details name nodes, files and errors. A probe needs none of them. */
 const publicHealth = ({ ready, missing }: Health): Health => ({
   ready,
@@ -226,7 +204,8 @@ const publicHealth = ({ ready, missing }: Health): Health => ({
 });
 
 /** For the log token: where to add entries, and nothing else. */
-function submitterStatus(status: object): object {
-  const { id, addresses } = status as { id?: string; addresses?: { log?: string } };
-  return { id, addresses: { log: addresses?.log } };
-}
+const submitterStatus = ({ id, addresses }: Sent<typeof nodeStatus>): Sent<typeof whereabouts> => ({
+  id,
+  addresses: { log: addresses.log },
+  members: undefined,
+});

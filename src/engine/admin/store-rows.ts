@@ -7,7 +7,7 @@
 import { fromHex } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
-import { type HttpAnswer, type HttpRequest, jsonAnswer, splitTarget } from "../http/types.ts";
+import { type HttpRequest, type JsonAnswer, jsonAnswer, splitTarget } from "../http/types.ts";
 import { jsonLine } from "../kv/api/line.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { LaidSnapshot } from "../store/laid-snapshot.ts";
@@ -16,8 +16,7 @@ import { finish, inSteps, type StoredRows } from "../store/steps.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
 import { batchOf, historyOf, lastOp, versionOps } from "../store/versions.ts";
-
-export const TOUCHED_PATH = "/store/touched";
+import type { AnswerTo } from "./table.ts";
 
 export type Pinned = {
   readonly rows: StoreSnapshot;
@@ -79,7 +78,10 @@ export async function* rowLines(
 }
 
 /** Keys and ranges that the versions `(after, upTo]` wrote or removed, their own rows included. */
-export async function answerTouched(request: HttpRequest, store: PinnedStore): Promise<HttpAnswer> {
+export async function answerTouched(
+  request: HttpRequest,
+  store: PinnedStore,
+): Promise<JsonAnswer<AnswerTo<"GET /store/touched">>> {
   const { query } = splitTarget(request.target);
   const [after, upTo] = [numberOf(query, "after") ?? 0, numberOf(query, "upTo") ?? 0];
   const { keys, ranges } = await inTurns(store, request.signal, (rows) =>

@@ -9,6 +9,7 @@
  * `GET /store/digest` returns one digest of all rows.
  */
 import { EngineError } from "../base/errors.ts";
+import type { JsonAnswer } from "../http/types.ts";
 import {
   type HttpAnswer,
   type HttpRequest,
@@ -34,11 +35,7 @@ import {
   type PinnedStore,
   rowLines,
 } from "./store-rows.ts";
-
-export const TREE_PATH = "/store/tree";
-export const DIGESTS_PATH = "/store/digests";
-export const ROWS_PATH = "/store/rows";
-export const DIGEST_PATH = "/store/digest";
+import type { AnswerTo } from "./table.ts";
 
 /** Maximum tree nodes per request. The response lists their children, about 16 each. */
 export const ASKED_NODES_MAX = 1_024;
@@ -105,7 +102,7 @@ export class StoreTrees {
   }
 
   /** Returns the children of tree nodes on one level. */
-  answerDigests({ target }: HttpRequest): HttpAnswer {
+  answerDigests({ target }: HttpRequest): JsonAnswer<AnswerTo<"GET /store/digests">> {
     const { query } = splitTarget(target);
     const tree = this.named(nameOf(query));
     return jsonAnswer(
@@ -223,7 +220,7 @@ export class StoreTrees {
 const notOpen = (name: string): EngineError =>
   new EngineError(
     "NOT_FOUND",
-    `tree ${name} is not open here: it exists only while the response of ${TREE_PATH} is open`,
+    `tree ${name} is not open here: it exists only while the response of /store/tree is open`,
   );
 
 function leave(tree: Held): void {
@@ -321,7 +318,7 @@ function nodesOf(query: URLSearchParams, levels: DigestLevels, countMax: number)
   return { level, nodes };
 }
 
-const shownDigests = (set: DigestSet): object => ({
+const shownDigests = (set: DigestSet): AnswerTo<"GET /store/digests"> => ({
   level: set.level,
   nodes: nodesText(set),
   digests: set.digests.join(""),

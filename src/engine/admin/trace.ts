@@ -6,7 +6,6 @@ import { EngineError } from "../base/errors.ts";
 import { type HttpAnswer, type HttpRequest, NO_STORE, splitTarget } from "../http/types.ts";
 import { errorLine, jsonLine } from "../kv/api/line.ts";
 
-export const TRACE_PATH = "/sync/trace";
 export const TRACE_WHATS = ["message", "state", "commit", "timer", "mark"] as const;
 
 export type TraceFilter = {

@@ -3,7 +3,7 @@
  * them, and only after the objects, which they might otherwise refuse, expire or expose.
  */
 import { EngineError } from "../base/errors.ts";
-import { postCluster } from "../client/operate.ts";
+import { askCluster } from "../client/ask-in-turn.ts";
 import type { S3Ask } from "../client/s3.ts";
 import { getOwnership, getPublicAccessBlock } from "../s3/api/access/policy-operations.ts";
 import { bucketAclOf, policyTextOf } from "../s3/api/access/settings.ts";
@@ -95,10 +95,9 @@ export async function finishLike({ bucket, read }: SavedBucket, copy: BucketCopy
   for (const setting of SETTINGS) await restore(setting);
   const quotaBytes = read((rows) => usageOf(rows, bucket.id))?.quotaBytes ?? null;
   for (let isSet = quotaBytes === null; !isSet; )
-    isSet =
-      (await postCluster(cluster, "/s3/quota", { bucket: name, quotaBytes }, timeoutMs))[
-        "isSet"
-      ] === true;
+    ({ isSet } = await askCluster(cluster, "POST /s3/quota", timeoutMs, {
+      body: { bucket: name, quotaBytes },
+    }));
   const saved = read((rows) => policyTextOf(rows, bucket));
   const policy = saved === null || keepsAccess ? saved : denialsFor(name, saved);
   if (policy !== null) await put(copy, "policy", { body: policy });

@@ -7,10 +7,11 @@
 import { letGo, readU64be, writeU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { inOrder } from "../base/in-order.ts";
+import { bytesFrom } from "../client/line-stream.ts";
 import { SPAN_BYTES_MAX, SPAN_COUNT_MAX } from "../node/daemon/backup-routes.ts";
+import { streamNode } from "../node/http/ask-node.ts";
 import type { Span } from "../s3/chunks/reader.ts";
 import type { ChunkId } from "../s3/metadata/schema.ts";
-import { bytesFrom } from "./admin-request.ts";
 import type { Advance } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import type { BlobId, Keys } from "./repository/keys.ts";
@@ -93,16 +94,17 @@ export function saveChunks(
 ): Promise<BlobList> {
   const read = async ({ all, wanted, length }: Group) => {
     const spans = wanted.map(({ id, size, from, to }) => `${id}:${size}:${from}:${to}`);
-    const request = {
-      method: "POST",
-      path: "/backup/chunks",
-      body: JSON.stringify({ spans }),
-    } as const;
     const data =
       length === 0
         ? new Uint8Array(0)
         : await source
-            .onAny((node) => bytesFrom(node, request, { length, silentMs: source.timeoutMs }))
+            .onAny((node) =>
+              bytesFrom(
+                node,
+                streamNode(node, "POST /backup/chunks", source.timeoutMs, { body: { spans } }),
+                length,
+              ),
+            )
             .catch(explained);
     return { all, wanted, data };
   };

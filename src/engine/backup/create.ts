@@ -2,6 +2,7 @@
  * Takes one backup of a running cluster (docs/design/backup.md).
  */
 
+import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import { secretIdOf } from "../s3/api/keys.ts";
 import { piecesOf, saveChunks } from "./chunks.ts";
@@ -28,16 +29,7 @@ export type Created = {
 };
 
 /** The answer of `/backup/secrets`. */
-type NodeSecrets = {
-  readonly origin: string;
-  readonly logKey: string;
-  readonly logSeed: string | null;
-  /** The cluster secret, and the earlier ones. */
-  readonly secrets: readonly string[];
-  readonly config: string;
-  /** An older release does not send it. */
-  readonly witnessPolicy?: string | null;
-};
+type NodeSecrets = AnswerTo<"POST /backup/secrets">;
 
 export async function createBackup(
   source: Source,
@@ -58,7 +50,9 @@ export async function createBackup(
     throw error;
   }
   const { number, bytes } = await repository.commit(manifest);
-  await source.postToAll("/backup/done", { ageMs: Math.round(performance.now() - startMs) });
+  await source.askAll("POST /backup/done", {
+    body: { ageMs: Math.round(performance.now() - startMs) },
+  });
   return { number, manifest, writtenBytes: blobs.writtenBytes + bytes };
 }
 
@@ -135,7 +129,7 @@ async function save(
 
 /** Those that have the log's key come first, since the primary's settings have the most. */
 async function secretsOf(source: Source): Promise<[NodeSecrets, ...NodeSecrets[]]> {
-  const answers = (await source.postToAll("/backup/secrets", {})) as unknown as NodeSecrets[];
+  const answers = await source.askAll("POST /backup/secrets", {});
   const [first, ...others] = answers.sort(
     (a, b) => Number(b.logSeed !== null) - Number(a.logSeed !== null),
   );

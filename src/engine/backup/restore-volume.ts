@@ -8,15 +8,16 @@ import { EngineError } from "../base/errors.ts";
 import { inLanes } from "../base/in-order.ts";
 import { askInTurn } from "../client/ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "../client/cluster.ts";
-import { VolumeClient, volumePath } from "../client/volume.ts";
+import { VolumeClient } from "../client/volume.ts";
+import { streamNode } from "../node/http/ask-node.ts";
 import { defaultQuorum } from "../volume/map.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
-import { streamFrom } from "./admin-request.ts";
 import { decodeExtents, type Extent, WINDOW_BYTES } from "./extents.ts";
 import type { Progress } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import { type BlobList, readList } from "./repository/lists.ts";
 import type { SavedVolume } from "./repository/manifest.ts";
+import { PASSING } from "./source.ts";
 
 const WRITES_MAX = 8;
 const ZEROS = new Uint8Array(BLOCK_BYTES);
@@ -36,17 +37,12 @@ export async function restoreVolume(
 ): Promise<void> {
   const { name, sizeBytes, answer, exclusive } = saved;
   const client = new VolumeClient(into.cluster, into.timeoutMs);
-  const { members } = await client.get<{ members: unknown[] }>("/status");
+  const { members } = await client.ask("GET /status", {});
   const mirrors = Math.min(saved.mirrors, members.length);
   const isDefault = saved.writeQuorum === defaultQuorum(saved.mirrors);
   const writeQuorum = isDefault ? defaultQuorum(mirrors) : Math.min(saved.writeQuorum, mirrors);
-  await client.post("/volumes", {
-    name,
-    sizeBytes,
-    mirrors,
-    writeQuorum,
-    answer,
-    reuseName: into.reuseName,
+  await client.ask("POST /volumes", {
+    body: { name, sizeBytes, mirrors, writeQuorum, answer, reuseName: into.reuseName },
   });
   if (mirrors < saved.mirrors)
     into.note(
@@ -54,10 +50,10 @@ export async function restoreVolume(
     );
   try {
     await fill(blobs, saved, into);
-    if (exclusive) await client.post(volumePath(name, "set"), { exclusive });
+    if (exclusive) await client.ask("POST /volumes/:name/set", { name, body: { exclusive } });
   } catch (error) {
     await client
-      .post(volumePath(name), {}, "DELETE")
+      .ask("DELETE /volumes/:name", { name })
       .catch(() => into.note(`the volume ${name} is incomplete: delete it`));
     throw error;
   }
@@ -71,21 +67,12 @@ async function fill(
   const advance = progress(`volume ${saved.name}`);
   let usual: ClientNode | null = null;
   await inLanes(dataOf(blobs, saved), WRITES_MAX, async ({ offset, data }) => {
-    const request = {
-      method: "PUT",
-      path: volumePath(saved.name, `data?offset=${offset}`),
-      body: data,
-    } as const;
+    const asked = { name: saved.name, query: { offset }, body: data };
     const ask = async (node: ClientNode): Promise<void> => {
-      for await (const _ of streamFrom(node, request, timeoutMs));
+      for await (const _ of streamNode(node, "PUT /volumes/:name/data", timeoutMs, asked));
       usual = node;
     };
-    const askAny = () =>
-      askInTurn(cluster, {
-        timeoutMs,
-        ask,
-        tryNext: ["UNAVAILABLE", "TIMEOUT", "NOT_READY", "PAXOS_NO_QUORUM", "VOLUME_SUSPENDED"],
-      });
+    const askAny = () => askInTurn(cluster, { timeoutMs, ask, tryNext: PASSING });
     await (usual === null
       ? askAny()
       : ask(usual).catch((error) =>

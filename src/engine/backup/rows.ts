@@ -7,14 +7,14 @@ import { concatBytes, equalBytes, readU32be, utf8 } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { ClientNode } from "../client/cluster.ts";
-import { parseObject, toldError } from "../client/http-answer.ts";
+import { streamNode } from "../node/http/ask-node.ts";
+import { parseObject, toldError } from "../node/http/http-answer.ts";
 import { registerRecord } from "../paxos/services/register.ts";
 import { chunkRow, keyParts, prefixes, secretRow } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { mapRow } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
-import { streamFrom } from "./admin-request.ts";
 import { ChunkList } from "./chunks.ts";
 import type { Advance } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
@@ -105,7 +105,7 @@ async function* batchesFrom(
   store: { version: number },
 ): AsyncGenerator<readonly Put[]> {
   let held: Uint8Array = new Uint8Array(0);
-  for await (const part of streamFrom(node, { method: "GET", path: "/backup/rows" }, timeoutMs)) {
+  for await (const part of streamNode(node, "GET /backup/rows", timeoutMs, {})) {
     held = concatBytes(held, part);
     while (held.length >= 4 && held.length >= 4 + readU32be(held, 0)) {
       const frame = held.subarray(4, 4 + readU32be(held, 0));

@@ -3,9 +3,9 @@
  * TLS files belong to the old machines, and so stay behind.
  */
 
-import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { POLICY_FILE } from "../node/config/witness-config.ts";
 import type { Settings } from "../node/config/write-config.ts";
+import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
 import type { Manifest } from "./repository/manifest.ts";
 
 const SECTIONS = ["sync", "volumes", "s3"];

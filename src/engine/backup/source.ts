@@ -3,30 +3,25 @@
  * to the nodes in turn, and pass over one that fails.
  */
 
+import type { AnswerTo } from "../admin/table.ts";
+import { fromHex } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
-import { told } from "../client/ask-in-turn.ts";
+import { MAYBE_DONE, told } from "../client/ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "../client/cluster.ts";
+import { askEach, type NodeAnswer } from "../client/cluster.ts";
 import { wholeCluster } from "../client/discover.ts";
-import type { Fields } from "../client/http-answer.ts";
-import { postNode } from "../client/operate.ts";
 import { HOLD_MS } from "../node/daemon/backup-routes.ts";
+import { type Asked, askNode } from "../node/http/ask-node.ts";
 import { random } from "../node/os/random.ts";
 
 const RENEW_MS = HOLD_MS / 6;
 /** A node that runs answers within milliseconds. */
 const ASK_MS = 3_000;
 const AGAIN_MS = 200;
-const PASSING: readonly ErrorCode[] = [
-  "UNAVAILABLE",
-  "TIMEOUT",
-  "NOT_READY",
-  "LOG_BUSY",
-  "PAXOS_NO_QUORUM",
-  "PAXOS_OUTCOME_UNKNOWN",
-  "VOLUME_SUSPENDED",
-];
+/** Every request of a backup or a restore is safe to repeat. */
+export const PASSING: readonly ErrorCode[] = [...MAYBE_DONE, "VOLUME_SUSPENDED"];
 
-type Told = { readonly node: ClientNode; readonly answer: Fields | EngineError };
+type ToAll = `POST /backup/${"hold" | "secrets" | "done"}`;
 
 type SourceOptions = {
   /** As given with `--cluster`. */
@@ -82,49 +77,50 @@ export class Source implements AsyncDisposable {
   }
 
   /** The answers of the usable nodes that give one. */
-  async postToAll(path: string, body: object): Promise<Fields[]> {
-    const all = await this.post(this.usable, path, body);
-    return all.flatMap(({ answer }) => (answer instanceof EngineError ? [] : [answer]));
+  async askAll<R extends ToAll>(route: R, asked: Asked<R>): Promise<AnswerTo<R>[]> {
+    return (await this.ask(this.usable, route, asked)).flatMap(({ value }) =>
+      value ? [value] : [],
+    );
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     clearInterval(this.timer);
-    await this.postToAll("/backup/hold", { id: this.holdId, ms: 0 });
+    await this.askAll("POST /backup/hold", { body: { id: this.holdId, ms: 0 } });
   }
 
   /** Returns why the other nodes are not usable. */
   private async hold(): Promise<EngineError[]> {
     const [usable, failed]: [ClientNode[], EngineError[]] = [[], []];
     const body = { id: this.holdId };
-    for (const { node, answer } of await this.post(this.cluster.nodes, "/backup/hold", body)) {
+    for (const { node, value, error } of await this.ask(this.cluster.nodes, "POST /backup/hold", {
+      body,
+    })) {
       const refuse = (why: string): number =>
         failed.push(new EngineError("NOT_READY", `${node.id} ${why}`));
-      if (!(answer instanceof EngineError)) {
-        this.clusterId ||= String(answer["cluster"]);
-        if (answer["cluster"] !== this.clusterId) refuse("belongs to another cluster");
+      if (error === null) {
+        this.clusterId ||= value.cluster;
+        if (value.cluster !== this.clusterId) refuse("belongs to another cluster");
         else
           usable.push({
             ...node,
-            id: String(answer["node"]),
-            clusterId: Uint8Array.fromHex(this.clusterId),
+            id: value.node,
+            clusterId: fromHex(this.clusterId) ?? new Uint8Array(0),
           });
-      } else if (answer.code === "NOT_FOUND")
+      } else if (error.code === "NOT_FOUND")
         refuse("runs an older release: upgrade it, or use `cairn node backup`");
-      else if (answer.code !== "PAXOS_OUTCOME_UNKNOWN") failed.push(answer);
-      else failed.push(new EngineError("UNAVAILABLE", answer.message));
+      else if (error.code !== "PAXOS_OUTCOME_UNKNOWN") failed.push(error);
+      else failed.push(new EngineError("UNAVAILABLE", error.message));
     }
     this.usable = usable;
     return failed;
   }
 
-  private post(nodes: readonly ClientNode[], path: string, body: object): Promise<Told[]> {
+  private ask<R extends ToAll>(
+    nodes: readonly ClientNode[],
+    route: R,
+    asked: Asked<R>,
+  ): Promise<NodeAnswer<AnswerTo<R>>[]> {
     const withinMs = Math.max(ASK_MS, Math.ceil(this.timeoutMs / 3));
-    const ask = async (node: ClientNode): Promise<Told> => ({
-      node,
-      answer: await postNode(node, path, body, withinMs, { bytesMax: 2 * 1_024 * 1_024 }).catch(
-        (error: unknown) => (error instanceof EngineError ? error : Promise.reject(error)),
-      ),
-    });
-    return Promise.all(nodes.map(ask));
+    return askEach(nodes, (node) => askNode(node, route, withinMs, asked));
   }
 }

@@ -6,15 +6,12 @@
 import { letGo } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { inOrder } from "../base/in-order.ts";
-import { askNode } from "../client/cluster.ts";
-import type { Fields } from "../client/http-answer.ts";
-import { postNode } from "../client/operate.ts";
-import { volumePath } from "../client/volume.ts";
+import { bytesFrom } from "../client/line-stream.ts";
+import { askNode, streamNode } from "../node/http/ask-node.ts";
 import { snapshotNameOf } from "../node/volume/backup-snapshots.ts";
 import type { ChangedRanges } from "../volume/layers/transfer.ts";
 import { mayHoldData } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
-import { bytesFrom } from "./admin-request.ts";
 import { type Extent, encodeExtents, WINDOW_BYTES } from "./extents.ts";
 import type { Advance, Progress } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
@@ -30,10 +27,13 @@ const CHANGED_RANGES_MAX = 250_000;
 /** Changes are gathered into blobs of about this size. */
 const CHANGES_BLOB_BYTES = 128 * 1_024;
 const READS_MAX = 8;
-const ANSWER_BYTES_MAX = 16 * 1_024 * 1_024;
 
 type Range = { readonly offset: number; readonly bytes: number };
-type Snapshot = { readonly path: string; readonly mark: string; readonly sizeBytes: number };
+type Snapshot = {
+  readonly names: { readonly name: string; readonly snapshot: string };
+  readonly mark: string;
+  readonly sizeBytes: number;
+};
 type Layers = SavedVolume["layers"];
 
 export type VolumeOptions = {
@@ -77,7 +77,12 @@ export async function takeSnapshots(
       if (snapshot !== null)
         await source
           .onAny((node) =>
-            postNode(node, snapshot.path, {}, source.timeoutMs, { method: "DELETE" }),
+            askNode(
+              node,
+              "DELETE /volumes/:name/snapshots/:snapshot",
+              source.timeoutMs,
+              snapshot.names,
+            ),
           )
           .catch(() => {});
     }
@@ -94,23 +99,26 @@ const about =
   };
 
 function take(source: Source, { name: volume }: VolumeMap): Promise<Snapshot> {
-  const path = volumePath(volume, "snapshots");
   return source.onAny(async (node) => {
     const name = snapshotNameOf(source.holdId, node.id);
-    const taken = await postNode(node, path, { name }, source.timeoutMs).catch(
-      async (error: unknown) => {
-        if (!(error instanceof EngineError) || error.code !== "VOLUME_EXISTS") throw error;
-        // An earlier attempt has succeeded after all.
-        const { snapshots } = await askNode(node, path, source.timeoutMs, ANSWER_BYTES_MAX);
-        return (
-          (snapshots as Fields[]).find((each) => each["name"] === name) ?? Promise.reject(error)
-        );
-      },
-    );
+    const asked = { name: volume, body: { name } };
+    const taken = await askNode(
+      node,
+      "POST /volumes/:name/snapshots",
+      source.timeoutMs,
+      asked,
+    ).catch(async (error: unknown) => {
+      if (!(error instanceof EngineError) || error.code !== "VOLUME_EXISTS") throw error;
+      // An earlier attempt has succeeded after all.
+      const { snapshots } = await askNode(node, "GET /volumes/:name/snapshots", source.timeoutMs, {
+        name: volume,
+      });
+      return snapshots.find((each) => each.name === name) ?? Promise.reject(error);
+    });
     return {
-      path: `${path}/${name}`,
-      mark: String(taken["mark"]),
-      sizeBytes: Number(taken["sizeBytes"]),
+      names: { name: volume, snapshot: name },
+      mark: taken.mark,
+      sizeBytes: taken.sizeBytes,
     };
   });
 }
@@ -169,10 +177,10 @@ class VolumeSaver {
   private async *pages(since: string | null): AsyncGenerator<ChangedRanges> {
     const { source, snapshot } = this;
     for (let offset = 0; offset < snapshot.sizeBytes; this.advance(0)) {
-      const path = `${snapshot.path}/changes?offset=${offset}${since === null ? "" : `&since=${since}`}`;
-      const page = (await source.onAny((node) =>
-        askNode(node, path, source.timeoutMs, ANSWER_BYTES_MAX),
-      )) as ChangedRanges;
+      const asked = { ...snapshot.names, query: { offset, since: since ?? undefined } };
+      const page = await source.onAny((node) =>
+        askNode(node, "GET /volumes/:name/snapshots/:snapshot/changes", source.timeoutMs, asked),
+      );
       yield page;
       offset = page.next;
     }
@@ -185,14 +193,12 @@ class VolumeSaver {
   ): Promise<Layers[number]> {
     const { source, blobs, snapshot, advance } = this;
     const read = async ({ offset, bytes: length }: Range): Promise<Extent> => {
-      const request = {
-        method: "GET",
-        path: `${snapshot.path}/data?offset=${offset}&length=${length}`,
-      } as const;
+      const route = "GET /volumes/:name/snapshots/:snapshot/data";
+      const asked = { ...snapshot.names, query: { offset, length } };
       return {
         offset,
         data: await source.onAny((node) =>
-          bytesFrom(node, request, { length, silentMs: source.timeoutMs }),
+          bytesFrom(node, streamNode(node, route, source.timeoutMs, asked), length),
         ),
       };
     };

@@ -4,9 +4,12 @@
  * interrupted midway is PAXOS_OUTCOME_UNKNOWN, never a silent retry. A request is therefore sent
  * only to a node that is responding: a hung one would leave its outcome unknown.
  */
+
+import type { AnswerTo, JsonRoute, Route } from "../admin/table.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
-import { fetchReason } from "../node/os/endpoint.ts";
-import { askNode, type ClientCluster, type ClientNode } from "./cluster.ts";
+import { type AskedIf, asFailure, askNode, isWrite, OlderRelease } from "../node/http/ask-node.ts";
+import { countdown } from "../node/os/pause.ts";
+import type { ClientCluster, ClientNode } from "./cluster.ts";
 
 /** Pause between rounds over all nodes. Electing a new leader takes about a second. */
 const AGAIN_MS = 200;
@@ -14,23 +17,47 @@ const AGAIN_MS = 200;
 const SIGN_MS = 1_000;
 /** With less time left, another round would only time out. */
 const ROUND_MS_MIN = 500;
-/** Error codes of a connection that was never made, so the request was not received. */
-const UNHEARD = ["ConnectionRefused", "ECONNREFUSED", "FailedToOpenSocket"];
+
+/** After these errors the node certainly did nothing, and another may do it. */
+export const NOT_DONE: readonly ErrorCode[] = [
+  "PAXOS_NO_QUORUM",
+  "NOT_READY",
+  "UNAVAILABLE",
+  "LOG_BUSY",
+];
+/** After these, a request that does no harm if it is done twice may go to another node. */
+export const MAYBE_DONE: readonly ErrorCode[] = [...NOT_DONE, "PAXOS_OUTCOME_UNKNOWN", "TIMEOUT"];
+export const passingFor = (route: Route): readonly ErrorCode[] =>
+  isWrite(route) ? NOT_DONE : MAYBE_DONE;
 
 export type InTurn<T> = {
   readonly timeoutMs: number;
   /** Codes which mean that the node did nothing, so another may be tried. */
   readonly tryNext: readonly ErrorCode[];
+  /** With this, a node whose release lacks the request is passed over, and fails with this code. */
+  readonly ifOlder?: ErrorCode;
   ask(node: ClientNode, leftMs: number): Promise<T>;
 };
+
+/** Asks each node in turn until one answers. */
+export const askCluster = <R extends JsonRoute>(
+  cluster: ClientCluster,
+  route: R,
+  timeoutMs: number,
+  ...asked: AskedIf<R>
+): Promise<AnswerTo<R>> =>
+  askInTurn(cluster, {
+    timeoutMs,
+    tryNext: passingFor(route),
+    ask: (node, leftMs) => askNode(node, route, leftMs, ...asked),
+  });
 
 /** Returns the first answer from any node. When time runs out, throws the last round's error. */
 export async function askInTurn<T>(
   { nodes, name }: ClientCluster,
-  { timeoutMs, tryNext, ask }: InTurn<T>,
+  { timeoutMs, tryNext, ifOlder, ask }: InTurn<T>,
 ): Promise<T> {
-  const untilMs = performance.now() + timeoutMs;
-  const leftMs = (): number => Math.max(1, untilMs - performance.now());
+  const leftMs = countdown(timeoutMs);
   for (;;) {
     const failed: EngineError[] = [];
     let isAdmitted = false;
@@ -45,8 +72,10 @@ export async function askInTurn<T>(
         try {
           return await ask(node, leftMs());
         } catch (error) {
-          if (!(error instanceof EngineError) || !tryNext.includes(error.code)) throw error;
-          failed.push(error);
+          if (error instanceof OlderRelease && ifOlder !== undefined)
+            failed.push(new OlderRelease(ifOlder, error.message));
+          else if (error instanceof EngineError && tryNext.includes(error.code)) failed.push(error);
+          else throw error;
         }
     }
     const isHopeless =
@@ -59,15 +88,9 @@ export async function askInTurn<T>(
 
 /** Null if the node responds and knows the token, even if it is not ready. */
 async function givesSign(node: ClientNode, withinMs: number): Promise<EngineError | null> {
-  try {
-    await askNode(node, "/health", withinMs);
-    return null;
-  } catch (error) {
-    if (!(error instanceof EngineError)) throw error;
-    return ["UNAVAILABLE", "TIMEOUT", "TLS_UNTRUSTED", "NOT_ALLOWED"].includes(error.code)
-      ? error
-      : null;
-  }
+  const said = await askNode(node, "GET /health", withinMs).catch(asFailure);
+  const silent = ["UNAVAILABLE", "TIMEOUT", "TLS_UNTRUSTED", "NOT_ALLOWED"];
+  return said instanceof EngineError && silent.includes(said.code) ? said : null;
 }
 
 /**
@@ -79,35 +102,8 @@ export function told(failed: readonly EngineError[], name: string): EngineError 
   const last = failed.at(-1);
   if (knows !== undefined || last === undefined)
     return knows ?? new EngineError("UNAVAILABLE", `${name}: the cluster has no nodes`);
-  return new EngineError(last.code, failed.map(({ message }) => message).join("; "), {
+  const Kind = failed.some((each) => each instanceof OlderRelease) ? OlderRelease : EngineError;
+  return new Kind(last.code, failed.map(({ message }) => message).join("; "), {
     cause: last,
   });
-}
-
-/**
- * For requests with side effects. On a reused connection, `fetch` silently resends an interrupted
- * request.
- */
-export const SENT_ONCE = { keepalive: false } as const;
-
-/** For an answer that carries no error of ours. A proxy sends 502 to 504 when it has lost its node. */
-export function statusError(at: string, method: string, status: number): EngineError {
-  const text = `HTTP ${status}`;
-  return status >= 502 && status <= 504
-    ? brokenOff(at, method, text)
-    : new EngineError("FAILED", `${at}: ${text}`);
-}
-
-/** A request that was never received had no effect. For any other, the outcome is unknown. */
-export function brokenOff(at: string, method: string, cause: unknown): EngineError {
-  if (cause instanceof EngineError && (method === "GET" || cause.code === "TLS_UNTRUSTED"))
-    return cause;
-  const error = cause instanceof Error ? cause : new Error(String(cause));
-  const said = `${at}: ${fetchReason(error)}`;
-  const code = "code" in error ? String(error.code) : "";
-  if (method === "GET" || UNHEARD.includes(code))
-    return new EngineError(error.name === "TimeoutError" ? "TIMEOUT" : "UNAVAILABLE", said, {
-      cause,
-    });
-  return new EngineError("PAXOS_OUTCOME_UNKNOWN", said, { cause });
 }

@@ -1,34 +1,24 @@
 /**
  * Finds the cluster for a client command: `--cluster DIR|FILE|URL,…`, then CAIRN_CLUSTER, then the
- * newest running `up`. Also sends requests to the nodes' admin ports. Responses are size-limited
- * and parsed here, but their fields are not trusted: the node may run a newer version.
+ * newest running `up`. Also asks all of its nodes at once.
  */
 
 import { existsSync } from "node:fs";
 import { stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
-import { PATIENCE_HEADER, PATIENCE_MS_MAX } from "../admin/admin.ts";
+import { type NodeStatus, whereabouts } from "../admin/answers.ts";
+import type { Read } from "../admin/shape.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeConfig } from "../node/config/config.ts";
 import { tokenChanges, urlOf } from "../node/config/security-config.ts";
-import {
-  type ClusterAccess,
-  type Credentials,
-  fetchNode,
-  headersOf,
-  trustCluster,
-} from "../node/http/fetch-node.ts";
-import { fetchReason } from "../node/os/endpoint.ts";
+import { answerIn, asFailure, askNode, type Callee, exchange } from "../node/http/ask-node.ts";
+import { type ClusterAccess, headersOf, trustCluster } from "../node/http/fetch-node.ts";
+import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
 import { environmentToken, fromAddresses, isAddressList } from "./addresses.ts";
-import { boundedBody, type Fields, fieldsOf, parseObject, toldError } from "./http-answer.ts";
 
 /** A node as a client sees it. Unknown fields are null. */
-export type ClientNode = Credentials & {
-  /** Its name, or its address if the name is unknown. */
-  readonly id: string;
-  /** `http://host:port` */
-  readonly admin: string;
+export type ClientNode = Callee & {
   /** `http://host:port/log` */
   readonly log: string | null;
   readonly dir: string | null;
@@ -44,13 +34,10 @@ export type ClientCluster = {
   readonly isPartial?: boolean;
 };
 
-export type NodeAnswer = { readonly node: ClientNode } & (
-  | { readonly value: Fields; readonly error: null }
+export type NodeAnswer<T = NodeStatus> = { readonly node: ClientNode } & (
+  | { readonly value: T; readonly error: null }
   | { readonly value: null; readonly error: EngineError }
 );
-
-/** A status answer is a few kilobytes; this leaves room for a large cluster. */
-const ANSWER_BYTES_MAX = 1_024 * 1_024;
 
 /** Throws NOT_FOUND if no cluster is given and none is running. */
 export async function resolveCluster(given: string | undefined): Promise<ClientCluster> {
@@ -107,11 +94,6 @@ export function namedNode({ nodes }: ClientCluster, name: string): ClientNode {
   return found;
 }
 
-/**
- * A node checks its deadlines four times per second. This margin lets it report who is not
- * answering.
- */
-const MARGIN_MS = 400;
 /** A node that runs answers within milliseconds. */
 const LATE_MS = 2_000;
 
@@ -119,35 +101,41 @@ const LATE_MS = 2_000;
  * Asks every node and returns the answers in node order; a silent node yields an error. `note` is
  * told which nodes are late.
  */
-export async function askNodes(
-  cluster: ClientCluster,
-  path: string,
-  timeoutMs: number,
+export async function askEach<T>(
+  nodes: readonly ClientNode[],
+  ask: (node: ClientNode) => Promise<T>,
   note?: (text: string) => void,
-): Promise<NodeAnswer[]> {
-  const silent = new Set(cluster.nodes.map(({ id }) => id));
+): Promise<NodeAnswer<T>[]> {
+  const silent = new Set(nodes.map(({ id }) => id));
   const late =
     note && setTimeout(() => note(`no answer yet from ${[...silent].join(", ")}`), LATE_MS);
-  try {
-    return await Promise.all(
-      cluster.nodes.map(async (node): Promise<NodeAnswer> => {
-        try {
-          return { node, value: await askNode(node, path, timeoutMs), error: null };
-        } catch (error) {
-          if (!(error instanceof EngineError)) throw error;
-          return { node, value: null, error };
-        } finally {
-          silent.delete(node.id);
-        }
-      }),
-    );
-  } finally {
-    clearTimeout(late);
-  }
+  const answerOf = (node: ClientNode): Promise<NodeAnswer<T>> =>
+    ask(node)
+      .then(
+        (value) => ({ node, value, error: null }),
+        (error: unknown) => ({ node, value: null, error: asFailure(error) }),
+      )
+      .finally(() => silent.delete(node.id));
+  return await Promise.all(nodes.map(answerOf)).finally(() => clearTimeout(late));
 }
 
+export const askStatuses = (
+  { nodes }: ClientCluster,
+  timeoutMs: number,
+  note?: (text: string) => void,
+): Promise<NodeAnswer[]> => askEach(nodes, (node) => askNode(node, "GET /status", timeoutMs), note);
+
+/** Every token may ask this. */
+export const askWhereabouts = (
+  { nodes }: ClientCluster,
+  timeoutMs: number,
+): Promise<NodeAnswer<Read<typeof whereabouts>>[]> =>
+  askEach(nodes, async (node) =>
+    answerIn(node, "GET /status", await exchange(node, "GET /status", timeoutMs), whereabouts),
+  );
+
 /** Throws if every answer is an error: a node's own error, or UNAVAILABLE if none responded. */
-export function mustHaveAnswered(answers: readonly NodeAnswer[]): void {
+export function mustHaveAnswered(answers: readonly NodeAnswer<unknown>[]): void {
   const errors = answers.flatMap(({ error }) => error ?? []);
   if (errors.length < answers.length) return;
   throw (
@@ -174,25 +162,13 @@ export async function logAddresses(
   if (known.length === cluster.nodes.length) return { addresses: known, unknown: [] };
   const addresses: string[] = [];
   const unknown: EngineError[] = [];
-  for (const { node, value, error } of await askNodes(cluster, "/status", timeoutMs)) {
-    const log = node.log ?? logOf(value?.["addresses"]);
-    if (log === null)
-      unknown.push(
-        error ??
-          new EngineError(
-            "UNAVAILABLE",
-            `${node.id} at ${node.admin} did not report its log address`,
-          ),
-      );
-    else addresses.push(log);
+  for (const { node, value, error } of await askWhereabouts(cluster, timeoutMs)) {
+    const log = node.log ?? value?.addresses.log;
+    if (log !== undefined) addresses.push(log);
+    else if (error !== null) unknown.push(error);
   }
   if (addresses.length === 0 && unknown[0] !== undefined) throw unknown[0];
   return { addresses, unknown };
-}
-
-function logOf(addresses: unknown): string | null {
-  const { log } = fieldsOf(addresses);
-  return typeof log === "string" ? log : null;
 }
 
 /**
@@ -209,53 +185,6 @@ export function submitterOf(
   const isDowngrade =
     address.startsWith("http:") && nodes.every(({ admin }) => admin.startsWith("https:"));
   return headersOf({ token: isDowngrade ? null : logToken });
-}
-
-/**
- * Headers for a request to a node's replica. Its deadline is early enough for the response to
- * arrive before the client gives up.
- */
-export const patienceFor = (node: ClientNode, leftMs: number): Record<string, string> => ({
-  ...headersOf(node),
-  [PATIENCE_HEADER]: String(
-    Math.min(PATIENCE_MS_MAX, Math.max(1, Math.floor(Math.max(leftMs - MARGIN_MS, leftMs / 2)))),
-  ),
-});
-
-/**
- * One node's response, including a 503 that says what is missing. Throws UNAVAILABLE, TIMEOUT or
- * the node's own error.
- */
-export async function askNode(
-  node: ClientNode,
-  path: string,
-  timeoutMs: number,
-  bytesMax = ANSWER_BYTES_MAX,
-): Promise<Fields> {
-  try {
-    const answer = await fetchNode(`${node.admin}${path}`, {
-      headers: patienceFor(node, timeoutMs),
-      signal: AbortSignal.timeout(timeoutMs),
-      redirect: "error",
-    });
-    const fields = parseObject(await boundedBody(answer, `${node.id} at ${node.admin}`, bytesMax));
-    if (fields === null) throw new SyntaxError(`HTTP ${answer.status} with no JSON object`);
-    const told = toldError(fields);
-    if (told !== null) throw told;
-    return fields;
-  } catch (cause) {
-    // An oversized response is not from a node.
-    if (cause instanceof EngineError && cause.code !== "FRAME_CORRUPT") throw cause;
-    if (cause instanceof Error && cause.name === "TimeoutError")
-      throw new EngineError(
-        "TIMEOUT",
-        `${node.id} at ${node.admin} did not answer within ${timeoutMs} ms`,
-        { cause },
-      );
-    throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: ${fetchReason(cause)}`, {
-      cause,
-    });
-  }
 }
 
 async function fromPath(path: string): Promise<ClientCluster> {

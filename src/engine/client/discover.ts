@@ -3,8 +3,7 @@
  * need all of them. The given nodes report their names and the other members.
  */
 import { isUrl } from "./addresses.ts";
-import { askNodes, type ClientCluster, type ClientNode, resolveCluster } from "./cluster.ts";
-import { fieldsOf } from "./http-answer.ts";
+import { askWhereabouts, type ClientCluster, type ClientNode, resolveCluster } from "./cluster.ts";
 
 /** A node that runs answers within milliseconds. */
 const ASK_MS = 2_000;
@@ -15,25 +14,28 @@ const REFUSALS: readonly string[] = ["NOT_ALLOWED", "TLS_UNTRUSTED"];
 export async function wholeCluster(given: string | undefined): Promise<ClientCluster> {
   const cluster = await resolveCluster(given);
   if (cluster.isPartial !== true) return cluster;
-  const answers = await askNodes(cluster, "/status", ASK_MS);
+  const answers = await askWhereabouts(cluster, ASK_MS);
   const refusals = answers.flatMap(({ error }) =>
     error && REFUSALS.includes(error.code) ? [error] : [],
   );
   if (refusals.length === answers.length) throw refusals[0];
-  const members = answers.flatMap(({ node, value }) => membersIn(value?.["members"], node));
+  const members = answers.flatMap(({ node, value }) =>
+    (value?.members ?? []).flatMap((member) => nodeAt(member, node)),
+  );
   const nodes = answers.map(({ node, value }) => {
-    const id = value?.["id"] ?? members.find(({ admin }) => admin === node.admin)?.id;
-    return typeof id === "string" ? { ...node, id } : node;
+    const id = value?.id ?? members.find(({ admin }) => admin === node.admin)?.id;
+    return id === undefined ? node : { ...node, id };
   });
   for (const member of members) if (!nodes.some(({ id }) => id === member.id)) nodes.push(member);
   return { ...cluster, nodes };
 }
 
-function membersIn(members: unknown, teller: ClientNode): ClientNode[] {
-  return (Array.isArray(members) ? members.map(fieldsOf) : []).flatMap(({ id, admin }) => {
-    if (typeof id !== "string" || typeof admin !== "string" || !isUrl(admin)) return [];
-    // A token that was given for TLS is never sent without it.
-    if (teller.admin.startsWith("https:") && !admin.startsWith("https:")) return [];
-    return [{ id, admin, log: null, dir: null, token: teller.token }];
-  });
+function nodeAt(
+  { id, admin }: { id: string; admin?: string | undefined },
+  teller: ClientNode,
+): ClientNode[] {
+  if (admin === undefined || !isUrl(admin)) return [];
+  // A token that was given for TLS is never sent without it.
+  if (teller.admin.startsWith("https:") && !admin.startsWith("https:")) return [];
+  return [{ id, admin, log: null, dir: null, token: teller.token }];
 }

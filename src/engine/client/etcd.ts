@@ -2,50 +2,28 @@
  * The commands' client of the etcd API, in its JSON form on the admin port. Bytes are in base64, and
  * numbers of 64 bits are text.
  */
-import { EngineError, type ErrorCode } from "../base/errors.ts";
-import { askInTurn } from "./ask-in-turn.ts";
+import { EngineError } from "../base/errors.ts";
+import { answerIn, exchange } from "../node/http/ask-node.ts";
+import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
+import { askInTurn, MAYBE_DONE, NOT_DONE } from "./ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
-import { type Fields, fieldsOf } from "./http-answer.ts";
-import { postNode } from "./operate.ts";
 
 /** The largest answer to a range, in base64. */
 const ANSWER_BYTES_MAX = 128 * 1_024 * 1_024;
-export const NOT_DONE: readonly ErrorCode[] = [
-  "PAXOS_NO_QUORUM",
-  "NOT_READY",
-  "UNAVAILABLE",
-  "LOG_BUSY",
-];
-export const MAYBE_DONE: readonly ErrorCode[] = [...NOT_DONE, "PAXOS_OUTCOME_UNKNOWN", "TIMEOUT"];
 
 export const ETCD_ERRORS = [...MAYBE_DONE.filter((code) => code !== "LOG_BUSY"), "NOT_ALLOWED"];
 export const UPGRADE_TOLD =
   "Its first use gives the store revisions, after which the cluster cannot be downgraded.";
 
-/** A node of an older release has none of these paths, and another node says what that means. */
-export async function postKv(
+export async function postEtcd(
   node: ClientNode,
-  path: string,
-  body: object,
-  timeoutMs: number,
-  method = "POST",
-): Promise<Fields> {
-  try {
-    return await postNode(node, path, body, timeoutMs, { method, bytesMax: ANSWER_BYTES_MAX });
-  } catch (cause) {
-    // The words of 0.2.0, and of 0.1.0.
-    if (!(cause instanceof EngineError) || !/^(unknown path|\S+: there are \/)/.test(cause.message))
-      throw cause;
-    throw new EngineError("UNAVAILABLE", `${node.id} runs an older release`, { cause });
-  }
-}
-
-export const postEtcd = (
-  node: ClientNode,
-  path: string,
+  rest: string,
   body: object,
   ms: number,
-): Promise<Fields> => postKv(node, `/v3/${path}`, body, ms);
+): Promise<Fields> {
+  const reply = await exchange(node, "ANY /v3/*", ms, { rest, body, bytesMax: ANSWER_BYTES_MAX });
+  return answerIn(node, "ANY /v3/*", reply, {});
+}
 
 /** `mayRepeat`: doing it twice does no harm, so it is also sent again if its outcome is unknown. */
 export const askEtcd = (
@@ -57,6 +35,7 @@ export const askEtcd = (
   askInTurn(cluster, {
     timeoutMs,
     tryNext: mayRepeat ? MAYBE_DONE : NOT_DONE,
+    ifOlder: "UNAVAILABLE",
     ask: (node, leftMs) => postEtcd(node, path, body, leftMs),
   });
 

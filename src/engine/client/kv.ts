@@ -5,11 +5,10 @@
  */
 
 import { fromBase64 } from "../base/bytes.ts";
-import { EngineError, type ErrorCode } from "../base/errors.ts";
-import { fetchNode } from "../node/http/fetch-node.ts";
-import { askInTurn, brokenOff, SENT_ONCE, statusError } from "./ask-in-turn.ts";
-import { type ClientCluster, type ClientNode, patienceFor } from "./cluster.ts";
-import { boundedBody, parseObject, toldError } from "./http-answer.ts";
+import { EngineError } from "../base/errors.ts";
+import { brokenOff, exchange, refusalIn } from "../node/http/ask-node.ts";
+import { askInTurn, NOT_DONE } from "./ask-in-turn.ts";
+import type { ClientCluster, ClientNode } from "./cluster.ts";
 
 export type KvReply = {
   readonly status: number;
@@ -28,8 +27,6 @@ export type KvAsk = {
 
 /** A page of a scan is up to 4 MiB of keys and values, six characters a byte where JSON escapes each of them. */
 const ANSWER_BYTES_MAX = 32 * 1_024 * 1_024;
-/** Another node may do what this one could not. */
-const TRY_NEXT: readonly ErrorCode[] = ["PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "LOG_BUSY"];
 
 /** Percent-encodes a key for a path or query. */
 export const encodeKey = (key: Uint8Array): string => key.toHex().replace(/../g, "%$&");
@@ -110,7 +107,7 @@ function mustBeText(what: string, text: string): void {
 export const askKv = (cluster: ClientCluster, ask: KvAsk, timeoutMs: number): Promise<KvReply> =>
   askInTurn(cluster, {
     timeoutMs,
-    tryNext: TRY_NEXT,
+    tryNext: NOT_DONE,
     ask: (node, leftMs) => askOne(node, ask, leftMs),
   });
 
@@ -119,40 +116,20 @@ async function askOne(
   { method, path, headers = {}, body }: KvAsk,
   timeoutMs: number,
 ): Promise<KvReply> {
-  const told = { ...headers, ...patienceFor(node, timeoutMs) };
-  const init = {
-    method,
-    headers: told,
-    signal: AbortSignal.timeout(timeoutMs),
-    redirect: "error",
-    ...(method === "GET" ? {} : SENT_ONCE),
-  } as const;
-  const at = `${node.id} at ${node.admin}`;
-  let answer: Response;
-  let bytes: Uint8Array;
-  try {
-    answer = await fetchNode(
-      `${node.admin}/kv/${path}`,
-      body === undefined ? init : { ...init, body },
-    );
-    bytes = await boundedBody(answer, at, ANSWER_BYTES_MAX);
-  } catch (cause) {
-    throw brokenOff(at, method, cause);
-  }
-  if (!answer.ok && !(answer.status === 404 && answer.headers.has("x-cairn-read-version")))
-    throw toldError(parseObject(bytes)) ?? statusError(at, method, answer.status);
-  if (!answer.headers.has("x-cairn-read-version"))
-    throw new EngineError(
-      method === "GET" ? "UNAVAILABLE" : "PAXOS_OUTCOME_UNKNOWN",
-      `${at}: the response is not from a Cairn store`,
-    );
+  const asked = { rest: path, headers, body, bytesMax: ANSWER_BYTES_MAX };
+  const answer = await exchange(node, `${method} /kv/*`, timeoutMs, asked);
+  const isFromStore = answer.headers.has("x-cairn-read-version");
+  if (answer.status >= 300 && !(answer.status === 404 && isFromStore))
+    throw refusalIn(node, method !== "GET", answer);
+  if (!isFromStore)
+    throw brokenOff(node, method !== "GET", "the response is not from a Cairn store");
   const header = (name: string): number | null => {
     const text = answer.headers.get(name);
     return text === null || !/^[0-9]+$/.test(text) ? null : Number(text);
   };
   return {
     status: answer.status,
-    body: bytes,
+    body: answer.body,
     hasMore: answer.headers.get("x-cairn-more") === "true",
     header,
   };

@@ -1,29 +1,24 @@
 /**
- * Reads a streaming response from an admin port, one JSON object per line, until either side stops.
- * The length of a line is limited, and so is the time between lines: the node sends something every
- * few seconds. Only a final line marks a clean end; the caller decides what a broken connection
- * means.
+ * Reads the streaming responses of an admin port: bulk data, or one JSON object per line until
+ * either side stops. The length of a line is limited, and so is the time between lines: the node
+ * sends something every few seconds. Only a final line marks a clean end; the caller decides what a
+ * broken connection means.
  */
 
-import { concatBytes } from "../base/bytes.ts";
+import type { Route } from "../admin/table.ts";
+import { concatBytes, letGo } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { fetchNode, headersOf } from "../node/http/fetch-node.ts";
-import { fetchReason } from "../node/os/endpoint.ts";
-import { Silence } from "../node/os/silence.ts";
-import { statusError } from "./ask-in-turn.ts";
+import { type Asked, brokenOff, streamNode } from "../node/http/ask-node.ts";
+import { type Fields, parseObject, toldError } from "../node/http/http-answer.ts";
 import type { ClientNode } from "./cluster.ts";
-import { boundedBody, type Fields, parseObject, toldError } from "./http-answer.ts";
 
-/** Maximum size of an error response. */
-const ERROR_BYTES_MAX = 64 * 1_024;
 /** A value of 1 MiB as escaped text, and its key. */
 const LINE_BYTES_MAX = 8 * 1_024 * 1_024;
 /** Three of the node's keepalive intervals. */
 const SILENCE_MS = 15_000;
 const LF = 0x0a;
 
-export type LinesOf = {
-  readonly path: string;
+type LinesOf = {
   /** Timeout until the response starts. */
   readonly timeoutMs: number;
   /** Timeout between two pieces of the response. */
@@ -35,62 +30,54 @@ export type LinesOf = {
  * Throws UNAVAILABLE, TIMEOUT if the stream stalls, or the node's own error from its status or last
  * line.
  */
-export async function* streamLines(
+export async function* streamLines<R extends Route>(
   node: ClientNode,
-  { path, timeoutMs, silenceMs = SILENCE_MS, signal }: LinesOf,
+  route: R,
+  asked: Asked<R>,
+  { timeoutMs, silenceMs = SILENCE_MS, signal }: LinesOf,
 ): AsyncGenerator<Fields> {
-  const late = new AbortController();
-  const silence = new Silence(timeoutMs, () => late.abort());
-  const aborted = AbortSignal.any([signal, late.signal]);
   try {
-    const answer = await fetchNode(`${node.admin}${path}`, {
-      headers: headersOf(node),
-      signal: aborted,
-      redirect: "error",
-    });
-    const at = `${node.id} at ${node.admin}`;
-    if (!answer.ok)
-      throw (
-        toldError(parseObject(await boundedBody(answer, at, ERROR_BYTES_MAX))) ??
-        statusError(at, "GET", answer.status)
-      );
-    for await (const line of linesOf(answer.body ?? new ReadableStream(), () =>
-      silence.heard(silenceMs),
-    )) {
+    const pieces = streamNode(node, route, timeoutMs, asked, { signal, silenceMs });
+    for await (const line of linesOf(node, pieces)) {
       const value = parseObject(line);
-      if (value === null)
-        throw new EngineError("FRAME_CORRUPT", `${at}: a response line is not a JSON object`);
+      if (value === null) {
+        const text = `${node.id} at ${node.admin}: a response line is not a JSON object`;
+        throw new EngineError("FRAME_CORRUPT", text);
+      }
       const told = toldError(value);
       if (told !== null) throw told;
-      silence.pause();
       yield value;
-      silence.heard(silenceMs);
     }
-  } catch (cause) {
-    if (signal.aborted) return;
-    if (cause instanceof EngineError) throw cause;
-    if (late.signal.aborted)
-      throw new EngineError(
-        "TIMEOUT",
-        `${node.id} at ${node.admin} sent nothing for ${silence.waitedMs} ms`,
-        { cause },
-      );
-    throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: ${fetchReason(cause)}`, {
-      cause,
-    });
-  } finally {
-    silence.end();
+  } catch (error) {
+    if (!signal.aborted) throw error;
   }
 }
 
+/** Collects a stream that must have exactly this length. */
+export async function bytesFrom(
+  node: ClientNode,
+  pieces: AsyncIterable<Uint8Array>,
+  length: number,
+): Promise<Uint8Array> {
+  const bytes = new Uint8Array(length);
+  let at = 0;
+  for await (const part of pieces) {
+    at += part.length;
+    if (at > length) break;
+    bytes.set(part, at - part.length);
+    if (part.length === part.buffer.byteLength) letGo(part);
+  }
+  if (at !== length) throw brokenOff(node, false, `it sent ${at} bytes, not ${length}`);
+  return bytes;
+}
+
 async function* linesOf(
-  body: ReadableStream<Uint8Array>,
-  heard: () => void,
+  node: ClientNode,
+  body: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
   let parts: Uint8Array[] = [];
   let waiting = 0;
   for await (const chunk of body) {
-    heard();
     let from = 0;
     for (let end = chunk.indexOf(LF); end >= 0; end = chunk.indexOf(LF, from)) {
       yield concatBytes(...parts, chunk.subarray(from, end));
@@ -100,7 +87,7 @@ async function* linesOf(
     }
     waiting += chunk.length - from;
     if (waiting > LINE_BYTES_MAX)
-      throw new RangeError(`a line of more than ${LINE_BYTES_MAX} bytes`);
+      throw brokenOff(node, false, `a line of more than ${LINE_BYTES_MAX} bytes`);
     if (from < chunk.length) parts.push(chunk.slice(from));
   }
 }

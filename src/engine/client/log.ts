@@ -11,6 +11,7 @@ import { parseVkey, type Vkey } from "../log/format/note.ts";
 import type { LogSource } from "../log/format/verify.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
 import { fetchNode } from "../node/http/fetch-node.ts";
+import { boundedBody, parseObject, toldError } from "../node/http/http-answer.ts";
 import { fetchReason } from "../node/os/endpoint.ts";
 import {
   type ClientCluster,
@@ -19,7 +20,6 @@ import {
   resolveCluster,
   shareMs,
 } from "./cluster.ts";
-import { boundedBody, parseObject, toldError } from "./http-answer.ts";
 import { followRedirects } from "./redirects.ts";
 
 /** The largest answer: a bundle of 256 entries of 65,535 bytes. */

@@ -2,20 +2,18 @@
  * Asks the running nodes for the current members, for the commands that change membership. It
  * returns only an answer that a majority backs. Read-only.
  */
-import { fromHex } from "../base/bytes.ts";
-import { EngineError, type ErrorCode } from "../base/errors.ts";
-import type { NodeId } from "../base/ids.ts";
-import type { Member } from "../paxos/cluster-map.ts";
-import { told } from "./ask-in-turn.ts";
-import { askNode, type ClientCluster } from "./cluster.ts";
-import { type Fields, fieldsOf } from "./http-answer.ts";
 
-const NO_MAJORITY: readonly ErrorCode[] = [
-  "PAXOS_NO_QUORUM",
-  "NOT_READY",
-  "UNAVAILABLE",
-  "TIMEOUT",
-];
+import type { mapMember } from "../admin/answers.ts";
+import type { Read } from "../admin/shape.ts";
+import { fromHex } from "../base/bytes.ts";
+import { EngineError } from "../base/errors.ts";
+import type { NodeId } from "../base/ids.ts";
+import { asFailure, askNode } from "../node/http/ask-node.ts";
+import type { Member } from "../paxos/cluster-map.ts";
+import { MAYBE_DONE, told } from "./ask-in-turn.ts";
+import type { ClientCluster } from "./cluster.ts";
+
+export type MapMember = Read<typeof mapMember> & { readonly votes?: false };
 
 /**
  * The newest cluster map, confirmed by a majority. Without one nothing can be decided, so nothing
@@ -24,20 +22,19 @@ const NO_MAJORITY: readonly ErrorCode[] = [
 export async function membersNow(
   { nodes, name }: ClientCluster,
   timeoutMs: number,
-): Promise<readonly Fields[]> {
+): Promise<readonly MapMember[]> {
   if (nodes.length === 0) throw new EngineError("UNAVAILABLE", `${name}: there is no other node`);
   const failed: EngineError[] = [];
   for (const node of nodes) {
     try {
-      const { members, nonVoters } = await askNode(node, "/members", timeoutMs);
-      return [...listOf(members), ...listOf(nonVoters).map((each) => ({ ...each, votes: false }))];
+      const { members, nonVoters = [] } = await askNode(node, "GET /members", timeoutMs);
+      return [...members, ...nonVoters.map((each) => ({ ...each, votes: false as const }))];
     } catch (error) {
-      if (!(error instanceof EngineError)) throw error;
-      failed.push(error);
+      failed.push(asFailure(error));
     }
   }
   const cause = told(failed, name);
-  if (!NO_MAJORITY.includes(cause.code)) throw cause;
+  if (!MAYBE_DONE.includes(cause.code)) throw cause;
   throw new EngineError(
     cause.code,
     `no majority is reachable: ${cause.message}. Start the stopped nodes; if most disks are lost, see \`cairn node recover\``,
@@ -54,12 +51,12 @@ export async function membersNow(
  */
 export async function mustBeAsPlanned(
   cluster: ClientCluster,
-  planned: readonly Fields[],
+  planned: readonly MapMember[],
   id: string,
   timeoutMs: number,
 ): Promise<void> {
   const [was, is] = [planned, await membersNow(cluster, timeoutMs)].map(
-    (members) => members.find((each) => each["id"] === id)?.["birth"],
+    (members) => members.find((each) => each.id === id)?.birth,
   );
   if (was !== is)
     throw new EngineError(
@@ -68,26 +65,24 @@ export async function mustBeAsPlanned(
     );
 }
 
-const listOf = (value: unknown): Fields[] => (Array.isArray(value) ? value.map(fieldsOf) : []);
-
-export const votersIn = (members: readonly Fields[]): Fields[] =>
+export const votersIn = (members: readonly MapMember[]): MapMember[] =>
   members.filter(({ votes }) => votes !== false);
 
 /** The voters, as a new node's config lists them. */
-export const mapVoters = (members: readonly Fields[]): Member[] =>
+export const mapVoters = (members: readonly MapMember[]): Member[] =>
   votersIn(members).map(({ id, number, rank, birth }) => ({
-    id: String(id) as NodeId,
-    number: Number(number),
-    rank: Number(rank),
-    birth: fromHex(String(birth)) ?? new Uint8Array(0),
+    id: id as NodeId,
+    number,
+    rank,
+    birth: fromHex(birth) ?? new Uint8Array(0),
   }));
 
-const memberText = (birth: unknown): string =>
+const memberText = (birth: string | undefined): string =>
   birth === undefined ? "not a member" : `a member with disk ${birth}`;
 
-export const namesOf = (members: readonly Fields[]): string =>
+export const namesOf = (members: readonly { readonly id: string }[]): string =>
   members.map(({ id }) => id).join(", ");
 
 /** An unused rank after all others, so the newest member is the last to lead. */
-export const nextRank = (members: readonly Fields[]): number =>
-  Math.max(0, ...members.map(({ rank }) => Number(rank))) + 1;
+export const nextRank = (members: readonly MapMember[]): number =>
+  Math.max(0, ...members.map(({ rank }) => rank)) + 1;

@@ -9,6 +9,7 @@ import { request as requestTls } from "node:https";
 import { pipeline } from "node:stream/promises";
 import { joinBytes, utf8 } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
+import { askNode } from "../node/http/ask-node.ts";
 import { clientTls, untrusted } from "../node/http/fetch-node.ts";
 import { LOCKED } from "../s3/api/errors.ts";
 import type { Credentials } from "../s3/api/keys.ts";
@@ -27,7 +28,7 @@ import {
   UNSIGNED_PAYLOAD,
 } from "../s3/api/sigv4.ts";
 import { parseXml, type XmlElement } from "../s3/api/xml.ts";
-import { askNode, type ClientCluster, namedNode, shareMs } from "./cluster.ts";
+import { type ClientCluster, namedNode, shareMs } from "./cluster.ts";
 
 /** A page of 1,000 long keys. */
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
@@ -80,8 +81,8 @@ export async function findGateway(
   let refusal: EngineError | null = null;
   for (const each of nodes) {
     try {
-      const access = await askNode(each, "/s3/access", shareMs(timeoutMs, nodes));
-      if (typeof access["url"] === "string") return access as S3Access;
+      const access = await askNode(each, "GET /s3/access", shareMs(timeoutMs, nodes));
+      if (access.url !== null) return { ...access, url: access.url };
       reasons.push(`${each.id} is not ready or has no S3 port`);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;

@@ -2,17 +2,13 @@
  * Calls the volume routes of a cluster's admin ports. Any node can answer, so they are tried in turn.
  */
 
-import { EngineError, type ErrorCode } from "../base/errors.ts";
+import type { VolumeAnswer } from "../admin/answers.ts";
+import type { AnswerTo, JsonRoute } from "../admin/table.ts";
+import { EngineError } from "../base/errors.ts";
+import { type Asked, askNode } from "../node/http/ask-node.ts";
 import { VOLUME_NAME } from "../volume/map.ts";
-import type { VolumeStatus } from "../volume/status.ts";
-import { askInTurn } from "./ask-in-turn.ts";
-import { askNode, type ClientCluster, type ClientNode } from "./cluster.ts";
-import type { Fields } from "./http-answer.ts";
-import { postNode } from "./operate.ts";
-
-const TRY_NEXT: readonly ErrorCode[] = ["PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE"];
-/** Room for the status of every volume, or a full window of transactions. */
-const ANSWER_BYTES_MAX = 16 * 1_024 * 1_024;
+import { askInTurn, passingFor } from "./ask-in-turn.ts";
+import type { ClientCluster } from "./cluster.ts";
 
 export class VolumeClient {
   readonly cluster: ClientCluster;
@@ -23,48 +19,24 @@ export class VolumeClient {
     this.timeoutMs = timeoutMs;
   }
 
-  async list(): Promise<VolumeStatus[]> {
-    return (await this.get<{ volumes?: VolumeStatus[] }>("/volumes")).volumes ?? [];
+  async list(): Promise<readonly VolumeAnswer[]> {
+    return (await this.ask("GET /volumes", {})).volumes;
   }
 
-  status(name: string): Promise<VolumeStatus> {
-    return this.get(volumePath(name));
+  status(name: string): Promise<VolumeAnswer> {
+    return this.ask("GET /volumes/:name", { name });
   }
 
-  get<T>(path: string): Promise<T> {
-    return this.inTurn((node, leftMs) => askNode(node, path, leftMs, ANSWER_BYTES_MAX));
-  }
-
-  post<T>(path: string, body: object, method = "POST"): Promise<T> {
-    return this.inTurn((node, leftMs) =>
-      postNode(node, path, body, leftMs, { method, bytesMax: ANSWER_BYTES_MAX }),
-    );
-  }
-
-  /** The answers are made by this same program, and later releases only add keys. */
-  private async inTurn<T>(ask: (node: ClientNode, leftMs: number) => Promise<Fields>): Promise<T> {
-    return (await askInTurn(this.cluster, {
+  /** Throws NOT_FOUND for a name that no volume can have. A node of an older release is passed over. */
+  async ask<R extends JsonRoute>(route: R, asked: Asked<R>): Promise<AnswerTo<R>> {
+    const { name } = asked as { readonly name?: string };
+    if (name !== undefined && !VOLUME_NAME.test(name))
+      throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}`);
+    return await askInTurn(this.cluster, {
       timeoutMs: this.timeoutMs,
-      tryNext: TRY_NEXT,
-      ask: (node, leftMs) =>
-        ask(node, leftMs).catch((error) => Promise.reject(ofRelease(node, error))),
-    })) as T;
+      tryNext: passingFor(route),
+      ifOlder: "UNAVAILABLE",
+      ask: (node, leftMs) => askNode(node, route, leftMs, asked),
+    });
   }
-}
-
-/** A node of an older release answers with the list of its routes. Another node may be newer. */
-function ofRelease({ id }: ClientNode, error: unknown): unknown {
-  if (!(error instanceof EngineError)) return error;
-  if (/^\/volumes\S*: there are \/health/.test(error.message))
-    return new EngineError("UNAVAILABLE", `${id} runs a release without volumes`, { cause: error });
-  return /: the volume routes are |^unknown field /.test(error.message)
-    ? new EngineError("UNAVAILABLE", `${id} runs an older release; upgrade it`, { cause: error })
-    : error;
-}
-
-/** Throws NOT_FOUND for a name that no volume can have. */
-export function volumePath(name: string, action = ""): string {
-  if (!VOLUME_NAME.test(name))
-    throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}`);
-  return `/volumes/${name}${action === "" ? "" : `/${action}`}`;
 }

@@ -1,9 +1,13 @@
 /**
  * The health model (docs/monitoring.md): turns the nodes' reports into the state of each service
  * and the problems that an operator should look at. `cairn status`, `doctor`, `node drain`, the page
- * and the cluster's metrics all show its result. Pure.
+ * and the cluster's metrics all show its result. A report that is missing is a problem, and leaves
+ * the services that depend on it `unknown`. Pure.
  */
+
+import type { NodeStatus, VolumeAnswer } from "../admin/answers.ts";
 import { counted } from "../base/text.ts";
+import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
 import { isSet, nodeProblems, type Seen, type SeenNode, seenIn } from "./members.ts";
 import type {
   EventOverview,
@@ -12,10 +16,12 @@ import type {
   Problem,
   S3Overview,
   Service,
-  State,
+  ServiceState,
   VolumeOverview,
 } from "./overview.ts";
 import {
+  faultyIn,
+  isLost,
   type JudgedQuorum,
   LOG_PRIMARY,
   LOG_SECONDARIES,
@@ -24,8 +30,7 @@ import {
   quorumsOf,
   quorumText,
 } from "./quorums.ts";
-import { metricSum, NOTHING, type Reported } from "./reported.ts";
-import type { Gathered } from "./reports.ts";
+import type { Gathered, S3Counts } from "./reports.ts";
 import { signingOf } from "./signing.ts";
 
 const VOLUMES_MAX = 100;
@@ -34,7 +39,9 @@ const EVENTS_MAX = 100;
 const VOLUME_PROBLEMS_MAX = 5;
 
 /** An overview, and the details that commands need beside it. */
-export type Assessment = Pick<Seen, "brokenLinks"> & {
+export type Assessment = Pick<Seen, "brokenLinks" | "nodes"> & {
+  /** Whether the counts of S3 are missing. */
+  readonly isS3Unknown: boolean;
   readonly overview: Overview;
   readonly problems: readonly Problem[];
   /** With those of all volumes. */
@@ -42,7 +49,7 @@ export type Assessment = Pick<Seen, "brokenLinks"> & {
 };
 
 type Verdict = {
-  readonly state: State;
+  readonly state: ServiceState;
   readonly summary: string;
   readonly problems: readonly Problem[];
 };
@@ -53,9 +60,9 @@ export const assess = (gathered: Gathered, time: Date): Overview =>
 export function examine(gathered: Gathered, time: Date): Assessment {
   const seen = seenIn(gathered.reports);
   const { cluster, leader, nodes, brokenLinks } = seen;
-  const listed = gathered.volumes.at("volumes");
-  const volumes = listed.isPresent ? volumesOf(listed) : null;
-  const s3 = s3Of(seen, gathered.s3, time);
+  const volumes = gathered.volumes && volumesOf(gathered.volumes);
+  const isS3Unknown = gathered.s3 === null;
+  const s3 = gathered.s3 === null || gathered.s3 === "none" ? null : s3Of(seen, gathered.s3, time);
   const logStatus = logStatusOf(seen);
   const quorums = quorumsOf(seen, logStatus, volumes ?? []);
   const of = (service: Service): JudgedQuorum[] =>
@@ -65,7 +72,7 @@ export function examine(gathered: Gathered, time: Date): Assessment {
     kv: assessKv(seen, of("kv")),
     log,
     volumes: assessVolumes(seen, volumes, of("volumes")),
-    s3: assessS3(seen, s3, of("s3")),
+    s3: assessS3(seen, s3, isS3Unknown, of("s3")),
   };
   const problems = [
     ...nodeProblems(seen, time),
@@ -84,7 +91,9 @@ export function examine(gathered: Gathered, time: Date): Assessment {
       s3: brief(verdicts.s3),
     },
     problems: problems.map(({ text }) => text),
-    nodes: nodes.map(({ status: _status, metrics: _metrics, events: _events, ...node }) => node),
+    nodes: nodes.map(
+      ({ status: _status, metrics: _metrics, events: _events, gap: _gap, ...node }) => node,
+    ),
     quorums: quorums.filter(({ service }) => service !== "volumes").map(plainQuorum),
     log: log.overview,
     volumes: volumes?.slice(0, VOLUMES_MAX) ?? null,
@@ -92,12 +101,12 @@ export function examine(gathered: Gathered, time: Date): Assessment {
     s3,
     lastBackup:
       nodes
-        .flatMap(({ status }) => status.at("backup", "time").text ?? [])
+        .flatMap(({ status }) => status?.backup?.time ?? [])
         .sort()
         .at(-1) ?? null,
     events: eventsOf(nodes),
   };
-  return { overview, problems, quorums, brokenLinks };
+  return { overview, problems, quorums, brokenLinks, nodes, isS3Unknown };
 }
 
 export function plainQuorum(quorum: JudgedQuorum): Overview["quorums"][number] {
@@ -107,27 +116,32 @@ export function plainQuorum(quorum: JudgedQuorum): Overview["quorums"][number] {
 
 const NO_QUORUM: Verdict = { state: "unavailable", summary: "no quorum", problems: [] };
 
-const isShort = ({ available, members }: JudgedQuorum): boolean =>
-  available.length < members.length;
+const isShort = (quorum: JudgedQuorum): boolean => faultyIn(quorum).length > 0;
+const isUnsure = ({ unknown }: JudgedQuorum): boolean => unknown.length > 0;
 
 /** What its quorums say of a service. `hasFault`: something else degrades it. */
-function stateOf(quorums: readonly JudgedQuorum[], hasFault: boolean): State {
-  if (quorums.some(({ margin }) => margin < 0)) return "unavailable";
-  return hasFault || quorums.some(isShort) ? "degraded" : "healthy";
+function stateOf(
+  quorums: readonly JudgedQuorum[],
+  hasFault: boolean,
+  hasGap = false,
+): ServiceState {
+  if (quorums.some(isLost)) return "unavailable";
+  if (hasFault || quorums.some(isShort)) return "degraded";
+  return hasGap || quorums.some(isUnsure) ? "unknown" : "healthy";
 }
 
 const lostQuorums = (quorums: readonly JudgedQuorum[]): Problem[] =>
-  quorums
-    .filter(({ margin }) => margin < 0)
-    .map((quorum) => ({
-      check: "quorums",
-      node: null,
-      text: `${quorumText(quorum)}, so ${quorum.loss}`,
-      fix: quorumFix(quorum),
-    }));
+  quorums.filter(isLost).map((quorum) => ({
+    check: "quorums",
+    node: null,
+    text: `${quorumText(quorum)}, so ${quorum.loss}`,
+    fix: quorumFix(quorum),
+  }));
 
 /** Whether a member is missing that no quorum lists, such as one that awaits its replacement. */
 const lacksNode = ({ nodes }: Seen): boolean => nodes.some(({ isReached }) => !isReached);
+/** Any node may be the one that knows of a stalled log or of lost chunks. */
+const lacksReport = ({ nodes }: Seen): boolean => nodes.some(({ gap }) => gap !== null);
 
 function assessKv(seen: Seen, quorums: readonly JudgedQuorum[]): Verdict {
   const { nodes, leader, voters } = seen;
@@ -145,35 +159,33 @@ function assessKv(seen: Seen, quorums: readonly JudgedQuorum[]): Verdict {
   };
 }
 
-const logsOf = ({ nodes }: Seen): Reported[] =>
-  nodes.map(({ status }) => status.at("log")).filter(({ isPresent }) => isPresent);
+type LogReport = NonNullable<NodeStatus["log"]>;
+
+const logsOf = ({ nodes }: Seen): LogReport[] => nodes.flatMap(({ status }) => status?.log ?? []);
 
 /** The primary's, if it answered. A deposed primary may not know it yet. */
-function logStatusOf(seen: Seen): Reported {
+function logStatusOf(seen: Seen): LogReport | null {
   const logs = logsOf(seen);
-  const epochOf = (each: Reported): number => each.at("epoch").number ?? 0;
-  const newest = logs.filter((each) => epochOf(each) === Math.max(...logs.map(epochOf)));
-  return newest.find((each) => each.at("merge").isPresent) ?? newest[0] ?? NOTHING;
+  const newest = logs.filter(({ epoch }) => logs.every((other) => other.epoch <= epoch));
+  return newest.find(({ merge }) => merge !== undefined) ?? newest[0] ?? null;
 }
 
 function assessLog(
   seen: Seen,
-  log: Reported,
+  log: LogReport | null,
   quorums: readonly JudgedQuorum[],
 ): Verdict & { overview: LogOverview | null } {
   const { nodes, leader } = seen;
-  if (!log.isPresent)
+  if (log === null)
     return { state: "unavailable", summary: "no node has opened it", problems: [], overview: null };
-  const merge = log.at("merge");
-  const sizes = logsOf(seen).flatMap((each) => each.at("publishedSize").number ?? []);
+  const { origin, primary, backupquorum, orderSize, merge } = log;
+  const sizes = logsOf(seen).flatMap((each) => each.publishedSize ?? []);
   const publishedSize = sizes.length === 0 ? null : Math.max(...sizes);
-  const signedSize = merge.at("signedSize").number;
-  const primary = log.at("primary").text ?? "";
-  const backupquorum = log.at("backupquorum").number ?? 0;
+  const signedSize = merge?.signedSize ?? null;
   const secondaries = nodes.filter(({ roles }) => roles.includes("secondary")).map(({ id }) => id);
   const unusable = quorums
     .filter(({ name }) => name === LOG_PRIMARY || name === LOG_SECONDARIES)
-    .flatMap(({ members, available }) => members.filter((id) => !available.includes(id)));
+    .flatMap(faultyIn);
   const down = [...unusable, ...nodes.filter(({ isReached }) => !isReached).map(({ id }) => id)];
   const signing = signingOf({
     primary,
@@ -181,32 +193,27 @@ function assessLog(
     secondaries,
     down,
     hasQuorum: leader !== null,
-    needsInit: merge.isPresent && signedSize === null && publishedSize === null,
-    latch: merge.at("latch", "code").text,
-    isStalled: nodes.some((node) => node.isReached && isSet(node, "cairn_log_stalled")),
+    needsInit: merge !== undefined && signedSize === null && publishedSize === null,
+    latch: merge?.latch?.code ?? null,
+    isStalled: nodes.some((node) => node.isReached && isSet(node, METRICS.logStalled)),
   });
-  const positions = merge.at("positions").entries.map(([id, size]) => [id, size.number ?? 0]);
   const overview: LogOverview = {
-    origin: log.at("origin").text ?? "",
+    origin,
     primary,
     backupquorum,
-    signing: signing.state,
+    // Only the primary sees a latch, or that the log has no checkpoint.
+    signing: signing.state === "ok" && merge === undefined ? "unknown" : signing.state,
     publishedSize,
-    merge: merge.isPresent
-      ? {
-          orderSize: log.at("orderSize").number ?? 0,
-          quorumSize: merge.at("size").number ?? 0,
-          signedSize,
-          positions: Object.fromEntries(positions),
-        }
+    merge: merge
+      ? { orderSize, quorumSize: merge.size, signedSize, positions: merge.positions }
       : null,
   };
   const signed = `${counted(signedSize ?? publishedSize ?? 0, "entry", "entries")} signed`;
   const problems = lostQuorums(quorums.filter(({ name }) => name === LOG_STORAGE));
   const fix = 'see "When a witness fails" in docs/witnesses.md';
-  const failing = merge.at("witnesses").list.filter((each) => each.at("error").text !== null);
+  const failing = merge?.witnesses?.filter(({ error }) => error !== null) ?? [];
   for (const each of failing) {
-    const text = `the witness ${each.at("name").text} does not cosign: ${each.at("error").text}`;
+    const text = `the witness ${each.name} does not cosign: ${each.error}`;
     problems.push({ check: "log", node: null, text, fix });
   }
   if (signing.state !== "ok") {
@@ -219,7 +226,7 @@ function assessLog(
       overview,
     };
   }
-  const withheld = merge.at("withheld").text;
+  const withheld = merge?.withheld ?? null;
   if (withheld !== null) {
     const text = `the log cannot publish: ${withheld}`;
     return {
@@ -230,39 +237,29 @@ function assessLog(
     };
   }
   const upCount = secondaries.filter((id) => !down.includes(id)).length;
-  const isDamaged = nodes.some((node) => isSet(node, "cairn_damaged", '"log"'));
+  const isDamaged = nodes.some((node) => isSet(node, METRICS.damaged, "log"));
   return {
-    state: stateOf(quorums, down.length > 0 || isDamaged || failing.length > 0),
+    state: stateOf(quorums, down.length > 0 || isDamaged || failing.length > 0, lacksReport(seen)),
     summary: `${signed}, primary ${primary}, ${upCount} of ${secondaries.length} secondaries up`,
     problems,
     overview,
   };
 }
 
-function volumesOf(volumes: Reported): VolumeOverview[] {
-  const mirrorOf = (mirror: Reported): VolumeOverview["mirrors"][number] => ({
-    node: mirror.at("node").text ?? "",
-    state: mirror.at("state").text ?? "",
-    reason: mirror.at("reason").text,
-    resync:
-      mirror.at("state").text === "resyncing"
-        ? {
-            changedBytes: mirror.at("resync", "changedBytes").number ?? 0,
-            sentBytes: mirror.at("resync", "sentBytes").number ?? 0,
-          }
-        : null,
-  });
+function volumesOf(volumes: readonly VolumeAnswer[]): VolumeOverview[] {
   const rank = ({ state }: VolumeOverview): number => ["degraded", "ok"].indexOf(state);
-  return volumes.list
-    .map((volume) => ({
-      name: volume.at("name").text ?? "",
-      state: volume.at("state").text ?? "",
-      reason: volume.at("reason").text,
-      sizeBytes: volume.at("sizeBytes").number ?? 0,
-      allocatedBytes: volume.at("allocatedBytes").number,
-      owner: volume.at("owner").text ?? "",
-      writeQuorum: volume.at("writeQuorum").number ?? 0,
-      mirrors: volume.at("mirrors").list.map(mirrorOf),
+  return volumes
+    .map(({ name, state, reason, sizeBytes, allocatedBytes, owner, writeQuorum, mirrors }) => ({
+      ...{ name, state, reason, sizeBytes, allocatedBytes, owner, writeQuorum },
+      mirrors: mirrors.map(({ node, state, reason, resync }) => {
+        const { changedBytes = 0, sentBytes = 0 } = resync ?? {};
+        return {
+          node,
+          state,
+          reason,
+          resync: state === "resyncing" ? { changedBytes, sentBytes } : null,
+        };
+      }),
     }))
     .sort((a, b) => rank(a) - rank(b));
 }
@@ -279,7 +276,7 @@ function assessVolumes(
   };
   if (volumes === null) {
     const problems = [problem("no node could list the volumes")];
-    return { state: "degraded", summary: "unknown", problems };
+    return { state: "unknown", summary: "unknown", problems };
   }
   const unhealthy = volumes.filter(({ state }) => state !== "ok");
   const problems = unhealthy.slice(0, VOLUME_PROBLEMS_MAX).map((volume) => {
@@ -297,10 +294,10 @@ function assessVolumes(
     ({ name }) => !unhealthy.some((each) => name === `volume ${each.name}`),
   );
   problems.push(...lostQuorums(unnoticed).slice(0, VOLUME_PROBLEMS_MAX));
-  const isSuspended = quorums.length > 0 && quorums.every(({ margin }) => margin < 0);
+  const isSuspended = quorums.length > 0 && quorums.every(isLost);
   const isDegraded = unhealthy.length > 0 || quorums.some(isShort);
   return {
-    state: isSuspended ? "unavailable" : isDegraded ? "degraded" : "healthy",
+    state: isSuspended ? "unavailable" : isDegraded ? "degraded" : stateOf(quorums, false),
     summary: [
       counted(volumes.length, "volume"),
       ...states.filter(([state]) => state !== "ok").map(([state, all]) => `${all.length} ${state}`),
@@ -309,19 +306,19 @@ function assessVolumes(
   };
 }
 
-function s3Of({ nodes }: Seen, s3: Reported, now: Date): S3Overview | null {
-  if (!s3.at("buckets").isPresent) return null;
-  const perNode = (name: string): number[] =>
-    nodes.map(({ metrics }) => metricSum(metrics, name) ?? 0);
+function s3Of({ nodes }: Seen, s3: S3Counts, now: Date): S3Overview {
+  const { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs } = s3;
+  const perNode = (name: MetricName): number[] =>
+    nodes.flatMap(({ metrics }) => metricSum(metrics, name) ?? []);
   return {
-    buckets: s3.at("buckets").number ?? 0,
-    uploads: s3.at("uploads").number ?? 0,
-    underReplicated: s3.at("underReplicated").number ?? 0,
-    missingCopies: perNode("cairn_chunk_copies_missing").reduce((sum, each) => sum + each, 0),
+    buckets,
+    uploads,
+    underReplicated,
+    missingCopies: perNode(METRICS.chunkCopiesMissing).reduce((sum, each) => sum + each, 0),
     // Several nodes find the same chunks lost.
-    lostChunks: Math.max(0, ...perNode("cairn_chunks_lost")),
-    auditBacklog: s3.at("auditBacklog").number ?? 0,
-    auditWaitMs: Math.max(0, now.getTime() - (s3.at("auditWaitsSinceMs").number ?? now.getTime())),
+    lostChunks: Math.max(0, ...perNode(METRICS.chunksLost)),
+    auditBacklog,
+    auditWaitMs: Math.max(0, now.getTime() - (auditWaitsSinceMs ?? now.getTime())),
   };
 }
 
@@ -330,10 +327,12 @@ function secretProblems({ nodes }: Seen): Problem[] {
   const problems: Problem[] = [];
   const add = (node: string | null, text: string, fix: string): void =>
     void problems.push({ check: "s3", node, text, fix });
-  const secrets = nodes.map(({ id, status }) => ({ id, secret: status.at("secret") }));
+  const secrets = nodes.flatMap(({ id, status }) =>
+    status?.secret ? { id, secret: status.secret } : [],
+  );
   for (const { id, secret } of secrets) {
-    const count = secret.at("unreadableKeys").number ?? 0;
-    if (secret.at("isWrong").isTrue)
+    const count = secret.unreadableKeys;
+    if (secret.isWrong)
       add(
         id,
         `node ${id} has the wrong cluster.secret, and serves no S3`,
@@ -347,10 +346,8 @@ function secretProblems({ nodes }: Seen): Problem[] {
       );
   }
   // Until the store names the right one, the nodes can only be compared.
-  const alone = secrets.filter(
-    ({ secret }) => secret.at("id").text !== null && !secret.at("isAgreed").isTrue,
-  );
-  const groups = [...Map.groupBy(alone, ({ secret }) => secret.at("id").text).values()];
+  const alone = secrets.filter(({ secret }) => secret.id !== null && !secret.isAgreed);
+  const groups = [...Map.groupBy(alone, ({ secret }) => secret.id).values()];
   const names = groups.map((group) => group.map(({ id }) => id).join(", "));
   if (groups.length > 1)
     add(
@@ -363,7 +360,12 @@ function secretProblems({ nodes }: Seen): Problem[] {
 
 const AUDIT_WAIT_MS_MAX = 60_000;
 
-function assessS3(seen: Seen, s3: S3Overview | null, quorums: readonly JudgedQuorum[]): Verdict {
+function assessS3(
+  seen: Seen,
+  s3: S3Overview | null,
+  isUnknown: boolean,
+  quorums: readonly JudgedQuorum[],
+): Verdict {
   if (seen.leader === null) return NO_QUORUM;
   const { lostChunks = 0, missingCopies = 0, underReplicated = 0 } = s3 ?? {};
   const { auditBacklog = 0, auditWaitMs = 0 } = s3 ?? {};
@@ -386,9 +388,15 @@ function assessS3(seen: Seen, s3: S3Overview | null, quorums: readonly JudgedQuo
       `S3 has ${unlogged}, the oldest for ${counted(Math.floor(auditWaitMs / 60_000), "minute")}`,
       "make the log publish again: see `cairn merge status`",
     );
+  const state = stateOf(
+    quorums,
+    problems.length > 0 || lacksNode(seen),
+    isUnknown || lacksReport(seen),
+  );
+  if (isUnknown) add("no node could count the buckets and chunks of S3", "see `cairn s3 status`");
   const gateways = seen.nodes.filter((node) => node.s3?.isServing === true).length;
   return {
-    state: stateOf(quorums, problems.length > 0 || lacksNode(seen)),
+    state,
     summary: [
       ...(s3 === null ? [] : [counted(s3.buckets, "bucket")]),
       `${counted(gateways, "gateway")} serving`,
@@ -402,12 +410,7 @@ function assessS3(seen: Seen, s3: S3Overview | null, quorums: readonly JudgedQuo
 function eventsOf(nodes: readonly SeenNode[]): EventOverview[] {
   return nodes
     .flatMap(({ id, events }) =>
-      events.at("events").list.map((event) => ({
-        time: event.at("time").text ?? "",
-        node: id,
-        level: event.at("level").text ?? "",
-        text: event.at("text").text ?? "",
-      })),
+      events.map(({ time, level, text }) => ({ time, node: id, level, text })),
     )
     .sort((a, b) => (a.time < b.time ? -1 : a.time > b.time ? 1 : 0))
     .slice(-EVENTS_MAX);

@@ -2,13 +2,19 @@
  * The first part of the health model (docs/monitoring.md): the state of each node, whether the
  * others reach it, and its own problems. Pure.
  */
+
+import { type NodeStatus, releaseOf } from "../admin/answers.ts";
 import { shellWord, sizeText } from "../base/text.ts";
+import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
 import { type NodeOverview, type Problem, REQUEST_SERVICES } from "./overview.ts";
-import { metricSum, NOTHING, type Reported } from "./reported.ts";
 import { isRefusal, type NodeReport } from "./reports.ts";
 
 /** A node, with what it reported. The report is empty if it did not answer. */
-export type SeenNode = NodeOverview & Pick<NodeReport, "status" | "metrics" | "events">;
+export type SeenNode = NodeOverview &
+  Pick<NodeReport, "status" | "metrics" | "events"> & {
+    /** What is not known about it, or null. With a gap, nothing relies on the node. */
+    readonly gap: string | null;
+  };
 
 export type Seen = {
   readonly cluster: string | null;
@@ -26,70 +32,95 @@ export type Seen = {
 const INODES_MIN = 100;
 const INODES_SHARE_MIN = 0.01;
 
+/** The metrics that tell of faults, by the release that added them. */
+const FAULT_METRICS: readonly (readonly MetricName[])[] = [
+  [METRICS.diskLow],
+  [METRICS.damaged, METRICS.logStalled],
+  [
+    METRICS.diskStalled,
+    METRICS.diskFull,
+    METRICS.diskSizeBytes,
+    METRICS.diskInodes,
+    METRICS.diskFreeInodes,
+    METRICS.chunkStoreFull,
+    METRICS.chunksLost,
+    METRICS.chunkCopiesMissing,
+  ],
+];
+
 export function seenIn(reports: readonly NodeReport[]): Seen {
   const witness = witnessOf(reports);
-  const cluster = witness.at("cluster").text;
-  const paxos = witness.at("paxos");
-  const leader = hasQuorum(witness) ? paxos.at("leader").text : null;
-  const answerOf = (id: string | null): NodeReport | undefined =>
-    reports.find((each) => each.id === id && each.status.isPresent);
-  // A release without `/peers` may not know the ping either.
-  const isBroken = (from: string | null, to: string): boolean =>
-    answerOf(to)?.peers.isPresent !== false &&
-    answerOf(from)?.peers.at("unreached").texts.includes(to) === true;
-  const nodes = witness.at("members").list.map((member): SeenNode => {
-    const id = member.at("id").text ?? "";
-    const answer = answerOf(id);
-    const isHeard = leader !== null && hears(paxos, id);
-    const facts =
-      answer === undefined
-        ? absentNode(
-            reports.find((each) => each.id === id),
-            isHeard,
-          )
-        : answeringNode(answer);
-    const { status, metrics, events } = answer ?? { status: NOTHING, metrics: "", events: NOTHING };
+  const paxos = witness?.paxos ?? null;
+  const leader = witness !== null && hasQuorum(witness) ? (paxos?.leader ?? null) : null;
+  const reportOf = (id: string | undefined): NodeReport | undefined =>
+    reports.find((each) => each.id === id && each.status !== null) ??
+    reports.find((each) => each.id === id);
+  const isBroken = (from: string | undefined, to: string): boolean => {
+    const status = reportOf(to)?.status;
+    // A release without `/peers` may not know the ping either.
+    const knowsPing = status == null || releaseOf(status) >= 3;
+    return knowsPing && reportOf(from)?.unreached?.includes(to) === true;
+  };
+  const nodes = (witness?.members ?? []).map(({ id, roles }): SeenNode => {
+    const report = reportOf(id);
+    const { status = null, metrics = "", events = [] } = report ?? {};
+    const isHeard = leader !== null && paxos !== null && hears(paxos, id);
+    const facts = report && status ? answeringNode(report, status) : absentNode(report, isHeard);
+    const lacksQuorum = status?.missing.some(({ step }) => step === "quorum") === true;
     const isReached =
       leader === null
-        ? facts.state !== "down" && !isBroken(witness.at("id").text, id)
-        : isHeard && !lacksQuorum(status) && !isBroken(id, leader);
-    return { id, roles: member.at("roles").texts, isReached, ...facts, status, metrics, events };
+        ? facts.state !== "down" && !isBroken(witness?.id, id)
+        : isHeard && !lacksQuorum && !isBroken(id, leader);
+    const gap = report && status ? gapIn(report, status) : "it gives no report";
+    return { id, roles, isReached, ...facts, status, metrics, events, gap };
   });
   const reached = nodes.filter(({ isReached }) => isReached).map(({ id }) => id);
   return {
-    cluster,
+    cluster: witness?.cluster ?? null,
     leader,
     nodes,
-    voters: paxos.at("members").isPresent ? paxos.at("members").texts : nodes.map(({ id }) => id),
-    leaving: paxos.at("leaving").texts,
+    voters: paxos?.members ?? nodes.map(({ id }) => id),
+    leaving: paxos?.leaving ?? [],
     brokenLinks: reached.flatMap((from) =>
       reached.filter((to) => isBroken(from, to)).map((to) => ({ from, to })),
     ),
   };
 }
 
+/** What a node leaves out that its release reports. A damaged log is reported as damage instead. */
+function gapIn({ metrics, unreached }: NodeReport, status: NodeStatus): string | null {
+  const { id, paxos, log, damage = [] } = status;
+  const release = releaseOf(status);
+  const expected = FAULT_METRICS.slice(0, release).flat();
+  const lacking = [
+    ...(paxos === null ? ["its store"] : []),
+    ...(log === null && !damage.some(({ part }) => part === "log") ? ["its log"] : []),
+    ...(log?.primary === id && log.merge === undefined ? ["the merge"] : []),
+    ...(release >= 3 && unreached === null ? ["its links"] : []),
+    ...expected.filter((name) => metricSum(metrics, name) === null),
+  ];
+  return lacking.length === 0 ? null : `it does not report ${lacking.join(", ")}`;
+}
+
 /**
  * Only a member of Paxos can be silent. A config also lists nodes that are invited, or that await
  * replacement after a recovery. Release 0.1.0 does not report the members.
  */
-const hears = (paxos: Reported, id: string): boolean =>
-  !paxos.at("silent").texts.includes(id) &&
-  (!paxos.at("members").isPresent ||
-    [...paxos.at("members").texts, ...paxos.at("nonVoters").texts].includes(id));
-
-const lacksQuorum = (status: Reported): boolean =>
-  status.at("missing").list.some((each) => each.at("step").text === "quorum");
+const hears = (
+  { silent, members, nonVoters = [] }: NonNullable<NodeStatus["paxos"]>,
+  id: string,
+): boolean =>
+  !silent.includes(id) && (members === undefined || [...members, ...nonVoters].includes(id));
 
 /** A node may wait for the S3 secret and still have a quorum. */
-const hasQuorum = (status: Reported): boolean =>
-  status.at("paxos", "leader").isPresent &&
-  status.at("missing").list.every((each) => each.at("step").text === "secret");
+const hasQuorum = ({ paxos, missing }: NodeStatus): boolean =>
+  paxos?.leader != null && missing.every(({ step }) => step === "secret");
 
 /** The status whose view of the cluster counts: the leader's, or else that of one of its followers. */
-function witnessOf(reports: readonly NodeReport[]): Reported {
-  const statuses = reports.map(({ status }) => status).filter(({ isPresent }) => isPresent);
-  const leading = statuses.find((status) => status.at("paxos", "isSettledLeader").isTrue);
-  return [leading ?? NOTHING, ...statuses].find(hasQuorum) ?? statuses[0] ?? NOTHING;
+function witnessOf(reports: readonly NodeReport[]): NodeStatus | null {
+  const statuses = reports.flatMap(({ status }) => status ?? []);
+  const leading = statuses.find(({ paxos }) => paxos?.isSettledLeader) ?? [];
+  return [leading, ...statuses].flat().find(hasQuorum) ?? statuses[0] ?? null;
 }
 
 type NodeFacts = Omit<NodeOverview, "id" | "roles" | "isReached">;
@@ -106,58 +137,54 @@ function absentNode(report: NodeReport | undefined, isHeard: boolean): NodeFacts
   return { state: isHeard || isRefusal(report.error) ? "unreachable" : "down", detail, ...rest };
 }
 
-function answeringNode({ admin, status, metrics }: NodeReport): NodeFacts {
-  const missing = status.at("missing").list;
-  const sync = missing.find((each) => each.at("step").text === "sync");
-  const isReady = status.at("ready").isTrue;
-  const sum = (name: string, labels?: string): number => metricSum(metrics, name, labels) ?? 0;
-  const totalBytes = metricSum(metrics, "cairn_disk_size_bytes");
+function answeringNode({ admin, metrics }: NodeReport, status: NodeStatus): NodeFacts {
+  const { ready, missing, version, uptimeMs } = status;
+  const sync = missing.find(({ step }) => step === "sync");
+  const sum = (name: Parameters<typeof metricSum>[1], label?: string): number =>
+    metricSum(metrics, name, label) ?? 0;
+  const totalBytes = metricSum(metrics, METRICS.diskSizeBytes);
   const requests = REQUEST_SERVICES.map((service) => [
     service,
     {
-      count: sum("cairn_request_duration_seconds_count", `"${service}"`),
-      failed: sum("cairn_request_errors_total", `"${service}"`),
-      seconds: sum("cairn_request_duration_seconds_sum", `"${service}"`),
+      count: sum(`${METRICS.requestSeconds}_count`, service),
+      failed: sum(METRICS.requestErrors, service),
+      seconds: sum(`${METRICS.requestSeconds}_sum`, service),
     },
   ]);
   return {
-    state: isReady ? "ready" : sync === undefined ? "waiting" : "syncing",
-    detail: isReady ? null : missing.map((each) => each.at("detail").text).join("; "),
+    state: ready ? "ready" : sync === undefined ? "waiting" : "syncing",
+    detail: ready ? null : missing.map(({ detail }) => detail).join("; "),
     admin,
-    version: status.at("version").text,
-    uptimeMs: status.at("uptimeMs").number,
-    applied: status.at("paxos", "applied").number,
-    logSize: status.at("log", "verifiedSize").number,
-    sync:
-      sync === undefined
-        ? null
-        : { percent: sync.at("percent").number ?? 0, etaMs: sync.at("etaMs").number },
+    version,
+    uptimeMs,
+    applied: status.paxos?.applied ?? null,
+    logSize: status.log?.verifiedSize ?? null,
+    sync: sync === undefined ? null : { percent: sync.percent, etaMs: sync.etaMs },
     disk:
       totalBytes === null
         ? null
         : {
-            freeBytes: sum("cairn_disk_free_bytes"),
+            freeBytes: sum(METRICS.diskFreeBytes),
             totalBytes,
-            freeInodes: sum("cairn_disk_free_inodes"),
-            totalInodes: sum("cairn_disk_inodes"),
+            freeInodes: sum(METRICS.diskFreeInodes),
+            totalInodes: sum(METRICS.diskInodes),
           },
-    certificateExpires: status.at("security", "certificateExpires").text,
+    certificateExpires: status.security?.certificateExpires ?? null,
     requests: Object.fromEntries(requests),
     s3: {
-      isServing:
-        isReady && sum("cairn_s3_listening") === 1 && !status.at("secret", "isWrong").isTrue,
-      requests: sum("cairn_s3_requests_total"),
-      failedRequests: sum("cairn_s3_requests_total", 'status="5'),
-      writtenBytes: sum("cairn_chunk_io_bytes_total", '"written"'),
-      readBytes: sum("cairn_chunk_io_bytes_total", '"read"'),
-      garbageBytes: metricSum(metrics, "cairn_chunk_bytes", '"waiting"'),
+      isServing: ready && sum(METRICS.s3Listening) === 1 && status.secret?.isWrong !== true,
+      requests: sum(METRICS.s3Requests),
+      failedRequests: sum(METRICS.s3Requests, "5"), // no operation's name begins with a digit
+      writtenBytes: sum(METRICS.chunkIoBytes, "written"),
+      readBytes: sum(METRICS.chunkIoBytes, "read"),
+      garbageBytes: metricSum(metrics, METRICS.chunkBytes, "waiting"),
     },
   };
 }
 
-/** Whether a gauge of the node is 1. */
-export const isSet = ({ metrics }: SeenNode, name: string, labels?: string): boolean =>
-  metricSum(metrics, name, labels) === 1;
+/** Whether a gauge of the node is 1. One that is missing is a gap, if its release has it. */
+export const isSet = ({ metrics }: SeenNode, name: MetricName, label?: string): boolean =>
+  metricSum(metrics, name, label) === 1;
 
 /** A file system that has no fixed number of inodes reports 0 of 0. */
 export const hasNoInodes = ({ disk }: SeenNode): boolean =>
@@ -166,13 +193,20 @@ export const hasNoInodes = ({ disk }: SeenNode): boolean =>
 const FIREWALL_FIX = "run `cairn doctor`, and check the peer addresses and firewalls between them";
 
 export function nodeProblems({ nodes, leader, leaving, brokenLinks }: Seen, time: Date): Problem[] {
-  const states = nodes.flatMap(({ id: node, state, detail, isReached, status }): Problem[] => {
+  const states = nodes.flatMap(({ id: node, state, detail, isReached, status, gap }): Problem[] => {
     if (detail !== null) {
       const text = `node ${node} is ${state}: ${detail}`;
-      const fix = status.isPresent
-        ? "deal with the other findings first, then follow it with `cairn status --watch`"
-        : "start it, or check the way to its admin port";
-      return [{ check: status.isPresent ? "health" : "reachability", node, text, fix }];
+      const fix =
+        status !== null
+          ? "deal with the other findings first, then follow it with `cairn status --watch`"
+          : "start it, or check the way to its admin port";
+      return [{ check: status !== null ? "health" : "reachability", node, text, fix }];
+    }
+    if (isReached && gap !== null) {
+      const text = `the state of node ${node} is unknown: ${state === "up" ? "it was not asked" : gap}`;
+      const fix =
+        state === "up" ? "add its address to --cluster" : "if that lasts, read its event log";
+      return [{ check: "health", node, text, fix }];
     }
     if (isReached || leader === null) return [];
     const text = `node ${node} is cut off: it and the leader, ${leader}, do not reach each other both ways`;
@@ -196,25 +230,23 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
   const problems: Problem[] = [];
   const add = (check: Problem["check"], text: string, fix: string): void =>
     void problems.push({ check, node, text, fix });
-  for (const damage of status.at("damage").list) {
-    const next = damage.at("isRepairing").isTrue
-      ? "it is being repaired"
-      : `run \`${damage.at("repair").text}\``;
-    const text = `the ${damage.at("part").text} of node ${node} is damaged: ${damage.at("detail").text}; ${next}`;
+  for (const { part, detail, repair, isRepairing } of status?.damage ?? []) {
+    const next = isRepairing ? "it is being repaired" : `run \`${repair}\``;
+    const text = `the ${part} of node ${node} is damaged: ${detail}; ${next}`;
     add("health", text, `${next}; check its disk`);
   }
-  const voteless = status.at("paxos", "voteless").text;
-  if (voteless !== null && status.at("ready").isTrue) {
+  const voteless = status?.paxos?.voteless ?? null;
+  if (voteless !== null && status?.ready) {
     const text = `node ${node} has no vote: ${voteless}; see \`cairn node replace\``;
     add("health", text, "see Recovery in docs/operations.md");
   }
-  if (isSet(seen, "cairn_disk_stalled"))
+  if (isSet(seen, METRICS.diskStalled))
     add(
       "disk",
       `the disk of node ${node} is stalled: writes to its store do not finish`,
       "check the disk and the kernel's log, or wait for `cairn store compact` if that is running",
     );
-  if (isSet(seen, "cairn_disk_low")) {
+  if (isSet(seen, METRICS.diskLow)) {
     const free = disk && ` (${sizeText(disk.freeBytes)} of ${sizeText(disk.totalBytes)} free)`;
     add(
       "disk",

@@ -4,6 +4,8 @@
  */
 
 export type State = "healthy" | "degraded" | "unavailable";
+/** `unknown`: nothing is known to be wrong with it, but a report on it is missing. */
+export type ServiceState = State | "unknown";
 export type Service = "kv" | "log" | "volumes" | "s3";
 
 /** The services whose requests are counted and timed. */
@@ -33,9 +35,10 @@ export type Problem = {
 export type Quorum = {
   readonly name: string;
   readonly members: readonly string[];
+  /** Those that are known to work. */
   readonly available: readonly string[];
   readonly needed: number;
-  /** How many more nodes it can lose. Below 0, the service is stopped. */
+  /** How many more nodes it is known to be able to lose. Below 0, the service is stopped or unknown. */
   readonly margin: number;
 };
 
@@ -46,7 +49,9 @@ export type Overview = {
   readonly time: string;
   readonly cluster: string | null;
   readonly leader: string | null;
-  readonly services: Readonly<Record<Service, { readonly state: State; readonly summary: string }>>;
+  readonly services: Readonly<
+    Record<Service, { readonly state: ServiceState; readonly summary: string }>
+  >;
   readonly problems: readonly string[];
   readonly nodes: readonly NodeOverview[];
   /** Of Paxos, the log and S3. */
@@ -108,7 +113,7 @@ export type LogOverview = {
   readonly origin: string;
   readonly primary: string;
   readonly backupquorum: number;
-  readonly signing: "ok" | "needs-init" | "blocked";
+  readonly signing: "ok" | "needs-init" | "blocked" | "unknown";
   readonly publishedSize: number | null;
   /** As the primary reports it; null if it did not answer. */
   readonly merge: {

@@ -1,11 +1,14 @@
 /**
  * The second part of the health model (docs/monitoring.md): which nodes each service needs, and how
- * many more it can lose. A node counts only if the others reach it and its disk works. Pure.
+ * many more it can lose. A node counts only if the others reach it, its report is complete and
+ * its disk works. Pure.
  */
+
+import type { NodeStatus } from "../admin/answers.ts";
 import { majorityAmong } from "../base/majority.ts";
+import { METRICS } from "../http/metrics.ts";
 import { hasNoInodes, isSet, type Seen, type SeenNode } from "./members.ts";
 import type { Quorum, Service, VolumeOverview } from "./overview.ts";
-import type { Reported } from "./reported.ts";
 
 /** Copies of an S3 chunk before a PUT succeeds (s3/chunks/placement.ts). */
 const S3_COPY_COUNT = 2;
@@ -16,6 +19,8 @@ export const LOG_STORAGE = "log storage";
 
 export type JudgedQuorum = Quorum & {
   readonly service: Service;
+  /** Members that are neither available nor known to have a fault. */
+  readonly unknown: readonly string[];
   /** What stops without it. */
   readonly loss: string;
   /** What to do if it lacks a margin even with all of its members. */
@@ -25,26 +30,32 @@ export type JudgedQuorum = Quorum & {
 /** `log` is the log's status on the node that knows it best. Empty if no node answered. */
 export function quorumsOf(
   { nodes, voters, leaving, brokenLinks }: Seen,
-  log: Reported,
+  log: NodeStatus["log"],
   volumes: readonly VolumeOverview[],
 ): JudgedQuorum[] {
   if (nodes.length === 0) return [];
-  const usable = nodes.filter((node) => node.isReached && !isSet(node, "cairn_disk_stalled"));
+  const usable = nodes.filter((node) => node.isReached && !isSet(node, METRICS.diskStalled));
   const judge = (
     rest: Pick<JudgedQuorum, "name" | "service" | "loss" | "grow">,
     members: readonly string[],
     needed: number,
     works: (node: SeenNode) => boolean,
   ): JudgedQuorum => {
-    const available = members.filter((id) => usable.some((node) => node.id === id && works(node)));
-    return { ...rest, members, available, needed, margin: available.length - needed };
+    const sound = usable.filter(works);
+    const having = (hasGap: boolean): string[] =>
+      members.filter((id) =>
+        sound.some((node) => node.id === id && (node.gap !== null) === hasGap),
+      );
+    const available = having(false);
+    const margin = available.length - needed;
+    return { ...rest, members, available, unknown: having(true), needed, margin };
   };
   const withRole = (role: string): string[] =>
     nodes.filter(({ roles }) => roles.includes(role)).map(({ id }) => id);
-  const primary = log.at("primary").text;
-  const hasS3 = nodes.some(({ status }) => status.at("security", "listen", "s3").isPresent);
+  const primary = log?.primary ?? null;
+  const hasS3 = nodes.some(({ status }) => status?.security?.listen.s3 != null);
   const stores = nodes
-    .filter(({ id, status }) => voters.includes(id) || status.at("paxos", "isMember").isTrue)
+    .filter(({ id, status }) => voters.includes(id) || status?.paxos?.isMember)
     .map(({ id }) => id)
     .filter((id) => !leaving.includes(id));
   const grow = "add a member with `cairn node add`";
@@ -67,23 +78,23 @@ export function quorumsOf(
     judge(
       ofLog(LOG_SECONDARIES, unsigned, "secondary"),
       withRole("secondary"),
-      log.at("backupquorum").number ?? 0,
+      log?.backupquorum ?? 0,
       (node) =>
-        !isSet(node, "cairn_damaged", '"log"') &&
-        !isSet(node, "cairn_disk_full") &&
+        !isSet(node, METRICS.damaged, "log") &&
+        !isSet(node, METRICS.diskFull) &&
         !brokenLinks.some(({ from, to }) => from === primary && to === node.id),
     ),
     judge(
       ofLog(LOG_STORAGE, "no entry gets a receipt", "storage"),
       withRole("storage"),
-      log.at("storagequorum").number ?? 0,
-      (node) => !isSet(node, "cairn_disk_low"),
+      log?.storagequorum ?? 0,
+      (node) => !isSet(node, METRICS.diskLow),
     ),
     judge(
       { name: "S3", service: "s3", loss: "no object can be stored", grow },
       stores,
       hasS3 ? Math.min(S3_COPY_COUNT, stores.length) : 0,
-      (node) => !isSet(node, "cairn_chunk_store_full") && !hasNoInodes(node),
+      (node) => !isSet(node, METRICS.chunkStoreFull) && !hasNoInodes(node),
     ),
     ...volumes.map(({ name, state, writeQuorum, mirrors }) =>
       judge(
@@ -98,7 +109,7 @@ export function quorumsOf(
         // The map may call a mirror clean whose blocks are gone. The volume is then suspended.
         (node) =>
           state !== "suspended" &&
-          !isSet(node, "cairn_disk_full") &&
+          !isSet(node, METRICS.diskFull) &&
           mirrors.some((each) => each.node === node.id && each.state === "clean" && !each.reason),
       ),
     ),
@@ -106,14 +117,21 @@ export function quorumsOf(
 }
 
 function votes(node: SeenNode): boolean {
-  const paxos = node.status.at("paxos");
+  const paxos = node.status?.paxos;
   return (
-    !paxos.at("voteless").isPresent &&
-    paxos.at("phase").text !== "syncing" &&
-    !paxos.at("isFull").isTrue &&
-    !isSet(node, "cairn_disk_full")
+    paxos?.voteless == null &&
+    paxos?.phase !== "syncing" &&
+    !paxos?.isFull &&
+    !isSet(node, METRICS.diskFull)
   );
 }
+
+/** It lacks members even if all that are unknown work. */
+export const isLost = ({ margin, unknown }: JudgedQuorum): boolean => margin + unknown.length < 0;
+
+/** The members that are known not to work. */
+export const faultyIn = ({ members, available, unknown }: JudgedQuorum): string[] =>
+  members.filter((id) => !available.includes(id) && !unknown.includes(id));
 
 export const quorumText = ({ name, members, available, needed }: Quorum): string =>
   `${name}: ${available.length} of ${members.length} available and ${needed} needed`;

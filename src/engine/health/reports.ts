@@ -1,26 +1,33 @@
 /**
- * What the nodes said about themselves: the input of the health model (docs/monitoring.md).
+ * What the nodes said about themselves: the input of the health model (docs/monitoring.md). Null
+ * stands for a report that did not arrive, or that was incomplete.
  */
+import type { NodeStatus, VolumeAnswer } from "../admin/answers.ts";
+import type { AnswerTo } from "../admin/table.ts";
 import type { EngineError } from "../base/errors.ts";
-import type { Reported } from "./reported.ts";
 
 export type NodeReport = {
   readonly id: string;
   readonly admin: string;
-  /** Why `/status` failed. The other fields are then empty. */
+  /** Why `/status` or `/metrics` failed. The other fields are then empty. */
   readonly error: EngineError | null;
-  readonly status: Reported;
+  readonly status: NodeStatus | null;
+  /** Prometheus text. */
   readonly metrics: string;
-  readonly events: Reported;
-  /** Whom it cannot reach. Empty for an older release. */
-  readonly peers: Reported;
+  readonly events: AnswerTo<"GET /events">["events"];
+  /** Whom it cannot reach. Releases before 0.3.0 do not tell. */
+  readonly unreached: readonly string[] | null;
 };
+
+export type S3Counts = Readonly<
+  Record<"buckets" | "uploads" | "underReplicated" | "auditBacklog", number>
+> & { readonly auditWaitsSinceMs: number | null; readonly isGcHeld: boolean };
 
 export type Gathered = {
   readonly reports: readonly NodeReport[];
-  /** `/volumes` and `/s3/status` of one ready node. */
-  readonly volumes: Reported;
-  readonly s3: Reported;
+  /** These two come from one ready node. Release 0.1.0 has no volumes, and no S3. */
+  readonly volumes: readonly VolumeAnswer[] | null;
+  readonly s3: S3Counts | "none" | null;
 };
 
 /** The node runs, but the caller's token or trusted certificates do not fit it. */

@@ -17,45 +17,35 @@ export type AdminAccess = {
   readonly hosts: readonly string[];
 };
 
-export type Caller = "admin" | "reader" | "submitter" | "anonymous";
-type Asking = Pick<HttpRequest, "method" | "header">;
+/** Who may call a route besides the administrator. Each of the first three includes the later ones. */
+export type Audience = "anyone" | "submitter" | "reader" | "application";
+type Caller = "admin" | "reader" | "submitter" | "anonymous";
+type Asking = Pick<HttpRequest, "header">;
 
-/** What the read token may GET. None of these returns a stored value or a secret. */
-const READ_PATHS = new Set([
-  "/health",
-  "/status",
-  "/metrics",
-  "/members",
-  "/overview",
-  "/overview/metrics",
-  "/peers",
-  "/events",
-  "/doctor",
-  "/volumes",
-  "/s3/status",
-]);
-const VOLUME_STATUS = /^\/volumes\/[^/]+$/;
 const LOOPBACK_HOSTS = ["localhost", "127.0.0.1", "[::1]"];
 
-/** Who asks. Throws NOT_ALLOWED unless that caller may make this request. */
-export function admitCaller(request: Asking, path: string, access: AdminAccess): Caller {
+/** Who asks. Throws NOT_ALLOWED unless that caller is in the audience of the route. */
+export function admitCaller(
+  request: Asking,
+  who: Audience | undefined,
+  access: AdminAccess,
+): Caller {
   if (access.token === null) {
     mustBeLocal(request, access.hosts);
     return "admin";
   }
   const given = bearerOf(request);
   if (isToken(given, access.token, access.old?.token)) return "admin";
-  const isRead = request.method === "GET" || request.method === "HEAD";
   if (given === null) {
-    if (isRead && path === "/health") return "anonymous";
+    if (who === "anyone") return "anonymous";
     throw refusal("the admin port requires `Authorization: Bearer` with the node's token");
   }
   if (isToken(given, access.readToken, access.old?.readToken)) {
-    if (isRead && (READ_PATHS.has(path) || VOLUME_STATUS.test(path))) return "reader";
+    if (who === "anyone" || who === "submitter" || who === "reader") return "reader";
     throw refusal("this token allows only status and metrics: use the admin token");
   }
   if (isToken(given, access.logToken, access.old?.logToken)) {
-    if (isRead && (path === "/health" || path === "/status")) return "submitter";
+    if (who === "anyone" || who === "submitter") return "submitter";
     throw refusal("this token allows only adding log entries: use the admin token");
   }
   throw refusal("the token is wrong");

@@ -15,6 +15,39 @@ export type Metric = {
   }[];
 };
 
+/** The metrics that the health model reads, also from nodes of older releases. */
+export const METRICS = {
+  damaged: "cairn_damaged",
+  diskLow: "cairn_disk_low",
+  diskFull: "cairn_disk_full",
+  diskStalled: "cairn_disk_stalled",
+  diskFreeBytes: "cairn_disk_free_bytes",
+  diskSizeBytes: "cairn_disk_size_bytes",
+  diskFreeInodes: "cairn_disk_free_inodes",
+  diskInodes: "cairn_disk_inodes",
+  logStalled: "cairn_log_stalled",
+  requestSeconds: "cairn_request_duration_seconds",
+  requestErrors: "cairn_request_errors_total",
+  s3Listening: "cairn_s3_listening",
+  s3Requests: "cairn_s3_requests_total",
+  chunkIoBytes: "cairn_chunk_io_bytes_total",
+  chunkBytes: "cairn_chunk_bytes",
+  chunkStoreFull: "cairn_chunk_store_full",
+  chunksLost: "cairn_chunks_lost",
+  chunkCopiesMissing: "cairn_chunk_copies_missing",
+} as const;
+export type MetricName = (typeof METRICS)[keyof typeof METRICS];
+
+export const metric = (
+  type: Metric["type"],
+  name: string,
+  help: string,
+  samples: Metric["samples"],
+): Metric => ({ name, type, help, samples });
+
+export const gauge = (name: string, help: string, value: number | boolean): Metric =>
+  metric("gauge", name, help, [{ value: Number(value) }]);
+
 export const metricsAnswer = (metrics: readonly Metric[]): HttpAnswer =>
   textAnswer(200, "text/plain; version=0.0.4; charset=utf-8", metricsText(metrics));
 
@@ -36,4 +69,22 @@ function labelText(labels: Readonly<Record<string, string>>): string {
       `${name}="${value.replace(/[\\"\n]/g, (char) => (char === "\n" ? "\\n" : `\\${char}`))}"`,
   );
   return pairs.length === 0 ? "" : `{${pairs.join(",")}}`;
+}
+
+/**
+ * The sum of a metric's samples in Prometheus text, or null if none is a number. With `label`, only
+ * samples count that have a label whose value begins so.
+ */
+export function metricSum(
+  text: string,
+  name: MetricName | `${MetricName}_${"sum" | "count"}`,
+  label?: string,
+): number | null {
+  const values = text
+    .split("\n")
+    .filter((line) => line.startsWith(`${name} `) || line.startsWith(`${name}{`))
+    .filter((line) => label === undefined || line.includes(`="${label}`))
+    .map((line) => Number.parseFloat(line.slice(line.lastIndexOf(" "))))
+    .filter(Number.isFinite);
+  return values.length === 0 ? null : values.reduce((sum, value) => sum + value);
 }

@@ -53,12 +53,21 @@ export const textAnswer = (
   body: utf8(text),
 });
 
+export const bytesAnswer = (body: Uint8Array): HttpAnswer => ({
+  status: 200,
+  headers: { "content-type": "application/octet-stream", ...NO_STORE },
+  body,
+});
+
+/** `json` is never set. It tells the compiler what the body holds. */
+export type JsonAnswer<T> = HttpAnswer & { readonly json?: T };
+
 /** One line of JSON. */
-export const jsonAnswer = (
+export const jsonAnswer = <T>(
   status: number,
-  value: unknown,
+  value: T,
   headers: Readonly<Record<string, string>> = NO_STORE,
-): HttpAnswer => textAnswer(status, "application/json", `${JSON.stringify(value)}\n`, headers);
+): JsonAnswer<T> => textAnswer(status, "application/json", `${JSON.stringify(value)}\n`, headers);
 
 export function errorAnswer(code: ErrorCode, message: string): HttpAnswer {
   const { http, hint, retryable } = errorTable[code];

@@ -10,17 +10,15 @@ const CONDITIONS = ["if-match", "if-none-match"];
 
 export type WriteRoute = {
   /** The query parameters that the route implements. */
-  readonly parameters: readonly string[];
+  readonly query?: readonly string[];
   /** Whether it evaluates If-Match and If-None-Match. */
-  readonly isConditional: boolean;
+  readonly isConditional?: boolean;
 };
-
-export const PLAIN_WRITE: WriteRoute = { parameters: [], isConditional: false };
 
 /** Throws USAGE. */
 export function mustUnderstand(
   request: Pick<HttpRequest, "target" | "header">,
-  { parameters, isConditional }: WriteRoute,
+  { query: parameters = [], isConditional }: WriteRoute,
 ): void {
   const { query } = splitTarget(request.target);
   for (const name of query.keys()) {
@@ -38,6 +36,12 @@ export function mustUnderstand(
     throw refusal(
       `content-encoding ${JSON.stringify(encoding)} is not supported: send the body unencoded`,
     );
+}
+
+/** Throws USAGE if the body has one of these fields, which `what` would ignore. */
+export function mustLack<Body>(body: Body, fields: (keyof Body & string)[], what: string): void {
+  const given = fields.find((field) => body[field] !== undefined);
+  if (given !== undefined) throw refusal(`"${given}" does not apply to ${what}`);
 }
 
 const refusal = (why: string): EngineError =>

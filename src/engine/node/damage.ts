@@ -6,6 +6,7 @@
 
 import type { Damage } from "../http/health.ts";
 import type { Metric } from "../http/metrics.ts";
+import { METRICS } from "../http/metrics.ts";
 import type { Note } from "./events/event-log.ts";
 
 export type DamagePart = Damage["part"];
@@ -56,7 +57,7 @@ export class DamageRegistry {
       PARTS.map((part) => ({ labels: { part }, value: countOf(part) }));
     return [
       {
-        name: "cairn_damaged",
+        name: METRICS.damaged,
         type: "gauge",
         help: "1 while this part of the node's disk has damage that is not repaired yet.",
         samples: samples((part) => Number(this.has(part))),

@@ -4,9 +4,12 @@
  * changes anything.
  */
 
+import type { nodeStatus } from "../admin/answers.ts";
+import type { Sent } from "../admin/shape.ts";
 import { toHex } from "../base/bytes.ts";
 import type { Health } from "../http/health.ts";
 import type { Metric } from "../http/metrics.ts";
+import { gauge, METRICS } from "../http/metrics.ts";
 import type { LogStatus, MergeStatus } from "../log/api/status.ts";
 import { isNonVoter, leavingOf, nonVotersOf } from "../paxos/cluster-map.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
@@ -64,7 +67,7 @@ export function statusOf({
   log,
   replica,
   listener,
-}: NodeView): object {
+}: NodeView): Sent<Omit<typeof nodeStatus, "security" | "descriptors" | "secret" | "backup">> {
   return {
     id: node.self.name,
     cluster: toHex(node.clusterId),
@@ -89,7 +92,7 @@ export function statusOf({
   };
 }
 
-function paxosOf(replica: Replica): object {
+function paxosOf(replica: Replica): Sent<typeof nodeStatus.paxos> {
   return {
     ...factsOf(replica),
     members: replica.memberIds(),
@@ -125,7 +128,7 @@ export function metricsOf({
       "Resident memory of the node's process.",
       process.memoryUsage.rss(),
     ),
-    gauge("cairn_disk_low", "1 while new entries are refused for lack of space.", isSpaceLow),
+    gauge(METRICS.diskLow, "1 while new entries are refused for lack of space.", isSpaceLow),
     ...(space === null ? [] : spaceMetrics(space)),
     ...damage.metrics(),
     {
@@ -169,11 +172,11 @@ const witnessMetrics = ({ witnesses, withheld }: MergeStatus): readonly Metric[]
 ];
 
 const spaceMetrics = (space: DiskSpace): readonly Metric[] => [
-  gauge("cairn_disk_full", "1 while the store has no room for puts.", space.isFull),
-  gauge("cairn_disk_free_bytes", "Free space for the node's directory.", space.freeBytes),
-  gauge("cairn_disk_size_bytes", "Size of that file system.", space.totalBytes),
-  gauge("cairn_disk_free_inodes", "Its free inodes.", space.freeInodes),
-  gauge("cairn_disk_inodes", "All its inodes; 0 if it has no fixed number.", space.totalInodes),
+  gauge(METRICS.diskFull, "1 while the store has no room for puts.", space.isFull),
+  gauge(METRICS.diskFreeBytes, "Free space for the node's directory.", space.freeBytes),
+  gauge(METRICS.diskSizeBytes, "Size of that file system.", space.totalBytes),
+  gauge(METRICS.diskFreeInodes, "Its free inodes.", space.freeInodes),
+  gauge(METRICS.diskInodes, "All its inodes; 0 if it has no fixed number.", space.totalInodes),
 ];
 
 function paxosMetrics(replica: Replica): readonly Metric[] {
@@ -198,10 +201,3 @@ function paxosMetrics(replica: Replica): readonly Metric[] {
     },
   ];
 }
-
-export const gauge = (name: string, help: string, value: number | boolean): Metric => ({
-  name,
-  type: "gauge",
-  help,
-  samples: [{ value: Number(value) }],
-});

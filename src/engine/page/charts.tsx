@@ -53,7 +53,9 @@ export function MergePanel({ overview: { log, nodes }, history }: Shown): JSX.El
   );
 }
 
-export function S3Panel({ overview: { s3, nodes }, history }: Shown): JSX.Element {
+export function S3Panel({ overview: { s3, nodes, services }, history }: Shown): JSX.Element {
+  // A node that gives no report may be the one that knows of a fault.
+  const faults = services.s3.state === "unknown" ? null : s3;
   const line = (label: string, colour: string, counter: Counter): Line => ({
     label,
     colour,
@@ -67,8 +69,8 @@ export function S3Panel({ overview: { s3, nodes }, history }: Shown): JSX.Elemen
         figures={{
           Buckets: count(s3?.buckets ?? null),
           "Open uploads": count(s3?.uploads ?? null),
-          "Missing copies": count(s3 && s3.underReplicated + s3.missingCopies),
-          "Lost chunks": count(s3?.lostChunks ?? null),
+          "Missing copies": count(faults && faults.underReplicated + faults.missingCopies),
+          "Lost chunks": count(faults?.lostChunks ?? null),
           Garbage: garbage.length === 0 ? "–" : sizeText(garbage.reduce((a, b) => a + b)),
         }}
       />

@@ -100,7 +100,7 @@ export function* deleteVolume(
   name: string,
   timeoutMs: number,
   withSnapshots = false,
-): Task<object> {
+): Task<{ name: string; deleted: true; retired: string[] }> {
   const map = yield* findMap(node, name);
   const [clones, { snapshots }] = [clonesOf(node.maps(), map.id), treeOf(map)];
   if (clones.length > 0)

@@ -6,6 +6,7 @@ import { primaryDir } from "../../../src/engine/client/cluster.ts";
 import { loadNode } from "../../../src/engine/node/config/config.ts";
 import { withTerm } from "../../../src/engine/node/config/term-text.ts";
 import { createCluster } from "../../../src/engine/node/folder/cluster-folder.ts";
+import { statusOf } from "../../admin/made-up.ts";
 import { answer, FakeNode } from "../../cmd/fake-node.ts";
 import { UpBench } from "../../node/up-bench.ts";
 
@@ -25,13 +26,16 @@ test("merge steps find the new primary while the old one is down or lost", async
   expect(await primaryDir(bench.data)).toBe(b);
 });
 
-/** What the command says before it asks, among nodes whose statuses have these extra fields. */
-async function promote(extra: Record<string, object>): Promise<string> {
+/** What the command says before it asks, among nodes of these releases. */
+async function promote(...releases: number[]): Promise<string> {
   await using bench = await UpBench.open();
-  const nodes = ["a", "b", "c"].map((id) => {
-    const merge = { k: 1, publish: [{ target: "dir:public", size: 0, error: null }] };
-    const log = { epoch: 1, primary: "a", backupquorum: 1, ...(id === "a" ? { merge } : {}) };
-    const status = { id, roles: [id === "a" ? "primary" : "secondary"], log, ...extra[id] };
+  const nodes = ["a", "b", "c"].map((id, at) => {
+    const merge = { publish: [{ target: "dir:public", size: 0, error: null }] };
+    const status = statusOf(
+      id,
+      id === "a" && releases[at] === 3 ? { log: { merge } } : {},
+      releases[at],
+    );
     return new FakeNode(id, () => answer(JSON.stringify(status)));
   });
   const cluster = nodes.map(({ client }) => client.admin).join();
@@ -40,13 +44,11 @@ async function promote(extra: Record<string, object>): Promise<string> {
   return stderr;
 }
 
-const UPGRADED = { damage: [] };
-
 test("nothing is promoted in the middle of an upgrade from 0.1.0", async () => {
-  expect(await promote({ b: UPGRADED })).toContain("error[UNAVAILABLE]: upgrade a, c first");
+  expect(await promote(1, 2, 1)).toContain("error[UNAVAILABLE]: upgrade a, c first");
 });
 
 test("the plan names the old primary's publishing targets", async () => {
-  const said = await promote({ a: UPGRADED, b: UPGRADED, c: UPGRADED });
+  const said = await promote(3, 3, 3);
   expect(said).toContain("dir:public stays current only if the config.toml of b lists it too");
 });

@@ -36,7 +36,13 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "admin.read-token-writes",
     test: ["admin/admin.test.ts", "each token reaches"],
-    edits: [["http/access", "«isRead» && (READ_PATHS", "true"]],
+    edits: [
+      [
+        "admin/admin",
+        "admitCaller(request, «spec.who», view)",
+        'specOf(resource?.routes.get("GET")).who',
+      ],
+    ],
   },
   {
     name: "table.if-match-ignored",

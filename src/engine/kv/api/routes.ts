@@ -11,11 +11,9 @@ import {
   errorAnswer,
   type HttpAnswer,
   type HttpRequest,
-  methodRefused,
   NO_STORE,
   splitTarget,
 } from "../../http/types.ts";
-import type { WriteRoute } from "../../http/writes.ts";
 import { historyIn } from "../../store/versions.ts";
 import { type Answer, type Request, type RequestOf, refusalError } from "../../wire/messages.ts";
 import { KV_KEY_BYTES_MAX, KV_ROWS_MAX, KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
@@ -26,10 +24,6 @@ import { keyText, kvLine } from "./line.ts";
 import { type AppliedStore, pageBehind, watchLines } from "./watch.ts";
 
 export const KV_PATH = "/kv/";
-/** Writes are always linearizable, which satisfies any `consistency`. */
-const KV_WRITE: WriteRoute = { parameters: ["consistency"], isConditional: true };
-const KV_PUT: WriteRoute = { parameters: ["consistency", "ttl"], isConditional: true };
-export const kvWriteOf = (method: string): WriteRoute => (method === "PUT" ? KV_PUT : KV_WRITE);
 const VERSION_TAG = /^"[1-9][0-9]{0,14}"$/;
 const NO_SUCH_VERSION = Number.MAX_SAFE_INTEGER;
 const NO_KEY = new Uint8Array(0);
@@ -57,24 +51,14 @@ export function answerKv(
   const { path, query } = splitTarget(request.target);
   const key = decodedKey(path.slice(KV_PATH.length));
   if (access.caller.grants !== null) mustBeGranted(request, key, access.caller);
-  if (key.length === 0) {
-    if (request.method !== "GET" && request.method !== "HEAD")
-      return methodRefused(request.method, "GET, HEAD");
+  if (key.length === 0)
     return query.has("watch")
       ? watch(query, request, { ask, store, access })
       : scan(query, request, ask);
-  }
-  switch (request.method) {
-    case "GET":
-    case "HEAD":
-      return read(request, { kind: "kv.read", key, ...freshnessOf(query, request) }, ask);
-    case "PUT":
-      return put(request, key, query.has("ttl") ? expiring(query, access) : ask);
-    case "DELETE":
-      return remove(request, key, ask);
-    default:
-      return methodRefused(request.method, "GET, HEAD, PUT, DELETE");
-  }
+  if (request.method === "PUT")
+    return put(request, key, query.has("ttl") ? expiring(query, access) : ask);
+  if (request.method === "DELETE") return remove(request, key, ask);
+  return read(request, { kind: "kv.read", key, ...freshnessOf(query, request) }, ask);
 }
 
 function mustBeGranted({ method, target }: HttpRequest, key: Uint8Array, caller: Caller): void {

@@ -3,8 +3,6 @@
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { missingField, readJsonBody } from "../../http/json-body.ts";
-import { type HttpAnswer, type HttpRequest, jsonAnswer, methodRefused } from "../../http/types.ts";
 import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { GRANT_COUNT_MAX, type Token } from "../schema.ts";
 import { keySpan, prefixSpan } from "../spans.ts";
@@ -12,11 +10,8 @@ import { allTokens } from "../tokens.ts";
 import { TOKEN_NAME, tokenHash, tokenText } from "./access.ts";
 import type { RevisionStore } from "./store.ts";
 
-export const TOKENS_PATH = "/tokens";
-export const REVOKE_PATH = "/tokens/revoke";
-const BODY_LIMIT = { bytesMax: 128 * 1_024, tooLarge: "HTTP_BODY_TOO_LARGE" } as const;
-
 type Grant = Token["grants"][number];
+type TokenRow = { readonly name: string; readonly grants: string[]; readonly certificate: boolean };
 
 function parseGrant(text: string): Grant {
   const [, name = "", star, rights] = /^kv:([^*]*)(\*?):(r|rw)$/s.exec(text) ?? [];
@@ -32,54 +27,48 @@ function parseGrant(text: string): Grant {
 const grantText = ({ key, end, mayWrite }: Grant): string =>
   `kv:${fromUtf8(key)}${end.length > 0 ? "*" : ""}:${mayWrite ? "rw" : "r"}`;
 
-const rowOf = (name: string, { hash, grants }: Token): object => ({
+const rowOf = (name: string, { hash, grants }: Token): TokenRow => ({
   name,
   grants: grants.map(grantText),
   certificate: hash === null,
 });
 
-function checkedName(name: string | undefined): string {
-  if (TOKEN_NAME.test(name ?? missingField("name"))) return name as string;
+function checkName(name: string): void {
+  if (TOKEN_NAME.test(name)) return;
   throw new EngineError(
     "USAGE",
     `the name ${JSON.stringify(name)}: expected up to 63 letters, digits, dots and dashes`,
   );
 }
 
-/** `secret` is 32 random bytes. Throws a KvFault too. */
-export async function answerTokens(
-  request: HttpRequest,
-  path: string,
+export async function listTokens(store: RevisionStore): Promise<{ readonly tokens: TokenRow[] }> {
+  await store.catchUp();
+  return { tokens: store.view(allTokens).map((it) => rowOf(it.name, it)) };
+}
+
+/** Throws a KvFault too. */
+export async function revokeToken(store: RevisionStore, name: string): Promise<object> {
+  checkName(name);
+  await store.catchUp();
+  if (store.state() === null) throw new EngineError("NOT_FOUND", "no token has that name");
+  await store.command({ kind: "revoke-token", name });
+  return { name };
+}
+
+/** `secret` is 32 random bytes, or null for a certificate. Throws a KvFault too. */
+export async function createToken(
   store: RevisionStore,
-  secret: Uint8Array,
-): Promise<HttpAnswer> {
-  if (path === TOKENS_PATH && request.method === "GET") {
-    await store.catchUp();
-    return jsonAnswer(200, { tokens: store.view(allTokens).map((it) => rowOf(it.name, it)) });
-  }
-  if (request.method !== "POST")
-    return methodRefused(request.method, path === TOKENS_PATH ? "GET, POST" : "POST");
-  if (path === REVOKE_PATH) {
-    const name = await readJsonBody(request, (body) => checkedName(body.text("name")));
-    await store.catchUp();
-    if (store.state() === null) throw new EngineError("NOT_FOUND", "no token has that name");
-    await store.command({ kind: "revoke-token", name });
-    return jsonAnswer(200, { name });
-  }
-  const { name, grants, isCertificate } = await readJsonBody(
-    request,
-    (body) => ({
-      name: checkedName(body.text("name")),
-      grants: (body.texts("grants") ?? []).map(parseGrant),
-      isCertificate: body.flag("certificate"),
-    }),
-    BODY_LIMIT,
-  );
+  name: string,
+  grantTexts: readonly string[],
+  secret: Uint8Array | null,
+): Promise<TokenRow & { readonly token: string | null }> {
+  checkName(name);
+  const grants = grantTexts.map(parseGrant);
   if (grants.length === 0 || grants.length > GRANT_COUNT_MAX)
     throw new EngineError("USAGE", `${grants.length} grants: expected 1 to ${GRANT_COUNT_MAX}`);
-  const text = isCertificate ? null : tokenText(name, secret);
+  const text = secret === null ? null : tokenText(name, secret);
   const token = { hash: text === null ? null : tokenHash(text), grants };
   await store.open();
   await store.command({ kind: "create-token", name, ...token });
-  return jsonAnswer(200, { ...rowOf(name, token), token: text });
+  return { ...rowOf(name, token), token: text };
 }

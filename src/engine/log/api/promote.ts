@@ -4,10 +4,7 @@
 
 import { fromHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { type JsonBody, missingField, readJsonBody } from "../../http/json-body.ts";
-import { type HttpAnswer, type HttpRequest, jsonAnswer, methodRefused } from "../../http/types.ts";
 
-export const PROMOTE_PATH = "/log/promote";
 const KEY_BYTES = 32;
 
 export type PromoteRequest = {
@@ -28,22 +25,10 @@ export type Promoted = {
 
 export type Promoter = { promote(request: PromoteRequest): Promise<Promoted> };
 
-export async function answerPromote(
-  request: HttpRequest,
-  promoter: Promoter | null,
-): Promise<HttpAnswer> {
-  if (request.method !== "POST") return methodRefused(request.method, "POST");
-  const asked = await readJsonBody(request, parse);
-  if (promoter === null) throw new EngineError("NOT_READY", "the node's log is not open");
-  return jsonAnswer(200, await promoter.promote(asked));
-}
-
-function parse(body: JsonBody): PromoteRequest {
-  const epoch = body.count("epoch") ?? missingField("epoch");
-  const backupquorum = body.count("backupquorum") ?? missingField("backupquorum");
-  const hex = body.text("key");
+/** The key of a request, which gives it in hex or not at all. */
+export function seedOf(hex: string | undefined): Uint8Array | null {
   const key = hex === undefined ? null : fromHex(hex);
   if (hex !== undefined && key?.length !== KEY_BYTES)
     throw new EngineError("USAGE", `"key" must be ${2 * KEY_BYTES} hex digits`);
-  return { epoch, backupquorum, key };
+  return key;
 }

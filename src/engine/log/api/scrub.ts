@@ -5,21 +5,11 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
-import { missingField, readJsonBody } from "../../http/json-body.ts";
-import {
-  type HttpAnswer,
-  type HttpRequest,
-  jsonAnswer,
-  methodRefused,
-  splitTarget,
-} from "../../http/types.ts";
 
-export const SCRUB_PATH = "/log/scrub";
-const MODES = ["check", "repair", "rebuild"] as const;
 /** Results are kept for this many scrubs, and no more may wait. */
 const TICKET_COUNT_MAX = 64;
 
-export type ScrubMode = (typeof MODES)[number];
+export type ScrubMode = "check" | "repair" | "rebuild";
 
 export type ScrubResult = {
   /** The entries and rows that were checked. */
@@ -48,14 +38,8 @@ export class ScrubRoute {
     this.boot = boot;
   }
 
-  async answer(request: HttpRequest, scrubs: Scrubs | null): Promise<HttpAnswer> {
-    if (request.method === "GET") return this.result(splitTarget(request.target).query);
-    if (request.method !== "POST") return methodRefused(request.method, "GET, POST");
-    const mode = await readJsonBody(
-      request,
-      (body) => body.oneOf("mode", MODES) ?? missingField("mode"),
-    );
-    if (scrubs === null) throw new EngineError("NOT_READY", "the node's log is not open");
+  /** Returns the ticket. */
+  start(scrubs: Scrubs, mode: ScrubMode): string {
     if (this.results.size >= TICKET_COUNT_MAX) {
       const [ended] = [...this.results].find(([, result]) => result !== null) ?? [];
       if (ended === undefined)
@@ -65,17 +49,16 @@ export class ScrubRoute {
     const ticket = `${this.boot}-${++this.lastTicket}`;
     this.results.set(ticket, null);
     void scrubs.scrub(mode).then((result) => this.results.set(ticket, result));
-    return jsonAnswer(202, { ticket });
+    return ticket;
   }
 
-  private result(query: URLSearchParams): HttpAnswer {
-    const ticket = query.get("ticket") ?? "";
+  result(ticket: string): { readonly ticket: string; readonly result: ScrubResult | null } {
     const result = this.results.get(ticket);
     if (result === undefined)
       throw new EngineError(
         "NOT_FOUND",
         `no scrub has the ticket ${JSON.stringify(ticket)}; the node may have restarted`,
       );
-    return jsonAnswer(200, { ticket, result });
+    return { ticket, result };
   }
 }

@@ -35,7 +35,7 @@ export type LogStatus = {
   /** Whether checkpoints wait for outside witnesses, as far as this node's store knows. */
   readonly needsWitnesses: boolean;
   /** On the primary only. */
-  readonly merge?: MergeStatus;
+  readonly merge: MergeStatus | undefined;
 };
 
 export type MergeStatus = {
@@ -107,7 +107,7 @@ export function logStatus(snap: Snapshot, config: MergeConfig): LogStatus {
     needsWitnesses: needsWitnesses(
       unlessDamaged(() => rows.register(snap, config.log))?.head ?? null,
     ),
-    ...(isPrimary ? { merge: mergeStatus(snap, config) } : {}),
+    merge: isPrimary ? mergeStatus(snap, config) : undefined,
   };
 }
 

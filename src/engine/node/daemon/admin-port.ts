@@ -3,24 +3,29 @@
  * the store, so each part is looked up when a request needs it.
  */
 
-import { type AdminReplica, type AdminView, answerAdmin } from "../../admin/admin.ts";
+import type { Below, Call, Handlers } from "../../admin/admin.ts";
+import { type AdminView, answerAdmin } from "../../admin/admin.ts";
+import { type Operator, operateHandlers } from "../../admin/operate.ts";
+import { answerTouched } from "../../admin/store-rows.ts";
+import { answerTrace } from "../../admin/trace.ts";
+import { volumeHandlers } from "../../admin/volumes.ts";
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { promised } from "../../host/task.ts";
 import type { Health } from "../../http/health.ts";
-import { readEmptyBody } from "../../http/json-body.ts";
+import { healthAnswer } from "../../http/health.ts";
 import { metricsAnswer } from "../../http/metrics.ts";
-import {
-  type HttpAnswer,
-  type HttpHandler,
-  type HttpRequest,
-  jsonAnswer,
-  methodRefused,
-} from "../../http/types.ts";
-import { KV_PATH } from "../../kv/api/routes.ts";
-import { answerPromote, type Promoter } from "../../log/api/promote.ts";
+import type { HttpAnswer } from "../../http/types.ts";
+import { jsonAnswer } from "../../http/types.ts";
+import { type AskReplica, answerKv, KV_PATH } from "../../kv/api/routes.ts";
+import { createToken, listTokens, revokeToken } from "../../kv/etcd/token-routes.ts";
+import type { Promoter } from "../../log/api/promote.ts";
+import { seedOf } from "../../log/api/promote.ts";
 import { ScrubRoute } from "../../log/api/scrub.ts";
 import { allMembers, nonVotersOf } from "../../paxos/cluster-map.ts";
+import { bucketNames, readUsage, setQuota } from "../../s3/admin/usage.ts";
+import { commit } from "../../s3/chunks/ports.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { accessOf } from "../config/security-config.ts";
 import type { Disk } from "../disk/disk.ts";
@@ -31,6 +36,7 @@ import type { ClientPorts } from "../http/client-ports.ts";
 import type { HttpServer } from "../http/server.ts";
 import type { EtcdHost } from "../kv/host.ts";
 import type { LogHost } from "../log/log-host.ts";
+import { random } from "../os/random.ts";
 import { overviewMetrics } from "../overview/metrics.ts";
 import { overviewRoute } from "../overview/route.ts";
 import { answerPage, isPage } from "../page/files.ts";
@@ -42,7 +48,7 @@ import type { Volumes } from "../volume/volumes.ts";
 import { BackupRoutes } from "./backup-routes.ts";
 import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
-import { formatObstacle, memberRoutes } from "./member-routes.ts";
+import { amend, formatObstacle, layoutOf } from "./member-routes.ts";
 import type { Monitor } from "./monitor.ts";
 
 /** What the admin port needs of the daemon. Null parts are not open yet. */
@@ -67,57 +73,10 @@ export type AdminParts = {
   relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]>;
 };
 
+type Patience = Pick<Call, "patienceMs">;
+
 export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
-  let asked: AdminReplica | null = null;
-  const scrubs = new ScrubRoute(parts.boot);
-  const backups = new BackupRoutes(parts);
-  const overview = overviewRoute(parts.config.node, (request) => answerAdmin(request, view));
-  const view: AdminView = {
-    cluster: toHex(parts.config.node.clusterId),
-    ...accessOf(parts.config.node, parts.config.node.listen.admin),
-    health: () => parts.health(),
-    status: () => ({
-      ...statusOf(parts.view()),
-      ...parts.clients.status(),
-      secret: parts.s3.secret.status(),
-      backup: backups.status(),
-    }),
-    metrics: () => [
-      ...metricsOf(parts.view()),
-      ...(parts.volumes?.metrics() ?? []),
-      ...parts.s3.metrics(),
-      ...parts.clients.metrics(),
-      ...backups.metrics(),
-      ...(parts.isClosing ? [] : (parts.monitor?.metrics() ?? [])),
-    ],
-    events: () => ({
-      events: parts.events.recent().map((each) => ({ ...each, text: describeEvent(each) })),
-    }),
-    overview,
-    volumes: () => (parts.isClosing ? null : (parts.volumes?.node ?? null)),
-    scrub: (request) => scrubs.answer(request, parts.isClosing ? null : (parts.log?.care ?? null)),
-    own: new Map([
-      ["/store/compact", compactRoute(parts)],
-      ["/peers", readOnly(async () => jsonAnswer(200, { unreached: await parts.s3.unreached() }))],
-      [
-        "/overview/metrics",
-        readOnly(async (request) => metricsAnswer(overviewMetrics(await overview(request)))),
-      ],
-      ["/drain", (request) => answerDrain(request, parts)],
-      ...memberRoutes(parts),
-      ...backups.routes(),
-      ["/doctor", doctorRoute(parts.config.node)],
-    ]),
-    promote: (request) => answerPromote(request, parts.isClosing ? null : parts.terms),
-    etcd: () => (parts.isClosing ? null : parts.etcd),
-    s3: (request) => parts.s3.answerAdmin(request),
-    replica: () => {
-      const { replica, disk } = parts;
-      if (replica === null || disk === null || parts.isClosing) return null;
-      asked ??= adminReplica(parts, replica, disk);
-      return asked;
-    },
-  };
+  const view = adminView(parts);
   return parts.clients.listen("admin", (request) => {
     if (request.target.startsWith(KV_PATH))
       return parts.clients.times.timed("kv", () => answerAdmin(request, view));
@@ -125,23 +84,113 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
   });
 }
 
-const readOnly =
-  (answer: HttpHandler): HttpHandler =>
-  (request) =>
-    ["GET", "HEAD"].includes(request.method)
-      ? answer(request)
-      : methodRefused(request.method, "GET, HEAD");
-
-async function answerDrain(request: HttpRequest, parts: AdminParts): Promise<HttpAnswer> {
-  if (request.method !== "POST") return methodRefused(request.method, "POST");
-  await readEmptyBody(request);
-  await parts.drain();
-  return jsonAnswer(200, { id: parts.config.node.self.name });
+export function adminView(parts: AdminParts): AdminView {
+  const { config, clients, s3 } = parts;
+  const scrubs = new ScrubRoute(parts.boot);
+  const backups = new BackupRoutes(parts);
+  const overview = overviewRoute(config.node, (request) => answerAdmin(request, view));
+  const open = <Part>(part: Part | null, name = "store"): Part => {
+    if (part !== null && !parts.isClosing) return part;
+    throw new EngineError("NOT_READY", `the node's ${name} is not open`);
+  };
+  const askFor = ({ patienceMs }: Patience): AskReplica => {
+    const { ask } = open(parts.replica);
+    return patienceMs === undefined ? ask : (body) => ask(body, patienceMs);
+  };
+  const keys = (
+    call: Pick<Call, "request" | "caller"> & Patience,
+  ): HttpAnswer | Promise<HttpAnswer> => {
+    const access = { caller: call.caller, revisions: view.revisions };
+    return answerKv(call.request, askFor(call), open(parts.replica).store, access);
+  };
+  const view: AdminView = {
+    cluster: toHex(config.node.clusterId),
+    ...accessOf(config.node, config.node.listen.admin),
+    health: () => parts.health(),
+    status: () => ({
+      ...statusOf(parts.view()),
+      ...clients.status(),
+      secret: s3.secret.status(),
+      backup: backups.status(),
+    }),
+    revisions: () => open(parts.etcd).store,
+    handlers: {
+      "GET /kv/": keys,
+      "GET /kv/*": keys,
+      "PUT /kv/*": keys,
+      "DELETE /kv/*": keys,
+      "ANY /v3/*": ({ request }) => open(parts.etcd).forAdmin((etcd) => etcd.answerAdmin(request)),
+      "GET /tokens": () => open(parts.etcd).forAdmin(({ store }) => listTokens(store)),
+      "POST /tokens": ({ body: { name, grants = [], certificate } }) =>
+        open(parts.etcd).forAdmin(({ store }) =>
+          createToken(store, name, grants, certificate ? null : random(32)),
+        ),
+      "POST /tokens/revoke": ({ body }) =>
+        open(parts.etcd).forAdmin(({ store }) => revokeToken(store, body.name)),
+      "GET /health": () => healthAnswer(view.health()),
+      "GET /status": () => view.status(),
+      "GET /metrics": () =>
+        metricsAnswer([
+          ...metricsOf(parts.view()),
+          ...(parts.volumes?.metrics() ?? []),
+          ...s3.metrics(),
+          ...clients.metrics(),
+          ...backups.metrics(),
+          ...(parts.isClosing ? [] : (parts.monitor?.metrics() ?? [])),
+        ]),
+      "GET /events": () => ({
+        events: parts.events.recent().map((each) => ({ ...each, text: describeEvent(each) })),
+      }),
+      "GET /peers": async () => ({ unreached: await s3.unreached() }),
+      "GET /doctor": doctorRoute(config.node),
+      "GET /overview": ({ request }) => overview(request),
+      "GET /overview/metrics": ({ request }) =>
+        overview(request).then(overviewMetrics).then(metricsAnswer),
+      "POST /drain": () => parts.drain().then(() => ({ id: config.node.self.name })),
+      "GET /members/roles": ({ query }) => layoutOf(parts, query.get("mayBeDown")),
+      "POST /members/amend": ({ body }) => amend(parts, body),
+      "GET /sync/trace": ({ request }) => answerTrace(request, open(parts.replica).trace),
+      "GET /store/tree": ({ request }) => open(parts.replica).trees.answerTree(request),
+      "GET /store/digests": ({ request }) => open(parts.replica).trees.answerDigests(request),
+      "GET /store/rows": ({ request }) => open(parts.replica).trees.answerRows(request),
+      "GET /store/digest": () => open(parts.replica).trees.answerDigest(),
+      "GET /store/touched": ({ request }) => answerTouched(request, open(parts.replica).store),
+      "POST /store/compact": compactRoute(parts),
+      "GET /log/scrub": ({ query }) => scrubs.result(query.get("ticket") ?? ""),
+      "POST /log/scrub": ({ body }) =>
+        jsonAnswer(202, { ticket: scrubs.start(open(parts.log, "log").care, body.mode) }),
+      "POST /log/promote": ({ body: { epoch, backupquorum, key } }) =>
+        open(parts.terms, "log").promote({ epoch, backupquorum, key: seedOf(key) }),
+      ...operateHandlers((call) =>
+        operatorOf(parts, open(parts.replica), open(parts.disk), askFor(call)),
+      ),
+      ...volumeHandlers(() => open(parts.volumes, "volume service").node),
+      ...s3Handlers(s3),
+      ...backups.handlers,
+    },
+  };
+  return view;
 }
 
-function adminReplica(parts: AdminParts, replica: Replica, disk: Disk): AdminReplica {
+const s3Handlers = ({ admin, secret }: S3Host): Handlers<Below<"/s3/">> => ({
+  "GET /s3/status": () => admin.status(),
+  "GET /s3/access": () => admin.access(),
+  "GET /s3/keys": () => promised(admin.listKeys()),
+  "POST /s3/keys": ({ body }) => promised(admin.createKey([...body.grants])),
+  "POST /s3/revoke": ({ body }) => promised(admin.revokeKey(body.accessKey)),
+  "POST /s3/rotate-secret": ({ body }) => secret.rotate(admin.table, body.acceptsLoss === true),
+  "GET /s3/buckets": ({ query }) => promised(bucketNames(admin.table, query)),
+  "GET /s3/usage": ({ query }) => promised(readUsage(admin.table, query)),
+  "POST /s3/quota": ({ body }) => promised(setQuota(admin.table, body)),
+  "POST /s3/release-gc": () =>
+    promised(commit(admin.table.ports, { kind: "release-gc" })).then(() => ({ isGcHeld: false })),
+  "GET /s3/job": () => admin.jobStatus(),
+  "POST /s3/job": ({ body: { name, node, graceMs, isDryRun } }) =>
+    admin.startJob({ name, node, graceMs, isDryRun }),
+});
+
+function operatorOf(parts: AdminParts, replica: Replica, disk: Disk, ask: AskReplica): Operator {
   const { config } = parts;
-  const { ask, store, trees, trace } = replica;
   return {
     ask,
     force: () => mustBeClearable(disk, () => parts.isClosing).then(() => replica.force()),
@@ -161,8 +210,5 @@ function adminReplica(parts: AdminParts, replica: Replica, disk: Disk): AdminRep
       await config.checkAdded(member);
     },
     nonVoters: () => nonVotersOf(replica.map()),
-    store,
-    trees,
-    trace,
   };
 }

@@ -5,20 +5,16 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import type { Below, Handlers, Result } from "../../admin/admin.ts";
 import type { PinnedStore } from "../../admin/store-rows.ts";
+import type { BodyOf } from "../../admin/table.ts";
 import { concatBytes, joinBytes, utf8, writeU32be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { eachOf, promised, type Task } from "../../host/task.ts";
-import { type JsonBody, missingField, readEmptyBody, readJsonBody } from "../../http/json-body.ts";
 import type { Metric } from "../../http/metrics.ts";
-import {
-  type HttpAnswer,
-  type HttpHandler,
-  type HttpRequest,
-  jsonAnswer,
-  methodRefused,
-  NO_STORE,
-} from "../../http/types.ts";
+import { gauge } from "../../http/metrics.ts";
+import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
+import { bytesAnswer } from "../../http/types.ts";
 import { errorLine } from "../../kv/api/line.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
 import { catchUp } from "../../s3/chunks/ports.ts";
@@ -34,7 +30,6 @@ import type { EventLog } from "../events/event-log.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import type { Replica } from "../replica/replica.ts";
-import { gauge } from "../report.ts";
 import type { S3Host } from "../s3/host.ts";
 import { deleteLeftSnapshots } from "../volume/backup-snapshots.ts";
 import type { Volumes } from "../volume/volumes.ts";
@@ -45,11 +40,9 @@ export const HOLD_MS = 60_000;
 export const SPAN_COUNT_MAX = 256;
 export const SPAN_BYTES_MAX = 1_024 * 1_024;
 const SPAN_WIDTH = 8;
-const SPANS_LIMIT = { bytesMax: 64 * 1_024, tooLarge: "HTTP_BODY_TOO_LARGE" } as const;
 /** A decided version reaches the store within two seconds. */
 const APPLIED_MS = 10_000;
 const LAST_FILE = "last-backup";
-const BINARY = { ...NO_STORE, "content-type": "application/octet-stream" };
 
 type Parts = {
   readonly config: { readonly node: NodeConfig };
@@ -76,22 +69,19 @@ export class BackupRoutes {
     ).unref();
   }
 
-  routes(): [string, HttpHandler][] {
-    const only =
-      (method: string, answer: HttpHandler): HttpHandler =>
-      (request) =>
-        request.method === method ? answer(request) : methodRefused(request.method, method);
-    return [
-      ["/backup/hold", only("POST", (request) => this.hold(request))],
-      ["/backup/rows", only("GET", (request) => this.rows(request))],
-      ["/backup/chunks", only("POST", (request) => this.chunks(request))],
-      ["/backup/secrets", only("POST", (request) => this.secrets(request))],
-      ["/backup/done", only("POST", (request) => this.done(request))],
-    ];
-  }
+  readonly handlers: Handlers<Below<"/backup/">> = {
+    "POST /backup/hold": ({ body }) => this.hold(body),
+    "GET /backup/rows": ({ request }) => this.rows(request),
+    "POST /backup/chunks": ({ body }) => {
+      const spans = spansOf(body.spans);
+      return promised(readSpans(this.parts.s3.openTable(), spans)).then(bytesAnswer);
+    },
+    "POST /backup/secrets": () => this.secrets(),
+    "POST /backup/done": ({ body }) => this.done(body.ageMs),
+  };
 
   /** Its key of `/status`. */
-  status(): object | null {
+  status(): { readonly time: string } | null {
     return this.lastMs === null ? null : { time: new Date(this.lastMs).toISOString() };
   }
 
@@ -102,15 +92,14 @@ export class BackupRoutes {
     return [gauge("cairn_backup_age_seconds", help, seconds)];
   }
 
-  private async hold(request: HttpRequest): Promise<HttpAnswer> {
-    const { id, ms } = await readJsonBody(request, (body) => ({
-      id: holdIdOf(body),
-      ms: Math.min(body.count("ms") ?? HOLD_MS, HOLD_MS),
-    }));
+  private async hold(body: BodyOf<"POST /backup/hold">): Promise<Result<"POST /backup/hold">> {
+    const { id } = body;
+    if (!/^[0-9a-f]{8}$/.test(id)) throw new EngineError("USAGE", '"id" must be 8 hex digits');
+    const ms = Math.min(body.ms ?? HOLD_MS, HOLD_MS);
     this.parts.s3.openTable().collector.hold(id, ms);
     if (ms === 0) await this.sweep(id);
     const { clusterId, self } = this.parts.config.node;
-    return jsonAnswer(200, { cluster: clusterId.toHex(), node: self.name, ms });
+    return { cluster: clusterId.toHex(), node: self.name, ms };
   }
 
   /** Deletes the snapshots of one hold, or of all that have ended. Any node does so for a former member. */
@@ -133,45 +122,33 @@ export class BackupRoutes {
     const store = this.parts.replica?.store;
     if (store === undefined) throw new EngineError("NOT_READY", "the node's store is not open");
     await store.moved(version - 1, APPLIED_MS, signal);
-    const stream = rowFrames(store, version);
-    return { status: 200, headers: BINARY, body: new Uint8Array(0), stream };
+    return { ...bytesAnswer(new Uint8Array(0)), stream: rowFrames(store, version) };
   }
 
-  private async chunks(request: HttpRequest): Promise<HttpAnswer> {
-    const spans = await readJsonBody(request, spansOf, SPANS_LIMIT);
-    const body = await promised(readSpans(this.parts.s3.openTable(), spans));
-    return { status: 200, headers: BINARY, body };
-  }
-
-  private async secrets(request: HttpRequest): Promise<HttpAnswer> {
-    await readEmptyBody(request);
+  private async secrets(): Promise<Result<"POST /backup/secrets">> {
     const { config, s3, events } = this.parts;
     const { dir, merge } = config.node;
     const keyring = s3.secret.keyring();
     events.info("secrets read for a backup", {});
-    return jsonAnswer(200, {
+    return {
       origin: merge.origin,
       logKey: merge.logPublicKey.toHex(),
       logSeed: hasLogKey({ dir }) ? readLogSeed(dir, merge.logPublicKey).toHex() : null,
       secrets: (keyring ? [keyring.secret, ...keyring.older] : []).map((each) => each.toHex()),
       config: await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT),
       witnessPolicy: witnessPolicyBytes(config.node)?.toBase64() ?? null,
-    });
+    };
   }
 
   /** The age is given as a duration, so that the client's clock does not matter. */
-  private async done(request: HttpRequest): Promise<HttpAnswer> {
-    const ageMs = await readJsonBody(
-      request,
-      (body) => body.count("ageMs") ?? missingField("ageMs"),
-    );
+  private async done(ageMs: number): Promise<object> {
     const lastMs = Math.max(0, Date.now() - ageMs);
     const path = join(this.parts.config.node.dir, LAST_FILE);
     const noted = this.noting.then(() => replaceFile(path, `${lastMs}\n`, 0o644));
     this.noting = noted.catch(() => {});
     await noted;
     this.lastMs = lastMs;
-    return jsonAnswer(200, this.status());
+    return { ...this.status() };
   }
 }
 
@@ -182,12 +159,6 @@ function readLast(dir: string): number | null {
   } catch {
     return null;
   }
-}
-
-function holdIdOf(body: JsonBody): string {
-  const id = body.text("id") ?? missingField("id");
-  if (!/^[0-9a-f]{8}$/.test(id)) throw new EngineError("USAGE", '"id" must be 8 hex digits');
-  return id;
 }
 
 function frame(bytes: Uint8Array): Uint8Array {
@@ -230,8 +201,8 @@ async function* rowFrames(store: PinnedStore, wanted: number): AsyncGenerator<Ui
 }
 
 /** Each span is `CHUNK:SIZE:FROM:TO`. */
-function spansOf(body: JsonBody): Span[] {
-  const spans = (body.texts("spans") ?? missingField("spans")).map((text) => {
+function spansOf(texts: readonly string[]): Span[] {
+  const spans = texts.map((text) => {
     const [, id, ...numbers] = /^([0-9a-f]{32}):(\d{1,15}):(\d{1,15}):(\d{1,15})$/.exec(text) ?? [];
     const [size = 0, from = 0, to = 0] = numbers.map(Number);
     if (id === undefined || from >= to || to > size)

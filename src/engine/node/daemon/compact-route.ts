@@ -5,9 +5,9 @@
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
+import type { Result } from "../../admin/admin.ts";
 import { EngineError } from "../../base/errors.ts";
-import { readEmptyBody } from "../../http/json-body.ts";
-import { type HttpHandler, jsonAnswer, methodRefused } from "../../http/types.ts";
+import { jsonAnswer } from "../../http/types.ts";
 import type { Compacted } from "../disk/compact.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -23,11 +23,9 @@ const WAIT_MS = 20_000;
 /** An outcome that no request took is kept this long, for a client that is between two requests. */
 const KEPT_MS = 2_000;
 
-export function compactRoute(parts: Parts): HttpHandler {
+export function compactRoute(parts: Parts): () => Promise<Result<"POST /store/compact">> {
   let running: Promise<readonly Compacted[]> | null = null;
-  return async (request) => {
-    if (request.method !== "POST") return methodRefused(request.method, "POST");
-    await readEmptyBody(request);
+  return async () => {
     const { disk, replica } = parts;
     if (disk === null || replica === null || parts.isClosing)
       throw new EngineError("NOT_READY", "the node's store is not open");
@@ -45,6 +43,6 @@ export function compactRoute(parts: Parts): HttpHandler {
     ]);
     if (!isDone) return jsonAnswer(202, { files: null });
     forget();
-    return jsonAnswer(200, { files: await job });
+    return { files: await job };
   };
 }

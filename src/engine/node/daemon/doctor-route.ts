@@ -3,10 +3,11 @@
  * doctor` judges. To tell which members it can reach, the node opens a fresh link to each. The answer
  * holds no secret, so the read-only token may ask.
  */
-import { type HttpHandler, jsonAnswer, methodRefused } from "../../http/types.ts";
+
+import type { Result } from "../../admin/admin.ts";
 import { spaceOf } from "../../store/os/file-system.ts";
 import type { NodeConfig } from "../config/config.ts";
-import { type ExposedFile, exposedFiles } from "../config/key-files.ts";
+import { exposedFiles } from "../config/key-files.ts";
 import { CLIENT_PORTS } from "../config/security-config.ts";
 import { isNearlyFull } from "../disk/disk.ts";
 import { endpointText, isLoopback } from "../os/endpoint.ts";
@@ -17,37 +18,17 @@ const PROBE_MS = 4_000;
 
 type Peer = { readonly id: string; readonly address: string; readonly error: string | null };
 
-export type NodeFacts = {
-  readonly id: string;
-  /** Its wall clock when the request arrived and when it answered, as in NTP. */
-  readonly receivedMs: number;
-  readonly answeredMs: number;
-  readonly peers: readonly Peer[];
-  readonly disk: {
-    readonly freeBytes: number;
-    readonly totalBytes: number;
-    readonly isLow: boolean;
-  };
-  readonly exposedFiles: readonly ExposedFile[];
-  /** The client ports that are not on loopback. */
-  readonly openPorts: readonly { readonly name: string; readonly address: string }[];
-  readonly hasTls: boolean;
-  readonly hasLogToken: boolean;
-  readonly allowsPlainNbd: boolean;
-};
-
-export function doctorRoute(node: NodeConfig): HttpHandler {
+export function doctorRoute(node: NodeConfig): () => Promise<Result<"GET /doctor">> {
   /** Shared by concurrent requests, so that they open no more links than one does. */
   let probing: Promise<Peer[]> | null = null;
-  return async ({ method }) => {
-    if (method !== "GET" && method !== "HEAD") return methodRefused(method, "GET, HEAD");
+  return async () => {
     const receivedMs = Date.now();
     probing ??= probePeers(node).finally(() => {
       probing = null;
     });
     const peers = await probing;
     const space = spaceOf(node.dir);
-    const facts: NodeFacts = {
+    return {
       id: node.self.name,
       receivedMs,
       peers,
@@ -62,7 +43,6 @@ export function doctorRoute(node: NodeConfig): HttpHandler {
       allowsPlainNbd: node.nbdAllowPlain,
       answeredMs: Date.now(),
     };
-    return jsonAnswer(200, facts);
   };
 }
 

@@ -3,10 +3,11 @@
  * with their roles in the log, and changes to their settings in the cluster map. A change is checked
  * against the newest map, and is committed only if that map is still the newest.
  */
+
+import type { Layout, MemberRoles } from "../../admin/answers.ts";
+import type { AnswerTo, BodyOf } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
-import { type JsonBody, missingField, readJsonBody } from "../../http/json-body.ts";
-import { type HttpHandler, jsonAnswer, methodRefused, splitTarget } from "../../http/types.ts";
 import { mustBe } from "../../kv/api/routes.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
 import {
@@ -21,13 +22,7 @@ import { replicatedKeys } from "../../store/keys.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { ADDED_ROLES } from "../config/member-text.ts";
-import {
-  CHANGEABLE_ROLES,
-  checkRoleChange,
-  decidedRoles,
-  type Quorums,
-  type RoleHolder,
-} from "../config/roles.ts";
+import { checkRoleChange, decidedRoles } from "../config/roles.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { LogHost } from "../log/log-host.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -42,36 +37,6 @@ type Parts = {
   readonly replica: Replica | null;
   readonly isClosing: boolean;
 };
-
-export type MemberRoles = RoleHolder & Omit<MemberSettings, "roles">;
-
-export type Layout = Quorums & {
-  /** Of the cluster map. */
-  readonly version: number;
-  readonly members: readonly MemberRoles[];
-  /** Why no setting can be changed now, or null. */
-  readonly obstacle: string | null;
-  /** The log entries that this node has taken, and how many of them are signed. Null if unreadable. */
-  readonly entries: { readonly stored: number; readonly signed: number } | null;
-};
-
-export const memberRoutes = (parts: Parts): [string, HttpHandler][] => [
-  [
-    "/members/roles",
-    async (request) => {
-      if (request.method !== "GET") return methodRefused(request.method, "GET");
-      const mayBeDown = new Map(splitTarget(request.target).query).get("mayBeDown") ?? null;
-      return jsonAnswer(200, await layoutOf(parts, mayBeDown));
-    },
-  ],
-  [
-    "/members/amend",
-    async (request) => {
-      if (request.method !== "POST") return methodRefused(request.method, "POST");
-      return jsonAnswer(200, await amend(parts, await readJsonBody(request, parseAmendment)));
-    },
-  ],
-];
 
 function replicaOf({ replica, isClosing }: Parts): Replica {
   if (replica === null || isClosing)
@@ -107,7 +72,7 @@ export async function formatObstacle(
   return doubt && `every member must be known to run this release, but ${doubt}`;
 }
 
-async function layoutOf(parts: Parts, mayBeDown: string | null): Promise<Layout> {
+export async function layoutOf(parts: Parts, mayBeDown: string | null): Promise<Layout> {
   const map = await newestMap(parts);
   const { node } = parts.config;
   const { backupquorum, storagequorum } = node.merge;
@@ -130,32 +95,13 @@ function entriesOf({ disk, log, config }: Parts): Layout["entries"] {
   });
 }
 
-type Amendment = ReturnType<typeof parseAmendment>;
-
-function parseAmendment(body: JsonBody) {
-  const roles = body.texts("roles");
-  const unknown = roles?.find((role) => !CHANGEABLE_ROLES.some((each) => each === role));
-  if (unknown !== undefined)
-    throw new EngineError(
-      "USAGE",
-      `"roles" has ${JSON.stringify(unknown)}, expected some of ${CHANGEABLE_ROLES.join(", ")}`,
-    );
-  return {
-    id: nodeId(body.text("id") ?? missingField("id")),
-    roles: roles && [...new Set(roles)],
-    votes: body.choice("votes"),
-    isLeaving: body.choice("isLeaving"),
-    refusesEntries: body.choice("refusesEntries"),
-    ifVersion: body.count("ifVersion"),
-    mayLower: body.flag("lowerQuorums"),
-    mayBeDown: body.text("mayBeDown") ?? null,
-  };
-}
-
-async function amend(parts: Parts, asked: Amendment): Promise<object> {
-  const { id, mayLower } = asked;
+export async function amend(
+  parts: Parts,
+  asked: BodyOf<"POST /members/amend">,
+): Promise<AnswerTo<"POST /members/amend">> {
+  const id = nodeId(asked.id);
   const map = await newestMap(parts);
-  const obstacle = await formatObstacle(parts, asked.mayBeDown);
+  const obstacle = await formatObstacle(parts, asked.mayBeDown ?? null);
   if (obstacle !== null) throw new EngineError("NOT_READY", obstacle);
   const { node } = parts.config;
   const members = membersOf(map, node);
@@ -170,7 +116,7 @@ async function amend(parts: Parts, asked: Amendment): Promise<object> {
   const settings: MemberSettings = {
     id,
     votes: asked.votes ?? known.votes,
-    roles: asked.roles ?? known.roles,
+    roles: asked.roles === undefined ? known.roles : [...new Set(asked.roles)],
     isLeaving: asked.isLeaving ?? known.isLeaving,
     refusesEntries: asked.refusesEntries ?? known.refusesEntries,
   };
@@ -178,7 +124,7 @@ async function amend(parts: Parts, asked: Amendment): Promise<object> {
   const next = membersOf({ ...map, settings: [...others, settings] }, node);
   const stays = ({ isLeaving }: MemberRoles): boolean => !isLeaving;
   const [before, after] = [members.filter(stays), next.filter(stays)];
-  checkRoleChange({ before, after, quorums: node.merge, mayLower });
+  checkRoleChange({ before, after, quorums: node.merge, mayLower: asked.lowerQuorums === true });
   // The settings of a node that has not joined affect no other.
   const ifVersion = asked.ifVersion ?? (member === undefined ? null : map.version);
   const answer = await replicaOf(parts).ask({ kind: "cluster.amend", ...settings, ifVersion });

@@ -6,6 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { type Signing, STALLED_MS, signingOf } from "../../health/signing.ts";
 import type { Metric } from "../../http/metrics.ts";
+import { gauge, METRICS } from "../../http/metrics.ts";
 import { logStatus } from "../../log/api/status.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -14,7 +15,6 @@ import { Changes } from "../events/changes.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { missingOf } from "../replica/health.ts";
 import type { Replica } from "../replica/replica.ts";
-import { gauge } from "../report.ts";
 import type { S3Host } from "../s3/host.ts";
 
 const SAMPLE_EVERY_MS = 500;
@@ -72,7 +72,7 @@ export class Monitor {
     const { node } = this.options;
     const { signing, isStalled } = this;
     const stalled = gauge(
-      "cairn_log_stalled",
+      METRICS.logStalled,
       "1 while entries have waited for 15 seconds without any being signed.",
       isStalled,
     );
@@ -87,7 +87,7 @@ export class Monitor {
       signing?.state !== "needs-init",
     );
     const disk = gauge(
-      "cairn_disk_stalled",
+      METRICS.diskStalled,
       "1 while a write to the store has not finished for 10 seconds.",
       this.isDiskStalled,
     );

@@ -3,8 +3,11 @@
  * descriptors, and one TLS certificate, which SIGHUP reloads.
  */
 
+import type { nodeStatus } from "../../admin/answers.ts";
+import type { Sent } from "../../admin/shape.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Metric } from "../../http/metrics.ts";
+import { gauge } from "../../http/metrics.ts";
 import type { HttpHandler } from "../../http/types.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { tokenChanges } from "../config/security-config.ts";
@@ -12,7 +15,6 @@ import type { EventLog } from "../events/event-log.ts";
 import { ClientDescriptors, type ClientPort } from "../os/descriptors.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { bindable } from "../os/own-name.ts";
-import { gauge } from "../report.ts";
 import { type Certificate, faultsOf, readCertificate } from "./certificate.ts";
 import { clientTls, trustCluster } from "./fetch-node.ts";
 import { RequestTimes } from "./request-times.ts";
@@ -72,7 +74,7 @@ export class ClientPorts {
   }
 
   /** Its keys of `/status`. */
-  status(): object {
+  status(): Sent<Pick<typeof nodeStatus, "security" | "descriptors">> {
     const { tls, adminToken, readToken, logToken, listen, nbdAllowPlain } = this.node;
     const { admin, log, nbd, s3, etcd } = listen;
     const security = {

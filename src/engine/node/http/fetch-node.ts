@@ -4,7 +4,7 @@
  * and keeps tokens away from HTTP proxies.
  */
 import { createSecureContext } from "node:tls";
-import { CLUSTER_HEADER } from "../../admin/admin.ts";
+import { CLUSTER_HEADER } from "../../admin/table.ts";
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type TlsFiles, type Tokens, tokenChanges } from "../config/security-config.ts";

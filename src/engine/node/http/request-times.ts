@@ -5,6 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { REQUEST_SERVICES, type RequestService } from "../../health/overview.ts";
 import type { Metric } from "../../http/metrics.ts";
+import { METRICS } from "../../http/metrics.ts";
 
 /** Upper bounds of the histogram's buckets. */
 const BOUNDS_SECONDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
@@ -62,13 +63,13 @@ export class RequestTimes {
     };
     return [
       {
-        name: "cairn_request_duration_seconds",
+        name: METRICS.requestSeconds,
         type: "histogram",
         help: "Time from a client's request to the start of its response.",
         samples: REQUEST_SERVICES.flatMap(histogramOf),
       },
       {
-        name: "cairn_request_errors_total",
+        name: METRICS.requestErrors,
         type: "counter",
         help: "Client requests that were answered with a 5xx status.",
         samples: REQUEST_SERVICES.map((service) => ({

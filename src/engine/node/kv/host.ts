@@ -9,10 +9,10 @@ import { viewOf } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
+import { splitTarget } from "../../http/types.ts";
 import type { ApiPorts, EtcdApi } from "../../kv/etcd/api.ts";
 import { stopped, toEtcdError } from "../../kv/etcd/errors.ts";
 import { RevisionStore } from "../../kv/etcd/store.ts";
-import { answerTokens } from "../../kv/etcd/token-routes.ts";
 import { allMembers, isNonVoter } from "../../paxos/cluster-map.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { accessOf, urlOf } from "../config/security-config.ts";
@@ -103,14 +103,17 @@ export class EtcdHost {
     );
   }
 
-  /** The tokens, and the JSON form for Cairn's own commands. Errors are in the admin port's form. */
-  async answerAdmin(request: HttpRequest, path: string): Promise<HttpAnswer> {
+  /** The JSON form, for Cairn's own commands. */
+  async answerAdmin(request: HttpRequest): Promise<HttpAnswer> {
+    const { callJson } = await import("../../kv/etcd/json.ts");
+    const { path } = splitTarget(request.target);
+    return callJson(request, path, await this.loaded(), this.parts.replica.store.pause, true);
+  }
+
+  /** Does work for the admin port, and gives its errors that port's form. */
+  async forAdmin<T>(work: (host: EtcdHost) => Promise<T>): Promise<T> {
     try {
-      if (!path.startsWith("/v3/"))
-        return await answerTokens(request, path, this.store, random(32));
-      const { callJson } = await import("../../kv/etcd/json.ts");
-      const { pause } = this.parts.replica.store;
-      return await callJson(request, path, await this.loaded(), pause, true);
+      return await work(this);
     } catch (cause) {
       if (cause instanceof EngineError) throw cause;
       const { code, message } = toEtcdError(cause);

@@ -46,7 +46,7 @@ const PROOFS_AT_ONCE = 32;
 const FOUND_AT_ONCE = 1_024;
 const RETRY_AFTER_S = 1;
 const LOG_PATH = "/log";
-const ADD: WriteRoute = { parameters: ["wait", "timeoutMs", "receipts"], isConditional: false };
+const ADD: WriteRoute = { query: ["wait", "timeoutMs", "receipts"] };
 const PREFLIGHT: HttpAnswer = {
   status: 204,
   headers: {

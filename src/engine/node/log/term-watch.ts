@@ -9,12 +9,7 @@ import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { shellWord } from "../../base/text.ts";
-import {
-  PROMOTE_PATH,
-  type Promoted,
-  type PromoteRequest,
-  type Promoter,
-} from "../../log/api/promote.ts";
+import type { Promoted, PromoteRequest, Promoter } from "../../log/api/promote.ts";
 import { readLatch } from "../../log/merge/files.ts";
 import { Failover } from "../../log/merge/promotion/failover.ts";
 import { follow, promisedBy, termsAfter } from "../../log/merge/promotion/follow.ts";
@@ -23,7 +18,6 @@ import { needsWitnesses } from "../../log/merge/publish/witness-policy.ts";
 import { rows } from "../../log/merge/records.ts";
 import { lacksWholeLog } from "../../log/merge/repair/scrub.ts";
 import type { Term } from "../../paxos/services/register.ts";
-import type { NodeConfig } from "../config/config.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { giveLogKey, hasLogKey, mustHoldLogKey } from "../config/log-key.ts";
 import { urlOf } from "../config/security-config.ts";
@@ -31,10 +25,8 @@ import { mustBeAbleToAsk } from "../config/witness-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { describeFailure, openDriver } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { fetchNode } from "../http/fetch-node.ts";
-import { fetchReason } from "../os/endpoint.ts";
-import { pause } from "../os/pause.ts";
-import { bodyOf } from "../overview/gather.ts";
+import { asFailure, askNode } from "../http/ask-node.ts";
+import { countdown, pause } from "../os/pause.ts";
 import { removeOrderFiles } from "./log-files.ts";
 import type { LogHost } from "./log-host.ts";
 import { MemberProbe } from "./member-probe.ts";
@@ -70,28 +62,6 @@ function checkKey({ config: { node }, events }: TermWatchOptions): void {
     events.warn("log failover is set, but this node cannot take over", {
       detail: describeFailure(error).detail,
     });
-  }
-}
-
-/** Returns null once the node at `admin` is the primary, and otherwise the reason. */
-async function askToPromote(
-  { adminToken }: NodeConfig,
-  admin: string,
-  body: Omit<PromoteRequest, "key">,
-  signal: AbortSignal,
-): Promise<string | null> {
-  try {
-    const answer = await fetchNode(`${admin}${PROMOTE_PATH}`, {
-      method: "POST",
-      headers: adminToken === null ? {} : { authorization: `Bearer ${adminToken}` },
-      body: JSON.stringify(body),
-      redirect: "error",
-      signal,
-    });
-    bodyOf(admin, answer.status, await answer.bytes());
-    return null;
-  } catch (error) {
-    return error instanceof EngineError ? error.message : fetchReason(error);
   }
 }
 
@@ -156,11 +126,13 @@ export class TermWatch implements Promoter {
     if (failover !== "auto" || self !== primary || !hasQuorum()) return;
     const up = node.members.filter(({ name }) => secondaries.includes(name) && !isDown(name));
     if (up.length <= backupquorum) return; // the successor could not sign without this node
-    const signal = AbortSignal.timeout(HAND_OVER_MS);
+    const leftMs = countdown(HAND_OVER_MS);
     for (const { name: to, admin } of up) {
-      const detail = await askToPromote(node, urlOf(node, admin), { epoch, backupquorum }, signal);
-      if (detail === null) return events.info("log handed over", { to });
-      events.info("log not handed over", { to, detail });
+      const callee = { id: to, admin: urlOf(node, admin), token: node.adminToken };
+      const body = { epoch, backupquorum };
+      const done = await askNode(callee, "POST /log/promote", leftMs(), { body }).catch(asFailure);
+      if (!(done instanceof EngineError)) return events.info("log handed over", { to });
+      events.info("log not handed over", { to, detail: done.message });
     }
   }
 

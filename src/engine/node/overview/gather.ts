@@ -1,29 +1,26 @@
 /**
  * Asks the nodes' admin ports for everything that an overview needs. It uses only routes that a
- * read-only token may read, and needs only `/status` and `/metrics`. A node runs it for
- * `/overview`, and `cairn status` runs it for the nodes that it knows.
+ * read-only token may read. A node runs it for `/overview`, and `cairn status` runs it for the nodes
+ * that it knows.
  */
 
-import { PATIENCE_HEADER } from "../../admin/admin.ts";
-import { EngineError, errorCodeOf } from "../../base/errors.ts";
-import { NOTHING, Reported } from "../../health/reported.ts";
-import type { Gathered, NodeReport } from "../../health/reports.ts";
-import { type Credentials, fetchNode, headersOf } from "../http/fetch-node.ts";
-import { fetchReason } from "../os/endpoint.ts";
-import { readStream } from "../os/read-whole.ts";
+import { releaseOf } from "../../admin/answers.ts";
+import type { Shape } from "../../admin/shape.ts";
+import { type AnswerTo, ROUTES } from "../../admin/table.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { Gathered, NodeReport, S3Counts } from "../../health/reports.ts";
+import { answerIn, asFailure, type Callee, type Reply, refusalIn } from "../http/ask-node.ts";
 
 /** A node that runs answers within milliseconds, and lists volumes within about a second. */
 export const ASK_MS = 3_000;
-/** Room for the metrics of a few thousand volumes. */
-const ANSWER_LIMIT = { of: "a node's response", bytesMax: 8 * 1_024 * 1_024 };
 
-export type Source = {
-  /** The node's name, or its address if the name is not known. */
-  readonly id: string;
-  readonly admin: string;
-  /** The body of a successful GET. Throws an EngineError. */
-  get(path: string): Promise<string>;
+type Report = `GET /${"status" | "events" | "peers" | "volumes" | "s3/status"}`;
+
+export type Source = Callee & {
+  /** Throws an EngineError if no response arrives. */
+  get(route: Report | "GET /metrics"): Promise<Reply>;
 };
+type Ready = { readonly source: Source; readonly release: number };
 
 export async function gather(sources: readonly Source[]): Promise<Gathered> {
   const answers = await Promise.all(
@@ -31,7 +28,7 @@ export async function gather(sources: readonly Source[]): Promise<Gathered> {
   );
   // Nodes that are given by address may be of several clusters. The one with the most counts.
   const answering = answers.filter(({ report }) => report.error === null);
-  const groups = Map.groupBy(answering, ({ report }) => report.status.at("cluster").text);
+  const groups = Map.groupBy(answering, ({ report }) => report.status?.cluster);
   const [own = []] = [...groups.values()].sort((a, b) => b.length - a.length);
   const reports = answers.map((each) => {
     if (each.report.error !== null || own.includes(each)) return each.report;
@@ -39,97 +36,69 @@ export async function gather(sources: readonly Source[]): Promise<Gathered> {
     return failed(each.source, new EngineError("UNAVAILABLE", text));
   });
   const isLeader = ({ report }: { report: NodeReport }): number =>
-    Number(report.status.at("paxos", "isSettledLeader").isTrue);
+    Number(report.status?.paxos?.isSettledLeader === true);
   const ready = own
-    .filter(({ report }) => report.status.at("ready").isTrue)
-    .sort((a, b) => isLeader(b) - isLeader(a))
-    .map(({ source }) => source);
+    .toSorted((a, b) => isLeader(b) - isLeader(a))
+    .flatMap(({ source, report: { status } }) =>
+      status?.ready ? { source, release: releaseOf(status) } : [],
+    );
+  const able = ready.filter(({ release }) => release >= 2);
+  if (able.length === 0 && ready.length > 0) return { reports, volumes: [], s3: "none" };
   const [volumes, s3] = await Promise.all([
-    fromFirst(ready, "/volumes", { volumes: [] }),
-    fromFirst(ready, "/s3/status", {}),
+    fromAny(able, async ({ source }) => (await read(source, "GET /volumes")).volumes),
+    fromAny(able, s3CountsOf),
   ]);
   return { reports, volumes, s3 };
 }
 
+const read = async <R extends Report>(source: Source, route: R): Promise<AnswerTo<R>> =>
+  answerIn(source, route, await source.get(route), ROUTES[route].answer as Shape) as AnswerTo<R>;
+
+const nothing = (error: unknown): null => asFailure(error) && null;
+
 function failed({ id, admin }: Source, error: EngineError): NodeReport {
-  return { id, admin, error, status: NOTHING, metrics: "", events: NOTHING, peers: NOTHING };
+  return { id, admin, error, status: null, metrics: "", events: [], unreached: null };
 }
 
 async function reportOf(source: Source): Promise<NodeReport> {
-  const { admin } = source;
   try {
     const [status, metrics, events, peers] = await Promise.all([
-      source.get("/status").then(parse),
-      source.get("/metrics"),
-      fromFirst([source], "/events", {}),
-      fromFirst([source], "/peers", null),
+      read(source, "GET /status"),
+      source.get("GET /metrics"),
+      read(source, "GET /events").catch(nothing),
+      read(source, "GET /peers").catch(nothing),
     ]);
-    const name = status.at("id").text;
-    if (name === null) throw new EngineError("UNAVAILABLE", `${admin} is not a node's admin port`);
-    return { id: name, admin, error: null, status, metrics, events, peers };
+    if (metrics.status !== 200) throw refusalIn(source, false, metrics);
+    return {
+      id: status.id,
+      admin: source.admin,
+      error: null,
+      status,
+      metrics: new TextDecoder().decode(metrics.body),
+      events: events?.events ?? [],
+      unreached: peers?.unreached ?? null,
+    };
   } catch (error) {
-    if (!(error instanceof EngineError)) throw error;
-    return failed(source, error);
+    return failed(source, asFailure(error));
   }
 }
 
-/**
- * The answer of the first source that has the route, or nothing if that source fails. Older releases
- * lack some routes, and `absent` stands in if all sources do.
- */
-async function fromFirst(
-  sources: readonly Source[],
-  path: string,
-  absent: object | null,
-): Promise<Reported> {
-  for (const source of sources) {
-    try {
-      return parse(await source.get(path));
-    } catch (error) {
-      if (!(error instanceof EngineError)) throw error;
-      if (error.code !== "NOT_FOUND") return NOTHING;
-    }
-  }
-  return sources.length === 0 ? NOTHING : new Reported(absent);
+/** Asks the first node. If that gives nothing, asks all others at once, since more of them may hang. */
+async function fromAny<T>(
+  [first, ...others]: readonly Ready[],
+  ask: (node: Ready) => Promise<T | null>,
+): Promise<T | null> {
+  const answer = first === undefined ? null : await ask(first).catch(nothing);
+  if (answer !== null) return answer;
+  const answers = await Promise.all(others.map((node) => ask(node).catch(nothing)));
+  return answers.find((each) => each !== null) ?? null;
 }
 
-function parse(text: string): Reported {
-  try {
-    return new Reported(JSON.parse(text));
-  } catch {
-    return NOTHING;
-  }
-}
-
-/** The body of a response with status 200. Throws the error that any other response carries. */
-export function bodyOf(admin: string, status: number, body: Uint8Array): string {
-  const text = new TextDecoder().decode(body);
-  if (status === 200) return text;
-  const error = parse(text).at("error");
-  throw new EngineError(
-    errorCodeOf(error.at("code").text ?? "UNAVAILABLE"),
-    `${admin}: ${error.at("message").text ?? `HTTP ${status}`}`,
-  );
-}
-
-/** A GET from a node's admin port. Throws UNAVAILABLE, TIMEOUT or the node's own error. */
-export async function getFrom(
-  { admin, ...credentials }: Credentials & { readonly admin: string },
-  path: string,
-  timeoutMs: number,
-): Promise<string> {
-  try {
-    const answer = await fetchNode(`${admin}${path}`, {
-      headers: { [PATIENCE_HEADER]: String(Math.ceil(timeoutMs)), ...headersOf(credentials) },
-      signal: AbortSignal.timeout(timeoutMs),
-      redirect: "error",
-    });
-    const body = await readStream(answer.body ?? new Blob().stream(), admin, ANSWER_LIMIT);
-    return bodyOf(admin, answer.status, body);
-  } catch (cause) {
-    if (cause instanceof EngineError) throw cause;
-    if (cause instanceof Error && cause.name === "TimeoutError")
-      throw new EngineError("TIMEOUT", `${admin} did not answer within ${timeoutMs} ms`, { cause });
-    throw new EngineError("UNAVAILABLE", `${admin}: ${fetchReason(cause)}`, { cause });
-  }
+/** Null if a count is missing, as when the node has just stopped being ready. */
+async function s3CountsOf({ source, release }: Ready): Promise<S3Counts | null> {
+  const before = { auditBacklog: 0, auditWaitsSinceMs: null, isGcHeld: false };
+  const told = { ...(release < 3 && before), ...(await read(source, "GET /s3/status")) };
+  const { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs, isGcHeld } = told;
+  const counts = { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs, isGcHeld };
+  return Object.values(counts).includes(undefined) ? null : (counts as S3Counts);
 }

@@ -2,11 +2,16 @@
  * The health model as Prometheus metrics, for `GET /overview/metrics` (docs/monitoring.md).
  */
 
-import type { Overview, State } from "../../health/overview.ts";
+import type { Overview, ServiceState } from "../../health/overview.ts";
 import type { Metric } from "../../http/metrics.ts";
-import { gauge } from "../report.ts";
+import { gauge } from "../../http/metrics.ts";
 
-const LEVELS: Readonly<Record<State, number>> = { healthy: 0, degraded: 1, unavailable: 2 };
+const LEVELS: Readonly<Record<ServiceState, number>> = {
+  healthy: 0,
+  degraded: 1,
+  unknown: 1,
+  unavailable: 2,
+};
 const LEGEND = "0 healthy, 1 degraded, 2 unavailable.";
 
 export const overviewMetrics = ({
@@ -38,6 +43,15 @@ export const overviewMetrics = ({
     })),
   },
   {
+    name: "cairn_cluster_service_unknown",
+    type: "gauge",
+    help: "1 while the state of a service is unknown for lack of a report. It then counts as degraded.",
+    samples: Object.entries(services).map(([service, each]) => ({
+      labels: { service },
+      value: Number(each.state === "unknown"),
+    })),
+  },
+  {
     name: "cairn_cluster_node_reached",
     type: "gauge",
     help: "1 while the other nodes reach this one.",
@@ -46,7 +60,7 @@ export const overviewMetrics = ({
   {
     name: "cairn_cluster_quorum_margin",
     type: "gauge",
-    help: "How many more nodes a quorum can lose. Below 0 it is lost.",
+    help: "How many more nodes a quorum is known to be able to lose. Below 0 it is lost, or unknown.",
     samples: quorums.map(({ name, margin }) => ({ labels: { quorum: name }, value: margin })),
   },
 ];

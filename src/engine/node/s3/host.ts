@@ -10,7 +10,6 @@ import type { NodeId } from "../../base/ids.ts";
 import { futureOf, promised, spawn } from "../../host/task.ts";
 import type { Health, Missing } from "../../http/health.ts";
 import type { Metric } from "../../http/metrics.ts";
-import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
 import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
 import { startAudits } from "../../s3/api/audit/work.ts";
 import { loadChecksums } from "../../s3/api/checksums.ts";
@@ -58,7 +57,7 @@ export class S3Host {
   private readonly node: NodeConfig;
   private readonly hooks: S3Hooks;
   private readonly gateway: Gateway;
-  private readonly admin: S3Admin;
+  readonly admin: S3Admin;
   private readonly draining = new Set<S3Server>();
   private server: S3Server | null = null;
   private port = 0;
@@ -155,10 +154,6 @@ export class S3Host {
       return answer;
     }
     return this.secret.answer(body.create);
-  }
-
-  answerAdmin(request: HttpRequest): Promise<HttpAnswer> {
-    return this.admin.answer(request);
   }
 
   metrics(): readonly Metric[] {

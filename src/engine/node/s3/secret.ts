@@ -5,6 +5,8 @@
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
+import type { nodeStatus } from "../../admin/answers.ts";
+import type { Sent } from "../../admin/shape.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { promised } from "../../host/task.ts";
@@ -73,7 +75,7 @@ export class ClusterSecret implements SecretView {
   }
 
   /** Its key of `/status`. */
-  status(): object {
+  status(): Sent<typeof nodeStatus.secret> {
     const isWrong = this.isWrong() && this.held !== null;
     const unreadableKeys = this.counted?.by === this.held ? this.counted.unreadable : 0;
     return { id: this.held?.id ?? null, isAgreed: this.row !== null, isWrong, unreadableKeys };

@@ -26,11 +26,11 @@ import { countedOn, UNCOUNTED, usageOf, usedBytesOf } from "../metadata/usage.ts
 const BUCKETS_PAGE = 1_000;
 const COUNTING_MS = 1_000;
 
-type Query = Readonly<Record<string, string>>;
+type Query<Name> = { get(name: Name): string | null };
 /** What one request has counted. `next` is the `from` of the next one, or null at the end. */
-export type UsagePage = Omit<Usage, "countedTo"> & { readonly next: string | null };
-export type QuotaRequest = { readonly bucket: string; readonly quotaBytes: number | null };
-export type QuotaAnswer = { readonly isSet: boolean; readonly usedBytes: number };
+type UsagePage = Omit<Usage, "countedTo"> & { readonly next: string | null };
+type QuotaRequest = { readonly bucket: string; readonly quotaBytes: number | null };
+type QuotaAnswer = { readonly isSet: boolean; readonly usedBytes: number };
 
 function bucketNamed(rows: Rows, name: string | undefined): Bucket {
   const bucket = name === undefined ? null : bucketIn(rows, name);
@@ -39,7 +39,11 @@ function bucketNamed(rows: Rows, name: string | undefined): Bucket {
 }
 
 /** A page of bucket names. */
-export function* bucketNames({ ports }: S3Node, { after: last = "" }: Query): Task<object> {
+export function* bucketNames(
+  { ports }: S3Node,
+  query: Query<"after">,
+): Task<{ buckets: string[] }> {
+  const last = query.get("after") ?? "";
   if (last !== "" && !isBucketName(last))
     throw new EngineError("USAGE", "after must be the name of a bucket");
   yield* catchUp(ports);
@@ -51,8 +55,10 @@ export function* bucketNames({ ports }: S3Node, { after: last = "" }: Query): Ta
 
 export function* readUsage(
   { ports }: S3Node,
-  { bucket: name, prefix = "", from = "" }: Query,
+  query: Query<"bucket" | "prefix" | "from">,
 ): Task<UsagePage> {
+  const prefix = query.get("prefix") ?? "";
+  const from = query.get("from") ?? "";
   const countedTo = from.length <= 4 * OBJECT_KEY_BYTES_MAX ? fromHex(from) : null;
   if (utf8(prefix).length > OBJECT_KEY_BYTES_MAX || prefix.includes("\0"))
     throw new EngineError(
@@ -62,7 +68,7 @@ export function* readUsage(
   if (countedTo === null)
     throw new EngineError("USAGE", "from must be the next of an earlier answer");
   yield* catchUp(ports);
-  const { id } = ports.read((rows) => bucketNamed(rows, name));
+  const { id } = ports.read((rows) => bucketNamed(rows, query.get("bucket") ?? undefined));
   const kept = ports.read((rows) => usageOf(rows, id));
   const isKept = kept?.countedTo === null && prefix === "" && from === "";
   let usage: Usage = isKept

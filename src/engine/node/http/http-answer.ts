@@ -2,8 +2,8 @@
  * Reads an HTTP response on the client side: a body of limited size, fields that may be missing,
  * and the server's error with its code. The contents are not trusted.
  */
-import { concatBytes } from "../base/bytes.ts";
-import { EngineError, errorCodeOf } from "../base/errors.ts";
+import { concatBytes } from "../../base/bytes.ts";
+import { EngineError, errorCodeOf } from "../../base/errors.ts";
 
 export type Fields = Readonly<Record<string, unknown>>;
 

@@ -1,0 +1,335 @@
+/**
+ * The shapes of the admin port's larger answers (docs/http-api.md), as far as commands and the
+ * health model read them.
+ */
+import type { Damage, Missing } from "../http/health.ts";
+import type { ReplicaFacts } from "../paxos/paxos.ts";
+import type { LostObject, LostObjects } from "../s3/chunks/lost.ts";
+import type { MirrorStatus, VolumeStatus } from "../volume/status.ts";
+import {
+  anyOf,
+  byName,
+  count,
+  flag,
+  list,
+  number,
+  oneOf,
+  optional,
+  orNull,
+  type Read,
+  type Shape,
+  since,
+  text,
+  texts,
+  word,
+} from "./shape.ts";
+
+const roles = list(word<"primary" | "secondary" | "storage" | "frontend">());
+
+const merge = {
+  currentSize: orNull(count),
+  signedSize: orNull(count),
+  positions: byName(count),
+  latch: orNull({ code: text, detail: text }),
+  k: count,
+  size: count,
+  standings: list({ secondary: text, size: count, timeMs: orNull(number), why: orNull(text) }),
+  gate: orNull({ open: flag, floor: count }),
+  notes: texts,
+  publish: since(
+    3,
+    list({ target: text, size: orNull(count), error: orNull({ code: text, message: text }) }),
+  ),
+  witnesses: since(
+    3,
+    list({ name: text, size: orNull(count), error: orNull(text), timeMs: number }),
+  ),
+  withheld: since(3, orNull(text)),
+};
+
+const log = {
+  origin: text,
+  vkey: text,
+  epoch: count,
+  primary: text,
+  backupquorum: count,
+  storagequorum: count,
+  orderSize: count,
+  storedSize: count,
+  verifiedSize: count,
+  publishedSize: orNull(count),
+  needsWitnesses: since(3, flag),
+  merge: optional(merge),
+};
+
+export const trim = { first: count, next: count, by: text, waitMs: number };
+
+const paxos = {
+  phase: word<ReplicaFacts["phase"]>(),
+  leader: orNull(text),
+  round: number,
+  first: count,
+  last: count,
+  applied: count,
+  isSettledLeader: flag,
+  isFull: flag,
+  silent: texts,
+  isMember: flag,
+  voteless: orNull(text),
+  trim: orNull(trim),
+  members: since(2, texts),
+  nonVoters: since(3, texts),
+  leaving: since(3, texts),
+};
+
+const sync = {
+  phase: text,
+  synchronizing: flag,
+  floor: count,
+  provider: orNull(text),
+  copy: orNull({
+    mode: text,
+    version: count,
+    chunks: count,
+    progress: orNull({
+      percent: number,
+      bytes: number,
+      bytesDone: number,
+      bytesPerS: number,
+      limitedBy: orNull(text),
+      etaMs: orNull(number),
+    }),
+  }),
+  provides: list({
+    to: text,
+    phase: text,
+    version: count,
+    chunksSent: count,
+    chunksAcknowledged: count,
+    bytesSent: number,
+    limitedBy: orNull(text),
+    snapshotAgeMs: orNull(number),
+    fileGrowthBytes: orNull(number),
+  }),
+  holds: list({ for: text, phase: text, lowest: count, leftMs: number }),
+  explain: texts,
+};
+
+export const nodeStatus = {
+  id: text,
+  cluster: text,
+  version: text,
+  uptimeMs: number,
+  roles,
+  ready: flag,
+  missing: list({
+    step: word<Missing["step"]>(),
+    percent: number,
+    etaMs: orNull(number),
+    detail: text,
+  }),
+  addresses: { log: text, nbd: since(2, orNull(text)), etcd: since(3, orNull(text)) },
+  members: list({ id: text, roles, admin: since(2, text) }),
+  // These three are null while the part is not open.
+  log: orNull(log),
+  paxos: orNull(paxos),
+  sync: orNull(sync),
+  damage: since(
+    2,
+    list({ part: word<Damage["part"]>(), detail: text, repair: text, isRepairing: flag }),
+  ),
+  security: since(2, {
+    certificateExpires: orNull(text),
+    listen: { s3: orNull(text) },
+    oldTokens: since(3, texts),
+    clientCaPorts: since(3, texts),
+  }),
+  descriptors: since(2, { limit: number, clients: number, clientsMax: number }),
+  secret: since(3, { id: orNull(text), isAgreed: flag, isWrong: flag, unreadableKeys: count }),
+  backup: since(3, orNull({ time: text })),
+};
+export type NodeStatus = Read<typeof nodeStatus>;
+
+/** The release of a node, as `since` counts it. The text of its version does not tell. */
+export const releaseOf = ({ damage, secret }: NodeStatus): number =>
+  secret !== undefined ? 3 : damage !== undefined ? 2 : 1;
+
+/** The part of `/status` that says where nodes are. The log token gets no more, and no members. */
+export const whereabouts = {
+  id: text,
+  addresses: { log: text },
+  members: optional(list({ id: text, admin: optional(text) })),
+};
+
+export const overview = {
+  state: oneOf("healthy", "degraded", "unavailable"),
+  time: text,
+  cluster: orNull(text),
+  leader: orNull(text),
+  services: byName({ state: text, summary: text }),
+  problems: texts,
+  nodes: list({
+    id: text,
+    state: text,
+    roles: texts,
+    admin: orNull(text),
+    uptimeMs: orNull(number),
+    applied: orNull(count),
+    logSize: orNull(count),
+    sync: orNull({ percent: number }),
+  }),
+  lastBackup: since(3, orNull(text)),
+};
+export type OverviewAnswer = Read<typeof overview>;
+
+export const machine = {
+  // The node's wall clock when the request arrived and when it answered, as in NTP.
+  receivedMs: number,
+  answeredMs: number,
+  peers: list({ id: text, address: text, error: orNull(text) }),
+  exposedFiles: list({ path: text, mode: text }),
+  /** The client ports that are not on loopback. */
+  openPorts: list({ name: text, address: text }),
+  hasTls: flag,
+  hasLogToken: flag,
+  allowsPlainNbd: flag,
+};
+
+export const mapMember = { id: text, number: count, rank: count, birth: text };
+export const clusterMap = { version: count, members: list(mapMember) };
+
+export const layout = {
+  /** Of the cluster map. */
+  version: count,
+  members: list({ id: text, roles, votes: flag, isLeaving: flag, refusesEntries: flag }),
+  backupquorum: count,
+  storagequorum: count,
+  /** Why no setting can be changed now, or null. */
+  obstacle: orNull(text),
+  /** The log entries that this node has taken, and how many of them are signed. Null if unreadable. */
+  entries: orNull({ stored: count, signed: count }),
+};
+export type Layout = Read<typeof layout>;
+export type MemberRoles = Layout["members"][number];
+
+export const scrubResult = {
+  size: count,
+  damageCount: count,
+  damage: texts,
+  isRepaired: flag,
+  isRebuilt: flag,
+  why: orNull(text),
+  repair: orNull(text),
+};
+
+export const volume = {
+  name: text,
+  sizeBytes: count,
+  allocatedBytes: orNull(number),
+  epoch: count,
+  owner: text,
+  writeQuorum: count,
+  state: word<VolumeStatus["state"]>(),
+  answer: text,
+  reason: orNull(text),
+  window: { bytes: number, bytesMax: number, count: number, notDurableBytes: number },
+  mirrors: list({
+    id: text,
+    node: text,
+    state: word<MirrorStatus["state"]>(),
+    dirtyBytes: number,
+    prefix: text,
+    pending: number,
+    reason: orNull(text),
+    isAttached: flag,
+    reads: number,
+    resync: orNull({ changedBytes: number, sentBytes: number, ms: number }),
+  }),
+  clients: list({ id: text, bytes: number, unreadBytes: number, slowed: flag }),
+  counters: { transactions: number, resent: number, repaired: number, resyncBytes: number },
+  // Each volume's owner makes its status, so one list may hold those of several releases.
+  exclusive: optional(orNull({ holder: text, detached: texts })),
+  snapshotCount: optional(count),
+  origin: optional(orNull(text)),
+};
+export type VolumeAnswer = Read<typeof volume>;
+
+export const transaction = {
+  id: text,
+  kind: text,
+  offset: number,
+  bytes: number,
+  ageMs: number,
+  client: text,
+  copies: byName(text),
+  tries: byName(number),
+  answered: flag,
+};
+
+export const compared = {
+  next: count,
+  end: since(3, count),
+  differing: list({ first: count, count }),
+  repaired: count,
+  lost: count,
+  mirrors: texts,
+  skipped: texts,
+};
+
+export const snapshot = {
+  volume: text,
+  name: text,
+  takenAt: text,
+  sizeBytes: count,
+  heldBytes: orNull(number),
+  clones: texts,
+  mark: text,
+};
+
+export const s3Status = {
+  id: text,
+  url: orNull(text),
+  gate: text,
+  isMaster: flag,
+  transfers: count,
+  down: texts,
+  // Only a node that is ready counts its rows.
+  version: optional(count),
+  buckets: optional(count),
+  uploads: optional(count),
+  underReplicated: optional(count),
+  isGcHeld: optional(flag),
+  auditBacklog: optional(count),
+  auditWaitsSinceMs: optional(orNull(number)),
+};
+
+export const accessKey = {
+  accessKey: text,
+  grants: texts,
+  isRoot: flag,
+  isRevoked: flag,
+  wasRoot: optional(flag),
+  isUnreadable: optional(flag),
+};
+
+const tally = { chunks: count, bytes: number };
+const repaired = { ...tally, damaged: count, repaired: count, copied: count, failed: count };
+const lostObject = { bucket: text, key: text, versionId: text, isCurrent: flag };
+const lost = {
+  lost: optional(list(lostObject satisfies Record<keyof LostObject, Shape>)),
+  lostCount: optional(count),
+} satisfies Record<keyof LostObjects, Shape>;
+
+/** What each job of S3 reports, while it runs and at its end. */
+export const JOB_REPORTS = {
+  expire: { versions: count, uploads: count },
+  collect: { live: tally, pending: tally, waiting: tally, deleted: tally, held: since(3, tally) },
+  scrub: { ...repaired, ...lost },
+  census: { chunks: count, short: count, shortBytes: number, last: count, lastBytes: number },
+  relieve: repaired,
+  reseal: { keys: count, objects: count },
+};
+export type JobName = keyof typeof JOB_REPORTS;
+export type JobReport<Name extends JobName> = Read<(typeof JOB_REPORTS)[Name]>;
+
+export const job = { name: text, isDone: flag, report: anyOf<(typeof JOB_REPORTS)[JobName]>() };

@@ -1,0 +1,128 @@
+/**
+ * Describes the JSON of a request or an answer once, for the compiler and for a check at run time.
+ * A shape is a `Form`, or an object of shapes. It names only the fields that someone reads, and an
+ * answer keeps its other fields.
+ */
+
+/** What a check has met so far. Releases are counted by their minor version: 0.2.0 is 2. */
+type Findings = {
+  fault: string | null;
+  /** The newest release of which a field is present. */
+  release: number;
+  readonly absent: { readonly path: string; readonly release: number }[];
+};
+type Check = (value: unknown, path: string, found: Findings) => void;
+
+class Form<ReadAs, SentAs = ReadAs> {
+  declare readonly read: ReadAs;
+  declare readonly sent: SentAs;
+  readonly check: Check;
+
+  constructor(check: Check) {
+    this.check = check;
+  }
+}
+
+export type Shape = Form<unknown, unknown> | { readonly [field: string]: Shape };
+
+type MayLack<S> = S extends { readonly read: infer T }
+  ? undefined extends T
+    ? true
+    : false
+  : false;
+
+/** A value that has passed the check. A field that may be absent is optional. */
+export type Read<S> =
+  S extends Form<infer T, unknown>
+    ? T
+    : { readonly [K in keyof S as MayLack<S[K]> extends true ? never : K]: Read<S[K]> } & {
+        readonly [K in keyof S as MayLack<S[K]> extends true ? K : never]?: Read<S[K]>;
+      };
+
+/** What this release answers. It must name every field, so that renaming one fails to compile. */
+export type Sent<S> =
+  S extends Form<unknown, infer T>
+    ? T
+    : keyof S extends never
+      ? object
+      : { readonly [K in keyof S]: Sent<S[K]> } & { readonly [field: string]: unknown };
+
+const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
+  typeof value === "object" && value !== null && !Array.isArray(value);
+
+function refuse(value: unknown, path: string, what: string, found: Findings): void {
+  found.fault ??=
+    value === undefined ? `the field "${path}" is missing` : `"${path}" must be ${what}`;
+}
+
+function check(shape: Shape, value: unknown, path: string, found: Findings): void {
+  if (shape instanceof Form) shape.check(value, path, found);
+  else if (!isObject(value)) refuse(value, path, "an object", found);
+  else
+    for (const [name, field] of Object.entries(shape))
+      check(field, value[name], path === "" ? name : `${path}.${name}`, found);
+}
+
+/** Why the value does not have the shape, or null. */
+export function faultIn(shape: Shape, value: unknown): string | null {
+  const found: Findings = { fault: null, release: 0, absent: [] };
+  check(shape, value, "", found);
+  const lacking = found.absent.find(({ release }) => release <= found.release);
+  if (lacking !== undefined) refuse(undefined, lacking.path, "", found);
+  return found.fault;
+}
+
+const form = <T>(what: string, fits: (value: unknown) => boolean): Form<T> =>
+  new Form((value, path, found) => fits(value) || refuse(value, path, what, found));
+
+/** One of the words of `T`. A later release may know more, so any string passes. */
+export const word = <T extends string>(): Form<T> =>
+  form("a string", (value) => typeof value === "string");
+export const text = word<string>();
+export const flag = form<boolean>("true or false", (value) => typeof value === "boolean");
+export const number = form<number>("a number", Number.isFinite);
+export const integer = form<number>("a whole number", Number.isSafeInteger);
+export const count = form<number>(
+  "a whole number, 0 or more",
+  (value) => Number.isSafeInteger(value) && Number(value) >= 0,
+);
+export const oneOf = <const T extends string>(...words: T[]): Form<T> =>
+  form(`one of ${words.join(", ")}`, (value) => words.some((each) => each === value));
+
+/** An object whose shape depends on another field. Its reader checks it. */
+export const anyOf = <S>(): Form<object, Sent<S>> => new Form(form("an object", isObject).check);
+
+export const list = <S extends Shape>(item: S): Form<readonly Read<S>[], readonly Sent<S>[]> =>
+  new Form((value, path, found) => {
+    if (!Array.isArray(value)) refuse(value, path, "a list", found);
+    else for (const each of value) check(item, each, `${path}[]`, found);
+  });
+export const texts = list(text);
+
+/** An object whose keys are data, such as the names of nodes. */
+export const byName = <S extends Shape>(
+  item: S,
+): Form<Readonly<Record<string, Read<S>>>, Readonly<Record<string, Sent<S>>>> =>
+  new Form((value, path, found) => {
+    if (!isObject(value)) refuse(value, path, "an object", found);
+    else for (const each of Object.values(value)) check(item, each, `${path}[]`, found);
+  });
+
+export const orNull = <S extends Shape>(shape: S): Form<Read<S> | null, Sent<S> | null> =>
+  new Form((value, path, found) => value === null || check(shape, value, path, found));
+
+export const optional = <S extends Shape>(
+  shape: S,
+): Form<Read<S> | undefined, Sent<S> | undefined> =>
+  new Form((value, path, found) => value === undefined || check(shape, value, path, found));
+
+/** A field that older releases lack. An answer with any field of a release must have all of them. */
+export const since = <S extends Shape>(
+  release: number,
+  shape: S,
+): Form<Read<S> | undefined, Sent<S>> =>
+  new Form((value, path, found) => {
+    if (value === undefined) return void found.absent.push({ path, release });
+    found.release = Math.max(found.release, release);
+    check(shape, value, path, found);
+  });

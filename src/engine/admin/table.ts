@@ -1,0 +1,304 @@
+/**
+ * The routes of the admin port (docs/http-api.md). The server admits, checks and dispatches requests
+ * by this table, and clients build requests and check answers by it. In a path, `:name` and
+ * `:snapshot` stand for one segment, and `*` for the rest.
+ */
+import type { ErrorCode } from "../base/errors.ts";
+import type { Audience } from "../http/access.ts";
+import {
+  accessKey,
+  clusterMap,
+  compared,
+  job,
+  layout,
+  machine,
+  mapMember,
+  nodeStatus,
+  overview,
+  s3Status,
+  scrubResult,
+  snapshot,
+  transaction,
+  trim,
+  volume,
+} from "./answers.ts";
+import {
+  count,
+  flag,
+  integer,
+  list,
+  number,
+  oneOf,
+  optional,
+  orNull,
+  type Read,
+  type Shape,
+  since,
+  text,
+  texts,
+} from "./shape.ts";
+
+export type RouteSpec = {
+  /** Who may call it besides the administrator. No route for readers returns a value or a secret. */
+  readonly who?: Audience;
+  readonly hasHead?: true;
+  /** A write refuses any other query parameter. */
+  readonly query?: readonly string[];
+  /** Whether a write evaluates If-Match and If-None-Match. */
+  readonly isConditional?: true;
+  /** The fields of a POST, which refuses any other. Without this, the handler reads the body. */
+  readonly body?: { readonly [field: string]: Shape };
+  readonly bodyLimit?: { readonly bytesMax: number; readonly tooLarge: ErrorCode };
+  /** Without this, the answer is not one JSON object. */
+  readonly answer?: Shape;
+  /** The most that a client accepts, if that is not the usual. */
+  readonly answerBytesMax?: number;
+};
+
+const KIB = 1_024;
+const MIB = 1_024 * KIB;
+const REPORT = { who: "reader", hasHead: true } as const;
+const KEYS = { who: "application", query: ["consistency"], isConditional: true } as const;
+const S3_POST = { bodyLimit: { bytesMax: 256 * KIB, tooLarge: "USAGE" } } as const;
+const bodyUpTo = (bytesMax: number): NonNullable<RouteSpec["bodyLimit"]> => ({
+  bytesMax,
+  tooLarge: "HTTP_BODY_TOO_LARGE",
+});
+
+const someText = optional(text);
+const someFlag = optional(flag);
+const someInteger = optional(integer);
+const memberKeys = { key: someText, cosignerKey: someText, receiptKey: someText };
+const token = { name: text, grants: texts, certificate: flag };
+const usage = { count, bytes: number };
+const newVolume = {
+  name: someText,
+  mirrors: someInteger,
+  on: optional(texts),
+  writeQuorum: someInteger,
+  answer: someText,
+  exclusive: someFlag,
+  reuseName: someFlag,
+};
+
+export const ROUTES = {
+  "GET /kv/": { who: "application", hasHead: true },
+  "GET /kv/*": { who: "application", hasHead: true },
+  // Writes are always linearizable, which satisfies any `consistency`.
+  "PUT /kv/*": { ...KEYS, query: ["consistency", "ttl"] },
+  "DELETE /kv/*": KEYS,
+  // The etcd API has its own table of methods and messages.
+  "ANY /v3/*": { who: "application" },
+  "GET /tokens": { answer: { tokens: list(token) }, answerBytesMax: 128 * MIB },
+  "POST /tokens": {
+    body: { name: text, grants: optional(texts), certificate: someFlag },
+    bodyLimit: bodyUpTo(128 * KIB),
+    answer: { ...token, token: orNull(text) },
+  },
+  "POST /tokens/revoke": { body: { name: text }, answer: {} },
+
+  "GET /health": { who: "anyone", hasHead: true, answer: {} },
+  "GET /status": { who: "submitter", hasHead: true, answer: nodeStatus },
+  "GET /metrics": REPORT,
+  "GET /events": { ...REPORT, answer: { events: list({ time: text, level: text, text }) } },
+  "GET /peers": { ...REPORT, answer: { unreached: texts } },
+  "GET /doctor": { ...REPORT, answer: machine },
+  "GET /overview": { ...REPORT, answer: overview },
+  "GET /overview/metrics": REPORT,
+  "POST /drain": { body: {}, answer: {} },
+
+  "GET /members": { ...REPORT, answer: { ...clusterMap, nonVoters: optional(list(mapMember)) } },
+  "GET /members/roles": { query: ["mayBeDown"], answer: layout },
+  "POST /members/amend": {
+    body: {
+      id: text,
+      roles: optional(list(oneOf("secondary", "storage", "frontend"))),
+      votes: someFlag,
+      isLeaving: someFlag,
+      refusesEntries: someFlag,
+      ifVersion: optional(count),
+      lowerQuorums: someFlag,
+      mayBeDown: someText,
+    },
+    answer: { version: count },
+  },
+  "POST /members/change": {
+    body: {
+      what: oneOf("add", "replace"),
+      id: text,
+      rank: optional(count),
+      birth: text,
+      was: someText,
+      ...memberKeys,
+      peer: someText,
+      log: someText,
+      admin: someText,
+      isMoved: someFlag,
+    },
+    answer: clusterMap,
+  },
+  "POST /members/remove": { body: { id: text, lowerQuorums: someFlag }, answer: clusterMap },
+  "POST /members/keys": { body: { id: someText, ...memberKeys, isDecided: someFlag }, answer: {} },
+
+  "POST /paxos/trim": { body: {}, answer: { ...trim, version: count } },
+  "POST /sync/force": { body: {}, answer: {} },
+  "GET /sync/trace": { hasHead: true, query: ["what", "kind", "peer", "all"] },
+  "GET /store/tree": { hasHead: true, query: ["tree", "seed", "at", "wait", "of", "from", "to"] },
+  "GET /store/digests": {
+    hasHead: true,
+    query: ["tree", "level", "nodes"],
+    answer: { level: integer, nodes: text, digests: text },
+  },
+  "GET /store/rows": { hasHead: true, query: ["tree", "level", "nodes", "values"] },
+  "GET /store/digest": { hasHead: true },
+  "GET /store/touched": {
+    hasHead: true,
+    query: ["after", "upTo"],
+    answer: { keys: texts, ranges: list(texts) },
+    answerBytesMax: 256 * MIB, // 100,000 keys of about 1,000 bytes each, in hex
+  },
+  "POST /store/compact": {
+    body: {},
+    answer: {
+      files: orNull(list({ file: text, rows: count, bytesBefore: count, bytesAfter: count })),
+    },
+  },
+
+  "GET /log/scrub": { query: ["ticket"], answer: { result: orNull(scrubResult) } },
+  "POST /log/scrub": {
+    body: { mode: oneOf("check", "repair", "rebuild") },
+    answer: { ticket: text },
+  },
+  "POST /log/promote": {
+    body: { epoch: count, backupquorum: count, key: someText },
+    answer: { epoch: count, size: count },
+  },
+
+  "GET /volumes": { who: "reader", answer: { volumes: list(volume) } },
+  "POST /volumes": {
+    body: { ...newVolume, sizeBytes: someInteger, ifUnused: someFlag },
+    // With `ifUnused`, the answer is empty if nothing was created. Otherwise it is the status.
+    answer: {},
+  },
+  "GET /volumes/:name": { who: "reader", answer: volume },
+  "DELETE /volumes/:name": { query: ["snapshots"], answer: { retired: since(3, texts) } },
+  "GET /volumes/:name/txns": { answer: { txns: list(transaction) } },
+  "POST /volumes/:name/resync": { body: { mirror: someText }, answer: volume },
+  "POST /volumes/:name/set": {
+    body: { answer: someText, writeQuorum: someInteger, exclusive: someFlag, admit: someText },
+    answer: volume,
+  },
+  "POST /volumes/:name/detach": { body: { host: text }, answer: volume },
+  "POST /volumes/:name/add-mirror": { body: { node: someText }, answer: volume },
+  "POST /volumes/:name/remove-mirror": {
+    body: { node: someText, keepWriteQuorum: someFlag },
+    answer: volume,
+  },
+  "POST /volumes/:name/verify": {
+    body: { first: someInteger, deep: someFlag, repair: someFlag, mirrors: optional(texts) },
+    answer: compared,
+  },
+  "POST /volumes/:name/recover": { body: { acceptLoss: someFlag }, answer: volume },
+  "POST /volumes/:name/resize": { body: { sizeBytes: someInteger }, answer: volume },
+  "PUT /volumes/:name/data": { query: ["offset"] },
+  "GET /volumes/:name/snapshots": {
+    query: ["space"],
+    answer: { snapshots: list(snapshot), isFreeing: flag },
+  },
+  "POST /volumes/:name/snapshots": { body: { name: someText }, answer: snapshot },
+  "DELETE /volumes/:name/snapshots/:snapshot": { answer: {} },
+  "POST /volumes/:name/snapshots/:snapshot/rollback": { body: {}, answer: {} },
+  "POST /volumes/:name/snapshots/:snapshot/clone": { body: newVolume, answer: volume },
+  "GET /volumes/:name/snapshots/:snapshot/changes": {
+    query: ["offset", "since"],
+    answer: { ranges: list({ offset: count, bytes: count }), isFull: flag, next: count },
+  },
+  "GET /volumes/:name/snapshots/:snapshot/data": { query: ["offset", "length"] },
+
+  "GET /s3/status": { who: "reader", answer: s3Status },
+  "GET /s3/access": {
+    answer: { url: orNull(text), accessKey: text, secretKey: text, region: text },
+  },
+  "GET /s3/keys": { answer: { keys: list(accessKey) }, answerBytesMax: 64 * MIB },
+  "POST /s3/keys": {
+    ...S3_POST,
+    body: { grants: texts },
+    answer: { accessKey: text, secretKey: text },
+  },
+  "POST /s3/revoke": { ...S3_POST, body: { accessKey: text }, answer: { isRoot: someFlag } },
+  "POST /s3/rotate-secret": {
+    ...S3_POST,
+    body: { acceptsLoss: someFlag },
+    answer: { rootKey: text, oldRootKeys: texts },
+  },
+  "GET /s3/buckets": { query: ["after"], answer: { buckets: texts } },
+  "GET /s3/usage": {
+    query: ["bucket", "prefix", "from"],
+    answer: {
+      current: usage,
+      older: usage,
+      parts: usage,
+      quotaBytes: orNull(count),
+      next: orNull(text),
+    },
+  },
+  "POST /s3/quota": {
+    ...S3_POST,
+    body: { bucket: text, quotaBytes: orNull(count) }, // only an explicit null removes a quota
+    answer: { isSet: flag, usedBytes: number },
+  },
+  "POST /s3/release-gc": { body: {}, answer: {} },
+  "GET /s3/job": { answer: job },
+  "POST /s3/job": {
+    ...S3_POST,
+    body: {
+      name: oneOf("expire", "collect", "scrub", "census", "relieve", "reseal"),
+      node: someText,
+      graceMs: optional(count),
+      isDryRun: someFlag,
+    },
+    answer: job,
+  },
+
+  "POST /backup/hold": {
+    body: { id: text, ms: optional(count) },
+    answer: { cluster: text, node: text },
+  },
+  "GET /backup/rows": {},
+  "POST /backup/chunks": { body: { spans: texts }, bodyLimit: bodyUpTo(64 * KIB) },
+  "POST /backup/secrets": {
+    body: {},
+    answer: {
+      origin: text,
+      logKey: text,
+      logSeed: orNull(text),
+      secrets: texts,
+      config: text,
+      witnessPolicy: optional(orNull(text)),
+    },
+  },
+  "POST /backup/done": { body: { ageMs: count }, answer: {} },
+} as const satisfies Record<`${string} /${string}`, RouteSpec>;
+
+export type Routes = typeof ROUTES;
+export type Route = keyof Routes;
+/** The routes whose answer is one JSON object. */
+export type JsonRoute = { [R in Route]: Routes[R] extends { answer: Shape } ? R : never }[Route];
+
+export type AnswerTo<R extends Route> = Routes[R] extends { answer: infer S } ? Read<S> : never;
+export type BodyOf<R extends Route> = Routes[R] extends { body: infer S } ? Read<S> : never;
+export type QueryOf<R extends Route> = Routes[R] extends {
+  query: readonly (infer Name extends string)[];
+}
+  ? Name
+  : never;
+
+export const DEFAULT_BODY_LIMIT = bodyUpTo(4 * KIB);
+
+/** Request header: the client gives up after this many milliseconds. */
+export const PATIENCE_HEADER = "x-cairn-timeout-ms";
+export const PATIENCE_MS_MAX = 999_999_999;
+/** Request header: the ID of the cluster that the client means, in hex. */
+export const CLUSTER_HEADER = "x-cairn-cluster";
+/** Header of a refusal: this release does not know the `route`, or a `field` of the body. */
+export const UNKNOWN_HEADER = "x-cairn-unknown";

@@ -1,0 +1,145 @@
+/**
+ * The volume routes of the admin port (docs/http-api.md). Any node answers all of them.
+ */
+
+import { EngineError } from "../base/errors.ts";
+import { promised, type Task } from "../host/task.ts";
+import { bytesAnswer, jsonAnswer } from "../http/types.ts";
+import { commandOwner } from "../volume/asking.ts";
+import type { CompareResult, OwnerCommand } from "../volume/commands.ts";
+import type { Edit } from "../volume/edits.ts";
+import {
+  cloneSnapshot,
+  deleteSnapshot,
+  listSnapshots,
+  rollBack,
+  takeSnapshot,
+} from "../volume/layers/operator.ts";
+import {
+  changedRanges,
+  readBytes,
+  TRANSFER_BYTES_MAX,
+  writeBytes,
+} from "../volume/layers/transfer.ts";
+import type { VolumeDraft } from "../volume/map.ts";
+import type { VolumeNode } from "../volume/node.ts";
+import {
+  createVolume,
+  deleteVolume,
+  editVolume,
+  listVolumes,
+  recoverVolume,
+  volumeStatus,
+} from "../volume/operator.ts";
+import type { TxnStatus, VolumeStatus } from "../volume/status.ts";
+import type { Below, Call, Handlers } from "./admin.ts";
+import type { BodyOf } from "./table.ts";
+
+const HOST = /^[\w.:%-]{1,128}$/;
+const DEFAULT_MS = 10_000;
+/** Below the time after which the HTTP server gives up on an answer. */
+const TIMEOUT_MS_MAX = 30_000;
+
+type Named = Pick<Call, "name" | "snapshot" | "patienceMs">;
+type Asking = Parameters<typeof takeSnapshot>[0];
+
+/** `open` throws NOT_READY while the node is starting or stopping. */
+export function volumeHandlers(open: () => VolumeNode): Handlers<Below<"/volumes">> {
+  const run = <T>(call: Named, task: (asking: Asking) => Task<T>): Promise<T> => {
+    const timeoutMs = Math.min(call.patienceMs ?? DEFAULT_MS, TIMEOUT_MS_MAX);
+    return promised(task({ node: open(), name: call.name, snapshot: call.snapshot, timeoutMs }));
+  };
+  const edit = (call: Named, change: Edit): Promise<VolumeStatus> =>
+    run(call, ({ node, name, timeoutMs }) => editVolume(node, name, change, timeoutMs));
+  /** The owner's answer is passed on as it is. The client checks it. */
+  const ofOwner = <T>(call: Named, command: OwnerCommand): Promise<T> =>
+    run(
+      call,
+      ({ node, name, timeoutMs }) => commandOwner(node, name, command, timeoutMs) as Task<T>,
+    );
+  return {
+    "GET /volumes": async () => ({ volumes: await promised(listVolumes(open())) }),
+    "POST /volumes": async (call) => {
+      const { sizeBytes = 0, ifUnused = false } = call.body;
+      const draft = { ...draftOf(call.body), sizeBytes, ifUnused };
+      return (await run(call, ({ node, timeoutMs }) => createVolume(node, draft, timeoutMs))) ?? {};
+    },
+    "GET /volumes/:name": (call) =>
+      run(call, ({ node, name, timeoutMs }) => volumeStatus(node, name, timeoutMs)),
+    "DELETE /volumes/:name": (call) =>
+      run(call, ({ node, name, timeoutMs }) =>
+        deleteVolume(node, name, timeoutMs, call.query.get("snapshots") === "true"),
+      ),
+    "GET /volumes/:name/txns": (call) => ofOwner<{ txns: TxnStatus[] }>(call, { kind: "txns" }),
+    "POST /volumes/:name/resync": (call) =>
+      ofOwner<VolumeStatus>(call, { kind: "resync", mirror: call.body.mirror ?? null }),
+    "POST /volumes/:name/set": (call) => {
+      const { answer, writeQuorum, exclusive, admit } = call.body;
+      return edit(call, { kind: "set", answer, writeQuorum, exclusive, admit });
+    },
+    "POST /volumes/:name/detach": (call) => {
+      if (HOST.test(call.body.host)) return edit(call, { kind: "detach", host: call.body.host });
+      const text = '"host" must be the address of a client host, as the status shows it';
+      throw new EngineError("USAGE", text);
+    },
+    "POST /volumes/:name/add-mirror": (call) =>
+      edit(call, { kind: "add", node: call.body.node ?? "" }),
+    "POST /volumes/:name/remove-mirror": (call) => {
+      const { node = "", keepWriteQuorum: keepsQuorum = false } = call.body;
+      return edit(call, { kind: "remove", node, keepsQuorum });
+    },
+    "POST /volumes/:name/verify": (call) => {
+      const {
+        mirrors = null,
+        first = 0,
+        deep: isDeep = false,
+        repair: repairs = false,
+      } = call.body;
+      return ofOwner<CompareResult>(call, { kind: "compare", mirrors, first, isDeep, repairs });
+    },
+    "POST /volumes/:name/recover": (call) => {
+      if (call.body.acceptLoss === true)
+        return run(call, ({ node, name, timeoutMs }) => recoverVolume(node, name, timeoutMs));
+      throw new EngineError("USAGE", 'recovery can lose flushed writes: send {"acceptLoss": true}');
+    },
+    "POST /volumes/:name/resize": (call) =>
+      edit(call, { kind: "resize", sizeBytes: call.body.sizeBytes ?? 0 }),
+    "PUT /volumes/:name/data": async (call) => {
+      const data = await call.request.body(TRANSFER_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
+      const offset = bytesIn(call.query, "offset");
+      return jsonAnswer(200, await run(call, (asking) => writeBytes(asking, offset, data)));
+    },
+    "GET /volumes/:name/snapshots": (call) =>
+      run(call, (asking) => listSnapshots(asking, call.query.get("space") === "true")),
+    "POST /volumes/:name/snapshots": (call) =>
+      run({ ...call, snapshot: call.body.name ?? "" }, takeSnapshot),
+    "DELETE /volumes/:name/snapshots/:snapshot": (call) => run(call, deleteSnapshot),
+    "POST /volumes/:name/snapshots/:snapshot/rollback": (call) => run(call, rollBack),
+    "POST /volumes/:name/snapshots/:snapshot/clone": (call) =>
+      run(call, (asking) => cloneSnapshot(asking, draftOf(call.body)) as Task<VolumeStatus>),
+    "GET /volumes/:name/snapshots/:snapshot/changes": (call) =>
+      run(call, (asking) =>
+        changedRanges(asking, bytesIn(call.query, "offset"), call.query.get("since")),
+      ),
+    "GET /volumes/:name/snapshots/:snapshot/data": (call) =>
+      run(call, (asking) =>
+        readBytes(asking, bytesIn(call.query, "offset"), bytesIn(call.query, "length")),
+      ).then(bytesAnswer),
+  };
+}
+
+function bytesIn<Name extends string>(
+  query: { get(name: Name): string | null },
+  name: NoInfer<Name>,
+): number {
+  const text = query.get(name) ?? "";
+  if (/^\d{1,15}$/.test(text)) return Number(text);
+  throw new EngineError("USAGE", `the query needs ${name}=BYTES`);
+}
+
+function draftOf(
+  body: BodyOf<"POST /volumes/:name/snapshots/:snapshot/clone">,
+): Omit<VolumeDraft, "sizeBytes"> & { readonly reusesName: boolean } {
+  const { name = "", mirrors, on, writeQuorum, answer, exclusive = false, reuseName } = body;
+  return { name, mirrors, on, writeQuorum, answer, exclusive, reusesName: reuseName === true };
+}

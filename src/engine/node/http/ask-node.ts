@@ -1,0 +1,250 @@
+/**
+ * Sends a request to a node's admin port, for commands and for other nodes. An answer is limited in
+ * size and checked against the table of routes. A write that may have arrived, and whose answer did
+ * not, is PAXOS_OUTCOME_UNKNOWN and is never sent again from here.
+ */
+import { faultIn, type Read, type Shape } from "../../admin/shape.ts";
+import {
+  type AnswerTo,
+  type BodyOf,
+  type JsonRoute,
+  PATIENCE_HEADER,
+  PATIENCE_MS_MAX,
+  type QueryOf,
+  ROUTES,
+  type Route,
+  type RouteSpec,
+  UNKNOWN_HEADER,
+} from "../../admin/table.ts";
+import { EngineError } from "../../base/errors.ts";
+import { fetchReason } from "../os/endpoint.ts";
+import { Silence } from "../os/silence.ts";
+import { type Credentials, fetchNode, headersOf } from "./fetch-node.ts";
+import { boundedBody, parseObject, toldError } from "./http-answer.ts";
+
+/** Room for the status or the metrics of a few thousand volumes. */
+const ANSWER_BYTES_MAX = 16 * 1_024 * 1_024;
+const ERROR_BYTES_MAX = 64 * 1_024;
+/** A node checks its deadlines four times per second. This margin lets it report who is not answering. */
+const MARGIN_MS = 400;
+/** Error codes of a connection that was never made, so the request was not received. */
+const UNHEARD = ["ConnectionRefused", "ECONNREFUSED", "FailedToOpenSocket"];
+/** How the releases up to 0.3.0 refuse a route or a field that they lack. Later ones send a header. */
+const OLD_REFUSAL =
+  /^(?:unknown (?:path|field) |\S+: (?:there are (?:GET )?\/|the volume routes are ))/;
+
+export type Callee = Credentials & {
+  /** Its name, or its address if the name is unknown. */
+  readonly id: string;
+  /** `http://host:port` */
+  readonly admin: string;
+};
+
+/** The node's release lacks the route, or a field of the request. It did nothing. */
+export class OlderRelease extends EngineError {}
+
+/** The parts of a request besides its route. */
+type Parts = {
+  readonly name?: string;
+  readonly snapshot?: string;
+  /** What stands for `*` in the path. It is sent as it is, and may end in a query. */
+  readonly rest?: string;
+  readonly query?: object;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: object | undefined;
+  readonly bytesMax?: number;
+};
+type Segment<R, Name extends string> = R extends `${string}:${Name}${string}`
+  ? Readonly<Record<Name, string>>
+  : unknown;
+
+export type Asked<R extends Route> = Segment<R, "name"> &
+  Segment<R, "snapshot"> & {
+    readonly query?: { readonly [Name in QueryOf<R>]?: string | number | undefined };
+  } & ([BodyOf<R>] extends [never]
+    ? Pick<Parts, "rest" | "headers" | "body" | "bytesMax">
+    : Record<never, never> extends BodyOf<R>
+      ? { readonly body?: BodyOf<R> }
+      : { readonly body: BodyOf<R> });
+
+/** The last argument of a call, which may be left out if the route needs nothing. */
+export type AskedIf<R extends Route> =
+  Record<never, never> extends Asked<R> ? [Asked<R>?] : [Asked<R>];
+
+export type Reply = {
+  readonly status: number;
+  readonly headers: Headers;
+  readonly body: Uint8Array;
+};
+
+export const isWrite = (route: Route): boolean => !route.startsWith("GET ");
+const where = ({ id, admin }: Callee): string => `${id} at ${admin}`;
+
+/** Throws the node's error, UNAVAILABLE, TIMEOUT, or for a write PAXOS_OUTCOME_UNKNOWN. */
+export async function askNode<R extends JsonRoute>(
+  node: Callee,
+  route: R,
+  timeoutMs: number,
+  ...asked: AskedIf<R>
+): Promise<AnswerTo<R>> {
+  const reply = await exchange(node, route, timeoutMs, ...asked);
+  return answerIn(node, route, reply, ROUTES[route].answer) as AnswerTo<R>;
+}
+
+/** The whole response, whatever its status. */
+export async function exchange<R extends Route>(
+  node: Callee,
+  route: R,
+  timeoutMs: number,
+  ...[asked]: AskedIf<R>
+): Promise<Reply> {
+  const parts = (asked ?? {}) as Parts;
+  const spec: RouteSpec = ROUTES[route];
+  try {
+    const response = await send(node, route, parts, timeoutMs, {
+      signal: AbortSignal.timeout(timeoutMs),
+      // On a reused connection, `fetch` silently resends an interrupted request.
+      ...(isWrite(route) && { keepalive: false }),
+    });
+    const bytesMax = parts.bytesMax ?? spec.answerBytesMax ?? ANSWER_BYTES_MAX;
+    const { status, headers } = response;
+    return { status, headers, body: await boundedBody(response, "the node", bytesMax) };
+  } catch (cause) {
+    if (isWrite(route) || !(cause instanceof Error && cause.name === "TimeoutError"))
+      throw brokenOff(node, isWrite(route), cause);
+    throw new EngineError("TIMEOUT", `${where(node)} did not answer within ${timeoutMs} ms`, {
+      cause,
+    });
+  }
+}
+
+/** Follows a stream until `signal` is aborted. Once it has begun, it may be silent for `silenceMs`. */
+export type Following = { readonly signal: AbortSignal; readonly silenceMs: number };
+
+/**
+ * The answer as it arrives. The request must be safe to repeat. Throws the node's error, UNAVAILABLE,
+ * or TIMEOUT if the node is silent for too long.
+ */
+export async function* streamNode<R extends Route>(
+  node: Callee,
+  route: R,
+  timeoutMs: number,
+  asked: Asked<R>,
+  following?: Following,
+): AsyncGenerator<Uint8Array> {
+  const late = new AbortController();
+  const silence = new Silence(timeoutMs, () => late.abort());
+  const signal = following ? AbortSignal.any([following.signal, late.signal]) : late.signal;
+  try {
+    const response = await send(node, route, asked as Parts, following ? null : timeoutMs, {
+      signal,
+    });
+    const { ok, status, headers } = response;
+    if (!ok) {
+      const body = await boundedBody(response, where(node), ERROR_BYTES_MAX);
+      throw refusalIn(node, false, { status, headers, body });
+    }
+    for await (const part of response.body ?? []) {
+      silence.pause();
+      yield part;
+      silence.heard(following?.silenceMs);
+    }
+  } catch (cause) {
+    if (cause instanceof EngineError) throw cause;
+    if (!late.signal.aborted) throw brokenOff(node, false, cause);
+    throw new EngineError("TIMEOUT", `${where(node)} sent nothing for ${silence.waitedMs} ms`, {
+      cause,
+    });
+  } finally {
+    silence.end();
+  }
+}
+
+/** With `leftMs`, the node gets a deadline early enough for its response to arrive in time. */
+function send(
+  node: Callee,
+  route: Route,
+  { name = "", snapshot = "", rest = "", query = {}, headers, body }: Parts,
+  leftMs: number | null,
+  init: BunFetchRequestInit,
+): Promise<Response> {
+  const [verb = "", pattern = ""] = route.split(" ");
+  const method = verb === "ANY" ? "POST" : verb;
+  const path = pattern.replace(/:name|:snapshot|\*/g, (part) =>
+    part === "*" ? rest : encodeURIComponent(part === ":name" ? name : snapshot),
+  );
+  const given = new URLSearchParams(
+    Object.entries(query).filter(([, value]) => value !== undefined),
+  );
+  const patienceMs = leftMs && Math.floor(Math.max(leftMs - MARGIN_MS, leftMs / 2, 1));
+  const isJson = method === "POST";
+  return fetchNode(`${node.admin}${path}${given.size === 0 ? "" : `?${given}`}`, {
+    ...init,
+    method,
+    headers: {
+      ...headers,
+      ...headersOf(node),
+      ...(patienceMs && { [PATIENCE_HEADER]: String(Math.min(PATIENCE_MS_MAX, patienceMs)) }),
+      ...(isJson && { "content-type": "application/json" }),
+    },
+    body: isJson ? JSON.stringify(body ?? {}) : ((body ?? null) as Uint8Array<ArrayBuffer> | null),
+    redirect: "error",
+  });
+}
+
+/** The JSON object in a reply, also in a 503 that says what is missing. Throws like `askNode`. */
+export function answerIn<S extends Shape>(
+  node: Callee,
+  route: Route,
+  reply: Reply,
+  shape: S,
+): Read<S> {
+  const fields = parseObject(reply.body);
+  if (toldError(fields) !== null || (isWrite(route) && (fields === null || reply.status >= 300)))
+    throw refusalIn(node, isWrite(route), reply);
+  if (fields === null) throw brokenOff(node, false, `HTTP ${reply.status} with no JSON object`);
+  return mustFit(where(node), route, shape, fields);
+}
+
+/** Throws UNAVAILABLE, or for a write PAXOS_OUTCOME_UNKNOWN, unless the value has the shape. */
+export function mustFit<S extends Shape>(
+  from: string,
+  route: Route,
+  shape: S,
+  value: object,
+): Read<S> {
+  const fault = faultIn(shape, value);
+  if (fault === null) return value as Read<S>;
+  throw new EngineError(
+    isWrite(route) ? "PAXOS_OUTCOME_UNKNOWN" : "UNAVAILABLE",
+    `${from}: in the answer to ${route}, ${fault}`,
+  );
+}
+
+/** The error that a reply stands for. A proxy sends 502 to 504 when it has lost its node. */
+export function refusalIn(node: Callee, mayHaveActed: boolean, reply: Reply): EngineError {
+  const { status, headers, body } = reply;
+  const told = toldError(parseObject(body));
+  if (told === null)
+    return status >= 502 && status <= 504
+      ? brokenOff(node, mayHaveActed, `HTTP ${status}`)
+      : new EngineError("FAILED", `${where(node)}: HTTP ${status}`);
+  return headers.has(UNKNOWN_HEADER) || OLD_REFUSAL.test(told.message)
+    ? new OlderRelease(told.code, `${node.id} runs an older release; upgrade it`, { cause: told })
+    : told;
+}
+
+/** A request that was never received had no effect. For any other write, the outcome is unknown. */
+export function brokenOff(node: Callee, mayHaveActed: boolean, cause: unknown): EngineError {
+  if (cause instanceof EngineError && cause.code === "TLS_UNTRUSTED") return cause;
+  const error = cause instanceof Error ? cause : new Error(String(cause));
+  const isUnheard = "code" in error && UNHEARD.includes(String(error.code));
+  const code = mayHaveActed && !isUnheard ? "PAXOS_OUTCOME_UNKNOWN" : "UNAVAILABLE";
+  return new EngineError(code, `${where(node)}: ${fetchReason(error)}`, { cause });
+}
+
+/** For `catch`: makes a value of an EngineError, and passes a bug on. */
+export function asFailure(error: unknown): EngineError {
+  if (error instanceof EngineError) return error;
+  throw error;
+}

@@ -1,0 +1,28 @@
+/** Bugs that let the health model, and with it `node drain`, take a fault or a missing report for good news. */
+import type { Mutant } from "../mutant.ts";
+
+const FILE = "health/overview.test.ts";
+const MISSING = [FILE, "a missing report is no good news"] as const;
+
+export const healthMutants: readonly Mutant[] = [
+  {
+    name: "health.stale-mirror-counted",
+    test: [FILE, "a mirror that is stale"],
+    edits: [["health/quorums", '&& each.state === "clean" && !each.reason', ""]],
+  },
+  {
+    name: "health.uncounted-chunks-are-none",
+    test: MISSING,
+    edits: [["health/assess", "const isS3Unknown = «gathered.s3 === null»", "false"]],
+  },
+  {
+    name: "health.only-leader-asked",
+    test: [FILE, "another node is asked"],
+    edits: [["node/overview/gather", "if («answer !== null») return answer", "true"]],
+  },
+  {
+    name: "health.missing-gauge-is-zero",
+    test: MISSING,
+    edits: [["health/members", "«metricSum(metrics, name) === null»)", "false"]],
+  },
+];
