@@ -10,6 +10,7 @@ import { randomBytes } from "../s3/cluster.ts";
 import { MIB } from "../volume/raw-nbd.ts";
 import { awsOf, PASSPHRASE } from "./backups.ts";
 import { must } from "./contents.ts";
+import { toLockedBucket } from "./locked-run.ts";
 import { runBackupSpeed } from "./speed-run.ts";
 import { loseAndRestore } from "./whole-run.ts";
 
@@ -68,6 +69,12 @@ export const backupCampaigns = (
     means:
       "five nodes backed up under load to another Cairn, and restored as three (or, with minio: backup-s3 minio)",
     run: ([target]) => outcomeOf(target === "minio" ? toMinio() : toCairn()),
+  },
+  {
+    name: "backup-locked",
+    means:
+      "create, prune, verify and restore with a MinIO bucket under Object Lock, each through 60 s of 503 (or: backup-locked SECONDS)",
+    run: ([seconds = "60"]) => outcomeOf(toLockedBucket(Number(seconds))),
   },
   {
     name: "backup-killed",

@@ -79,6 +79,7 @@ test("bad input gets an error that names its cause", async () => {
     }).then(failureOf),
     failure("verify", "--from", dir("absent")),
     failure("prune", ...from, "--keep", "0"),
+    failure("prune", ...from, "--keep-daily", "1", "--drop", "docs"),
     failure("restore", ...from, "--dir", live.bench.data),
     failure("restore", ...from, "--dir", path("new"), "--backup", "9"),
     failure("restore", ...from, "--dir", path("new"), "--checkpoint", path("used", "file")),
@@ -97,6 +98,7 @@ test("bad input gets an error that names its cause", async () => {
       /^2 USAGE: the passphrase is not valid UTF-8/,
       /^3 NOT_FOUND: .* has no backups/,
       /^2 BAD_OPTION: --keep 0/,
+      /^2 BAD_OPTION: --drop "docs": expected volume:NAME/,
       /^5 NODE_EXISTS: .* is not empty/,
       /^3 NOT_FOUND: .* has no backup 9; the newest is 1/,
       /^7 LOG_/,
@@ -212,6 +214,44 @@ test("a bucket that is full as a target fails the backup, which succeeds once th
   await create(live, to, env);
   await backupJson(["prune", "--from", to, "--keep", "1", "--yes"], env);
   expect(await backupJson(["verify", "--from", to], env)).toMatchObject({ intact: [2] });
+});
+
+test("a target in the cluster that is being saved is refused unless the user insists", async () => {
+  await must(other, "s3", "bucket", "create", "itself");
+  const key = readFileSync(path("first", "key"));
+  await sdkAt(other, 0).putObject({ Bucket: "itself", Key: "key", Body: key });
+  const words = ["create", "--to", "s3:itself", "--cluster", other.bench.data];
+  expect(failureOf(await backup(words, awsOf(other.ready)))).toMatch(
+    /^2 BAD_OPTION: s3:itself is in the cluster that is being saved/,
+  );
+  expect(await backupJson([...words, "--allow-same-cluster"], awsOf(other.ready))).toMatchObject({
+    backup: 1,
+  });
+});
+
+test("a prune keeps the last copies of a skipped volume and a deleted bucket until it is told to drop them", async () => {
+  const to = copyOf("last-copies");
+  const createWithout = () =>
+    backupJson(["create", "--to", to, "--skip-volume", "vol0", "--cluster", live.bench.data]);
+  const prune = (...words: string[]) =>
+    backupJson(["prune", "--from", to, "--keep", "1", "--yes", ...words]);
+  await sdkAt(live, 0).createBucket({ Bucket: "brief" });
+  await createWithout();
+  await sdkAt(live, 0).deleteBucket({ Bucket: "brief" });
+  await createWithout();
+  const before = filesIn(path("last-copies"));
+  expect(await prune("--dry-run", "--drop-deleted")).toMatchObject({ removed: [2], freedBytes: 0 });
+  expect(filesIn(path("last-copies"))).toEqual(before);
+  expect(await prune()).toMatchObject({
+    kept: [1, 2, 3],
+    lastCopies: [
+      { backup: 1, of: "volume:vol0" },
+      { backup: 2, of: "bucket:brief" },
+    ],
+  });
+  expect(await prune("--drop", "volume:vol0", "--drop", "bucket:brief")).toMatchObject({
+    kept: [3],
+  });
 });
 
 test("garbage collection keeps what is deleted until the hold of a backup expires", async () => {

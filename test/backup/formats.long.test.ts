@@ -12,7 +12,7 @@ import { MIB } from "../volume/raw-nbd.ts";
 import { backupJson, SigningCluster } from "./backups.ts";
 import { must } from "./contents.ts";
 
-test("a backup of format 1 is verified and restored", async () => {
+test("a backup of format 1 is verified, restored and pruned", async () => {
   await using folder = await emptyFolder();
   cpSync(join(import.meta.dir, "../../fixtures/formats/backup-v1"), folder.path, {
     recursive: true,
@@ -42,4 +42,8 @@ test("a backup of format 1 is verified and restored", async () => {
     .fill("a", 0, 2 * MIB)
     .fill("b", 4_096, 8_192);
   expect((await disk.read(0, 4 * MIB)).equals(expected)).toBe(true);
+  expect(await backupJson(["prune", ...from, "--keep-daily", "1", "--yes"])).toMatchObject({
+    removed: [1],
+  });
+  expect(await backupJson(["verify", ...from])).toMatchObject({ intact: [2] });
 }, 90_000);

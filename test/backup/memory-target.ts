@@ -2,6 +2,7 @@
 
 import { readList, writeList } from "../../src/engine/backup/repository/lists.ts";
 import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
+import { type Pruned, planPrune, prune } from "../../src/engine/backup/repository/prune.ts";
 import type { Repository } from "../../src/engine/backup/repository/repository.ts";
 import { joinBytes } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
@@ -42,9 +43,10 @@ export class MemoryTarget implements Target {
     this.files.set(path, { bytes, modifiedMs: this.nowMs });
   }
 
-  async remove(path: string): Promise<void> {
+  async remove(path: string): Promise<"freed"> {
     this.change(path);
     this.files.delete(path);
+    return "freed";
   }
 
   async replace(path: string, bytes: Uint8Array, old: Uint8Array | null): Promise<boolean> {
@@ -87,6 +89,21 @@ export async function saveBlobs(
   } as unknown as Manifest);
   return blobs.writtenBytes;
 }
+
+export const pruneThese = async (
+  repository: Repository,
+  doomed: readonly number[],
+): Promise<Pruned> =>
+  prune(await planPrune(repository, await repository.openBlobs(), doomed), () => {});
+
+export const pruneAllBut = (repository: Repository, keep: number): Promise<Pruned> =>
+  pruneThese(repository, repository.numbers.slice(0, -keep));
+
+export const faultOf = (work: Promise<unknown>): Promise<string> =>
+  work.then(
+    () => "ok",
+    (error: { code: string; message: string }) => `${error.code}: ${error.message}`,
+  );
 
 export async function readBlobs(repository: Repository, number: number): Promise<Uint8Array[]> {
   const { blobs, manifest } = await repository.openBackup(number);

@@ -1,13 +1,12 @@
 /** Backups in a directory, on a simulated disk that loses what was not synced. */
 import { expect, test } from "bun:test";
 import { KEY_FILE, Keys } from "../../src/engine/backup/repository/keys.ts";
-import { prune } from "../../src/engine/backup/repository/prune.ts";
 import { BACKUP_FILES, Repository } from "../../src/engine/backup/repository/repository.ts";
 import { verify } from "../../src/engine/backup/repository/verify.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { DirTarget } from "../../src/engine/client/target/dir-target.ts";
 import { randomBytes } from "../s3/cluster.ts";
-import { readBlobs, saveBlobs } from "./memory-target.ts";
+import { pruneAllBut, pruneThese, readBlobs, saveBlobs } from "./memory-target.ts";
 import { VolatileDisk } from "./volatile-disk.ts";
 
 const keys = new Keys(new Uint8Array(32));
@@ -40,7 +39,7 @@ const creating =
 
 const pruning: Command = async (disk) => {
   await using repository = await Repository.withKeys(targetOn(disk), keys, "prune");
-  await prune(repository, repository.numbers.slice(0, -1), () => {});
+  await pruneAllBut(repository, 1);
 };
 
 async function diskWith(contents: readonly Uint8Array[][]): Promise<VolatileDisk> {
@@ -100,6 +99,33 @@ test("a power cut at any step of a prune harms no backup that is listed, and the
       await pruning(left);
       expect(await wholeBackups(left, CONTENTS)).toEqual([3]);
     }
+});
+
+test("a power cut in a prune from between two backups leaves no gap that counts as damage", async () => {
+  const thinning: Command = async (disk) => {
+    await using repository = await Repository.withKeys(targetOn(disk), keys, "prune");
+    await pruneThese(repository, [2, 3]);
+  };
+  for await (const { disk } of stopped(await diskWith([...CONTENTS, LATER]), thinning)) {
+    const numbers = await wholeBackups(
+      disk.afterPowerCut(() => false),
+      CONTENTS,
+    );
+    expect([numbers[0], numbers.at(-1)]).toEqual([1, 4]);
+  }
+});
+
+test("a file system that cannot sync a directory is used with one warning, and a failed sync is an error", async () => {
+  const disk = new VolatileDisk();
+  const notes: string[] = [];
+  const patience = { timeoutMs: 1, note: (text: string) => notes.push(text) };
+  const target = new DirTarget({ name: "dir", path: "/mnt" }, BACKUP_FILES, patience, disk);
+  disk.folderSyncError = "EINVAL";
+  await saveBlobs(await Repository.withKeys(target, keys, "create"), FIRST);
+  expect(await readBlobs(await Repository.withKeys(target, keys, null), 1)).toEqual(FIRST);
+  expect(notes).toEqual([expect.stringContaining("dir cannot sync a directory")]);
+  disk.folderSyncError = "EIO";
+  await expect(target.write("file", [])).rejects.toMatchObject({ code: "FAILED" });
 });
 
 test("a command that builds on the files of a killed one survives a power cut", async () => {

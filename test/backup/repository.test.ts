@@ -1,22 +1,30 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
+import { candidatesIn } from "../../src/engine/backup/candidates.ts";
 import { BlobIndex } from "../../src/engine/backup/repository/blob-index.ts";
 import { Keys } from "../../src/engine/backup/repository/keys.ts";
+import { writeList } from "../../src/engine/backup/repository/lists.ts";
 import { type Purpose, RepositoryLock } from "../../src/engine/backup/repository/lock.ts";
-import { prune } from "../../src/engine/backup/repository/prune.ts";
+import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
 import { Repository } from "../../src/engine/backup/repository/repository.ts";
 import { verify } from "../../src/engine/backup/repository/verify.ts";
+import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
+import { EngineError } from "../../src/engine/base/errors.ts";
+import { rowKeys } from "../../src/engine/s3/metadata/schema.ts";
+import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { randomBytes } from "../s3/cluster.ts";
-import { MemoryTarget, readBlobs, saveBlobs } from "./memory-target.ts";
+import {
+  faultOf,
+  MemoryTarget,
+  pruneAllBut,
+  pruneThese,
+  readBlobs,
+  saveBlobs,
+} from "./memory-target.ts";
 
 setDefaultTimeout(60_000);
 const keys = new Keys(new Uint8Array(32));
 const open = (target: MemoryTarget, purpose: Purpose): Promise<Repository> =>
   Repository.withKeys(target, keys, purpose);
-const faultOf = (work: Promise<unknown>): Promise<string> =>
-  work.then(
-    () => "ok",
-    (error: { code: string; message: string }) => `${error.code}: ${error.message}`,
-  );
 
 async function save(target: MemoryTarget, data: readonly Uint8Array[]): Promise<number> {
   await using repository = await open(target, "create");
@@ -25,7 +33,7 @@ async function save(target: MemoryTarget, data: readonly Uint8Array[]): Promise<
 
 async function pruneTo(target: MemoryTarget, keep: number): Promise<number> {
   await using repository = await open(target, "prune");
-  return await prune(repository, repository.numbers.slice(0, -keep), () => {});
+  return (await pruneAllBut(repository, keep)).freedBytes;
 }
 
 async function verified(target: MemoryTarget) {
@@ -162,6 +170,112 @@ test("a prune removes no intact backup in favour of one with damage that nobody 
   }
 });
 
+test("a prune finds damage in a pack that it would rewrite before it removes anything", async () => {
+  const target = new MemoryTarget();
+  const data = blobsOf(10);
+  await save(target, data);
+  await save(target, data.slice(0, 2));
+  spoil(target, target.paths("packs/")[0]!);
+  const before = target.paths("");
+  expect(await faultOf(pruneTo(target, 1))).toStartWith("BACKUP_DAMAGED: nothing was removed");
+  expect(target.paths("")).toEqual(before);
+});
+
+test("a prune does not remove the intact one of two copies of a blob", async () => {
+  const data = blobsOf(1);
+  const target = new MemoryTarget();
+  const other = new MemoryTarget();
+  await Promise.all([save(target, data), save(other, data)]);
+  // A pack that no index file lists is loaded last, so its blobs are the ones in use.
+  const [copy = ""] = other.paths("packs/");
+  target.files.set(copy, other.files.get(copy)!);
+  spoil(target, copy);
+  expect(await faultOf(pruneTo(target, 1))).toStartWith("BACKUP_DAMAGED: nothing was removed");
+  await verified(target);
+  await pruneTo(target, 1);
+  expect(await mustHold(target, [data])).toEqual([1]);
+});
+
+test("verify tells a backup that was pruned from between two others from one that is lost", async () => {
+  const target = new MemoryTarget();
+  const contents = Array.from({ length: 6 }, () => blobsOf(1));
+  for (const data of contents) await save(target, data);
+  {
+    await using repository = await open(target, "prune");
+    await pruneThese(repository, [2, 3]);
+  }
+  expect(await mustHold(target, contents)).toEqual([1, 4, 5, 6]);
+  expect(target.paths("pruned/")).toEqual(["pruned/3.fb6a89b6d3bfc9f7405f55fbfb526353"]);
+  target.files.delete("backups/5");
+  await target.write(`pruned/5.${"0".repeat(32)}`, []);
+  expect((await verified(target)).faults).toEqual(["memory: backups/5 is missing"]);
+  await pruneTo(target, 1);
+  expect(target.paths("pruned/")).toEqual([]);
+});
+
+test("the buckets of a backup are found in its rows, wherever its pages end", async () => {
+  const buckets = ["a", "b", "c", "d"];
+  const rows = [
+    utf8("a"),
+    utf8("b"),
+    utf8("c"),
+    ...buckets.map(rowKeys.bucket),
+    rowKeys.secret(),
+    utf8("z"),
+  ]
+    .sort(compareBytes)
+    .map((key) => ({ op: "put", key, value: new Uint8Array(1) }) as const);
+  for (let pageRows = 1; pageRows <= rows.length; pageRows++) {
+    const target = new MemoryTarget();
+    await using repository = await open(target, "create");
+    const blobs = await repository.openBlobs();
+    const ids: string[] = [];
+    for (let at = 0; at < rows.length; at += pageRows)
+      ids.push(await blobs.putContent(encodeBatch(rows.slice(at, at + pageRows), null)));
+    const store = { list: await writeList(blobs, ids) };
+    await blobs.flush();
+    const manifest = { store, objects: { buckets: 4 }, volumes: [{ name: "v" }], skipped: ["w"] };
+    await repository.commit(manifest as unknown as Manifest);
+    expect(await candidatesIn(await Repository.withKeys(target, keys, null), blobs)).toMatchObject([
+      { holds: ["volume:v", ...buckets.map((name) => `bucket:${name}`)], skipped: ["volume:w"] },
+    ]);
+  }
+});
+
+test("work that fails while it waits for the target is begun again, and other work is not", async () => {
+  const target = new MemoryTarget();
+  const data = randomBytes(100);
+  await save(target, [data]);
+  const blobs = await (await Repository.withKeys(target, keys, null)).openBlobs();
+  const asked = Promise.withResolvers<void>();
+  const answered = Promise.withResolvers<void>();
+  const read = target.read.bind(target);
+  target.read = async (...request) => {
+    asked.resolve();
+    await answered.promise;
+    return read(...request);
+  };
+  const silence = new EngineError("UNAVAILABLE", "silent");
+  const found: Uint8Array[] = [];
+  await blobs.outlastingStalls(async (isRepeat) => {
+    const reading = Array.fromAsync(blobs.read([keys.idOf(data)]));
+    if (isRepeat) return void found.push(...(await reading));
+    await asked.promise;
+    setImmediate(answered.resolve);
+    throw silence;
+  });
+  expect(found).toEqual([data]);
+  const attempts: boolean[] = [];
+  const failing = async (isRepeat: boolean): Promise<void> => {
+    attempts.push(isRepeat);
+    throw silence;
+  };
+  expect([await faultOf(blobs.outlastingStalls(failing)), attempts]).toEqual([
+    "UNAVAILABLE: silent",
+    [false],
+  ]);
+});
+
 test("every backup is restored without the index files, and a prune replaces those", async () => {
   const { target, contents } = await threeBackups();
   const [first = "", ...others] = target.paths("index/");
@@ -229,7 +343,7 @@ test("a prune that was paused until a backup took its lock removes nothing", asy
   await using paused = await open(target, "prune");
   target.nowMs += 121_000;
   await save(target, contents[1]!);
-  expect(await faultOf(prune(paused, [1, 2], () => {}))).toStartWith("BACKUP_LOCKED");
+  expect(await faultOf(pruneThese(paused, [1, 2]))).toStartWith("BACKUP_LOCKED");
   expect(await mustHold(target, [...contents, contents[1]!])).toEqual([1, 2, 3, 4]);
 });
 

@@ -12,6 +12,7 @@ const failure = (code: string): Error => Object.assign(new Error(code), { code }
 export class VolatileDisk implements FileSystem {
   /** Changes and syncs that still succeed. After them every call fails, as if the process were gone. */
   stepsLeft = Number.POSITIVE_INFINITY;
+  folderSyncError: string | null = null;
   private nowMs = 0;
   private root = newFolder();
 
@@ -105,7 +106,8 @@ export class VolatileDisk implements FileSystem {
         if (!("names" in node)) {
           this.step();
           node.synced = node.bytes;
-        } else if (!isClean(node)) {
+        } else if (this.folderSyncError !== null) throw failure(this.folderSyncError);
+        else if (!isClean(node)) {
           this.step();
           node.synced = new Map(node.names);
         }

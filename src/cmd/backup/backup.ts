@@ -15,6 +15,7 @@ import {
   untilStopped,
 } from "./options.ts";
 import { progressOf } from "./progress.ts";
+import { backupPrune } from "./prune.ts";
 import { backupRestore } from "./restore.ts";
 
 const backupCreate = command({
@@ -32,6 +33,11 @@ const backupCreate = command({
       value: "NAME",
       many: true,
       means: "leave this volume out",
+    },
+    {
+      name: "allow-same-cluster",
+      form: "flag",
+      means: "accept a target that is a bucket of this cluster",
     },
   ],
   errors: [
@@ -56,6 +62,7 @@ const backupCreate = command({
       await using repository = await openRepository(target, "create");
       const options = {
         skipped: ctx.options["skip-volume"],
+        allowsSameCluster: ctx.options["allow-same-cluster"],
         progress: progressOf(ctx),
         note: ctx.note,
       };
@@ -77,7 +84,9 @@ const backupList = command({
   examples: ["cairn backup list --from dir:/mnt/backup"],
   async run(ctx) {
     const { damageIn } = await import("../../engine/backup/repository/repository.ts");
-    const repository = await openRepository(await targetIn(ctx, "from"), null);
+    const { options, timeoutMs, note } = ctx;
+    const target = await targetIn({ options, timeoutMs, note }, "from");
+    const repository = await openRepository(target, null);
     const [rows, faults] = [[] as ReturnType<typeof summaryOf>[], [] as string[]];
     for (const number of repository.numbers)
       await repository.manifest(number).then(
@@ -132,36 +141,6 @@ const backupVerify = command({
           faults[0] + (faults.length > 1 ? `, and ${faults.length - 1} more` : ""),
         );
     }),
-});
-
-const backupPrune = command({
-  name: "backup prune",
-  finishesUnread: true,
-  summary: "Remove all but the newest backups, and the data that only they need",
-  args: [],
-  options: [
-    fromOption,
-    { name: "keep", form: "count", value: "N", means: "how many backups stay: at least 1" },
-  ],
-  errors: [...TARGET_ERRORS, "BACKUP_FULL", "NEEDS_ANSWER"],
-  examples: ["cairn backup prune --from dir:/mnt/backup --keep 7 --yes"],
-  async run(ctx) {
-    const { prune } = await import("../../engine/backup/repository/prune.ts");
-    const { keep } = ctx.options;
-    if (keep === undefined)
-      throw new EngineError("USAGE", "--keep is required: how many backups stay");
-    if (keep < 1) throw new EngineError("BAD_OPTION", `--keep ${keep}: expected at least 1`);
-    await using repository = await openRepository(await targetIn(ctx, "from"), "prune");
-    const { numbers, target } = repository;
-    const [removed, kept] = [numbers.slice(0, -keep), numbers.slice(-keep)];
-    const plan = `This removes ${removed.length} of the ${numbers.length} backups in ${target.name}: those before number ${kept[0]}.`;
-    if (removed.length > 0 && !(await ctx.confirm(plan))) return;
-    const freedBytes = await prune(repository, removed, ctx.note);
-    await ctx.answer(
-      { removed, kept, freedBytes },
-      `removed ${removed.length} and kept ${kept.length} of the backups; freed ${sizeText(freedBytes)}`,
-    );
-  },
 });
 
 export const backupCommands = [backupCreate, backupList, backupVerify, backupPrune, backupRestore];

@@ -33,11 +33,14 @@ export const TARGET_ERRORS = [
   "STORE_FORMAT",
 ];
 
+type TargetContext<Name extends string> = Pick<Context, "timeoutMs" | "note"> & {
+  readonly options: Readonly<Record<Name, string | undefined>>;
+  /** A command that passes its signal must run in `untilStopped`. */
+  readonly signal?: AbortSignal;
+};
+
 export async function targetIn<Name extends string>(
-  {
-    options,
-    timeoutMs,
-  }: { readonly options: Readonly<Record<Name, string | undefined>>; readonly timeoutMs: number },
+  { options, timeoutMs, note, signal }: TargetContext<Name>,
   option: Name,
 ): Promise<Target> {
   const name = options[option];
@@ -56,7 +59,7 @@ export async function targetIn<Name extends string>(
     );
   const { openTarget } = await import("../../engine/client/target/open-target.ts");
   const { BACKUP_FILES } = await import("../../engine/backup/repository/repository.ts");
-  return openTarget(target, BACKUP_FILES, { timeoutMs, retryMs: [200, 1_000, 4_000] });
+  return openTarget(target, BACKUP_FILES, { timeoutMs, note, signal, retrying: {} });
 }
 
 export async function openRepository(target: Target, purpose: Purpose | null): Promise<Repository> {

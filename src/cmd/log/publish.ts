@@ -57,7 +57,12 @@ export const logPublish = command({
       throw new EngineError("BAD_OPTION", "--endpoint applies only to an s3: target");
     const { openTarget } = await import("../../engine/client/target/open-target.ts");
     const { copyLog, PUBLISHED_FILES } = await import("../../engine/client/publish/copy.ts");
-    const target = openTarget(where, PUBLISHED_FILES, { timeoutMs: ctx.timeoutMs }, { endpoint });
+    const target = openTarget(
+      where,
+      PUBLISHED_FILES,
+      { timeoutMs: ctx.timeoutMs, note: ctx.note },
+      { endpoint },
+    );
     const access = await openLogAccess(ctx);
     let notedMs = performance.now();
     const { checkpoint, previousSize, files } = await copyLog(target, {

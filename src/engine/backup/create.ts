@@ -18,6 +18,8 @@ import { takeSnapshots } from "./volumes.ts";
 export type CreateOptions = {
   /** Volumes to leave out. */
   readonly skipped: readonly string[];
+  /** Whether the target may be a bucket of the cluster itself. */
+  readonly allowsSameCluster: boolean;
   readonly progress: Progress;
   note(text: string): void;
 };
@@ -65,7 +67,7 @@ type Into = {
 async function save(
   source: Source,
   { repository, blobs, previous }: Into,
-  { skipped, progress, note }: CreateOptions,
+  { skipped, allowsSameCluster, progress, note }: CreateOptions,
 ): Promise<Manifest> {
   const [{ keys, target }, cluster, time] = [
     repository,
@@ -91,7 +93,14 @@ async function save(
       "no node that has log.key answers: start or upgrade the log's primary",
     );
 
-  const rows = await saveRows(source, blobs, progress("keys and metadata"));
+  const rows = await saveRows(source, blobs, progress("keys and metadata"), (object) => {
+    // The cluster has this command's lock among its objects, under whatever address it was written.
+    if (!allowsSameCluster && repository.lock?.isOwn(object))
+      throw new EngineError(
+        "BAD_OPTION",
+        `${target.name} is in the cluster that is being saved, so it would be lost with it, and each backup would contain the earlier ones; choose another target, or pass --allow-same-cluster`,
+      );
+  });
   const unknown = skipped.find((name) => !rows.volumes.some((map) => map.name === name));
   if (unknown !== undefined)
     throw new EngineError("NOT_FOUND", `--skip-volume: no volume named ${JSON.stringify(unknown)}`);

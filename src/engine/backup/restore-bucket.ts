@@ -193,11 +193,13 @@ class VersionWriter {
       if (version.encryption?.isCustomer === true) {
         if (++this.leftOut.count <= NAMED_MAX) this.leftOut.keys.push(JSON.stringify(key));
       } else {
-        await gateway.run(async (client, isRepeat) => {
-          const found = isRepeat ? await versionsOf(client, name, key) : null;
-          if (found === null || found.ids.length + found.markerCount <= writtenCount)
-            await this.write(client, `${name}/${key}`, version);
-        });
+        await this.backup.blobs.outlastingStalls((wasStalled) =>
+          gateway.run(async (client, isRepeat) => {
+            const found = isRepeat || wasStalled ? await versionsOf(client, name, key) : null;
+            if (found === null || found.ids.length + found.markerCount <= writtenCount)
+              await this.write(client, `${name}/${key}`, version);
+          }),
+        );
         writtenCount++;
         this.count++;
       }

@@ -54,7 +54,13 @@ export type SavedRows = {
   readonly secretId: string | null;
 };
 
-export const saveRows = (source: Source, blobs: Blobs, advance: Advance): Promise<SavedRows> =>
+/** `onObject` sees the key of each current object. */
+export const saveRows = (
+  source: Source,
+  blobs: Blobs,
+  advance: Advance,
+  onObject: (key: string) => void,
+): Promise<SavedRows> =>
   source.onAny(async (node) => {
     const store = { version: 0, keys: 0, bytes: 0 };
     const found = {
@@ -67,8 +73,10 @@ export const saveRows = (source: Source, blobs: Blobs, advance: Advance): Promis
     const chunks = new ChunkList();
     const note = ({ key, value }: Put): void => {
       if (hasPrefix(key, KV)) store.keys++;
-      else if (hasPrefix(key, prefixes.current)) found.objectCount++;
-      else if (hasPrefix(key, prefixes.chunk))
+      else if (hasPrefix(key, prefixes.current)) {
+        found.objectCount++;
+        onObject(keyParts.currentKey(key));
+      } else if (hasPrefix(key, prefixes.chunk))
         chunks.add(keyParts.chunk(key), chunkRow.decode(value).size);
       else if (hasPrefix(key, prefixes.bucket)) found.buckets++;
       else if (key.length === REGISTER.length && hasPrefix(key, REGISTERS))

@@ -44,14 +44,7 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup.packs-removed-before-manifests",
     test: CUT_PRUNE,
-    edits: [
-      [PRUNE, "for (const number of doomed) await remove(BACKUPS + number);", ""],
-      [
-        PRUNE,
-        "await inLanes(oldPaths.filter(isUnused), REMOVALS_MAX, remove);",
-        "$& for (const number of doomed) await remove(BACKUPS + number);",
-      ],
-    ],
+    edits: [[PRUNE, "await lock.renew();", "$& await inLanes(unused, REMOVALS_MAX, remove);"]],
   },
   {
     name: "backup.packs-removed-before-copies",
@@ -61,6 +54,36 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup.manifest-without-lock",
     test: ["backup/repository.test.ts", "writes no manifest"],
-    edits: [[REPOSITORY, "await this.lock.renew();", ""]],
+    edits: [[REPOSITORY, "await lock.renew();", ""]],
+  },
+  {
+    name: "backup.rewritten-pack-not-checked",
+    test: ["backup/repository.test.ts", "a pack that it would rewrite"],
+    edits: [[PRUNE, "isDoubtful.fill(1, first, first + count);", ";"]],
+  },
+  {
+    name: "backup.intact-copy-removed",
+    test: ["backup/repository.test.ts", "one of two copies"],
+    edits: [[PRUNE, "isDoubtful[index.find(index.idAt(entry))] = 1;", ";"]],
+  },
+  {
+    name: "backup.last-copy-dropped",
+    test: ["backup/retention.test.ts", "stays until it is dropped"],
+    edits: [["backup/repository/retention", "backup.isKept || «lastCopies.length > 0»", "false"]],
+  },
+  {
+    name: "backup.removal-repeated-without-lock",
+    test: ["backup/s3-target.test.ts", "does not repeat a removal"],
+    edits: [["client/target/retrier", "await beforeRepeat?.();", ""]],
+  },
+  {
+    name: "backup.upload-without-digest",
+    test: ["backup/s3-target.test.ts", "damaged on its way"],
+    edits: [["client/target/s3-prefix", "...request.headers, ...«digest»", "{}"]],
+  },
+  {
+    name: "backup.manifest-overwritten",
+    test: ["backup/s3-target.test.ts", "never overwrites another"],
+    edits: [["client/target/s3-target", '{ "if-none-match": "*" }', "{}"]],
   },
 ];

@@ -34,6 +34,8 @@ const PARTS_MAX = 64;
 /** Neighbouring blobs are read together, up to this size. */
 const READ_BYTES = 1_024 * 1_024;
 const READS_MAX = 4;
+/** Work is begun again at most this often because the target kept it waiting. */
+const STALLS_MAX = 5;
 
 type Sealed = { readonly id: BlobId; readonly sealed: Uint8Array };
 
@@ -50,6 +52,7 @@ export class Blobs {
   private readonly keys: Keys;
   private filling: { readonly pack: Pack; readonly parts: Uint8Array[] } | null = null;
   private readonly writes: Promise<void>[] = [];
+  private readonly reads = new Set<Promise<unknown>>();
   /** The first write that failed. The index still has the blobs of its pack, so no work may follow. */
   private failure: { readonly error: unknown } | null = null;
   /** Packs that no index file lists. */
@@ -138,6 +141,21 @@ export class Blobs {
       for await (const id of ids) yield blobs.entryOf(id);
     };
     for await (const each of this.readSealed(entries(this), width)) yield this.unsealed(each);
+  }
+
+  /**
+   * For work that streams blobs to a server, which gives up while the target is being waited for. If
+   * the work fails during a read, it is begun again once the target has answered.
+   */
+  async outlastingStalls(work: (isRepeat: boolean) => Promise<void>): Promise<void> {
+    for (let stalls = 0; ; stalls++)
+      try {
+        return await work(stalls > 0);
+      } catch (error) {
+        if (!(error instanceof EngineError) || this.reads.size === 0 || stalls === STALLS_MAX)
+          throw error;
+        await Promise.all(this.reads);
+      }
   }
 
   /** Throws BACKUP_DAMAGED. */
@@ -270,7 +288,9 @@ export class Blobs {
     const read = async ({ first, last }: Run) => {
       const [{ pack, from }, { to }] = [index.placeAt(first), index.placeAt(last)];
       if (!this.isStored(pack)) await this.store(); // it is still being written
-      const bytes = await target.read(packPath(pack.name), { from, to });
+      const reading = target.read(packPath(pack.name), { from, to });
+      this.reads.add(reading);
+      const bytes = await reading.finally(() => this.reads.delete(reading));
       if (bytes !== null) return { first, last, bytes, start: from };
       throw new EngineError("BACKUP_DAMAGED", `${target.name}: ${packPath(pack.name)} is missing`);
     };

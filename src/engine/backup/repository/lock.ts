@@ -15,6 +15,8 @@ export const LOCKS = "locks/";
 const RENEW_MS = 20_000;
 /** A lock that was not renewed for this long belongs to a process that has died. */
 const STALE_MS = 120_000;
+/** So many renewals in a row may be too slow to count. */
+const SLOW_RENEWALS_MAX = 5;
 const NAME = /^locks\/(create|prune|read)\.([\w-]+)\.(\w+)\.(\d+)\.\w+(\.tmp)?$/;
 
 export type Purpose = "create" | "prune" | "read";
@@ -46,7 +48,12 @@ export class RepositoryLock implements AsyncDisposable {
   readonly purpose: Purpose;
   private readonly target: Target;
   private readonly space = pidSpace();
+  /** When the lock was taken, by the target's clock. */
+  takenMs = 0;
+  /** Every file of this lock has this in its name. */
+  private readonly id = random(8).toHex();
   private path: string;
+  private isRenewing = false;
   /** By the wall clock, which also runs while the machine sleeps. */
   private renewedMs = Date.now();
   private renewing: Promise<unknown> = Promise.resolve();
@@ -73,23 +80,35 @@ export class RepositoryLock implements AsyncDisposable {
       await lock[Symbol.asyncDispose]();
       throw error;
     }
-    // A renewal that fails is repeated, at the latest by `confirm`.
-    lock.timer = setInterval(() => lock.renew().catch(() => {}), RENEW_MS).unref();
+    lock.timer = setInterval(() => void lock.keepAlive(), RENEW_MS).unref();
     return lock;
+  }
+
+  /** Whether a path, under any prefix, is that of a file of this lock. */
+  isOwn(path: string): boolean {
+    return path.includes(`.${process.pid}.${this.id}`);
   }
 
   /** Call before each step that relies on the lock. Throws BACKUP_LOCKED if it was lost. */
   async confirm(): Promise<void> {
-    if (Math.abs(Date.now() - this.renewedMs) > STALE_MS / 2) await this.renew();
+    // A renewal that had to wait for the target is itself old when it ends.
+    for (let count = 0; Math.abs(Date.now() - this.renewedMs) > STALE_MS / 2; count++) {
+      if (count === SLOW_RENEWALS_MAX)
+        throw new EngineError("TIMEOUT", `${this.target.name} is too slow to keep a lock in`);
+      await this.renew();
+    }
   }
 
   renew(): Promise<void> {
     const renewed = this.renewing.then(async () => {
       const [{ target }, old, next, nowMs] = [this, this.path, this.newPath(), Date.now()];
       await target.write(next, []);
-      if ((await target.read(old)) === null) {
-        await target.remove(next);
-        throw new EngineError("BACKUP_LOCKED", `${target.name}: this command has lost its lock`);
+      try {
+        if ((await target.read(old)) === null)
+          throw new EngineError("BACKUP_LOCKED", `${target.name}: this command has lost its lock`);
+      } catch (error) {
+        await target.remove(next).catch(() => {});
+        throw error;
       }
       [this.path, this.renewedMs] = [next, nowMs];
       await target.remove(old);
@@ -105,12 +124,20 @@ export class RepositoryLock implements AsyncDisposable {
     await this.target.remove(this.path).catch(() => {});
   }
 
+  /** A renewal that fails is repeated, at the latest by `confirm`. None piles up behind a slow one. */
+  private async keepAlive(): Promise<void> {
+    if (this.isRenewing) return;
+    this.isRenewing = true;
+    await this.renew().catch(() => {});
+    this.isRenewing = false;
+  }
+
   private newPath(): string {
     const host =
       hostname()
         .replace(/[^\w-]/g, "-")
         .slice(0, 63) || "-";
-    return `${LOCKS}${this.purpose}.${host}.${this.space}.${process.pid}.${random(8).toHex()}`;
+    return `${LOCKS}${this.purpose}.${host}.${this.space}.${process.pid}.${this.id}${random(4).toHex()}`;
   }
 
   /** Whether there were any, in which case their holders may have renewed them meanwhile. */
@@ -120,6 +147,7 @@ export class RepositoryLock implements AsyncDisposable {
     const nowMs = files.find(({ path }) => path === this.path)?.modifiedMs;
     if (nowMs === undefined)
       throw new EngineError("BACKUP_LOCKED", `${target.name} does not list a file just written`);
+    this.takenMs = nowMs;
     let isAnyRemoved = false;
     for (const { path, modifiedMs } of files) {
       const [, purpose, host, space, pid] = NAME.exec(path) ?? [];

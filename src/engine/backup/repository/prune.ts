@@ -11,7 +11,7 @@ import type { Blobs } from "./blobs.ts";
 import { entriesIn } from "./lists.ts";
 import { listsOf } from "./manifest.ts";
 import { DAMAGED, INDEX_PATH, PACK_PATH, packPath } from "./pack-format.ts";
-import { BACKUPS, damageIn, type Repository } from "./repository.ts";
+import { BACKUPS, damageIn, PRUNED, type Repository } from "./repository.ts";
 
 /** A pack with less than this share in use is rewritten. */
 const USED_SHARE_MIN = 0.75;
@@ -21,17 +21,49 @@ const REMOVALS_MAX = 8;
 /** What a killed command leaves in a directory. */
 const DRAFT_PATH = /\/[0-9a-f]{32}\.tmp$/;
 
+export type PrunePlan = {
+  readonly repository: Repository;
+  readonly blobs: Blobs;
+  readonly doomed: readonly number[];
+  /** The entries of a pack that the backups which stay need. */
+  usedIn(pack: Pack): number[];
+  /** The paths of the packs and drafts of which nothing is needed. */
+  readonly unused: readonly string[];
+  /** The packs to rewrite. */
+  readonly sparse: readonly Pack[];
+  /** About how much smaller the repository gets. */
+  readonly unneededBytes: number;
+};
+
+export type Pruned = {
+  readonly freedBytes: number;
+  /** The size of the removed files that a bucket keeps as old versions. */
+  readonly retainedBytes: number;
+};
+
+const pathOf = ({ name }: Pack): string => packPath(name);
+const sumOf = (numbers: readonly number[]): number => numbers.reduce((sum, each) => sum + each, 0);
+
 /**
- * The entries that the backups which stay need. Throws BACKUP_DAMAGED unless each of those is at least
- * as intact as every one that goes. For that it reads their blobs, except those that all of the latter
- * need too.
+ * Changes nothing. Throws BACKUP_DAMAGED unless each backup that stays is at least as intact as every
+ * one that goes, and every blob that the prune must copy, or of which it removes a copy, can be read.
  */
-async function checkedEntries(
+export const planPrune = (
   repository: Repository,
   blobs: Blobs,
   doomed: readonly number[],
-): Promise<Uint8Array> {
-  const { index } = blobs;
+): Promise<PrunePlan> =>
+  checkedPlan(repository, blobs, doomed).catch((error: unknown) => {
+    const text = "nothing was removed, because a backup that would stay is damaged";
+    throw new EngineError("BACKUP_DAMAGED", `${text}: ${damageIn(error).message}`);
+  });
+
+async function checkedPlan(
+  repository: Repository,
+  blobs: Blobs,
+  doomed: readonly number[],
+): Promise<PrunePlan> {
+  const { index, files } = blobs;
   const neededBy = async (
     number: number,
     into = new Uint8Array(index.count),
@@ -43,41 +75,71 @@ async function checkedEntries(
   const isUsed = new Uint8Array(index.count);
   for (const number of repository.numbers)
     if (!doomed.includes(number)) await neededBy(number, isUsed);
-  const isCommon = new Uint8Array(index.count).fill(1);
+  const usedIn = (pack: Pack): number[] => entriesOf(pack).filter((entry) => isUsed[entry] === 1);
+  const usedBytesOf = (pack: Pack): number =>
+    sumOf(usedIn(pack).map((entry) => index.placeAt(entry).to - index.placeAt(entry).from));
+  const used = index.packs.filter((pack) => usedIn(pack).length > 0);
+  const sparse = used.filter(
+    (pack) => blobs.isMarked(pack) || usedBytesOf(pack) < USED_SHARE_MIN * pack.size,
+  );
+
+  // Damage to a blob that all the doomed backups need too is no reason to keep them.
+  const isDoubtful = new Uint8Array(index.count);
   for (const number of doomed) {
     const needed = await neededBy(number).catch((error: unknown) => void damageIn(error));
     for (const [entry, isNeeded] of needed?.entries() ?? [])
-      if (isNeeded === 0) isCommon[entry] = 0;
+      if (isNeeded === 0) isDoubtful[entry] = 1;
   }
+  for (const { first, count } of sparse) isDoubtful.fill(1, first, first + count);
+  // An unused entry may be a second copy of a used one, and the only one that is intact.
+  for (const [entry, isNeeded] of isUsed.entries())
+    if (isNeeded === 0) isDoubtful[index.find(index.idAt(entry))] = 1;
   function* doubtful(): Generator<number> {
-    for (const pack of index.packs)
-      yield* entriesOf(pack).filter(
-        (entry) => isUsed[entry] === 1 && (isCommon[entry] === 0 || blobs.isMarked(pack)),
-      );
+    for (const pack of used) yield* usedIn(pack).filter((entry) => isDoubtful[entry] === 1);
   }
   await blobs.check(doubtful());
-  return isUsed;
+
+  const usedPaths = new Set(used.map(pathOf));
+  const unused = [...files.keys()].filter(
+    (path) => DRAFT_PATH.test(path) || (PACK_PATH.test(path) && !usedPaths.has(path)),
+  );
+  const unneededBytes = sumOf([
+    ...doomed.map((number) => repository.manifestBytes.get(number) ?? 0),
+    ...unused.map((path) => files.get(path) ?? 0),
+    ...sparse.map((pack) => pack.size - usedBytesOf(pack)),
+  ]);
+  return { repository, blobs, doomed, usedIn, unused, sparse, unneededBytes };
 }
 
-/** Returns the bytes freed. Throws BACKUP_DAMAGED, with nothing removed, if a backup that stays is found damaged. */
-export async function prune(
-  repository: Repository,
-  doomed: readonly number[],
+/** An error says which backups are gone by then. */
+export async function prune(plan: PrunePlan, note: (text: string) => void): Promise<Pruned> {
+  const gone: number[] = [];
+  try {
+    return await carryOut(plan, gone, note);
+  } catch (cause) {
+    if (!(cause instanceof EngineError) || gone.length === 0) throw cause;
+    const text = `the prune failed after it had removed the backups ${gone.join(", ")}`;
+    throw new EngineError(cause.code, `${text}: ${cause.message}`, { cause });
+  }
+}
+
+async function carryOut(
+  { repository, blobs, doomed, usedIn, unused, sparse }: PrunePlan,
+  gone: number[],
   note: (text: string) => void,
-): Promise<number> {
-  const { target, lock } = repository;
+): Promise<Pruned> {
+  const { target, lock, numbers } = repository;
   invariant(lock?.purpose === "prune", "a prune holds the lock to prune");
-  const blobs = await repository.openBlobs();
+  const kept = numbers.filter((number) => !doomed.includes(number));
+  invariant(kept.at(-1) === numbers.at(-1), "the newest backup stays, so no number is used twice");
   const { index, files } = blobs;
-  const oldPaths = [...files.keys()];
-  const isUsed = await checkedEntries(repository, blobs, doomed).catch((error: unknown) => {
-    const text = "nothing was removed, because a backup that would stay is damaged";
-    throw new EngineError("BACKUP_DAMAGED", `${text}: ${damageIn(error).message}`);
-  });
-  let freedBytes = 0;
+  const outdated = [...files.keys()].filter(
+    (path) => INDEX_PATH.test(path) || (path.startsWith(DAMAGED) && /\/[0-9a-f]{32}$/.test(path)),
+  );
+  const packs = new Map(index.packs.map((pack) => [pathOf(pack), pack]));
   const removed = new Set<string>();
-  const packs = new Map(index.packs.map((pack) => [packPath(pack.name), pack]));
-  const remove = async (path: string): Promise<void> => {
+  const bytes = { freed: 0, retained: 0 };
+  const remove = async (path: string, size = files.get(path) ?? 0): Promise<void> => {
     const pack = packs.get(path);
     for (const entry of pack === undefined ? [] : usedIn(pack)) {
       const home = index.placeAt(index.find(index.idAt(entry))).pack;
@@ -87,29 +149,23 @@ export async function prune(
       );
     }
     await lock.confirm();
-    await target.remove(path);
+    const outcome = await target.remove(path, () => lock.confirm());
+    bytes[outcome] += size;
     removed.add(path);
-    freedBytes += files.get(path) ?? 0;
   };
-  const usedIn = (pack: Pack): number[] => entriesOf(pack).filter((entry) => isUsed[entry] === 1);
-  const usedBytesOf = (pack: Pack): number =>
-    usedIn(pack).reduce(
-      (sum, entry) => sum + index.placeAt(entry).to - index.placeAt(entry).from,
-      0,
-    );
-  const pathOf = ({ name }: Pack): string => packPath(name);
 
   await lock.renew();
-  for (const number of doomed) await remove(BACKUPS + number);
-  const used = index.packs.filter((pack) => usedIn(pack).length > 0);
-  const usedPaths = new Set(used.map(pathOf));
-  const isUnused = (path: string): boolean =>
-    DRAFT_PATH.test(path) || (PACK_PATH.test(path) && !usedPaths.has(path));
-  await inLanes(oldPaths.filter(isUnused), REMOVALS_MAX, remove);
+  for (const number of doomed) {
+    if (kept.some((each) => each < number)) await target.write(repository.prunedPath(number), []);
+    await remove(BACKUPS + number, repository.manifestBytes.get(number));
+    gone.push(number);
+  }
+  await inLanes(unused, REMOVALS_MAX, remove);
+  // Only the mark at the upper end of each gap is needed.
+  const marks = new Set(kept.slice(1).map((number) => repository.prunedPath(number - 1)));
+  for (const { path } of await Array.fromAsync(target.list(PRUNED)))
+    if (!marks.has(path)) await remove(path);
 
-  const sparse = new Set(
-    used.filter((pack) => blobs.isMarked(pack) || usedBytesOf(pack) < USED_SHARE_MIN * pack.size),
-  );
   try {
     for (const left = [...sparse]; left.length > 0; ) {
       const round = left.splice(0, ROUND_PACKS);
@@ -118,13 +174,14 @@ export async function prune(
       await inLanes(round.map(pathOf), REMOVALS_MAX, remove);
     }
     await blobs.writeIndex(index.packs.filter((pack) => !removed.has(pathOf(pack))));
-    const isOutdated = (path: string): boolean =>
-      INDEX_PATH.test(path) || (path.startsWith(DAMAGED) && /\/[0-9a-f]{32}$/.test(path));
-    await inLanes(oldPaths.filter(isOutdated), REMOVALS_MAX, remove);
+    await inLanes(outdated, REMOVALS_MAX, remove);
   } catch (error) {
-    if (!(error instanceof EngineError) || error.code !== "BACKUP_FULL") throw error;
     await blobs.abandon();
+    if (!(error instanceof EngineError) || error.code !== "BACKUP_FULL") throw error;
     note(`${target.name} is still too full to rewrite the packs that are partly used`);
   }
-  return Math.max(0, freedBytes - blobs.writtenBytes);
+  return {
+    freedBytes: Math.max(0, bytes.freed - blobs.writtenBytes),
+    retainedBytes: bytes.retained,
+  };
 }

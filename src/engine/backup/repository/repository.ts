@@ -1,16 +1,18 @@
 /**
  * An open repository of backups (docs/design/backup.md): its key, its lock and its manifests.
  */
-import { fromUtf8, utf8 } from "../../base/bytes.ts";
+import { equalBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import type { FileKind, Target } from "../../client/target/target.ts";
+import type { BeforeRepeat, FileKind, Target } from "../../client/target/target.ts";
 import { Blobs } from "./blobs.ts";
 import { KEY_FILE, type Keys, newKeyFile, openKeyFile } from "./keys.ts";
 import { LOCKS, type Purpose, RepositoryLock } from "./lock.ts";
 import type { Manifest } from "./manifest.ts";
 
 export const BACKUPS = "backups/";
+/** Holds an empty file for each backup that was pruned from between two others. */
+export const PRUNED = "pruned/";
 
 export const BACKUP_FILES: FileKind = {
   // The largest file is a pack that ends with a full bundle of the log. This leaves room to spare.
@@ -39,12 +41,20 @@ export class Repository implements AsyncDisposable {
   readonly lock: RepositoryLock | null;
   /** Of its backups, oldest first. */
   readonly numbers: readonly number[];
+  /** The size of each manifest, by its number. */
+  readonly manifestBytes: ReadonlyMap<number, number>;
 
-  private constructor(target: Target, keys: Keys, lock: RepositoryLock | null, numbers: number[]) {
+  private constructor(
+    target: Target,
+    keys: Keys,
+    lock: RepositoryLock | null,
+    sizes: Map<number, number>,
+  ) {
     this.target = target;
     this.keys = keys;
     this.lock = lock;
-    this.numbers = numbers;
+    this.numbers = [...sizes.keys()].sort((a, b) => a - b);
+    this.manifestBytes = sizes;
   }
 
   /** To create a backup, an empty target becomes a repository. Without a purpose, no lock is taken. */
@@ -65,7 +75,7 @@ export class Repository implements AsyncDisposable {
     {
       await using _lock = await RepositoryLock.take(target, "create");
       await mustBeEmpty(target, purpose);
-      await target.write(KEY_FILE, [made.file]);
+      await writeNew(target, KEY_FILE, made.file);
     }
     return Repository.withKeys(target, made.keys, purpose);
   }
@@ -75,15 +85,11 @@ export class Repository implements AsyncDisposable {
     try {
       // A command that changes the repository relies on what it finds there.
       if (purpose === "create" || purpose === "prune") await target.sync();
-      const numbers: number[] = [];
-      for await (const { path } of target.list(BACKUPS))
-        if (/^backups\/[1-9]\d{0,14}$/.test(path)) numbers.push(Number(path.slice(BACKUPS.length)));
-      return new Repository(
-        target,
-        keys,
-        lock,
-        numbers.sort((a, b) => a - b),
-      );
+      const sizes = new Map<number, number>();
+      for await (const { path, size } of target.list(BACKUPS))
+        if (/^backups\/[1-9]\d{0,14}$/.test(path))
+          sizes.set(Number(path.slice(BACKUPS.length)), size);
+      return new Repository(target, keys, lock, sizes);
     } catch (error) {
       await lock?.[Symbol.asyncDispose]();
       throw error;
@@ -92,6 +98,11 @@ export class Repository implements AsyncDisposable {
 
   openBlobs(): Promise<Blobs> {
     return Blobs.open(this.target, this.keys);
+  }
+
+  /** The mark that tells a pruned backup from a lost one. Only the key can make its name. */
+  prunedPath(number: number): string {
+    return `${PRUNED}${number}.${this.keys.idOfName(`pruned ${number}`)}`;
   }
 
   /** Throws BACKUP_DAMAGED. */
@@ -120,11 +131,13 @@ export class Repository implements AsyncDisposable {
 
   /** Makes a backup exist, once its blobs are durable. Returns its number and the bytes written. */
   async commit(manifest: Manifest): Promise<{ number: number; bytes: number }> {
-    invariant(this.lock?.purpose === "create", "a backup is committed under the lock to create");
+    const { lock } = this;
+    invariant(lock?.purpose === "create", "a backup is committed under the lock to create");
     const number = (this.numbers.at(-1) ?? 0) + 1;
     const sealed = this.keys.seal(BACKUPS + number, utf8(JSON.stringify(manifest)));
-    await this.lock.renew();
-    await this.target.write(BACKUPS + number, [sealed]);
+    await lock.renew();
+    await lock.confirm();
+    await writeNew(this.target, BACKUPS + number, sealed, () => lock.confirm());
     return { number, bytes: sealed.length };
   }
 
@@ -133,12 +146,30 @@ export class Repository implements AsyncDisposable {
   }
 }
 
+/** Never overwrites. Throws BACKUP_LOCKED. */
+async function writeNew(
+  target: Target,
+  path: string,
+  bytes: Uint8Array,
+  check?: BeforeRepeat,
+): Promise<void> {
+  if (await target.replace(path, bytes, null, check)) return;
+  // A request whose answer was lost has written the file itself.
+  const found = await target.read(path);
+  if (found === null || !equalBytes(found, bytes))
+    throw new EngineError("BACKUP_LOCKED", `${target.name}: another backup has written ${path}`);
+}
+
 async function mustBeEmpty(target: Target, purpose: Purpose | null): Promise<void> {
   for await (const { path } of target.list("")) {
     if (path.startsWith(LOCKS) || path === BACKUP_FILES.draftOf(KEY_FILE)) continue;
     if (path === KEY_FILE)
       throw new EngineError("BACKUP_LOCKED", `another backup has just set up ${target.name}`);
-    if (/^(backups\/\d+|(index|damaged|packs\/..)\/[0-9a-f]{32})$/.test(path))
+    if (
+      /^(backups\/\d+|pruned\/\d+\.[0-9a-f]{32}|(index|damaged|packs\/..)\/[0-9a-f]{32})$/.test(
+        path,
+      )
+    )
       throw new EngineError("BACKUP_DAMAGED", `${target.name}: the file ${KEY_FILE} is missing`);
     if (purpose !== "create") break;
     throw new EngineError(

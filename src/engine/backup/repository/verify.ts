@@ -11,7 +11,7 @@ import { entriesOf } from "./blob-index.ts";
 import { entriesIn } from "./lists.ts";
 import { listsOf } from "./manifest.ts";
 import { DAMAGED, PACK_PATH, packPath, readTable } from "./pack-format.ts";
-import { BACKUPS, damageIn, type Repository } from "./repository.ts";
+import { BACKUPS, damageIn, PRUNED, type Repository } from "./repository.ts";
 
 const READS_MAX = 2;
 
@@ -70,9 +70,10 @@ export async function verify(repository: Repository, progress: Progress): Promis
     if (file !== null) letGo(file);
   }
   const damaged = new Set<number>();
+  const marks = await Array.fromAsync(target.list(PRUNED), ({ path }) => path);
   for (const [at, number] of numbers.entries()) {
-    // Prune removes the oldest first, so there is no gap.
-    if (at > 0 && numbers[at - 1] !== number - 1)
+    const isAfterGap = at > 0 && numbers[at - 1] !== number - 1;
+    if (isAfterGap && !marks.includes(repository.prunedPath(number - 1)))
       faults.add(`${target.name}: ${BACKUPS}${number - 1} is missing`);
     try {
       for await (const entry of entriesIn(blobs, listsOf(await repository.manifest(number))))
@@ -82,6 +83,8 @@ export async function verify(repository: Repository, progress: Progress): Promis
       damaged.add(number);
     }
   }
+  // If a prune took the lock during a long wait for the target, what it has removed is no damage.
+  if (faults.size > 0) await repository.lock?.confirm();
   return {
     files: 1 + blobs.files.size + numbers.length,
     bytes,

@@ -12,6 +12,8 @@ import type { FileSystem } from "./file-system.ts";
 import type { FileKind, Patience, Range, StoredFile, Target } from "./target.ts";
 
 const REAL_FILES: FileSystem = { lstat, mkdir, open, readdir, rename, rm };
+/** What some network and FUSE file systems answer when a folder is synced. */
+const CANNOT_SYNC: readonly unknown[] = ["EINVAL", "ENOTSUP", "EOPNOTSUPP", "ENOSYS"];
 
 const unlessMissing = (error: unknown): null => {
   if (isMissing(error)) return null;
@@ -24,6 +26,7 @@ export class DirTarget implements Target {
   private readonly kind: FileKind;
   private readonly patience: Patience;
   private readonly files: FileSystem;
+  private hasWarned = false;
 
   constructor(
     { name, path }: { readonly name: string; readonly path: string },
@@ -93,10 +96,11 @@ export class DirTarget implements Target {
     return true;
   }
 
-  remove(path: string): Promise<void> {
+  remove(path: string): Promise<"freed"> {
     return this.at(path, async (name) => {
       await this.files.rm(name, { force: true });
       await this.syncFolder(dirname(name));
+      return "freed" as const;
     });
   }
 
@@ -149,7 +153,14 @@ export class DirTarget implements Target {
 
   private async syncFolder(path: string): Promise<void> {
     await using folder = await this.files.open(path, "r");
-    await folder.sync();
+    await folder.sync().catch((error: unknown) => {
+      if (!CANNOT_SYNC.includes(codeOf(error))) throw error;
+      if (this.hasWarned || !path.startsWith(this.root)) return;
+      this.hasWarned = true;
+      this.patience.note?.(
+        `warning: the file system of ${this.name} cannot sync a directory, so a power cut may lose the newest files`,
+      );
+    });
   }
 
   private async at<T>(

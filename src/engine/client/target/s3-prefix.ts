@@ -17,109 +17,101 @@ import { fetchReason, isLoopback } from "../../node/os/endpoint.ts";
 import { readStream, type SizeLimit } from "../../node/os/read-whole.ts";
 import type { Credentials } from "../../s3/api/keys.ts";
 import { S3Client } from "../s3.ts";
-import type { Patience } from "./target.ts";
+import { type Reply, refusalOf } from "./s3-reply.ts";
 
 /** As long as the difference between clocks that S3 tolerates. */
 const SIGNATURE_S = 15 * 60;
 
-type Method = "GET" | "PUT" | "DELETE";
+/** In the host name of an endpoint, this stands for the bucket, which is then not in the path. */
+const BUCKET_MARK = "{bucket}";
+
 type Query = Readonly<Record<string, string>>;
-export type Reply = {
-  readonly status: number;
-  readonly body: Uint8Array;
-  readonly etag: string | null;
+
+export type S3Request = {
+  readonly method: "GET" | "PUT" | "DELETE";
+  /** Below the prefix. */
+  readonly path: string;
+  /** The request goes to the bucket instead, and `path` is only for errors. */
+  readonly isForBucket?: boolean;
+  readonly query?: Query;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: Uint8Array;
+};
+
+export type Deadline = {
+  readonly timeoutMs: number;
+  /** Added to the timeout, for the bytes of a large file. */
+  readonly transferMs: number;
+  readonly signal: AbortSignal | undefined;
 };
 
 export class S3Prefix {
   private readonly name: string;
   private readonly prefix: string;
-  /** The path of the bucket, after any path of the endpoint. */
-  private readonly bucket: string;
+  /** The segments of the bucket's path: any of the endpoint, and then its name unless the host has that. */
+  private readonly bucket: readonly string[];
+  private readonly region: string;
   private readonly client: S3Client;
   /** The session token as a query parameter, if there is one. */
   private readonly token: Query;
-  private readonly patience: Patience;
   private readonly limit: SizeLimit;
 
   /** Throws BAD_OPTION if the endpoint or the key is missing. */
-  constructor(
-    target: PublishTarget & { kind: "s3" },
-    access: S3Access,
-    patience: Patience,
-    limit: SizeLimit,
-  ) {
+  constructor(target: PublishTarget & { kind: "s3" }, access: S3Access, limit: SizeLimit) {
     this.name = target.name;
     this.prefix = target.prefix;
-    this.patience = patience;
     this.limit = limit;
-    const { endpoint, sessionToken, ...key } = resolveAccess(target.name, access);
+    const { endpoint, namesBucket, sessionToken, ...key } = resolveAccess(target, access);
     const base = endpoint.pathname.split("/").filter((part) => part !== "");
-    this.bucket = [...base.map(unescapePath), target.bucket].join("/");
-    this.client = new S3Client({ ...key, url: endpoint.origin }, patience.timeoutMs);
+    this.bucket = [...base.map(unescapePath), ...(namesBucket ? [] : [target.bucket])];
+    this.region = key.region;
+    // The client only signs, so it needs no timeout.
+    this.client = new S3Client({ ...key, url: endpoint.origin }, 0);
     this.token = sessionToken === null ? {} : { "X-Amz-Security-Token": sessionToken };
   }
 
-  private deadline(extraMs: number): AbortSignal {
-    const { timeoutMs, signal } = this.patience;
-    return AbortSignal.any([
-      AbortSignal.timeout(Math.ceil(timeoutMs + extraMs)),
-      ...(signal === undefined ? [] : [signal]),
-    ]);
-  }
-
-  /**
-   * A request with a query goes to the bucket, and any other to the object at `path`. Errors never
-   * quote the URL, which is as good as the key for this object.
-   */
-  async send(
-    method: Method,
-    path: string,
-    init: {
-      readonly body?: Uint8Array;
-      readonly headers?: Record<string, string>;
-      readonly query?: Query;
-      /** Added to the timeout. */
-      readonly extraMs?: number;
-    } = {},
-  ): Promise<Reply> {
-    const signed = init.query === undefined ? `${this.bucket}/${this.prefix}${path}` : this.bucket;
-    const query = { ...init.query, ...this.token };
+  /** Errors never quote the URL, which is as good as the key for this object. */
+  async send(request: S3Request, { timeoutMs, transferMs, signal }: Deadline): Promise<Reply> {
+    const { method, path, body } = request;
+    const signed = [...this.bucket, ...(request.isForBucket ? [] : [this.prefix + path])].join("/");
+    const query = { ...request.query, ...this.token };
     const url = new URL(this.client.presign({ method, path: signed, query }, SIGNATURE_S));
+    // Every S3 service checks this digest, and one with Object Lock demands it.
+    const digest = body && { "content-md5": Bun.MD5.hash(body, "base64") };
     try {
       const answer = await fetch(url, {
         method,
-        headers: init.headers ?? {},
-        body: init.body === undefined ? null : new Uint8Array(init.body),
+        headers: { ...request.headers, ...digest },
+        body: body === undefined ? null : new Uint8Array(body),
         redirect: "manual",
-        signal: this.deadline(init.extraMs ?? 0),
+        signal: AbortSignal.any([
+          AbortSignal.timeout(Math.ceil(timeoutMs + transferMs)),
+          ...(signal === undefined ? [] : [signal]),
+        ]),
         ...(url.protocol === "https:" ? { tls: await targetTls() } : {}),
         ...(isLoopback(url.hostname.replace(/^\[|\]$/g, "")) ? { proxy: false } : {}),
       });
-      const body =
-        answer.body === null
-          ? new Uint8Array(0)
-          : await readStream(answer.body, `${this.name}: ${path}`, this.limit);
-      return { status: answer.status, body, etag: answer.headers.get("etag") };
+      return {
+        status: answer.status,
+        headers: answer.headers,
+        body:
+          answer.body === null
+            ? new Uint8Array(0)
+            : await readStream(answer.body, `${this.name}: ${path}`, this.limit),
+      };
     } catch (cause) {
       if (cause instanceof EngineError) throw cause;
       const at = `${this.name} at ${url.origin}`;
       throw cause instanceof Error && cause.name === "TimeoutError"
-        ? new EngineError("TIMEOUT", `${at}: no answer within ${this.patience.timeoutMs} ms`)
+        ? new EngineError("TIMEOUT", `${at}: no answer within ${Math.round(timeoutMs)} ms`)
         : new EngineError("UNAVAILABLE", `${at}: ${fetchReason(cause).replaceAll(url.search, "")}`);
     }
   }
 
-  refusal(method: Method, path: string, reply: Reply): EngineError {
-    const { status } = reply;
-    const detail = `${this.name}: ${method} ${path}: HTTP ${status} ${s3CodeOf(reply)}`.trim();
-    if (status === 401 || status === 403) return new EngineError("S3_DENIED", detail);
-    if (status === 404) return new EngineError("NOT_FOUND", detail);
-    return new EngineError(status === 429 || status >= 500 ? "UNAVAILABLE" : "FAILED", detail);
+  refusal({ method, path }: S3Request, reply: Reply): EngineError {
+    return refusalOf(`${this.name}: ${method} ${path}`, reply, this.region);
   }
 }
-
-export const s3CodeOf = ({ body }: Reply): string =>
-  /<Code>(\w{1,64})<\/Code>/.exec(new TextDecoder().decode(body.subarray(0, 1_024)))?.[1] ?? "";
 
 /** An empty variable counts as unset. */
 const fromEnvironment = (...names: readonly string[]): string | null =>
@@ -128,17 +120,22 @@ const fromEnvironment = (...names: readonly string[]): string | null =>
 
 type Resolved = Credentials & {
   readonly endpoint: URL;
+  readonly namesBucket: boolean;
   readonly region: string;
   readonly sessionToken: string | null;
 };
 
 /** There is no default endpoint, so that data never goes to a provider that nobody named. */
-function resolveAccess(name: string, access: S3Access): Resolved {
+function resolveAccess(
+  { name, bucket }: PublishTarget & { kind: "s3" },
+  access: S3Access,
+): Resolved {
   const wrong = (what: string): EngineError => new EngineError("BAD_OPTION", `${name}: ${what}`);
-  const endpoint =
+  const pattern =
     access.endpoint ??
     fromEnvironment("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT", "S3_ENDPOINT");
-  if (endpoint === null) throw wrong("no endpoint; set AWS_ENDPOINT_URL");
+  if (pattern === null) throw wrong("no endpoint; set AWS_ENDPOINT_URL");
+  const endpoint = pattern.replace(BUCKET_MARK, bucket);
   if (endpointUrlForm.parse(endpoint) === null)
     throw wrong(`the endpoint must be ${endpointUrlForm.what}`);
   const accessKey = access.accessKey ?? fromEnvironment("AWS_ACCESS_KEY_ID");
@@ -149,6 +146,7 @@ function resolveAccess(name: string, access: S3Access): Resolved {
   const sessionToken = access.accessKey === null ? fromEnvironment("AWS_SESSION_TOKEN") : null;
   return {
     endpoint: new URL(endpoint),
+    namesBucket: endpoint !== pattern,
     region: access.region ?? fromEnvironment("AWS_REGION", "AWS_DEFAULT_REGION") ?? "us-east-1",
     accessKey,
     secretKey,

@@ -6,20 +6,36 @@ import { joinBytes, letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { PublishTarget, S3Access } from "../../node/config/publish-config.ts";
 import { parseXml } from "../../s3/api/xml.ts";
-import { type Reply, S3Prefix, s3CodeOf } from "./s3-prefix.ts";
-import type { FileKind, Patience, Range, StoredFile, Target } from "./target.ts";
+import { Retrier } from "./retrier.ts";
+import { S3Prefix, type S3Request } from "./s3-prefix.ts";
+import { isFull, mayPass, type Reply, retryAfterMsOf, s3CodeOf, saidIn } from "./s3-reply.ts";
+import type { BeforeRepeat, FileKind, Patience, Range, StoredFile, Target } from "./target.ts";
 
 /** A transfer gets more time than the timeout, as if it ran at 64 KiB/s. */
 const SLOWEST_BYTES_PER_MS = 64;
+/** The timeout of a removal after the signal. */
+const CLEANUP_MS = 3_000;
+
+type Sending = S3Request & {
+  /** The size of the answer, if it is known. */
+  readonly answerBytes?: number;
+  readonly beforeRepeat?: BeforeRepeat | undefined;
+};
 
 export class S3Target implements Target {
   readonly name: string;
   private readonly prefix: string;
   private readonly kind: FileKind;
-  private readonly retryMs: readonly number[];
+  private readonly patience: Patience;
+  private readonly retrier: Retrier | null;
   private readonly remote: S3Prefix;
   /** The ETag of each whole file that `read` has returned. */
   private readonly etags = new WeakMap<Uint8Array, string>();
+  /**
+   * The version IDs of the empty files that this process has written: its locks. Removing one by its
+   * ID leaves nothing in a versioned bucket. Null once the bucket has refused that.
+   */
+  private emptyVersions: Map<string, string> | null = new Map();
 
   /** Throws BAD_OPTION if the endpoint or the key is missing. */
   constructor(
@@ -31,15 +47,17 @@ export class S3Target implements Target {
     this.name = target.name;
     this.prefix = target.prefix;
     this.kind = kind;
-    this.retryMs = patience.retryMs ?? [];
-    this.remote = new S3Prefix(target, access, patience, kind.limit);
+    this.patience = patience;
+    this.retrier = patience.retrying === undefined ? null : new Retrier(patience);
+    this.remote = new S3Prefix(target, access, kind.limit);
   }
 
   async *list(folder: string): AsyncGenerator<StoredFile> {
     const query = { "list-type": "2", prefix: this.prefix + folder };
     for (let next = {}; ; ) {
-      const reply = await this.send("GET", folder, { query: { ...query, ...next } });
-      if (reply.status !== 200) throw this.remote.refusal("GET", folder, reply);
+      const request = { method: "GET", path: folder, isForBucket: true } as const;
+      const reply = await this.send({ ...request, query: { ...query, ...next } });
+      if (reply.status !== 200) throw this.remote.refusal(request, reply);
       const { files, token } = this.pageOf(reply);
       // A web console stands for a folder with an empty object.
       yield* files.filter(({ path }) => path !== "" && !path.endsWith("/"));
@@ -49,15 +67,18 @@ export class S3Target implements Target {
   }
 
   async read(path: string, range?: Range): Promise<Uint8Array | null> {
-    const reply = await this.send("GET", path, {
+    const reply = await this.send({
+      method: "GET",
+      path,
       headers: range === undefined ? {} : { range: `bytes=${range.from}-${range.to - 1}` },
-      extraMs: (range === undefined ? 0 : range.to - range.from) / SLOWEST_BYTES_PER_MS,
+      answerBytes: range === undefined ? 0 : range.to - range.from,
     });
-    const { status, body, etag } = reply;
+    const { status, body } = reply;
+    const etag = reply.headers.get("etag");
     if (status === 206) return body;
     if (status === 416) return new Uint8Array(0);
     if (status === 404 && s3CodeOf(reply) !== "NoSuchBucket") return null;
-    if (status !== 200) throw this.remote.refusal("GET", path, reply);
+    if (status !== 200) throw this.remote.refusal({ method: "GET", path }, reply);
     if (range !== undefined) return body.subarray(range.from, range.to);
     if (etag !== null) this.etags.set(body, etag);
     return body;
@@ -65,27 +86,48 @@ export class S3Target implements Target {
 
   async write(path: string, parts: readonly Uint8Array[]): Promise<void> {
     const body = joinBytes(parts);
-    const reply = await this.put(path, body, {});
+    const isEmpty = body.length === 0;
+    // A repeated request may have made a second version, which only a delete marker hides.
+    let isRepeated = false;
+    const reply = await this.put(path, body, {}, async () => {
+      isRepeated = true;
+    });
     letGo(body);
     this.mustBeWritten(path, reply);
+    const versionId = reply.headers.get("x-amz-version-id");
+    if (isEmpty && !isRepeated && versionId !== null) this.emptyVersions?.set(path, versionId);
   }
 
-  async replace(path: string, bytes: Uint8Array, old: Uint8Array | null): Promise<boolean> {
+  async replace(
+    path: string,
+    bytes: Uint8Array,
+    old: Uint8Array | null,
+    check?: BeforeRepeat,
+  ): Promise<boolean> {
     const etag = old === null ? undefined : this.etags.get(old);
     const condition =
       old === null ? { "if-none-match": "*" } : etag === undefined ? {} : { "if-match": etag };
-    let reply = await this.put(path, bytes, condition);
+    let reply = await this.put(path, bytes, condition, check);
     // This store has no conditional writes. The caller has just looked at the file.
-    if (reply.status === 501) reply = await this.put(path, bytes, {});
+    if (reply.status === 501 || (reply.status === 400 && !mayPass(reply)))
+      reply = await this.put(path, bytes, {}, check);
     if (reply.status === 412 || s3CodeOf(reply) === "ConditionalRequestConflict") return false;
     this.mustBeWritten(path, reply);
     return true;
   }
 
-  async remove(path: string): Promise<void> {
-    const reply = await this.send("DELETE", path, {});
-    if (reply.status >= 300 && reply.status !== 404)
-      throw this.remote.refusal("DELETE", path, reply);
+  /** Old versions of data are never deleted: they are what survives an intruder. */
+  async remove(path: string, beforeRepeat?: BeforeRepeat): Promise<"freed" | "retained"> {
+    const request = { method: "DELETE", path, beforeRepeat } as const;
+    const versionId = this.emptyVersions?.get(path);
+    if (versionId !== undefined) {
+      this.emptyVersions?.delete(path);
+      if ((await this.send({ ...request, query: { versionId } })).status < 300) return "freed";
+      this.emptyVersions = null;
+    }
+    const reply = await this.send(request);
+    if (reply.status >= 300 && reply.status !== 404) throw this.remote.refusal(request, reply);
+    return reply.headers.get("x-amz-delete-marker") === "true" ? "retained" : "freed";
   }
 
   async removeFolder(path: string): Promise<void> {
@@ -99,9 +141,14 @@ export class S3Target implements Target {
     return null;
   }
 
-  private put(path: string, body: Uint8Array, condition: Record<string, string>): Promise<Reply> {
+  private put(
+    path: string,
+    body: Uint8Array,
+    condition: Record<string, string>,
+    beforeRepeat: BeforeRepeat | undefined,
+  ): Promise<Reply> {
     const headers = { ...this.kind.headersOf(path), ...condition };
-    return this.send("PUT", path, { body, headers, extraMs: body.length / SLOWEST_BYTES_PER_MS });
+    return this.send({ method: "PUT", path, body, headers, beforeRepeat });
   }
 
   private mustBeWritten(path: string, reply: Reply): void {
@@ -109,23 +156,32 @@ export class S3Target implements Target {
     if (isFull(reply) && bucketFullCode !== null)
       throw new EngineError(
         bucketFullCode,
-        `${this.name} has no room for ${path}: ${s3CodeOf(reply)}`,
+        `${this.name} has no room for ${path}: ${saidIn(reply)}`,
       );
-    if (reply.status !== 200) throw this.remote.refusal("PUT", path, reply);
+    if (reply.status !== 200) throw this.remote.refusal({ method: "PUT", path }, reply);
   }
 
-  private async send(...request: Parameters<S3Prefix["send"]>): Promise<Reply> {
-    for (const waitMs of this.retryMs) {
-      const reply = await this.remote.send(...request).catch((error: unknown) => {
-        if (error instanceof EngineError && ["UNAVAILABLE", "TIMEOUT"].includes(error.code))
-          return null;
-        throw error;
+  private send(request: Sending): Promise<Reply> {
+    const { remote, retrier } = this;
+    const { timeoutMs, signal } = this.patience;
+    if (signal?.aborted && request.method === "DELETE")
+      return remote.send(request, { timeoutMs: CLEANUP_MS, transferMs: 0, signal: undefined });
+    const transferMs = (request.body?.length ?? request.answerBytes ?? 0) / SLOWEST_BYTES_PER_MS;
+    const send = (stretch: number): Promise<Reply> =>
+      remote.send(request, {
+        timeoutMs: stretch * timeoutMs,
+        transferMs: stretch * transferMs,
+        signal,
       });
-      if (reply !== null && (isFull(reply) || (reply.status < 500 && reply.status !== 429)))
-        return reply;
-      await Bun.sleep(waitMs);
-    }
-    return this.remote.send(...request);
+    if (retrier === null) return send(1);
+    return retrier.run({
+      send,
+      setbackIn: (reply) =>
+        mayPass(reply)
+          ? { error: remote.refusal(request, reply), waitMs: retryAfterMsOf(reply) }
+          : null,
+      beforeRepeat: request.beforeRepeat,
+    });
   }
 
   private pageOf({ body }: Reply): { files: StoredFile[]; token: string | null } {
@@ -143,7 +199,3 @@ export class S3Target implements Target {
     }
   }
 }
-
-const isFull = (reply: Reply): boolean =>
-  reply.status === 507 ||
-  (reply.status >= 400 && /QuotaExceeded|StorageFull/.test(s3CodeOf(reply)));

@@ -35,9 +35,19 @@ export type FileKind = {
 export type Patience = {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
-  /** The waits before a failed request is sent again. */
-  readonly retryMs?: readonly number[];
+  /** Without this, each request to a bucket is sent once. */
+  readonly retrying?: Retrying;
+  /** Tells the user of a retry, or of a directory that cannot be synced. */
+  readonly note?: (text: string) => void;
 };
+
+export type Retrying = {
+  /** Tests pass a clock that does not wait. */
+  readonly clock?: { nowMs(): number; pause(forMs: number, signal: AbortSignal): Promise<void> };
+};
+
+/** Runs after a wait, before a request is sent again. It throws if that is no longer safe. */
+export type BeforeRepeat = () => Promise<void>;
 
 export type Target = {
   readonly name: string;
@@ -51,9 +61,17 @@ export type Target = {
    * Writes a file unless another writer has changed it, and says whether it did. `old` is the array
    * that `read` returned, or null for a new file. In a directory, the writers must hold a lock.
    */
-  replace(path: string, bytes: Uint8Array, old: Uint8Array | null): Promise<boolean>;
-  /** Returns when the removal is durable. Succeeds also if the file is not there. */
-  remove(path: string): Promise<void>;
+  replace(
+    path: string,
+    bytes: Uint8Array,
+    old: Uint8Array | null,
+    check?: BeforeRepeat,
+  ): Promise<boolean>;
+  /**
+   * Returns when the removal is durable, and says whether a bucket keeps the bytes as an old version.
+   * Succeeds also if the file is not there. It is still tried after the signal, so that locks go.
+   */
+  remove(path: string, check?: BeforeRepeat): Promise<"freed" | "retained">;
   /** Removes a folder, whose path has no slash at its end. A power cut may undo this. */
   removeFolder(path: string): Promise<void>;
   /** Makes durable what a process had written or removed just before it was killed. */

@@ -1,0 +1,99 @@
+/**
+ * Decides which backups a prune keeps (docs/backup.md). The order of backups is that of their numbers,
+ * which no clock can change. Their times only say which day, week and month each belongs to.
+ */
+const DAY_MS = 86_400_000;
+/** A backup that is dated further ahead than this shows that one of two clocks is wrong. */
+const AHEAD_MS_MAX = DAY_MS;
+
+/** The number of the period that a time is in, in UTC. A week begins on Monday. */
+const PERIODS = {
+  daily: (ms: number): number => Math.floor(ms / DAY_MS),
+  weekly: (ms: number): number => Math.floor((ms / DAY_MS + 3) / 7),
+  monthly: (ms: number): number => 12 * new Date(ms).getUTCFullYear() + new Date(ms).getUTCMonth(),
+} as const;
+
+export type Policy = Readonly<Record<"last" | keyof typeof PERIODS, number>> & {
+  /** The volumes and buckets whose last copy may go, as `KIND:NAME`. */
+  readonly dropped: readonly string[];
+  /** The same for all that the cluster no longer had at the newest backup. */
+  readonly dropsDeleted: boolean;
+};
+
+export type Candidate = {
+  readonly number: number;
+  /** Null if its manifest is damaged. */
+  readonly timeMs: number | null;
+  /** Its volumes and buckets, and those that it left out on purpose, as `KIND:NAME`. */
+  readonly holds: readonly string[];
+  readonly skipped: readonly string[];
+};
+
+export type Verdict = Candidate & {
+  /** The rules that keep it. */
+  readonly rules: readonly string[];
+  /** It stays because its time cannot be right, so no rule can judge it. */
+  readonly isMisdated: boolean;
+  /** It stays only because no later backup has these. */
+  readonly lastCopies: readonly string[];
+  readonly isKept: boolean;
+};
+
+/** `backups` and the result are oldest first. The newest backup always stays. */
+export function judge(backups: readonly Candidate[], policy: Policy, nowMs: number): Verdict[] {
+  const dated = inOrderOfTime(backups, nowMs + AHEAD_MS_MAX);
+  const counters = (["daily", "weekly", "monthly"] as const).map((rule) => ({
+    rule,
+    left: policy[rule],
+    period: Number.NaN,
+  }));
+  const [oldest] = dated.keys();
+  const ruled = backups.toReversed().map((backup, age) => {
+    const rules = age < policy.last ? ["last"] : [];
+    const timeMs = dated.get(backup);
+    const open = counters.filter(({ left }) => left > 0);
+    for (const counter of open) {
+      if (timeMs === undefined) break;
+      const period = PERIODS[counter.rule](timeMs);
+      // As in restic, a rule that has not used up its count also keeps the oldest backup.
+      if (period === counter.period && backup !== oldest) continue;
+      counter.period = period;
+      counter.left--;
+      rules.push(counter.rule);
+    }
+    if (age === 0 && rules.length === 0) rules.push("last");
+    const isMisdated = backup.timeMs !== null && timeMs === undefined && open.length > 0;
+    return { ...backup, rules, isMisdated, isKept: rules.length > 0 || isMisdated };
+  });
+
+  const seen = new Set<string>();
+  const mayGo = (name: string): boolean =>
+    policy.dropped.includes(name) ||
+    (policy.dropsDeleted && !backups.at(-1)?.skipped.includes(name));
+  return ruled
+    .map((backup) => {
+      const newest = backup.holds.filter((name) => !seen.has(name));
+      for (const name of newest) seen.add(name);
+      const lastCopies = backup.isKept ? [] : newest.filter((name) => !mayGo(name));
+      return { ...backup, lastCopies, isKept: backup.isKept || lastCopies.length > 0 };
+    })
+    .reverse();
+}
+
+/** The times of the longest sequence of backups in which time never goes back, oldest first. */
+function inOrderOfTime(backups: readonly Candidate[], untilMs: number): Map<Candidate, number> {
+  type Link = { readonly backup: Candidate; readonly timeMs: number; readonly before?: Link };
+  /** For each length, the sequence that ends earliest. */
+  const ends: Link[] = [];
+  for (const backup of backups) {
+    const { timeMs } = backup;
+    if (timeMs === null || timeMs > untilMs) continue;
+    const at = ends.findLastIndex((end) => end.timeMs <= timeMs);
+    const before = ends[at];
+    ends[at + 1] = { backup, timeMs, ...(before && { before }) };
+  }
+  const found: [Candidate, number][] = [];
+  for (let link = ends.at(-1); link !== undefined; link = link.before)
+    found.push([link.backup, link.timeMs]);
+  return new Map(found.reverse());
+}

@@ -1,0 +1,94 @@
+/**
+ * Sends a request to a target again while it fails for a reason that may pass. The waits grow, have
+ * jitter, and follow `Retry-After`. A target that has never answered gets only a few seconds.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { counted } from "../../base/text.ts";
+import { pause } from "../../node/os/pause.ts";
+import type { BeforeRepeat, Patience, Retrying } from "./target.ts";
+
+const PATIENCE_MS = 10 * 60_000;
+const UNANSWERED_PATIENCE_MS = 5_000;
+const FIRST_WAIT_MS = 250;
+const WAIT_MS_MAX = 20_000;
+/** Each timeout of a request doubles its next one, up to this factor. */
+const STRETCH_MAX = 8;
+const NOTE_EVERY_MS = 30_000;
+const REAL_CLOCK = { nowMs: () => performance.now(), pause };
+
+/** An answer that is a failure, and the wait that the server has asked for. */
+export type Setback = { readonly error: EngineError; readonly waitMs: number };
+
+export type Repeatable<Answer> = {
+  /** Throws UNAVAILABLE or TIMEOUT if there is no answer. The timeout is multiplied by `stretch`. */
+  send(stretch: number): Promise<Answer>;
+  /** Null if the answer is final. */
+  setbackIn(answer: Answer): Setback | null;
+  readonly beforeRepeat: BeforeRepeat | undefined;
+};
+
+export class Retrier {
+  private readonly note: Patience["note"];
+  private readonly clock: NonNullable<Retrying["clock"]>;
+  private readonly signal: AbortSignal;
+  private hasAnswered = false;
+  /** Until a request succeeds again, each gets one try, so that cleaning up does not wait once more. */
+  private hasGivenUp = false;
+  /** The stretch that the last request needed, since a slow target is slow for the next one too. */
+  private stretch = 1;
+  private notedMs = Number.NEGATIVE_INFINITY;
+
+  constructor({ retrying, note, signal = new AbortController().signal }: Patience) {
+    this.note = note;
+    this.clock = retrying?.clock ?? REAL_CLOCK;
+    this.signal = signal;
+  }
+
+  /** Throws the last failure when the time is up, or the signal's reason. */
+  async run<Answer>({ send, setbackIn, beforeRepeat }: Repeatable<Answer>): Promise<Answer> {
+    const { clock, signal } = this;
+    const startMs = clock.nowMs();
+    let { stretch } = this;
+    for (let tries = 1; ; tries++) {
+      let setback: Setback | null;
+      try {
+        const answer = await send(stretch);
+        this.hasAnswered = true;
+        setback = setbackIn(answer);
+        if (setback === null) {
+          this.hasGivenUp = false;
+          this.stretch = tries === 1 ? Math.max(1, 0.9 * stretch) : stretch;
+          return answer;
+        }
+      } catch (error) {
+        if (!(error instanceof EngineError && ["UNAVAILABLE", "TIMEOUT"].includes(error.code)))
+          throw error;
+        if (error.code === "TIMEOUT") stretch = Math.min(STRETCH_MAX, 2 * stretch);
+        setback = { error, waitMs: 0 };
+      }
+      signal.throwIfAborted();
+      const { error } = setback;
+      const spentMs = clock.nowMs() - startMs;
+      const leftMs = (this.hasAnswered ? PATIENCE_MS : UNANSWERED_PATIENCE_MS) - spentMs;
+      if (this.hasGivenUp || (leftMs <= 0 && tries > 1)) {
+        this.hasGivenUp = true;
+        const effort = `${counted(tries, "try", "tries")} in ${Math.round(spentMs / 1_000)} s`;
+        throw new EngineError(error.code, `${error.message} (${effort})`, { cause: error });
+      }
+      this.tell(error, leftMs);
+      const usualMs = Math.min(WAIT_MS_MAX, FIRST_WAIT_MS * 2 ** (tries - 1));
+      const jitterMs = (Math.random() * usualMs) / 2;
+      await clock.pause(Math.min(leftMs, Math.max(setback.waitMs, usualMs / 2) + jitterMs), signal);
+      signal.throwIfAborted();
+      await beforeRepeat?.();
+    }
+  }
+
+  private tell({ message }: EngineError, leftMs: number): void {
+    const nowMs = this.clock.nowMs();
+    if (nowMs - this.notedMs < NOTE_EVERY_MS) return;
+    this.notedMs = nowMs;
+    const left = counted(Math.ceil(leftMs / 60_000), "minute");
+    this.note?.(`trying again${this.hasAnswered ? ` for up to ${left}` : ""}: ${message}`);
+  }
+}

@@ -1,0 +1,96 @@
+/**
+ * What the answer of an S3 service means: whether a failure may pass, and the error to report.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { escapeLine } from "../../base/text.ts";
+import { parseXml } from "../../s3/api/xml.ts";
+
+const ERROR_BYTES_MAX = 16 * 1_024;
+const TEXT_LENGTH_MAX = 300;
+/** These come with a status below 500, although the same request may succeed later. */
+const PASSING_CODES: readonly string[] = [
+  "RequestTimeout",
+  "SlowDown",
+  "Throttling",
+  "ThrottlingException",
+  "RequestLimitExceeded",
+  "OperationAborted",
+  "ConditionalRequestConflict",
+  "BadDigest",
+  "IncompleteBody",
+];
+
+export type Reply = {
+  readonly status: number;
+  readonly body: Uint8Array;
+  readonly headers: Headers;
+};
+
+const startOf = ({ body }: Reply): string =>
+  new TextDecoder().decode(body.subarray(0, ERROR_BYTES_MAX));
+
+export const s3CodeOf = (reply: Reply): string =>
+  reply.status < 300 ? "" : (/<Code>(\w{1,64})<\/Code>/.exec(startOf(reply))?.[1] ?? "");
+
+export const isFull = (reply: Reply): boolean =>
+  reply.status === 507 || /QuotaExceeded|StorageFull/.test(s3CodeOf(reply));
+
+export function mayPass(reply: Reply): boolean {
+  const { status } = reply;
+  if (isFull(reply) || status === 501 || status === 505) return false;
+  return status >= 500 || [408, 429].includes(status) || PASSING_CODES.includes(s3CodeOf(reply));
+}
+
+/** `Retry-After` has seconds, or a date by the server's clock (RFC 9110 section 10.2.3). */
+export function retryAfterMsOf({ headers }: Reply): number {
+  const text = headers.get("retry-after") ?? "";
+  if (/^\d+$/.test(text)) return 1_000 * Number(text);
+  return Date.parse(text) - (Date.parse(headers.get("date") ?? "") || Date.now()) || 0;
+}
+
+/** A field of an error document. A proxy's plain text counts as the message. */
+function fieldOf(reply: Reply, name: string): string {
+  let text = "";
+  try {
+    text = parseXml(reply.body.subarray(0, ERROR_BYTES_MAX), "Error").text(name) ?? "";
+  } catch {
+    if (name === "Message" && !startOf(reply).includes("<")) text = startOf(reply);
+  }
+  return printable(text);
+}
+
+/** The query of a signed URL is as good as the key, so a server that repeats it is not quoted. */
+const printable = (text: string): string =>
+  escapeLine(
+    text
+      .replace(/(X-Amz-[\w-]+)=\S+/gi, "$1=…")
+      .trim()
+      .slice(0, TEXT_LENGTH_MAX),
+  );
+
+/** The server's code and message. */
+export const saidIn = (reply: Reply): string =>
+  [s3CodeOf(reply), fieldOf(reply, "Message")].filter((part) => part !== "").join(": ");
+
+/** `request` names the target and what it was asked. `region` is the one that it was signed for. */
+export function refusalOf(request: string, reply: Reply, region: string): EngineError {
+  const { status, headers } = reply;
+  const detail = `${request}: HTTP ${status} ${saidIn(reply)}`.trim();
+  if (status === 404) return new EngineError("NOT_FOUND", detail);
+  if (status === 429 || status >= 500 || mayPass(reply))
+    return new EngineError("UNAVAILABLE", detail);
+  const remedies: string[] = [];
+  const wanted = printable(headers.get("x-amz-bucket-region") ?? "") || fieldOf(reply, "Region");
+  if (status <= 400 && wanted !== "" && wanted !== region)
+    remedies.push(`the bucket is in the region ${wanted}, not ${region}: set AWS_REGION`);
+  // A redirect is never followed, so that data goes only where the user has sent it.
+  if (status >= 300 && status < 400) {
+    const endpoint = fieldOf(reply, "Endpoint") || URL.parse(headers.get("location") ?? "")?.origin;
+    remedies.push(`the bucket needs another endpoint${endpoint ? `, such as ${endpoint}` : ""}`);
+  }
+  if (/DomainForbidden|VirtualHost/.test(s3CodeOf(reply)))
+    remedies.push("put {bucket} into the endpoint's host name");
+  const text = remedies.length === 0 ? detail : `${detail} (${remedies.join("; ")})`;
+  if (status === 401 || status === 403) return new EngineError("S3_DENIED", text);
+  return new EngineError(remedies.length === 0 ? "FAILED" : "BAD_OPTION", text);
+}
