@@ -21,11 +21,20 @@ export function statusOf(id: string, changes: object = {}, release = 3): Json {
   const merge = {
     ...{ currentSize: 5, signedSize: 5, positions: { b: 5, c: 5 }, latch: null, k: 1, size: 5 },
     ...{ standings: [], gate: null, notes: [] },
-    ...since(3, { publish: [], witnesses: [], withheld: null }),
+    ...since(2, { publish: [] }),
+    ...since(3, { witnesses: [], withheld: null }),
   };
   const security = { certificateExpires: null, listen: { s3: null } };
   const status = {
-    ...{ id, cluster: "c0ffee", version: "made up", uptimeMs: 60_000, ready: true, missing: [] },
+    ...{
+      id,
+      cluster: "c0ffee",
+      version: "made up",
+      pid: 1,
+      uptimeMs: 60_000,
+      ready: true,
+      missing: [],
+    },
     roles: id === "a" ? MEMBERS.a : MEMBERS.b,
     addresses: { log: "", ...since(2, { nbd: null }), ...since(3, { etcd: null }) },
     members: Object.entries(MEMBERS).map(([id, roles]) => ({

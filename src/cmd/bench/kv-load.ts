@@ -5,6 +5,7 @@
  * A failed operation ends the benchmark, so it is never counted as fast.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
 import type { BenchCluster, BenchNode } from "./cluster.ts";
 import { type Waits, waitsOf } from "./figures.ts";
 
@@ -125,26 +126,12 @@ export async function leaderOf(
   );
 }
 
-type Status = {
-  readonly id: string;
-  readonly pid: number;
-  readonly ready: boolean;
-  readonly paxos?: { readonly leader: string | null };
-};
-
-async function statusOf({ admin }: BenchNode): Promise<{
-  readonly id: string;
-  readonly pid: number;
-  readonly leader: string | null;
-} | null> {
-  try {
-    const { id, pid, ready, paxos } = (await (
-      await fetch(`${admin}/status`, { signal: AbortSignal.timeout(TRY_MS) })
-    ).json()) as Status; // produced by our own daemon
-    return ready ? { id, pid, leader: paxos?.leader ?? null } : null;
-  } catch {
-    return null; // it is starting, or has died
-  }
+/** Null unless the node is ready. */
+async function statusOf(
+  node: BenchNode,
+): Promise<{ readonly id: string; readonly pid: number; readonly leader: string | null } | null> {
+  const status = await askNode({ ...node, token: null }, "GET /status", TRY_MS).catch(() => null);
+  return status?.ready ? { ...status, leader: status.paxos?.leader ?? null } : null;
 }
 
 /** Milliseconds from the leader's death to the first write that another node acknowledged. `up --restart` brings it back. */

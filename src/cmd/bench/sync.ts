@@ -231,13 +231,8 @@ async function synced(
   leader: BenchNode,
   signal: AbortSignal,
 ): Promise<{ readonly seconds: number; readonly provider: string }> {
-  const asked = await fetch(`${laggard.admin}/sync/force`, { method: "POST" });
+  await askNode({ ...laggard, token: null }, "POST /sync/force", SYNC_MS);
   const beganMs = performance.now();
-  if (!asked.ok)
-    throw new EngineError(
-      "UNAVAILABLE",
-      `could not force a sync of ${laggard.id}: HTTP ${asked.status}`,
-    );
   let provider = "-";
   let target: number | null = null;
   while (performance.now() - beganMs < SYNC_MS) {

@@ -3,9 +3,13 @@
  * longest stall when a mirror dies, the size of its resync, and the time to take over from a dead
  * owner. It kills nodes of the benchmark's own cluster.
  */
+
+import { fromUtf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { NbdClient } from "../../engine/client/nbd.ts";
 import type { VolumeClient } from "../../engine/client/volume.ts";
+import { METRICS, metricSum } from "../../engine/http/metrics.ts";
+import { exchange } from "../../engine/node/http/ask-node.ts";
 import { daemonEnvironment, selfCommand } from "../../engine/node/os/self.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
 import { awaitResync } from "../volume/resync.ts";
@@ -64,11 +68,9 @@ async function unreadGrowth(owner: BenchNode): Promise<number> {
   return peak - before;
 }
 
-async function memoryOf({ admin }: BenchNode): Promise<number> {
-  const metrics = await (
-    await fetch(`${admin}/metrics`, { signal: AbortSignal.timeout(WAIT_MS) })
-  ).text();
-  return Number(/^cairn_memory_bytes (\d+)$/m.exec(metrics)?.[1]);
+async function memoryOf(node: BenchNode): Promise<number> {
+  const { body } = await exchange({ ...node, token: null }, "GET /metrics", WAIT_MS);
+  return metricSum(fromUtf8(body), METRICS.memoryBytes) ?? Number.NaN;
 }
 
 async function mirrorDeath(

@@ -36,7 +36,9 @@ export async function censusOf(
       if (result instanceof EngineError) failures.push(result);
       else return result;
   }
-  if (failures.some(({ code }) => code === "USAGE")) return null;
+  // Release 0.2.0 has the route, but not this job.
+  if (failures.some((error) => error instanceof OlderRelease || error.code === "USAGE"))
+    return null;
   throw failures[0] ?? new EngineError("UNAVAILABLE", "no other member is serving");
 }
 

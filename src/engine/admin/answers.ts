@@ -37,7 +37,7 @@ const merge = {
   gate: orNull({ open: flag, floor: count }),
   notes: texts,
   publish: since(
-    3,
+    2,
     list({ target: text, size: orNull(count), error: orNull({ code: text, message: text }) }),
   ),
   witnesses: since(
@@ -85,12 +85,12 @@ const paxos = {
 const sync = {
   phase: text,
   synchronizing: flag,
-  floor: count,
+  floor: number,
   provider: orNull(text),
   copy: orNull({
     mode: text,
-    version: count,
-    chunks: count,
+    version: number,
+    chunks: number,
     progress: orNull({
       percent: number,
       bytes: number,
@@ -103,15 +103,15 @@ const sync = {
   provides: list({
     to: text,
     phase: text,
-    version: count,
-    chunksSent: count,
-    chunksAcknowledged: count,
+    version: number,
+    chunksSent: number,
+    chunksAcknowledged: number,
     bytesSent: number,
     limitedBy: orNull(text),
     snapshotAgeMs: orNull(number),
     fileGrowthBytes: orNull(number),
   }),
-  holds: list({ for: text, phase: text, lowest: count, leftMs: number }),
+  holds: list({ for: text, phase: text, lowest: number, leftMs: number }),
   explain: texts,
 };
 
@@ -119,6 +119,7 @@ export const nodeStatus = {
   id: text,
   cluster: text,
   version: text,
+  pid: count,
   uptimeMs: number,
   roles,
   ready: flag,

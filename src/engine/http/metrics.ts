@@ -15,8 +15,9 @@ export type Metric = {
   }[];
 };
 
-/** The metrics that the health model reads, also from nodes of older releases. */
+/** The metrics that Cairn itself reads, also from nodes of older releases. */
 export const METRICS = {
+  memoryBytes: "cairn_memory_bytes",
   damaged: "cairn_damaged",
   diskLow: "cairn_disk_low",
   diskFull: "cairn_disk_full",

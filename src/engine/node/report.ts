@@ -123,11 +123,7 @@ export function metricsOf({
   return [
     gauge("cairn_ready", "1 when the node is ready.", health.ready),
     gauge("cairn_uptime_seconds", "Seconds since the node started.", uptimeMs / 1_000),
-    gauge(
-      "cairn_memory_bytes",
-      "Resident memory of the node's process.",
-      process.memoryUsage.rss(),
-    ),
+    gauge(METRICS.memoryBytes, "Resident memory of the node's process.", process.memoryUsage.rss()),
     gauge(METRICS.diskLow, "1 while new entries are refused for lack of space.", isSpaceLow),
     ...(space === null ? [] : spaceMetrics(space)),
     ...damage.metrics(),

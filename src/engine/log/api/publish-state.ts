@@ -26,7 +26,7 @@ export function readPublishStates(snap: Snapshot, folder: string): PublishState[
 }
 
 /** Leaves out whatever has another form. */
-export function publishStatesOf(value: unknown): PublishState[] {
+function publishStatesOf(value: unknown): PublishState[] {
   return (Array.isArray(value) ? value : []).flatMap((each) => {
     const { target, size, error } = each ?? {};
     if (typeof target !== "string") return [];
