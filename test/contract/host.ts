@@ -138,7 +138,7 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
       files.writeNow("v/f", 0, utf8("x".repeat(12_288)));
       expect([files.allocate("v/f", 65_536), files.allocate("v/f", 1)]).toEqual([true, true]);
       expect(files.provision("v/f", 65_536, 4_096)).toBe(true);
-      files.punch("v/f", 4_096, 4_096);
+      expect(files.punch("v/f", 4_096, 4_096)).toBe(true);
       yield* files.sync("v/f");
       const text = textOf(files, "v/f");
       expect(text.slice(0, 4_096) + text.slice(8_192, 12_288)).toBe("x".repeat(8_192));

@@ -46,8 +46,8 @@ export type Files = {
   allocate(file: string, bytes: number): boolean;
   /** Gives a range its space. Its content is undefined afterwards. Returns false if the disk is full. */
   provision(file: string, at: number, bytes: number): boolean;
-  /** Frees a range, if the file system can. Its content is undefined afterwards. */
-  punch(file: string, at: number, bytes: number): void;
+  /** Frees a range. Its content is undefined afterwards. Returns false if the file system never can. */
+  punch(file: string, at: number, bytes: number): boolean;
   /** Makes a file's content, and the names in its folder, durable. */
   sync(file: string): Future<void>;
   /** The same for one or more files, at far less cost if they are many. Skips missing ones. */

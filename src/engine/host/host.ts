@@ -18,7 +18,7 @@ export type Host = {
   upMs(): number;
   /** The wall clock. Never compared for safety. */
   timeMs(): number;
-  /** A random integer from 1 to 2^48. */
+  /** A random integer from 1 to 2^48. A machine that is put back to a snapshot draws other ones. */
   random(): number;
   /**
    * With 0 ms, the work runs after the input that is waiting now. `name` is for traces.

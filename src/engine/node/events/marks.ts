@@ -29,6 +29,7 @@ const EVENTS = new Map<string, readonly ["info" | "warn" | "error", string]>([
   ["volume.block-lost", ["error", "blocks lost"]],
   ["volume.journal-damaged", ["error", "volume journal damaged"]],
   ["volume.checkpoint-full", ["error", "volume checkpoint failed"]],
+  ["disk.no-holes", ["warn", "space not freed"]],
   ["sync.no-provider", ["warn", "sync finds no provider"]],
   ["sync.abandoned", ["warn", "sync transfer failed"]],
   ["table.bad-copy", ["error", "chunk damaged"]],

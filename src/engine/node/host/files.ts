@@ -32,7 +32,7 @@ import { type Files, folderOf } from "../../host/files.ts";
 import { Future, lastOf } from "../../host/task.ts";
 import {
   codeOf,
-  fallocate,
+  fallocateError,
   isMissing,
   isNoSpace,
   type Space,
@@ -76,6 +76,9 @@ const lineOf = (folder: string): string[] =>
   folder === "" ? ["", ABOVE] : [folder, ...lineOf(folderOf(folder))];
 
 export class DiskFiles implements Files {
+  /** Called once for each kind of failure. */
+  onPunchFailed: (text: string) => void = () => {};
+  private readonly punchErrors = new Set<string>();
   private readonly nodeDir: string;
   private readonly root: string;
   private readonly halt: (error: EngineError) => void;
@@ -219,15 +222,24 @@ export class DiskFiles implements Files {
   provision(file: string, at: number, bytes: number): boolean {
     if (!this.writeNow(file, at, new Uint8Array(0))) return false;
     this.forgetSpace();
-    if (fallocate(this.openNow(file, true).fd, "allocate", at, bytes)) return true;
+    const code = fallocateError(this.openNow(file, true).fd, "allocate", at, bytes);
+    if (code === null) return true;
+    if (code !== "ENOTSUP") return this.failedWrite(file, Object.assign(new Error(code), { code }));
     const zeros = new Uint8Array(ZEROS_BYTES); // the system or its file system lacks the call
     for (let done = 0; done < bytes; done += ZEROS_BYTES)
       if (!this.writeNow(file, at + done, zeros.subarray(0, bytes - done))) return false;
     return true;
   }
 
-  punch(file: string, at: number, bytes: number): void {
-    this.orMissing(file, false, () => fallocate(this.openNow(file, false).fd, "punch", at, bytes));
+  punch(file: string, at: number, bytes: number): boolean {
+    const code = this.orMissing(file, null, () =>
+      fallocateError(this.openNow(file, false).fd, "punch", at, bytes),
+    );
+    if (code !== null && !this.punchErrors.has(code)) {
+      this.punchErrors.add(code);
+      this.onPunchFailed(`${this.root}: cannot punch holes (${code}), so trims free no space`);
+    }
+    return code !== "ENOTSUP";
   }
 
   sync(file: string): Future<void> {

@@ -9,6 +9,7 @@ import { Future } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { DiskFiles } from "./files.ts";
+import { freshRandom } from "./fresh-random.ts";
 import { MemberCalls } from "./member-calls.ts";
 
 export type HostOptions = {
@@ -41,6 +42,7 @@ export class NodeHost implements Host {
       (error) => this.halt(error),
       options.openFilesMax,
     );
+    this.files.onPunchFailed = (text) => this.mark("disk.no-holes", text);
     this.calls = new MemberCalls(config);
   }
 
@@ -57,7 +59,7 @@ export class NodeHost implements Host {
   }
 
   random(): number {
-    return 1 + Math.floor(Math.random() * 2 ** 48);
+    return freshRandom();
   }
 
   timer(ms: number, _name: string, work: () => void): () => void {

@@ -167,11 +167,12 @@ export class SimFiles implements Files {
     return this.writeNow(file, at, new Uint8Array(bytes));
   }
 
-  punch(file: string, at: number, bytes: number): void {
+  punch(file: string, at: number, bytes: number): boolean {
     const inode = this.names.get(file);
     const end = Math.floor((at + bytes) / PAGE_BYTES);
     for (let number = Math.ceil(at / PAGE_BYTES); number < end; number++)
       if (inode?.cached.pages.has(number) === true) this.change(inode, number, null, 0);
+    return true;
   }
 
   sync(file: string): Future<void> {

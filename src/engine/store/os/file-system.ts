@@ -1,9 +1,10 @@
 /**
  * What every writer of files shares: syncing a folder, reserving space, and the meaning of errors.
  */
-import { FFIType } from "bun:ffi";
+import { FFIType, read } from "bun:ffi";
 import { closeSync, fsyncSync, openSync, statfsSync } from "node:fs";
 import { open } from "node:fs/promises";
+import { constants } from "node:os";
 import { fromLibc } from "./libc.ts";
 
 export type Space = { readonly freeBytes: number; readonly totalBytes: number };
@@ -36,23 +37,37 @@ export function syncFolderNow(path: string): void {
 
 /** `reserve` keeps the file's length (FALLOC_FL_KEEP_SIZE), and `punch` frees the range. */
 const FALLOCATE_MODES = { allocate: 0, reserve: 1, punch: 3 };
-let fallocateCall:
-  | ((fd: number, mode: number, at: number, bytes: number) => number)
-  | null
-  | undefined;
+/** File systems and sandboxes have several ways to say that they lack a call or a mode. */
+const LACKING = ["ENOTSUP", "EOPNOTSUPP", "ENOSYS", "EINVAL", "EPERM"];
+const loadFallocate = () =>
+  fromLibc({
+    fallocate: { args: [FFIType.i32, FFIType.i32, FFIType.i64, FFIType.i64], returns: FFIType.i32 },
+    __errno_location: { args: [], returns: FFIType.ptr },
+  });
+let libc: ReturnType<typeof loadFallocate> | undefined;
 
-/** fallocate(2). False if it fails, or the system or its file system lacks it. */
-export function fallocate(
+/** fallocate(2). Null, or why it failed: ENOTSUP if the system or its file system lacks the call. */
+export function fallocateError(
   fd: number,
   mode: keyof typeof FALLOCATE_MODES,
   at: number,
   bytes: number,
-): boolean {
-  const args = [FFIType.i32, FFIType.i32, FFIType.i64, FFIType.i64] as const;
-  if (fallocateCall === undefined)
-    fallocateCall = fromLibc({ fallocate: { args, returns: FFIType.i32 } })?.fallocate ?? null;
-  return fallocateCall?.(fd, FALLOCATE_MODES[mode], at, bytes) === 0;
+): string | null {
+  if (libc === undefined) libc = loadFallocate();
+  const errno = libc?.__errno_location() ?? null;
+  if (libc === null || errno === null) return "ENOTSUP";
+  while (libc.fallocate(fd, FALLOCATE_MODES[mode], at, bytes) !== 0) {
+    const number = read.i32(errno);
+    const [code = "EIO"] =
+      Object.entries(constants.errno).find(([, each]) => each === number) ?? [];
+    if (code !== "EINTR") return LACKING.includes(code) ? "ENOTSUP" : code;
+  }
+  return null;
 }
+
+/** False if fallocate(2) fails, for whatever reason. */
+export const fallocate = (...words: Parameters<typeof fallocateError>): boolean =>
+  fallocateError(...words) === null;
 
 /** Bytes that this user may still write to the file system of a folder. */
 export const roomBytesOf = (dir: string): number => spaceOf(dir).freeBytes;

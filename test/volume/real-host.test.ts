@@ -1,0 +1,49 @@
+/** What volumes need of the real host: numbers that do not repeat, and the truth about fallocate. */
+import { afterEach, expect, mock, spyOn, test } from "bun:test";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { DiskFiles } from "../../src/engine/node/host/files.ts";
+import { freshRandom } from "../../src/engine/node/host/fresh-random.ts";
+import * as fileSystem from "../../src/engine/store/os/file-system.ts";
+
+afterEach(() => void mock.restore());
+
+function filesThatGet(code: string) {
+  const folder = mkdtempSync(join(tmpdir(), "cairn-files-"));
+  const files = new DiskFiles(folder, "volumes", (error) => expect(error).toBeNull());
+  spyOn(fileSystem, "fallocateError").mockReturnValue(code);
+  return {
+    files,
+    [Symbol.dispose]() {
+      files.close();
+      rmSync(folder, { recursive: true });
+    },
+  };
+}
+
+test("the host draws other numbers although the process's generator and clocks repeat", () => {
+  spyOn(crypto, "getRandomValues").mockImplementation((bytes) => bytes);
+  spyOn(process.hrtime, "bigint").mockReturnValue(1n);
+  spyOn(Date, "now").mockReturnValue(1);
+  expect(freshRandom()).not.toBe(freshRandom());
+});
+
+test.skipIf(process.platform !== "linux")("fallocate says why it has failed", () => {
+  expect(fileSystem.fallocateError(-1, "allocate", 0, 1)).toBe("EBADF");
+});
+
+test("a disk that fallocate finds full gets no zeros", () => {
+  using full = filesThatGet("ENOSPC");
+  expect([full.files.provision("v/f", 0, 8_192), full.files.size("v/f")]).toEqual([false, 0]);
+});
+
+test("a file system without fallocate gets zeros, and says once that it frees nothing", () => {
+  using plain = filesThatGet("ENOTSUP");
+  const { files } = plain;
+  const told: string[] = [];
+  files.onPunchFailed = (text) => told.push(text);
+  expect([files.provision("v/f", 0, 8_192), files.size("v/f")]).toEqual([true, 8_192]);
+  expect([files.punch("v/f", 0, 4_096), files.punch("v/f", 0, 4_096)]).toEqual([false, false]);
+  expect(told).toEqual([expect.stringContaining("cannot punch holes (ENOTSUP)")]);
+});
