@@ -1,5 +1,10 @@
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { join } from "node:path";
+import { Keys } from "../../src/engine/backup/repository/keys.ts";
+import { Repository } from "../../src/engine/backup/repository/repository.ts";
+import { saveRows } from "../../src/engine/backup/rows.ts";
+import { Source } from "../../src/engine/backup/source.ts";
+import { takeSnapshots } from "../../src/engine/backup/volumes.ts";
 import { NodeClients } from "../cluster/service-load.ts";
 import { adminPost, randomBytes } from "../s3/cluster.ts";
 import { BLOCK, CMD, MIB } from "../volume/raw-nbd.ts";
@@ -12,6 +17,7 @@ import {
   SigningCluster,
 } from "./backups.ts";
 import { fillVolume, must, volumeContents } from "./contents.ts";
+import { MemoryTarget } from "./memory-target.ts";
 
 setDefaultTimeout(90_000);
 const live = new SigningCluster();
@@ -26,6 +32,8 @@ const snapshotsOf = async (name: string): Promise<string[]> =>
   [...(await must(live, "volume", "snapshots", name, "--json")).matchAll(/"name":"(.*?)"/g)].map(
     ([, each]) => each!,
   );
+const ask = (path: string, init: RequestInit): Promise<Response> =>
+  fetch(`${live.admin(0)}/volumes/${path}`, init);
 const restore = (from: string, volume: string, as: string, ...words: string[]) =>
   backupJson([
     "restore",
@@ -73,6 +81,36 @@ test("each backup stores a volume's changes, through trims, growth and a rollbac
   await expect(restore(to, "clone", "clone")).rejects.toThrow("VOLUME_NAME_RETIRED");
   await restore(to, "clone", "clone", "--reuse-name");
   expect(await blocksOf("clone")).toEqual(moments[0]!);
+});
+
+test("a backup goes on without a volume that is deleted, and starts one again that loses its snapshot", async () => {
+  const body = randomBytes(BLOCK);
+  for (const name of ["doomed", "early", "robbed"]) {
+    await adminPost(live, "/volumes", { name, sizeBytes: MIB });
+    await ask(`${name}/data?offset=0`, { method: "PUT", body });
+  }
+  const notes: string[] = [];
+  const note = (text: string): void => void notes.push(text);
+  await using source = await Source.open({ cluster: live.bench.data, timeoutMs: 30_000, note });
+  const keys = new Keys(new Uint8Array(32));
+  await using stored = await Repository.withKeys(new MemoryTarget(), keys, "create");
+  const blobs = await stored.openBlobs();
+  const progress = () => () => {};
+  const { volumes } = await saveRows(source, blobs, progress(), () => {});
+  const maps = volumes.filter(({ name }) => ["doomed", "early", "robbed"].includes(name));
+  expect((await ask("early", { method: "DELETE" })).status).toBe(200);
+  const saveVolumes = await takeSnapshots(source, maps);
+  await must(live, "volume", "delete", "doomed", "--yes");
+  const [taken] = await snapshotsOf("robbed");
+  expect((await ask(`robbed/snapshots/${taken}`, { method: "DELETE" })).status).toBe(200);
+  expect(await saveVolumes(blobs, { previous: [], progress, note })).toMatchObject([
+    { name: "robbed", layers: [{ bytes: BLOCK }] },
+  ]);
+  expect(notes).toEqual([
+    "the volume doomed was deleted meanwhile, and is not in this backup",
+    "the volume early was deleted meanwhile, and is not in this backup",
+    "the volume robbed is saved from a later snapshot",
+  ]);
 });
 
 test("the snapshot of a backup is deleted when its hold ends, and no other is", async () => {

@@ -1,6 +1,6 @@
 /** A simulated cluster of three nodes with the volume `v`, and what tests of snapshots do with it. */
 import { expect } from "bun:test";
-import { nodeId } from "../../src/engine/base/ids.ts";
+import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import { Future, type Task, until } from "../../src/engine/host/task.ts";
 import { STORY_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import type { VolumeCluster } from "../../src/engine/sim/volume/cluster.ts";
@@ -20,9 +20,9 @@ export const b = nodeId("b");
 export const c = nodeId("c");
 export const BLOCK = 4_096;
 
-export function served() {
+export function served(sizeBytes = 1_024 * BLOCK) {
   const story = new VolumeStory({ seed: 1, nodeCount: 3, recording: false, limits: STORY_LIMITS });
-  const volume = story.create({ name: "v", sizeBytes: 1_024 * BLOCK, answer: "applied" });
+  const volume = story.create({ name: "v", sizeBytes, answer: "applied" });
   const { cluster } = story;
   const io = (request: IoRequest, via = a) => {
     story.ask(volume, { client: via, via, label: "" }, request, () => "");
@@ -32,9 +32,14 @@ export function served() {
   };
   const on = <T>(snapshot: string, command: (asking: Asking) => Task<T>, name = "v"): T =>
     cluster.finish(a, 60_000, (node) => command({ node, name, snapshot, timeoutMs: 5_000 }));
+  const paxos = (request: Request) =>
+    cluster.finish(a, 5_000, function* ({ host }) {
+      return yield* host.ask(request);
+    });
   return {
     story,
     volume,
+    disk: direct(cluster, volume.map.id),
     cluster,
     world: cluster.world,
     map: () => story.mapOf(volume),
@@ -43,10 +48,7 @@ export function served() {
       return io({ kind: "write", content: DATA, sectors, value: byte * 0x0101_0101, isFua }, via);
     },
     on,
-    paxos: (request: Request) =>
-      cluster.finish(a, 5_000, function* ({ host }) {
-        return yield* host.ask(request);
-      }),
+    paxos,
     owner: () => cluster.activeOwner(volume.map.id)!,
     /** The next call of this task of the owner waits, until the result is called. */
     hold: <Name extends string>(
@@ -65,8 +67,9 @@ export function served() {
       };
     },
     /** Clones a snapshot of `v`, and waits for the clone's owner. */
-    clone: (snapshot: string, name = "clone") => {
-      on(snapshot, (asking) => cloneSnapshot(asking, { name }));
+    clone: (snapshot: string, nodes?: NodeId[]) => {
+      const name = "clone";
+      on(snapshot, (asking) => cloneSnapshot(asking, { name, on: nodes }));
       const map = cluster
         .nodeOf(a)!
         .maps()
@@ -84,6 +87,29 @@ export function served() {
       cluster.finish(c, 60_000, (node) => recoverVolume(node, "v", 30_000));
       runFor(cluster.world, 10_000, () => cluster.isWhole(volume.map.id));
     },
+    /** Copies every machine. The result puts them back, and starts all but those that it is given. */
+    copyAll: () => {
+      const { world } = cluster;
+      const copies = [a, b, c].map((id) => ({ id, files: world.filesOf(id).copy() }));
+      const map = story.mapOf(volume);
+      return (...spared: NodeId[]) => {
+        // The store gets the old map as a change, which no volume code can tell from the old row.
+        const { version } = story.mapOf(volume);
+        paxos({ kind: "volume.swap", map: { ...map, version: version + 1 } });
+        for (const id of [a, b, c]) cluster.kill(id);
+        for (const { id, files } of copies.filter((each) => !spared.includes(each.id))) {
+          world.filesOf(id).restore(files);
+          world.startNode(id);
+        }
+        runFor(world, 10_000);
+      };
+    },
+    /** The table files and extent files of `v` on a node. */
+    filesOn: (id: NodeId) =>
+      cluster.world
+        .filesOf(id)
+        .list("v")
+        .filter((name) => /^(table|extent)/.test(name)),
     merge: () => {
       runFor(cluster.world, 60_000, () => !isUntidy(treeOf(story.mapOf(volume))));
       expect(treeOf(story.mapOf(volume)).freed).toEqual([]);

@@ -214,8 +214,8 @@ test("a late repeat of a command neither brings a snapshot back nor rolls back a
   const send = (command: LayerCommand) =>
     on("", ({ node }) => commandOwner(node, "v", command, 5_000));
   const take = { kind: "snapshot", id: 7, name: "one" } as const;
-  const back = { kind: "rollback", id: 7, branch: 8 } as const;
   send(take);
+  const back = { kind: "rollback", id: readySnapshots(map())[0]!.id, branch: 8 } as const;
   send(back);
   send({ ...back, branch: 9 });
   write(0, 1, 0xaa);

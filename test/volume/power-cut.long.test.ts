@@ -7,6 +7,7 @@ import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
 import { Checkpointer } from "../../src/engine/volume/mirror/checkpoint.ts";
+import { DeadExtents } from "../../src/engine/volume/mirror/dead-extents.ts";
 import { openStore } from "../../src/engine/volume/mirror/open-store.ts";
 import type { BlockStore } from "../../src/engine/volume/mirror/store.ts";
 import { WriteQueue } from "../../src/engine/volume/mirror/write-queue.ts";
@@ -122,7 +123,7 @@ class Machine {
 
 /** Fills and recycles segments, and rewrites flushed blocks before and during checkpoints. */
 function* workload(machine: Machine, store: BlockStore): Task {
-  const checkpointer = new Checkpointer(store);
+  const checkpointer = new Checkpointer(store, new DeadExtents(store));
   for (let round = 0; round < 3; round++) {
     if (round === 1 && !store.table.hasSlots)
       store.table.hasSlots = yield* store.changeState({ spare: [] });
@@ -148,6 +149,7 @@ function* workload(machine: Machine, store: BlockStore): Task {
 function* overwrites(machine: Machine, store: BlockStore, checkpointer: Checkpointer): Task {
   const sweep = () =>
     store.extents.sweep(
+      store.budget,
       () => store.journal.synced,
       () => true,
     );

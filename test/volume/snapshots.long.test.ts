@@ -59,12 +59,13 @@ test("a snapshot and its clone keep their content through writes, a takeover and
   expect((await cluster.content(owner, "disk")).equals(old)).toBe(true);
   expect(await refusal("delete", "disk:one")).toContain("delete them first: copy");
   expect(await refusal("delete", "disk", "--snapshots")).toContain("delete them first: copy");
-  await ask("copy", { method: "DELETE" });
+  expect(await volume("flatten", "copy")).toMatchObject({ exit: 0, flattened: true });
   expect(await refusal("delete", "disk")).toContain("--snapshots");
   using frozen = await cluster.attach(other, "disk:one");
   expect(await volume("delete", "disk:one", "--yes")).toMatchObject({ exit: 0, deleted: true });
   expect((await frozen.ask({ type: CMD.read, length: BLOCK })).error).toBe(EIO);
   await cluster.until("disk", ({ allocatedBytes }) => allocatedBytes === 2 * MIB + BLOCK);
+  expect((await cluster.content(other, "copy")).equals(mixed)).toBe(true);
   await cluster.whole("disk");
   expect((await cluster.content(other, `disk@${owner}`)).equals(old)).toBe(true);
   expect(await volume("verify", "disk", "--deep")).toMatchObject({ exit: 0, differ: 0 });

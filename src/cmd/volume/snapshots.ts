@@ -116,7 +116,7 @@ const clone = command({
   name: "volume clone",
   summary: "Create a volume that starts as a snapshot of another",
   details:
-    "The clone is usable at once, and takes space only for what is written to it. It reads everything else from the snapshot, which cannot be deleted while the clone exists.",
+    "The clone is usable at once, and takes space only for what is written to it. It reads everything else from the snapshot, which cannot be deleted until the clone is deleted or flattened.",
   args: [snapshotArg, { name: "name", means: `the new volume: ${NAME_FORM}` }],
   options: placementOptions,
   errors: [

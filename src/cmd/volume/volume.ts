@@ -15,6 +15,7 @@ import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { untilTold } from "../cli/until-told.ts";
 import { clientOf, nameArg } from "./arguments.ts";
+import { volumeFlatten } from "./flatten.ts";
 import { volumeMirrorCommands } from "./mirror.ts";
 import { draftOf, NAME_FORM, placementOptions, reportCreated } from "./new-volume.ts";
 import { volumeResync } from "./resync.ts";
@@ -278,6 +279,7 @@ export const volumeCommands: readonly CommandSpec[] = [
   volumeSet,
   resize,
   ...snapshotCommands,
+  volumeFlatten,
   volumeDetach,
   ...volumeMirrorCommands,
   volumeResync,

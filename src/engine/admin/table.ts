@@ -205,6 +205,10 @@ export const ROUTES = {
     query: ["space"],
     answer: { snapshots: list(snapshot), isFreeing: flag },
   },
+  "POST /volumes/:name/flatten": {
+    body: {},
+    answer: { isFlat: flag, doneBytes: count, sizeBytes: count },
+  },
   "POST /volumes/:name/snapshots": { body: { name: someText }, answer: snapshot },
   "DELETE /volumes/:name/snapshots/:snapshot": { answer: {} },
   "POST /volumes/:name/snapshots/:snapshot/rollback": { body: {}, answer: {} },

@@ -11,6 +11,7 @@ import type { Edit } from "../volume/edits.ts";
 import {
   cloneSnapshot,
   deleteSnapshot,
+  flattenVolume,
   listSnapshots,
   rollBack,
   takeSnapshot,
@@ -111,6 +112,7 @@ export function volumeHandlers(open: () => VolumeNode): Handlers<Below<"/volumes
     },
     "GET /volumes/:name/snapshots": (call) =>
       run(call, (asking) => listSnapshots(asking, call.query.get("space") === "true")),
+    "POST /volumes/:name/flatten": (call) => run(call, flattenVolume),
     "POST /volumes/:name/snapshots": (call) =>
       run({ ...call, snapshot: call.body.name ?? "" }, takeSnapshot),
     "DELETE /volumes/:name/snapshots/:snapshot": (call) => run(call, deleteSnapshot),

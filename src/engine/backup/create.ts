@@ -117,6 +117,7 @@ async function save(
   const volumes = await saveVolumes(blobs, {
     previous: previous?.cluster === cluster ? previous.volumes : [],
     progress,
+    note,
   });
   // Last, so that it has every entry that a saved key or object can refer to.
   const log = await saveLog(

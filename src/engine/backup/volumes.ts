@@ -4,11 +4,12 @@
  */
 
 import { letGo } from "../base/bytes.ts";
-import { EngineError } from "../base/errors.ts";
+import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { inOrder } from "../base/in-order.ts";
 import { bytesFrom } from "../client/line-stream.ts";
-import { askNode, streamNode } from "../node/http/ask-node.ts";
-import { snapshotNameOf } from "../node/volume/backup-snapshots.ts";
+import { askNode, OlderRelease, streamNode } from "../node/http/ask-node.ts";
+import { isEvidence } from "../volume/layers/descent.ts";
+import { backupSnapshotName } from "../volume/layers/identity.ts";
 import type { ChangedRanges } from "../volume/layers/transfer.ts";
 import { mayHoldData } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
@@ -26,6 +27,8 @@ const LAYERS_MAX = 32;
 const CHANGED_RANGES_MAX = 250_000;
 /** Changes are gathered into blobs of about this size. */
 const CHANGES_BLOB_BYTES = 128 * 1_024;
+/** A volume is started this often if its snapshot is lost. */
+const ATTEMPTS_MAX = 3;
 const READS_MAX = 8;
 
 type Range = { readonly offset: number; readonly bytes: number };
@@ -40,7 +43,11 @@ export type VolumeOptions = {
   /** As the previous backup of this cluster has them. */
   readonly previous: readonly SavedVolume[];
   readonly progress: Progress;
+  note(text: string): void;
 };
+
+/** `unused`: the volume has no data yet, and needs no snapshot. `deleted`: it is gone. */
+type Taken = Snapshot | "unused" | "deleted";
 
 /**
  * All snapshots are taken first, so that the volumes are of nearly one moment. If this fails, the nodes
@@ -50,45 +57,70 @@ export async function takeSnapshots(
   source: Source,
   maps: readonly VolumeMap[],
 ): Promise<(blobs: Blobs, options: VolumeOptions) => Promise<SavedVolume[]>> {
-  const taken: { map: VolumeMap; snapshot: Snapshot | null }[] = [];
-  for (const map of maps) {
-    taken.push({
+  const all: { map: VolumeMap; taken: Taken }[] = [];
+  for (const map of maps)
+    all.push({
       map,
-      snapshot: mayHoldData(map) ? await take(source, map).catch(about(map)) : null,
+      taken: mayHoldData(map) ? await take(source, map).catch(about(map)) : "unused",
     });
-  }
-  return async (blobs, { previous, progress }) => {
+  return async (blobs, options) => {
     const saved: SavedVolume[] = [];
-    for (const { map, snapshot } of taken) {
-      const { name, writeQuorum, answer, mirrors, exclusive } = map;
-      const before = previous.find((each) => each.name === name);
-      const saver =
-        snapshot && new VolumeSaver(source, blobs, snapshot, progress(`volume ${name}`));
-      saved.push({
-        name,
-        sizeBytes: (snapshot ?? map).sizeBytes,
-        mirrors: mirrors.length,
-        writeQuorum,
-        answer,
-        exclusive: exclusive !== undefined,
-        mark: snapshot?.mark ?? null,
-        layers: (await saver?.save(before).catch(about(map))) ?? [],
-      });
-      if (snapshot !== null)
-        await source
-          .onAny((node) =>
-            askNode(
-              node,
-              "DELETE /volumes/:name/snapshots/:snapshot",
-              source.timeoutMs,
-              snapshot.names,
-            ),
-          )
-          .catch(() => {});
+    for (const { map, taken } of all) {
+      const volume = await saveVolume({ source, blobs, options }, map, taken).catch(about(map));
+      if (volume !== null) saved.push(volume);
+      else options.note(`the volume ${map.name} was deleted meanwhile, and is not in this backup`);
     }
     return saved;
   };
 }
+
+type Saving = { readonly source: Source; readonly blobs: Blobs; readonly options: VolumeOptions };
+
+/** Null if the volume was deleted. If only its snapshot is lost, it starts again from a new one. */
+async function saveVolume(
+  { source, blobs, options }: Saving,
+  map: VolumeMap,
+  first: Taken,
+): Promise<SavedVolume | null> {
+  const { name, sizeBytes, writeQuorum, answer } = map;
+  const settings = {
+    name,
+    sizeBytes,
+    mirrors: map.mirrors.length,
+    writeQuorum,
+    answer,
+    exclusive: map.exclusive !== undefined,
+  };
+  const before = options.previous.find((each) => each.name === name);
+  for (let taken = first, attempt = 1; taken !== "deleted"; attempt++) {
+    if (taken === "unused") return { ...settings, mark: null, layers: [] };
+    const snapshot = taken;
+    try {
+      const saver = new VolumeSaver(source, blobs, snapshot, options.progress(`volume ${name}`));
+      const layers = await saver.save(before);
+      await source
+        .onAny((node) =>
+          askNode(
+            node,
+            "DELETE /volumes/:name/snapshots/:snapshot",
+            source.timeoutMs,
+            snapshot.names,
+          ),
+        )
+        .catch(() => {});
+      return { ...settings, sizeBytes: snapshot.sizeBytes, mark: snapshot.mark, layers };
+    } catch (error) {
+      if (!hasCode(error, "NOT_FOUND") || attempt === ATTEMPTS_MAX) throw error;
+    }
+    taken = await take(source, map);
+    if (taken !== "deleted") options.note(`the volume ${name} is saved from a later snapshot`);
+  }
+  return null;
+}
+
+/** A node that lacks a route says NOT_FOUND too, and that is no news of the volume. */
+const hasCode = (error: unknown, code: ErrorCode): boolean =>
+  error instanceof EngineError && !(error instanceof OlderRelease) && error.code === code;
 
 const about =
   ({ name }: VolumeMap) =>
@@ -98,23 +130,25 @@ const about =
     throw new EngineError(error.code, text, { cause: error });
   };
 
-function take(source: Source, { name: volume }: VolumeMap): Promise<Snapshot> {
+function take(source: Source, { name: volume }: VolumeMap): Promise<Snapshot | "deleted"> {
+  const { timeoutMs } = source;
   return source.onAny(async (node) => {
-    const name = snapshotNameOf(source.holdId, node.id);
+    const name = backupSnapshotName(source.holdId, node.id);
     const asked = { name: volume, body: { name } };
-    const taken = await askNode(
-      node,
-      "POST /volumes/:name/snapshots",
-      source.timeoutMs,
-      asked,
-    ).catch(async (error: unknown) => {
-      if (!(error instanceof EngineError) || error.code !== "VOLUME_EXISTS") throw error;
-      // An earlier attempt has succeeded after all.
-      const { snapshots } = await askNode(node, "GET /volumes/:name/snapshots", source.timeoutMs, {
-        name: volume,
-      });
-      return snapshots.find((each) => each.name === name) ?? Promise.reject(error);
-    });
+    const taken = await askNode(node, "POST /volumes/:name/snapshots", timeoutMs, asked).catch(
+      async (error: unknown) => {
+        if (!hasCode(error, "VOLUME_EXISTS") && !hasCode(error, "NOT_FOUND")) throw error;
+        // An earlier attempt has succeeded after all, or the volume or the new snapshot is gone.
+        const listing = askNode(node, "GET /volumes/:name/snapshots", timeoutMs, { name: volume });
+        return await listing.then(
+          ({ snapshots }) => snapshots.find((each) => each.name === name),
+          (cause: unknown) => (hasCode(cause, "NOT_FOUND") ? null : Promise.reject(cause)),
+        );
+      },
+    );
+    if (taken === null) return "deleted";
+    if (taken === undefined)
+      throw new EngineError("UNAVAILABLE", `${volume}:${name} is not listed`);
     return {
       names: { name: volume, snapshot: name },
       mark: taken.mark,
@@ -146,7 +180,8 @@ class VolumeSaver {
   /** Null if it is better to save all: the earlier layers are incomplete, many or of another history, or the changes outweigh the first. */
   private async changesSince({ mark, layers, sizeBytes }: SavedVolume): Promise<Range[] | null> {
     const [first, ...later] = layers;
-    if (mark === null || first === undefined || layers.length >= LAYERS_MAX) return null;
+    if (mark === null || !isEvidence(mark)) return null;
+    if (first === undefined || layers.length >= LAYERS_MAX) return null;
     if (sizeBytes > this.snapshot.sizeBytes) return null;
     try {
       for await (const entry of entriesIn(

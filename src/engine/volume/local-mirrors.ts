@@ -91,13 +91,14 @@ export class LocalMirrors {
       if (deleted.includes(mirror.volume.id)) this.remove(mirror, "the volume was deleted");
   }
 
-  /** Looks for mirrors that their volume's map no longer lists. */
+  /** Shows each mirror its volume's map, and looks for those that it no longer lists. */
   check(): void {
     const { host } = this.node;
     this.checkFormat();
     for (const mirror of this.mirrors.values()) {
       const map = this.node.mapOf(mirror.volume.id);
       if (map === undefined || !wasActivated(map) || this.doubted.has(mirror)) continue;
+      mirror.open?.upkeep.dead.learn(map);
       if (map.mirrors.some(({ node }) => node === host.self)) continue;
       this.doubted.add(mirror);
       this.tasks.run(this.removeIfSpare(mirror, map), () => this.doubted.delete(mirror));

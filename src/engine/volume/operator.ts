@@ -18,6 +18,7 @@ import {
   RETRY_MS,
 } from "./asking.ts";
 import { type Edit, edited } from "./edits.ts";
+import { isOfBackup } from "./layers/identity.ts";
 import { clonesOf, treeOf } from "./layers/tree.ts";
 import { checkMember, cleanNodes, newMap, type VolumeDraft, wasActivated } from "./map.ts";
 import { clearAttachments, hasAttachments, isRetired } from "./names.ts";
@@ -106,9 +107,9 @@ export function* deleteVolume(
   if (clones.length > 0)
     throw new EngineError(
       "VOLUME_CONFLICT",
-      `${name} has clones; delete them first: ${clones.join(", ")}`,
+      `${name} has clones; flatten or delete them first: ${clones.join(", ")}`,
     );
-  if (snapshots.length > 0 && !withSnapshots)
+  if (!snapshots.every(isOfBackup) && !withSnapshots)
     throw new EngineError(
       "VOLUME_CONFLICT",
       `${name} has snapshots; delete them first, or add --snapshots to delete them too`,

@@ -89,3 +89,22 @@ export function rangeText({ first, count }: Range): string {
   const [area, offset] = [Math.floor(first / AREA_BLOCKS), (first % AREA_BLOCKS) * BLOCK_BYTES];
   return `[${offset}, ${offset + count * BLOCK_BYTES})${area === 0 ? "" : ` of area ${area}`}`;
 }
+
+/** Both lists are in ascending order. */
+export function intersection(left: readonly Range[], right: readonly Range[]): Range[] {
+  const both: Range[] = [];
+  for (let a = 0, b = 0; ; ) {
+    const one = left[a];
+    const other = right[b];
+    if (one === undefined || other === undefined) return both;
+    const first = Math.max(one.first, other.first);
+    const end = Math.min(one.first + one.count, other.first + other.count);
+    if (end > first) both.push({ first, count: end - first });
+    if (end === one.first + one.count) a++;
+    else b++;
+  }
+}
+
+/** The block after the last of these ranges. */
+export const endOfLast = (ranges: readonly Range[]): number =>
+  ranges.reduce((end, { first, count }) => Math.max(end, first + count), 0);

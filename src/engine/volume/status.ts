@@ -3,6 +3,7 @@
  */
 import { type Access, BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
 import type { VolumeLimits } from "./host.ts";
+import { isOfBackup } from "./layers/identity.ts";
 import { treeOf } from "./layers/tree.ts";
 import { cleanNodes } from "./map.ts";
 import type { Peer, ResyncFigures } from "./owner/peer.ts";
@@ -40,6 +41,7 @@ export type VolumeStatus = {
   readonly answer: string;
   /** Null unless the volume is exclusive. */
   readonly exclusive: Access | null;
+  /** Without those of running backups. */
   readonly snapshotCount: number;
   /** For a clone: `VOLUME:SNAPSHOT`. */
   readonly origin: string | null;
@@ -83,7 +85,7 @@ export function mapStatus(
     state: reason === null ? "ok" : "suspended",
     answer,
     exclusive: map.exclusive ?? null,
-    snapshotCount: snapshots.length,
+    snapshotCount: snapshots.filter((each) => !isOfBackup(each)).length,
     origin: origin && `${origin.volumeName}:${origin.snapshotName}`,
     reason,
     window: { bytes: 0, bytesMax: limits.windowBytes, count: 0, notDurableBytes: 0 },

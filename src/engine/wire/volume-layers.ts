@@ -52,7 +52,7 @@ const layerFields = {
   born: stampField,
 };
 const snapshotFields = {
-  /** Random. */
+  /** Random, and drawn again when it becomes ready. */
   id: u53,
   name,
   layer: u53,
@@ -60,7 +60,7 @@ const snapshotFields = {
   takenMs: u53,
   /** False until a write quorum has synced all of it. */
   isReady: flag,
-  /** Every later write on the same branch has a newer stamp. */
+  /** Every later write on the same branch has a newer stamp. A recovery sets the highest stamp. */
   branch: u53,
   stamp: stampField,
 };
@@ -76,7 +76,10 @@ const treeFields = {
   freed: list(u8, AREAS_MAX),
   /** Oldest first. */
   snapshots: list(struct(snapshotFields), SNAPSHOTS_MAX),
-  /** The newest ids of deleted snapshots and of branches, so that a late repeat of their commands does nothing. */
+  /**
+   * The newest ids of commands and of deleted snapshots. A late repeat of such a command does nothing,
+   * and the mark of such a snapshot is of this history.
+   */
   spent: list(u53, SPENT_MAX),
   /** For a clone: the snapshot below its lowest layer. */
   origin: nullable(struct({ volume: u53, volumeName: name, snapshot: u53, snapshotName: name })),

@@ -7,25 +7,26 @@ const bySeed = (name: string, [file, ...edit]: Edit): Mutant => ({
   edits: [[`volume/${file}`, ...edit]],
 });
 
-const byTest = (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
-  name: `snapshot.${name}`,
-  test: ["sim/volume-snapshots.test.ts", title],
-  edits: [[`volume/${file}`, ...edit]],
-});
+const byTestIn =
+  (test: string) =>
+  (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
+    name: `snapshot.${name}`,
+    test: [`sim/${test}.test.ts`, title],
+    edits: [[`volume/${file}`, ...edit]],
+  });
+const byTest = byTestIn("volume-snapshots");
+const byChangesTest = byTestIn("volume-changes");
+const bySpaceTest = byTestIn("volume-space");
 
 export const snapshotMutants: readonly Mutant[] = [
-  byTest("copy-beats-client", "beats the copy", [
-    "layers/cleanup",
-    "() => «isWanted(copy)»",
-    "true",
-  ]),
+  byTest("copy-beats-client", "beats the copy", ["layers/mover", "() => «isWanted(copy)»", "true"]),
   byTest("trim-before-flush", "is trimmed only after", [
-    "layers/cleanup",
+    "layers/mover",
     "length === 0) return; «yield* flushAll(this.owner);»",
     ";",
   ]),
   byTest("trim-under-read", "has located its block", [
-    "layers/cleanup",
+    "layers/mover",
     "«yield* this.owner.views.drained();» for",
     ";",
   ]),
@@ -69,8 +70,8 @@ export const snapshotMutants: readonly Mutant[] = [
   ]),
   byTest("clone-untouched", "no inherited block for a hole", [
     "layers/views",
-    "if (this.origin !== null) return false;",
-    ";",
+    "return «!this.mayInherit(range)» &&",
+    "true",
   ]),
   byTest("recovery-keeps-branch", "no earlier mark stands", [
     "layers/record",
@@ -80,6 +81,41 @@ export const snapshotMutants: readonly Mutant[] = [
   byTest("rollback-unnoticed", "a rollback is refused", [
     "layers/commands",
     "gateways.supersede();",
+    ";",
+  ]),
+  byChangesTest("stamp-trusted", "abandoned for a copy", [
+    "layers/descent",
+    "!isOfThisHistory",
+    "false",
+  ]),
+  byChangesTest("id-before-content", "two histories complete", [
+    "layers/changing",
+    "readyId(found, «state.host.random()»)",
+    "found.id",
+  ]),
+  byChangesTest("recovered-trusted", "also in a clone", [
+    "layers/record",
+    "«isForced» ? recovered",
+    "false",
+  ]),
+  byChangesTest("foreign-mirror-trusted", "was not put back", [
+    "owner/resync",
+    "peer.prefix.epoch > known.epoch",
+    "false",
+  ]),
+  bySpaceTest("head-moves-without-room", "the same overwrites", [
+    "layers/cleanup",
+    "|| «mustStay» ||",
+    "false",
+  ]),
+  bySpaceTest("forgotten-trims-missed", "whose trims are forgotten", [
+    "owner/resync",
+    "yield* this.trimDead();",
+    ";",
+  ]),
+  bySpaceTest("flat-before-durable", "once the copies are durable", [
+    "layers/flatten",
+    "yield* this.mover.settle();",
     ";",
   ]),
 ];

@@ -5,15 +5,11 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
-import { deleteSnapshot } from "../../volume/layers/operator.ts";
-import { readySnapshots } from "../../volume/layers/tree.ts";
+import { parseBackupName } from "../../volume/layers/identity.ts";
+import { allSnapshots, deleteSnapshot } from "../../volume/layers/operator.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 
-const NAME = /^cairn-backup\.([0-9a-f]{8})\.(.+)$/;
 const DELETE_MS = 2_000;
-
-export const snapshotNameOf = (hold: string, node: string): string =>
-  `cairn-backup.${hold}.${node}`;
 
 /** One that cannot be deleted now is left for the next call. */
 export function* deleteLeftSnapshots(
@@ -21,9 +17,9 @@ export function* deleteLeftSnapshots(
   isLeft: (hold: string, taker: string) => boolean,
 ): Task {
   for (const map of node.maps())
-    for (const { name: snapshot } of readySnapshots(map)) {
-      const [, hold, taker = ""] = NAME.exec(snapshot) ?? [];
-      if (hold === undefined || !isLeft(hold, taker)) continue;
+    for (const { name: snapshot } of yield* allSnapshots(node, map)) {
+      const backup = parseBackupName(snapshot);
+      if (backup === null || !isLeft(backup.hold, backup.taker)) continue;
       try {
         yield* deleteSnapshot({ node, name: map.name, snapshot, timeoutMs: DELETE_MS });
       } catch (error) {

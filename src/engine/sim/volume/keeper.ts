@@ -1,7 +1,7 @@
 /**
  * The operator of a snapshot seed. Through all faults it takes, reads and deletes snapshots, makes
- * clones with clients of their own, grows volumes and rolls them back. In the end every snapshot
- * must be whole, name every block that differs from another, and leave no space behind.
+ * clones with clients of their own and flattens them, grows volumes and rolls them back. In the end
+ * every snapshot must be whole, name every block that differs from another, and leave no space behind.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -12,6 +12,7 @@ import {
   type Asking,
   cloneSnapshot,
   deleteSnapshot,
+  flattenVolume,
   rollBack,
   takeSnapshot,
 } from "../../volume/layers/operator.ts";
@@ -72,6 +73,8 @@ export class Keeper {
     const one = kept.length === 0 ? null : nextOf(dice, kept);
     const roll = nextBelow(dice, 100);
     if (subject !== this.subjects[0] && nextChance(dice, 0.7)) subject.workload.act();
+    else if (subject !== this.subjects[0] && roll >= 90)
+      this.start((node) => flattening(askingOf(node, subject, "")));
     else if (one === null || (roll < 20 && kept.length < KEPT_MAX)) this.take(subject);
     else if (roll < 38) this.start((node) => this.deleting(node, subject, one));
     else if (roll < 44) this.clone(subject, one);
@@ -102,6 +105,8 @@ export class Keeper {
     }
     this.options.audit.awaitWhole();
     for (const clone of this.subjects.slice(1)) {
+      if (this.options.faults.rotted.size === 0 && nextChance(dice, 0.5))
+        this.sure((node) => flattening(askingOf(node, clone, "", SURE_MS)));
       clone.audit.checkContent();
       this.check(clone);
     }
@@ -290,6 +295,10 @@ const askingOf = (
   snapshot: string,
   timeoutMs = COMMAND_MS,
 ): Asking => ({ node, name: map.name, snapshot, timeoutMs });
+
+function* flattening(asking: Asking): Task {
+  while (!(yield* flattenVolume(asking)).isFlat);
+}
 
 function run(task: Task<unknown>): void {
   function* attempt(): Task {

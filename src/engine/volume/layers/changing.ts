@@ -14,7 +14,8 @@ import { idleMap, swapMap } from "../owner/swap.ts";
 import type { Share } from "../owner/window.ts";
 import type { Writes } from "../owner/writes.ts";
 import type { Stamp } from "../stamp.ts";
-import { changed, snapshotOf, treeOf } from "./tree.ts";
+import { readyId } from "./identity.ts";
+import { changed, snapshotOf, treeOf, withSpent } from "./tree.ts";
 import type { Views } from "./views.ts";
 
 /** The parts of an owner that these steps use. */
@@ -24,7 +25,7 @@ export type OwnerParts = {
   readonly views: Views;
   readonly writes: Writes;
   readonly gateways: Gateways;
-  readonly cleanup: { readonly share: Share };
+  readonly cleanup: { readonly mover: { readonly share: Share } };
   flush(done: Done): void;
   changed(): void;
 };
@@ -55,7 +56,7 @@ export function* flushAll(owner: OwnerParts, repeatsRecord = false): Task {
   const { state, writes, cleanup } = owner;
   const { host } = state;
   const untilMs = host.upMs() + host.limits.requestMs;
-  while (!writes.record(cleanup.share, repeatsRecord)) {
+  while (!writes.record(cleanup.mover.share, repeatsRecord)) {
     if (host.upMs() >= untilMs) throw notNow("its mirrors take no writes");
     yield* sleep(host, POLL_MS, "layers");
   }
@@ -63,7 +64,10 @@ export function* flushAll(owner: OwnerParts, repeatsRecord = false): Task {
   if (error !== null) throw notNow(`a flush failed with ${error}`);
 }
 
-/** No write reaches the snapshot's layer any more, so it is whole once it is durable. */
+/**
+ * No write reaches the snapshot's layer any more, so it is whole once it is durable. Only then does it
+ * get its lasting id: a copy of the cluster from before may complete it with other content.
+ */
 export function* completeSnapshot(owner: OwnerParts, id: number): Task {
   const { state } = owner;
   if (snapshotOf(state.map, id)?.isReady !== false) return;
@@ -72,8 +76,9 @@ export function* completeSnapshot(owner: OwnerParts, id: number): Task {
     const found = tree.snapshots.find((each) => each.id === id && !each.isReady);
     if (found === undefined) return tree;
     state.host.mark("volume.snapshot", `${state.map.name}: the snapshot ${found.name} is durable`);
-    return changed(tree, {
-      snapshots: tree.snapshots.map((each) => (each === found ? { ...each, isReady: true } : each)),
+    const ready = { ...found, id: readyId(found, state.host.random()), isReady: true };
+    return changed(withSpent(tree, id), {
+      snapshots: tree.snapshots.map((each) => (each === found ? ready : each)),
     });
   });
 }

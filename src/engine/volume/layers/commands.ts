@@ -17,9 +17,12 @@ import {
 import { failed } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
 import type { Owner } from "../owner/owner.ts";
+import type { OwnerState } from "../owner/state.ts";
 import type { Extent, Range } from "../runs.ts";
 import { laterStamp } from "../stamp.ts";
 import { answered, commitTree, completeSnapshot, flushAll, notNow } from "./changing.ts";
+import { descendsFrom, hasFirmOrigin, wasRecovered } from "./descent.ts";
+import { isOfBackup } from "./identity.ts";
 import type { Level } from "./locate.ts";
 import type { Since } from "./snapshot-disk.ts";
 import {
@@ -27,7 +30,7 @@ import {
   changed,
   childrenOf,
   clonesOf,
-  descendsFrom,
+  readySnapshots,
   snapshotOf,
   treeOf,
   withHead,
@@ -39,12 +42,18 @@ export type LayerCommand =
   | { readonly kind: "snapshot"; readonly id: number; readonly name: string }
   | { readonly kind: "forget"; readonly id: number }
   | { readonly kind: "rollback"; readonly id: number; readonly branch: number }
+  // An owner of an earlier release takes these two for a rollback, so they must not have an `id`.
+  | { readonly kind: "backup-snapshots" }
+  | { readonly kind: "flatten" }
   /** Counts one region of the space that only this snapshot holds. */
   | { readonly kind: "held"; readonly id: number; readonly first: number }
   | ({ readonly kind: "extents"; readonly snapshot: number; readonly since: Since | null } & Range);
 
 /** For a client that has just left to be gone at the owner too. */
 const LEAVE_MS = 500;
+
+/** The snapshots of backups that a volume can have beyond its limit. */
+const SURPLUS_MAX = 8;
 
 export type Held = { readonly blocks: number; readonly next: number };
 
@@ -53,11 +62,15 @@ export function* runLayerCommand(owner: Owner, command: LayerCommand): Task<obje
   if (owner.state.phase !== "active") throw notNow("it has no active owner yet");
   if (command.kind === "extents") return { extents: yield* extents(owner, command) };
   if (command.kind === "held") return yield* countHeld(owner, command.id, command.first);
+  if (command.kind === "backup-snapshots")
+    return { snapshots: readySnapshots(owner.state.map).filter(isOfBackup) };
   // Writes that the last owner answered and lost come first.
   if (!owner.gateways.guests.isOpen || !owner.state.isServing()) throw notNow("it is not serving");
+  if (command.kind === "flatten") return yield* owner.cleanup.flattening.request();
   if (command.kind === "snapshot") yield* takeSnapshot(owner, command.id, command.name);
   else if (command.kind === "forget") yield* forget(owner, command.id);
-  else yield* rollBack(owner, command.id, command.branch);
+  else if (command.kind === "rollback") yield* rollBack(owner, command.id, command.branch);
+  else throw new EngineError("UNAVAILABLE", "the volume's owner runs an older release; upgrade it");
   yield* flushAll(owner);
   owner.cleanup.wake();
   return {};
@@ -69,6 +82,17 @@ function readySnapshot({ state: { map } }: Owner, id: number): Snapshot {
   throw new EngineError("NOT_FOUND", `the snapshot of ${map.name} was deleted`);
 }
 
+/** A backup takes no user's place. Its snapshot need not be stored, unless somebody has cloned it. */
+function hasPlaceFor(name: string, { map, node }: OwnerState): boolean {
+  const { snapshots } = treeOf(map);
+  if (snapshots.length < SNAPSHOTS_MAX) return true;
+  const ofBackups = snapshots.filter(isOfBackup);
+  if (snapshots.length >= SNAPSHOTS_MAX + SURPLUS_MAX) return false;
+  if (isOfBackup({ name })) return true;
+  const isCloned = ({ id }: Snapshot): boolean => clonesOf(node.maps(), map.id, id).length > 0;
+  return snapshots.length - ofBackups.length < SNAPSHOTS_MAX && !ofBackups.some(isCloned);
+}
+
 /** Clients do not wait: their writes go to the old head until the owner knows of the new one. */
 function* takeSnapshot(owner: Owner, id: number, name: string): Task {
   const { state } = owner;
@@ -78,7 +102,7 @@ function* takeSnapshot(owner: Owner, id: number, name: string): Task {
     if (snapshotOf(map, id) !== undefined || tree.spent.includes(id)) return tree;
     if (snapshots.some((each) => each.name === name))
       throw new EngineError("VOLUME_EXISTS", `${map.name} has a snapshot named ${name} already`);
-    if (snapshots.length >= SNAPSHOTS_MAX)
+    if (!hasPlaceFor(name, state))
       throw new EngineError(
         "VOLUME_CONFLICT",
         `${map.name} has ${SNAPSHOTS_MAX} snapshots, the most that a volume can have; delete one`,
@@ -99,7 +123,7 @@ function* forget(owner: Owner, id: number): Task {
     if (clones.length > 0)
       throw new EngineError(
         "VOLUME_CONFLICT",
-        `${map.name}:${found.name} has clones; delete them first: ${clones.join(", ")}`,
+        `${map.name}:${found.name} has clones; flatten or delete them first: ${clones.join(", ")}`,
       );
     host.mark("volume.snapshot-deleted", `${map.name}: deletes the snapshot ${found.name}`);
     return changed(withSpent(tree, id), {
@@ -166,8 +190,11 @@ function* extents(
   const chain = chainOf(tree, shown?.layer ?? tree.head);
   const range = { first, count };
   if (since === null) return answered(yield* views.extentsThrough(chain, range));
-  if (typeof since !== "number" && (shown === null || !descendsFrom(shown, since)))
-    return [{ kind: CHANGED, count }];
+  const isComparable =
+    typeof since === "number"
+      ? !wasRecovered(readySnapshot(owner, since))
+      : shown !== null && descendsFrom(shown, since);
+  if (!isComparable || !hasFirmOrigin(state.node, state.map)) return [{ kind: CHANGED, count }];
   const layers =
     typeof since === "number"
       ? difference(chain, chainOf(tree, readySnapshot(owner, since).layer))

@@ -3,14 +3,17 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
-import type { Snapshot } from "../../wire/volume-layers.ts";
+import { SNAPSHOTS_MAX, type Snapshot } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import { askOwner, checkLayersKnown, commandOwner, findMap, QUICK_MS } from "../asking.ts";
 import { VOLUME_NAME, type VolumeDraft } from "../map.ts";
 import type { VolumeNode } from "../node.ts";
 import { createVolume } from "../operator.ts";
 import type { Held } from "./commands.ts";
-import { clonesOf, isUntidy, PLAIN, readySnapshots, treeOf } from "./tree.ts";
+import { markOf } from "./descent.ts";
+import type { Flattened } from "./flatten.ts";
+import { isOfBackup } from "./identity.ts";
+import { clonesOf, isUntidy, PLAIN, readySnapshots, snapshotOf, treeOf } from "./tree.ts";
 
 export type Asking = {
   readonly node: VolumeNode;
@@ -41,7 +44,7 @@ export type SnapshotList = {
 const ANCESTORS_MAX = 16;
 
 function statusOf(node: VolumeNode, map: VolumeMap, snapshot: Snapshot): SnapshotStatus {
-  const { id, name, takenMs, sizeBytes, branch, stamp } = snapshot;
+  const { id, name, takenMs, sizeBytes } = snapshot;
   return {
     volume: map.name,
     name,
@@ -49,14 +52,44 @@ function statusOf(node: VolumeNode, map: VolumeMap, snapshot: Snapshot): Snapsho
     sizeBytes,
     heldBytes: null,
     clones: clonesOf(node.maps(), map.id, id),
-    mark: [map.id, branch, stamp.epoch, stamp.seq].join("."),
+    mark: markOf(snapshot),
   };
 }
 
-/** Throws NOT_FOUND. */
+/** The snapshots that only the owner knows of (`storedForm`), or why it does not say. */
+function* unstoredSnapshots(node: VolumeNode, map: VolumeMap): Task<Snapshot[] | string> {
+  if (treeOf(map).snapshots.length < SNAPSHOTS_MAX) return [];
+  try {
+    const said = yield* askOwner(node, map, { kind: "backup-snapshots" }, QUICK_MS);
+    if (typeof said === "string") return said;
+    const { snapshots } = said as { snapshots: Snapshot[] }; // made by a member
+    return snapshots.filter(({ id }) => snapshotOf(map, id) === undefined);
+  } catch (error) {
+    if (isNotFound(error)) return []; // the owner runs an earlier release
+    throw error;
+  }
+}
+
+const isNotFound = (error: unknown): boolean =>
+  error instanceof EngineError && error.code === "NOT_FOUND";
+
+/** The ready snapshots, with the unstored ones if the owner answers. */
+export function* allSnapshots(node: VolumeNode, map: VolumeMap): Task<Snapshot[]> {
+  const unstored = yield* unstoredSnapshots(node, map);
+  return [...readySnapshots(map), ...(typeof unstored === "string" ? [] : unstored)];
+}
+
+/** Throws NOT_FOUND, VOLUME_SUSPENDED. */
 export function* findSnapshot({ node, name, snapshot }: Asking): Task<[VolumeMap, Snapshot]> {
   const map = yield* findMap(node, name);
-  const found = readySnapshots(map).find((each) => each.name === snapshot);
+  const isNamed = (each: Snapshot): boolean => each.name === snapshot;
+  let found = readySnapshots(map).find(isNamed);
+  if (found === undefined && isOfBackup({ name: snapshot })) {
+    const unstored = yield* unstoredSnapshots(node, map);
+    if (typeof unstored === "string")
+      throw new EngineError("VOLUME_SUSPENDED", `${name}: ${unstored}`);
+    found = unstored.find(isNamed);
+  }
   if (found !== undefined) return [map, found];
   const names = readySnapshots(map).map((each) => each.name);
   throw new EngineError(
@@ -100,7 +133,7 @@ export function* listSnapshots(
     return blocks * BLOCK_BYTES;
   }
   const snapshots: SnapshotStatus[] = [];
-  for (const each of readySnapshots(map).toReversed())
+  for (const each of (yield* allSnapshots(node, map)).toReversed())
     snapshots.unshift({ ...statusOf(node, map, each), heldBytes: yield* heldBy(each) });
   return { snapshots, isFreeing: isUntidy(treeOf(map)) };
 }
@@ -131,9 +164,32 @@ export function* cloneSnapshot(
   if (ancestors > ANCESTORS_MAX)
     throw new EngineError(
       "VOLUME_CONFLICT",
-      `a clone can have at most ${ANCESTORS_MAX} ancestors; copy ${map.name}:${name} to a new volume instead`,
+      `a clone can have at most ${ANCESTORS_MAX} ancestors; run \`cairn volume flatten ${map.name}\` first`,
     );
   const origin = { volume: map.id, volumeName: map.name, snapshot: id, snapshotName: name };
   const tree = { ...PLAIN, origin };
   return (yield* createVolume(node, { ...draft, sizeBytes, tree }, timeoutMs)) ?? {};
+}
+
+/** Lets the owner go on for a moment. The caller asks again until the volume is flat. */
+export function* flattenVolume({
+  node,
+  name,
+  timeoutMs,
+}: Omit<Asking, "snapshot">): Task<Flattened> {
+  const map = yield* findMap(node, name);
+  const { sizeBytes } = map;
+  if (treeOf(map).origin === null) return { isFlat: true, doneBytes: sizeBytes, sizeBytes };
+  try {
+    const said = (yield* commandOwner(node, name, { kind: "flatten" }, timeoutMs)) as Flattened; // made by a member
+    if (said.isFlat) node.announce();
+    return said;
+  } catch (error) {
+    if (!isNotFound(error)) throw error;
+    const { owner } = yield* findMap(node, name);
+    throw new EngineError(
+      "UNAVAILABLE",
+      `${owner} owns ${name} and runs an older release; upgrade it`,
+    );
+  }
 }

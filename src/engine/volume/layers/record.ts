@@ -21,7 +21,8 @@ import type { Calls } from "../calls.ts";
 import type { OwnerState } from "../owner/state.ts";
 import { copyBlocks, dataOffset, fillSums, sumsMatch } from "../runs.ts";
 import { compareStamps, type Stamp } from "../stamp.ts";
-import { PLAIN, treeOf } from "./tree.ts";
+import { recovered } from "./descent.ts";
+import { PLAIN, storedForm, treeOf } from "./tree.ts";
 
 /** Room for the largest tree. */
 const RECORD = { first: END_BLOCK - AREA_BLOCKS, count: 8 };
@@ -30,7 +31,7 @@ const CALL_MS = 5_000;
 const treeRecord = record("volume tree", { sizeBytes: u53, tree: treeField });
 
 export function recordRun({ id, sizeBytes }: VolumeMap, tree: Tree, stamp: Stamp): Run {
-  const bytes = treeRecord.encode({ sizeBytes, tree });
+  const bytes = treeRecord.encode({ sizeBytes, tree: storedForm(tree) });
   const range = { ...RECORD, count: Math.ceil((LENGTH_BYTES + bytes.length) / BLOCK_BYTES) };
   const body = new Uint8Array(bodyBytes(DATA, range.count));
   writeU32be(body, dataOffset(range, 0), bytes.length);
@@ -76,9 +77,10 @@ export function* layersAt(
   const isNewer = found.tree.serial > tree.serial;
   if (!isNewer && (!isForced || map.tree === undefined)) return {};
   const serial = Math.max(tree.serial, found.tree.serial) + 1;
+  const snapshots = isForced ? recovered(found.tree) : found.tree.snapshots;
   return {
     sizeBytes: Math.max(map.sizeBytes, found.sizeBytes),
-    tree: { ...found.tree, serial, branch: host.random() },
+    tree: { ...found.tree, serial, snapshots, branch: host.random() },
   };
 }
 

@@ -10,7 +10,7 @@ import type { Call, Calls, Reply } from "../calls.ts";
 import type { Disk } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
 import type { Extent, Range } from "../runs.ts";
-import type { Moment } from "./tree.ts";
+import type { Moment } from "./descent.ts";
 
 export type Reader = {
   readonly host: VolumeHost;

@@ -17,9 +17,10 @@ import {
 import { findMap } from "../asking.ts";
 import { type IoError, WRITE_BLOCKS_MAX } from "../disk.ts";
 import { dataOffset, type Range } from "../runs.ts";
+import { momentOf } from "./descent.ts";
 import { type Asking, findSnapshot } from "./operator.ts";
-import { askExtents, readSnapshot, type Since } from "./snapshot-disk.ts";
-import { descendsFrom, readySnapshots } from "./tree.ts";
+import { askExtents, readSnapshot } from "./snapshot-disk.ts";
+import { readySnapshots } from "./tree.ts";
 import { CHANGED } from "./views.ts";
 
 export const TRANSFER_BYTES_MAX = 4 * 1_024 * 1_024;
@@ -77,17 +78,17 @@ export function* readBytes(asking: Asking, offset: number, bytes: number): Task<
   throw unreadable(asking, offset);
 }
 
-/** The ranges that hold data, unless `mark` is that of an earlier snapshot on the same branch. */
+/** The ranges that hold data, unless the snapshot provably descends from that of `mark`. */
 export function* changedRanges(
   asking: Asking,
   offset: number,
   mark: string | null,
 ): Task<ChangedRanges> {
   const { node } = asking;
-  const [{ id: volume }, found] = yield* findSnapshot(asking);
+  const [map, found] = yield* findSnapshot(asking);
   const { id: snapshot, sizeBytes } = found;
   piecesOf(offset, 0, sizeBytes, 1);
-  const since = mark === null ? null : sinceOf(mark, volume, found);
+  const since = mark === null ? null : momentOf(mark, node, map, found);
   const ranges: { offset: number; bytes: number }[] = [];
   const untilMs = node.host.upMs() + CHANGES_MS;
   let next = offset;
@@ -97,7 +98,7 @@ export function* changedRanges(
     (next === offset || node.host.upMs() < untilMs)
   ) {
     const range = { first: next / BLOCK_BYTES, count: (sizeBytes - next) / BLOCK_BYTES };
-    const extents = yield* askExtents(node, { volume, snapshot, range }, since);
+    const extents = yield* askExtents(node, { volume: map.id, snapshot, range }, since);
     if (extents === null) throw unreadable(asking, next);
     for (const { kind, count } of extents) {
       const [bytes, last] = [count * BLOCK_BYTES, ranges.at(-1)];
@@ -109,14 +110,6 @@ export function* changedRanges(
     }
   }
   return { ranges, isFull: since === null, next };
-}
-
-function sinceOf(mark: string, volume: number, snapshot: Snapshot): Since | null {
-  if (!/^\d{1,15}(\.\d{1,15}){3}$/.test(mark))
-    throw new EngineError("BAD_OPTION", `${JSON.stringify(mark)} is not the mark of a snapshot`);
-  const [id, branch = 0, epoch = 0, seq = 0] = mark.split(".").map(Number);
-  const since = { branch, stamp: { epoch, seq } };
-  return id === volume && descendsFrom(snapshot, since) ? since : null;
 }
 
 /** Writes as a client of its own, and flushes. */

@@ -10,17 +10,16 @@ import {
   AREAS_MAX,
   END_BLOCK,
   type Layer,
+  SNAPSHOTS_MAX,
   type Snapshot,
   SPENT_MAX,
   type Tree,
 } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
-import { compareStamps, NO_STAMP, type Stamp } from "../stamp.ts";
+import { earlierStamp, NO_STAMP, type Stamp } from "../stamp.ts";
+import { isBackupId, isOfBackup } from "./identity.ts";
 
 export type Chain = readonly [Layer, ...Layer[]];
-
-/** When a snapshot was taken. */
-export type Moment = Pick<Snapshot, "branch" | "stamp">;
 
 export const PLAIN: Tree = {
   serial: 1,
@@ -44,10 +43,6 @@ export const snapshotOf = (map: VolumeMap, id: number): Snapshot | undefined =>
 
 export const readySnapshots = (map: VolumeMap): Snapshot[] =>
   treeOf(map).snapshots.filter(({ isReady }) => isReady);
-
-/** Of two snapshots with the same stamp, either may be the later one. */
-export const descendsFrom = (later: Moment, earlier: Moment): boolean =>
-  later.branch === earlier.branch && compareStamps(later.stamp, earlier.stamp) > 0;
 
 /** The clones of a volume, or of one of its snapshots. */
 export const clonesOf = (maps: readonly VolumeMap[], volume: number, snapshot?: number): string[] =>
@@ -102,10 +97,35 @@ function checkTree(tree: Tree): void {
   invariant(!layers.some(({ area }) => freed.includes(area)), "no freed area has a layer");
 }
 
-export const withSpent = (tree: Tree, id: number): Tree => ({
-  ...tree,
-  spent: [...tree.spent, id].slice(-SPENT_MAX),
-});
+/** The ids of backups' snapshots have half of the list to themselves: the next backup needs its one. */
+export function withSpent(tree: Tree, id: number): Tree {
+  const spent = [...tree.spent, id];
+  if (spent.length <= SPENT_MAX) return { ...tree, spent };
+  const dropsBackup = spent.filter(isBackupId).length > SPENT_MAX / 2;
+  const oldest = spent.findIndex((each) => isBackupId(each) === dropsBackup);
+  return { ...tree, spent: spent.toSpliced(oldest, 1) };
+}
+
+/**
+ * The tree as Paxos and the mirrors store it. The snapshots of backups that exceed the limit stay in
+ * the owner's memory. A new owner finds their layers without a name, and merges them.
+ */
+export function storedForm(tree: Tree): Tree {
+  const surplus = tree.snapshots.length - SNAPSHOTS_MAX;
+  if (surplus <= 0) return tree;
+  const unstored = tree.snapshots.filter(isOfBackup).slice(-surplus);
+  invariant(unstored.length === surplus, "only backups exceed the limit of snapshots");
+  return { ...tree, snapshots: tree.snapshots.filter((each) => !unstored.includes(each)) };
+}
+
+/** No layer holds a block of this area with a stamp up to the result, nor will a later layer. */
+export function deadUpTo(map: VolumeMap, area: number): Stamp {
+  if (area === AREAS_MAX - 1) return NO_STAMP;
+  return treeOf(map).layers.reduce(
+    (dead, layer) => (layer.area === area ? earlierStamp(dead, layer.born) : dead),
+    map.flushed,
+  );
+}
 
 /** Puts an empty head on a layer. `born` is the newest stamp so far. Throws VOLUME_CONFLICT. */
 export function withHead(tree: Tree, parent: number, born: Stamp): Tree {

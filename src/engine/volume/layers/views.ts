@@ -2,7 +2,8 @@
  * What the volume and its snapshots show, read at the owner through their chains of layers.
  * A volume of one layer skips all of that. Nothing here checks the lease. Hot path.
  */
-import { Future, lastOf, type Task, until } from "../../host/task.ts";
+import { within } from "../../host/host.ts";
+import { Future, lastOf, spawn, type Task, until } from "../../host/task.ts";
 import { AREA_BLOCKS } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, DATA, HOLE, type Run, UNKNOWN } from "../../wire/volume-messages.ts";
 import type { Done, IoError } from "../disk.ts";
@@ -15,6 +16,7 @@ import { addBlock, type Extent, type Range } from "../runs.ts";
 import { LAST_STAMP } from "../stamp.ts";
 import { isDamaged, type Level, locate, NO_ENTRIES, type Piece, placeOf } from "./locate.ts";
 import { copyRuns, kindsOf, type Origin, readPieces } from "./pieces.ts";
+import { askExtents } from "./snapshot-disk.ts";
 import { startOf } from "./tree.ts";
 
 /** Blocks that are located in one step: 64 MiB. */
@@ -27,6 +29,10 @@ export class Views {
   private readonly reads: Reads;
   /** The reads that are under way. */
   private readonly open = new Set<Future<void>>();
+
+  /** Where a clone's origin was last found to have only holes, and when it may be asked again. */
+  private emptyOrigin: Range = { first: 0, count: 0 };
+  private askOriginAtMs = 0;
 
   constructor(owner: OwnerState, reads: Reads) {
     this.owner = owner;
@@ -62,11 +68,26 @@ export class Views {
   }
 
   /** Whether nothing in the range was ever written, as far as that is known without waiting. */
-  isUntouched({ first, count }: Range): boolean {
-    if (this.origin !== null) return false;
-    for (const layer of this.owner.chain)
-      if (!this.reads.isUntouched({ first: startOf(layer) + first, count })) return false;
-    return true;
+  isUntouched(range: Range): boolean {
+    return !this.mayInherit(range) && this.areLayersUntouched(range);
+  }
+
+  /** Whether only a clone's origin keeps `isUntouched` from knowing, so that `surveyOrigin` may help. */
+  needsOrigin(range: Range): boolean {
+    if (!this.mayInherit(range) || this.owner.host.upMs() < this.askOriginAtMs) return false;
+    return this.areLayersUntouched(range);
+  }
+
+  /** Learns how far the origin has holes from this block on. An origin that is slow is left alone. */
+  *surveyOrigin(first: number): Task {
+    const { node, map, host, tasks } = this.owner;
+    const { origin } = this;
+    if (origin === null) return;
+    const range = { first, count: map.sizeBytes / BLOCK_BYTES - first };
+    const asking = spawn(askExtents(node, { ...origin, range }), tasks);
+    const extents = (yield* within(host, host.limits.leaseMs, asking)) ? asking.result() : null;
+    if (extents === null) this.askOriginAtMs = host.upMs() + host.limits.requestMs;
+    else if (extents[0]?.kind === HOLE) this.emptyOrigin = { first, count: extents[0].count };
   }
 
   /** The kinds of the volume's blocks from the range's start on. */
@@ -83,13 +104,14 @@ export class Views {
     target: Uint8Array,
     at: number,
   ): Task<IoError | null> {
-    return this.counted(this.reading(chain, range, target, at));
+    const reading = (origin: Origin): Task<IoError | null> =>
+      this.reading({ chain, origin }, range, target, at);
+    return this.counted(this.fromOrigin(reading, "EIO"));
   }
 
   /** May cover less than the range. */
-  *extentsThrough(chain: readonly Level[], range: Range): Task<readonly Extent[] | null> {
-    const pieces = yield* this.counted(this.survey(chain, range));
-    return pieces && (yield* kindsOf(this.owner.node, this.origin, pieces));
+  extentsThrough(chain: readonly Level[], range: Range): Task<readonly Extent[] | null> {
+    return this.counted(this.fromOrigin((origin) => this.kinds(chain, range, origin), null));
   }
 
   /** Which blocks any of these layers holds. May cover less than the range. */
@@ -132,6 +154,18 @@ export class Views {
     return this.owner.map.tree?.origin ?? null;
   }
 
+  private mayInherit({ first, count }: Range): boolean {
+    const empty = this.emptyOrigin;
+    if (this.origin === null) return false;
+    return first < empty.first || first + count > empty.first + empty.count;
+  }
+
+  private areLayersUntouched({ first, count }: Range): boolean {
+    for (const layer of this.owner.chain)
+      if (!this.reads.isUntouched({ first: startOf(layer) + first, count })) return false;
+    return true;
+  }
+
   /** The range as the mirrors number it, if one layer has everything. */
   private flat(range: Range): Range | null {
     const { chain } = this.owner;
@@ -159,13 +193,34 @@ export class Views {
     return yield* this.locate(layers, { first, count: Math.min(count, REGION_BLOCKS) });
   }
 
-  private *reading(
+  /**
+   * A task that began before a clone was flattened must go by its origin to the end. If it fails, the
+   * origin may have been deleted since, and it starts again without one.
+   */
+  private *fromOrigin<T>(task: (origin: Origin) => Task<T>, failure: T): Task<T> {
+    const { origin } = this;
+    const result = yield* task(origin);
+    return result === failure && origin !== null && this.origin === null
+      ? yield* task(null)
+      : result;
+  }
+
+  private *kinds(
     chain: readonly Level[],
+    range: Range,
+    origin: Origin,
+  ): Task<readonly Extent[] | null> {
+    const pieces = yield* this.survey(chain, range);
+    return pieces && (yield* kindsOf(this.owner.node, origin, pieces));
+  }
+
+  private *reading(
+    { chain, origin }: { readonly chain: readonly Level[]; readonly origin: Origin },
     range: Range,
     target: Uint8Array,
     at: number,
   ): Task<IoError | null> {
-    const { owner, reads, origin } = this;
+    const { owner, reads } = this;
     function* readPiece(piece: Piece, at: number): Task<boolean> {
       const place = placeOf(piece);
       if (piece.kind === DATA)

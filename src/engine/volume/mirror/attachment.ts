@@ -168,7 +168,9 @@ export class Attachment {
     const { store } = this.mirror;
     if (!runs.every((run) => this.isValid(run))) return failed(call, "a checksum does not match");
     const { applied } = store.position;
-    const isWhole = runs.every((run) => store.put(run, "equal", applied) !== "nospace");
+    const isWhole = runs.every(
+      (run) => store.table.isOutdated(run) || store.put(run, "equal", applied) !== "nospace",
+    );
     const written = store.journal.commit();
     this.syncIfDue();
     yield* written;
@@ -192,6 +194,7 @@ export class Attachment {
     resetting.call = Math.max(resetting.call, call);
     if (isFirst) {
       store.setPosition({ isJoined: false, base, applied: 0 });
+      store.table.forgotten.clear();
       this.durable = 0;
       for (const batch of this.unwritten) batch.applied = 0;
       const top = laterStamp(base, lower(store.position.top));

@@ -52,6 +52,8 @@ export class BlockTable {
   hasSlots = false;
   /** Pages with blocks whose other slot may still take space. Least recently written first. */
   readonly spare = new Set<number>();
+  /** The newest stamp of each extent that `forget` has dropped, since the last resync began. */
+  readonly forgotten = new Map<number, Stamp>();
   private readonly budget: MirrorBudget;
   private readonly cached = new Map<number, Page>();
   private readonly files: Files;
@@ -229,6 +231,28 @@ export class BlockTable {
       if (moveTo(page, index, slot, isBacked)) this.addSpare(pageNumberOf(first));
       this.count(page, index, 1);
     }
+  }
+
+  /** Makes an extent one that was never written. Returns false if it has a dirty page. */
+  forget(extent: number): boolean {
+    const pages = Array.from(
+      { length: PAGES_PER_EXTENT },
+      (_, at) => extent * PAGES_PER_EXTENT + at,
+    );
+    if (pages.some((number) => this.dirty.has(number))) return false;
+    for (const number of pages) {
+      this.uncache(number);
+      this.dropSpare(number);
+    }
+    this.forgotten.set(extent, this.extents.get(extent)?.top ?? NO_STAMP);
+    this.extents.delete(extent);
+    return true;
+  }
+
+  /** Whether a trim that has been forgotten would have kept this late copy out. */
+  isOutdated(run: Run): boolean {
+    const top = this.forgotten.get(Math.floor(run.first / EXTENT_BLOCKS));
+    return top !== undefined && takesSpace(run.kind) && compareStamps(run, top) <= 0;
   }
 
   addSpare(pageNumber: number): void {

@@ -31,6 +31,8 @@ export class MirrorBudget {
   dirtyPages = 0;
   cachedPages = 0;
   sparePages = 0;
+  /** False once the file system has shown that it has no holes. A spare place would keep its space. */
+  canPunch = true;
   /** Recovery reads whole segments, and a node may open hundreds of mirrors at once. */
   readonly replayLock = new Lock();
   /** Tables that have dirty pages. */
@@ -85,7 +87,7 @@ export class MirrorBudget {
 
   /** Whether a write may take a second place for its blocks. */
   hasRoomForPlaces(): boolean {
-    return this.sparePages < 2 * this.sparePagesMax();
+    return this.canPunch && this.sparePages < 2 * this.sparePagesMax();
   }
 
   noteWriter(folder: string): void {

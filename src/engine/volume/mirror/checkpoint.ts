@@ -7,6 +7,7 @@ import { Future, lastOf, type Task, until } from "../../host/task.ts";
 import { BLOCK_BYTES, DATA, ZERO } from "../../wire/volume-messages.ts";
 import type { Range } from "../runs.ts";
 import type { DirtyPage } from "./block-table.ts";
+import type { DeadExtents } from "./dead-extents.ts";
 import { extentOffset } from "./extents.ts";
 import type { BlockStore } from "./store.ts";
 import { hasBit, kindAt, PAGE_BLOCKS } from "./table-page.ts";
@@ -18,11 +19,13 @@ const SYNC_BLOCKS = 8_192;
 
 export class Checkpointer {
   private readonly store: BlockStore;
+  private readonly dead: DeadExtents;
   /** The sync that runs while the next blocks are moved. */
   private syncing: Future<void> = new Future<void>().resolve();
 
-  constructor(store: BlockStore) {
+  constructor(store: BlockStore, dead: DeadExtents) {
     this.store = store;
+    this.dead = dead;
   }
 
   /** Returns false if the disk is full. The journal then stays as it is. */
@@ -47,6 +50,7 @@ export class Checkpointer {
       yield* this.startSync();
     }
     if (!isWhole) return false;
+    yield* this.dead.drop();
     const spare = [...table.spare];
     yield* this.startSync();
     yield* this.syncing;
@@ -56,6 +60,7 @@ export class Checkpointer {
     if (!(yield* this.store.changeState(table.hasSlots ? { ...change, spare } : change)))
       return false;
     journal.release(cut);
+    this.dead.removeFiles();
     return true;
   }
 
@@ -66,7 +71,7 @@ export class Checkpointer {
     cut: number,
     buffer: Uint8Array,
   ): Task<number> {
-    const { host, table, extents, writes } = this.store;
+    const { host, table, extents, writes, budget } = this.store;
     const { words, slots } = page;
     const isDue = (index: number): boolean => {
       const offset = page.journalAt[index] as number;
@@ -91,7 +96,7 @@ export class Checkpointer {
         extents.unsynced.add(file);
       } else {
         if (kind === ZERO) this.provision(file, at, bytes.length);
-        else host.files.punch(file, at, bytes.length);
+        else if (!host.files.punch(file, at, bytes.length)) budget.canPunch = false;
         table.placed(page, range, slot, kind === ZERO);
       }
       moved += kind === DATA ? range.count : CALL_COST;

@@ -10,6 +10,7 @@ import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { VolumeHost } from "../host.ts";
 import type { Range } from "../runs.ts";
 import type { BlockTable } from "./block-table.ts";
+import type { MirrorBudget } from "./budget.ts";
 import { EXTENT_BLOCKS, kindAt, PAGE_BLOCKS, pageNumberOf, takesSpace } from "./table-page.ts";
 
 export type Placement = { readonly first: number; count: number; slot: number };
@@ -80,7 +81,7 @@ export class Extents {
   }
 
   /** Gives the space of spare places back, page by page, while `isWanted` says so. */
-  *sweep(synced: () => number, isWanted: () => boolean): Task {
+  *sweep(budget: MirrorBudget, synced: () => number, isWanted: () => boolean): Task {
     const { table, host } = this;
     for (const number of [...table.spare]) {
       const first = number * PAGE_BLOCKS;
@@ -92,7 +93,8 @@ export class Extents {
       for (let from = 0, to = 1; from < PAGE_BLOCKS; from = to++) {
         while (to < PAGE_BLOCKS && slots[to] === slots[from]) to++;
         const file = this.fileOf(first, (slots[from] as number) ^ 1);
-        host.files.punch(file, extentOffset(first + from), (to - from) * BLOCK_BYTES);
+        if (!host.files.punch(file, extentOffset(first + from), (to - from) * BLOCK_BYTES))
+          budget.canPunch = false;
         this.unsynced.add(file);
       }
       table.dropSpare(number);

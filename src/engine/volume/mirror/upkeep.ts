@@ -7,6 +7,7 @@ import { sleep } from "../../host/host.ts";
 import type { Scope, Task } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { Checkpointer } from "./checkpoint.ts";
+import { DeadExtents } from "./dead-extents.ts";
 import { firstFileBytes } from "./journal.ts";
 import type { BlockStore } from "./store.ts";
 
@@ -18,6 +19,7 @@ const RETRY_MS = 1_000;
 export type Pressure = { roomBytes: number; isBehind: boolean; allocatedBlocks: number };
 
 export class Upkeep {
+  readonly dead: DeadExtents;
   private readonly store: BlockStore;
   private readonly tasks: Scope;
   private readonly checkpointer: Checkpointer;
@@ -32,7 +34,8 @@ export class Upkeep {
   constructor(store: BlockStore, tasks: Scope) {
     this.store = store;
     this.tasks = tasks;
-    this.checkpointer = new Checkpointer(store);
+    this.dead = new DeadExtents(store);
+    this.checkpointer = new Checkpointer(store, this.dead);
     this.freedMs = store.host.upMs();
     this.idle = { end: store.journal.contentEnd, sinceMs: this.freedMs };
   }
@@ -75,7 +78,7 @@ export class Upkeep {
     this.sweepIfDue(nowMs);
     if (this.isRunning || (this.failedMs !== null && nowMs - this.failedMs < RETRY_MS)) return;
     const hasWork = (): boolean =>
-      table.dirty.size > 0 || journal.spansSegments || this.failedMs !== null;
+      table.dirty.size > 0 || journal.spansSegments || this.failedMs !== null || this.dead.isDue;
     if (!hasWork() && !journal.hasGrown) return;
     const bytes = journal.end - journal.start;
     const roomBytes = budget.roomBytes() - reserveBytes / 2;
@@ -84,6 +87,7 @@ export class Upkeep {
     const pendingBytes = Math.max(bytes, table.owedBlocks * BLOCK_BYTES);
     const isDue =
       isIdle ||
+      this.dead.isDue ||
       pendingBytes >= checkpointBytes ||
       budget.wantsCheckpoint(table) ||
       roomBytes < Math.max(segmentBytes, 4 * pendingBytes) ||
@@ -138,7 +142,7 @@ export class Upkeep {
     if (this.isSweeping || table.spare.size === 0 || !isWanted()) return;
     this.isSweeping = true;
     this.tasks.run(
-      extents.sweep(() => journal.synced, isWanted),
+      extents.sweep(budget, () => journal.synced, isWanted),
       () => {
         this.isSweeping = false;
       },

@@ -8,14 +8,22 @@
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import { Scope, type Task } from "../../host/task.ts";
-import { BLOCK_BYTES, DATA, HOLE, UNKNOWN } from "../../wire/volume-messages.ts";
+import { AREA_BLOCKS, END_BLOCK } from "../../wire/volume-layers.ts";
+import { BLOCK_BYTES, DATA, HOLE, NO_BODY, UNKNOWN } from "../../wire/volume-messages.ts";
 import { type Call, type Reply, reasonOf } from "../calls.ts";
-import { endOf } from "../layers/tree.ts";
+import { deadUpTo, endOf } from "../layers/tree.ts";
 import { validPrefix } from "../map.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
 import { compareAt, kindAt, stampAt, takesSpace } from "../mirror/table-page.ts";
-import { addBlock, blocksIn, type Range } from "../runs.ts";
-import { type Stamp, stampText } from "../stamp.ts";
+import { addBlock, blocksIn, intersection, type Range } from "../runs.ts";
+import {
+  compareStamps,
+  earlierStamp,
+  LAST_STAMP,
+  NO_STAMP,
+  type Stamp,
+  stampText,
+} from "../stamp.ts";
 import type { Peer, Resync } from "./peer.ts";
 import type { Reads } from "./reads.ts";
 import type { Replicator } from "./replicator.ts";
@@ -45,6 +53,13 @@ const isTrimmed: Wants = (source, held, index) =>
   kindAt(source, index) === HOLE &&
   takesSpace(kindAt(held, index)) &&
   isMissing(source, held, index);
+
+const isLeftOver =
+  (dead: Stamp): Wants =>
+  (source, held, index) =>
+    kindAt(source, index) === HOLE &&
+    takesSpace(kindAt(held, index)) &&
+    compareAt(held, index, dead) <= 0;
 
 type Parts = { readonly reads: Reads; readonly replicator: Replicator; changed(): void };
 
@@ -129,6 +144,11 @@ class Resyncing {
   /** The mirror has everything up to `base`, and is sent every transaction after `cut`. */
   private readonly base: Stamp;
   private cut = 0;
+  /**
+   * The mirror has followed an earlier epoch that the map never saw it in. If the other machines were
+   * put back to a copy, that epoch was of another history, and its stamps have been given out again.
+   */
+  private readonly isForeign: boolean;
 
   constructor(owner: OwnerState, peer: Peer, resync: Resync, parts: Parts) {
     this.owner = owner;
@@ -136,7 +156,13 @@ class Resyncing {
     this.resync = resync;
     this.parts = parts;
     this.linked = { volume: owner.map.id, link: peer.link };
-    this.base = validPrefix(owner.map, peer.prefix);
+    const known = owner.map.mirrors.find(({ node }) => node === peer.node)?.prefix ?? NO_STAMP;
+    this.isForeign =
+      peer.report?.isJoined === true &&
+      peer.prefix.epoch > known.epoch &&
+      peer.prefix.epoch < owner.epoch;
+    const valid = validPrefix(owner.map, peer.prefix);
+    this.base = this.isForeign ? earlierStamp(valid, validPrefix(owner.map, known)) : valid;
   }
 
   /** Throws UNAVAILABLE. */
@@ -161,6 +187,7 @@ class Resyncing {
     // Blocks that it wrote in an abandoned history are still unknown.
     yield* this.caughtUp();
     yield* this.copyAll((first) => this.scanUnknown(first));
+    if (owner.map.tree !== undefined) yield* this.trimDead();
     // A write after the cut may hide an older one that was not copied, so it must have those too.
     yield* this.caughtUp();
     yield* this.call({ kind: "volume.join", ...linked, start: owner.start, cut }, CALL_MS);
@@ -177,7 +204,7 @@ class Resyncing {
     if (release === "down") throw unavailable("it does not answer");
     const fields = { ...this.linked, base: this.base };
     const call: Call =
-      release === "old"
+      release === "old" || this.isForeign
         ? { kind: "volume.reset", ...fields }
         : { kind: "volume.rewind", ...fields, history: map.history };
     for (;;) {
@@ -195,6 +222,31 @@ class Resyncing {
     yield* this.copyAll((first) => this.scanChanged(first, isTrimmed));
     while (peer.isBehind) yield* sleep(owner.host, owner.host.limits.tickMs, "resync");
     if (peer.roomBytes === 0) throw unavailable(NO_SPACE);
+  }
+
+  /** Trims the blocks that no layer holds, where the clean mirrors have forgotten their trims. */
+  private *trimDead(): Task {
+    const { map, epoch } = this.owner;
+    for (let first = 0; first < END_BLOCK; ) {
+      const area = Math.floor(first / AREA_BLOCKS);
+      const end = (area + 1) * AREA_BLOCKS;
+      const dead = earlierStamp(deadUpTo(map, area), { epoch, seq: this.cut });
+      if (compareStamps(dead, this.base) <= 0) {
+        first = end;
+        continue;
+      }
+      const scan = { ...this.linked, first, after: NO_STAMP, upTo: LAST_STAMP };
+      const held = yield* this.call({ kind: "volume.scan", ...scan }, CALL_MS);
+      if (held.kind !== "volume.ranges") throw unavailable(reasonOf(held));
+      const inArea = intersection(held.ranges, [{ first, count: end - first }]);
+      for (const span of spansOf(inArea, SUMS_BLOCKS_MAX))
+        for (const batch of batchesOf(yield* this.select(span, isLeftOver(dead)))) {
+          const runs = batch.map((range) => ({ kind: HOLE, ...range, ...dead, body: NO_BODY }));
+          yield* this.call({ kind: "volume.copy", ...this.linked, runs }, CALL_MS);
+        }
+      const beyond = held.ranges.find((range) => range.first + range.count > end);
+      first = beyond === undefined ? held.next : Math.max(end, beyond.first);
+    }
   }
 
   private *caughtUp(): Task {

@@ -5,6 +5,7 @@
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
+import { storedForm } from "../layers/tree.ts";
 import type { OwnerState } from "./state.ts";
 
 export const SWAP_MS = 1_000;
@@ -23,8 +24,9 @@ export function* swapMap(owner: OwnerState, change: Partial<VolumeMap>): Task<bo
   const map = { ...owner.map, ...change, version: owner.map.version + 1 };
   owner.proposed = map;
   owner.renewLease();
+  const stored = map.tree === undefined ? map : { ...map, tree: storedForm(map.tree) };
   for (;;) {
-    const answer = yield* host.ask({ kind: "volume.swap", map }, SWAP_MS);
+    const answer = yield* host.ask({ kind: "volume.swap", map: stored }, SWAP_MS);
     if (answer.kind === "volume.map") {
       const isOurs = answer.map?.session === map.session && answer.map.version === map.version;
       if (isOurs) owner.adopt(map);

@@ -26,6 +26,8 @@ type Waiting = {
   readonly sinceMs: number;
   /** Of its partial blocks. Another write to them sets it back to `unread`. */
   edges: "unread" | "reading" | "overtaken" | "merged" | "failed";
+  /** A clone's trim waits to learn whether its origin has anything there to hide. */
+  origin: "unasked" | "asking" | "asked";
 };
 type Parts = {
   readonly answers: Answers;
@@ -61,6 +63,7 @@ export class Writes {
       isWanted,
       sinceMs: this.owner.host.upMs(),
       edges: hasEdges ? "unread" : "merged",
+      origin: write.kind === HOLE && isWanted === null ? "unasked" : "asked",
     };
     if (this.attempt(entry)) return true;
     share.isSlowed = true;
@@ -128,6 +131,8 @@ export class Writes {
       const isStuck = owner.quorumOf((peer) => (peer.isFull ? -1 : 0)) < 0;
       return (window.count === 0 || isStuck) && fail(write, "ENOSPC");
     }
+    if (entry.origin === "unasked" && this.parts.views.needsOrigin(write)) this.askOrigin(entry);
+    if (entry.origin === "asking") return false;
     if (entry.edges === "unread") this.readEdges(entry);
     if (entry.edges === "failed") return fail(write, "EIO");
     if (entry.edges !== "merged") return false;
@@ -193,6 +198,16 @@ export class Writes {
       txn.isAnswered = true;
       done(error);
     });
+  }
+
+  private askOrigin(entry: Waiting): void {
+    let hasReturned = false;
+    entry.origin = "asking";
+    this.owner.tasks.run(this.parts.views.surveyOrigin(entry.write.first), () => {
+      entry.origin = "asked";
+      if (hasReturned) this.retry();
+    });
+    hasReturned = true;
   }
 
   /** Fills the bytes that the write keeps. Usually that is done when this returns. */

@@ -1,0 +1,28 @@
+/**
+ * `cairn volume flatten`: frees a clone from the snapshot that it was made of (docs/snapshots.md).
+ */
+import { command } from "../cli/spec.ts";
+import { clientOf, nameArg } from "./arguments.ts";
+import { progress } from "./view.ts";
+
+export const volumeFlatten = command({
+  name: "volume flatten",
+  summary: "Make a clone independent of its snapshot, while it is in use",
+  details:
+    "Copies the data that the clone still reads from the snapshot, which can then be deleted. If the command is interrupted, run it again: it skips what has been copied. A volume that is no clone stays as it is.",
+  args: [nameArg],
+  options: [],
+  errors: ["NOT_FOUND", "VOLUME_SUSPENDED", "UNAVAILABLE"],
+  examples: ["cairn volume flatten test"],
+  async run(ctx) {
+    const { name } = ctx.args;
+    const client = await clientOf(ctx);
+    using shown = progress(ctx.note);
+    for (;;) {
+      const said = await client.ask("POST /volumes/:name/flatten", { name });
+      if (said.isFlat)
+        return ctx.answer({ name, flattened: true }, `${name} needs no other volume`);
+      shown.show(`flattening ${name}`, said.doneBytes, said.sizeBytes);
+    }
+  },
+});

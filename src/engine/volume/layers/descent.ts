@@ -1,0 +1,55 @@
+/**
+ * Decides whether a snapshot descends from an earlier moment of its volume, so that only the blocks
+ * with newer stamps can differ (docs/design/snapshots.md). Stamps alone never decide that: a cluster
+ * that is put back to a copy gives them out again.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Snapshot, Tree } from "../../wire/volume-layers.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
+import { compareStamps, LAST_STAMP } from "../stamp.ts";
+import { provesContent } from "./identity.ts";
+import { snapshotOf, treeOf } from "./tree.ts";
+
+/** When a snapshot was taken. */
+export type Moment = Pick<Snapshot, "branch" | "stamp">;
+type Maps = { mapOf(volume: number): VolumeMap | undefined };
+
+/** Earlier releases have a volume's id in the first place, so they take this mark for another volume's. */
+export const markOf = ({ id, branch, stamp }: Snapshot): string =>
+  [id, branch, stamp.epoch, stamp.seq].join(".");
+
+/** False for a mark of an earlier release, whose nodes would trust its stamp alone. */
+export const isEvidence = (mark: string): boolean => provesContent(Number.parseInt(mark, 10));
+
+/** The moment of a mark, if the snapshot provably descends from it. Throws BAD_OPTION. */
+export function momentOf(mark: string, node: Maps, map: VolumeMap, later: Snapshot): Moment | null {
+  if (!/^\d{1,15}(\.\d{1,15}){3}$/.test(mark))
+    throw new EngineError("BAD_OPTION", `${JSON.stringify(mark)} is not the mark of a snapshot`);
+  const [id = 0, branch = 0, epoch = 0, seq = 0] = mark.split(".").map(Number);
+  const moment = { branch, stamp: { epoch, seq } };
+  const isOfThisHistory = snapshotOf(map, id) !== undefined || treeOf(map).spent.includes(id);
+  if (!isEvidence(mark) || !isOfThisHistory) return null;
+  return descendsFrom(later, moment) && hasFirmOrigin(node, map) ? moment : null;
+}
+
+/** Of two snapshots with the same stamp, either may be the later one. */
+export const descendsFrom = (later: Moment, earlier: Moment): boolean =>
+  later.branch === earlier.branch &&
+  !wasRecovered(later) &&
+  compareStamps(later.stamp, earlier.stamp) > 0;
+
+/** Notes that blocks of these snapshots may have gone back, without a new stamp. */
+export const recovered = ({ snapshots }: Tree): Snapshot[] =>
+  snapshots.map((each) => ({ ...each, stamp: LAST_STAMP }));
+
+export const wasRecovered = ({ stamp }: Moment): boolean => stamp.epoch === LAST_STAMP.epoch;
+
+/** Whether the blocks that a clone inherits are known to be what they always were. */
+export function hasFirmOrigin(node: Maps, map: VolumeMap): boolean {
+  const { origin } = treeOf(map);
+  if (origin === null) return true;
+  const parent = node.mapOf(origin.volume);
+  const snapshot = parent && snapshotOf(parent, origin.snapshot);
+  if (parent === undefined || snapshot === undefined) return false;
+  return !wasRecovered(snapshot) && hasFirmOrigin(node, parent);
+}

@@ -1,0 +1,135 @@
+/**
+ * The owner's own writes, which copy and trim the blocks of layers while clients go on
+ * (docs/design/snapshots.md). One task uses it at a time. Its steps throw VOLUME_SUSPENDED if they
+ * cannot be done now.
+ */
+import { sleep } from "../../host/host.ts";
+import { type Task, until } from "../../host/task.ts";
+import { AREA_BLOCKS } from "../../wire/volume-layers.ts";
+import {
+  BLOCK_BYTES,
+  EMPTY_BLOCKS_MAX,
+  HOLE,
+  NO_BODY,
+  type Run,
+} from "../../wire/volume-messages.ts";
+import { type IoError, WRITE_BLOCKS_MAX } from "../disk.ts";
+import { PAGE_BLOCKS } from "../mirror/table-page.ts";
+import type { Share } from "../owner/window.ts";
+import { type Extent, overlaps, type Range, sliceRun } from "../runs.ts";
+import { NO_STAMP } from "../stamp.ts";
+import { flushAll, notNow, type OwnerParts, POLL_MS } from "./changing.ts";
+import type { Level } from "./locate.ts";
+import { startOf } from "./tree.ts";
+
+/** One step copies this share of the spare room. Until a checkpoint, data takes its space twice. */
+const ROOM_SHARE = 4;
+
+/** Writes a run to the same blocks of the layer that is being filled. */
+export type Put = (run: Run) => Task;
+
+export class Mover {
+  /** The owner's own part of the window. */
+  readonly share: Share;
+  private readonly owner: OwnerParts;
+  private whenAdmitted: () => void = () => {};
+
+  constructor(owner: OwnerParts) {
+    this.owner = owner;
+    const resume = (): void => this.whenAdmitted();
+    const client = { id: "owner", unreadBytes: () => 0, resume, close() {} };
+    this.share = { client, bytes: 0, isSlowed: false };
+  }
+
+  /** The room of the fullest clean mirror, less one segment that copies leave to the clients. */
+  spareBlocks(): number {
+    const { peers, host } = this.owner.state;
+    const rooms = peers.filter(({ isReadable }) => isReadable).map(({ roomBytes }) => roomBytes);
+    const spareBytes = rooms.length === 0 ? 0 : Math.min(...rooms) - host.limits.segmentBytes;
+    return Math.max(0, Math.floor(spareBytes / BLOCK_BYTES));
+  }
+
+  /** The first of these blocks, as many as one step has room for. A hole takes only a table entry. */
+  fitting<T extends Range & Extent>(wanted: readonly T[]): T[] {
+    let left = Math.floor(this.spareBlocks() / ROOM_SHARE);
+    if (left === 0 && wanted.length > 0) throw notNow("its mirrors have no room for more blocks");
+    return wanted.flatMap((each) => {
+      const perBlock = each.kind === HOLE ? PAGE_BLOCKS : 1;
+      const count = Math.min(each.count, left * perBlock);
+      left -= Math.ceil(count / perBlock);
+      return count === 0 ? [] : { ...each, count };
+    });
+  }
+
+  /**
+   * `copying` finds the blocks that the layer lacks in this range, and puts them. Returns false if
+   * some were dropped: a copy must not replace a client's write that was admitted meanwhile.
+   */
+  *fill(layer: Level, range: Range, copying: (put: Put) => Task): Task<boolean> {
+    const { writes } = this.owner;
+    const target = { first: startOf(layer) + range.first, count: range.count };
+    const overtaken = new Uint8Array(range.count);
+    writes.watcher = (run) => {
+      const from = run.first - target.first;
+      if (overlaps(run, target)) overtaken.fill(1, Math.max(0, from), from + run.count);
+    };
+    const isWanted = ({ first, count }: Range): boolean =>
+      !overtaken.subarray(first - target.first, first - target.first + count).includes(1);
+    const write = (copy: Run): Task<boolean> => this.write(copy, () => isWanted(copy));
+    let isWhole = true;
+    try {
+      yield* copying(function* (run) {
+        for (const part of partsOf(run, WRITE_BLOCKS_MAX)) {
+          const first = startOf(layer) + (part.first % AREA_BLOCKS);
+          if (!(yield* write({ ...part, first }))) isWhole = false;
+        }
+      });
+    } finally {
+      writes.watcher = null;
+    }
+    return isWhole;
+  }
+
+  /** What replaces the blocks must be durable first, and no read may still be on its way to them. */
+  *trim(layer: Level, ranges: readonly Range[]): Task {
+    if (ranges.length === 0) return;
+    yield* flushAll(this.owner);
+    yield* this.owner.views.drained();
+    for (const { first, count } of ranges) {
+      const run = { kind: HOLE, first: startOf(layer) + first, count, ...NO_STAMP, body: NO_BODY };
+      for (const part of partsOf(run, EMPTY_BLOCKS_MAX)) yield* this.write(part, () => true);
+    }
+  }
+
+  /** Ends when every transaction so far is durable, and every clean mirror has it. */
+  *settle(): Task {
+    const { window, host } = this.owner.state;
+    const { newest } = window;
+    yield* flushAll(this.owner);
+    while (window.released < newest) yield* sleep(host, 5 * POLL_MS, "layers");
+  }
+
+  /** Ends once the write is admitted, with false if it was no longer wanted. */
+  private *write({ kind, first, count, body }: Run, isWanted: () => boolean): Task<boolean> {
+    let error = null as IoError | null;
+    const done = (found: IoError | null): void => {
+      error = found;
+    };
+    const write = { kind, first, count, body, keepHead: 0, keepTail: 0, done };
+    if (!this.owner.writes.submit(this.share, write, isWanted))
+      yield* until((resume) => {
+        this.whenAdmitted = resume;
+      });
+    if (error !== null && error !== "EPERM") throw notNow(`a write failed with ${error}`);
+    return error === null;
+  }
+}
+
+/** Each part has a body of its own. */
+function partsOf(run: Run, blocksMax: number): Run[] {
+  return Array.from({ length: Math.ceil(run.count / blocksMax) }, (_, at) => {
+    const count = Math.min(blocksMax, run.count - at * blocksMax);
+    const part = sliceRun(run, { first: run.first + at * blocksMax, count });
+    return part === run ? { ...run, body: run.body.slice() } : part;
+  });
+}
