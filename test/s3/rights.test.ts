@@ -1,5 +1,7 @@
 /** Checks of access and of conditions that need no running node: expiry, revocation, the source of a copy. */
+
 import { expect, test } from "bun:test";
+import { Permissions } from "../../src/engine/s3/api/access/permissions.ts";
 import { claimOf } from "../../src/engine/s3/api/auth.ts";
 import { ANONYMOUS, bucketIn, Call, type Services } from "../../src/engine/s3/api/call.ts";
 import { putObject } from "../../src/engine/s3/api/copy.ts";
@@ -25,6 +27,19 @@ const newBucket = {
   settings: null,
   lock: null,
 } as const;
+
+/** An anonymous call on the master's rows. */
+function callOf(master: Master, request: S3Request): Call {
+  const ports = {
+    read: (work: (rows: Rows) => unknown) => work(master.rows),
+    upMs: () => 0,
+    timeMs: () => 0,
+  };
+  const services = { table: { ports }, keyring: new Keyring(new Uint8Array(32)) };
+  const call = new Call(services as unknown as Services, request, parseTarget(request, null));
+  call.found = bucketIn(master.rows, call.bucketName);
+  return call;
+}
 
 test("a presigned URL expires after its own X-Amz-Expires", () => {
   const query = new URLSearchParams({
@@ -55,24 +70,45 @@ test("a copy needs the right to read the source bucket, not the target bucket", 
   const master = new Master();
   master.put("k");
   master.run({ ...newBucket, bucket: "mine" });
-  const ports = {
-    read: (work: (rows: Rows) => unknown) => work(master.rows),
-    upMs: () => 0,
-    timeMs: () => 0,
-  };
-  const services = { table: { ports }, keyring: new Keyring(new Uint8Array(32)) };
   const copyWith = (...grants: string[]): Promise<unknown> => {
     const request = requestOf("PUT", "/mine/k", {
       "x-amz-copy-source": "/docs/k",
       "x-amz-copy-source-if-match": "other", // ends a copy that is allowed
     });
-    const call = new Call(services as unknown as Services, request, parseTarget(request, null));
-    call.found = bucketIn(master.rows, "mine");
+    const call = callOf(master, request);
     call.caller = { ...ANONYMOUS, key: { ...credentials, grants: grants.map(parseGrant) } };
     return putObject(call).catch((error) => error.code ?? error);
   };
   expect(await copyWith("mine:rw")).toBe("AccessDenied");
   expect(await copyWith("mine:w", "docs:r")).toBe("PreconditionFailed");
+});
+
+test("the parts of an upload meet a policy's conditions on the address and on TLS", () => {
+  const mayUploadPart = (statements: object[], from: Partial<S3Request>): boolean => {
+    const master = new Master();
+    master.upgrade();
+    const onPuts = { Principal: "*", Action: "s3:PutObject", Resource: "arn:aws:s3:::docs/*" };
+    const policy = {
+      Version: "2012-10-17",
+      Statement: statements.map((statement) => ({ ...onPuts, ...statement })),
+    };
+    const json = JSON.stringify(JSON.stringify(policy));
+    expect(master.run({ kind: "configure", ...inBucket, name: "policy", json }).error).toBe("");
+    const call = callOf(master, {
+      ...requestOf("PUT", "/docs/k?uploadId=1&partNumber=1"),
+      ...from,
+    });
+    return new Permissions(call).allows({ action: "PutObject", key: "k" });
+  };
+  const office = [{ Effect: "Allow", Condition: { IpAddress: { "aws:SourceIp": "10.0.0.0/8" } } }];
+  expect(mayUploadPart(office, { address: "10.1.2.3" })).toBe(true);
+  expect(mayUploadPart(office, { address: "192.0.2.1" })).toBe(false);
+  const onlyTls = [
+    { Effect: "Allow" },
+    { Effect: "Deny", Condition: { Bool: { "aws:SecureTransport": "false" } } },
+  ];
+  expect(mayUploadPart(onlyTls, { isSecure: true })).toBe(true);
+  expect(mayUploadPart(onlyTls, { isSecure: false })).toBe(false);
 });
 
 test("a write with If-Match needs the current ETag", () => {

@@ -2,8 +2,10 @@
  * The writes of one proposal, and of one revision in it (docs/design/revisions.md). A revision is
  * drafted apart, so a request that fails leaves nothing behind.
  */
+
 import { toHex } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
+import { invariant } from "../base/invariant.ts";
 import { emptyLayer, lay } from "../paxos/services/layer.ts";
 import type { Reign } from "../paxos/services/services.ts";
 import { overlaid, type View } from "../paxos/services/view.ts";
@@ -177,6 +179,7 @@ export class Revision {
   commit(): void {
     const { draft, changes, number, historyBytes } = this;
     if (changes.size === 0) return;
+    invariant(number === draft.state.revision + 1, "kv: revisions follow each other without a gap");
     if (this.ops.length >= draft.reign.opsMax) throw new KvFault("too-wide");
     if (this.ops.length >= draft.opsLeft) throw WAITS;
     if (!draft.isEmpty && TOUCHED_BYTES_MAX - this.meter.bytes > SHARING_BYTES_MAX) throw WAITS;

@@ -3,6 +3,7 @@
  * has the deadlines, so a new leader starts every lease's time afresh. Renewing and expiring are
  * commands in one queue, which puts them in one order.
  */
+import { invariant } from "../base/invariant.ts";
 import { endOf } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
 import { type Draft, revise, WAITS } from "./draft.ts";
@@ -128,7 +129,9 @@ function end(draft: Draft, id: bigint, lease: Lease): boolean {
       const entry = newestEntry(draft.before, key);
       revision.meter.spend(1, entry?.value.length ?? 0);
       if (revision.meter.isSpent) return false;
-      if (entry !== null) revision.delete(entry);
+      if (entry === null) continue;
+      invariant(entry.lease === id, "kv: a lease ends only its own keys");
+      revision.delete(entry);
     }
     return true;
   });

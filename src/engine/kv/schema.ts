@@ -2,8 +2,10 @@
  * The rows that format 2 of the `kv` service adds (docs/design/revisions.md). A key's newest value
  * stays under `kv/key/`. Everything else about it is in other rows, so format 1 needs no rewriting.
  */
+
 import { concatBytes, u64be, utf8, viewOf } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
+import { invariant } from "../base/invariant.ts";
 import type { Leap } from "../paxos/leap.ts";
 import type { View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
@@ -88,11 +90,13 @@ export function stateOf(view: Pick<View, "get">): State | null {
   return found === null ? null : stateRow.decode(found.value);
 }
 
-export const putState = (state: State): Op => ({
-  op: "put",
-  key: rowKeys.state,
-  value: stateRow.encode(state),
-});
+export function putState(state: State): Op {
+  invariant(state.compacted <= state.revision, "kv: the newest revision is not compacted away");
+  invariant(state.swept <= state.revision, "kv: the newest event is not swept");
+  invariant(state.historyBytes >= 0, "kv: no more history is erased than was written");
+  invariant(state.leaseCount >= 0, "kv: no more leases end than were granted");
+  return { op: "put", key: rowKeys.state, value: stateRow.encode(state) };
+}
 
 /** `version` counts the puts since the key was created. `lease` is 0 if it has none. */
 export const metaFields = { createRevision: u53, modRevision: u53, version: u53, lease: i64 };

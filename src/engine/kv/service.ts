@@ -3,8 +3,10 @@
  * in format 1, which paxos/services/kv.ts evaluates, until `kv.upgrade`. From then on every write,
  * also a plain put or delete, takes a revision.
  */
+
 import { utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
+import { invariant } from "../base/invariant.ts";
 import { allMembers, decodeMap } from "../paxos/cluster-map.ts";
 import type { Command } from "../paxos/services/command.ts";
 import { kvService } from "../paxos/services/kv.ts";
@@ -92,7 +94,12 @@ function proposalOf(draft: Draft): Proposal {
       }
     },
     isSpent: () => draft.meter.isSpent,
-    close: () => (draft.state === first ? [] : [putState(draft.state)]),
+    close() {
+      const { state } = draft;
+      invariant(state.revision >= first.revision, "kv: the revision never falls");
+      invariant(state.compacted >= first.compacted, "kv: a compaction is never undone");
+      return state === first ? [] : [putState(state)];
+    },
   };
 }
 

@@ -3,7 +3,9 @@
  * and every check sees the state before it, also in a nested transaction, and each range sees the
  * operations before it.
  */
+
 import { compareBytes } from "../base/bytes.ts";
+import { invariant } from "../base/invariant.ts";
 import {
   type Compare,
   type Entry,
@@ -20,7 +22,7 @@ import { entryOf, Meter, newestEntry, readRange, type Source } from "./range.ts"
 import { NO_BYTES, TOUCHED_COUNT_MAX } from "./schema.ts";
 import { keySpan, type Span } from "./spans.ts";
 
-/** What comparisons read goes into no batch and no answer. */
+/** Comparisons may read more than other operations, because their reads are neither stored nor returned. */
 const COMPARED_BYTES_MAX = 16 * 1_024 * 1_024;
 
 /** Throws a KvFault, or WAITS. */
@@ -92,7 +94,8 @@ function perform(
       return { kind: "delete", revision: revision.reached, count: found.length, prevs };
     }
     case "txn": {
-      const succeeded = outcomes.get(operation) === true;
+      const succeeded = outcomes.get(operation);
+      invariant(succeeded !== undefined, "kv: a branch is chosen before it is performed");
       const results = (succeeded ? operation.success : operation.failure).map((each) =>
         perform(draft, revision, each, outcomes),
       );

@@ -13,6 +13,11 @@ export const guardMutants: readonly Mutant[] = [
     edits: [["s3/api/copy", "new Permissions(call, { name, bucket })", "new Permissions(call)"]],
   },
   {
+    name: "s3.parts-skip-all-conditions",
+    test: ["s3/rights.test.ts", "the parts of an upload meet"],
+    edits: [["s3/api/access/permissions", 'isPart && «key.startsWith("s3:x-amz-")»', "true"]],
+  },
+  {
     name: "s3.revoked-key-cached",
     test: ["s3/rights.test.ts", "a revoked key"],
     edits: [["s3/api/keys", "if («row.isRevoked»)", "$& && !this.opened.has(accessKey)"]],

@@ -2,9 +2,11 @@
  * How S3 reaches the cluster's own log. The node need not have a role in it: it asks a storage node
  * to add entries, and a frontend what it has published.
  */
+
 import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Hash, NodeId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
 import { type Host, within } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { bundleOf } from "../../log/format/entry.ts";
@@ -53,7 +55,9 @@ export class LogClient {
     const from = Math.max(0, nodes.indexOf(host.self)) + this.turn;
     let failure = new EngineError("UNAVAILABLE", `none of the log's ${role} answers`);
     for (let at = 0; at < nodes.length; at++) {
-      const call = host.call(nodes[(from + at) % nodes.length] as NodeId, request);
+      const node = nodes[(from + at) % nodes.length];
+      invariant(node !== undefined, "audit: the turn names one of the log's nodes");
+      const call = host.call(node, request);
       const answer = (yield* within(host, ANSWER_MS, call)) ? call.result() : null;
       if (answer?.kind === kind) {
         this.turn += at;

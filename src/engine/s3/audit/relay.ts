@@ -3,8 +3,10 @@
  * a bucket's cursor, adds it, and moves the cursor once the leaf is published. Signatures are
  * deterministic and the log holds equal bytes once, so any master may send any leaf again.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { Hash } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
 import type { Task } from "../../host/task.ts";
 import { leafHash } from "../../log/format/merkle.ts";
 import { AUDIT_ITEMS_MAX, LEAF_COUNT_MAX } from "../../wire/s3-messages.ts";
@@ -88,8 +90,11 @@ export class Relay {
     while (this.flight.length > 0) {
       const asked = this.flight.slice(0, LEAF_COUNT_MAX);
       const { count } = yield* log.find(asked.map(({ hash }) => hash));
-      for (const { bucketId, seq } of this.flight.splice(0, count))
+      for (const { bucketId, seq } of this.flight.splice(0, count)) {
+        const next = this.published.get(bucketId) ?? 0;
+        invariant(seq >= next, "audit: the leaves of a bucket are confirmed in order");
         this.published.set(bucketId, seq + 1);
+      }
       if (count > 0) this.progressMs = ports.upMs();
       if (count < asked.length) break;
     }

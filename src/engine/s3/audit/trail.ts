@@ -2,7 +2,9 @@
  * The records of an audited bucket, as the master writes them: in the commit of the change itself,
  * numbered without gaps, and each with the hash of the one before.
  */
+
 import { utf8 } from "../../base/bytes.ts";
+import { invariant } from "../../base/invariant.ts";
 import type { CommandOf } from "../metadata/commands.ts";
 import { locksText } from "../metadata/locks.ts";
 import { Refusal } from "../metadata/refusal.ts";
@@ -30,6 +32,13 @@ export type Cause = { readonly bucketId: number; readonly by: string };
 
 export const auditOf = (rows: Rows, bucket: number): Audit | null =>
   rows.get(rowKeys.audit(bucket), auditRow);
+
+function putAudit(rows: Rows, bucketId: number, audit: Audit): void {
+  const { first, logged, count } = audit;
+  invariant(first < count, "audit: a chain begins with the record of its start");
+  invariant(first <= logged && logged <= count, "audit: the relay's cursor lies within the chain");
+  rows.put(rowKeys.audit(bucketId), auditRow.encode(audit));
+}
 
 /** Whether the version has a record under the audit's current ID. */
 export const isRecorded = ({ first }: Audit, { auditSeq }: ObjectVersion): boolean =>
@@ -70,6 +79,8 @@ export class Trail {
   /** `ready`: every version has a record. `deleted`: the bucket is gone. */
   enter(phase: "ready" | "deleted"): void {
     if (this.state === null) return;
+    const from = this.state.phase;
+    invariant(from !== phase && from !== "deleted", `audit: ${phase} may follow ${from}`);
     this.state = { ...this.state, phase };
     this.note({ op: phase });
   }
@@ -78,6 +89,10 @@ export class Trail {
   note(noted: Noted): number | null {
     const { state, rows, timeMs, by } = this;
     if (state === null) return null;
+    invariant(
+      state.phase !== "deleted" || noted.op === "deleted",
+      "audit: the record of a bucket's deletion is its last",
+    );
     const { bucketId } = this.cause;
     const { bucket, count: seq, head: prev, logged } = state;
     if (seq - logged >= BACKLOG_COUNT_MAX) throw new Refusal("AuditBacklog");
@@ -121,8 +136,7 @@ export class Trail {
   }
 
   settle(): void {
-    if (this.isChanged && this.state !== null)
-      this.rows.put(rowKeys.audit(this.cause.bucketId), auditRow.encode(this.state));
+    if (this.isChanged && this.state !== null) putAudit(this.rows, this.cause.bucketId, this.state);
   }
 }
 
@@ -133,7 +147,7 @@ export function noteLogged(rows: Rows, { items }: CommandOf<"audit-logged">): vo
     const before = auditOf(rows, bucketId);
     if (before === null) continue;
     const audit = { ...before, logged: Math.min(before.count, Math.max(before.logged, count)) };
-    rows.put(rowKeys.audit(bucketId), auditRow.encode(audit));
+    putAudit(rows, bucketId, audit);
     if (audit.logged < audit.count || audit.phase === "adopting") continue;
     if (audit.phase === "deleted") {
       const prefix = rowKeys.recordsOf(bucketId);
