@@ -1,15 +1,17 @@
 /** The table of deliberate bugs fits the source. Whoever changes a line that an edit finds updates the edit. */
+
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { mutants } from "./all.ts";
-import { applyChanges, changesOf, type Mutant } from "./mutant.ts";
+import { applyChanges, type Mutant } from "./mutant.ts";
 import { recordedSeeds } from "./seeds.ts";
+import { switchesOf } from "./switched.ts";
 
 const transpiler = new Bun.Transpiler({ loader: "ts" });
 
 function problemsOf(mutant: Mutant): string[] {
   try {
-    for (const [path, changes] of Map.groupBy(changesOf(mutant), (change) => change.path))
+    for (const [path, changes] of Map.groupBy(switchesOf([mutant]), (change) => change.path))
       transpiler.transformSync(applyChanges(readFileSync(path, "utf8"), changes));
     return [];
   } catch (error) {
@@ -17,7 +19,7 @@ function problemsOf(mutant: Mutant): string[] {
   }
 }
 
-test("every edit applies exactly once, and the result parses", () => {
+test("every edit applies exactly once, and can be put behind a switch", () => {
   expect(mutants.flatMap(problemsOf)).toEqual([]);
 });
 

@@ -9,7 +9,8 @@ export const ROOT = join(import.meta.dir, "..", "..");
  * trailing commas do not matter. If `find` has a part in «», only that part is replaced, and the
  * rest says where it is. In `replacement`, `$&` stands for the replaced text.
  *
- * If seeds catch the bug, replace a whole expression, or whole statements with their `;`.
+ * A bug is switched on while the code runs. So replace a whole expression, or whole statements with
+ * their `;`, in code that runs after its module is loaded.
  */
 export type Edit = readonly [file: string, find: string, replacement: string];
 

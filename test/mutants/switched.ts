@@ -2,11 +2,11 @@
  * Loads a copy of a module with many bugs in it, each behind a switch. A copy for each bug would
  * be simpler, but the JIT would start afresh each time, and a seed would take seven times as long.
  */
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { mutants } from "./all.ts";
-import { type Change, changesOf, changing, ROOT } from "./mutant.ts";
+import { type Change, changesOf, changing, type Mutant, ROOT } from "./mutant.ts";
 
 const switches = globalThis as { mutant?: string | null };
 
@@ -25,16 +25,16 @@ export async function importSwitched<Module>(
   path: string,
   names?: readonly string[],
 ): Promise<Module> {
-  const changes = mutants
-    .filter(({ name, area }) => area !== undefined && (names?.includes(name) ?? true))
-    .flatMap((mutant) => changesOf(mutant).map((change) => ({ ...change, name: mutant.name })));
+  const bugs = mutants.filter(
+    ({ name, area }) => area !== undefined && (names?.includes(name) ?? true),
+  );
   const outdir = mkdtempSync(join(tmpdir(), "cairn-mutants-"));
   try {
     const { outputs } = await Bun.build({
       entrypoints: [join(ROOT, path)],
       outdir,
       target: "bun",
-      plugins: [changing(await asSwitches(changes))],
+      plugins: [changing(switchesOf(bugs))],
     });
     return await import(outputs[0]?.path ?? "");
   } finally {
@@ -43,13 +43,16 @@ export async function importSwitched<Module>(
 }
 
 /** The original text stays, as the other branch, so one edit may lie inside another. */
-async function asSwitches(changes: readonly (Change & { name: string })[]): Promise<Change[]> {
+export function switchesOf(bugs: readonly Mutant[]): Change[] {
+  const changes = bugs.flatMap((bug) =>
+    changesOf(bug).map((change) => ({ ...change, name: bug.name })),
+  );
   const [opening, closing]: [Change[], Change[]] = [[], []];
   for (const { name, path, from, to, text } of changes.toSorted(
     (a, b) => a.from - b.from || b.to - a.to,
   )) {
     const isOn = `globalThis.mutant === "${name}"`;
-    const isStatement = (await Bun.file(path).text())[to - 1] === ";";
+    const isStatement = readFileSync(path, "utf8")[to - 1] === ";";
     const before = isStatement ? `if (${isOn}) { ${text} } else { ` : `(${isOn} ? (${text}) : (`;
     opening.push({ path, from, to: from, text: before });
     closing.unshift({ path, from: to, to, text: isStatement ? " }" : "))" });

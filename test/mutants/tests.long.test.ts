@@ -1,5 +1,5 @@
-/** Each deliberate bug that names a test makes that test fail. */
-import { expect, test } from "bun:test";
+/** Each deliberate bug that names a test makes that test fail. `MUTANTS=PART` selects the bugs by name. */
+import { beforeAll, expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { HANG_MS, onlyComputes } from "../only-computes.ts";
 import { mutants } from "./all.ts";
@@ -8,22 +8,40 @@ import { STALE_EDIT, switchedAreas } from "./seeds.ts";
 
 onlyComputes();
 
-for (const { name, test: catcher } of mutants) {
-  if (catcher === undefined) continue;
-  const [file, title] = catcher;
-  test(`${name} fails "${title}"`, async () => {
-    const options = ["--preload=./test/mutants/preload.ts", `--timeout=${HANG_MS}`, "--bail"];
-    const child = Bun.spawn(
-      [process.execPath, "test", ...options, `./test/${file}`, "-t", RegExp.escape(title)],
-      { cwd: ROOT, env: { ...process.env, MUTANT: name }, stdout: "ignore", stderr: "pipe" },
-    );
-    const output = Bun.stripANSI(await child.stderr.text());
-    expect(output).toMatch(new RegExp(`^\\(fail\\) .*${RegExp.escape(title)}`, "m"));
-    expect(output).not.toMatch(STALE_EDIT);
-    expect(output).not.toContain("timed out after");
-    expect(await child.exited).toBe(1);
+const part = process.env["MUTANTS"] ?? "";
+const bugs = mutants.filter((bug) => bug.test !== undefined && bug.name.includes(part));
+/** What each run of a test printed, with its result as the last line. */
+let runs: string[] = [];
+
+beforeAll(async () => {
+  const files = new Set(bugs.map((bug) => `./test/${bug.test?.[0]}`));
+  const options = ["--preload=./test/mutants/catchers.ts", `--timeout=${HANG_MS}`];
+  const child = Bun.spawn([process.execPath, "test", ...options, ...files], {
+    cwd: ROOT,
+    env: { ...process.env, MUTANTS: bugs.map(({ name }) => name).join(" ") },
+    stdout: "ignore",
+    stderr: "pipe",
   });
-}
+  const output = Bun.stripANSI(await child.stderr.text());
+  expect(output).toMatch(/^Ran \d+ tests? across/m);
+  const [results = ""] = output.split(/^\d+ tests? failed:$/m);
+  runs = results.split(/(?<=^\((?:pass|fail)\) .*\n)/m);
+});
+
+const failedRuns = (name: string): string[] =>
+  runs.filter((run) => new RegExp(`^\\(fail\\) .*${RegExp.escape(name)}: `, "m").test(run));
+
+for (const { name, test: catcher } of bugs)
+  test(`${name} fails "${catcher?.[1]}"`, () => {
+    const [run = "no test failed"] = failedRuns(`with ${name}`);
+    expect(run).toContain("(fail)");
+    expect(run).not.toMatch(STALE_EDIT);
+  });
+
+test("after the bugs, their tests pass without any, and none has timed out", () => {
+  expect(failedRuns("without a bug")).toEqual([]);
+  expect(runs.filter((run) => run.includes("timed out after"))).toEqual([]);
+});
 
 test("with every switch off, the code that seeds run behaves as the source does", async () => {
   const traces = (all: typeof areas): unknown[] =>

@@ -8,7 +8,7 @@ export const healthMutants: readonly Mutant[] = [
   {
     name: "health.stale-mirror-counted",
     test: [FILE, "a mirror that is stale"],
-    edits: [["health/quorums", '&& each.state === "clean" && !each.reason', ""]],
+    edits: [["health/quorums", '&& «each.state === "clean" && !each.reason»', "true"]],
   },
   {
     name: "health.uncounted-chunks-are-none",

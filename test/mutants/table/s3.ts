@@ -139,7 +139,7 @@ export const s3Mutants: readonly Mutant[] = [
       [
         "s3/chunks/ports",
         "commands.encode(«command»)",
-        'command.kind === "put" && ports.read((rows) => !rows.has(require("../schema.ts").rowKeys.current(command.bucketId, command.key))) ? { ...command, ifNoneMatch: null } : command',
+        'command.kind === "put" && ports.read((rows) => !rows.has(require("../metadata/schema.ts").rowKeys.current(command.bucketId, command.key))) ? { ...command, ifNoneMatch: null } : command',
       ],
     ],
   },

@@ -23,8 +23,8 @@ export const storeMutants: readonly Mutant[] = [
     edits: [
       [
         "store/digest",
-        'if (op.op === "put") markKey(this.root, op.key);',
-        "$& else if (true) continue;",
+        'markKey(this.root, op.key); else if (op.op === "del") «markKey(this.root, op.key);»',
+        ";",
       ],
     ],
   },

@@ -73,7 +73,7 @@ export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.redirect-followed",
     test: [LINKS, "a redirect is reported"],
-    edits: [["node/log/witness-links", 'redirect: "manual",', ""]],
+    edits: [["node/log/witness-links", 'redirect: «"manual"»', '"follow"']],
   },
   {
     name: "witness.requests-pile-up",
