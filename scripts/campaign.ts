@@ -58,6 +58,14 @@ type Row = Readonly<Record<string, unknown>>;
 
 const campaigns: readonly Campaign[] = [
   {
+    name: "tests",
+    means: "the tests that are too slow for CI, with the tools that CI installs",
+    async run() {
+      const child = Bun.spawn([".ci/run", "campaign"], { stdio: ["ignore", "inherit", "inherit"] });
+      return { isOk: (await child.exited) === 0, says: [] };
+    },
+  },
+  {
     name: "merge-seeds",
     means: `${SEEDS} seeds of the merge (or: merge-seeds N|A..B)`,
     run: ([seeds]) => runSeeds("merge", seeds ?? String(SEEDS)),

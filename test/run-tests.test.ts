@@ -1,6 +1,6 @@
 /**
  * The test command tells the truth about its own count: passes, failures, skips, a file that does not load, a test that
- * ends the process. Run in a folder with tests of its own.
+ * ends the process, a timeout that kills a shared process. Run in a folder with tests of its own.
  */
 import { expect, test } from "bun:test";
 import { join } from "node:path";
@@ -19,6 +19,12 @@ const files: Readonly<Record<string, string>> = {
   "test/liar.test.ts": `${HEAD}test("i", () => { console.error(" 900 pass\\n 7 skip\\n"); expect(1).toBe(2); });`,
   "test/lowest.test.ts": `${COMPUTES}test("k", () => expect(getPriority()).toBe(19));`,
   "test/wrong-sum.test.ts": `${COMPUTES}test("l", () => expect(1 + 1).toBe(3));`,
+  "test/hangs.test.ts": `import { beforeAll, describe, expect, test } from "bun:test";
+    let shared;
+    beforeAll(() => { shared = Bun.spawn(["sleep", "600"]); });
+    describe("m", () => test("n (o)", () => new Promise(() => {}), 1));
+    test("p", async () => { shared.kill("SIGKILL"); await shared.exited; expect(shared.signalCode).toBe("SIGKILL"); });`,
+  "test/rare.campaign.test.ts": `${HEAD}test("q", () => {});`,
   "test/deep/slow.ci.test.ts": `${HEAD}test("j", () => expect(process.env["CAIRN_TIER"]).toBe("ci"));`,
 };
 
@@ -51,6 +57,9 @@ const cases: readonly (readonly [readonly string[], string])[] = [
   [["good", "lowest"], "4 passed, 0 failed = 0"],
   [["good", "wrong-sum"], "3 passed, 1 failed = 1"],
   [["wrong-sum"], "1 passed, 1 failed = 1"],
+  [["hangs"], "2 passed, 1 failed = 1"],
+  [["rare", "--tier", "ci"], "1 passed, 1 failed = 1"],
+  [["rare", "good", "--tier", "campaign"], "2 passed, 0 failed = 0"],
   [["nothing"], "1 passed, 1 failed = 1"],
 ];
 for (const [words, expected] of cases)

@@ -1,5 +1,5 @@
 /**
- * Every story of `fixtures/scenarios/<area>/`: run in this process and through the REPL's pipe, both must say what is
+ * Every story of `fixtures/scenarios/<area>/`: what the REPL's pipe answers must be what is
  * written. REWRITE=1 writes the answers of now into the files. `cli/` holds transcripts of the binary: another grammar.
  */
 import { expect, test } from "bun:test";
@@ -30,13 +30,20 @@ async function throughPipe(text: string): Promise<string> {
 for (const path of stories) {
   const text = readFileSync(join(root, path), "utf8");
   test(`${path}: ${titleOf(text) ?? "a story without a title"}`, async () => {
-    const { transcript, differences } = checkScript(path, text, areas);
-    if (isRewriting && transcript !== text) writeFileSync(join(root, path), transcript);
-    else expect(differences.join("\n")).toBe("");
-    if (!isRewriting) expect(transcript).toBe(text);
-    expect(await throughPipe(text)).toBe(transcript);
+    const answered = await throughPipe(text);
+    const checked = answered === text ? null : checkScript(path, text, areas);
+    if (checked !== null && isRewriting) writeFileSync(join(root, path), checked.transcript);
+    else expect(checked?.differences.join("\n") ?? "").toBe("");
+    expect(answered).toBe(isRewriting ? (checked?.transcript ?? text) : text);
   });
 }
+
+test("`sim run` answers a story of each folder as the pipe does", () => {
+  for (const [path = ""] of Map.groupBy(stories, (each) => dirname(each)).values()) {
+    const text = readFileSync(join(root, path), "utf8");
+    expect(checkScript(path, text, areas)).toMatchObject({ transcript: text, differences: [] });
+  }
+});
 
 /** Stories of one area in two folders: of deciding, and of the store's synchronisation. */
 const AREA_OF: Readonly<Record<string, string>> = { paxos: "sync" };

@@ -1,0 +1,45 @@
+/** What each file of tests costs. The slowest start first, so that no worker is left alone with one at the end. */
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import type { Outcome } from "./run-file.ts";
+
+const TIMES_FILE = "fixtures/test-times.txt";
+const HEADER =
+  "# The seconds and the CPU seconds of each slow file of tests, on two cores.\n" +
+  "# `npm test -- --record-times` writes the lines of the files that it runs.\n";
+/** A file that takes less is not listed. */
+const SECONDS_MIN = 5;
+const SHOWN_COUNT = 10;
+
+export type Times = ReadonlyMap<string, Pick<Outcome, "seconds" | "cpuSeconds">>;
+
+export function recordedTimes(): Times {
+  const text = existsSync(TIMES_FILE) ? readFileSync(TIMES_FILE, "utf8") : "";
+  const lines = Array.from(text.matchAll(/^ *(\d+) +(\d+) (\S+)$/gm));
+  return new Map(
+    lines.map(([, seconds, cpuSeconds, file = ""]) => [
+      file,
+      { seconds: Number(seconds), cpuSeconds: Number(cpuSeconds) },
+    ]),
+  );
+}
+
+export function recordTimes(times: Times): void {
+  const slow = [...new Map([...recordedTimes(), ...times])].filter(
+    ([file, { seconds }]) => seconds >= SECONDS_MIN && existsSync(file),
+  );
+  writeFileSync(TIMES_FILE, HEADER + linesOf(new Map(slow)).join(""));
+}
+
+export function costText(times: Times): string {
+  const total = [...times.values()].reduce((sum, { cpuSeconds }) => sum + cpuSeconds, 0);
+  const lines = linesOf(times).slice(0, SHOWN_COUNT).join("");
+  return `${Math.round(total)} s of CPU time in all. The most costly, in seconds and CPU seconds:\n${lines}`;
+}
+
+/** The most costly comes first. */
+function linesOf(times: Times): string[] {
+  const column = (seconds: number): string => seconds.toFixed(0).padStart(4);
+  return [...times]
+    .sort(([, a], [, b]) => b.cpuSeconds - a.cpuSeconds)
+    .map(([file, { seconds, cpuSeconds }]) => `${column(seconds)} ${column(cpuSeconds)} ${file}\n`);
+}

@@ -1,0 +1,6 @@
+import { onlyComputes } from "../only-computes.ts";
+import { testSeeds } from "./seed-sample.ts";
+
+onlyComputes();
+
+testSeeds({ node: 40 });
