@@ -41,7 +41,12 @@ async function findsBehindProxy(
   change: (path: string, body: Json) => Json,
   wanted: readonly RegExp[],
 ): Promise<void> {
-  await using proxy = Bun.serve({
+  await using proxy = proxyWith(change);
+  await finds(wanted, [live.node(0).admin, live.node(1).admin, proxy.url.origin].join(","));
+}
+
+function proxyWith(change: (path: string, body: Json) => Json): Bun.Server<undefined> {
+  return Bun.serve({
     hostname: "127.0.0.1",
     port: 0,
     async fetch(request) {
@@ -51,7 +56,6 @@ async function findsBehindProxy(
       return Response.json(change(pathname, (await answer.json()) as Json));
     },
   });
-  await finds(wanted, [live.node(0).admin, live.node(1).admin, proxy.url.origin].join(","));
 }
 
 test("a healthy cluster has no findings, and every margin is shown", async () => {
@@ -95,10 +99,20 @@ test("damage, a lost vote, clients near their limit and a certificate near its e
         ? body
         : {
             ...body,
-            damage: [{ part: "log", detail: "tile 3", repair: "cairn log scrub --repair" }],
-            paxos: { voteless: "its disk is an old copy" },
+            damage: [
+              {
+                part: "log",
+                detail: "tile 3",
+                repair: "cairn log scrub --repair",
+                isRepairing: false,
+              },
+            ],
+            paxos: { ...(body["paxos"] as Json), voteless: "its disk is an old copy" },
             descriptors: { limit: 8_192, clientsMax: 4_096, clients: 4_000 },
-            security: { certificateExpires: new Date(Date.now() + 86_400_000).toISOString() },
+            security: {
+              ...(body["security"] as Json),
+              certificateExpires: new Date(Date.now() + 86_400_000).toISOString(),
+            },
           },
     [
       /^health c the log of node c is damaged/,
@@ -108,6 +122,16 @@ test("damage, a lost vote, clients near their limit and a certificate near its e
       /^ports c its certificate expires/,
     ],
   );
+});
+
+test("a report that is incomplete is a finding, and leaves the other checks unknown", async () => {
+  await using proxy = proxyWith((path, body) =>
+    path === "/status" ? { ...body, log: null } : body,
+  );
+  const cluster = [live.node(0).admin, live.node(1).admin, proxy.url.origin].join(",");
+  await finds([/^health c the state of node c is unknown: it does not report its log$/], cluster);
+  const { stdout } = await live.bench.run("doctor", "--cluster", cluster);
+  expect(stdout).toMatch(/^s3 +unknown$.*^can lose: Paxos unknown,/ms);
 });
 
 test("a log token that crosses the network without TLS", async () => {

@@ -39,7 +39,7 @@ export function readWitnessFile(snap: Snapshot, config: MergeConfig): WitnessFil
 }
 
 /** Skips whatever has another form. */
-export const witnessRecordsOf = (list: readonly unknown[]): WitnessRecord[] =>
+const witnessRecordsOf = (list: readonly unknown[]): WitnessRecord[] =>
   list
     .filter(isFields)
     .flatMap(({ name, size, error, timeMs }) =>
