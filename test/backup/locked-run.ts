@@ -3,7 +3,7 @@ import { expect } from "bun:test";
 import { S3 } from "@aws-sdk/client-s3";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { PASSWORD, startMinio, USER } from "../interop/minio.ts";
-import { sdkAt } from "../s3/cluster.ts";
+import { randomBytes, sdkAt } from "../s3/cluster.ts";
 import { backup, backupJson, type Environment, SigningCluster } from "./backups.ts";
 import { bucketContents, contentsOf, fill, fillVolume, must } from "./contents.ts";
 
@@ -57,6 +57,10 @@ export async function toLockedBucket(outageS: number): Promise<string[]> {
   await using cluster = await new SigningCluster().open(["--nodes", "1"]);
   await fill(cluster);
   await fillVolume(cluster, "data");
+  // The bucket that `fill` makes has a customer key, so it cannot be restored on its own.
+  await sdkAt(cluster, 0).createBucket({ Bucket: "plain" });
+  for (const Key of ["a", "b", "c"])
+    await sdkAt(cluster, 0).putObject({ Bucket: "plain", Key, Body: randomBytes(3_000_000) });
   const target = `s3:${Bucket}/cairn`;
   const from = ["--from", target];
   const says: string[] = [];
@@ -99,9 +103,9 @@ export async function toLockedBucket(outageS: number): Promise<string[]> {
         () => true,
         () => false,
       );
-  await during(/^GET .*\/packs\//, "restore", ...from, "--only", "bucket:docs", "--as", "again");
+  await during(/^GET .*\/packs\//, "restore", ...from, "--only", "bucket:plain", "--as", "again");
   const versionsIn = async (name: string) =>
     (await bucketContents(sdkAt(cluster, 0), name, false)).versions;
-  expect(await versionsIn("again")).toEqual(await versionsIn("docs"));
+  expect(await versionsIn("again")).toEqual(await versionsIn("plain"));
   return says;
 }
