@@ -1,5 +1,6 @@
 /** Each deliberate bug that names a test makes that test fail. `MUTANTS=PART` selects the bugs by name. */
 import { beforeAll, expect, test } from "bun:test";
+import { join } from "node:path";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { HANG_MS, onlyComputes } from "../only-computes.ts";
 import { mutants } from "./all.ts";
@@ -15,7 +16,7 @@ let runs: string[] = [];
 
 beforeAll(async () => {
   const files = new Set(bugs.map((bug) => `./test/${bug.test?.[0]}`));
-  const options = ["--preload=./test/mutants/catchers.ts", `--timeout=${HANG_MS}`];
+  const options = [`--preload=${join(import.meta.dir, "catchers.ts")}`, `--timeout=${HANG_MS}`];
   const child = Bun.spawn([process.execPath, "test", ...options, ...files], {
     cwd: ROOT,
     env: { ...process.env, MUTANTS: bugs.map(({ name }) => name).join(" ") },
