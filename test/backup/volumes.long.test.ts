@@ -103,7 +103,7 @@ test("a backup goes on without a volume that is deleted, and starts one again th
   await must(live, "volume", "delete", "doomed", "--yes");
   const [taken] = await snapshotsOf("robbed");
   expect((await ask(`robbed/snapshots/${taken}`, { method: "DELETE" })).status).toBe(200);
-  expect(await saveVolumes(blobs, { previous: [], progress, note })).toMatchObject([
+  expect(await saveVolumes(blobs, { previous: [], recheck: null, progress, note })).toMatchObject([
     { name: "robbed", layers: [{ bytes: BLOCK }] },
   ]);
   expect(notes).toEqual([

@@ -77,6 +77,11 @@ export class Master {
     return new Rows(this.stored, this.version);
   }
 
+  /** As the store holds them, in key order. */
+  storedRows(): Iterable<{ readonly key: Uint8Array; readonly value: Uint8Array }> {
+    return this.stored.range(new Uint8Array(0), Uint8Array.of(0xff));
+  }
+
   ask(body: Request): Answer {
     const command = { id: 1, isForwarded: false, deadlineMs: 0, from: CLIENT, body };
     const place = { index: 0, timeMs: this.timeMs };

@@ -39,6 +39,11 @@ const backupCreate = command({
       form: "flag",
       means: "accept a target that is a bucket of this cluster",
     },
+    {
+      name: "full",
+      form: "flag",
+      means: "read everything again, and report what the repository had wrong",
+    },
   ],
   errors: [
     ...TARGET_ERRORS,
@@ -63,13 +68,18 @@ const backupCreate = command({
       const options = {
         skipped: ctx.options["skip-volume"],
         allowsSameCluster: ctx.options["allow-same-cluster"],
+        isFull: ctx.options.full,
         progress: progressOf(ctx),
         note: ctx.note,
       };
-      const { number, manifest, writtenBytes } = await createBackup(source, repository, options);
+      const { number, manifest, writtenBytes, checked } = await createBackup(
+        source,
+        repository,
+        options,
+      );
       const [summary, ms] = [summaryOf(number, manifest), Math.round(performance.now() - startMs)];
       await ctx.answer(
-        { ...summary, writtenBytes, ms },
+        { ...summary, writtenBytes, ms, checked },
         `backup ${number} is in ${target.name}: ${summaryText(summary)}; wrote ${sizeText(writtenBytes)} in ${(ms / 1_000).toFixed(1)} s`,
       );
     }),

@@ -201,7 +201,7 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
     const versions = await restoreBucket(backup, name, into);
     return ctx.answer({ ...done, versions }, `${text}: ${counted(versions, "object version")}`);
   }
-  const { restoreVolume } = await import("../../engine/backup/restore-volume.ts");
+  const { restoreVolumeBeside } = await import("../../engine/backup/restore-volume.ts");
   const { volumes } = backup.manifest;
   const volume = volumes.find((each) => each.name === name);
   if (volume === undefined)
@@ -209,7 +209,7 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
       "NOT_FOUND",
       `backup ${backup.number} has no volume ${JSON.stringify(name)}; it has ${volumes.map((each) => each.name).join(", ") || "none"}`,
     );
-  await restoreVolume(
+  await restoreVolumeBeside(
     backup.blobs,
     { ...volume, name: into.name },
     { ...into, reuseName: ctx.options["reuse-name"] },

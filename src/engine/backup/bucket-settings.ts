@@ -2,33 +2,46 @@
  * Gives a restored bucket the settings of the saved one. They are sent as any S3 client would send
  * them, and only after the objects, which they might otherwise refuse, expire or expose.
  */
+
 import { EngineError } from "../base/errors.ts";
 import { askCluster } from "../client/ask-in-turn.ts";
 import type { S3Ask } from "../client/s3.ts";
-import { getOwnership, getPublicAccessBlock } from "../s3/api/access/policy-operations.ts";
+import {
+  getOwnership,
+  getPublicAccessBlock,
+  UNKNOWN_KEYS_HEADER,
+} from "../s3/api/access/policy-operations.ts";
 import { bucketAclOf, policyTextOf } from "../s3/api/access/settings.ts";
 import { getBucketTagging } from "../s3/api/attributes.ts";
 import { PUBLIC_OBJECTS_HEADER } from "../s3/api/bucket.ts";
+import type { BucketRead } from "../s3/api/call.ts";
 import { getCors } from "../s3/api/cors.ts";
 import { getBucketEncryption } from "../s3/api/data/encryption.ts";
 import { getLifecycle } from "../s3/api/lifecycle.ts";
 import { configurationXml } from "../s3/api/lock/operations.ts";
+import type { S3Response } from "../s3/api/request.ts";
 import { element, leaf } from "../s3/api/xml.ts";
+import type { SettingName } from "../s3/metadata/schema.ts";
 import { type RetentionRule, rowKeys } from "../s3/metadata/schema.ts";
 import { usageOf } from "../s3/metadata/usage.ts";
 import type { AnyGateway } from "./any-gateway.ts";
 import type { Destination } from "./restore-volume.ts";
 import type { SavedBucket } from "./saved-bucket.ts";
 
-/** Each with its name in a request, and what renders it. The block of public access comes last. */
-const SETTINGS = [
-  ["cors", "cors", getCors],
-  ["lifecycle", "lifecycle", getLifecycle],
-  ["tagging", "tagging", getBucketTagging],
-  ["encryption", "encryption", getBucketEncryption],
-  ["ownership", "ownershipControls", getOwnership],
-] as const;
-const BLOCK = ["publicAccessBlock", "publicAccessBlock", getPublicAccessBlock] as const;
+/** Each with its name in a request, and what renders it. `finishLike` sets the ACL and the policy itself. */
+const SETTINGS: Record<
+  Exclude<SettingName, "acl" | "policy">,
+  readonly [query: string, render: (call: BucketRead) => S3Response]
+> = {
+  cors: ["cors", getCors],
+  lifecycle: ["lifecycle", getLifecycle],
+  encryption: ["encryption", getBucketEncryption],
+  ownership: ["ownershipControls", getOwnership],
+  tagging: ["tagging", getBucketTagging],
+  publicAccessBlock: ["publicAccessBlock", getPublicAccessBlock],
+};
+/** The tag of a bucket that is being restored. Its value names the backup and the saved bucket. */
+const UNFINISHED_TAG = "cairn-unfinished-restore";
 const PRIVATE = element(
   "PublicAccessBlockConfiguration",
   leaf("IgnorePublicAcls", true),
@@ -51,60 +64,92 @@ const put = (
     client.headersOf({ ...ask, method: "PUT", path: name, query: { [setting]: "" } }),
   );
 
-const setVersioning = (copy: BucketCopy, status: string) =>
+export const setVersioning = (copy: BucketCopy, status: string) =>
   put(copy, "versioning", { body: element("VersioningConfiguration", leaf("Status", status)) });
 
 const setLock = (copy: BucketCopy, rule: RetentionRule | null) =>
   put(copy, "object-lock", { body: element("ObjectLockConfiguration", configurationXml(rule)) });
 
-/** Throws S3_CONFLICT if the bucket exists. */
-export async function createLike({ bucket }: SavedBucket, copy: BucketCopy): Promise<void> {
+export async function enableLock(copy: BucketCopy): Promise<void> {
+  await setVersioning(copy, "Enabled");
+  await setLock(copy, null);
+}
+
+/** True if an earlier run of the restore `id` made the bucket. Throws S3_CONFLICT if anything else did. */
+export async function createLike(
+  { bucket }: SavedBucket,
+  copy: BucketCopy,
+  id: string,
+): Promise<boolean> {
   const isPublic = bucket.isPublic && copy.keepsAccess;
   const headers = isPublic ? { "x-amz-acl": "public-read", [PUBLIC_OBJECTS_HEADER]: "true" } : {};
   // Without a body, a request for a bucket that exists succeeds.
   const body = element("CreateBucketConfiguration");
-  await copy.gateway
-    .run((client) => client.headersOf({ method: "PUT", path: copy.name, headers, body }))
-    .catch((error: unknown) => {
-      if (!(error instanceof EngineError) || error.code !== "S3_CONFLICT") throw error;
-      throw new EngineError(
-        error.code,
-        `the bucket ${copy.name} exists: delete it, or name another with --as`,
-      );
-    });
-  await put(copy, BLOCK[1], { body: PRIVATE });
-  if (bucket.versioning !== "") await setVersioning(copy, "Enabled");
-  if (bucket.lock !== null) await setLock(copy, null);
+  try {
+    await copy.gateway.run((client) =>
+      client.headersOf({ method: "PUT", path: copy.name, headers, body }),
+    );
+  } catch (error) {
+    if (!(error instanceof EngineError) || error.code !== "S3_CONFLICT") throw error;
+    if (await isUnfinished(copy, id)) return true;
+    throw new EngineError(
+      error.code,
+      `the bucket ${copy.name} exists: delete it, or name another with --as`,
+    );
+  }
+  await put(copy, "publicAccessBlock", { body: PRIVATE });
+  const tag = element("Tag", leaf("Key", UNFINISHED_TAG), leaf("Value", id));
+  await put(copy, "tagging", { body: element("Tagging", element("TagSet", tag)) });
+  return false;
+}
+
+async function isUnfinished({ gateway, name }: BucketCopy, id: string): Promise<boolean> {
+  const ask = { method: "GET", path: name, query: { tagging: "" } } as const;
+  try {
+    const tagging = await gateway.run((client) => client.xml(ask, "Tagging"));
+    const tags = tagging.all("TagSet").flatMap((set) => set.all("Tag"));
+    return tags.some((tag) => tag.text("Key") === UNFINISHED_TAG && tag.text("Value") === id);
+  } catch (error) {
+    if (error instanceof EngineError && error.code !== "UNAVAILABLE") return false;
+    throw error;
+  }
 }
 
 export async function finishLike({ bucket, read }: SavedBucket, copy: BucketCopy): Promise<void> {
   const { gateway, cluster, name, timeoutMs, keepsAccess } = copy;
-  const restore = async ([setting, query, render]:
-    | (typeof SETTINGS)[number]
-    | typeof BLOCK): Promise<boolean> => {
-    if (!read((rows) => rows.has(rowKeys.setting(bucket.id, setting)))) return false;
+  /** A setting that the saved bucket lacks is removed. */
+  const restore = async (setting: keyof typeof SETTINGS): Promise<void> => {
+    const [query, render] = SETTINGS[setting];
     const headers = {};
-    const { body = "" } = render({ bucket, read, responseHeaders: headers });
-    await put(copy, query, { body, headers });
-    return true;
+    if (read((rows) => rows.has(rowKeys.setting(bucket.id, setting)))) {
+      const { body = "" } = render({ bucket, read, responseHeaders: headers });
+      await put(copy, query, { body, headers });
+    } else
+      await gateway.run((client) =>
+        client.headersOf({ method: "DELETE", path: name, query: { [query]: "" } }),
+      );
   };
-  if (bucket.versioning === "Suspended") await setVersioning(copy, bucket.versioning);
+  if (bucket.versioning !== "") await setVersioning(copy, bucket.versioning);
   if (bucket.lock !== null) await setLock(copy, bucket.lock.rule);
   if (keepsAccess)
     await put(copy, "acl", { headers: { "x-amz-acl": read((rows) => bucketAclOf(rows, bucket)) } });
-  for (const setting of SETTINGS) await restore(setting);
   const quotaBytes = read((rows) => usageOf(rows, bucket.id))?.quotaBytes ?? null;
   for (let isSet = quotaBytes === null; !isSet; )
     ({ isSet } = await askCluster(cluster, "POST /s3/quota", timeoutMs, {
       body: { bucket: name, quotaBytes },
     }));
+  for (const setting of Object.keys(SETTINGS) as (keyof typeof SETTINGS)[])
+    if (setting !== "publicAccessBlock") await restore(setting);
   const saved = read((rows) => policyTextOf(rows, bucket));
   const policy = saved === null || keepsAccess ? saved : denialsFor(name, saved);
-  if (policy !== null) await put(copy, "policy", { body: policy });
-  if (!(await restore(BLOCK)))
-    await gateway.run((client) =>
-      client.headersOf({ method: "DELETE", path: name, query: { [BLOCK[1]]: "" } }),
-    );
+  if (policy !== null) {
+    const headers = { [UNKNOWN_KEYS_HEADER]: "true" };
+    const unknown = (await put(copy, "policy", { body: policy, headers }))[UNKNOWN_KEYS_HEADER];
+    if (unknown !== undefined)
+      copy.note(`the policy of ${name} names access keys that this cluster lacks: ${unknown}`);
+  }
+  // Last, because until now it has kept the bucket private.
+  await restore("publicAccessBlock");
 }
 
 type Statement = { readonly Effect: string; readonly Resource: string | readonly string[] };

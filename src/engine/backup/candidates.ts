@@ -5,12 +5,13 @@
 import { compareBytes } from "../base/bytes.ts";
 import { keyParts, prefixes } from "../s3/metadata/schema.ts";
 import { decodeBatch } from "../store/batch.ts";
+import { hasPrefix } from "./chunk-list.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import { readList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import { damageIn, type Repository } from "./repository/repository.ts";
 import type { Candidate } from "./repository/retention.ts";
-import { hasPrefix, type Put } from "./rows.ts";
+import type { Put } from "./rows.ts";
 
 const unlessDamaged = (error: unknown): null => {
   damageIn(error);

@@ -2,6 +2,7 @@
  * Writes the chunks of a backup into the directories of a new cluster, as its chunk stores would.
  * Nothing reads those before the restore is complete, so files get their final names at once.
  */
+
 import { constants } from "node:fs";
 import { type FileHandle, mkdir, open } from "node:fs/promises";
 import { dirname, join } from "node:path";
@@ -9,7 +10,7 @@ import { letGo } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import { inLanes } from "../base/in-order.ts";
+import { inOrder } from "../base/in-order.ts";
 import type { Disk } from "../node/disk/disk.ts";
 import { canSyncFileSystem, syncFileSystem } from "../node/host/syncfs.ts";
 import { SMALL_BYTES_MAX } from "../node/s3/ports.ts";
@@ -18,21 +19,31 @@ import { CHUNKS_FOLDER, chunkPath } from "../s3/chunks/chunks.ts";
 import { homesAmong } from "../s3/chunks/placement.ts";
 import { DEFAULT_SETTINGS } from "../s3/chunks/ports.ts";
 import { syncFolder } from "../store/os/file-system.ts";
-import { type Piece, readPieces } from "./chunks.ts";
+import { type Piece, readPieces } from "./pieces.ts";
 import type { Advance } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
+import type { Step } from "./restore-journal.ts";
 
 const { blockBytes } = DEFAULT_SETTINGS;
 const SMALL_BATCH_BYTES = 4 * 1_024 * 1_024;
 const WRITES_MAX = 4;
+/** The progress is saved after this many bytes or pieces. */
+const SAVE_BYTES = 256 * 1_024 * 1_024;
+const SAVE_PIECES = 65_536;
 
 export type ChunkHome = { readonly dir: string; readonly disk: Disk };
 
-/** `root` contains the nodes' directories. Returns when every chunk is durable. */
+type ChunkPlaces = {
+  readonly root: string;
+  readonly homes: ReadonlyMap<NodeId, ChunkHome>;
+  readonly step: Step<number>;
+};
+
+/** `root` contains the nodes' directories. `step` counts the pieces that are durable, which are passed over. */
 export async function restoreChunks(
   blobs: Blobs,
-  pieces: Iterable<Piece>,
-  { root, homes }: { readonly root: string; readonly homes: ReadonlyMap<NodeId, ChunkHome> },
+  pieces: AsyncIterable<Piece>,
+  { root, homes, step }: ChunkPlaces,
   advance: Advance,
 ): Promise<void> {
   const nodes = [...homes.keys()];
@@ -58,9 +69,9 @@ export async function restoreChunks(
     }
     return open(path, constants.O_WRONLY | constants.O_CREAT, 0o600);
   };
-  await inLanes(readPieces(blobs, pieces), WRITES_MAX, async ({ piece, data }) => {
+  const write = async ({ piece, data }: { piece: Piece; data: Uint8Array }): Promise<number> => {
     const [blocks, first] = [blocksOf(piece, data), piece.from / blockBytes];
-    advance(data.length);
+    const { length } = data;
     letGo(data);
     if (piece.size <= SMALL_BYTES_MAX) {
       const put = {
@@ -70,8 +81,7 @@ export async function restoreChunks(
       } as const;
       for (const { disk } of homesOf(piece)) small.getOrInsert(disk, []).push(put);
       smallBytes += piece.size + 256;
-      if (smallBytes >= SMALL_BATCH_BYTES) await commitSmall();
-      return;
+      return length;
     }
     for (const home of homesOf(piece)) {
       await using file = await openIn(home, piece);
@@ -79,11 +89,50 @@ export async function restoreChunks(
       if (syncsEach) await file.sync();
     }
     for (const block of blocks) letGo(block);
-  });
-  await commitSmall();
-  if (syncsEach) for (const folder of folders) await syncFolder(folder);
-  else if (!(await syncFileSystem(root, rootFile.fd)))
-    throw new EngineError("STORE_SYNC_FAILED", `${root}: cannot sync its file system`);
+    return length;
+  };
+  const first = step.position ?? 0;
+  let count = first;
+  let unsaved = { bytes: 0, count: 0 };
+  const save = async (): Promise<void> => {
+    unsaved = { bytes: 0, count: 0 };
+    await commitSmall();
+    if (syncsEach) for (const folder of folders) await syncFolder(folder);
+    else if (!(await syncFileSystem(root, rootFile.fd)))
+      throw new EngineError("STORE_SYNC_FAILED", `${root}: cannot sync its file system`);
+    await step.save(count);
+  };
+  const readFailures: unknown[] = [];
+  /** A failed read only ends the stream, so that the pieces before it are still written and saved. */
+  async function* read(): AsyncGenerator<{ piece: Piece; data: Uint8Array }> {
+    try {
+      for await (const each of readPieces(blobs, after(first, pieces, advance))) {
+        advance(each.data.length);
+        yield each;
+      }
+    } catch (error) {
+      readFailures.push(error);
+    }
+  }
+  for await (const length of inOrder(read(), WRITES_MAX, write)) {
+    count++;
+    unsaved = { bytes: unsaved.bytes + length, count: unsaved.count + 1 };
+    if (unsaved.bytes >= SAVE_BYTES || unsaved.count >= SAVE_PIECES) await save();
+    else if (smallBytes >= SMALL_BATCH_BYTES) await commitSmall();
+  }
+  await save();
+  if (readFailures.length > 0) throw readFailures[0];
+}
+
+async function* after(
+  count: number,
+  pieces: AsyncIterable<Piece>,
+  advance: Advance,
+): AsyncGenerator<Piece> {
+  let at = 0;
+  for await (const piece of pieces)
+    if (at++ < count) advance(piece.to - piece.from, 0);
+    else yield piece;
 }
 
 function blocksOf({ id, from }: Piece, data: Uint8Array): Uint8Array[] {

@@ -1,127 +1,171 @@
 /**
- * The data of objects in a backup. A chunk is saved as the nodes store it, so encrypted data stays
- * encrypted. It never changes, so its pieces are named after its ID, and those that an earlier backup
- * has are not read again.
+ * Saves the data of objects (docs/design/backup.md). A chunk is saved as the nodes store it, so
+ * encrypted data stays encrypted. It is not read again if the previous backup has it with the same
+ * evidence of its content.
  */
 
-import { letGo, readU64be, writeU64be } from "../base/bytes.ts";
+import { equalBytes, letGo } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { inOrder } from "../base/in-order.ts";
-import { bytesFrom } from "../client/line-stream.ts";
+import { invariant } from "../base/invariant.ts";
 import { SPAN_BYTES_MAX, SPAN_COUNT_MAX } from "../node/daemon/backup-routes.ts";
-import { streamNode } from "../node/http/ask-node.ts";
 import type { Span } from "../s3/chunks/reader.ts";
-import type { ChunkId } from "../s3/metadata/schema.ts";
+import { chunkName } from "../s3/metadata/schema.ts";
+import { type ChunkList, chunksIn, type ListedChunk, NO_EVIDENCE } from "./chunk-list.ts";
+import { type Piece, pieceFinder, spansOf } from "./pieces.ts";
 import type { Advance } from "./progress.ts";
+import type { Recheck } from "./recheck.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import type { BlobId, Keys } from "./repository/keys.ts";
-import { type BlobList, writeList } from "./repository/lists.ts";
-import type { Source } from "./source.ts";
+import { type BlobList, readList, writeList } from "./repository/lists.ts";
+import type { Manifest } from "./repository/manifest.ts";
+import { damageIn } from "./repository/repository.ts";
 
-/** Part of the format. A whole number of the chunk store's blocks. */
-const PIECE_BYTES = 1_024 * 1_024;
 /** About what it takes to pass over a piece that is saved already. */
 const PIECE_GARBAGE_BYTES = 1_024;
 const READS_MAX = 4;
-/** An ID and a size. */
-const ENTRY_BYTES = 24;
-const SEGMENT_BYTES = 4_096 * ENTRY_BYTES;
 
-export type SizedChunk = { readonly id: ChunkId; readonly size: number };
+export type ChunkSaving = {
+  readonly blobs: Blobs;
+  readonly keys: Keys;
+  readonly previous: Pick<Manifest, "objects" | "cluster"> | null;
+  /** If it is given, every piece is read and compared with what the repository has. */
+  readonly recheck: Recheck | null;
+  readonly advance: Advance;
+  /** The data of these spans, end to end. */
+  read(spans: readonly Span[], length: number): Promise<Uint8Array>;
+};
 
-/** Holds millions of chunks in little memory. */
-export class ChunkList implements Iterable<SizedChunk> {
-  /** The sum of their sizes. */
-  bytes = 0;
-  private readonly segments: Uint8Array[] = [];
-  private end = 0;
+/** `known` is the blob that the repository has for the piece, if it has one. */
+type Planned = { readonly span: Span; known: BlobId | null; readonly isWanted: boolean };
+/** The wanted pieces fit in one request. */
+type Group = { readonly pieces: Planned[]; length: number };
 
-  add(id: ChunkId, size: number): void {
-    const at = this.end % SEGMENT_BYTES;
-    if (at === 0) this.segments.push(new Uint8Array(SEGMENT_BYTES));
-    const segment = this.segments.at(-1) as Uint8Array;
-    segment.set(Uint8Array.fromHex(id), at);
-    writeU64be(segment, at + 16, size);
-    this.end += ENTRY_BYTES;
-    this.bytes += size;
-  }
-
-  *[Symbol.iterator](): Generator<SizedChunk> {
-    for (let from = 0; from < this.end; from += ENTRY_BYTES) {
-      const segment = this.segments[Math.floor(from / SEGMENT_BYTES)] as Uint8Array;
-      const at = from % SEGMENT_BYTES;
-      yield { id: segment.subarray(at, at + 16).toHex(), size: readU64be(segment, at + 16) ?? 0 };
-    }
-  }
-}
-
-export type Piece = Span & { readonly blob: BlobId };
-
-/** The pieces of these chunks of a cluster, in order. */
-export function* piecesOf(
-  keys: Keys,
-  cluster: string,
-  chunks: Iterable<SizedChunk>,
-): Generator<Piece> {
-  for (const { id, size } of chunks)
-    for (let from = 0; from < size; from += PIECE_BYTES) {
-      const blob = keys.idOfName(`chunk ${cluster} ${id} ${size} ${from}`);
-      yield { id, size, from, to: Math.min(size, from + PIECE_BYTES), blob };
-    }
-}
-
-/** Each piece with its data. Throws BACKUP_DAMAGED. */
-export async function* readPieces(
-  blobs: Blobs,
-  pieces: Iterable<Piece>,
-  width?: number,
-): AsyncGenerator<{ readonly piece: Piece; readonly data: Uint8Array }> {
-  const asked: Piece[] = [];
-  function* ids(): Generator<BlobId> {
-    for (const piece of pieces) {
-      asked.push(piece);
-      yield piece.blob;
-    }
-  }
-  for await (const data of blobs.read(ids(), width)) yield { piece: asked.shift() as Piece, data };
-}
-
-export function saveChunks(
-  source: Source,
-  blobs: Blobs,
-  pieces: Iterable<Piece>,
-  advance: Advance,
-): Promise<BlobList> {
-  const read = async ({ all, wanted, length }: Group) => {
-    const spans = wanted.map(({ id, size, from, to }) => `${id}:${size}:${from}:${to}`);
-    const data =
-      length === 0
-        ? new Uint8Array(0)
-        : await source
-            .onAny((node) =>
-              bytesFrom(
-                node,
-                streamNode(node, "POST /backup/chunks", source.timeoutMs, { body: { spans } }),
-                length,
-              ),
-            )
-            .catch(explained);
-    return { all, wanted, data };
-  };
+export async function saveChunks(
+  chunks: ChunkList,
+  saving: ChunkSaving,
+): Promise<{ readonly list: BlobList; readonly chunks: BlobList }> {
+  const { blobs, advance } = saving;
   async function* saved(): AsyncGenerator<BlobId> {
-    for await (const { all, wanted, data } of inOrder(groupsOf(blobs, pieces), READS_MAX, read)) {
-      let at = 0;
-      for (const { blob, from, to } of wanted) {
-        await blobs.put(blob, data.subarray(at, at + to - from));
-        at += to - from;
+    const groups = groupsOf(chunks, saving);
+    const read = (group: Group) => readGroup(group, saving);
+    for await (const { pieces, data, parts } of inOrder(groups, READS_MAX, read)) {
+      for (const piece of pieces) {
+        const part = parts.get(piece);
+        if (piece.known !== null) yield piece.known;
+        else {
+          invariant(part !== undefined, "a piece that the repository lacks has been read");
+          yield await blobs.putContent(part);
+        }
       }
+      const bytes = pieces.reduce((sum, { span }) => sum + span.to - span.from, 0);
+      advance(bytes, data.length + pieces.length * PIECE_GARBAGE_BYTES);
       letGo(data);
-      const bytes = all.reduce((sum, { from, to }) => sum + to - from, 0);
-      advance(bytes, at + all.length * PIECE_GARBAGE_BYTES);
-      yield* all.map(({ blob }) => blob);
     }
   }
-  return writeList(blobs, saved());
+  async function* pages(): AsyncGenerator<BlobId> {
+    for (const page of chunks.pages()) yield blobs.putContent(page);
+  }
+  return { list: await writeList(blobs, saved()), chunks: await writeList(blobs, pages()) };
+}
+
+async function* groupsOf(chunks: ChunkList, saving: ChunkSaving): AsyncGenerator<Group> {
+  const { blobs, recheck } = saving;
+  const earlierOf = await earlierBlobs(saving);
+  let group: Group = { pieces: [], length: 0 };
+  for (const chunk of chunks) {
+    const earlier = (await earlierOf(chunk)).values();
+    for (const span of spansOf(chunk)) {
+      const blob = earlier.next().value;
+      const known = blob !== undefined && blobs.has(blob) ? blob : null;
+      const isWanted = known === null || recheck !== null;
+      const length = isWanted ? span.to - span.from : 0;
+      if (group.pieces.length === SPAN_COUNT_MAX || group.length + length > SPAN_BYTES_MAX) {
+        yield group;
+        group = { pieces: [], length: 0 };
+      }
+      group.pieces.push({ span, known, isWanted });
+      group.length += length;
+    }
+  }
+  yield group;
+}
+
+/** The function takes chunks in ascending order, and gives the blobs that the repository has for each. */
+async function earlierBlobs({
+  blobs,
+  keys,
+  previous,
+  recheck,
+}: ChunkSaving): Promise<(chunk: ListedChunk) => Promise<BlobId[]>> {
+  if (previous === null) return async () => [];
+  const { cluster, objects } = previous;
+  if (objects.chunks === undefined) {
+    // Format 1 named a piece after its chunk's ID, so only a comparison can say that it is right.
+    invariant(recheck !== null, "a backup after one of format 1 is a full one");
+    const nameOf = ({ id, size, from }: Span): string => `chunk ${cluster} ${id} ${size} ${from}`;
+    return async (chunk) => Array.from(spansOf(chunk), (span) => keys.idOfName(nameOf(span)));
+  }
+  const saved = savedChunks(blobs, previous, objects.chunks);
+  let next = await saved.next();
+  return async ({ id, size, evidence }) => {
+    while (!next.done && next.value.id < id) next = await saved.next();
+    if (next.done || evidence === NO_EVIDENCE) return [];
+    const { value } = next;
+    const isSame = value.id === id && value.size === size && value.evidence === evidence;
+    return isSame ? value.pieces.map(({ blob }) => blob) : [];
+  };
+}
+
+/** It ends where the lists are damaged, so the chunks after that are read again. */
+async function* savedChunks(
+  blobs: Blobs,
+  manifest: Pick<Manifest, "objects">,
+  pages: BlobList,
+): AsyncGenerator<ListedChunk & { readonly pieces: readonly Piece[] }> {
+  const piecesOf = pieceFinder(blobs, manifest);
+  try {
+    for await (const page of blobs.read(readList(blobs, pages), 1))
+      for (const chunk of chunksIn(page)) yield { ...chunk, pieces: await piecesOf(chunk) };
+  } catch (error) {
+    damageIn(error);
+  }
+}
+
+/** Reads the wanted pieces from the cluster. Afterwards `known` is set only where it is right. */
+async function readGroup({ pieces, length }: Group, saving: ChunkSaving) {
+  const wanted = pieces.filter(({ isWanted }) => isWanted);
+  const spans = wanted.map(({ span }) => span);
+  const data = length === 0 ? new Uint8Array(0) : await saving.read(spans, length).catch(explained);
+  const parts = new Map<Planned, Uint8Array>();
+  let at = 0;
+  for (const piece of wanted) {
+    const end = at + piece.span.to - piece.span.from;
+    parts.set(piece, data.subarray(at, end));
+    at = end;
+  }
+  if (saving.recheck !== null) await compare(parts, saving, saving.recheck);
+  return { pieces, data, parts };
+}
+
+/** A blob that is named after this content is right. Any other is read from the repository. */
+async function compare(
+  parts: ReadonlyMap<Planned, Uint8Array>,
+  { blobs, keys }: ChunkSaving,
+  recheck: Recheck,
+): Promise<void> {
+  const doubted = [...parts].flatMap(([piece, data]) =>
+    piece.known === null || piece.known === keys.idOf(data)
+      ? []
+      : [{ piece, data, blob: piece.known }],
+  );
+  const stored = blobs.read(doubted.map(({ blob }) => blob));
+  for (const { piece, data } of doubted) {
+    const next = await stored.next().catch((error: unknown) => void damageIn(error));
+    if (next?.done === false && equalBytes(next.value, data)) continue;
+    recheck.foundWrong(`chunk ${chunkName(piece.span.id)}`);
+    piece.known = null;
+  }
 }
 
 function explained(error: unknown): never {
@@ -129,22 +173,4 @@ function explained(error: unknown): never {
   const text =
     "a backup must be complete: `cairn s3 scrub` names the lost objects, which you must delete";
   throw new EngineError(error.code, `${error.message}; ${text}`);
-}
-
-/** `wanted` are those that the repository lacks, and fit in one request. */
-type Group = { readonly all: Piece[]; readonly wanted: Piece[]; length: number };
-
-function* groupsOf(blobs: Blobs, pieces: Iterable<Piece>): Generator<Group> {
-  let group: Group = { all: [], wanted: [], length: 0 };
-  for (const piece of pieces) {
-    const length = blobs.has(piece.blob) ? 0 : piece.to - piece.from;
-    if (group.all.length === SPAN_COUNT_MAX || group.length + length > SPAN_BYTES_MAX) {
-      yield group;
-      group = { all: [], wanted: [], length: 0 };
-    }
-    group.all.push(piece);
-    if (length > 0) group.wanted.push(piece);
-    group.length += length;
-  }
-  yield group;
 }

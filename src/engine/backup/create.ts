@@ -4,14 +4,20 @@
 
 import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
+import { bytesFrom } from "../client/line-stream.ts";
+import { streamNode } from "../node/http/ask-node.ts";
 import { secretIdOf } from "../s3/api/keys.ts";
-import { piecesOf, saveChunks } from "./chunks.ts";
+import type { Span } from "../s3/chunks/reader.ts";
+import { saveChunks } from "./chunks.ts";
 import { saveLog } from "./log.ts";
 import type { Progress } from "./progress.ts";
+import { Recheck } from "./recheck.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import { damageIn, type Repository } from "./repository/repository.ts";
+import { verify } from "./repository/verify.ts";
 import { saveRows } from "./rows.ts";
+import { differingSettings } from "./settings.ts";
 import type { Source } from "./source.ts";
 import { takeSnapshots } from "./volumes.ts";
 
@@ -20,6 +26,8 @@ export type CreateOptions = {
   readonly skipped: readonly string[];
   /** Whether the target may be a bucket of the cluster itself. */
   readonly allowsSameCluster: boolean;
+  /** Verify the repository, read everything again, and compare the two. */
+  readonly isFull: boolean;
   readonly progress: Progress;
   note(text: string): void;
 };
@@ -28,6 +36,8 @@ export type Created = {
   readonly number: number;
   readonly manifest: Manifest;
   readonly writtenBytes: number;
+  /** Null unless everything was read again. */
+  readonly checked: { readonly wrongPieces: number; readonly damagedFiles: number } | null;
 };
 
 /** The answer of `/backup/secrets`. */
@@ -40,12 +50,18 @@ export async function createBackup(
 ): Promise<Created> {
   const startMs = performance.now();
   const previous = await newestIntact(repository, options.note);
+  const isOlder = previous !== null && previous.objects.chunks === undefined;
+  if (isOlder) options.note("an older release made the last backup, so this one is a full one");
+  const recheck = options.isFull || isOlder ? new Recheck() : null;
+  // This marks damaged packs, so that their blobs are stored again.
+  const faults = options.isFull ? (await verify(repository, options.progress)).faults : [];
+  for (const fault of faults) options.note(`warning: ${fault}`);
   const blobs = await repository.openBlobs();
   for (const path of blobs.damaged)
     options.note(`${path} is damaged, but not needed: a prune removes it`);
   let manifest: Manifest;
   try {
-    manifest = await save(source, { repository, blobs, previous }, options);
+    manifest = await save(source, { repository, blobs, previous, recheck }, options);
     await blobs.flush();
   } catch (error) {
     await blobs.abandon();
@@ -55,18 +71,22 @@ export async function createBackup(
   await source.askAll("POST /backup/done", {
     body: { ageMs: Math.round(performance.now() - startMs) },
   });
-  return { number, manifest, writtenBytes: blobs.writtenBytes + bytes };
+  const warning = recheck?.warning();
+  if (warning) options.note(warning);
+  const checked = recheck && { wrongPieces: recheck.wrongCount, damagedFiles: faults.length };
+  return { number, manifest, writtenBytes: blobs.writtenBytes + bytes, checked };
 }
 
 type Into = {
   readonly repository: Repository;
   readonly blobs: Blobs;
   readonly previous: Manifest | null;
+  readonly recheck: Recheck | null;
 };
 
 async function save(
   source: Source,
-  { repository, blobs, previous }: Into,
+  { repository, blobs, previous, recheck }: Into,
   { skipped, allowsSameCluster, progress, note }: CreateOptions,
 ): Promise<Manifest> {
   const [{ keys, target }, cluster, time] = [
@@ -112,17 +132,24 @@ async function save(
     secretIn(before, rows.secretId) ?? secretIn(await secretsOf(source), rows.secretId);
   if (secret === null && (rows.secretId !== null || rows.buckets > 0))
     throw new EngineError("UNAVAILABLE", "no node that has the cluster secret answers");
-  const pieces = piecesOf(keys, cluster, rows.chunks);
-  const list = await saveChunks(source, blobs, pieces, progress("objects", rows.chunks.bytes));
+  const lists = await saveChunks(rows.chunks, {
+    blobs,
+    keys,
+    previous,
+    recheck,
+    advance: progress("objects", rows.chunks.bytes),
+    read: (spans, length) => readSpans(source, spans, length),
+  });
   const volumes = await saveVolumes(blobs, {
     previous: previous?.cluster === cluster ? previous.volumes : [],
+    recheck,
     progress,
     note,
   });
   // Last, so that it has every entry that a saved key or object can refer to.
   const log = await saveLog(
     source,
-    { blobs, keys },
+    { blobs, keys, isFull: recheck !== null },
     { origin, key, seed, isSigned: rows.hasLog },
     progress("log"),
   );
@@ -130,11 +157,23 @@ async function save(
     buckets: rows.buckets,
     count: rows.objectCount,
     bytes: rows.chunks.bytes,
-    list,
+    ...lists,
   };
   const witnessPolicy = before.find((each) => each.witnessPolicy)?.witnessPolicy;
-  const settings = { config, ...(witnessPolicy && { witnessPolicy }) };
+  const differing = differingSettings(
+    config,
+    before.map((each) => each.config),
+  );
+  const settings = { config, differing, ...(witnessPolicy && { witnessPolicy }) };
   return { time, cluster, ...settings, secret, store: rows.store, objects, log, volumes, skipped };
+}
+
+function readSpans(source: Source, spans: readonly Span[], length: number): Promise<Uint8Array> {
+  const texts = spans.map(({ id, size, from, to }) => `${id}:${size}:${from}:${to}`);
+  const asked = { body: { spans: texts } };
+  return source.onAny((node) =>
+    bytesFrom(node, streamNode(node, "POST /backup/chunks", source.timeoutMs, asked), length),
+  );
 }
 
 /** Those that have the log's key come first, since the primary's settings have the most. */

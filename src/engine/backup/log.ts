@@ -9,6 +9,7 @@ import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { HASH_BYTES } from "../base/ids.ts";
 import { inOrder } from "../base/in-order.ts";
+import { invariant } from "../base/invariant.ts";
 import { logAddresses } from "../client/cluster.ts";
 import { newestSource } from "../client/log-head.ts";
 import { ProvenTiles } from "../client/proven-tiles.ts";
@@ -17,12 +18,12 @@ import { BUNDLE_COUNT, joinBundles } from "../log/format/entry.ts";
 import { renewalOps } from "../log/format/hash-index.ts";
 import { eraseOps } from "../log/format/hash-renewal.ts";
 import { verifyCheckpoint } from "../log/format/log-key.ts";
-import { EMPTY_EDGE, edgeRoot, leafHashes } from "../log/format/merkle.ts";
+import { type Edge, edgeRoot, leafHashes } from "../log/format/merkle.ts";
 import { parseVkey, type Vkey, vkeyOf } from "../log/format/note.ts";
 import { LogReader } from "../log/format/reader.ts";
 import { TILE_WIDTH } from "../log/format/tile.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
-import { putEdge, rows } from "../log/merge/records.ts";
+import { putEdge, readEdge, rows } from "../log/merge/records.ts";
 import type { Disk } from "../node/disk/disk.ts";
 import { withoutCosignatures } from "../node/folder/rewind-log.ts";
 import { registerRecord } from "../paxos/services/register.ts";
@@ -49,7 +50,7 @@ export const vkeyIn = ({ origin, key }: LogKeys): Vkey =>
 /** `isSigned`: the store has a checkpoint, so the frontends must have one too. */
 export async function saveLog(
   { cluster, timeoutMs }: Source,
-  { blobs, keys }: { readonly blobs: Blobs; readonly keys: Keys },
+  { blobs, keys, isFull }: { readonly blobs: Blobs; readonly keys: Keys; readonly isFull: boolean },
   { isSigned, ...log }: LogKeys & { readonly isSigned: boolean },
   advance: Advance,
 ): Promise<SavedLog> {
@@ -71,7 +72,7 @@ export async function saveLog(
     }
   }
   const read = async ({ n, id }: { n: number; id: BlobId | null }) => {
-    if (id !== null && blobs.has(id)) return { id, data: null };
+    if (id !== null && !isFull && blobs.has(id)) return { id, data: null };
     const data = await tiles.file("entries", n);
     return { id: id ?? keys.idOf(data), data };
   };
@@ -88,7 +89,10 @@ export async function saveLog(
 
 export type LogCopy = { readonly disk: Disk; readonly merge: MergeConfig };
 
-/** Writes the log to every node, the primary first. Returns the store's rows for it. */
+/**
+ * Writes the log to every node, and returns the store's rows for it. The first copy is the primary's.
+ * It is written last, so an interrupted restore goes on from the size that the primary has.
+ */
 export async function restoreLog(
   blobs: Blobs,
   { log: saved, time }: Manifest,
@@ -96,12 +100,18 @@ export async function restoreLog(
   advance: Advance,
 ): Promise<Op[]> {
   if (saved.checkpoint === null) return [];
-  const [{ disk, merge }] = copies as [LogCopy];
+  const [first] = copies;
+  invariant(first !== undefined, "a cluster has a primary");
+  const { disk, merge } = first;
   const { log, epoch, primary } = merge;
   const write = async (batch: readonly Op[]): Promise<void> => {
-    for (const copy of copies) await copy.disk.write({ db: "log", batch });
+    for (const copy of copies.toReversed()) await copy.disk.write({ db: "log", batch });
   };
-  let edge = EMPTY_EDGE;
+  const storedEdge = (): Edge => {
+    using snap = disk.snapshot();
+    return readEdge(snap, log);
+  };
+  let edge = storedEdge();
   const append = (bundles: readonly Uint8Array[]): Op[] => {
     using snap = disk.snapshot();
     const [entries, { size }] = [joinBundles(bundles), edge];
@@ -112,10 +122,12 @@ export async function restoreLog(
       ...orderOps(snap, log, size, hashes),
       ...entryOps(snap, log, size, entries),
       ...tiles.ops,
+      putEdge(log, edge),
     ];
   };
   const held: Uint8Array[] = [];
-  for await (const bundle of blobs.read(readList(blobs, saved.list))) {
+  const ids = readList(blobs, saved.list, Math.ceil(edge.size / BUNDLE_COUNT));
+  for await (const bundle of blobs.read(ids)) {
     advance(bundle.length);
     const isEnough =
       held.push(bundle) === BATCH_BUNDLES ||

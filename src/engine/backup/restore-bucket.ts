@@ -1,6 +1,7 @@
 /**
  * Restores a saved bucket into a running cluster, as a new one, through its S3 port. Every version is
- * written again, oldest first and in the same parts. The bucket stays private until it is complete.
+ * written again, oldest first and in the same parts. The bucket stays private until it is complete,
+ * and until then it has a tag by which the same command finds it and goes on.
  */
 
 import { EngineError } from "../base/errors.ts";
@@ -30,8 +31,14 @@ import {
 import { sealedSizeOf } from "../s3/metadata/segments.ts";
 import { endOf } from "../store/keys.ts";
 import { AnyGateway } from "./any-gateway.ts";
-import { type BucketCopy, createLike, finishLike } from "./bucket-settings.ts";
-import { piecesOf, readPieces } from "./chunks.ts";
+import {
+  type BucketCopy,
+  createLike,
+  enableLock,
+  finishLike,
+  setVersioning,
+} from "./bucket-settings.ts";
+import { readPieces } from "./pieces.ts";
 import type { Advance } from "./progress.ts";
 import type { OpenBackup } from "./repository/repository.ts";
 import type { Destination } from "./restore-volume.ts";
@@ -39,6 +46,12 @@ import { openSavedBucket, type SavedBucket } from "./saved-bucket.ts";
 
 const UPLOADS_MAX = 8;
 const NAMED_MAX = 5;
+/**
+ * A version gets the ID "null" only while its bucket's versioning is not enabled. So the versions of
+ * all keys are written in three passes: those before a key's null version, that one, and those after it.
+ */
+const PASSES = ["before", "null", "after"] as const;
+type Pass = (typeof PASSES)[number];
 
 /** Returns the number of versions. Throws S3_CONFLICT if the bucket exists, and DIFFERENCES if some cannot be restored. */
 export async function restoreBucket(
@@ -55,26 +68,25 @@ export async function restoreBucket(
     gateway: new AnyGateway(cluster, timeoutMs),
     keepsAccess: into.name === name,
   };
-  await createLike(saved, copy);
+  const id = Bun.SHA256.hash(JSON.stringify([backup.manifest, name]), "hex");
+  const isResumed = await createLike(saved, copy, id);
+  if (isResumed) note(`going on with the unfinished restore of ${into.name}`);
   const advance = progress("objects");
-  const writer = new VersionWriter(backup, saved, copy, advance);
-  let isLocking = false;
+  const writer = new VersionWriter(backup, saved, { ...copy, isResumed }, advance);
   try {
-    await inLanes(keysOf(saved), UPLOADS_MAX, (key) => writer.writeKey(key));
+    for (const pass of saved.bucket.versioning === "" ? (["null"] as const) : PASSES)
+      await inLanes(keysOf(saved), UPLOADS_MAX, (key) => writer.writeKey(key, pass));
     // Only now, so that a restore which fails while it copies can still be deleted.
-    isLocking = saved.bucket.lock !== null;
-    if (isLocking)
+    if (saved.bucket.lock !== null) {
+      await enableLock(copy);
       await inLanes(keysOf(saved), UPLOADS_MAX, (key) => {
         advance(0);
         return lockKey(saved, copy, key);
       });
+    }
     await finishLike(saved, copy);
   } catch (error) {
-    note(
-      isLocking
-        ? `the bucket ${into.name} has its objects, but not all of its locks and settings: try again under another name, with --as`
-        : `the bucket ${into.name} is incomplete: delete it before you try again`,
-    );
+    note(`the bucket ${into.name} is incomplete: run the same command again to go on`);
     throw error;
   }
   if (!copy.keepsAccess)
@@ -106,15 +118,16 @@ function* keysOf({ read, bucket }: SavedBucket): Generator<string> {
   }
 }
 
-/** The IDs of a key's versions, newest first, and how many delete markers it has. They come first in a listing of its prefix. */
+/** The IDs and ETags of a key's versions, newest first, and how many delete markers it has. They come first in a listing of its prefix. */
 async function versionsOf(client: S3Client, bucket: string, key: string) {
-  const found = { ids: [] as string[], markerCount: 0 };
+  const found = { ids: [] as string[], etags: [] as string[], markerCount: 0 };
   for (let from = {}; ; ) {
     const query = { versions: "", prefix: key, "encoding-type": "url", ...from };
     const page = await client.xml({ method: "GET", path: bucket, query }, "ListVersionsResult");
     const isOwn = (text: string | null): boolean => decode(text ?? "") === key;
     const own = (kind: string) => page.all(kind).filter((each) => isOwn(each.text("Key")));
     found.ids.push(...own("Version").map((each) => each.required("VersionId")));
+    found.etags.push(...own("Version").map((each) => each.required("ETag").replaceAll('"', "")));
     found.markerCount += own("DeleteMarker").length;
     if (page.text("IsTruncated") !== "true" || !isOwn(page.text("NextKeyMarker"))) return found;
     from = { "key-marker": key, "version-id-marker": page.required("NextVersionIdMarker") };
@@ -175,35 +188,75 @@ class VersionWriter {
   readonly leftOut = { count: 0, keys: [] as string[] };
   private readonly backup: OpenBackup;
   private readonly saved: SavedBucket;
-  private readonly copy: BucketCopy;
+  private readonly copy: BucketCopy & { readonly isResumed: boolean };
   private readonly advance: Advance;
+  private readonly entered = new Map<Pass, Promise<unknown>>();
 
-  constructor(backup: OpenBackup, saved: SavedBucket, copy: BucketCopy, advance: Advance) {
+  constructor(
+    backup: OpenBackup,
+    saved: SavedBucket,
+    copy: VersionWriter["copy"],
+    advance: Advance,
+  ) {
     this.backup = backup;
     this.saved = saved;
     this.copy = copy;
     this.advance = advance;
   }
 
-  async writeKey(key: string): Promise<void> {
-    const { gateway, name } = this.copy;
-    let writtenCount = 0;
+  async writeKey(key: string, pass: Pass): Promise<void> {
+    const { gateway, name, isResumed } = this.copy;
+    /** How many versions the new bucket has of this key, and must have before the next one. */
+    let foundCount: number | null = isResumed ? null : 0;
+    let index = 0;
+    let reached: Pass = "before";
     for (const version of savedVersions(this.saved, key)) {
       this.advance(0);
+      if (version.isNull) reached = "null";
+      else if (reached === "null") reached = "after";
       if (version.encryption?.isCustomer === true) {
-        if (++this.leftOut.count <= NAMED_MAX) this.leftOut.keys.push(JSON.stringify(key));
-      } else {
-        await this.backup.blobs.outlastingStalls((wasStalled) =>
-          gateway.run(async (client, isRepeat) => {
-            const found = isRepeat || wasStalled ? await versionsOf(client, name, key) : null;
-            if (found === null || found.ids.length + found.markerCount <= writtenCount)
-              await this.write(client, `${name}/${key}`, version);
-          }),
-        );
-        writtenCount++;
-        this.count++;
+        if (reached === pass && ++this.leftOut.count <= NAMED_MAX)
+          this.leftOut.keys.push(JSON.stringify(key));
+        continue;
       }
+      const at = index++;
+      if (reached !== pass) continue;
+      await this.backup.blobs.outlastingStalls((wasStalled) =>
+        gateway.run(async (client, isRepeat) => {
+          if (isRepeat || wasStalled || foundCount === null)
+            foundCount = await this.restoredCount(client, key);
+          if (foundCount > at) return;
+          await this.enter(pass);
+          await this.write(client, `${name}/${key}`, version);
+        }),
+      );
+      this.count++;
     }
+  }
+
+  /** Sets the versioning that a pass needs, at its first write. */
+  private enter(pass: Pass): Promise<unknown> | undefined {
+    if (this.saved.bucket.versioning === "") return undefined;
+    return this.entered.getOrInsertComputed(pass, () =>
+      setVersioning(this.copy, pass === "null" ? "Suspended" : "Enabled"),
+    );
+  }
+
+  /** Throws S3_CONFLICT unless the key's versions are the oldest of the saved ones. */
+  private async restoredCount(client: S3Client, key: string): Promise<number> {
+    const { etags, markerCount } = await versionsOf(client, this.copy.name, key);
+    const count = etags.length + markerCount;
+    const expected = savedVersions(this.saved, key)
+      .filter(({ encryption }) => encryption?.isCustomer !== true)
+      .take(count)
+      .map(({ isMarker, etag }) => (isMarker ? null : etag))
+      .toArray();
+    const savedEtags = expected.filter((etag) => etag !== null).reverse();
+    if (expected.length === count && Bun.deepEquals(savedEtags, etags)) return count;
+    throw new EngineError(
+      "S3_CONFLICT",
+      `another client changed ${JSON.stringify(key)} during the restore: delete the bucket, or name another with --as`,
+    );
   }
 
   private async write(client: S3Client, path: string, version: ObjectVersion): Promise<void> {
@@ -277,7 +330,7 @@ class VersionWriter {
     { chunk: id, size }: Pick<Part, "chunk" | "size">,
   ): S3Stream {
     const { saved, advance } = this;
-    const { blobs, keys, manifest } = this.backup;
+    const { blobs } = this.backup;
     const dataKey =
       version.encryption &&
       saved.keyring?.open("data", DATA_KEY_CONTEXT, version.encryption.sealedKey);
@@ -291,9 +344,7 @@ class VersionWriter {
       if (inline !== null) yield dataKey ? openInline(dataKey, inline) : inline;
       if (id === null) return;
       const decryptor = dataKey && new Decryptor(dataKey, [{ id, size, from: 0, to: size }]);
-      const pieces = piecesOf(keys, manifest.cluster, [
-        { id, size: dataKey ? sealedSizeOf(size) : size },
-      ]);
+      const pieces = saved.piecesOf({ id, size: dataKey ? sealedSizeOf(size) : size });
       for await (const { data } of readPieces(blobs, pieces, 1)) {
         advance(data.length);
         yield decryptor ? decryptor.open(data) : data;

@@ -3,15 +3,19 @@
  * folder of their own and moved into place when they are complete. The nodes have new identities and a
  * new cluster ID, so no node of the old cluster can talk to them.
  */
+
 import { lstat, mkdir, readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { utf8 } from "../base/bytes.ts";
+import type { ErrorCode } from "../base/errors.ts";
 import { EngineError } from "../base/errors.ts";
+import { invariant } from "../base/invariant.ts";
 import { sizeText } from "../base/text.ts";
 import { SECRET_FILE } from "../node/config/cluster-secret.ts";
-import { LOG_KEY_FILE, loadNode, type NodeConfig } from "../node/config/config.ts";
+import { CONFIG_FILE, LOG_KEY_FILE, loadNode, type NodeConfig } from "../node/config/config.ts";
 import { createSeedFile } from "../node/config/identity-file.ts";
 import { POLICY_FILE } from "../node/config/witness-config.ts";
+import type { Disk } from "../node/disk/disk.ts";
 import { openDisk } from "../node/disk/disk.ts";
 import { SYSTEM_NAMES } from "../node/folder/backup.ts";
 import {
@@ -23,23 +27,33 @@ import {
 import { afterRestore } from "../node/folder/recover.ts";
 import { lockFile } from "../node/os/lock.ts";
 import { makeDurableFolder } from "../node/os/make-folder.ts";
+import { CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
 import { replaceFile } from "../node/os/replace-file.ts";
 import { fileError } from "../node/os/write-file.ts";
 import { reserveOf } from "../s3/chunks/chunks.ts";
 import { homesAmong } from "../s3/chunks/placement.ts";
-import { chunkRow, keyParts, prefixes } from "../s3/metadata/schema.ts";
+import { after } from "../s3/metadata/rows.ts";
+import { chunkRow, keyParts, prefixes, rowKeys } from "../s3/metadata/schema.ts";
+import { endOf } from "../store/keys.ts";
 import { isMissing, isNoSpace, spaceOf, syncFolder } from "../store/os/file-system.ts";
 import { restoreChunks } from "./chunk-files.ts";
-import { ChunkList, piecesOf } from "./chunks.ts";
+import { hasPrefix } from "./chunk-list.ts";
 import { restoreLog } from "./log.ts";
+import type { VolumePosition } from "./merged-layers.ts";
+import { type Piece, pieceFinder } from "./pieces.ts";
 import { runPrivately } from "./private-run.ts";
 import type { Progress } from "./progress.ts";
+import type { Manifest } from "./repository/manifest.ts";
 import type { OpenBackup } from "./repository/repository.ts";
+import { RestoreJournal } from "./restore-journal.ts";
 import { restoreVolume } from "./restore-volume.ts";
-import { hasPrefix, type Put, readRows } from "./rows.ts";
+import { type Put, readRows } from "./rows.ts";
+import type { CarriedSettings } from "./settings.ts";
 import { carriedSettings } from "./settings.ts";
 
 const LOCK_FILE = "lock.restore";
+const JOURNAL_FILE = "journal";
+const CHUNK_ROWS_AT_ONCE = 4_096;
 export const OLD_CONFIG_FILE = "old-config.toml";
 /** Rows about the old members and their disks. The log's and the volumes' are made anew. */
 const LEFT_BEHIND = [
@@ -50,6 +64,9 @@ const LEFT_BEHIND = [
   prefixes.gcHold,
 ];
 
+/** After these the same command cannot succeed, or what it wrote cannot be trusted. */
+const FINAL: readonly ErrorCode[] = ["BACKUP_DAMAGED", "STORE_SYNC_FAILED", "STORE_CORRUPT"];
+
 export type RestoreOptions = {
   readonly dir: string;
   readonly nodeCount: number;
@@ -58,6 +75,17 @@ export type RestoreOptions = {
   readonly progress: Progress;
   note(text: string): void;
 };
+
+type Journal = RestoreJournal<{
+  /** The nodes' directories exist. `configs` are their settings, which a private run replaces for a while. */
+  created: Pick<Cluster, "vkey" | "nodes"> & { readonly configs: readonly string[] };
+  /** The pages of rows and the pieces of chunks that every node has. */
+  pages: number;
+  pieces: number;
+  /** The cluster's first version, once all but the volumes is written. */
+  version: number;
+  [volume: `volume ${string}`]: VolumePosition;
+}>;
 
 export type Restored = Pick<Cluster, "nodes" | "vkey"> & { readonly version: number };
 
@@ -88,10 +116,17 @@ export async function restoreCluster(
   });
   const built = async (): Promise<string[]> =>
     (await readdir(work)).filter((name) => name !== LOCK_FILE);
+  const { nodeCount, hosts, note } = options;
+  const what = { manifest: backup.manifest, work, nodeCount, hosts };
+  const journal: Journal = await RestoreJournal.open(join(work, JOURNAL_FILE), what);
+  let isKept = false;
   try {
     await mustBeFree(dir);
-    for (const name of await built()) await rm(join(work, name), { recursive: true });
-    const restored = await build(backup, work, options);
+    if (journal.isEmpty)
+      for (const name of await built()) await rm(join(work, name), { recursive: true });
+    else note(`going on with the unfinished restore of backup ${backup.number}`);
+    const restored = await build(backup, { work, journal }, options);
+    await journal.withdraw();
     const isLast = (name: string): number => Number(name === CLUSTER_FILE);
     for (const name of (await built()).sort((a, b) => isLast(a) - isLast(b)))
       await rename(join(work, name), join(dir, name));
@@ -100,82 +135,114 @@ export async function restoreCluster(
       nodes: restored.nodes.map((node) => ({ ...node, dir: join(dir, node.id) })),
     };
   } catch (cause) {
-    throw isNoSpace(cause)
+    const error = isNoSpace(cause)
       ? new EngineError("STORE_FULL", `${dir}: the disk is full`, { cause })
       : cause;
+    isKept = !journal.isEmpty && !(error instanceof EngineError && FINAL.includes(error.code));
+    if (isKept) note(`run the same command again to go on, or delete ${work}`);
+    throw error;
   } finally {
-    await rm(work, { recursive: true, force: true });
+    if (!isKept) await rm(work, { recursive: true, force: true });
     await syncFolder(dir);
   }
 }
 
-async function build(backup: OpenBackup, work: string, options: RestoreOptions): Promise<Restored> {
+type Building = { readonly work: string; readonly journal: Journal };
+
+async function build(
+  backup: OpenBackup,
+  building: Building,
+  options: RestoreOptions,
+): Promise<Restored> {
   const { manifest } = backup;
-  const { nodeCount, hosts, note } = options;
-  const { knobs, settings, notes } = carriedSettings(manifest, nodeCount);
-  const [first, logSeed] = [join(work, "a"), Uint8Array.fromHex(manifest.log.seed)];
+  const { work, journal } = building;
+  const carried = carriedSettings(manifest, options.nodeCount);
+  const step = journal.step("created");
+  const created = step.position ?? (await createNodes(manifest, carried, { ...options, work }));
+  if (step.position === undefined) await step.save(created);
+  else
+    for (const [at, { dir }] of created.nodes.entries())
+      await replaceFile(join(dir, CONFIG_FILE), created.configs[at] ?? "", 0o600);
+  const nodes = await Promise.all(created.nodes.map(({ dir }) => loadNode(dir)));
+  const version =
+    journal.step("version").position ?? (await fillDisks(backup, nodes, building, options));
+  const [first] = nodes;
+  invariant(first !== undefined, "a cluster has a node");
+  const { vkey } = created;
+  const { origin } = manifest.log;
+  const cluster = { dir: work, id: first.clusterId, origin, vkey, nodes: created.nodes };
+  if (manifest.volumes.length > 0) await fillVolumes(backup, cluster, journal, options);
+  for (const text of carried.notes) options.note(text);
+  for (const name of manifest.skipped)
+    options.note(`the volume ${name} was left out of this backup`);
+  return { ...cluster, version };
+}
+
+async function createNodes(
+  manifest: Manifest,
+  { knobs, settings }: CarriedSettings,
+  { work, nodeCount, hosts }: RestoreOptions & { readonly work: string },
+) {
+  const first = join(work, "a");
+  const logSeed = Uint8Array.fromHex(manifest.log.seed);
   await mkdir(first, { mode: 0o700 });
   createSeedFile(join(first, LOG_KEY_FILE), logSeed);
   if (manifest.secret !== null)
     createSeedFile(join(first, SECRET_FILE), Uint8Array.fromHex(manifest.secret));
   const { origin } = manifest.log;
-  const cluster = await createCluster(work, {
-    nodeCount,
-    knobs,
-    settings,
-    origin,
-    ...(hosts && { hosts }),
-  });
+  const draft = { nodeCount, knobs, settings, origin, ...(hosts && { hosts }) };
+  const { nodes, vkey } = await createCluster(work, draft);
   if (knobs["failover"] === "auto")
-    for (const { dir } of cluster.nodes.slice(1)) createSeedFile(join(dir, LOG_KEY_FILE), logSeed);
+    for (const { dir } of nodes.slice(1)) createSeedFile(join(dir, LOG_KEY_FILE), logSeed);
   if (manifest.witnessPolicy !== undefined)
-    for (const { dir } of cluster.nodes)
+    for (const { dir } of nodes)
       await replaceFile(
         join(dir, POLICY_FILE),
         Uint8Array.fromBase64(manifest.witnessPolicy),
         0o644,
       );
   await replaceFile(join(work, OLD_CONFIG_FILE), manifest.config, 0o600);
-  const nodes = await Promise.all(cluster.nodes.map(({ dir }) => loadNode(dir)));
-  const version = await fillDisks(backup, { work, nodes }, options);
-  if (manifest.volumes.length > 0) await fillVolumes(backup, cluster, options);
-  for (const text of notes) note(text);
-  for (const name of manifest.skipped) note(`the volume ${name} was left out of this backup`);
-  return { ...cluster, version };
+  const configs = nodes.map(({ dir }) => readText(join(dir, CONFIG_FILE), CONFIG_LIMIT));
+  return { nodes, vkey, configs: await Promise.all(configs) };
 }
 
 /** Writes the store, the objects and the log. Returns the cluster's first version. */
 async function fillDisks(
-  { blobs, keys, manifest }: OpenBackup,
-  { work, nodes }: { readonly work: string; readonly nodes: readonly NodeConfig[] },
+  { blobs, manifest }: OpenBackup,
+  nodes: readonly NodeConfig[],
+  { work, journal }: Building,
   { progress, note }: RestoreOptions,
 ): Promise<number> {
   await using closers = new AsyncDisposableStack();
   const opened = [];
   for (const node of nodes)
     opened.push({ ...node, disk: closers.adopt(await openDisk(node.dir), (disk) => disk.close()) });
-  const [names, chunks] = [nodes.map(({ self }) => self.name), new ChunkList()];
+  const [primary] = opened;
+  invariant(primary !== undefined, "a cluster has a node");
+  const names = nodes.map(({ self }) => self.name);
   const placed = (row: Put): Put => {
     if (!hasPrefix(row.key, prefixes.chunk)) return row;
-    const [id, { size }] = [keyParts.chunk(row.key), chunkRow.decode(row.value)];
-    chunks.add(id, size);
-    return { ...row, value: chunkRow.encode({ size, holders: homesAmong(names, id) }) };
+    const holders = homesAmong(names, keyParts.chunk(row.key));
+    return { ...row, value: chunkRow.encode({ size: chunkRow.decode(row.value).size, holders }) };
   };
-  for await (const rows of readRows(
-    blobs,
-    manifest,
-    progress("keys and metadata", manifest.store.bytes),
-  )) {
+  const pages = journal.step("pages");
+  const advance = progress("keys and metadata", manifest.store.bytes);
+  for await (const { rows, next } of readRows(blobs, manifest, advance, pages.position)) {
     const batch = rows
       .filter(({ key }) => !LEFT_BEHIND.some((prefix) => hasPrefix(key, prefix)))
       .map(placed);
+    if (batch.length === 0) continue;
     for (const { disk } of opened) await disk.write({ db: "replicated", batch });
+    await pages.save(next);
   }
   const homes = new Map(opened.map((node) => [node.self.name, node]));
-  const pieces = piecesOf(keys, manifest.cluster, chunks);
-  await restoreChunks(blobs, pieces, { root: work, homes }, progress("objects", chunks.bytes));
+  await restoreChunks(
+    blobs,
+    piecesIn(primary.disk, pieceFinder(blobs, manifest)),
+    { root: work, homes, step: journal.step("pieces") },
+    progress("objects", manifest.objects.bytes),
+  );
   const logRows = await restoreLog(blobs, manifest, opened, progress("log"));
-  const [primary] = opened as [(typeof opened)[number]];
   const leap = () => {
     using snap = primary.disk.snapshot();
     return afterRestore(primary, snap, logRows);
@@ -185,13 +252,41 @@ async function fillDisks(
     note(
       `the new version numbers cannot be taken from this machine's clock (${new Date().toISOString()}), so another restore of this backup would reuse them`,
     );
+  // This write cannot be repeated, so there is no going on from the middle of it.
+  await journal.withdraw();
   for (const { disk } of opened) await disk.write({ db: "replicated", batch });
+  await journal.step("version").save(version);
   return version;
+}
+
+/** The pieces of the chunks that the restored store names. */
+async function* piecesIn(
+  disk: Disk,
+  piecesOf: ReturnType<typeof pieceFinder>,
+): AsyncGenerator<Piece> {
+  const chunksFrom = (from: Uint8Array) => {
+    using snap = disk.snapshot();
+    const rows = snap.range("replicated", from, endOf(prefixes.chunk), {
+      limit: CHUNK_ROWS_AT_ONCE,
+    });
+    return Array.from(rows, ([key, value]) => ({
+      id: keyParts.chunk(key),
+      size: chunkRow.decode(value).size,
+    }));
+  };
+  for (let from: Uint8Array = prefixes.chunk; ; ) {
+    const chunks = chunksFrom(from);
+    for (const chunk of chunks) yield* await piecesOf(chunk);
+    const last = chunks.at(-1);
+    if (last === undefined) return;
+    from = after(rowKeys.chunk(last.id));
+  }
 }
 
 async function fillVolumes(
   { blobs, manifest }: OpenBackup,
   cluster: Cluster,
+  journal: Journal,
   options: RestoreOptions,
 ): Promise<void> {
   const space = spaceOf(cluster.dir);
@@ -205,7 +300,12 @@ async function fillVolumes(
   }, reserveOf(space));
   await runPrivately(cluster, async (running) => {
     for (const volume of manifest.volumes)
-      await restoreVolume(blobs, volume, { ...options, cluster: running });
+      await restoreVolume(
+        blobs,
+        volume,
+        { ...options, cluster: running },
+        journal.step(`volume ${volume.name}`),
+      );
   }).catch((cause: unknown) => {
     if (
       !(cause instanceof EngineError) ||

@@ -1,26 +1,30 @@
 /**
- * Restores a saved volume into a running cluster, as a new one. Its layers are merged a window at a
- * time, so each block is written once, and blocks of zeros not at all.
+ * Restores a saved volume into a running cluster, as a new one. Each block is written once,
+ * and blocks of zeros not at all.
  */
 
-import { equalBytes, letGo } from "../base/bytes.ts";
+import { rm } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { letGo } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { inLanes } from "../base/in-order.ts";
+import { inOrder } from "../base/in-order.ts";
 import { askInTurn } from "../client/ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "../client/cluster.ts";
 import { VolumeClient } from "../client/volume.ts";
 import { streamNode } from "../node/http/ask-node.ts";
+import { makeDurableFolder } from "../node/os/make-folder.ts";
+import { stateFolder } from "../node/up/running-clusters.ts";
 import { defaultQuorum } from "../volume/map.ts";
-import { BLOCK_BYTES } from "../wire/volume-messages.ts";
-import { decodeExtents, type Extent, WINDOW_BYTES } from "./extents.ts";
+import { dataOf, type Placed, START, type VolumePosition } from "./merged-layers.ts";
 import type { Progress } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
-import { type BlobList, readList } from "./repository/lists.ts";
 import type { SavedVolume } from "./repository/manifest.ts";
+import { RestoreJournal, type Step } from "./restore-journal.ts";
 import { PASSING } from "./source.ts";
 
 const WRITES_MAX = 8;
-const ZEROS = new Uint8Array(BLOCK_BYTES);
+/** The progress is saved after this many writes. */
+const SAVE_WRITES = 256;
 
 export type Destination = {
   readonly cluster: ClientCluster;
@@ -29,14 +33,83 @@ export type Destination = {
   note(text: string): void;
 };
 
-/** Throws VOLUME_EXISTS. If it fails later, it deletes the new volume. */
+type Into = Destination & { readonly reuseName?: boolean };
+
+/** For a cluster that no client can reach, so that a volume of this name is the restore's own. */
 export async function restoreVolume(
   blobs: Blobs,
   saved: SavedVolume,
-  into: Destination & { readonly reuseName?: boolean },
+  into: Into,
+  step: Step<VolumePosition>,
 ): Promise<void> {
-  const { name, sizeBytes, answer, exclusive } = saved;
   const client = new VolumeClient(into.cluster, into.timeoutMs);
+  if (!(await client.list()).some(({ name }) => name === saved.name))
+    await create(client, saved, into);
+  await fill(blobs, saved, into, step);
+  if (saved.exclusive)
+    await client.ask("POST /volumes/:name/set", { name: saved.name, body: { exclusive: true } });
+}
+
+/**
+ * For a cluster in use. A restore that stops leaves the volume, with a journal on this machine. The
+ * next run goes on only if nothing has written to the volume since. Otherwise it throws VOLUME_EXISTS.
+ */
+export async function restoreVolumeBeside(
+  blobs: Blobs,
+  saved: SavedVolume,
+  into: Into,
+): Promise<void> {
+  const { name } = saved;
+  const client = new VolumeClient(into.cluster, into.timeoutMs);
+  const { cluster } = await client.ask("GET /status", {});
+  const path = join(stateFolder(), "restores", Bun.SHA256.hash(`${cluster} ${name}`, "hex"));
+  type Entries = { stopped: VolumePosition & { readonly state: string } };
+  const step = (await RestoreJournal.open<Entries>(path, saved)).step("stopped");
+  const stateNow = async (): Promise<string | null> => {
+    const found = (await client.list()).find((each) => each.name === name);
+    if (found === undefined || found.allocatedBytes === null) return null;
+    const stamps = found.mirrors.map(({ prefix }) => prefix);
+    const newest = stamps.sort(new Intl.Collator("en", { numeric: true }).compare).at(-1);
+    return `${found.allocatedBytes} bytes at ${newest}`;
+  };
+  let position: VolumePosition = START;
+  if (step.position !== undefined && step.position.state === (await stateNow())) {
+    position = step.position;
+    into.note(`going on with the unfinished restore of ${name}`);
+  } else await create(client, saved, into);
+  await rm(path, { force: true }).catch(() => {});
+  try {
+    await fill(blobs, saved, into, {
+      position,
+      async save(reached) {
+        position = reached;
+      },
+    });
+    if (saved.exclusive)
+      await client.ask("POST /volumes/:name/set", { name, body: { exclusive: true } });
+  } catch (error) {
+    const keep = async (): Promise<boolean> => {
+      const state = await stateNow();
+      const isDamage = error instanceof EngineError && error.code === "BACKUP_DAMAGED";
+      if (state === null || position.offset === 0 || isDamage) return false;
+      await makeDurableFolder(dirname(path), 0o700);
+      await step.save({ ...position, state });
+      return true;
+    };
+    if (await keep().catch(() => false))
+      into.note(
+        `the volume ${name} is incomplete: run the same command again to go on, or delete it`,
+      );
+    else
+      await client
+        .ask("DELETE /volumes/:name", { name })
+        .catch(() => into.note(`the volume ${name} is incomplete: delete it`));
+    throw error;
+  }
+}
+
+async function create(client: VolumeClient, saved: SavedVolume, into: Into): Promise<void> {
+  const { name, sizeBytes, answer } = saved;
   const { members } = await client.ask("GET /status", {});
   const mirrors = Math.min(saved.mirrors, members.length);
   const isDefault = saved.writeQuorum === defaultQuorum(saved.mirrors);
@@ -48,25 +121,17 @@ export async function restoreVolume(
     into.note(
       `the volume ${name} had ${saved.mirrors} mirrors, and has ${mirrors} in this smaller cluster`,
     );
-  try {
-    await fill(blobs, saved, into);
-    if (exclusive) await client.ask("POST /volumes/:name/set", { name, body: { exclusive } });
-  } catch (error) {
-    await client
-      .ask("DELETE /volumes/:name", { name })
-      .catch(() => into.note(`the volume ${name} is incomplete: delete it`));
-    throw error;
-  }
 }
 
 async function fill(
   blobs: Blobs,
   saved: SavedVolume,
   { cluster, timeoutMs, progress }: Destination,
+  step: Step<VolumePosition>,
 ): Promise<void> {
   const advance = progress(`volume ${saved.name}`);
   let usual: ClientNode | null = null;
-  await inLanes(dataOf(blobs, saved), WRITES_MAX, async ({ offset, data }) => {
+  const write = async ({ offset, data, position }: Placed): Promise<VolumePosition> => {
     const asked = { name: saved.name, query: { offset }, body: data };
     const ask = async (node: ClientNode): Promise<void> => {
       for await (const _ of streamNode(node, "PUT /volumes/:name/data", timeoutMs, asked));
@@ -80,41 +145,14 @@ async function fill(
         ));
     advance(data.length);
     letGo(data);
-  });
-}
-
-/** The blocks that are not zeros, in order. */
-async function* dataOf(blobs: Blobs, { layers }: SavedVolume): AsyncGenerator<Extent> {
-  async function* extentsOf(list: BlobList): AsyncGenerator<Extent> {
-    for await (const blob of blobs.read(readList(blobs, list), list === layers[0]?.list ? 4 : 1)) {
-      yield* decodeExtents(blob);
-      letGo(blob);
-    }
-  }
-  const readers = [];
-  for (const { list } of layers) {
-    const extents = extentsOf(list);
-    readers.push({ extents, next: await extents.next() });
-  }
-  const window = new Uint8Array(WINDOW_BYTES);
-  for (;;) {
-    const first = Math.min(
-      ...readers.map(({ next }) => (next.done ? Number.POSITIVE_INFINITY : next.value.offset)),
-    );
-    if (!Number.isFinite(first)) return;
-    const start = first - (first % WINDOW_BYTES);
-    window.fill(0);
-    for (const reader of readers)
-      for (
-        ;
-        !reader.next.done && reader.next.value.offset < start + WINDOW_BYTES;
-        reader.next = await reader.extents.next()
-      )
-        window.set(reader.next.value.data, reader.next.value.offset - start);
-    for (let [from, to] = [0, 0]; to <= WINDOW_BYTES; to += BLOCK_BYTES) {
-      if (to < WINDOW_BYTES && !equalBytes(window.subarray(to, to + BLOCK_BYTES), ZEROS)) continue;
-      if (to > from) yield { offset: start + from, data: window.slice(from, to) };
-      from = to + BLOCK_BYTES;
-    }
+    return position;
+  };
+  let reached = step.position ?? START;
+  let unsavedCount = 0;
+  try {
+    for await (reached of inOrder(dataOf(blobs, saved, reached), WRITES_MAX, write))
+      if (++unsavedCount % SAVE_WRITES === 0) await step.save(reached);
+  } finally {
+    await step.save(reached);
   }
 }

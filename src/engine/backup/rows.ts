@@ -10,12 +10,12 @@ import type { ClientNode } from "../client/cluster.ts";
 import { streamNode } from "../node/http/ask-node.ts";
 import { parseObject, toldError } from "../node/http/http-answer.ts";
 import { registerRecord } from "../paxos/services/register.ts";
-import { chunkRow, keyParts, prefixes, secretRow } from "../s3/metadata/schema.ts";
+import { keyParts, prefixes, secretRow } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { mapRow } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
-import { ChunkList } from "./chunks.ts";
+import { ChunkList, hasPrefix } from "./chunk-list.ts";
 import type { Advance } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import type { BlobId } from "./repository/keys.ts";
@@ -37,9 +37,6 @@ const VOLUMES = replicatedKeys.volumeMap("");
 const REGISTERS = replicatedKeys.register(new Uint8Array(0));
 /** A longer key is that of a term. */
 const REGISTER = replicatedKeys.register(new Uint8Array(8));
-
-export const hasPrefix = (key: Uint8Array, prefix: Uint8Array): boolean =>
-  prefix.every((byte, at) => key[at] === byte);
 
 /** What the rest of a backup needs to know of the rows. */
 export type SavedRows = {
@@ -72,13 +69,12 @@ export const saveRows = (
     };
     const chunks = new ChunkList();
     const note = ({ key, value }: Put): void => {
-      if (hasPrefix(key, KV)) store.keys++;
-      else if (hasPrefix(key, prefixes.current)) {
+      if (hasPrefix(key, KV)) return void store.keys++;
+      chunks.note(key, value);
+      if (hasPrefix(key, prefixes.current)) {
         found.objectCount++;
         onObject(keyParts.currentKey(key));
-      } else if (hasPrefix(key, prefixes.chunk))
-        chunks.add(keyParts.chunk(key), chunkRow.decode(value).size);
-      else if (hasPrefix(key, prefixes.bucket)) found.buckets++;
+      } else if (hasPrefix(key, prefixes.bucket)) found.buckets++;
       else if (key.length === REGISTER.length && hasPrefix(key, REGISTERS))
         found.hasLog ||= registerRecord.decode(value).head !== null;
       else if (hasPrefix(key, VOLUMES)) found.volumes.push(mapRow.decode(value).map);
@@ -133,22 +129,25 @@ async function* batchesFrom(
   throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin} did not send all its rows`);
 }
 
-/** The saved rows in key order, in batches that suit one commit. */
+/** The saved rows from page `first` on, in key order and in batches that suit one commit. `next` is the page after each. */
 export async function* readRows(
   blobs: Blobs,
   { store }: Manifest,
   advance: Advance,
-): AsyncGenerator<readonly Put[]> {
+  first = 0,
+): AsyncGenerator<{ readonly rows: readonly Put[]; readonly next: number }> {
   const rows: Put[] = [];
   let bytes = 0;
-  for await (const page of blobs.read(readList(blobs, store.list))) {
+  let next = first;
+  for await (const page of blobs.read(readList(blobs, store.list, first))) {
     const batch = decodeBatch(page).batch as readonly Put[];
     for (const row of batch) rows.push(row);
     bytes += page.length;
+    next++;
     advance(batch.reduce((sum, { key, value }) => sum + key.length + value.length, 0));
     if (bytes < BATCH_BYTES && rows.length < BATCH_ROWS) continue;
-    yield rows.splice(0);
+    yield { rows: rows.splice(0), next };
     bytes = 0;
   }
-  yield rows;
+  yield { rows, next };
 }

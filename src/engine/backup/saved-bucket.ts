@@ -2,6 +2,7 @@
  * The metadata of one bucket in a backup. Its rows refer to each other and may be too many for memory,
  * so they are copied to a temporary store.
  */
+
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -10,12 +11,24 @@ import { EngineError } from "../base/errors.ts";
 import type { View } from "../paxos/services/view.ts";
 import { keyringFor } from "../s3/api/data/secret-row.ts";
 import { Keyring } from "../s3/api/keys.ts";
-import { Rows } from "../s3/metadata/rows.ts";
-import { type Bucket, bucketRow, prefixes, rowKeys, secretRow } from "../s3/metadata/schema.ts";
+import { AS_STORED, Rows } from "../s3/metadata/rows.ts";
+import {
+  type Bucket,
+  bucketRow,
+  chunkRow,
+  keyParts,
+  prefixes,
+  rowKeys,
+  secretRow,
+} from "../s3/metadata/schema.ts";
 import { openEnvironmentSync } from "../store/lmdb/store.ts";
+import type { SizedChunk } from "./chunk-list.ts";
+import { hasPrefix } from "./chunk-list.ts";
+import { type Piece, pieceFinder, spansOf } from "./pieces.ts";
 import type { Progress } from "./progress.ts";
+import { ID_BYTES } from "./repository/keys.ts";
 import type { OpenBackup } from "./repository/repository.ts";
-import { hasPrefix, readRows } from "./rows.ts";
+import { readRows } from "./rows.ts";
 
 /** Rows whose keys begin with their bucket's ID, and rows whose keys do not tell their bucket. */
 const BY_BUCKET = [
@@ -31,6 +44,8 @@ export type SavedBucket = AsyncDisposable & {
   readonly bucket: Bucket;
   readonly keyring: Keyring | null;
   read<T>(work: (rows: Rows) => T): T;
+  /** Throws BACKUP_DAMAGED. */
+  piecesOf(chunk: SizedChunk): Piece[];
 };
 
 /** Throws NOT_FOUND. */
@@ -49,7 +64,12 @@ export async function openSavedBucket(
   );
   const own = rowKeys.bucket(name);
   let [bucket, wanted] = [null as Bucket | null, OF_ANY];
-  for await (const rows of readRows(blobs, manifest, progress("metadata", manifest.store.bytes))) {
+  const findPieces = pieceFinder(blobs, manifest);
+  for await (const { rows } of readRows(
+    blobs,
+    manifest,
+    progress("metadata", manifest.store.bytes),
+  )) {
     // The bucket's own row sorts before all that name its ID.
     const row = rows.find(({ key }) => equalBytes(key, own));
     if (row !== undefined) {
@@ -58,6 +78,12 @@ export async function openSavedBucket(
       wanted = [...OF_ANY, ...BY_BUCKET.map((prefix) => concatBytes(prefix, u64be(id)))];
     }
     const batch = rows.filter(({ key }) => wanted.some((prefix) => hasPrefix(key, prefix)));
+    // In this store the row of a chunk holds the IDs of its blobs.
+    for (const { key, value } of rows.filter(({ key }) => hasPrefix(key, prefixes.chunk))) {
+      const pieces = await findPieces({ id: keyParts.chunk(key), ...chunkRow.decode(value) });
+      const ids = pieces.map(({ blob }) => blob).join("");
+      batch.push({ op: "put", key, value: Uint8Array.fromHex(ids) });
+    }
     if (batch.length > 0) await stores.rows.commit(batch);
   }
   if (bucket === null)
@@ -78,6 +104,15 @@ export async function openSavedBucket(
   const secret = manifest.secret === null ? null : Uint8Array.fromHex(manifest.secret);
   const row = read((rows) => rows.get(rowKeys.secret(), secretRow));
   const keyring = row === null ? secret && new Keyring(secret) : keyringFor(row, [secret]);
+  const piecesOf = (chunk: SizedChunk): Piece[] => {
+    const ids = read((rows) => rows.get(rowKeys.chunk(chunk.id), AS_STORED));
+    if (ids === null)
+      throw new EngineError("BACKUP_DAMAGED", `backup ${number} lacks the chunk ${chunk.id}`);
+    return Array.from(spansOf(chunk), (span, at) => ({
+      ...span,
+      blob: ids.subarray(at * ID_BYTES, (at + 1) * ID_BYTES).toHex(),
+    }));
+  };
   const kept = closers.move();
-  return { bucket, keyring, read, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+  return { bucket, keyring, read, piecesOf, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }

@@ -1,6 +1,6 @@
 /**
- * The settings that a restored cluster takes over from the saved `config.toml`. Addresses, members and
- * TLS files belong to the old machines, and so stay behind.
+ * The settings that a restored cluster takes over from the saved `config.toml`. Every setting comes
+ * back unless it belongs to the old machines, and the restore names each one that it leaves out.
  */
 
 import { POLICY_FILE } from "../node/config/witness-config.ts";
@@ -8,8 +8,11 @@ import type { Settings } from "../node/config/write-config.ts";
 import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
 import type { Manifest } from "./repository/manifest.ts";
 
-const SECTIONS = ["sync", "volumes", "s3"];
-const TOKENS = ["adminToken", "readToken", "logToken"];
+/** Who the nodes are, and where. A restored cluster has its own. */
+const IDENTITY = /^(cluster\.|node\.name$|listen\.(peer|admin|log|nbd|s3|etcd)$)/;
+/** These would let a trial reach the old cluster's files, clients or witnesses. */
+const LEFT_OUT =
+  /^(tls\.|publish\.|node\.|listen\.(?!(admin|read|log)Token$)|merge\.(publish|witnessPolicy)$)/;
 
 export type CarriedSettings = {
   /** Those of `[merge]`. */
@@ -19,18 +22,46 @@ export type CarriedSettings = {
   readonly notes: readonly string[];
 };
 
-const plain = (table: Fields): Settings[string] =>
-  Object.fromEntries(
-    Object.entries(table).filter(([key, value]) => /^\w+$/.test(key) && typeof value !== "object"),
-  ) as Settings[string];
+/** By `section.key`, without the identity and the members. */
+function settingsIn(config: string): Map<string, unknown> {
+  const { member: _, ...sections }: Fields = fieldsOf(Bun.TOML.parse(config));
+  const all = Object.entries(sections).flatMap(([section, table]) =>
+    Object.entries(fieldsOf(table)).map(([key, value]) => [`${section}.${key}`, value] as const),
+  );
+  return new Map(all.filter(([name]) => !IDENTITY.test(name)));
+}
+
+/** The settings that another node has, with a value that the saved node does not share. */
+export function differingSettings(saved: string, others: readonly string[]): string[] {
+  const own = settingsIn(saved);
+  const names = others
+    .flatMap((config) => [...settingsIn(config)])
+    .filter(([name, value]) => !Bun.deepEquals(own.get(name), value))
+    .map(([name]) => name);
+  return [...new Set(names)].sort();
+}
 
 export function carriedSettings(
-  { config, witnessPolicy }: Pick<Manifest, "config" | "witnessPolicy">,
+  {
+    config,
+    witnessPolicy,
+    differing = [],
+  }: Pick<Manifest, "config" | "witnessPolicy" | "differing">,
   nodeCount: number,
 ): CarriedSettings {
-  const root = fieldsOf(Bun.TOML.parse(config));
-  const section = (name: string): Fields => fieldsOf(root[name]);
-  const { witnessPolicy: _, ...knobs } = plain(section("merge")) as Record<string, number | string>;
+  const saved = settingsIn(config);
+  const sections: Record<string, Record<string, number | string | boolean>> = {};
+  const leftOut: string[] = [];
+  for (const [name, value] of saved) {
+    const [, section, key] = /^(\w+)\.(\w+)$/.exec(name) ?? [];
+    const isPlain =
+      typeof value === "number" || typeof value === "string" || typeof value === "boolean";
+    if (section === undefined || key === undefined || !isPlain || LEFT_OUT.test(name))
+      leftOut.push(name);
+    else sections[section] = { ...sections[section], [key]: value };
+  }
+  const { merge, ...settings } = sections;
+  const knobs = { ...merge } as Record<string, number | string>;
   const notes: string[] = [];
   for (const [knob, most] of [
     ["backupquorum", nodeCount - 1],
@@ -40,22 +71,18 @@ export function carriedSettings(
       notes.push(`merge.${knob} was ${knobs[knob]}, and is ${most} in this smaller cluster`);
       knobs[knob] = most;
     }
-  if (section("merge")["publish"] !== undefined)
+  if (leftOut.length > 0) notes.push(`these settings are not restored: ${leftOut.join(", ")}`);
+  if (saved.has("merge.publish"))
     notes.push("merge.publish is not restored, so that a trial cannot write to the published log");
-  if (witnessPolicy !== undefined || section("merge")["witnessPolicy"] !== undefined)
+  if (witnessPolicy !== undefined || saved.has("merge.witnessPolicy"))
     notes.push(
       `merge.witnessPolicy is not restored, so that a trial cannot take the witnesses to another history: checkpoints lack their cosignatures until you set it${witnessPolicy === undefined ? "" : `; each node has the policy as ${POLICY_FILE}`}`,
     );
-  if (section("tls")["cert"] !== undefined)
+  if (saved.has("tls.cert"))
     notes.push("the old cluster used TLS and this one does not: set up [tls] before you start it");
-  const tokens = Object.entries(plain(section("listen"))).filter(([key]) => TOKENS.includes(key));
-  const sections = SECTIONS.filter((name) => name in root).map((name) => [
-    name,
-    plain(section(name)),
-  ]);
-  return {
-    knobs,
-    notes,
-    settings: { listen: Object.fromEntries(tokens), ...Object.fromEntries(sections) },
-  };
+  if (differing.length > 0)
+    notes.push(
+      `the settings are those of one node; others had values of their own for ${differing.join(", ")}`,
+    );
+  return { knobs, notes, settings };
 }

@@ -14,7 +14,9 @@ import type { ChangedRanges } from "../volume/layers/transfer.ts";
 import { mayHoldData } from "../volume/stored-map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { type Extent, encodeExtents, WINDOW_BYTES } from "./extents.ts";
+import { differingWindows } from "./merged-layers.ts";
 import type { Advance, Progress } from "./progress.ts";
+import type { Recheck } from "./recheck.ts";
 import type { Blobs } from "./repository/blobs.ts";
 import type { BlobId } from "./repository/keys.ts";
 import { entriesIn, writeList } from "./repository/lists.ts";
@@ -42,6 +44,8 @@ type Layers = SavedVolume["layers"];
 export type VolumeOptions = {
   /** As the previous backup of this cluster has them. */
   readonly previous: readonly SavedVolume[];
+  /** If it is given, each volume is read whole, and compared with what the earlier layers make of it. */
+  readonly recheck: Recheck | null;
   readonly progress: Progress;
   note(text: string): void;
 };
@@ -97,7 +101,7 @@ async function saveVolume(
     const snapshot = taken;
     try {
       const saver = new VolumeSaver(source, blobs, snapshot, options.progress(`volume ${name}`));
-      const layers = await saver.save(before);
+      const layers = await saver.save(before, options.recheck);
       await source
         .onAny((node) =>
           askNode(
@@ -170,9 +174,19 @@ class VolumeSaver {
     this.advance = advance;
   }
 
-  async save(before: SavedVolume | undefined): Promise<Layers> {
-    const changes = before && (await this.changesSince(before));
-    if (!changes) return [await this.layerOf(this.ranges(), 0)];
+  async save(before: SavedVolume | undefined, recheck: Recheck | null): Promise<Layers> {
+    const continued = before && (await this.continued(before));
+    if (continued && recheck === null) return continued;
+    const whole = [await this.layerOf(this.ranges(), 0)];
+    if (continued)
+      for await (const _ of differingWindows(this.blobs, continued, whole))
+        recheck?.foundWrong(`volume ${this.snapshot.names.name}`);
+    return whole;
+  }
+
+  private async continued(before: SavedVolume): Promise<Layers | null> {
+    const changes = await this.changesSince(before);
+    if (changes === null) return null;
     if (changes.length === 0) return before.layers;
     return [...before.layers, await this.layerOf(changes, CHANGES_BLOB_BYTES)];
   }

@@ -5,6 +5,7 @@ const DIR = "client/target/dir-target";
 const BLOBS = "backup/repository/blobs";
 const PRUNE = "backup/repository/prune";
 const REPOSITORY = "backup/repository/repository";
+const CHUNKS = "backup/chunks.test.ts";
 const CUT_BACKUP = ["backup/power-cut.test.ts", "any step of a backup"] as const;
 const CUT_PRUNE = ["backup/power-cut.test.ts", "any step of a prune"] as const;
 const AFTER_KILL = ["backup/power-cut.test.ts", "files of a killed one"] as const;
@@ -85,5 +86,25 @@ export const backupMutants: readonly Mutant[] = [
     name: "backup.manifest-overwritten",
     test: ["backup/s3-target.test.ts", "never overwrites another"],
     edits: [["client/target/s3-target", '{ "if-none-match": "*" }', "{}"]],
+  },
+  {
+    name: "backup.chunk-id-trusted",
+    test: [CHUNKS, "given out again"],
+    edits: [["backup/chunks", "value.evidence === evidence", "true"]],
+  },
+  {
+    name: "backup.data-key-ignored",
+    test: [CHUNKS, "given out again"],
+    edits: [["backup/chunk-list", 'encryption?.sealedKey.toHex() ?? ""', '""']],
+  },
+  {
+    name: "backup.no-evidence-trusted",
+    test: [CHUNKS, "no row vouches for"],
+    edits: [["backup/chunks", "evidence === NO_EVIDENCE", "false"]],
+  },
+  {
+    name: "backup.old-piece-not-compared",
+    test: [CHUNKS, "after format 1"],
+    edits: [["backup/chunks", "equalBytes(next.value, data)", "true"]],
   },
 ];

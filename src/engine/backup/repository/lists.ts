@@ -23,11 +23,14 @@ export async function writeList(
   return pages;
 }
 
-/** Throws BACKUP_DAMAGED. */
-export async function* readList(blobs: Blobs, list: BlobList): AsyncGenerator<BlobId> {
-  for await (const page of blobs.read(list, 1))
-    for (let at = 0; at < page.length; at += ID_BYTES)
+/** The IDs from the one at index `first` on. Throws BACKUP_DAMAGED. */
+export async function* readList(blobs: Blobs, list: BlobList, first = 0): AsyncGenerator<BlobId> {
+  let from = (first % PAGE_IDS) * ID_BYTES;
+  for await (const page of blobs.read(list.slice(Math.floor(first / PAGE_IDS)), 1)) {
+    for (let at = from; at < page.length; at += ID_BYTES)
       yield page.subarray(at, at + ID_BYTES).toHex();
+    from = 0;
+  }
 }
 
 /** The entry of each blob that these lists need. Throws BACKUP_DAMAGED if one is missing. */

@@ -23,6 +23,8 @@ export type Manifest = {
   readonly cluster: string;
   /** The `config.toml` of one node. */
   readonly config: string;
+  /** The settings for which other nodes had other values. */
+  readonly differing?: readonly string[];
   /** The file of `[merge] witnessPolicy`, in base64. */
   readonly witnessPolicy?: string;
   readonly secret: string | null;
@@ -39,6 +41,8 @@ export type Manifest = {
     /** Of all chunks. */
     readonly bytes: number;
     readonly list: BlobList;
+    /** The pages of `chunk-list.ts`. Format 1 has none. */
+    readonly chunks?: BlobList;
   };
   readonly log: {
     readonly origin: string;
@@ -57,6 +61,7 @@ export type Manifest = {
 export const listsOf = ({ store, objects, log, volumes }: Manifest): BlobList[] => [
   store.list,
   objects.list,
+  objects.chunks ?? [],
   log.list,
   ...volumes.flatMap(({ layers }) => layers.map(({ list }) => list)),
 ];

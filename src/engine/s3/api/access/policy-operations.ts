@@ -1,12 +1,15 @@
 /**
  * Get and put a bucket's policy, its public access block and its object ownership.
  */
+
 import { fromUtf8 } from "../../../base/bytes.ts";
 import { rowKeys } from "../../metadata/schema.ts";
 import { NO_CONTENT, ok } from "../attributes.ts";
 import type { BucketRead, Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
+import { flagIn } from "../lock/headers.ts";
 import type { S3Response } from "../request.ts";
+import { encode } from "../request.ts";
 import { element, leaf, malformed, xmlResponse } from "../xml.ts";
 import { isPublicPolicy, POLICY_BYTES_MAX, parsePolicy } from "./policy.ts";
 import {
@@ -21,6 +24,13 @@ import {
   policyOf,
   policyTextOf,
 } from "./settings.ts";
+
+/**
+ * In PutBucketPolicy: the policy may name access keys that do not exist, as a restored one may.
+ * In the response, the header lists the first few of them.
+ */
+export const UNKNOWN_KEYS_HEADER = "x-cairn-unknown-keys";
+const UNKNOWN_KEYS_LISTED = 10;
 
 export function getPolicy(call: Call): S3Response {
   const body = call.read((rows) => policyTextOf(rows, call.bucket));
@@ -37,18 +47,26 @@ export async function putPolicy(call: Call): Promise<S3Response> {
     throw new S3Error("MalformedPolicy", "The policy is not UTF-8.");
   }
   const policy = parsePolicy(text, call.bucketName);
-  call.read((rows) => {
-    // A Deny for a mistyped key would protect nothing.
-    const known = ["*", call.services.keyring.root.accessKey];
-    for (const name of policy.flatMap(({ principals }) => principals))
-      if (!known.includes(name) && !rows.has(rowKeys.accessKey(name)))
-        throw new S3Error("MalformedPolicy", `Invalid principal: there is no access key ${name}.`);
-    if (isPublicPolicy(policy) && isBlocked(rows, call.bucket, "BlockPublicPolicy"))
-      throw new S3Error("AccessDenied", "The bucket blocks public policies.");
-  });
+  const known = ["*", call.services.keyring.root.accessKey];
+  const unknown = [...new Set(policy.flatMap(({ principals }) => principals))].filter(
+    (name) => !known.includes(name) && !call.read((rows) => rows.has(rowKeys.accessKey(name))),
+  );
+  // A Deny for a mistyped key would protect nothing.
+  if (unknown.length > 0 && !flagIn(call.headers, UNKNOWN_KEYS_HEADER))
+    throw new S3Error(
+      "MalformedPolicy",
+      `Invalid principal: there is no access key ${unknown[0]}.`,
+    );
+  if (
+    isPublicPolicy(policy) &&
+    call.read((rows) => isBlocked(rows, call.bucket, "BlockPublicPolicy"))
+  )
+    throw new S3Error("AccessDenied", "The bucket blocks public policies.");
   const json = JSON.stringify(text);
   await call.commit({ kind: "configure", ...call.inBucket, name: "policy", json });
-  return NO_CONTENT();
+  if (unknown.length === 0) return NO_CONTENT();
+  const listed = unknown.slice(0, UNKNOWN_KEYS_LISTED).map(encode).join(", ");
+  return { ...NO_CONTENT(), headers: { [UNKNOWN_KEYS_HEADER]: listed } };
 }
 
 export function getPolicyStatus(call: Call): S3Response {

@@ -1,0 +1,91 @@
+/**
+ * The data of a saved volume. Its layers are merged a window at a time.
+ */
+import { equalBytes, letGo } from "../base/bytes.ts";
+import { BLOCK_BYTES } from "../wire/volume-messages.ts";
+import { decodeExtents, type Extent, WINDOW_BYTES } from "./extents.ts";
+import type { Blobs } from "./repository/blobs.ts";
+import { type BlobList, readList } from "./repository/lists.ts";
+import type { SavedVolume } from "./repository/manifest.ts";
+
+const ZEROS = new Uint8Array(BLOCK_BYTES);
+
+/** The start of a window, and for each layer the first blob that is needed from there on. */
+export type VolumePosition = { readonly offset: number; readonly blobs: readonly number[] };
+export const START: VolumePosition = { offset: 0, blobs: [] };
+/** `position` is that of the extent's window. */
+export type Placed = Extent & { readonly position: VolumePosition };
+
+/** The blocks that are not zeros, in order. Throws BACKUP_DAMAGED. */
+export async function* dataOf(
+  blobs: Blobs,
+  { layers }: Pick<SavedVolume, "layers">,
+  from = START,
+): AsyncGenerator<Placed> {
+  async function* extentsOf(
+    list: BlobList,
+    layer: number,
+  ): AsyncGenerator<Extent & { index: number }> {
+    let index = from.blobs[layer] ?? 0;
+    for await (const blob of blobs.read(readList(blobs, list, index), layer === 0 ? 4 : 1)) {
+      for (const extent of decodeExtents(blob))
+        if (extent.offset >= from.offset) yield { ...extent, index };
+      letGo(blob);
+      index++;
+    }
+  }
+  const readers = [];
+  for (const [layer, { list }] of layers.entries()) {
+    const extents = extentsOf(list, layer);
+    readers.push({ extents, next: await extents.next() });
+  }
+  const window = new Uint8Array(WINDOW_BYTES);
+  for (;;) {
+    const first = Math.min(
+      ...readers.map(({ next }) => (next.done ? Number.POSITIVE_INFINITY : next.value.offset)),
+    );
+    if (!Number.isFinite(first)) return;
+    const start = first - (first % WINDOW_BYTES);
+    const indexes = readers.map(({ next }) =>
+      next.done ? Number.MAX_SAFE_INTEGER : next.value.index,
+    );
+    const position = { offset: start, blobs: indexes };
+    window.fill(0);
+    for (const reader of readers)
+      while (!reader.next.done && reader.next.value.offset < start + WINDOW_BYTES) {
+        window.set(reader.next.value.data, reader.next.value.offset - start);
+        reader.next = await reader.extents.next();
+      }
+    for (let [begin, end] = [0, 0]; end <= WINDOW_BYTES; end += BLOCK_BYTES) {
+      if (end < WINDOW_BYTES && !equalBytes(window.subarray(end, end + BLOCK_BYTES), ZEROS))
+        continue;
+      if (end > begin) yield { offset: start + begin, data: window.slice(begin, end), position };
+      begin = end + BLOCK_BYTES;
+    }
+  }
+}
+
+/** The offsets of the windows in which two sets of layers give other bytes. */
+export async function* differingWindows(
+  blobs: Blobs,
+  one: SavedVolume["layers"],
+  other: SavedVolume["layers"],
+): AsyncGenerator<number> {
+  const left = dataOf(blobs, { layers: one });
+  const right = dataOf(blobs, { layers: other });
+  const nextOf = async (extents: typeof left): Promise<Placed | undefined> =>
+    (await extents.next()).value;
+  let a = await nextOf(left);
+  let b = await nextOf(right);
+  for (let reported = -1; a !== undefined || b !== undefined; ) {
+    const offset = Math.min(...[a, b].map((each) => each?.offset ?? Number.POSITIVE_INFINITY));
+    const start = offset - (offset % WINDOW_BYTES);
+    const isSame = a?.offset === offset && b?.offset === offset && equalBytes(a.data, b.data);
+    if (!isSame && start !== reported) {
+      reported = start;
+      yield start;
+    }
+    if (a?.offset === offset) a = await nextOf(left);
+    if (b?.offset === offset) b = await nextOf(right);
+  }
+}

@@ -1,0 +1,62 @@
+/**
+ * The pieces of a backup's chunks. The manifest lists their blobs in the order of the chunks' IDs,
+ * so a reader that knows the chunks finds each piece by counting.
+ */
+import { EngineError } from "../base/errors.ts";
+import { invariant } from "../base/invariant.ts";
+import type { Span } from "../s3/chunks/reader.ts";
+import type { SizedChunk } from "./chunk-list.ts";
+import type { Blobs } from "./repository/blobs.ts";
+import type { BlobId } from "./repository/keys.ts";
+import { readList } from "./repository/lists.ts";
+import type { Manifest } from "./repository/manifest.ts";
+
+/** Part of the format. A whole number of the chunk store's blocks. */
+const PIECE_BYTES = 1_024 * 1_024;
+
+export type Piece = Span & { readonly blob: BlobId };
+
+export function* spansOf({ id, size }: SizedChunk): Generator<Span> {
+  for (let from = 0; from < size; from += PIECE_BYTES)
+    yield { id, size, from, to: Math.min(size, from + PIECE_BYTES) };
+}
+
+/** The function must be called with each chunk of the backup in turn. It throws BACKUP_DAMAGED. */
+export function pieceFinder(
+  blobs: Blobs,
+  { objects }: Pick<Manifest, "objects">,
+): (chunk: SizedChunk) => Promise<Piece[]> {
+  const ids = readList(blobs, objects.list);
+  return async (chunk) => {
+    const pieces: Piece[] = [];
+    for (const span of spansOf(chunk)) {
+      const next = await ids.next();
+      if (next.done)
+        throw new EngineError("BACKUP_DAMAGED", `the backup lists no data of chunk ${chunk.id}`);
+      pieces.push({ ...span, blob: next.value });
+    }
+    return pieces;
+  };
+}
+
+/** Each piece with its data. Throws BACKUP_DAMAGED. */
+export async function* readPieces(
+  blobs: Blobs,
+  pieces: Iterable<Piece> | AsyncIterable<Piece>,
+  width?: number,
+): AsyncGenerator<{ readonly piece: Piece; readonly data: Uint8Array }> {
+  const asked: Piece[] = [];
+  async function* ids(): AsyncGenerator<BlobId> {
+    for await (const piece of pieces) {
+      asked.push(piece);
+      yield piece.blob;
+    }
+  }
+  for await (const data of blobs.read(ids(), width)) {
+    const piece = asked.shift();
+    invariant(piece !== undefined, "every blob that is read was asked for");
+    if (data.length !== piece.to - piece.from)
+      throw new EngineError("BACKUP_DAMAGED", `a piece of chunk ${piece.id} has the wrong length`);
+    yield { piece, data };
+  }
+}
