@@ -7,6 +7,7 @@ import type { NodeStatus } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { ClientCluster, NodeAnswer } from "../../engine/client/cluster.ts";
 import { askStatuses } from "../../engine/client/cluster.ts";
+import type { Damage } from "../../engine/http/health.ts";
 import type { PublishState } from "../../engine/log/api/publish-state.ts";
 import type { WitnessRecord } from "../../engine/log/merge/publish/witness-file.ts";
 
@@ -23,29 +24,16 @@ export type NodeView = {
   readonly damage?: DamageView;
 };
 
-export type DamageView = {
-  readonly detail: string;
-  readonly isRepairing: boolean;
-  /** The command that repairs it. */
-  readonly repair: string;
-};
-
-export type StandingView = {
-  readonly secondary: string;
-  readonly size: number;
-  readonly timeMs: number | null;
-  readonly why: string | null;
-};
+export type DamageView = Pick<Damage, "detail" | "isRepairing" | "repair">;
+export type StandingView = Merge["standings"][number];
+type Merge = NonNullable<NonNullable<NodeStatus["log"]>["merge"]>;
 
 /** What the primary knows. */
-export type PrimaryView = {
+export type PrimaryView = Pick<
+  Merge,
+  "signedSize" | "k" | "standings" | "latch" | "gate" | "notes"
+> & {
   readonly currentSize: number;
-  readonly signedSize: number | null;
-  readonly k: number;
-  readonly standings: readonly StandingView[];
-  readonly latch: { readonly code: string; readonly detail: string } | null;
-  readonly gate: { readonly open: boolean; readonly floor: number } | null;
-  readonly notes: readonly string[];
   /** Absent if no target is configured. */
   readonly publish?: readonly PublishState[];
   /** Absent without outside witnesses. */
@@ -100,7 +88,7 @@ export function viewOf(answers: readonly NodeAnswer[]): MergeView {
   return { origin, epoch, primary, storagequorum, merge: merge ? primaryView(merge) : null, nodes };
 }
 
-function primaryView(merge: NonNullable<NonNullable<NodeStatus["log"]>["merge"]>): PrimaryView {
+function primaryView(merge: Merge): PrimaryView {
   const { signedSize, k, standings, latch, gate, notes, publish, witnesses, withheld } = merge;
   return {
     currentSize: merge.currentSize ?? 0, // dist also reads a missing file as 0

@@ -7,6 +7,7 @@
 import { existsSync } from "node:fs";
 import type { Touched } from "../../engine/admin/store-rows.ts";
 import { ASKED_NODES_MAX, nodesText } from "../../engine/admin/store-trees.ts";
+import type { LineOf } from "../../engine/admin/table.ts";
 import { fromHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { isAddressList, isUrl } from "../../engine/client/addresses.ts";
@@ -15,7 +16,6 @@ import { wholeCluster } from "../../engine/client/discover.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
 import type { Asked } from "../../engine/node/http/ask-node.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
-import type { Fields } from "../../engine/node/http/http-answer.ts";
 import { random } from "../../engine/node/os/random.ts";
 import { DIGEST_BYTES } from "../../engine/store/digest.ts";
 import type { DigestSet, NodeSet } from "../../engine/store/digest-levels.ts";
@@ -89,8 +89,8 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
   let readCount = 0;
   const follow = async (): Promise<void> => {
     for await (const line of lines) {
-      readCount = Number(line["read"] ?? line["rows"] ?? readCount);
-      if (line["digests"] !== undefined) root.resolve(digestsOf(node, line));
+      readCount = line.read ?? line.rows ?? readCount;
+      if (line.digests !== undefined) root.resolve(digestsOf(node, line));
     }
     throw brokenOff(node);
   };
@@ -152,7 +152,7 @@ async function* rowsOf(
     timeoutMs,
     signal: NEVER,
   })) {
-    if (line["end"] === count) return;
+    if (line.end === count) return;
     yield rowOf(node, line);
     count++;
   }
@@ -165,55 +165,50 @@ const noSuch = (node: ClientNode, what: string): EngineError =>
   new EngineError("FRAME_CORRUPT", `${node.id} at ${node.admin}: ${what}`);
 
 /** The first line tells which versions the snapshot holds. */
-async function lastOf(node: ClientNode, lines: AsyncGenerator<Fields>): Promise<number> {
+async function lastOf(
+  node: ClientNode,
+  lines: AsyncGenerator<Pick<LineOf<"GET /store/tree">, "last">>,
+): Promise<number> {
   const { value, done } = await lines.next().catch((cause: unknown) => {
     throw cause instanceof EngineError && cause.code === "NOT_READY"
       ? new EngineError(cause.code, `${node.id}: ${cause.message}`, { cause })
       : cause;
   });
-  const last = done === true ? Number.NaN : Number(value["last"]);
-  if (!Number.isSafeInteger(last)) throw brokenOff(node);
-  return last;
+  if (done === true || value.last === undefined) throw brokenOff(node);
+  return value.last;
 }
 
-function digestsOf(node: ClientNode, { level, nodes, digests }: Fields): DigestSet {
-  const numbers = String(nodes)
+function digestsOf(
+  node: ClientNode,
+  { level, nodes = "", digests = "" }: LineOf<"GET /store/tree">,
+): DigestSet {
+  const numbers = nodes
     .split(",")
     .filter(Boolean)
     .flatMap((part) => {
       const [from = Number.NaN, to = from] = part.split("-").map(Number);
-      return to - from < String(digests).length
+      return to - from < digests.length
         ? Array.from({ length: to - from + 1 }, (_, at) => from + at)
         : [];
     });
-  const all = String(digests).match(new RegExp(`[0-9a-f]{${DIGEST_CHARS}}`, "g")) ?? [];
+  const all = digests.match(new RegExp(`[0-9a-f]{${DIGEST_CHARS}}`, "g")) ?? [];
   if (
-    !Number.isSafeInteger(level) ||
+    level === undefined ||
     all.length !== numbers.length ||
-    all.length * DIGEST_CHARS !== String(digests).length
+    all.length * DIGEST_CHARS !== digests.length
   )
     throw noSuch(node, "invalid list of digests");
-  return { level: Number(level), nodes: numbers, digests: all };
+  return { level, nodes: numbers, digests: all };
 }
 
-function rowOf(node: ClientNode, { key, wroteAt, checksum, bytes, value }: Fields): SideRow {
-  const [keyBytes, sum] = [fromHex(String(key)), fromHex(String(checksum))];
-  const shown = value === undefined ? null : fromHex(String(value));
-  if (
-    keyBytes === null ||
-    sum === null ||
-    !Number.isSafeInteger(wroteAt) ||
-    !Number.isSafeInteger(bytes)
-  )
+function rowOf(node: ClientNode, line: LineOf<"GET /store/rows">): SideRow {
+  const { wroteAt, bytes: valueBytes } = line;
+  const [key, checksum, value = null] = [line.key, line.checksum, line.value].map((hex) =>
+    hex === undefined ? null : fromHex(hex),
+  );
+  if (key == null || checksum == null || wroteAt === undefined || valueBytes === undefined)
     throw noSuch(node, "invalid row");
-  return {
-    key: keyBytes,
-    wroteAt: Number(wroteAt),
-    checksum: sum,
-    valueBytes: Number(bytes),
-    stored: null,
-    value: shown,
-  };
+  return { key, wroteAt, checksum, valueBytes, stored: null, value };
 }
 
 async function askTouched(

@@ -16,7 +16,7 @@ import { finish, inSteps, type StoredRows } from "../store/steps.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
 import { batchOf, historyOf, lastOp, versionOps } from "../store/versions.ts";
-import type { AnswerTo } from "./table.ts";
+import type { AnswerTo, LineOf } from "./table.ts";
 
 export type Pinned = {
   readonly rows: StoreSnapshot;
@@ -59,13 +59,14 @@ export async function* rowLines(
   let count = 0;
   let page = "";
   const take = (key: Uint8Array, stored: Uint8Array): void => {
-    const row = {
+    const row: LineOf<"GET /store/rows"> = {
       key: key.toHex(),
       wroteAt: wroteAtOf(stored),
       checksum: checksumOf(stored).toHex(),
       bytes: stored.length - STORED_HEADER_BYTES,
+      value: hasValues ? payloadOf(stored).toHex() : undefined,
     };
-    page += `${JSON.stringify(hasValues ? { ...row, value: payloadOf(stored).toHex() } : row)}\n`;
+    page += `${JSON.stringify(row)}\n`;
     count++;
   };
   for (const _ of inSteps(rows, take)) {
@@ -74,7 +75,7 @@ export async function* rowLines(
     page = "";
   }
   yield new TextEncoder().encode(page);
-  yield jsonLine({ end: count });
+  yield jsonLine({ end: count } satisfies LineOf<"GET /store/rows">);
 }
 
 /** Keys and ranges that the versions `(after, upTo]` wrote or removed, their own rows included. */

@@ -35,7 +35,7 @@ import {
   type PinnedStore,
   rowLines,
 } from "./store-rows.ts";
-import type { AnswerTo } from "./table.ts";
+import type { AnswerTo, LineOf } from "./table.ts";
 
 /** Maximum tree nodes per request. The response lists their children, about 16 each. */
 export const ASKED_NODES_MAX = 1_024;
@@ -51,6 +51,9 @@ const KEEPALIVE_MS = 5_000;
 const IDLE_BEATS_MAX = 24;
 /** Yielded to let other work run without sending anything. */
 const NOTHING = new Uint8Array(0);
+
+const scanLine: (line: LineOf<"GET /store/tree"> & LineOf<"GET /store/digest">) => Uint8Array =
+  jsonLine;
 
 type Held = {
   readonly pinned: Pinned;
@@ -141,18 +144,18 @@ export class StoreTrees {
           `version ${at} was requested, but the newest applied here is ${last}`,
         );
       if (of === null && !this.held.has(name)) this.held.set(name, tree);
-      yield jsonLine({ first, last });
+      yield scanLine({ first, last });
       const levels = yield* told(digestLevelsOf(pinned.rows, { from, to }, seed), pinned);
       if (this.trees.has(name))
         throw new EngineError("USAGE", `the tree name ${name} is already in use`);
       const open = Object.assign(tree, { levels });
       this.trees.set(name, open);
-      yield jsonLine({ ...shownDigests(levels.top()), rows: levels.root.rowCount });
+      yield scanLine({ ...shownDigests(levels.top()), rows: levels.root.rowCount });
       while (open.userCount > 1 || open.idleBeats++ < IDLE_BEATS_MAX) {
         await this.store.pause(KEEPALIVE_MS, signal);
         if (signal.aborted) return;
         pinned.stepped();
-        yield jsonLine({});
+        yield scanLine({});
       }
       throw new EngineError(
         "TIMEOUT",
@@ -240,9 +243,9 @@ async function* digestLines(store: PinnedStore): AsyncGenerator<Uint8Array> {
   const pinned = store.pin();
   try {
     const { first, last } = historyOf(pinned.rows);
-    yield jsonLine({ first, last });
+    yield scanLine({ first, last });
     const digest = yield* told(digestInSteps(pinned.rows), pinned);
-    yield jsonLine({ digest: digest.toHex() });
+    yield scanLine({ digest: digest.toHex() });
   } finally {
     pinned.close();
   }
@@ -260,7 +263,7 @@ async function* told<T>(
   let stepCount = 0;
   for (const read of whole()) {
     stepped();
-    yield ++stepCount % TOLD_STEPS === 0 ? jsonLine({ read }) : NOTHING;
+    yield ++stepCount % TOLD_STEPS === 0 ? scanLine({ read }) : NOTHING;
   }
   return result[0] as T;
 }

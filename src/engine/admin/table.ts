@@ -51,6 +51,8 @@ export type RouteSpec = {
   readonly bodyLimit?: { readonly bytesMax: number; readonly tooLarge: ErrorCode };
   /** Without this, the answer is not one JSON object. */
   readonly answer?: Shape;
+  /** Of a stream of JSON objects, one on each line. */
+  readonly line?: Shape;
   /** The most that a client accepts, if that is not the usual. */
   readonly answerBytesMax?: number;
 };
@@ -68,6 +70,9 @@ const bodyUpTo = (bytesMax: number): NonNullable<RouteSpec["bodyLimit"]> => ({
 const someText = optional(text);
 const someFlag = optional(flag);
 const someInteger = optional(integer);
+const someCount = optional(count);
+/** A scan of the store tells its versions first, and then how many rows it has read. */
+const scan = { first: someCount, last: someCount, read: someCount };
 const memberKeys = { key: someText, cosignerKey: someText, receiptKey: someText };
 const token = { name: text, grants: texts, certificate: flag };
 const usage = { count, bytes: number };
@@ -116,7 +121,7 @@ export const ROUTES = {
       votes: someFlag,
       isLeaving: someFlag,
       refusesEntries: someFlag,
-      ifVersion: optional(count),
+      ifVersion: someCount,
       lowerQuorums: someFlag,
       mayBeDown: someText,
     },
@@ -126,7 +131,7 @@ export const ROUTES = {
     body: {
       what: oneOf("add", "replace"),
       id: text,
-      rank: optional(count),
+      rank: someCount,
       birth: text,
       was: someText,
       ...memberKeys,
@@ -143,14 +148,29 @@ export const ROUTES = {
   "POST /paxos/trim": { body: {}, answer: { ...trim, version: count } },
   "POST /sync/force": { body: {}, answer: {} },
   "GET /sync/trace": { hasHead: true, query: ["what", "kind", "peer", "all"] },
-  "GET /store/tree": { hasHead: true, query: ["tree", "seed", "at", "wait", "of", "from", "to"] },
+  "GET /store/tree": {
+    hasHead: true,
+    query: ["tree", "seed", "at", "wait", "of", "from", "to"],
+    line: { ...scan, rows: someCount, level: someInteger, nodes: someText, digests: someText },
+  },
   "GET /store/digests": {
     hasHead: true,
     query: ["tree", "level", "nodes"],
     answer: { level: integer, nodes: text, digests: text },
   },
-  "GET /store/rows": { hasHead: true, query: ["tree", "level", "nodes", "values"] },
-  "GET /store/digest": { hasHead: true },
+  "GET /store/rows": {
+    hasHead: true,
+    query: ["tree", "level", "nodes", "values"],
+    line: {
+      key: someText,
+      wroteAt: someCount,
+      checksum: someText,
+      bytes: someCount,
+      value: someText,
+      end: someCount,
+    },
+  },
+  "GET /store/digest": { hasHead: true, line: { ...scan, digest: someText } },
   "GET /store/touched": {
     hasHead: true,
     query: ["after", "upTo"],
@@ -258,14 +278,14 @@ export const ROUTES = {
     body: {
       name: oneOf("expire", "collect", "scrub", "census", "relieve", "reseal"),
       node: someText,
-      graceMs: optional(count),
+      graceMs: someCount,
       isDryRun: someFlag,
     },
     answer: job,
   },
 
   "POST /backup/hold": {
-    body: { id: text, ms: optional(count) },
+    body: { id: text, ms: someCount },
     answer: { cluster: text, node: text },
   },
   "GET /backup/rows": {},
@@ -290,6 +310,9 @@ export type Route = keyof Routes;
 export type JsonRoute = { [R in Route]: Routes[R] extends { answer: Shape } ? R : never }[Route];
 
 export type AnswerTo<R extends Route> = Routes[R] extends { answer: infer S } ? Read<S> : never;
+export type LineOf<R extends Route> = Routes[R] extends { line: infer S }
+  ? Read<S>
+  : Readonly<Record<string, unknown>>;
 export type BodyOf<R extends Route> = Routes[R] extends { body: infer S } ? Read<S> : never;
 export type QueryOf<R extends Route> = Routes[R] extends {
   query: readonly (infer Name extends string)[];

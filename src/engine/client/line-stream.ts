@@ -5,11 +5,13 @@
  * broken connection means.
  */
 
+import { faultIn } from "../admin/shape.ts";
 import type { Route } from "../admin/table.ts";
+import { type LineOf, ROUTES, type RouteSpec } from "../admin/table.ts";
 import { concatBytes, letGo } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { type Asked, brokenOff, streamNode } from "../node/http/ask-node.ts";
-import { type Fields, parseObject, toldError } from "../node/http/http-answer.ts";
+import { parseObject, toldError } from "../node/http/http-answer.ts";
 import type { ClientNode } from "./cluster.ts";
 
 /** A value of 1 MiB as escaped text, and its key. */
@@ -35,18 +37,21 @@ export async function* streamLines<R extends Route>(
   route: R,
   asked: Asked<R>,
   { timeoutMs, silenceMs = SILENCE_MS, signal }: LinesOf,
-): AsyncGenerator<Fields> {
+): AsyncGenerator<LineOf<R>> {
+  const spec: RouteSpec = ROUTES[route];
   try {
     const pieces = streamNode(node, route, timeoutMs, asked, { signal, silenceMs });
     for await (const line of linesOf(node, pieces)) {
       const value = parseObject(line);
-      if (value === null) {
-        const text = `${node.id} at ${node.admin}: a response line is not a JSON object`;
-        throw new EngineError("FRAME_CORRUPT", text);
-      }
       const told = toldError(value);
       if (told !== null) throw told;
-      yield value;
+      const fault = value === null ? "it is not a JSON object" : faultIn(spec.line ?? {}, value);
+      if (fault !== null)
+        throw new EngineError(
+          "FRAME_CORRUPT",
+          `${node.id} at ${node.admin}: invalid line: ${fault}`,
+        );
+      yield value as LineOf<R>;
     }
   } catch (error) {
     if (!signal.aborted) throw error;
