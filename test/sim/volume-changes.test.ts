@@ -1,6 +1,7 @@
 /** What counts as unchanged: marks, changed blocks and stale mirrors, after a cluster has gone back. */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { spawn } from "../../src/engine/host/task.ts";
+import { deleteLeftSnapshots } from "../../src/engine/node/volume/backup-snapshots.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { backupSnapshotName } from "../../src/engine/volume/layers/identity.ts";
@@ -138,7 +139,7 @@ test("a volume whose snapshots are all in use gives a backup one more, which no 
   on("s0", deleteSnapshot);
   on("more", takeSnapshot);
   expect(readOnB()).toBe(0xaa);
-  on(NIGHTLY, deleteSnapshot);
+  cluster.finish(b, 60_000, (node) => deleteLeftSnapshots(node, () => true));
   on(NIGHTLY, takeSnapshot);
   expect(on(NIGHTLY, since(mark))).toEqual([0]);
   cluster.kill(a);

@@ -47,6 +47,11 @@ export const snapshotMutants: readonly Mutant[] = [
   ]),
   byTest("taken-again", "a late repeat", ["layers/commands", "tree.spent.includes(id)", "false"]),
   bySeed("window-overlooked", ["layers/views", "const newer = «window.runsIn(range)»", "[]"]),
+  bySeed("flatten-overwrites", [
+    "layers/flatten",
+    "pieces.filter(({ layer }) => «layer === null»)",
+    "true",
+  ]),
   byTest("clone-loses-snapshot", "Paxos refuses", [
     "service",
     "return «leavesClone(found, body.map, view)»",

@@ -105,8 +105,7 @@ export class Keeper {
     }
     this.options.audit.awaitWhole();
     for (const clone of this.subjects.slice(1)) {
-      if (this.options.faults.rotted.size === 0 && nextChance(dice, 0.5))
-        this.sure((node) => flattening(askingOf(node, clone, "", SURE_MS)));
+      if (this.options.faults.rotted.size === 0 && nextChance(dice, 0.75)) this.flatten(clone);
       clone.audit.checkContent();
       this.check(clone);
     }
@@ -198,6 +197,29 @@ export class Keeper {
     const name = `c${++this.nameCount}`;
     this.wanted.set(name, content);
     this.start((node) => cloneSnapshot(askingOf(node, subject, snapshot), { name, mirrors }));
+  }
+
+  /** Its clients work before and meanwhile. Half the time its owner loses power. */
+  private flatten(clone: Subject): void {
+    const { cluster, dice } = this.options;
+    const { world } = cluster;
+    const work = (): void => {
+      for (let count = 0; count < 10; count++) {
+        clone.workload.act();
+        runFor(world, nextBelow(dice, 20));
+      }
+    };
+    clone.audit.awaitWhole();
+    work();
+    this.start((node) => flattening(askingOf(node, clone, "")));
+    work();
+    const owner = cluster.activeOwner(clone.map.id)?.state.host.self;
+    if (owner !== undefined && nextChance(dice, 0.5)) {
+      world.crashNode(owner);
+      world.startNode(owner);
+      for (const { audit } of this.subjects) audit.awaitWhole();
+    }
+    this.sure((node) => flattening(askingOf(node, clone, "", SURE_MS)));
   }
 
   /** Its clients must know when it took effect, so the faults end for it. Half the time the owner dies. */
