@@ -25,7 +25,6 @@ export type NodeView = {
 };
 
 export type DamageView = Pick<Damage, "detail" | "isRepairing" | "repair">;
-export type StandingView = Merge["standings"][number];
 type Merge = NonNullable<NonNullable<NodeStatus["log"]>["merge"]>;
 
 /** What the primary knows. */
