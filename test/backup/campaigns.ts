@@ -11,6 +11,7 @@ import { MIB } from "../volume/raw-nbd.ts";
 import { awsOf, PASSPHRASE } from "./backups.ts";
 import { must } from "./contents.ts";
 import { toLockedBucket } from "./locked-run.ts";
+import { runModelSeeds } from "./model-run.ts";
 import { runBackupSpeed } from "./speed-run.ts";
 import { loseAndRestore } from "./whole-run.ts";
 
@@ -64,6 +65,12 @@ async function killedBackup(): Promise<string[]> {
 export const backupCampaigns = (
   outcomeOf: (run: Promise<readonly string[]>) => Promise<Outcome>,
 ): Campaign[] => [
+  {
+    name: "backup-model",
+    means:
+      "200 seeds of writes, recoveries, reverts and prunes, after which every backup is restored (or: backup-model FIRST LAST)",
+    run: ([first, last = first ?? "200"]) => runModelSeeds(Number(first ?? 1), Number(last)),
+  },
   {
     name: "backup-s3",
     means:

@@ -1,0 +1,323 @@
+/**
+ * What a cluster should hold, and the writes that change both it and the cluster. The dice choose only
+ * the shape of a write. Its content is always new, so the same dice give other bytes of the same shape.
+ */
+import { nextBelow, nextChance, nextOf, type Prng } from "../../src/engine/base/prng.ts";
+import { BLOCK, CMD, MIB } from "../volume/raw-nbd.ts";
+import type { InnerCluster } from "./model-cluster.ts";
+
+const KEYS = ["k0", "k1", "k2"];
+const BUCKETS = ["plain", "versioned"];
+const OBJECTS = BUCKETS.flatMap((bucket) => ["o0", "o1", "o2"].map((key) => `/${bucket}/${key}`));
+/** One is inline. There are few, so that a chunk ID which is given out again often has the same size. */
+const OBJECT_SIZES = [100, 9_000, 9_000, 9_000, 70_000];
+const VOLUMES = ["v0", "v1", "v2"];
+const VOLUME_BLOCKS = MIB / BLOCK + 32;
+/** Writes fall on both sides of the edge between a backup's first two windows. */
+const FIRST_BLOCK = VOLUME_BLOCKS - 64;
+const MARKER = "delete marker";
+
+/** For each block, the number that fills it. */
+type Blocks = number[];
+export type Volume = {
+  /** Tells it from an earlier volume of the same name. */
+  readonly birth: number;
+  blocks: Blocks;
+  snapshots: Record<string, Blocks>;
+  /** `VOLUME:SNAPSHOT` of a clone. */
+  origin: string | null;
+};
+export type Model = {
+  readonly keys: Record<string, string>;
+  /** The hashes of each object's versions, newest first. */
+  readonly objects: Record<string, string[]>;
+  readonly volumes: Record<string, Volume>;
+  log: { readonly size: number; readonly head: string } | null;
+};
+export type Scene = {
+  readonly cluster: InnerCluster;
+  readonly model: Model;
+  readonly dice: Prng;
+  /** A number that it has never returned before. */
+  fresh(): number;
+};
+/** Returns what it did, or null if the model has nothing to do it to. */
+export type Write = (scene: Scene) => Promise<string | null>;
+
+const hashOf = (text: string): string => `${text.length} bytes ${Bun.hash(text).toString(36)}`;
+const textOf = ({ fresh }: Scene, size: number): string => "".padEnd(size, `${fresh()} `);
+const anyOf = <T>(dice: Prng, list: readonly T[]): T | null =>
+  list.length === 0 ? null : nextOf(dice, list);
+const volumesOf = ({ volumes }: Model): [string, Volume][] =>
+  Object.entries(volumes).sort(([a], [b]) => a.localeCompare(b));
+const snapshotsOf = (model: Model) =>
+  volumesOf(model).flatMap(([name, volume]) =>
+    Object.entries(volume.snapshots).map(([snapshot, blocks]) => {
+      return { volume, snapshot, blocks, path: `${name}:${snapshot}` };
+    }),
+  );
+export const originsOf = (model: Model): string[] =>
+  volumesOf(model).flatMap(([, { origin }]) => origin ?? []);
+
+export async function furnish(scene: Scene, hasLog: boolean): Promise<void> {
+  const { cluster, model } = scene;
+  for (const bucket of BUCKETS) await cluster.s3({ method: "PUT", path: `/${bucket}` });
+  const body = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+  await cluster.s3({ method: "PUT", path: "/versioned?versioning", body });
+  await createVolume(scene, "v0");
+  if (!hasLog) return;
+  await cluster.beginLog();
+  model.log = { size: 0, head: await cluster.sign(0) };
+}
+
+const writeKey: Write = async (scene) => {
+  const { cluster, model, dice } = scene;
+  const key = nextOf(dice, KEYS);
+  if (nextChance(dice, 0.3) && key in model.keys) {
+    await cluster.admin("DELETE", `/kv/${key}`);
+    delete model.keys[key];
+    return `delete ${key}`;
+  }
+  const value = textOf(scene, nextOf(dice, [10, 5_000]));
+  await cluster.admin("PUT", `/kv/${key}`, value);
+  model.keys[key] = hashOf(value);
+  return `put ${key}`;
+};
+
+function addVersion({ objects }: Model, path: string, version: string): void {
+  if (path.startsWith("/versioned/")) objects[path] = [version, ...(objects[path] ?? [])];
+  else if (version === MARKER) delete objects[path];
+  else objects[path] = [version];
+}
+
+const encryptionBy = (dice: Prng): Record<string, string> =>
+  nextChance(dice, 0.3) ? { "x-amz-server-side-encryption": "AES256" } : {};
+
+const putObject: Write = async (scene) => {
+  const { cluster, model, dice } = scene;
+  const path = nextOf(dice, OBJECTS);
+  const body = textOf(scene, nextChance(dice, 0.03) ? MIB + 9_000 : nextOf(dice, OBJECT_SIZES));
+  await cluster.s3({ method: "PUT", path, body, headers: encryptionBy(dice) });
+  addVersion(model, path, hashOf(body));
+  return `put ${path} of ${body.length}`;
+};
+
+const uploadObject: Write = async (scene) => {
+  const { cluster, model, dice } = scene;
+  const path = nextOf(dice, OBJECTS);
+  const headers = encryptionBy(dice);
+  const begun = await cluster.s3({ method: "POST", path: `${path}?uploads`, headers });
+  const upload = `${path}?uploadId=${/<UploadId>(.*?)</.exec(begun.text)?.[1]}`;
+  const sizes = nextChance(dice, 0.05) ? [5 * MIB, 9_000] : [9_000];
+  const bodies = sizes.map((size) => textOf(scene, size));
+  let parts = "";
+  for (const [at, body] of bodies.entries()) {
+    const part = await cluster.s3({ method: "PUT", path: `${upload}&partNumber=${at + 1}`, body });
+    parts += `<Part><PartNumber>${at + 1}</PartNumber><ETag>${part.headers.get("etag")}</ETag></Part>`;
+  }
+  if (nextChance(dice, 0.2)) return `leave an upload of ${path} open`;
+  const body = `<CompleteMultipartUpload>${parts}</CompleteMultipartUpload>`;
+  await cluster.s3({ method: "POST", path: upload, body });
+  addVersion(model, path, hashOf(bodies.join("")));
+  return `upload ${path} in ${sizes.length} parts`;
+};
+
+const copyOrDeleteObject: Write = async ({ cluster, model, dice }) => {
+  const present = OBJECTS.filter((path) => (model.objects[path]?.[0] ?? MARKER) !== MARKER);
+  const source = anyOf(dice, present);
+  if (source === null) return null;
+  const path = nextOf(dice, OBJECTS);
+  if (path === source || nextChance(dice, 0.4)) {
+    await cluster.s3({ method: "DELETE", path: source });
+    addVersion(model, source, MARKER);
+    return `delete ${source}`;
+  }
+  const headers = { "x-amz-copy-source": source, ...encryptionBy(dice) };
+  await cluster.s3({ method: "PUT", path, headers });
+  addVersion(model, path, model.objects[source]?.[0] ?? "");
+  return `copy ${source} to ${path}`;
+};
+
+/** A fill of 0 trims. */
+async function fillBlocks(scene: Scene, name: string, first: number, count: number, fill: number) {
+  using disk = await scene.cluster.attach(name);
+  const offset = first * BLOCK;
+  const length = count * BLOCK;
+  if (fill === 0) await disk.ask({ type: CMD.trim, offset, length });
+  else await disk.write(offset, new Uint8Array(new Uint32Array(length / 4).fill(fill).buffer));
+  await disk.flush();
+  // A rollback is refused until the node has seen the client leave.
+  disk.wire.endWriting?.();
+  await disk.closed;
+  scene.model.volumes[name]?.blocks.fill(fill, first, first + count);
+}
+
+export async function writeBlocksOf(scene: Scene, name: string): Promise<string> {
+  const { dice } = scene;
+  const count = nextOf(dice, [1, 2, 5]);
+  const first = FIRST_BLOCK + nextBelow(dice, VOLUME_BLOCKS - FIRST_BLOCK - count + 1);
+  const isTrim = nextChance(dice, 0.25);
+  await fillBlocks(scene, name, first, count, isTrim ? 0 : scene.fresh());
+  return `${isTrim ? "trim" : "write"} ${name} ${first}+${count}`;
+}
+
+const writeBlocks: Write = async (scene) => {
+  const [name] = anyOf(scene.dice, volumesOf(scene.model)) ?? [];
+  return name === undefined ? null : writeBlocksOf(scene, name);
+};
+
+/** Most get much data at once, because a backup adds layers only while they are smaller than the first. */
+async function createVolume(scene: Scene, name: string): Promise<void> {
+  const size = String(VOLUME_BLOCKS * BLOCK);
+  await scene.cluster.run("volume", "create", name, "--size", size, "--reuse-name");
+  const blocks = new Array<number>(VOLUME_BLOCKS).fill(0);
+  scene.model.volumes[name] = { birth: scene.fresh(), blocks, snapshots: {}, origin: null };
+  if (nextChance(scene.dice, 0.9)) await fillBlocks(scene, name, FIRST_BLOCK, 48, scene.fresh());
+}
+
+const replaceVolume: Write = async (scene) => {
+  const { cluster, model, dice } = scene;
+  const name = nextOf(dice, VOLUMES);
+  if (originsOf(model).some((origin) => origin.startsWith(`${name}:`))) return null;
+  const existed = name in model.volumes;
+  if (existed) await cluster.run("volume", "delete", name, "--snapshots");
+  delete model.volumes[name];
+  if (existed && nextChance(dice, 0.3)) return `delete ${name}`;
+  await createVolume(scene, name);
+  return `${existed ? "recreate" : "create"} ${name}`;
+};
+
+const takeSnapshot: Write = async ({ cluster, model, dice, fresh }) => {
+  const [name, volume] = anyOf(dice, volumesOf(model)) ?? [];
+  if (name === undefined || volume === undefined) return null;
+  const snapshot = `s${fresh()}`;
+  await cluster.run("volume", "snapshot", name, snapshot);
+  volume.snapshots[snapshot] = [...volume.blocks];
+  return `snapshot ${name}:${snapshot}`;
+};
+
+const rollBack: Write = async ({ cluster, model, dice }) => {
+  const found = anyOf(dice, snapshotsOf(model));
+  if (found === null) return null;
+  await cluster.run("volume", "rollback", found.path);
+  found.volume.blocks = [...found.blocks];
+  return `rollback ${found.path}`;
+};
+
+const deleteSnapshot: Write = async ({ cluster, model, dice }) => {
+  const found = anyOf(dice, snapshotsOf(model));
+  if (found === null || originsOf(model).includes(found.path)) return null;
+  await cluster.run("volume", "delete", found.path);
+  delete found.volume.snapshots[found.snapshot];
+  return `delete ${found.path}`;
+};
+
+const clone: Write = async ({ cluster, model, dice, fresh }) => {
+  const found = anyOf(dice, snapshotsOf(model));
+  const name = VOLUMES.find((each) => !(each in model.volumes));
+  if (found === null || name === undefined) return null;
+  await cluster.run("volume", "clone", found.path, name, "--reuse-name");
+  const blocks = [...found.blocks];
+  model.volumes[name] = { birth: fresh(), blocks, snapshots: {}, origin: found.path };
+  return `clone ${found.path} as ${name}`;
+};
+
+const flatten: Write = async ({ cluster, model, dice }) => {
+  const clones = volumesOf(model).filter(([, { origin }]) => origin !== null);
+  const [name, volume] = anyOf(dice, clones) ?? [];
+  if (name === undefined || volume === undefined) return null;
+  await cluster.run("volume", "flatten", name);
+  volume.origin = null;
+  return `flatten ${name}`;
+};
+
+const addEntries: Write = async ({ cluster, model, dice, fresh }) => {
+  if (model.log === null) return null;
+  // The larger number fills a bundle, which a backup does not read again.
+  const count = nextChance(dice, 0.15) ? 256 : 2;
+  for (let left = count; left > 0; left -= 32) {
+    const entries = Array.from({ length: Math.min(left, 32) }, () => `entry ${fresh()}`);
+    await Promise.all(entries.map((entry) => cluster.log("POST", "/add", entry)));
+  }
+  const size = model.log.size + count;
+  model.log = { size, head: await cluster.sign(size) };
+  return `add ${count} entries`;
+};
+
+/** Each appears as often as it should be drawn. */
+export const WRITES: readonly Write[] = (
+  [
+    [2, writeKey],
+    [5, putObject],
+    [2, uploadObject],
+    [2, copyOrDeleteObject],
+    [8, writeBlocks],
+    [1, replaceVolume],
+    [3, takeSnapshot],
+    [2, rollBack],
+    [1, deleteSnapshot],
+    [3, clone],
+    [2, flatten],
+    [2, addEntries],
+  ] as const
+).flatMap(([weight, write]) => new Array<Write>(weight).fill(write));
+
+/** A block that is not filled with one number counts as -1. */
+async function blocksIn(cluster: InnerCluster, name: string): Promise<Blocks> {
+  using disk = await cluster.attach(name);
+  const data = await disk.read(0, disk.sizeBytes);
+  disk.wire.endWriting?.();
+  await disk.closed;
+  return Array.from({ length: data.length / BLOCK }, (_, at) => {
+    const block = data.subarray(at * BLOCK, (at + 1) * BLOCK);
+    return block.subarray(4).equals(block.subarray(0, -4)) ? block.readUInt32LE() : -1;
+  });
+}
+
+/** A recovery may lose writes and snapshots, so afterwards the model takes the cluster's word. */
+export async function relearnVolumes({ cluster, model }: Omit<Scene, "dice" | "fresh">) {
+  for (const [name, volume] of volumesOf(model)) {
+    volume.blocks = await blocksIn(cluster, name);
+    volume.snapshots = {};
+    for (const snapshot of await cluster.run<{ name: string }[]>("volume", "snapshots", name))
+      volume.snapshots[snapshot.name] = await blocksIn(cluster, `${name}:${snapshot.name}`);
+  }
+}
+
+/** What a backup must bring back. */
+export type Contents = Pick<Model, "keys" | "objects"> & {
+  readonly volumes: Record<string, Blocks>;
+  readonly log: string | null;
+};
+
+export const expectedOf = (model: Model): Contents =>
+  structuredClone({
+    keys: model.keys,
+    objects: model.objects,
+    volumes: Object.fromEntries(volumesOf(model).map(([name, { blocks }]) => [name, blocks])),
+    log: model.log?.head ?? null,
+  });
+
+/** Reads it as clients do. */
+export async function contentsIn(cluster: InnerCluster, hasLog: boolean): Promise<Contents> {
+  const log = hasLog ? await cluster.sign(0) : null;
+  const found: Contents = { keys: {}, objects: {}, volumes: {}, log };
+  for (const key of KEYS)
+    await cluster.admin("GET", `/kv/${key}`).then(
+      (value) => Object.assign(found.keys, { [key]: hashOf(value) }),
+      (error: Error) => error.message.includes(": 404 ") || Promise.reject(error),
+    );
+  for (const bucket of BUCKETS) {
+    const { text } = await cluster.s3({ method: "GET", path: `/${bucket}?versions` });
+    const listed = /<(Version|DeleteMarker)>.*?<Key>(.*?)<.*?<VersionId>(.*?)</gs;
+    for (const [, kind, key, id] of text.matchAll(listed)) {
+      const path = `/${bucket}/${key}`;
+      const read = () => cluster.s3({ method: "GET", path: `${path}?versionId=${id}` });
+      const version = kind === "Version" ? hashOf((await read()).text) : MARKER;
+      found.objects[path] = [...(found.objects[path] ?? []), version];
+    }
+  }
+  for (const { name } of await cluster.run<{ name: string }[]>("volume", "list"))
+    found.volumes[name] = await blocksIn(cluster, name);
+  return found;
+}
