@@ -306,6 +306,22 @@ test("a prune makes room in a full target", async () => {
   expect(await mustHold(target, contents)).toEqual([3]);
 });
 
+test("a prune makes room in a target that is too full for the mark of a pruned backup", async () => {
+  const { target, contents } = await threeBackups();
+  const fullBytes = target.bytes;
+  const write = target.write.bind(target);
+  target.write = async (path, parts) => {
+    if (!path.startsWith("locks/") && target.bytes > fullBytes - 4_096)
+      throw new EngineError("BACKUP_FULL", path);
+    await write(path, parts);
+  };
+  {
+    await using repository = await open(target, "prune");
+    await pruneThese(repository, [2]);
+  }
+  expect(await mustHold(target, contents)).toEqual([1, 3]);
+});
+
 test("a prune excludes every other command, and a backup another backup", async () => {
   const target = new MemoryTarget();
   const allowed: string[] = [];

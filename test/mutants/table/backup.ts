@@ -58,6 +58,11 @@ export const backupMutants: readonly Mutant[] = [
     edits: [[REPOSITORY, "await lock.renew();", ""]],
   },
   {
+    name: "backup.late-mark-not-written",
+    test: ["backup/repository.test.ts", "too full for the mark"],
+    edits: [[PRUNE, "lateMarks.push(mark);", ""]],
+  },
+  {
     name: "backup.rewritten-pack-not-checked",
     test: ["backup/repository.test.ts", "a pack that it would rewrite"],
     edits: [[PRUNE, "isDoubtful.fill(1, first, first + count);", ";"]],

@@ -42,6 +42,8 @@ export type Pruned = {
 };
 
 const pathOf = ({ name }: Pack): string => packPath(name);
+const isFull = (error: unknown): boolean =>
+  error instanceof EngineError && error.code === "BACKUP_FULL";
 const sumOf = (numbers: readonly number[]): number => numbers.reduce((sum, each) => sum + each, 0);
 
 /**
@@ -155,12 +157,20 @@ async function carryOut(
   };
 
   await lock.renew();
+  const lateMarks: string[] = [];
   for (const number of doomed) {
-    if (kept.some((each) => each < number)) await target.write(repository.prunedPath(number), []);
+    const mark = repository.prunedPath(number);
+    // Even an empty file needs a block if its folder is new or must grow.
+    if (kept.some((each) => each < number))
+      await target.write(mark, []).catch((error: unknown) => {
+        if (!isFull(error)) throw error;
+        lateMarks.push(mark);
+      });
     await remove(BACKUPS + number, repository.manifestBytes.get(number));
     gone.push(number);
   }
   await inLanes(unused, REMOVALS_MAX, remove);
+  for (const mark of lateMarks) await target.write(mark, []);
   // Only the mark at the upper end of each gap is needed.
   const marks = new Set(kept.slice(1).map((number) => repository.prunedPath(number - 1)));
   for (const { path } of await Array.fromAsync(target.list(PRUNED)))
@@ -177,7 +187,7 @@ async function carryOut(
     await inLanes(outdated, REMOVALS_MAX, remove);
   } catch (error) {
     await blobs.abandon();
-    if (!(error instanceof EngineError) || error.code !== "BACKUP_FULL") throw error;
+    if (!isFull(error)) throw error;
     note(`${target.name} is still too full to rewrite the packs that are partly used`);
   }
   return {
