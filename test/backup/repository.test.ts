@@ -340,6 +340,16 @@ test("a prune excludes every other command, and a backup another backup", async 
   expect([allowed, target.paths("")]).toEqual([["create read", "read create", "read read"], []]);
 });
 
+test("a lock from before the clock was put back by over a day keeps no backup out", async () => {
+  const target = new MemoryTarget();
+  await using _killed = await RepositoryLock.take(target, "create");
+  target.nowMs -= 14 * 3_600_000;
+  expect(await faultOf(save(target, blobsOf(1)))).toStartWith("BACKUP_LOCKED");
+  target.nowMs -= 11 * 3_600_000;
+  expect(await faultOf(save(target, blobsOf(1)))).toBe("ok");
+  expect(target.paths("locks/")).toEqual([]);
+});
+
 test("a backup that was paused until a prune took its lock and its data writes no manifest", async () => {
   const { target, contents } = await threeBackups();
   await using paused = await open(target, "create");

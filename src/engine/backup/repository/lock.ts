@@ -15,6 +15,8 @@ export const LOCKS = "locks/";
 const RENEW_MS = 20_000;
 /** A lock that was not renewed for this long belongs to a process that has died. */
 const STALE_MS = 120_000;
+/** A lock that is dated further ahead is from before the clock was corrected. No time zone explains it. */
+const AHEAD_MS_MAX = 86_400_000;
 /** So many renewals in a row may be too slow to count. */
 const SLOW_RENEWALS_MAX = 5;
 const NAME = /^locks\/(create|prune|read)\.([\w-]+)\.(\w+)\.(\d+)\.\w+(\.tmp)?$/;
@@ -153,7 +155,7 @@ export class RepositoryLock implements AsyncDisposable {
       const [, purpose, host, space, pid] = NAME.exec(path) ?? [];
       if (path === this.path || purpose === undefined) continue;
       const isDead = space === this.space && !isRunning(Number(pid));
-      if (isDead || nowMs - modifiedMs > STALE_MS) {
+      if (isDead || nowMs - modifiedMs > STALE_MS || modifiedMs - nowMs > AHEAD_MS_MAX) {
         if (this.purpose === "read") continue;
         await target.remove(path);
         isAnyRemoved = true;
