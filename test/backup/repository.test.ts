@@ -322,6 +322,13 @@ test("a prune makes room in a target that is too full for the mark of a pruned b
   expect(await mustHold(target, contents)).toEqual([1, 3]);
 });
 
+test("a target that has no room for a lock can be read, and a prune says what it needs", async () => {
+  const { target, contents } = await threeBackups();
+  target.write = (path) => Promise.reject(new EngineError("BACKUP_FULL", path));
+  expect(await faultOf(pruneTo(target, 1))).toMatch(/^BACKUP_FULL: locks.*raise the quota/);
+  expect(await mustHold(target, contents)).toEqual([1, 2, 3]);
+});
+
 test("a prune excludes every other command, and a backup another backup", async () => {
   const target = new MemoryTarget();
   const allowed: string[] = [];

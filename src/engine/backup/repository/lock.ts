@@ -73,8 +73,11 @@ export class RepositoryLock implements AsyncDisposable {
     try {
       await target.write(lock.path, []);
     } catch (error) {
-      if (purpose === "read" && error instanceof EngineError) return null;
-      throw error;
+      if (!(error instanceof EngineError)) throw error;
+      if (purpose === "read") return null;
+      if (error.code !== "BACKUP_FULL") throw error;
+      const remedy = "even a prune needs this empty file, so raise the quota or add space first";
+      throw new EngineError(error.code, `${error.message}; ${remedy}`, { cause: error });
     }
     try {
       while (await lock.removeStale());
