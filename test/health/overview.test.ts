@@ -308,6 +308,34 @@ test("a node that gives no report is in no margin, and the log's signing is unkn
   expect([quorums[0]?.margin, log?.signing]).toEqual([0, "unknown"]);
 });
 
+test("a cluster is not healthy while one of its services is not", async () => {
+  const withoutC = [
+    { id: "a", roles: ["primary"], admin: "" },
+    { id: "b", roles: ["secondary"], admin: "" },
+  ];
+  for (const members of [[], withoutC]) {
+    const { state, problems } = await overviewOf(...all({ status: { members } }));
+    expect([state, problems[0]]).toEqual(["degraded", expect.stringContaining("service kv is")]);
+  }
+});
+
+test("a node that is stopping, or not ready for an unknown reason, counts towards no quorum", async () => {
+  const waiting = (...steps: string[]): Source[] =>
+    cWith({ status: { ready: false, missing: steps.map((name) => step(name, name)) } });
+  for (const sources of [waiting("stop"), waiting("secret", "new"), waiting()])
+    expect(await obstaclesTo("b", ...sources)).toContain(
+      "Paxos needs 2 and would have 1 (c not available)",
+    );
+  expect(await obstaclesTo("c", ...waiting("stop"))).toEqual([]);
+  expect(await obstaclesTo("b", ...waiting("secret"))).toEqual([]);
+});
+
+test("drain waits if another member answers at the node's address", async () => {
+  expect(await obstaclesTo("b", node("a"), { ...node("c"), id: "b" }, node("c"))).toEqual([
+    "the state of b is unknown: it gives no report",
+  ]);
+});
+
 test("drain waits for a gateway that does not say which chunk stores it uses", async () => {
   const health = examine(await gather(all()), new Date());
   const silent = { node: { ...node("c"), log: null, dir: null }, value: null, error: LATE };

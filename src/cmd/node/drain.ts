@@ -101,8 +101,8 @@ export function obstacles(health: Assessment, id: string): string[] {
     return `${name} needs ${needed} and would have ${left} (${why})`;
   });
   for (const node of nodes.filter(({ isReached }) => isReached)) {
-    // The node itself may be on its way down.
-    if (node.gap !== null && (node.id !== id || node.state === "ready"))
+    // The node itself may be on its way down. If it is only `up`, another node has its address.
+    if (node.gap !== null && (node.id !== id || node.state === "ready" || node.state === "up"))
       reasons.push(
         node.state === "unreachable"
           ? `${node.id} gives no report: ${node.detail}`

@@ -78,6 +78,7 @@ export function examine(gathered: Gathered, time: Date): Assessment {
     ...nodeProblems(seen, time),
     ...Object.values(verdicts).flatMap((verdict) => verdict.problems),
   ];
+  if (leader !== null && problems.length === 0) problems.push(...unexplained(verdicts));
   const brief = ({ state, summary }: Verdict): Omit<Verdict, "problems"> => ({ state, summary });
   const overview: Overview = {
     state: leader === null ? "unavailable" : problems.length > 0 ? "degraded" : "healthy",
@@ -108,6 +109,17 @@ export function examine(gathered: Gathered, time: Date): Assessment {
   };
   return { overview, problems, quorums, brokenLinks, nodes, isS3Unknown };
 }
+
+/** Reports that contradict each other can fail a service without naming a cause. */
+const unexplained = (verdicts: Readonly<Record<Service, Verdict>>): Problem[] =>
+  Object.entries(verdicts)
+    .filter(([, { state }]) => state !== "healthy")
+    .map(([service, { state, summary }]) => ({
+      check: "health",
+      node: null,
+      text: `the service ${service} is ${state}: ${summary}`,
+      fix: "if that lasts, compare the nodes with `cairn node status`, and read their event logs",
+    }));
 
 export function plainQuorum(quorum: JudgedQuorum): Overview["quorums"][number] {
   const { name, members, available, needed, margin } = quorum;

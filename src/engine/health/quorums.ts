@@ -34,7 +34,9 @@ export function quorumsOf(
   volumes: readonly VolumeOverview[],
 ): JudgedQuorum[] {
   if (nodes.length === 0) return [];
-  const usable = nodes.filter((node) => node.isReached && !isSet(node, METRICS.diskStalled));
+  const usable = nodes.filter(
+    (node) => node.isReached && !isOutOfService(node) && !isSet(node, METRICS.diskStalled),
+  );
   const judge = (
     rest: Pick<JudgedQuorum, "name" | "service" | "loss" | "grow">,
     members: readonly string[],
@@ -114,6 +116,16 @@ export function quorumsOf(
       ),
     ),
   ].filter(({ needed }) => needed > 0);
+}
+
+/** A node that waits for one of these still does part of its work, so each quorum judges it. */
+const PARTIAL_STEPS: readonly string[] = ["secret", "quorum", "sync", "space", "replace"];
+
+/** It is starting or stopping, or is not ready for a reason that this release does not know. */
+function isOutOfService({ status }: SeenNode): boolean {
+  if (status === null || status.ready) return false;
+  const { missing } = status;
+  return missing.length === 0 || missing.some(({ step }) => !PARTIAL_STEPS.includes(step));
 }
 
 function votes(node: SeenNode): boolean {

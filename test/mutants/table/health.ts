@@ -21,6 +21,11 @@ export const healthMutants: readonly Mutant[] = [
     edits: [["node/overview/gather", "if («answer !== null») return answer", "true"]],
   },
   {
+    name: "health.stopping-node-counted",
+    test: [FILE, "a node that is stopping"],
+    edits: [["health/quorums", "&& «!isOutOfService(node)»", "true"]],
+  },
+  {
     name: "health.missing-gauge-is-zero",
     test: MISSING,
     edits: [["health/members", "«metricSum(metrics, name) === null»)", "false"]],
