@@ -108,7 +108,9 @@ for (const [what, write] of Object.entries(WRITES))
     expect(await backups.take(write("old", null))).toEqual({ read: [], restored: ["old"] });
     expect((await backups.take(write("new", null))).restored).toEqual(["new"]);
     await backups.take(write("same", keyOf(1)));
-    expect((await backups.take(write("same", keyOf(2)))).restored).toEqual([`${"2".repeat(28)}same`]);
+    expect((await backups.take(write("same", keyOf(2)))).restored).toEqual([
+      `${"2".repeat(28)}same`,
+    ]);
   });
 
 test("a chunk that no row vouches for is read every time", async () => {
