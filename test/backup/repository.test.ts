@@ -5,6 +5,7 @@ import { Keys } from "../../src/engine/backup/repository/keys.ts";
 import { writeList } from "../../src/engine/backup/repository/lists.ts";
 import { type Purpose, RepositoryLock } from "../../src/engine/backup/repository/lock.ts";
 import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
+import { planPrune, prune } from "../../src/engine/backup/repository/prune.ts";
 import { Repository } from "../../src/engine/backup/repository/repository.ts";
 import { verify } from "../../src/engine/backup/repository/verify.ts";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
@@ -322,11 +323,64 @@ test("a prune makes room in a target that is too full for the mark of a pruned b
   expect(await mustHold(target, contents)).toEqual([1, 3]);
 });
 
-test("a target that has no room for a lock can be read, and a prune says what it needs", async () => {
+/** Refuses every write, as a bucket above its quota does, until `isFull` says otherwise. */
+async function overQuota(isFull: (target: MemoryTarget) => boolean = () => true) {
   const { target, contents } = await threeBackups();
-  target.write = (path) => Promise.reject(new EngineError("BACKUP_FULL", path));
-  expect(await faultOf(pruneTo(target, 1))).toMatch(/^BACKUP_FULL: locks.*raise the quota/);
-  expect(await mustHold(target, contents)).toEqual([1, 2, 3]);
+  const write = target.write.bind(target);
+  target.nowMs = Date.now();
+  target.write = (path, parts) =>
+    isFull(target) ? Promise.reject(new EngineError("BACKUP_FULL", path)) : write(path, parts);
+  return { target, contents, write };
+}
+
+test("a prune frees a target that has no room for its lock", async () => {
+  for (const isFull of [() => true, (each: MemoryTarget) => each.files.has("backups/1")]) {
+    const { target, contents } = await overQuota(isFull);
+    const before = target.bytes;
+    await pruneTo(target, 1);
+    expect(await mustHold(target, contents)).toEqual([3]);
+    expect([target.bytes < before - 20_000, target.paths("locks/")]).toEqual([true, []]);
+  }
+});
+
+test("a mark that did not fit is written by the next prune", async () => {
+  let isFull = true;
+  const { target } = await overQuota(() => isFull);
+  const pruneOf = async (doomed: number[]): Promise<string> => {
+    await using repository = await open(target, "prune");
+    const notes: string[] = [];
+    const plan = await planPrune(repository, await repository.openBlobs(), doomed);
+    await prune(plan, (text) => notes.push(text));
+    return notes.join("\n");
+  };
+  expect(await pruneOf([2])).toContain("too full to mark backup 2 as pruned");
+  expect((await verified(target)).faults).toEqual(["memory: backups/2 is missing"]);
+  isFull = false;
+  expect(await pruneOf([])).toBe("warning: backup 2 was missing, and now counts as pruned");
+  expect((await verified(target)).faults).toEqual([]);
+});
+
+test("a prune without a lock file stops when another command appears", async () => {
+  for (const path of ["locks/create.other.space.1.id", "backups/4"]) {
+    const { target, write } = await overQuota();
+    const remove = target.remove.bind(target);
+    const packs = target.paths("packs/");
+    target.remove = async (removed) => {
+      await write(path, []);
+      return remove(removed);
+    };
+    expect(await faultOf(pruneTo(target, 1))).toStartWith("BACKUP_LOCKED");
+    expect(target.paths("packs/")).toEqual(packs);
+  }
+});
+
+test("a backup notices that a pack was removed after it began", async () => {
+  const { target } = await threeBackups();
+  await using repository = await open(target, "create");
+  const blobs = await repository.openBlobs();
+  await blobs.mustStillBeStored();
+  await target.remove(target.paths("packs/")[0]!);
+  expect(await faultOf(blobs.mustStillBeStored())).toMatch(/^BACKUP_LOCKED: .* removed meanwhile/);
 });
 
 test("a prune excludes every other command, and a backup another backup", async () => {

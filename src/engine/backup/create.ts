@@ -63,6 +63,7 @@ export async function createBackup(
   try {
     manifest = await save(source, { repository, blobs, previous, recheck }, options);
     await blobs.flush();
+    await blobs.mustStillBeStored();
   } catch (error) {
     await blobs.abandon();
     throw error;

@@ -60,7 +60,7 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup.late-mark-not-written",
     test: ["backup/repository.test.ts", "too full for the mark"],
-    edits: [[PRUNE, "lateMarks.push(mark);", ""]],
+    edits: [[PRUNE, "marks.delete(repository.prunedPath(number))", "true"]],
   },
   {
     name: "backup.rewritten-pack-not-checked",
@@ -111,5 +111,15 @@ export const backupMutants: readonly Mutant[] = [
     name: "backup.old-piece-not-compared",
     test: [CHUNKS, "after format 1"],
     edits: [["backup/chunks", "equalBytes(next.value, data)", "true"]],
+  },
+  {
+    name: "backup.unlocked-prune-misses-backup",
+    test: ["backup/repository.test.ts", "without a lock file"],
+    edits: [["backup/repository/lock", "!seen.has(path)", "false"]],
+  },
+  {
+    name: "backup.unlocked-prune-never-looks",
+    test: ["backup/repository.test.ts", "without a lock file"],
+    edits: [["backup/repository/lock", "if («this.seenBackups !== null») await", "false"]],
   },
 ];

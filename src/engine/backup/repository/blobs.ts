@@ -127,6 +127,15 @@ export class Blobs {
     for await (const each of this.readSealed(entries, READS_MAX)) letGo(this.unsealed(each));
   }
 
+  /** A prune on a full bucket has no lock, and may have been removing a pack when this backup began. */
+  async mustStillBeStored(): Promise<void> {
+    const missing = new Set(this.index.packs.map(({ name }) => packPath(name)));
+    for await (const { path } of this.target.list(PACKS)) missing.delete(path);
+    const [path] = missing;
+    if (path !== undefined)
+      throw new EngineError("BACKUP_LOCKED", `${this.target.name}: ${path} was removed meanwhile`);
+  }
+
   /** After a failure: waits for the writes that have begun. The next run finds those packs. */
   async abandon(): Promise<void> {
     await Promise.all(this.writes.splice(0));

@@ -3,13 +3,18 @@
  * disk, and its name says who holds it. A process writes its own and then looks for others, so of two
  * that conflict at least one sees the other. A renewal writes a new file before it checks that the old
  * one is still there, so a process that was taken for dead finds that out.
+ *
+ * A bucket above its quota refuses even an empty file. A prune then goes on without one, and looks for
+ * other commands before each removal until its file fits.
  */
+
 import { readFileSync, readlinkSync } from "node:fs";
 import { hostname } from "node:os";
 import { EngineError } from "../../base/errors.ts";
 import type { StoredFile, Target } from "../../client/target/target.ts";
 import { random } from "../../node/os/random.ts";
 import { codeOf } from "../../store/os/file-system.ts";
+import { BACKUPS } from "./manifest.ts";
 
 export const LOCKS = "locks/";
 const RENEW_MS = 20_000;
@@ -26,6 +31,12 @@ export type Purpose = "create" | "prune" | "read";
 /** Readers get along with each other, and with a backup that only adds files. */
 const conflict = (a: string, b: string): boolean =>
   a === "prune" || b === "prune" || (a === "create" && b === "create");
+
+export const isFull = (error: unknown): boolean =>
+  error instanceof EngineError && error.code === "BACKUP_FULL";
+
+const backupsIn = (target: Target): Promise<string[]> =>
+  Array.fromAsync(target.list(BACKUPS), ({ path }) => path);
 
 /** Equal for the processes that see each other's IDs. Random where that cannot be told. */
 function pidSpace(): string {
@@ -55,6 +66,8 @@ export class RepositoryLock implements AsyncDisposable {
   /** Every file of this lock has this in its name. */
   private readonly id = random(8).toHex();
   private path: string;
+  /** While the lock has no file: the manifests that the target had at first. */
+  private seenBackups: ReadonlySet<string> | null = null;
   private isRenewing = false;
   /** By the wall clock, which also runs while the machine sleeps. */
   private renewedMs = Date.now();
@@ -75,9 +88,8 @@ export class RepositoryLock implements AsyncDisposable {
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       if (purpose === "read") return null;
-      if (error.code !== "BACKUP_FULL") throw error;
-      const remedy = "even a prune needs this empty file, so raise the quota or add space first";
-      throw new EngineError(error.code, `${error.message}; ${remedy}`, { cause: error });
+      if (purpose !== "prune" || !isFull(error)) throw error;
+      lock.seenBackups = new Set(await backupsIn(target));
     }
     try {
       while (await lock.removeStale());
@@ -96,6 +108,7 @@ export class RepositoryLock implements AsyncDisposable {
 
   /** Call before each step that relies on the lock. Throws BACKUP_LOCKED if it was lost. */
   async confirm(): Promise<void> {
+    if (this.seenBackups !== null) await this.renew();
     // A renewal that had to wait for the target is itself old when it ends.
     for (let count = 0; Math.abs(Date.now() - this.renewedMs) > STALE_MS / 2; count++) {
       if (count === SLOW_RENEWALS_MAX)
@@ -107,6 +120,7 @@ export class RepositoryLock implements AsyncDisposable {
   renew(): Promise<void> {
     const renewed = this.renewing.then(async () => {
       const [{ target }, old, next, nowMs] = [this, this.path, this.newPath(), Date.now()];
+      if (this.seenBackups !== null) return this.tryToWrite(this.seenBackups);
       await target.write(next, []);
       try {
         if ((await target.read(old)) === null)
@@ -129,6 +143,21 @@ export class RepositoryLock implements AsyncDisposable {
     await this.target.remove(this.path).catch(() => {});
   }
 
+  /** Throws BACKUP_LOCKED if another command is running, or has made a backup since the lock began. */
+  private async tryToWrite(seen: ReadonlySet<string>): Promise<void> {
+    const { target } = this;
+    const startMs = Date.now();
+    const isWritten = await target.write(this.path, []).then(
+      () => true,
+      (error: unknown) => (isFull(error) ? false : Promise.reject(error)),
+    );
+    while (await this.removeStale());
+    if ((await backupsIn(target)).some((path) => !seen.has(path)))
+      throw new EngineError("BACKUP_LOCKED", `a backup was added to ${target.name} meanwhile`);
+    this.renewedMs = startMs;
+    if (isWritten) this.seenBackups = null;
+  }
+
   /** A renewal that fails is repeated, at the latest by `confirm`. None piles up behind a slow one. */
   private async keepAlive(): Promise<void> {
     if (this.isRenewing) return;
@@ -149,7 +178,8 @@ export class RepositoryLock implements AsyncDisposable {
   private async removeStale(): Promise<boolean> {
     const { target } = this;
     const files: StoredFile[] = await Array.fromAsync(target.list(LOCKS));
-    const nowMs = files.find(({ path }) => path === this.path)?.modifiedMs;
+    const own = files.find(({ path }) => path === this.path);
+    const nowMs = own?.modifiedMs ?? (this.seenBackups === null ? undefined : Date.now());
     if (nowMs === undefined)
       throw new EngineError("BACKUP_LOCKED", `${target.name} does not list a file just written`);
     this.takenMs = nowMs;

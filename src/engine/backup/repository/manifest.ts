@@ -4,6 +4,9 @@
  */
 import type { BlobList } from "./lists.ts";
 
+/** The folder of the manifests. */
+export const BACKUPS = "backups/";
+
 export type SavedVolume = {
   readonly name: string;
   readonly sizeBytes: number;

@@ -3,15 +3,17 @@
  * every backup that still has its manifest can be restored. Space is freed before any is taken, so a
  * prune also helps a target that is full.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import { inLanes } from "../../base/in-order.ts";
 import { invariant } from "../../base/invariant.ts";
 import { entriesOf, type Pack } from "./blob-index.ts";
 import type { Blobs } from "./blobs.ts";
 import { entriesIn } from "./lists.ts";
-import { listsOf } from "./manifest.ts";
+import { isFull } from "./lock.ts";
+import { BACKUPS, listsOf } from "./manifest.ts";
 import { DAMAGED, INDEX_PATH, PACK_PATH, packPath } from "./pack-format.ts";
-import { BACKUPS, damageIn, PRUNED, type Repository } from "./repository.ts";
+import { damageIn, PRUNED, type Repository } from "./repository.ts";
 
 /** A pack with less than this share in use is rewritten. */
 const USED_SHARE_MIN = 0.75;
@@ -42,8 +44,6 @@ export type Pruned = {
 };
 
 const pathOf = ({ name }: Pack): string => packPath(name);
-const isFull = (error: unknown): boolean =>
-  error instanceof EngineError && error.code === "BACKUP_FULL";
 const sumOf = (numbers: readonly number[]): number => numbers.reduce((sum, each) => sum + each, 0);
 
 /**
@@ -157,24 +157,30 @@ async function carryOut(
   };
 
   await lock.renew();
-  const lateMarks: string[] = [];
+  // Even an empty file may not fit: a folder needs a block to grow, and a quota refuses any.
+  const mark = (number: number): Promise<boolean> =>
+    target.write(repository.prunedPath(number), []).then(
+      () => true,
+      (error: unknown) => (isFull(error) ? false : Promise.reject(error)),
+    );
   for (const number of doomed) {
-    const mark = repository.prunedPath(number);
-    // Even an empty file needs a block if its folder is new or must grow.
-    if (kept.some((each) => each < number))
-      await target.write(mark, []).catch((error: unknown) => {
-        if (!isFull(error)) throw error;
-        lateMarks.push(mark);
-      });
+    if (kept.some((each) => each < number)) await mark(number);
     await remove(BACKUPS + number, repository.manifestBytes.get(number));
     gone.push(number);
   }
   await inLanes(unused, REMOVALS_MAX, remove);
-  for (const mark of lateMarks) await target.write(mark, []);
   // Only the mark at the upper end of each gap is needed.
-  const marks = new Set(kept.slice(1).map((number) => repository.prunedPath(number - 1)));
-  for (const { path } of await Array.fromAsync(target.list(PRUNED)))
-    if (!marks.has(path)) await remove(path);
+  const gaps = kept.slice(1).flatMap((number) => (kept.includes(number - 1) ? [] : [number - 1]));
+  const marks = new Set(await Array.fromAsync(target.list(PRUNED), ({ path }) => path));
+  for (const number of gaps)
+    if (marks.delete(repository.prunedPath(number))) continue;
+    else if (!(await mark(number)))
+      note(
+        `${target.name} is too full to mark backup ${number} as pruned: verify reports it as missing until the next prune`,
+      );
+    else if (!doomed.includes(number))
+      note(`warning: backup ${number} was missing, and now counts as pruned`);
+  for (const path of marks) await remove(path);
 
   try {
     for (const left = [...sparse]; left.length > 0; ) {

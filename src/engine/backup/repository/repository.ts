@@ -1,6 +1,7 @@
 /**
  * An open repository of backups (docs/design/backup.md): its key, its lock and its manifests.
  */
+
 import { equalBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
@@ -9,8 +10,8 @@ import { Blobs } from "./blobs.ts";
 import { KEY_FILE, type Keys, newKeyFile, openKeyFile } from "./keys.ts";
 import { LOCKS, type Purpose, RepositoryLock } from "./lock.ts";
 import type { Manifest } from "./manifest.ts";
+import { BACKUPS } from "./manifest.ts";
 
-export const BACKUPS = "backups/";
 /** Holds an empty file for each backup that was pruned from between two others. */
 export const PRUNED = "pruned/";
 

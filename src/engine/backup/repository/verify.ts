@@ -9,9 +9,9 @@ import type { Range } from "../../client/target/target.ts";
 import type { Progress } from "../progress.ts";
 import { entriesOf } from "./blob-index.ts";
 import { entriesIn } from "./lists.ts";
-import { listsOf } from "./manifest.ts";
+import { BACKUPS, listsOf } from "./manifest.ts";
 import { DAMAGED, PACK_PATH, packPath, readTable } from "./pack-format.ts";
-import { BACKUPS, damageIn, PRUNED, type Repository } from "./repository.ts";
+import { damageIn, PRUNED, type Repository } from "./repository.ts";
 
 const READS_MAX = 2;
 
