@@ -134,6 +134,13 @@ test("a report that is incomplete is a finding, and leaves the other checks unkn
   expect(stdout).toMatch(/^s3 +unknown$.*^can lose: Paxos unknown,/ms);
 });
 
+test("a node that says nothing of its machine leaves the checks of machines unknown", async () => {
+  await using proxy = proxyWith((path, body) => (path === "/doctor" ? {} : body));
+  const cluster = [live.node(0).admin, live.node(1).admin, proxy.url.origin].join(",");
+  const { stdout } = await live.bench.run("doctor", "--cluster", cluster);
+  expect(stdout).toMatch(/^clocks +unknown$.*^key-files +unknown$.*^s3 +ok$/ms);
+});
+
 test("a log token that crosses the network without TLS", async () => {
   const openPorts = [{ name: "log", address: "0.0.0.0:7103" }];
   await findsBehindProxy(

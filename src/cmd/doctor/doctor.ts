@@ -14,6 +14,8 @@ import type { Found } from "./machines.ts";
 import { type Finding, type Survey, survey } from "./survey.ts";
 
 const FOUND_PROBLEMS = 8;
+/** These judge what a node reports at `/doctor`. */
+const MACHINE_CHECKS = ["clocks", "descriptors", "key-files", "ports"];
 
 type Report = {
   readonly ok: boolean;
@@ -93,8 +95,13 @@ async function examine(
     ...health.quorums.flatMap(({ name, unknown }) => (unknown.length > 0 ? name : [])),
   ];
   const lacksNode = health.nodes.some(({ isReached, gap }) => isReached && gap !== null);
+  const lacksFacts = surveyed.nodes.some(({ status, facts }) => status !== null && facts === null);
   return {
-    unsure: [...unknown, ...(lacksNode ? Object.keys(checks) : [])],
+    unsure: [
+      ...unknown,
+      ...(lacksNode ? Object.keys(checks) : []),
+      ...(lacksFacts ? MACHINE_CHECKS : []),
+    ],
     ok: findings.length === 0,
     nodes: surveyed.nodes.filter(({ status }) => status !== null).map(({ id }) => id),
     checks: Object.keys(checks),
