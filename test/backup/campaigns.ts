@@ -1,4 +1,5 @@
 /** The campaigns of backups, for `scripts/campaign.ts`. */
+
 import { join } from "node:path";
 import { S3Client } from "../../src/engine/client/s3.ts";
 import { BINARY, emptyFolder } from "../cli/run-cairn.ts";
@@ -11,6 +12,7 @@ import { MIB } from "../volume/raw-nbd.ts";
 import { awsOf, PASSPHRASE } from "./backups.ts";
 import { must } from "./contents.ts";
 import { toLockedBucket } from "./locked-run.ts";
+import { runBackupMemory } from "./memory-run.ts";
 import { runModelSeeds } from "./model-run.ts";
 import { runBackupSpeed } from "./speed-run.ts";
 import { loseAndRestore } from "./whole-run.ts";
@@ -87,6 +89,11 @@ export const backupCampaigns = (
     name: "backup-killed",
     means: "the nodes delete the snapshot of a backup that was killed",
     run: () => outcomeOf(killedBackup()),
+  },
+  {
+    name: "backup-memory",
+    means: "the memory of two backups of a million objects (or: backup-memory COUNT)",
+    run: ([count = "1000000"]) => runBackupMemory(Number(count)),
   },
   {
     name: "backup-speed",

@@ -18,7 +18,7 @@ const MEMORY_MIB_MAX = 200;
 type Timed = { readonly seconds: number; readonly memoryMiB: number; readonly stdout: string };
 
 /** Until what it wrote is on disk. The memory is that of the command, without any nodes. */
-async function timed(folder: string, ...command: string[]): Promise<Timed> {
+export async function timed(folder: string, ...command: string[]): Promise<Timed> {
   const env = {
     CAIRN_BACKUP_PASSPHRASE: PASSPHRASE,
     RESTIC_PASSWORD: PASSPHRASE,

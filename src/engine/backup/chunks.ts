@@ -21,8 +21,8 @@ import { type BlobList, readList, writeList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import { damageIn } from "./repository/repository.ts";
 
-/** About what it takes to pass over a piece that is saved already. */
-const PIECE_GARBAGE_BYTES = 1_024;
+/** About what it takes to pass over a piece that is saved already. Saving one takes twice that. */
+const PIECE_GARBAGE_BYTES = 3 * 1_024;
 const READS_MAX = 4;
 
 export type ChunkSaving = {
@@ -59,7 +59,7 @@ export async function saveChunks(
         }
       }
       const bytes = pieces.reduce((sum, { span }) => sum + span.to - span.from, 0);
-      advance(bytes, data.length + pieces.length * PIECE_GARBAGE_BYTES);
+      advance(bytes, data.length + (pieces.length + parts.size) * PIECE_GARBAGE_BYTES);
       letGo(data);
     }
   }

@@ -27,6 +27,8 @@ export type Put = Extract<Op, { op: "put" }>;
 
 const PAGE_BYTES_MEAN = 4_096;
 const PAGE_BYTES_MAX = 256 * 1_024;
+/** About what it takes to decode a row, however small it is. */
+const ROW_GARBAGE_BYTES = 1_024;
 /** What one commit of a restore writes. */
 const BATCH_BYTES = 2 * 1_024 * 1_024;
 const BATCH_ROWS = 8_192;
@@ -92,8 +94,8 @@ export const saveRows = (
           store.bytes += bytes;
           if (Bun.hash.xxHash32(row.key) % PAGE_BYTES_MEAN >= bytes && pageBytes < PAGE_BYTES_MAX)
             continue;
+          advance(pageBytes, pageBytes + page.length * ROW_GARBAGE_BYTES);
           yield blobs.putContent(encodeBatch(page.splice(0), null));
-          advance(pageBytes);
           pageBytes = 0;
         }
       if (page.length > 0) yield blobs.putContent(encodeBatch(page, null));

@@ -39,6 +39,11 @@ const STALLS_MAX = 5;
 
 type Sealed = { readonly id: BlobId; readonly sealed: Uint8Array };
 
+/** A full index file leaves tens of megabytes of garbage, which the runtime would let pile up. */
+function collectAfter(blobCount: number): void {
+  if (blobCount >= INDEX_BLOBS) Bun.gc(true);
+}
+
 export class Blobs {
   readonly index = new BlobIndex();
   /** The sizes of the packs, index files and marks of damage, by path. */
@@ -195,6 +200,7 @@ export class Blobs {
       const path = INDEX + random(16).toHex();
       const data = indexFile.encode({ packs: group.splice(0).map(listed) });
       await this.write(path, [this.keys.seal(path, data)]);
+      collectAfter(count);
       count = 0;
     }
   }
@@ -223,6 +229,7 @@ export class Blobs {
       read,
     )) {
       const data = file && keys.open(path, file);
+      const countBefore = index.count;
       if (data === null) this.damaged.push(path);
       for (const { name, size, blobs } of data === null ? [] : indexFile.decode(data).packs) {
         const pack = packPath(name.toHex());
@@ -231,6 +238,7 @@ export class Blobs {
         else if (!known.has(pack)) add(name.toHex(), blobs);
         known.add(pack);
       }
+      collectAfter(index.count - countBefore);
     }
     const others = paths.filter((path) => PACK_PATH.test(path) && !known.has(path));
     const look = async (path: string) => ({
