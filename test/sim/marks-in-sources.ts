@@ -4,6 +4,12 @@ import { join } from "node:path";
 import { messageKinds } from "../../src/engine/sim/story/words.ts";
 
 const ENGINE = join(import.meta.dir, "..", "..", "src", "engine");
+const FOLDERS = "log/merge paxos sync volume s3/metadata s3/chunks s3/audit assembly sim".split(
+  " ",
+);
+const sourcesIn = (folder: string): string[] => [
+  ...new Bun.Glob(`${folder}/**/*.ts`).scanSync(ENGINE),
+];
 /** Names that the sources put together: `paxos.${why}`. */
 const COMPUTED: Readonly<Record<string, string>> = {
   paxos:
@@ -17,9 +23,7 @@ export function marksInSources(): string[] {
   const found = Object.entries(COMPUTED).flatMap(([prefix, names]) =>
     names.split(" ").map((name) => `${prefix}.${name}`),
   );
-  for (const file of new Bun.Glob(
-    "{log/merge,paxos,sync,volume,s3/metadata,s3/chunks,s3/audit,assembly,sim}/**/*.ts",
-  ).scanSync(ENGINE)) {
+  for (const file of FOLDERS.flatMap(sourcesIn)) {
     const text = readFileSync(join(ENGINE, file), "utf8");
     for (const { 1: name = "", index } of text.matchAll(/"([a-z]+\.[a-z][a-z0-9-]*)"/g)) {
       const before = text.slice(Math.max(0, index - 60), index);
