@@ -1,43 +1,17 @@
 /** Planned stops of real nodes, while clients of the other nodes neither retry nor reconnect. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { LOAD_VOLUME, ServiceLoad } from "../cluster/service-load.ts";
-import { leaderOf, mustRun, restartUnderLoad } from "./rolling.ts";
+import { mustRun, openNodes } from "./rolling.ts";
 
 setDefaultTimeout(180_000);
 
-async function openCluster(prepare = (_: Cluster): void => {}): Promise<Cluster> {
-  const cluster = await new Cluster().open();
-  await cluster.stopUp();
-  prepare(cluster);
-  cluster.runsMerge = true;
-  await cluster.startAll();
-  return cluster;
-}
-
-const marksOf = async (cluster: Cluster, id: string): Promise<string> =>
-  (await fetch(`${cluster.admin(id)}/metrics`)).text();
-
-test("three nodes are restarted in turn, and clients of the others see no error", async () => {
-  await using cluster = await openCluster();
-  const load = await ServiceLoad.prepare(cluster);
-  // The first stop is the leader's, by SIGTERM alone.
-  const leader = (await leaderOf(cluster, "a"))!;
-  const others = cluster.ids.filter((id) => id !== leader);
-  await mustRun(cluster, "node", "drain", others[1]!, "--timeout", "60s");
-  expect((await restartUnderLoad(cluster, load, leader, false)).wasLeader).toBe(true);
-  expect(load.errors).toEqual([]);
-  for (const id of others) expect(await marksOf(cluster, id)).not.toContain("paxos.leader-silent");
-  for (const id of others) await restartUnderLoad(cluster, load, id, true);
-  expect(load.errors).toEqual([]);
-  expect(await load.lost("a")).toEqual([]);
-});
-
 test("a drain hands over the leadership, the volumes and the log, and waits for a node that is down", async () => {
-  await using cluster = await openCluster((stopped) => {
+  await using cluster = await openNodes((stopped) => {
     for (const id of stopped.ids) {
       const path = stopped.path(id, "config.toml");
       writeFileSync(path, readFileSync(path, "utf8").replace("[merge]\n", '$&failover = "auto"\n'));

@@ -6,7 +6,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { cairn } from "../cli/run-cairn.ts";
-import type { Cluster } from "../cluster/cluster.ts";
+import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { ServiceLoad } from "../cluster/service-load.ts";
 import { VolumeCluster } from "../volume/volume-cluster.ts";
@@ -120,4 +120,14 @@ export async function runUpgrade(earlier: string): Promise<string[]> {
   await awaitHealthy(cluster);
   await mustHaveLostNothing(load);
   return [...report, "the cluster is healthy, and nothing that was acknowledged is lost"];
+}
+
+/** Three nodes that run the merge, each a child of this process. */
+export async function openNodes(prepare = (_: Cluster): void => {}): Promise<Cluster> {
+  const cluster = await new Cluster().open();
+  await cluster.stopUp();
+  prepare(cluster);
+  cluster.runsMerge = true;
+  await cluster.startAll();
+  return cluster;
 }
