@@ -42,8 +42,8 @@ async function fill(dir: string, count: number): Promise<void> {
       const size = data.length;
       const object = objectRow.encode({ ...first, size, chunk, etag: Bun.MD5.hash(data, "hex") });
       const placed = chunkRow.encode({ size, holders: [nodeId("a")] });
-      rows.push({ op: "put", key: rowKeys.current(bucket.id, key), value: object, version: 1 });
-      rows.push({ op: "put", key: rowKeys.chunk(chunk), value: placed, version: 1 });
+      rows.push({ op: "put", key: rowKeys.current(bucket.id, key), value: object, wroteAt: 1 });
+      rows.push({ op: "put", key: rowKeys.chunk(chunk), value: placed, wroteAt: 1 });
       small.push({
         op: "put",
         key: Uint8Array.fromHex(chunk),
