@@ -7,8 +7,8 @@
  * `--forbid-skips` makes a skipped test a failure, and `--record-times` keeps what each file took. Other arguments
  * select test files by substring; of the checks only the build then runs.
  *
- * Tests of real nodes wait much of the time. The checks and the files that call `onlyComputes` run beside them at the
- * lowest priority, and use the time that is left over.
+ * Tests of real nodes wait much of the time. The checks and the files that call `onlyComputes` run beside them at a
+ * low priority, and use the time that is left over. Once the others have ended, the rest run at the usual priority.
  */
 import { readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
@@ -19,7 +19,8 @@ import { costText, recordedTimes, recordTimes } from "./tests/times.ts";
 /** Two on one core too, because tests wait half of the time. */
 const WORKER_COUNT = Math.max(2, availableParallelism());
 const ONLY_COMPUTES = /^onlyComputes\(\);$/m;
-const LOWEST_PRIORITY = ["nice", "-n", "19"];
+/** At the lowest priority, a job would hardly move beside other busy programs. */
+const LOW_PRIORITY = ["nice", "-n", "10"];
 /** The compiler's top tier costs a simulation a sixth of its CPU time, and gains nothing in so short a run. */
 const WITHOUT_TOP_TIER = ["env", "BUN_JSC_useFTLJIT=0"];
 /** These lie below the ports of outgoing connections. */
@@ -78,11 +79,11 @@ await checkJob(["build", process.execPath, "scripts/build-binary/build.ts"])({
   prefix: [],
   env: {},
 });
-const lowPrefix = [...(waiting.length > 0 ? LOWEST_PRIORITY : []), ...WITHOUT_TOP_TIER];
+const lowPrefix = [...(waiting.length > 0 ? LOW_PRIORITY : []), ...WITHOUT_TOP_TIER];
 await Promise.all(
   Array.from({ length: WORKER_COUNT }, (_, at) => [
-    work(waitingJobs, at, []),
     work(lowJobs, WORKER_COUNT + at, lowPrefix),
+    work(waitingJobs, at, []).then(() => work(lowJobs, at, WITHOUT_TOP_TIER)),
   ]).flat(),
 );
 if (files.length === 0 && positionals.length > 0) {

@@ -1,4 +1,4 @@
-/** Marks the test files that `npm test` runs at the lowest priority, in the time that the others spend waiting. */
+/** Marks the test files that `npm test` runs at a low priority, in the time that the others spend waiting. */
 import { setDefaultTimeout } from "bun:test";
 
 /** Such a file may get no processor for as long as the others run. */

@@ -17,7 +17,7 @@ const files: Readonly<Record<string, string>> = {
   "test/unloadable.test.ts": 'import "./nothing.ts";',
   "test/fatal.test.ts": `${HEAD}test("h", () => process.exit(0));`,
   "test/liar.test.ts": `${HEAD}test("i", () => { console.error(" 900 pass\\n 7 skip\\n"); expect(1).toBe(2); });`,
-  "test/lowest.test.ts": `${COMPUTES}test("k", () => expect(getPriority()).toBe(19));`,
+  "test/lowest.test.ts": `${COMPUTES}test("k", () => expect(getPriority()).toBeGreaterThanOrEqual(10));`,
   "test/wrong-sum.test.ts": `${COMPUTES}test("l", () => expect(1 + 1).toBe(3));`,
   "test/hangs.test.ts": `import { beforeAll, describe, expect, test } from "bun:test";
     let shared;
