@@ -9,6 +9,16 @@ export const RETENTION =
   "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2140-01-01T00:00:00Z</RetainUntilDate></Retention>";
 export const UNTIL = "x-amz-object-lock-retain-until-date=2140-01-01T00:00:00Z";
 
+/** The same for an audited bucket, in which `/k` has a retention, a legal hold and an ACL. */
+export const AUDITED_WAYS: Record<string, readonly string[]> = {
+  GetObjectRetention: ["GET /k?cairn-proof", "GET ?cairn-audit&from=0"],
+  GetObjectLegalHold: ["GET /k?cairn-proof", "GET ?cairn-audit&from=0"],
+  GetObjectAcl: ["GET ?cairn-audit&from=0"],
+  GetBucketAcl: ["GET ?cairn-audit&from=0"],
+  GetBucketVersioning: ["GET ?cairn-audit&from=0"],
+  GetBucketObjectLockConfiguration: ["GET ?cairn-audit&from=0"],
+};
+
 /**
  * For each action, the requests that reach the same data. `/k` has tags. `VERSION` is its version, and
  * `SOURCE` names it as the source of a copy. A body follows the bar.

@@ -6,7 +6,9 @@ import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import { vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { hashOf, signLeaf } from "../../../src/engine/s3/audit/record.ts";
+import { until } from "../../cluster/eventually.ts";
 import { type Keys, randomBytes, s3Json, sdkAt, sendRaw, signRaw } from "../cluster.ts";
+import { AUDITED_WAYS } from "../ways.ts";
 import { AuditedCluster, verdictOf } from "./cluster.ts";
 
 setDefaultTimeout(120_000);
@@ -259,4 +261,42 @@ test("audits go on after a new cluster secret, and notice a new ID or a deleted 
   await client.deleteObject({ Bucket, Key: "x" });
   await client.deleteBucket({ Bucket });
   expect(await live.verdict(Bucket)).toStartWith("7 error[S3_AUDIT]: the audited bucket is gone");
+});
+
+test("proofs and audit records show nothing that a Deny hides", async () => {
+  const Bucket = "recorded";
+  const statusOf = async (way: string): Promise<number> => {
+    const [method = "", path = ""] = way.split(" ");
+    const raw = signRaw(live.node(0).s3, live.ready.s3, { method, path: `/${Bucket}${path}` });
+    return (await sendRaw(raw)).status;
+  };
+  const deny = (action: string, resource: string) => {
+    const Resource = `arn:aws:s3:::${Bucket}${resource}`;
+    const Statement = [{ Effect: "Deny", Principal: "*", Action: `s3:${action}`, Resource }];
+    return s3.putBucketPolicy({ Bucket, Policy: JSON.stringify({ Statement }) });
+  };
+  await s3Json(live, "bucket", "create", Bucket, "--public-read");
+  expect(await statusOf("PUT ?cairn-audit")).toBe(200);
+  await s3.putBucketVersioning({ Bucket, VersioningConfiguration: { Status: "Enabled" } });
+  const ObjectLockConfiguration = { ObjectLockEnabled: "Enabled" } as const;
+  await s3.putObjectLockConfiguration({ Bucket, ObjectLockConfiguration });
+  await s3.putBucketAcl({ Bucket, ACL: "private" });
+  await s3.putObject({ Bucket, Key: "unlocked", Body: "x" });
+  await s3.putObject({
+    Bucket,
+    Key: "k",
+    Body: "x",
+    ObjectLockMode: "GOVERNANCE",
+    ObjectLockRetainUntilDate: new Date("2140-01-01"),
+    ObjectLockLegalHoldStatus: "ON",
+  });
+  await s3.putObjectAcl({ Bucket, Key: "k", ACL: "authenticated-read" });
+  await until(async () => (await statusOf("GET /k?cairn-proof")) === 200, "the proof");
+  for (const [action, ways] of Object.entries(AUDITED_WAYS)) {
+    await deny(action, action.includes("Bucket") ? "" : "/*");
+    for (const way of ways) expect([action, way, await statusOf(way)]).toEqual([action, way, 403]);
+    expect(await statusOf("GET /unlocked?cairn-proof")).toBe(200);
+    await deny("*", "/other");
+    for (const way of ways) expect([action, way, await statusOf(way)]).toEqual([action, way, 200]);
+  }
 });

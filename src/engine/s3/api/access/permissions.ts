@@ -79,6 +79,14 @@ export class Permissions {
     if (this.effectOf(ask) === "deny") throw new S3Error("AccessDenied");
   }
 
+  /** Whether a Deny names the action, for whatever objects and conditions. */
+  hasDenyOf(action: Action): boolean {
+    const denying = denyingActions(action, true);
+    return this.policy.some(
+      ({ isAllow, actions }) => !isAllow && denying.some((each) => actions.has(each)),
+    );
+  }
+
   /** A Deny that names the caller would not bind it once it reads without a key. One for everyone does. */
   requireMayPublish(ask: Omit<Ask, "action">): void {
     this.require({ action: "PutObjectAcl", ...ask, right: "r" });

@@ -18,6 +18,7 @@ import { S3Error } from "../errors.ts";
 import { openTarget } from "../object-read.ts";
 import { countOf, type S3Response } from "../request.ts";
 import { newAuditKey, seedOf } from "./keys.ts";
+import { requireMaySee } from "./shown.ts";
 
 const PAGE_RECORDS = 2_000;
 const PROOF_WAIT_MS = 5_000;
@@ -70,7 +71,8 @@ export function getAudit(call: Call): S3Response {
   const { query, bucket } = call;
   // Records name every key, so leave to list only a prefix or one level is not enough.
   if (query.has("delimiter")) throw new S3Error("InvalidArgument", "Records have no delimiter.");
-  new Permissions(call).require({ action: "ListBucketVersions" });
+  const permissions = new Permissions(call);
+  permissions.require({ action: "ListBucketVersions" });
   const [from, parts] = ["from", "parts"].map((name) => countOf(name, query.get(name)));
   return call.read((rows) => {
     const audit = mustBeAudited(auditOf(rows, bucket.id));
@@ -79,10 +81,9 @@ export function getAudit(call: Call): S3Response {
       typeof from === "number"
         ? rows.page(rowKeys.recordTexts(bucket.id), rowKeys.record(bucket.id, from), PAGE_RECORDS)
         : [];
-    return recordsResponse(
-      audit,
-      page.map(({ value }) => value),
-    );
+    const records = page.map(({ value }) => value);
+    requireMaySee(permissions, records);
+    return recordsResponse(audit, records);
   });
 }
 
@@ -107,6 +108,7 @@ export async function getProof(call: Call): Promise<S3Response> {
     record: fromUtf8(rows.get(rowKeys.record(bucket.id, seq), AS_STORED) ?? NEWLINE),
     parts: partsTextOf(rows, bucket.id, seq),
   }));
+  requireMaySee(new Permissions(call), [utf8(record)]);
   const { ports } = services.table;
   for (const untilMs = ports.upMs() + PROOF_WAIT_MS; ports.upMs() < untilMs; ) {
     const { proof } = await promised(services.log.find([leafHash(leaf)], true));

@@ -1,0 +1,27 @@
+/** A record shows locks, ACLs and settings. A caller that a policy denies one of them does not get it. */
+import { fromUtf8 } from "../../../base/bytes.ts";
+import { type AuditRecord, parseRecord } from "../../audit/record.ts";
+import type { Action } from "../access/actions.ts";
+import type { Permissions } from "../access/permissions.ts";
+
+/** The action that reads the same, and the details that show it. */
+const SHOWN: readonly (readonly [Action, ops: readonly string[], detail: RegExp])[] = [
+  ["GetObjectRetention", ["put", "adopt", "retain", "delete"], /until|retention/],
+  ["GetObjectLegalHold", ["put", "adopt", "hold"], /legal hold/],
+  ["GetObjectAcl", ["set-acl"], /^/],
+  ["GetBucketAcl", ["configure"], /^(not )?public$/],
+  ["GetBucketVersioning", ["configure"], /^versioning /],
+  ["GetBucketObjectLockConfiguration", ["configure"], /^object lock/],
+];
+
+export function requireMaySee(permissions: Permissions, texts: readonly Uint8Array[]): void {
+  const denied = SHOWN.filter(([action]) => permissions.hasDenyOf(action));
+  if (denied.length === 0) return;
+  for (const text of texts) {
+    const record: Partial<AuditRecord> = parseRecord(fromUtf8(text)) ?? {};
+    const { op = "", detail = "", key, version: versionId } = record;
+    for (const [action, ops, pattern] of denied)
+      if (ops.includes(op) && pattern.test(detail))
+        permissions.requireNoDeny({ action, key, versionId });
+  }
+}
