@@ -5,6 +5,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { shellWord } from "../../engine/base/text.ts";
 import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
+import { findGateway, isSkewed } from "../../engine/client/s3.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { command } from "../cli/spec.ts";
 
@@ -38,7 +39,7 @@ export const env = command({
   name: "env",
   summary: "Print a cluster's addresses and keys as exports for a shell",
   details:
-    'Run `eval "$(cairn env)"`. The addresses are those of the first node that is ready. The S3 key is the root key, so keep the output secret.',
+    'Run `eval "$(cairn env)"`. The addresses are those of the first node that is ready, but S3 goes to a node whose clock is right. The S3 key is the root key, so keep the output secret.',
   args: [],
   options: [],
   errors: ["NOT_FOUND", "NOT_READY", "NOT_ALLOWED", "UNAVAILABLE"],
@@ -50,7 +51,10 @@ export const env = command({
     const { node, value: status } = answers.find(({ value }) => value?.ready) ?? {};
     if (node === undefined || status == null)
       throw new EngineError("NOT_READY", `no node of ${cluster.name} is ready`);
-    const { url: s3, accessKey, secretKey } = await askNode(node, "GET /s3/access", ctx.timeoutMs);
+    const first = await askNode(node, "GET /s3/access", ctx.timeoutMs);
+    // A node with a wrong clock refuses every signature.
+    const access = isSkewed(first) ? await findGateway(cluster, undefined, ctx.timeoutMs) : first;
+    const { url: s3, accessKey, secretKey } = access;
     const { log, nbd } = status.addresses;
     const variables = clientVariables(
       cluster.name,

@@ -71,6 +71,10 @@ export type S3Ask = {
   readonly workMs?: number;
 };
 
+/** An earlier release does not tell its time. */
+export const isSkewed = ({ timeMs }: { readonly timeMs?: number | undefined }): boolean =>
+  timeMs !== undefined && Math.abs(timeMs - Date.now()) > SKEW_MS_MAX;
+
 /** The named node, or the first whose gateway serves. One whose clock is far from ours comes last. */
 export async function findGateway(
   cluster: ClientCluster,
@@ -85,9 +89,9 @@ export async function findGateway(
   for (const each of nodes) {
     try {
       const answer = await askNode(each, "GET /s3/access", shareMs(timeoutMs, nodes));
-      const { url, timeMs = Date.now(), ...access } = answer;
+      const { url, timeMs, ...access } = answer;
       if (url === null) reasons.push(`${each.id} is not ready or has no S3 port`);
-      else if (Math.abs(timeMs - Date.now()) > SKEW_MS_MAX) skewed ??= { ...access, url };
+      else if (isSkewed({ timeMs })) skewed ??= { ...access, url };
       else return { ...access, url };
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
