@@ -509,7 +509,7 @@ test("a policy that names an unknown key or an action without effect is refused,
 
 test("a key that is taken over signs with its own secret, and its new grants hold on every node", async () => {
   await bucketWith("moved", { k: undefined });
-  const keys = { accessKey: "web-app.1@example+x", secretKey: "an old/secret: ü" };
+  const keys = { accessKey: "web-app.1@example+x:!#~=%&", secretKey: "an old/secret: ü" };
   callers["moved"] = keys;
   const file = join(live.node(0).dir, "secret.txt");
   writeFileSync(file, `${keys.secretKey}\n`);
@@ -533,6 +533,7 @@ test("a key that is taken over signs with its own secret, and its new grants hol
     { accessKey: "cairn" },
     { accessKey: "lifecycle" },
     { accessKey: "a/b" },
+    { accessKey: "*" },
     { secretKey: "short" },
     { secretKey: undefined },
     { name: "two\nlines" },
@@ -540,7 +541,7 @@ test("a key that is taken over signs with its own secret, and its new grants hol
     const body = JSON.stringify({ ...keys, accessKey: "other", grants: [], ...fields });
     return (await fetch(`${live.node(0).admin}/s3/add-key`, { method: "POST", body })).status;
   });
-  expect(await Promise.all(refused)).toEqual([409, 409, 400, 400, 400, 400, 400, 400]);
+  expect(await Promise.all(refused)).toEqual([409, 409, 400, 400, 400, 400, 400, 400, 400]);
   await s3Json(live, "key", "revoke", keys.accessKey, "--yes");
   expect(await s3Json(live, "key", "list")).toContainEqual(
     expect.objectContaining({ name: "the shop", grants: ["moved:l"], isRevoked: true }),

@@ -44,7 +44,7 @@ async function secretFrom(given: string | undefined, file: string | undefined): 
 export const keyCreate = command({
   name: "s3 key create",
   summary: "Create an access key and print its secret, once",
-  details: `A grant is BUCKET[/PREFIX*]:RIGHTS, and the bucket may be *. The rights are r (read), w (write), l (list), d (delete), a (create, delete and configure the bucket), k (set retentions and legal holds) and b (bypass governance retention).\nWith --access-key, it takes over a key that applications already use. The secret then comes from an option or from ${SECRET_VARIABLE}, and is not printed.\nA name, or one of the characters .@+- in the access key, ${RAISES_FORMAT}`,
+  details: `A grant is BUCKET[/PREFIX*]:RIGHTS, and the bucket may be *. The rights are r (read), w (write), l (list), d (delete), a (create, delete and configure the bucket), k (set retentions and legal holds) and b (bypass governance retention).\nWith --access-key, it takes over a key that applications already use. The secret then comes from an option or from ${SECRET_VARIABLE}, and is not printed.\nA name, or punctuation other than _ in the access key, ${RAISES_FORMAT}`,
   args: [],
   options: [
     { ...grantOption, means: "what the key may do (default: *:rwlda)" },

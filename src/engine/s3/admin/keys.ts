@@ -66,7 +66,7 @@ function credentialsIn({ accessKey, secretKey }: Given<Credentials>): Credential
     throw usage("an existing key needs both its access key and its secret");
   if (!isAccessKey(accessKey))
     throw usage(
-      `invalid access key ${JSON.stringify(accessKey)}: expected at most 128 letters, digits and characters from _.@+-`,
+      `invalid access key ${JSON.stringify(accessKey)}: expected at most 128 ASCII letters, digits and punctuation marks, without any of ,/*?`,
     );
   if (AUTHORS.includes(accessKey))
     throw usage(`the access key ${accessKey} is reserved: audit records use that name`);

@@ -121,7 +121,7 @@ function checkExpiry(expiresMs: number, nowMs: number): void {
 }
 
 function headerClaimV2({ headers }: S3Request, header: string, nowMs: number): ClaimV2 {
-  const [, accessKey, signature = ""] = /^AWS ([^:\s]{1,128}):(\S+)$/.exec(header) ?? [];
+  const [, accessKey, signature = ""] = /^AWS (\S{1,128}):([^:\s]+)$/.exec(header) ?? [];
   if (accessKey === undefined)
     throw new S3Error("InvalidArgument", "Authorization must be AWS ACCESSKEY:SIGNATURE.");
   const date = headers.get("x-amz-date") ?? headers.get("date") ?? "";

@@ -26,8 +26,9 @@ export type Grant = {
 export type Credentials = { readonly accessKey: string; readonly secretKey: string };
 export type AccessKey = Credentials & { readonly grants: readonly Grant[] };
 
-/** Every kind of signature can carry these characters. */
-export const isAccessKey = (text: string): boolean => /^[\w.@+-]{1,128}$/.test(text);
+/** A comma or slash would end a signature's credential, and a policy would take * and ? for wildcards. */
+export const isAccessKey = (text: string): boolean =>
+  /^[!-~]{1,128}$/.test(text) && !/[,/*?]/.test(text);
 
 export const ALL_RIGHTS = "*:rwldakb";
 /** Signatures are accepted for any region. This one is reported to clients. */
