@@ -6,7 +6,7 @@ import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import { vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { hashOf, signLeaf } from "../../../src/engine/s3/audit/record.ts";
-import { until } from "../../cluster/eventually.ts";
+import { eventually } from "../../cluster/eventually.ts";
 import { type Keys, randomBytes, s3Json, sdkAt, sendRaw, signRaw } from "../cluster.ts";
 import { AUDITED_WAYS } from "../ways.ts";
 import { AuditedCluster, verdictOf } from "./cluster.ts";
@@ -291,7 +291,10 @@ test("proofs and audit records show nothing that a Deny hides", async () => {
     ObjectLockLegalHoldStatus: "ON",
   });
   await s3.putObjectAcl({ Bucket, Key: "k", ACL: "authenticated-read" });
-  await until(async () => (await statusOf("GET /k?cairn-proof")) === 200, "the proof");
+  await eventually(
+    () => statusOf("GET /k?cairn-proof"),
+    (status) => status === 200,
+  );
   for (const [action, ways] of Object.entries(AUDITED_WAYS)) {
     await deny(action, action.includes("Bucket") ? "" : "/*");
     for (const way of ways) expect([action, way, await statusOf(way)]).toEqual([action, way, 403]);
