@@ -31,6 +31,13 @@ export type RangeOptions = {
   readonly isUnchecked?: boolean;
 };
 
+/** What another thread needs to read a snapshot: its data file, and its database's record. */
+export type SnapshotLocation = {
+  readonly name: string;
+  readonly path: string;
+  readonly record: Uint8Array;
+};
+
 /** The state after one commit, whatever follows. Close exactly once (`using`). Reads check the value's checksum. */
 export interface StoreSnapshot extends Disposable {
   /** The store's name, for messages. */
@@ -78,6 +85,8 @@ export interface StoreSnapshot extends Disposable {
    * STORE_CORRUPT if the two disagree, which means that a page is damaged.
    */
   checkedKeys(): Iterable<Uint8Array>;
+  /** Only a snapshot that is all in one file has it. */
+  location?(): SnapshotLocation;
 }
 
 /** One ordered key space. Commits are totally ordered; a rejected commit left nothing. */

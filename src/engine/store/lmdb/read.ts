@@ -9,12 +9,8 @@ import { compareBytes, utf8 } from "../../base/bytes.ts";
 import type { Batch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import type { RowBlock } from "../row-block.ts";
-import { StoredSnapshot } from "../stored-snapshot.ts";
-import type { RangeOptions } from "../types.ts";
 import { keyText } from "../value.ts";
-import { type PageFile, rootIn, rowCountIn, type TreeRoot } from "./pages.ts";
-import { TreeCursor } from "./tree.ts";
+import { isEmpty, type TreePlace, TreeSnapshot } from "./tree-snapshot.ts";
 
 /** What is used of lmdb's database handle: its own types leave some of this out. */
 export interface Native {
@@ -203,38 +199,21 @@ export class ReadTransaction {
   }
 }
 
-const isEmpty = (from?: Uint8Array, to?: Uint8Array): boolean =>
-  to !== undefined && (to.length === 0 || (from !== undefined && compareBytes(from, to) >= 0));
 const startOf = (from?: Uint8Array): Uint8Array =>
   from === undefined || from.length === 0 ? LEAST_KEY : from;
 
 /** Where the rows of one database are found. */
-export type Place = {
-  readonly label: string;
-  readonly name: string;
-  readonly db: Native;
-  readonly file: PageFile;
-  /** Cursors that no read is using. The last still holds the pages of the last read. */
-  readonly cursors: TreeCursor[];
-  /** Made by the first copy of whole blocks. It reads ahead, which single rows do not need. */
-  blockCursor: TreeCursor | null;
-  readonly trustsMisses: boolean;
-  readonly onDamage: (error: EngineError) => void;
-};
-
-/** More cursors than this are needed only for a moment. */
-const CURSORS_KEPT = 8;
+export type Place = TreePlace & Named;
 
 /** One database as of a read transaction. `onClose` is called once. */
-export class LmdbSnapshot extends StoredSnapshot {
+export class LmdbSnapshot extends TreeSnapshot {
   readonly db: Native;
-  private readonly place: Place;
+  private readonly databaseName: string;
   private readonly transaction: ReadTransaction;
-  private root: TreeRoot | null = null;
   constructor(place: Place, transaction: ReadTransaction, onClose: () => void) {
-    super(place.label, onClose);
+    super(place, onClose);
     this.db = place.db;
-    this.place = place;
+    this.databaseName = place.name;
     this.transaction = transaction;
   }
   /**
@@ -255,8 +234,11 @@ export class LmdbSnapshot extends StoredSnapshot {
       throw this.failed(error);
     }
   }
-  override rowCount(): number {
-    return rowCountIn(this.transaction.databaseRecord(this.place.name));
+  protected override record(): Uint8Array {
+    return this.transaction.databaseRecord(this.databaseName);
+  }
+  protected override checkPagesKept(): void {
+    this.transaction.checkOpen();
   }
   protected override find(key: Uint8Array): Uint8Array | undefined {
     const stored = this.transaction.read(this.db, key);
@@ -266,49 +248,8 @@ export class LmdbSnapshot extends StoredSnapshot {
     this.giveBack(cursor);
     return undefined;
   }
-  /** The rows just outside the range are checked too: a damaged key may belong inside it. */
-  protected override *rows(
-    from?: Uint8Array,
-    to?: Uint8Array,
-    { reverse = false, limit = Number.POSITIVE_INFINITY, onDamaged }: RangeOptions = {},
-  ): Generator<readonly [Uint8Array, Uint8Array]> {
-    this.transaction.checkOpen();
-    if (isEmpty(from, to) || limit <= 0) return;
-    const isChecked = onDamaged === undefined && !this.place.trustsMisses;
-    const [by, start, end] = reverse ? ([-1, to, from] as const) : ([1, from, to] as const);
-    const cursor = this.takeCursor();
-    try {
-      if (start !== undefined && isChecked) cursor.verifyFromRoot(start);
-      let isOnRow = cursor.begin(start, by);
-      for (let left = limit; isOnRow; isOnRow = cursor.step(by)) {
-        if (end !== undefined && cursor.compare(end) >= 0 !== reverse) {
-          if (isChecked) cursor.checkRow();
-          return;
-        }
-        yield [cursor.key(), cursor.value()];
-        this.transaction.checkOpen();
-        if (--left === 0) return;
-      }
-    } finally {
-      this.giveBack(cursor);
-    }
-  }
   protected override failed(error: unknown): unknown {
-    const failure = pageFailure(this.name, error);
-    if (failure instanceof EngineError && failure.code === "STORE_CORRUPT")
-      this.place.onDamage(failure);
-    return failure;
-  }
-  private takeCursor(): TreeCursor {
-    const { cursors, file, label } = this.place;
-    return this.onRoot(cursors.pop() ?? new TreeCursor(file, label));
-  }
-  private onRoot(cursor: TreeCursor): TreeCursor {
-    this.root ??= rootIn(this.transaction.databaseRecord(this.place.name));
-    return cursor.use(this.root);
-  }
-  private giveBack(cursor: TreeCursor): void {
-    if (this.place.cursors.length < CURSORS_KEPT) this.place.cursors.push(cursor);
+    return super.failed(pageFailure(this.name, error));
   }
   override *keys(from?: Uint8Array, to?: Uint8Array): Generator<Uint8Array> {
     yield* this.transaction.keys(this, from, to);
@@ -331,11 +272,5 @@ export class LmdbSnapshot extends StoredSnapshot {
     } catch (error) {
       throw pageFailure(this.name, error);
     }
-  }
-  protected override addRows(block: RowBlock, from: Uint8Array): void {
-    const { place } = this;
-    this.transaction.checkOpen();
-    place.blockCursor ??= new TreeCursor(place.file, place.label, { readsAhead: true });
-    this.onRoot(place.blockCursor).addRows(block, from);
   }
 }

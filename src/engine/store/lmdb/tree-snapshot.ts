@@ -1,0 +1,117 @@
+/**
+ * A snapshot of one database that reads the data file through `lmdb/tree.ts`. It needs only the root
+ * of its tree, and somebody's read transaction that keeps the pages from being reused. So another
+ * thread can read a snapshot without opening the environment (docs/design/lanes.md). Hot path.
+ */
+import { compareBytes } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { RowBlock } from "../row-block.ts";
+import { StoredSnapshot } from "../stored-snapshot.ts";
+import type { RangeOptions, SnapshotLocation } from "../types.ts";
+import { PageFile, rootIn, rowCountIn, type TreeRoot } from "./pages.ts";
+import { TreeCursor } from "./tree.ts";
+
+/** The file of one database, and what its snapshots share. */
+export type TreePlace = {
+  readonly label: string;
+  readonly file: PageFile;
+  /** Cursors that no read is using. The last still holds the pages of the last read. */
+  readonly cursors: TreeCursor[];
+  /** Made by the first copy of whole blocks. It reads ahead, which single rows do not need. */
+  blockCursor: TreeCursor | null;
+  readonly trustsMisses: boolean;
+  readonly onDamage: (error: EngineError) => void;
+};
+
+/** More cursors than this are needed only for a moment. */
+const CURSORS_KEPT = 8;
+
+export const isEmpty = (from?: Uint8Array, to?: Uint8Array): boolean =>
+  to !== undefined && (to.length === 0 || (from !== undefined && compareBytes(from, to) >= 0));
+
+export abstract class TreeSnapshot extends StoredSnapshot {
+  protected readonly place: TreePlace;
+  private root: TreeRoot | null = null;
+  constructor(place: TreePlace, onClose: () => void) {
+    super(place.label, onClose);
+    this.place = place;
+  }
+  /** The database's record, which locates its root page. It may be a view that the next read overwrites. */
+  protected abstract record(): Uint8Array;
+  protected checkPagesKept(): void {}
+  location(): SnapshotLocation {
+    return { name: this.name, path: this.place.file.path, record: this.record().slice() };
+  }
+  override rowCount(): number {
+    return rowCountIn(this.record());
+  }
+  protected override failed(error: unknown): unknown {
+    if (error instanceof EngineError && error.code === "STORE_CORRUPT") this.place.onDamage(error);
+    return error;
+  }
+  /** The rows just outside the range are checked too: a damaged key may belong inside it. */
+  protected override *rows(
+    from?: Uint8Array,
+    to?: Uint8Array,
+    { reverse = false, limit = Number.POSITIVE_INFINITY, onDamaged }: RangeOptions = {},
+  ): Generator<readonly [Uint8Array, Uint8Array]> {
+    this.checkPagesKept();
+    if (isEmpty(from, to) || limit <= 0) return;
+    const isChecked = onDamaged === undefined && !this.place.trustsMisses;
+    const [by, start, end] = reverse ? ([-1, to, from] as const) : ([1, from, to] as const);
+    const cursor = this.takeCursor();
+    try {
+      if (start !== undefined && isChecked) cursor.verifyFromRoot(start);
+      let isOnRow = cursor.begin(start, by);
+      for (let left = limit; isOnRow; isOnRow = cursor.step(by)) {
+        if (end !== undefined && cursor.compare(end) >= 0 !== reverse) {
+          if (isChecked) cursor.checkRow();
+          return;
+        }
+        yield [cursor.key(), cursor.value()];
+        this.checkPagesKept();
+        if (--left === 0) return;
+      }
+    } finally {
+      this.giveBack(cursor);
+    }
+  }
+  protected takeCursor(): TreeCursor {
+    const { cursors, file, label } = this.place;
+    return this.onRoot(cursors.pop() ?? new TreeCursor(file, label));
+  }
+  private onRoot(cursor: TreeCursor): TreeCursor {
+    this.root ??= rootIn(this.record());
+    return cursor.use(this.root);
+  }
+  protected giveBack(cursor: TreeCursor): void {
+    if (this.place.cursors.length < CURSORS_KEPT) this.place.cursors.push(cursor);
+  }
+  protected override addRows(block: RowBlock, from: Uint8Array): void {
+    const { place } = this;
+    this.checkPagesKept();
+    place.blockCursor ??= new TreeCursor(place.file, place.label, { readsAhead: true });
+    this.onRoot(place.blockCursor).addRows(block, from);
+  }
+}
+
+/** Another thread's snapshot, which that thread must keep open while this one is read. */
+export class BorrowedSnapshot extends TreeSnapshot {
+  private readonly borrowed: Uint8Array;
+  constructor({ name, path, record }: SnapshotLocation, onDamage: TreePlace["onDamage"]) {
+    const file = new PageFile(path);
+    const place = { label: name, file, cursors: [], blockCursor: null, trustsMisses: false };
+    super({ ...place, onDamage }, () => file.close());
+    this.borrowed = record;
+  }
+  protected override record(): Uint8Array {
+    return this.borrowed;
+  }
+  protected override find(key: Uint8Array): Uint8Array | undefined {
+    const cursor = this.takeCursor();
+    const isFound = cursor.seek(key) && cursor.compare(key) === 0;
+    if (!isFound) cursor.verifyFromRoot(key);
+    this.giveBack(cursor);
+    return isFound ? cursor.value() : undefined;
+  }
+}
