@@ -14,6 +14,9 @@ export type Presence = "current" | "old" | "stopping" | "down";
 
 /** No volume has this id. */
 export const PROBED_VOLUME = 0;
+/** Each level adds messages to the one before. Releases that name none have level 0. */
+export const TRAIL_LEVEL = 1;
+const LEVEL = TRAIL_LEVEL;
 const OLD_REFUSAL = "does not own the volume now";
 
 export const isUp = (presence: Presence | undefined): boolean =>
@@ -29,7 +32,7 @@ type Probed = {
 export const probeReply = ({ call }: Message<"volume.command">, said: Probed): VolumeMessage => ({
   kind: "volume.result",
   call,
-  json: JSON.stringify(said),
+  json: JSON.stringify({ ...said, level: LEVEL }),
 });
 
 export class Releases {
@@ -42,6 +45,7 @@ export class Releases {
   private readonly tasks = new Scope();
   /** Holds until the link breaks, which it does when the node restarts. */
   private readonly known = new Map<NodeId, "current" | "old">();
+  private readonly levels = new Map<NodeId, number>();
   private readonly freeBytes = new Map<string, number>();
   private readonly asking = new Set<NodeId>();
 
@@ -64,6 +68,13 @@ export class Releases {
     return null;
   }
 
+  /** Null if the node does not answer. */
+  *levelOf(node: NodeId): Task<number | null> {
+    if (node === this.host.self) return LEVEL;
+    if (!this.known.has(node) && (yield* this.probe(node)) === "down") return null;
+    return this.levels.get(node) ?? 0;
+  }
+
   /** Asks the node now. */
   *probe(node: NodeId): Task<Presence> {
     const question = { kind: "volume.command", volume: PROBED_VOLUME, json: "{}" } as const;
@@ -73,7 +84,8 @@ export class Releases {
       this.heardMs = this.host.upMs();
     if (reply.kind === "volume.result") {
       this.known.set(node, "current");
-      const said = JSON.parse(reply.json) as Probed; // made by a member
+      const said = JSON.parse(reply.json) as Probed & { level?: number }; // made by a member
+      this.levels.set(node, said.level ?? 0);
       this.freeBytes.set(node, said.freeBytes);
       this.hasHeardOfUpgrade ||= said.mayUpgrade;
       return said.isStopping ? "stopping" : "current";
@@ -105,5 +117,6 @@ export class Releases {
 
   lost(peer: NodeId): void {
     this.known.delete(peer);
+    this.levels.delete(peer);
   }
 }

@@ -36,6 +36,7 @@ export const DATA_BLOCKS_MAX = 256;
 export const EMPTY_BLOCKS_MAX = 8_192;
 const JSON_BYTES_MAX = 4 * 1_024 * 1_024;
 const ENTRIES_BYTES_MAX = 1_024 * 1_024;
+const TRAIL_BYTES_MAX = 4 * 1_024 * 1_024;
 
 /** What a block holds. `UNKNOWN`: this mirror has no good copy, and never serves it. */
 export const HOLE = 0;
@@ -252,6 +253,8 @@ export const volumeMessages = messages({
 
   /** Like `volume.reset`, but keeps the blocks that `history` has not abandoned. */
   "volume.rewind": [50, { ...call, ...linked, base: stampField, history: mapFields.history }],
+  /** Asks for the hashes of the mirror's latest transactions, from the one with this `seq` on. */
+  "volume.trail-req": [52, { ...call, ...linked, from: u53 }],
 
   // Between nodes, whatever their role.
   "volume.poll": [30, { ...call, volume: u53 }],
@@ -273,6 +276,11 @@ export const volumeMessages = messages({
   "volume.result": [47, { ...call, json: text(JSON_BYTES_MAX) }],
   /** `data` is empty if the blocks cannot be read. */
   "volume.blocks": [48, { ...call, data: bytes(DATA_BLOCKS_MAX * BLOCK_BYTES) }],
+  /** `hashes` begin at transaction `first`. Those before `keptFrom` were dropped for their age. */
+  "volume.trail": [
+    49,
+    { ...call, epoch: u32, keptFrom: u53, first: u53, hashes: bytes(TRAIL_BYTES_MAX) },
+  ],
 
   ...clientMessages({ stamp: stampField, history: mapFields.history, extents }),
 });

@@ -118,9 +118,7 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "volume.source-before-flush",
     test: ["scenarios.test.ts", "volume/rolled-back-source.txt"],
-    edits: [
-      ["volume/owner/takeover", "compareStamps(source.report.prefix, map.flushed) >= 0", "true"],
-    ],
+    edits: [["volume/owner/takeover", "compareStamps(report.prefix, map.flushed) >= 0", "true"]],
   },
   {
     name: "volume.no-clock-margin",

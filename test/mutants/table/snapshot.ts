@@ -124,8 +124,8 @@ export const snapshotMutants: readonly Mutant[] = [
     "false",
   ]),
   byChangesTest("mirror-ahead-trusted", "never made", [
-    "owner/replicator",
-    "top.seq > window.newest",
+    "owner/histories",
+    "if (top.seq > window.newest) return «true»",
     "false",
   ]),
   bySpaceTest("head-moves-without-room", "the same overwrites", [

@@ -1,5 +1,11 @@
 /** Deliberate bugs in volumes. */
-import type { Mutant } from "../mutant.ts";
+import type { Edit, Mutant } from "../mutant.ts";
+
+const byRevertTest = (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
+  name: `volume.revert-${name}`,
+  test: ["sim/volume-reverts.test.ts", title],
+  edits: [[`volume/owner/${file}`, ...edit]],
+});
 
 export const volumeMutants: readonly Mutant[] = [
   {
@@ -155,4 +161,44 @@ export const volumeMutants: readonly Mutant[] = [
       ],
     ],
   },
+  byRevertTest("future-ack-taken", "as many writes of an abandoned history is resynced if", [
+    "replicator",
+    "ack.sentMs > owner.host.upMs()",
+    "false",
+  ]),
+  byRevertTest(
+    "window-not-compared",
+    "the same last write of an abandoned history is resynced when",
+    ["histories", "hash !== hashOf(run)", "false"],
+  ),
+  byRevertTest("table-not-compared", "as many writes of an abandoned history is resynced after", [
+    "histories",
+    "found.includes(true)",
+    "false",
+  ]),
+  byRevertTest("trails-not-compared", "leaves out a mirror with as many", [
+    "histories",
+    "hash !== other",
+    "false",
+  ]),
+  byRevertTest("outrun-mirror-trusted", "no longer reaches", [
+    "histories",
+    "isOutrun(a, b) || isOutrun(b, a)",
+    "false",
+  ]),
+  byRevertTest("unknown-epoch-trusted", "never had", [
+    "histories",
+    "isUnheardOf(a) !== isUnheardOf(b)",
+    "false",
+  ]),
+  byRevertTest("absent-mirror-not-compared", "as many writes of an abandoned history is compared", [
+    "takeover",
+    "start), «row.prefix»)",
+    "start",
+  ]),
+  byRevertTest("undecided-mirror-counts", "cannot choose", [
+    "takeover",
+    "withSides(owner, yield* withTrails(owner, answersOf(owner)))",
+    "yield* withTrails(owner, answersOf(owner))",
+  ]),
 ];

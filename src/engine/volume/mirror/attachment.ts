@@ -29,6 +29,7 @@ import {
 import { findBlocks, prefetchTable } from "./queries.ts";
 import type { BlockStore } from "./store.ts";
 import { compareAt, kindAt, stampAt } from "./table-page.ts";
+import type { Trail } from "./trail.ts";
 import type { Upkeep } from "./upkeep.ts";
 
 export type AckStatus = "applied" | "already" | "stale" | "badsum" | "nospace";
@@ -38,6 +39,7 @@ type Unwritten = { readonly written: Future<void>; readonly entries: AckEntry[];
 export type OpenMirror = {
   readonly store: BlockStore;
   readonly upkeep: Upkeep;
+  readonly trail: Trail;
   readonly tasks: Scope;
 };
 
@@ -208,6 +210,7 @@ export class Attachment {
     if (isFirst) {
       store.setPosition({ isJoined: false, base, applied: 0 });
       store.table.beginResync(isWhole);
+      this.mirror.trail.clear();
       this.durable = 0;
       for (const batch of this.unwritten) batch.applied = 0;
       const top = laterStamp(base, lower(store.position.top));
@@ -229,6 +232,10 @@ export class Attachment {
     yield* until((done) => store.journal.sync(done));
     this.durable = Math.max(this.durable, applied);
     return { kind: "volume.done", call };
+  }
+
+  tellTrail({ call, from }: Message<"volume.trail-req">): Reply {
+    return { kind: "volume.trail", call, ...this.mirror.trail.tell(from) };
   }
 
   private *demote(base: Stamp, lower: (stamp: Stamp) => Stamp): Task<boolean> {
@@ -290,6 +297,7 @@ export class Attachment {
       for (applied++; ahead.size > 0 && ahead.has(applied + 1); ) applied++;
     const status = store.put(run, "newer", applied);
     if (status === "nospace") return status;
+    this.mirror.trail.add(run);
     if (applied === before) ahead.add(run.seq);
     for (let seq = run.seq + 1; seq <= applied; seq++) ahead.delete(seq);
     return status;

@@ -19,6 +19,7 @@ import { openStore } from "./open-store.ts";
 import { entriesOf } from "./queries.ts";
 import { prefixOf } from "./state-file.ts";
 import type { VolumeIdentity } from "./store.ts";
+import { Trail } from "./trail.ts";
 import { Upkeep } from "./upkeep.ts";
 import { WriteQueue } from "./write-queue.ts";
 
@@ -34,6 +35,7 @@ export type MirrorMessage =
       | "volume.reset"
       | "volume.rewind"
       | "volume.join"
+      | "volume.trail-req"
     >;
 
 const REOPEN_MS = 1_000;
@@ -193,7 +195,7 @@ export class Mirror {
       yield* upkeep.checkpoint(); // or the next start would find the same damage
     }
     if (store.position.epoch === 0) this.lease.untilMs = 0;
-    this.open = { store, upkeep, tasks };
+    this.open = { store, upkeep, tasks, trail: new Trail(host.limits.windowBytes) };
     const { early } = this;
     this.early = null;
     if (early !== null) this.attach(early.from, early.message);
@@ -261,6 +263,9 @@ export class Mirror {
         return;
       case "volume.join":
         this.tasks.run(attachment.join(message), reply);
+        return;
+      case "volume.trail-req":
+        reply(attachment.tellTrail(message));
         return;
       default:
         return;

@@ -130,9 +130,10 @@ export class MapChanges {
     const { owner } = this;
     const { changedBytes = 0, sentBytes = 0, ms = 0 } = peer.resync ?? {};
     const incarnation = peer.report?.incarnation ?? 0;
+    const prefix = owner.stampOf(peer.applied);
     peer.isJoining = true;
     const isDone = yield* this.commit((row) =>
-      row.node === peer.node ? { ...row, isClean: true, incarnation, reason: "" } : row,
+      row.node === peer.node ? { ...row, isClean: true, incarnation, prefix, reason: "" } : row,
     );
     if (!isDone) return;
     peer.resync = null;
@@ -158,8 +159,13 @@ export class MapChanges {
 
   private commit(change: (row: MirrorRow) => MirrorRow): Task<boolean> {
     const { owner } = this;
+    // A mirror that misses a takeover is compared with the others from here on.
+    const acked = (row: MirrorRow): MirrorRow => {
+      const peer = owner.peerOf(row.node);
+      return peer?.counts === true ? { ...row, prefix: peer.prefix } : row;
+    };
     return swapMap(owner, {
-      mirrors: owner.map.mirrors.map(change),
+      mirrors: owner.map.mirrors.map(acked).map(change),
       flushed: owner.stampOf(owner.flushed),
     });
   }

@@ -5,6 +5,7 @@
  * gateway can bring it back.
  */
 import type { NodeId } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
 import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
 import type { Client, Disk, Done } from "../disk.ts";
 import { Cleanup } from "../layers/cleanup.ts";
@@ -12,6 +13,7 @@ import { Views } from "../layers/views.ts";
 import { Answers } from "./answers.ts";
 import { lacksFlush } from "./flush-record.ts";
 import { Gateways } from "./gateways.ts";
+import { hasForeignWrites } from "./histories.ts";
 import { MapChanges } from "./map-changes.ts";
 import type { Peer } from "./peer.ts";
 import { Reads } from "./reads.ts";
@@ -106,12 +108,8 @@ export class Owner {
     const peer = state.peerOf(from);
     if (peer === undefined) return;
     if (message.kind === "volume.refused") this.onRefused(peer, message);
-    else if (message.kind === "volume.attached") {
-      const isNew = replicator.onAttached(peer, message);
-      if (isNew && state.phase === "active" && !peer.isClean && !peer.isJoining)
-        startResync(state, peer, { reads: this.reads, replicator, changed: this.changed });
-      if (isNew && peer.isShort) this.changes.review();
-    } else if (message.link === peer.link) replicator.onAck(peer, message);
+    else if (message.kind === "volume.attached") state.tasks.run(this.onAttached(peer, message));
+    else if (message.link === peer.link) replicator.onAck(peer, message);
     else if (message.entries.length > 0) {
       state.counters.late += message.entries.length;
       state.host.mark("volume.late-answer", `ignores an ack of an earlier attachment of ${from}`);
@@ -178,6 +176,18 @@ export class Owner {
       return false;
     for (const peer of state.peers) if (!this.replicator.isIdle(peer)) return false;
     return true;
+  }
+
+  private *onAttached(peer: Peer, report: Message<"volume.attached">): Task {
+    const { state, replicator } = this;
+    if (!peer.awaits(report)) return;
+    const isForeign = yield* hasForeignWrites(state, peer, report);
+    if (isForeign === null || !peer.awaits(report) || !state.peers.includes(peer)) return;
+    replicator.onAttached(peer, report, isForeign);
+    if (state.phase === "active" && !peer.isClean && !peer.isJoining)
+      startResync(state, peer, { reads: this.reads, replicator, changed: this.changed });
+    if (peer.isShort) this.changes.review();
+    this.advance();
   }
 
   private onRefused(peer: Peer, { link, promised, reason }: Message<"volume.refused">): void {

@@ -108,6 +108,10 @@ export class Peer {
     return this.link !== 0 && this.counts;
   }
 
+  awaits({ attempt }: Message<"volume.attached">): boolean {
+    return this.link === 0 && attempt === this.attempt;
+  }
+
   has(seq: number): boolean {
     return seq <= this.applied || this.ahead.has(seq);
   }

@@ -82,6 +82,11 @@ export class Replicator {
   onAck(peer: Peer, ack: Message<"volume.ack">): void {
     const { owner } = this;
     owner.counters.acks++;
+    // This machine was put back to a copy of its memory. The next attach shows what the mirror has.
+    if (ack.sentMs > owner.host.upMs() || (peer.isStreaming && ack.applied > peer.sent)) {
+      this.detach(peer, "it acked what was never sent");
+      return;
+    }
     peer.silentMs = 0;
     this.takePressure(peer, ack);
     if (peer.isStreaming) this.takeProgress(peer, ack);
@@ -89,9 +94,8 @@ export class Replicator {
     this.send(peer);
   }
 
-  /** Takes the answer to an attach. Returns false if it is not for the current attempt. */
-  onAttached(peer: Peer, report: Message<"volume.attached">): boolean {
-    if (peer.link !== 0 || report.attempt !== peer.attempt) return false;
+  /** Takes the answer to the current attach. `isForeign`: it has writes that were never made here. */
+  onAttached(peer: Peer, report: Message<"volume.attached">, isForeign: boolean): void {
     const { owner } = this;
     peer.link = report.link;
     peer.report = report;
@@ -100,10 +104,10 @@ export class Replicator {
     peer.isDown = false;
     peer.silentMs = 0;
     this.takePressure(peer, report);
-    if (owner.phase === "active" && (peer.isClean || peer.isJoining)) this.reattach(peer, report);
+    if (owner.phase === "active" && (peer.isClean || peer.isJoining))
+      this.reattach(peer, report, isForeign);
     if (peer.isShort) peer.prefix = earlierStamp(report.prefix, acked);
     owner.grantLease(peer, report.sentMs);
-    return true;
   }
 
   /** Gives up the link and any resync. Calls that were made under it fail. */
@@ -214,7 +218,8 @@ export class Replicator {
   /** A clean mirror is back. Its earlier acks are void: it may have lost power meanwhile. */
   private reattach(
     peer: Peer,
-    { prefix, top, isJoined, incarnation }: Message<"volume.attached">,
+    { prefix, isJoined, incarnation }: Message<"volume.attached">,
+    isForeign: boolean,
   ): void {
     const { owner } = this;
     const { window, map, proposed } = owner;
@@ -223,10 +228,8 @@ export class Replicator {
     );
     const seq = prefix.epoch === owner.epoch ? prefix.seq : 0;
     const isSame = row?.incarnation === incarnation && isJoined;
-    // This machine was put back to a copy of its memory, and the mirror was not.
-    const isAhead = top.epoch === owner.epoch && top.seq > window.newest;
     if (
-      !isAhead &&
+      !isForeign &&
       isSame &&
       seq >= window.released &&
       compareStamps(prefix, owner.stampOf(seq)) === 0 &&
@@ -238,7 +241,7 @@ export class Replicator {
     }
     peer.isShort = true;
     peer.reason = isSame
-      ? `it came back at ${stampText(prefix)}, ${isAhead ? "with writes that were never made here" : "without writes that it had acked"}`
+      ? `it came back at ${stampText(prefix)}, ${isForeign ? "with writes that were never made here" : "without writes that it had acked"}`
       : "its copy was replaced or damaged";
     owner.host.mark("volume.short-prefix", `${map.name}: ${peer.node}: ${peer.reason}`);
     owner.renewLease();

@@ -6,15 +6,20 @@
 
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { layersAt } from "../layers/record.ts";
 import { answersNeeded, type MirrorRow, wasActivated, withEpoch } from "../map.ts";
+import type { Told } from "../mirror/trail.ts";
 import { compareStamps, earlierStamp, NO_STAMP, stampText } from "../stamp.ts";
+import { areInConflict, askTrail, NO_TRAIL, type Witness } from "./histories.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 import { swapMap } from "./swap.ts";
 
-type Answered = { readonly peer: Peer; readonly report: Message<"volume.attached"> };
+type Answered = Witness & { readonly peer: Peer };
+
+/** The trail that belongs to a report, once the mirror has told it. */
+const trails = new WeakMap<Witness["report"], Told>();
 
 /** With enough answers, the others get this long, which saves them a resync. */
 const STRAGGLER_MS = 750;
@@ -32,14 +37,19 @@ export function* takeOver(owner: OwnerState): Task<readonly Answered[] | null> {
         : POLL_MS,
       "takeover",
     );
-    const answers = answersOf(owner);
-    const source = sourceOf(owner, answers);
-    enoughMs = source === null ? null : (enoughMs ?? host.upMs());
-    if (source === null || enoughMs === null) continue;
+    const isEnough = candidatesOf(owner, answersOf(owner)).length > 0;
+    enoughMs = isEnough ? (enoughMs ?? host.upMs()) : null;
+    if (enoughMs === null) continue;
     const isAwaited = (peer: Peer): boolean =>
       peer.link === 0 && !peer.isDown && (peer.isClean || owner.isForced);
     const graceMs = owner.isForced ? host.limits.leaseMs + STRAGGLER_MS : STRAGGLER_MS;
     if (owner.peers.some(isAwaited) && host.upMs() - enoughMs < graceMs) continue;
+    const answers = withSides(owner, yield* withTrails(owner, answersOf(owner)));
+    const source = sourceOf(owner, answers);
+    if (source === null) {
+      yield* sleep(host, host.limits.pingMs, "takeover");
+      continue;
+    }
     if (owner.isForced && !(yield* joined(owner, source))) continue;
     const layers = yield* layersAt(owner, source.peer.node, source.report.link);
     if (layers !== null) return yield* activate(owner, answers, source, layers);
@@ -58,6 +68,8 @@ export function missingSource(owner: OwnerState): string {
   const lacking = silent.length === 0 ? "" : `; missing: ${silent.map(why).join(", ")}`;
   if (answers.length < answersNeeded(map))
     return `${answersNeeded(map)} of the clean mirrors must answer, and ${answers.length} did${lacking}`;
+  if (withSides(owner, answers) !== answers)
+    return `its mirrors have different histories, because some machines were put back to a copy; stop the nodes that were not${lacking}`;
   return `no mirror that answered has the flushed write ${stampText(map.flushed)}${lacking}`;
 }
 
@@ -69,17 +81,60 @@ function answersOf({ peers, map, isForced }: OwnerState): Answered[] {
     const isKnown =
       report.isJoined &&
       (!wasActivated(map) || report.incarnation === map.mirrors[at]?.incarnation);
-    return isForced || (peer.isClean && isKnown) ? [{ peer, report }] : [];
+    const trail = trails.get(report) ?? NO_TRAIL;
+    return isForced || (peer.isClean && isKnown) ? [{ peer, report, trail }] : [];
   });
 }
 
-function sourceOf({ map, isForced }: OwnerState, answers: readonly Answered[]): Answered | null {
+/** Leaves out the mirrors that tell no trail. None is needed if the map has seen all that they have. */
+function* withTrails(owner: OwnerState, answers: readonly Answered[]): Task<readonly Answered[]> {
+  const isRecorded = ({ peer, report }: Answered): boolean =>
+    owner.map.mirrors.some(
+      ({ node, prefix }) => node === peer.node && compareStamps(report.top, prefix) <= 0,
+    );
+  if (owner.isForced || answers.length < 2 || answers.every(isRecorded)) return answers;
+  function* told({ peer, report }: Answered): Task<Answered[]> {
+    const trail = trails.get(report) ?? (yield* askTrail(owner, peer, report, 0));
+    if (trail === null) return [];
+    trails.set(report, trail);
+    return [{ peer, report, trail }];
+  }
+  return (yield* owner.tasks.all(answers.map(told))).flat();
+}
+
+/** If there are two histories, leaves out the mirrors that may have either. */
+function withSides(
+  { map, isForced }: OwnerState,
+  answers: readonly Answered[],
+): readonly Answered[] {
+  const sided = answers.filter((one) => answers.some((other) => areInConflict(map, one, other)));
+  return isForced || sided.length === 0 ? answers : sided;
+}
+
+/** The mirrors that could be the source if all had one history, the best first. */
+function candidatesOf({ map, isForced }: OwnerState, answers: readonly Answered[]): Answered[] {
   const newestFirst = (a: Answered, b: Answered): number =>
     compareStamps(b.report.prefix, a.report.prefix) || compareStamps(b.report.top, a.report.top);
-  const [source] = answers.toSorted(newestFirst);
-  if (source === undefined || isForced) return source ?? null;
-  const hasFlushed = compareStamps(source.report.prefix, map.flushed) >= 0;
-  return answers.length >= answersNeeded(map) && hasFlushed ? source : null;
+  const sorted = answers.toSorted(newestFirst);
+  if (isForced) return sorted;
+  if (answers.length < answersNeeded(map)) return [];
+  return sorted.filter(({ report }) => compareStamps(report.prefix, map.flushed) >= 0);
+}
+
+/** Of several histories, the one counts that enough mirrors agree with, and more than with any other. */
+function sourceOf(owner: OwnerState, answers: readonly Answered[]): Answered | null {
+  const { map, isForced } = owner;
+  const candidates = candidatesOf(owner, answers);
+  if (isForced) return candidates[0] ?? null;
+  const [best, second] = candidates
+    .filter((one, at) => candidates.slice(0, at).every((newer) => areInConflict(map, one, newer)))
+    .map((source) => ({
+      source,
+      count: answers.filter((other) => !areInConflict(map, source, other)).length,
+    }))
+    .sort((a, b) => b.count - a.count);
+  if (best === undefined || best.count === second?.count) return null;
+  return best.count >= answersNeeded(map) ? best.source : null;
 }
 
 /** A forced source may be in the middle of a resync, or damaged: it is declared whole. */
@@ -107,7 +162,9 @@ function* activate(
     compareStamps(report.prefix, start) === 0 &&
     compareStamps(report.top, start) === 0 &&
     compareStamps(top, start) === 0;
-  const clean = answers.filter((each) => each === source || (!isForced && isEqual(each)));
+  const clean = answers.filter(
+    (each) => each === source || (!isForced && isEqual(each) && !areInConflict(map, source, each)),
+  );
   const mirrors = map.mirrors.map((row): MirrorRow => {
     const report = answers.find(({ peer }) => peer.node === row.node)?.report;
     if (report !== undefined && clean.some((each) => each.report === report))
@@ -116,7 +173,8 @@ function* activate(
       report === undefined
         ? "it did not answer the new owner"
         : "it differed from the other mirrors at a takeover";
-    const prefix = earlierStamp(report?.prefix ?? (row.isClean ? start : row.prefix), start);
+    // What it has beyond the map's prefix may be of another history, so its resync compares that.
+    const prefix = earlierStamp(earlierStamp(report?.prefix ?? start, start), row.prefix);
     return { ...row, isClean: false, prefix, reason: row.isClean ? why : row.reason };
   });
   const history = withEpoch(map.history, epoch, isForced ? NO_STAMP : start);

@@ -1,0 +1,127 @@
+/**
+ * Tells two histories of a volume apart by the mirrors' trails. They arise when some machines are put
+ * back to a copy and others are not (docs/design/volumes.md).
+ */
+import { readU32be } from "../../base/bytes.ts";
+import type { Task } from "../../host/task.ts";
+import {
+  DATA,
+  type Message,
+  type Run,
+  SUM_BYTES,
+  type VolumeMap,
+} from "../../wire/volume-messages.ts";
+import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
+import { compareAt, kindAt, sumAt } from "../mirror/table-page.ts";
+import { HASH_BYTES, hashOf, type Told } from "../mirror/trail.ts";
+import { TRAIL_LEVEL } from "../releases.ts";
+import type { Range } from "../runs.ts";
+import { compareStamps } from "../stamp.ts";
+import type { Peer } from "./peer.ts";
+import { spansOf, wordsOf } from "./spans.ts";
+import type { OwnerState } from "./state.ts";
+
+type Report = Message<"volume.attached">;
+export type Witness = { readonly report: Report; readonly trail: Told };
+
+export const NO_TRAIL: Told = { epoch: 0, keptFrom: 0, first: 0, hashes: new Uint8Array(0) };
+
+const endOf = ({ first, hashes }: Told): number => first + hashes.length / HASH_BYTES;
+/** 0 if the trail lacks the transaction. */
+const hashAt = (trail: Told, seq: number): number =>
+  seq < trail.first || seq >= endOf(trail)
+    ? 0
+    : readU32be(trail.hashes, (seq - trail.first) * HASH_BYTES);
+
+/** Null if the mirror does not answer. An earlier release has no trail. */
+export function* askTrail(
+  { node, map, host }: OwnerState,
+  peer: Peer,
+  { link }: Report,
+  from: number,
+): Task<Told | null> {
+  const level = yield* node.releases.levelOf(peer.node);
+  if (level === null) return null;
+  if (level < TRAIL_LEVEL) return NO_TRAIL;
+  const call = { kind: "volume.trail-req", volume: map.id, link, from } as const;
+  const reply = yield* node.calls.reply(peer.node, call, host.limits.leaseMs / 2);
+  return reply.kind === "volume.trail" ? reply : null;
+}
+
+/**
+ * Whether a clean mirror has come back with transactions that it never acked, and that are not the
+ * ones in the window. Null if it does not answer.
+ */
+export function* hasForeignWrites(
+  owner: OwnerState,
+  peer: Peer,
+  report: Report,
+): Task<boolean | null> {
+  const { epoch, phase, window } = owner;
+  const { prefix, top } = report;
+  const isCounted = phase === "active" && (peer.isClean || peer.isJoining);
+  if (!isCounted || top.epoch !== epoch || top.seq <= peer.applied) return false;
+  if (top.seq > window.newest) return true;
+  const trail = yield* askTrail(owner, peer, report, peer.applied + 1);
+  if (trail === null) return null;
+  const unhashed: Run[] = [];
+  for (let seq = window.released + 1; seq <= top.seq; seq++) {
+    const { run } = window.at(seq);
+    const hash = trail.epoch === epoch ? hashAt(trail, seq) : 0;
+    if (hash !== 0 && hash !== hashOf(run)) return true;
+    if (hash === 0 && seq > peer.applied && compareStamps(run, prefix) <= 0) unhashed.push(run);
+  }
+  // A mirror that has restarted has only its table to show.
+  const spans = spansOf(unhashed, SUMS_BLOCKS_MAX);
+  const found = yield* owner.tasks.all(
+    spans.map((span) => lacksRuns(owner, peer, report, span, unhashed)),
+  );
+  return found.includes(null) ? null : found.includes(true);
+}
+
+/** Whether a block of these runs in the span is older on the mirror, or differs under the same stamp. */
+function* lacksRuns(
+  { node, map, host }: OwnerState,
+  peer: Peer,
+  { link }: Report,
+  { first, count }: Range,
+  runs: readonly Run[],
+): Task<boolean | null> {
+  const call = { kind: "volume.sums", volume: map.id, link, first, count, isDeep: false } as const;
+  const reply = yield* node.calls.reply(peer.node, call, host.limits.leaseMs);
+  if (reply.kind !== "volume.entries") return null;
+  const words = wordsOf(reply.entries);
+  for (const run of runs) {
+    const end = Math.min(first + count, run.first + run.count);
+    for (let block = Math.max(first, run.first); block < end; block++) {
+      const index = block - first;
+      const order = compareAt(words, index, run);
+      const sum = run.kind === DATA ? readU32be(run.body, (block - run.first) * SUM_BYTES) : null;
+      const isSame =
+        kindAt(words, index) === run.kind && (sum === null || sum === sumAt(words, index));
+      if (order < 0 || (order === 0 && !isSame)) return true;
+    }
+  }
+  return false;
+}
+
+/** Whether two clean mirrors cannot both have followed the history that the map describes. */
+export function areInConflict(map: VolumeMap, a: Witness, b: Witness): boolean {
+  const isUnheardOf = ({ report }: Witness): boolean =>
+    report.top.epoch > (map.history.at(-1)?.epoch ?? 0);
+  if (isUnheardOf(a) !== isUnheardOf(b)) return true;
+  if (a.trail.epoch !== b.trail.epoch) return false;
+  // No owner gets more than a window ahead of a clean mirror that keeps running.
+  const isOutrun = ({ report: { prefix }, trail }: Witness, other: Witness): boolean =>
+    prefix.epoch === trail.epoch &&
+    hashAt(trail, prefix.seq) !== 0 &&
+    prefix.seq < other.trail.keptFrom &&
+    compareStamps(prefix, map.flushed) >= 0;
+  if (isOutrun(a, b) || isOutrun(b, a)) return true;
+  for (let seq = a.trail.first; seq < endOf(a.trail); seq++) {
+    const hash = hashAt(a.trail, seq);
+    const other = hashAt(b.trail, seq);
+    if (hash !== other && hash !== 0 && other !== 0) return true;
+  }
+  return false;
+}
