@@ -39,6 +39,7 @@ async function ownDisk(cluster: VolumeCluster, folder: string, hangs: "device" |
 test.skipIf(!canFreeze).each([
   ["volumes", "file system", "the disk of node c that has volumes/ is stalled"],
   ["chunks", "file system", "the disk of node c that has chunks/ is stalled"],
+  ["", "file system", "the disk of node c is stalled"],
   ["", "device", "the disk of node c is stalled"],
 ] as const)(
   "with its folder '%s' on a %s that hangs, a node answers, is named, and stops (root, fsfreeze)",

@@ -13,9 +13,11 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { open } from "lmdb";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { auditDataFile } from "../../src/engine/store/lmdb/audit.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
+import { until } from "../cluster/eventually.ts";
 import { del, delRange, put, storeContract } from "../contract/store.ts";
 import { lines, runChild, startChild } from "./children.ts";
 
@@ -29,13 +31,15 @@ afterAll(() => {
   for (const path of folders) rmSync(path, { recursive: true, force: true });
 });
 
-storeContract("lmdb", async () => {
-  const dir = folder();
-  return {
-    open: async () => (await openEnvironment(dir, ["a", "b"], { create: true })).stores.a,
-    async [Symbol.asyncDispose]() {},
-  };
-});
+for (const keepsFor of [undefined, "this"] as const)
+  storeContract(keepsFor ? "lmdb with a kept transaction" : "lmdb", async () => {
+    const dir = folder();
+    return {
+      open: async () =>
+        (await openEnvironment(dir, ["a", "b"], { create: true, keepsFor })).stores.a,
+      async [Symbol.asyncDispose]() {},
+    };
+  });
 
 test("databases of one environment are apart, and one snapshot shows both as of one commit", async () => {
   const env = await openEnvironment(folder(), ["a", "b"], { create: true });
@@ -310,20 +314,36 @@ test("processes share an environment: a snapshot sees every commit that ended be
   await env.close();
 });
 
-test("a second snapshot in one turn of the event loop is as new as the disk, and the first stays as it was", async () => {
+test("a kept transaction moves on after another process's commits, also if nothing is read", async () => {
   const dir = folder();
-  const env = await openEnvironment(dir, ["a"], { create: true });
-  {
-    using first = env.stores.a.snapshot();
-    expect(first.get(utf8("k5"))).toBeUndefined();
-    env.stores.a.snapshot()[Symbol.dispose]();
-    expect(runChild("commits", dir)).toBe(0);
-    using second = env.stores.a.snapshot();
-    expect(second.get(utf8("k5"))).toEqual(utf8("value"));
-    expect(first.get(utf8("k5"))).toBeUndefined();
-  }
+  const env = await openEnvironment(dir, ["a"], { create: true, keepsFor: "any" });
+  const { lastCommit } = env.stat();
+  const onlooker = open({ path: dir, overlappingSync: false });
+  const isKept = () => new RegExp(` ${lastCommit}$`, "m").test(onlooker.readerList());
+  expect(isKept()).toBe(true);
+  expect(runChild("commits", dir)).toBe(0);
+  await until(() => !isKept());
+  await onlooker.close();
   await env.close();
 });
+
+test.each([undefined, "any"] as const)(
+  "a second snapshot in one turn of the event loop is as new as the disk, and the first stays as it was (kept for: %p)",
+  async (keepsFor) => {
+    const dir = folder();
+    const env = await openEnvironment(dir, ["a"], { create: true, keepsFor });
+    {
+      using first = env.stores.a.snapshot();
+      expect(first.get(utf8("k5"))).toBeUndefined();
+      env.stores.a.snapshot()[Symbol.dispose]();
+      expect(runChild("commits", dir)).toBe(0);
+      using second = env.stores.a.snapshot();
+      expect(second.get(utf8("k5"))).toEqual(utf8("value"));
+      expect(first.get(utf8("k5"))).toBeUndefined();
+    }
+    await env.close();
+  },
+);
 
 test("many small rows reserve the space that they need, not a page each", async () => {
   const dir = folder();

@@ -220,6 +220,7 @@ class RealDisk implements Disk {
           onErased: () => this.pages.erased(),
           pause: () => Bun.sleep(OPENED_MS),
           reserveAside: this.flusher?.reserve,
+          keepsFor: this.flusher && (name === "log" ? "any" : "this"),
           trustsMisses: name === "small",
           onDamage: (error) => name === "store" && this.onStoreDamage?.(error),
         }),

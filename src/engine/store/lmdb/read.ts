@@ -10,6 +10,8 @@ import type { Batch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { keyText } from "../value.ts";
+import { rootIn, type TreeRoot } from "./pages.ts";
+import { TreeCursor } from "./tree.ts";
 import { isEmpty, type TreePlace, TreeSnapshot } from "./tree-snapshot.ts";
 
 /** What is used of lmdb's database handle: its own types leave some of this out. */
@@ -129,33 +131,52 @@ export function pageFailure(name: string, cause: unknown): unknown {
     : cause;
 }
 
+/** A transaction of LMDB, which ends when the last reader that joined it leaves. */
+export class SharedTransaction {
+  readonly through: { readonly transaction: Transaction };
+  /** By database. A cursor keeps its pages for as long as it gets the same object. */
+  readonly roots = new Map<string, TreeRoot>();
+  private readerCount = 0;
+  constructor(root: NativeRoot) {
+    this.through = { transaction: root.useReadTransaction() };
+  }
+  join(): this {
+    this.readerCount++;
+    return this;
+  }
+  leave(): void {
+    if (--this.readerCount === 0) this.through.transaction.done();
+  }
+}
+
 /** One read transaction, shared by the snapshots made through it and ended with the last of them. */
 export class ReadTransaction {
   private readonly root: NativeRoot;
-  private readonly transaction: Transaction;
-  private readonly through: { readonly transaction: Transaction };
+  private readonly shared: SharedTransaction;
   private readonly onEnd: (transaction: ReadTransaction) => void;
   private ended = false;
   private readonly iterators = new Set<Iterator<unknown>>();
-  constructor(root: NativeRoot, onEnd: (transaction: ReadTransaction) => void) {
+  constructor(
+    root: NativeRoot,
+    shared: SharedTransaction,
+    onEnd: (transaction: ReadTransaction) => void,
+  ) {
     this.root = root;
-    root.resetReadTxn(); // a transaction of this turn of the event loop may be older than another process's commit
-    this.transaction = root.useReadTransaction();
-    this.through = { transaction: this.transaction };
+    this.shared = shared.join();
     this.onEnd = onEnd;
   }
   /** A view that the next read of any store overwrites. */
   read(db: Native, key: Uint8Array): Uint8Array | undefined {
     this.checkOpen();
     if (key.length === 0) return undefined;
-    const buffer = db.getBinaryFast(key, this.through);
+    const buffer = db.getBinaryFast(key, this.shared.through);
     return buffer === undefined ? undefined : peek(buffer, buffer.length);
   }
   /** As copies. */
   keys({ name, db }: Named, from?: Uint8Array, to?: Uint8Array): Iterable<Uint8Array> {
     this.checkOpen();
     if (isEmpty(from, to)) return [];
-    const range = db.getKeys({ start: startOf(from), end: to, transaction: this.transaction });
+    const range = db.getKeys({ start: startOf(from), end: to, ...this.shared.through });
     return this.walk(name, range);
   }
   /**
@@ -186,12 +207,19 @@ export class ReadTransaction {
       throw new EngineError("STORE_CORRUPT", `${name}: not in the table of databases`);
     return record;
   }
+  /** The same object for all readers of one transaction. */
+  sharedRootOf(name: string): TreeRoot {
+    const { roots } = this.shared;
+    const root = roots.get(name) ?? rootIn(this.databaseRecord(name));
+    roots.set(name, root);
+    return root;
+  }
   end(): void {
     if (this.ended) return;
     this.ended = true;
     for (const iterator of this.iterators) iterator.return?.();
     this.iterators.clear();
-    this.transaction.done();
+    this.shared.leave();
     this.onEnd(this);
   }
   checkOpen(): void {
@@ -203,17 +231,20 @@ const startOf = (from?: Uint8Array): Uint8Array =>
   from === undefined || from.length === 0 ? LEAST_KEY : from;
 
 /** Where the rows of one database are found. */
-export type Place = TreePlace & Named;
+export type Place = TreePlace &
+  Named & {
+    /** It keeps its pages from one snapshot to the next, if they share a transaction. */
+    missCursor: TreeCursor | null;
+  };
 
 /** One database as of a read transaction. `onClose` is called once. */
 export class LmdbSnapshot extends TreeSnapshot {
   readonly db: Native;
-  private readonly databaseName: string;
+  declare protected readonly place: Place;
   private readonly transaction: ReadTransaction;
   constructor(place: Place, transaction: ReadTransaction, onClose: () => void) {
     super(place, onClose);
     this.db = place.db;
-    this.databaseName = place.name;
     this.transaction = transaction;
   }
   /**
@@ -235,7 +266,7 @@ export class LmdbSnapshot extends TreeSnapshot {
     }
   }
   protected override record(): Uint8Array {
-    return this.transaction.databaseRecord(this.databaseName);
+    return this.transaction.databaseRecord(this.place.name);
   }
   protected override checkPagesKept(): void {
     this.transaction.checkOpen();
@@ -243,9 +274,12 @@ export class LmdbSnapshot extends TreeSnapshot {
   protected override find(key: Uint8Array): Uint8Array | undefined {
     const stored = this.transaction.read(this.db, key);
     if (stored !== undefined || this.place.trustsMisses) return stored;
-    const cursor = this.takeCursor();
-    if (cursor.verify(key)) throw cursor.misplaced(key);
-    this.giveBack(cursor);
+    const { place } = this;
+    const cursor = place.missCursor ?? new TreeCursor(place.file, place.label);
+    place.missCursor = null; // one that throws is not used again
+    if (cursor.use(this.transaction.sharedRootOf(place.name)).verify(key))
+      throw cursor.misplaced(key);
+    place.missCursor = cursor;
     return undefined;
   }
   protected override failed(error: unknown): unknown {

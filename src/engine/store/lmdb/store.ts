@@ -1,15 +1,11 @@
 /**
  * The on-disk store: one LMDB environment with named databases (docs/design/storage.md). It never
  * uses WRITEMAP, NOSYNC or overlapping sync, so a commit resolves only after LMDB's fdatasync and
- * durable meta page. Commits run in the order requested, off the event loop, and those that queue
- * up share one transaction. Several processes may share an environment: LMDB's lock orders them,
- * and a snapshot sees every earlier commit of any process.
- *
- * A full disk is STORE_FULL, which leaves nothing behind and may be temporary. Any other failed
- * commit is STORE_SYNC_FAILED and fatal, because a later successful fsync would prove nothing.
+ * durable meta page. Several processes may share an environment: LMDB's lock orders their commits,
+ * and a snapshot sees every earlier commit of any process. This file opens an environment, and
+ * leaves its commits to `committer.ts` and its read transactions to `readers.ts`.
  */
-
-import { existsSync, mkdirSync, truncateSync } from "node:fs";
+import { existsSync, mkdirSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { open } from "lmdb";
 import type { Batch, CopiedRows } from "../../base/effects.ts";
@@ -19,9 +15,10 @@ import { syncFolderNow } from "../os/file-system.ts";
 import { asOwnerOf } from "../os/owner.ts";
 import type { Store, StoreSnapshot, StoreStat } from "../types.ts";
 import { auditDataFile } from "./audit.ts";
-import { commitMetFullDisk, fileBytesOf } from "./file.ts";
+import { type CommitOptions, Committer } from "./committer.ts";
+import { fileBytesOf } from "./file.ts";
 import { OpenLock } from "./lock.ts";
-import { canMap, mustBeOpenable, noAddressSpace } from "./open.ts";
+import { mustBeOpenable } from "./open.ts";
 import { PageFile } from "./pages.ts";
 import {
   LmdbSnapshot,
@@ -29,30 +26,19 @@ import {
   type NativeRoot,
   type Place,
   pageFailure,
-  ReadTransaction,
+  type ReadTransaction,
   rawBytes,
 } from "./read.ts";
-import type { ReserveAside } from "./space.ts";
-import { FileSpace } from "./space.ts";
-import { type EncodedOps, goesBehind, type Part, partsOf } from "./write.ts";
+import { pagesOf, Readers, type Writers } from "./readers.ts";
+import { type Part, partsOf } from "./write.ts";
 
-export type EnvironmentOptions = {
+export type EnvironmentOptions = CommitOptions & {
   /** Make the environment where there is none; otherwise that is NOT_FOUND. */
   readonly create?: boolean;
   /** The least address space to map. LMDB maps the file again, twice as long, when it outgrows that. */
   readonly mapBytes?: number;
-  /**
-   * Called for each row that a range erases, since LMDB maps pages meanwhile and no timer can run.
-   * A throw aborts the commit.
-   */
-  readonly onErased?: () => void;
-  /**
-   * A short sleep, for a commit that must wait while another process opens the environment. Without
-   * it the whole process blocks.
-   */
-  readonly pause?: () => Promise<void>;
-  /** Reserves space in another thread, so that a stalled disk does not block this one. */
-  readonly reserveAside?: ReserveAside | undefined;
+  /** Keeps a read transaction open, so that reads do not write to the disk (`readers.ts`). */
+  readonly keepsFor?: Writers | undefined;
   /** A miss is not verified. For data whose absence only makes the caller ask another node. */
   readonly trustsMisses?: boolean;
   /** Called for each STORE_CORRUPT of a read, before it is thrown. */
@@ -99,24 +85,6 @@ const MAP_BYTES = 1_024 ** 3;
 /** Snapshots open at once over all processes that share the environment. */
 const READERS_MAX = 512;
 const DATABASES_MAX = 16;
-/** Byte limit of one transaction, which bounds how long its first batch waits for its last. */
-const GROUP_BYTES_MAX = 32 * 1_024 * 1_024;
-/** Reserved beyond what a transaction may add, so that deletes still work when the disk is full. */
-const SPARE_PAGES = 1_024;
-/** On a full disk, the spare that must remain for a transaction that only deletes. */
-const SPARE_DELETING_PAGES = 256;
-/** The same for one that puts rows, if the file's free pages add up to enough room. */
-const SPARE_REUSING_PAGES = 512;
-/** The same for one whose rows certainly fit in free pages (`fitsWithin`). */
-const SPARE_WITHIN_PAGES = 64;
-/** A value longer than this share of a page gets its own contiguous pages. */
-const SHARING_SHARE_MAX = 0.488;
-/** LMDB writes eight bytes to its free list for each freed page. */
-const LISTED_BYTES = 8;
-/** Each operation may rewrite a leaf and a branch page. */
-const OP_PAGES = 2;
-/** LMDB's overhead per row: a header and a slot in the page. */
-const NODE_BYTES = 10;
 
 export async function openEnvironment<Name extends string>(
   dir: string,
@@ -190,34 +158,15 @@ function openAlone<Name extends string>(
   }
 }
 
-/** A commit that waits for its transaction. */
-type Pending = {
-  readonly parts: readonly Part[];
-  readonly bytes: number;
-  readonly hasRange: boolean;
-  readonly resolve: () => void;
-  readonly reject: (error: unknown) => void;
-};
-
 class LmdbEnvironment<Name extends string> {
   private readonly dir: string;
-  private readonly dataPath: string;
   private readonly lock: OpenLock;
-  private readonly space: FileSpace;
-  /** That of the system which created the file: 4 KiB, or up to 64 KiB on arm64. */
-  private readonly pageBytes: number;
   private readonly root: NativeRoot;
   private readonly names: readonly Name[];
-  private readonly onErased: () => void;
-  private readonly pause: EnvironmentOptions["pause"];
   private readonly places = new Map<Name, Place>();
-  private readonly queue: Pending[] = [];
-  private readonly reading = new Set<ReadTransaction>();
   private readonly pageFile: PageFile;
-  /** The size of LMDB's newest mapping, when it was last asked for. */
-  private mapBytes = 0;
-  private running: Promise<void> | null = null;
-  private broken: EngineError | null = null;
+  private readonly readers: Readers;
+  private readonly committer: Committer;
   private closed = false;
 
   constructor(
@@ -226,11 +175,8 @@ class LmdbEnvironment<Name extends string> {
     names: readonly Name[],
     options: EnvironmentOptions,
   ) {
-    const { onErased = () => {}, pause, onDamage = () => {}, trustsMisses = false } = options;
+    const { onDamage = () => {}, trustsMisses = false } = options;
     this.dir = dir;
-    this.onErased = onErased;
-    this.pause = pause;
-    this.dataPath = dataPath;
     this.lock = lock;
     this.root = root;
     this.names = names;
@@ -244,11 +190,23 @@ class LmdbEnvironment<Name extends string> {
         file: this.pageFile,
         cursors: [],
         blockCursor: null,
+        missCursor: null,
         onDamage,
         trustsMisses,
       });
-    this.pageBytes = this.pageFile.pageBytes;
-    this.space = new FileSpace(dataPath, options.reserveAside); // last, because nothing would close it if opening failed
+    const { pageBytes } = this.pageFile;
+    const readers = new Readers(
+      root,
+      databases.map(([, db]) => db),
+      options.keepsFor,
+    );
+    this.readers = readers;
+    try {
+      this.committer = new Committer({ dataPath, pageBytes, root, lock, readers }, options);
+    } catch (error) {
+      readers.close();
+      throw error;
+    }
   }
 
   asStore(): Environment<Name> {
@@ -310,9 +268,14 @@ class LmdbEnvironment<Name extends string> {
 
   private begin(): ReadTransaction {
     this.checkOpen();
-    const transaction = new ReadTransaction(this.root, (ended) => this.reading.delete(ended));
-    this.reading.add(transaction);
-    return transaction;
+    return this.readers.begin();
+  }
+
+  private commit(encode: () => readonly Part[]): Promise<void> {
+    return this.committer.commit(() => {
+      this.checkOpen();
+      return encode();
+    });
   }
 
   private place(name: Name): Place {
@@ -323,7 +286,7 @@ class LmdbEnvironment<Name extends string> {
 
   private storeStat(db: Native, openSnapshotCount: number): StoreStat {
     this.checkOpen();
-    const found = this.numbers(db);
+    const found = this.readers.numbers(db);
     return {
       keyCount: found.entryCount,
       fileBytes: this.lock.fileBytes(),
@@ -334,238 +297,25 @@ class LmdbEnvironment<Name extends string> {
 
   private stat(): EnvironmentStat {
     this.checkOpen();
-    const { liveBytes, freeBytes } = this.pages();
-    const { lastTxnId } = this.numbers(this.root);
+    const { liveBytes, freeBytes } = this.readers.pages();
+    const { lastTxnId } = this.readers.numbers();
     return {
       liveBytes,
       freeBytes,
-      pageBytes: this.pageBytes,
+      pageBytes: this.pageFile.pageBytes,
       fileBytes: this.lock.fileBytes(),
-      openSnapshotCount: this.reading.size,
+      openSnapshotCount: this.readers.openCount,
       lastCommit: lastTxnId,
     };
-  }
-
-  private pages(): { liveBytes: number; freeBytes: number; endBytes: number } {
-    let livePages = 2; // the meta pages
-    let usedPages = 0;
-    let pageBytes = 0;
-    for (const [index, name] of this.names.entries()) {
-      const found = this.numbers(this.place(name).db);
-      livePages += pagesOf(found) + (index === 0 ? pagesOf(found.root) + pagesOf(found.free) : 0);
-      usedPages = found.lastPageNumber + 1;
-      pageBytes = found.pageSize;
-    }
-    return {
-      liveBytes: livePages * pageBytes,
-      freeBytes: (usedPages - livePages) * pageBytes,
-      endBytes: usedPages * pageBytes,
-    };
-  }
-
-  private numbers(db: Native): NativeStat {
-    this.root.resetReadTxn();
-    return db.getStats() as NativeStat;
-  }
-
-  private commit(encode: () => readonly Part[]): Promise<void> {
-    return new Promise((resolve, reject) => {
-      this.checkOpen();
-      if (this.broken !== null) throw this.broken;
-      const parts = encode();
-      if (parts.length === 0) return resolve();
-      let bytes = 0;
-      for (const { encoded } of parts) bytes += encoded.bytes;
-      this.queue.push({
-        parts,
-        bytes,
-        hasRange: parts.some(({ encoded }) => encoded.hasRange),
-        resolve,
-        reject,
-      });
-      this.running ??= this.drain();
-    });
-  }
-
-  /** Never rejects: each batch's own promise is settled instead. */
-  private async drain(): Promise<void> {
-    await null; // batches asked for in the same turn go together
-    while (this.queue.length > 0) {
-      const group = this.nextGroup();
-      const failure =
-        this.broken ?? (await this.lock.committing(() => this.write(group), this.pause));
-      for (const pending of group) failure === null ? pending.resolve() : pending.reject(failure);
-    }
-    this.running = null;
-  }
-
-  /** Batches without ranges together, up to the limit; one with a range alone: it must read what it deletes. */
-  private nextGroup(): Pending[] {
-    let count = 0;
-    for (let bytes = 0; count < this.queue.length; count++) {
-      const next = this.queue[count] as Pending;
-      bytes += next.bytes;
-      if (count > 0 && (next.hasRange || bytes > GROUP_BYTES_MAX)) break;
-      if (next.hasRange) return this.queue.splice(0, 1);
-    }
-    return this.queue.splice(0, count);
-  }
-
-  /** The most by which a transaction can make the file grow. */
-  private growthOf(group: readonly Pending[]): number {
-    const fullSpareBytes = SPARE_PAGES * this.pageBytes;
-    let [rowBytes, pageBytes] = [0, 0];
-    for (const { parts } of group)
-      for (const { encoded } of parts) {
-        rowBytes += encoded.bytes + encoded.count * NODE_BYTES;
-        pageBytes += encoded.count * OP_PAGES * this.pageBytes;
-      }
-    // Rows share pages: existing pages are rewritten at most once, and new ones are at least half
-    // full.
-    if (pageBytes > fullSpareBytes)
-      pageBytes = Math.min(pageBytes, this.pages().liveBytes + rowBytes);
-    if (group[0]?.hasRange === true)
-      pageBytes += (this.pages().liveBytes / this.pageBytes) * LISTED_BYTES;
-    return rowBytes + pageBytes;
-  }
-
-  /** Detects a full disk before LMDB runs into it (lmdb/space.ts). */
-  private noRoom(group: readonly Pending[], addBytes = this.growthOf(group)): EngineError | null {
-    const fullSpareBytes = SPARE_PAGES * this.pageBytes;
-    const fileBytes = fileBytesOf(this.dataPath);
-    const unmappable = this.noMap(fileBytes + addBytes + fullSpareBytes);
-    if (unmappable !== null) return unmappable;
-    if (this.space.reserve(fileBytes, addBytes + fullSpareBytes)) return null;
-    const { freeBytes, endBytes } = this.pages();
-    const roomBytes = this.space.behind(endBytes);
-    const hasPut = group.some(({ parts }) => parts.some(({ encoded }) => encoded.hasPut));
-    const isEnough = !hasPut || roomBytes + freeBytes >= addBytes + fullSpareBytes;
-    const sparePages = this.fitsWithin(group, addBytes, freeBytes)
-      ? SPARE_WITHIN_PAGES
-      : hasPut
-        ? SPARE_REUSING_PAGES
-        : SPARE_DELETING_PAGES;
-    if (isEnough && this.space.reserve(endBytes, addBytes + sparePages * this.pageBytes))
-      return null;
-    return new EngineError(
-      "STORE_FULL",
-      `${this.dir}: a commit asks for ${addBytes + fullSpareBytes} bytes, ${roomBytes} are free`,
-    );
-  }
-
-  /** LMDB ignores a failure to map a file that has grown, and then crashes. */
-  private noMap(endBytes: number): EngineError | null {
-    if (endBytes >= this.mapBytes) this.mapBytes = this.numbers(this.root).mapSize;
-    return endBytes < this.mapBytes || canMap(this.dataPath, 2 * endBytes)
-      ? null
-      : new EngineError("STORE_FULL", noAddressSpace(this.dir, 2 * endBytes));
-  }
-
-  /**
-   * Whether free pages will be reused: no snapshot pins them, there are plenty, and no value needs
-   * contiguous ones.
-   */
-  private fitsWithin(group: readonly Pending[], addBytes: number, freeBytes: number): boolean {
-    const isLong = ({ encoded }: Part): boolean =>
-      encoded.longest() > SHARING_SHARE_MAX * this.pageBytes;
-    return (
-      this.reading.size === 0 &&
-      freeBytes >= addBytes + SPARE_PAGES * this.pageBytes &&
-      !group.some(({ parts }) => parts.some(isLong))
-    );
-  }
-
-  /** One transaction. Null once it is durable. */
-  private async write(group: readonly Pending[]): Promise<EngineError | null> {
-    const appending = new Set<EncodedOps>();
-    const apply = (): void => {
-      for (const { parts } of group)
-        for (const { db, encoded } of parts)
-          encoded.apply(db, appending.has(encoded), this.onErased);
-    };
-    // Runs under LMDB's write lock, so that no other process uses up the room that was found.
-    const applyWhereRoom = (): void => {
-      this.space.wasCut(); // another process may have truncated it
-      const refused = this.noRoom(group);
-      if (refused !== null) throw refused;
-      apply();
-    };
-    try {
-      const isTight = this.space.isTight;
-      const addBytes = isTight ? 0 : this.growthOf(group);
-      if (!isTight) await this.space.reserveAhead(addBytes + SPARE_PAGES * this.pageBytes);
-      const refused = isTight ? null : this.noRoom(group, addBytes);
-      if (refused !== null) return refused;
-      // Only the first batch can append: the others cannot see its rows yet.
-      for (const { db, encoded } of group[0]?.parts ?? [])
-        if (this.goesBehind(db, encoded)) appending.add(encoded);
-      if (isTight) await this.root.childTransaction(applyWhereRoom);
-      // A range must read what it deletes, and outside a transaction each of a copy's thousands of
-      // rows would get its own promise.
-      else if (group[0]?.hasRange === true || appending.size > 0)
-        await this.root.childTransaction(apply);
-      else await this.root.batch(apply);
-      return null;
-    } catch (error) {
-      if (error instanceof EngineError) return error; // there was no room
-      const cause = await commitCause(error);
-      const failure = this.classify(
-        cause,
-        group.reduce((total, pending) => total + pending.bytes, 0),
-      );
-      if (failure.code !== "STORE_FULL") this.broken = failure;
-      return failure;
-    }
-  }
-
-  private goesBehind(db: Native, encoded: EncodedOps): boolean {
-    if (encoded.copiedFrom === null) return false;
-    this.root.resetReadTxn(); // as of the last commit
-    return goesBehind(db, encoded);
-  }
-
-  private classify(cause: unknown, commitBytes: number): EngineError {
-    const code = cause instanceof Error && "code" in cause ? cause.code : undefined;
-    const what = cause instanceof Error ? cause.message : String(cause);
-    if (
-      commitMetFullDisk(this.dataPath, { code, commitBytes, hasRoom: this.space.hasRoom }) &&
-      this.stillUsable()
-    )
-      return new EngineError(
-        "STORE_FULL",
-        `${this.dir}: no room for a commit of ${commitBytes} bytes (${what})`,
-        { cause },
-      );
-    return new EngineError("STORE_SYNC_FAILED", `${this.dir}: a commit failed: ${what}`, { cause });
-  }
-
-  /**
-   * Whether the environment survived. A failed write of the meta page closes it for good, and then
-   * a transaction fails too. Otherwise what the commit left after the last used page is truncated,
-   * under LMDB's write lock, to free the space.
-   */
-  private stillUsable(): boolean {
-    try {
-      this.root.transactionSync(() => {
-        const { lastPageNumber, pageSize } = this.numbers(this.place(this.names[0] as Name).db);
-        const usedBytes = (lastPageNumber + 1) * pageSize;
-        if (fileBytesOf(this.dataPath) > usedBytes) truncateSync(this.dataPath, usedBytes);
-        this.space.wasCut();
-      });
-      return true;
-    } catch {
-      return false; // the caller's STORE_SYNC_FAILED carries the first cause
-    }
   }
 
   private async close(): Promise<void> {
     if (this.closed) return;
     this.closed = true;
-    await this.running;
-    for (const transaction of this.reading) transaction.end();
+    await this.committer.close();
+    this.readers.close();
     await this.root.close();
     this.pageFile.close();
-    this.space.close();
     this.lock.close();
   }
 
@@ -573,32 +323,3 @@ class LmdbEnvironment<Name extends string> {
     invariant(!this.closed, `${this.dir} is open`);
   }
 }
-
-/** lmdb rejects with a general error that carries a promise of the real one. */
-async function commitCause(error: unknown): Promise<unknown> {
-  if (!(error instanceof Error) || !("commitError" in error)) return error;
-  try {
-    await error.commitError;
-    return error;
-  } catch (cause) {
-    return cause;
-  }
-}
-
-type NativePages = {
-  readonly treeBranchPageCount: number;
-  readonly treeLeafPageCount: number;
-  readonly overflowPages: number;
-};
-type NativeStat = NativePages & {
-  readonly pageSize: number;
-  readonly mapSize: number;
-  readonly entryCount: number;
-  readonly lastPageNumber: number;
-  readonly lastTxnId: number;
-  readonly root: NativePages;
-  readonly free: NativePages;
-};
-
-const pagesOf = (pages: NativePages): number =>
-  pages.treeBranchPageCount + pages.treeLeafPageCount + pages.overflowPages;

@@ -1,0 +1,115 @@
+/**
+ * The read transactions of one environment, and the figures that LMDB gives through them.
+ *
+ * Beginning or ending a transaction writes to the mapped `lock.mdb`, and that blocks the thread while
+ * the file system is frozen. A running node therefore keeps a transaction of the newest commit open,
+ * and its reads share that one. It holds back no page, since LMDB spares the newest commit anyway.
+ */
+import { type Native, type NativeRoot, ReadTransaction, SharedTransaction } from "./read.ts";
+
+/** How soon a kept transaction ends after another process's commit, if nothing is read. */
+const FOLLOW_MS = 200;
+
+/** Who commits while a transaction is kept: only this environment, or other processes too. */
+export type Writers = "this" | "any";
+
+type NativePages = {
+  readonly treeBranchPageCount: number;
+  readonly treeLeafPageCount: number;
+  readonly overflowPages: number;
+};
+type NativeStat = NativePages & {
+  readonly pageSize: number;
+  readonly mapSize: number;
+  readonly entryCount: number;
+  readonly lastPageNumber: number;
+  readonly lastTxnId: number;
+  readonly root: NativePages;
+  readonly free: NativePages;
+};
+
+export const pagesOf = (pages: NativePages): number =>
+  pages.treeBranchPageCount + pages.treeLeafPageCount + pages.overflowPages;
+
+export class Readers {
+  private readonly root: NativeRoot;
+  private readonly databases: readonly Native[];
+  private readonly keepsFor: Writers | undefined;
+  private readonly open = new Set<ReadTransaction>();
+  private readonly timer: Timer | undefined;
+  private kept: SharedTransaction | null = null;
+
+  constructor(root: NativeRoot, databases: readonly Native[], keepsFor: Writers | undefined) {
+    this.root = root;
+    this.databases = databases;
+    this.keepsFor = keepsFor;
+    if (keepsFor === "any") this.timer = setInterval(() => this.follow(), FOLLOW_MS).unref();
+    this.follow();
+  }
+
+  /** Without the kept one. */
+  get openCount(): number {
+    return this.open.size;
+  }
+
+  /** It sees every commit that has resolved, in any process. */
+  begin(): ReadTransaction {
+    if (this.keepsFor !== "this" || this.kept === null) this.catchUp();
+    const shared = this.kept ?? new SharedTransaction(this.root);
+    const transaction = new ReadTransaction(this.root, shared, this.forget);
+    this.open.add(transaction);
+    return transaction;
+  }
+
+  private readonly forget = (ended: ReadTransaction): void => void this.open.delete(ended);
+
+  /** Lets the next read see the newest commit. The `lmdb` package reuses a transaction that does. */
+  catchUp(): void {
+    const old = this.kept;
+    this.kept = null;
+    try {
+      this.root.resetReadTxn();
+      if (this.keepsFor !== undefined) this.kept = new SharedTransaction(this.root).join();
+    } finally {
+      old?.leave();
+    }
+  }
+
+  /** The same after a commit. Never throws. */
+  follow(): void {
+    try {
+      this.catchUp();
+    } catch {
+      // The next read tries again, and reports the error.
+    }
+  }
+
+  numbers(db: Native = this.root): NativeStat {
+    this.catchUp();
+    return db.getStats() as NativeStat;
+  }
+
+  pages(): { liveBytes: number; freeBytes: number; endBytes: number } {
+    let livePages = 2; // the meta pages
+    let usedPages = 0;
+    let pageBytes = 0;
+    for (const [index, db] of this.databases.entries()) {
+      const found = this.numbers(db);
+      livePages += pagesOf(found) + (index === 0 ? pagesOf(found.root) + pagesOf(found.free) : 0);
+      usedPages = found.lastPageNumber + 1;
+      pageBytes = found.pageSize;
+    }
+    return {
+      liveBytes: livePages * pageBytes,
+      freeBytes: (usedPages - livePages) * pageBytes,
+      endBytes: usedPages * pageBytes,
+    };
+  }
+
+  close(): void {
+    clearInterval(this.timer);
+    for (const transaction of this.open) transaction.end();
+    this.kept?.leave();
+    this.kept = null;
+  }
+}
