@@ -2,13 +2,16 @@
  * Digests of a store over the admin port (engine/admin/store-trees.ts), on rows in memory: a tree lives as long as the
  * answer that made it, its snapshot as long as anybody reads it, and what is asked of either is checked.
  */
+
 import { expect, test } from "bun:test";
+import { digestLines } from "../../src/engine/admin/dumps.ts";
 import { answerTouched, laidUpTo, type PinnedStore } from "../../src/engine/admin/store-rows.ts";
-import { StoreTrees } from "../../src/engine/admin/store-trees.ts";
+import { lines as jsonLines, StoreTrees } from "../../src/engine/admin/store-trees.ts";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Batch } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { HttpAnswer, HttpRequest } from "../../src/engine/http/types.ts";
+import { frozenState, unappliedIn } from "../../src/engine/paxos/services/large-read.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { digestSnapshot } from "../../src/engine/store/diff.ts";
 import { digestLevelsOf } from "../../src/engine/store/digest-levels.ts";
@@ -18,6 +21,7 @@ import { finish } from "../../src/engine/store/steps.ts";
 import { emptyTree, type Tree, treeCount, treePut } from "../../src/engine/store/tree.ts";
 import { lastOp, versionOps } from "../../src/engine/store/versions.ts";
 import { put } from "../contract/store.ts";
+import { readsOn } from "../paxos/large-reads.ts";
 
 const NAME = "00112233aabbccdd";
 const ROWS = applyBatch(
@@ -39,6 +43,11 @@ function versionRows(batches: readonly Batch[], first = 1): Tree {
     put(replicatedKeys.last(), u64be(batches.length)),
   ];
   return applyBatch(emptyTree, [...marks, ...versions.slice(first - 1)], batches.length);
+}
+
+function digestOf(rows: Tree) {
+  const stored = treeSnapshot(rows, "memory");
+  return jsonLines(digestLines(readsOn(() => frozenState(stored, unappliedIn([], [], 0)))));
 }
 
 /** A store of these rows, and what is open of it. */
@@ -266,11 +275,12 @@ test("a client that leaves is noticed, and a damaged row is reported", async () 
   gone.abort();
   expect((await Array.fromAsync(lines)).at(-1)).toMatchObject({ rows: 5_001 });
   expect(open.count).toBe(0);
-  const damaged = bench(treePut(ROWS, utf8("k/3"), new Uint8Array(17)));
+  const damagedRows = treePut(ROWS, utf8("k/3"), new Uint8Array(17));
+  const damaged = bench(damagedRows);
   expect(
     (await allOf(await damaged.trees.answerTree(request(`/store/tree?tree=${NAME}`)))).at(-1),
   ).toMatchObject({ error: { code: "STORE_CORRUPT" } });
-  expect((await allOf(damaged.trees.answerDigest())).at(-1)).toMatchObject({
+  expect((await allOf(digestOf(damagedRows))).at(-1)).toMatchObject({
     error: { code: "STORE_CORRUPT" },
   });
   expect(damaged.open.count).toBe(0);
@@ -278,12 +288,10 @@ test("a client that leaves is noticed, and a damaged row is reported", async () 
 
 test("the digest of all rows equals that of the folder", async () => {
   using snapshot = treeSnapshot(ROWS, "memory");
-  const { trees, open } = bench();
-  expect(await allOf(trees.answerDigest())).toEqual([
+  expect(await allOf(digestOf(ROWS))).toEqual([
     { first: 1, last: 9 },
     { digest: digestSnapshot(snapshot).toHex() },
   ]);
-  expect(open.count).toBe(0);
 });
 
 test("the search for changed keys stops when the client leaves, so that it cannot starve other work", async () => {

@@ -3,7 +3,6 @@ import { describe, expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
 import { type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
-import { listLeases } from "../../src/engine/kv/leases.ts";
 import { Meter } from "../../src/engine/kv/range.ts";
 import { putState } from "../../src/engine/kv/schema.ts";
 import { wholeRange } from "../../src/engine/kv/txn.ts";
@@ -17,6 +16,7 @@ import {
   Bench,
   EVERY_KEY,
   fill,
+  leasesOf,
   listed,
   plainPut,
   put,
@@ -107,7 +107,7 @@ describe.each(FORMATS)("a proposal, in format %d", (format) => {
 });
 
 describe.each(FORMATS)("history, in format %d", (format) => {
-  test("a read that pauses while others write sees exactly its revision", () => {
+  test("a read sees exactly its revision", () => {
     const [bench, random] = [new Bench().upgraded(format), prng(1)];
     const states = new Map<number, string[]>([[1, []]]);
     const write = (): void => {
@@ -119,23 +119,8 @@ describe.each(FORMATS)("history, in format %d", (format) => {
       write();
       const newest = bench.source.state.revision;
       const revision = nextOf(random, [0, Math.max(1, newest - nextBelow(random, 40))]);
-      expect(listed(bench, revision, 6, write)).toEqual(states.get(revision || newest)!);
+      expect(listed(bench, revision)).toEqual(states.get(revision || newest)!);
     }
-  });
-
-  test("a read outlasts a compaction, and fails only if what it needs is erased first", () => {
-    const bench = new Bench().upgraded(format);
-    fill(bench, 125);
-    const compact = (): void => {
-      bench.run({ kind: "sweep", keepBytes: 0 });
-      bench.run(put("k99", `${bench.version}`));
-      bench.run({ kind: "compact", revision: bench.source.state.revision });
-    };
-    const before = listed(bench);
-    expect(listed(bench, 0, 10, compact)).toEqual(before);
-    expect(() => listed(bench, 0, 10, () => [1, 2, 3].forEach(compact))).toThrow("compacted");
-    bench.reign.isTight = true;
-    expect(() => listed(bench, 0, 10, () => bench.run(put("k99")))).toThrow("compacted");
   });
 
   test("sweeps erase what is compacted, and keep the rest within the setting", () => {
@@ -239,7 +224,7 @@ describe.each(FORMATS)("a lease, in format %d", (format) => {
     expect(bench.run({ kind: "revoke", id: 1n })).toMatchObject({ more: true });
     bench.reign.memory = new Map();
     expect(bench.run({ kind: "renew", ids: [1n] })).toMatchObject({ ttlsSeconds: [0] });
-    expect(bench.read((...at) => listLeases("", ...at))).toEqual([]);
+    expect(leasesOf(bench, "")).toEqual([]);
     expect(keysAt(bench, 0)).toEqual([]);
   });
 
@@ -272,9 +257,7 @@ describe.each(FORMATS)("a lease, in format %d", (format) => {
       { kind: "time-to-live", id: 1n, wantsKeys: true },
     ] as const)
       expect(bench.run(command, "other")).toEqual(failed("denied"));
-    const lists = ["one", "other", ""].map((name) =>
-      bench.read((...at) => listLeases(name, ...at)),
-    );
+    const lists = ["one", "other", ""].map((name) => leasesOf(bench, name));
     expect(lists).toEqual([[1n], [], [1n]]);
   });
 });

@@ -3,7 +3,16 @@ import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
-import { bytesAt, chunkFiles, flipBit, md5, randomBytes, s3Json, sdkAt } from "../s3/cluster.ts";
+import {
+  bytesAt,
+  chunkFiles,
+  flipBit,
+  md5,
+  outcomeOf,
+  randomBytes,
+  s3Json,
+  sdkAt,
+} from "../s3/cluster.ts";
 import { threadMsOf } from "./lanes-run.ts";
 
 setDefaultTimeout(180_000);
@@ -48,6 +57,31 @@ test.skipIf(process.platform !== "linux")(
     expect(lanesOf(live.node(2).pid).toSorted()).toEqual(["lane 0", "lane 1", "lane 2"]);
   },
 );
+
+test("a lane lists the keys that were just written, and parses a long delete of them", async () => {
+  const [writer, reader] = [sdkAt(live, 0, 5), sdkAt(live, 1, 5)];
+  const Prefix = "listed/";
+  // The last ones are longer than a key of the store.
+  const keys = Array.from({ length: 120 }, (_, at) =>
+    `${Prefix}${100 + at}`.padEnd(9 * at - 50, "k"),
+  );
+  for (const step of [
+    (Key: string) => writer.putObject({ Bucket, Key, Body: Uint8Array.of(1) }),
+    (Key: string) => writer.createMultipartUpload({ Bucket, Key }),
+  ])
+    await Promise.all(keys.map(step));
+  const listed = await Promise.all([
+    reader.listObjectsV2({ Bucket, Prefix }).then((page) => page.Contents),
+    reader.listObjectVersions({ Bucket, Prefix }).then((page) => page.Versions),
+    reader.listMultipartUploads({ Bucket, Prefix }).then((page) => page.Uploads),
+  ]);
+  expect(listed.map((page) => page?.map(({ Key }) => Key))).toEqual([keys, keys, keys]);
+  const remove = (names: readonly string[]) =>
+    writer.deleteObjects({ Bucket, Delete: { Objects: names.map((Key) => ({ Key })) } });
+  expect(await outcomeOf(remove(Array(1_001).fill("key")))).toBe("400 MalformedXML");
+  expect((await remove(keys.slice(10))).Deleted?.map(({ Key }) => Key)).toEqual(keys.slice(10));
+  expect((await reader.listObjectsV2({ Bucket, Prefix })).KeyCount).toBe(10);
+});
 
 test("scrub replaces the damaged and the missing files of any lane", async () => {
   const { dir } = live.node(1);

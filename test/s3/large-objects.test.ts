@@ -1,10 +1,7 @@
 /** Objects of many parts: their manifests, the list that completes them, and what their uploads leave. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { documentsIn } from "../../src/engine/s3/api/listed-parts.ts";
-import { parseXml } from "../../src/engine/s3/api/xml.ts";
 import { Manifests, spansOf } from "../../src/engine/s3/chunks/reader.ts";
 import { FREED_COUNT_MAX } from "../../src/engine/s3/metadata/change.ts";
 import { manifestRow, PartList, partList } from "../../src/engine/s3/metadata/manifest.ts";
@@ -72,24 +69,6 @@ test("a long manifest is read once, and only so many are remembered", () => {
   expect(readCount).toBe(100);
   read(2);
   expect(readCount).toBe(101);
-});
-
-test("a long list of parts is parsed in pieces, unless an end tag in it may be only text", () => {
-  const numbers = Array.from({ length: 4_000 }, (_, at) => `${at + 1}`);
-  const parsed = (head: string, between: string): string[][] => {
-    const parts = numbers.map((n) => `<Part><PartNumber>${n}</PartNumber><ETag>e</ETag></Part>`);
-    const text = `${head}<CompleteMultipartUpload xmlns="x">${parts.join(between)}</CompleteMultipartUpload >\n`;
-    return Array.from(documentsIn(utf8(text)), (document) =>
-      parseXml(document, "CompleteMultipartUpload")
-        .all("Part")
-        .map((part) => part.required("PartNumber")),
-    );
-  };
-  const pieces = parsed('<?xml version="1.0"?>\n', "\n");
-  expect(pieces).toHaveLength(2);
-  expect(pieces.flat()).toEqual(numbers);
-  for (const between of ["<!-- </Part></Part> -->", "<?note </Part></Part> ?>"])
-    expect(parsed("", between)).toEqual([numbers]);
 });
 
 test("an upload is not completed with a part that was replaced since the gateway read it", () => {

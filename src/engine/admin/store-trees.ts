@@ -6,7 +6,6 @@
  * with the node's other work. The tree and the snapshot live as long as that response is open. The
  * client queries them, under a name that it chose, with `/store/digests` and `/store/rows`. With
  * `of=TREE`, the new tree is built from that tree's snapshot, advanced to exactly version `at`.
- * `GET /store/digest` returns one digest of all rows.
  */
 import { EngineError } from "../base/errors.ts";
 import type { JsonAnswer } from "../http/types.ts";
@@ -18,7 +17,6 @@ import {
   splitTarget,
 } from "../http/types.ts";
 import { errorLine, jsonLine } from "../kv/api/line.ts";
-import { digestInSteps } from "../store/diff.ts";
 import {
   type DigestLevels,
   type DigestSet,
@@ -52,8 +50,7 @@ const IDLE_BEATS_MAX = 24;
 /** Yielded to let other work run without sending anything. */
 const NOTHING = new Uint8Array(0);
 
-const scanLine: (line: LineOf<"GET /store/tree"> & LineOf<"GET /store/digest">) => Uint8Array =
-  jsonLine;
+const scanLine: (line: LineOf<"GET /store/tree">) => Uint8Array = jsonLine;
 
 type Held = {
   readonly pinned: Pinned;
@@ -120,10 +117,6 @@ export class StoreTrees {
     const name = nameOf(query);
     const nodes = nodesOf(query, this.named(name).levels, Number.POSITIVE_INFINITY);
     return lines(this.rowsBelow(name, nodes, query.get("values") === "1"));
-  }
-
-  answerDigest(): HttpAnswer {
-    return lines(digestLines(this.store));
   }
 
   /**
@@ -239,18 +232,6 @@ function* storedBelow(
     yield* pinned.rows.peekStored(from ?? bounds.from, to ?? bounds.to);
 }
 
-async function* digestLines(store: PinnedStore): AsyncGenerator<Uint8Array> {
-  const pinned = store.pin();
-  try {
-    const { first, last } = historyOf(pinned.rows);
-    yield scanLine({ first, last });
-    const digest = yield* told(digestInSteps(pinned.rows), pinned);
-    yield scanLine({ digest: digest.toHex() });
-  } finally {
-    pinned.close();
-  }
-}
-
 /** Runs a scan, one step per turn of the event loop, with occasional progress lines. */
 async function* told<T>(
   steps: Generator<number, T>,
@@ -268,7 +249,7 @@ async function* told<T>(
   return result[0] as T;
 }
 
-function lines(pieces: AsyncGenerator<Uint8Array>): HttpAnswer {
+export function lines(pieces: AsyncGenerator<Uint8Array>): HttpAnswer {
   return {
     status: 200,
     headers: { ...NO_STORE, "content-type": "application/jsonl" },

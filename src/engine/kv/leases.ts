@@ -4,6 +4,7 @@
  * commands in one queue, which puts them in one order.
  */
 import { invariant } from "../base/invariant.ts";
+import type { View } from "../paxos/services/view.ts";
 import { endOf } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
 import { type Draft, revise, WAITS } from "./draft.ts";
@@ -194,21 +195,13 @@ function load(draft: Draft, clock: Clock): void {
 }
 
 /** The IDs of the caller's leases. */
-export function* listLeases(caller: string, first: Source, firstMeter: Meter): Reading<bigint[]> {
+export function* listLeases(caller: string, view: View, meter: Meter): Reading<bigint[]> {
   const ids: bigint[] = [];
-  let [source, meter] = [first, firstMeter];
-  for (let from: Uint8Array | null = rowKeys.leases; ; [source, meter] = yield) {
-    const rows = source.view.range(from, LEASES_END);
-    from = null;
-    for (const { key, value } of rows) {
-      meter.spend(1, 0);
-      if (meter.isSpent) {
-        from = key;
-        break;
-      }
-      const { owner, isEnding } = leaseRow.decode(value);
-      if (!isEnding && (caller === "" || caller === owner)) ids.push(leaseIdIn(key));
-    }
-    if (from === null) return ids;
+  for (const { key, value } of view.range(rowKeys.leases, LEASES_END)) {
+    if (meter.isSpent) yield;
+    meter.spend(1, 0);
+    const { owner, isEnding } = leaseRow.decode(value);
+    if (!isEnding && (caller === "" || caller === owner)) ids.push(leaseIdIn(key));
   }
+  return ids;
 }

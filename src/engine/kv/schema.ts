@@ -55,13 +55,17 @@ const under = (prefix: string): ((...rest: readonly Uint8Array[]) => Uint8Array)
 };
 const [events, olds] = [under("kv/rev/"), under("kv/old/")];
 const values = under("kv/value/");
+const metas = under("kv/meta/");
 const [leases, leased] = [under("kv/lease/"), under("kv/leased/")];
 
 export const rowKeys = {
   state: utf8("kv/state"),
-  meta: under("kv/meta/"),
+  meta: metas,
+  metas: metas(),
   /** The events up to this revision. */
   event: (revision: number) => events(u64be(revision)),
+  events: events(),
+  olds: olds(),
   values: values(),
   lease: (id: bigint) => leases(i64be(id)),
   leases: leases(),

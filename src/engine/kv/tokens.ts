@@ -30,11 +30,10 @@ export function tokenOf(view: View, name: string): Token | null {
 export const createdAt = (view: View, name: string): number | null =>
   view.get(rowKeys.token(name))?.version ?? null;
 
-export const allTokens = (view: View): (Token & { readonly name: string })[] =>
-  Array.from(view.range(TOKENS, endOf(TOKENS)), ({ key, value }) => ({
-    name: fromUtf8(key.subarray(TOKENS.length)),
-    ...tokenRow.decode(value),
-  }));
+export function* allTokens(view: View): Generator<Token & { readonly name: string }> {
+  for (const { key, value } of view.range(TOKENS, endOf(TOKENS)))
+    yield { name: fromUtf8(key.subarray(TOKENS.length)), ...tokenRow.decode(value) };
+}
 
 export function createToken(draft: Draft, name: string, token: Token): void {
   if (tokenOf(draft.view, name) !== null) throw new KvFault("token-exists");

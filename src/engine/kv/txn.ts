@@ -18,7 +18,7 @@ import {
 } from "./commands.ts";
 import { type Draft, type Revision, revise } from "./draft.ts";
 import { liveLease } from "./leases.ts";
-import { Meter, readRange } from "./range.ts";
+import { findRange, Meter, withValues } from "./range.ts";
 import { NO_BYTES, TOUCHED_COUNT_MAX } from "./schema.ts";
 import { keySpan, type Span } from "./spans.ts";
 import { entryOf, type Source, withValue } from "./stored.ts";
@@ -112,9 +112,9 @@ function mustFit(meter: Meter): void {
 
 /** The leader's step cannot pause. */
 function readAtOnce(ask: Range, source: Source, meter: Meter): RangeResult {
-  const step = readRange(ask, source, meter).next();
+  const step = findRange(ask, source, meter).next();
   if (step.done !== true || meter.isSpent) throw new KvFault("too-wide");
-  return step.value;
+  return withValues(source, step.value);
 }
 
 export const wholeRange = ({ key, end }: Span): Range => ({

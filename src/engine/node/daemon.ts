@@ -14,6 +14,7 @@ import { EngineError } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
 import type { Health, Missing } from "../http/health.ts";
 import { settingsOf } from "../paxos/cluster-map.ts";
+import type { LargeReads } from "../paxos/services/large-read.ts";
 import type { Answer } from "../wire/messages.ts";
 import type { NodeConfig } from "./config/config.ts";
 import { LiveConfig } from "./config/live-config.ts";
@@ -43,6 +44,7 @@ import { ClientPorts } from "./http/client-ports.ts";
 import type { HttpServer } from "./http/server.ts";
 import { EtcdHost, etcdUrlOf } from "./kv/host.ts";
 import { Lanes } from "./lane/lanes.ts";
+import { LaneReads } from "./lane/reads.ts";
 import { type Listener, listenLinks } from "./link/listener.ts";
 import { identityOf } from "./link/member-links.ts";
 import { latchAfterSyncFailure } from "./log/latch.ts";
@@ -146,6 +148,11 @@ class NodeDaemon implements Daemon, AdminParts {
   disk: Disk | null = null;
   private listener: Listener | null = null;
   private lanes: Lanes | null = null;
+  private laneReads: LaneReads | null = null;
+  readonly reads: LargeReads = (read, ask) => {
+    if (this.laneReads !== null) return this.laneReads.run(read, ask);
+    throw new EngineError("NOT_READY", "the node's store is not open");
+  };
   volumes: Volumes | null = null;
   etcd: EtcdHost | null = null;
   finalizer: Finalizer | null = null;
@@ -171,6 +178,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.s3 = new S3Host(this.node, {
       entrance: this.clients.entrance("s3"),
       times: this.clients.times,
+      reads: this.reads,
       health: () => this.health(),
       log: () => this.logPort,
       mark: (name, text) => this.mark(name, text),
@@ -249,6 +257,7 @@ class NodeDaemon implements Daemon, AdminParts {
     const replica = this.openReplica(disk);
     guard.watch(disk, replica);
     this.closers.push(() => guard.close());
+    this.laneReads = new LaneReads({ lanes, disk, replica, onDamage: guard.onDamage });
     this.s3.open(disk, replica);
     const listener = await this.listenPeers(core, replica);
     // After the volumes, which need a leader to stop, and while the peer port still answers votes.
@@ -361,6 +370,7 @@ class NodeDaemon implements Daemon, AdminParts {
       node: this.node,
       disk,
       replica,
+      reads: this.reads,
       clients: this.clients,
       isReady: () => this.health().ready,
       doubtAbout: (members) => this.s3.doubtAbout(members, null),

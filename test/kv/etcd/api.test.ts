@@ -1,14 +1,15 @@
 /** The etcd API on rows in memory: who may do what, locks, long reads, and a leader that stalls. */
 import { describe, expect, test } from "bun:test";
-import { utf8 } from "../../../src/engine/base/bytes.ts";
+import { fromUtf8, joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
 import { type Credentials, tokenHash, tokenText } from "../../../src/engine/kv/etcd/access.ts";
 import { EtcdApi, type StreamName } from "../../../src/engine/kv/etcd/api.ts";
 import { toEtcdError } from "../../../src/engine/kv/etcd/errors.ts";
-import { METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
+import { type Form, METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
 import { RevisionStore } from "../../../src/engine/kv/etcd/store.ts";
 import { prefixSpan } from "../../../src/engine/kv/spans.ts";
 import { type Answer, type Request, refused } from "../../../src/engine/wire/messages.ts";
-import { Bench, fill, put, remove, span, txn } from "./bench.ts";
+import { readsOn } from "../../paxos/large-reads.ts";
+import { Bench, fill, listed, put, remove, span, txn } from "./bench.ts";
 import { b64, type Json, prefix, text } from "./client.ts";
 
 const as = (secret: string | null, certificateName: string | null = null): Credentials => ({
@@ -23,12 +24,13 @@ const message = (name: MethodName, body: Json | string) =>
   METHODS[name].fromJson(typeof body === "string" ? body : JSON.stringify(body), false);
 
 class Node {
-  readonly bench = new Bench().upgraded();
+  readonly bench = new Bench();
   leader = "a";
+  form: Form = "protobuf";
   /** Answers in the leader's place. */
   instead: ((request: Request) => Promise<Answer>) | null = null;
-  /** Runs before each slice of a read, and each other look at the store. */
-  onLook = (): void => {};
+  /** Runs after each step of a large read. */
+  onStep = (): void => {};
   readonly store = new RevisionStore({
     ask: async (request) => {
       if (request.kind === "table.read") return { kind: "table.version", version: 0 };
@@ -37,10 +39,11 @@ class Node {
       this.store.wake();
       return answer!;
     },
-    chosen: (work) => {
-      this.onLook();
-      return work(this.bench.view, this.bench.version);
-    },
+    chosen: (work) => work(this.bench.view, this.bench.version),
+    large: readsOn(
+      (spans) => this.bench.freeze(spans),
+      () => this.onStep(),
+    ),
     firstUpgrade: async () => ({ readers: [], format: null }),
     leader: () => this.leader,
     turn,
@@ -59,7 +62,8 @@ class Node {
     isCutOff: () => false,
   });
 
-  constructor() {
+  constructor(format?: number) {
+    this.bench.upgraded(format);
     const own = { ...prefixSpan(utf8("shop/")), mayWrite: true };
     const motd = { ...span("motd"), mayWrite: false };
     for (const [name, grants] of [
@@ -77,8 +81,11 @@ class Node {
     client = new AbortController(),
   ): Promise<Json> {
     try {
-      const response = await this.api.call(name, message(name, body), who, client);
-      return METHODS[name].toJson(response) as Json;
+      const response = await this.api.call(name, message(name, body), who, client, this.form);
+      const method = METHODS[name];
+      const bytes = joinBytes(await method.encodeInTurns(response, this.form, turn));
+      if (this.form === "json") return JSON.parse(fromUtf8(bytes));
+      return method.toJson(method.response.decode(bytes)) as Json;
     } catch (error) {
       return { code: toEtcdError(error).grpc, message: toEtcdError(error).message };
     }
@@ -218,22 +225,73 @@ describe("leases", () => {
 });
 
 describe("a long read", () => {
-  function filled() {
-    const counted = { node: new Node(), looks: 0 };
+  function filled(format?: number) {
+    const counted = { node: new Node(format), steps: 0 };
     fill(counted.node.bench, 3_000);
-    counted.node.onLook = () => void counted.looks++;
+    counted.node.onStep = () => void counted.steps++;
     return counted;
   }
+  const textsIn = ({ kvs }: Json): string[] =>
+    kvs.map(
+      (it: Json) =>
+        `${text(it["key"])}=${text(it["value"])} ${it["create_revision"]} ${it["mod_revision"]} ${it["version"]}`,
+    );
 
-  test("of the newest state begins again if a sweep overtakes it", async () => {
-    const { node } = filled();
-    let looks = 0;
-    node.onLook = () => {
-      if (++looks !== 5) return;
-      for (const command of [remove("k999"), put("z"), { kind: "sweep", keepBytes: 0 } as const])
-        node.bench.run(command);
+  test.each([
+    [2, "protobuf"],
+    [3, "protobuf"],
+    [3, "json"],
+  ] as const)(
+    "in format %d as %s is one state, whatever is written or swept meanwhile",
+    async (format, form) => {
+      const { node } = filled(format);
+      const { bench } = node;
+      node.form = form;
+      const { revision } = bench.source.state;
+      for (const command of [put("k1", "new"), remove("k2", "k21"), put("k1", "newer")])
+        bench.run(command);
+      const newest = listed(bench);
+      expect(textsIn(await node.call("range", { ...prefix("k"), revision }))).toEqual(
+        listed(bench, revision),
+      );
+      node.onStep = () => {
+        for (const command of [
+          remove("k9", "l"),
+          put("k5", "later"),
+          { kind: "sweep", keepBytes: 0 } as const,
+        ])
+          bench.run(command);
+      };
+      const answer = await node.call("range", prefix("k"));
+      expect([textsIn(answer), answer["count"]]).toEqual([newest, `${newest.length}`]);
+      expect(await node.call("range", { ...prefix("k"), revision })).toMatchObject({ code: 11 });
+    },
+  );
+
+  test("leaves the main thread by its keys or by its bytes, and a short one does not", async () => {
+    const counted = filled();
+    for (const key of ["large1", "large2", "large3"])
+      counted.node.bench.run(put(key, new Uint8Array(600_000)));
+    const leaves = async (request: Json): Promise<boolean> => {
+      counted.steps = 0;
+      expect(await counted.node.call("range", request)).toHaveProperty("count");
+      return counted.steps > 0;
     };
-    expect(await node.call("range", prefix("k"))).toMatchObject({ count: "2999" });
+    const asked = [prefix("k"), prefix("large"), prefix("k10"), { key: b64("large1") }];
+    for (const [at, request] of asked.entries()) expect(await leaves(request)).toBe(at < 2);
+  });
+
+  test("of leases, and a delete's long answer, are whole in both forms", async () => {
+    for (const form of ["protobuf", "json"] as const) {
+      const { node } = filled();
+      node.form = form;
+      const ids = Array.from({ length: 1_200 }, (_, at) => at + 1);
+      for (const id of ids) node.bench.run({ kind: "grant", id: BigInt(id), ttlSeconds: 9 });
+      expect((await node.call("leases", {}))["leases"]).toEqual(ids.map((id) => ({ ID: `${id}` })));
+      const before = listed(node.bench);
+      const deleted = await node.call("delete", { ...prefix("k"), prev_kv: true });
+      expect([textsIn({ kvs: deleted["prev_kvs"] }), deleted["deleted"]]).toEqual([before, "3000"]);
+    }
   });
 
   test("stops when its client leaves", async () => {
@@ -261,7 +319,7 @@ describe("a long read", () => {
     }
     expect(counts).toEqual(Array.from({ length: 30 }, (_, at) => `${3_000 - 100 * at}`));
     expect(keys).toEqual(Array.from({ length: 3_000 }, (_, at) => `k${at}`).sort());
-    expect(counted.looks).toBeLessThan(60);
+    expect(counted.steps).toBeLessThan(10);
   });
 });
 

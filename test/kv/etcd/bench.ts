@@ -10,17 +10,27 @@ import {
   requestOf,
   results,
 } from "../../../src/engine/kv/commands.ts";
-import { Meter, type Reading, readRange } from "../../../src/engine/kv/range.ts";
+import { listLeases } from "../../../src/engine/kv/leases.ts";
+import { findRange, Meter, withValues } from "../../../src/engine/kv/range.ts";
 import { KV_FORMAT, NO_BYTES, REVISIONS_FORMAT, stateOf } from "../../../src/engine/kv/schema.ts";
 import { storeService } from "../../../src/engine/kv/service.ts";
 import type { Source } from "../../../src/engine/kv/stored.ts";
 import { wholeRange } from "../../../src/engine/kv/txn.ts";
 import { configMap, putMap } from "../../../src/engine/paxos/cluster-map.ts";
+import {
+  type FrozenState,
+  frozenState,
+  type RowSpan,
+  unappliedIn,
+} from "../../../src/engine/paxos/services/large-read.ts";
 import { emptyLayer, lay } from "../../../src/engine/paxos/services/layer.ts";
 import { evaluate } from "../../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../../src/engine/paxos/services/view.ts";
 import { encodeBatch } from "../../../src/engine/store/batch.ts";
 import { VALUE_BYTES_MAX } from "../../../src/engine/store/limits.ts";
+import { applyBatch, treeSnapshot } from "../../../src/engine/store/memory.ts";
+import { finish } from "../../../src/engine/store/steps.ts";
+import { emptyTree } from "../../../src/engine/store/tree.ts";
 import type { Answer, Request } from "../../../src/engine/wire/messages.ts";
 
 export const put = (key: string, value: string | Uint8Array = "", lease = 0n): Operation => ({
@@ -58,6 +68,9 @@ export const upgradeTo = (format: number, readers: readonly string[]): Request =
   format: format === REVISIONS_FORMAT ? null : format,
 });
 
+const UNAPPLIED_COUNT = 3;
+const ENDLESS = new Meter(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
+
 export class Bench {
   readonly layer = emptyLayer();
   readonly view = overlaid({ get: () => null, range: () => [] }, this.layer);
@@ -70,6 +83,8 @@ export class Bench {
     opsMax: Number.POSITIVE_INFINITY,
     memory: new Map<string, unknown>(),
   };
+  private stored = emptyTree;
+  private readonly unapplied: { version: number; ops: readonly Op[] }[] = [];
 
   constructor() {
     const members = ["a", "b"].map((name, at) => ({
@@ -109,6 +124,7 @@ export class Bench {
     if (done.operations.length > 0) {
       this.newest = done.operations;
       lay(this.layer, ++this.version, done.operations);
+      this.unapplied.push({ version: this.version, ops: done.operations });
     }
     return bodies.map((_, at) => done.outcomes.find(({ id }) => id === at)?.body);
   }
@@ -123,13 +139,22 @@ export class Bench {
     return Array.from(rows, ({ key }) => Buffer.from(key.subarray(prefix.length)).toString());
   }
 
-  /** Calls `between` at each pause. */
-  read<T>(begin: (source: Source, meter: Meter) => Reading<T>, rows = 1e9, between = () => {}): T {
-    const reading = begin(this.source, new Meter(rows, 1e9));
-    for (let step = reading.next(); ; step = reading.next([this.source, new Meter(rows, 1e9)])) {
-      if (step.done === true) return step.value;
-      between();
-    }
+  /** The store has all versions but the last few, as a node's does. */
+  freeze(spans: readonly RowSpan[]): FrozenState {
+    for (const { version, ops } of this.unapplied.splice(
+      0,
+      this.unapplied.length - UNAPPLIED_COUNT,
+    ))
+      this.stored = applyBatch(this.stored, ops, version);
+    const layers = this.unapplied.toReversed().map(({ version, ops }) => {
+      const layer = emptyLayer();
+      lay(layer, version, ops);
+      return layer;
+    });
+    return frozenState(
+      treeSnapshot(this.stored, "bench"),
+      unappliedIn(layers, spans, this.version),
+    );
   }
 }
 
@@ -147,7 +172,12 @@ export const EVERY_KEY = { key: NO_BYTES, end: Uint8Array.of(0) };
 
 export const textOf = ({ key, value, createRevision, modRevision, version }: Entry): string =>
   `${fromUtf8(key)}=${fromUtf8(value)} ${createRevision} ${modRevision} ${version}`;
-export const listed = (bench: Bench, revision = 0, rows?: number, between?: () => void): string[] =>
-  bench
-    .read((...at) => readRange({ ...wholeRange(EVERY_KEY), revision }, ...at), rows, between)
-    .entries.map(textOf);
+
+export function listed(bench: Bench, revision = 0): string[] {
+  const { source } = bench;
+  const found = finish(findRange({ ...wholeRange(EVERY_KEY), revision }, source, ENDLESS));
+  return withValues(source, found).entries.map(textOf);
+}
+
+export const leasesOf = (bench: Bench, caller: string): bigint[] =>
+  finish(listLeases(caller, bench.view, ENDLESS));

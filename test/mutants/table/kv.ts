@@ -140,7 +140,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.all-leases-listed",
     test: [API, "only its leases"],
-    edits: [["kv/etcd/api", "store.leases(«caller.name»)", '""']],
+    edits: [["kv/etcd/api", "reads.leases(«caller.name», form", '""']],
   },
   {
     name: "kv.revoked-token-watches",
@@ -187,11 +187,6 @@ export const kvMutants: readonly Mutant[] = [
     name: "kv.lock-of-later-call-freed",
     test: [API, "contender that leaves"],
     edits: [["kv/etcd/lock", "{ compare, success }", "{ success }"]],
-  },
-  {
-    name: "kv.read-loses-swept-value",
-    test: [SERVICE, "outlasts a compaction"],
-    edits: [["kv/range", "rescuedBytes < RESCUED_BYTES_MAX", "false"]],
   },
   {
     name: "kv.watch-passes-unsent-event",

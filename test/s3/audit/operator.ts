@@ -17,6 +17,7 @@ import { parseVkey, vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../../src/engine/log/format/policy.ts";
 import type { Call } from "../../../src/engine/s3/api/call.ts";
 import { listBucketVersions } from "../../../src/engine/s3/api/list.ts";
+import type { S3Response } from "../../../src/engine/s3/api/request.ts";
 import { type AuditRecord, hashOf, signLeaf } from "../../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
 import type { CommandOf } from "../../../src/engine/s3/metadata/commands.ts";
@@ -142,7 +143,10 @@ export class Operator {
         bucket: rows.get(rowKeys.bucket("docs"), bucketRow),
         read: (work: (rows: Rows) => unknown) => work(rows),
       };
-      return ["listing", utf8(listBucketVersions(call as unknown as Call).body as string)];
+      return [
+        "listing",
+        utf8((listBucketVersions(call as unknown as Call) as S3Response).body as string),
+      ];
     }
     const { id, phase, first, count, logged } = auditOf(rows, inBucket.bucketId)!;
     const head = `${JSON.stringify({ id, phase, first, count, logged })}\n`;

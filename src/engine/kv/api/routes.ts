@@ -5,7 +5,7 @@
  * knows only the client messages.
  */
 
-import { concatBytes, utf8 } from "../../base/bytes.ts";
+import { concatBytes, joinInTurns, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import {
   errorAnswer,
@@ -14,13 +14,15 @@ import {
   NO_STORE,
   splitTarget,
 } from "../../http/types.ts";
+import type { Gathered } from "../../paxos/services/large-read.ts";
 import { historyIn } from "../../store/versions.ts";
 import { type Answer, type Request, type RequestOf, refusalError } from "../../wire/messages.ts";
 import { KV_KEY_BYTES_MAX, KV_ROWS_MAX, KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../leases.ts";
 import { keySpan, prefixSpan } from "../spans.ts";
 import { type Caller, mayUse } from "../tokens.ts";
-import { keyText, kvLine } from "./line.ts";
+import { keyText } from "./line.ts";
+import type { ListAsk, ListPage } from "./list.ts";
 import { type AppliedStore, pageBehind, watchLines } from "./watch.ts";
 
 export const KV_PATH = "/kv/";
@@ -32,10 +34,12 @@ const TAGS = new RegExp(`^\\s*${TAG}(?:\\s*,\\s*${TAG})*\\s*$`);
 
 /** Asks the node's replica. */
 export type AskReplica = (body: Request, patienceMs?: number) => Promise<Answer>;
-/** Who asks, and what a token or an expiring key needs. */
+/** Who asks, and what a list, a token or an expiring key needs. */
 export type KvAccess = {
   readonly caller: Caller;
   revisions(): {
+    readonly ports: { turn(): Promise<void> };
+    list(ask: ListAsk, client: Pick<HttpRequest, "signal">): Promise<Gathered<ListPage>>;
     isCurrent(caller: Caller): boolean;
     putFor(put: RequestOf<"kv.put">, ttlSeconds: number, caller: string): Promise<Answer>;
   };
@@ -54,7 +58,7 @@ export function answerKv(
   if (key.length === 0)
     return query.has("watch")
       ? watch(query, request, { ask, store, access })
-      : scan(query, request, ask);
+      : scan(query, request, ask, access);
   if (request.method === "PUT")
     return put(request, key, query.has("ttl") ? expiring(query, access) : ask);
   if (request.method === "DELETE") return remove(request, key, ask);
@@ -152,26 +156,23 @@ async function scan(
   query: URLSearchParams,
   request: HttpRequest,
   ask: AskReplica,
+  { revisions }: KvAccess,
 ): Promise<HttpAnswer> {
   const after = keyIn(request.target, "after");
   const limit = countOf(query.get("limit"), "limit") ?? KV_ROWS_MAX;
   if (limit === 0) throw new EngineError("USAGE", "limit is 0: expected at least 1");
-  const body: Request = {
-    kind: "kv.scan",
-    prefix: keyIn(request.target, "prefix") ?? NO_KEY,
-    after,
-    limit,
-    ...freshnessOf(query, request),
-  };
-  const { rows, readVersion, more } = mustBe(await ask(body), "kv.rows");
-  const lines = rows.map(kvLine);
+  const prefix = keyIn(request.target, "prefix") ?? NO_KEY;
+  mustBe(await ask({ kind: "table.read", ...freshnessOf(query, request) }), "table.version");
+  const store = revisions();
+  const { parts, result } = await store.list({ prefix, after, limit }, request);
+  const { readVersion, more } = result;
   const headers = {
     ...NO_STORE,
     "content-type": "application/jsonl",
     "x-cairn-read-version": String(readVersion),
     "x-cairn-more": String(more),
   };
-  return { status: 200, headers, body: utf8(lines.join("")) };
+  return { status: 200, headers, body: await joinInTurns(parts, store.ports.turn) };
 }
 
 /**

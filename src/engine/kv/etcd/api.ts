@@ -14,7 +14,15 @@ import { refuse, type WatchStream } from "../watches.ts";
 import { type Credentials, callerOf, isApplicationToken } from "./access.ts";
 import { EtcdError, etcdError, toEtcdError, tooBusy } from "./errors.ts";
 import { lock } from "./lock.ts";
-import { type Int64, int64, type Message, type MethodName } from "./proto.ts";
+import {
+  type Form,
+  type Int64,
+  int64,
+  type Message,
+  type MethodName,
+  withEncoded,
+} from "./proto.ts";
+import { EtcdReads, leaseItem } from "./reads.ts";
 import { bigOf, deleteOf, numberOf, putOf, rangeOf, txnOf, watchOf } from "./requests.ts";
 import { responseOf, watchResponses } from "./responses.ts";
 import type { Presence, RevisionStore } from "./store.ts";
@@ -78,10 +86,12 @@ const denied = (): KvFault => new KvFault("denied");
 export class EtcdApi {
   readonly ports: ApiPorts;
   private readonly ids: { readonly cluster_id: Int64; readonly member_id: Int64 };
+  private readonly reads: EtcdReads;
   private readonly streams = new Set<Opened>();
 
   constructor(ports: ApiPorts) {
     this.ports = ports;
+    this.reads = new EtcdReads(ports.store);
     this.ids = { cluster_id: idOf(ports.clusterId), member_id: this.memberId(ports.self) };
   }
 
@@ -90,6 +100,7 @@ export class EtcdApi {
     request: Message,
     credentials: Credentials,
     client: Presence,
+    form: Form,
   ): Promise<object> {
     const { store } = this.ports;
     if (name === "health") return { status: this.ports.isReady() ? SERVING : NOT_SERVING };
@@ -100,8 +111,9 @@ export class EtcdApi {
       case "range": {
         const range = rangeOf(request);
         if (!mayPerform(caller, range)) throw denied();
-        const result = await store.range(range, request["serializable"] === true, client);
-        return responseOf(result, this.header(result.revision));
+        if (request["serializable"] !== true) await store.catchUp();
+        const { parts, result } = await this.reads.range(range, form, client);
+        return withEncoded(parts, responseOf(result, this.header(result.revision)));
       }
       case "put":
         return this.perform(putOf(request), caller);
@@ -125,12 +137,13 @@ export class EtcdApi {
       case "timeToLive":
         return this.timeToLive(request, caller);
       case "leases": {
-        const leases = (await store.leases(caller.name)).map((id) => ({ ID: int64(id) }));
-        return { header: this.header(), leases };
+        await store.catchUp();
+        const { parts, result } = await this.reads.leases(caller.name, form, client);
+        return withEncoded(parts, { header: this.header(), leases: result.map(leaseItem) });
       }
       case "lock":
         return lock(request, {
-          call: (method, body) => this.call(method, body, credentials, client),
+          call: (method, body) => this.call(method, body, credentials, client, form),
           awaitEvent: (watches) => this.awaitEvent(watches, credentials, client.signal),
         });
       case "members":

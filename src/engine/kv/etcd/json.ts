@@ -2,7 +2,7 @@
  * The JSON form of the etcd API (docs/etcd.md): `POST /v3/kv/range` and so on, with bytes in base64
  * and numbers of 64 bits as text. A stream is one JSON object on each line.
  */
-import { fromUtf8, utf8 } from "../../base/bytes.ts";
+import { fromUtf8, joinInTurns, utf8 } from "../../base/bytes.ts";
 import { bearerOf, mustBeLocal } from "../../http/access.ts";
 import { type HttpAnswer, type HttpRequest, jsonAnswer, NO_STORE } from "../../http/types.ts";
 import { RENEWALS_MAX } from "../commands.ts";
@@ -76,17 +76,15 @@ export async function callJson(
   if (name === "keepAlive") {
     const lines: string[] = [];
     for (const message of messages) {
-      const result = method.toJson(await api.call(name, message, credentials, request));
+      const result = method.toJson(await api.call(name, message, credentials, request, "json"));
       lines.push(`${JSON.stringify({ result })}\n`);
     }
     return { status: 200, headers: HEADERS, body: utf8(lines.join("")) };
   }
-  const answer = await api.call(name, messages[0] ?? {}, credentials, request);
-  return {
-    status: 200,
-    headers: HEADERS,
-    body: await method.jsonInTurns(answer, api.ports.store.ports.turn),
-  };
+  const answer = await api.call(name, messages[0] ?? {}, credentials, request, "json");
+  const { turn } = api.ports.store.ports;
+  const parts = await method.encodeInTurns(answer, "json", turn);
+  return { status: 200, headers: HEADERS, body: await joinInTurns(parts, turn) };
 }
 
 /** The requests of a stream follow each other in its body. What is malformed is left to the parser. */

@@ -4,7 +4,8 @@
  */
 import protobuf from "protobufjs";
 import { fromJson, toJson } from "protobufjs/ext/protojson.js";
-import { joinBytes, utf8 } from "../../base/bytes.ts";
+import { utf8 } from "../../base/bytes.ts";
+import { inParts } from "../range.ts";
 import { EtcdError } from "./errors.ts";
 
 const MESSAGES = `syntax = "proto3";
@@ -124,6 +125,16 @@ export const int64 = (value: bigint): Int64 =>
 /** A decoded message. Numbers of 64 bits are objects, and fields that were left out are zero. */
 export type Message = { readonly [field: string]: unknown };
 
+export type Form = "protobuf" | "json";
+type Turn = () => Promise<void>;
+/** The fields of responses that may be long lists. */
+const LISTS = ["kvs", "prev_kvs", "leases"];
+type Item = { readonly key?: Uint8Array; readonly value?: Uint8Array };
+
+/** `encoded` are the first items of the response's list, from `encodeItems`. */
+export const withEncoded = (encoded: readonly Uint8Array[], response: object): object =>
+  encoded.length === 0 ? response : { ...response, encoded };
+
 export class Method {
   readonly grpcPath: string;
   readonly jsonPaths: readonly string[];
@@ -156,57 +167,36 @@ export class Method {
     });
   }
 
-  /** Messages that follow each other are one message to protobuf, with their lists joined. */
-  async encodeInTurns(response: object, turn: () => Promise<void>): Promise<Uint8Array[]> {
-    return inTurns(response, turn, (part) => this.encode(part));
+  /** Some items of a response's list, to be followed by more. */
+  encodeItems(list: string, items: readonly object[], form: Form): Uint8Array {
+    // Messages that follow each other are one message to protobuf, with their lists joined.
+    if (form === "protobuf") return this.encode({ [list]: items });
+    const json = this.toJson({ [list]: items }) as Message;
+    return utf8(`${JSON.stringify(json[list]).slice(1, -1)},`);
   }
 
-  /** One line of JSON. */
-  async jsonInTurns(response: object, turn: () => Promise<void>): Promise<Uint8Array> {
-    let begun: string | null = null;
-    const parts = await inTurns(response, turn, (part, list) => {
-      const json = this.toJson(part) as Record<string, unknown>;
-      if (list === null && begun === null) return utf8(`${JSON.stringify(json)}\n`);
-      const head = begun === null ? `{"${list}":[` : ",";
-      begun = list ?? begun;
-      const { [String(begun)]: items, ...rest } = json;
-      const tail = list === null ? `],${JSON.stringify(rest).slice(1)}\n` : "";
-      return utf8(head + JSON.stringify(items).slice(1, -1) + tail);
-    });
-    return joinBytes(parts);
+  /** The parts of the encoded response. As JSON, it is one line. */
+  async encodeInTurns(response: object, form: Form, turn: Turn): Promise<Uint8Array[]> {
+    const list = LISTS.find((name) => name in response) ?? "";
+    const items = (response as Record<string, Item[]>)[list] ?? [];
+    const parts = "encoded" in response ? [...(response.encoded as Uint8Array[])] : [];
+    const ownParts = [...inParts(items, (it) => (it.key?.length ?? 0) + (it.value?.length ?? 0))];
+    for (const part of ownParts.slice(0, -1)) {
+      parts.push(this.encodeItems(list, part, form));
+      await turn();
+    }
+    const last = ownParts.length > 1 ? { ...response, [list]: ownParts.at(-1) } : response;
+    if (form === "protobuf") return [...parts, this.encode(last)];
+    const json = this.toJson(last) as Message;
+    if (parts.length === 0) return [utf8(`${JSON.stringify(json)}\n`)];
+    const { [list]: lastItems, ...rest } = json;
+    const end = `${JSON.stringify(lastItems).slice(1)},${JSON.stringify(rest).slice(1)}\n`;
+    return [utf8(`{"${list}":[`), ...parts, utf8(end)];
   }
 
   toJson(response: object): unknown {
     return toJson(this.response, response);
   }
-}
-
-/** A list is encoded in parts of this size, with a turn of the event loop between them. */
-const PART_COUNT = 1_000;
-const PART_BYTES = 1_024 * 1_024;
-
-/** The long list of a response in parts, and then the rest of it. */
-async function inTurns(
-  response: object,
-  turn: () => Promise<void>,
-  encode: (part: object, list: string | null) => Uint8Array,
-): Promise<Uint8Array[]> {
-  const list = "leases" in response ? "leases" : "kvs";
-  const items =
-    (response as Record<string, { key?: Uint8Array; value?: Uint8Array }[]>)[list] ?? [];
-  const parts: Uint8Array[] = [];
-  let [from, bytes] = [0, 0];
-  for (const [at, { key, value }] of items.entries()) {
-    bytes += (key?.length ?? 0) + (value?.length ?? 0);
-    if (at === items.length - 1 || (at + 1 - from < PART_COUNT && bytes < PART_BYTES)) continue;
-    parts.push(encode({ [list]: items.slice(from, at + 1) }, list));
-    [from, bytes] = [at + 1, 0];
-    await turn();
-  }
-  return [
-    ...parts,
-    encode(from === 0 ? response : { ...response, [list]: items.slice(from) }, null),
-  ];
 }
 
 /** A client may send a lease's ID as a number, which has more digits than a double holds. */

@@ -6,7 +6,7 @@ import type { Notice, WatchEvent } from "../watches.ts";
 import { int64, type Message } from "./proto.ts";
 import { REQUEST_BYTES_MAX } from "./requests.ts";
 
-const keyValue = (entry: Entry): object => ({
+export const keyValue = (entry: Entry): object => ({
   key: entry.key,
   create_revision: entry.createRevision,
   mod_revision: entry.modRevision,

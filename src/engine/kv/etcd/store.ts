@@ -1,26 +1,31 @@
 /**
  * The store with revisions, as one node offers it to its clients: commands go to the leader, and
- * reads and watches are served from this node's copy, a little in each turn of the event loop.
+ * reads and watches are served from this node's copy. This thread does a little of that in each turn
+ * of its event loop, and leaves large reads to a lane.
  */
-import { concatBytes, fromUtf8, toHex } from "../../base/bytes.ts";
+import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { Slots } from "../../base/slots.ts";
+import {
+  type Gathered,
+  gather,
+  type LargeRead,
+  type LargeReads,
+} from "../../paxos/services/large-read.ts";
 import type { View } from "../../paxos/services/view.ts";
 import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
+import { type ListAsk, type ListPage, listRead, shortList } from "../api/list.ts";
 import { type AskReplica, mustBe } from "../api/routes.ts";
 import {
   isRepeatable,
   type KvCommand,
   KvFault,
   type KvResult,
-  type Range,
-  type RangeResult,
   requestOf,
   results,
 } from "../commands.ts";
 import { isSweepDue } from "../history.ts";
-import { listLeases } from "../leases.ts";
-import { Meter, type Reading, readRange } from "../range.ts";
+import { Meter } from "../range.ts";
 import { rowKeys, type State, stateOf } from "../schema.ts";
 import type { Source } from "../stored.ts";
 import { type Caller, createdAt } from "../tokens.ts";
@@ -29,24 +34,22 @@ import { Watches } from "../watches.ts";
 /** What all reads together, and all watches together, may do in one turn: a few milliseconds. */
 const TURN_ROWS = 2_048;
 const TURN_BYTES = 4 * 1_024 * 1_024;
-const SLICES_PER_TURN = 8;
-/** A read that needs more slices than this waits for one of a few places, which bounds memory. */
-const SHORT_SLICES = 4;
-const LONG_READS_MAX = 4;
-/** How often a read of the newest state begins, if compactions overtake it. */
-const READ_TRIES = 4;
+/** A read that needs more than this leaves the main thread. */
+const SHORT_ROWS = 512;
+const SHORT_BYTES = 1_024 * 1_024;
+/** Each holds a snapshot, and its answer. */
+const LARGE_READS_MAX = 4;
 /** How often a repeatable command is sent. */
 const SEND_TRIES = 3;
-const REST_COUNTS_MAX = 256;
 
 /** Its signal is aborted once the client has stopped waiting. Short requests never look at it. */
 export type Presence = { readonly signal: AbortSignal };
-const STAYS: Presence = new AbortController();
 
 export type StorePorts = {
   readonly ask: AskReplica;
   /** Reads the newest chosen state. Throws NOT_READY. */
   chosen<T>(work: (view: View, version: number) => T): T;
+  readonly large: LargeReads;
   /** Every member's name, and the format to start with. Throws NOT_READY unless all read format 2. */
   firstUpgrade(): Promise<Omit<RequestOf<"kv.upgrade">, "kind">>;
   leader(): string | null;
@@ -58,13 +61,10 @@ export type StorePorts = {
   watchesFailed(error: EngineError): void;
 };
 
-const pageName = ({ revision, key, end }: Pick<Range, "revision" | "key" | "end">): string =>
-  `${revision} ${toHex(key)} ${toHex(end)}`;
-
 export class RevisionStore {
   readonly watches = new Watches();
   readonly ports: StorePorts;
-  private readonly longReads = new Slots(LONG_READS_MAX);
+  private readonly largeReads = new Slots(LARGE_READS_MAX);
   private meter = new Meter(TURN_ROWS, TURN_BYTES);
   private refill: Promise<void> | null = null;
   private upgrading: Promise<void> | null = null;
@@ -72,8 +72,6 @@ export class RevisionStore {
   private readonly tokensSince = new Map<string, number | null>();
   /** For each repeatable command that has no answer yet, what sends it again. */
   private readonly unanswered = new Set<() => void>();
-  /** The number of keys from the next page of a list on, by `pageName`. */
-  private readonly restCounts = new Map<string, number>();
   private leader: string | null = null;
   private known: { readonly version: number; readonly state: State | null } | null = null;
   private isUpgraded = false;
@@ -175,39 +173,11 @@ export class RevisionStore {
     return promise.finally(() => this.unanswered.delete(send));
   }
 
-  /** It stops once `client` has left. */
-  async range(ask: Range, isLocal: boolean, client: Presence): Promise<RangeResult> {
-    if (!isLocal) await this.catchUp();
-    const tries = ask.revision === 0 ? READ_TRIES : 1;
-    const known = ask.revision === 0 ? undefined : this.restCounts.get(pageName(ask));
-    const result = await this.read((...at) => readRange(ask, ...at, known), client, tries);
-    if (result.more) this.noteRest(ask, result);
-    return result;
-  }
-
-  /** Each page of a list says how many keys are left. Counting them each time would be quadratic. */
-  private noteRest(ask: Range, { entries, count, revision }: RangeResult): void {
-    const last = entries.at(-1);
-    if (
-      last === undefined ||
-      ask.target !== "key" ||
-      ask.order === "descend" ||
-      ask.filter !== null
-    )
-      return;
-    const next = {
-      key: concatBytes(last.key, Uint8Array.of(0)),
-      end: ask.end,
-      revision: ask.revision || revision,
-    };
-    this.restCounts.set(pageName(next), count - entries.length);
-    const [oldest = ""] = this.restCounts.keys();
-    if (this.restCounts.size > REST_COUNTS_MAX) this.restCounts.delete(oldest);
-  }
-
-  async leases(caller: string): Promise<bigint[]> {
-    await this.catchUp();
-    return this.read((source, meter) => listLeases(caller, source, meter));
+  /** A page of `GET /kv/`. */
+  list(ask: ListAsk, client: Presence): Promise<Gathered<ListPage>> {
+    const short = (meter: Meter): Gathered<ListPage> | null =>
+      this.ports.chosen((view, version) => shortList(ask, view, version, meter));
+    return this.read(short, listRead, ask, client);
   }
 
   /** The URL of a member's etcd port; empty if it has none, and null if it has not said yet. */
@@ -262,39 +232,30 @@ export class RevisionStore {
     });
   }
 
-  private async read<T>(
-    begin: (source: Source, meter: Meter) => Reading<T>,
-    client = STAYS,
-    tries = 1,
-  ): Promise<T> {
-    let reading: Reading<T> | null = null;
-    let hasPlace = false;
+  /**
+   * Reads the newest state. `short` is tried on this thread, and gives null if its meter does not
+   * suffice. The read then begins again in a lane, where it stops once `client` has left.
+   */
+  async read<Ask, Result>(
+    short: (meter: Meter) => Gathered<NoInfer<Result>> | null,
+    large: LargeRead<Ask, Result>,
+    ask: Ask,
+    client: Presence,
+  ): Promise<Gathered<Result>> {
+    while (this.meter.isSpent) await this.nextTurn();
+    const meter = new Meter(SHORT_ROWS, SHORT_BYTES);
+    const found = short(meter);
+    this.meter.spend(SHORT_ROWS - meter.rows, SHORT_BYTES - meter.bytes);
+    if (found !== null) return found;
+    const mustBeWanted = (): void => {
+      if (client.signal.aborted) throw new EngineError("TIMEOUT", "the client has left");
+    };
+    await this.largeReads.take();
     try {
-      for (let [slice, tried] = [1, 1]; ; slice++) {
-        while (this.meter.isSpent) await this.nextTurn();
-        if (slice > 1 && client.signal.aborted)
-          throw new EngineError("TIMEOUT", "the client has left");
-        const [rows, bytes] = [TURN_ROWS / SLICES_PER_TURN, TURN_BYTES / SLICES_PER_TURN];
-        const meter = new Meter(rows, bytes);
-        const step = this.atNewest((source) => {
-          reading ??= begin(source, meter);
-          try {
-            return reading.next([source, meter]);
-          } catch (error) {
-            const isOvertaken = error instanceof KvFault && error.fault === "compacted";
-            if (!isOvertaken || tried++ === tries) throw error;
-            reading = null;
-            return null;
-          }
-        });
-        this.meter.spend(rows - meter.rows, bytes - meter.bytes);
-        if (step?.done === true) return step.value;
-        // Either way, the other reads get their slices first.
-        await (slice === SHORT_SLICES ? this.longReads.take() : null);
-        hasPlace = slice >= SHORT_SLICES;
-      }
+      mustBeWanted();
+      return await gather(this.ports.large(large, ask), mustBeWanted);
     } finally {
-      if (hasPlace) this.longReads.release();
+      this.largeReads.release();
     }
   }
 

@@ -1,14 +1,16 @@
 /**
  * The admin port's routes for applications' tokens (docs/http-api.md).
  */
-import { fromUtf8, utf8 } from "../../base/bytes.ts";
+import { fromUtf8, joinInTurns, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { type JsonAnswer, jsonAnswer } from "../../http/types.ts";
+import { type LargeRead, rowsUnder } from "../../paxos/services/large-read.ts";
 import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
-import { GRANT_COUNT_MAX, type Token } from "../schema.ts";
+import { GRANT_COUNT_MAX, rowKeys, type Token } from "../schema.ts";
 import { keySpan, prefixSpan } from "../spans.ts";
 import { allTokens } from "../tokens.ts";
 import { TOKEN_NAME, tokenHash, tokenText } from "./access.ts";
-import type { RevisionStore } from "./store.ts";
+import type { Presence, RevisionStore } from "./store.ts";
 
 type Grant = Token["grants"][number];
 type TokenRow = { readonly name: string; readonly grants: string[]; readonly certificate: boolean };
@@ -41,9 +43,34 @@ function checkName(name: string): void {
   );
 }
 
-export async function listTokens(store: RevisionStore): Promise<{ readonly tokens: TokenRow[] }> {
+const LIST_PART_BYTES = 256 * 1_024;
+
+const tokensRead: LargeRead<null, void> = {
+  name: "tokens.list",
+  spansOf: () => [rowsUnder(rowKeys.token(""))],
+  *run({ view }) {
+    let text = '{"tokens":[';
+    let comma = "";
+    for (const token of allTokens(view)) {
+      text += comma + JSON.stringify(rowOf(token.name, token));
+      comma = ",";
+      if (text.length < LIST_PART_BYTES) continue;
+      yield utf8(text);
+      text = "";
+    }
+    yield utf8(`${text}]}\n`);
+  },
+};
+
+export const READS = [tokensRead];
+
+export async function listTokens(
+  store: RevisionStore,
+  client: Presence,
+): Promise<JsonAnswer<{ readonly tokens: TokenRow[] }>> {
   await store.catchUp();
-  return { tokens: store.view(allTokens).map((it) => rowOf(it.name, it)) };
+  const { parts } = await store.read(() => null, tokensRead, null, client);
+  return { ...jsonAnswer(200, { tokens: [] }), body: await joinInTurns(parts, store.ports.turn) };
 }
 
 /** Throws a KvFault too. */

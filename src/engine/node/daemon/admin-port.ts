@@ -5,8 +5,10 @@
 
 import type { Below, Call, Handlers } from "../../admin/admin.ts";
 import { type AdminView, answerAdmin } from "../../admin/admin.ts";
+import { digestLines } from "../../admin/dumps.ts";
 import { type Operator, operateHandlers } from "../../admin/operate.ts";
 import { answerTouched } from "../../admin/store-rows.ts";
+import { lines } from "../../admin/store-trees.ts";
 import { answerTrace } from "../../admin/trace.ts";
 import { volumeHandlers } from "../../admin/volumes.ts";
 import { toHex } from "../../base/bytes.ts";
@@ -24,6 +26,7 @@ import type { Promoter } from "../../log/api/promote.ts";
 import { seedOf } from "../../log/api/promote.ts";
 import { ScrubRoute } from "../../log/api/scrub.ts";
 import { allMembers, nonVotersOf } from "../../paxos/cluster-map.ts";
+import type { LargeReads } from "../../paxos/services/large-read.ts";
 import { createKey, listKeys, revokeKey, updateKey } from "../../s3/admin/keys.ts";
 import { bucketNames, readUsage, setQuota } from "../../s3/admin/usage.ts";
 import { commit } from "../../s3/chunks/ports.ts";
@@ -63,6 +66,7 @@ export type AdminParts = {
   readonly log: LogHost | null;
   readonly terms: Promoter | null;
   readonly replica: Replica | null;
+  readonly reads: LargeReads;
   readonly volumes: Volumes | null;
   readonly etcd: EtcdHost | null;
   readonly finalizer: Finalizer | null;
@@ -124,7 +128,8 @@ export function adminView(parts: AdminParts): AdminView {
       "PUT /kv/*": keys,
       "DELETE /kv/*": keys,
       "ANY /v3/*": ({ request }) => open(parts.etcd).forAdmin((etcd) => etcd.answerAdmin(request)),
-      "GET /tokens": () => open(parts.etcd).forAdmin(({ store }) => listTokens(store)),
+      "GET /tokens": ({ request }) =>
+        open(parts.etcd).forAdmin(({ store }) => listTokens(store, request)),
       "POST /tokens": ({ body: { name, grants = [], certificate } }) =>
         open(parts.etcd).forAdmin(({ store }) =>
           createToken(store, name, grants, certificate ? null : random(32)),
@@ -161,7 +166,7 @@ export function adminView(parts: AdminParts): AdminView {
       "GET /store/tree": ({ request }) => open(parts.replica).trees.answerTree(request),
       "GET /store/digests": ({ request }) => open(parts.replica).trees.answerDigests(request),
       "GET /store/rows": ({ request }) => open(parts.replica).trees.answerRows(request),
-      "GET /store/digest": () => open(parts.replica).trees.answerDigest(),
+      "GET /store/digest": () => lines(digestLines(parts.reads)),
       "GET /store/touched": ({ request }) => answerTouched(request, open(parts.replica).store),
       "POST /store/compact": compactRoute(parts),
       "GET /log/scrub": ({ query }) => scrubs.result(query.get("ticket") ?? ""),

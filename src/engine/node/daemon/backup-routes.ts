@@ -6,22 +6,17 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Below, Handlers, Result } from "../../admin/admin.ts";
-import type { PinnedStore } from "../../admin/store-rows.ts";
+import { rowFrames } from "../../admin/dumps.ts";
 import type { BodyOf } from "../../admin/table.ts";
-import { concatBytes, utf8, writeU32be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { promised } from "../../host/task.ts";
 import type { Metric } from "../../http/metrics.ts";
 import { gauge } from "../../http/metrics.ts";
 import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
 import { bytesAnswer } from "../../http/types.ts";
-import { errorLine } from "../../kv/api/line.ts";
+import type { LargeReads } from "../../paxos/services/large-read.ts";
 import { catchUp } from "../../s3/chunks/ports.ts";
 import type { Span } from "../../s3/chunks/reader.ts";
-import { replicatedKeys } from "../../store/keys.ts";
-import { RowBlock } from "../../store/row-block.ts";
-import { scanStep } from "../../store/steps.ts";
-import { historyOf } from "../../store/versions.ts";
 import { CONFIG_FILE, type NodeConfig, readLogSeed } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
@@ -45,6 +40,7 @@ type Parts = {
   readonly config: { readonly node: NodeConfig };
   readonly s3: S3Host;
   readonly replica: Replica | null;
+  readonly reads: LargeReads;
   readonly volumes: Volumes | null;
   readonly events: EventLog;
   readonly isClosing: boolean;
@@ -120,7 +116,7 @@ export class BackupRoutes {
     const store = this.parts.replica?.store;
     if (store === undefined) throw new EngineError("NOT_READY", "the node's store is not open");
     await store.moved(version - 1, APPLIED_MS, signal);
-    return { ...bytesAnswer(new Uint8Array(0)), stream: rowFrames(store, version) };
+    return { ...bytesAnswer(new Uint8Array(0)), stream: rowFrames(this.parts.reads, version) };
   }
 
   private async secrets(): Promise<Result<"POST /backup/secrets">> {
@@ -156,45 +152,6 @@ function readLast(dir: string): number | null {
     return /^\d{1,15}\n$/.test(text) ? Number(text) : null;
   } catch {
     return null;
-  }
-}
-
-function frame(bytes: Uint8Array): Uint8Array {
-  const framed = concatBytes(new Uint8Array(4), bytes);
-  writeU32be(framed, 0, bytes.length);
-  return framed;
-}
-
-/**
- * Every row but the history of versions, a step at a time. A frame is a length and then a batch of
- * rows. The last one is JSON instead: the version, or an error.
- */
-async function* rowFrames(store: PinnedStore, wanted: number): AsyncGenerator<Uint8Array> {
-  try {
-    const pinned = store.pin();
-    try {
-      const version = historyOf(pinned.rows).last;
-      if (version < wanted)
-        throw new EngineError(
-          "NOT_READY",
-          `version ${wanted} is decided, but ${version} is stored`,
-        );
-      const block = new RowBlock();
-      for (const [start, to] of [
-        [new Uint8Array(0), replicatedKeys.version(0)],
-        [replicatedKeys.version(Number.MAX_SAFE_INTEGER), undefined],
-      ] as const)
-        for (let from: Uint8Array | null = start; from !== null; pinned.stepped()) {
-          from = scanStep(pinned.rows, block, { from, to }, () => {});
-          yield frame(block.encode());
-        }
-      yield frame(utf8(JSON.stringify({ version })));
-    } finally {
-      pinned.close();
-    }
-  } catch (error) {
-    if (!(error instanceof EngineError)) throw error;
-    yield frame(errorLine(error));
   }
 }
 

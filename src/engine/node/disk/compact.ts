@@ -104,3 +104,16 @@ export function replaceByCopy(folder: string): boolean {
 
 export const removeCopy = (folder: string): void =>
   rmSync(join(folder, COPY_FOLDER), { recursive: true, force: true });
+
+/** How long a compaction waits for snapshots of the old file to end. */
+const READERS_END_MS = 3_000;
+
+/** Calls `trySwitch` until it succeeds. Throws LOG_BUSY. */
+export async function untilUnread(folder: string, trySwitch: () => boolean): Promise<void> {
+  for (const untilMs = performance.now() + READERS_END_MS; !trySwitch(); await Bun.sleep(1))
+    if (performance.now() > untilMs)
+      throw new EngineError(
+        "LOG_BUSY",
+        `${folder} is being read for a sync, a comparison or a long list, so it was left as it is`,
+      );
+}

@@ -26,7 +26,7 @@ import { mirrorEnvironment } from "../../store/mirrored.ts";
 import { canCreateFiles, roomBytesOf, type Space, spaceOf } from "../../store/os/file-system.ts";
 import type { RangeOptions, StoreSnapshot } from "../../store/types.ts";
 import type { Views } from "../../sync/state.ts";
-import { type Compacted, removeCopy, replaceByCopy, writeCopy } from "./compact.ts";
+import { type Compacted, removeCopy, replaceByCopy, untilUnread, writeCopy } from "./compact.ts";
 import {
   changeFile,
   type FileCalls,
@@ -85,6 +85,8 @@ export type Disk = {
    * until it is done. The caller holds the node's lock. Throws STORE_FULL, STORE_CORRUPT, LOG_BUSY.
    */
   compact(): Promise<readonly Compacted[]>;
+  /** Not null while a compaction waits for snapshots to end. Writes wait for longer. */
+  readonly switching: Promise<void> | null;
   /** Removes what an interrupted compaction left. The caller holds the node's lock. */
   dropCopies(): void;
   /** Frees what snapshots of dead processes hold. Called each minute. */
@@ -138,8 +140,6 @@ const CROWDED_SHARE = 0.1;
 const ROOM_MS = 250;
 /** Not `log`, which other processes write, and from which little is deleted. */
 const COMPACTED: readonly EnvironmentName[] = ["store", "small"];
-/** How long a compaction waits for snapshots of the old file to end. */
-const READERS_END_MS = 3_000;
 /** How many reads a copied chunk counts as. */
 const COPIED_READS = 256;
 /** How often a commit checks whether another process has finished opening its environment. */
@@ -184,6 +184,7 @@ class RealDisk implements Disk {
   private readonly compacting = new Map<EnvironmentName, Promise<unknown>>();
   private room: { readonly atMs: number; readonly bytes: number } | null = null;
   private dead: EngineError | null = null;
+  switching: Promise<void> | null = null;
   private closed = false;
   private logClosed: Promise<void> = Promise.resolve();
 
@@ -434,15 +435,11 @@ class RealDisk implements Disk {
         this.mustBeUsable();
         this.pages.reading(COPIED_READS);
       });
-      const untilMs = performance.now() + READERS_END_MS;
-      while (!this.switchToCopy(name)) {
-        if (performance.now() > untilMs)
-          throw new EngineError(
-            "LOG_BUSY",
-            `${folder} is being read for a sync or a comparison, so it was left as it is`,
-          );
-        await Bun.sleep(OPENED_MS);
-      }
+      const switched = untilUnread(folder, () => this.switchToCopy(name));
+      if (name === "store") this.switching = switched.catch(() => {});
+      await switched.finally(() => {
+        this.switching = null;
+      });
       await old.close();
       const bytesAfter = fileBytesOf(this.dataPath(name));
       return { file: `${name}/data.mdb`, rows, bytesBefore, bytesAfter };

@@ -17,12 +17,14 @@ import { EtcdError, stopped, toEtcdError, tooBusy, tooLarge } from "../../kv/etc
 import { BY_GRPC_PATH, METHODS, type MethodName } from "../../kv/etcd/proto.ts";
 import { REQUEST_BYTES_MAX } from "../../kv/etcd/requests.ts";
 import type { Http2Socket } from "../http/http2-socket.ts";
+import { atTurnsEnd } from "../os/turn.ts";
 
 const PREFIX_BYTES = 5;
 /** Calls on one connection, and on all. */
 const STREAMS_MAX = 4_096;
 const CALLS_MAX = 32_768;
 const UNSENT_BYTES_MAX = 64 * 1_024;
+const WRITE_BYTES = 512 * 1_024;
 const HEAD = { ":status": 200, "content-type": "application/grpc" };
 const OK = { "grpc-status": "0" };
 
@@ -249,8 +251,17 @@ class Call {
       const requests = messages.map((message) => METHODS[name].decode(message));
       if (opened !== null) await opened.receive(requests);
       else if (name !== "watch") {
-        const response = await this.api.call(name, requests[0] ?? {}, this.credentials, this);
-        this.send(await METHODS[name].encodeInTurns(response, this.api.ports.store.ports.turn), OK);
+        const response = await this.api.call(
+          name,
+          requests[0] ?? {},
+          this.credentials,
+          this,
+          "protobuf",
+        );
+        this.send(
+          await METHODS[name].encodeInTurns(response, "protobuf", this.api.ports.store.ports.turn),
+          OK,
+        );
       }
     } catch (error) {
       this.fail(toEtcdError(error));
@@ -276,13 +287,9 @@ class Call {
     if (trailers !== null) this.finish(trailers);
   }
 
-  private takeOutbox(): Buffer | undefined {
-    return this.outbox.length === 0 ? undefined : Buffer.concat(this.outbox.splice(0));
-  }
-
   private flush(): void {
-    const framed = this.takeOutbox();
-    if (framed === undefined || this.isOver) return;
+    if (this.outbox.length === 0 || this.isOver) return;
+    const framed = Buffer.concat(this.outbox.splice(0));
     this.stream.write(framed, () => {
       if (this.isClosed) return;
       const wasFull = this.isFull;
@@ -320,8 +327,26 @@ class Call {
     this.trailers = trailers;
     this.stopReading();
     this.respond();
-    this.socket.queued(0);
-    this.stream.end(this.takeOutbox());
+    this.writeLast(this.outbox.splice(0));
+  }
+
+  /** The runtime copies all of a write at once, so a long response takes several turns. */
+  private writeLast(parts: Uint8Array[]): void {
+    const { stream, socket } = this;
+    if (this.isClosed || stream.destroyed) return;
+    let count = 0;
+    for (let bytes = 0; count < parts.length && bytes < WRITE_BYTES; )
+      bytes += parts[count++]?.length ?? 0;
+    const taken = parts.splice(0, count);
+    const piece = count > 1 ? Buffer.concat(taken) : taken[0];
+    socket.queued(0);
+    if (piece === undefined || parts.length === 0) return void stream.end(piece);
+    stream.write(piece, () => {
+      if (this.isClosed) return;
+      this.unsentBytes -= piece.length;
+      socket.sent(piece.length);
+      atTurnsEnd(() => this.writeLast(parts));
+    });
   }
 
   /** The stream would otherwise stay open for as long as its client likes. */

@@ -15,6 +15,7 @@ import { stopped, toEtcdError } from "../../kv/etcd/errors.ts";
 import { RevisionStore, type StorePorts } from "../../kv/etcd/store.ts";
 import { KV_FORMAT } from "../../kv/schema.ts";
 import { allMembers, isNonVoter } from "../../paxos/cluster-map.ts";
+import type { LargeReads } from "../../paxos/services/large-read.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { accessOf, urlOf } from "../config/security-config.ts";
 import type { Disk } from "../disk/disk.ts";
@@ -46,6 +47,7 @@ export type EtcdParts = {
   readonly node: NodeConfig;
   readonly disk: Disk;
   readonly replica: Replica;
+  readonly reads: LargeReads;
   readonly clients: ClientPorts;
   isReady(): boolean;
   /** Why these members are not all known to run this release, or null. */
@@ -76,6 +78,7 @@ export class EtcdHost {
     this.store = new RevisionStore({
       ask: replica.ask,
       chosen: replica.chosen,
+      large: parts.reads,
       firstUpgrade: () => this.firstUpgrade(),
       leader: () => replica.facts().leader,
       turn: () => new Promise(atTurnsEnd),

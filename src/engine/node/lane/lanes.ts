@@ -81,9 +81,11 @@ export class Lanes {
     this.first = this.start();
   }
 
-  /** Null if the node may have no more. */
-  startAnother(): Lane | null {
-    return this.isClosing || this.running.length >= this.node.lanes ? null : this.start();
+  /** Starts the lane if it is the next one. Null if the node may have no more. */
+  laneAt(number: number): Lane | null {
+    return (
+      this.running[number] ?? (this.isClosing || number >= this.node.lanes ? null : this.start())
+    );
   }
 
   /** The members have changed in the config. */

@@ -1,9 +1,11 @@
 /**
- * What every lane is started with, and the calls that concern a lane as a whole.
+ * What every lane is started with, the calls that concern a lane as a whole, and those of large reads.
  */
 
 import type { ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Unapplied } from "../../paxos/services/large-read.ts";
+import type { SnapshotLocation } from "../../store/types.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import type { Counts } from "../disk/activity.ts";
@@ -36,3 +38,21 @@ export type OfLane = {
   /** Closes every socket and file, and ends the thread. */
   close(): Promise<void>;
 };
+
+/** `bug` is the stack of an error that is no `EngineError`. */
+export type ReadStep = IteratorResult<Uint8Array | undefined, unknown> | { readonly bug: string };
+
+/** A lane works only during `begin` and `next`. It forgets a read that ends or fails. */
+export type ReadsOfLane = {
+  begin(
+    id: number,
+    name: string,
+    ask: unknown,
+    location: SnapshotLocation,
+    unapplied: Unapplied,
+  ): Promise<ReadStep>;
+  next(id: number): ReadStep;
+  drop(id: number): void;
+};
+
+export type ReadsOfMain = { damaged(detail: string): void };

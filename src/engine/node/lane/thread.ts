@@ -15,6 +15,7 @@ import { S3Lane } from "../s3/lane.ts";
 import { VolumeLane } from "../volume/lane.ts";
 import { Mail } from "./mail.ts";
 import type { LaneStart, OfLane, OfMain } from "./protocol.ts";
+import { serveReads } from "./reader.ts";
 
 const start = workerData as LaneStart;
 const config = { ...start.config };
@@ -35,6 +36,7 @@ const hostingIn = (folder: keyof LaneStart["counts"]) => ({
 });
 const volumes = new VolumeLane(mail.pipe("volumes"), hostingIn("volumes"));
 const s3 = new S3Lane(mail, hostingIn("chunks"), start.number);
+serveReads(mail.pipe("reads"));
 const links = new Connections({
   identity: identityOf(config),
   allow: () => allowed,

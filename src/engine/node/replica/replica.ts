@@ -26,7 +26,8 @@ import { PUT_FINALIZED } from "../../paxos/finalized.ts";
 import { LAG_COUNT } from "../../paxos/history.ts";
 import { factsOf, type ReplicaFacts } from "../../paxos/paxos.ts";
 import { isInSuccession } from "../../paxos/queries.ts";
-import { type View, viewAt } from "../../paxos/services/view.ts";
+import { type RowSpan, type Unapplied, unappliedIn } from "../../paxos/services/large-read.ts";
+import { layersOf, type View, viewAt } from "../../paxos/services/view.ts";
 import { silentMembers } from "../../paxos/silence.ts";
 import { voteless } from "../../paxos/standing.ts";
 import type { PaxosState } from "../../paxos/state.ts";
@@ -44,7 +45,6 @@ import type { Disk } from "../disk/disk.ts";
 import { type Driver, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
 import { random } from "../os/random.ts";
-import { listsInTurn } from "./list-turns.ts";
 import { withRecentRows } from "./recent-rows.ts";
 import { ReplicaTrace } from "./trace.ts";
 
@@ -75,6 +75,10 @@ export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close
   facts(): ReplicaFacts;
   /** Reads the newest chosen state, which may be ahead of the store. Throws NOT_READY during a sync. */
   chosen<T>(work: (view: View, version: number) => T): T;
+  /** What the newest chosen state has beyond the store, within these spans. Throws like `chosen`. */
+  unapplied(spans: readonly RowSpan[]): Unapplied;
+  /** Like `store.pin`, for a caller that limits its own snapshots. */
+  hold(): Pinned;
   /** Sets the one listener that is called, within the core's step, when a version is chosen. */
   onChosen(listener: () => void): void;
   /** The newest cluster map that is known to be chosen. */
@@ -168,7 +172,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
   const facts = (): ReplicaFacts => factsOf(core.state, performance.now());
   return {
     request,
-    ask: listsInTurn((body, patienceMs) => request(CLIENT, body, patienceMs)),
+    ask: (body, patienceMs) => request(CLIENT, body, patienceMs),
     ended: driver.ended,
     handles: core.handles,
     facts,
@@ -177,6 +181,12 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
         const { state } = core;
         return work(viewAt({ state, snap }, state.last), state.last);
       }),
+    unapplied: (spans) =>
+      applied.read((snap) => {
+        const { state } = core;
+        return unappliedIn(layersOf({ state, snap }, state.last), spans, state.last);
+      }),
+    hold: () => applied.hold(),
     onChosen: (listener) => {
       applied.onChosen = listener;
     },
@@ -255,20 +265,25 @@ class AppliedReplica implements AppliedStore, PinnedStore {
   }
 
   pin(): Pinned {
-    this.mustBeWhole();
     if (this.pinned >= PINNED_MAX)
       throw new EngineError(
         "LOG_BUSY",
         `too many store comparisons are running on this node (limit ${PINNED_MAX})`,
       );
-    const views = this.disk.views();
-    const view = views.open();
-    const [sinceMs, fileBytes] = [performance.now(), views.fileBytes()];
+    const held = this.hold();
     this.pinned++;
     const close = (): void => {
       this.pinned--;
-      views.close(view);
+      held.close();
     };
+    return { ...held, close };
+  }
+
+  hold(): Pinned {
+    this.mustBeWhole();
+    const views = this.disk.views();
+    const view = views.open();
+    const [sinceMs, fileBytes] = [performance.now(), views.fileBytes()];
     const stepped = (): void => {
       this.mustBeOpen();
       const ageMs = performance.now() - sinceMs;
@@ -276,11 +291,11 @@ class AppliedReplica implements AppliedStore, PinnedStore {
       if (ageMs > SYNC_TIMING.snapshotAgeMaxMs || hasGrown(fileBytes, grownBytes))
         throw new EngineError(
           "TIMEOUT",
-          `the compared snapshot is ${Math.round(ageMs / 1_000)} s old, and the store has since grown by ${grownBytes} bytes`,
+          `the snapshot that is read is ${Math.round(ageMs / 1_000)} s old, and the store has since grown by ${grownBytes} bytes`,
         );
       views.read(view);
     };
-    return { rows: views.read(view), stepped, close };
+    return { rows: views.read(view), stepped, close: () => views.close(view) };
   }
 
   private mustBeOpen(): void {

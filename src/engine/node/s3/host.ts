@@ -11,6 +11,7 @@ import { invariant } from "../../base/invariant.ts";
 import { futureOf, promised, spawn } from "../../host/task.ts";
 import type { Health, Missing } from "../../http/health.ts";
 import type { Metric } from "../../http/metrics.ts";
+import type { LargeReads } from "../../paxos/services/large-read.ts";
 import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
 import { startAudits } from "../../s3/api/audit/work.ts";
 import { loadChecksums } from "../../s3/api/checksums.ts";
@@ -52,6 +53,7 @@ const WITHDRAW_GRACE_MS = 30_000;
 export type S3Hooks = {
   readonly entrance: Entrance;
   readonly times: RequestTimes;
+  readonly reads: LargeReads;
   health(): Health;
   /** Null until the log is open. */
   log(): LogPort | null;
@@ -85,6 +87,7 @@ export class S3Host {
       health: () => hooks.health(),
       table: () => this.table,
       lanes: () => this.openLanes(),
+      large: hooks.reads,
       logRoles: () => node.merge,
       keyring: () => this.secret.keyring(),
       random,

@@ -3,7 +3,14 @@
  * numbers its requests, and the jobs for one name it by that number.
  */
 
-import type { IntakePlan, LaneJobs, ReadPlan, SourcePlan, Taken } from "../../s3/api/data/plans.ts";
+import type {
+  IntakePlan,
+  LaneJobs,
+  ListRoot,
+  ReadPlan,
+  SourcePlan,
+  Taken,
+} from "../../s3/api/data/plans.ts";
 import { S3Error, type S3Refusal } from "../../s3/api/errors.ts";
 import type { Traffic } from "../../s3/chunks/lane.ts";
 import type { NewChunk } from "../../s3/chunks/writer.ts";
@@ -51,7 +58,8 @@ export type S3OfMain = {
   failed(text: string, isBug: boolean): void;
 };
 
-export type S3OfLane = LaneJobs & {
+export type S3OfLane = Omit<LaneJobs, "parseList"> & {
+  parseList(root: ListRoot, body: Uint8Array): Promise<Outcome<string>>;
   /** Starts the chunk store. It comes before every job. */
   openChunks(traffic: Traffic): void;
   closeChunks(): void;

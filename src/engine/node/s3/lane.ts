@@ -15,6 +15,7 @@ import { openSpans } from "../../s3/api/data/outflow.ts";
 import { type ReadPlan, SMALL_BODY_BYTES } from "../../s3/api/data/plans.ts";
 import { Transfers } from "../../s3/api/data/transfers.ts";
 import { S3Error } from "../../s3/api/errors.ts";
+import { parseList } from "../../s3/api/long-lists.ts";
 import { CHUNKS_FOLDER } from "../../s3/chunks/chunks.ts";
 import { ChunkLane, LANE_CHUNK, type LanePorts, type Traffic } from "../../s3/chunks/lane.ts";
 import { type S3Settings, SMALL_BYTES_MAX } from "../../s3/chunks/ports.ts";
@@ -97,6 +98,8 @@ export class S3Lane {
         ),
       download: (id, plan) => this.contained(() => this.openDownload(this.openOf(id), plan)),
       hash: (plan, sizes) => hashSpans(this.path, plan, sizes),
+      parseList: (root, body) =>
+        outcomeOf(this.contained(async () => JSON.stringify(parseList(root, body)))),
       readWhole: (spans) => readWhole(this.path.mover, spans),
     });
   }

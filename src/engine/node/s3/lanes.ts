@@ -63,6 +63,9 @@ export class S3Lanes implements LaneJobs {
   readonly readWhole: LaneJobs["readWhole"] = (spans) =>
     this.give("jobs", ({ pipe }) => promised(pipe.call("readWhole", spans)));
 
+  readonly parseList: LaneJobs["parseList"] = (root, body) =>
+    this.give("jobs", ({ pipe }) => promised(pipe.call("parseList", root, body)).then(resultOf));
+
   /** No block is acknowledged afterwards. */
   closeChunks(): void {
     this.mayStartMore = false;
@@ -93,7 +96,8 @@ export class S3Lanes implements LaneJobs {
 
   private startLane(): JoinedLane | null {
     const { chunks } = this;
-    const lane = this.mayStartMore && chunks !== null ? this.lanes.startAnother() : null;
+    const lane =
+      this.mayStartMore && chunks !== null ? this.lanes.laneAt(this.joined.length) : null;
     if (lane === null || chunks === null) return null;
     const joined = new JoinedLane(lane, this.hooks);
     this.joined.push(joined);

@@ -77,11 +77,12 @@ const put = (key: Uint8Array, value: Uint8Array, version: number): Effected => (
 const matches = (found: Found | null, ifMatch: number): boolean =>
   found !== null && (ifMatch === 0 || found.version === ifMatch);
 
-function scan(
-  { prefix, after, limit }: RequestOf<"kv.scan">,
+export function scan(
+  { prefix, after, limit }: Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit">,
   view: View,
   readVersion: number,
-): Answer {
+  bytesMax = SCAN_BYTES_MAX,
+): Extract<Answer, { kind: "kv.rows" }> {
   const start = replicatedKeys.kv(prefix);
   const behindAfter =
     after === null ? null : concatBytes(replicatedKeys.kv(after), Uint8Array.of(0));
@@ -91,7 +92,7 @@ function scan(
   let bytes = 0;
   for (const { key, value, version } of view.range(from, endOf(start))) {
     bytes += key.length + value.length;
-    if (rows.length === count || (rows.length > 0 && bytes > SCAN_BYTES_MAX))
+    if (rows.length === count || (rows.length > 0 && bytes > bytesMax))
       return { kind: "kv.rows", rows, readVersion, more: true };
     rows.push({ key: userKeyOf(key), value, version });
   }

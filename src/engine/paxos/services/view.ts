@@ -65,7 +65,7 @@ export function foundIn(snap: Snapshot, layers: readonly Layer[], key: Uint8Arra
 }
 
 /** Everything above the applied state, newest first. */
-function layersOf({ state }: Source, version: number): Layer[] {
+export function layersOf({ state }: Source, version: number): Layer[] {
   const layers = [state.leaving, waitingLayer(state)].filter(
     ({ rows, ranges }) => rows.size + ranges.length > 0,
   );

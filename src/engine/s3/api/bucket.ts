@@ -17,16 +17,21 @@ import { type Call, XML_BYTES_MAX } from "./call.ts";
 import { notImplemented, type S3Code, S3Error } from "./errors.ts";
 import { allows, REGION } from "./keys.ts";
 import { flagIn, LOCK_ENABLED_HEADER } from "./lock/headers.ts";
+import { pause } from "./long-lists.ts";
 import { countOf, isBucketName, type S3Response } from "./request.ts";
 import { element, isoTime, leaf, malformed, parseXml, xmlResponse } from "./xml.ts";
 
 const BUCKETS_PAGE = 10_000;
+const SLICE_BUCKETS = 500;
+/** This much of a policy may cost as much as a bucket does. */
+const POLICY_LENGTH_PER_BUCKET = 128;
 const NAME_LENGTH_MAX = 63;
 /** With `x-amz-acl: public-read` in CreateBucket: objects without an ACL are public too. */
 export const PUBLIC_OBJECTS_HEADER = "x-cairn-public-objects";
 
 /** The buckets on which the caller has any grant, unless their policies say otherwise. */
-export function listBuckets(call: Call): S3Response {
+/** A long list is read in slices, so it is not of one version. */
+export async function listBuckets(call: Call): Promise<S3Response> {
   const { query, caller } = call;
   const countMax = Math.min(
     countOf("max-buckets", query.get("max-buckets")) || BUCKETS_PAGE,
@@ -35,32 +40,42 @@ export function listBuckets(call: Call): S3Response {
   const [prefix = "", token = ""] = [query.get("prefix"), query.get("continuation-token")];
   if (prefix.length > NAME_LENGTH_MAX || token.length > NAME_LENGTH_MAX)
     throw new S3Error("InvalidArgument", "The prefix or token is longer than a bucket name.");
-  const found = call.read((rows) => {
-    if ((query.get("bucket-region") ?? REGION) !== REGION) return [];
-    const from = token === "" ? prefixes.bucket : after(rowKeys.bucket(token));
-    const visible: { name: string; createdMs: number }[] = [];
-    for (const { key, value } of rows.scan(rowKeys.bucket(prefix), from)) {
-      const name = keyParts.name(key);
-      const bucket = bucketRow.decode(value);
-      // Few policies have a say, and only those are parsed.
-      const isShown = /ListAllMyBuckets|\\u/i.test(policyTextOf(rows, bucket) ?? "")
-        ? new Permissions(call, { name, bucket }).allows({ action: "ListAllMyBuckets" })
-        : allows(caller.key?.grants ?? [], null, name, null);
-      if (isShown && visible.push({ name, createdMs: bucket.createdMs }) > countMax) break;
-    }
-    return visible;
-  });
-  const buckets = found
-    .slice(0, countMax)
-    .map(({ name, createdMs }) =>
-      element("Bucket", leaf("Name", name), leaf("CreationDate", isoTime(createdMs))),
-    );
+  const buckets: string[] = [];
+  let last = "";
+  let hasMore = false;
+  let from: Uint8Array | null = token === "" ? prefixes.bucket : after(rowKeys.bucket(token));
+  if ((query.get("bucket-region") ?? REGION) !== REGION) from = null;
+  while (from !== null) {
+    const start: Uint8Array = from;
+    from = call.read((rows) => {
+      let leftCount = SLICE_BUCKETS;
+      for (const { key, value } of rows.scan(rowKeys.bucket(prefix), start)) {
+        if (leftCount <= 0) return key;
+        const name = keyParts.name(key);
+        const bucket = bucketRow.decode(value);
+        const policy = policyTextOf(rows, bucket) ?? "";
+        leftCount -= 1 + policy.length / POLICY_LENGTH_PER_BUCKET;
+        // Few policies have a say, and only those are parsed.
+        const isShown = /ListAllMyBuckets|\\u/i.test(policy)
+          ? new Permissions(call, { name, bucket }).allows({ action: "ListAllMyBuckets" })
+          : allows(caller.key?.grants ?? [], null, name, null);
+        if (!isShown) continue;
+        hasMore = buckets.length === countMax;
+        if (hasMore) break;
+        const created = leaf("CreationDate", isoTime(bucket.createdMs));
+        buckets.push(element("Bucket", leaf("Name", name), created));
+        last = name;
+      }
+      return null;
+    });
+    if (from !== null) await pause(call);
+  }
   return xmlResponse(
     "ListAllMyBucketsResult",
     element("Owner", OWNER),
     element("Buckets", buckets.join("")),
     leaf("Prefix", query.get("prefix")),
-    leaf("ContinuationToken", found.length > countMax ? found[countMax - 1]?.name : null),
+    leaf("ContinuationToken", hasMore ? last : null),
   );
 }
 

@@ -4,6 +4,7 @@
  */
 
 import { promised } from "../../host/task.ts";
+import type { LargeReads } from "../../paxos/services/large-read.ts";
 import type { LogClient } from "../audit/log-client.ts";
 import { auditOf } from "../audit/trail.ts";
 import type { S3Node } from "../chunks/node.ts";
@@ -29,6 +30,7 @@ export const BODY_BYTES_MAX = 5 * 1_024 ** 3;
 /** Its `DataPath` is that of the main thread. */
 export type Services = DataPath & {
   readonly lanes: LaneJobs;
+  readonly large: LargeReads;
   readonly table: S3Node;
   readonly log: LogClient;
   readonly keyring: Keyring;

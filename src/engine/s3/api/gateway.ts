@@ -5,6 +5,7 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
+import { Slots } from "../../base/slots.ts";
 import { sleep } from "../../host/host.ts";
 import { promised } from "../../host/task.ts";
 import { type Health, retryAfterSeconds } from "../../http/health.ts";
@@ -46,6 +47,7 @@ export type GatewayOptions = {
   /** Null until the node's store is open. */
   table(): S3Node | null;
   lanes(): Services["lanes"];
+  readonly large: Services["large"];
   logRoles(): LogRoles;
   /** Null unless the node has the cluster's current secret. */
   keyring(): Keyring | null;
@@ -57,11 +59,19 @@ const EMPTY_CRC32 = "AAAAAA==";
 /** As long as the store lets its own requests wait for a leader. */
 const ELECTION_MS = 5_000;
 const ELECTION_POLL_MS = 20;
+/** A listing may hold a snapshot, and cannot wait for that once it is admitted. */
+const LISTINGS_MAX = 64;
+const LISTINGS: readonly string[] = [
+  "ListBucket",
+  "ListBucketVersions",
+  "ListBucketMultipartUploads",
+];
 
 export class Gateway {
   /** Answered requests by `operation status`. */
   readonly counts = new Map<string, number>();
   private readonly options: GatewayOptions;
+  private readonly listings = new Slots(LISTINGS_MAX);
   private services: Services | null = null;
   private requestCount = 0;
   /** The wait for a leader that began since the gate was last open. */
@@ -76,6 +86,7 @@ export class Gateway {
     const id = `${this.options.name}-${++this.requestCount}`;
     let [call, operation]: [Call | null, string] = [null, "None"];
     let response: S3Response;
+    let isListing = false;
     try {
       const target = parseTarget(request, this.options.domain);
       const check = healthCheckIn(request, target);
@@ -88,6 +99,10 @@ export class Gateway {
         refuseAdminApi(call);
         const route = routeOf(request.method, target);
         operation = route.name;
+        if (LISTINGS.includes(route.access)) {
+          await this.listings.take();
+          isListing = true;
+        }
         await this.admit(call, route, target);
         // Nothing is awaited between the check and the operation's first read: both see one version.
         if (!isAllowed(call, route)) throw new S3Error("AccessDenied");
@@ -99,6 +114,7 @@ export class Gateway {
       if (error === null) this.options.onBug(thrown);
       response = errorResponse(error ?? new S3Error("InternalError"), id, call);
     }
+    if (isListing) this.listings.release();
     Object.assign(response.headers, call?.responseHeaders)["x-amz-request-id"] = id;
     const counted = `${operation} ${response.status}`;
     this.counts.set(counted, (this.counts.get(counted) ?? 0) + 1);
@@ -122,6 +138,7 @@ export class Gateway {
       mover: table.mover,
       transfers: new Transfers(table.mover),
       lanes: options.lanes(),
+      large: options.large,
     };
     return this.services;
   }

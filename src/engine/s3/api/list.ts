@@ -1,10 +1,14 @@
 /**
  * ListObjects (both versions), ListObjectVersions and ListMultipartUploads. Each page is read from
- * one version of the metadata.
+ * one version of the metadata, a long one in a lane (docs/design/lanes.md).
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
-import { parseUploadId, uploadIdOf } from "../metadata/format.ts";
+import { gather, type LargeRead } from "../../paxos/services/large-read.ts";
+import { FORMAT_KEY, parseUploadId, uploadIdOf } from "../metadata/format.ts";
 import {
+  type ListedObject,
+  type ListedUpload,
+  type ListedVersion,
   listObjects,
   listUploads,
   listVersions,
@@ -12,11 +16,13 @@ import {
   type Query,
 } from "../metadata/listing.ts";
 import { findVersion } from "../metadata/objects.ts";
+import { Rows, spansUnder } from "../metadata/rows.ts";
 import {
   decodeHead,
   OBJECT_KEY_BYTES_MAX,
   type ObjectHead,
   parseStampId,
+  rowKeys,
   versionIdOf,
 } from "../metadata/schema.ts";
 import { OWNER, storageClassOf } from "./attributes.ts";
@@ -28,27 +34,42 @@ import { countOf, encodePath, type S3Response } from "./request.ts";
 import { element, escapeXml, isoTime, leaf, xmlResponse } from "./xml.ts";
 
 const PAGE_MAX = 1_000;
+/** A page with more entries is made in a lane. */
+const SHORT_PAGE_MAX = 100;
 const OWNER_XML = element("Owner", OWNER);
 
-/** The parameters that all listings share, and their echo in the response. */
-class Listing {
+/** All that a page depends on besides the rows. */
+type PageAsk = {
+  readonly kind: "objects" | "versions" | "uploads";
+  readonly bucketName: string;
+  readonly given: Call["query"];
   readonly query: Query;
+};
+
+/** The parameters that all listings share. */
+function queryOf(call: Call, countName: string, marker: string, stampMarker: number | null): Query {
+  const given = call.query;
+  if ((given.get("encoding-type") ?? "url") !== "url")
+    throw new S3Error("InvalidArgument", "encoding-type must be url.");
+  const prefix = given.get("prefix") ?? "";
+  const delimiter = given.get("delimiter") ?? "";
+  if (utf8(prefix).length > OBJECT_KEY_BYTES_MAX || utf8(marker).length > OBJECT_KEY_BYTES_MAX)
+    throw new S3Error("KeyTooLongError");
+  if (prefix.includes("\0")) throw new S3Error("InvalidArgument", "The prefix contains a NUL.");
+  const countMax = Math.min(countOf(countName, given.get(countName)) ?? PAGE_MAX, PAGE_MAX);
+  return { bucket: call.bucket.id, prefix, delimiter, marker, stampMarker, countMax };
+}
+
+/** Writes what the pages of all listings share. */
+class Listing {
+  private readonly query: Query;
   private readonly isEncoded: boolean;
   /** Neighbours in a listing are often written in the same second. */
   private lastTime = { second: -1, text: "" };
 
-  constructor(call: Call, countName: string, marker: string, stampMarker: number | null = null) {
-    const given = call.query;
-    const encoding = given.get("encoding-type");
-    if (encoding !== undefined && encoding !== "url")
-      throw new S3Error("InvalidArgument", "encoding-type must be url.");
-    this.isEncoded = encoding === "url";
-    const [prefix, delimiter] = [given.get("prefix") ?? "", given.get("delimiter") ?? ""];
-    if (utf8(prefix).length > OBJECT_KEY_BYTES_MAX || utf8(marker).length > OBJECT_KEY_BYTES_MAX)
-      throw new S3Error("KeyTooLongError");
-    if (prefix.includes("\0")) throw new S3Error("InvalidArgument", "The prefix contains a NUL.");
-    const countMax = Math.min(countOf(countName, given.get(countName)) ?? PAGE_MAX, PAGE_MAX);
-    this.query = { bucket: call.bucket.id, prefix, delimiter, marker, stampMarker, countMax };
+  constructor({ query, given }: PageAsk) {
+    this.query = query;
+    this.isEncoded = given.has("encoding-type");
   }
 
   /** An element that holds a key or a part of one. */
@@ -92,16 +113,23 @@ function markerOfToken(token: string): string {
   }
 }
 
-export function listBucket(call: Call): S3Response {
+export function listBucket(call: Call): S3Response | Promise<S3Response> {
   const { query } = call;
   const type = query.get("list-type");
   if (type !== undefined && type !== "2") throw new S3Error("InvalidArgument", "Bad list-type.");
-  const isV2 = type === "2";
-  const [token, startAfter] = [query.get("continuation-token"), query.get("start-after")];
-  const marker = isV2 ? (token ? markerOfToken(token) : startAfter) : query.get("marker");
-  const listing = new Listing(call, "max-keys", marker ?? "");
-  const page = call.read((rows) => listObjects(rows, listing.query));
-  const owner = !isV2 || query.get("fetch-owner") === "true" ? OWNER_XML : "";
+  const token = query.get("continuation-token");
+  const marker =
+    type === "2" && token
+      ? markerOfToken(token)
+      : query.get(type === "2" ? "start-after" : "marker");
+  return respond(call, "objects", queryOf(call, "max-keys", marker ?? "", null));
+}
+
+function objectsXml(page: Page<ListedObject>, ask: PageAsk): S3Response {
+  const { given, query } = ask;
+  const listing = new Listing(ask);
+  const isV2 = given.has("list-type");
+  const owner = !isV2 || given.get("fetch-owner") === "true" ? OWNER_XML : "";
   let contents = "";
   for (const { key, row } of page.entries)
     contents += `<Contents>${listing.object(key, decodeHead(row.value))}${owner}</Contents>`;
@@ -109,42 +137,43 @@ export function listBucket(call: Call): S3Response {
   const paging = isV2
     ? [
         leaf("KeyCount", page.entries.length + page.prefixes.length),
-        leaf("ContinuationToken", token),
+        leaf("ContinuationToken", given.get("continuation-token")),
         leaf(
           "NextContinuationToken",
           next && utf8(next).toBase64({ alphabet: "base64url", omitPadding: true }),
         ),
-        listing.key("StartAfter", startAfter),
+        listing.key("StartAfter", given.get("start-after")),
       ]
     : [
-        listing.key("Marker", marker ?? ""),
-        listing.key("NextMarker", listing.query.delimiter === "" ? undefined : next),
+        listing.key("Marker", query.marker),
+        listing.key("NextMarker", query.delimiter === "" ? undefined : next),
       ];
   return xmlResponse(
     "ListBucketResult",
-    leaf("Name", call.bucketName),
-    leaf("MaxKeys", listing.query.countMax),
+    leaf("Name", ask.bucketName),
+    leaf("MaxKeys", query.countMax),
     ...paging,
     listing.frame(page, isV2),
     contents,
   );
 }
 
-export function listBucketVersions(call: Call): S3Response {
+export function listBucketVersions(call: Call): S3Response | Promise<S3Response> {
   const marker = call.query.get("key-marker") ?? "";
   const idMarker = checkVersionId(call.query.get("version-id-marker") || null);
   if (idMarker !== null && marker === "")
     throw new S3Error("InvalidArgument", "version-id-marker needs a key-marker.");
-  const { listing, page } = call.read((rows) => {
-    // If the "null" version was deleted since the last page, its key is listed again from the start.
-    const stamp =
-      idMarker === "null"
-        ? (findVersion(rows, call.bucket, marker, idMarker)?.version.stamp ??
-          Number.MAX_SAFE_INTEGER)
-        : parseStampId(idMarker ?? "");
-    const listing = new Listing(call, "max-keys", marker, stamp);
-    return { listing, page: listVersions(rows, listing.query) };
-  });
+  // If the "null" version was deleted since the last page, its key is listed again from the start.
+  const stamp =
+    idMarker === "null"
+      ? (call.read((rows) => findVersion(rows, call.bucket, marker, idMarker))?.version.stamp ??
+        Number.MAX_SAFE_INTEGER)
+      : parseStampId(idMarker ?? "");
+  return respond(call, "versions", queryOf(call, "max-keys", marker, stamp));
+}
+
+function versionsXml(page: Page<ListedVersion>, ask: PageAsk): S3Response {
+  const listing = new Listing(ask);
   let entries = "";
   for (const { key, head, isLatest } of page.entries) {
     const version = `<VersionId>${versionIdOf(head)}</VersionId><IsLatest>${isLatest}</IsLatest>${OWNER_XML}`;
@@ -154,10 +183,10 @@ export function listBucketVersions(call: Call): S3Response {
   }
   return xmlResponse(
     "ListVersionsResult",
-    leaf("Name", call.bucketName),
-    leaf("MaxKeys", listing.query.countMax),
-    listing.key("KeyMarker", marker),
-    leaf("VersionIdMarker", idMarker ?? ""),
+    leaf("Name", ask.bucketName),
+    leaf("MaxKeys", ask.query.countMax),
+    listing.key("KeyMarker", ask.query.marker),
+    leaf("VersionIdMarker", ask.given.get("version-id-marker") ?? ""),
     listing.key("NextKeyMarker", page.next?.marker),
     leaf("NextVersionIdMarker", page.next?.entry && versionIdOf(page.next.entry.head)),
     listing.frame(page),
@@ -165,31 +194,84 @@ export function listBucketVersions(call: Call): S3Response {
   );
 }
 
-export function listBucketUploads(call: Call): S3Response {
+export function listBucketUploads(call: Call): S3Response | Promise<S3Response> {
   const marker = call.query.get("key-marker") ?? "";
-  const idMarker = call.query.get("upload-id-marker") ?? "";
-  const listing = new Listing(call, "max-uploads", marker, parseUploadId(idMarker));
-  const page = call.read((rows) => listUploads(rows, listing.query));
-  const idOf = (stamp: number): string =>
-    call.services.table.ports.read((rows) => uploadIdOf(rows, stamp));
+  const stamp = parseUploadId(call.query.get("upload-id-marker") ?? "");
+  return respond(call, "uploads", queryOf(call, "max-uploads", marker, stamp));
+}
+
+function uploadsXml(page: Page<ListedUpload>, ask: PageAsk, rows: Rows): S3Response {
+  const listing = new Listing(ask);
   const uploads = page.entries.map(({ key, id, upload }) =>
     element(
       "Upload",
       listing.key("Key", key),
-      leaf("UploadId", idOf(id)),
+      leaf("UploadId", uploadIdOf(rows, id)),
       leaf("Initiated", listing.time(upload.begunMs)),
       uploadXml(upload),
     ),
   );
   return xmlResponse(
     "ListMultipartUploadsResult",
-    leaf("Bucket", call.bucketName),
-    leaf("MaxUploads", listing.query.countMax),
-    listing.key("KeyMarker", marker),
-    leaf("UploadIdMarker", idMarker),
+    leaf("Bucket", ask.bucketName),
+    leaf("MaxUploads", ask.query.countMax),
+    listing.key("KeyMarker", ask.query.marker),
+    leaf("UploadIdMarker", ask.given.get("upload-id-marker") ?? ""),
     listing.key("NextKeyMarker", page.next?.marker),
-    leaf("NextUploadIdMarker", page.next?.entry && idOf(page.next.entry.id)),
+    leaf("NextUploadIdMarker", page.next?.entry && uploadIdOf(rows, page.next.entry.id)),
     listing.frame(page),
     uploads.join(""),
+  );
+}
+
+/** Null if the page has more than `countMax` entries. */
+type PageOf = (rows: Rows, ask: PageAsk, countMax: number) => S3Response | null;
+
+const pageOf =
+  <Entry>(
+    list: (rows: Rows, query: Query) => Page<Entry>,
+    write: (page: Page<Entry>, ask: PageAsk, rows: Rows) => S3Response,
+  ): PageOf =>
+  (rows, ask, countMax) => {
+    const isCut = countMax < ask.query.countMax;
+    const page = list(rows, isCut ? { ...ask.query, countMax } : ask.query);
+    return isCut && page.next !== null ? null : write(page, ask, rows);
+  };
+
+const KINDS = {
+  objects: { page: pageOf(listObjects, objectsXml), starts: [rowKeys.current] },
+  versions: {
+    page: pageOf(listVersions, versionsXml),
+    starts: [rowKeys.current, rowKeys.olderFrom],
+  },
+  uploads: { page: pageOf(listUploads, uploadsXml), starts: [rowKeys.uploadsFrom] },
+} as const;
+
+const pageRead: LargeRead<PageAsk, S3Response> = {
+  name: "s3.page",
+  spansOf: ({ kind, query }) =>
+    spansUnder(
+      ...KINDS[kind].starts.map((startOf) => startOf(query.bucket, query.prefix)),
+      FORMAT_KEY,
+      rowKeys.upgraded(),
+    ),
+  // biome-ignore lint/correctness/useYield: a page is one step
+  *run({ view, version }, ask) {
+    return KINDS[ask.kind].page(new Rows(view, version), ask, PAGE_MAX) as S3Response;
+  },
+};
+
+export const READS = [pageRead];
+
+/** Either way it reads the version that the request was admitted on. */
+function respond(
+  call: Call,
+  kind: PageAsk["kind"],
+  query: Query,
+): S3Response | Promise<S3Response> {
+  const ask = { kind, bucketName: call.bucketName, given: call.query, query };
+  return (
+    call.read((rows) => KINDS[kind].page(rows, ask, SHORT_PAGE_MAX)) ??
+    gather(call.services.large(pageRead, ask)).then(({ result }) => result)
   );
 }

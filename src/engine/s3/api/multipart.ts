@@ -42,20 +42,14 @@ import {
   storeData,
 } from "./data/object-data.ts";
 import { S3Error } from "./errors.ts";
-import {
-  chosenParts,
-  etagOf,
-  listedParts,
-  manifestOf,
-  objectChecksum,
-  uploadedParts,
-} from "./listed-parts.ts";
+import { chosenParts, etagOf, manifestOf, objectChecksum, uploadedParts } from "./listed-parts.ts";
 import { checkRepeatedLocks } from "./lock/headers.ts";
+import { type ListItem, listIn } from "./long-lists.ts";
 import { checksumXml, partNumberOf } from "./object-read.ts";
 import { dataPayload } from "./object-write.ts";
 import type { Source } from "./payload.ts";
 import { countOf, type S3Response } from "./request.ts";
-import { element, isoTime, leaf, type XmlElement, xmlResponse } from "./xml.ts";
+import { element, isoTime, leaf, xmlResponse } from "./xml.ts";
 
 const OBJECT_BYTES_MAX = 5 * 1_024 ** 4;
 const PARTS_PAGE = 1_000;
@@ -190,7 +184,7 @@ function checkObject({ headers }: Call, checksum: Checksum | null, size: number)
 export async function completeUpload(call: Call): Promise<S3Response> {
   const { key, bucket } = call;
   const id = uploadIn(call);
-  const listed = await listedParts(call);
+  const { items: listed } = await listIn(call, "CompleteMultipartUpload");
   const uploadKey = rowKeys.upload(bucket.id, key, id);
   const stored = call.read((rows) => rows.has(uploadKey)) ? await uploadedParts(call, id) : [];
   const upload = call.read((rows) => rows.get(uploadKey, uploadRow));
@@ -236,8 +230,8 @@ export async function completeUpload(call: Call): Promise<S3Response> {
   return completion(call, result, upload.algorithm !== "" || namesChecksum(call, listed));
 }
 
-const namesChecksum = ({ headers }: Call, listed: readonly XmlElement[]): boolean =>
-  ALGORITHM_NAMES.some((name) => headers.has(headerOf(name)) || listed[0]?.text(`Checksum${name}`));
+const namesChecksum = ({ headers }: Call, listed: readonly ListItem[]): boolean =>
+  ALGORITHM_NAMES.some((name) => headers.has(headerOf(name)) || listed[0]?.[`Checksum${name}`]);
 
 /** The default checksum is shown only to a client that uses checksums: MinIO's Java client cannot parse it. */
 function completion(

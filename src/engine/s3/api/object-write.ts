@@ -3,7 +3,6 @@
  * with its command and are evaluated by the master.
  */
 
-import { DELETE_COUNT_MAX } from "../../wire/s3-messages.ts";
 import { NO_RESULT } from "../metadata/change.ts";
 import { type Deletion, deletionOf } from "../metadata/commands.ts";
 import { findVersion } from "../metadata/objects.ts";
@@ -19,15 +18,16 @@ import {
   unquoted,
   writeConditions,
 } from "./attributes.ts";
-import { BODY_BYTES_MAX, type Call, LONG_XML_BYTES_MAX } from "./call.ts";
+import { BODY_BYTES_MAX, type Call } from "./call.ts";
 import { checksumHeaders } from "./checksums.ts";
 import { encryptionOf, newDataKey, sealerFor } from "./data/encryption.ts";
 import { checkQuota, type Stored, storeData } from "./data/object-data.ts";
 import { asS3Error, refusalOf, S3Error } from "./errors.ts";
+import { inSlices, type ListItem, listIn, required } from "./long-lists.ts";
 import { checkVersionId } from "./object-read.ts";
 import type { Payload, Source } from "./payload.ts";
 import { checkKey, countOf, type S3Response } from "./request.ts";
-import { element, leaf, malformed, type XmlElement, xmlResponse } from "./xml.ts";
+import { element, leaf, xmlResponse } from "./xml.ts";
 
 /** The body of a PutObject or UploadPart. */
 export function dataPayload(call: Call): Payload {
@@ -120,18 +120,13 @@ export async function deleteObject(call: Call): Promise<S3Response> {
   return NO_CONTENT();
 }
 
-function deletionIn(permissions: Permissions, object: XmlElement): Deletion | S3Error {
-  const key = object.required("Key");
+function deletionIn(permissions: Permissions, object: ListItem): Deletion | S3Error {
+  const key = required(object, "Object", "Key");
   try {
     if (key === "") throw new S3Error("InvalidArgument", "The key is empty.");
-    const base = deletionOf(checkKey(key), checkVersionId(object.text("VersionId") || null));
+    const base = deletionOf(checkKey(key), checkVersionId(object["VersionId"] || null));
     permissions.require({ action: "DeleteObject", key, versionId: base.versionId });
-    return conditional(
-      base,
-      object.text("ETag"),
-      object.text("Size"),
-      object.text("LastModifiedTime"),
-    );
+    return conditional(base, object["ETag"], object["Size"], object["LastModifiedTime"]);
   } catch (error) {
     if (error instanceof S3Error) return error;
     throw error;
@@ -148,7 +143,12 @@ async function deleteAll(
   all: readonly Deletion[],
 ): Promise<Done["items"]> {
   const results: Done["items"][number][] = [];
-  const bypassing = all.map(({ key }) => permissions.bypassesGovernance(key));
+  const bypassing = await inSlices(
+    call,
+    all,
+    (slice) => slice.map(({ key }) => permissions.bypassesGovernance(key)),
+    ({ key }) => key,
+  );
   while (results.length < all.length) {
     const [rest, bypasses = null] = [all.slice(results.length), bypassing[results.length]];
     const end = bypassing.indexOf(bypasses === null ? true : null, results.length);
@@ -168,17 +168,18 @@ async function deleteAll(
 
 /** Each key is authorised on its own. */
 export async function deleteObjects(call: Call): Promise<S3Response> {
-  const root = await call.xml("Delete", LONG_XML_BYTES_MAX);
-  const objects = root.all("Object");
-  if (objects.length === 0 || objects.length > DELETE_COUNT_MAX)
-    throw malformed(`Delete must name 1 to ${DELETE_COUNT_MAX} objects.`);
-  const isQuiet = root.text("Quiet") === "true";
+  const { items: objects, isQuiet } = await listIn(call, "Delete");
   const permissions = new Permissions(call);
-  const asked = objects.map((object) => ({ object, item: deletionIn(permissions, object) }));
+  const asked = await inSlices(
+    call,
+    objects,
+    (slice) => slice.map((object) => ({ object, item: deletionIn(permissions, object) })),
+    (object) => object["Key"],
+  );
   const items = asked.flatMap(({ item }) => (item instanceof S3Error ? [] : [item]));
   const results = (await deleteAll(call, permissions, items)).values();
-  const lines = asked.map(({ object, item }) => {
-    const named = leaf("Key", object.text("Key")) + leaf("VersionId", object.text("VersionId"));
+  const lineOf = ({ object, item }: (typeof asked)[number]): string => {
+    const named = leaf("Key", object["Key"]) + leaf("VersionId", object["VersionId"]);
     const result = item instanceof S3Error ? undefined : results.next().value;
     if (result?.error !== "") {
       const { code, message } = item instanceof S3Error ? item : refusalOf(result?.error ?? "");
@@ -186,7 +187,13 @@ export async function deleteObjects(call: Call): Promise<S3Response> {
     }
     const marker = leaf("DeleteMarker", true) + leaf("DeleteMarkerVersionId", result.versionId);
     return isQuiet ? "" : element("Deleted", named, result.isMarker ? marker : "");
-  });
+  };
+  const lines = await inSlices(
+    call,
+    asked,
+    (slice) => slice.map(lineOf),
+    ({ object }) => object["Key"],
+  );
   return xmlResponse("DeleteResult", lines.join(""));
 }
 

@@ -22,7 +22,7 @@ export const S3_FORMAT = 4;
 /** The cluster raises its rows to this format by itself. A later one waits for its first use, or `node finalize`. */
 export const AUTOMATIC_FORMAT = 3;
 
-const FORMAT_KEY = replicatedKeys.serviceFormat("table");
+export const FORMAT_KEY = replicatedKeys.serviceFormat("table");
 /** An older release notices a newer format only in a row of one byte. */
 const formatRow: RecordCodec<number> = {
   encode: (format) => Uint8Array.of(format),

@@ -7,6 +7,7 @@
 
 import { compareBytes, concatBytes } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";
+import { type RowSpan, rowsUnder } from "../../paxos/services/large-read.ts";
 import { emptyLayer, lay, opsOf } from "../../paxos/services/layer.ts";
 import { overlaid, type View } from "../../paxos/services/view.ts";
 import { endOf } from "../../store/keys.ts";
@@ -32,6 +33,10 @@ function tailsOf(key: Uint8Array): Uint8Array {
 
 const storedKey = (key: Uint8Array): Uint8Array =>
   key.length <= SPLIT_BYTES ? key : concatBytes(tailsOf(key), key.slice(SPLIT_BYTES));
+
+/** The stored rows that a scan of these prefixes may read. */
+export const spansUnder = (...starts: readonly Uint8Array[]): RowSpan[] =>
+  [...starts.map((start) => start.slice(0, SPLIT_BYTES)), prefixes.tail].map(rowsUnder);
 
 /** The first key after this one. */
 export const after = (key: Uint8Array): Uint8Array => concatBytes(key, ZERO);
@@ -82,9 +87,19 @@ export class Rows {
     return null;
   }
 
-  page(prefix: Uint8Array, from: Uint8Array, count: number): Row[] {
+  /** It also ends with the row whose value reaches `bytesMax`. */
+  page(
+    prefix: Uint8Array,
+    from: Uint8Array,
+    count: number,
+    bytesMax = Number.POSITIVE_INFINITY,
+  ): Row[] {
     const rows: Row[] = [];
-    for (const row of this.scan(prefix, from)) if (rows.push(row) === count) break;
+    let bytes = 0;
+    for (const row of this.scan(prefix, from)) {
+      bytes += row.value.length;
+      if (rows.push(row) === count || bytes >= bytesMax) break;
+    }
     return rows;
   }
 

@@ -9,6 +9,8 @@ import { decodeHead, keyParts, partRow, rowKeys, type Usage, usageRow } from "./
 
 /** Rows that one step of a count reads, besides the parts of its last upload. */
 const COUNT_ROWS_MAX = 4_096;
+/** A row that is this much longer counts as one more. */
+const ROW_BYTES = 512;
 const NONE = { count: 0, bytes: 0 };
 export const UNCOUNTED: Usage = {
   current: NONE,
@@ -80,6 +82,7 @@ export function countedOn(rows: Rows, bucket: number, prefix: string, before: Us
       countedTo = key;
       break;
     }
+    readCount += Math.floor((key.length + value.length) / ROW_BYTES);
     if (kind === "parts")
       for (const part of rows.scan(rowKeys.partsOf(keyParts.upload(key)))) {
         usage = plus(usage, kind, 1, partRow.decode(part.value).size);

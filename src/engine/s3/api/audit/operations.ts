@@ -21,6 +21,7 @@ import { newAuditKey, seedOf } from "./keys.ts";
 import { requireMaySee } from "./shown.ts";
 
 const PAGE_RECORDS = 2_000;
+const PAGE_BYTES = 1_024 * 1_024;
 const PROOF_WAIT_MS = 5_000;
 const PROOF_POLL_MS = 50;
 const NEWLINE = Uint8Array.of(10);
@@ -79,7 +80,12 @@ export function getAudit(call: Call): S3Response {
     if (typeof parts === "number") return textResponse(partsTextOf(rows, bucket.id, parts));
     const page =
       typeof from === "number"
-        ? rows.page(rowKeys.recordTexts(bucket.id), rowKeys.record(bucket.id, from), PAGE_RECORDS)
+        ? rows.page(
+            rowKeys.recordTexts(bucket.id),
+            rowKeys.record(bucket.id, from),
+            PAGE_RECORDS,
+            PAGE_BYTES,
+          )
         : [];
     const records = page.map(({ value }) => value);
     requireMaySee(permissions, records);

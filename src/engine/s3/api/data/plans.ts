@@ -87,8 +87,12 @@ export type RequestLane = {
   download(plan: ReadPlan): Promise<void>;
 };
 
+export type ListRoot = "Delete" | "CompleteMultipartUpload";
+
 /** Jobs for any lane. */
 export type LaneJobs = {
   hash(plan: ReadPlan, sizes: readonly number[]): Promise<Digest[]>;
+  /** Gives JSON, which costs less than the runtime's copy of many objects. */
+  parseList(root: ListRoot, body: Uint8Array): Promise<string>;
   readWhole(spans: readonly Span[]): Promise<Uint8Array>;
 };

@@ -1,0 +1,89 @@
+/**
+ * Reads of every row of the store, which run in a lane (docs/design/lanes.md): the rows for a backup
+ * (docs/design/backup.md), and the digest of them all.
+ */
+import { concatBytes, utf8, writeU32be } from "../base/bytes.ts";
+import { EngineError } from "../base/errors.ts";
+import { errorLine, jsonLine } from "../kv/api/line.ts";
+import type { LargeRead, LargeReads } from "../paxos/services/large-read.ts";
+import { digestInSteps } from "../store/diff.ts";
+import { replicatedKeys } from "../store/keys.ts";
+import { RowBlock } from "../store/row-block.ts";
+import { scanStep } from "../store/steps.ts";
+import { historyOf } from "../store/versions.ts";
+import type { LineOf } from "./table.ts";
+
+/** A step of a scan is short, so a lane takes several at a time. */
+const SCANS_PER_STEP = 8;
+const SCANS_PER_LINE = 64;
+const NOTHING = new Uint8Array(0);
+
+function frame(bytes: Uint8Array): Uint8Array {
+  const framed = concatBytes(new Uint8Array(4), bytes);
+  writeU32be(framed, 0, bytes.length);
+  return framed;
+}
+
+const rowsRead: LargeRead<number, void> = {
+  name: "dump.rows",
+  spansOf: null,
+  *run({ stored }, wanted) {
+    const version = historyOf(stored).last;
+    if (version < wanted)
+      throw new EngineError("NOT_READY", `version ${wanted} is decided, but ${version} is stored`);
+    const block = new RowBlock();
+    for (const [start, to] of [
+      [NOTHING, replicatedKeys.version(0)],
+      [replicatedKeys.version(Number.MAX_SAFE_INTEGER), undefined],
+    ] as const)
+      for (let from: Uint8Array | null = start; from !== null; ) {
+        from = scanStep(stored, block, { from, to }, () => {});
+        yield frame(block.encode());
+      }
+    yield frame(utf8(JSON.stringify({ version })));
+  },
+};
+
+const digestLine: (line: LineOf<"GET /store/digest">) => Uint8Array = jsonLine;
+
+const digestRead: LargeRead<null, void> = {
+  name: "dump.digest",
+  spansOf: null,
+  *run({ stored }) {
+    const { first, last } = historyOf(stored);
+    yield digestLine({ first, last });
+    const scans = digestInSteps(stored);
+    for (let count = 1; ; count++) {
+      const { done, value } = scans.next();
+      if (done === true) return yield digestLine({ digest: value.toHex() });
+      if (count % SCANS_PER_LINE === 0) yield digestLine({ read: value });
+      else if (count % SCANS_PER_STEP === 0) yield;
+    }
+  },
+};
+
+export const READS = [rowsRead, digestRead];
+
+/** The last piece tells of an error, if there is one. */
+async function* piecesOf(
+  steps: AsyncIterable<Uint8Array | undefined>,
+  pieceOf: (error: EngineError) => Uint8Array,
+): AsyncGenerator<Uint8Array> {
+  try {
+    for await (const part of steps) yield part ?? NOTHING;
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    yield pieceOf(error);
+  }
+}
+
+/**
+ * Every row but the history of versions, once the store has the `wanted` one. A frame is a length and
+ * then a batch of rows. The last one is JSON instead: the version, or an error.
+ */
+export const rowFrames = (reads: LargeReads, wanted: number): AsyncGenerator<Uint8Array> =>
+  piecesOf(reads(rowsRead, wanted), (error) => frame(errorLine(error)));
+
+/** The stored versions, the progress of the scan, and then the digest. */
+export const digestLines = (reads: LargeReads): AsyncGenerator<Uint8Array> =>
+  piecesOf(reads(digestRead, null), errorLine);

@@ -1,0 +1,47 @@
+/**
+ * A page of `GET /kv/`, as JSON lines (docs/http-api.md). The main thread makes a short one, and a
+ * lane any other.
+ */
+import { utf8 } from "../../base/bytes.ts";
+import { scan } from "../../paxos/services/kv.ts";
+import { type Gathered, type LargeRead, rowsUnder } from "../../paxos/services/large-read.ts";
+import type { View } from "../../paxos/services/view.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import type { RequestOf } from "../../wire/messages.ts";
+import { inParts, type Meter } from "../range.ts";
+import { rowKeys } from "../schema.ts";
+import { plainView } from "../stored.ts";
+import { kvLine } from "./line.ts";
+
+const SHORT_ROWS = 128;
+
+export type ListAsk = Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit">;
+export type ListPage = { readonly readVersion: number; readonly more: boolean };
+
+/** Null if the page has more than the meter allows. */
+export function shortList(
+  ask: ListAsk,
+  view: View,
+  version: number,
+  meter: Meter,
+): Gathered<ListPage> | null {
+  const limit = Math.min(ask.limit, SHORT_ROWS);
+  const { rows, more } = scan({ ...ask, limit }, plainView(view), version, meter.bytes);
+  for (const { key, value } of rows) meter.spend(1, key.length + value.length);
+  if (meter.isSpent || (more && rows.length < ask.limit)) return null;
+  return { parts: [utf8(rows.map(kvLine).join(""))], result: { readVersion: version, more } };
+}
+
+export const listRead: LargeRead<ListAsk, ListPage> = {
+  name: "kv.list",
+  spansOf: ({ prefix }) =>
+    [replicatedKeys.kv(prefix), rowKeys.state, rowKeys.values].map(rowsUnder),
+  *run({ view, version }, ask) {
+    const { rows, more } = scan(ask, plainView(view), version);
+    for (const part of inParts(rows, ({ key, value }) => key.length + value.length))
+      yield utf8(part.map(kvLine).join(""));
+    return { readVersion: version, more };
+  },
+};
+
+export const READS = [listRead];

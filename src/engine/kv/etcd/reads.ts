@@ -1,0 +1,156 @@
+/**
+ * The etcd API's ranges and its list of leases. The main thread makes a short answer itself. A lane
+ * makes any other (docs/design/lanes.md), and encodes all its items but the last.
+ */
+import { concatBytes, toHex } from "../../base/bytes.ts";
+import { invariant } from "../../base/invariant.ts";
+import {
+  type Gathered,
+  type LargeRead,
+  rowsUnder,
+  type Steps,
+} from "../../paxos/services/large-read.ts";
+import { type Fault, KvFault, type Range, type RangeResult } from "../commands.ts";
+import { listLeases } from "../leases.ts";
+import {
+  type FoundRange,
+  findRange,
+  inParts,
+  Meter,
+  type Reading,
+  rowsOf,
+  withValues,
+} from "../range.ts";
+import { rowKeys, stateOf } from "../schema.ts";
+import { type Source, withValue } from "../stored.ts";
+import { type Form, int64, METHODS } from "./proto.ts";
+import { keyValue } from "./responses.ts";
+import type { Presence, RevisionStore } from "./store.ts";
+
+/** What a lane scans in one step. */
+const STEP_ROWS = 4_096;
+const STEP_BYTES = 16 * 1_024 * 1_024;
+const REST_COUNTS_MAX = 256;
+
+function* inSteps<T>(begin: (meter: Meter) => Reading<T>): Steps<T> {
+  const meter = new Meter(STEP_ROWS, STEP_BYTES);
+  const reading = begin(meter);
+  for (let step = reading.next(); ; step = reading.next()) {
+    if (step.done === true) return step.value;
+    yield;
+    meter.rows = STEP_ROWS;
+    meter.bytes = STEP_BYTES;
+  }
+}
+
+/** `listedCount` includes the entries that are encoded already. */
+type Ranged = { readonly range: RangeResult; readonly listedCount: number };
+type RangeAsk = {
+  readonly range: Range;
+  readonly knownCount?: number | undefined;
+  readonly form: Form;
+};
+
+const rangeRead: LargeRead<RangeAsk, Ranged | Fault> = {
+  name: "etcd.range",
+  spansOf: ({ range }) => [
+    rowsOf(range),
+    ...[rowKeys.state, rowKeys.values, rowKeys.metas].map(rowsUnder),
+    ...(range.revision === 0 ? [] : [rowKeys.events, rowKeys.olds].map(rowsUnder)),
+  ],
+  *run({ view }, { range, knownCount, form }) {
+    const state = stateOf(view);
+    invariant(state !== null, "a range is read from a store that has revisions");
+    const source: Source = { view, state };
+    let found: FoundRange;
+    try {
+      found = yield* inSteps((meter) => findRange(range, source, meter, knownCount));
+    } catch (error) {
+      if (error instanceof KvFault) return error.fault;
+      throw error;
+    }
+    const { heads } = found;
+    for (const part of inParts(heads.slice(0, -1), (head) => head.key.length + head.valueBytes)) {
+      const kvs = part.map((head) => keyValue(withValue(source, head)));
+      yield METHODS.range.encodeItems("kvs", kvs, form);
+    }
+    const last = withValues(source, { ...found, heads: heads.slice(-1) });
+    return { range: last, listedCount: heads.length };
+  },
+};
+
+export const leaseItem = (id: bigint): object => ({ ID: int64(id) });
+
+const leasesRead: LargeRead<{ readonly caller: string; readonly form: Form }, bigint[]> = {
+  name: "etcd.leases",
+  spansOf: () => [rowsUnder(rowKeys.leases)],
+  *run({ view }, { caller, form }) {
+    const ids = yield* inSteps((meter) => listLeases(caller, view, meter));
+    for (const part of inParts(ids.slice(0, -1), () => 0))
+      yield METHODS.leases.encodeItems("leases", part.map(leaseItem), form);
+    return ids.slice(-1);
+  },
+};
+
+export const READS = [rangeRead, leasesRead];
+
+const pageName = ({ revision, key, end }: Pick<Range, "revision" | "key" | "end">): string =>
+  `${revision} ${toHex(key)} ${toHex(end)}`;
+
+export class EtcdReads {
+  private readonly store: RevisionStore;
+  /** The number of keys from the next page of a list on, by `pageName`. */
+  private readonly restCounts = new Map<string, number>();
+
+  constructor(store: RevisionStore) {
+    this.store = store;
+  }
+
+  /** Throws a KvFault. It stops once `client` has left. */
+  async range(range: Range, form: Form, client: Presence): Promise<Gathered<RangeResult>> {
+    const { store } = this;
+    const knownCount = range.revision === 0 ? undefined : this.restCounts.get(pageName(range));
+    const short = (meter: Meter): Gathered<Ranged> | null =>
+      store.atNewest((source) => {
+        const step = findRange(range, source, meter, knownCount).next();
+        if (step.done !== true) return null;
+        const result = {
+          range: withValues(source, step.value),
+          listedCount: step.value.heads.length,
+        };
+        return { parts: [], result };
+      });
+    const { parts, result } = await store.read(
+      short,
+      rangeRead,
+      { range, knownCount, form },
+      client,
+    );
+    if (typeof result === "string") throw new KvFault(result);
+    if (result.range.more) this.noteRest(range, result);
+    return { parts, result: result.range };
+  }
+
+  leases(caller: string, form: Form, client: Presence): Promise<Gathered<bigint[]>> {
+    const short = (meter: Meter): Gathered<bigint[]> | null => {
+      const step = this.store.view((view) => listLeases(caller, view, meter).next());
+      return step.done === true ? { parts: [], result: step.value } : null;
+    };
+    return this.store.read(short, leasesRead, { caller, form }, client);
+  }
+
+  /** Each page of a list says how many keys are left. Counting them each time would be quadratic. */
+  private noteRest(ask: Range, { range, listedCount }: Ranged): void {
+    const last = range.entries.at(-1);
+    const isInKeyOrder = ask.target === "key" && ask.order !== "descend" && ask.filter === null;
+    if (last === undefined || !isInKeyOrder) return;
+    const next = {
+      key: concatBytes(last.key, Uint8Array.of(0)),
+      end: ask.end,
+      revision: ask.revision || range.revision,
+    };
+    this.restCounts.set(pageName(next), range.count - listedCount);
+    const [oldest = ""] = this.restCounts.keys();
+    if (this.restCounts.size > REST_COUNTS_MAX) this.restCounts.delete(oldest);
+  }
+}

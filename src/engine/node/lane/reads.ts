@@ -1,0 +1,129 @@
+/**
+ * The main thread's end of large reads (docs/design/lanes.md). It holds a snapshot of the store for
+ * each, and asks the lane with the fewest for one step after another.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { Slots } from "../../base/slots.ts";
+import type { Pipe } from "../../host/pipe.ts";
+import { type Future, promised } from "../../host/task.ts";
+import {
+  frozenState,
+  type LargeRead,
+  type LargeReads,
+  type Unapplied,
+} from "../../paxos/services/large-read.ts";
+import type { SnapshotLocation } from "../../store/types.ts";
+import type { Disk } from "../disk/disk.ts";
+import { atTurnsEnd } from "../os/turn.ts";
+import type { Replica } from "../replica/replica.ts";
+import type { Lanes } from "./lanes.ts";
+import type { ReadStep, ReadsOfLane, ReadsOfMain } from "./protocol.ts";
+
+/** Steps that one lane is asked for at once. Its other work waits for no more than these. */
+const STEPS_MAX = 2;
+
+type Reader = { readonly pipe: Pipe<ReadsOfLane>; readonly steps: Slots; count: number };
+
+export type ReadParts = {
+  readonly lanes: Pick<Lanes, "first" | "laneAt">;
+  readonly disk: Pick<Disk, "switching">;
+  readonly replica: Pick<Replica, "unapplied" | "hold"> & { store: Pick<Replica["store"], "pin"> };
+  onDamage(error: EngineError): void;
+};
+
+export class LaneReads {
+  private readonly parts: ReadParts;
+  private readonly readers: Reader[] = [];
+  private lastId = 0;
+
+  constructor(parts: ReadParts) {
+    this.parts = parts;
+  }
+
+  readonly run: LargeReads = (read, ask) => this.steps(read, ask);
+
+  private async *steps<Ask, Result>(
+    read: LargeRead<Ask, Result>,
+    ask: Ask,
+  ): AsyncGenerator<Uint8Array | undefined, Result, undefined> {
+    const { replica, disk } = this.parts;
+    const unapplied = replica.unapplied(read.spansOf?.(ask) ?? []);
+    // A compaction waits until no snapshot is open. No row changes meanwhile.
+    if (disk.switching !== null) await disk.switching;
+    const pinned = read.spansOf === null ? replica.store.pin() : replica.hold();
+    try {
+      const location = pinned.rows.location?.();
+      // With `--paranoid`, the copy in memory that checks each read is in this thread.
+      await using steps =
+        location === undefined
+          ? inTurns(read.run(frozenState(pinned.rows, unapplied), ask))
+          : this.inLane<Result>(read.name, ask, location, unapplied);
+      for (;;) {
+        const step = await steps.next();
+        if (step.done === true) return step.value;
+        yield step.value;
+        pinned.stepped();
+      }
+    } finally {
+      pinned.close();
+    }
+  }
+
+  private async *inLane<Result>(
+    name: string,
+    ask: unknown,
+    location: SnapshotLocation,
+    unapplied: Unapplied,
+  ): AsyncGenerator<Uint8Array | undefined, Result, undefined> {
+    const reader = this.leastBusy();
+    const { pipe, steps } = reader;
+    const id = ++this.lastId;
+    let call = (): Future<ReadStep> => pipe.call("begin", id, name, ask, location, unapplied);
+    reader.count++;
+    try {
+      for (; ; call = () => pipe.call("next", id)) {
+        await steps.take();
+        const step = await promised(call()).finally(steps.release);
+        if ("bug" in step) throw new Error(`a read failed in a lane: ${step.bug}`);
+        if (step.done === true) return step.value as Result;
+        let isWanted = false;
+        try {
+          yield step.value;
+          isWanted = true;
+        } finally {
+          if (!isWanted) pipe.tell("drop", id);
+        }
+      }
+    } finally {
+      reader.count--;
+    }
+  }
+
+  /** Of equals the last, since the first lane has the volumes. */
+  private leastBusy(): Reader {
+    const { readers } = this;
+    const { lanes, onDamage } = this.parts;
+    const least = readers.toSorted((a, b) => b.count - a.count).at(-1);
+    if (least?.count === 0) return least;
+    const lane = lanes.laneAt(readers.length);
+    if (lane === null && least !== undefined) return least;
+    const pipe = (lane ?? lanes.first).mail.pipe<ReadsOfLane>("reads");
+    pipe.serve<ReadsOfMain>({
+      damaged: (detail) => onDamage(new EngineError("STORE_CORRUPT", detail)),
+    });
+    const reader = { pipe, steps: new Slots(STEPS_MAX), count: 0 };
+    readers.push(reader);
+    return reader;
+  }
+}
+
+async function* inTurns<Part, Result>(
+  steps: Generator<Part, Result, undefined>,
+): AsyncGenerator<Part, Result, undefined> {
+  for (;;) {
+    const step = steps.next();
+    if (step.done === true) return step.value;
+    yield step.value;
+    await new Promise<void>(atTurnsEnd);
+  }
+}

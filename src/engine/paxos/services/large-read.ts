@@ -1,0 +1,130 @@
+/**
+ * Reads of the store that are too large for the main thread (docs/design/lanes.md). Each is a
+ * generator over one state that never changes: a snapshot of the store, under a copy of the rows that
+ * were chosen and not yet applied. What it is asked, and what it returns, are plain data.
+ */
+import { compareBytes, toHex } from "../../base/bytes.ts";
+import { invariant } from "../../base/invariant.ts";
+import { endOf } from "../../store/keys.ts";
+import type { StoreSnapshot } from "../../store/types.ts";
+import { payloadOf, wroteAtOf } from "../../store/value.ts";
+import { emptyLayer, type Layer, laidAt, namesIn } from "./layer.ts";
+import { overlaid, type View } from "./view.ts";
+
+/** Rows `[from, end)`. */
+export type RowSpan = Layer["ranges"][number];
+export const rowsUnder = (prefix: Uint8Array): RowSpan => ({ from: prefix, end: endOf(prefix) });
+
+/** It yields after a few milliseconds of work, with the next part of its answer if it has one. */
+export type Steps<Result> = Generator<Uint8Array | undefined, Result, undefined>;
+
+export type FrozenState = {
+  readonly view: View;
+  readonly version: number;
+  /** The snapshot alone, which may be of an earlier version. */
+  readonly stored: StoreSnapshot;
+};
+
+export type LargeRead<Ask, Result> = {
+  /** By which a lane finds it, in `node/lane/reader.ts`. */
+  readonly name: string;
+  /** The rows of the view that it may read. Null for a dump, which reads only the snapshot. */
+  readonly spansOf: ((ask: Ask) => readonly RowSpan[]) | null;
+  run(state: FrozenState, ask: Ask): Steps<Result>;
+};
+
+/**
+ * Runs a read on the newest chosen state at the time of the first `next`. Each `next` is one step, so
+ * a caller that waits costs no memory. Throws NOT_READY during a store sync.
+ */
+export type LargeReads = <Ask, Result>(
+  read: LargeRead<Ask, Result>,
+  ask: Ask,
+) => AsyncGenerator<Uint8Array | undefined, Result, undefined>;
+
+export type Gathered<Result> = { readonly parts: Uint8Array[]; readonly result: Result };
+
+/** Runs a read to its end. `check` is called after each step, and ends the read if it throws. */
+export async function gather<Result>(
+  steps: AsyncGenerator<Uint8Array | undefined, Result, undefined>,
+  check = (): void => {},
+): Promise<Gathered<Result>> {
+  const parts: Uint8Array[] = [];
+  await using open = steps;
+  for (;;) {
+    const step = await open.next();
+    if (step.done === true) return { parts, result: step.value };
+    if (step.value !== undefined) parts.push(step.value);
+    check();
+  }
+}
+
+type LaidRow = NonNullable<ReturnType<Layer["rows"]["get"]>>;
+
+/** What the versions that are not applied change within some spans. */
+export type Unapplied = {
+  readonly version: number;
+  readonly spans: readonly RowSpan[];
+  readonly rows: readonly LaidRow[];
+  readonly erased: readonly RowSpan[];
+};
+
+/** `layers` are newest first. */
+export function unappliedIn(
+  layers: readonly Layer[],
+  spans: readonly RowSpan[],
+  version: number,
+): Unapplied {
+  const rows: LaidRow[] = [];
+  for (const [at, layer] of layers.entries()) {
+    const newer = layers.slice(0, at);
+    for (const { from, end } of spans)
+      for (const name of namesIn(layer, toHex(from), toHex(end))) {
+        const row = layer.rows.get(name) as LaidRow;
+        if (newer.every((each) => laidAt(each, row.key, name) === undefined)) rows.push(row);
+      }
+  }
+  const isMet = ({ from, end }: RowSpan): boolean =>
+    spans.some((span) => compareBytes(from, span.end) < 0 && compareBytes(span.from, end) < 0);
+  return { version, spans, rows, erased: layers.flatMap(({ ranges }) => ranges.filter(isMet)) };
+}
+
+export function frozenState(stored: StoreSnapshot, unapplied: Unapplied): FrozenState {
+  const { version, spans, rows, erased } = unapplied;
+  const isErased = (key: Uint8Array): boolean => erased.some((span) => isIn(key, span));
+  const below: View = {
+    get(key) {
+      const row = erased.length > 0 && isErased(key) ? undefined : stored.row(key);
+      return row === undefined ? null : { value: row.value, version: row.wroteAt };
+    },
+    *range(from, to) {
+      for (const [key, raw] of stored.peekStored(from, to))
+        if (erased.length === 0 || !isErased(key))
+          yield { key, value: payloadOf(raw), version: wroteAtOf(raw) };
+    },
+  };
+  const layer = emptyLayer();
+  for (const row of rows) layer.rows.set(toHex(row.key), row);
+  const whole = rows.length === 0 ? below : overlaid(below, layer);
+  // Any other row could be older than the version.
+  const mustBeNamed = (from: Uint8Array, to: Uint8Array): void =>
+    invariant(
+      spans.some((span) => isIn(from, span) && compareBytes(to, span.end) <= 0),
+      "a large read keeps to the rows that it named",
+    );
+  const view: View = {
+    get(key) {
+      mustBeNamed(key, key);
+      return whole.get(key);
+    },
+    range(from, to) {
+      if (compareBytes(from, to) >= 0) return [];
+      mustBeNamed(from, to);
+      return whole.range(from, to);
+    },
+  };
+  return { view, version, stored };
+}
+
+const isIn = (key: Uint8Array, { from, end }: RowSpan): boolean =>
+  compareBytes(from, key) <= 0 && compareBytes(key, end) < 0;

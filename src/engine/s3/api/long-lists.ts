@@ -1,0 +1,89 @@
+/**
+ * The two XML bodies that may have megabytes: the keys of a DeleteObjects, and the parts of a
+ * CompleteMultipartUpload. A lane parses a long one, and the main thread works on it in slices.
+ */
+import { sleep } from "../../host/host.ts";
+import { promised } from "../../host/task.ts";
+import { DELETE_COUNT_MAX } from "../../wire/s3-messages.ts";
+import { PART_COUNT_MAX } from "../metadata/schema.ts";
+import { type Call, LONG_XML_BYTES_MAX } from "./call.ts";
+import { ALGORITHM_NAMES } from "./checksums.ts";
+import type { ListRoot } from "./data/plans.ts";
+import { malformed, parseXml } from "./xml.ts";
+
+/** The main thread parses a body of up to this size itself. */
+const SHORT_BYTES = 16 * 1_024;
+const SLICE_COUNT = 500;
+/** An item whose key is this much longer counts as one more. */
+const ITEM_LENGTH = 64;
+
+const LISTS = {
+  Delete: {
+    item: "Object",
+    fields: ["Key", "VersionId", "ETag", "Size", "LastModifiedTime"],
+    countMax: DELETE_COUNT_MAX,
+    rule: `Delete must name 1 to ${DELETE_COUNT_MAX} objects.`,
+  },
+  CompleteMultipartUpload: {
+    item: "Part",
+    fields: ["PartNumber", "ETag", ...ALGORITHM_NAMES.map((name) => `Checksum${name}`)],
+    countMax: PART_COUNT_MAX,
+    rule: `The upload must have 1 to ${PART_COUNT_MAX} parts.`,
+  },
+} as const;
+
+/** The texts of an item's elements, by their names. */
+export type ListItem = Readonly<Record<string, string | undefined>>;
+type LongList = { readonly items: readonly ListItem[]; readonly isQuiet: boolean };
+
+export function parseList(root: ListRoot, body: Uint8Array): LongList {
+  const { item, fields, countMax, rule } = LISTS[root];
+  const xml = parseXml(body, root);
+  const all = xml.all(item);
+  if (all.length === 0 || all.length > countMax) throw malformed(rule);
+  const items = all.map((each) => {
+    const texts: Record<string, string> = {};
+    for (const name of fields) {
+      const text = each.text(name);
+      if (text !== null) texts[name] = text;
+    }
+    return texts;
+  });
+  return { items, isQuiet: xml.text("Quiet") === "true" };
+}
+
+export async function listIn(call: Call, root: ListRoot): Promise<LongList> {
+  const body = await call.payload(LONG_XML_BYTES_MAX, root === "Delete").bytes();
+  if (body.length <= SHORT_BYTES) return parseList(root, body);
+  return JSON.parse(await call.services.lanes.parseList(root, body));
+}
+
+export function required(item: ListItem, itemName: string, name: string): string {
+  const text = item[name];
+  if (text === undefined) throw malformed(`${itemName} has no ${name}.`);
+  return text;
+}
+
+export const pause = ({ services }: Call): Promise<void> =>
+  promised(sleep(services.table.ports, 1, "parts"));
+
+/** Joins the results of the slices, between which the node does other things. */
+export async function inSlices<T, Result>(
+  call: Call,
+  items: Iterable<T>,
+  work: (slice: readonly T[]) => readonly Result[],
+  keyOf?: (item: T) => string | undefined,
+): Promise<Result[]> {
+  const results: Result[] = [];
+  const slice: T[] = [];
+  let count = 0;
+  for (const item of items) {
+    slice.push(item);
+    count += 1 + Math.floor((keyOf?.(item)?.length ?? 0) / ITEM_LENGTH);
+    if (count < SLICE_COUNT) continue;
+    count = 0;
+    results.push(...work(slice.splice(0)));
+    await pause(call);
+  }
+  return slice.length === 0 ? results : results.concat(work(slice));
+}
