@@ -1,17 +1,22 @@
 /** Nodes with several lanes: each kind of job through them, and how they share the work. */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
+import { text } from "node:stream/consumers";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import {
   bytesAt,
   chunkFiles,
   flipBit,
+  headOf,
   md5,
   outcomeOf,
   randomBytes,
   s3Json,
   sdkAt,
+  signRaw,
+  type Unsigned,
 } from "../s3/cluster.ts";
 import { threadMsOf } from "./lanes-run.ts";
 
@@ -96,6 +101,63 @@ test("scrub replaces the damaged and the missing files of any lane", async () =>
   await s3Json(live, "scrub");
   expect(sumsOf()).toEqual(before);
 });
+
+/** Sends all requests at once on one connection, and returns the status and body of each answer. */
+async function pipelined(requests: readonly Unsigned[]): Promise<[number, string][]> {
+  const { s3 } = live.node(0);
+  const socket = connect(Number(new URL(s3).port), "127.0.0.1");
+  for (const [at, request] of requests.entries()) {
+    const raw = signRaw(s3, live.ready.s3, request);
+    if (at < requests.length - 1) raw.headers["connection"] = "keep-alive";
+    socket.write(headOf(raw) + raw.body);
+  }
+  const answers = (await text(socket)).split("HTTP/1.1 ").slice(1);
+  return answers.map((each) => [Number(each.slice(0, 3)), each.split("\r\n\r\n")[1] ?? ""]);
+}
+
+async function answeredCount(): Promise<number> {
+  const metrics = await (await fetch(`${live.node(0).admin}/metrics`)).text();
+  const counts = Array.from(metrics.matchAll(/^cairn_s3_requests_total\S* (\d+)/gm));
+  return counts.reduce((sum, [, count]) => sum + Number(count), 0);
+}
+
+const LARGE = "0123456789".repeat(30_000);
+
+test("a connection that moves between the threads answers each request once, in order", async () => {
+  const small = (round: number): Unsigned[] =>
+    Array.from({ length: 12 }, (_, at) => ({
+      path: `/${Bucket}/small`,
+      ...(at % 2 ? { method: "GET" } : { method: "PUT", body: `${round}.${at}` }),
+    }));
+  const copy = { "x-amz-copy-source": `${Bucket}/large` };
+  const requests = [
+    ...[...small(0), { method: "PUT", path: `/${Bucket}/large`, body: LARGE }],
+    ...[...small(1), { method: "PUT", path: `/${Bucket}/again`, headers: copy }],
+    ...[...small(2), { method: "GET", path: `/${Bucket}/again` }],
+    ...small(3),
+  ];
+  const before = await answeredCount();
+  const answers = await pipelined(requests);
+  expect(answers.map(([status]) => status)).toEqual(requests.map(() => 200));
+  for (const [at, { method, path }] of requests.entries())
+    if (method === "GET")
+      expect(answers[at]?.[1]).toBe(path.endsWith("again") ? LARGE : `${requests[at - 1]?.body}`);
+  expect((await answeredCount()) - before).toBe(requests.length);
+});
+
+test.skipIf(process.platform !== "linux")(
+  "small requests cost the lanes next to nothing, also after a large one on the connection (Linux)",
+  async () => {
+    const { pid } = live.node(0);
+    const get = (key: string): Unsigned => ({ method: "GET", path: `/${Bucket}/${key}` });
+    const before = threadMsOf(pid);
+    await pipelined([get("large"), ...Array.from({ length: 3_000 }, () => get("small"))]);
+    const after = threadMsOf(pid);
+    const spent = (name: string): number => (after[name] ?? 0) - (before[name] ?? 0);
+    const lanesMs = lanesOf(pid).reduce((sum, name) => sum + spent(name), 0);
+    expect(lanesMs / spent("main")).toBeLessThan(0.2);
+  },
+);
 
 test.skipIf(process.platform !== "linux")(
   "each of two lanes takes at least a third of the CPU time of 16 clients (Linux)",

@@ -29,10 +29,10 @@ function gatewayWith(shutBy: (nowMs: number) => string | null) {
   const gateway = new Gateway(options as unknown as GatewayOptions);
   // Behind the gate, this method is refused before anything is read.
   const request = { method: "PATCH", target: "/docs", headers: new Map() };
-  const status = async () => (await gateway.answer(request as never)).status;
+  const status = async () => (await gateway.answer(request as never))?.status;
   const probe = async (name: string) =>
     (await gateway.answer({ ...request, method: "GET", target: `/minio/health/${name}` } as never))
-      .status;
+      ?.status;
   return { clock, status, probe };
 }
 

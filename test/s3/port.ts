@@ -11,7 +11,7 @@ export async function listenS3(
   limits: S3Limits,
   entrance: Entrance = OPEN_ENTRANCE,
 ) {
-  const server = new S3Server(handler, limits);
+  const server = new S3Server(() => handler, limits);
   const serve = server.serve.bind(server);
   const port = new LanePort({ at, entrance, connectionsMax: 4_096, serve });
   return {

@@ -97,7 +97,7 @@ test("URLs and forms expire by the majority's time, and by the node's only witho
     for (const query of [v4, v2]) {
       // This header is refused just after the URL's time has been checked.
       const request = requestOf("GET", `/docs/k?${query}`, { "x-cairn-consistency": "none" });
-      refusals.push(String((await gateway.answer(request)).body));
+      refusals.push(String((await gateway.answer(request))?.body));
     }
     const pieces = [Buffer.from(form)];
     const post = requestOf("POST", "/docs", { "content-type": "multipart/form-data; boundary=b" });

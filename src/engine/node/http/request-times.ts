@@ -31,14 +31,15 @@ class Times {
 export class RequestTimes {
   private readonly times = { kv: new Times(), log: new Times(), s3: new Times() };
 
-  async timed<Answer extends Answered>(
+  /** A request without an answer is not counted. */
+  async timed<Answer extends Answered | null>(
     service: RequestService,
     answer: () => Answer | Promise<Answer>,
   ): Promise<Answer> {
     const startMs = performance.now();
     try {
       const answered = await answer();
-      this.times[service].add(startMs, answered.status);
+      if (answered !== null) this.times[service].add(startMs, answered.status);
       return answered;
     } catch (error) {
       this.times[service].add(startMs, error instanceof EngineError ? error.row.http : 500);

@@ -2,7 +2,8 @@
  * One client connection of the S3 port. Requests are handled in order, even if pipelined. Bodies
  * stream in both directions with backpressure, and `100 Continue` is sent only when the gateway first
  * reads the body. If a download fails midway, the connection is reset, so a short body never looks
- * complete. One deadline runs at a time. Hot path.
+ * complete. One deadline runs at a time. A plain connection whose handler declines a request leaves
+ * this thread, with all that it has received of that request. Hot path.
  */
 import { STATUS_CODES } from "node:http";
 import { letGo } from "../../base/bytes.ts";
@@ -10,6 +11,7 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { BodyReader } from "../../http/body.ts";
 import { type HeadRules, type HttpHead, parseHead } from "../../http/head.ts";
+import { SMALL_BODY_BYTES } from "../../s3/api/data/plans.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import { type ClientSocket, dateText, headWith } from "../http/connection.ts";
 
@@ -32,13 +34,15 @@ export type ClientRequest = {
   readonly headers: ReadonlyMap<string, string>;
   readonly address: string;
   readonly isSecure: boolean;
+  /** Whether the head announces a body of at most `SMALL_BODY_BYTES`, or none. */
+  readonly isSmall: boolean;
   /** Called when the client has left. */
   onGone: () => void;
   isGone(): boolean;
   /** The next piece of the body, or null at its end. */
   read(): Promise<Uint8Array | null>;
-  /** Takes the whole body, if all of it has arrived and it is no longer than this. */
-  takeArrived(bytesMax: number): readonly Uint8Array[] | null;
+  /** Takes the whole body, if it is small and all of it has arrived. */
+  takeArrived(): readonly Uint8Array[] | null;
 };
 
 export type ClientResponse = {
@@ -50,7 +54,8 @@ export type ClientResponse = {
 };
 
 export type S3Handler = {
-  answer(request: ClientRequest): Promise<ClientResponse>;
+  /** Null declines a request without TLS. Only a small one may be declined later than at once. */
+  answer(request: ClientRequest): Promise<ClientResponse | null> | null;
   /** A download ended in a reset, or a bug. */
   failed(error: unknown): void;
 };
@@ -61,6 +66,8 @@ export type ConnectionOptions = {
   readonly isSecure: boolean;
   readonly handler: S3Handler;
   readonly limits: S3Limits;
+  /** Gives up the socket. Whoever takes it over begins with these bytes. */
+  leave(unread: Uint8Array): void;
 };
 
 /** Signatures join repeated headers without a space, and the gateway explains a bad target itself. */
@@ -87,6 +94,8 @@ export class S3Connection {
   private phase: "open" | "lingers" | "over" = "open";
   private inbox: Buffer = NOTHING;
   private exchange: Exchange | null = null;
+  /** Every byte since the start of the request, for as long as it may be declined. */
+  private received: Buffer[] | null = null;
   private unsent: Uint8Array = NOTHING;
   private whenTaken: (() => void) | null = null;
   private isPaused = false;
@@ -101,6 +110,7 @@ export class S3Connection {
   take(bytes: Buffer): void {
     const { exchange } = this;
     if (this.phase !== "open") return;
+    this.received?.push(bytes);
     const left = exchange === null ? bytes : bytes.subarray(exchange.take(bytes));
     if (left.length > 0) {
       if (exchange === null && this.inbox.length === 0)
@@ -208,6 +218,7 @@ export class S3Connection {
     const exchange = new Exchange(head, this, this.options);
     const after = this.inbox.subarray(end + HEAD_END.length);
     this.exchange = exchange;
+    this.received = [this.inbox];
     this.inbox = after.length === 0 ? NOTHING : after.subarray(exchange.take(after));
     this.expect(NEVER);
     this.serve(exchange).catch((error: unknown) => {
@@ -226,7 +237,11 @@ export class S3Connection {
   }
 
   private async serve(exchange: Exchange): Promise<void> {
-    const response = await this.options.handler.answer(exchange);
+    const answering = this.options.handler.answer(exchange);
+    if (answering !== null && !exchange.isSmall) this.received = null;
+    const response = answering === null ? null : await answering;
+    if (response === null) return this.leave();
+    this.received = null;
     const isLast = exchange.isLast || this.isClosing;
     exchange.discard();
     try {
@@ -259,6 +274,14 @@ export class S3Connection {
       if (rest !== undefined) letGo(piece);
       piece = rest === undefined ? null : await rest.next();
     }
+  }
+
+  private leave(): void {
+    const { received, options } = this;
+    invariant(received !== null && !options.isSecure, "a request that is declined can be repeated");
+    if (this.phase !== "open") return;
+    if (this.unsent.length > 0) this.cut();
+    else options.leave(Buffer.concat(received));
   }
 
   /** Moves on to the next request. */
@@ -315,6 +338,7 @@ class Exchange implements ClientRequest {
   readonly headers: ReadonlyMap<string, string>;
   readonly address: string;
   readonly isSecure: boolean;
+  readonly isSmall: boolean;
   onGone = (): void => {};
   unreadBytes = 0;
   /** The response is out, and the rest of the body is thrown away. */
@@ -335,6 +359,7 @@ class Exchange implements ClientRequest {
     this.headers = head.fields.headers;
     this.address = address;
     this.isSecure = isSecure;
+    this.isSmall = (head.fields.bodyBytes ?? NEVER) <= SMALL_BODY_BYTES;
     this.head = head;
     this.connection = connection;
     this.isContinueOwed = head.fields.wantsContinue;
@@ -361,8 +386,8 @@ class Exchange implements ClientRequest {
     return this.hasLeft;
   }
 
-  takeArrived(bytesMax: number): readonly Uint8Array[] | null {
-    if (!this.isWhole || this.isContinueOwed || this.unreadBytes > bytesMax) return null;
+  takeArrived(): readonly Uint8Array[] | null {
+    if (!this.isWhole || this.isContinueOwed || this.unreadBytes > SMALL_BODY_BYTES) return null;
     this.unreadBytes = 0;
     return this.pieces?.splice(0) ?? null;
   }

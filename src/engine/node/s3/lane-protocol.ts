@@ -14,7 +14,7 @@ import type {
 import { S3Error, type S3Refusal } from "../../s3/api/errors.ts";
 import type { Traffic } from "../../s3/chunks/lane.ts";
 import type { NewChunk } from "../../s3/chunks/writer.ts";
-import type { MovedClient } from "../lane/port.ts";
+import type { S3Client } from "./server.ts";
 
 /** An `S3Error` travels as a result, since a pipe knows only `EngineError`. */
 export type Outcome<T> = { readonly value: T } | { readonly refusal: S3Refusal };
@@ -63,8 +63,8 @@ export type S3OfLane = Omit<LaneJobs, "parseList"> & {
   /** Starts the chunk store. It comes before every job. */
   openChunks(traffic: Traffic): void;
   closeChunks(): void;
-  /** Ends when the connection does. */
-  serve(client: MovedClient): Promise<void>;
+  /** Ends when the connection does, or gives the client back. */
+  serve(client: S3Client): Promise<S3Client | null>;
   /** Ends the connections that the lane has now. Requests in progress get `graceMs` to finish. */
   closeClients(graceMs: number): Promise<void>;
   read(request: number): Promise<Outcome<Uint8Array | null>>;

@@ -12,7 +12,7 @@ import { loadChecksums } from "../../s3/api/checksums.ts";
 import type { DataPath } from "../../s3/api/data/intake.ts";
 import { hashSpans, readWhole, storeBody } from "../../s3/api/data/jobs.ts";
 import { openSpans } from "../../s3/api/data/outflow.ts";
-import { type ReadPlan, SMALL_BODY_BYTES } from "../../s3/api/data/plans.ts";
+import type { ReadPlan } from "../../s3/api/data/plans.ts";
 import { Transfers } from "../../s3/api/data/transfers.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import { parseList } from "../../s3/api/long-lists.ts";
@@ -26,13 +26,16 @@ import type { Mail } from "../lane/mail.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
 import { descriptorShare } from "../os/descriptors.ts";
 import { random } from "../os/random.ts";
-import { type ClientRequest, type ClientResponse, S3_LIMITS } from "./connection.ts";
+import type { ClientRequest, ClientResponse, S3Handler } from "./connection.ts";
 import { type Head, outcomeOf, type Reply, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
-import { S3Server } from "./server.ts";
+import { S3Servers } from "./server.ts";
+
+/** After this many small requests in a row, a plain connection returns to the main thread. */
+const SMALL_RUN_MAX = 8;
 
 type Options = Omit<HostOptions, "folder"> & { readonly config: LaneConfig };
 type Download = Required<Pick<ClientResponse, "body" | "rest">>;
-type Open = { readonly request: ClientRequest; download: Download | null };
+type Open = { readonly request: ClientRequest; download: Download | null; hasJob: boolean };
 type Chunks = { readonly ports: NodeLanePorts; readonly lane: ChunkLane; readonly path: DataPath };
 
 class NodeLanePorts extends NodeHost implements LanePorts {
@@ -68,9 +71,7 @@ export class S3Lane {
   private readonly main: Pipe<S3OfMain>;
   private readonly open = new Map<number, Open>();
   private lastRequest = 0;
-  private server = this.newServer();
-  /** Those of a port that has closed, whose requests are finishing. */
-  private readonly draining = new Set<S3Server>();
+  private readonly servers = new S3Servers(() => this.newHandler());
   private chunks: Chunks | null = null;
   private checksums: Promise<void> | null = null;
 
@@ -85,8 +86,8 @@ export class S3Lane {
         this.chunks = { ports, lane, path: { mover, transfers: new Transfers(mover), random } };
       },
       closeChunks: () => this.chunks?.ports.close(),
-      serve: (client) => this.server.serve(client),
-      closeClients: (graceMs) => this.closeClients(graceMs),
+      serve: (client) => this.servers.current.serve(client),
+      closeClients: (graceMs) => this.servers.close(graceMs),
       read: (id) => outcomeOf(this.openOf(id).request.read()),
       store: (id, source, plan, chunk) =>
         outcomeOf(
@@ -120,7 +121,7 @@ export class S3Lane {
 
   async end(): Promise<void> {
     this.chunks?.ports.close();
-    await this.closeClients(0);
+    await this.servers.close(0);
   }
 
   private get path(): DataPath {
@@ -131,36 +132,37 @@ export class S3Lane {
   private openOf(request: number): Open {
     const open = this.open.get(request);
     invariant(open !== undefined, "a job is for a request that has no response yet");
+    open.hasJob = true;
     return open;
   }
 
-  private newServer(): S3Server {
-    const handler = {
-      answer: (request: ClientRequest) => this.answer(request),
-      failed: (error: unknown) => this.failed(error),
+  private newHandler(): S3Handler {
+    let last: Open | null = null;
+    let smallRun = 0;
+    return {
+      answer: (request) => {
+        smallRun = last?.hasJob === false && request.isSmall ? smallRun + 1 : 0;
+        if (smallRun >= SMALL_RUN_MAX && !request.isSecure) return null;
+        last = { request, download: null, hasJob: false };
+        return this.answer(last);
+      },
+      failed: (error) => this.failed(error),
     };
-    return new S3Server(handler, S3_LIMITS);
   }
 
-  private async closeClients(graceMs: number): Promise<void> {
-    const servers = [...this.draining.add(this.server)];
-    this.server = this.newServer();
-    await Promise.all(servers.map((server) => server.close(graceMs)));
-    for (const server of servers) this.draining.delete(server);
-  }
-
-  private async answer(request: ClientRequest): Promise<ClientResponse> {
+  private async answer(open: Open): Promise<ClientResponse> {
+    const { request } = open;
     const { method, target, address, isSecure, headers } = request;
     const id = ++this.lastRequest;
-    const open: Open = { request, download: null };
     const head: Head = [method, target, address, isSecure, [...headers]];
-    const arrived = request.takeArrived(SMALL_BODY_BYTES);
+    const arrived = request.takeArrived();
     this.open.set(id, open);
     request.onGone = () => this.open.has(id) && this.main.tell("gone", id);
     const answering = this.main.call("answer", id, JSON.stringify(head), arrived);
     const [reply, body] = await promised(answering).finally(() => this.open.delete(id));
     const [status, sent, isDownload] = JSON.parse(reply) as Reply;
     const { download } = open;
+    open.download = null;
     if (!isDownload || download === null) {
       download?.rest.close();
       return { status, headers: sent, body };

@@ -1,9 +1,11 @@
 /**
- * The main thread's end of S3 in the lanes. It gives each client, each peer's link and each job to the
- * lane that has the fewest of them, and turns the heads that come back into requests for the gateway.
+ * The main thread's end of S3 in the lanes. It serves a plain connection itself while its requests are
+ * small. It gives every other client, each peer's link and each job to the lane that has the fewest of
+ * them, and turns the heads that come back into requests for the gateway.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { promised } from "../../host/task.ts";
 import type { LaneJobs } from "../../s3/api/data/plans.ts";
@@ -13,13 +15,16 @@ import type { LaneEnd, LaneEnds } from "../../s3/chunks/store.ts";
 import type { Lane, Lanes } from "../lane/lanes.ts";
 import type { MovedClient } from "../lane/port.ts";
 import type { MovedChannel } from "../link/channel.ts";
+import type { ClientRequest, S3Handler } from "./connection.ts";
 import { type Head, type Reply, resultOf, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
+import { type S3Client, S3Servers } from "./server.ts";
 
 /** A lane that waits for a stalled disk closes no client. */
 const LATE_MS = 1_000;
 
 export type GatewayHooks = {
-  answer(request: S3Request): Promise<S3Response>;
+  /** Null if the request has no lane and needs one. */
+  answer(request: S3Request): Promise<S3Response | null>;
   failed(error: unknown): void;
 };
 
@@ -33,6 +38,7 @@ export class S3Lanes implements LaneJobs {
   private chunks: { readonly ends: LaneEnd[]; readonly main: ChunksOfMain } | null = null;
   /** The first lane removes the drafts of the last process, and must not take another lane's for one. */
   private mayStartMore = false;
+  private readonly servers = new S3Servers(() => this.newHandler());
 
   constructor(lanes: Lanes, hooks: GatewayHooks) {
     this.lanes = lanes;
@@ -50,8 +56,15 @@ export class S3Lanes implements LaneJobs {
     return ends;
   }
 
-  serve(client: MovedClient): Promise<void> {
-    return this.give("clients", ({ pipe }) => promised(pipe.call("serve", client)));
+  /** Resolves when the connection has ended. */
+  async serve(accepted: MovedClient): Promise<void> {
+    const server = this.servers.current;
+    for (let client: S3Client | null = accepted; client !== null; ) {
+      const bulky: S3Client | null = client.pem === null ? await server.serve(client) : client;
+      if (bulky === null) return;
+      const moved: S3Client = { ...bulky, isLast: server.isClosed };
+      client = await this.give("clients", ({ pipe }) => promised(pipe.call("serve", moved)));
+    }
   }
 
   readonly takeLink = (link: MovedChannel): Promise<void> =>
@@ -74,11 +87,22 @@ export class S3Lanes implements LaneJobs {
 
   /** Requests in progress get `graceMs` to finish. */
   async closeClients(graceMs: number): Promise<void> {
-    const closing = this.joined.map(({ pipe }) => promised(pipe.call("closeClients", graceMs)));
+    const closing = [
+      this.servers.close(graceMs),
+      ...this.joined.map(({ pipe }) => promised(pipe.call("closeClients", graceMs))),
+    ];
     await Promise.race([
       Promise.allSettled(closing),
       sleep(graceMs + LATE_MS, null, { ref: false }),
     ]);
+  }
+
+  private newHandler(): S3Handler {
+    const { hooks } = this;
+    return {
+      answer: (request) => (request.isSmall ? hooks.answer(withoutLane(request)) : null),
+      failed: (error) => hooks.failed(error),
+    };
   }
 
   private async give<T>(work: Work, run: (lane: JoinedLane) => Promise<T>): Promise<T> {
@@ -105,6 +129,17 @@ export class S3Lanes implements LaneJobs {
     return joined;
   }
 }
+
+const withoutLane = (request: ClientRequest): S3Request => ({
+  method: request.method,
+  target: request.target,
+  headers: new Map(request.headers),
+  address: request.address,
+  isSecure: request.isSecure,
+  isGone: () => request.isGone(),
+  read: () => request.read(),
+  lane: null,
+});
 
 type Open = { isGone: boolean; ended?: (() => void) | undefined };
 
@@ -166,6 +201,7 @@ class JoinedLane {
         download: (plan) => promised(pipe.call("download", id, plan)),
       },
     });
+    invariant(response !== null, "a request that has a lane gets its response");
     open.ended = response.downloaded;
     if (open.ended === undefined) this.open.delete(id);
     const reply: Reply = [response.status, response.headers, open.ended !== undefined];

@@ -1,13 +1,20 @@
 /**
- * The S3 clients that one lane serves. It makes a connection of each socket that it is handed, with
+ * The S3 clients that one thread serves. It makes a connection of each socket that it is handed, with
  * TLS if the port has a certificate, checks their deadlines, and ends them when the port closes.
  */
 import { startTls } from "../http/certificate.ts";
 import type { MovedClient } from "../lane/port.ts";
-import { adoptSocket } from "../os/move-socket.ts";
-import { S3Connection, type S3Handler, type S3Limits } from "./connection.ts";
+import { adoptSocket, releaseSocket } from "../os/move-socket.ts";
+import { S3_LIMITS, S3Connection, type S3Handler, type S3Limits } from "./connection.ts";
 
 const CHECKS_PER_DEADLINE = 4;
+
+export type S3Client = MovedClient & {
+  /** It begins with the request that another thread has declined. */
+  readonly unread?: Uint8Array;
+  /** The port has closed meanwhile, so the connection ends after that request. */
+  readonly isLast?: boolean;
+};
 
 type Served = { readonly connection: S3Connection; ended(): void };
 type Socket = Bun.Socket<Served | null>;
@@ -26,27 +33,34 @@ const handlers: Bun.SocketHandler<Served | null> = {
 };
 
 export class S3Server {
-  private readonly handler: S3Handler;
+  isClosed = false;
+  private readonly newHandler: () => S3Handler;
   private readonly limits: S3Limits;
   private readonly connections = new Map<S3Connection, Promise<void>>();
   private checker: Timer | null = null;
-  private isClosed = false;
 
-  constructor(handler: S3Handler, limits: S3Limits) {
-    this.handler = handler;
+  /** Each connection gets a handler of its own. */
+  constructor(newHandler: () => S3Handler, limits: S3Limits) {
+    this.newHandler = newHandler;
     this.limits = limits;
   }
 
-  /** Resolves when the connection has ended. */
-  async serve({ fd, pem }: MovedClient): Promise<void> {
-    const { handler, limits, connections } = this;
+  /** Resolves with null when the connection has ended, or with the client if it leaves this thread. */
+  async serve({ fd, pem, unread, isLast }: S3Client): Promise<S3Client | null> {
+    const { limits, connections } = this;
+    const handler = this.newHandler();
+    let leaving: S3Client | null = null;
     const { promise, resolve } = Promise.withResolvers<void>();
     const open = (raw: Socket): void => {
       raw.setNoDelay(true);
       // A socket that listens on `::` shows an IPv4 client as `::ffff:1.2.3.4`.
       const address = (raw.remoteAddress ?? "").replace(/^::ffff:(?=\d+\.)/, "");
       const socket = pem === null ? raw : startTls(raw, { pem }, handlers)[1];
-      const options = { socket, address, isSecure: pem !== null, handler, limits };
+      const leave = (rest: Uint8Array): void => {
+        const moved = releaseSocket(raw);
+        if (moved !== null) leaving = { fd: moved, pem, unread: rest };
+      };
+      const options = { socket, address, isSecure: pem !== null, handler, limits, leave };
       const connection = new S3Connection(options);
       const ended = (): void => {
         connections.delete(connection);
@@ -55,9 +69,12 @@ export class S3Server {
       socket.data = { connection, ended };
       connections.set(connection, promise);
       this.checkDeadlines();
-      if (this.isClosed) connection.stop();
+      if (unread !== undefined)
+        connection.take(Buffer.from(unread.buffer, unread.byteOffset, unread.length));
+      if (this.isClosed || isLast === true) connection.stop();
     };
     if (await adoptSocket<Served, "buffer">(fd, { ...handlers, open }, true)) await promise;
+    return leaving;
   }
 
   /** Requests in progress get `graceMs` to finish. */
@@ -81,5 +98,25 @@ export class S3Server {
       for (const connection of [...this.connections.keys()]) connection.checkDeadline(nowMs);
       if (this.connections.size > 0) this.checkDeadlines();
     }, everyMs / CHECKS_PER_DEADLINE).unref();
+  }
+}
+
+/** The port closes while its node is not ready. Each time that it is open has a server of its own. */
+export class S3Servers {
+  current: S3Server;
+  private readonly newHandler: () => S3Handler;
+  /** Their requests are finishing. */
+  private readonly draining = new Set<S3Server>();
+
+  constructor(newHandler: () => S3Handler) {
+    this.newHandler = newHandler;
+    this.current = new S3Server(newHandler, S3_LIMITS);
+  }
+
+  async close(graceMs: number): Promise<void> {
+    const servers = [...this.draining.add(this.current)];
+    this.current = new S3Server(this.newHandler, S3_LIMITS);
+    await Promise.all(servers.map((server) => server.close(graceMs)));
+    for (const server of servers) this.draining.delete(server);
   }
 }

@@ -24,6 +24,7 @@ import { healthCheckIn, refuseAdminApi } from "./minio.ts";
 import {
   countOf,
   headerValue,
+  LaneNeeded,
   parseTarget,
   type S3Request,
   type S3Response,
@@ -81,8 +82,8 @@ export class Gateway {
     this.options = options;
   }
 
-  /** Never rejects. */
-  async answer(request: S3Request): Promise<S3Response> {
+  /** Never rejects. Null if the request has no lane and needs one. */
+  async answer(request: S3Request): Promise<S3Response | null> {
     const id = `${this.options.name}-${++this.requestCount}`;
     let [call, operation]: [Call | null, string] = [null, "None"];
     let response: S3Response;
@@ -110,6 +111,7 @@ export class Gateway {
         response = await route.run(call);
       }
     } catch (thrown) {
+      if (thrown instanceof LaneNeeded) return null;
       const error = asS3Error(thrown);
       if (error === null) this.options.onBug(thrown);
       response = errorResponse(error ?? new S3Error("InternalError"), id, call);

@@ -22,8 +22,17 @@ export type S3Request = {
   isGone(): boolean;
   /** The next piece of the body, or null at its end. The first call sends `100 Continue`. */
   read(): Promise<Uint8Array | null>;
-  readonly lane: RequestLane;
+  /** Null if the main thread has the connection. */
+  readonly lane: RequestLane | null;
 };
+
+/** Ends a request that has changed nothing yet, so that a lane can take it from its start. */
+export class LaneNeeded extends Error {}
+
+export function laneOf({ lane }: S3Request): RequestLane {
+  if (lane === null) throw new LaneNeeded();
+  return lane;
+}
 
 export type S3Response = {
   readonly status: number;

@@ -17,7 +17,7 @@ import type { Call, Services } from "../call.ts";
 import type { Algorithm } from "../checksums.ts";
 import { S3Error } from "../errors.ts";
 import type { Source } from "../payload.ts";
-import type { S3Response } from "../request.ts";
+import { laneOf, type S3Response } from "../request.ts";
 import { openInline } from "./cipher.ts";
 import { announce, type DataKey, etagUnder } from "./encryption.ts";
 import { Intake } from "./intake.ts";
@@ -74,7 +74,7 @@ export async function storeData(
       release = await transfers.takeShortUpload();
       taken = await intake.finish(digested);
     } else {
-      taken = await call.request.lane.store(job, plan, await open());
+      taken = await laneOf(call.request).store(job, plan, await open());
       release = await transfers.takeWrite();
     }
     const { chunk, inline, size } = taken;
@@ -149,7 +149,7 @@ export async function bodyOf(
   let isOpen = false;
   try {
     if (plan !== null) {
-      await call.request.lane.download(plan);
+      await laneOf(call.request).download(plan);
       isOpen = true;
       return { downloaded: end };
     }
