@@ -130,7 +130,7 @@ test("a connection that moves between the threads answers each request once, in 
       ...(at % 2 ? { method: "GET" } : { method: "PUT", body: `${round}.${at}` }),
     }));
   const copy = { "x-amz-copy-source": `${Bucket}/large` };
-  const requests = [
+  const requests: Unsigned[] = [
     ...[...small(0), { method: "PUT", path: `/${Bucket}/large`, body: LARGE }],
     ...[...small(1), { method: "PUT", path: `/${Bucket}/again`, headers: copy }],
     ...[...small(2), { method: "GET", path: `/${Bucket}/again` }],

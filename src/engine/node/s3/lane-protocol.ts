@@ -42,17 +42,11 @@ export type Head = readonly [
   headers: readonly (readonly [string, string])[],
 ];
 
-/** As JSON too. With `isDownload`, the body is what `download` has opened, and the lane tells `ended`. */
-export type Reply = readonly [status: number, headers: Record<string, string>, isDownload: boolean];
-
 export type S3OfMain = {
-  /** `body` is given if it is small and has arrived. */
-  answer(
-    request: number,
-    head: string,
-    body: readonly Uint8Array[] | null,
-  ): Promise<readonly [reply: string, body?: string | Uint8Array | undefined]>;
+  /** `body` is given if it is small and has arrived. The answer is `respond`, or a `download` that succeeds. */
+  request(request: number, head: string, body: readonly Uint8Array[] | null): Promise<void>;
   gone(request: number): void;
+  /** A download that had begun is over. */
   ended(request: number): void;
   /** A download ended in a reset, or a request met a bug. */
   failed(text: string, isBug: boolean): void;
@@ -74,5 +68,7 @@ export type S3OfLane = Omit<LaneJobs, "parseList"> & {
     plan: IntakePlan,
     chunk: NewChunk,
   ): Promise<Outcome<Taken>>;
-  download(request: number, plan: ReadPlan): Promise<void>;
+  /** `head` is a `ResponseHead`, as JSON. */
+  respond(request: number, head: string, body?: string | Uint8Array): void;
+  download(request: number, head: string, plan: ReadPlan): Promise<void>;
 };

@@ -12,7 +12,7 @@ import { loadChecksums } from "../../s3/api/checksums.ts";
 import type { DataPath } from "../../s3/api/data/intake.ts";
 import { hashSpans, readWhole, storeBody } from "../../s3/api/data/jobs.ts";
 import { openSpans } from "../../s3/api/data/outflow.ts";
-import type { ReadPlan } from "../../s3/api/data/plans.ts";
+import type { ReadPlan, ResponseHead } from "../../s3/api/data/plans.ts";
 import { Transfers } from "../../s3/api/data/transfers.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import { parseList } from "../../s3/api/long-lists.ts";
@@ -27,15 +27,18 @@ import type { LaneConfig } from "../lane/protocol.ts";
 import { descriptorShare } from "../os/descriptors.ts";
 import { random } from "../os/random.ts";
 import type { ClientRequest, ClientResponse, S3Handler } from "./connection.ts";
-import { type Head, outcomeOf, type Reply, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
+import { type Head, outcomeOf, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
 import { S3Servers } from "./server.ts";
 
 /** After this many small requests in a row, a plain connection returns to the main thread. */
 const SMALL_RUN_MAX = 8;
 
 type Options = Omit<HostOptions, "folder"> & { readonly config: LaneConfig };
-type Download = Required<Pick<ClientResponse, "body" | "rest">>;
-type Open = { readonly request: ClientRequest; download: Download | null; hasJob: boolean };
+type Open = {
+  readonly request: ClientRequest;
+  readonly response: PromiseWithResolvers<ClientResponse>;
+  hasJob: boolean;
+};
 type Chunks = { readonly ports: NodeLanePorts; readonly lane: ChunkLane; readonly path: DataPath };
 
 class NodeLanePorts extends NodeHost implements LanePorts {
@@ -94,10 +97,11 @@ export class S3Lane {
           this.contained(async () => {
             this.checksums ??= loadChecksums();
             await this.checksums;
-            return storeBody(this.path, this.openOf(id).request, source, plan, chunk);
+            return storeBody(this.path, this.startJob(id), source, plan, chunk);
           }),
         ),
-      download: (id, plan) => this.contained(() => this.openDownload(this.openOf(id), plan)),
+      respond: (id, head, body) => this.respond(id, head, { body }),
+      download: (id, head, plan) => this.contained(() => this.download(id, head, plan)),
       hash: (plan, sizes) => hashSpans(this.path, plan, sizes),
       parseList: (root, body) =>
         outcomeOf(this.contained(async () => JSON.stringify(parseList(root, body)))),
@@ -132,8 +136,13 @@ export class S3Lane {
   private openOf(request: number): Open {
     const open = this.open.get(request);
     invariant(open !== undefined, "a job is for a request that has no response yet");
-    open.hasJob = true;
     return open;
+  }
+
+  private startJob(request: number): ClientRequest {
+    const open = this.openOf(request);
+    open.hasJob = true;
+    return open.request;
   }
 
   private newHandler(): S3Handler {
@@ -143,44 +152,42 @@ export class S3Lane {
       answer: (request) => {
         smallRun = last?.hasJob === false && request.isSmall ? smallRun + 1 : 0;
         if (smallRun >= SMALL_RUN_MAX && !request.isSecure) return null;
-        last = { request, download: null, hasJob: false };
+        last = { request, response: Promise.withResolvers(), hasJob: false };
         return this.answer(last);
       },
       failed: (error) => this.failed(error),
     };
   }
 
-  private async answer(open: Open): Promise<ClientResponse> {
+  private answer(open: Open): Promise<ClientResponse> {
     const { request } = open;
     const { method, target, address, isSecure, headers } = request;
     const id = ++this.lastRequest;
     const head: Head = [method, target, address, isSecure, [...headers]];
-    const arrived = request.takeArrived();
     this.open.set(id, open);
     request.onGone = () => this.open.has(id) && this.main.tell("gone", id);
-    const answering = this.main.call("answer", id, JSON.stringify(head), arrived);
-    const [reply, body] = await promised(answering).finally(() => this.open.delete(id));
-    const [status, sent, isDownload] = JSON.parse(reply) as Reply;
-    const { download } = open;
-    open.download = null;
-    if (!isDownload || download === null) {
-      download?.rest.close();
-      return { status, headers: sent, body };
-    }
-    const close = (): void => {
-      download.rest.close();
-      this.main.tell("ended", id);
-    };
-    return { status, headers: sent, body: download.body, rest: { ...download.rest, close } };
+    this.main.tell("request", id, JSON.stringify(head), request.takeArrived());
+    return open.response.promise;
   }
 
-  private async openDownload(open: Open, plan: ReadPlan): Promise<void> {
-    const close = this.path.transfers.begin();
+  private respond(id: number, head: string, content: Pick<ClientResponse, "body" | "rest">): void {
+    this.openOf(id).response.resolve({ ...(JSON.parse(head) as ResponseHead), ...content });
+    this.open.delete(id);
+  }
+
+  private async download(id: number, head: string, plan: ReadPlan): Promise<void> {
+    this.startJob(id);
+    const end = this.path.transfers.begin();
+    const close = (): void => {
+      end();
+      this.main.tell("ended", id);
+    };
     try {
       const next = openSpans(this.path, plan);
-      open.download = { body: (await next()) ?? new Uint8Array(0), rest: { next, close } };
-    } finally {
-      if (open.download === null) close();
+      this.respond(id, head, { body: (await next()) ?? undefined, rest: { next, close } });
+    } catch (error) {
+      end();
+      throw error;
     }
   }
 

@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { promised } from "../../host/task.ts";
-import type { LaneJobs } from "../../s3/api/data/plans.ts";
+import type { LaneJobs, ResponseHead } from "../../s3/api/data/plans.ts";
 import type { S3Request, S3Response } from "../../s3/api/request.ts";
 import type { ChunksOfLane, ChunksOfMain } from "../../s3/chunks/lane.ts";
 import type { LaneEnd, LaneEnds } from "../../s3/chunks/store.ts";
@@ -16,7 +16,7 @@ import type { Lane, Lanes } from "../lane/lanes.ts";
 import type { MovedClient } from "../lane/port.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import type { ClientRequest, S3Handler } from "./connection.ts";
-import { type Head, type Reply, resultOf, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
+import { type Head, resultOf, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
 import { type S3Client, S3Servers } from "./server.ts";
 
 /** A lane that waits for a stalled disk closes no client. */
@@ -141,6 +141,8 @@ const withoutLane = (request: ClientRequest): S3Request => ({
   lane: null,
 });
 
+const textOf = ({ status, headers }: ResponseHead): string => JSON.stringify({ status, headers });
+
 type Open = { isGone: boolean; ended?: (() => void) | undefined };
 
 class JoinedLane {
@@ -155,7 +157,7 @@ class JoinedLane {
     this.hooks = hooks;
     this.pipe = lane.mail.pipe("s3");
     this.pipe.serve<S3OfMain>({
-      answer: (id, head, body) => this.answer(id, JSON.parse(head) as Head, body),
+      request: (id, head, body) => this.answer(id, JSON.parse(head) as Head, body),
       gone: (id) => {
         const open = this.open.get(id);
         if (open !== undefined) open.isGone = true;
@@ -180,7 +182,7 @@ class JoinedLane {
     id: number,
     [method, target, address, isSecure, headers]: Head,
     arrived: readonly Uint8Array[] | null,
-  ): ReturnType<S3OfMain["answer"]> {
+  ): Promise<void> {
     const { pipe } = this;
     const open: Open = { isGone: false };
     let readCount = 0;
@@ -198,13 +200,15 @@ class JoinedLane {
           : (arrived[readCount++] ?? null),
       lane: {
         store: (...job) => promised(pipe.call("store", id, ...job)).then(resultOf),
-        download: (plan) => promised(pipe.call("download", id, plan)),
+        download: (head, plan, ended) => {
+          open.ended = ended;
+          return promised(pipe.call("download", id, textOf(head), plan));
+        },
       },
     });
     invariant(response !== null, "a request that has a lane gets its response");
-    open.ended = response.downloaded;
-    if (open.ended === undefined) this.open.delete(id);
-    const reply: Reply = [response.status, response.headers, open.ended !== undefined];
-    return [JSON.stringify(reply), response.body];
+    if (response.download !== undefined) return;
+    this.open.delete(id);
+    pipe.tell("respond", id, textOf(response), response.body);
   }
 }

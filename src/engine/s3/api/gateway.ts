@@ -17,6 +17,7 @@ import { Permissions } from "./access/permissions.ts";
 import { AUTH_PARAMETERS, type Claim, claimOf, sigV2Refused, verify, verifyV2 } from "./auth.ts";
 import { ANONYMOUS, bucketIn, Call, type Services } from "./call.ts";
 import { corsHeaders } from "./cors.ts";
+import { startDownload } from "./data/object-data.ts";
 import { Transfers } from "./data/transfers.ts";
 import { asS3Error, S3Error } from "./errors.ts";
 import { allows, type Keyring } from "./keys.ts";
@@ -109,6 +110,8 @@ export class Gateway {
         if (!isAllowed(call, route)) throw new S3Error("AccessDenied");
         refuseUnsupported(request, route.conditions);
         response = await route.run(call);
+        if (response.download !== undefined)
+          await startDownload(call, completed(response, call, id), response.download);
       }
     } catch (thrown) {
       if (thrown instanceof LaneNeeded) return null;
@@ -117,10 +120,9 @@ export class Gateway {
       response = errorResponse(error ?? new S3Error("InternalError"), id, call);
     }
     if (isListing) this.listings.release();
-    Object.assign(response.headers, call?.responseHeaders)["x-amz-request-id"] = id;
     const counted = `${operation} ${response.status}`;
     this.counts.set(counted, (this.counts.get(counted) ?? 0) + 1);
-    return response;
+    return completed(response, call, id);
   }
 
   /** For requests, and for background work that needs keys. */
@@ -201,6 +203,11 @@ export class Gateway {
     authenticate(call, target, claim);
     if (policyNeedsTime(call, call.bucketName)) await learnTime(call);
   }
+}
+
+function completed(response: S3Response, call: Call | null, id: string): S3Response {
+  Object.assign(response.headers, call?.responseHeaders)["x-amz-request-id"] = id;
+  return response;
 }
 
 function authenticate(call: Call, target: Target, claim: Claim | null): void {

@@ -5,7 +5,7 @@
 
 import { utf8 } from "../../base/bytes.ts";
 import { OBJECT_KEY_BYTES_MAX } from "../metadata/schema.ts";
-import type { RequestLane } from "./data/plans.ts";
+import type { ReadPlan, RequestLane, ResponseHead } from "./data/plans.ts";
 import { noNotifications, S3Error } from "./errors.ts";
 
 export type S3Request = {
@@ -34,12 +34,10 @@ export function laneOf({ lane }: S3Request): RequestLane {
   return lane;
 }
 
-export type S3Response = {
-  readonly status: number;
-  readonly headers: Record<string, string>;
+export type S3Response = ResponseHead & {
   readonly body?: string | Uint8Array;
-  /** Given if the body is what `RequestLane.download` has opened. It is called when that has ended. */
-  readonly downloaded?: () => void;
+  /** Given in place of a large body. The gateway has the request's lane send this response. */
+  readonly download?: ReadPlan;
 };
 
 export type Target = {

@@ -2,6 +2,7 @@
  * Opens the writers and readers of chunks in one thread. Each lane has one, and the main thread has
  * one for small bodies.
  */
+import type { NodeId } from "../../base/ids.ts";
 import type { MoverPorts, Router } from "./ports.ts";
 import { ChunkReader, type Span } from "./reader.ts";
 import { ChunkWriter, type NewChunk } from "./writer.ts";
@@ -28,8 +29,9 @@ export class Mover {
     return new ChunkWriter(this.ports, this.router, chunk, this.window);
   }
 
-  openReader(spans: readonly Span[]): ChunkReader {
-    return new ChunkReader(this.ports, this.router, spans, this.window);
+  /** `firstSources` are those of the first span, if the caller knows them. */
+  openReader(spans: readonly Span[], firstSources?: readonly NodeId[]): ChunkReader {
+    return new ChunkReader(this.ports, this.router, spans, this.window, firstSources);
   }
 
   private readonly window = (): number => {

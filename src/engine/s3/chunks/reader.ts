@@ -7,7 +7,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { within } from "../../host/host.ts";
-import { type Future, firstOf, spawn, type Task } from "../../host/task.ts";
+import { Future, firstOf, spawn, type Task } from "../../host/task.ts";
 import type { Answer } from "../../wire/messages.ts";
 import { manifestRow, PartList } from "../metadata/manifest.ts";
 import { inlineOf } from "../metadata/objects.ts";
@@ -135,11 +135,17 @@ export class ChunkReader {
   private readonly planned: Generator<Task<Uint8Array>>;
   private readonly ahead: Future<Uint8Array>[] = [];
 
-  constructor(ports: MoverPorts, router: Router, spans: readonly Span[], window: () => number) {
+  constructor(
+    ports: MoverPorts,
+    router: Router,
+    spans: readonly Span[],
+    window: () => number,
+    firstSources?: readonly NodeId[],
+  ) {
     this.ports = ports;
     this.router = router;
     this.window = window;
-    this.planned = this.plan(spans);
+    this.planned = this.plan(spans, firstSources);
   }
 
   /** The next piece of data, or null after the last. Throws UNAVAILABLE or CHUNK_UNREADABLE. */
@@ -158,10 +164,16 @@ export class ChunkReader {
     this.router.failed(node);
   }
 
-  private *plan(spans: readonly Span[]): Generator<Task<Uint8Array>> {
+  private *plan(
+    spans: readonly Span[],
+    firstSources?: readonly NodeId[],
+  ): Generator<Task<Uint8Array>> {
     const { blockBytes } = this.ports.settings;
     for (const span of spans) {
-      const holders = spawn(this.router.sourcesOf(span.id));
+      const holders =
+        span === spans[0] && firstSources !== undefined
+          ? new Future<readonly NodeId[]>().resolve(firstSources)
+          : spawn(this.router.sourcesOf(span.id));
       for (let index = Math.floor(span.from / blockBytes); index * blockBytes < span.to; index++)
         yield this.piece(span, index, holders);
     }

@@ -5,6 +5,7 @@
 
 import { joinBytes } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
+import { invariant } from "../../../base/invariant.ts";
 import { promised } from "../../../host/task.ts";
 import { type Located, spansOf } from "../../chunks/reader.ts";
 import type { NewChunk } from "../../chunks/writer.ts";
@@ -22,7 +23,7 @@ import { openInline } from "./cipher.ts";
 import { announce, type DataKey, etagUnder } from "./encryption.ts";
 import { Intake } from "./intake.ts";
 import { type NextPiece, openSpans } from "./outflow.ts";
-import { isSmall, type ReadPlan, type Taken } from "./plans.ts";
+import { isSmall, type ReadPlan, type ResponseHead, type Taken } from "./plans.ts";
 import type { Release } from "./transfers.ts";
 
 /** Computed and stored when the client sends no checksum. S3's own choice costs twenty times as much. */
@@ -144,20 +145,30 @@ export function readingOfPieces(
 export async function bodyOf(
   call: Call,
   { plan, open }: Reading,
-): Promise<Pick<S3Response, "body" | "downloaded">> {
+): Promise<Pick<S3Response, "body" | "download">> {
+  if (plan !== null) return { download: plan };
   const end = call.services.transfers.begin();
-  let isOpen = false;
   try {
-    if (plan !== null) {
-      await laneOf(call.request).download(plan);
-      isOpen = true;
-      return { downloaded: end };
-    }
     const next = open();
     const pieces: Uint8Array[] = [];
     for (let piece = await next(); piece !== null; piece = await next()) pieces.push(piece);
     return { body: pieces.length === 1 ? (pieces[0] as Uint8Array) : joinBytes(pieces) };
   } finally {
-    if (!isOpen) end();
+    end();
+  }
+}
+
+export async function startDownload(call: Call, head: ResponseHead, plan: ReadPlan): Promise<void> {
+  const { mover, transfers } = call.services;
+  const lane = laneOf(call.request);
+  const [first] = plan.spans;
+  invariant(first !== undefined, "a download is not empty");
+  const firstSources = await promised(mover.router.sourcesOf(first.id));
+  const end = transfers.begin();
+  try {
+    await lane.download(head, { ...plan, firstSources }, end);
+  } catch (error) {
+    end();
+    throw error;
   }
 }

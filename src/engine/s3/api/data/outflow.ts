@@ -10,8 +10,9 @@ import type { ReadPlan } from "./plans.ts";
 /** Gives the next piece of data, or null after the last. */
 export type NextPiece = () => Promise<Uint8Array | null>;
 
-export function openSpans({ mover, transfers }: DataPath, { spans, key }: ReadPlan): NextPiece {
-  const reader = mover.openReader(key === null ? spans : spans.map(sealedSpanOf));
+export function openSpans({ mover, transfers }: DataPath, plan: ReadPlan): NextPiece {
+  const { spans, key, firstSources } = plan;
+  const reader = mover.openReader(key === null ? spans : spans.map(sealedSpanOf), firstSources);
   const decryptor = key && new Decryptor(key, spans);
   return async () => {
     const release = await transfers.takeRead();

@@ -2,6 +2,7 @@
  * What the gateway tells a lane to do with object data, and what it gets back. All of it is plain data.
  */
 
+import type { NodeId } from "../../../base/ids.ts";
 import type { Span } from "../../chunks/reader.ts";
 import type { NewChunk } from "../../chunks/writer.ts";
 import type { Checksum, Chunk, Digest } from "../../metadata/schema.ts";
@@ -11,7 +12,12 @@ import type { Algorithm } from "../checksums.ts";
 export const SMALL_BODY_BYTES = 64 * 1_024;
 
 /** The spans are of the data as the client sees it. `key` is the data key, or null. */
-export type ReadPlan = { readonly spans: readonly Span[]; readonly key: Uint8Array | null };
+export type ReadPlan = {
+  readonly spans: readonly Span[];
+  readonly key: Uint8Array | null;
+  /** The nodes that have the first span. Without them, the lane asks the main thread. */
+  readonly firstSources?: readonly NodeId[];
+};
 
 export const isSmall = (spans: readonly Span[]): boolean =>
   spans.reduce((sum, { from, to }) => sum + to - from, 0) <= SMALL_BODY_BYTES &&
@@ -80,11 +86,16 @@ export type Taken = Digested & {
   readonly digests: Digest[];
 };
 
+export type ResponseHead = { readonly status: number; readonly headers: Record<string, string> };
+
 /** The lane that has a request's connection. */
 export type RequestLane = {
   store(source: SourcePlan, plan: IntakePlan, chunk: NewChunk): Promise<Taken>;
-  /** Makes these spans the body of a successful response. Resolves once their first piece is read. */
-  download(plan: ReadPlan): Promise<void>;
+  /**
+   * Responds with these spans as the body, and calls `ended` after them. Resolves once their first
+   * piece is read. If that fails, nothing has been sent.
+   */
+  download(head: ResponseHead, plan: ReadPlan, ended: () => void): Promise<void>;
 };
 
 export type ListRoot = "Delete" | "CompleteMultipartUpload";
