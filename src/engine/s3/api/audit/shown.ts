@@ -1,4 +1,6 @@
-/** A record shows locks, ACLs and settings. A caller that a policy denies one of them does not get it. */
+/**
+ * A record shows locks, ACLs and settings. A caller that a policy denies one of them does not get it.
+ */
 import { fromUtf8 } from "../../../base/bytes.ts";
 import { type AuditRecord, parseRecord } from "../../audit/record.ts";
 import type { Action } from "../access/actions.ts";
