@@ -118,8 +118,9 @@ export class Gateway {
       const error = asS3Error(thrown);
       if (error === null) this.options.onBug(thrown);
       response = errorResponse(error ?? new S3Error("InternalError"), id, call);
+    } finally {
+      if (isListing) this.listings.release();
     }
-    if (isListing) this.listings.release();
     const counted = `${operation} ${response.status}`;
     this.counts.set(counted, (this.counts.get(counted) ?? 0) + 1);
     return completed(response, call, id);
