@@ -38,28 +38,29 @@ export async function runVolumeUpgrade(earlier: string): Promise<string[]> {
     }
     owners.add(cluster.programs.has(owner) ? "old" : "new");
   };
+  const useFeatures = async (id: string, snapshot: string): Promise<Response[]> => {
+    const post = (path: string, body: object): Promise<Response> =>
+      fetch(`${cluster.admin(id)}/volumes/disk/${path}`, {
+        method: "POST",
+        body: JSON.stringify(body),
+      });
+    return [await post("set", { exclusive: true }), await post("snapshots", { name: snapshot })];
+  };
   await check("before the upgrade");
+  // Exclusive volumes, snapshots and the mirrors' format 2 came with one release.
+  const hadSnapshots = (await useFeatures("a", "before")).every(({ ok }) => ok);
   for (const id of cluster.ids) {
     await cluster.signal(id, "SIGTERM");
     cluster.programs.delete(id);
     await cluster.start(id);
     await check(`after ${id} was upgraded`);
-    const body = JSON.stringify({ exclusive: true });
-    const exclusive = await fetch(`${cluster.admin(id)}/volumes/disk/set`, {
-      method: "POST",
-      body,
-    });
-    if (exclusive.ok !== (cluster.programs.size === 0))
-      throw new Error(`--exclusive after ${id} was upgraded: ${await exclusive.text()}`);
-    const snapshot = await fetch(`${cluster.admin(id)}/volumes/disk/snapshots`, {
-      method: "POST",
-      body: '{"name":"upgraded"}',
-    });
-    if (snapshot.ok !== (cluster.programs.size === 0))
-      throw new Error(`a snapshot after ${id} was upgraded: ${await snapshot.text()}`);
+    const isCurrent = hadSnapshots || cluster.programs.size === 0;
+    for (const answer of await useFeatures(id, `after-${id}`))
+      if (answer.ok !== isCurrent)
+        throw new Error(`${answer.url} after ${id} was upgraded: ${await answer.text()}`);
     const formats = (): number[] =>
       cluster.ids.map((each) => readFileSync(cluster.path(each, "volumes/disk/state.1"))[4]!);
-    const wanted = cluster.programs.size === 0 ? 2 : 1;
+    const wanted = isCurrent ? 2 : 1;
     await eventually(formats, (found) => found.every((format) => format === wanted));
     for (const signal of ["SIGKILL", "SIGTERM"] as const) {
       const { owner } = await cluster.whole("disk");
@@ -72,6 +73,8 @@ export async function runVolumeUpgrade(earlier: string): Promise<string[]> {
   }
   return [
     `${load.writes} writes through old and new nodes, under ${[...owners].join(" and ")} owners: none lost, equal mirrors at each stage`,
-    "the mirrors moved to format 2, and a volume became exclusive and got a snapshot, only after the last node was upgraded",
+    hadSnapshots
+      ? "the mirrors kept format 2, and the volume stayed exclusive and got a snapshot at each stage"
+      : "the mirrors moved to format 2, and a volume became exclusive and got a snapshot, only after the last node was upgraded",
   ];
 }
