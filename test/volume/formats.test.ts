@@ -17,6 +17,7 @@ import { checkFormats } from "../../src/engine/paxos/services/formats.ts";
 import { emptyLayer } from "../../src/engine/paxos/services/layer.ts";
 import { viewAt } from "../../src/engine/paxos/services/view.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
+import { LanePlace } from "../../src/engine/volume/lanes.ts";
 import { readRecord } from "../../src/engine/volume/layers/record.ts";
 import { headChain, startOf } from "../../src/engine/volume/layers/tree.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
@@ -55,9 +56,10 @@ async function openFixture(fixture: string, undo: AsyncDisposableStack): Promise
   const opened = Promise.withResolvers<{ store: BlockStore; isDamaged: boolean }>();
   const files = new DiskFiles(dir, "volumes", opened.reject);
   undo.defer(() => files.close());
-  const host: Pick<VolumeHost, "files" | "limits" | "timer" | "mark"> = {
+  const host: Pick<VolumeHost, "files" | "lane" | "limits" | "timer" | "mark"> = {
     files,
     limits: VOLUME_LIMITS,
+    lane: new LanePlace(),
     timer: (ms, _, work) => {
       const timer = setTimeout(work, ms);
       return () => clearTimeout(timer);

@@ -34,6 +34,7 @@ async function exchange(takesBeats: boolean): Promise<[string[], VolumeMessage[]
     receive: (_: unknown, message: VolumeMessage) => receive(message),
     lost() {},
     takesBeats: () => takesBeats,
+    delegates: () => false,
   });
   const all = Promise.withResolvers<void>();
   const owner: VolumeLinks = new VolumeLinks(

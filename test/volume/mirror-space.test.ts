@@ -4,6 +4,7 @@ import { prng } from "../../src/engine/base/prng.ts";
 import { Scope, type Task } from "../../src/engine/host/task.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { VOLUME_LIMITS, type VolumeHost, type VolumeLimits } from "../../src/engine/volume/host.ts";
+import { LanePlace } from "../../src/engine/volume/lanes.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
 import { openStore } from "../../src/engine/volume/mirror/open-store.ts";
 import type { PutStatus } from "../../src/engine/volume/mirror/store.ts";
@@ -32,7 +33,7 @@ function newNode(change: Partial<VolumeLimits> = {}) {
     upMs: () => clock.nowMs,
     random: () => 7,
   };
-  const host = parts as VolumeHost;
+  const host = { ...parts, lane: new LanePlace() } as VolumeHost;
   const budget = new MirrorBudget(host);
   const capacityBytes = files.space().freeBytes;
   let seq = 0;

@@ -10,6 +10,8 @@ import { BLOCK, MIB } from "./raw-nbd.ts";
 import { VolumeCluster } from "./volume-cluster.ts";
 
 const SIZE_BYTES = 16 * MIB;
+/** With so many, the volume is not in the first lane, which has the links to an earlier release. */
+const LANES = 4;
 
 /** `earlier` is that release's binary. Throws at the first lost write or unequal mirror. */
 export async function runVolumeUpgrade(earlier: string): Promise<string[]> {
@@ -52,6 +54,7 @@ export async function runVolumeUpgrade(earlier: string): Promise<string[]> {
   for (const id of cluster.ids) {
     await cluster.signal(id, "SIGTERM");
     cluster.programs.delete(id);
+    cluster.setLanes(id, LANES);
     await cluster.start(id);
     await check(`after ${id} was upgraded`);
     const isCurrent = hadSnapshots || cluster.programs.size === 0;

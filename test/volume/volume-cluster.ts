@@ -1,5 +1,5 @@
 /** A real cluster for the volume tests. Each node is a child of the test, which can pause it too. */
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import type { VolumeStatus } from "../../src/engine/volume/status.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -14,12 +14,24 @@ export class VolumeCluster extends Cluster {
   readonly programs = new Map<string, readonly string[]>();
 
   /** Commands run `program` for good, and each node until it is taken out of `programs`. */
-  static async open(nodes = 3, program = COMPILED): Promise<VolumeCluster> {
+  static async open(
+    nodes = 3,
+    program = COMPILED,
+    lanes: Record<string, number> = {},
+  ): Promise<VolumeCluster> {
     const cluster = await new VolumeCluster().open(["--nodes", `${nodes}`], program);
     await cluster.stopUp();
     if (program !== COMPILED) for (const id of cluster.ids) cluster.programs.set(id, program);
+    for (const [id, count] of Object.entries(lanes)) cluster.setLanes(id, count);
     await cluster.startAll();
     return cluster;
+  }
+
+  /** Takes effect at the node's next start. */
+  setLanes(id: string, count: number): void {
+    const path = this.path(id, "config.toml");
+    const text = readFileSync(path, "utf8").replace(/^lanes = .*\n/m, "");
+    writeFileSync(path, text.replace("[node]\n", `$&lanes = ${count}\n`));
   }
 
   override launch(id: string, program = this.programs.get(id) ?? COMPILED): void {

@@ -94,6 +94,7 @@ const requestRows: Rows<Request> = {
   "volume.delete": { name, id: u53 },
   "volume.list": { local: fc.boolean(), stored: list(u53, 256) },
   "volume.link": {},
+  "volume.lane-link": { lane: fc.nat(255) },
   "volume.retire": { name, isRetired: fc.boolean() },
   "volume.name-req": { local: fc.boolean(), name },
   "volume.relay": {

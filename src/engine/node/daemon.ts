@@ -386,7 +386,7 @@ class NodeDaemon implements Daemon, AdminParts {
 
   /** After the peer port, so that they can still hear acks while they stop. */
   private openVolumes(disk: Disk, lanes: Lanes): void {
-    const volumes = new Volumes(this.node, disk, lanes.first);
+    const volumes = new Volumes(this.node, disk, lanes);
     this.volumes = volumes;
     this.closers.push(() => volumes.close());
     volumes.listen(this.clients.entrance("nbd"));
@@ -457,10 +457,7 @@ class NodeDaemon implements Daemon, AdminParts {
         if (this.s3.handles(body)) return this.s3.request(body);
         return core.request(from, body).then(wireAnswer);
       },
-      moverOf: (body) => {
-        const lane = this.volumes?.takes(body) === true ? this.volumes.lane : null;
-        return lane === null ? this.s3.moverOf(body) : (link) => lane.takeLink(link);
-      },
+      moverOf: (body) => this.volumes?.moverOf(body) ?? this.s3.moverOf(body),
       onRefused: (reason) => this.mark(`link.refused.${reason.code}`, reason.message),
     });
     this.listener = listener;

@@ -7,6 +7,7 @@ import { OpenCalls } from "../host/calls.ts";
 import { type Task, until } from "../host/task.ts";
 import type { Message, VolumeMessage } from "../wire/volume-messages.ts";
 import type { VolumeHost } from "./host.ts";
+import { CALLS_PER_LANE } from "./lanes.ts";
 
 type Numbered = Extract<VolumeMessage, { call: number }>;
 type WithoutNumber<T> = T extends unknown ? Omit<T, "call"> : never;
@@ -18,7 +19,7 @@ export class Calls extends OpenCalls<Reply> {
 
   /** IDs start at random, so that a reply to an earlier run of this node matches nothing. */
   constructor(host: VolumeHost) {
-    super(host.random(), failed);
+    super(host.lane.number * CALLS_PER_LANE + (host.random() % (CALLS_PER_LANE / 2)), failed);
     this.host = host;
   }
 

@@ -5,14 +5,18 @@ import type { NodeId } from "../base/ids.ts";
 import type { Host } from "../host/host.ts";
 import type { VolumeMessage } from "../wire/volume-messages.ts";
 import type { Bodies } from "./bodies.ts";
+import type { LanePlace } from "./lanes.ts";
 
 export type VolumeHost = Host & {
   readonly limits: VolumeLimits;
   readonly bodies: Bodies;
+  readonly lane: LanePlace;
   /** Whether marks for single transactions are wanted. They cost time in the hot path. */
   readonly isTracing: boolean;
   /** Best effort, also to this node itself. Never calls back from within, and holds the bodies that it keeps. */
   send(to: NodeId, message: VolumeMessage): void;
+  /** Gives a copy of a message to `takePassed` of another lane, which starts if need be. Null: of all that run. */
+  pass(lane: number | null, from: NodeId, message: VolumeMessage): void;
   /** Whether earlier messages to this node have not left yet. */
   isBacklogged(to: NodeId): boolean;
   /** The bytes of this message, which came from `send`, are no longer needed. */

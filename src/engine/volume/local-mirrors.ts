@@ -1,5 +1,5 @@
 /**
- * The mirrors on this node's disk. One is made when an owner first attaches it, and its files are
+ * The mirrors of one lane on this node's disk. One is made when an owner first attaches it, and its files are
  * removed only on evidence: the volume's tombstone, or an owner that is whole without it.
  */
 import { EngineError } from "../base/errors.ts";
@@ -22,14 +22,15 @@ export type MirrorsNode = {
   readonly isStopping: boolean;
   mapOf(volume: number): VolumeMap | undefined;
   refresh(): void;
+  startLaneOf(name: string): void;
 };
 
 export class LocalMirrors {
   /** Whether every member has been seen to run this release. */
   mayUpgrade = false;
+  readonly budget: MirrorBudget;
   private readonly node: MirrorsNode;
   private readonly tasks: Scope;
-  private readonly budget: MirrorBudget;
   /** By volume name, which is the name of the folder. */
   private readonly mirrors = new Map<string, Mirror>();
   /** Those that no map lists, while their owner is being asked. */
@@ -42,7 +43,8 @@ export class LocalMirrors {
     this.tasks = tasks;
     this.budget = new MirrorBudget(node.host);
     for (const name of node.host.files.list("").filter((each) => VOLUME_NAME.test(each)))
-      this.openFolder(name);
+      if (node.host.lane.has(name)) this.openFolder(name);
+      else node.startLaneOf(name);
   }
 
   get count(): number {

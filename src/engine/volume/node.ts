@@ -1,7 +1,7 @@
 /**
- * All volumes of one node (docs/design/volumes.md): its mirrors, the volumes that it owns, the
+ * The volumes of one lane of a node (docs/design/volumes.md): its mirrors, the volumes that it owns, the
  * gateways of its clients, and its watch on the others. Routes messages, and runs the one timer that
- * all of them share.
+ * all of them share. It knows the maps of the other lanes' volumes too.
  */
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -15,6 +15,7 @@ import { type OwnerCommand, runCommand } from "./commands.ts";
 import type { Disk } from "./disk.ts";
 import { handOver } from "./handover.ts";
 import type { VolumeHost } from "./host.ts";
+import { laneOfName, TALLY } from "./lanes.ts";
 import { answerSnapshotRead } from "./layers/commands.ts";
 import { LocalMirrors } from "./local-mirrors.ts";
 import { cleanNodes, wasActivated } from "./map.ts";
@@ -53,6 +54,9 @@ export class VolumeNode {
   private listedVersion = 0;
   private tickedMs: number;
   private isTickPlanned = false;
+  /** The other lanes that this one has started. */
+  private readonly started = new Set<number>();
+  private readonly nameOf = (volume: number): string | undefined => this.mapOf(volume)?.name;
 
   constructor(host: VolumeHost) {
     this.host = host;
@@ -94,6 +98,15 @@ export class VolumeNode {
     this.gateways.set(map.id, gateway);
     this.wake(this.mapOf(map.id) ?? map);
     return gateway;
+  }
+
+  /** Makes sure that the volume's lane runs. */
+  startLaneOf(name: string): void {
+    const { lane, self } = this.host;
+    const number = laneOfName(name, lane.count);
+    if (number === lane.number || lane.number !== 0 || this.started.has(number)) return;
+    this.started.add(number);
+    this.host.pass(number, self, { kind: "volume.changed" });
   }
 
   localDisk(volume: number, stream: number, client: number): Disk | null {
@@ -138,6 +151,7 @@ export class VolumeNode {
       this.gateways.get(id)?.abandon();
     } else if (watch === undefined) this.watches.set(id, new Watch(this, map));
     else watch.update(map);
+    if (map !== null && map.epoch > 0 && this.hasPartIn(map)) this.startLaneOf(map.name);
     const owner = this.owners.get(id)?.state;
     if (owner !== undefined && map !== null && map.epoch > owner.epoch)
       this.host.mark("volume.deposed", `${map.name}: ${map.owner} owns epoch ${map.epoch}`);
@@ -194,7 +208,21 @@ export class VolumeNode {
     if (this.owners.get(id)?.state.isForced === true) this.closeOwner(id);
   }
 
+  /** Takes a message for any lane. */
   receive(from: NodeId, message: VolumeMessage): void {
+    const { host } = this;
+    const lane = host.lane.destinationOf(message, this.nameOf);
+    if (lane !== host.lane.number) {
+      host.pass(lane, from, message);
+      host.release(message);
+      return;
+    }
+    if (message.kind === "volume.changed" && host.lane.count > 1) host.pass(null, from, message);
+    this.takePassed(from, message);
+  }
+
+  /** Takes a message for this lane. */
+  takePassed(from: NodeId, message: VolumeMessage): void {
     if (this.tasks.isStopped) return;
     switch (message.kind) {
       case "volume.ack":
@@ -248,11 +276,8 @@ export class VolumeNode {
         return;
       }
       case "volume.wake":
-        if (this.watches.has(message.volume)) {
-          this.onWake(message.volume);
-          return;
-        }
-        this.refresh(() => this.onWake(message.volume));
+        if (this.watches.has(message.volume)) this.onWake(message.volume);
+        else this.refresh(() => this.watches.has(message.volume) && this.receive(from, message));
         return;
       case "volume.changed":
         this.refresh();
@@ -307,6 +332,23 @@ export class VolumeNode {
       if (map.created <= readVersion && !maps.some((each) => each.id === id)) this.learn(id, null);
     for (const map of maps) this.learn(map.id, map);
     this.mirrors.removeDeleted(deleted);
+  }
+
+  private hasPartIn({ owner, mirrors }: VolumeMap): boolean {
+    return owner === this.host.self || mirrors.some(({ node }) => node === this.host.self);
+  }
+
+  /** The other lanes see an amount fall only when this one shows it. */
+  private showTallies(): void {
+    const { lane } = this.host;
+    if (lane.count === 1) return;
+    const isResyncing = this.owners
+      .values()
+      .some(({ state }) => state.peers.some(({ resync }) => resync !== null));
+    lane.total(TALLY.windowBytes, this.windows.bytes);
+    lane.total(TALLY.keptBytes, this.kept.bytes);
+    lane.total(TALLY.resyncing, Number(isResyncing));
+    this.mirrors.budget.showTallies();
   }
 
   private toGateway(from: NodeId, message: Parameters<Gateway["uplink"]["receive"]>[1]): void {
@@ -387,6 +429,7 @@ export class VolumeNode {
   private idle(): void {
     if (this.tasks.isStopped) return;
     this.host.bodies.trim();
+    this.showTallies();
     this.catalog.check();
     this.unused.check();
     this.mirrors.check();
@@ -412,6 +455,7 @@ export class VolumeNode {
     if (this.tasks.isStopped) return;
     this.planTick();
     this.calls.expire(nowMs);
+    this.showTallies();
     this.mirrors.tick(nowMs);
     for (const owner of [...this.owners.values()]) owner.tick(nowMs, elapsedMs);
     for (const [id, gateway] of this.gateways) {

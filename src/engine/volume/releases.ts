@@ -16,7 +16,8 @@ export type Presence = "current" | "old" | "stopping" | "down";
 export const PROBED_VOLUME = 0;
 /** Each level adds messages to the one before. Releases that name none have level 0. */
 export const TRAIL_LEVEL = 1;
-const LEVEL = TRAIL_LEVEL;
+const LANES_LEVEL = 2;
+const LEVEL = LANES_LEVEL;
 const OLD_REFUSAL = "does not own the volume now";
 
 export const isUp = (presence: Presence | undefined): boolean =>
@@ -66,6 +67,11 @@ export class Releases {
       });
     }
     return null;
+  }
+
+  /** Whether the node is known to take a link from each lane. If that is not known yet, it is asked. */
+  takesLaneLinks(node: NodeId): boolean {
+    return this.of(node) !== null && (this.levels.get(node) ?? 0) >= LANES_LEVEL;
   }
 
   /** Null if the node does not answer. */

@@ -73,7 +73,8 @@ export class UnusedVolumes {
     for (const [member, presence] of presences)
       if (isUp(presence)) this.downMs.delete(member);
       else if (!this.downMs.has(member)) this.downMs.set(member, host.upMs());
-    const isInCharge = [...presences].find(([, each]) => each === "current")?.[0] === host.self;
+    const first = [...presences].find(([, each]) => each === "current")?.[0];
+    const isInCharge = first === host.self && host.lane.number === 0;
     for (const id of ids) {
       const map = node.maps().find((each) => each.id === id);
       if (map === undefined || wasActivated(map) || !(isInCharge || wanted.has(id))) continue;

@@ -31,6 +31,8 @@ export class Watch {
   forcedAbove: number | null = null;
   private readonly node: WatchNode;
   private readonly tasks = new Scope();
+  /** Whether the volume is in this lane. Otherwise the watch only keeps its map. */
+  private readonly isHere: boolean;
   private isAwake = false;
   private isBusy = false;
   /** This node has given the volume up, and leaves it to the others until then. */
@@ -41,11 +43,12 @@ export class Watch {
   constructor(node: WatchNode, map: VolumeMap) {
     this.node = node;
     this.map = map;
+    this.isHere = node.host.lane.has(map.name);
     this.heard = { from: map.owner, untilMs: node.host.upMs() + node.host.limits.leaseMs };
   }
 
   get isActive(): boolean {
-    return this.isAwake || this.map.epoch > 0;
+    return this.isHere && (this.isAwake || this.map.epoch > 0);
   }
 
   /** Takes a newer map. A new owner gets time to make itself heard. */

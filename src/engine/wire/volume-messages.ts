@@ -178,6 +178,8 @@ export const volumeRequests = {
   /** Keeps an export name, which may be empty, from meaning another volume; or allows that again. */
   "volume.retire": [206, { name, isRetired: flag }],
   "volume.name-req": [207, { local: flag, name }],
+  /** Like `volume.link`, from a lane other than the first. */
+  "volume.lane-link": [208, { lane: u8 }],
 } as const;
 
 export const volumeAnswers = {

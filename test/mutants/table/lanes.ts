@@ -22,4 +22,16 @@ export const laneMutants: readonly Mutant[] = [
     test: ["node/stall-watch.test.ts", "finishes some"],
     edits: [["node/daemon/stall-watch", "progress === each.progress", "true"]],
   },
+  {
+    name: "lanes.limit-for-each-lane",
+    test: ["volume/lanes.test.ts", "owe"],
+    edits: [["volume/mirror/budget", "lane.total(TALLY[sum], this[sum])", "this[sum]"]],
+  },
+  {
+    name: "lanes.reply-stays",
+    test: ["volume/lanes.test.ts", "reply"],
+    edits: [
+      ["volume/lanes", "Math.floor(message.call / CALLS_PER_LANE) % this.count", "this.number"],
+    ],
+  },
 ];

@@ -68,45 +68,44 @@ export class Lane {
 }
 
 export class Lanes {
-  /** It has the volumes. */
   readonly first: Lane;
   private readonly node: NodeConfig;
   private readonly hooks: LaneHooks;
-  private readonly running: Lane[] = [];
+  private readonly running = new Map<number, Lane>();
   private isClosing = false;
 
   constructor(node: NodeConfig, hooks: LaneHooks) {
     this.node = node;
     this.hooks = hooks;
-    this.first = this.start();
+    this.first = this.start(0);
   }
 
-  /** Starts the lane if it is the next one. Null if the node may have no more. */
+  /** Starts the lane if need be. Null if the node may have no such lane. */
   laneAt(number: number): Lane | null {
-    return (
-      this.running[number] ?? (this.isClosing || number >= this.node.lanes ? null : this.start())
-    );
+    const mayStart = !this.isClosing && number < this.node.lanes;
+    return this.running.get(number) ?? (mayStart ? this.start(number) : null);
   }
 
   /** The members have changed in the config. */
   relink(changed: readonly NodeId[]): void {
-    for (const { pipe } of this.running) pipe.tell("setMembers", this.node.members, changed);
+    for (const { pipe } of this.running.values())
+      pipe.tell("setMembers", this.node.members, changed);
   }
 
   async close(): Promise<void> {
     this.isClosing = true;
-    await Promise.all(this.running.map((lane) => lane.close()));
+    await Promise.all(this.running.values().map((lane) => lane.close()));
   }
 
-  private start(): Lane {
+  private start(number: number): Lane {
     const { dir, clusterId, self, members, seed, s3, volumes, nbdAllowPlain, lanes } = this.node;
     const config = { dir, clusterId, self, members, seed, s3, volumes, nbdAllowPlain, lanes };
     const counts = {
       volumes: this.hooks.countsFor("volumes"),
       chunks: this.hooks.countsFor("chunks"),
     };
-    const lane = new Lane({ number: this.running.length, config, counts }, this.hooks);
-    this.running.push(lane);
+    const lane = new Lane({ number, config, counts }, this.hooks);
+    this.running.set(number, lane);
     return lane;
   }
 }

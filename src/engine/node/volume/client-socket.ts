@@ -6,6 +6,7 @@ import { concatBytes } from "../../base/bytes.ts";
 import type { Transport } from "../../volume/nbd/output.ts";
 import { REQUEST_BYTES } from "../../volume/nbd/protocol.ts";
 import { isDisconnect } from "../../volume/nbd/request.ts";
+import { releaseSocket } from "../os/move-socket.ts";
 
 /** A client that is being closed has this long to read its last replies. */
 const LINGER_MS = 2_000;
@@ -43,6 +44,13 @@ export class ClientSocket implements Transport {
   replaceSocket(upgrade: () => Bun.Socket<unknown>): void {
     if (this.queue.length > 0) this.close();
     else if (!this.isClosing) this.socket = upgrade();
+  }
+
+  /** Gives up the connection for another lane. Null if it has ended, or output is still waiting. */
+  release(): number | null {
+    if (this.isClosing || this.queue.length > 0) return null;
+    this.isClosing = true;
+    return releaseSocket(this.socket);
   }
 
   write(bytes: Uint8Array): void {

@@ -72,6 +72,11 @@ export class Exports {
     return this.node.isStopping;
   }
 
+  /** Whether this lane has the volume. */
+  isHere({ name }: VolumeMap): boolean {
+    return this.node.host.lane.has(name);
+  }
+
   *list(): Task<VolumeExport[]> {
     yield* until((done) => this.node.refresh(done));
     return this.node.maps().map((map) => exportOf(map, null));

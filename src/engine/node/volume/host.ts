@@ -5,9 +5,12 @@
 import type { NodeId } from "../../base/ids.ts";
 import type { Bodies } from "../../volume/bodies.ts";
 import { VOLUME_LIMITS, type VolumeHost, type VolumeLimits } from "../../volume/host.ts";
+import type { LanePlace } from "../../volume/lanes.ts";
 import type { VolumeMessage } from "../../wire/volume-messages.ts";
+import { OPEN_FILES_MAX } from "../host/files.ts";
 import { type HostOptions, NodeHost } from "../host/host.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
+import { descriptorShare } from "../os/descriptors.ts";
 import type { VolumeLinks } from "./links.ts";
 
 export const VOLUMES_FOLDER = "volumes";
@@ -15,6 +18,8 @@ export const VOLUMES_FOLDER = "volumes";
 export class NodeVolumeHost extends NodeHost implements VolumeHost {
   readonly limits: VolumeLimits;
   readonly bodies: Bodies;
+  readonly lane: LanePlace;
+  readonly pass: VolumeHost["pass"];
   readonly isTracing = false;
   /** The main thread keeps it up to date. */
   counter: number;
@@ -23,9 +28,12 @@ export class NodeVolumeHost extends NodeHost implements VolumeHost {
   constructor(
     options: Omit<HostOptions, "folder"> & { config: LaneConfig },
     messages: VolumeLinks,
-    counter: number,
+    { counter, lane, pass }: Pick<NodeVolumeHost, "counter" | "lane" | "pass">,
   ) {
-    super({ ...options, folder: VOLUMES_FOLDER });
+    const openFilesMax = Math.max(4, Math.ceil(descriptorShare(OPEN_FILES_MAX) / lane.count));
+    super({ ...options, folder: VOLUMES_FOLDER, openFilesMax });
+    this.lane = lane;
+    this.pass = pass;
     this.limits = { ...VOLUME_LIMITS, ...options.config.volumes };
     this.messages = messages;
     this.bodies = messages.bodies;

@@ -1,5 +1,5 @@
 /**
- * Hosts the volumes in a lane: gives the volume code the real clock, files and links, and serves the
+ * Hosts the volumes of a lane: gives the volume code the real clock, files and links, and serves the
  * NBD clients and the admin requests that the main thread hands it (`volumes.ts`).
  */
 
@@ -9,10 +9,12 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import type { Task } from "../../host/task.ts";
 import type { Metric } from "../../http/metrics.ts";
+import { LanePlace } from "../../volume/lanes.ts";
 import { VolumeNode } from "../../volume/node.ts";
+import type { Releases } from "../../volume/releases.ts";
 import type { Request } from "../../wire/messages.ts";
+import type { VolumeMessage } from "../../wire/volume-messages.ts";
 import type { HostOptions } from "../host/host.ts";
-import type { MovedClient } from "../lane/port.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
 import type { Channel } from "../link/channel.ts";
 import { openStream } from "../link/link.ts";
@@ -23,25 +25,37 @@ import { type Dial, Exports } from "./exports.ts";
 import { NodeVolumeHost } from "./host.ts";
 import { VolumeLinks } from "./links.ts";
 import { volumeMetrics } from "./metrics.ts";
-import { NbdServer } from "./nbd-server.ts";
+import { type Moving, type NbdClient, NbdServer } from "./nbd-server.ts";
 
 export type VolumesOfLane = {
   /** Comes first. */
-  open(mapCounter: number): void;
+  open(mapCounter: number, lane: number, tallies: Float64Array): void;
   setMapCounter(counter: number): void;
-  /** Ends when the connection does. */
-  serveNbd(client: MovedClient): Promise<void>;
+  /** Ends when the connection does, or must move. */
+  serveNbd(client: NbdClient): Promise<Moving | null>;
+  takePassed(from: NodeId, message: VolumeMessage): void;
+  /** Sends a message for another lane. */
+  send(to: NodeId, message: VolumeMessage): void;
+  /** Another lane has lost a link, which may have carried this one's messages. */
+  lost(peer: NodeId): void;
+  nameOf(volume: number): string | undefined;
   answer(call: VolumeCall): object;
   metrics(): Metric[];
   deleteLeftSnapshots(only: string | null): Task;
   /** Gives each volume that this node owns to another clean mirror, if it has one. */
   handOver(): Promise<void>;
+  /** The links stay open, since other lanes may still need them. */
   stop(): Promise<void>;
+  end(): void;
 };
 
 export type VolumesOfMain = {
   /** Whether the backup that took a snapshot has ended. */
   isLeft(hold: string, taker: string): boolean;
+  pass: NodeVolumeHost["pass"];
+  /** These go to the first lane, and to all others. */
+  send: VolumesOfLane["send"];
+  lost: VolumesOfLane["lost"];
 };
 
 type Options = Omit<HostOptions, "folder"> & { readonly config: LaneConfig };
@@ -51,7 +65,7 @@ const NAMES_MS = 1_000;
 /** A disk that finishes no sync must not keep the node from stopping. */
 const STOP_MS = 8_000;
 
-/** Every lane has one, and the main thread opens that of the first. */
+/** Every lane has one, and the main thread opens it when there is work for it. */
 export class VolumeLane {
   private opened: OpenVolumes | null = null;
 
@@ -61,13 +75,18 @@ export class VolumeLane {
       throw new EngineError("NOT_READY", "the node's volume service is not open");
     };
     main.serve<VolumesOfLane>({
-      open: (counter) => {
-        this.opened = new OpenVolumes(options, counter);
+      open: (counter, lane, tallies) => {
+        this.opened = new OpenVolumes(options, main, counter, new LanePlace(lane, tallies));
       },
       setMapCounter: (counter) => {
         open().host.counter = counter;
       },
       serveNbd: (client) => open().server.serve(client),
+      takePassed: (from, message) =>
+        void (open().host.isOver || open().node.takePassed(from, message)),
+      send: (to, message) => open().links.send(to, message),
+      lost: (peer) => void (open().host.isOver || open().node.lost(peer)),
+      nameOf: (volume) => open().node.mapOf(volume)?.name,
       answer: (call) => answerVolumeCall(open().node, call),
       metrics: () => volumeMetrics(open().node),
       deleteLeftSnapshots: (only) =>
@@ -76,6 +95,7 @@ export class VolumeLane {
         }),
       handOver: () => open().handOver(),
       stop: () => open().stop(),
+      end: () => this.end(),
     });
   }
 
@@ -83,6 +103,7 @@ export class VolumeLane {
   accept(from: NodeId, body: Request, channel: Channel): StreamHooks | null {
     if (this.opened === null) return null;
     if (body.kind === "volume.link") return this.opened.links.accept(from, channel);
+    if (body.kind === "volume.lane-link") return this.opened.links.accept(from, channel, body.lane);
     return body.kind === "volume.relay" ? this.opened.exports.accept(from, body, channel) : null;
   }
 
@@ -106,7 +127,7 @@ class OpenVolumes {
   private readonly nameChecker: Timer;
   private readonly halted = Promise.withResolvers<void>();
 
-  constructor(options: Options, mapCounter: number) {
+  constructor(options: Options, main: Pipe<VolumesOfMain>, counter: number, lane: LanePlace) {
     const { config } = options;
     const addressOf = addressesOf(config);
     const dial: Dial = (to, first, hooks) =>
@@ -116,14 +137,28 @@ class OpenVolumes {
       this.halted.resolve();
       options.halt(error);
     };
+    const first: Request =
+      lane.number === 0 ? { kind: "volume.link" } : { kind: "volume.lane-link", lane: lane.number };
+    // A node sends while it is being made.
+    let releases: Releases | null = null;
     this.links = new VolumeLinks(config.self.name, {
-      dial: (to, hooks) => openStream(addressOf(to), { kind: "volume.link" }, hooks),
+      dial: (to, hooks) => openStream(addressOf(to), first, hooks),
       receive: (from, message) => this.host.isOver || this.node.receive(from, message),
-      lost: (peer) => this.node.lost(peer),
+      lost: (peer) => {
+        if (lane.count > 1) main.tell("lost", peer);
+        this.node.lost(peer);
+      },
+      delegates: (to, message) => {
+        if (lane.number === 0 || releases?.takesLaneLinks(to) === true) return false;
+        main.tell("send", to, message);
+        return true;
+      },
       takesBeats: (peer) => this.node.releases.of(peer) === "current",
     });
-    this.host = new NodeVolumeHost({ ...options, halt }, this.links, mapCounter);
+    const pass: NodeVolumeHost["pass"] = (...words) => main.tell("pass", ...words);
+    this.host = new NodeVolumeHost({ ...options, halt }, this.links, { counter, lane, pass });
     this.node = new VolumeNode(this.host);
+    releases = this.node.releases;
     const machineOf = (id: NodeId): string =>
       config.members.find(({ name }) => name === id)?.peer.host ?? id;
     this.exports = new Exports(this.node, dial, machineOf);
@@ -150,7 +185,6 @@ class OpenVolumes {
     await promise;
     this.server.close();
     clearTimeout(deadline);
-    this.end();
   }
 
   end(): void {

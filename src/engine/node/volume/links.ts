@@ -1,5 +1,5 @@
 /**
- * The volume links of a node: one sealed connection to each peer that it sends to, apart from those
+ * The volume links of a lane: one sealed connection to each peer that it sends to, apart from those
  * of Paxos, so no vote waits behind block data. Messages go one way. A node of an older release
  * closes the connection at its first frame, and so counts as unreachable. The pings of one tick
  * share a frame, and so do their acks: sealing a frame costs more than handling a ping. Hot path.
@@ -24,6 +24,8 @@ export type LinkHooks = {
   lost(peer: NodeId): void;
   /** Whether the peer is known to understand `volume.beats`. */
   takesBeats(peer: NodeId): boolean;
+  /** Returns true if another lane sends the message, because the peer may take only one link. */
+  delegates(to: NodeId, message: VolumeMessage): boolean;
 };
 
 type Beats = { pings: Message<"volume.ping">[]; acks: Message<"volume.ack">[] };
@@ -33,7 +35,9 @@ export class VolumeLinks {
   private readonly self: NodeId;
   private readonly hooks: LinkHooks;
   private readonly outgoing: LinkPool<Channel>;
-  private readonly incoming = new Map<NodeId, Channel>();
+  /** By the peer and its lane. */
+  private readonly incoming = new Map<string, Channel>();
+  private readonly untold = new Set<NodeId>();
   private readonly payloads = new WeakMap<VolumeMessage, Uint8Array>();
   private toSelf: VolumeMessage[] = [];
   private readonly beats = new Map<NodeId, Beats>();
@@ -61,6 +65,7 @@ export class VolumeLinks {
       if (this.toSelf.push(message) === 1) setImmediate(this.deliverOwn);
       return;
     }
+    if (this.hooks.delegates(to, message)) return;
     if (message.kind === "volume.ping" && this.hooks.takesBeats(to))
       this.beatsTo(to).pings.push(message);
     else if (message.kind === "volume.ack" && this.pinging === to)
@@ -79,10 +84,11 @@ export class VolumeLinks {
     return (this.outgoing.existing(to)?.queuedBytes() ?? 0) > BACKLOG_BYTES;
   }
 
-  /** Takes a link that a peer has opened. It replaces that peer's earlier one. */
-  accept(from: NodeId, channel: Channel): StreamHooks {
-    this.incoming.get(from)?.close();
-    this.incoming.set(from, channel);
+  /** Takes a link that a peer's lane has opened. It replaces that lane's earlier one. */
+  accept(from: NodeId, channel: Channel, lane = 0): StreamHooks {
+    const key = `${from} ${lane}`;
+    this.incoming.get(key)?.close();
+    this.incoming.set(key, channel);
     this.outgoing.heard(from);
     return {
       frame: (payload) => {
@@ -93,7 +99,7 @@ export class VolumeLinks {
       },
       drained() {},
       closed: () => {
-        this.incoming.delete(from);
+        this.incoming.delete(key);
         this.tellLost(from);
       },
     };
@@ -142,7 +148,12 @@ export class VolumeLinks {
 
   /** Later, because a channel can fail inside `send`. */
   private tellLost(peer: NodeId): void {
-    setImmediate(() => this.isClosed || this.hooks.lost(peer));
+    if (this.untold.has(peer)) return;
+    this.untold.add(peer);
+    setImmediate(() => {
+      this.untold.delete(peer);
+      if (!this.isClosed) this.hooks.lost(peer);
+    });
   }
 
   private readonly deliverOwn = (): void => {

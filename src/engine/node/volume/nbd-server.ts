@@ -1,12 +1,11 @@
 /**
  * Serves the connections of a node's NBD port. It bounds those that have not finished their
  * handshake, in number and in time. With a certificate it offers STARTTLS. Only TLS
- * authenticates clients: see docs/security.md.
+ * authenticates clients: see docs/security.md. A client moves to its volume's lane when it opens it.
  */
 
 import { Scope, type Task, until } from "../../host/task.ts";
-import { type Export, Handshake, type Refusal } from "../../volume/nbd/handshake.ts";
-import type { Pem } from "../http/certificate.ts";
+import { type Export, Handshake, type Progress, type Refusal } from "../../volume/nbd/handshake.ts";
 import { startTls } from "../http/certificate.ts";
 import type { MovedClient } from "../lane/port.ts";
 import { adoptSocket } from "../os/move-socket.ts";
@@ -20,10 +19,16 @@ const KEEPALIVE_MS = 15_000;
 /** The answers to options are small, so a client with this much unread is not reading them. */
 const HANDSHAKE_UNSENT_BYTES_MAX = 256 * 1_024;
 
+/** `progress` is that of a handshake which another lane has begun. */
+export type NbdClient = MovedClient & { readonly progress?: Progress };
+/** A client that goes on in the lane of this volume. */
+export type Moving = { readonly volume: string; readonly client: NbdClient };
+type Ended = (moving: Moving | null) => void;
+
 export class NbdServer {
   private readonly exports: Exports;
   /** Each with what is called at its end. */
-  private readonly clients = new Map<ClientSocket, () => void>();
+  private readonly clients = new Map<ClientSocket, Ended>();
   /** Oldest first, each with its deadline. */
   private readonly handshakes = new Map<ClientSocket, Timer>();
   private readonly allowsPlain: boolean;
@@ -44,13 +49,15 @@ export class NbdServer {
     this.exports = exports;
   }
 
-  /** Resolves when the connection has ended. */
-  async serve({ fd, pem }: MovedClient): Promise<void> {
-    const { promise, resolve } = Promise.withResolvers<void>();
+  /** Resolves when the connection has ended, or must move. */
+  async serve(moved: NbdClient): Promise<Moving | null> {
+    const { promise, resolve } = Promise.withResolvers<Moving | null>();
     const open = (socket: Bun.Socket<ClientSocket | null>): void =>
-      this.accept(socket, pem, resolve);
-    if (await adoptSocket<ClientSocket, "uint8array">(fd, { ...this.handlers, open }, true))
-      await promise;
+      this.accept(socket, moved, resolve);
+    const handlers = { ...this.handlers, open };
+    return (await adoptSocket<ClientSocket, "uint8array">(moved.fd, handlers, true))
+      ? promise
+      : null;
   }
 
   /** Every connection finishes the requests that have arrived. Handshakes get the shutdown error. */
@@ -66,11 +73,7 @@ export class NbdServer {
     }
   }
 
-  private accept(
-    socket: Bun.Socket<ClientSocket | null>,
-    pem: Pem | null,
-    ended: () => void,
-  ): void {
+  private accept(socket: Bun.Socket<ClientSocket | null>, moved: NbdClient, ended: Ended): void {
     const [oldest] = this.handshakes.keys();
     if (oldest !== undefined && this.handshakes.size >= HANDSHAKES_MAX) this.giveUp(oldest);
     socket.setNoDelay(true);
@@ -80,13 +83,13 @@ export class NbdServer {
     this.clients.set(client, ended);
     this.setDeadline(client, HANDSHAKE_MS);
     if (this.isClosed) this.giveUp(client);
-    else this.negotiate(client, socket, pem);
+    else this.negotiate(client, socket, moved);
   }
 
   private negotiate(
     client: ClientSocket,
     socket: Bun.Socket<ClientSocket | null>,
-    pem: Pem | null,
+    { pem, progress }: NbdClient,
   ): void {
     const { exports } = this;
     const tls =
@@ -118,33 +121,48 @@ export class NbdServer {
           else done("refused" in result ? result : result.served);
         });
       });
-    const handshake: Handshake<VolumeExport> = new Handshake({
-      tls,
-      write: (bytes) =>
-        client.unsentBytes() > HANDSHAKE_UNSENT_BYTES_MAX
-          ? this.giveUp(client)
-          : client.write(bytes),
-      close: () => this.giveUp(client),
-      list: () => exports.list(),
-      find: (name) => exports.find(name),
-      open: (found, terms) => open(exports.open(found, terms, client)),
-      start: (rest) => {
-        this.setDeadline(client, null);
-        if (client.isClosing || opened === null) {
-          opened?.cancel();
-          return;
-        }
-        client.served = opened.serve(client);
-        client.served.push(rest);
-        if (exports.isStopping) client.served.shutDown();
+    const handshake: Handshake<VolumeExport> = new Handshake(
+      {
+        tls,
+        write: (bytes) =>
+          client.unsentBytes() > HANDSHAKE_UNSENT_BYTES_MAX
+            ? this.giveUp(client)
+            : client.write(bytes),
+        close: () => this.giveUp(client),
+        list: () => exports.list(),
+        find: (name) => exports.find(name),
+        open: (found, terms) => open(exports.open(found, terms, client)),
+        moves: ({ map }, progressNow) => {
+          if (exports.isHere(map) || exports.isStopping) return false;
+          const ended = this.clients.get(client);
+          this.clients.set(client, () => {});
+          const fd = client.release();
+          if (fd === null) this.giveUp(client);
+          ended?.(
+            fd === null ? null : { volume: map.name, client: { fd, pem, progress: progressNow() } },
+          );
+          return true;
+        },
+        start: (rest) => {
+          this.setDeadline(client, null);
+          if (client.isClosing || opened === null) {
+            opened?.cancel();
+            return;
+          }
+          client.served = opened.serve(client);
+          client.served.push(rest);
+          if (exports.isStopping) client.served.shutDown();
+        },
       },
-    });
+      progress,
+    );
     client.served = {
       push: (chunk) => handshake.push(chunk),
       drained() {},
       shutDown() {},
       close: () => handshake.stop(),
     };
+    if (progress !== undefined) client.onData(progress.input);
   }
 
   private setDeadline(client: ClientSocket, ms: number | null): void {
@@ -165,7 +183,7 @@ export class NbdServer {
   private forget(client: ClientSocket | null): void {
     if (client === null) return;
     this.setDeadline(client, null);
-    this.clients.get(client)?.();
+    this.clients.get(client)?.(null);
     this.clients.delete(client);
     client.onClose();
   }

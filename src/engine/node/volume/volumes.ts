@@ -1,8 +1,10 @@
 /**
- * The volumes of a running node, as its main thread sees them. They run in the first lane (`lane.ts`).
- * The main thread opens the NBD port, and tells the lane when the store has changed a volume's map.
+ * The volumes of a running node, as its main thread sees them. They run in the lanes (`lane.ts`). The
+ * main thread opens the NBD port, hands each client, link and request to its lane, carries messages
+ * between the lanes, and tells them when the store has changed a volume's map.
  */
 
+import { closeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type VolumeCall, volumeCallMs } from "../../admin/volumes.ts";
 import { readU64be } from "../../base/bytes.ts";
@@ -11,12 +13,14 @@ import type { Pipe } from "../../host/pipe.ts";
 import { type Future, promised } from "../../host/task.ts";
 import { gauge, type Metric } from "../../http/metrics.ts";
 import { replicatedKeys } from "../../store/keys.ts";
+import { laneOfName, newTallies } from "../../volume/lanes.ts";
 import type { Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { Entrance } from "../http/server.ts";
-import type { Lane } from "../lane/lanes.ts";
-import { LanePort } from "../lane/port.ts";
+import type { Lane, Lanes } from "../lane/lanes.ts";
+import { LanePort, type MovedClient } from "../lane/port.ts";
+import type { MovedChannel } from "../link/channel.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { bindable } from "../os/own-name.ts";
 import type { VolumesOfLane, VolumesOfMain } from "./lane.ts";
@@ -29,22 +33,31 @@ const STOP_MS = 9_000;
 /** A lane gets this long beyond a request's own limit. */
 const LATE_MS = 5_000;
 
+type Opened = { readonly lane: Lane; readonly pipe: Pipe<VolumesOfLane> };
+
 export class Volumes {
-  readonly lane: Lane;
+  private readonly lanes: Lanes;
+  private readonly laneCount: number;
+  private readonly tallies: Float64Array;
+  private readonly opened = new Map<number, Opened>();
+  private readonly first: Opened;
   private readonly config: NodeConfig;
   private readonly disk: Disk;
-  private readonly pipe: Pipe<VolumesOfLane>;
   private readonly watcher: Timer;
   private mapCounter: number;
   private port: LanePort | null = null;
+  private isLeft: VolumesOfMain["isLeft"] = () => false;
+  private isClosing = false;
 
-  constructor(config: NodeConfig, disk: Disk, lane: Lane) {
+  constructor(config: NodeConfig, disk: Disk, lanes: Lanes) {
     this.config = config;
     this.disk = disk;
-    this.lane = lane;
-    this.pipe = lane.mail.pipe("volumes");
+    this.lanes = lanes;
+    // A client names its volume inside TLS, and the runtime cannot move a TLS session to another thread.
+    this.laneCount = config.tls !== null && config.listen.nbd !== null ? 1 : config.lanes;
+    this.tallies = newTallies(this.laneCount);
     this.mapCounter = this.readMapCounter();
-    this.pipe.tell("open", this.mapCounter);
+    this.first = this.open(lanes.first);
     this.watcher = setInterval(() => this.watchMaps(), MAPS_MS).unref();
   }
 
@@ -66,49 +79,114 @@ export class Volumes {
       at: bindable(nbd),
       entrance,
       connectionsMax: CONNECTIONS_MAX,
-      serve: (client) => promised(this.pipe.call("serveNbd", client)),
+      serve: (client) => this.serveNbd(client),
     });
   }
 
-  /** Whether this first request makes a peer's connection one of the volumes'. */
-  takes({ kind }: Request): boolean {
-    return kind === "volume.link" || kind === "volume.relay";
+  /** Null unless this first request makes a peer's connection one of the volumes'. */
+  moverOf(body: Request): ((link: MovedChannel) => Promise<void>) | null {
+    const { first } = this;
+    if (body.kind === "volume.link") return (link) => first.lane.takeLink(link);
+    if (body.kind === "volume.lane-link")
+      return (link) => (this.at(body.lane % this.laneCount) ?? first).lane.takeLink(link);
+    if (body.kind !== "volume.relay") return null;
+    return async (link) => {
+      const name = await promised(first.pipe.call("nameOf", body.volume)).catch(() => undefined);
+      await (this.of(name ?? "") ?? first).lane.takeLink(link);
+    };
   }
 
   async answer(call: VolumeCall): Promise<object> {
     const waitMs = volumeCallMs(call) + LATE_MS;
-    const result = await orLate(this.pipe.call("answer", call), waitMs);
+    const opened = this.of(call.name);
+    if (opened === null) throw new EngineError("NOT_READY", "this node is stopping");
+    const result = await orLate(opened.pipe.call("answer", call), waitMs);
     if (result !== null) return result;
     throw new EngineError("TIMEOUT", `this node's volumes gave no answer in ${waitMs} ms`);
   }
 
-  /** Without those of the volumes if their lane does not answer. */
+  /** Without those of the volumes whose lane does not answer. */
   async metrics(): Promise<Metric[]> {
     const count = this.port?.connectionCount ?? 0;
-    const ofVolumes = await orLate(this.pipe.call("metrics"), METRICS_MS).catch(() => null);
-    return [gauge("cairn_nbd_connections", "Open NBD connections.", count), ...(ofVolumes ?? [])];
+    const ofLanes = await this.askAll((pipe) =>
+      orLate(pipe.call("metrics"), METRICS_MS).catch(() => null),
+    );
+    const byName = new Map<string, Metric>();
+    for (const each of ofLanes.flatMap((metrics) => metrics ?? [])) {
+      const samples = [...(byName.get(each.name)?.samples ?? []), ...each.samples];
+      byName.set(each.name, { ...each, samples });
+    }
+    return [gauge("cairn_nbd_connections", "Open NBD connections.", count), ...byName.values()];
   }
 
   /** Deletes the snapshots of one backup, or of all, if `isLeft` says that it has ended. */
   async deleteLeftSnapshots(only: string | null, isLeft: VolumesOfMain["isLeft"]): Promise<void> {
-    this.pipe.serve<VolumesOfMain>({ isLeft });
-    await promised(this.pipe.call("deleteLeftSnapshots", only));
+    this.isLeft = isLeft;
+    await promised(this.first.pipe.call("deleteLeftSnapshots", only));
   }
 
   async handOver(): Promise<void> {
-    await orLate(this.pipe.call("handOver"), STOP_MS);
+    await this.askAll((pipe) => orLate(pipe.call("handOver"), STOP_MS));
   }
 
   async close(): Promise<void> {
+    this.isClosing = true;
     // A lane that has failed has nothing to stop.
-    await orLate(this.pipe.call("stop"), STOP_MS).catch(() => {});
+    await this.askAll((pipe) => orLate(pipe.call("stop"), STOP_MS).catch(() => {}));
+    for (const { pipe } of this.opened.values()) pipe.tell("end");
     this.port?.stop();
     clearInterval(this.watcher);
   }
 
+  private of(name: string): Opened | null {
+    return this.at(laneOfName(name, this.laneCount));
+  }
+
+  /** Null if the lane is not open, and the node is stopping. */
+  private at(number: number): Opened | null {
+    const opened = this.opened.get(number);
+    if (opened !== undefined || this.isClosing) return opened ?? null;
+    const lane = this.lanes.laneAt(number);
+    return lane && this.open(lane);
+  }
+
+  private open(lane: Lane): Opened {
+    const opened: Opened = { lane, pipe: lane.mail.pipe("volumes") };
+    const others = (): Opened[] => [...this.opened.values()].filter((each) => each !== opened);
+    opened.pipe.serve<VolumesOfMain>({
+      isLeft: (hold, taker) => this.isLeft(hold, taker),
+      pass: (number, from, message) => {
+        for (const each of number === null ? others() : [this.at(number)])
+          each?.pipe.tell("takePassed", from, message);
+      },
+      send: (to, message) => this.first.pipe.tell("send", to, message),
+      lost(peer) {
+        for (const { pipe } of others()) pipe.tell("lost", peer);
+      },
+    });
+    opened.pipe.tell("open", this.mapCounter, lane.number, this.tallies);
+    this.opened.set(lane.number, opened);
+    return opened;
+  }
+
+  private askAll<T>(ask: (pipe: Pipe<VolumesOfLane>) => Promise<T>): Promise<T[]> {
+    return Promise.all(this.opened.values().map(({ pipe }) => ask(pipe)));
+  }
+
+  /** The handshake begins in the first lane. It can move again if the default volume has changed. */
+  private async serveNbd(client: MovedClient): Promise<void> {
+    let moving = await promised(this.first.pipe.call("serveNbd", client));
+    while (moving !== null) {
+      const opened = this.of(moving.volume);
+      if (opened === null) return closeSync(moving.client.fd);
+      moving = await promised(opened.pipe.call("serveNbd", moving.client));
+    }
+  }
+
   private watchMaps(): void {
     const counter = this.readMapCounter();
-    if (counter !== this.mapCounter) this.pipe.tell("setMapCounter", counter);
+    if (counter !== this.mapCounter)
+      for (const { pipe } of this.opened.values()) pipe.tell("setMapCounter", counter);
     this.mapCounter = counter;
   }
 

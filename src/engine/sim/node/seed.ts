@@ -13,7 +13,7 @@ import { drawClockRates, healNode, runSeed, type SeedPart } from "../seeds/seed-
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { drawMembers, SyncPart } from "../sync/seed.ts";
 import { VolumeCluster } from "../volume/cluster.ts";
-import { drawLimits, FAST_PAXOS, volumePart } from "../volume/seed.ts";
+import { drawLimits, FAST_PAXOS, laneCountsOf, volumePart } from "../volume/seed.ts";
 import { runFor } from "../world/steer.ts";
 import { ALL_MESSAGES, logRoles } from "./cluster.ts";
 
@@ -42,7 +42,11 @@ function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
   const { world, nodeIds } = paxos;
   const store = new SyncPart({ seed, dice, cluster: paxos, isAlone: false });
   const s3 = new S3Scene({ paxos, settings: drawSettings(dice) });
-  const volumes = new VolumeCluster({ paxos, limits: drawLimits(dice) });
+  const volumes = new VolumeCluster({
+    paxos,
+    limits: drawLimits(dice),
+    laneCounts: laneCountsOf(seed),
+  });
   for (const id of nodeIds) world.filesOf(id, "chunks").syncMs = [0, nextOf(dice, [1, 8, 40])];
   const table = s3Part(s3, dice);
   const replicas = { paxos, checkers: store.checkers };

@@ -49,11 +49,15 @@ export class AttachedClient implements GatewayClient {
     this.id = options.id;
     this.node = options.node;
     this.process = options.cluster.nodeOf(options.node);
-    options.cluster.act(this.node, (node) => {
-      this.connection = node.gatewayOf(options.map).join(this.id, `host-${this.id}`);
-      this.connection.client = this;
-      this.pump();
-    });
+    options.cluster.act(
+      this.node,
+      (node) => {
+        this.connection = node.gatewayOf(options.map).join(this.id, `host-${this.id}`);
+        this.connection.client = this;
+        this.pump();
+      },
+      options.map.name,
+    );
   }
 
   /** False once either side has closed the connection, or its node's process has ended. */

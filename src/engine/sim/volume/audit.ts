@@ -110,7 +110,7 @@ export class Audit {
     }
     this.visit();
     for (const id of cluster.nodeIds) {
-      const node = cluster.nodeOf(id);
+      const node = cluster.nodeOf(id, map.name);
       const store = node?.localMirror(map.name)?.open?.store;
       if (store !== undefined && node?.mirrors.count === 1) checkAccounts(store);
     }

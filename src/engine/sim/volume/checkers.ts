@@ -9,7 +9,7 @@ import type { VolumeCluster } from "./cluster.ts";
 export function checkOwners(cluster: VolumeCluster, volume: number): string | null {
   let leased: OwnerState | null = null;
   for (const id of cluster.nodeIds) {
-    const state = cluster.nodeOf(id)?.owners.get(volume)?.state;
+    const state = cluster.ownerOn(id, volume)?.state;
     if (state?.phase !== "active") continue;
     if (state.hasLease()) {
       if (leased !== null) return `V3 epochs ${leased.epoch} and ${state.epoch} both hold a lease`;
@@ -55,7 +55,7 @@ function checkMirrors({ window, peers, epoch }: OwnerState): string | null {
 
 function checkAcks(cluster: VolumeCluster, { peers, map, epoch }: OwnerState): string | null {
   for (const { node, isReadable, link, applied } of peers) {
-    const mirror = cluster.nodeOf(node)?.localMirror(map.name);
+    const mirror = cluster.nodeOf(node, map.name)?.localMirror(map.name);
     if (!isReadable || mirror?.attachment?.link !== link) continue;
     const held = mirror.open?.store.position.applied ?? applied;
     if (held < applied)

@@ -7,6 +7,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { Scope, type Task } from "../../host/task.ts";
 import type { VolumeLimits } from "../../volume/host.ts";
+import { laneOfName } from "../../volume/lanes.ts";
 import type { VolumeDraft } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { createVolume } from "../../volume/operator.ts";
@@ -24,10 +25,11 @@ import { type Body, isVolumeMessage, VolumeDaemon } from "./daemon.ts";
 import { Gate } from "./gate.ts";
 
 /** Either a cluster that has other services too, or the options of a new one. */
-export type ClusterOptions = { readonly limits: VolumeLimits } & (
-  | PaxosWorldOptions
-  | { readonly paxos: PaxosCluster }
-);
+export type ClusterOptions = {
+  readonly limits: VolumeLimits;
+  /** For each node. One by default. */
+  readonly laneCounts?: readonly number[] | undefined;
+} & (PaxosWorldOptions | { readonly paxos: PaxosCluster });
 
 const CREATE_MS = 5_000;
 
@@ -61,15 +63,17 @@ export class VolumeCluster {
   readonly nodeIds: readonly NodeId[];
   readonly gate = new Gate();
   readonly limits: VolumeLimits;
+  private readonly laneCounts: readonly number[];
   /** The daemon that each node runs, or ran last. */
   private readonly daemons = new Map<NodeId, VolumeDaemon>();
 
-  constructor({ limits, ...options }: ClusterOptions) {
+  constructor({ limits, laneCounts = [], ...options }: ClusterOptions) {
     const paxos =
       "paxos" in options
         ? options.paxos
         : new PaxosCluster({ ...options, wire: volumeWire, describe: describeVolume });
     this.limits = limits;
+    this.laneCounts = laneCounts;
     this.nodeIds = paxos.nodeIds;
     this.world = paxos.addLayer<Body>("volumes", (host) => this.start(host));
   }
@@ -82,9 +86,17 @@ export class VolumeCluster {
     return [...this.daemons].every(([id, daemon]) => !this.isUp(id) || daemon.isAtRest);
   }
 
-  /** Null while the node is down. */
-  nodeOf(id: NodeId): VolumeNode | null {
-    return this.isUp(id) ? (this.daemons.get(id)?.node ?? null) : null;
+  /** The lane of the volume with this name, or the first. Null while it does not run. */
+  nodeOf(id: NodeId, name = ""): VolumeNode | null {
+    const daemon = this.isUp(id) ? this.daemons.get(id) : undefined;
+    return daemon?.lanes.get(laneOfName(name, daemon.laneCount)) ?? null;
+  }
+
+  /** The node's owner of the volume, in whichever lane. */
+  ownerOn(id: NodeId, volume: number): Owner | undefined {
+    for (const { owners } of (this.isUp(id) && this.daemons.get(id)?.lanes.values()) || [])
+      if (owners.has(volume)) return owners.get(volume);
+    return undefined;
   }
 
   /** A node that is up and not paused. Throws UNAVAILABLE. */
@@ -96,7 +108,7 @@ export class VolumeCluster {
 
   /** Every node that takes itself for the owner, newest epoch first. */
   ownersOf(volume: number): Owner[] {
-    const owners = this.nodeIds.flatMap((id) => this.nodeOf(id)?.owners.get(volume) ?? []);
+    const owners = this.nodeIds.flatMap((id) => this.ownerOn(id, volume) ?? []);
     return owners.sort((a, b) => b.state.epoch - a.state.epoch);
   }
 
@@ -116,16 +128,19 @@ export class VolumeCluster {
       state.window.count === 0 &&
       state.peers.every(
         ({ isReadable, node, link }) =>
-          isReadable && this.nodeOf(node)?.localMirror(state.map.name)?.attachment?.link === link,
+          isReadable &&
+          this.nodeOf(node, state.map.name)?.localMirror(state.map.name)?.attachment?.link === link,
       )
     );
   }
 
-  /** Runs the work in a step of the node's daemon: at once, or when a paused node resumes. */
-  act(id: NodeId, work: (node: VolumeNode) => void): void {
+  /** Runs the work in a step of the node's daemon: at once, or when a paused node resumes. `name` is as for `nodeOf`. */
+  act(id: NodeId, work: (node: VolumeNode) => void, name = ""): void {
     const [process, daemon] = [this.world.running(id, DAEMON), this.daemons.get(id)];
     if (process === null || daemon === undefined) return;
-    const timer = daemon.plan("client", () => daemon.node !== null && work(daemon.node));
+    const timer = daemon.plan("client", () =>
+      work(daemon.lane(laneOfName(name, daemon.laneCount))),
+    );
     this.world.inject(process, { kind: "timer", timer }, "a client's request");
   }
 
@@ -175,21 +190,26 @@ export class VolumeCluster {
 
   /** Makes a node claim the next epoch, as it would after losing contact with the owner. */
   claim(id: NodeId, volume: number): void {
-    this.act(id, (node) => {
-      const { host } = node;
-      const before = node.watches.get(volume)?.map;
-      if (before === undefined || node.owners.has(volume)) return;
-      const next = { version: before.version + 1, epoch: before.epoch + 1 };
-      const map = { ...before, ...next, owner: id, session: host.random() };
-      const asked = host.ask({ kind: "volume.swap", map }, CREATE_MS);
-      asked.onDone(() => {
-        const answer = asked.result();
-        if (answer.kind !== "volume.map") return;
-        const isWon = answer.map?.session === map.session;
-        if (isWon) host.mark("volume.claimed", `${map.name}: claims epoch ${map.epoch}`);
-        node.claimed(volume, answer.map, { isWon, isForced: false });
-      });
-    });
+    const name = this.nodeOf(id)?.mapOf(volume)?.name;
+    this.act(
+      id,
+      (node) => {
+        const { host } = node;
+        const before = node.watches.get(volume)?.map;
+        if (before === undefined || node.owners.has(volume)) return;
+        const next = { version: before.version + 1, epoch: before.epoch + 1 };
+        const map = { ...before, ...next, owner: id, session: host.random() };
+        const asked = host.ask({ kind: "volume.swap", map }, CREATE_MS);
+        asked.onDone(() => {
+          const answer = asked.result();
+          if (answer.kind !== "volume.map") return;
+          const isWon = answer.map?.session === map.session;
+          if (isWon) host.mark("volume.claimed", `${map.name}: claims epoch ${map.epoch}`);
+          node.claimed(volume, answer.map, { isWon, isForced: false });
+        });
+      },
+      name,
+    );
   }
 
   /** `kill -9`: the process ends, and the page cache keeps what it wrote. */
@@ -204,6 +224,7 @@ export class VolumeCluster {
     const daemon = new VolumeDaemon({
       ...host,
       limits,
+      laneCount: this.laneCounts[this.nodeIds.indexOf(self)] ?? 1,
       isTracing: () => world.trace.recording,
       screen: (from, message) =>
         this.gate.screen(from, self, message, (fate) => world.trace.causes.remark(fate)),

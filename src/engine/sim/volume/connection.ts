@@ -89,7 +89,7 @@ export class Connection implements Client {
   /** False once it was closed, or the owner's epoch or process has ended. */
   get isAlive(): boolean {
     const { cluster, owner } = this.options;
-    return !this.isClosed && cluster.nodeOf(this.node)?.owners.get(owner.state.map.id) === owner;
+    return !this.isClosed && cluster.ownerOn(this.node, owner.state.map.id) === owner;
   }
 
   submit(request: IoRequest): Io {

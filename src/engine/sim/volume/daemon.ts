@@ -1,11 +1,12 @@
 /**
  * The volumes of one simulated node, on a simulated host. Messages to the node itself do not cross
- * the network, as on a real node.
+ * the network, as on a real node. Its lanes run in the simulator's thread.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { Bodies } from "../../volume/bodies.ts";
 import type { VolumeHost, VolumeLimits } from "../../volume/host.ts";
+import { LanePlace, laneOfName, newTallies } from "../../volume/lanes.ts";
 import { VolumeNode } from "../../volume/node.ts";
 import type { Request } from "../../wire/messages.ts";
 import { type VolumeMessage, volumeMessages } from "../../wire/volume-messages.ts";
@@ -18,10 +19,12 @@ export const isVolumeMessage = (body: Body): body is VolumeMessage => VOLUME_KIN
 
 /** Timers whose work is a plain call, rather than the rest of a task. */
 const PLAIN_TIMER = /^volume\.(tick|catalog|send|local)\./;
+const PASS_MS = 1;
 const MAPS_CHANGED = replicatedKeys.serviceLast("volume");
 
 export type DaemonOptions = SimHostOptions<Body> & {
   readonly limits: VolumeLimits;
+  readonly laneCount: number;
   readonly isTracing: () => boolean;
   /** Sees each volume message on arrival. Returns what is delivered, or null. */
   readonly screen: (from: NodeId, message: VolumeMessage) => VolumeMessage | null;
@@ -29,59 +32,86 @@ export type DaemonOptions = SimHostOptions<Body> & {
   readonly forget: (id: number) => void;
 };
 
-export class VolumeDaemon extends SimHost<VolumeMessage> implements VolumeHost {
-  /** Null until the first step. */
-  node: VolumeNode | null = null;
-  readonly limits: VolumeLimits;
-  readonly bodies = new Bodies(true);
+export class VolumeDaemon extends SimHost<VolumeMessage> {
+  /** The lanes that have started, by number. The first one does in the first step. */
+  readonly lanes = new Map<number, VolumeNode>();
+  readonly laneCount: number;
+  private readonly tallies: Float64Array;
+  private readonly bodies = new Bodies(true);
   private readonly hooks: DaemonOptions;
 
   constructor(options: DaemonOptions) {
     super("volume", options);
     this.hooks = options;
-    this.limits = options.limits;
-  }
-
-  get isTracing(): boolean {
-    return this.hooks.isTracing();
+    this.laneCount = options.laneCount;
+    this.tallies = newTallies(options.laneCount);
   }
 
   /** Whether no task or callback waits: for a timer, a sync, Paxos or a peer. */
   get isAtRest(): boolean {
-    return (this.node?.calls.count ?? 0) === 0 && this.isIdleBut(PLAIN_TIMER);
+    return (
+      this.lanes.values().every(({ calls }) => calls.count === 0) && this.isIdleBut(PLAIN_TIMER)
+    );
   }
 
-  send(to: NodeId, body: VolumeMessage): void {
-    if (to === this.self) this.bodies.holdAll(body);
-    if (to === this.self) this.timer(0, "local", () => this.receive(to, body));
-    else this.emit({ kind: "send", to, requestId: 0, body });
-  }
-
-  release(message: VolumeMessage): void {
-    this.bodies.releaseAll(message);
-  }
-
-  isBacklogged(): boolean {
-    return false;
-  }
-
-  mapCounter(): number {
-    return this.snap.wroteAt("replicated", MAPS_CHANGED) ?? 0;
+  /** Starts the lane if need be, so it must be called within a step. */
+  lane(number: number): VolumeNode {
+    const node = this.lanes.get(number) ?? new VolumeNode(this.hostOf(number));
+    this.lanes.set(number, node);
+    return node;
   }
 
   protected start(): void {
-    this.node = new VolumeNode(this);
+    this.lane(0);
   }
 
+  /** A peer's messages arrive in one lane, as they do if it has fewer, and are passed on from there. */
   protected serve({ id, from, body }: Asked<Body>): boolean {
     if (!isVolumeMessage(body)) return false;
     this.hooks.forget(id);
-    this.receive(from, body);
+    this.receive(laneOfName(from, this.laneCount), from, body);
     return true;
   }
 
   protected override lost(peer: NodeId): void {
-    this.node?.lost(peer);
+    for (const node of this.lanes.values()) node.lost(peer);
+  }
+
+  private hostOf(number: number): VolumeHost {
+    const { hooks, bodies, self, files } = this;
+    return {
+      self,
+      files,
+      bodies,
+      limits: hooks.limits,
+      lane: new LanePlace(number, this.tallies),
+      get isTracing() {
+        return hooks.isTracing();
+      },
+      members: () => this.members(),
+      upMs: () => this.upMs(),
+      timeMs: () => this.timeMs(),
+      random: () => this.random(),
+      timer: (ms, name, work) => this.timer(ms, name, work),
+      ask: (request, timeoutMs) => this.ask(request, timeoutMs),
+      call: (to, request) => this.call(to, request),
+      mark: (name, text) => this.mark(name, text),
+      halt: (error) => this.halt(error),
+      send: (to, body) => {
+        if (to === self) bodies.holdAll(body);
+        if (to === self) this.timer(0, "local", () => this.receive(number, to, body));
+        else this.emit({ kind: "send", to, requestId: 0, body });
+      },
+      pass: (lane, from, message) => {
+        const copy = volumeMessages.decode(volumeMessages.encode(message));
+        for (const each of lane === null ? this.lanes.keys() : [lane])
+          if (each !== number)
+            this.timer(PASS_MS, "local", () => this.lane(each).takePassed(from, copy));
+      },
+      release: (message) => bodies.releaseAll(message),
+      isBacklogged: () => false,
+      mapCounter: () => this.snap.wroteAt("replicated", MAPS_CHANGED) ?? 0,
+    };
   }
 
   private copyOf(bytes: Uint8Array): Uint8Array {
@@ -90,12 +120,12 @@ export class VolumeDaemon extends SimHost<VolumeMessage> implements VolumeHost {
     return body;
   }
 
-  private receive(from: NodeId, sent: VolumeMessage): void {
+  private receive(lane: number, from: NodeId, sent: VolumeMessage): void {
     const message = this.hooks.screen(from, sent);
     // The bodies of a peer's write count as held, so they too are spoiled when they are released.
     if (message?.kind === "volume.write" && from !== this.self) {
       const runs = message.runs.map((run) => ({ ...run, body: this.copyOf(run.body) }));
-      this.node?.receive(from, { ...message, runs });
-    } else if (message !== null) this.node?.receive(from, message);
+      this.lane(lane).receive(from, { ...message, runs });
+    } else if (message !== null) this.lane(lane).receive(from, message);
   }
 }

@@ -80,7 +80,8 @@ export class VolumeFaults {
       tops: () => sequences.takeOverAtGap(id),
       depose: () => sequences.deposeOwner(),
       excuse: () => sequences.dieWhileExcusing(id),
-      handover: () => owner !== undefined && cluster.act(owner, (node) => node.handOver(map.id)),
+      handover: () =>
+        owner !== undefined && cluster.act(owner, (node) => node.handOver(map.id), map.name),
       mirrors: () => sequences.changeMirror(id),
       abandon: () => sequences.abandonPausedNode(),
       strand: () => sequences.killOwnerWithAnsweredWrites(),
@@ -139,7 +140,7 @@ export class VolumeFaults {
 
   private rot(id: NodeId): void {
     const { cluster, dice, map, workload } = this.options;
-    const node = cluster.nodeOf(id);
+    const node = cluster.nodeOf(id, map.name);
     for (let tries = 0; node !== null && tries < 4; tries++) {
       const { first } = workload.drawRange(1);
       const layers = node.mapOf(map.id)?.tree?.layers;

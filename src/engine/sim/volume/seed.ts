@@ -78,6 +78,10 @@ function drawRegions(dice: Prng): Range[] {
 export const runSnapshotSeed = (seed: number, how: SeedOptions = {}): SeedReport =>
   runVolumeSeed(seed, how, true);
 
+/** In every third seed, the nodes have one to three lanes. */
+export const laneCountsOf = (seed: number): number[] =>
+  seed % 3 === 0 ? [0, 1, 2, 3, 4].map((at) => 1 + ((seed / 3 + at) % 3)) : [];
+
 export function runVolumeSeed(
   seed: number,
   how: SeedOptions = {},
@@ -90,6 +94,7 @@ export function runVolumeSeed(
     nodeCount: how.nodeCount ?? drawnCount,
     recording: false,
     limits: drawLimits(dice),
+    laneCounts: laneCountsOf(seed),
     timing: FAST_PAXOS,
     flushMs: [0, nextOf(dice, [2, 20])],
     keep: "random",
@@ -221,7 +226,7 @@ class VolumePart implements SeedPart {
     if (owner === undefined || owner.peers.length === 1) return false;
     const { node } = nextOf(dice, others);
     const files = world.filesOf(node);
-    const store = cluster.nodeOf(node)?.localMirror(map.name)?.open?.store;
+    const store = cluster.nodeOf(node, map.name)?.localMirror(map.name)?.open?.store;
     const how = nextOf(dice, ["restore", "wipe", "header", "state"] as const);
     world.trace.say(`fault: ${how} ${node}`);
     cluster.kill(node);

@@ -119,12 +119,16 @@ export class Sequences {
     const { syncMs } = files;
     let isOver = false;
     files.syncMs = [SLOW_SYNC_MS, SLOW_SYNC_MS];
-    cluster.act(id, (node) => {
-      const mirror = node.localMirror(map.name)?.open;
-      mirror?.tasks.run(mirror.upkeep.checkpoint(), () => {
-        isOver = true;
-      });
-    });
+    cluster.act(
+      id,
+      (node) => {
+        const mirror = node.localMirror(map.name)?.open;
+        mirror?.tasks.run(mirror.upkeep.checkpoint(), () => {
+          isOver = true;
+        });
+      },
+      map.name,
+    );
     client.submit(workload.writeOf(range));
     runFor(
       world,

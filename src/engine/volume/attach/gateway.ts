@@ -6,6 +6,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
 import type { Disk, IoError } from "../disk.ts";
+import { TALLY } from "../lanes.ts";
 import type { OwnerSays } from "../stream.ts";
 import { Connection, type ConnectionHooks, fail, type Operation } from "./connection.ts";
 import { isReplay, messageOf, type Request, Requests } from "./requests.ts";
@@ -308,8 +309,9 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
 
   private isCrowded(): boolean {
     const { heldBytes } = this.requests;
-    const { keptBytes, nodeKeptBytes } = this.node.host.limits;
-    return heldBytes >= keptBytes || (heldBytes > 0 && this.node.kept.bytes >= nodeKeptBytes);
+    const { limits, lane } = this.node.host;
+    const nodeBytes = lane.total(TALLY.keptBytes, this.node.kept.bytes);
+    return heldBytes >= limits.keptBytes || (heldBytes > 0 && nodeBytes >= limits.nodeKeptBytes);
   }
 
   /** A flush on one connection covers the writes of the others, so every writer must be told. */

@@ -1,10 +1,12 @@
 /**
  * What the mirrors of one node share: the free space of its disk, and the memory for block tables.
- * The tables keep the sums current, so that no ack has to visit every volume. Hot path.
+ * The tables keep their lane's sums current, so that no ack has to visit every volume. The limits
+ * apply to the sums of all lanes. Hot path.
  */
 import { Lock } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { VolumeHost } from "../host.ts";
+import { TALLY } from "../lanes.ts";
 import { PAGE_BLOCKS } from "./table-page.ts";
 
 /** A mirror's block table, as far as it is counted. */
@@ -24,6 +26,7 @@ const WAIT_FACTOR = 3;
 const HEADROOM_STEPS = 128;
 /** Spare places may take this share of the room. */
 const SPARE_SHARE = 16;
+const SUMS = ["owedBlocks", "dirtyPages", "dirtyTables", "cachedPages", "sparePages"] as const;
 
 export class MirrorBudget {
   /** Blocks in journals that will take new space in an extent at their checkpoint. */
@@ -37,7 +40,7 @@ export class MirrorBudget {
   readonly replayLock = new Lock();
   /** Tables that have dirty pages. */
   dirtyTables = 0;
-  private readonly host: Pick<VolumeHost, "files" | "limits" | "upMs">;
+  private readonly host: Pick<VolumeHost, "files" | "lane" | "limits" | "upMs">;
   /** By folder. */
   private readonly tables = new Map<string, Table>();
   /**
@@ -70,7 +73,7 @@ export class MirrorBudget {
   /** The space above the reserve once every mirror has made its checkpoint. May be negative. */
   roomBytes(): number {
     const { files, limits } = this.host;
-    const owedBytes = (this.owedBlocks + this.dirtyPages) * BLOCK_BYTES;
+    const owedBytes = (this.total("owedBlocks") + this.total("dirtyPages")) * BLOCK_BYTES;
     return files.space().freeBytes - owedBytes - limits.reserveBytes;
   }
 
@@ -85,9 +88,13 @@ export class MirrorBudget {
     return this.isDiskTight() ? 0 : Math.min(this.host.limits.sparePages, roomPages / SPARE_SHARE);
   }
 
+  hasTooManySpares(): boolean {
+    return this.total("sparePages") > this.sparePagesMax();
+  }
+
   /** Whether a write may take a second place for its blocks. */
   hasRoomForPlaces(): boolean {
-    return this.canPunch && this.sparePages < 2 * this.sparePagesMax();
+    return this.canPunch && this.total("sparePages") < 2 * this.sparePagesMax();
   }
 
   noteWriter(folder: string): void {
@@ -99,16 +106,19 @@ export class MirrorBudget {
     const nowMs = this.host.upMs();
     if (nowMs - this.writers.sinceMs >= WRITER_MS)
       this.writers = { now: new Set(), before: this.writers.now.size, sinceMs: nowMs };
-    return Math.max(1, this.writers.before, this.writers.now.size);
+    const own = Math.max(this.writers.before, this.writers.now.size);
+    return Math.max(1, this.host.lane.total(TALLY.writers, own));
   }
 
-  /** At the limit, takes a page from the table that caches the most. */
   makeCacheRoom(): void {
-    if (this.cachedPages < this.host.limits.cachedPages) return;
-    let largest: Table | undefined;
-    for (const table of this.tables.values())
-      if (table.cachedCount > (largest?.cachedCount ?? 0)) largest = table;
-    largest?.evict();
+    this.evictAbove(this.host.limits.cachedPages - 1);
+  }
+
+  /** Shows the other lanes what this one takes, and gives back the cache that they have claimed. */
+  showTallies(): void {
+    this.evictAbove(this.host.limits.cachedPages);
+    this.writerCount();
+    for (const sum of SUMS) this.total(sum);
   }
 
   pageStored(): void {
@@ -133,6 +143,25 @@ export class MirrorBudget {
 
   /** Whether the node has this many dirty pages, and the table at least its share of them. */
   private isOverShare({ dirty }: Table, pagesMax: number): boolean {
-    return this.dirtyPages >= pagesMax && dirty.size * this.dirtyTables >= pagesMax;
+    return (
+      this.total("dirtyPages") >= pagesMax && dirty.size * this.total("dirtyTables") >= pagesMax
+    );
+  }
+
+  /** Takes pages from the table that caches the most. A lane may always keep its share. */
+  private evictAbove(pagesMax: number): void {
+    const share = Math.floor(pagesMax / this.host.lane.count);
+    while (this.total("cachedPages") > pagesMax && this.cachedPages > share) {
+      let largest: Table | undefined;
+      for (const table of this.tables.values())
+        if (table.cachedCount > (largest?.cachedCount ?? 0)) largest = table;
+      if (largest === undefined) return;
+      largest.evict();
+    }
+  }
+
+  private total(sum: (typeof SUMS)[number]): number {
+    const { lane } = this.host;
+    return lane.count === 1 ? this[sum] : lane.total(TALLY[sum], this[sum]);
   }
 }

@@ -138,7 +138,7 @@ export class Upkeep {
     const { end, sinceMs } = this.idle;
     const isIdle = nowMs - sinceMs >= host.limits.checkpointIdleMs;
     const isWanted = (): boolean =>
-      (isIdle && journal.contentEnd === end) || budget.sparePages > budget.sparePagesMax();
+      (isIdle && journal.contentEnd === end) || budget.hasTooManySpares();
     if (this.isSweeping || table.spare.size === 0 || !isWanted()) return;
     this.isSweeping = true;
     this.tasks.run(

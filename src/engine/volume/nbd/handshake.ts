@@ -49,6 +49,14 @@ export type Terms = {
 /** Why a client gets no export. `isTemporary`: the export may exist, and a later try may succeed. */
 export type Refusal = { readonly refused: string; readonly isTemporary: boolean };
 
+/** What was agreed so far, and the input from the option on that opens an export. */
+export type Progress = {
+  readonly wantsZeroes: boolean;
+  readonly isStructured: boolean;
+  readonly chosen: { readonly name: string; readonly contexts: readonly string[] } | null;
+  readonly input: Uint8Array;
+};
+
 export type HandshakeHooks<E extends Export> = {
   write(bytes: Uint8Array): void;
   /** Closes the connection after what was written. */
@@ -58,6 +66,8 @@ export type HandshakeHooks<E extends Export> = {
   find(name: string): Task<E | Refusal>;
   /** Gets ready to serve the export. Returns it as this client gets it, or why it cannot. */
   open(found: E, terms: Terms): Task<Export | Refusal>;
+  /** Returns true if the handshake goes on elsewhere, from what `progress` gives. It then ends here. */
+  moves?(found: E, progress: () => Progress): boolean;
   /** The transmission phase starts. `rest` is what the client has already sent for it. */
   start(rest: Uint8Array): void;
   /** Left out by a server without TLS. After `start`, all bytes in both directions are in TLS. */
@@ -83,13 +93,20 @@ export class Handshake<E extends Export> {
   private isStructured = false;
   private isEncrypted = false;
   /** The meta contexts that were chosen, and for which export. */
-  private chosen: { readonly name: string; readonly contexts: readonly string[] } | null = null;
+  private chosen: Progress["chosen"] = null;
+  private hasMoved = false;
 
-  constructor(hooks: HandshakeHooks<E>) {
+  /** With `resumed`, the caller pushes its input. */
+  constructor(hooks: HandshakeHooks<E>, resumed: Progress | null = null) {
     this.hooks = hooks;
-    this.tasks.run(this.negotiate(), (isOpen) => {
+    if (resumed !== null) {
+      this.wantsZeroes = resumed.wantsZeroes;
+      this.isStructured = resumed.isStructured;
+      this.chosen = resumed.chosen;
+    }
+    this.tasks.run(resumed === null ? this.negotiate() : this.answerAll(), (isOpen) => {
       if (isOpen) hooks.start(this.input.next(this.input.bytes) as Uint8Array);
-      else hooks.close();
+      else if (!this.hasMoved) hooks.close();
     });
   }
 
@@ -123,6 +140,10 @@ export class Handshake<E extends Export> {
     const flags = readU32be(yield* this.take(4), 0);
     if ((flags & ~known) !== 0) return false;
     this.wantsZeroes = (flags & HANDSHAKE.noZeroes) === 0;
+    return yield* this.answerAll();
+  }
+
+  private *answerAll(): Task<boolean> {
     for (let count = 0; count < OPTIONS_MAX; count++) {
       const header = yield* this.take(OPTION_HEADER_BYTES);
       if (!equalBytes(header.subarray(0, 8), utf8(OPTION_MAGIC))) return false;
@@ -155,7 +176,7 @@ export class Handshake<E extends Export> {
       return this.refuse(option, OPTION_REPLY.invalid, "this option takes no data");
     switch (option) {
       case OPTION.exportName:
-        return yield* this.exportName(names.decode(data));
+        return yield* this.exportName(data);
       case OPTION.abort:
         this.reply(option, OPTION_REPLY.ack);
         return false;
@@ -191,8 +212,10 @@ export class Handshake<E extends Export> {
   }
 
   /** This old option has no way to report an error, except by closing. */
-  private *exportName(name: string): Task<boolean> {
+  private *exportName(data: Uint8Array): Task<boolean> {
+    const name = names.decode(data);
     const found = yield* this.hooks.find(name);
+    if (!("refused" in found) && this.moves(found, OPTION.exportName, data)) return false;
     const opened = "refused" in found ? found : yield* this.hooks.open(found, this.termsFor(name));
     if ("refused" in opened) return false;
     this.hooks.write(
@@ -201,13 +224,14 @@ export class Handshake<E extends Export> {
     return true;
   }
 
-  private *info(option: number, data: Uint8Array): Task<true | null> {
+  private *info(option: number, data: Uint8Array): Task<boolean | null> {
     const name = stringAt(data, 0);
     const count = name !== null && name.end + 2 <= data.length ? readU16be(data, name.end) : 0;
     if (name === null || name.end + 2 + 2 * count !== data.length)
       return this.refuse(option, OPTION_REPLY.invalid, "malformed option data");
     const found = yield* this.find(option, name);
     if (found === null) return null;
+    if (option === OPTION.go && this.moves(found, option, data)) return false;
     const opened =
       option === OPTION.go ? yield* this.hooks.open(found, this.termsFor(name.text)) : found;
     if ("refused" in opened) return this.turnAway(option, opened);
@@ -252,6 +276,17 @@ export class Handshake<E extends Export> {
       this.reply(option, OPTION_REPLY.context, u32(isSet ? firstId + at : 0), utf8(context));
     if (isSet) this.chosen = { name: name.text, contexts };
     return this.reply(option, OPTION_REPLY.ack);
+  }
+
+  private moves(found: E, option: number, data: Uint8Array): boolean {
+    const { wantsZeroes, isStructured, chosen } = this;
+    const progress = (): Progress => {
+      const rest = this.input.next(this.input.bytes) as Uint8Array;
+      const input = concatBytes(utf8(OPTION_MAGIC), u32(option), u32(data.length), data, rest);
+      return { wantsZeroes, isStructured, chosen, input };
+    };
+    this.hasMoved = this.hooks.moves?.(found, progress) === true;
+    return this.hasMoved;
   }
 
   /** Null after refusing the option. */

@@ -12,6 +12,7 @@ import { Scope, type Task } from "../../host/task.ts";
 import { AREA_BLOCKS, END_BLOCK } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, DATA, HOLE, NO_BODY, UNKNOWN } from "../../wire/volume-messages.ts";
 import { type Call, type Reply, reasonOf } from "../calls.ts";
+import { TALLY } from "../lanes.ts";
 import { deadUpTo, endOf } from "../layers/tree.ts";
 import { validPrefix } from "../map.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
@@ -39,7 +40,7 @@ const POLL_MS = 5;
 const RETRY_MAX_MS = 10_000;
 const NO_SPACE = "no space left";
 
-/** For each node, when the copies that it has sent so far fit its rate limit. */
+/** For each lane, when the copies that it has sent so far fit its part of the rate limit. */
 const pacedUntilMs = new WeakMap<OwnerNode, number>();
 
 type Parts = { readonly reads: Reads; readonly replicator: Replicator; changed(): void };
@@ -309,7 +310,7 @@ class Resyncing {
   /** All resyncs of this node share the rate. */
   private *pace(bytes: number): Task {
     const { host, node } = this.owner;
-    const rate = host.limits.resyncBytesPerSecond;
+    const rate = host.limits.resyncBytesPerSecond / host.lane.total(TALLY.resyncing, 1);
     if (rate === 0) return;
     const nowMs = host.upMs();
     const turnMs = Math.max(nowMs, pacedUntilMs.get(node) ?? 0);

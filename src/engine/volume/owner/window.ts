@@ -8,6 +8,7 @@ import { BLOCK_BYTES, type Run, SUM_BYTES, ZERO } from "../../wire/volume-messag
 import type { Bodies } from "../bodies.ts";
 import { type Client, WRITE_BLOCKS_MAX } from "../disk.ts";
 import type { VolumeHost, VolumeLimits } from "../host.ts";
+import { type LanePlace, TALLY } from "../lanes.ts";
 import { overlaps, type Range } from "../runs.ts";
 
 export type Share = { readonly client: Client; bytes: number; isSlowed: boolean };
@@ -48,13 +49,15 @@ export class Window {
   /** The newest transaction of each block. */
   private readonly byBlock = new Map<number, Txn>();
   private readonly limits: VolumeLimits;
-  /** Shared by the windows of all volumes of this node. */
+  private readonly lane: LanePlace;
+  /** Shared by the windows of all volumes of this lane. */
   private readonly node: { bytes: number };
   private readonly bodies: Bodies;
 
-  constructor({ limits, bodies }: Pick<VolumeHost, "limits" | "bodies">, node: { bytes: number }) {
+  constructor({ limits, bodies, lane }: VolumeHost, node: { bytes: number }) {
     this.bodies = bodies;
     this.limits = limits;
+    this.lane = lane;
     this.node = node;
   }
 
@@ -66,7 +69,7 @@ export class Window {
     const { windowBytes, nodeWindowBytes } = this.limits;
     const free = Math.min(
       windowBytes * SHARED_PART - this.bytes,
-      nodeWindowBytes - this.node.bytes,
+      nodeWindowBytes - this.lane.total(TALLY.windowBytes, this.node.bytes),
     );
     return (
       this.bytes + bytes <= windowBytes && share.bytes + bytes <= FLOOR_BYTES + Math.max(0, free)

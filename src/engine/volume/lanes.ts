@@ -1,0 +1,80 @@
+/**
+ * How a node's volumes are spread over its lanes (docs/design/lanes.md): which lane has a volume, which
+ * one a message is for, and the amounts that all of them count against the node's limits.
+ */
+import { crc32 } from "node:zlib";
+import type { VolumeMessage } from "../wire/volume-messages.ts";
+
+/** It goes by the name, so that two volumes which follow each other in one folder have the same lane. */
+export const laneOfName = (name: string, count: number): number =>
+  count === 1 ? 0 : crc32(name) % count;
+
+/** A call's ID is its lane times this, plus a number below it. A reply names no volume. */
+export const CALLS_PER_LANE = 2 ** 48;
+/** The volumes whose name is known only from an attach. */
+const ATTACHED_MAX = 1_024;
+
+export const TALLY = {
+  windowBytes: 0,
+  keptBytes: 1,
+  /** Lanes with a resync. */
+  resyncing: 2,
+  owedBlocks: 3,
+  dirtyPages: 4,
+  dirtyTables: 5,
+  cachedPages: 6,
+  sparePages: 7,
+  writers: 8,
+} as const;
+type Tally = (typeof TALLY)[keyof typeof TALLY];
+/** The tallies of two lanes share no cache line. */
+const CELLS_PER_LANE = 16;
+
+export const newTallies = (laneCount: number): Float64Array =>
+  new Float64Array(
+    new SharedArrayBuffer(laneCount * CELLS_PER_LANE * Float64Array.BYTES_PER_ELEMENT),
+  );
+
+/** One lane's place among those of its node. */
+export class LanePlace {
+  readonly number: number;
+  readonly count: number;
+  /** Each lane writes only its own cells. */
+  private readonly tallies: Float64Array;
+  private readonly attached = new Map<number, string>();
+
+  constructor(number = 0, tallies = newTallies(1)) {
+    this.number = number;
+    this.count = tallies.length / CELLS_PER_LANE;
+    this.tallies = tallies;
+  }
+
+  has(name: string): boolean {
+    return laneOfName(name, this.count) === this.number;
+  }
+
+  /** Shows this lane's amount to the others, and returns that of the whole node. Hot path. */
+  total(tally: Tally, own: number): number {
+    if (this.count === 1) return own;
+    const { tallies } = this;
+    tallies[this.number * CELLS_PER_LANE + tally] = own;
+    let sum = 0;
+    for (let at: number = tally; at < tallies.length; at += CELLS_PER_LANE)
+      sum += tallies[at] as number;
+    return sum;
+  }
+
+  /** A message about no known volume stays in this lane, which refuses it. Hot path. */
+  destinationOf(message: VolumeMessage, nameOf: (volume: number) => string | undefined): number {
+    if (this.count === 1) return 0;
+    if (message.kind === "volume.attach") {
+      if (this.attached.size >= ATTACHED_MAX) this.attached.clear();
+      this.attached.set(message.volume, message.name);
+    }
+    if ("volume" in message) {
+      const name = nameOf(message.volume) ?? this.attached.get(message.volume);
+      return name === undefined ? this.number : laneOfName(name, this.count);
+    }
+    return "call" in message ? Math.floor(message.call / CALLS_PER_LANE) % this.count : this.number;
+  }
+}
