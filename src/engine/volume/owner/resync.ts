@@ -177,7 +177,8 @@ class Resyncing {
       const held = yield* this.scanHeld(first, this.base, LAST_STAMP);
       for (const span of spansOf(held.ranges, SUMS_BLOCKS_MAX))
         if ((yield* this.select(span, isForeignTo(map))).length > 0) return true;
-      first = held.next;
+      // A mirror of release 0.2.0 scans no further than the volume's size.
+      first = held.next > first ? held.next : END_BLOCK;
     }
     return false;
   }
