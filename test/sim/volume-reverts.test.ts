@@ -159,3 +159,15 @@ test("a takeover that cannot choose between two histories waits until one is sto
   const bytes = [0xaa, 0xcc, 0xaa];
   expect(mirrors()).toEqual([bytes, bytes, bytes]);
 });
+
+for (const [name, abandoned, present, bytes] of CASES)
+  test(`a takeover keeps one whole history if a mirror with ${name} has lost its trail`, () => {
+    const { cluster, disk, reconnect, mirrors } = reverted(abandoned, present);
+    cluster.nodeOf(c)!.localMirror("v")!.open!.trail.clear();
+    cluster.act(a, (node) => node.resign(disk.id));
+    cluster.claim(b, disk.id);
+    reconnect();
+    const others = [0, 1, 2].map((at) => abandoned.find(([block]) => block === at)?.[1] ?? 0xaa);
+    const kept = abandoned.length > present.length ? others : bytes;
+    expect(mirrors()).toEqual([kept, kept, kept]);
+  });

@@ -125,3 +125,15 @@ export function areInConflict(map: VolumeMap, a: Witness, b: Witness): boolean {
   }
   return false;
 }
+
+/** False after a restart. */
+export const showsTop = ({ report: { top }, trail }: Witness): boolean =>
+  trail.epoch === top.epoch && hashAt(trail, top.seq) !== 0;
+
+/** Whether two mirrors that end at one stamp, which the map has not recorded, may still differ. */
+export function mayDiffer(map: VolumeMap, a: Witness, b: Witness): boolean {
+  if (a.trail === NO_TRAIL || b.trail === NO_TRAIL) return false;
+  if (showsTop(a) || showsTop(b)) return showsTop(a) !== showsTop(b);
+  // An earlier release records only its flushes.
+  return compareStamps(a.report.top, map.flushed) > 0;
+}

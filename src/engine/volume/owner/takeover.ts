@@ -11,7 +11,14 @@ import { layersAt } from "../layers/record.ts";
 import { answersNeeded, type MirrorRow, wasActivated, withEpoch } from "../map.ts";
 import type { Told } from "../mirror/trail.ts";
 import { compareStamps, earlierStamp, NO_STAMP, stampText } from "../stamp.ts";
-import { areInConflict, askTrail, NO_TRAIL, type Witness } from "./histories.ts";
+import {
+  areInConflict,
+  askTrail,
+  mayDiffer,
+  NO_TRAIL,
+  showsTop,
+  type Witness,
+} from "./histories.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 import { swapMap } from "./swap.ts";
@@ -86,13 +93,13 @@ function answersOf({ peers, map, isForced }: OwnerState): Answered[] {
   });
 }
 
+const isRecorded = ({ mirrors }: VolumeMap, { peer, report }: Answered): boolean =>
+  mirrors.some(({ node, prefix }) => node === peer.node && compareStamps(report.top, prefix) <= 0);
+
 /** Leaves out the mirrors that tell no trail. None is needed if the map has seen all that they have. */
 function* withTrails(owner: OwnerState, answers: readonly Answered[]): Task<readonly Answered[]> {
-  const isRecorded = ({ peer, report }: Answered): boolean =>
-    owner.map.mirrors.some(
-      ({ node, prefix }) => node === peer.node && compareStamps(report.top, prefix) <= 0,
-    );
-  if (owner.isForced || answers.length < 2 || answers.every(isRecorded)) return answers;
+  const areRecorded = answers.every((each) => isRecorded(owner.map, each));
+  if (owner.isForced || answers.length < 2 || areRecorded) return answers;
   function* told({ peer, report }: Answered): Task<Answered[]> {
     const trail = trails.get(report) ?? (yield* askTrail(owner, peer, report, 0));
     if (trail === null) return [];
@@ -114,7 +121,9 @@ function withSides(
 /** The mirrors that could be the source if all had one history, the best first. */
 function candidatesOf({ map, isForced }: OwnerState, answers: readonly Answered[]): Answered[] {
   const newestFirst = (a: Answered, b: Answered): number =>
-    compareStamps(b.report.prefix, a.report.prefix) || compareStamps(b.report.top, a.report.top);
+    compareStamps(b.report.prefix, a.report.prefix) ||
+    compareStamps(b.report.top, a.report.top) ||
+    Number(showsTop(b)) - Number(showsTop(a));
   const sorted = answers.toSorted(newestFirst);
   if (isForced) return sorted;
   if (answers.length < answersNeeded(map)) return [];
@@ -162,8 +171,11 @@ function* activate(
     compareStamps(report.prefix, start) === 0 &&
     compareStamps(report.top, start) === 0 &&
     compareStamps(top, start) === 0;
+  const hasSameWrites = (each: Answered): boolean =>
+    !areInConflict(map, source, each) &&
+    ((isRecorded(map, source) && isRecorded(map, each)) || !mayDiffer(map, source, each));
   const clean = answers.filter(
-    (each) => each === source || (!isForced && isEqual(each) && !areInConflict(map, source, each)),
+    (each) => each === source || (!isForced && isEqual(each) && hasSameWrites(each)),
   );
   const mirrors = map.mirrors.map((row): MirrorRow => {
     const report = answers.find(({ peer }) => peer.node === row.node)?.report;
