@@ -19,7 +19,7 @@ import {
   textAnswer,
 } from "../../http/types.ts";
 import { cosignerName } from "../format/cosignature.ts";
-import { leafHashes } from "../format/merkle.ts";
+import { leafHashesInSteps } from "../format/merkle.ts";
 import { vkeyOf } from "../format/note.ts";
 import { encodeProof } from "../format/proof-file.ts";
 import { LogReader } from "../format/reader.ts";
@@ -40,13 +40,16 @@ const DECIMAL = /^(?:0|[1-9][0-9]{0,15})$/;
 export const logVkey = (config: Pick<MergeConfig, "origin" | "logPublicKey">): string =>
   vkeyOf(config.origin, 1, config.logPublicKey);
 
+/** The steps that check a bundle, and then give the answer. They need no snapshot. */
+type Proving = Generator<number, HttpAnswer>;
+
 /** `path` is relative to the log's URL: `checkpoint`, `tile/0/000`, or empty for the log itself. */
 export function answerLogRead(
   request: Pick<HttpRequest, "method" | "target">,
   path: string,
   snap: Snapshot,
   config: MergeConfig,
-): HttpAnswer {
+): HttpAnswer | Proving {
   if (request.method !== "GET" && request.method !== "HEAD")
     return methodRefused(request.method, "GET, HEAD");
   const published = rows.published(snap, config.log);
@@ -88,36 +91,31 @@ function tileAnswer(
   snap: Snapshot,
   config: MergeConfig,
   published: Head,
-): HttpAnswer {
+): HttpAnswer | Proving {
   const there = tileWidth(level, n, published.size);
   if (width > there)
     return notThere(
       `${path}: this tile has ${there} of ${width} at the published size, ${published.size}`,
     );
   const reader = new LogReader(snap, config.log);
-  const body = level === "entries" ? provenBundle(reader, n, width) : reader.tile(level, n, width);
-  return {
-    status: 200,
-    headers: { "content-type": "application/octet-stream", ...IMMUTABLE },
-    body,
-  };
+  const body = level === "entries" ? reader.entryBundle(n, width) : reader.tile(level, n, width);
+  const headers = { "content-type": "application/octet-stream", ...IMMUTABLE };
+  const answer = { status: 200, headers, body };
+  return level === "entries"
+    ? proven(answer, n, reader.orderHashes(n * 256, n * 256 + width))
+    : answer;
 }
 
-/**
- * Reads a bundle and checks its entries against the order, so that corruption is an error and is
- * never served.
- */
-function provenBundle(reader: LogReader, n: number, width: number): Uint8Array {
-  const bundle = reader.entryBundle(n, width);
-  const order = reader.orderHashes(n * 256, n * 256 + width);
-  const hashes = leafHashes(bundle);
+/** Checks a bundle's entries against the order, so that corruption is an error and is never served. */
+function* proven(answer: HttpAnswer, n: number, order: Uint8Array): Proving {
+  const hashes = yield* leafHashesInSteps(answer.body);
   for (let at = 0; at < order.length; at++)
     if (hashes[at] !== order[at])
       throw new EngineError(
         "STORE_CORRUPT",
         `entry ${n * 256 + Math.floor(at / HASH_BYTES)} does not match its hash in the order`,
       );
-  return bundle;
+  return answer;
 }
 
 function proofAnswer(

@@ -80,6 +80,26 @@ function copyHash(from: Uint8Array, fromAt: number, to: Uint8Array, toAt: number
 export const leafHashes = (bundle: Uint8Array): Uint8Array =>
   leafHashesAt(bundle, bundleOffsets(bundle));
 
+/** An entry that is this much longer takes twice as long to hash. */
+const ENTRY_COST_BYTES = 256;
+const STEP_COST = 1_024;
+
+/** The same in steps. Each yields its cost, as a number of short entries. */
+export function* leafHashesInSteps(bundle: Uint8Array): Generator<number, Uint8Array> {
+  const offsets = bundleOffsets(bundle);
+  const count = offsets.length - 1;
+  const hashes = new Uint8Array(count * HASH_BYTES);
+  for (let from = 0, to = 1; to <= count; to++) {
+    const cost =
+      to - from + ((offsets[to] as number) - (offsets[from] as number)) / ENTRY_COST_BYTES;
+    if (cost < STEP_COST && to < count) continue;
+    hashes.set(leafHashes(bundle.subarray(offsets[from], offsets[to])), from * HASH_BYTES);
+    from = to;
+    yield cost;
+  }
+  return hashes;
+}
+
 /** The same, given the `bundleOffsets` of this bundle. */
 export function leafHashesAt(bundle: Uint8Array, offsets: Uint32Array): Uint8Array {
   const count = offsets.length - 1;

@@ -99,17 +99,21 @@ export type AddRequest = {
   readonly bundle: Uint8Array;
   /** Defaults to one line per entry. */
   readonly receipts?: ReceiptForm;
+  /** The entries' leaf hashes, if the server has computed them. */
+  readonly hashes?: Uint8Array;
 };
 /**
  * One self-contained line per entry, or one line per signed batch with the hashes from which each
- * entry's path can be derived.
+ * entry's path can be derived. With `unprinted`, the server prints a line per entry itself, in slices.
  */
-export type ReceiptForm = "entry" | "batch";
+export type ReceiptForm = "entry" | "batch" | "unprinted";
 /** One receipt batch signs up to 256 entries; `lines` is the receipts in the form asked for, each with LF, in the order submitted. */
 export type AddAnswer = {
   readonly kind: "added";
   readonly lines: Uint8Array;
   readonly hashes: Uint8Array;
+  /** In place of the lines, the steps that print them. Each yields how many entries it took. */
+  readonly unprinted?: Generator<number, Uint8Array>;
 };
 
 /** Reports the free disk space. Below 5% or 1 GiB, the storage role accepts no more entries. */

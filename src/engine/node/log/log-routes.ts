@@ -7,7 +7,7 @@
  */
 
 import type { DaemonAnswer, DaemonRequest } from "../../assembly/assemble.ts";
-import { concatBytes, fromUtf8, toHex } from "../../base/bytes.ts";
+import { fromUtf8, joinBytes, joinInTurns, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
 import { bearerOf, isToken } from "../../http/access.ts";
@@ -23,10 +23,12 @@ import {
 import { mustUnderstand, type WriteRoute } from "../../http/writes.ts";
 import { answerLogRead, proofText } from "../../log/api/reads.ts";
 import { bundleCount, bundleOf, ENTRY_BYTES_MAX } from "../../log/format/entry.ts";
+import { leafHashesInSteps } from "../../log/format/merkle.ts";
 import { LogReader } from "../../log/format/reader.ts";
 import type { AddAnswer, Head, MergeConfig, ReceiptForm } from "../../log/merge/config.ts";
 import { findEntries } from "../../log/merge/find.ts";
 import { readEdge, rows } from "../../log/merge/records.ts";
+import { ADD_COUNT_MAX } from "../../log/merge/storage/storage.ts";
 import { refusalError } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
@@ -44,7 +46,12 @@ const PROVED_COUNT_MAX = 4_096;
  */
 const PROOFS_AT_ONCE = 32;
 const FOUND_AT_ONCE = 1_024;
+/** Hashing an entry, or printing its receipt, takes about a microsecond. */
+const ENTRIES_AT_ONCE = 4_096;
+const BYTES_AT_ONCE = 1_024 * 1_024;
 const RETRY_AFTER_S = 1;
+const LF = 0x0a;
+const LINE_END = utf8("}\n");
 const LOG_PATH = "/log";
 const ADD: WriteRoute = { query: ["wait", "timeoutMs", "receipts"] };
 const PREFLIGHT: HttpAnswer = {
@@ -80,7 +87,7 @@ export function answerLog(port: LogPort): HttpHandler {
 async function publicRead(port: LogPort, request: HttpRequest, path: string): Promise<HttpAnswer> {
   let answer: HttpAnswer;
   try {
-    answer = request.method === "OPTIONS" ? PREFLIGHT : read(port, request, path);
+    answer = request.method === "OPTIONS" ? PREFLIGHT : await read(port, request, path);
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     answer = failureAnswer(error);
@@ -91,17 +98,50 @@ async function publicRead(port: LogPort, request: HttpRequest, path: string): Pr
   return { ...answer, headers: { ...answer.headers, "access-control-allow-origin": "*" } };
 }
 
-function read(port: LogPort, request: HttpRequest, path: string): HttpAnswer {
+async function read(port: LogPort, request: HttpRequest, path: string): Promise<HttpAnswer> {
   if (!port.node.self.roles.includes("frontend"))
     throw new EngineError(
       "NOT_FOUND",
       `${port.node.self.name} is not a frontend; ask ${port.node.merge.frontends.join(", ")}`,
     );
-  const answer = (): HttpAnswer => {
+  const guarded = <T>(work: () => T): T => port.guard?.(work) ?? work();
+  const answer = guarded(() => {
     using snap = port.disk.snapshot();
     return answerLogRead(request, path, snap, port.node.merge);
-  };
-  return port.guard?.(answer) ?? answer();
+  });
+  return "status" in answer ? answer : inTurns({ next: () => guarded(() => answer.next()) });
+}
+
+/** Each step tells how many entries' worth of work it did. */
+async function inTurns<T>(steps: Iterator<number, T>): Promise<T> {
+  for (let count = 0; ; ) {
+    const step = steps.next();
+    if (step.done === true) return step.value;
+    count += step.value;
+    if (count < ENTRIES_AT_ONCE) continue;
+    count = 0;
+    await turn();
+  }
+}
+
+const turn = (): Promise<void> => new Promise(atTurnsEnd);
+
+/** The storage role cannot pause, so a large add is hashed, and its receipts are printed, here. */
+async function addInTurns(
+  port: LogPort,
+  bundle: Uint8Array,
+  form: ReceiptForm,
+): Promise<DaemonAnswer> {
+  const count = bundle.length > 2 * ENTRIES_AT_ONCE ? bundleCount(bundle) : 1;
+  const isSmall = count <= ENTRIES_AT_ONCE && bundle.length <= BYTES_AT_ONCE;
+  if (isSmall || count > ADD_COUNT_MAX) return port.ask({ kind: "add", bundle, receipts: form });
+  const hashes = await inTurns(leafHashesInSteps(bundle));
+  await turn();
+  const receipts = form === "entry" ? "unprinted" : form;
+  const answer = await port.ask({ kind: "add", bundle, hashes, receipts });
+  if (answer.kind !== "added" || answer.unprinted === undefined) return answer;
+  await turn();
+  return { ...answer, lines: await inTurns(answer.unprinted) };
 }
 
 type Wait = { readonly until: "kept" | "sequenced" | "signed"; readonly timeoutMs: number };
@@ -137,7 +177,7 @@ async function add(
       "USAGE",
       `wait=signed allows at most ${PROVED_COUNT_MAX} entries per request`,
     );
-  const answer = await port.ask({ kind: "add", bundle, receipts });
+  const answer = await addInTurns(port, bundle, receipts);
   if (answer.kind === "refused") throw refusalError(answer);
   if (answer.kind !== "added")
     throw new EngineError("FAILED", `the storage role answered ${answer.kind}`);
@@ -259,7 +299,7 @@ async function findAll(
   if (until === "signed" && head === null) return null;
   const indexes: number[] = [];
   for (let from = 0; from < hashes.length; from += FOUND_AT_ONCE * HASH_BYTES) {
-    if (from > 0) await new Promise<void>(atTurnsEnd);
+    if (from > 0) await turn();
     using snap = disk.snapshot();
     for (const index of findEntries(
       snap,
@@ -280,38 +320,29 @@ async function foundLines(
   added: AddAnswer,
   { indexes, head }: Found,
 ): Promise<Uint8Array> {
-  const receipts = receiptLines(added.lines);
-  const lines: Uint8Array[] = [];
-  while (lines.length < indexes.length) {
-    if (lines.length > 0) await new Promise<void>(atTurnsEnd);
+  const parts: Uint8Array[] = [];
+  const countAtOnce = head === null ? FOUND_AT_ONCE : PROOFS_AT_ONCE;
+  for (let at = 0, from = 0; at < indexes.length; ) {
+    if (at > 0) await turn();
     using snap = disk.snapshot();
     const reader = new LogReader(snap, merge.log);
-    for (const index of indexes.slice(lines.length, lines.length + PROOFS_AT_ONCE)) {
+    const pieces: Uint8Array[] = [];
+    for (const index of indexes.slice(at, at + countAtOnce)) {
+      const end = added.lines.indexOf(LF, from);
+      if (end < 0) missingReceipt(added, at);
       const proof =
         head === null ? "" : `,"proof":${JSON.stringify(proofText(reader, index, head))}`;
-      lines.push(
-        utf8Line(
-          `{"index":${index}${proof},"receipt":`,
-          receipts[lines.length] ?? missingReceipt(added, lines.length),
-        ),
+      pieces.push(
+        utf8(`{"index":${index}${proof},"receipt":`),
+        added.lines.subarray(from, end),
+        LINE_END,
       );
+      from = end + 1;
+      at++;
     }
+    parts.push(joinBytes(pieces));
   }
-  return concatBytes(...lines);
-}
-
-const utf8Line = (before: string, receipt: Uint8Array): Uint8Array =>
-  concatBytes(Buffer.from(before), receipt, Buffer.from("}\n"));
-
-/** Views of the lines, without their LF. */
-function receiptLines(lines: Uint8Array): Uint8Array[] {
-  const found: Uint8Array[] = [];
-  for (let from = 0; from < lines.length; ) {
-    const end = lines.indexOf(0x0a, from);
-    found.push(lines.subarray(from, end < 0 ? lines.length : end));
-    from = end < 0 ? lines.length : end + 1;
-  }
-  return found;
+  return joinInTurns(parts, turn);
 }
 
 function missingReceipt(added: AddAnswer, at: number): never {

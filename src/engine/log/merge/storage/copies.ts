@@ -6,23 +6,24 @@
  * few remain, the add fails and names them; the entries are still kept and merged, and adding them
  * again is harmless.
  */
+
 import { concatBytes } from "../../../base/bytes.ts";
 import { markOf } from "../../../base/effect-list.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { logKeys } from "../../../store/keys.ts";
+import { finish } from "../../../store/steps.ts";
 import { type Answer, BUNDLE_BYTES_MAX, refused } from "../../../wire/messages.ts";
 import { bundleCount, joinBundles } from "../../format/entry.ts";
 import type { MergeConfig } from "../config.ts";
 import {
   batchReceiptLine,
-  lineBytesMax,
-  putReceiptLine,
+  printReceipts,
   type ReceiptBatch,
   type ReceiptPrinter,
+  type ReceiptRuns,
   receiptCount,
-  receiptPrinter,
   receiptsAt,
 } from "./receipt.ts";
 import {
@@ -353,6 +354,8 @@ type Batches = {
   readonly snap: Snapshot;
 };
 
+const NO_LINES = new Uint8Array(0);
+
 /** Adds that share a batch share its tree. */
 function answerAdds(
   { config }: StorageState,
@@ -363,14 +366,17 @@ function answerAdds(
   const printers = new Map<number, ReceiptPrinter>();
   const batches = { config, lots: [...lots].sort((a, b) => a.firstSeq - b.firstSeq), snap };
   return adds.map((add) => {
-    const lines =
-      add.receipts === "batch" ? batchLines(batches, add) : receiptLines(batches, add, printers);
-    return answer(
-      add.id,
-      lines === null
-        ? refused("USAGE", TOO_MANY_BATCHES)
-        : { kind: "added", lines, hashes: add.hashes },
-    );
+    const added = { kind: "added", lines: NO_LINES, hashes: add.hashes } as const;
+    if (add.receipts === "batch") {
+      const lines = batchLines(batches, add);
+      return answer(
+        add.id,
+        lines === null ? refused("USAGE", TOO_MANY_BATCHES) : { ...added, lines },
+      );
+    }
+    const unprinted = printReceipts(config, runsOf(batches, add), printers);
+    const rest = add.receipts === "unprinted" ? { unprinted } : { lines: finish(unprinted) };
+    return answer(add.id, { ...added, ...rest });
   });
 }
 
@@ -407,50 +413,17 @@ function batchAt({ config, lots, snap }: Batches, seq: number): ReceiptBatch {
   return found;
 }
 
-function receiptLines(
-  batches: Batches,
-  add: OpenAdd,
-  printers: Map<number, ReceiptPrinter>,
-): Uint8Array {
-  const { seqs } = add;
-  const runs: {
-    readonly firstSeq: number;
-    readonly printer: ReceiptPrinter;
-    readonly from: number;
-    readonly to: number;
-  }[] = [];
-  let bytesMax = 0;
+function runsOf(batches: Batches, { seqs }: OpenAdd): ReceiptRuns {
+  const runs: ReceiptRuns["runs"][number][] = [];
   for (let from = 0, to = 0; from < seqs.length; from = to) {
-    const [firstSeq, printer] = printerAt(batches, seqs[from] as number, printers);
-    const end = firstSeq + receiptCount(printer.row);
+    const { firstSeq, row } = batchAt(batches, seqs[from] as number);
+    const end = firstSeq + receiptCount(row);
     for (
       to = from + 1;
       to < seqs.length && (seqs[to] as number) >= firstSeq && (seqs[to] as number) < end;
     )
       to++;
-    runs.push({ firstSeq, printer, from, to });
-    bytesMax += (to - from) * lineBytesMax(printer);
+    runs.push({ firstSeq, row, from, to });
   }
-  const lines = new Uint8Array(bytesMax);
-  let at = 0;
-  for (const { firstSeq, printer, from, to } of runs)
-    for (let i = from, before = -1; i < to; i++) {
-      const index = (seqs[i] as number) - firstSeq;
-      at = putReceiptLine(lines, at, printer, index, before);
-      before = index;
-    }
-  return lines.subarray(0, at);
-}
-
-function printerAt(
-  batches: Batches,
-  seq: number,
-  printers: Map<number, ReceiptPrinter>,
-): readonly [firstSeq: number, printer: ReceiptPrinter] {
-  const { firstSeq, row } = batchAt(batches, seq);
-  const known = printers.get(firstSeq);
-  if (known !== undefined) return [firstSeq, known];
-  const printer = receiptPrinter(batches.config, row);
-  printers.set(firstSeq, printer);
-  return [firstSeq, printer];
+  return { seqs, runs };
 }

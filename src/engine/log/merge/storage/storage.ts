@@ -245,7 +245,7 @@ function refusal(
 function onAdd(
   state: StorageState,
   id: number,
-  { bundle, receipts = "entry" }: AddRequest,
+  { bundle, receipts = "entry", hashes: known }: AddRequest,
   timeMs: number,
   snap: Snapshot,
 ): StorageEffect[] {
@@ -265,7 +265,7 @@ function onAdd(
     return [
       answer(id, refused("USAGE", `an add of ${count} entries: expected 1 to ${ADD_COUNT_MAX}`)),
     ];
-  const hashes = leafHashesAt(bundle, offsets);
+  const hashes = known ?? leafHashesAt(bundle, offsets);
   const late = backlog(state, timeMs);
   if (late !== null && (state.isRenewing || !isPromised(state, hashes, snap))) return refuse(late);
   wait(state, { kind: "add", id, receipts, bundle, offsets, hashes });
