@@ -37,13 +37,17 @@ export class Meter {
   }
 }
 
-/** The items of a long answer, in parts that each take a few milliseconds to read and encode. */
-export function* inParts<T>(items: readonly T[], bytesOf: (item: T) => number): Generator<T[]> {
+/** The items of a long answer, in parts that each take a few milliseconds to encode, or `times` as long. */
+export function* inParts<T>(
+  items: readonly T[],
+  sizeOf: (item: T) => number,
+  times = 1,
+): Generator<T[]> {
   let from = 0;
   let bytes = 0;
   for (let at = 1; at <= items.length; at++) {
-    bytes += bytesOf(items[at - 1] as T);
-    if (at < items.length && at - from < PART_COUNT && bytes < PART_BYTES) continue;
+    bytes += sizeOf(items[at - 1] as T);
+    if (at < items.length && at - from < times * PART_COUNT && bytes < times * PART_BYTES) continue;
     yield items.slice(from, at);
     from = at;
     bytes = 0;
@@ -147,7 +151,7 @@ export function* findRange(
 }
 
 const byKey = (a: Head, b: Head): number => compareBytes(a.key, b.key);
-const bytesOf = ({ key, valueBytes }: Head): number => key.length + valueBytes;
+export const bytesOf = ({ key, valueBytes }: Head): number => key.length + valueBytes;
 const withoutValue = (head: Head, lease = head.lease): Head => ({
   key: head.key,
   value: NO_BYTES,

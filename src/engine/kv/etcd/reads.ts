@@ -13,6 +13,7 @@ import {
 import { type Fault, KvFault, type Range, type RangeResult } from "../commands.ts";
 import { listLeases } from "../leases.ts";
 import {
+  bytesOf,
   type FoundRange,
   findRange,
   inParts,
@@ -22,14 +23,16 @@ import {
   withValues,
 } from "../range.ts";
 import { rowKeys, stateOf } from "../schema.ts";
-import { type Source, withValue } from "../stored.ts";
+import { type Head, type Source, withValue } from "../stored.ts";
 import { type Form, int64, METHODS } from "./proto.ts";
-import { keyValue } from "./responses.ts";
+import { type KeyValue, keyValue } from "./responses.ts";
 import type { Presence, RevisionStore } from "./store.ts";
 
 /** What a lane scans in one step. */
 const STEP_ROWS = 4_096;
 const STEP_BYTES = 16 * 1_024 * 1_024;
+/** The values of this many parts of an answer are read together. */
+const PARTS_PER_GROUP = 8;
 const REST_COUNTS_MAX = 256;
 
 function* inSteps<T>(begin: (meter: Meter) => Reading<T>): Steps<T> {
@@ -41,6 +44,19 @@ function* inSteps<T>(begin: (meter: Meter) => Reading<T>): Steps<T> {
     meter.rows = STEP_ROWS;
     meter.bytes = STEP_BYTES;
   }
+}
+
+/** Values are stored in the order of their revisions. Read in that order, they share pages. */
+function* keyValuesOf(source: Source, heads: readonly Head[]): Steps<KeyValue[]> {
+  const kvs: KeyValue[] = new Array(heads.length);
+  const places = heads.map((head, at) => ({ head, at }));
+  places.sort((a, b) => a.head.modRevision - b.head.modRevision);
+  let readCount = 0;
+  for (const { head, at } of places) {
+    kvs[at] = keyValue(withValue(source, head));
+    if (++readCount % STEP_ROWS === 0) yield;
+  }
+  return kvs;
 }
 
 /** `listedCount` includes the entries that are encoded already. */
@@ -70,9 +86,10 @@ const rangeRead: LargeRead<RangeAsk, Ranged | Fault> = {
       throw error;
     }
     const { heads } = found;
-    for (const part of inParts(heads.slice(0, -1), (head) => head.key.length + head.valueBytes)) {
-      const kvs = part.map((head) => keyValue(withValue(source, head)));
-      yield METHODS.range.encodeItems("kvs", kvs, form);
+    for (const group of inParts(heads.slice(0, -1), bytesOf, PARTS_PER_GROUP)) {
+      const kvs = yield* keyValuesOf(source, group);
+      for (const part of inParts(kvs, ({ key, value }) => key.length + value.length))
+        yield METHODS.range.encodeItems("kvs", part, form);
     }
     const last = withValues(source, { ...found, heads: heads.slice(-1) });
     return { range: last, listedCount: heads.length };

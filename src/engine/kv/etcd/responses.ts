@@ -6,7 +6,9 @@ import type { Notice, WatchEvent } from "../watches.ts";
 import { int64, type Message } from "./proto.ts";
 import { REQUEST_BYTES_MAX } from "./requests.ts";
 
-export const keyValue = (entry: Entry): object => ({
+export type KeyValue = Message & Pick<Entry, "key" | "value">;
+
+export const keyValue = (entry: Entry): KeyValue => ({
   key: entry.key,
   create_revision: entry.createRevision,
   mod_revision: entry.modRevision,

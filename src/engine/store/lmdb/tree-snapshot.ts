@@ -109,7 +109,7 @@ export class BorrowedSnapshot extends TreeSnapshot {
   }
   protected override find(key: Uint8Array): Uint8Array | undefined {
     const cursor = this.takeCursor();
-    const isFound = cursor.seek(key) && cursor.compare(key) === 0;
+    const isFound = cursor.find(key);
     if (!isFound) cursor.verifyFromRoot(key);
     this.giveBack(cursor);
     return isFound ? cursor.value() : undefined;

@@ -219,6 +219,11 @@ export class TreeCursor {
     if (side === 1 ? order < 0 : order >= 0) throw this.misplaced(key);
   }
 
+  /** Moves to the key's row, which is not checked. False does not prove that there is none. */
+  find(key: Uint8Array): boolean {
+    return this.findAhead(key) || (this.seek(key) && this.compare(key) === 0);
+  }
+
   /** Whether the key exists. Throws unless its row, or both rows around its place, are intact. */
   verify(key: Uint8Array): boolean {
     if (this.isInGap(key)) return false;
