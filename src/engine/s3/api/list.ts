@@ -34,8 +34,9 @@ import { countOf, encodePath, type S3Response } from "./request.ts";
 import { element, escapeXml, isoTime, leaf, xmlResponse } from "./xml.ts";
 
 const PAGE_MAX = 1_000;
-/** A page with more entries is made in a lane. */
-const SHORT_PAGE_MAX = 100;
+/** A page with more entries, or with more characters in its keys, is made in a lane. */
+const SHORT_PAGE_MAX = 250;
+const SHORT_KEYS_LENGTH_MAX = 32 * 1_024;
 const OWNER_XML = element("Owner", OWNER);
 
 /** All that a page depends on besides the rows. */
@@ -224,18 +225,24 @@ function uploadsXml(page: Page<ListedUpload>, ask: PageAsk, rows: Rows): S3Respo
   );
 }
 
-/** Null if the page has more than `countMax` entries. */
-type PageOf = (rows: Rows, ask: PageAsk, countMax: number) => S3Response | null;
+/** With `isShort`, it gives null for a page that is not. */
+type PageOf = (rows: Rows, ask: PageAsk, isShort: boolean) => S3Response | null;
 
 const pageOf =
-  <Entry>(
+  <Entry extends { readonly key: string }>(
     list: (rows: Rows, query: Query) => Page<Entry>,
     write: (page: Page<Entry>, ask: PageAsk, rows: Rows) => S3Response,
   ): PageOf =>
-  (rows, ask, countMax) => {
-    const isCut = countMax < ask.query.countMax;
-    const page = list(rows, isCut ? { ...ask.query, countMax } : ask.query);
-    return isCut && page.next !== null ? null : write(page, ask, rows);
+  (rows, ask, isShort) => {
+    const isCut = isShort && ask.query.countMax > SHORT_PAGE_MAX;
+    // The page before this one was full, so this one mostly is too.
+    if (isCut && ask.given.get("continuation-token")) return null;
+    const page = list(rows, isCut ? { ...ask.query, countMax: SHORT_PAGE_MAX } : ask.query);
+    if (isCut && page.next !== null) return null;
+    let length = 0;
+    for (const { key } of page.entries) length += key.length;
+    for (const prefix of page.prefixes) length += prefix.length;
+    return isShort && length > SHORT_KEYS_LENGTH_MAX ? null : write(page, ask, rows);
   };
 
 const KINDS = {
@@ -257,7 +264,7 @@ const pageRead: LargeRead<PageAsk, S3Response> = {
     ),
   // biome-ignore lint/correctness/useYield: a page is one step
   *run({ view, version }, ask) {
-    return KINDS[ask.kind].page(new Rows(view, version), ask, PAGE_MAX) as S3Response;
+    return KINDS[ask.kind].page(new Rows(view, version), ask, false) as S3Response;
   },
 };
 
@@ -271,7 +278,7 @@ function respond(
 ): S3Response | Promise<S3Response> {
   const ask = { kind, bucketName: call.bucketName, given: call.query, query };
   return (
-    call.read((rows) => KINDS[kind].page(rows, ask, SHORT_PAGE_MAX)) ??
+    call.read((rows) => KINDS[kind].page(rows, ask, true)) ??
     gather(call.services.large(pageRead, ask)).then(({ result }) => result)
   );
 }
