@@ -35,10 +35,13 @@ export const TOUCHED_COUNT_MAX = 10_000;
 export const GRANT_COUNT_MAX = 64;
 export const NO_BYTES: Uint8Array = new Uint8Array(0);
 
+/** A view of a new array would cost more than the copy. */
+const i64Bytes = new Uint8Array(8);
+const i64View = viewOf(i64Bytes);
+
 function i64be(value: bigint): Uint8Array {
-  const raw = new Uint8Array(8);
-  if (value !== 0n) viewOf(raw).setBigInt64(0, value);
-  return raw;
+  i64View.setBigInt64(0, value);
+  return i64Bytes.slice();
 }
 
 export const i64: Field<bigint> = {

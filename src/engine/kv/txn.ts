@@ -8,20 +8,18 @@ import { compareBytes } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
 import {
   type Compare,
-  type Entry,
   KvFault,
   type Operation,
   type OperationResult,
   type Range,
-  type RangeResult,
   type Txn,
 } from "./commands.ts";
 import { type Draft, type Revision, revise } from "./draft.ts";
 import { liveLease } from "./leases.ts";
-import { findRange, Meter, withValues } from "./range.ts";
+import { type FoundRange, findRange, Meter, withValues } from "./range.ts";
 import { NO_BYTES, TOUCHED_COUNT_MAX } from "./schema.ts";
 import { keySpan, type Span } from "./spans.ts";
-import { entryOf, type Source, withValue } from "./stored.ts";
+import { type Head, type Source, withValue } from "./stored.ts";
 
 /** Comparisons may read more than other operations, because their reads are neither stored nor returned. */
 const COMPARED_BYTES_MAX = 16 * 1_024 * 1_024;
@@ -56,7 +54,7 @@ function prepare(draft: Draft, operation: Operation, preparing: Preparing): void
     const { key, lease, keepsValue, keepsLease } = operation;
     if (lease !== 0n && liveLease(draft, lease, caller) === null)
       throw new KvFault("lease-not-found");
-    if ((keepsValue || keepsLease) && entriesIn(keySpan(key), draft, meter).length === 0)
+    if ((keepsValue || keepsLease) && headsIn(keySpan(key), draft, meter).length === 0)
       throw new KvFault("key-not-found");
   } else if (operation.kind === "range" && operation.revision !== 0) {
     if (operation.revision > draft.state.revision) throw new KvFault("future-revision");
@@ -74,7 +72,10 @@ function perform(
   switch (operation.kind) {
     case "range": {
       const source = operation.revision === 0 ? revision.source : draft;
-      return { ...readAtOnce(operation, source, meter), revision: revision.reached };
+      return {
+        ...withValues(source, findAtOnce(operation, source, meter)),
+        revision: revision.reached,
+      };
     }
     case "put": {
       const { key, value, lease, keepsValue, keepsLease, wantsPrev } = operation;
@@ -89,10 +90,11 @@ function perform(
       return { kind: "put", revision: revision.reached, prevs };
     }
     case "delete": {
-      const found = entriesIn(operation, revision.source, meter);
-      for (const entry of found) revision.delete({ ...entry, valueBytes: entry.value.length });
+      const { source } = revision;
+      const found = headsIn(operation, source, meter);
+      const prevs = operation.wantsPrev ? found.map((head) => withValue(source, head)) : [];
+      for (const head of found) revision.delete(head);
       mustFit(meter);
-      const prevs = operation.wantsPrev ? found : [];
       return { kind: "delete", revision: revision.reached, count: found.length, prevs };
     }
     case "txn": {
@@ -111,10 +113,10 @@ function mustFit(meter: Meter): void {
 }
 
 /** The leader's step cannot pause. */
-function readAtOnce(ask: Range, source: Source, meter: Meter): RangeResult {
+function findAtOnce(ask: Range, source: Source, meter: Meter): FoundRange {
   const step = findRange(ask, source, meter).next();
   if (step.done !== true || meter.isSpent) throw new KvFault("too-wide");
-  return withValues(source, step.value);
+  return step.value;
 }
 
 export const wholeRange = ({ key, end }: Span): Range => ({
@@ -129,26 +131,29 @@ export const wholeRange = ({ key, end }: Span): Range => ({
   filter: null,
 });
 
-const entriesIn = (span: Span, source: Source, meter: Meter): readonly Entry[] =>
-  readAtOnce(wholeRange(span), source, meter).entries;
+const headsIn = (span: Span, source: Source, meter: Meter): readonly Head[] =>
+  findAtOnce(wholeRange(span), source, meter).heads;
 
-const ABSENT = entryOf(NO_BYTES, NO_BYTES, {
+const ABSENT: Head = {
+  key: NO_BYTES,
+  value: NO_BYTES,
+  valueBytes: 0,
   createRevision: 0,
   modRevision: 0,
   version: 0,
   lease: 0n,
-});
+};
 
 /** It must hold for every key in its span. No comparison with the value of a missing key holds. */
 function holds(compare: Compare, source: Source, meter: Meter): boolean {
   const { target, relation, number, value } = compare;
-  const found = entriesIn(compare, source, meter);
+  const found = headsIn(compare, source, meter);
   if (found.length === 0 && target === "value") return false;
-  return (found.length === 0 ? [ABSENT] : found).every((entry) => {
+  return (found.length === 0 ? [ABSENT] : found).every((head) => {
     const sign =
       target === "value"
-        ? compareBytes(entry.value, value)
-        : Number(BigInt(entry[target]) - number);
+        ? compareBytes(withValue(source, head).value, value)
+        : Number(BigInt(head[target]) - number);
     if (relation === "=" || relation === "!=") return (sign === 0) === (relation === "=");
     return relation === ">" ? sign > 0 : sign < 0;
   });

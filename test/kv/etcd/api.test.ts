@@ -83,7 +83,7 @@ class Node {
     try {
       const response = await this.api.call(name, message(name, body), who, client, this.form);
       const method = METHODS[name];
-      const bytes = joinBytes(await method.encodeInTurns(response, this.form, turn));
+      const bytes = joinBytes(method.encodeParts(response, this.form));
       if (this.form === "json") return JSON.parse(fromUtf8(bytes));
       return method.toJson(method.response.decode(bytes)) as Json;
     } catch (error) {
@@ -224,6 +224,26 @@ describe("leases", () => {
   });
 });
 
+test("a branch may put a key only once, and not where another of its operations deletes", async () => {
+  const node = new Node();
+  const putOf = (key: string): Json => ({ request_put: { key: b64(key) } });
+  const deletion = { request_delete_range: { key: b64("b"), range_end: b64("d") } };
+  const either = (one: Json, other: Json): Json => ({
+    request_txn: { success: [one], failure: [other] },
+  });
+  for (const [success, code] of [
+    [[putOf("a"), deletion, putOf("d"), deletion], undefined],
+    [[either(putOf("c"), deletion), either(putOf("a"), putOf("a"))], undefined],
+    [[putOf("b"), putOf("a"), deletion], 3],
+    [[either(deletion, putOf("b")), putOf("c")], 3],
+    [[putOf("a"), either(putOf("x"), putOf("a"))], 3],
+  ] as const)
+    expect([success, (await node.call("txn", { failure: success }))["code"]]).toEqual([
+      success,
+      code,
+    ]);
+});
+
 describe("a long read", () => {
   function filled(format?: number) {
     const counted = { node: new Node(format), steps: 0 };
@@ -285,12 +305,18 @@ describe("a long read", () => {
     for (const form of ["protobuf", "json"] as const) {
       const { node } = filled();
       node.form = form;
+      let steps = 0;
       const ids = Array.from({ length: 1_200 }, (_, at) => at + 1);
       for (const id of ids) node.bench.run({ kind: "grant", id: BigInt(id), ttlSeconds: 9 });
       expect((await node.call("leases", {}))["leases"]).toEqual(ids.map((id) => ({ ID: `${id}` })));
       const before = listed(node.bench);
+      node.onStep = () => void steps++;
       const deleted = await node.call("delete", { ...prefix("k"), prev_kv: true });
       expect([textsIn({ kvs: deleted["prev_kvs"] }), deleted["deleted"]]).toEqual([before, "3000"]);
+      expect([deleted["header"], steps]).toEqual([
+        (await node.call("range", prefix("k")))["header"],
+        2,
+      ]);
     }
   });
 

@@ -14,21 +14,16 @@ import { refuse, type WatchStream } from "../watches.ts";
 import { type Credentials, callerOf, isApplicationToken } from "./access.ts";
 import { EtcdError, etcdError, toEtcdError, tooBusy } from "./errors.ts";
 import { lock } from "./lock.ts";
-import {
-  type Form,
-  type Int64,
-  int64,
-  type Message,
-  type MethodName,
-  withEncoded,
-} from "./proto.ts";
+import { Encoded, type Form, type Int64, int64, type Message, type MethodName } from "./proto.ts";
 import { EtcdReads, leaseItem } from "./reads.ts";
 import { bigOf, deleteOf, numberOf, putOf, rangeOf, txnOf, watchOf } from "./requests.ts";
 import { responseOf, watchResponses } from "./responses.ts";
-import type { Presence, RevisionStore } from "./store.ts";
+import { type Presence, type RevisionStore, resultIn } from "./store.ts";
 
 /** Clients choose features by it. From this one on, Kubernetes trusts progress notifications. */
 export const ETCD_VERSION = "3.5.21";
+/** A lane turns a longer result of a write into its response. */
+const SHORT_RESULT_BYTES = 128 * 1_024;
 const EVERY_KEY = { key: Uint8Array.of(0), end: Uint8Array.of(0) };
 const [SERVING, NOT_SERVING] = [1, 2];
 
@@ -95,12 +90,13 @@ export class EtcdApi {
     this.ids = { cluster_id: idOf(ports.clusterId), member_id: this.memberId(ports.self) };
   }
 
+  /** A long response is `Encoded` in `form`. Without one, that of a write never is. */
   async call(
     name: Exclude<MethodName, "watch">,
     request: Message,
     credentials: Credentials,
     client: Presence,
-    form: Form,
+    form: Form | null,
   ): Promise<object> {
     const { store } = this.ports;
     if (name === "health") return { status: this.ports.isReady() ? SERVING : NOT_SERVING };
@@ -112,16 +108,16 @@ export class EtcdApi {
         const range = rangeOf(request);
         if (!mayPerform(caller, range)) throw denied();
         if (request["serializable"] !== true) await store.catchUp();
-        const { parts, result } = await this.reads.range(range, form, client);
-        return withEncoded(parts, responseOf(result, this.header(result.revision)));
+        const { parts, result } = await this.reads.range(range, form ?? "protobuf", client);
+        return new Encoded(parts, responseOf(result, this.header(result.revision)));
       }
       case "put":
-        return this.perform(putOf(request), caller);
+        return this.perform(putOf(request), caller, client, null);
       case "delete":
       case "unlock":
-        return this.perform(deleteOf(request), caller);
+        return this.perform(deleteOf(request), caller, client, form);
       case "txn":
-        return this.perform(txnOf(request), caller);
+        return this.perform(txnOf(request), caller, client, form);
       case "compact": {
         if (!mayUse(caller, EVERY_KEY, "write")) throw denied();
         const revision = numberOf(request["revision"]);
@@ -138,12 +134,12 @@ export class EtcdApi {
         return this.timeToLive(request, caller);
       case "leases": {
         await store.catchUp();
-        const { parts, result } = await this.reads.leases(caller.name, form, client);
-        return withEncoded(parts, { header: this.header(), leases: result.map(leaseItem) });
+        const { parts, result } = await this.reads.leases(caller.name, form ?? "protobuf", client);
+        return new Encoded(parts, { header: this.header(), leases: result.map(leaseItem) });
       }
       case "lock":
         return lock(request, {
-          call: (method, body) => this.call(method, body, credentials, client, form),
+          call: (method, body) => this.call(method, body, credentials, client, null),
           awaitEvent: (watches) => this.awaitEvent(watches, credentials, client.signal),
         });
       case "members":
@@ -232,9 +228,18 @@ export class EtcdApi {
     return { header: this.header(), token: secret };
   }
 
-  private async perform(operation: Operation, caller: Caller): Promise<object> {
+  private async perform(
+    operation: Operation,
+    caller: Caller,
+    client: Presence,
+    form: Form | null,
+  ): Promise<object> {
     if (!mayPerform(caller, operation)) throw denied();
-    const result = (await this.ports.store.command(operation, caller.name)) as OperationResult;
+    const { store } = this.ports;
+    const answer = await store.send(operation, caller.name);
+    if (form !== null && answer.kind === "kv.done" && answer.body.length > SHORT_RESULT_BYTES)
+      return this.reads.encoded({ result: answer.body, header: this.header(0), form }, client);
+    const result = resultIn(answer) as OperationResult;
     return responseOf(result, this.header(result.revision));
   }
 

@@ -83,7 +83,7 @@ export async function callJson(
   }
   const answer = await api.call(name, messages[0] ?? {}, credentials, request, "json");
   const { turn } = api.ports.store.ports;
-  const parts = await method.encodeInTurns(answer, "json", turn);
+  const parts = method.encodeParts(answer, "json");
   return { status: 200, headers: HEADERS, body: await joinInTurns(parts, turn) };
 }
 

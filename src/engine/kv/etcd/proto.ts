@@ -5,7 +5,6 @@
 import protobuf from "protobufjs";
 import { fromJson, toJson } from "protobufjs/ext/protojson.js";
 import { utf8 } from "../../base/bytes.ts";
-import { inParts } from "../range.ts";
 import { EtcdError } from "./errors.ts";
 
 const MESSAGES = `syntax = "proto3";
@@ -126,14 +125,16 @@ export const int64 = (value: bigint): Int64 =>
 export type Message = { readonly [field: string]: unknown };
 
 export type Form = "protobuf" | "json";
-type Turn = () => Promise<void>;
-/** The fields of responses that may be long lists. */
-const LISTS = ["kvs", "prev_kvs", "leases"];
-type Item = { readonly key?: Uint8Array; readonly value?: Uint8Array };
 
-/** `encoded` are the first items of the response's list, from `encodeItems`. */
-export const withEncoded = (encoded: readonly Uint8Array[], response: object): object =>
-  encoded.length === 0 ? response : { ...response, encoded };
+/** A response that a lane has encoded: the whole of it, or the first items of the list in `rest`. */
+export class Encoded {
+  readonly parts: readonly Uint8Array[];
+  readonly rest: object | null;
+  constructor(parts: readonly Uint8Array[], rest: object | null) {
+    this.parts = parts;
+    this.rest = rest;
+  }
+}
 
 export class Method {
   readonly grpcPath: string;
@@ -176,21 +177,15 @@ export class Method {
   }
 
   /** The parts of the encoded response. As JSON, it is one line. */
-  async encodeInTurns(response: object, form: Form, turn: Turn): Promise<Uint8Array[]> {
-    const list = LISTS.find((name) => name in response) ?? "";
-    const items = (response as Record<string, Item[]>)[list] ?? [];
-    const parts = "encoded" in response ? [...(response.encoded as Uint8Array[])] : [];
-    const ownParts = [...inParts(items, (it) => (it.key?.length ?? 0) + (it.value?.length ?? 0))];
-    for (const part of ownParts.slice(0, -1)) {
-      parts.push(this.encodeItems(list, part, form));
-      await turn();
-    }
-    const last = ownParts.length > 1 ? { ...response, [list]: ownParts.at(-1) } : response;
-    if (form === "protobuf") return [...parts, this.encode(last)];
-    const json = this.toJson(last) as Message;
+  encodeParts(response: object, form: Form): readonly Uint8Array[] {
+    if (response instanceof Encoded && response.rest === null) return response.parts;
+    const { parts, rest } = response instanceof Encoded ? response : { parts: [], rest: response };
+    if (form === "protobuf") return [...parts, this.encode(rest as object)];
+    const json = this.toJson(rest as object) as Message;
     if (parts.length === 0) return [utf8(`${JSON.stringify(json)}\n`)];
-    const { [list]: lastItems, ...rest } = json;
-    const end = `${JSON.stringify(lastItems).slice(1)},${JSON.stringify(rest).slice(1)}\n`;
+    const list = "kvs" in json ? "kvs" : "leases";
+    const { [list]: lastItems, ...others } = json;
+    const end = `${JSON.stringify(lastItems).slice(1)},${JSON.stringify(others).slice(1)}\n`;
     return [utf8(`{"${list}":[`), ...parts, utf8(end)];
   }
 

@@ -10,7 +10,14 @@ import {
   rowsUnder,
   type Steps,
 } from "../../paxos/services/large-read.ts";
-import { type Fault, KvFault, type Range, type RangeResult } from "../commands.ts";
+import {
+  type Fault,
+  KvFault,
+  type OperationResult,
+  type Range,
+  type RangeResult,
+  results,
+} from "../commands.ts";
 import { listLeases } from "../leases.ts";
 import {
   bytesOf,
@@ -24,8 +31,8 @@ import {
 } from "../range.ts";
 import { rowKeys, stateOf } from "../schema.ts";
 import { type Head, type Source, withValue } from "../stored.ts";
-import { type Form, int64, METHODS } from "./proto.ts";
-import { type KeyValue, keyValue } from "./responses.ts";
+import { Encoded, type Form, int64, METHODS } from "./proto.ts";
+import { type KeyValue, keyValue, responseOf } from "./responses.ts";
 import type { Presence, RevisionStore } from "./store.ts";
 
 /** What a lane scans in one step. */
@@ -109,7 +116,20 @@ const leasesRead: LargeRead<{ readonly caller: string; readonly form: Form }, bi
   },
 };
 
-export const READS = [rangeRead, leasesRead];
+type ResultAsk = { readonly result: Uint8Array; readonly header: object; readonly form: Form };
+
+/** The leader has read the rows of a delete or a transaction, so only their encoding is left. */
+const resultRead: LargeRead<ResultAsk, void> = {
+  name: "etcd.result",
+  spansOf: () => [],
+  *run(_, { result, header, form }) {
+    const done = results.decode(result) as OperationResult;
+    const response = responseOf(done, { ...header, revision: done.revision });
+    yield* METHODS[done.kind].encodeParts(response, form);
+  },
+};
+
+export const READS = [rangeRead, leasesRead, resultRead];
 
 const pageName = ({ revision, key, end }: Pick<Range, "revision" | "key" | "end">): string =>
   `${revision} ${toHex(key)} ${toHex(end)}`;
@@ -154,6 +174,13 @@ export class EtcdReads {
       return step.done === true ? { parts: [], result: step.value } : null;
     };
     return this.store.read(short, leasesRead, { caller, form }, client);
+  }
+
+  async encoded({ result, header, form }: ResultAsk, client: Presence): Promise<Encoded> {
+    // As text, since the library's large numbers are no plain data.
+    const texts = Object.entries(header).map(([name, value]) => [name, String(value)]);
+    const ask = { result, header: Object.fromEntries(texts), form };
+    return new Encoded((await this.store.read(() => null, resultRead, ask, client)).parts, null);
   }
 
   /** Each page of a list says how many keys are left. Counting them each time would be quadratic. */

@@ -2,7 +2,9 @@
  * Turns etcd's requests into the store's operations, and refuses those that etcd refuses before it
  * looks at any key. It also applies Cairn's limits (docs/limits.md).
  */
+
 import { toHex } from "../../base/bytes.ts";
+import { placeOf } from "../../paxos/services/layer.ts";
 import { KV_KEY_BYTES_MAX, KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import {
   COMPARED,
@@ -16,7 +18,7 @@ import {
   TXN_OPS_MAX,
 } from "../commands.ts";
 import { BOUND_BYTES_MAX, NO_BYTES } from "../schema.ts";
-import { isAmong, type Names, namesOf, type Span } from "../spans.ts";
+import { type Names, namesOf, type Span } from "../spans.ts";
 import type { WatchRequest } from "../watches.ts";
 import { etcdError, tooLarge } from "./errors.ts";
 import type { Message } from "./proto.ts";
@@ -159,17 +161,29 @@ function writesOf(operation: Operation): Writes {
   if (operation.kind === "put") return { puts: [toHex(operation.key)], deletes: [] };
   if (operation.kind === "delete") return { puts: [], deletes: [namesOf(operation)] };
   if (operation.kind === "range") return { puts: [], deletes: [] };
-  const hits = ({ puts }: Writes, other: Writes): boolean =>
-    puts.some(
-      (name) => other.puts.includes(name) || other.deletes.some((names) => isAmong(name, names)),
-    );
   const all = [operation.success, operation.failure].flatMap((branch) => {
     const writes = branch.map(writesOf);
-    if (writes.some((one) => writes.some((other) => one !== other && hits(one, other))))
-      throw new KvFault("duplicate-key");
+    if (writes.length > 1 && haveConflict(writes)) throw new KvFault("duplicate-key");
     return writes;
   });
   return { puts: all.flatMap(({ puts }) => puts), deletes: all.flatMap(({ deletes }) => deletes) };
+}
+
+/** Whether one of these puts a key that another puts or deletes. */
+function haveConflict(all: readonly Writes[]): boolean {
+  const putters = new Map<string, Writes>();
+  for (const writes of all)
+    for (const name of writes.puts) {
+      if ((putters.get(name) ?? writes) !== writes) return true;
+      putters.set(name, writes);
+    }
+  const names = [...putters.keys()].sort();
+  const inOrder = names.map((name) => putters.get(name));
+  return all.some((writes) =>
+    writes.deletes.some(({ from, to }) =>
+      inOrder.slice(placeOf(names, from), placeOf(names, to)).some((other) => other !== writes),
+    ),
+  );
 }
 
 export function watchOf(message: Message): WatchRequest {

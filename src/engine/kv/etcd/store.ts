@@ -61,6 +61,13 @@ export type StorePorts = {
   watchesFailed(error: EngineError): void;
 };
 
+/** Throws a KvFault, or the error of Paxos. */
+export function resultIn(answer: Answer): KvResult {
+  const result = results.decode(mustBe(answer, "kv.done").body);
+  if (result.kind === "failed") throw new KvFault(result.fault);
+  return result;
+}
+
 export class RevisionStore {
   readonly watches = new Watches();
   readonly ports: StorePorts;
@@ -142,11 +149,13 @@ export class RevisionStore {
 
   /** Throws a KvFault, or the error of Paxos. */
   async command(command: KvCommand, caller = ""): Promise<KvResult> {
+    return resultIn(await this.send(command, caller));
+  }
+
+  /** The same, with the answer as it came. */
+  send(command: KvCommand, caller: string): Promise<Answer> {
     const request = requestOf(command, caller);
-    const answer = await (isRepeatable(command) ? this.insist(request) : this.ports.ask(request));
-    const result = results.decode(mustBe(answer, "kv.done").body);
-    if (result.kind === "failed") throw new KvFault(result.fault);
-    return result;
+    return isRepeatable(command) ? this.insist(request) : this.ports.ask(request);
   }
 
   /**

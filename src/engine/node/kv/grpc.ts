@@ -258,10 +258,7 @@ class Call {
           this,
           "protobuf",
         );
-        this.send(
-          await METHODS[name].encodeInTurns(response, "protobuf", this.api.ports.store.ports.turn),
-          OK,
-        );
+        this.send(METHODS[name].encodeParts(response, "protobuf"), OK);
       }
     } catch (error) {
       this.fail(toEtcdError(error));

@@ -48,7 +48,7 @@ export function namesIn(layer: Layer, from: string, to: string): string[] {
 }
 
 /** The index of the first name that is not below this one. */
-function placeOf(sorted: readonly string[], name: string): number {
+export function placeOf(sorted: readonly string[], name: string): number {
   let [low, high] = [0, sorted.length];
   while (low < high) {
     const middle = (low + high) >>> 1;
