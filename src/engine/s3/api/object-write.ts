@@ -29,6 +29,9 @@ import type { Payload, Source } from "./payload.ts";
 import { checkKey, countOf, type S3Response } from "./request.ts";
 import { element, leaf, xmlResponse } from "./xml.ts";
 
+/** The characters of all keys in one command, which the master evaluates in one step. */
+const COMMAND_KEYS_LENGTH_MAX = 128 * 1_024;
+
 /** The body of a PutObject or UploadPart. */
 export function dataPayload(call: Call): Payload {
   const payload = call.payload(BODY_BYTES_MAX);
@@ -151,8 +154,12 @@ async function deleteAll(
   );
   while (results.length < all.length) {
     const [rest, bypasses = null] = [all.slice(results.length), bypassing[results.length]];
-    const end = bypassing.indexOf(bypasses === null ? true : null, results.length);
-    const items = end < 0 ? rest : all.slice(results.length, end);
+    let length = 0;
+    const end = rest.findIndex(({ key }, at) => {
+      length += key.length;
+      return length > COMMAND_KEYS_LENGTH_MAX || bypassing[results.length + at] !== bypasses;
+    });
+    const items = end < 0 ? rest : rest.slice(0, end);
     try {
       const command = { ...call.inBucket, items, bypasses, agreedMs: null };
       results.push(...(await call.commit({ kind: "delete", ...command })).items);
