@@ -6,7 +6,7 @@ import { describe, expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
 import { storeService } from "../../src/engine/kv/service.ts";
-import { APPLY_APPENDED_COUNT } from "../../src/engine/paxos/history.ts";
+import { APPLY_APPENDED_COUNT, APPLY_TIMER, REST_FACTOR } from "../../src/engine/paxos/history.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { hashOf, ZERO_HASH } from "../../src/engine/store/versions.ts";
@@ -424,4 +424,31 @@ test("appended rows reach the store in small commits, while other rows wait to b
   const rowCounts = [APPLY_APPENDED_COUNT, 1, 2, 2];
   expect(appliedAfter("kv/value/", rowCounts)).toEqual([0, 0, 3, 3]);
   expect(appliedAfter("kv/key/", rowCounts)).toEqual([0, 0, 0, 0]);
+});
+
+test("slow writes share a commit if the last one was slow, and reach a fast store at once", () => {
+  /** The version that the store has after four, 20 ms apart, and after a pause. */
+  const appliedAfter = (commitMs: number): number[] => {
+    const member = replicaOn(newDisk(), { ...config, restFactor: REST_FACTOR });
+    const scope = { ...scopeOf(B, 2), ballot: { round: 1, member: 2 } };
+    const wait = (storeMs = 0): number => {
+      member.fire(APPLY_TIMER);
+      member.timeMs += storeMs;
+      member.storeAll();
+      return member.state.applied;
+    };
+    let batch: Uint8Array | null = null;
+    for (let version = 1; version <= 4; version++) {
+      batch = encodeBatch([{ op: "put", key: utf8("k"), value: utf8("v") }], batch && hashOf(batch));
+      member.request(B, { kind: "paxos.begin", ...scope, version, batch, reached: version - 1 });
+      member.storeAll();
+      member.request(B, { kind: "paxos.commit", ...scope, reached: version });
+      wait(version === 1 ? commitMs : 0);
+    }
+    const { applied } = member.state;
+    wait();
+    return [applied, wait()];
+  };
+  expect(appliedAfter(0)).toEqual([4, 4]);
+  expect(appliedAfter(30)).toEqual([1, 4]);
 });

@@ -49,4 +49,9 @@ export type PaxosConfig = {
    * them for its return.
    */
   readonly lagCount: number;
+  /**
+   * After a commit of the store, even slow writes count as steady for this multiple of its duration.
+   * The simulator leaves it out, so that its faults meet more commits.
+   */
+  readonly restFactor?: number;
 };

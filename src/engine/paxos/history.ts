@@ -62,6 +62,11 @@ const FOLLOWED_WAITS_MAX = 2;
 const COMES_MS = 5;
 const COMES_MS_MAX = 50;
 /**
+ * `restFactor` of a real node. Without it, a disk that takes 10 ms for a vote gets a commit after every
+ * second vote, and becomes slower still.
+ */
+export const REST_FACTOR = 10;
+/**
  * Chosen versions are merged into the overlay on a read, after a vote, or when this many are
  * waiting.
  */
@@ -102,7 +107,8 @@ export function learn(turn: Turn, entry: Entry): boolean {
   state.accepted.delete(entry.version);
   state.unapplied.push({ version: entry.version, ballot: entry.ballot, batch: entry.batch });
   state.unappliedBytes += entry.batch.length;
-  state.comesUntilMs = turn.upMs + Math.min(COMES_MS * state.unapplied.length, COMES_MS_MAX);
+  const comesMs = turn.upMs < state.restsUntilMs ? COMES_MS_MAX : COMES_MS * state.unapplied.length;
+  state.comesUntilMs = turn.upMs + Math.min(comesMs, COMES_MS_MAX);
   if (state.unlaid.push(entry) >= UNLAID_COUNT_MAX) waitingLayer(state);
   const first = firstIn(entry.ops) ?? state.first;
   state.erasedCount += first - state.first;
@@ -175,7 +181,9 @@ export function onApplyTimer(turn: Turn): void {
   else state.applying = "due";
 }
 
-export function onApplied({ state }: Turn, upTo: number): void {
+/** The commit was requested at `sinceMs`. */
+export function onApplied({ state, upMs }: Turn, upTo: number, sinceMs: number): void {
+  state.restsUntilMs = upMs + (state.config.restFactor ?? 0) * (upMs - sinceMs);
   state.applying = "idle";
   if (state.refusedUpTo !== null) state.demotedUntilMs = 0; // there is room again
   state.refusedUpTo = null;

@@ -352,13 +352,14 @@ function onTimer(turn: Turn, timer: string) {
 
 function onStored(turn: Turn, ticket: number): void {
   const { state } = turn;
-  const purpose = state.writing.get(ticket)?.purpose;
+  const write = state.writing.get(ticket);
   state.writing.delete(ticket);
-  if (purpose === undefined) return;
+  if (write === undefined) return;
+  const { purpose, sinceMs } = write;
   if (purpose.kind !== "apply" && compareBallots(purpose.ballot, state.storedPromise) > 0)
     state.storedPromise = purpose.ballot;
   if (purpose.kind === "apply") {
-    onApplied(turn, purpose.upTo);
+    onApplied(turn, purpose.upTo, sinceMs);
     fetchOn(turn);
   } else if (state.isInDoubt) readAgain(turn);
   else if (purpose.kind === "accept") {

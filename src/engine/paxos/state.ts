@@ -203,6 +203,8 @@ export type PaxosState = {
    */
   applyWaits: number;
   comesUntilMs: number;
+  /** Until then, each new version delays the next commit for as long as any may. */
+  restsUntilMs: number;
   /** A client is watching the store, so applying must not be delayed long. */
   isFollowed: boolean;
   /** A write found no space: applying is tried again after a while. */
@@ -345,6 +347,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     applying: "idle",
     applyWaits: 0,
     comesUntilMs: 0,
+    restsUntilMs: 0,
     isFollowed: false,
     isFull: false,
     roomBytes: Number.POSITIVE_INFINITY,

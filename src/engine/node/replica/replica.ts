@@ -23,7 +23,7 @@ import type { AppliedStore } from "../../kv/api/watch.ts";
 import { anyMemberOf, type ClusterMap, invitationRow } from "../../paxos/cluster-map.ts";
 import { PAXOS_TIMING, type PaxosConfig } from "../../paxos/config.ts";
 import { PUT_FINALIZED } from "../../paxos/finalized.ts";
-import { LAG_COUNT } from "../../paxos/history.ts";
+import { LAG_COUNT, REST_FACTOR } from "../../paxos/history.ts";
 import { factsOf, type ReplicaFacts } from "../../paxos/paxos.ts";
 import { isInSuccession } from "../../paxos/queries.ts";
 import { type RowSpan, type Unapplied, unappliedIn } from "../../paxos/services/large-read.ts";
@@ -404,6 +404,7 @@ function paxosConfig(node: NodeConfig, birth: Uint8Array): PaxosConfig {
     timing: PAXOS_TIMING,
     keepCount: KEEP_COUNT,
     lagCount: LAG_COUNT,
+    restFactor: REST_FACTOR,
   };
 }
 
