@@ -128,7 +128,8 @@ export class Http2Socket {
   /** One write at a time. */
   write(parts: readonly Uint8Array[], done: () => void): void {
     if (this.isOver) return void done();
-    if (this.gathered.length === 0) atTurnsEnd(() => this.drain());
+    // The runtime asks for a response's trailers in an immediate, which `atTurnsEnd` might precede.
+    if (this.gathered.length === 0) setImmediate(() => this.drain());
     for (const part of parts) {
       this.gathered.push(part);
       this.gatheredBytes += part.length;
