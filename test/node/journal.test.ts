@@ -570,3 +570,20 @@ test("records of any batches are read back, and nothing else is", () => {
     ),
   );
 });
+
+test("the first write to a page covers all of it, so that the disk need not read it", async () => {
+  const path = await fresh();
+  const ends: number[] = [];
+  const write: JournalCalls["write"] = (fd, bytes, at) => {
+    ends.push(at + bytes.length);
+    journalCalls.write(fd, bytes, at);
+  };
+  const store = openJournal(path, { ...journalCalls, write });
+  await store.commit([put("grown", "1")]);
+  ends.length = 0;
+  for (const key of ["a", "b", "c"]) await store.commit([put(key, new Uint8Array(2_500))]);
+  const rows = rowsOf(store);
+  await store.close();
+  expect(ends.map((end) => end % 4_096 === 0)).toEqual([false, true, false]);
+  expect(await reopened(path)).toEqual(rows);
+});

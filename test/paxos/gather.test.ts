@@ -439,7 +439,10 @@ test("slow writes share a commit if the last one was slow, and reach a fast stor
     };
     let batch: Uint8Array | null = null;
     for (let version = 1; version <= 4; version++) {
-      batch = encodeBatch([{ op: "put", key: utf8("k"), value: utf8("v") }], batch && hashOf(batch));
+      batch = encodeBatch(
+        [{ op: "put", key: utf8("k"), value: utf8("v") }],
+        batch && hashOf(batch),
+      );
       member.request(B, { kind: "paxos.begin", ...scope, version, batch, reached: version - 1 });
       member.storeAll();
       member.request(B, { kind: "paxos.commit", ...scope, reached: version });

@@ -3,15 +3,14 @@
  * does one job at a time, and answers each.
  */
 import { fdatasyncSync, writeSync } from "node:fs";
-import { parentPort } from "node:worker_threads";
+import {
+  type MessagePort,
+  parentPort,
+  receiveMessageOnPort,
+  workerData,
+} from "node:worker_threads";
 import { codeOf, fallocate } from "../../store/os/file-system.ts";
-
-export type Write = readonly [bytes: Uint8Array, at: number];
-export type FlushJob =
-  | readonly [kind: "flush", fd: number, writes: readonly Write[]]
-  | readonly [kind: "reserve", fd: number, from: number, bytes: number];
-/** Whether it worked, or the code and the message of the system's error. */
-export type FlushResult = boolean | readonly [code: unknown, message: string];
+import { type FlushJob, type FlushResult, JobSlot } from "./flush-jobs.ts";
 
 function run(job: FlushJob): boolean {
   if (job[0] === "reserve") return fallocate(job[1], "reserve", job[2], job[3]);
@@ -23,12 +22,15 @@ function run(job: FlushJob): boolean {
   return true;
 }
 
-parentPort?.on("message", (job: FlushJob) => {
+const port = parentPort as MessagePort;
+const slot = new JobSlot(workerData as SharedArrayBuffer);
+for (;;) {
+  const job = slot.next() ?? (receiveMessageOnPort(port)?.message as FlushJob);
   let result: FlushResult;
   try {
     result = run(job);
   } catch (error) {
     result = [codeOf(error), error instanceof Error ? error.message : String(error)];
   }
-  parentPort?.postMessage(result);
-});
+  port.postMessage(result);
+}

@@ -7,16 +7,14 @@
 import type { Worker } from "node:worker_threads";
 import { startThread } from "../os/self.ts";
 import { type Activity, FLUSH, TRANSFER } from "./activity.ts";
-import type { FlushJob, FlushResult, Write } from "./flush-thread.ts";
+import { type FlushJob, type FlushResult, JobSlot, type Write } from "./flush-jobs.ts";
 import { type JournalCalls, journalCalls } from "./journal.ts";
-
-/** Longer bytes are moved to the thread, which costs less than the runtime's copy of them. */
-const MOVED_BYTES_MIN = 16 * 1_024;
 
 export class Flusher implements JournalCalls {
   readonly open = journalCalls.open;
   private readonly activity: Activity;
-  private readonly worker: Worker = startThread("disk/flush-thread", "flusher");
+  private readonly slot = new JobSlot();
+  private readonly worker: Worker = startThread("disk/flush-thread", "flusher", this.slot.memory);
   /** By descriptor: the writes that go with its next flush. */
   private readonly writes = new Map<number, Write[]>();
   private readonly waiting: ((result: FlushResult) => void)[] = [];
@@ -33,19 +31,15 @@ export class Flusher implements JournalCalls {
     this.worker.on("exit", () => fail("the thread that flushes has ended"));
   }
 
-  /** A failure shows in the next `datasync`. */
+  /** The bytes must not change until the next `datasync`, in which a failure shows. */
   readonly write = (fd: number, bytes: Uint8Array, at: number): void => {
     const writes = this.writes.get(fd) ?? [];
-    writes.push([new Uint8Array(bytes), at]);
+    writes.push([bytes, at]);
     this.writes.set(fd, writes);
   };
 
   readonly datasync = async (fd: number): Promise<void> => {
-    const writes = this.takeWrites(fd);
-    const moved = writes.flatMap(([{ buffer, length }]) =>
-      length >= MOVED_BYTES_MIN ? [buffer as ArrayBuffer] : [],
-    );
-    const result = await this.run(["flush", fd, writes], moved);
+    const result = await this.run(["flush", fd, this.takeWrites(fd)]);
     if (typeof result !== "boolean") throw Object.assign(new Error(result[1]), { code: result[0] });
   };
 
@@ -61,7 +55,7 @@ export class Flusher implements JournalCalls {
 
   /** Resolves to false if the space could not be reserved. */
   readonly reserve = async (fd: number, from: number, bytes: number): Promise<boolean> =>
-    (await this.run(["reserve", fd, from, bytes], [])) === true;
+    (await this.run(["reserve", fd, from, bytes])) === true;
 
   /** No job may be open. */
   async close(): Promise<void> {
@@ -74,9 +68,10 @@ export class Flusher implements JournalCalls {
     return writes;
   }
 
-  private run(job: FlushJob, moved: ArrayBuffer[]): Promise<FlushResult> {
+  private run(job: FlushJob): Promise<FlushResult> {
     if (this.failure !== null) return Promise.resolve(this.failure);
-    this.worker.postMessage(job, moved);
+    if (this.waiting.length > 0 || !this.slot.fill(job)) this.worker.postMessage(job);
+    this.slot.announce();
     return this.activity.during(FLUSH, new Promise((resolve) => this.waiting.push(resolve)));
   }
 }

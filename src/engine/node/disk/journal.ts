@@ -336,7 +336,7 @@ class Journal {
     segment.fd ??= await openSegment(segment.path, this.calls);
     if (at + record.length > segment.size) await this.grow(segment, at + record.length);
     try {
-      this.calls.write(segment.fd, record, at);
+      this.calls.write(segment.fd, withNewPages(record, at), at);
       await this.calls.datasync(segment.fd);
     } catch (error) {
       if (isNoSpace(error)) await this.takeBack(segment.path, at);
@@ -409,6 +409,18 @@ class Journal {
     await this.running;
     for (const { fd } of this.segments) if (fd !== null) closeSync(fd);
   }
+}
+
+/**
+ * Fills the last page with zeros if the record is the first in it. A part of a page that is not cached
+ * could be written only after reading the rest from the disk.
+ */
+function withNewPages(record: Uint8Array, at: number): Uint8Array {
+  const pageEnd = Math.ceil((at + record.length) / PAGE_BYTES) * PAGE_BYTES;
+  if (pageEnd - PAGE_BYTES < at) return record;
+  const filled = new Uint8Array(pageEnd - at);
+  filled.set(record);
+  return filled;
 }
 
 async function openSegment(path: string, calls: JournalCalls): Promise<number> {

@@ -1,0 +1,62 @@
+/**
+ * The flusher's jobs, and the memory through which it gets them. A vote is copied there, since a
+ * message costs more than its write. Any other job is posted, and only counted there.
+ */
+
+export type Write = readonly [bytes: Uint8Array, at: number];
+export type FlushJob =
+  | readonly [kind: "flush", fd: number, writes: readonly Write[]]
+  | readonly [kind: "reserve", fd: number, from: number, bytes: number];
+/** Whether it worked, or the code and the message of the system's error. */
+export type FlushResult = boolean | readonly [code: unknown, message: string];
+
+export const SLOT_BYTES = 256 * 1_024;
+const HEAD_BYTES = 32;
+/** Indexes of `words`. The length is 0 while the slot is empty. */
+const JOB_COUNT = 0;
+const LENGTH = 1;
+const FD = 2;
+
+export class JobSlot {
+  readonly memory: SharedArrayBuffer;
+  private readonly words: Int32Array;
+  private readonly at: Float64Array;
+  private readonly bytes: Uint8Array;
+  private takenCount = 0;
+
+  constructor(memory = new SharedArrayBuffer(HEAD_BYTES + SLOT_BYTES)) {
+    this.memory = memory;
+    this.words = new Int32Array(memory, 0, 4);
+    this.at = new Float64Array(memory, this.words.byteLength, 1);
+    this.bytes = new Uint8Array(memory, HEAD_BYTES);
+  }
+
+  /** No job may be open, so that this one is the next. False if it does not fit. */
+  fill(job: FlushJob): boolean {
+    if (job[0] !== "flush" || job[2].length !== 1) return false;
+    const [bytes, at] = job[2][0] as Write;
+    if (bytes.length === 0 || bytes.length > SLOT_BYTES) return false;
+    this.bytes.set(bytes);
+    this.at[0] = at;
+    this.words[FD] = job[1];
+    Atomics.store(this.words, LENGTH, bytes.length);
+    return true;
+  }
+
+  /** Wakes the flusher for one more job. */
+  announce(): void {
+    Atomics.add(this.words, JOB_COUNT, 1);
+    Atomics.notify(this.words, JOB_COUNT);
+  }
+
+  /** Blocks this thread until there is a job. Null if that was posted. */
+  next(): FlushJob | null {
+    const { words } = this;
+    // A job may be taken before its notification, which then wakes the next wait.
+    while (Atomics.wait(words, JOB_COUNT, this.takenCount) !== "not-equal");
+    this.takenCount = (this.takenCount + 1) | 0;
+    const length = Atomics.exchange(words, LENGTH, 0);
+    if (length === 0) return null;
+    return ["flush", words[FD] as number, [[this.bytes.subarray(0, length), this.at[0] as number]]];
+  }
+}
