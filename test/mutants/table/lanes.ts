@@ -1,6 +1,8 @@
 /** Deliberate bugs in the threads of a node. */
 import type { Mutant } from "../mutant.ts";
 
+const READS = "node/large-reads.test.ts";
+
 export const laneMutants: readonly Mutant[] = [
   {
     name: "lanes.used-link-moved",
@@ -16,6 +18,31 @@ export const laneMutants: readonly Mutant[] = [
     name: "lanes.bytes-not-copied",
     test: ["host/pipe.test.ts", "bytes arrive as they were"],
     edits: [["node/lane/mail", "topic, «this.copyOf(letter)»", "letter"]],
+  },
+  {
+    name: "lanes.unapplied-rows-missed",
+    test: [READS, "not in the store yet"],
+    edits: [["paxos/services/large-read", "rows.length === 0", "true"]],
+  },
+  {
+    name: "lanes.older-unapplied-row-read",
+    test: [READS, "not in the store yet"],
+    edits: [["paxos/services/large-read", "laidAt(each, row.key, name) === undefined", "true"]],
+  },
+  {
+    name: "lanes.unnamed-row-read",
+    test: [READS, "did not name"],
+    edits: [["paxos/services/large-read", "mustBeNamed(from, to);", ";"]],
+  },
+  {
+    name: "lanes.damage-unreported",
+    test: [READS, "is reported to the main thread"],
+    edits: [["node/lane/reader", 'main.tell("damaged", message)', "undefined"]],
+  },
+  {
+    name: "lanes.reads-starve-compaction",
+    test: [READS, "a compaction succeeds"],
+    edits: [["node/lane/reads", "disk.switching !== null", "false"]],
   },
   {
     name: "lanes.busy-disk-stalled",
