@@ -4,7 +4,7 @@ import { MessageChannel } from "node:worker_threads";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { Pipe } from "../../src/engine/host/pipe.ts";
 import { Future, promised } from "../../src/engine/host/task.ts";
-import { Mail } from "../../src/engine/node/lane/mail.ts";
+import { giveAway, Mail } from "../../src/engine/node/lane/mail.ts";
 
 function joined<Far extends Record<string, (...words: never[]) => unknown>>(far: Far) {
   const { port1, port2 } = new MessageChannel();
@@ -53,6 +53,17 @@ test("bytes arrive as they were at the call, without the rest of their buffer", 
     bytes.fill(0);
     expect([await promised(seen), bytes.length]).toEqual([[7, length], length]);
   }
+});
+
+test("bytes that are given away move without a copy, unless their buffer holds more", async () => {
+  using ends = joined({ look: (bytes: Uint8Array) => [bytes[0], bytes.buffer.byteLength] });
+  const whole = new Uint8Array(100_000).fill(7);
+  const part = new Uint8Array(200_000).fill(7).subarray(100_000);
+  for (const bytes of [whole, part]) {
+    giveAway(bytes);
+    expect(await promised(ends.pipe.call("look", bytes))).toEqual([7, 100_000]);
+  }
+  expect([whole.length, part.length]).toEqual([0, 100_000]);
 });
 
 test("when the mail closes, the open calls and all later ones fail", async () => {

@@ -165,6 +165,7 @@ function bound(snap: ReturnType<typeof treeSnapshot>): ReturnType<typeof treeSna
   return {
     get: (key) => snap.get(key),
     peek: (key) => snap.peek(key),
+    found: (from, to) => snap.found(from, to),
     row: (key) => snap.row(key),
     wroteAt: (key) => snap.wroteAt(key),
     iterate: (...range) => snap.iterate(...range),

@@ -15,7 +15,7 @@ import type { Environment, EnvironmentSnapshot } from "./lmdb/store.ts";
 import { applyBatch, treeSnapshot } from "./memory.ts";
 import type { BlockLimits, OnRow, RowBlock } from "./row-block.ts";
 import { emptyTree, type Tree, treeGet, treeIterate, treePut } from "./tree.ts";
-import type { RangeOptions, Store, StoreSnapshot } from "./types.ts";
+import type { FoundRow, RangeOptions, Store, StoreSnapshot } from "./types.ts";
 import { keyText, payloadOf, wroteAtOf } from "./value.ts";
 
 const COMMITS_PER_DIGEST = 1_000;
@@ -196,6 +196,10 @@ class MirroredSnapshot implements StoreSnapshot {
   *iterate(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Generator<Row> {
     for (const [key, stored] of this.rows("iterate", from, to, options))
       yield [key, payloadOf(stored)];
+  }
+  *found(from: Uint8Array, to: Uint8Array): Generator<FoundRow> {
+    for (const [key, stored] of this.rows("found", from, to, undefined))
+      yield { key, value: payloadOf(stored), version: wroteAtOf(stored) };
   }
   stored(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Generator<Row> {
     return this.rows("stored", from, to, options);

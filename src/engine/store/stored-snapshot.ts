@@ -7,7 +7,7 @@ import type { Row } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import type { BlockLimits, OnRow, RowBlock } from "./row-block.ts";
-import type { RangeOptions, StoreSnapshot } from "./types.ts";
+import type { FoundRow, RangeOptions, StoreSnapshot } from "./types.ts";
 import { checkStored, keyText, openStored, viewStored, wroteAtOf } from "./value.ts";
 
 /** Checks a stored value, and returns what a read wants of it. */
@@ -84,6 +84,19 @@ export abstract class StoredSnapshot implements StoreSnapshot {
       for (const [key, stored] of this.rows(from, to, options)) {
         const value = this.opened(key, stored, options?.onDamaged);
         if (value !== null) yield [key, value];
+        this.checkOpen();
+      }
+    } catch (error) {
+      throw this.failed(error);
+    }
+  }
+
+  *found(from: Uint8Array, to: Uint8Array): Generator<FoundRow> {
+    this.checkOpen();
+    try {
+      for (const row of this.rows(from, to)) {
+        const key = row[0];
+        yield { key, value: openStored(this.name, key, row[1]), version: wroteAtOf(row[1]) };
         this.checkOpen();
       }
     } catch (error) {

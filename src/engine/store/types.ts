@@ -31,6 +31,12 @@ export type RangeOptions = {
   readonly isUnchecked?: boolean;
 };
 
+export type FoundRow = {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly version: number;
+};
+
 /** What another thread needs to read a snapshot: its data file, and its database's record. */
 export type SnapshotLocation = {
   readonly name: string;
@@ -56,6 +62,8 @@ export interface StoreSnapshot extends Disposable {
     to?: Uint8Array,
     options?: RangeOptions,
   ): Iterable<readonly [Uint8Array, Uint8Array]>;
+  /** The same rows, with the versions that wrote them. */
+  found(from: Uint8Array, to: Uint8Array): Iterable<FoundRow>;
   /** The same rows with their values in stored form (`store/value.ts`): what comparing and digesting read. Checked too. */
   stored(
     from?: Uint8Array,

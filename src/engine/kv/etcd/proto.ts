@@ -171,7 +171,8 @@ export class Method {
   /** Some items of a response's list, to be followed by more. */
   encodeItems(list: string, items: readonly object[], form: Form): Uint8Array {
     // Messages that follow each other are one message to protobuf, with their lists joined.
-    if (form === "protobuf") return this.encode({ [list]: items });
+    if (form === "protobuf")
+      return this.response.encode({ [list]: items }, writer.reset()).finish();
     const json = this.toJson({ [list]: items }) as Message;
     return utf8(`${JSON.stringify(json[list]).slice(1, -1)},`);
   }

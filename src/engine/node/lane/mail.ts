@@ -12,6 +12,13 @@ const MOVED_BYTES_MIN = 16 * 1_024;
 
 type Message = (readonly [topic: string, letter: Letter])[];
 
+const given = new WeakSet<Uint8Array>();
+
+/** Saves the copy of bytes that their owner no longer uses, if they fill their buffer. */
+export function giveAway(bytes: Uint8Array): void {
+  if (bytes.length >= MOVED_BYTES_MIN && bytes.length === bytes.buffer.byteLength) given.add(bytes);
+}
+
 export class Mail {
   private readonly port: MessagePort | Worker;
   private readonly pipes = new Map<string, Pipe<Functions>>();
@@ -58,8 +65,8 @@ export class Mail {
   private copyOf<T>(value: T): T {
     if (typeof value !== "object" || value === null) return value;
     if (value instanceof Uint8Array) {
-      const bytes = new Uint8Array(value);
-      if (bytes.length >= MOVED_BYTES_MIN) this.moved.push(bytes.buffer);
+      const bytes = given.delete(value) ? value : new Uint8Array(value);
+      if (bytes.length >= MOVED_BYTES_MIN) this.moved.push(bytes.buffer as ArrayBuffer);
       return bytes as T;
     }
     if (Array.isArray(value)) return value.map((item) => this.copyOf(item)) as T;

@@ -7,6 +7,7 @@ import { invariant } from "../../base/invariant.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { frozenState, type LargeRead, type Steps } from "../../paxos/services/large-read.ts";
 import { BorrowedSnapshot } from "../../store/lmdb/tree-snapshot.ts";
+import { giveAway } from "./mail.ts";
 import type { ReadStep, ReadsOfLane, ReadsOfMain } from "./protocol.ts";
 
 type Reads = { readonly READS: readonly LargeRead<never, unknown>[] };
@@ -33,6 +34,7 @@ export function serveReads(main: Pipe<ReadsOfMain>): void {
       const step = open.get(id)?.steps.next();
       invariant(step !== undefined, "a read goes on only while it is open");
       if (step.done === true) drop(id);
+      if (step.value instanceof Uint8Array) giveAway(step.value);
       return step;
     } catch (error) {
       drop(id);

@@ -7,7 +7,6 @@ import { compareBytes, toHex } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
 import { endOf } from "../../store/keys.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
-import { payloadOf, wroteAtOf } from "../../store/value.ts";
 import { emptyLayer, type Layer, laidAt, namesIn } from "./layer.ts";
 import { overlaid, type View } from "./view.ts";
 
@@ -15,7 +14,7 @@ import { overlaid, type View } from "./view.ts";
 export type RowSpan = Layer["ranges"][number];
 export const rowsUnder = (prefix: Uint8Array): RowSpan => ({ from: prefix, end: endOf(prefix) });
 
-/** It yields after a few milliseconds of work, with the next part of its answer if it has one. */
+/** It yields after a few milliseconds of work, with the next part of its answer if it has one. It must not use that part again. */
 export type Steps<Result> = Generator<Uint8Array | undefined, Result, undefined>;
 
 export type FrozenState = {
@@ -97,10 +96,9 @@ export function frozenState(stored: StoreSnapshot, unapplied: Unapplied): Frozen
       const row = erased.length > 0 && isErased(key) ? undefined : stored.row(key);
       return row === undefined ? null : { value: row.value, version: row.wroteAt };
     },
-    *range(from, to) {
-      for (const [key, raw] of stored.peekStored(from, to))
-        if (erased.length === 0 || !isErased(key))
-          yield { key, value: payloadOf(raw), version: wroteAtOf(raw) };
+    range(from, to) {
+      const found = stored.found(from, to);
+      return erased.length === 0 ? found : Iterator.from(found).filter(({ key }) => !isErased(key));
     },
   };
   const layer = emptyLayer();

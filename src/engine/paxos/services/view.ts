@@ -147,7 +147,13 @@ function laidIn(layers: readonly Layer[], from: Uint8Array, to: Uint8Array): str
 }
 
 /** The rows below, with those that are named in `laid` taken from `get`: in order, each once. */
-function* merged(
+const merged = (
+  below: Iterable<FoundRow>,
+  laid: readonly string[],
+  get: View["get"],
+): Iterable<FoundRow> => (laid.length === 0 ? below : interleaved(below, laid, get));
+
+function* interleaved(
   below: Iterable<FoundRow>,
   laid: readonly string[],
   get: View["get"],

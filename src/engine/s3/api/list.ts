@@ -31,7 +31,7 @@ import { S3Error } from "./errors.ts";
 import { uploadXml } from "./multipart.ts";
 import { checkVersionId } from "./object-read.ts";
 import { countOf, encodePath, type S3Response } from "./request.ts";
-import { element, escapeXml, isoTime, leaf, xmlResponse } from "./xml.ts";
+import { documentResponse, element, escapeXml, isoTime, leaf, xmlDocument } from "./xml.ts";
 
 const PAGE_MAX = 1_000;
 /** A page with more entries, or with more characters in its keys, is made in a lane. */
@@ -126,7 +126,7 @@ export function listBucket(call: Call): S3Response | Promise<S3Response> {
   return respond(call, "objects", queryOf(call, "max-keys", marker ?? "", null));
 }
 
-function objectsXml(page: Page<ListedObject>, ask: PageAsk): S3Response {
+function objectsXml(page: Page<ListedObject>, ask: PageAsk): string {
   const { given, query } = ask;
   const listing = new Listing(ask);
   const isV2 = given.has("list-type");
@@ -149,7 +149,7 @@ function objectsXml(page: Page<ListedObject>, ask: PageAsk): S3Response {
         listing.key("Marker", query.marker),
         listing.key("NextMarker", query.delimiter === "" ? undefined : next),
       ];
-  return xmlResponse(
+  return xmlDocument(
     "ListBucketResult",
     leaf("Name", ask.bucketName),
     leaf("MaxKeys", query.countMax),
@@ -173,7 +173,7 @@ export function listBucketVersions(call: Call): S3Response | Promise<S3Response>
   return respond(call, "versions", queryOf(call, "max-keys", marker, stamp));
 }
 
-function versionsXml(page: Page<ListedVersion>, ask: PageAsk): S3Response {
+function versionsXml(page: Page<ListedVersion>, ask: PageAsk): string {
   const listing = new Listing(ask);
   let entries = "";
   for (const { key, head, isLatest } of page.entries) {
@@ -182,7 +182,7 @@ function versionsXml(page: Page<ListedVersion>, ask: PageAsk): S3Response {
       ? `<DeleteMarker>${listing.key("Key", key)}<LastModified>${listing.time(head.modifiedMs)}</LastModified>${version}</DeleteMarker>`
       : `<Version>${listing.object(key, head)}${version}</Version>`;
   }
-  return xmlResponse(
+  return xmlDocument(
     "ListVersionsResult",
     leaf("Name", ask.bucketName),
     leaf("MaxKeys", ask.query.countMax),
@@ -201,7 +201,7 @@ export function listBucketUploads(call: Call): S3Response | Promise<S3Response> 
   return respond(call, "uploads", queryOf(call, "max-uploads", marker, stamp));
 }
 
-function uploadsXml(page: Page<ListedUpload>, ask: PageAsk, rows: Rows): S3Response {
+function uploadsXml(page: Page<ListedUpload>, ask: PageAsk, rows: Rows): string {
   const listing = new Listing(ask);
   const uploads = page.entries.map(({ key, id, upload }) =>
     element(
@@ -212,7 +212,7 @@ function uploadsXml(page: Page<ListedUpload>, ask: PageAsk, rows: Rows): S3Respo
       uploadXml(upload),
     ),
   );
-  return xmlResponse(
+  return xmlDocument(
     "ListMultipartUploadsResult",
     leaf("Bucket", ask.bucketName),
     leaf("MaxUploads", ask.query.countMax),
@@ -226,12 +226,12 @@ function uploadsXml(page: Page<ListedUpload>, ask: PageAsk, rows: Rows): S3Respo
 }
 
 /** With `isShort`, it gives null for a page that is not. */
-type PageOf = (rows: Rows, ask: PageAsk, isShort: boolean) => S3Response | null;
+type PageOf = (rows: Rows, ask: PageAsk, isShort: boolean) => string | null;
 
 const pageOf =
   <Entry extends { readonly key: string }>(
     list: (rows: Rows, query: Query) => Page<Entry>,
-    write: (page: Page<Entry>, ask: PageAsk, rows: Rows) => S3Response,
+    write: (page: Page<Entry>, ask: PageAsk, rows: Rows) => string,
   ): PageOf =>
   (rows, ask, isShort) => {
     const isCut = isShort && ask.query.countMax > SHORT_PAGE_MAX;
@@ -254,7 +254,7 @@ const KINDS = {
   uploads: { page: pageOf(listUploads, uploadsXml), starts: [rowKeys.uploadsFrom] },
 } as const;
 
-const pageRead: LargeRead<PageAsk, S3Response> = {
+const pageRead: LargeRead<PageAsk, Uint8Array> = {
   name: "s3.page",
   spansOf: ({ kind, query }) =>
     spansUnder(
@@ -264,7 +264,7 @@ const pageRead: LargeRead<PageAsk, S3Response> = {
     ),
   // biome-ignore lint/correctness/useYield: a page is one step
   *run({ view, version }, ask) {
-    return KINDS[ask.kind].page(new Rows(view, version), ask, false) as S3Response;
+    return utf8(KINDS[ask.kind].page(new Rows(view, version), ask, false) ?? "");
   },
 };
 
@@ -277,8 +277,7 @@ function respond(
   query: Query,
 ): S3Response | Promise<S3Response> {
   const ask = { kind, bucketName: call.bucketName, given: call.query, query };
-  return (
-    call.read((rows) => KINDS[kind].page(rows, ask, true)) ??
-    gather(call.services.large(pageRead, ask)).then(({ result }) => result)
-  );
+  const short = call.read((rows) => KINDS[kind].page(rows, ask, true));
+  if (short !== null) return documentResponse(short);
+  return gather(call.services.large(pageRead, ask)).then(({ result }) => documentResponse(result));
 }

@@ -30,14 +30,21 @@ export const element = (name: string, ...children: readonly string[]): string =>
 
 export const isoTime = (ms: number): string => new Date(ms - (ms % 1_000)).toISOString();
 
-export function xmlResponse(root: string, ...children: readonly string[]): S3Response {
+export function xmlDocument(root: string, ...children: readonly string[]): string {
   const open = root === "Error" || root === "PostResponse" ? root : `${root} xmlns="${NAMESPACE}"`;
-  return {
-    status: 200,
-    headers: { "content-type": "application/xml" },
-    body: `<?xml version="1.0" encoding="UTF-8"?>\n<${open}>${children.join("")}</${root}>`,
-  };
+  return ['<?xml version="1.0" encoding="UTF-8"?>\n', `<${open}>`, ...children, `</${root}>`].join(
+    "",
+  );
 }
+
+export const documentResponse = (body: string | Uint8Array): S3Response => ({
+  status: 200,
+  headers: { "content-type": "application/xml" },
+  body,
+});
+
+export const xmlResponse = (root: string, ...children: readonly string[]): S3Response =>
+  documentResponse(xmlDocument(root, ...children));
 
 export const malformed = (detail: string): S3Error => new S3Error("MalformedXML", detail);
 
