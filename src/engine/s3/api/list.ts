@@ -34,7 +34,7 @@ import { countOf, encodePath, type S3Response } from "./request.ts";
 import { documentResponse, element, escapeXml, isoTime, leaf, xmlDocument } from "./xml.ts";
 
 const PAGE_MAX = 1_000;
-/** A page with more entries, or with more characters in its keys, is made in a lane. */
+/** The main thread writes up to so many entries of a page, with so many characters in their keys. */
 const SHORT_PAGE_MAX = 250;
 const SHORT_KEYS_LENGTH_MAX = 32 * 1_024;
 const OWNER_XML = element("Owner", OWNER);
@@ -45,7 +45,13 @@ type PageAsk = {
   readonly bucketName: string;
   readonly given: Call["query"];
   readonly query: Query;
+  /** The start of the page that is written already, and the query for the rest. */
+  readonly begun: { readonly written: Written; readonly rest: Query } | null;
 };
+
+/** The XML of some entries and common prefixes, and how many they are together. */
+type Written = { readonly entries: string; readonly prefixes: string; readonly count: number };
+type WrittenPage<Entry> = Written & Pick<Page<Entry>, "next">;
 
 /** The parameters that all listings share. */
 function queryOf(call: Call, countName: string, marker: string, stampMarker: number | null): Query {
@@ -63,13 +69,16 @@ function queryOf(call: Call, countName: string, marker: string, stampMarker: num
 
 /** Writes what the pages of all listings share. */
 class Listing {
-  private readonly query: Query;
+  readonly ask: PageAsk;
+  readonly hasOwner: boolean;
   private readonly isEncoded: boolean;
   /** Neighbours in a listing are often written in the same second. */
   private lastTime = { second: -1, text: "" };
 
-  constructor({ query, given }: PageAsk) {
-    this.query = query;
+  constructor(ask: PageAsk) {
+    const { given } = ask;
+    this.ask = ask;
+    this.hasOwner = !given.has("list-type") || given.get("fetch-owner") === "true";
     this.isEncoded = given.has("encoding-type");
   }
 
@@ -89,14 +98,14 @@ class Listing {
   }
 
   /** `isPrefixEncoded`: clients of the first ListObjects do not decode the echoed prefix. */
-  frame({ prefixes, next }: Page<unknown>, isPrefixEncoded = true): string {
-    const { prefix, delimiter } = this.query;
+  frame({ prefixes, next }: WrittenPage<unknown>, isPrefixEncoded = true): string {
+    const { prefix, delimiter } = this.ask.query;
     return (
       (isPrefixEncoded ? this.key("Prefix", prefix) : leaf("Prefix", prefix)) +
       this.key("Delimiter", delimiter === "" ? undefined : delimiter) +
       leaf("EncodingType", this.isEncoded ? "url" : null) +
       leaf("IsTruncated", next !== null) +
-      prefixes.map((each) => element("CommonPrefixes", this.key("Prefix", each))).join("")
+      prefixes
     );
   }
 
@@ -126,18 +135,17 @@ export function listBucket(call: Call): S3Response | Promise<S3Response> {
   return respond(call, "objects", queryOf(call, "max-keys", marker ?? "", null));
 }
 
-function objectsXml(page: Page<ListedObject>, ask: PageAsk): string {
+const objectXml = (listing: Listing, { key, row }: ListedObject): string =>
+  `<Contents>${listing.object(key, decodeHead(row.value))}${listing.hasOwner ? OWNER_XML : ""}</Contents>`;
+
+function objectsXml(listing: Listing, page: WrittenPage<ListedObject>): string {
+  const { ask } = listing;
   const { given, query } = ask;
-  const listing = new Listing(ask);
   const isV2 = given.has("list-type");
-  const owner = !isV2 || given.get("fetch-owner") === "true" ? OWNER_XML : "";
-  let contents = "";
-  for (const { key, row } of page.entries)
-    contents += `<Contents>${listing.object(key, decodeHead(row.value))}${owner}</Contents>`;
   const next = page.next?.marker;
   const paging = isV2
     ? [
-        leaf("KeyCount", page.entries.length + page.prefixes.length),
+        leaf("KeyCount", page.count),
         leaf("ContinuationToken", given.get("continuation-token")),
         leaf(
           "NextContinuationToken",
@@ -155,7 +163,7 @@ function objectsXml(page: Page<ListedObject>, ask: PageAsk): string {
     leaf("MaxKeys", query.countMax),
     ...paging,
     listing.frame(page, isV2),
-    contents,
+    page.entries,
   );
 }
 
@@ -173,15 +181,15 @@ export function listBucketVersions(call: Call): S3Response | Promise<S3Response>
   return respond(call, "versions", queryOf(call, "max-keys", marker, stamp));
 }
 
-function versionsXml(page: Page<ListedVersion>, ask: PageAsk): string {
-  const listing = new Listing(ask);
-  let entries = "";
-  for (const { key, head, isLatest } of page.entries) {
-    const version = `<VersionId>${versionIdOf(head)}</VersionId><IsLatest>${isLatest}</IsLatest>${OWNER_XML}`;
-    entries += head.isMarker
-      ? `<DeleteMarker>${listing.key("Key", key)}<LastModified>${listing.time(head.modifiedMs)}</LastModified>${version}</DeleteMarker>`
-      : `<Version>${listing.object(key, head)}${version}</Version>`;
-  }
+function versionXml(listing: Listing, { key, head, isLatest }: ListedVersion): string {
+  const version = `<VersionId>${versionIdOf(head)}</VersionId><IsLatest>${isLatest}</IsLatest>${OWNER_XML}`;
+  return head.isMarker
+    ? `<DeleteMarker>${listing.key("Key", key)}<LastModified>${listing.time(head.modifiedMs)}</LastModified>${version}</DeleteMarker>`
+    : `<Version>${listing.object(key, head)}${version}</Version>`;
+}
+
+function versionsXml(listing: Listing, page: WrittenPage<ListedVersion>): string {
+  const { ask } = listing;
   return xmlDocument(
     "ListVersionsResult",
     leaf("Name", ask.bucketName),
@@ -191,7 +199,7 @@ function versionsXml(page: Page<ListedVersion>, ask: PageAsk): string {
     listing.key("NextKeyMarker", page.next?.marker),
     leaf("NextVersionIdMarker", page.next?.entry && versionIdOf(page.next.entry.head)),
     listing.frame(page),
-    entries,
+    page.entries,
   );
 }
 
@@ -201,17 +209,17 @@ export function listBucketUploads(call: Call): S3Response | Promise<S3Response> 
   return respond(call, "uploads", queryOf(call, "max-uploads", marker, stamp));
 }
 
-function uploadsXml(page: Page<ListedUpload>, ask: PageAsk, rows: Rows): string {
-  const listing = new Listing(ask);
-  const uploads = page.entries.map(({ key, id, upload }) =>
-    element(
-      "Upload",
-      listing.key("Key", key),
-      leaf("UploadId", uploadIdOf(rows, id)),
-      leaf("Initiated", listing.time(upload.begunMs)),
-      uploadXml(upload),
-    ),
+const listedUploadXml = (listing: Listing, { key, id, upload }: ListedUpload, rows: Rows): string =>
+  element(
+    "Upload",
+    listing.key("Key", key),
+    leaf("UploadId", uploadIdOf(rows, id)),
+    leaf("Initiated", listing.time(upload.begunMs)),
+    uploadXml(upload),
   );
+
+function uploadsXml(listing: Listing, page: WrittenPage<ListedUpload>, rows: Rows): string {
+  const { ask } = listing;
   return xmlDocument(
     "ListMultipartUploadsResult",
     leaf("Bucket", ask.bucketName),
@@ -221,38 +229,83 @@ function uploadsXml(page: Page<ListedUpload>, ask: PageAsk, rows: Rows): string 
     listing.key("NextKeyMarker", page.next?.marker),
     leaf("NextUploadIdMarker", page.next?.entry && uploadIdOf(rows, page.next.entry.id)),
     listing.frame(page),
-    uploads.join(""),
+    page.entries,
   );
 }
 
-/** With `isShort`, it gives null for a page that is not. */
-type PageOf = (rows: Rows, ask: PageAsk, isShort: boolean) => string | null;
+type Kind<Entry> = {
+  /** The prefixes of the rows that it reads. */
+  readonly starts: readonly ((bucket: number, prefix: string) => Uint8Array)[];
+  list(rows: Rows, query: Query): Page<Entry>;
+  stampOf(entry: Entry): number | null;
+  entry(listing: Listing, entry: Entry, rows: Rows): string;
+  document(listing: Listing, page: WrittenPage<Entry>, rows: Rows): string;
+};
+type Keyed = { readonly key: string };
 
-const pageOf =
-  <Entry extends { readonly key: string }>(
-    list: (rows: Rows, query: Query) => Page<Entry>,
-    write: (page: Page<Entry>, ask: PageAsk, rows: Rows) => string,
-  ): PageOf =>
-  (rows, ask, isShort) => {
-    const isCut = isShort && ask.query.countMax > SHORT_PAGE_MAX;
-    // The page before this one was full, so this one mostly is too.
-    if (isCut && ask.given.get("continuation-token")) return null;
-    const page = list(rows, isCut ? { ...ask.query, countMax: SHORT_PAGE_MAX } : ask.query);
-    if (isCut && page.next !== null) return null;
-    let length = 0;
-    for (const { key } of page.entries) length += key.length;
-    for (const prefix of page.prefixes) length += prefix.length;
-    return isShort && length > SHORT_KEYS_LENGTH_MAX ? null : write(page, ask, rows);
-  };
-
-const KINDS = {
-  objects: { page: pageOf(listObjects, objectsXml), starts: [rowKeys.current] },
+const KINDS: Readonly<Record<PageAsk["kind"], Kind<Keyed>>> = {
+  objects: {
+    starts: [rowKeys.current],
+    list: listObjects,
+    stampOf: () => null,
+    entry: objectXml,
+    document: objectsXml,
+  } satisfies Kind<ListedObject>,
   versions: {
-    page: pageOf(listVersions, versionsXml),
     starts: [rowKeys.current, rowKeys.olderFrom],
-  },
-  uploads: { page: pageOf(listUploads, uploadsXml), starts: [rowKeys.uploadsFrom] },
-} as const;
+    list: listVersions,
+    stampOf: ({ head }: ListedVersion) => head.stamp,
+    entry: versionXml,
+    document: versionsXml,
+  } satisfies Kind<ListedVersion>,
+  uploads: {
+    starts: [rowKeys.uploadsFrom],
+    list: listUploads,
+    stampOf: ({ id }: ListedUpload) => id,
+    entry: listedUploadXml,
+    document: uploadsXml,
+  } satisfies Kind<ListedUpload>,
+};
+
+/** Adds a page's entries to those that are written already. */
+function write(listing: Listing, page: Page<Keyed>, rows: Rows): Written {
+  const { kind, begun } = listing.ask;
+  const { entry } = KINDS[kind];
+  let { entries = "", prefixes = "", count = 0 } = begun?.written ?? {};
+  for (const each of page.entries) entries += entry(listing, each, rows);
+  for (const each of page.prefixes)
+    prefixes += element("CommonPrefixes", listing.key("Prefix", each));
+  count += page.entries.length + page.prefixes.length;
+  return { entries, prefixes, count };
+}
+
+function documentOf(ask: PageAsk, page: Page<Keyed>, rows: Rows): string {
+  const listing = new Listing(ask);
+  return KINDS[ask.kind].document(
+    listing,
+    { ...write(listing, page, rows), next: page.next },
+    rows,
+  );
+}
+
+/** The main thread's part. It gives the document of a short page, or else what a lane has to do. */
+function beginPage(ask: PageAsk, rows: Rows): string | PageAsk {
+  const { query } = ask;
+  const { list, stampOf } = KINDS[ask.kind];
+  const isCut = query.countMax > SHORT_PAGE_MAX;
+  // The page before this one was full, so this one mostly is too.
+  if (isCut && ask.given.get("continuation-token")) return ask;
+  const page = list(rows, isCut ? { ...query, countMax: SHORT_PAGE_MAX } : query);
+  let length = 0;
+  for (const { key } of page.entries) length += key.length;
+  for (const prefix of page.prefixes) length += prefix.length;
+  if (length > SHORT_KEYS_LENGTH_MAX) return ask;
+  if (!isCut || page.next === null) return documentOf(ask, page, rows);
+  const { marker, entry } = page.next;
+  const countMax = query.countMax - SHORT_PAGE_MAX;
+  const rest = { ...query, marker, stampMarker: entry && stampOf(entry), countMax };
+  return { ...ask, begun: { written: write(new Listing(ask), page, rows), rest } };
+}
 
 const pageRead: LargeRead<PageAsk, Uint8Array> = {
   name: "s3.page",
@@ -264,20 +317,23 @@ const pageRead: LargeRead<PageAsk, Uint8Array> = {
     ),
   // biome-ignore lint/correctness/useYield: a page is one step
   *run({ view, version }, ask) {
-    return utf8(KINDS[ask.kind].page(new Rows(view, version), ask, false) ?? "");
+    const rows = new Rows(view, version);
+    return utf8(documentOf(ask, KINDS[ask.kind].list(rows, ask.begun?.rest ?? ask.query), rows));
   },
 };
 
 export const READS = [pageRead];
 
-/** Either way it reads the version that the request was admitted on. */
+/** Both threads read the version that the request was admitted on. */
 function respond(
   call: Call,
   kind: PageAsk["kind"],
   query: Query,
 ): S3Response | Promise<S3Response> {
-  const ask = { kind, bucketName: call.bucketName, given: call.query, query };
-  const short = call.read((rows) => KINDS[kind].page(rows, ask, true));
-  if (short !== null) return documentResponse(short);
-  return gather(call.services.large(pageRead, ask)).then(({ result }) => documentResponse(result));
+  const ask = { kind, bucketName: call.bucketName, given: call.query, query, begun: null };
+  const begun = call.read((rows) => beginPage(ask, rows));
+  if (typeof begun === "string") return documentResponse(begun);
+  return gather(call.services.large(pageRead, begun)).then(({ result }) =>
+    documentResponse(result),
+  );
 }

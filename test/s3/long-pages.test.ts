@@ -1,0 +1,78 @@
+/** A long page of a listing, which the main thread begins and a lane ends, against short pages. */
+import { expect, test } from "bun:test";
+import { fromUtf8 } from "../../src/engine/base/bytes.ts";
+import { frozenState, unappliedIn } from "../../src/engine/paxos/services/large-read.ts";
+import type { Call } from "../../src/engine/s3/api/call.ts";
+import { listBucket, listBucketUploads, listBucketVersions } from "../../src/engine/s3/api/list.ts";
+import type { Rows } from "../../src/engine/s3/metadata/rows.ts";
+import { treeSnapshot } from "../../src/engine/store/memory.ts";
+import { emptyTree } from "../../src/engine/store/tree.ts";
+import { readsOn } from "../paxos/large-reads.ts";
+import { inBucket, Master, PLAIN } from "./master.ts";
+
+const master = new Master();
+master.setVersioning("Enabled");
+// Three versions and uploads of each key, so that the main thread stops inside one.
+for (let at = 0; at < 3 * 420; at++) {
+  const key = `${1_000 + (at % 420)}${at % 420 < 300 ? "" : "/in"}`;
+  master.put(key);
+  master.run({ kind: "begin", ...PLAIN, key });
+}
+
+const ENTRIES = /<(Contents|Version|Upload)>.*?<\/\1>/g;
+const PREFIXES = /<CommonPrefixes>.*?<\/CommonPrefixes>/g;
+/** The parameter that asks for the next page, by the element that gives its value. */
+const MARKERS = {
+  NextMarker: "marker",
+  NextKeyMarker: "key-marker",
+  NextVersionIdMarker: "version-id-marker",
+  NextUploadIdMarker: "upload-id-marker",
+};
+
+async function listAll(list: typeof listBucket, count: number) {
+  const found = { entries: [] as string[], prefixes: [] as string[], largeCount: 0 };
+  const { rows, layer } = master;
+  const large = readsOn(
+    (spans) => frozenState(treeSnapshot(emptyTree, "empty"), unappliedIn([layer], spans, 0)),
+    () => void found.largeCount++,
+  );
+  const fixed = { delimiter: "/", "max-keys": `${count}`, "max-uploads": `${count}` };
+  for (let markers = {}; ; ) {
+    const { body = "" } = await list({
+      query: new Map(Object.entries({ ...fixed, ...markers })),
+      bucket: { id: inBucket.bucketId },
+      read: (work: (rows: Rows) => unknown) => work(rows),
+      services: { large },
+    } as unknown as Call);
+    const xml = typeof body === "string" ? body : fromUtf8(body);
+    const [entries, prefixes] = [xml.match(ENTRIES) ?? [], xml.match(PREFIXES) ?? []];
+    found.entries.push(...entries);
+    found.prefixes.push(...prefixes);
+    if (xml.includes("<IsTruncated>false")) return found;
+    expect(entries.length + prefixes.length).toBe(count);
+    markers = Object.fromEntries(
+      Object.entries(MARKERS).map(([name, parameter]) => [
+        parameter,
+        xml.split(new RegExp(`</?${name}>`))[1] ?? "",
+      ]),
+    );
+  }
+}
+
+test.each([
+  ["objects", listBucket, 300],
+  ["versions", listBucketVersions, 900],
+  ["uploads", listBucketUploads, 900],
+] as const)("long pages of %s have the entries of short ones", async (_, list, entryCount) => {
+  const short = await listAll(list, 250);
+  expect([short.entries.length, short.prefixes.length, short.largeCount]).toEqual([
+    entryCount,
+    120,
+    0,
+  ]);
+  for (const count of [251, 333, 1_000]) {
+    const { largeCount, ...long } = await listAll(list, count);
+    expect({ ...long, largeCount: 0 }).toEqual(short);
+    expect(largeCount).toBeGreaterThan(0);
+  }
+});
