@@ -13,6 +13,7 @@ import { serveReads } from "../../src/engine/node/lane/reader.ts";
 import { LaneReads } from "../../src/engine/node/lane/reads.ts";
 import { gather, rowsUnder, unappliedIn } from "../../src/engine/paxos/services/large-read.ts";
 import { emptyLayer, type Layer, lay } from "../../src/engine/paxos/services/layer.ts";
+import { overlaid, viewAt } from "../../src/engine/paxos/services/view.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 
 const KEYS = Array.from({ length: 400 }, (_, at) => `k${1_000 + at}`);
@@ -183,6 +184,19 @@ test("a compaction succeeds among reads that always overlap, and they go on in t
   const [compacted] = await Promise.all([compact(), read(0), read(3), read(5)]);
   expect(compacted).toMatchObject([{ file: "store/data.mdb" }]);
   expect(await bench.list()).toEqual(FIRST);
+});
+
+test("the main thread counts keys without reading their values, also among rows that are not applied", async () => {
+  await bench.open();
+  const waiting = emptyLayer();
+  lay(waiting, 2, [{ op: "del", key: rowKey("k1000") }]);
+  const state = { last: 2, accepted: new Map(), leaving: emptyLayer(), waiting, unlaid: [] };
+  using snap = bench.disk.snapshot();
+  const view = overlaid(viewAt({ state, snap }, 2), emptyLayer());
+  const rows = [...view.range(rowKey("k"), rowKey("l"), { isKeysOnly: true })];
+  expect(rows.map(({ key, value }) => [key, value.length])).toEqual(
+    KEYS.slice(1).map((key) => [rowKey(key), 0]),
+  );
 });
 
 test("with --paranoid, a large read stays with the copy in memory that checks it", async () => {

@@ -94,12 +94,12 @@ export interface Snapshot {
   row(db: Db, key: Uint8Array): Row | undefined;
   /** The version kept with the value of this key, or undefined where there is no such key. */
   wroteAt(db: Db, key: Uint8Array): number | undefined;
-  /** Rows with `from <= key < to` in key order, or from the high end when `reverse`. */
+  /** Rows with `from <= key < to` in key order, or from the high end when `reverse`. With `isKeysOnly`, and no other option, the values may be empty. */
   range(
     db: Db,
     from: Uint8Array,
     to: Uint8Array,
-    options?: { reverse?: boolean; limit?: number },
+    options?: { reverse?: boolean; limit?: number; isKeysOnly?: boolean },
   ): Iterable<readonly [key: Uint8Array, value: Uint8Array]>;
   /** Size in bytes, or null where there is no such file. */
   fileSize(file: string): number | null;

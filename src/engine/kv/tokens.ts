@@ -37,7 +37,7 @@ export function* allTokens(view: View): Generator<Token & { readonly name: strin
 
 export function createToken(draft: Draft, name: string, token: Token): void {
   if (tokenOf(draft.view, name) !== null) throw new KvFault("token-exists");
-  const count = [...draft.view.range(TOKENS, endOf(TOKENS))].length;
+  const count = [...draft.view.range(TOKENS, endOf(TOKENS), { isKeysOnly: true })].length;
   draft.meter.spend(count, 0);
   if (count >= TOKEN_COUNT_MAX) throw new KvFault("too-many-tokens");
   draft.put(rowKeys.token(name), tokenRow.encode(token));

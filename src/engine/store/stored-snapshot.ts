@@ -13,6 +13,8 @@ import { checkStored, keyText, openStored, viewStored, wroteAtOf } from "./value
 /** Checks a stored value, and returns what a read wants of it. */
 type Open<T> = (store: string, key: Uint8Array, stored: Uint8Array) => T;
 
+const NO_VALUE = new Uint8Array(0);
+
 const openRow: Open<Row> = (store, key, stored) => ({
   value: openStored(store, key, stored),
   wroteAt: wroteAtOf(stored),
@@ -81,6 +83,10 @@ export abstract class StoredSnapshot implements StoreSnapshot {
   ): Generator<readonly [Uint8Array, Uint8Array]> {
     this.checkOpen();
     try {
+      if (options?.isKeysOnly === true) {
+        for (const key of this.keys(from, to)) yield [key, NO_VALUE];
+        return;
+      }
       for (const [key, stored] of this.rows(from, to, options)) {
         const value = this.opened(key, stored, options?.onDamaged);
         if (value !== null) yield [key, value];

@@ -19,6 +19,8 @@ export type StoreStat = {
 export type RangeOptions = {
   readonly reverse?: boolean;
   readonly limit?: number;
+  /** For `iterate`, without other options: the values may be empty. */
+  readonly isKeysOnly?: boolean;
   /**
    * For `iterate`: called for each row with a wrong checksum, after which the scan continues.
    * Without it, the scan throws there.

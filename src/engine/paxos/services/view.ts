@@ -14,10 +14,12 @@ export type Found = {
 };
 type FoundRow = Found & { readonly key: Uint8Array };
 
+type KeysOnly = { readonly isKeysOnly: true };
+
 export type View = {
   get(key: Uint8Array): Found | null;
-  /** Rows of `[from, to)` in key order, read lazily. */
-  range(from: Uint8Array, to: Uint8Array): Iterable<FoundRow>;
+  /** Rows of `[from, to)` in key order, read lazily. With `isKeysOnly`, their values may be empty. */
+  range(from: Uint8Array, to: Uint8Array, options?: KeysOnly): Iterable<FoundRow>;
 };
 
 /** What a view needs of a version, and of the replica's state. `state.ts` describes the fields. */
@@ -39,7 +41,10 @@ export function viewAt(turn: Source, version: number): View {
     laidOver ??= layersOf(turn, version);
     return foundIn(snap, laidOver, key);
   };
-  return { get, range: (from, to) => rangeOf(snap, layersOf(turn, version), from, to) };
+  return {
+    get,
+    range: (from, to, options) => rangeOf(snap, layersOf(turn, version), from, to, options),
+  };
 }
 
 /** A view with one more layer over it. The layer may grow between reads. */
@@ -49,7 +54,11 @@ export function overlaid(view: View, layer: Layer): View {
     if (laid === undefined) return view.get(key);
     return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
   };
-  return { get, range: (from, to) => merged(view.range(from, to), laidIn([layer], from, to), get) };
+  return {
+    get,
+    range: (from, to, options) =>
+      merged(view.range(from, to, options), laidIn([layer], from, to), get),
+  };
 }
 
 /** Looks up a row in the snapshot under these layers, which are newest first. */
@@ -99,9 +108,10 @@ function rangeOf(
   layers: readonly Layer[],
   from: Uint8Array,
   to: Uint8Array,
+  options?: KeysOnly,
 ): Iterable<FoundRow> {
   const get = (key: Uint8Array): Found | null => foundIn(snap, layers, key);
-  return merged(storedIn(snap, layers, from, to), laidIn(layers, from, to), get);
+  return merged(storedIn(snap, layers, from, to, options), laidIn(layers, from, to), get);
 }
 
 /** A row of the snapshot. Its version costs a second lookup, which most scans do not need. */
@@ -127,13 +137,14 @@ function* storedIn(
   layers: readonly Layer[],
   from: Uint8Array,
   to: Uint8Array,
+  options?: KeysOnly,
 ): Generator<FoundRow> {
   const erased = layers
     .flatMap(({ ranges }) => ranges)
     .filter((range) => compareBytes(range.from, to) < 0 && compareBytes(from, range.end) < 0);
   const isErased = (key: Uint8Array): boolean =>
     erased.some((range) => compareBytes(range.from, key) <= 0 && compareBytes(key, range.end) < 0);
-  for (const [key, value] of snap.range("replicated", from, to))
+  for (const [key, value] of snap.range("replicated", from, to, options))
     if (erased.length === 0 || !isErased(key)) yield new StoredRow(snap, key, value);
 }
 
