@@ -11,8 +11,15 @@ import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { HASH_BYTES, type LogId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { logKeys } from "../../store/keys.ts";
-import { dropBundles, dropTail, putBundle, putTail, readBundle } from "./bundle-rows.ts";
-import { BUNDLE_COUNT, bundleOffsets, joinBundles, sliceBundle } from "./entry.ts";
+import {
+  dropBundles,
+  dropTail,
+  putBundle,
+  putTail,
+  readBundle,
+  tailEntries,
+} from "./bundle-rows.ts";
+import { BUNDLE_COUNT, bundleOf, bundleOffsets, joinBundles, sliceBundle } from "./entry.ts";
 import { type Edge, edgeBytes, edgeRoot, foldEdge } from "./merkle.ts";
 import { LogReader } from "./reader.ts";
 import { hashCount, TILE_LEVELS, TILE_WIDTH } from "./tile.ts";
@@ -106,7 +113,7 @@ export function entryOps(
       ...putBundle(
         log,
         first / BUNDLE_COUNT,
-        from > first ? joinBundles([storedEntries(snap, log, first, from), added]) : added,
+        from > first ? afterStored(snap, log, first, from, added) : added,
       ),
     );
   }
@@ -114,14 +121,23 @@ export function entryOps(
   return ops;
 }
 
-function storedEntries(snap: Snapshot, log: LogId, from: number, to: number): Uint8Array {
+/** The stored entries `[from, to)` and then `added`. They may have 16 MiB, so each copy counts. */
+function afterStored(
+  snap: Snapshot,
+  log: LogId,
+  from: number,
+  to: number,
+  added: Uint8Array,
+): Uint8Array {
+  const singles = tailEntries(snap, log, from, to);
+  if (singles.length === to - from) return bundleOf(singles, added);
   const stored = new LogReader(snap, log).entries(from, to, Number.POSITIVE_INFINITY);
   if (stored.to !== to)
     throw new EngineError(
       "LOG_RANGE",
       `cannot store entries after ${to}: entry ${stored.to} is missing`,
     );
-  return stored.bundle;
+  return joinBundles([stored.bundle, added]);
 }
 
 /**

@@ -62,15 +62,19 @@ export const dropTail = (log: LogId, from: number, to: number): Op => ({
   end: logKeys.tail(log, to),
 });
 
-/** Single entries `[from, to)` as a bundle, stopping at the first missing one. */
-export function readTail(snap: Snapshot, log: LogId, from: number, to: number): Uint8Array {
+/** Single entries `[from, to)`, stopping at the first missing one. */
+export function tailEntries(snap: Snapshot, log: LogId, from: number, to: number): Uint8Array[] {
   const entries: Uint8Array[] = [];
   for (const [key, entry] of snap.range("log", logKeys.tail(log, from), logKeys.tail(log, to))) {
     if (readU64be(key, key.length - 8) !== from + entries.length) break;
     entries.push(entry);
   }
-  return bundleOf(entries);
+  return entries;
 }
+
+/** The same as a bundle. */
+export const readTail = (snap: Snapshot, log: LogId, from: number, to: number): Uint8Array =>
+  bundleOf(tailEntries(snap, log, from, to));
 
 /** Single entries `[from, to)` of a bundle whose first entry has index `start`. */
 export function putTail(

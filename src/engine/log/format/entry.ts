@@ -16,9 +16,9 @@ export const LENGTH_BYTES = 2;
 /** Cap on the initial offsets array, since an empty first entry says nothing about the others. */
 const GUESS_COUNT_MAX = 16_384;
 
-/** The bundle of these entries; throws LOG_ENTRY_TOO_LARGE. */
-export function bundleOf(entries: readonly Uint8Array[]): Uint8Array {
-  let total = 0;
+/** The bundle of these entries, and then of those in the bundle `rest`. Throws LOG_ENTRY_TOO_LARGE. */
+export function bundleOf(entries: readonly Uint8Array[], rest?: Uint8Array): Uint8Array {
+  let total = rest?.length ?? 0;
   for (const entry of entries) {
     if (entry.length > ENTRY_BYTES_MAX)
       throw new EngineError(
@@ -35,6 +35,7 @@ export function bundleOf(entries: readonly Uint8Array[]): Uint8Array {
     bundle.set(entry, at + LENGTH_BYTES);
     at += LENGTH_BYTES + entry.length;
   }
+  if (rest !== undefined) bundle.set(rest, at);
   return bundle;
 }
 
