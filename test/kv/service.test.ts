@@ -123,6 +123,18 @@ describe.each(FORMATS)("history, in format %d", (format) => {
     }
   });
 
+  test("several sweeps erase the values of one wide delete", () => {
+    const bench = new Bench().upgraded(format);
+    fill(bench, 9_000);
+    for (const command of [remove("k", "l"), put("z")]) bench.run(command);
+    const leftCounts = [0, 1, 2, 3].map(() => {
+      bench.run({ kind: "sweep", keepBytes: 0 });
+      return replacedIn(bench).length;
+    });
+    expect(leftCounts.filter((count) => count > 0 && count < 9_000)).toHaveLength(2);
+    expect(leftCounts.at(-1)).toBe(0);
+  });
+
   test("sweeps erase what is compacted, and keep the rest within the setting", () => {
     const bench = new Bench().upgraded(format);
     for (let at = 0; at < 20; at++) bench.run(put("k", `${at}`.padEnd(1_000)));

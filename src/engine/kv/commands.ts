@@ -16,7 +16,7 @@ import {
   u8,
   u53,
 } from "../wire/codec.ts";
-import type { Request } from "../wire/messages.ts";
+import type { RequestOf } from "../wire/messages.ts";
 import {
   KV_COMMAND_BYTES_MAX,
   KV_KEY_BYTES_MAX,
@@ -213,7 +213,7 @@ export const isRepeatable = (command: KvCommand): boolean =>
     : ["range", "renew", "time-to-live"].includes(command.kind);
 
 /** `caller` is the name of the client's token. */
-export const requestOf = (command: KvCommand, caller = ""): Request => ({
+export const requestOf = (command: KvCommand, caller = ""): RequestOf<"kv.command"> => ({
   kind: "kv.command",
   caller,
   needsRoom: adds(command),

@@ -4,7 +4,7 @@
  */
 import { KvFault, type KvResult } from "./commands.ts";
 import { type Draft, WAITS } from "./draft.ts";
-import { groupIn, revisionIn, rowKeys, type State, valueKey } from "./schema.ts";
+import { type Change, groupIn, revisionIn, rowKeys, type State, valueKey } from "./schema.ts";
 
 /** One sweep erases at most this many rows, or fewer on a full disk. */
 const SWEEP_ROWS = 4_000;
@@ -40,17 +40,23 @@ export function sweep(draft: Draft, keepBytes: number): KvResult {
     }
     const group = groupIn(value);
     const leftCount = rowsMax - erased.length;
-    let olds = group.events
-      .flat()
-      .flatMap(({ key, before }) =>
-        before === null ? [] : [valueKey(state, before.modRevision, key)],
-      );
-    // A large row stays until several sweeps have erased its values.
-    if (olds.length >= leftCount) olds = olds.filter((old) => draft.view.get(old) !== null);
-    erased.push(...olds.slice(0, leftCount));
+    const changes = group.events.flat().filter(({ before }) => before !== null);
+    const oldAt = (at: number): Uint8Array => {
+      const { key, before } = changes[at] as Change;
+      return valueKey(state, before?.modRevision ?? 0, key);
+    };
+    // A large row stays until several sweeps have erased its values, which they do in order.
+    let from = 0;
+    for (let to = changes.length >= leftCount ? changes.length : 0; from < to; ) {
+      const middle = (from + to) >>> 1;
+      if (draft.view.get(oldAt(middle)) === null) from = middle + 1;
+      else to = middle;
+    }
+    for (let at = from; at < Math.min(changes.length, from + leftCount); at++)
+      erased.push(oldAt(at));
     bytes += value.length;
     state.compacted = Math.max(state.compacted, revision + 1);
-    more = olds.length >= leftCount;
+    more = changes.length - from >= leftCount;
     if (more) {
       next = revision;
       break;

@@ -189,6 +189,11 @@ export const kvMutants: readonly Mutant[] = [
     edits: [["kv/etcd/lock", "{ compare, success }", "{ success }"]],
   },
   {
+    name: "kv.sweep-skips-values",
+    test: [SERVICE, "several sweeps"],
+    edits: [["kv/history", "draft.view.get(oldAt(middle)) === null", "true"]],
+  },
+  {
     name: "kv.watch-passes-unsent-event",
     test: [SERVICE, "never its own"],
     edits: [["kv/watches", "watch.next === from", "true"]],
@@ -211,6 +216,6 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.sweep-exceeds-room",
     test: [SERVICE, "more operations than fit"],
-    edits: [["kv/history", "olds.slice(0, leftCount)", "olds"]],
+    edits: [["kv/history", "Math.min(changes.length, from + leftCount)", "changes.length"]],
   },
 ];

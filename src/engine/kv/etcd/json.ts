@@ -14,6 +14,8 @@ import { REQUEST_BYTES_MAX } from "./requests.ts";
 
 /** Base64 makes a request a third longer. */
 const BODY_BYTES_MAX = Math.ceil((REQUEST_BYTES_MAX * 4) / 3);
+/** Parsing a longer one is enough for one turn. */
+const LONG_BODY_BYTES = 256 * 1_024;
 const UNSENT_BYTES_MAX = 64 * 1_024;
 /** A silent stream reports to the server this often, which would otherwise take it for stuck. */
 const ALIVE_MS = 10_000;
@@ -65,6 +67,8 @@ export async function callJson(
   const body = fromUtf8(await request.body(BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE"));
   const texts = isStream(name) ? objectsIn(body) : [body];
   const messages = texts.map((text) => method.fromJson(text, !isStrict));
+  const { turn } = api.ports.store.ports;
+  if (body.length > LONG_BODY_BYTES) await turn();
   const credentials = {
     secret: bearerOf(request) ?? (request.header("authorization") || null),
     certificateName: request.certificateName?.() ?? null,
@@ -82,7 +86,6 @@ export async function callJson(
     return { status: 200, headers: HEADERS, body: utf8(lines.join("")) };
   }
   const answer = await api.call(name, messages[0] ?? {}, credentials, request, "json");
-  const { turn } = api.ports.store.ports;
   const parts = method.encodeParts(answer, "json");
   return { status: 200, headers: HEADERS, body: await joinInTurns(parts, turn) };
 }

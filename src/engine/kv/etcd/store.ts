@@ -39,6 +39,8 @@ const SHORT_ROWS = 512;
 const SHORT_BYTES = 1_024 * 1_024;
 /** Each holds a snapshot, and its answer. */
 const LARGE_READS_MAX = 4;
+/** A longer transaction is not decoded and evaluated in the same turn. */
+const LONG_COMMAND_BYTES = 256 * 1_024;
 /** How often a repeatable command is sent. */
 const SEND_TRIES = 3;
 
@@ -155,7 +157,10 @@ export class RevisionStore {
   /** The same, with the answer as it came. */
   send(command: KvCommand, caller: string): Promise<Answer> {
     const request = requestOf(command, caller);
-    return isRepeatable(command) ? this.insist(request) : this.ports.ask(request);
+    const ask = (): Promise<Answer> =>
+      isRepeatable(command) ? this.insist(request) : this.ports.ask(request);
+    const isLong = command.kind === "txn" && request.body.length > LONG_COMMAND_BYTES;
+    return isLong ? this.ports.turn().then(ask) : ask();
   }
 
   /**

@@ -251,6 +251,7 @@ class Call {
       const requests = messages.map((message) => METHODS[name].decode(message));
       if (opened !== null) await opened.receive(requests);
       else if (name !== "watch") {
+        if (bytes > WRITE_BYTES) await new Promise<void>(atTurnsEnd); // decoding it was enough for a turn
         const response = await this.api.call(
           name,
           requests[0] ?? {},
