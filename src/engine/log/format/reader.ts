@@ -10,6 +10,7 @@ import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { HASH_BYTES, type Hash, type LogId } from "../../base/ids.ts";
 import { logKeys } from "../../store/keys.ts";
+import { VALUE_BYTES_MAX } from "../../store/limits.ts";
 import { peekBundle, readTail } from "./bundle-rows.ts";
 import { BUNDLE_COUNT, bundleOffsets, sliceBundle } from "./entry.ts";
 import { type Edge, edgeRoot, leafHashes, leafHashesAt, rootOf } from "./merkle.ts";
@@ -175,13 +176,14 @@ export class LogReader {
   /** The entries of one full or partial bundle. Throws LOG_RANGE if fewer are stored. */
   entryBundle(n: number, width: number): Uint8Array {
     const end = n * BUNDLE_COUNT + width;
-    const { bundle, to } = this.entries(n * BUNDLE_COUNT, end, Number.POSITIVE_INFINITY);
-    if (to !== end)
+    const { found, offsets } = this.records(n * BUNDLE_COUNT, end);
+    if (offsets.length - 1 !== width)
       throw new EngineError(
         "LOG_RANGE",
-        `bundle ${n}: ${width} entries asked for, ${to - n * BUNDLE_COUNT} are there`,
+        `bundle ${n}: ${width} entries asked for, ${offsets.length - 1} are there`,
       );
-    return bundle;
+    // One that fills a row was joined from its parts, and is not borrowed.
+    return found.length >= VALUE_BYTES_MAX ? found : found.slice();
   }
 
   /**
