@@ -16,6 +16,7 @@ let runs: string[] = [];
 
 beforeAll(async () => {
   const files = new Set(bugs.map((bug) => `./test/${bug.test?.[0]}`));
+  expect(files.size).toBeGreaterThan(0); // without a file, every test would run
   const options = [`--preload=${join(import.meta.dir, "catchers.ts")}`, `--timeout=${HANG_MS}`];
   const child = Bun.spawn([process.execPath, "test", ...options, ...files], {
     cwd: ROOT,

@@ -61,4 +61,9 @@ export const laneMutants: readonly Mutant[] = [
       ["volume/lanes", "Math.floor(message.call / CALLS_PER_LANE) % this.count", "this.number"],
     ],
   },
+  {
+    name: "lanes.flusher-overwrites-open-job",
+    test: ["node/flusher.test.ts", "writes of any size"],
+    edits: [["node/disk/flusher", "this.waiting.length > 0", "false"]],
+  },
 ];

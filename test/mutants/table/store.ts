@@ -28,4 +28,14 @@ export const storeMutants: readonly Mutant[] = [
       ],
     ],
   },
+  {
+    name: "store.kept-transaction-misses-commit",
+    test: ["store/lmdb.test.ts", "databases of one environment are apart"],
+    edits: [["store/lmdb/committer", "this.readers.follow();", ";"]],
+  },
+  {
+    name: "store.kept-transaction-misses-process",
+    test: ["store/lmdb.test.ts", "a second snapshot in one turn"],
+    edits: [["store/lmdb/readers", 'this.keepsFor !== "this"', "false"]],
+  },
 ];
