@@ -70,7 +70,8 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
       ]);
       files.remove("x/f");
       files.removeFolder("x");
-      files.punch("x/f", 0, 4_096);
+      yield* files.punch("x/f", 0, 4_096);
+      yield* files.removeLater("x/f");
       yield* files.syncAll(["x/f"]);
       yield* files.syncNames("x");
       expect(files.list("")).toEqual([]);
@@ -136,13 +137,18 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
 
     check("allocating and punching keep the other bytes", function* ({ files }) {
       files.writeNow("v/f", 0, utf8("x".repeat(12_288)));
-      expect([files.allocate("v/f", 65_536), files.allocate("v/f", 1)]).toEqual([true, true]);
-      expect(files.provision("v/f", 65_536, 4_096)).toBe(true);
-      expect(files.punch("v/f", 4_096, 4_096)).toBe(true);
+      expect([files.allocateNow("v/f", 32_768), files.allocateNow("v/f", 1)]).toEqual([true, true]);
+      expect(yield* files.allocate("v/f", 65_536)).toBe(true);
+      expect(yield* files.allocate("v/f", 1)).toBe(true);
+      expect(files.size("v/f")).toBe(65_536);
+      expect(yield* files.provision("v/f", 65_536, 4_096)).toBe(true);
+      expect(yield* files.punch("v/f", 4_096, 4_096)).toBe(true);
       yield* files.sync("v/f");
       const text = textOf(files, "v/f");
       expect(text.slice(0, 4_096) + text.slice(8_192, 12_288)).toBe("x".repeat(8_192));
       expect(text).toHaveLength(69_632);
+      yield* files.removeLater("v/f");
+      expect(files.list("v")).toEqual([]);
     });
 
     check(
@@ -150,7 +156,8 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
       function* ({ files }) {
         const { freeBytes, totalBytes } = files.space();
         expect(freeBytes).toBeLessThanOrEqual(totalBytes);
-        expect(files.allocate("v/f", 2 * totalBytes)).toBe(false);
+        expect(files.allocateNow("v/f", 2 * totalBytes)).toBe(false);
+        expect(yield* files.allocate("v/f", 2 * totalBytes)).toBe(false);
         expect(yield* files.write("v/f", 0, utf8("a"))).toBe(true);
       },
     );

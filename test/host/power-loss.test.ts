@@ -49,7 +49,7 @@ test("a torn write keeps whole sectors, and may keep a later one without an earl
 
 test("a full disk refuses new pages, and takes writes into allocated space", () => {
   const { files } = newFiles();
-  files.allocate("v/journal", 16_384);
+  files.allocateNow("v/journal", 16_384);
   files.leaveFree(4_096);
   expect(files.writeNow("v/journal", 0, filled(1))).toBe(true);
   expect(files.writeNow("v/extent", 0, filled(1))).toBe(false);

@@ -121,3 +121,26 @@ test("a quick write that stalls sends the next ones to the thread pool", async (
   files.close();
   rmSync(dir, { recursive: true });
 });
+
+test("a sync that does not end sends quick writes to the thread pool", async () => {
+  const dir = mkdtempSync(join(tmpdir(), "cairn-host-"));
+  const files = new DiskFiles(dir, "service", () => {});
+  let nowMs = 1_000;
+  using _clock = spyOn(performance, "now").mockImplementation(() => nowMs);
+  const write = () => files.writeQuickly("f", 0, Uint8Array.of(1));
+  write();
+  const synced = files.syncData("f");
+  expect(write().isDone).toBe(true);
+  nowMs += 1_000;
+  const pooled = write();
+  nowMs -= 1_000;
+  expect([pooled.isDone, await promised(pooled), await promised(synced)]).toEqual([
+    false,
+    true,
+    true,
+  ]);
+  nowMs += 1_000;
+  expect(write().isDone).toBe(true);
+  files.close();
+  rmSync(dir, { recursive: true });
+});

@@ -59,6 +59,7 @@ const ENTRY_POINTS: readonly string[] = [
   "src/cmd/main.ts",
   "src/engine/node/lane/thread.ts",
   "src/engine/node/disk/flush-thread.ts",
+  "src/engine/node/host/allocate-thread.ts",
   "src/engine/page/main.tsx",
 ];
 const TOP = /^src\/(cmd|repl)\//;

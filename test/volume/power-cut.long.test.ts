@@ -150,7 +150,7 @@ function* workload(machine: Machine, store: BlockStore): Task {
 function* overwrites(machine: Machine, store: BlockStore, checkpointer: Checkpointer): Task {
   const sweep = () =>
     store.extents.sweep(
-      store.budget,
+      store,
       () => store.journal.synced,
       () => true,
     );

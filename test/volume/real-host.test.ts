@@ -3,6 +3,8 @@ import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { promised } from "../../src/engine/host/task.ts";
+import { Allocator } from "../../src/engine/node/host/allocator.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
 import { freshRandom } from "../../src/engine/node/host/fresh-random.ts";
 import * as fileSystem from "../../src/engine/store/os/file-system.ts";
@@ -13,6 +15,7 @@ function filesThatGet(code: string) {
   const folder = mkdtempSync(join(tmpdir(), "cairn-files-"));
   const files = new DiskFiles(folder, "volumes", (error) => expect(error).toBeNull());
   spyOn(fileSystem, "fallocateError").mockReturnValue(code);
+  spyOn(Allocator.prototype, "run").mockResolvedValue(code);
   return {
     files,
     [Symbol.dispose]() {
@@ -33,17 +36,23 @@ test.skipIf(process.platform !== "linux")("fallocate says why it has failed", ()
   expect(fileSystem.fallocateError(-1, "allocate", 0, 1)).toBe("EBADF");
 });
 
-test("a disk that fallocate finds full gets no zeros", () => {
+test("a disk that fallocate finds full gets no zeros", async () => {
   using full = filesThatGet("ENOSPC");
-  expect([full.files.provision("v/f", 0, 8_192), full.files.size("v/f")]).toEqual([false, 0]);
+  expect(await promised(full.files.provision("v/f", 0, 8_192))).toBe(false);
+  expect([full.files.allocateNow("v/f", 8_192), full.files.size("v/f")]).toEqual([false, 0]);
 });
 
-test("a file system without fallocate gets zeros, and says once that it frees nothing", () => {
+test("a file system without fallocate gets zeros, and says once that it frees nothing", async () => {
   using plain = filesThatGet("ENOTSUP");
   const { files } = plain;
   const told: string[] = [];
   files.onPunchFailed = (text) => told.push(text);
-  expect([files.provision("v/f", 0, 8_192), files.size("v/f")]).toEqual([true, 8_192]);
-  expect([files.punch("v/f", 0, 4_096), files.punch("v/f", 0, 4_096)]).toEqual([false, false]);
+  const punch = () => promised(files.punch("v/f", 0, 4_096));
+  expect([await promised(files.provision("v/f", 0, 8_192)), files.size("v/f")]).toEqual([
+    true,
+    8_192,
+  ]);
+  expect([files.allocateNow("v/f", 12_288), files.size("v/f")]).toEqual([true, 12_288]);
+  expect([await punch(), await punch()]).toEqual([false, false]);
   expect(told).toEqual([expect.stringContaining("cannot punch holes (ENOTSUP)")]);
 });

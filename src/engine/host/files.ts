@@ -42,12 +42,13 @@ export type Files = {
    */
   writeQuickly(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean>;
   writeNow(file: string, at: number, bytes: Uint8Array): boolean;
-  /** Reserves space for the file's first bytes. Returns false if the disk is full. */
-  allocate(file: string, bytes: number): boolean;
-  /** Gives a range its space. Its content is undefined afterwards. Returns false if the disk is full. */
-  provision(file: string, at: number, bytes: number): boolean;
-  /** Frees a range. Its content is undefined afterwards. Returns false if the file system never can. */
-  punch(file: string, at: number, bytes: number): boolean;
+  /** Reserves space for the file's first bytes. Gives false if the disk is full. */
+  allocate(file: string, bytes: number): Future<boolean>;
+  allocateNow(file: string, bytes: number): boolean;
+  /** Gives a range its space. Its content is undefined afterwards. Gives false if the disk is full. */
+  provision(file: string, at: number, bytes: number): Future<boolean>;
+  /** Frees a range. Its content is undefined afterwards. Gives false if the file system never can. */
+  punch(file: string, at: number, bytes: number): Future<boolean>;
   /** Makes a file's content, and the names in its folder, durable. */
   sync(file: string): Future<void>;
   /** The same for one or more files, at far less cost if they are many. Skips missing ones. */
@@ -68,6 +69,8 @@ export type Files = {
   /** Within one folder. */
   renameNow(from: string, to: string): void;
   remove(file: string): void;
+  /** Like `remove`. The name must not be used again until it is done. */
+  removeLater(file: string): Future<void>;
   removeFolder(folder: string): void;
   /** Says that the file is not needed soon. Its descriptor is given back once it is synced. */
   release(file: string): void;

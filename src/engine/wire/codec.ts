@@ -42,11 +42,12 @@ function takeScratch(): Uint8Array {
  * Grows by doubling. With `lent`, long fields are not copied, and the output is in several pieces.
  */
 export class Writer {
-  private parts = takeScratch();
+  private parts: Uint8Array;
   private used = 0;
   private readonly lent: Uint8Array[] | null;
-  constructor(lent: Uint8Array[] | null = null) {
+  constructor(lent: Uint8Array[] | null = null, parts = takeScratch()) {
     this.lent = lent;
+    this.parts = parts;
   }
   private room(length: number): number {
     const at = this.used;
@@ -357,11 +358,12 @@ export function messages<
     },
     /**
      * Encodes into pieces, after the request ID if one is given. Long fields are borrowed, not
-     * copied, and must not be modified until the pieces have been used.
+     * copied, and must not be modified until the pieces have been used. The first piece is
+     * made in `reused`, a large buffer of the caller's, if it fits there.
      */
-    encodePieces(message: Message, requestId?: number): Uint8Array[] {
+    encodePieces(message: Message, requestId?: number, reused?: Uint8Array): Uint8Array[] {
       const pieces: Uint8Array[] = [];
-      const to = new Writer(pieces);
+      const to = new Writer(pieces, reused);
       if (requestId !== undefined) to.u53(requestId);
       pieces.push(write(message, to).done());
       return pieces;

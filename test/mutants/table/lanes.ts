@@ -55,6 +55,26 @@ export const laneMutants: readonly Mutant[] = [
     edits: [["volume/mirror/budget", "lane.total(TALLY[sum], this[sum])", "this[sum]"]],
   },
   {
+    name: "lanes.journal-grows-on-the-loop",
+    test: ["sim/volume-stalls.test.ts", "only in the background"],
+    edits: [["volume/mirror/store", "this.journal.isPrepared(bytesMaxOf(runs))", "true"]],
+  },
+  {
+    name: "lanes.quick-write-after-late-sync",
+    test: ["host/real.test.ts", "a sync that does not end"],
+    edits: [["node/host/files", "!isSyncLate", "true"]],
+  },
+  {
+    name: "lanes.write-into-punched-page",
+    test: ["sim/volume-stalls.test.ts", "being punched"],
+    edits: [["volume/mirror/extents", "pageNumberOf(block) === this.swept?.page", "false"]],
+  },
+  {
+    name: "lanes.checkpoint-into-punched-page",
+    test: ["sim/volume-stalls.test.ts", "being punched"],
+    edits: [["volume/mirror/checkpoint", "extents.swept?.page === number", "false"]],
+  },
+  {
     name: "lanes.reply-stays",
     test: ["volume/lanes.test.ts", "reply"],
     edits: [

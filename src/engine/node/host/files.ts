@@ -23,7 +23,7 @@ import {
   writeSync,
   writev,
 } from "node:fs";
-import { mkdir, rename, rm } from "node:fs/promises";
+import { mkdir, rename, rm, unlink } from "node:fs/promises";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -43,6 +43,7 @@ import {
 } from "../../store/os/file-system.ts";
 import { Activity, FLUSH, TRANSFER } from "../disk/activity.ts";
 import { descriptorShare } from "../os/descriptors.ts";
+import { Allocator } from "./allocator.ts";
 import { readWithoutWaiting } from "./cached-read.ts";
 import { type OpenFile, OpenFiles } from "./open-files.ts";
 import { canSyncFileSystem, isFileSystemSyncCheap, syncFileSystem } from "./syncfs.ts";
@@ -64,10 +65,11 @@ const QUICK_BYTES_MAX = 256 * 1_024;
 /** After a short write that takes longer, none is made on the event loop for this multiple of its time. */
 const STALL_MS = 20;
 const STALL_MEMORY = 20;
+/** Nor is one made while no sync has ended for this long: the kernel will soon make writers wait too. */
+const SYNC_STALL_MS = 250;
 const CHECKED_AT_ONCE = 64;
 /** IOV_MAX. */
 const PIECES_MAX = 1_024;
-const ZEROS_BYTES = 1_024 * 1_024;
 const CREATE = constants.O_RDWR | constants.O_CREAT;
 /** The node's directory, which holds the name of the service's folder. */
 const ABOVE = "..";
@@ -78,6 +80,17 @@ const textOf = (error: unknown): string => (error instanceof Error ? error.messa
 const lineOf = (folder: string): string[] =>
   folder === "" ? ["", ABOVE] : [folder, ...lineOf(folderOf(folder))];
 
+const systemError = (code: string): Error => Object.assign(new Error(code), { code });
+
+async function writeAll(opened: OpenFile, at: number, pieces: Uint8Array[]): Promise<true> {
+  for (let [left, to] = [pieces, at]; left.length > 0; opened.writes++) {
+    const { bytesWritten } = await writeAsync(opened.fd, left.slice(0, PIECES_MAX), to);
+    to += bytesWritten;
+    left = withoutFirst(left, bytesWritten);
+  }
+  return true;
+}
+
 export class DiskFiles implements Files {
   /** Called once for each kind of failure. */
   onPunchFailed: (text: string) => void = () => {};
@@ -87,6 +100,7 @@ export class DiskFiles implements Files {
   private readonly halt: (error: EngineError) => void;
   private readonly activity: Activity;
   private readonly open: OpenFiles;
+  private readonly allocator = new Allocator();
   private readonly transfers: Slots;
   private readonly syncs: Slots;
   /** By folder: null if its names have changed, or else the sync that covers its last change. */
@@ -101,6 +115,8 @@ export class DiskFiles implements Files {
   private atOnce = { isCheap: false, atMs: Number.NEGATIVE_INFINITY };
   private lastSyncfs = Promise.resolve(true);
   private stalledUntilMs = 0;
+  /** The syncs in progress, and since when none has ended. */
+  private readonly syncing = { count: 0, sinceMs: 0 };
   private unchecked: string[] = [];
   private isClosed = false;
 
@@ -175,21 +191,17 @@ export class DiskFiles implements Files {
   }
 
   write(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
-    const writing = this.using(this.transfers, file, true, async (opened) => {
-      for (let [left, to] = [pieces, at]; left.length > 0; opened.writes++) {
-        const { bytesWritten } = await writeAsync(opened.fd, left.slice(0, PIECES_MAX), to);
-        to += bytesWritten;
-        left = withoutFirst(left, bytesWritten);
-      }
-      return true;
-    });
+    const writing = this.using(this.transfers, file, true, (opened) =>
+      writeAll(opened, at, pieces),
+    );
     return this.futureOf(writing, (cause) => this.failedWrite(file, cause));
   }
 
   writeQuickly(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
     const startMs = performance.now();
     const isShort = pieces.reduce((sum, { length }) => sum + length, 0) <= QUICK_BYTES_MAX;
-    const isAtOnce = isShort && startMs >= this.stalledUntilMs && !this.isClosed;
+    const isSyncLate = this.syncing.count > 0 && startMs - this.syncing.sinceMs > SYNC_STALL_MS;
+    const isAtOnce = isShort && startMs >= this.stalledUntilMs && !isSyncLate && !this.isClosed;
     const written = isAtOnce ? new Future<boolean>() : this.write(file, at, ...pieces);
     try {
       let to = at;
@@ -222,35 +234,46 @@ export class DiskFiles implements Files {
     }
   }
 
-  allocate(file: string, bytes: number): boolean {
+  allocate(file: string, bytes: number): Future<boolean> {
+    const size = this.size(file);
+    return size < bytes && this.hasSpace(bytes - size)
+      ? this.provision(file, size, bytes - size)
+      : new Future<boolean>().resolve(size >= bytes);
+  }
+
+  allocateNow(file: string, bytes: number): boolean {
     const size = this.size(file);
     if (size >= bytes) return true;
-    this.forgetSpace();
-    return this.space().freeBytes >= bytes - size && this.provision(file, size, bytes - size);
-  }
-
-  provision(file: string, at: number, bytes: number): boolean {
-    if (!this.writeNow(file, at, new Uint8Array(0))) return false;
+    if (!this.hasSpace(bytes - size) || !this.writeNow(file, 0, new Uint8Array(0))) return false;
     this.forgetSpace();
     const { fd } = this.openNow(file, true);
-    const code = this.activity.blocking(() => fallocateError(fd, "allocate", at, bytes));
-    if (code === null) return true;
-    if (code !== "ENOTSUP") return this.failedWrite(file, Object.assign(new Error(code), { code }));
-    const zeros = new Uint8Array(ZEROS_BYTES); // the system or its file system lacks the call
-    for (let done = 0; done < bytes; done += ZEROS_BYTES)
-      if (!this.writeNow(file, at + done, zeros.subarray(0, bytes - done))) return false;
-    return true;
+    const code = this.activity.blocking(() => fallocateError(fd, "allocate", size, bytes - size));
+    if (code === "ENOTSUP") return this.writeNow(file, size, new Uint8Array(bytes - size));
+    return code === null || this.failedWrite(file, systemError(code));
   }
 
-  punch(file: string, at: number, bytes: number): boolean {
-    const code = this.orMissing(file, null, () =>
-      fallocateError(this.openNow(file, false).fd, "punch", at, bytes),
-    );
-    if (code !== null && !this.punchErrors.has(code)) {
-      this.punchErrors.add(code);
-      this.onPunchFailed(`${this.root}: cannot punch holes (${code}), so trims free no space`);
-    }
-    return code !== "ENOTSUP";
+  provision(file: string, at: number, bytes: number): Future<boolean> {
+    const providing = this.using(this.transfers, file, true, async (opened) => {
+      const code = await this.allocator.run(opened.fd, "allocate", at, bytes);
+      // ENOTSUP: the system or its file system lacks the call.
+      if (code === "ENOTSUP") await writeAll(opened, at, [new Uint8Array(bytes)]);
+      else if (code !== null) throw systemError(code);
+      this.forgetSpace();
+      return true;
+    });
+    return this.futureOf(providing, (cause) => this.failedWrite(file, cause));
+  }
+
+  punch(file: string, at: number, bytes: number): Future<boolean> {
+    const punching = this.using(this.transfers, file, false, async ({ fd }) => {
+      const code = await this.allocator.run(fd, "punch", at, bytes);
+      if (code !== null && !this.punchErrors.has(code)) {
+        this.punchErrors.add(code);
+        this.onPunchFailed(`${this.root}: cannot punch holes (${code}), so trims free no space`);
+      }
+      return code !== "ENOTSUP";
+    });
+    return this.futureOf(punching, (cause) => this.unlessMissing(file, cause));
   }
 
   sync(file: string): Future<void> {
@@ -342,6 +365,18 @@ export class DiskFiles implements Files {
     });
   }
 
+  removeLater(file: string): Future<void> {
+    this.open.drop(file);
+    const removing = unlink(join(this.root, file)).then(() => {
+      this.evicted.delete(file);
+      this.changed(folderOf(file));
+      this.forgetSpace();
+    });
+    return this.futureOf(this.activity.during(TRANSFER, removing), (cause) => {
+      this.unlessMissing(file, cause);
+    });
+  }
+
   /** Removing gigabytes takes seconds, so the folder is only renamed here. */
   removeFolder(folder: string): void {
     for (const file of this.open.names()) if (folderOf(file) === folder) this.open.drop(file);
@@ -387,6 +422,7 @@ export class DiskFiles implements Files {
   /** No future is done afterwards. */
   close(): void {
     this.isClosed = true;
+    this.allocator.close();
     for (const file of this.open.names()) this.open.drop(file);
     if (this.rootFd !== null) closeSync(this.rootFd);
     this.rootFd = null;
@@ -496,7 +532,11 @@ export class DiskFiles implements Files {
   private async flush(file: string): Promise<void> {
     await this.using(this.syncs, file, false, async (opened) => {
       const { writes } = opened;
-      await datasync(opened.fd);
+      if (this.syncing.count++ === 0) this.syncing.sinceMs = performance.now();
+      await datasync(opened.fd).finally(() => {
+        this.syncing.count--;
+        this.syncing.sinceMs = performance.now();
+      });
       opened.syncedWrites = Math.max(opened.syncedWrites, writes);
     }).catch((cause: unknown) => isMissing(cause) || Promise.reject(cause));
     if (this.evicted.has(file)) await this.flushFileSystem();
@@ -564,6 +604,16 @@ export class DiskFiles implements Files {
   private failedWrite(file: string, cause: unknown): false {
     if (isNoSpace(cause)) return false;
     throw this.failure(file, cause);
+  }
+
+  private unlessMissing(file: string, cause: unknown): true {
+    if (isMissing(cause)) return true;
+    throw this.failure(file, cause);
+  }
+
+  private hasSpace(bytes: number): boolean {
+    this.forgetSpace();
+    return this.space().freeBytes >= bytes;
   }
 
   private forgetSpace(): void {

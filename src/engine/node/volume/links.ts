@@ -16,6 +16,8 @@ import type { StreamHooks } from "../link/listener.ts";
 /** A peer that leaves this much unread is cut off. The owner's limits keep a link far below it. */
 const QUEUE_BYTES_MAX = 128 * 1_024 * 1_024;
 const BACKLOG_BYTES = 256 * 1_024;
+/** More than an owner's largest batch of small writes. */
+const BATCH_BYTES = 1_280 * 1_024;
 
 export type LinkHooks = {
   /** Throws UNKNOWN_NODE. */
@@ -43,6 +45,8 @@ export class VolumeLinks {
   private readonly beats = new Map<NodeId, Beats>();
   /** The peer whose pings are being answered. */
   private pinging: NodeId | null = null;
+  /** Batches of writes are encoded here. A new buffer for each would cost a page fault for every block. */
+  private batch: Uint8Array | undefined;
   private isClosed = false;
 
   constructor(self: NodeId, hooks: LinkHooks) {
@@ -119,10 +123,18 @@ export class VolumeLinks {
     if (channel instanceof EngineError) this.tellLost(to);
     else if (channel.queuedBytes() > QUEUE_BYTES_MAX) this.cut([to]);
     else {
-      const pieces = volumeMessages.encodePieces(message);
+      const isBatch = message.kind === "volume.write" && message.runs.length > 1;
+      if (isBatch) this.batch ??= new Uint8Array(BATCH_BYTES);
+      const pieces = volumeMessages.encodePieces(
+        message,
+        undefined,
+        isBatch ? this.batch : undefined,
+      );
       // Before its handshake has ended, a channel keeps the pieces themselves.
-      if (!channel.send(pieces)) this.bodies.holdAll(message);
-      else if (pieces.length === 1) letGo(pieces[0] as Uint8Array);
+      if (!channel.send(pieces)) {
+        this.bodies.holdAll(message);
+        this.batch = undefined;
+      } else if (pieces.length === 1 && !isBatch) letGo(pieces[0] as Uint8Array);
     }
   }
 

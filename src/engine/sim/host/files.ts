@@ -155,7 +155,11 @@ export class SimFiles implements Files {
     return true;
   }
 
-  allocate(file: string, bytes: number): boolean {
+  allocate(file: string, bytes: number): Future<boolean> {
+    return this.later("allocate", this.transferMs, () => this.allocateNow(file, bytes));
+  }
+
+  allocateNow(file: string, bytes: number): boolean {
     const inode = this.open(file);
     if (bytes - usedBy(inode) > this.freeBytes()) return false;
     inode.reservedBytes = Math.max(inode.reservedBytes, bytes);
@@ -163,16 +167,18 @@ export class SimFiles implements Files {
     return true;
   }
 
-  provision(file: string, at: number, bytes: number): boolean {
-    return this.writeNow(file, at, new Uint8Array(bytes));
+  provision(file: string, at: number, bytes: number): Future<boolean> {
+    return this.write(file, at, new Uint8Array(bytes));
   }
 
-  punch(file: string, at: number, bytes: number): boolean {
-    const inode = this.names.get(file);
-    const end = Math.floor((at + bytes) / PAGE_BYTES);
-    for (let number = Math.ceil(at / PAGE_BYTES); number < end; number++)
-      if (inode?.cached.pages.has(number) === true) this.change(inode, number, null, 0);
-    return true;
+  punch(file: string, at: number, bytes: number): Future<boolean> {
+    return this.later("punch", this.transferMs, () => {
+      const inode = this.names.get(file);
+      const end = Math.floor((at + bytes) / PAGE_BYTES);
+      for (let number = Math.ceil(at / PAGE_BYTES); number < end; number++)
+        if (inode?.cached.pages.has(number) === true) this.change(inode, number, null, 0);
+      return true;
+    });
   }
 
   sync(file: string): Future<void> {
@@ -228,6 +234,10 @@ export class SimFiles implements Files {
     if (!this.names.has(file)) return;
     this.lossCount++;
     this.name([file, null]);
+  }
+
+  removeLater(file: string): Future<void> {
+    return this.later("remove", this.transferMs, () => this.remove(file));
   }
 
   /** In one step, as the rename of a real folder is. */

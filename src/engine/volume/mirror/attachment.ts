@@ -250,6 +250,7 @@ export class Attachment {
     };
     for (let block = 0; block < END_BLOCK; ) {
       yield* prefetchTable(store, block, base);
+      yield* store.journal.prepare(0);
       if (this.isReplaced) return false;
       const { ranges, next } = findBlocks(store, block, base, isAbandoned);
       for (const { first, count } of ranges)

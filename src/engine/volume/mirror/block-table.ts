@@ -192,6 +192,11 @@ export class BlockTable {
    */
   *store(number: number, page: DirtyPage, cut: number, writes: WriteQueue): Task<boolean> {
     const isNewer = (offset: number): boolean => offset >= cut;
+    // The read of the stored page below must not wait for the disk.
+    if (this.isStored(number) && page.journalAt.some(isNewer))
+      for (const [at, bytes] of partsOf(number, blankPage()))
+        if (this.files.readCached(this.fileOf(number), at, bytes, 0, bytes.length) === null)
+          yield* this.files.read(this.fileOf(number), at, bytes);
     const stored = { ...page, words: page.words.slice(), slots: page.slots.slice() };
     if (page.journalAt.some(isNewer)) {
       const before = this.isStored(number) ? this.load(number) : BLANK;

@@ -38,6 +38,7 @@ export class Checkpointer {
     let isWhole = true;
     let moved = 0;
     for (const [number, page] of [...table.dirty].sort(([a], [b]) => a - b)) {
+      while (extents.swept?.page === number) yield* extents.swept.done;
       extents.busyPage = number;
       const blocks = yield* this.movePage(number, page, cut, buffer);
       extents.busyPage = null;
@@ -95,8 +96,9 @@ export class Checkpointer {
         moves.push({ range, slot, written: writes.attempt(file, at, bytes) });
         extents.unsynced.add(file);
       } else {
-        if (kind === ZERO) this.provision(file, at, bytes.length);
-        else if (!host.files.punch(file, at, bytes.length)) budget.canPunch = false;
+        if (kind === ZERO) yield* this.provision(file, at, bytes.length);
+        else if (!(yield* writes.track(host.files.punch(file, at, bytes.length))))
+          budget.canPunch = false;
         table.placed(page, range, slot, kind === ZERO);
       }
       moved += kind === DATA ? range.count : CALL_COST;
@@ -122,10 +124,10 @@ export class Checkpointer {
   }
 
   /** If other data has taken the space meanwhile, the checkpoint still goes on: zeros need none. */
-  private provision(file: string, at: number, bytes: number): void {
-    const { files, limits } = this.store.host;
-    if (files.space().freeBytes - bytes >= limits.reserveBytes && files.provision(file, at, bytes))
-      this.store.extents.unsynced.add(file);
+  private *provision(file: string, at: number, bytes: number): Task {
+    const { host, writes, extents } = this.store;
+    if (host.files.space().freeBytes - bytes < host.limits.reserveBytes) return;
+    if (yield* writes.track(host.files.provision(file, at, bytes))) extents.unsynced.add(file);
   }
 
   private *startSync(): Task {

@@ -5,13 +5,14 @@
  */
 
 import { sleep } from "../../host/host.ts";
-import type { Task } from "../../host/task.ts";
+import { Future, lastOf, type Task } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { VolumeHost } from "../host.ts";
 import type { Range } from "../runs.ts";
 import type { BlockTable } from "./block-table.ts";
 import type { MirrorBudget } from "./budget.ts";
 import { EXTENT_BLOCKS, kindAt, PAGE_BLOCKS, pageNumberOf, takesSpace } from "./table-page.ts";
+import type { WriteQueue } from "./write-queue.ts";
 
 export type Placement = { readonly first: number; count: number; slot: number };
 
@@ -23,6 +24,8 @@ export const extentOffset = (block: number): number => (block % EXTENT_BLOCKS) *
 export class Extents {
   /** The page in which a checkpoint is writing, to either slot. */
   busyPage: number | null = null;
+  /** The page whose spare places are being punched. Nothing is written to its extents until then. */
+  swept: { readonly page: number; readonly done: Future<void> } | null = null;
   /** Files that the next checkpoint must sync. */
   readonly unsynced = new Set<string>();
   private readonly host: VolumeHost;
@@ -57,6 +60,7 @@ export class Extents {
     for (let block = first; block < first + count; ) {
       const { words, slots, journalAt } = this.table.pageOf(block);
       if (pageNumberOf(block) === this.busyPage) return null;
+      if (pageNumberOf(block) === this.swept?.page) return null;
       if (block % EXTENT_BLOCKS === 0) last = undefined;
       for (
         let index = block & 255;
@@ -81,7 +85,11 @@ export class Extents {
   }
 
   /** Gives the space of spare places back, page by page, while `isWanted` says so. */
-  *sweep(budget: MirrorBudget, synced: () => number, isWanted: () => boolean): Task {
+  *sweep(
+    { budget, writes }: { readonly budget: MirrorBudget; readonly writes: WriteQueue },
+    synced: () => number,
+    isWanted: () => boolean,
+  ): Task {
     const { table, host } = this;
     for (const number of [...table.spare]) {
       const first = number * PAGE_BLOCKS;
@@ -90,14 +98,23 @@ export class Extents {
       const { slots, journalAt } = table.pageOf(first);
       // Until a change is durable, the spare place holds the flushed version.
       if (number === this.busyPage || journalAt?.some((offset) => offset >= synced())) continue;
+      const done = new Future<void>();
+      const punches: Future<boolean>[] = [];
+      const files = new Set<string>();
+      this.swept = { page: number, done };
       for (let from = 0, to = 1; from < PAGE_BLOCKS; from = to++) {
         while (to < PAGE_BLOCKS && slots[to] === slots[from]) to++;
         const file = this.fileOf(first, (slots[from] as number) ^ 1);
-        if (!host.files.punch(file, extentOffset(first + from), (to - from) * BLOCK_BYTES))
-          budget.canPunch = false;
-        this.unsynced.add(file);
+        const bytes = (to - from) * BLOCK_BYTES;
+        punches.push(writes.track(host.files.punch(file, extentOffset(first + from), bytes)));
+        files.add(file);
       }
+      yield* lastOf(punches);
+      if (!punches.every((each) => each.result())) budget.canPunch = false;
+      for (const file of files) this.unsynced.add(file);
       table.dropSpare(number);
+      this.swept = null;
+      done.resolve();
       yield* sleep(host, 0, "sweep");
     }
   }

@@ -7,7 +7,7 @@
  */
 import { invariant } from "../../base/invariant.ts";
 import type { Files } from "../../host/files.ts";
-import { type Future, lastOf, type Task, until } from "../../host/task.ts";
+import { Future, lastOf, type Task, until } from "../../host/task.ts";
 import { HOLE, NO_BODY, type Run } from "../../wire/volume-messages.ts";
 import { END, HEADER_BYTES, PLACED, RecordBuffer, recordBytes, SYNCED } from "./journal-record.ts";
 import type { MirrorState, Position } from "./state-file.ts";
@@ -52,6 +52,10 @@ export class Journal {
   private readonly roomBytes: () => number;
   /** The size of the file that holds `end`. */
   private fileBytes: number;
+  /** That of the next segment's file, or 0 if it has not been prepared. */
+  private nextFileBytes = 0;
+  /** Done when the files are no longer being grown or renamed in the background. */
+  private preparing: Future<void> | null = null;
   /** Segments before `start`, to be recycled. */
   private readonly spares: number[];
   /** Holds records until they are written. Those in `[queuedBytes, stagedBytes)` are not queued yet. */
@@ -107,6 +111,10 @@ export class Journal {
     return this.spares.length > 0;
   }
 
+  get isPreparing(): boolean {
+    return this.preparing !== null;
+  }
+
   get hasGrown(): boolean {
     return this.fileBytes > firstFileBytes(this.segmentBytes);
   }
@@ -116,21 +124,38 @@ export class Journal {
     return this.segmentOf(this.start) < this.segmentOf(this.end);
   }
 
+  /** Whether `makeRoom` can take data records of this size without a call to the disk. */
+  isPrepared(bytes: number): boolean {
+    if (this.preparing !== null) return false;
+    const [here, next] = this.reachOf(bytes);
+    return here < this.fileBytes && next < this.nextFileBytes;
+  }
+
+  /** Makes `isPrepared` true, unless space is short. */
+  *prepare(bytes: number): Task {
+    while (!this.isPrepared(bytes)) {
+      if (this.preparing !== null) yield* this.preparing;
+      else if (!(yield* this.exclusively(this.allocateFor(bytes)))) return;
+    }
+  }
+
   /** Makes room for records of this size. Only data has to respect the node's reserve. */
   makeRoom(bytes: number, isData: boolean): boolean {
     const needed = bytes + HEADER_BYTES + (isData ? this.segmentBytes / SLACK_SHARE : 0);
     const upTo = (this.end % this.segmentBytes) + needed;
     if (upTo < this.fileBytes) return true;
-    if (upTo >= this.segmentBytes) return this.roll(needed, isData, this.spares.pop());
+    if (upTo >= this.segmentBytes) return this.preparing === null && this.rollNow(needed, isData);
     const fileBytes = this.grown(this.fileOf(this.end), this.fileBytes, upTo, isData);
     this.fileBytes = fileBytes ?? this.fileBytes;
     return fileBytes !== null;
   }
 
   /** Leaves a file that has grown for a small one, so that the next checkpoint releases it. */
-  shrink(): void {
-    if (this.hasGrown && this.files.space().freeBytes >= firstFileBytes(this.segmentBytes))
-      this.roll(0, false, undefined);
+  *shrink(): Task {
+    const fileBytes = firstFileBytes(this.segmentBytes);
+    invariant(this.preparing === null, "a journal changes its files for one task at a time");
+    if (!this.hasGrown || this.files.space().freeBytes < fileBytes) return;
+    yield* this.exclusively(this.rollTo(fileBytes));
     this.commit();
   }
 
@@ -224,11 +249,11 @@ export class Journal {
     this.checkOffsets();
   }
 
-  /** Gives one spare segment back to the file system. Returns false if there is none. */
-  dropSpare(): boolean {
+  /** Gives one spare segment back to the file system, if there is one. */
+  *dropSpare(): Task {
     const spare = this.spares.pop();
-    if (spare !== undefined) this.files.remove(segmentFile(this.folder, spare));
-    return spare !== undefined;
+    if (spare !== undefined)
+      yield* this.writes.track(this.files.removeLater(segmentFile(this.folder, spare)));
   }
 
   /** Starts no further sync: the files may be removed now. */
@@ -250,26 +275,93 @@ export class Journal {
     invariant(vouched <= synced, "a journal vouches only for durable records");
   }
 
-  /** Goes on in the next segment, with a file of more than `bytes`. */
-  private roll(bytes: number, isData: boolean, spare: number | undefined): boolean {
-    const next = this.segmentOf(this.end) + 1;
-    const file = segmentFile(this.folder, next);
-    if (spare !== undefined) this.files.renameNow(segmentFile(this.folder, spare), file);
-    const fileBytes = this.grown(file, this.files.size(file), bytes, isData);
-    if (fileBytes === null) {
-      this.files.remove(file);
-      return false;
+  private get nextFile(): string {
+    return segmentFile(this.folder, this.segmentOf(this.end) + 1);
+  }
+
+  /** The offsets that data records of this size may reach in this file and the next. -1: none. */
+  private reachOf(bytes: number): [here: number, next: number] {
+    const last = this.segmentBytes - 1;
+    const needed = bytes + HEADER_BYTES + this.segmentBytes / SLACK_SHARE;
+    const upTo = (this.end % this.segmentBytes) + needed;
+    return upTo <= last ? [upTo, -1] : [last, Math.min(last, needed)];
+  }
+
+  /** The journal stays in its segment meanwhile, unless the task itself moves on. */
+  private *exclusively<T>(task: Task<T>): Task<T> {
+    const done = new Future<void>();
+    this.preparing = done;
+    const result = yield* task;
+    this.preparing = null;
+    done.resolve();
+    return result;
+  }
+
+  /** Grows this file or the next one. Returns false if there is no space. */
+  private *allocateFor(bytes: number): Task<boolean> {
+    const { files, writes, nextFile } = this;
+    const [here, next] = this.reachOf(bytes);
+    if (here >= this.fileBytes) {
+      const wanted = this.sizeFor(this.fileBytes, here, true);
+      if (wanted === null || !(yield* writes.track(files.allocate(this.fileOf(this.end), wanted))))
+        return false;
+      this.fileBytes = Math.max(this.fileBytes, wanted);
+      return true;
     }
+    const spare = this.nextFileBytes === 0 ? this.spares.at(-1) : undefined;
+    if (spare !== undefined) {
+      this.spares.pop();
+      if (!(yield* writes.track(files.rename(segmentFile(this.folder, spare), nextFile))))
+        this.spares.push(spare);
+      this.nextFileBytes = files.size(nextFile);
+      return this.nextFileBytes > 0;
+    }
+    const wanted = this.sizeFor(this.nextFileBytes, next, true);
+    if (wanted === null || !(yield* writes.track(files.allocate(nextFile, wanted)))) return false;
+    this.nextFileBytes = wanted;
+    return true;
+  }
+
+  private *rollTo(fileBytes: number): Task {
+    const { files, writes, nextFile } = this;
+    if (yield* writes.track(files.allocate(nextFile, fileBytes))) this.roll(files.size(nextFile));
+  }
+
+  /** Goes on in the next segment, with a file of more than `bytes`. It waits for the disk unless that is prepared. */
+  private rollNow(bytes: number, isData: boolean): boolean {
+    const { files, nextFile } = this;
+    const spare = this.nextFileBytes === 0 ? this.spares.pop() : undefined;
+    if (spare !== undefined) files.renameNow(segmentFile(this.folder, spare), nextFile);
+    const fileBytes = this.grown(
+      nextFile,
+      this.nextFileBytes || files.size(nextFile),
+      bytes,
+      isData,
+    );
+    if (fileBytes !== null) this.roll(fileBytes);
+    else files.remove(nextFile);
+    this.nextFileBytes = 0;
+    return fileBytes !== null;
+  }
+
+  private roll(fileBytes: number): void {
+    const next = this.segmentOf(this.end) + 1;
     this.append(END, NO_RUN, null);
     this.enqueue();
     this.end = next * this.segmentBytes;
     this.fileBytes = fileBytes;
-    return true;
+    this.nextFileBytes = 0;
   }
 
   /** Makes a file larger than `bytes`. Returns its size, or null if there is no space. */
   private grown(file: string, size: number, bytes: number, isData: boolean): number | null {
     if (size > bytes) return size;
+    const wanted = this.sizeFor(size, bytes, isData);
+    return wanted !== null && this.files.allocateNow(file, wanted) ? wanted : null;
+  }
+
+  /** The size to which a file grows to be larger than `bytes`. Null if the node has no room for that. */
+  private sizeFor(size: number, bytes: number, isData: boolean): number | null {
     const { segmentBytes } = this;
     const stepBytes = segmentBytes / SLACK_SHARE;
     const roomBytes = this.roomBytes();
@@ -278,8 +370,7 @@ export class Journal {
       firstFileBytes(segmentBytes),
       roomBytes > ROOMY_SEGMENTS * segmentBytes ? Math.min(2 * size, segmentBytes) : 0,
     );
-    if (isData && wanted - size > roomBytes) return null;
-    return this.files.allocate(file, wanted) ? wanted : null;
+    return isData && wanted - size > roomBytes ? null : wanted;
   }
 
   private segmentOf(offset: number): number {

@@ -74,13 +74,12 @@ export class Mirror {
     if (message.kind !== "volume.ping") this.restUntilMs = 0;
     if (this.failure !== null && this.host.upMs() - this.failure.atMs >= REOPEN_MS) this.start();
     this.guard(() => {
-      const table = this.open?.store.table;
-      const missing =
-        "runs" in message ? message.runs.filter((run) => table?.isAtHand(run) === false) : [];
+      const store = this.open?.store;
+      if (store === undefined || !("runs" in message) || store.isReadyFor(message.runs))
+        this.handle(from, message);
       // Later messages may overtake this one, as they may on the network.
-      if (table === undefined || missing.length === 0) this.handle(from, message);
       else
-        this.tasks.run(this.tasks.all(missing.map((run) => table.prefetch(run))), () =>
+        this.tasks.run(store.getReadyFor(message.runs, this.tasks), () =>
           this.handle(from, message),
         );
     });

@@ -92,7 +92,7 @@ function* createState(
   };
   const segment = segmentFile(name, 1);
   const fileBytes = firstFileBytes(limits.segmentBytes);
-  if (budget.roomBytes() >= fileBytes && files.allocate(segment, fileBytes)) {
+  if (budget.roomBytes() >= fileBytes && files.allocateNow(segment, fileBytes)) {
     yield* files.sync(segment);
     if (yield* writeState(files, writes, name, state)) return state;
   }

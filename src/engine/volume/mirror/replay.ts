@@ -172,7 +172,7 @@ function* cutTail(
   const file = segmentFile(folder, last);
   for (const segment of segmentsIn(files, folder))
     if (segment > last) files.remove(segmentFile(folder, segment));
-  let hasRoom = files.allocate(file, firstFileBytes(segmentBytes));
+  let hasRoom = files.allocateNow(file, firstFileBytes(segmentBytes));
   for (const { offset } of dropped)
     if (offset < (last + 1) * segmentBytes)
       hasRoom &&= files.writeNow(file, offset % segmentBytes, new Uint8Array(HEADER_BYTES));

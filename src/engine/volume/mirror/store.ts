@@ -7,7 +7,7 @@
 import { crc32 } from "node:zlib";
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { type Future, lastOf, type Task } from "../../host/task.ts";
+import { type Future, lastOf, type Scope, type Task } from "../../host/task.ts";
 import {
   BLOCK_BYTES,
   DATA,
@@ -136,6 +136,21 @@ export class BlockStore {
     position.applied = applied;
     journal.append(RUN, NO_RUN, position);
     return "stale";
+  }
+
+  /** Whether `put` would take these runs without waiting for the disk. */
+  isReadyFor(runs: readonly Run[]): boolean {
+    return (
+      this.journal.isPrepared(bytesMaxOf(runs)) && runs.every((run) => this.table.isAtHand(run))
+    );
+  }
+
+  /** `put` must follow in the same step. */
+  *getReadyFor(runs: readonly Run[], tasks: Scope): Task {
+    yield* tasks.all(
+      runs.filter((run) => !this.table.isAtHand(run)).map((run) => this.table.prefetch(run)),
+    );
+    yield* this.journal.prepare(bytesMaxOf(runs));
   }
 
   /** Writes the state file anew. Returns false if the disk is full. */
@@ -283,6 +298,12 @@ export class BlockStore {
     }
     return ranges.map((range) => sliceRun(run, range));
   }
+}
+
+function bytesMaxOf(runs: readonly Run[]): number {
+  let bytes = 0;
+  for (const { body } of runs) bytes += HEADER_BYTES + recordBytes(body.length);
+  return bytes;
 }
 
 /** Where the journal has a block's data, or 0 if an extent has it. */

@@ -3,7 +3,6 @@
  * down. Backpressure bounds the unsynced bytes, the journal and the node's dirty table pages.
  */
 
-import { sleep } from "../../host/host.ts";
 import type { Scope, Task } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { Checkpointer } from "./checkpoint.ts";
@@ -74,7 +73,7 @@ export class Upkeep {
       this.idle = { end: journal.contentEnd, sinceMs: nowMs };
     if (table.freedBlocks === 0) this.freedMs = nowMs;
     const isIdle = nowMs - this.idle.sinceMs >= checkpointIdleMs;
-    if (journal.hasSpare && (isIdle || budget.isDiskTight())) journal.dropSpare();
+    if (journal.hasSpare && (isIdle || budget.isDiskTight())) this.tasks.run(journal.dropSpare());
     this.sweepIfDue(nowMs);
     if (this.isRunning || (this.failedMs !== null && nowMs - this.failedMs < RETRY_MS)) return;
     const hasWork = (): boolean =>
@@ -82,7 +81,7 @@ export class Upkeep {
     if (!hasWork() && !journal.hasGrown) return;
     const bytes = journal.end - journal.start;
     const roomBytes = budget.roomBytes() - reserveBytes / 2;
-    if (isIdle || roomBytes < segmentBytes) journal.shrink();
+    const shrinks = journal.hasGrown && (isIdle || roomBytes < segmentBytes);
     // What is owed is only counted, so other data could still take it.
     const pendingBytes = Math.max(bytes, table.owedBlocks * BLOCK_BYTES);
     const isDue =
@@ -93,7 +92,11 @@ export class Upkeep {
       roomBytes < Math.max(segmentBytes, 4 * pendingBytes) ||
       nowMs - this.freedMs >= checkpointIdleMs ||
       this.failedMs !== null;
-    if (isDue && hasWork()) this.tasks.run(this.checkpoint(), done);
+    const start = (): void => {
+      if (isDue && hasWork()) this.tasks.run(this.checkpoint(), done);
+    };
+    if (!shrinks) start();
+    else if (!journal.isPreparing) this.tasks.run(journal.shrink(), start);
   }
 
   /** Whether the journal has been still for a while, and all of it is in the extents. */
@@ -118,7 +121,7 @@ export class Upkeep {
       host.mark("volume.checkpoint-full", `${folder}: no space left for a checkpoint`);
     this.failedMs = isDone ? null : host.upMs();
     this.freedMs = host.upMs();
-    while (budget.isDiskTight() && journal.dropSpare()) yield* sleep(host, 0, "checkpoint");
+    while (budget.isDiskTight() && journal.hasSpare) yield* journal.dropSpare();
     this.isRunning = false;
   }
 
@@ -142,7 +145,7 @@ export class Upkeep {
     if (this.isSweeping || table.spare.size === 0 || !isWanted()) return;
     this.isSweeping = true;
     this.tasks.run(
-      extents.sweep(budget, () => journal.synced, isWanted),
+      extents.sweep(this.store, () => journal.synced, isWanted),
       () => {
         this.isSweeping = false;
       },

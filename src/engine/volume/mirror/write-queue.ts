@@ -19,7 +19,7 @@ export class WriteQueue {
   private next: Batch | null = null;
   /** The newest write of `next` for each file. */
   private readonly newest = new Map<string, Write>();
-  private readonly started = new Set<Future<boolean>>();
+  private readonly started = new Set<Future<unknown>>();
   private isStopped = false;
 
   /** `fail` gets the error of a queued write. No later write is made. */
@@ -82,7 +82,8 @@ export class WriteQueue {
     return lastOf([...this.started]);
   }
 
-  private track(written: Future<boolean>): Future<boolean> {
+  /** Makes `stop` wait for another change of the mirror's files too. */
+  track<T>(written: Future<T>): Future<T> {
     this.started.add(written);
     written.onDone(() => this.started.delete(written));
     return written;

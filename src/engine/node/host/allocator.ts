@@ -1,0 +1,31 @@
+/**
+ * fallocate(2) off the event loop. The runtime has no asynchronous form of it, so a thread makes the
+ * calls, one after the other. It starts with the first one.
+ */
+import type { Worker } from "node:worker_threads";
+import { startThread } from "../os/self.ts";
+
+export class Allocator {
+  private worker: Worker | null = null;
+  private readonly waiting: ((code: string | null) => void)[] = [];
+
+  /** Gives what `fallocateError` returns. `fd` must stay open until then. */
+  run(fd: number, mode: "allocate" | "punch", at: number, bytes: number): Promise<string | null> {
+    this.worker ??= this.start();
+    this.worker.postMessage([fd, mode, at, bytes]);
+    return new Promise((resolve) => this.waiting.push(resolve));
+  }
+
+  close(): void {
+    void this.worker?.terminate();
+  }
+
+  private start(): Worker {
+    const worker = startThread("host/allocate-thread", "allocator");
+    worker.on("message", (code: string | null) => this.waiting.shift()?.(code));
+    worker.on("error", (error) => {
+      throw error;
+    });
+    return worker;
+  }
+}
