@@ -46,7 +46,7 @@ class Bench {
       };
     const near: Pipe<Functions> = new Pipe(later(() => far));
     const far: Pipe<Functions> = new Pipe(later(() => near));
-    serveReads(far as never);
+    serveReads(far as never, 0);
     const first = { mail: { pipe: () => near } } as unknown as Lane;
     const hold = () => {
       const views = disk.views();

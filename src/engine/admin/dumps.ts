@@ -13,8 +13,6 @@ import { scanStep } from "../store/steps.ts";
 import { historyOf } from "../store/versions.ts";
 import type { LineOf } from "./table.ts";
 
-/** A step of a scan is short, so a lane takes several at a time. */
-const SCANS_PER_STEP = 8;
 const SCANS_PER_LINE = 64;
 const NOTHING = new Uint8Array(0);
 
@@ -56,8 +54,7 @@ const digestRead: LargeRead<null, void> = {
     for (let count = 1; ; count++) {
       const { done, value } = scans.next();
       if (done === true) return yield digestLine({ digest: value.toHex() });
-      if (count % SCANS_PER_LINE === 0) yield digestLine({ read: value });
-      else if (count % SCANS_PER_STEP === 0) yield;
+      yield count % SCANS_PER_LINE === 0 ? digestLine({ read: value }) : undefined;
     }
   },
 };

@@ -82,14 +82,16 @@ export const withValue = (source: Source, head: Head): Entry =>
   head.value === null ? entryAt(source, head.key, head) : entryOf(head.key, head.value, head);
 
 /** A key as `meta` describes it, which must be the newest state or in the retained history. */
-export function entryAt({ view, state }: Source, key: Uint8Array, meta: Meta): Entry {
-  const { modRevision } = meta;
+export const entryAt = (source: Source, key: Uint8Array, meta: Meta): Entry =>
+  entryOf(key, valueAt(source, key, meta.modRevision), meta);
+
+export function valueAt({ view, state }: Source, key: Uint8Array, modRevision: number): Uint8Array {
   const row =
     view.get(valueKey(state, modRevision, key)) ??
     (isApart(state, modRevision) ? null : view.get(replicatedKeys.kv(key)));
   if (row === null)
     throw new EngineError("STORE_CORRUPT", `a value of revision ${modRevision} is missing`);
-  return entryOf(key, row.value, meta);
+  return row.value;
 }
 
 /** The rows under `kv/key/` as format 1 has them: each with its value. */
@@ -99,7 +101,11 @@ export function plainView(view: View): View {
     if (row.value.length !== HEAD_BYTES) return row;
     state ??= stateOf(view);
     if (state === null || !isHead(state, row)) return row;
-    const { value } = entryAt({ view, state }, userKeyOf(rowKey), headRow.decode(row.value));
+    const value = valueAt(
+      { view, state },
+      userKeyOf(rowKey),
+      headRow.decode(row.value).modRevision,
+    );
     return { value, version: row.version };
   };
   return {

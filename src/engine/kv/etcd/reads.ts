@@ -30,13 +30,13 @@ import {
   withValues,
 } from "../range.ts";
 import { rowKeys, stateOf } from "../schema.ts";
-import { type Head, type Source, withValue } from "../stored.ts";
+import { type Head, type Source, valueAt } from "../stored.ts";
 import { Encoded, type Form, int64, METHODS } from "./proto.ts";
-import { type KeyValue, keyValue, responseOf } from "./responses.ts";
+import { type KeyValue, keyValueOf, responseOf } from "./responses.ts";
 import type { Presence, RevisionStore } from "./store.ts";
 
 /** What a lane scans in one step. */
-const STEP_ROWS = 4_096;
+const STEP_ROWS = 1_024;
 const STEP_BYTES = 16 * 1_024 * 1_024;
 /** The values of this many parts of an answer are read together. */
 const PARTS_PER_GROUP = 8;
@@ -56,12 +56,14 @@ function* inSteps<T>(begin: (meter: Meter) => Reading<T>): Steps<T> {
 /** Values are stored in the order of their revisions. Read in that order, they share pages. */
 function* keyValuesOf(source: Source, heads: readonly Head[]): Steps<KeyValue[]> {
   const kvs: KeyValue[] = new Array(heads.length);
-  const places = heads.map((head, at) => ({ head, at }));
-  places.sort((a, b) => a.head.modRevision - b.head.modRevision);
-  let readCount = 0;
-  for (const { head, at } of places) {
-    kvs[at] = keyValue(withValue(source, head));
-    if (++readCount % STEP_ROWS === 0) yield;
+  const revisions = heads.map(({ modRevision }) => modRevision);
+  const places = revisions.map((_, at) => at);
+  places.sort((a, b) => (revisions[a] as number) - (revisions[b] as number));
+  for (let count = 0; count < places.length; ) {
+    const at = places[count] as number;
+    const head = heads[at] as Head;
+    kvs[at] = keyValueOf(head, head.value ?? valueAt(source, head.key, head.modRevision));
+    if (++count % STEP_ROWS === 0) yield;
   }
   return kvs;
 }

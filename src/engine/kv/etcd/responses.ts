@@ -8,14 +8,16 @@ import { REQUEST_BYTES_MAX } from "./requests.ts";
 
 export type KeyValue = Message & Pick<Entry, "key" | "value">;
 
-export const keyValue = (entry: Entry): KeyValue => ({
+export const keyValueOf = (entry: Omit<Entry, "value">, value: Uint8Array): KeyValue => ({
   key: entry.key,
   create_revision: entry.createRevision,
   mod_revision: entry.modRevision,
   version: entry.version,
-  value: entry.value,
+  value,
   lease: int64(entry.lease),
 });
+
+const keyValue = (entry: Entry): KeyValue => keyValueOf(entry, entry.value);
 
 const FIELDS = {
   range: "response_range",

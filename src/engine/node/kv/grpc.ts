@@ -332,17 +332,19 @@ class Call {
   private writeLast(parts: Uint8Array[]): void {
     const { stream, socket } = this;
     if (this.isClosed || stream.destroyed) return;
+    let bytes = 0;
     let count = 0;
-    for (let bytes = 0; count < parts.length && bytes < WRITE_BYTES; )
-      bytes += parts[count++]?.length ?? 0;
+    while (count < parts.length && bytes < WRITE_BYTES) bytes += parts[count++]?.length ?? 0;
     const taken = parts.splice(0, count);
-    const piece = count > 1 ? Buffer.concat(taken) : taken[0];
+    const pieces = count > 1 && bytes <= UNSENT_BYTES_MAX ? [Buffer.concat(taken)] : taken;
+    const last = pieces.pop();
     socket.queued(0);
-    if (piece === undefined || parts.length === 0) return void stream.end(piece);
-    stream.write(piece, () => {
+    for (const piece of pieces) stream.write(piece);
+    if (parts.length === 0) return void stream.end(last);
+    stream.write(last, () => {
       if (this.isClosed) return;
-      this.unsentBytes -= piece.length;
-      socket.sent(piece.length);
+      this.unsentBytes -= bytes;
+      socket.sent(bytes);
       atTurnsEnd(() => this.writeLast(parts));
     });
   }

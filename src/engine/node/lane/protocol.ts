@@ -39,8 +39,10 @@ export type OfLane = {
   close(): Promise<void>;
 };
 
-/** `bug` is the stack of an error that is no `EngineError`. */
-export type ReadStep = IteratorResult<Uint8Array | undefined, unknown> | { readonly bug: string };
+/** What some steps of a read gave. `bug` is the stack of an error that is no `EngineError`. */
+export type ReadStep =
+  | { readonly parts: readonly Uint8Array[]; readonly end: { readonly result: unknown } | null }
+  | { readonly bug: string };
 
 /** A lane works only during `begin` and `next`. It forgets a read that ends or fails. */
 export type ReadsOfLane = {

@@ -1,5 +1,5 @@
 /**
- * Runs large reads in a lane, one step for each call of the main thread (docs/design/lanes.md). It
+ * Runs large reads in a lane, a few steps for each call of the main thread (docs/design/lanes.md). It
  * reads the store's data file, and never opens the environment.
  */
 import { EngineError } from "../../base/errors.ts";
@@ -21,7 +21,10 @@ const MODULES: Readonly<Record<string, () => Promise<Reads>>> = {
   tokens: () => import("../../kv/etcd/token-routes.ts"),
 };
 
-export function serveReads(main: Pipe<ReadsOfMain>): void {
+/** A call takes steps for so long. Each trip between the threads costs a twentieth of that. */
+const TURN_MS = 6;
+
+export function serveReads(main: Pipe<ReadsOfMain>, turnMs = TURN_MS): void {
   const known = new Map<string, LargeRead<never, unknown>>();
   const open = new Map<number, { readonly steps: Steps<unknown>; readonly stored: Disposable }>();
   const drop = (id: number): void => {
@@ -31,11 +34,20 @@ export function serveReads(main: Pipe<ReadsOfMain>): void {
   const stepped = (id: number, begin = (): void => {}): ReadStep => {
     try {
       begin();
-      const step = open.get(id)?.steps.next();
-      invariant(step !== undefined, "a read goes on only while it is open");
-      if (step.done === true) drop(id);
-      if (step.value instanceof Uint8Array) giveAway(step.value);
-      return step;
+      const steps = open.get(id)?.steps;
+      invariant(steps !== undefined, "a read goes on only while it is open");
+      const parts: Uint8Array[] = [];
+      const untilMs = performance.now() + turnMs;
+      do {
+        const { done, value } = steps.next();
+        if (value instanceof Uint8Array) giveAway(value);
+        if (done === true) {
+          drop(id);
+          return { parts, end: { result: value } };
+        }
+        if (value !== undefined) parts.push(value);
+      } while (performance.now() < untilMs);
+      return { parts, end: null };
     } catch (error) {
       drop(id);
       if (error instanceof EngineError) throw error;

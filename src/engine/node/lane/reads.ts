@@ -19,8 +19,8 @@ import type { Replica } from "../replica/replica.ts";
 import type { Lanes } from "./lanes.ts";
 import type { ReadStep, ReadsOfLane, ReadsOfMain } from "./protocol.ts";
 
-/** Steps that one lane is asked for at once. Its other work waits for no more than these. */
-const STEPS_MAX = 2;
+/** Calls that one lane has at once. Its other work waits for no more than these. */
+const CALLS_MAX = 2;
 
 type Reader = { readonly pipe: Pipe<ReadsOfLane>; readonly steps: Slots; count: number };
 
@@ -85,10 +85,13 @@ export class LaneReads {
         await steps.take();
         const step = await promised(call()).finally(steps.release);
         if ("bug" in step) throw new Error(`a read failed in a lane: ${step.bug}`);
-        if (step.done === true) return step.value as Result;
+        if (step.end !== null) {
+          yield* step.parts;
+          return step.end.result as Result;
+        }
         let isWanted = false;
         try {
-          yield step.value;
+          yield* step.parts.length === 0 ? [undefined] : step.parts;
           isWanted = true;
         } finally {
           if (!isWanted) pipe.tell("drop", id);
@@ -111,7 +114,7 @@ export class LaneReads {
     pipe.serve<ReadsOfMain>({
       damaged: (detail) => onDamage(new EngineError("STORE_CORRUPT", detail)),
     });
-    const reader = { pipe, steps: new Slots(STEPS_MAX), count: 0 };
+    const reader = { pipe, steps: new Slots(CALLS_MAX), count: 0 };
     readers.push(reader);
     return reader;
   }

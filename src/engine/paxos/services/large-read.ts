@@ -33,8 +33,8 @@ export type LargeRead<Ask, Result> = {
 };
 
 /**
- * Runs a read on the newest chosen state at the time of the first `next`. Each `next` is one step, so
- * a caller that waits costs no memory. Throws NOT_READY during a store sync.
+ * Runs a read on the newest chosen state at the time of the first `next`. It advances only while
+ * its caller asks for parts. Throws NOT_READY during a store sync.
  */
 export type LargeReads = <Ask, Result>(
   read: LargeRead<Ask, Result>,
