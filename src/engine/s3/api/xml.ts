@@ -13,12 +13,27 @@ const NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/";
 const ENTITIES: Readonly<Record<string, string>> = { "&": "&amp;", "<": "&lt;", ">": "&gt;" };
 // biome-ignore lint/suspicious/noControlCharactersInRegex: these are what must be escaped
 const SPECIAL = /[&<>\x00-\x1f\ufffe\uffff]/;
-const EVERY_SPECIAL = new RegExp(SPECIAL, "g");
+/** By character code. Above these, only the last two codes are special. */
+const ESCAPES = Array.from({ length: 0x3f }, (_, code) => {
+  const char = String.fromCharCode(code);
+  return SPECIAL.test(char) ? (ENTITIES[char] ?? `&#${code};`) : null;
+});
 
-export const escapeXml = (text: string): string =>
-  SPECIAL.test(text)
-    ? text.replace(EVERY_SPECIAL, (char) => ENTITIES[char] ?? `&#${char.charCodeAt(0)};`)
-    : text;
+/** A key may consist of such characters, and this loop costs a third of `replace` with a function. */
+export function escapeXml(text: string): string {
+  if (!SPECIAL.test(text)) return text;
+  const pieces: string[] = [];
+  let from = 0;
+  for (let at = 0; at < text.length; at++) {
+    const code = text.charCodeAt(at);
+    const escaped = code < ESCAPES.length ? ESCAPES[code] : code >= 0xfffe ? `&#${code};` : null;
+    if (typeof escaped !== "string") continue;
+    if (from < at) pieces.push(text.slice(from, at));
+    pieces.push(escaped);
+    from = at + 1;
+  }
+  return pieces.join("") + text.slice(from);
+}
 
 /** An element that holds text. Nothing for null or undefined. */
 export const leaf = (name: string, value: string | number | boolean | null | undefined): string =>

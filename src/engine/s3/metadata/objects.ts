@@ -56,7 +56,7 @@ const MARKER: Content = {
  * A delete in a versioned bucket rewrites a whole row for each key, so one command could exceed the
  * size of a proposal. It stops after this many bytes, or when so many keys need a new current version.
  */
-const DELETE_BYTES_MAX = 512 * 1_024;
+const DELETE_BYTES_MAX = 256 * 1_024;
 const PROMOTED_COUNT_MAX = 64;
 
 /** Of those with a stamp up to `stampMax`. */
