@@ -44,7 +44,8 @@ test("no write or checkpoint puts data into spare places that are being punched"
   runFor(world, 2_000);
   disk.write(0, 16, 0xaa);
   runFor(world, 2_000);
-  disk.write(0, 16, 0xbb);
+  // This splits the page between the slots. A checkpoint joins it again, in spare places.
+  disk.write(0, 8, 0xbb);
   const files = world.filesOf(c);
   const punch = files.punch.bind(files);
   const gate = new Future<void>();
@@ -59,6 +60,7 @@ test("no write or checkpoint puts data into spare places that are being punched"
   runFor(world, 60_000, () => slowPunch.mock.calls.length > 0);
   expect(slowPunch).toHaveBeenCalled();
   disk.write(0, 16, 0xcc);
+  runFor(world, 100);
   const { upkeep, tasks } = cluster.nodeOf(c)!.localMirror("v")!.open!;
   cluster.act(c, () => tasks.run(upkeep.checkpoint()));
   runFor(world, 1_000);
