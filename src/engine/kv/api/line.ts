@@ -13,8 +13,15 @@ export type KvLine = {
 };
 
 export function kvLine({ key, version, value }: KvLine): string {
-  const what = value === null ? { deleted: true } : textOrBase64("value", value);
-  return `${JSON.stringify({ ...textOrBase64("key", key), version, ...what })}\n`;
+  const what = value === null ? '"deleted":true' : fieldOf("value", value);
+  return `{${fieldOf("key", key)},"version":${version},${what}}\n`;
+}
+
+function fieldOf(name: "key" | "value", bytes: Uint8Array): string {
+  const text = textOf(bytes);
+  return text === null
+    ? `"${name}Base64":"${bytes.toBase64()}"`
+    : `"${name}":${JSON.stringify(text)}`;
 }
 
 /** The field as text if it is valid UTF-8, otherwise as `<name>Base64`. */
