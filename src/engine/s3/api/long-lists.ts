@@ -13,6 +13,8 @@ import { malformed, parseXml } from "./xml.ts";
 
 /** The main thread parses a body of up to this size itself. */
 const SHORT_BYTES = 16 * 1_024;
+/** Parsing more than this gets a turn of its own. */
+const LONG_JSON_LENGTH = 512 * 1_024;
 const SLICE_COUNT = 500;
 /** An item whose key is this much longer counts as one more. */
 const ITEM_LENGTH = 64;
@@ -55,7 +57,12 @@ export function parseList(root: ListRoot, body: Uint8Array): LongList {
 export async function listIn(call: Call, root: ListRoot): Promise<LongList> {
   const body = await call.payload(LONG_XML_BYTES_MAX, root === "Delete").bytes();
   if (body.length <= SHORT_BYTES) return parseList(root, body);
-  return JSON.parse(await call.services.lanes.parseList(root, body));
+  const json = await call.services.lanes.parseList(root, body);
+  if (json.length <= LONG_JSON_LENGTH) return JSON.parse(json);
+  await pause(call);
+  const list = JSON.parse(json);
+  await pause(call);
+  return list;
 }
 
 export function required(item: ListItem, itemName: string, name: string): string {

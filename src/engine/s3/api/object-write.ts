@@ -23,7 +23,7 @@ import { checksumHeaders } from "./checksums.ts";
 import { encryptionOf, newDataKey, sealerFor } from "./data/encryption.ts";
 import { checkQuota, type Stored, storeData } from "./data/object-data.ts";
 import { asS3Error, refusalOf, S3Error } from "./errors.ts";
-import { inSlices, type ListItem, listIn, required } from "./long-lists.ts";
+import { inSlices, type ListItem, listIn, pause, required } from "./long-lists.ts";
 import { checkVersionId } from "./object-read.ts";
 import type { Payload, Source } from "./payload.ts";
 import { checkKey, countOf, type S3Response } from "./request.ts";
@@ -153,6 +153,7 @@ async function deleteAll(
     ({ key }) => key,
   );
   while (results.length < all.length) {
+    if (results.length > 0) await pause(call);
     const [rest, bypasses = null] = [all.slice(results.length), bypassing[results.length]];
     let length = 0;
     const end = rest.findIndex(({ key }, at) => {
@@ -201,7 +202,7 @@ export async function deleteObjects(call: Call): Promise<S3Response> {
     (slice) => slice.map(lineOf),
     ({ object }) => object["Key"],
   );
-  return xmlResponse("DeleteResult", lines.join(""));
+  return xmlResponse("DeleteResult", ...lines);
 }
 
 async function setTags(call: Call, tags: Pairs): Promise<void> {
