@@ -1,8 +1,10 @@
 /** `wait=` of the log port: many entries are looked for, and many proofs made, while others have their turn. */
 import { expect, test } from "bun:test";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
+import { CLIENT } from "../../../src/engine/base/ids.ts";
 import type { HttpAnswer } from "../../../src/engine/http/types.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
+import type { AddAnswer, AddRequest } from "../../../src/engine/log/merge/config.ts";
 import { rows } from "../../../src/engine/log/merge/records.ts";
 import { answerLog, type LogPort } from "../../../src/engine/node/log/log-routes.ts";
 import { applyFlush, DiskSnapshot, flipBit } from "../../../src/engine/sim/world/disk.ts";
@@ -15,6 +17,7 @@ async function addTo(
   { config, primary }: QueueCluster,
   numbers: readonly number[],
   query: string,
+  ask?: (body: AddRequest) => unknown,
 ): Promise<{ answer: HttpAnswer; turnCount: number }> {
   const added = {
     kind: "added",
@@ -27,7 +30,7 @@ async function addTo(
       snapshot: () =>
         Object.assign(new DiskSnapshot(primary.image, "test"), { [Symbol.dispose]: () => {} }),
     },
-    ask: () => Promise.resolve(added),
+    ask: async (body: AddRequest) => ask?.(body) ?? added,
   } as unknown as LogPort;
   let turnCount = 0;
   let turn: NodeJS.Immediate | undefined;
@@ -90,6 +93,22 @@ test("nor does waiting for many entries whose last is not there yet", async () =
     200,
     [...numbers, 10_000],
   ]);
+});
+
+test("a large add is hashed and printed in turns, and gets the receipts that one step gives", async () => {
+  const cluster = new QueueCluster("a");
+  const storage = cluster.storage(A);
+  const numbers = range(0, 10_000);
+  const add = (body: AddRequest): AddAnswer => {
+    const id = storage.request(CLIENT, body);
+    storage.storeAll();
+    return storage.answers.get(id) as AddAnswer;
+  };
+  const { lines } = add({ kind: "add", bundle: bundle(...numbers) });
+  storage.cloning = false;
+  const { answer, turnCount } = await addTo(cluster, numbers, "", add);
+  expect([answer.status, Buffer.compare(answer.body, lines)]).toEqual([202, 0]);
+  expect(turnCount).toBeGreaterThan(6);
 });
 
 test("waiting clients still get their receipts if this node's copy of the log is damaged", async () => {
