@@ -17,7 +17,6 @@ import { open } from "lmdb";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { auditDataFile } from "../../src/engine/store/lmdb/audit.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
-import { until } from "../cluster/eventually.ts";
 import { del, delRange, put, storeContract } from "../contract/store.ts";
 import { lines, runChild, startChild } from "./children.ts";
 
@@ -328,7 +327,9 @@ test("a kept transaction moves on after another process's commits, also if nothi
   const isKept = () => new RegExp(` ${lastCommit}$`, "m").test(onlooker.readerList());
   expect(isKept()).toBe(true);
   expect(runChild("commits", dir)).toBe(0);
-  await until(() => !isKept());
+  expect(isKept()).toBe(true);
+  env.followCommits();
+  expect(isKept()).toBe(false);
   await onlooker.close();
   await env.close();
 });

@@ -14,6 +14,8 @@ import type { EventLog } from "../events/event-log.ts";
 export const SPACE_EVERY_MS = 1_000;
 /** How often store snapshots held by dead processes are released. */
 const READERS_EVERY_MS = 60_000;
+/** How soon the log's kept transaction ends after a commit of the merge, if nothing is read. */
+const FOLLOW_EVERY_MS = 200;
 
 export type DiskWatchOptions = {
   readonly dir: string;
@@ -47,6 +49,7 @@ export class DiskWatch {
     this.timers = [
       setInterval(() => this.poll(), SPACE_EVERY_MS),
       setInterval(() => options.disk.clearDeadReaders(), READERS_EVERY_MS),
+      setInterval(() => options.disk.followLog(), FOLLOW_EVERY_MS),
     ];
   }
 

@@ -91,6 +91,8 @@ export type Disk = {
   dropCopies(): void;
   /** Frees what snapshots of dead processes hold. Called each minute. */
   clearDeadReaders(): void;
+  /** Frees the pages of `log/` that other processes' commits have replaced. */
+  followLog(): void;
   /** Opens `log/` after `withoutLog` or `closeLog`. */
   openLog(options: { readonly create: boolean }): void;
   /** Until `openLog`, using the `log` database is STORE_CORRUPT. No write to it may be in flight. */
@@ -472,6 +474,8 @@ class RealDisk implements Disk {
     if (this.closed) throw new EngineError("NOT_READY", "this node is stopping");
     if (this.dead !== null) throw this.dead;
   }
+
+  readonly followLog = (): void => this.environments.get("log")?.followCommits();
 
   clearDeadReaders(): void {
     for (const environment of this.environments.values()) environment.clearDeadReaders();

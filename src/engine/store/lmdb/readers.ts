@@ -7,9 +7,6 @@
  */
 import { type Native, type NativeRoot, ReadTransaction, SharedTransaction } from "./read.ts";
 
-/** How soon a kept transaction ends after another process's commit, if nothing is read. */
-const FOLLOW_MS = 200;
-
 /** Who commits while a transaction is kept: only this environment, or other processes too. */
 export type Writers = "this" | "any";
 
@@ -36,14 +33,12 @@ export class Readers {
   private readonly databases: readonly Native[];
   private readonly keepsFor: Writers | undefined;
   private readonly open = new Set<ReadTransaction>();
-  private readonly timer: Timer | undefined;
   private kept: SharedTransaction | null = null;
 
   constructor(root: NativeRoot, databases: readonly Native[], keepsFor: Writers | undefined) {
     this.root = root;
     this.databases = databases;
     this.keepsFor = keepsFor;
-    if (keepsFor === "any") this.timer = setInterval(() => this.follow(), FOLLOW_MS).unref();
     this.follow();
   }
 
@@ -107,7 +102,6 @@ export class Readers {
   }
 
   close(): void {
-    clearInterval(this.timer);
     for (const transaction of this.open) transaction.end();
     this.kept?.leave();
     this.kept = null;

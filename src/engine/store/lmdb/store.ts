@@ -76,6 +76,8 @@ export type Environment<Name extends string> = {
   stat(): EnvironmentStat;
   /** Frees the reader slots of processes that died: until then their snapshots pin freed pages. Called each minute. */
   clearDeadReaders(): number;
+  /** Moves the kept transaction to the newest commit, which may be another process's. */
+  followCommits(): void;
   /** Waits for pending commits, and ends every open snapshot. */
   close(): Promise<void>;
 };
@@ -229,6 +231,7 @@ class LmdbEnvironment<Name extends string> {
       },
       snapshot: () => this.snapshot(),
       stat: () => this.stat(),
+      followCommits: () => this.readers.follow(),
       clearDeadReaders: () => this.root.readerCheck(),
       close: () => this.close(),
     };
