@@ -109,6 +109,12 @@ test("a bucket refuses changes once its backlog is full", () => {
   expect(noteAt(BACKLOG_COUNT_MAX)).toThrow(expect.objectContaining({ code: "AuditBacklog" }));
 });
 
+/** The master may stop early, and is then sent the rest. */
+function addMarkers(master: ReturnType<typeof audited>, count: number): void {
+  for (let left = count; left > 0; )
+    left -= master.run({ ...DELETE, items: Array(left).fill(deletionOf("a")) }).items.length;
+}
+
 test("the cursor only moves on, and a deleted bucket's rows go once all are in the log", () => {
   const master = audited();
   const rowCount = () =>
@@ -119,8 +125,7 @@ test("the cursor only moves on, and a deleted bucket's rows go once all are in t
   logged(master, 1);
   expect([auditOf(master.rows, bucketId)?.logged, rowCount()]).toEqual([2, [1, 0, 2]]);
   master.setVersioning("Enabled");
-  for (let round = 0; round < 5; round++)
-    master.run({ ...DELETE, items: Array(1_000).fill(deletionOf("a")) });
+  for (let round = 0; round < 5; round++) addMarkers(master, 1_000);
   for (const { version } of new Map(recordsOf(master).map((each) => [each.version, each])).values())
     if (version !== undefined) master.delete("a", version);
   expect(master.run({ kind: "delete-bucket", ...inBucket }).error).toBe("");
@@ -136,8 +141,6 @@ test("the cursor only moves on, and a deleted bucket's rows go once all are in t
 test("under load, the relay sends each leaf once, in few requests, and then lets the next ones gather", async () => {
   const master = audited();
   master.setVersioning("Enabled");
-  const write = (count: number) =>
-    master.run({ ...DELETE, items: Array(count).fill(deletionOf("a")) });
   let nowMs = 0;
   const ports = {
     self: "a",
@@ -158,7 +161,7 @@ test("under load, the relay sends each leaf once, in few requests, and then lets
     [3_000, 600],
   ] as const) {
     nowMs = atMs;
-    write(count);
+    addMarkers(master, count);
     await promised(relay.turn());
   }
   expect(requests.map(({ length }) => length)).toEqual([1_003, 1_024, 76]);
