@@ -21,13 +21,11 @@ import {
   statSync,
   unlinkSync,
   writeSync,
-  writev,
 } from "node:fs";
 import { mkdir, rename, rm, unlink } from "node:fs/promises";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { promisify } from "node:util";
-import { withoutFirst } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { Slots } from "../../base/slots.ts";
 import { type Files, folderOf } from "../../host/files.ts";
@@ -45,7 +43,8 @@ import { Activity, FLUSH, TRANSFER } from "../disk/activity.ts";
 import { descriptorShare } from "../os/descriptors.ts";
 import { Allocator } from "./allocator.ts";
 import { readWithoutWaiting } from "./cached-read.ts";
-import { type OpenFile, OpenFiles } from "./open-files.ts";
+import { FolderNames } from "./folder-names.ts";
+import { type OpenFile, OpenFiles, writeAll } from "./open-files.ts";
 import { canSyncFileSystem, isFileSystemSyncCheap, syncFileSystem } from "./syncfs.ts";
 
 export const OPEN_FILES_MAX = 1_024;
@@ -68,28 +67,14 @@ const STALL_MEMORY = 20;
 /** Nor is one made while no sync has ended for this long: the kernel will soon make writers wait too. */
 const SYNC_STALL_MS = 250;
 const CHECKED_AT_ONCE = 64;
-/** IOV_MAX. */
-const PIECES_MAX = 1_024;
+const NEW_FOLDER = { recursive: true, mode: 0o700 } as const;
 const CREATE = constants.O_RDWR | constants.O_CREAT;
-/** The node's directory, which holds the name of the service's folder. */
-const ABOVE = "..";
 
-const [openAsync, readAsync, writeAsync] = [promisify(open), promisify(read), promisify(writev)];
+const openAsync = promisify(open);
+const readAsync = promisify(read);
 const datasync = promisify(fdatasync);
 const textOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
-const lineOf = (folder: string): string[] =>
-  folder === "" ? ["", ABOVE] : [folder, ...lineOf(folderOf(folder))];
-
 const systemError = (code: string): Error => Object.assign(new Error(code), { code });
-
-async function writeAll(opened: OpenFile, at: number, pieces: Uint8Array[]): Promise<true> {
-  for (let [left, to] = [pieces, at]; left.length > 0; opened.writes++) {
-    const { bytesWritten } = await writeAsync(opened.fd, left.slice(0, PIECES_MAX), to);
-    to += bytesWritten;
-    left = withoutFirst(left, bytesWritten);
-  }
-  return true;
-}
 
 export class DiskFiles implements Files {
   /** Called once for each kind of failure. */
@@ -103,10 +88,7 @@ export class DiskFiles implements Files {
   private readonly allocator = new Allocator();
   private readonly transfers: Slots;
   private readonly syncs: Slots;
-  /** By folder: null if its names have changed, or else the sync that covers its last change. */
-  private readonly folders = new Map<string, Promise<void> | null>();
-  /** The folders that this process has used. The last one may have left their names unsynced. */
-  private readonly seen = new Set<string>();
+  private readonly names: FolderNames;
   /** Files that were closed with unsynced writes. A new descriptor might not report their failure. */
   private readonly evicted = new Map<string, OpenFile>();
   /** Open since before the first write, so that syncfs reports every failed one. */
@@ -135,6 +117,10 @@ export class DiskFiles implements Files {
     this.open = new OpenFiles(openMax, (file, opened) => this.evicting(file, opened));
     this.transfers = new Slots(atOnce);
     this.syncs = new Slots(atOnce);
+    this.names = new FolderNames(nodeDir, this.root, async (path) => {
+      await this.syncs.take();
+      await activity.during(FLUSH, syncFolder(path)).finally(this.syncs.release);
+    });
     for (const name of this.list("")) if (name.startsWith(TRASH)) this.empty(name);
   }
 
@@ -285,7 +271,7 @@ export class DiskFiles implements Files {
     const left = [...files];
     const syncNext = async (): Promise<void> => {
       for (let file = left.pop(); file !== undefined && !this.isClosed; file = left.pop())
-        await Promise.all([this.flushNamed(file), ...this.flushNames(folderOf(file))]);
+        await Promise.all([this.flushNamed(file), ...this.names.flush(folderOf(file))]);
     };
     const syncing = async (): Promise<void> => {
       const isAtOnce = files.length >= SYNCFS_FILES_MIN && this.canSyncAtOnce();
@@ -322,7 +308,7 @@ export class DiskFiles implements Files {
   }
 
   syncNames(folder: string): Future<void> {
-    const syncing = this.flushNames(folder);
+    const syncing = this.names.flush(folder);
     if (syncing.length === 0) return new Future<void>().resolve();
     return this.futureOf(
       Promise.all(syncing).then(() => {}),
@@ -361,7 +347,7 @@ export class DiskFiles implements Files {
         close(fd, () => this.forgetSpace());
       }
       this.evicted.delete(file);
-      this.changed(folderOf(file));
+      this.names.changed(folderOf(file));
     });
   }
 
@@ -369,7 +355,7 @@ export class DiskFiles implements Files {
     this.open.drop(file);
     const removing = unlink(join(this.root, file)).then(() => {
       this.evicted.delete(file);
-      this.changed(folderOf(file));
+      this.names.changed(folderOf(file));
       this.forgetSpace();
     });
     return this.futureOf(this.activity.during(TRANSFER, removing), (cause) => {
@@ -380,11 +366,10 @@ export class DiskFiles implements Files {
   /** Removing gigabytes takes seconds, so the folder is only renamed here. */
   removeFolder(folder: string): void {
     for (const file of this.open.names()) if (folderOf(file) === folder) this.open.drop(file);
-    this.seen.delete(folder);
     const trash = `${TRASH}${crypto.randomUUID()}`;
     this.orMissing(folder, undefined, (path) => {
       renameSync(path, join(this.root, trash));
-      this.folders.set(folderOf(folder), null);
+      this.names.removed(folder);
       this.empty(trash);
     });
   }
@@ -470,7 +455,7 @@ export class DiskFiles implements Files {
     } catch (cause) {
       if (!isMissing(cause)) throw cause;
       const folder = folderOf(file);
-      this.made(folder, await mkdir(join(this.root, folder), { recursive: true, mode: 0o700 }));
+      this.names.made(folder, await mkdir(join(this.root, folder), NEW_FOLDER));
       return await work(join(this.root, file));
     }
   }
@@ -483,13 +468,13 @@ export class DiskFiles implements Files {
   private openAnew(file: string, creates: boolean): OpenFile {
     const path = join(this.root, file);
     const isNew = creates && !existsSync(path);
-    if (isNew)
-      this.made(folderOf(file), mkdirSync(join(path, ".."), { recursive: true, mode: 0o700 }));
+    if (isNew) this.names.made(folderOf(file), mkdirSync(join(path, ".."), NEW_FOLDER));
     return this.adopt(file, openSync(path, isNew ? CREATE : constants.O_RDWR, 0o600), isNew);
   }
 
   private adopt(file: string, fd: number, isNew: boolean): OpenFile {
-    if (isNew || !this.seen.has(folderOf(file))) this.changed(folderOf(file));
+    if (isNew) this.names.changed(folderOf(file));
+    else this.names.used(folderOf(file));
     const found = this.open.get(file); // another write may have opened it meanwhile
     if (found !== undefined) closeSync(fd);
     const opened = found ?? this.open.add(file, fd);
@@ -501,22 +486,7 @@ export class DiskFiles implements Files {
     this.open.rename(from, to);
     const evicted = this.evicted.get(from);
     if (evicted !== undefined && this.evicted.delete(from)) this.evicted.set(to, evicted);
-    this.changed(folderOf(to));
-  }
-
-  /** `first` is the highest folder that mkdir had to create, if any. */
-  private made(folder: string, first: string | undefined): void {
-    if (first === join(this.root, folder)) this.seen.delete(folder);
-    else if (first !== undefined) for (const each of lineOf(folder)) this.seen.delete(each);
-  }
-
-  /** The name of a folder that is new to this process is a change in the one above. */
-  private changed(folder: string): void {
-    for (const each of lineOf(folder)) {
-      this.folders.set(each, null);
-      if (this.seen.has(each)) return;
-      this.seen.add(each);
-    }
+    this.names.changed(folderOf(to));
   }
 
   private evicting(file: string, opened: OpenFile): void {
@@ -570,22 +540,6 @@ export class DiskFiles implements Files {
       if (this.evicted.get(file) === opened) this.evicted.delete(file);
     markSynced();
     return true;
-  }
-
-  private flushNames(folder: string): Promise<void>[] {
-    if (!this.seen.has(folder)) this.changed(folder);
-    return lineOf(folder).flatMap((each) => {
-      const known = this.folders.get(each);
-      if (known !== null) return known ?? [];
-      const path = each === ABOVE ? this.nodeDir : join(this.root, each);
-      const syncing: Promise<void> = this.syncs
-        .take()
-        .then(() => this.activity.during(FLUSH, syncFolder(path)).finally(this.syncs.release))
-        .catch((cause: unknown) => isMissing(cause) || Promise.reject(cause))
-        .then(() => void (this.folders.get(each) === syncing && this.folders.delete(each)));
-      this.folders.set(each, syncing);
-      return syncing;
-    });
   }
 
   private failSync(name: string, cause: unknown): void {
