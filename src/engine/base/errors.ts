@@ -526,7 +526,7 @@ export const errorTable = {
     503,
     true,
     "a write was sent but not confirmed in time; it may or may not have been committed",
-    "read the key before retrying, or retry with the version in `If-Match`",
+    "check whether it took effect before retrying; a write of a key can be retried with the version in `If-Match`",
   ),
   // 7: corrupt or does not verify
   STORE_CORRUPT: row(
