@@ -196,6 +196,11 @@ export const volumeMutants: readonly Mutant[] = [
     "start), «row.prefix»)",
     "start",
   ]),
+  byRevertTest("restarted-mirror-trusted", "one whole history if a mirror with as many", [
+    "takeover",
+    "!mayDiffer(map, source, each)",
+    "true",
+  ]),
   byRevertTest("undecided-mirror-counts", "cannot choose", [
     "takeover",
     "withSides(owner, yield* withTrails(owner, answersOf(owner)))",

@@ -127,7 +127,7 @@ export function areInConflict(map: VolumeMap, a: Witness, b: Witness): boolean {
 }
 
 /** False after a restart. */
-export const showsTop = ({ report: { top }, trail }: Witness): boolean =>
+const showsTop = ({ report: { top }, trail }: Witness): boolean =>
   trail.epoch === top.epoch && hashAt(trail, top.seq) !== 0;
 
 /** Whether two mirrors that end at one stamp, which the map has not recorded, may still differ. */

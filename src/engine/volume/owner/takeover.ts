@@ -11,14 +11,7 @@ import { layersAt } from "../layers/record.ts";
 import { answersNeeded, type MirrorRow, wasActivated, withEpoch } from "../map.ts";
 import type { Told } from "../mirror/trail.ts";
 import { compareStamps, earlierStamp, NO_STAMP, stampText } from "../stamp.ts";
-import {
-  areInConflict,
-  askTrail,
-  mayDiffer,
-  NO_TRAIL,
-  showsTop,
-  type Witness,
-} from "./histories.ts";
+import { areInConflict, askTrail, mayDiffer, NO_TRAIL, type Witness } from "./histories.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 import { swapMap } from "./swap.ts";
@@ -121,9 +114,7 @@ function withSides(
 /** The mirrors that could be the source if all had one history, the best first. */
 function candidatesOf({ map, isForced }: OwnerState, answers: readonly Answered[]): Answered[] {
   const newestFirst = (a: Answered, b: Answered): number =>
-    compareStamps(b.report.prefix, a.report.prefix) ||
-    compareStamps(b.report.top, a.report.top) ||
-    Number(showsTop(b)) - Number(showsTop(a));
+    compareStamps(b.report.prefix, a.report.prefix) || compareStamps(b.report.top, a.report.top);
   const sorted = answers.toSorted(newestFirst);
   if (isForced) return sorted;
   if (answers.length < answersNeeded(map)) return [];
