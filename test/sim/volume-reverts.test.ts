@@ -8,6 +8,7 @@ import type { NodeId } from "../../src/engine/base/ids.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { missingSource } from "../../src/engine/volume/owner/takeover.ts";
+import { HOLE, NO_BODY } from "../../src/engine/wire/volume-messages.ts";
 import { a, BLOCK, b, c, served } from "./served-volume.ts";
 
 setDefaultTimeout(120_000);
@@ -46,6 +47,7 @@ function reverted(abandoned: Writes, present: Writes, windowBytes?: number) {
   return {
     ...all,
     reconnect: () => cluster.gate.clear(),
+    loseTrail: (id: NodeId) => cluster.nodeOf(id)!.localMirror("v")!.open!.trail.clear(),
     /** The first byte of blocks 0 to 2 on each mirror, once all are clean. */
     mirrors: () => {
       runFor(world, 5_000);
@@ -62,7 +64,15 @@ function reverted(abandoned: Writes, present: Writes, windowBytes?: number) {
 
 const writes = (...blocksAndBytes: number[]): Writes =>
   blocksAndBytes.flatMap((block, at) => (at % 2 === 0 ? [[block, blocksAndBytes[at + 1]!]] : []));
-const CASES: readonly (readonly [string, abandoned: Writes, present: Writes, bytes: number[]])[] = [
+type Case = readonly [string, abandoned: Writes, present: Writes, bytes: number[]];
+/** The tables cannot show this conflict: c has overwritten each block that either history wrote. */
+const OVERWRITTEN: Case = [
+  "later writes to the same block",
+  writes(0, 0xbb, 0, 0xbb),
+  writes(0, 0xcc),
+  [0xcc, 0xaa, 0xaa],
+];
+const CASES: readonly Case[] = [
   ["as many writes", writes(0, 0xbb), writes(1, 0xcc), [0xaa, 0xcc, 0xaa]],
   ["the same block", writes(0, 0xbb), writes(0, 0xcc), [0xcc, 0xaa, 0xaa]],
   ["fewer writes", writes(0, 0xbb), writes(1, 0xcc, 2, 0xdd), [0xaa, 0xcc, 0xdd]],
@@ -135,16 +145,17 @@ test("a takeover leaves out a mirror that has writes of an epoch which the map n
 
 for (const [name, abandoned, present, bytes] of CASES.slice(0, 2))
   test(`a mirror with ${name} of an abandoned history is resynced after it lost its trail`, () => {
-    const { cluster, disk, reconnect, mirrors } = reverted(abandoned, present);
+    const { cluster, disk, reconnect, mirrors, loseTrail } = reverted(abandoned, present);
     const { replicator, state } = disk.owner();
-    cluster.nodeOf(c)!.localMirror("v")!.open!.trail.clear();
+    loseTrail(c);
     cluster.act(a, () => replicator.detach(state.peerOf(c)!, "the connection to it broke"));
     reconnect();
     expect(mirrors()).toEqual([bytes, bytes, bytes]);
   });
 
 test("a takeover that cannot choose between two histories waits until one is stopped", () => {
-  const { cluster, world, disk, reconnect, mirrors } = reverted(writes(0, 0xbb), writes(1, 0xcc));
+  const [, abandoned, present, bytes] = OVERWRITTEN;
+  const { cluster, world, disk, reconnect, mirrors } = reverted(abandoned, present);
   cluster.kill(a);
   reconnect();
   runFor(world, 10_000);
@@ -156,18 +167,158 @@ test("a takeover that cannot choose between two histories waits until one is sto
   cluster.kill(c);
   runFor(world, 10_000);
   world.startNode(c);
+  expect(mirrors()).toEqual([bytes, bytes, bytes]);
+});
+
+for (const [name, abandoned, present, bytes] of [...CASES, OVERWRITTEN])
+  test(`a takeover leaves out a mirror with ${name} that has lost its trail`, () => {
+    const { cluster, disk, reconnect, mirrors, loseTrail } = reverted(abandoned, present);
+    loseTrail(c);
+    cluster.act(a, (node) => node.resign(disk.id));
+    cluster.claim(b, disk.id);
+    reconnect();
+    expect(mirrors()).toEqual([bytes, bytes, bytes]);
+  });
+
+for (const [name, abandoned, present, bytes] of CASES)
+  test(`a takeover without any trail leaves out a mirror with ${name}`, () => {
+    const { cluster, disk, reconnect, mirrors, loseTrail } = reverted(abandoned, present);
+    for (const id of [a, b, c]) loseTrail(id);
+    cluster.act(a, (node) => node.resign(disk.id));
+    cluster.claim(b, disk.id);
+    reconnect();
+    expect(mirrors()).toEqual([bytes, bytes, bytes]);
+  });
+
+for (const isRecorded of [false, true])
+  test(`a takeover leaves out a mirror of an earlier release, ${isRecorded ? "after" : "before"} the map has the flush`, () => {
+    const all = reverted(writes(0, 0xbb), writes(1, 0xcc));
+    const { cluster, disk, map, paxos, reconnect, mirrors, loseTrail } = all;
+    const { releases } = cluster.nodeOf(b)!;
+    const levelOf = releases.levelOf.bind(releases);
+    releases.levelOf = function* (node) {
+      return node === c ? 0 : yield* levelOf(node);
+    };
+    const flushed = disk.owner().state.stampOf(2);
+    cluster.act(a, (node) => node.resign(disk.id));
+    if (isRecorded) {
+      for (const id of [a, b]) loseTrail(id);
+      paxos({ kind: "volume.swap", map: { ...map(), version: map().version + 1, flushed } });
+    }
+    cluster.claim(b, disk.id);
+    reconnect();
+    const bytes = [0xaa, 0xcc, 0xaa];
+    expect(mirrors()).toEqual([bytes, bytes, bytes]);
+  });
+
+for (const [name, abandoned] of [
+  ["other blocks", writes(1, 0xbb, 2, 0xbb)],
+  ["more than a window of writes", Array.from({ length: 2_100 }, () => [0, 0xbb] as const)],
+] as const)
+  test(`a takeover waits for the third mirror if the one without a trail has ${name}`, () => {
+    const all = reverted(abandoned, writes(0, 0xcc), 512 * 1_024);
+    const { cluster, world, disk, reconnect, mirrors, loseTrail } = all;
+    loseTrail(c);
+    cluster.kill(a);
+    reconnect();
+    runFor(world, 10_000);
+    expect(cluster.activeOwner(disk.id)).toBeUndefined();
+    cluster.kill(c);
+    world.startNode(a);
+    runFor(world, 10_000);
+    world.startNode(c);
+    const bytes = [0xcc, 0xaa, 0xaa];
+    expect(mirrors()).toEqual([bytes, bytes, bytes]);
+  });
+
+test("a waiting takeover goes on once the table of the third mirror decides", () => {
+  const { cluster, world, disk, reconnect, mirrors } = reverted(writes(0, 0xbb), writes(1, 0xcc));
+  cluster.kill(a);
+  reconnect();
+  runFor(world, 10_000);
+  expect(cluster.activeOwner(disk.id)).toBeUndefined();
+  world.startNode(a);
   const bytes = [0xaa, 0xcc, 0xaa];
   expect(mirrors()).toEqual([bytes, bytes, bytes]);
 });
 
-for (const [name, abandoned, present, bytes] of CASES)
-  test(`a takeover keeps one whole history if a mirror with ${name} has lost its trail`, () => {
-    const { cluster, disk, reconnect, mirrors } = reverted(abandoned, present);
-    cluster.nodeOf(c)!.localMirror("v")!.open!.trail.clear();
-    cluster.act(a, (node) => node.resign(disk.id));
-    cluster.claim(b, disk.id);
-    reconnect();
-    const others = [0, 1, 2].map((at) => abandoned.find(([block]) => block === at)?.[1] ?? 0xaa);
-    const kept = abandoned.length > present.length ? others : bytes;
-    expect(mirrors()).toEqual([kept, kept, kept]);
-  });
+/** No machine is put back. The last write is flushed on a and c only, and then both go down. */
+function flushedWithoutB() {
+  const all = served();
+  const { cluster, world, disk } = all;
+  disk.write(0, 4, 0xaa);
+  runFor(world, 1_000);
+  disk.write(0, 2, 0xbb);
+  runFor(world, 20);
+  cluster.gate.add("hold", { volume: disk.id, to: b, stamp: null });
+  expect(disk.write(0, 1, 0xcc)).toBeNull();
+  return all;
+}
+
+test("a write that was flushed on a dead owner and a restarted mirror survives", () => {
+  const { cluster, world, disk } = flushedWithoutB();
+  for (const id of [a, c]) cluster.kill(id);
+  world.startNode(c);
+  runFor(world, 10_000);
+  expect([0, 1, 2].map(disk.byteAt)).toEqual([0xcc, 0xbb, 0xaa]);
+});
+
+test("a damaged checksum in a journal does not pass for another history", () => {
+  const { cluster, world, disk } = flushedWithoutB();
+  const { file, at } = cluster.nodeOf(c)!.localMirror("v")!.open!.store.stretchAt(1, 2);
+  for (const id of [a, c]) cluster.kill(id);
+  // The record has two checksums, and then two blocks.
+  expect(world.filesOf(c).flip(file, at - BLOCK - 1)).toBe(true);
+  world.startNode(c);
+  runFor(world, 10_000);
+  expect(disk.byteAt(0)).toBe(0xcc);
+});
+
+test("a long comparison of tables is not cut short by another takeover", () => {
+  const { cluster, world, disk, map } = flushedWithoutB();
+  const { epoch } = map();
+  for (const id of [a, c]) cluster.kill(id);
+  world.startNode(c);
+  runFor(world, 1_000, () => cluster.nodeOf(c) !== null);
+  const slow = cluster.nodeOf(c)!;
+  const receive = slow.receive.bind(slow);
+  slow.receive = (from, message) => {
+    if (message.kind !== "volume.scan" || message.first >= 12) return receive(from, message);
+    const { call, first } = message;
+    slow.host.timer(1_000, "read", () =>
+      slow.host.send(from, { kind: "volume.ranges", call, ranges: [], next: first + 1 }),
+    );
+  };
+  runFor(world, 30_000, () => cluster.activeOwner(disk.id) !== undefined);
+  expect(cluster.activeOwner(disk.id)?.state.epoch).toBe(epoch + 1);
+});
+
+test("a takeover leaves out a mirror that does not show its table", () => {
+  const { cluster, disk, reconnect, mirrors, loseTrail } = reverted(
+    writes(0, 0xbb),
+    writes(1, 0xcc),
+  );
+  const mute = cluster.nodeOf(c)!;
+  const receive = mute.receive.bind(mute);
+  loseTrail(c);
+  mute.receive = (from, message) => {
+    if (message.kind !== "volume.scan" || cluster.activeOwner(disk.id) !== undefined)
+      receive(from, message);
+  };
+  cluster.act(a, (node) => node.resign(disk.id));
+  cluster.claim(b, disk.id);
+  reconnect();
+  const bytes = [0xaa, 0xcc, 0xaa];
+  expect(mirrors()).toEqual([bytes, bytes, bytes]);
+});
+
+test("a takeover does not trust a trail that begins after the histories parted", () => {
+  const [, abandoned, present, bytes] = CASES[3]!;
+  const { cluster, disk, reconnect, mirrors, loseTrail } = reverted(abandoned, present);
+  const { store, trail } = cluster.nodeOf(c)!.localMirror("v")!.open!;
+  loseTrail(c);
+  trail.add({ kind: HOLE, first: 2, count: 1, ...store.position.top, body: NO_BODY });
+  cluster.act(a, (node) => node.resign(disk.id));
+  reconnect();
+  expect(mirrors()).toEqual([bytes, bytes, bytes]);
+});

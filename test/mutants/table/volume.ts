@@ -196,14 +196,49 @@ export const volumeMutants: readonly Mutant[] = [
     "start), «row.prefix»)",
     "start",
   ]),
-  byRevertTest("restarted-mirror-trusted", "one whole history if a mirror with as many", [
+  byRevertTest("restarted-mirror-trusted", "earlier release", [
+    "histories",
+    "verdictOn(a, b) === true",
+    "false",
+  ]),
+  byRevertTest("unproven-source-preferred", "later writes to the same block", [
     "takeover",
-    "!mayDiffer(map, source, each)",
+    "sourceOf(owner, proven)",
+    "null",
+  ]),
+  byRevertTest("distant-mirror-trusted", "more than a window of writes", [
+    "histories",
+    "report.prefix.seq - txnsMaxOf(host.limits)",
+    "0",
+  ]),
+  byRevertTest("damage-taken-for-history", "a damaged checksum", [
+    "tables",
+    "isDeep || (yield* differs(owner, pair, stamps, block, true))",
     "true",
+  ]),
+  byRevertTest("later-write-taken-for-history", "a dead owner and a restarted mirror", [
+    "tables",
+    "compareStamps(newest, stamps.upTo) > 0",
+    "false",
+  ]),
+  byRevertTest("broken-trail-trusted", "begins after the histories parted", [
+    "histories",
+    "hashAt(trail, seq) === 0",
+    "false",
+  ]),
+  byRevertTest("uncompared-mirror-counts", "does not show its table", [
+    "takeover",
+    "!silent.includes(peer)",
+    "true",
+  ]),
+  byRevertTest("comparison-cut-short", "a long comparison", [
+    "tables",
+    "owner.progressMs = owner.host.upMs();",
+    ";",
   ]),
   byRevertTest("undecided-mirror-counts", "cannot choose", [
     "takeover",
-    "withSides(owner, yield* withTrails(owner, answersOf(owner)))",
-    "yield* withTrails(owner, answersOf(owner))",
+    "withSides(owner, compared)",
+    "compared",
   ]),
 ];

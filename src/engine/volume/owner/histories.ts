@@ -1,28 +1,33 @@
 /**
- * Tells two histories of a volume apart by the mirrors' trails. They arise when some machines are put
- * back to a copy and others are not (docs/design/volumes.md).
+ * Tells two histories of a volume apart by the mirrors' trails and tables. They arise when some machines
+ * are put back to a copy and others are not (docs/design/volumes.md).
  */
 import { readU32be } from "../../base/bytes.ts";
 import type { Task } from "../../host/task.ts";
-import {
-  DATA,
-  type Message,
-  type Run,
-  SUM_BYTES,
-  type VolumeMap,
-} from "../../wire/volume-messages.ts";
+import { DATA, type Message, type Run, SUM_BYTES } from "../../wire/volume-messages.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
 import { compareAt, kindAt, sumAt } from "../mirror/table-page.ts";
 import { HASH_BYTES, hashOf, type Told } from "../mirror/trail.ts";
 import { TRAIL_LEVEL } from "../releases.ts";
 import type { Range } from "../runs.ts";
-import { compareStamps } from "../stamp.ts";
+import { compareStamps, earlierStamp, laterStamp, type Stamp } from "../stamp.ts";
 import type { Peer } from "./peer.ts";
 import { spansOf, wordsOf } from "./spans.ts";
 import type { OwnerState } from "./state.ts";
+import { compareTables } from "./tables.ts";
+import { txnsMaxOf } from "./window.ts";
 
 type Report = Message<"volume.attached">;
-export type Witness = { readonly report: Report; readonly trail: Told };
+export type Witness = {
+  readonly peer: Peer;
+  readonly report: Report;
+  readonly trail: Told;
+  /** Its prefix in the map. It has acked that much to an owner of the map's history. */
+  readonly recorded: Stamp;
+};
+
+/** For two reports, whether the tables of their mirrors differ. */
+const verdicts = new WeakMap<Report, WeakMap<Report, boolean>>();
 
 export const NO_TRAIL: Told = { epoch: 0, keptFrom: 0, first: 0, hashes: new Uint8Array(0) };
 
@@ -106,18 +111,21 @@ function* lacksRuns(
 }
 
 /** Whether two clean mirrors cannot both have followed the history that the map describes. */
-export function areInConflict(map: VolumeMap, a: Witness, b: Witness): boolean {
+export function areInConflict({ map, host }: OwnerState, a: Witness, b: Witness): boolean {
   const isUnheardOf = ({ report }: Witness): boolean =>
     report.top.epoch > (map.history.at(-1)?.epoch ?? 0);
-  if (isUnheardOf(a) !== isUnheardOf(b)) return true;
-  if (a.trail.epoch !== b.trail.epoch) return false;
+  if (isUnheardOf(a) !== isUnheardOf(b) || verdictOn(a, b) === true) return true;
   // No owner gets more than a window ahead of a clean mirror that keeps running.
-  const isOutrun = ({ report: { prefix }, trail }: Witness, other: Witness): boolean =>
-    prefix.epoch === trail.epoch &&
-    hashAt(trail, prefix.seq) !== 0 &&
-    prefix.seq < other.trail.keptFrom &&
-    compareStamps(prefix, map.flushed) >= 0;
+  const isOutrun = (one: Witness, { report, trail }: Witness): boolean => {
+    const { prefix } = one.report;
+    const reach = Math.max(
+      trail.epoch === prefix.epoch ? trail.keptFrom : 0,
+      report.prefix.epoch === prefix.epoch ? report.prefix.seq - txnsMaxOf(host.limits) : 0,
+    );
+    return keptRunning(one) && prefix.seq < reach && compareStamps(prefix, map.flushed) >= 0;
+  };
   if (isOutrun(a, b) || isOutrun(b, a)) return true;
+  if (a.trail.epoch !== b.trail.epoch) return false;
   for (let seq = a.trail.first; seq < endOf(a.trail); seq++) {
     const hash = hashAt(a.trail, seq);
     const other = hashAt(b.trail, seq);
@@ -126,14 +134,41 @@ export function areInConflict(map: VolumeMap, a: Witness, b: Witness): boolean {
   return false;
 }
 
-/** False after a restart. */
-const showsTop = ({ report: { top }, trail }: Witness): boolean =>
-  trail.epoch === top.epoch && hashAt(trail, top.seq) !== 0;
+const keptRunning = ({ report: { prefix }, trail }: Witness): boolean =>
+  trail.epoch === prefix.epoch && hashAt(trail, prefix.seq) !== 0;
 
-/** Whether two mirrors that end at one stamp, which the map has not recorded, may still differ. */
-export function mayDiffer(map: VolumeMap, a: Witness, b: Witness): boolean {
-  if (a.trail === NO_TRAIL || b.trail === NO_TRAIL) return false;
-  if (showsTop(a) || showsTop(b)) return showsTop(a) !== showsTop(b);
-  // An earlier release records only its flushes.
-  return compareStamps(a.report.top, map.flushed) > 0;
+/** Whether its trail has no gap after this stamp, such as a restart or a resync leaves. */
+export function hasWholeTrail(witness: Witness, after: Stamp): boolean {
+  const { report, trail } = witness;
+  const first = Math.max(after.epoch === trail.epoch ? after.seq + 1 : 1, trail.keptFrom);
+  for (let seq = first; seq < report.prefix.seq; seq++) if (hashAt(trail, seq) === 0) return false;
+  return keptRunning(witness);
+}
+
+/** Whether their tables differ. Undefined if they have not been compared. */
+const verdictOn = (a: Witness, b: Witness): boolean | undefined =>
+  verdicts.get(a.report)?.get(b.report) ?? verdicts.get(b.report)?.get(a.report);
+
+/**
+ * Compares the tables of two mirrors, unless the map or their trails cover all that both have.
+ * Returns the mirror that did not answer, if there is one.
+ */
+export function* compareUnlessCovered(
+  owner: OwnerState,
+  a: Witness,
+  b: Witness,
+): Task<Peer | null> {
+  const upTo = earlierStamp(a.report.prefix, b.report.prefix);
+  // The histories part no earlier than this, because the owner has had no ack from one of the two since.
+  const after = laterStamp(earlierStamp(a.recorded, b.recorded), {
+    epoch: upTo.epoch,
+    seq: Math.max(0, upTo.seq - txnsMaxOf(owner.host.limits)),
+  });
+  const isCovered =
+    compareStamps(upTo, after) <= 0 || (hasWholeTrail(a, after) && hasWholeTrail(b, after));
+  if (isCovered || verdictOn(a, b) !== undefined) return null;
+  const verdict = yield* compareTables(owner, [a, b], { after, upTo });
+  if (typeof verdict !== "boolean") return verdict;
+  verdicts.set(a.report, (verdicts.get(a.report) ?? new WeakMap()).set(b.report, verdict));
+  return null;
 }

@@ -320,13 +320,13 @@ export class Replicator {
   }
 
   private beat(peer: Peer): { epoch: number; sentMs: number; hasQuorum: boolean } {
-    const { host, epoch, leaseUntilMs, startedMs } = this.owner;
+    const { host, epoch, leaseUntilMs, progressMs } = this.owner;
     const nowMs = host.upMs();
     peer.sentMs = nowMs;
     return {
       epoch,
       sentMs: Math.floor(nowMs),
-      hasQuorum: nowMs < leaseUntilMs || nowMs - startedMs < ATTACH_GRACE_MS,
+      hasQuorum: nowMs < leaseUntilMs || nowMs - progressMs < ATTACH_GRACE_MS,
     };
   }
 }

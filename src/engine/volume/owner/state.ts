@@ -60,6 +60,8 @@ export class OwnerState {
   /** `volume recover`: start from whichever mirror answers. */
   readonly isForced: boolean;
   readonly startedMs: number;
+  /** When the takeover began, or last finished a step of comparing the mirrors' tables. */
+  progressMs: number;
   /** The committed map, and the one that is in flight. */
   map: VolumeMap;
   proposed: VolumeMap | null = null;
@@ -89,6 +91,7 @@ export class OwnerState {
     this.window = new Window(node.host, node.windows);
     this.isForced = isForced;
     this.startedMs = node.host.upMs();
+    this.progressMs = this.startedMs;
     this.firstAttempt = node.host.random();
     this.map = map;
     this.adopt(map);

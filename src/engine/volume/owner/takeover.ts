@@ -11,12 +11,17 @@ import { layersAt } from "../layers/record.ts";
 import { answersNeeded, type MirrorRow, wasActivated, withEpoch } from "../map.ts";
 import type { Told } from "../mirror/trail.ts";
 import { compareStamps, earlierStamp, NO_STAMP, stampText } from "../stamp.ts";
-import { areInConflict, askTrail, mayDiffer, NO_TRAIL, type Witness } from "./histories.ts";
+import {
+  areInConflict,
+  askTrail,
+  compareUnlessCovered,
+  hasWholeTrail,
+  NO_TRAIL,
+  type Witness,
+} from "./histories.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 import { swapMap } from "./swap.ts";
-
-type Answered = Witness & { readonly peer: Peer };
 
 /** The trail that belongs to a report, once the mirror has told it. */
 const trails = new WeakMap<Witness["report"], Told>();
@@ -27,7 +32,7 @@ const POLL_MS = 10;
 const JOIN_MS = 5_000;
 
 /** Ends when the epoch is active, with the mirrors that stay clean; with null if another owner came first. */
-export function* takeOver(owner: OwnerState): Task<readonly Answered[] | null> {
+export function* takeOver(owner: OwnerState): Task<readonly Witness[] | null> {
   const { host } = owner;
   for (let enoughMs: number | null = null; ; ) {
     yield* sleep(
@@ -44,8 +49,11 @@ export function* takeOver(owner: OwnerState): Task<readonly Answered[] | null> {
       peer.link === 0 && !peer.isDown && (peer.isClean || owner.isForced);
     const graceMs = owner.isForced ? host.limits.leaseMs + STRAGGLER_MS : STRAGGLER_MS;
     if (owner.peers.some(isAwaited) && host.upMs() - enoughMs < graceMs) continue;
-    const answers = withSides(owner, yield* withTrails(owner, answersOf(owner)));
-    const source = sourceOf(owner, answers);
+    const compared = yield* withTables(owner, yield* withTrails(owner, answersOf(owner)));
+    const answers = withSides(owner, compared);
+    // If the mirrors with whole trails meet every write quorum, what only others have was never flushed.
+    const proven = answers.filter((each) => hasWholeTrail(each, each.recorded));
+    const source = sourceOf(owner, proven) ?? sourceOf(owner, answers);
     if (source === null) {
       yield* sleep(host, host.limits.pingMs, "takeover");
       continue;
@@ -74,7 +82,7 @@ export function missingSource(owner: OwnerState): string {
 }
 
 /** A copy that is not the one in the map says nothing about what was flushed. */
-function answersOf({ peers, map, isForced }: OwnerState): Answered[] {
+function answersOf({ peers, map, isForced }: OwnerState): Witness[] {
   return peers.flatMap((peer, at) => {
     const { report } = peer;
     if (report === null) return [];
@@ -82,38 +90,45 @@ function answersOf({ peers, map, isForced }: OwnerState): Answered[] {
       report.isJoined &&
       (!wasActivated(map) || report.incarnation === map.mirrors[at]?.incarnation);
     const trail = trails.get(report) ?? NO_TRAIL;
-    return isForced || (peer.isClean && isKnown) ? [{ peer, report, trail }] : [];
+    const recorded = map.mirrors[at]?.prefix ?? NO_STAMP;
+    return isForced || (peer.isClean && isKnown) ? [{ peer, report, trail, recorded }] : [];
   });
 }
 
-const isRecorded = ({ mirrors }: VolumeMap, { peer, report }: Answered): boolean =>
-  mirrors.some(({ node, prefix }) => node === peer.node && compareStamps(report.top, prefix) <= 0);
-
 /** Leaves out the mirrors that tell no trail. None is needed if the map has seen all that they have. */
-function* withTrails(owner: OwnerState, answers: readonly Answered[]): Task<readonly Answered[]> {
-  const areRecorded = answers.every((each) => isRecorded(owner.map, each));
+function* withTrails(owner: OwnerState, answers: readonly Witness[]): Task<readonly Witness[]> {
+  const areRecorded = answers.every((each) => compareStamps(each.report.top, each.recorded) <= 0);
   if (owner.isForced || answers.length < 2 || areRecorded) return answers;
-  function* told({ peer, report }: Answered): Task<Answered[]> {
+  function* told(each: Witness): Task<Witness[]> {
+    const { peer, report } = each;
     const trail = trails.get(report) ?? (yield* askTrail(owner, peer, report, 0));
     if (trail === null) return [];
     trails.set(report, trail);
-    return [{ peer, report, trail }];
+    return [{ ...each, trail }];
   }
   return (yield* owner.tasks.all(answers.map(told))).flat();
 }
 
+/** Leaves out the mirrors that do not show their tables, where those are needed. */
+function* withTables(owner: OwnerState, answers: readonly Witness[]): Task<readonly Witness[]> {
+  if (owner.isForced) return answers;
+  const silent = yield* owner.tasks.all(
+    answers.flatMap((one, at) =>
+      answers.slice(0, at).map((other) => compareUnlessCovered(owner, one, other)),
+    ),
+  );
+  return answers.filter(({ peer }) => !silent.includes(peer));
+}
+
 /** If there are two histories, leaves out the mirrors that may have either. */
-function withSides(
-  { map, isForced }: OwnerState,
-  answers: readonly Answered[],
-): readonly Answered[] {
-  const sided = answers.filter((one) => answers.some((other) => areInConflict(map, one, other)));
-  return isForced || sided.length === 0 ? answers : sided;
+function withSides(owner: OwnerState, answers: readonly Witness[]): readonly Witness[] {
+  const sided = answers.filter((one) => answers.some((other) => areInConflict(owner, one, other)));
+  return owner.isForced || sided.length === 0 ? answers : sided;
 }
 
 /** The mirrors that could be the source if all had one history, the best first. */
-function candidatesOf({ map, isForced }: OwnerState, answers: readonly Answered[]): Answered[] {
-  const newestFirst = (a: Answered, b: Answered): number =>
+function candidatesOf({ map, isForced }: OwnerState, answers: readonly Witness[]): Witness[] {
+  const newestFirst = (a: Witness, b: Witness): number =>
     compareStamps(b.report.prefix, a.report.prefix) || compareStamps(b.report.top, a.report.top);
   const sorted = answers.toSorted(newestFirst);
   if (isForced) return sorted;
@@ -122,15 +137,15 @@ function candidatesOf({ map, isForced }: OwnerState, answers: readonly Answered[
 }
 
 /** Of several histories, the one counts that enough mirrors agree with, and more than with any other. */
-function sourceOf(owner: OwnerState, answers: readonly Answered[]): Answered | null {
+function sourceOf(owner: OwnerState, answers: readonly Witness[]): Witness | null {
   const { map, isForced } = owner;
   const candidates = candidatesOf(owner, answers);
   if (isForced) return candidates[0] ?? null;
   const [best, second] = candidates
-    .filter((one, at) => candidates.slice(0, at).every((newer) => areInConflict(map, one, newer)))
+    .filter((one, at) => candidates.slice(0, at).every((newer) => areInConflict(owner, one, newer)))
     .map((source) => ({
       source,
-      count: answers.filter((other) => !areInConflict(map, source, other)).length,
+      count: answers.filter((other) => !areInConflict(owner, source, other)).length,
     }))
     .sort((a, b) => b.count - a.count);
   if (best === undefined || best.count === second?.count) return null;
@@ -138,7 +153,7 @@ function sourceOf(owner: OwnerState, answers: readonly Answered[]): Answered | n
 }
 
 /** A forced source may be in the middle of a resync, or damaged: it is declared whole. */
-function* joined({ node, map }: OwnerState, { peer, report }: Answered): Task<boolean> {
+function* joined({ node, map }: OwnerState, { peer, report }: Witness): Task<boolean> {
   const call = {
     kind: "volume.join",
     volume: map.id,
@@ -151,22 +166,20 @@ function* joined({ node, map }: OwnerState, { peer, report }: Answered): Task<bo
 
 function* activate(
   owner: OwnerState,
-  answers: readonly Answered[],
-  source: Answered,
+  answers: readonly Witness[],
+  source: Witness,
   layers: Partial<VolumeMap>,
-): Task<readonly Answered[] | null> {
+): Task<readonly Witness[] | null> {
   const { map, isForced, epoch } = owner;
   const { prefix: start, top } = source.report;
   // Blocks after the source's prefix are part of the volume from now on, so the others need them.
-  const isEqual = ({ report }: Answered): boolean =>
+  const isEqual = ({ report }: Witness): boolean =>
     compareStamps(report.prefix, start) === 0 &&
     compareStamps(report.top, start) === 0 &&
     compareStamps(top, start) === 0;
-  const hasSameWrites = (each: Answered): boolean =>
-    !areInConflict(map, source, each) &&
-    ((isRecorded(map, source) && isRecorded(map, each)) || !mayDiffer(map, source, each));
   const clean = answers.filter(
-    (each) => each === source || (!isForced && isEqual(each) && hasSameWrites(each)),
+    (each) =>
+      each === source || (!isForced && isEqual(each) && !areInConflict(owner, source, each)),
   );
   const mirrors = map.mirrors.map((row): MirrorRow => {
     const report = answers.find(({ peer }) => peer.node === row.node)?.report;

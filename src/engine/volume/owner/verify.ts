@@ -135,7 +135,7 @@ function* compareTables(
 }
 
 /** By content: a hole and a zeroed block are the same. An unknown block equals nothing. */
-function isSame(a: Uint32Array, b: Uint32Array, index: number): boolean {
+export function isSame(a: Uint32Array, b: Uint32Array, index: number): boolean {
   const [left, right] = [kindAt(a, index), kindAt(b, index)];
   if (left === UNKNOWN || right === UNKNOWN) return false;
   return left === DATA || right === DATA

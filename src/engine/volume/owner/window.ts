@@ -30,6 +30,9 @@ const TXN_BYTES = 256;
 const INDEX_BYTES = 32;
 export const costOf = (count: number, body: Uint8Array): number =>
   TXN_BYTES + count * INDEX_BYTES + body.length;
+/** No window holds more transactions. */
+export const txnsMaxOf = ({ windowBytes }: VolumeLimits): number =>
+  Math.ceil(windowBytes / TXN_BYTES);
 /** One write of the largest size. */
 const FLOOR_BYTES = TXN_BYTES + WRITE_BLOCKS_MAX * (INDEX_BYTES + SUM_BYTES + BLOCK_BYTES);
 /** The rest of the window is kept for the floors. */

@@ -1,0 +1,97 @@
+/**
+ * Compares the block tables of two mirrors at a takeover, while nothing is written. If both have every
+ * transaction of one history up to a stamp, they agree on each block that neither has written after it.
+ */
+import type { Task } from "../../host/task.ts";
+import { AREA_BLOCKS, END_BLOCK } from "../../wire/volume-layers.ts";
+import { type Message, UNKNOWN } from "../../wire/volume-messages.ts";
+import type { Call, Reply } from "../calls.ts";
+import { deadUpTo } from "../layers/tree.ts";
+import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
+import { kindAt, stampAt } from "../mirror/table-page.ts";
+import { intersection, type Range } from "../runs.ts";
+import { compareStamps, laterStamp, type Stamp } from "../stamp.ts";
+import { Peer } from "./peer.ts";
+import { spansOf, wordsOf } from "./spans.ts";
+import type { OwnerState } from "./state.ts";
+import { isSame } from "./verify.ts";
+
+type Side = { readonly peer: Peer; readonly report: Message<"volume.attached"> };
+type Pair = readonly [Side, Side];
+type Stamps = { readonly after: Stamp; readonly upTo: Stamp };
+
+/** Whether a block with a stamp in `(after, upTo]` differs, or else a mirror that did not answer. */
+export function* compareTables(
+  owner: OwnerState,
+  pair: Pair,
+  stamps: Stamps,
+): Task<boolean | Peer> {
+  const volume = owner.map.id;
+  for (let first = 0; first < END_BLOCK; ) {
+    const from = first;
+    const scans = yield* askBoth(owner, pair, "volume.ranges", (link) => {
+      return { kind: "volume.scan", volume, link, first: from, ...stamps };
+    });
+    if (scans instanceof Peer) return scans;
+    // A mirror of release 0.2.0 scans no further than the volume's size.
+    first = Math.min(...scans.map(({ next }) => (next > from ? next : END_BLOCK)));
+    const scanned = [{ first: from, count: first - from }];
+    const changed = scans.flatMap(({ ranges }) => intersection(ranges, scanned));
+    const found = yield* owner.tasks.all(
+      spansOf(changed, SUMS_BLOCKS_MAX).map((span) => differs(owner, pair, stamps, span, false)),
+    );
+    const verdict = found.find((each) => each !== false);
+    if (verdict !== undefined) return verdict;
+    owner.progressMs = owner.host.upMs();
+  }
+  return false;
+}
+
+function* differs(
+  owner: OwnerState,
+  pair: Pair,
+  stamps: Stamps,
+  { first, count }: Range,
+  isDeep: boolean,
+): Task<boolean | Peer> {
+  const { map } = owner;
+  const replies = yield* askBoth(owner, pair, "volume.entries", (link) => {
+    return { kind: "volume.sums", volume: map.id, link, first, count, isDeep };
+  });
+  if (replies instanceof Peer) return replies;
+  const left = wordsOf(replies[0].entries);
+  const right = wordsOf(replies[1].entries);
+  for (let index = 0; index < count; index++) {
+    const isUnknown = kindAt(left, index) === UNKNOWN || kindAt(right, index) === UNKNOWN;
+    if (isUnknown || isSame(left, right, index)) continue;
+    const newest = laterStamp(stampAt(left, index), stampAt(right, index));
+    // A mirror forgets the trims of blocks that no layer holds.
+    const after = laterStamp(
+      stamps.after,
+      deadUpTo(map, Math.floor((first + index) / AREA_BLOCKS)),
+    );
+    if (compareStamps(newest, after) <= 0 || compareStamps(newest, stamps.upTo) > 0) continue;
+    // A damaged checksum is no other history, and only the block's data shows the damage.
+    const block = { first: first + index, count: 1 };
+    const verdict = isDeep || (yield* differs(owner, pair, stamps, block, true));
+    if (verdict !== false) return verdict;
+  }
+  return false;
+}
+
+type Replied<Kind> = Extract<Reply, { kind: Kind }>;
+
+function* askBoth<Kind extends Reply["kind"]>(
+  { node, host, tasks }: OwnerState,
+  pair: Pair,
+  kind: Kind,
+  callOn: (link: number) => Call,
+): Task<[Replied<Kind>, Replied<Kind>] | Peer> {
+  const replies = yield* tasks.all(
+    pair.map(({ peer, report }) =>
+      node.calls.reply(peer.node, callOn(report.link), host.limits.leaseMs),
+    ),
+  );
+  const silent = pair.find((_, at) => replies[at]?.kind !== kind);
+  return silent?.peer ?? (replies as [Replied<Kind>, Replied<Kind>]);
+}
