@@ -322,7 +322,7 @@ test("a peer key that was replaced in one config makes both sides refuse the lin
   await cluster.whileNodeIsDown(
     "b",
     () => writeFileSync(cluster.path("b", "config.toml"), key(before, "a")),
-    "answers",
+    "listens",
   );
   const refused = await cluster.merge("fetch", "--storage", "b");
   await cluster.whileNodeIsDown("b", () => writeFileSync(cluster.path("b", "config.toml"), before));

@@ -3,6 +3,7 @@
  * and what it printed and its exit status are all that is looked at.
  */
 import { readFileSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { COMPILED, healthOf } from "../node/up-bench.ts";
@@ -28,6 +29,16 @@ export type Said = {
 const DIST_TRIES_MAX = 20;
 
 const ADD_MS_MAX = 30_000;
+
+function accepts(endpoint: string): Promise<boolean> {
+  const { hostname, port } = new URL(`tcp://${endpoint}`);
+  return new Promise((resolve) => {
+    const socket = connect(Number(port), hostname, () => {
+      socket.destroy();
+      resolve(true);
+    }).on("error", () => resolve(false));
+  });
+}
 
 export class HandCluster extends Cluster {
   static open(...words: string[]): Promise<HandCluster> {
@@ -97,19 +108,22 @@ export class HandCluster extends Cluster {
     await this.startUp();
   }
 
-  /** Kills one daemon, does something to its folder, starts it again. `answers`: a node that its leader cannot reach runs, and is not ready. */
+  /** Kills one daemon, does something to its folder, starts it again. `listens`: a node that its leader cannot reach runs, and is not ready. */
   async whileNodeIsDown(
     name: string,
     action: () => Promise<void> | void,
-    until: "ready" | "answers" = "ready",
+    until: "ready" | "listens" = "ready",
   ): Promise<void> {
     await this.kill(name);
     await action();
     this.launch(name);
+    const node = this.node(name);
     await eventually(
-      () => healthOf(this.node(name)),
-      (status) => status === 200 || (until === "answers" && status === 503),
+      () => healthOf(node),
+      (status) => status === 200 || (until === "listens" && status === 503),
     );
+    // The admin port answers before the peer port is open.
+    if (until === "listens") await eventually(() => accepts(node.peer), Boolean);
   }
 
   /** Runs with a hand-over file changed, and puts it back. */
