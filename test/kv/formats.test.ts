@@ -11,7 +11,8 @@ import { headRow, leapOps, NO_BYTES, stateOf } from "../../src/engine/kv/schema.
 import { storeService } from "../../src/engine/kv/service.ts";
 import { tokenOf } from "../../src/engine/kv/tokens.ts";
 import { wholeRange } from "../../src/engine/kv/txn.ts";
-import { type WatchEvent, Watches } from "../../src/engine/kv/watches.ts";
+import type { WatchEvent } from "../../src/engine/kv/watch-pages.ts";
+import { Watches } from "../../src/engine/kv/watches.ts";
 import { newerFormat } from "../../src/engine/paxos/services/formats.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
 import { lay, opsOf } from "../../src/engine/paxos/services/layer.ts";
@@ -152,6 +153,7 @@ function watched(bench: Bench): WatchEvent[] {
   const stream = watches.open({
     send: (notice) => void events.push(...(notice.events ?? [])),
     isFull: () => false,
+    encode: () => expect.unreachable(),
   });
   const wants = { wantsPuts: true, wantsDeletes: true, wantsPrev: true };
   const plain = { id: 0n, wantsProgress: false, wantsFragments: false };

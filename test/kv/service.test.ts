@@ -3,10 +3,16 @@ import { describe, expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
 import { type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
+import { LEASE_COUNT_MAX } from "../../src/engine/kv/leases.ts";
 import { Meter } from "../../src/engine/kv/range.ts";
 import { putState } from "../../src/engine/kv/schema.ts";
 import { wholeRange } from "../../src/engine/kv/txn.ts";
-import { type Notice, Watches, type WatchRequest } from "../../src/engine/kv/watches.ts";
+import {
+  type Notice,
+  WATCH_COUNT_MAX,
+  Watches,
+  type WatchRequest,
+} from "../../src/engine/kv/watches.ts";
 import { lay } from "../../src/engine/paxos/services/layer.ts";
 import { historyNames } from "../../src/engine/paxos/services/services.ts";
 import { TIGHT_OPS } from "../../src/engine/paxos/space.ts";
@@ -63,16 +69,17 @@ describe.each(FORMATS)("a proposal, in format %d", (format) => {
 
   test("ends once its commands have read much, even if they write nothing", () => {
     const bench = new Bench().upgraded(format);
-    fill(bench, 3_000);
+    fill(bench, 875);
     const count = requestOf({ kind: "range", ...wholeRange(EVERY_KEY), countOnly: true });
-    const answers = bench.propose(count, count, count);
-    expect(answers.map((answer) => answer?.kind)).toEqual(["kv.done", "kv.done", undefined]);
+    const answers = bench.propose(count, count, count, count);
+    expect(answers.map((answer) => answer !== undefined)).toEqual([true, true, true, false]);
   });
 
   test("never exceeds what the store takes as one value", () => {
-    const bench = new Bench().upgraded(format);
+    const bench = new Bench().upgraded(2);
     const long = (at: number): string => `long${at}`.padEnd(1_000);
     for (const key of ["a", "b", "c"]) bench.run(put(key, MIB));
+    bench.upgraded(format);
     bench.run({ kind: "grant", id: 1n, ttlSeconds: 2 });
     for (let from = 0; from < 1_000; from += 100)
       bench.run(txn(...Array.from({ length: 100 }, (_, at) => put(long(from + at), "", 1n))));
@@ -83,15 +90,19 @@ describe.each(FORMATS)("a proposal, in format %d", (format) => {
         bench.propose(requestOf(filler(`z${bench.version}`)), requestOf(command))[1],
       ).toBeUndefined();
       expect(bench.run(command).kind).not.toBe("failed");
+      bench.finishRemoval();
     }
+    bench.reign.upMs = 60_000;
     const swept = bench.propose(
       ...[filler("y"), { kind: "sweep", keepBytes: 0 } as const].map((it) => requestOf(it)),
     );
     expect(resultOf(swept[1])).toMatchObject({ more: true });
   });
+});
 
+describe("format 2", () => {
   test("refuses a request with too many keys or bytes, which changes nothing", () => {
-    const bench = new Bench().upgraded(format);
+    const bench = new Bench().upgraded(2);
     fill(bench, 10_125);
     for (let at = 0; at < 5; at++) bench.run(put(`large${at}`, MIB));
     const { version } = bench;
@@ -127,6 +138,8 @@ describe.each(FORMATS)("history, in format %d", (format) => {
     const bench = new Bench().upgraded(format);
     fill(bench, 9_000);
     for (const command of [remove("k", "l"), put("z")]) bench.run(command);
+    bench.finishRemoval();
+    bench.reign.upMs = 60_000;
     const leftCounts = [0, 1, 2, 3].map(() => {
       bench.run({ kind: "sweep", keepBytes: 0 });
       return replacedIn(bench).length;
@@ -165,18 +178,19 @@ test.each(FORMATS)(
     for (let id = 1n; id <= 300n; id++) bench.run({ kind: "grant", id, ttlSeconds: 10 });
     for (const lease of [0n, 1n]) fill(bench, 500, lease);
     bench.reign.opsMax = TIGHT_OPS;
-    expect(bench.run(remove("k", "k2"))).toEqual(failed("too-wide"));
+    const wide = bench.run(remove("k2", "k4"));
+    expect(wide).toMatchObject(format === 2 ? failed("too-wide") : { kind: "deferred" });
+    bench.finishRemoval();
     // A delete takes four operations in format 2, and two in format 3.
-    const [count, middle, end] = format === 2 ? [22, "k12", "k14"] : [44, "k14", "k18"];
-    const answers = bench.propose(
-      ...[remove("k10", middle), remove(middle, end)].map((it) => requestOf(it)),
-    );
-    expect([resultOf(answers[0]), answers[1]]).toMatchObject([{ count }, undefined]);
+    const starts = format === 2 ? [10, 12] : [10, 12, 14];
+    const answers = bench.propose(...starts.map((at) => requestOf(remove(`k${at}`, `k${at + 2}`))));
+    expect([resultOf(answers[0]), answers.at(-1)]).toMatchObject([{ count: 22 }, undefined]);
     bench.reign.upMs = 10_000;
     for (const command of [{ kind: "expire" }, { kind: "sweep", keepBytes: 0 }] as const)
       while ((bench.run(command) as { more: boolean }).more);
     bench.run(put("last"));
-    bench.run({ kind: "sweep", keepBytes: 0 });
+    bench.reign.upMs = 60_000;
+    while ((bench.run({ kind: "sweep", keepBytes: 0 }) as { more: boolean }).more);
     const left = [bench.rows("kv/key/"), bench.rows("kv/lease/"), replacedIn(bench)];
     expect([left, bench.source.state.historyBytes]).toEqual([[["last"], [], []], 164]);
   },
@@ -237,7 +251,8 @@ describe.each(FORMATS)("a lease, in format %d", (format) => {
     bench.reign.memory = new Map();
     expect(bench.run({ kind: "renew", ids: [1n] })).toMatchObject({ ttlsSeconds: [0] });
     expect(leasesOf(bench, "")).toEqual([]);
-    expect(keysAt(bench, 0)).toEqual([]);
+    while ((bench.run({ kind: "expire" }) as { more: boolean }).more);
+    expect([bench.rows("kv/key/"), bench.rows("kv/lease/")]).toEqual([[], []]);
   });
 
   test("that is half revoked loses its other keys in small steps", () => {
@@ -247,16 +262,49 @@ describe.each(FORMATS)("a lease, in format %d", (format) => {
       bench.run({ kind: "revoke", id: 1n });
       return bench.rows("kv/key/").length;
     });
-    expect(left).toEqual([1_502, 502, 0]);
+    expect(left).toEqual(format === 2 ? [1_502, 502, 0] : [11_502, 11_002, 10_502]);
   });
 
   test("beyond the limit is refused, until another ends", () => {
     const bench = leased();
-    lay(bench.layer, ++bench.version, [putState({ ...bench.source.state, leaseCount: 100_000 })]);
+    lay(bench.layer, ++bench.version, [
+      putState({ ...bench.source.state, leaseCount: LEASE_COUNT_MAX }),
+    ]);
     const another = { kind: "grant", id: 2n, ttlSeconds: 10 } as const;
     expect(bench.run(another)).toEqual(failed("too-many-leases"));
     bench.run({ kind: "revoke", id: 1n });
     expect(bench.run(another)).toMatchObject({ ttlSeconds: 10 });
+  });
+
+  test("is revoked by a token only if that may write all its keys", () => {
+    const bench = new Bench().upgraded(format);
+    const grants = [span("a", "c"), span("d"), span("x", "\0")].map((it) => ({
+      ...it,
+      mayWrite: true,
+    }));
+    grants.push({ ...span("c", "d"), mayWrite: false });
+    bench.run({ kind: "create-token", name: "app", hash: null, grants });
+    bench.run({ kind: "grant", id: 1n, ttlSeconds: 10 }, "app");
+    bench.run(txn(...["a", "b", "d", "y", "z"].map((key) => put(key, "", 1n))));
+    for (const foreign of ["0", "c", "d0"]) {
+      bench.run(put(foreign, "", 1n));
+      expect(bench.run({ kind: "revoke", id: 1n }, "app")).toEqual(failed("denied"));
+      bench.run(remove(foreign));
+    }
+    bench.run({ kind: "revoke", id: 1n }, "app");
+    expect(bench.rows("kv/key/")).toEqual([]);
+  });
+
+  test("that is revoked or renewed leaves nothing in the leader's memory", () => {
+    const bench = leased();
+    bench.run({ kind: "grant", id: 2n, ttlSeconds: 1e9 });
+    bench.run({ kind: "revoke", id: 2n });
+    for (const upMs of [1_000, 2_000]) {
+      keysAt(bench, upMs);
+      bench.run({ kind: "renew", ids: [1n] });
+    }
+    const deadlines = { byId: { size: 1 }, bySecond: { size: 1 } };
+    expect(bench.reign.memory.get("kv")).toMatchObject({ deadlines, doubtful: { size: 0 } });
   });
 
   test("of one token is closed to another", () => {
@@ -272,6 +320,23 @@ describe.each(FORMATS)("a lease, in format %d", (format) => {
     const lists = ["one", "other", ""].map((name) => leasesOf(bench, name));
     expect(lists).toEqual([[1n], [], [1n]]);
   });
+});
+
+test("the lease of an expiring key on /kv/ ends with that key, also under a new leader", () => {
+  const bench = new Bench().upgraded();
+  const putFor = (key: string, id: bigint): void => {
+    const command = { ...plainPut(key, "v"), kind: "put-for", id, ttlSeconds: 100 };
+    bench.propose(requestOf(command as KvCommand));
+  };
+  bench.run({ kind: "grant", id: 9n, ttlSeconds: 100 });
+  for (const [at, key] of ["a", "a", "b", "c"].entries()) putFor(key, BigInt(at + 1));
+  for (const command of [put("d", "", 9n), remove("d"), { kind: "expire" } as const])
+    bench.run(command);
+  expect(leasesOf(bench, "")).toEqual([2n, 3n, 4n, 9n]);
+  bench.run(remove("b"));
+  bench.reign.memory = new Map();
+  bench.run({ kind: "expire" });
+  expect(leasesOf(bench, "")).toEqual([2n, 4n, 9n]);
 });
 
 test("swaps are linearizable and no lease ends early, through simulated faults", () => {
@@ -294,6 +359,7 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
     const stream = watches.open({
       send: (notice) => void listener.got.push(notice),
       isFull: () => listener.isBlocked,
+      encode: (events) => new Uint8Array(events.length),
     });
     watches.create(stream, { ...ALL, ...keys }, revision);
     listener.got.length = 0;
@@ -309,7 +375,7 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
   test("beyond the limit are refused, until others end", () => {
     const watches = new Watches();
     const first = watching(watches, 1);
-    while (watches.count < 20_000) watches.create(first.stream, ALL, 1);
+    while (watches.count < WATCH_COUNT_MAX) watches.create(first.stream, ALL, 1);
     watches.create(first.stream, ALL, 1);
     expect(first.got.slice(-2).map(({ isCanceled }) => isCanceled)).toEqual([undefined, true]);
     watches.close(first.stream);
@@ -322,12 +388,15 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
     const one = watching(watches, 13);
     watches.askProgress(one.stream, 13);
     one.isBlocked = true;
-    watches.advance(bench.source, new Meter(0, 0));
-    one.isBlocked = false;
     watches.tellProgress();
+    watches.advance(bench.source, new Meter(1e9, 1e9));
+    one.isBlocked = false;
     watches.resume(one.stream);
     while (watches.advance(bench.source, new Meter(0, 0)));
-    for (const _ of ["not after an event", "now"]) watches.tellProgress();
+    for (const _ of ["not after an event", "now"]) {
+      watches.tellProgress();
+      while (watches.advance(bench.source, new Meter(0, 0)));
+    }
     expect(brief(one)).toEqual(["1000@9", "500@13", "progress@13", "progress@13"]);
   });
 
@@ -347,6 +416,21 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
     for (const key of ["m", "k"]) bench.run(put(key, "2"));
     while (watches.advance(bench.source, new Meter(0, 0)));
     expect(brief(one)).toEqual(["1@4", "1@6"]);
+  });
+
+  test("a change visits only the watches that it concerns", () => {
+    const [bench, watches] = [new Bench().upgraded(format), new Watches()];
+    const others = watching(watches, 1, span("a", "k"));
+    for (let at = 0; at < 2_000; at++)
+      watches.create(others.stream, { ...ALL, ...span(`k${at}/`, `k${at}0`) }, 1);
+    const concerned = [span("k7/", "k70"), span("b", "l"), span("k7/x"), span("k", "\0")].map(
+      (keys) => watching(watches, 1, keys),
+    );
+    watches.advance(bench.source, new Meter(1e9, 1e9));
+    others.got.length = 0;
+    bench.run(put("k7/x"));
+    expect(watches.advance(bench.source, new Meter(64, 1e9))).toBe(false);
+    expect([others, ...concerned].map(brief)).toEqual(Array(5).fill(["1@2"]));
   });
 
   test("one that does not read holds nobody up, and later catches up or learns of the compaction", () => {

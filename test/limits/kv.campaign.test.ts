@@ -2,7 +2,7 @@
 import { afterAll, expect, test } from "bun:test";
 import type { MethodName } from "../../src/engine/kv/etcd/proto.ts";
 import { b64, Client, type Json, prefix } from "../kv/etcd/client.ts";
-import { ATOMIC_MS_MAX, numbered, ProbedCluster, times } from "./turns.ts";
+import { numbered, ProbedCluster, times } from "./turns.ts";
 
 const live = new ProbedCluster({ runsMerge: false });
 const MIB = 2 ** 20;
@@ -21,10 +21,6 @@ async function call(name: MethodName, request: Json, form: "call" | "json" = "ca
 
 const brief = (name: string, ...asked: Parameters<typeof call>): Promise<Json> =>
   live.mustBeBrief(name, () => call(...asked));
-
-/** The leader evaluates it in one step, and the store takes it in one commit. */
-const atomic = (name: string, ...asked: Parameters<typeof call>): Promise<Json> =>
-  live.mustBeBrief(name, () => call(...asked), ATOMIC_MS_MAX);
 
 async function admin(path: string, init: RequestInit = {}): Promise<string> {
   const answer = await fetch(live.admin(0) + path, init);
@@ -52,20 +48,16 @@ async function fill(name: string, count: number, value: string, more: Json = {})
   return before;
 }
 
-async function replay(name: string, request: Json, count: number, msMax?: number): Promise<void> {
-  await live.mustBeBrief(
-    name,
-    async () => {
-      const stream = await client().watch(request);
-      let seen = 0;
-      await stream.until((response) => {
-        seen += response["events"]?.length ?? 0;
-        return seen >= count;
-      });
-      stream.raw.close();
-    },
-    msMax,
-  );
+async function replay(name: string, request: Json, count: number): Promise<void> {
+  await live.mustBeBrief(name, async () => {
+    const stream = await client().watch(request);
+    let seen = 0;
+    await stream.until((response) => {
+      seen += response["events"]?.length ?? 0;
+      return seen >= count;
+    });
+    stream.raw.close();
+  });
 }
 
 test("ranges of 100,000 keys and 64 MiB, their history, and dumps of them", async () => {
@@ -95,7 +87,7 @@ test("the widest transactions and deletes, and their compaction", async () => {
   const before = await fill("wide/", 10_000, "v".repeat(50));
   const all = prefix("wide/");
   const compare = [{ ...all, target: "VERSION", result: "GREATER", version: 0 }];
-  await atomic("compare and read 10,000 keys", "txn", {
+  await brief("compare and read 10,000 keys", "txn", {
     compare,
     success: [{ request_range: all }],
   });
@@ -108,13 +100,15 @@ test("the widest transactions and deletes, and their compaction", async () => {
   await brief("a nested transaction", "txn", { success });
   await call("delete", prefix("0"));
   await brief("the same as JSON", "txn", { success }, "json");
-  await brief("put 1 MiB", "put", { key: b64("one"), value: b64("v".repeat(MIB)) });
-  const deleted = await atomic("delete 10,000 keys", "delete", { ...all, prev_kv: true });
-  expect(deleted["deleted"]).toBe("10000");
+  await brief("put 1.5 MB", "put", { key: b64("one"), value: b64("v".repeat(1_500_000)) });
+  await brief("delete 1,000 keys in one step", "delete", { ...prefix("wide/000"), prev_kv: true });
+  await fill("wide/", 100_000, "v".repeat(50));
+  const deleted = await brief("delete 100,000 keys", "delete", { ...all, prev_kv: true });
+  expect(deleted["deleted"]).toBe("100000");
   const from = { ...all, start_revision: deleted["header"].revision, prev_kv: true };
-  await replay("watch that delete", from, 10_000, ATOMIC_MS_MAX);
+  await replay("watch that delete", from, 100_000);
   await fill("wide/", 10_000, "v".repeat(50));
-  await atomic("the same delete as JSON", "delete", { ...all, prev_kv: true }, "json");
+  await brief("delete 10,000 keys as JSON", "delete", { ...all, prev_kv: true }, "json");
   await live.mustBeBrief("compact", async () => {
     await call("compact", { revision: await revisionNow() });
     await fill("after/", 2_000, "v");
@@ -123,13 +117,12 @@ test("the widest transactions and deletes, and their compaction", async () => {
   live.expectAllBrief();
 });
 
-test("a lease with 20,000 keys", async () => {
+test("a lease with 100,000 keys", async () => {
   await call("grant", { ID: 1, TTL: 3_600 });
-  await fill("leased/", 10_000, "v", { lease: 1 });
+  await fill("leased/", 100_000, "v", { lease: 1 });
   const listed = await brief("a lease's keys", "timeToLive", { ID: 1, keys: true });
-  expect(listed["keys"]).toHaveLength(10_000);
-  await fill("leased/more", 10_000, "v", { lease: 1 });
-  await atomic("revoke it", "revoke", { ID: 1 });
+  expect(listed["keys"]).toHaveLength(100_000);
+  await brief("revoke it", "revoke", { ID: 1 });
   live.expectAllBrief();
 });
 
@@ -144,17 +137,17 @@ test("100,000 leases", async () => {
   live.expectAllBrief();
 });
 
-test("20,000 watches", async () => {
+test("200,000 watches", async () => {
   const stream = client().stream("watch");
   await live.mustBeBrief("create them", async () => {
-    for (let at = 0; at < 20_000; at++) stream.send({ create_request: prefix("watched/") });
-    await stream.until(() => stream.got.length >= 20_000);
+    for (let at = 0; at < 200_000; at++) stream.send({ create_request: prefix("watched/") });
+    await stream.until(() => stream.got.length >= 200_000);
   });
   await live.mustBeBrief("tell them of a put", async () => {
     await client().put("watched/key", "v");
-    await stream.until(() => stream.got.length >= 40_000);
+    await stream.until(() => stream.got.length >= 400_000);
   });
-  stream.raw.close();
+  await live.mustBeBrief("end them", async () => stream.raw.close());
   live.expectAllBrief();
 });
 

@@ -20,7 +20,7 @@ import { textOrBase64 } from "../../engine/kv/api/line.ts";
 import { prefixSpan } from "../../engine/kv/spans.ts";
 import { type Fields, parseObject } from "../../engine/node/http/http-answer.ts";
 import { readBytes, readStream } from "../../engine/node/os/read-whole.ts";
-import { KV_KEY_BYTES_MAX, KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
+import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
 
 const PAGE_COUNT = 10_000;
@@ -192,7 +192,7 @@ function fieldOf(row: Fields, name: "key" | "value", where: string): string {
       "USAGE",
       `${where}: expected a JSON object with ${name} or ${name}Base64`,
     );
-  const [least, most] = name === "key" ? [1, KV_KEY_BYTES_MAX] : [0, KV_VALUE_BYTES_MAX];
+  const [least, most] = name === "key" ? [1, KV_KEY_BYTES_MAX] : [0, ETCD_VALUE_BYTES_MAX];
   if (bytes.length < least || bytes.length > most)
     throw new EngineError(
       "USAGE",

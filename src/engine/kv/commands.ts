@@ -18,13 +18,14 @@ import {
 } from "../wire/codec.ts";
 import type { RequestOf } from "../wire/messages.ts";
 import {
+  ETCD_VALUE_BYTES_MAX,
   KV_COMMAND_BYTES_MAX,
   KV_KEY_BYTES_MAX,
-  KV_VALUE_BYTES_MAX,
 } from "../wire/paxos-messages.ts";
 import {
   i64,
   metaFields,
+  NESTED_OPS_MAX,
   spanFields,
   TOUCHED_COUNT_MAX,
   tokenFields,
@@ -49,6 +50,8 @@ const FAULTS = [
   "token-exists",
   "token-not-found",
   "too-many-tokens",
+  "too-large",
+  "result-lost",
 ] as const;
 export type Fault = (typeof FAULTS)[number];
 
@@ -72,7 +75,7 @@ export const SORT_TARGETS = ["key", "version", "createRevision", "modRevision", 
 export const RELATIONS = ["=", ">", "<", "!="] as const;
 export const COMPARED = ["version", "createRevision", "modRevision", "value", "lease"] as const;
 
-const [key, value] = [bytes(KV_KEY_BYTES_MAX), bytes(KV_VALUE_BYTES_MAX)];
+const [key, value] = [bytes(KV_KEY_BYTES_MAX), bytes(ETCD_VALUE_BYTES_MAX)];
 const entryFields = { key, value, ...metaFields };
 export type Entry = Infer<typeof entryFields>;
 const entries = list(struct(entryFields), TOUCHED_COUNT_MAX);
@@ -156,13 +159,22 @@ export const commands = messages({
     15,
     { key, value, ifMatch: nullable(u53), ifNoneMatch: flag, id: i64, ttlSeconds: u53 },
   ],
+  /** Takes the removal of this revision a step further. */
+  finish: [16, { revision: u53 }],
 });
 export type KvCommand = MessageOf<typeof commands>;
 
 const rangeResult = { revision: u53, entries, more: flag, count: u53 };
 export type RangeResult = { readonly kind: "range" } & Infer<typeof rangeResult>;
+/**
+ * An operation whose result was too long for the leader's step. The client's node reads it at `base`,
+ * the revision before the request. For a delete, `place` is its span's among those of the removal.
+ */
+const deferredResult = { revision: u53, base: u53, place: nullable(u53) };
+export type Deferred = { readonly kind: "deferred" } & Infer<typeof deferredResult>;
 export type OperationResult =
   | RangeResult
+  | Deferred
   | { readonly kind: "put"; readonly revision: number; readonly prevs: readonly Entry[] }
   | {
       readonly kind: "delete";
@@ -183,6 +195,7 @@ const operationResultTable = {
   put: [2, { revision: u53, prevs: entries }],
   delete: [3, { revision: u53, count: u53, prevs: entries }],
   txn: [4, { revision: u53, succeeded: flag, results: inner }],
+  deferred: [9, deferredResult],
 } as const;
 const operationResults = messages(operationResultTable);
 
@@ -198,6 +211,8 @@ export const results = messages({
   failed: [7, { fault: choice(FAULTS) }],
   /** For each lease in turn, and 0 if there is no such lease. */
   renewed: [8, { revision: u53, ttlsSeconds: list(u53, RENEWALS_MAX) }],
+  /** The number of keys that a finished removal deleted from each span. */
+  removed: [10, { revision: u53, counts: list(u53, NESTED_OPS_MAX) }],
 });
 export type KvResult = MessageOf<typeof results>;
 
@@ -206,11 +221,11 @@ const adds = (command: KvCommand): boolean =>
     ? command.success.some(adds) || command.failure.some(adds)
     : ["put", "put-for", "grant"].includes(command.kind);
 
-/** It changes no row, so it may be sent again while its outcome is unknown. */
+/** Its effect is the same if it runs twice, so it may be sent again while its outcome is unknown. */
 export const isRepeatable = (command: KvCommand): boolean =>
   command.kind === "txn"
     ? command.success.every(isRepeatable) && command.failure.every(isRepeatable)
-    : ["range", "renew", "time-to-live"].includes(command.kind);
+    : ["range", "renew", "time-to-live", "finish"].includes(command.kind);
 
 /** `caller` is the name of the client's token. */
 export const requestOf = (command: KvCommand, caller = ""): RequestOf<"kv.command"> => ({

@@ -22,22 +22,36 @@ import {
   isApart,
   metaRow,
   NO_BYTES,
+  partRow,
+  type Removal,
   rowKeys,
   type State,
   TOUCHED_COUNT_MAX,
   valueKey,
 } from "./schema.ts";
-import { type Head, newestHead, type Source } from "./stored.ts";
+import { covers, type Span } from "./spans.ts";
+import { type Head, isRemoved, newestHead, type Source } from "./stored.ts";
 
 /** Bytes that one request may read and write. Its batch is stored as one value, of at most 4 MiB. */
 const TOUCHED_BYTES_MAX = 3.5 * 1_024 * 1_024;
+/** A proposal ends once its commands have read or changed this many keys. */
+const PROPOSAL_ROWS = 2_000;
 /** A larger request must be the first of its proposal. */
 const SHARING_BYTES_MAX = 1_024 * 1_024;
+/** What the leader reads or deletes for one request in format 3. It leaves the rest for later. */
+export const SHARE_ROWS = 1_000;
+export const SHARE_BYTES = 1_024 * 1_024;
+/** Operations that deleting a key takes, at most. */
+export const KEY_OPS = 4;
 /** A change has its key in up to this many rows, and this much besides. */
 const KEY_COPY_COUNT = 7;
 const CHANGE_BYTES = 200;
 /** Roughly what the rows of one change take in the history, without its key and old value. */
 const HISTORY_BYTES = 160;
+
+/** What deleting a key adds to a batch, at most. */
+export const deleteBytesOf = ({ key, value }: Head): number =>
+  KEY_COPY_COUNT * key.length + CHANGE_BYTES + (value?.length ?? 0);
 
 /** The command waits for the next proposal: this one already writes its key, or has no room. */
 export const WAITS = Symbol("waits");
@@ -83,7 +97,11 @@ export class Draft extends Overlay implements Source {
   /** No service has written anything in this proposal. */
   isEmpty = true;
   /** What its commands have read and written. */
-  readonly meter = new Meter(TOUCHED_COUNT_MAX / 2, TOUCHED_BYTES_MAX);
+  readonly meter = new Meter(PROPOSAL_ROWS, TOUCHED_BYTES_MAX);
+  /** A command waits for the removal in progress, so this proposal takes it a step further. */
+  isRemovalAwaited = false;
+  /** Leases that may have ended, or lost their last key. */
+  readonly vacated = new Set<bigint>();
   unwritten: Event[] = [];
   private unwrittenChanges = 0;
   private unwrittenBytes = 0;
@@ -106,11 +124,19 @@ export class Draft extends Overlay implements Source {
     return newestHead({ view: this.before, state: this.state }, key);
   }
 
-  /** Makes `changes` the next revision. `bytes` is their share of the history. */
-  advance(changes: Event, bytes: number): void {
+  /** Throws WAITS while a removal is in progress. */
+  awaitRemoval(): void {
+    if (this.state.removal === null) return;
+    this.isRemovalAwaited = true;
+    throw WAITS;
+  }
+
+  /** Makes `changes` the next revision, or its first part. `bytes` is their share of the history. */
+  advance(changes: Event, bytes: number, removal: Removal | null): void {
     const { state } = this;
     const revision = state.revision + 1;
-    if (this.unwrittenChanges + changes.length > GROUP_CHANGES_MAX) this.writeEvents();
+    if (removal !== null || this.unwrittenChanges + changes.length > GROUP_CHANGES_MAX)
+      this.writeEvents();
     this.state = {
       revision,
       compacted: this.reign.isTight ? revision : state.compacted,
@@ -118,7 +144,12 @@ export class Draft extends Overlay implements Source {
       historyBytes: state.historyBytes + bytes,
       leaseCount: state.leaseCount,
       headsAfter: state.headsAfter,
+      removal: removal ?? state.removal,
     };
+    if (removal !== null) {
+      this.put(rowKeys.event(revision), partRow.encode({ bytes, changes, isLast: false }));
+      return;
+    }
     if (state.headsAfter === null) {
       this.put(rowKeys.event(revision), eventRow.encode({ bytes, changes }));
       return;
@@ -141,13 +172,17 @@ export class Draft extends Overlay implements Source {
 }
 
 export class Revision {
+  /** Once it is spent, the request fails. */
   readonly meter = new Meter(TOUCHED_COUNT_MAX, TOUCHED_BYTES_MAX);
+  /** Once it is spent, what the request reads and deletes is left for later. */
+  readonly share = new Meter(SHARE_ROWS, SHARE_BYTES);
+  readonly ops: Op[] = [];
+  readonly changes = new Map<string, Change>();
+  historyBytes = 0;
   private readonly draft: Draft;
   private readonly number: number;
-  private readonly ops: Op[] = [];
   private own: Overlay | null = null;
-  private readonly changes = new Map<string, Change>();
-  private historyBytes = 0;
+  private removal: Removal | null = null;
 
   constructor(draft: Draft) {
     this.draft = draft;
@@ -156,24 +191,64 @@ export class Revision {
 
   /** The store's revision, with the changes so far. */
   get reached(): number {
-    return this.changes.size > 0 ? this.number : this.number - 1;
+    return this.changes.size > 0 || this.removal !== null ? this.number : this.number - 1;
   }
 
   /** The store with the changes so far. */
   get source(): Source {
-    const { draft, ops } = this;
-    if (ops.length === 0) return draft;
+    const { draft, ops, removal } = this;
+    if (ops.length === 0 && removal === null) return draft;
     this.own ??= new Overlay(draft.view, draft.proposed);
     for (const op of ops.slice(this.own.ops.length)) this.own.ops.push(op);
-    return { view: this.own.view, state: draft.state };
+    return {
+      view: this.own.view,
+      state: removal === null ? draft.state : { ...draft.state, removal },
+    };
+  }
+
+  /** The keys that it can still delete in its own version. */
+  get deletableCount(): number {
+    return Math.floor((this.draft.reign.opsMax - this.ops.length - 2) / KEY_OPS);
   }
 
   /** Throws WAITS if the key cannot be changed in this proposal. */
-  claim(key: Uint8Array): string {
+  claim(key: Uint8Array): void {
+    const { draft } = this;
+    if (this.removal?.spans.some((span) => covers(span, key))) throw new KvFault("duplicate-key");
+    if (draft.state.removal !== null) {
+      const row = draft.view.get(replicatedKeys.kv(key));
+      const isInSpan = draft.state.removal.spans.some((span) => covers(span, key));
+      if (isInSpan || (row !== null && isRemoved(draft, key, row))) draft.awaitRemoval();
+    }
+    this.nameOf(key);
+  }
+
+  private nameOf(key: Uint8Array): string {
     const name = toHex(key);
     if (this.draft.written.has(name)) throw WAITS;
     if (this.changes.has(name)) throw new KvFault("duplicate-key");
     return name;
+  }
+
+  /**
+   * Deletes a span or the keys of a lease, whose rows later versions erase. Returns the span's place
+   * in the removal. Throws WAITS, because only one can be in progress.
+   */
+  remove(keys: Span | bigint): number {
+    const { draft, number: revision } = this;
+    draft.awaitRemoval();
+    if (draft.written.size > 0) throw WAITS;
+    const first = { revision, partCount: 1, lease: 0n, spans: [], from: NO_BYTES, counts: [0] };
+    if (typeof keys === "bigint") {
+      this.removal = { ...first, lease: keys };
+      return 0;
+    }
+    for (const { key, after } of this.changes.values())
+      if (after !== null && covers(keys, key)) throw new KvFault("duplicate-key");
+    const spans = [...(this.removal?.spans ?? []), { key: keys.key, end: keys.end }];
+    this.meter.spend(0, KEY_COPY_COUNT * (keys.key.length + keys.end.length));
+    this.removal = { ...first, spans };
+    return spans.length - 1;
   }
 
   put(key: Uint8Array, value: Uint8Array, lease: bigint, before: Head | null): void {
@@ -207,7 +282,7 @@ export class Revision {
       this.ops.push({ op: "put", key: rowKeys.leased(lease, key), value: NO_BYTES });
   }
 
-  /** The meter has already been charged for reading `before`. */
+  /** The meter has already been charged for a value that `before` holds. */
   delete(before: Head): void {
     const { key, modRevision } = before;
     this.record({ key, before, after: null }, before);
@@ -220,13 +295,15 @@ export class Revision {
   private record(change: Change, before: Head | null): void {
     const { key } = change;
     const { state, reign } = this.draft;
-    this.changes.set(this.claim(key), change);
+    this.changes.set(this.nameOf(key), change);
     this.meter.spend(0, KEY_COPY_COUNT * key.length + CHANGE_BYTES);
     this.historyBytes += HISTORY_BYTES + key.length;
     if (before === null) return;
     const { modRevision, value, valueBytes, lease } = before;
-    if (lease !== 0n && lease !== change.after?.lease)
+    if (lease !== 0n && lease !== change.after?.lease) {
       this.ops.push({ op: "del", key: rowKeys.leased(lease, key) });
+      this.draft.vacated.add(lease);
+    }
     if (!reign.isTight) this.historyBytes += key.length + valueBytes;
     if (isApart(state, modRevision)) {
       if (reign.isTight) this.ops.push({ op: "del", key: valueKey(state, modRevision, key) });
@@ -238,22 +315,24 @@ export class Revision {
 
   /** Charges the proposal for the work, whether or not it is kept. */
   close(): void {
-    const { rows, bytes } = this.meter;
-    this.draft.meter.spend(TOUCHED_COUNT_MAX - rows, TOUCHED_BYTES_MAX - bytes);
+    const { meter, share, draft } = this;
+    draft.meter.spend(TOUCHED_COUNT_MAX - meter.rows, TOUCHED_BYTES_MAX - meter.bytes);
+    draft.meter.spend(SHARE_ROWS - share.rows, SHARE_BYTES - share.bytes);
   }
 
   /** Adds the changes, if there are any, to the proposal. Throws WAITS, or a KvFault. */
   commit(): void {
-    const { draft, changes, number, historyBytes } = this;
-    if (changes.size === 0) return;
+    const { draft, changes, number, historyBytes, removal } = this;
+    if (changes.size === 0 && removal === null) return;
     invariant(number === draft.state.revision + 1, "kv: revisions follow each other without a gap");
     if (this.ops.length >= draft.reign.opsMax) throw new KvFault("too-wide");
     if (this.ops.length >= draft.opsLeft) throw WAITS;
-    if (!draft.isEmpty && TOUCHED_BYTES_MAX - this.meter.bytes > SHARING_BYTES_MAX) throw WAITS;
+    const isLarge = TOUCHED_BYTES_MAX - this.meter.bytes > SHARING_BYTES_MAX;
+    if (isLarge && (!draft.isEmpty || draft.isRemovalAwaited)) throw WAITS;
     draft.isEmpty = false;
     for (const op of this.ops) draft.ops.push(op);
     for (const name of changes.keys()) draft.written.add(name);
-    draft.advance([...changes.values()], historyBytes);
+    draft.advance([...changes.values()], historyBytes, removal);
   }
 }
 

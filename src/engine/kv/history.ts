@@ -10,6 +10,36 @@ import { type Change, groupIn, revisionIn, rowKeys, type State, valueKey } from 
 const SWEEP_ROWS = 4_000;
 const SWEEP_BYTES = 512 * 1_024;
 
+/** So long, a client's node has to begin reading a deferred result, and a watch to report a removal. */
+const HOLD_MS = 10_000;
+
+/** No sweep erases the events from `revision` on before `untilMs`. `counts` are those of its removal. */
+type Hold = { readonly untilMs: number; readonly counts?: readonly number[] | undefined };
+
+/** The holds by revision, those that end first at the front. Only the leader's memory has them. */
+function holdsOf({ reign: { memory, upMs } }: Draft): Map<number, Hold> {
+  if (!memory.has("kv.holds")) memory.set("kv.holds", new Map());
+  const holds = memory.get("kv.holds") as Map<number, Hold>;
+  for (const [revision, { untilMs }] of holds) {
+    if (untilMs > upMs) break;
+    holds.delete(revision);
+  }
+  return holds;
+}
+
+export const holdOf = (draft: Draft, revision: number): Hold | undefined =>
+  holdsOf(draft).get(revision);
+
+export function hold(
+  draft: Draft,
+  revision: number,
+  counts = holdOf(draft, revision)?.counts,
+): void {
+  const holds = holdsOf(draft);
+  holds.delete(revision);
+  holds.set(revision, { untilMs: draft.reign.upMs + HOLD_MS, counts });
+}
+
 export function compact(draft: Draft, revision: number): KvResult {
   const { state } = draft;
   if (revision <= state.compacted && state.compacted > 0) throw new KvFault("compacted");
@@ -28,11 +58,16 @@ export function sweep(draft: Draft, keepBytes: number): KvResult {
   if (draft.opsLeft < draft.reign.opsMax / 2) throw WAITS;
   const rowsMax = Math.min(SWEEP_ROWS, draft.opsLeft);
   let [bytes, more] = [0, false];
-  let next = state.revision;
-  const events = draft.view.range(rowKeys.event(state.swept), rowKeys.event(state.revision));
+  let next = state.removal?.revision ?? state.revision;
+  const events = draft.view.range(rowKeys.event(state.swept), rowKeys.event(next));
+  // A result is read at the revision before its own.
+  let heldFrom = Number.POSITIVE_INFINITY;
+  for (const revision of holdsOf(draft).keys()) heldFrom = Math.min(heldFrom, revision - 1);
+  if (state.removal !== null) heldFrom = Math.min(heldFrom, next - 1);
   for (const { key, value } of events) {
     const revision = revisionIn(key);
-    const isDue = revision < state.compacted || state.historyBytes > keepBytes;
+    const isExcess = state.historyBytes > keepBytes && revision < heldFrom;
+    const isDue = revision < state.compacted || isExcess;
     more = isDue && (erased.length >= rowsMax || bytes > SWEEP_BYTES);
     if (more || !isDue) {
       next = revision;

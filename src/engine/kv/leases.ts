@@ -7,46 +7,51 @@ import { invariant } from "../base/invariant.ts";
 import type { View } from "../paxos/services/view.ts";
 import { endOf } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
-import { type Draft, revise, WAITS } from "./draft.ts";
-import { Meter, type Reading } from "./range.ts";
-import { type Lease, leaseIdIn, leaseRow, NO_BYTES, rowKeys, TOUCHED_COUNT_MAX } from "./schema.ts";
-import type { Source } from "./stored.ts";
+import { type Deadlines, dueAt, forget, noDeadlines, setDeadline } from "./deadlines.ts";
+import { type Draft, deleteBytesOf, revise, SHARE_ROWS, WAITS } from "./draft.ts";
+import { Meter } from "./range.ts";
+import { leasedKeys } from "./removal.ts";
+import { type Lease, leaseIdIn, leaseRow, rowKeys, TOUCHED_COUNT_MAX } from "./schema.ts";
+import { covers, endOfSpan, isEndless } from "./spans.ts";
+import type { Head, Source } from "./stored.ts";
+import { tokenOf } from "./tokens.ts";
 
 /** Longer than an election, during which no lease can be renewed. */
 export const TTL_SECONDS_MIN = 2;
 export const TTL_SECONDS_MAX = 9_000_000_000;
-const LEASE_COUNT_MAX = 100_000;
+export const LEASE_COUNT_MAX = 1_000_000;
 /** Leases that a new leader reads in one step. */
 const LOAD_COUNT = 2_000;
 /** One `expire` ends after the lease that takes it beyond this many operations or bytes. */
 const EXPIRE_OPS = 1_000;
 const EXPIRE_BYTES = 512 * 1_024;
-/** A lease that did not fit in one revision loses the rest in steps that delay no other write. */
-const ENDING_KEYS = 1_000;
-/** Operations that deleting a leased key takes. */
-const KEY_OPS = 4;
 const LISTED_BYTES_MAX = 4 * 1_024 * 1_024;
 const LEASES_END = endOf(rowKeys.leases);
 
 type Clock = {
   /** A lease that is missing here has not been seen by this leader. It may list revoked ones. */
-  readonly deadlinesMs: Map<bigint, number>;
-  /** Leases that may be half revoked. */
-  readonly ending: Set<bigint>;
+  readonly deadlines: Deadlines;
+  /** Leases that may be gone, half revoked, or without the key that they were made for. */
+  readonly doubtful: Set<bigint>;
   /** The first row that this leader has not read; null once it has read all. */
   unread: Uint8Array | null;
 };
 
-function clockOf({ reign: { memory } }: Draft): Clock {
+function clockOf({ reign: { memory, upMs } }: Draft): Clock {
   if (!memory.has("kv"))
-    memory.set("kv", { deadlinesMs: new Map(), ending: new Set(), unread: rowKeys.leases });
+    memory.set("kv", { deadlines: noDeadlines(upMs), doubtful: new Set(), unread: rowKeys.leases });
   return memory.get("kv") as Clock;
 }
 
 function restart(draft: Draft, id: bigint, { ttlSeconds }: Lease): number {
   const deadlineMs = draft.reign.upMs + ttlSeconds * 1_000;
-  clockOf(draft).deadlinesMs.set(id, deadlineMs);
+  setDeadline(clockOf(draft).deadlines, id, deadlineMs);
   return deadlineMs;
+}
+
+/** Has the next `expire` look at the leases that this proposal ended or took keys from. */
+export function noteVacated(draft: Draft): void {
+  for (const id of draft.vacated) clockOf(draft).doubtful.add(id);
 }
 
 /** Throws "denied" if the lease is of another token than the caller's. */
@@ -73,10 +78,21 @@ export function mustBeGrantable({ view, state }: Source, id: bigint): void {
   if (state.leaseCount >= LEASE_COUNT_MAX) throw new KvFault("too-many-leases");
 }
 
-export function grant(draft: Draft, id: bigint, ttlSeconds: number, owner: string): KvResult {
+export function grant(
+  draft: Draft,
+  id: bigint,
+  ttlSeconds: number,
+  owner: string,
+  isOfKey = false,
+): KvResult {
   const { state } = draft;
   mustBeGrantable(draft, id);
-  const lease = { ttlSeconds, owner, isEnding: false };
+  const lease = {
+    ttlSeconds,
+    owner,
+    isEnding: false,
+    isOfKey: (isOfKey && state.headsAfter !== null) || null,
+  };
   draft.put(rowKeys.lease(id), leaseRow.encode(lease));
   draft.state = { ...state, leaseCount: state.leaseCount + 1 };
   restart(draft, id, lease);
@@ -96,10 +112,10 @@ export function renew(draft: Draft, ids: readonly bigint[], caller: string): KvR
 export function timeToLive(draft: Draft, id: bigint, wantsKeys: boolean, caller: string): KvResult {
   const lease = liveLease(draft, id, caller);
   if (lease === null) return said(draft, null);
-  const deadlineMs = clockOf(draft).deadlinesMs.get(id) ?? restart(draft, id, lease);
+  const deadlineMs = clockOf(draft).deadlines.byId.get(id)?.deadlineMs ?? restart(draft, id, lease);
   const keys: Uint8Array[] = [];
   const meter = new Meter(TOUCHED_COUNT_MAX, LISTED_BYTES_MAX);
-  for (const key of wantsKeys ? keysOf(draft, id) : []) {
+  for (const key of wantsKeys ? leasedKeys(draft, id) : []) {
     for (const each of [meter, draft.meter]) each.spend(1, key.length);
     if (meter.isSpent) throw new KvFault("too-wide");
     keys.push(key);
@@ -108,73 +124,107 @@ export function timeToLive(draft: Draft, id: bigint, wantsKeys: boolean, caller:
   return { ...said(draft, lease, leftSeconds), keys };
 }
 
-function* keysOf({ view }: Source, id: bigint): Generator<Uint8Array> {
-  const prefix = rowKeys.leased(id, NO_BYTES);
-  for (const { key } of view.range(prefix, endOf(prefix))) yield key.slice(prefix.length);
-}
-
 export function revoke(draft: Draft, id: bigint, caller: string): KvResult {
   const lease = storedLease(draft, id, caller);
   if (lease === null) throw new KvFault("lease-not-found");
+  if (caller !== "" && !lease.isEnding) mustOwnKeys(draft, id, caller);
   const more = !end(draft, id, lease);
   return { kind: "done", revision: draft.state.revision, more };
 }
 
-/** Deletes as many of its keys as one revision can. True if that was all, and the lease is gone. */
+/** Throws "denied" unless the token may write every key of the lease. It reads one key for each grant. */
+function mustOwnKeys(draft: Draft, id: bigint, caller: string): void {
+  const grants = tokenOf(draft.view, caller)?.grants ?? [];
+  for (let [key] = leasedKeys(draft, id); key !== undefined; ) {
+    const held = key;
+    const grant = grants.find((each) => each.mayWrite && covers(each, held));
+    if (grant === undefined) throw new KvFault("denied");
+    if (isEndless(grant)) return;
+    [key] = leasedKeys(draft, id, endOfSpan(grant));
+  }
+}
+
+/**
+ * Deletes its keys, and says whether the lease is gone. Many keys take a removal, or before format 3
+ * several revisions.
+ */
 function end(draft: Draft, id: bigint, lease: Lease): boolean {
+  if (draft.state.removal?.lease === id) {
+    draft.isRemovalAwaited = true;
+    return false;
+  }
+  const mayRemove = draft.state.headsAfter !== null;
   const isWhole = revise(draft, (revision) => {
-    let leftCount = Math.floor((draft.reign.opsMax - 1) / KEY_OPS);
-    if (lease.isEnding) leftCount = Math.min(leftCount, ENDING_KEYS);
-    for (const key of keysOf(draft, id)) {
-      if (leftCount-- === 0) return false;
+    const meter = mayRemove ? revision.share : revision.meter;
+    const countMax = Math.min(revision.deletableCount, lease.isEnding ? SHARE_ROWS : meter.rows);
+    const heads: Head[] = [];
+    let isAll = true;
+    let bytes = 0;
+    for (const key of leasedKeys(draft, id)) {
       revision.claim(key);
       const head = draft.headBefore(key);
-      revision.meter.spend(1, head?.valueBytes ?? 0);
-      if (revision.meter.isSpent) return false;
-      if (head === null) continue;
-      invariant(head.lease === id, "kv: a lease ends only its own keys");
-      revision.delete(head);
+      invariant(head?.lease === id, "kv: a lease ends only its own keys");
+      bytes += deleteBytesOf(head);
+      isAll = heads.length < countMax && bytes <= meter.bytes;
+      if (!isAll) break;
+      heads.push(head);
     }
-    return true;
+    meter.spend(heads.length, 0);
+    if (!isAll && mayRemove) revision.remove(id);
+    else
+      for (const head of heads) {
+        revision.meter.spend(0, head.value?.length ?? 0);
+        revision.delete(head);
+      }
+    return isAll;
   });
+  draft.vacated.add(id);
   if (isWhole) {
     draft.delete(rowKeys.lease(id));
     draft.state = { ...draft.state, leaseCount: draft.state.leaseCount - 1 };
-  } else {
-    draft.put(rowKeys.lease(id), leaseRow.encode({ ...lease, isEnding: true }));
-    clockOf(draft).ending.add(id);
-  }
+  } else draft.put(rowKeys.lease(id), leaseRow.encode({ ...lease, isEnding: true }));
   return isWhole;
+}
+
+/** It is half revoked, or has lost the key that it was made for. */
+function isOver(draft: Draft, id: bigint, lease: Lease): boolean {
+  if (lease.isEnding || lease.isOfKey === null) return lease.isEnding;
+  const [key] = leasedKeys(draft, id);
+  return key === undefined;
 }
 
 /** The proposal may be discarded, so a deadline is forgotten only once its lease is seen to be gone. */
 export function expire(draft: Draft): KvResult {
   const clock = clockOf(draft);
+  const { deadlines, doubtful } = clock;
+  const { upMs } = draft.reign;
   load(draft, clock);
   const [opCount, { bytes }] = [draft.ops.length, draft.meter];
   let more = clock.unread !== null;
-  for (const [id, deadlineMs] of clock.deadlinesMs) {
-    const isDue = deadlineMs <= draft.reign.upMs;
-    if (!isDue && (clock.ending.size === 0 || !clock.ending.has(id))) continue;
-    const isEnough =
-      draft.ops.length - opCount > EXPIRE_OPS || bytes - draft.meter.bytes > EXPIRE_BYTES;
-    if (draft.opsLeft <= 0 && draft.ops.length === opCount) throw WAITS;
-    if (isEnough || draft.meter.isSpent || draft.opsLeft <= 0)
-      return { kind: "done", revision: 0, more: true };
-    draft.meter.spend(1, 0);
-    const lease = storedLease(draft, id, "");
-    if (lease === null && draft.before.get(rowKeys.lease(id)) === null)
-      clock.deadlinesMs.delete(id);
-    if (lease === null || !(isDue || lease.isEnding)) clock.ending.delete(id);
-    else
-      try {
-        if (!end(draft, id, lease)) more = true;
-      } catch (thrown) {
-        // Waiting puts it at the head of the queue, so a busy key cannot keep its lease alive.
-        if (thrown !== WAITS || draft.ops.length === opCount) throw thrown;
-        more = true;
-      }
-  }
+  for (const ids of [dueAt(deadlines, upMs), doubtful])
+    for (const id of ids) {
+      const isEnough =
+        draft.ops.length - opCount > EXPIRE_OPS || bytes - draft.meter.bytes > EXPIRE_BYTES;
+      if (draft.opsLeft <= 0 && draft.ops.length === opCount) throw WAITS;
+      if (isEnough || draft.meter.isSpent || draft.opsLeft <= 0)
+        return { kind: "done", revision: 0, more: true };
+      draft.meter.spend(1, 0);
+      const lease = storedLease(draft, id, "");
+      if (lease === null) {
+        if (draft.before.get(rowKeys.lease(id)) !== null) continue;
+        forget(deadlines, id);
+        doubtful.delete(id);
+      } else if (ids === doubtful && !isOver(draft, id, lease)) doubtful.delete(id);
+      else
+        try {
+          if (!end(draft, id, lease)) more = true;
+        } catch (thrown) {
+          // Waiting puts it at the head of the queue, so a busy key cannot keep its lease alive.
+          const isIdle = draft.ops.length === opCount && !draft.isRemovalAwaited;
+          if (thrown !== WAITS || isIdle) throw thrown;
+          more = true;
+        }
+    }
   return { kind: "done", revision: draft.state.revision, more };
 }
 
@@ -189,19 +239,15 @@ function load(draft: Draft, clock: Clock): void {
       return;
     }
     const [id, lease] = [leaseIdIn(key), leaseRow.decode(value)];
-    if (!clock.deadlinesMs.has(id)) restart(draft, id, lease);
-    if (lease.isEnding) clock.ending.add(id);
+    if (!clock.deadlines.byId.has(id)) restart(draft, id, lease);
+    if (lease.isEnding || lease.isOfKey !== null) clock.doubtful.add(id);
   }
 }
 
-/** The IDs of the caller's leases. */
-export function* listLeases(caller: string, view: View, meter: Meter): Reading<bigint[]> {
-  const ids: bigint[] = [];
+/** The IDs of the caller's leases, with null for each other one. */
+export function* leasesOf(caller: string, view: View): Generator<bigint | null> {
   for (const { key, value } of view.range(rowKeys.leases, LEASES_END)) {
-    if (meter.isSpent) yield;
-    meter.spend(1, 0);
     const { owner, isEnding } = leaseRow.decode(value);
-    if (!isEnding && (caller === "" || caller === owner)) ids.push(leaseIdIn(key));
+    yield !isEnding && (caller === "" || caller === owner) ? leaseIdIn(key) : null;
   }
-  return ids;
 }

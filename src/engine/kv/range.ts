@@ -2,22 +2,21 @@
  * Reads keys at a revision (docs/design/revisions.md): the newest rows, with the later events
  * undone. It first finds their heads, and values that have rows of their own are read afterwards.
  */
-import { compareBytes, concatBytes, toHex } from "../base/bytes.ts";
+import { compareBytes, toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import type { RowSpan } from "../paxos/services/large-read.ts";
 import { endOf, replicatedKeys } from "../store/keys.ts";
 import { KvFault, type Range, type RangeResult } from "./commands.ts";
-import { type Change, type Event, NO_BYTES, valueKey } from "./schema.ts";
-import { isAmong, isEndless, namesOf, type Span } from "./spans.ts";
-import { type Head, headOf, newestHead, type Source, storedEvents, withValue } from "./stored.ts";
+import { type Change, NO_BYTES, valueKey } from "./schema.ts";
+import { covers, endOfSpan, isEndless, namesOf, type Span } from "./spans.ts";
+import { type Head, headOf, isRemoved, type Source, storedSlice, withValue } from "./stored.ts";
 
-/** Limits of one answer. */
-const HELD_COUNT_MAX = 100_000;
-const HELD_BYTES_MAX = 64 * 1_024 * 1_024;
+/** Limits of an answer that has to be sorted. Values count only if it is sorted by them. */
+const SORTED_COUNT_MAX = 1_000_000;
+const SORTED_BYTES_MAX = 256 * 1_024 * 1_024;
 const PART_COUNT = 1_000;
 const PART_BYTES = 1_024 * 1_024;
-const ZERO = Uint8Array.of(0);
 const KEYS_END = endOf(replicatedKeys.kv(NO_BYTES));
 
 /** The work that may still be done without a pause. */
@@ -65,10 +64,9 @@ const missing = (at: number): Error =>
 
 /** The rows of the newest state that a range scans. */
 export function rowsOf(ask: Span): RowSpan {
-  const end = ask.end.length === 0 ? concatBytes(ask.key, ZERO) : ask.end;
   return {
     from: replicatedKeys.kv(ask.key),
-    end: isEndless(ask) ? KEYS_END : replicatedKeys.kv(end),
+    end: isEndless(ask) ? KEYS_END : replicatedKeys.kv(endOfSpan(ask)),
   };
 }
 
@@ -80,78 +78,129 @@ export const withValues = (source: Source, found: FoundRange): RangeResult => ({
   count: found.count,
 });
 
-/**
- * Throws a KvFault. With `knownCount`, the number of keys in the range, the scan ends once the limit
- * is reached.
- */
+/** Charges for the values that have rows of their own, before they are read. */
+export function canAfford(heads: readonly Head[], meter: Meter): boolean {
+  let bytes = 0;
+  for (const { value, valueBytes } of heads) bytes += value === null ? valueBytes : 0;
+  if (bytes > 0 && bytes > meter.bytes) return false;
+  meter.spend(0, bytes);
+  return true;
+}
+
+export type Finding = {
+  /** The number of keys in the range. With it, the scan ends once the limit is reached. */
+  readonly knownCount?: number | undefined;
+  /** The changes of the revision after the one that is read count too, within these spans. */
+  readonly applied?: readonly Span[] | undefined;
+  /** A caller that takes the heads from it at each pause gets only the rest in the result. */
+  readonly found?: Matches;
+};
+
+/** Throws a KvFault. */
 export function* findRange(
   ask: Range,
   source: Source,
   meter: Meter,
-  knownCount?: number,
+  { knownCount, applied = [], found = new Matches(ask) }: Finding = {},
 ): Reading<FoundRange> {
   const { view, state } = source;
   const { revision } = state;
   const at = ask.revision === 0 ? revision : ask.revision;
   if (at > revision) throw new KvFault("future-revision");
   if (at < state.compacted) throw new KvFault("compacted");
-  const found = new Matches(ask, source);
+  const add = (head: Head): void => {
+    const needsValue = ask.target === "value" && head.value === null && !ask.countOnly;
+    if (needsValue) meter.spend(0, head.valueBytes);
+    found.add(needsValue ? { ...head, value: withValue(source, head).value } : head);
+  };
+  // Before the revision of a removal, the rows that it has not yet erased are still keys.
+  const hidesRemoved = state.removal !== null && (at === revision || at >= state.removal.revision);
   const isSingle = ask.end.length === 0;
+  let current: Head | null = null;
   if (isSingle) {
-    const head = newestHead(source, ask.key);
-    meter.spend(1, head?.valueBytes ?? 0);
-    if (at === revision || (head !== null && head.modRevision <= at)) {
-      if (head !== null) found.add(head);
+    const row = view.get(replicatedKeys.kv(ask.key));
+    meter.spend(1, row?.value.length ?? 0);
+    if (row !== null && !(hidesRemoved && isRemoved(source, ask.key, row)))
+      current = headOf(source, ask.key, row);
+    if (at === revision || (current !== null && current.modRevision <= at)) {
+      if (current !== null) add(current);
       return found.result(revision);
     }
   }
   const names = namesOf(ask);
   if (names.from >= names.to) return found.result(revision);
 
-  /** The first change of each key after `at`. */
-  const undone = new Map<string, Change>();
-  /** The next events, which were in the same row as the last one. */
-  let events: readonly Event[] = [];
-  for (let next = at + 1; next <= revision && !(isSingle && undone.size > 0); next++) {
-    if (meter.isSpent) yield;
-    const [changes, ...later] = events.length > 0 ? events : storedEvents(source, next);
-    if (changes === undefined) throw missing(at);
-    events = later;
-    meter.spend(changes.length, 0);
-    for (const change of changes) {
-      const name = toHex(change.key);
-      if (isAmong(name, names) && !undone.has(name)) undone.set(name, change);
-    }
-  }
+  const undone = at === revision ? [] : yield* firstChanges(ask, source, meter, at, applied);
+  let undoneCount = 0;
+  const addUndone = (): void => {
+    const { key, before } = undone[undoneCount++] as Change;
+    if (before === null) return;
+    meter.spend(1, 0);
+    if (found.isFull) return void found.count++;
+    const needsValue = !ask.keysOnly || ask.target === "value";
+    const value = needsValue ? view.get(valueKey(state, before.modRevision, key))?.value : NO_BYTES;
+    if (value === undefined) throw missing(at);
+    meter.spend(0, value.length);
+    add({ ...before, key, value, valueBytes: value.length });
+  };
+  const isOver = (): boolean => knownCount !== undefined && found.isFull;
   const { from, end } = rowsOf(ask);
-  for (const row of isSingle && undone.size > 0 ? [] : view.range(from, end)) {
+  for (const row of isSingle ? [] : view.range(from, end)) {
     if (meter.isSpent) yield;
     const key = userKeyOf(row.key);
     meter.spend(1, row.key.length + row.value.length);
-    if (undone.size > 0 && undone.has(toHex(key))) continue;
-    if (!found.isFull) {
-      const head = headOf(source, key, row);
-      // A head counts as its value does, so the limits are the same in every format.
-      if (found.needsValues) meter.spend(0, head.valueBytes - row.value.length);
-      found.add(head);
-    } else if (knownCount === undefined) found.count++;
-    else break;
+    let sign = -1;
+    while (sign < 0 && undoneCount < undone.length) {
+      sign = compareBytes((undone[undoneCount] as Change).key, key);
+      if (sign <= 0) addUndone();
+      if (sign < 0 && meter.isSpent) yield;
+    }
+    if (isOver()) break;
+    if (sign === 0 || (hidesRemoved && isRemoved(source, key, row))) continue;
+    if (found.isFull) found.count++;
+    else add(headOf(source, key, row));
   }
-  for (const { key, before } of undone.values()) {
-    if (before === null) continue;
+  if (current !== null && undone.length === 0) add(current);
+  while (undoneCount < undone.length && !isOver()) {
     if (meter.isSpent) yield;
-    const rowKey = valueKey(state, before.modRevision, key);
-    const value = ask.countOnly ? NO_BYTES : view.get(rowKey)?.value;
-    if (value === undefined) throw missing(at);
-    meter.spend(1, value.length);
-    found.add({ ...before, key, value, valueBytes: value.length });
+    addUndone();
   }
   found.count = knownCount ?? found.count;
   return found.result(revision);
 }
 
+/** The first change of each key in the span after `at`, in the order of the keys. */
+function* firstChanges(
+  span: Span,
+  source: Source,
+  meter: Meter,
+  at: number,
+  applied: readonly Span[],
+): Reading<Change[]> {
+  const first = new Map<string, Change>();
+  const isFound = (): boolean => span.end.length === 0 && first.size > 0;
+  for (let next = at + 1, part = 0; next <= source.state.revision && !isFound(); ) {
+    if (meter.isSpent) yield;
+    const { events, isCut } = storedSlice(source, next, part);
+    if (events.length === 0) throw missing(at);
+    for (const changes of events) {
+      meter.spend(changes.length, 0);
+      for (const change of changes) {
+        if (!covers(span, change.key)) continue;
+        if (next === at + 1 && applied.some((each) => covers(each, change.key))) continue;
+        const name = toHex(change.key);
+        if (!first.has(name)) first.set(name, change);
+      }
+      if (!isCut) next++;
+    }
+    part = isCut ? part + 1 : 0;
+  }
+  return [...first.keys()].sort().map((name) => first.get(name) as Change);
+}
+
 const byKey = (a: Head, b: Head): number => compareBytes(a.key, b.key);
 export const bytesOf = ({ key, valueBytes }: Head): number => key.length + valueBytes;
+export const heldBytesOf = ({ key, value }: Head): number => key.length + (value?.length ?? 0);
 const withoutValue = (head: Head, lease = head.lease): Head => ({
   key: head.key,
   value: NO_BYTES,
@@ -162,68 +211,73 @@ const withoutValue = (head: Head, lease = head.lease): Head => ({
   lease,
 });
 
-/** The keys that a range has found so far, without those that its limit excludes. */
-class Matches {
+/** The keys that a range has found so far, without those that its limit excludes. They come in order. */
+export class Matches {
   count = 0;
   private readonly ask: Range;
-  private readonly source: Source;
+  /** The answer lists the keys as they come. */
+  private readonly isInOrder: boolean;
   /** The limit picks the first keys. As in etcd, it also does if a sort has a target but no order. */
   private readonly isFirstKeys: boolean;
-  readonly needsValues: boolean;
   private heads: Head[] = [];
+  private listedCount = 0;
   private bytes = 0;
 
-  constructor(ask: Range, source: Source) {
-    this.source = source;
+  constructor(ask: Range) {
     this.ask = ask;
-    const isKeyOrder = ask.order === "none" || (ask.order === "ascend" && ask.target === "key");
-    this.isFirstKeys = isKeyOrder && ask.filter === null;
-    this.needsValues = !ask.keysOnly || ask.target === "value";
+    this.isInOrder = ask.target === "key" && ask.order !== "descend";
+    this.isFirstKeys = this.isInOrder || (ask.order === "none" && ask.filter === null);
   }
 
   /** No higher key can be part of the answer. */
   get isFull(): boolean {
-    const { limit, countOnly } = this.ask;
-    return countOnly || (this.isFirstKeys && limit > 0 && this.heads.length > limit);
+    return this.ask.countOnly || (this.isFirstKeys && this.hasMore);
+  }
+
+  private get hasMore(): boolean {
+    return this.ask.limit > 0 && this.listedCount > this.ask.limit;
   }
 
   add(head: Head): void {
-    const { filter, limit, countOnly } = this.ask;
+    const { filter, limit, countOnly, keysOnly, target } = this.ask;
     const { modRevision: mod, createRevision: create } = head;
     this.count++;
     if (countOnly) return;
     if (filter !== null && (mod < filter.modMin || mod > filter.modMax)) return;
     if (filter !== null && (create < filter.createMin || create > filter.createMax)) return;
-    let held = this.needsValues ? head : withoutValue(head, 0n);
-    if (this.ask.target === "value") held = { ...head, value: withValue(this.source, head).value };
+    this.listedCount++;
+    if (this.isInOrder && this.hasMore) return;
+    const held = keysOnly && target !== "value" ? withoutValue(head, 0n) : head;
     this.heads.push(held);
-    this.bytes += bytesOf(held);
+    if (this.isInOrder) return;
+    this.bytes += heldBytesOf(held);
     if (limit > 0 && this.heads.length > 2 * limit + 1) this.sort();
-    if (this.heads.length > HELD_COUNT_MAX || this.bytes > HELD_BYTES_MAX)
-      throw new KvFault("too-wide");
+    if (this.heads.length > SORTED_COUNT_MAX || this.bytes > SORTED_BYTES_MAX)
+      throw new KvFault("too-large");
+  }
+
+  /** Removes the heads whose place in the answer is known. */
+  take(): Head[] {
+    return this.isInOrder ? this.heads.splice(0) : [];
   }
 
   result(revision: number): FoundRange {
-    const { limit, keysOnly } = this.ask;
-    if (this.heads.length > 1) this.sort();
-    const more = limit > 0 && this.heads.length > limit;
-    let heads = more ? this.heads.slice(0, limit) : this.heads;
-    if (keysOnly && this.needsValues) heads = heads.map((it) => withoutValue(it));
-    return { kind: "range", revision, heads, more, count: this.count };
+    const { keysOnly, target } = this.ask;
+    if (!this.isInOrder) this.sort();
+    const heads =
+      keysOnly && target === "value" ? this.heads.map((it) => withoutValue(it)) : this.heads;
+    return { kind: "range", revision, heads, more: this.hasMore, count: this.count };
   }
 
-  /** Keeps one head more than the limit, which shows that there are more. */
   private sort(): void {
     const { limit, order, target } = this.ask;
-    const kept = limit > 0 ? limit + 1 : this.heads.length;
     const sign = order === "descend" ? -1 : 1;
     const byTarget = (a: Head, b: Head): number =>
       target === "key" || target === "value"
         ? compareBytes(a[target] ?? NO_BYTES, b[target] ?? NO_BYTES)
         : a[target] - b[target];
-    if (this.isFirstKeys) this.heads = this.heads.sort(byKey).slice(0, kept);
-    if (!this.isFirstKeys || target !== "key")
-      this.heads = this.heads.sort((a, b) => sign * byTarget(a, b) || byKey(a, b)).slice(0, kept);
-    this.bytes = this.heads.reduce((sum, head) => sum + bytesOf(head), 0);
+    this.heads.sort((a, b) => sign * byTarget(a, b) || byKey(a, b));
+    if (limit > 0) this.heads.splice(limit);
+    this.bytes = this.heads.reduce((sum, head) => sum + heldBytesOf(head), 0);
   }
 }

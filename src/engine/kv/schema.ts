@@ -30,7 +30,7 @@ export const REVISIONS_FORMAT = 2;
 /** It waits until the cluster is finalized. */
 export const KV_FORMAT = 3;
 export const FORMAT_KEY = replicatedKeys.serviceFormat("kv");
-/** Keys that one request may change, or read in the leader's step. */
+/** Keys that one request may compare, and before format 3 also read or change. */
 export const TOUCHED_COUNT_MAX = 10_000;
 export const GRANT_COUNT_MAX = 64;
 export const NO_BYTES: Uint8Array = new Uint8Array(0);
@@ -67,6 +67,9 @@ export const rowKeys = {
   metas: metas(),
   /** The events up to this revision. */
   event: (revision: number) => events(u64be(revision)),
+  /** The first part of a removal's revision is its `event` row, and the others follow it. */
+  part: (revision: number, part: number) =>
+    part === 0 ? events(u64be(revision)) : events(u64be(revision), u64be(part)),
   events: events(),
   olds: olds(),
   values: values(),
@@ -80,10 +83,33 @@ export const rowKeys = {
 } as const;
 
 export const revisionIn = (eventKey: Uint8Array): number =>
-  readU64be(eventKey, eventKey.length - 8) ?? 0;
+  readU64be(eventKey, rowKeys.events.length) ?? 0;
 
 export const leaseIdIn = (rowKey: Uint8Array): bigint =>
   viewOf(rowKey).getBigInt64(rowKeys.leases.length);
+
+/** One more byte than a key has is enough to compare any bound with every key. */
+export const BOUND_BYTES_MAX = KV_KEY_BYTES_MAX + 1;
+export const spanFields = { key: bytes(BOUND_BYTES_MAX), end: bytes(BOUND_BYTES_MAX) };
+
+/** Operations in a transaction, with those that are nested in it. */
+export const NESTED_OPS_MAX = 1_024;
+
+const removalFields = {
+  revision: u53,
+  /** The rows that its event has so far. */
+  partCount: u53,
+  /** Unless it is 0, the keys of this lease are removed, and there are no spans. */
+  lease: i64,
+  /** The first is being removed. */
+  spans: list(struct(spanFields), NESTED_OPS_MAX),
+  /** The keys of the first span, or of the lease, are deleted below this one. */
+  from: bytes(BOUND_BYTES_MAX),
+  /** The keys that it has deleted from each span, with those of `spans[0]` last. */
+  counts: list(u53, NESTED_OPS_MAX),
+};
+/** Keys that were deleted at one revision, and whose rows several versions erase (removal.ts). */
+export type Removal = Infer<typeof removalFields>;
 
 const stateFields = {
   revision: u53,
@@ -96,6 +122,7 @@ const stateFields = {
   leaseCount: u32,
   /** Format 3: the keys that were written after this version and revision have heads. */
   headsAfter: added(1, struct({ version: u53, revision: u53 })),
+  removal: added(2, struct(removalFields)),
 };
 export type State = Infer<typeof stateFields>;
 const stateRow = record("kv state", stateFields);
@@ -106,9 +133,14 @@ export function stateOf(view: Pick<View, "get">): State | null {
   return found === null ? null : stateRow.decode(found.value);
 }
 
+/** Like `stateOf`, and cheaper in format 1: the format's row is found sooner than a row is proved missing. */
+export const stateIfAny = (view: Pick<View, "get">): State | null =>
+  (view.get(FORMAT_KEY)?.value[0] ?? 0) < REVISIONS_FORMAT ? null : stateOf(view);
+
 export function putState(state: State): Op {
   invariant(state.compacted <= state.revision, "kv: the newest revision is not compacted away");
   invariant(state.swept <= state.revision, "kv: the newest event is not swept");
+  invariant(state.swept <= (state.removal?.revision ?? state.swept), "kv: no removal is swept");
   invariant(state.historyBytes >= 0, "kv: no more history is erased than was written");
   invariant(state.leaseCount >= 0, "kv: no more leases end than were granted");
   return { op: "put", key: rowKeys.state, value: stateRow.encode(state) };
@@ -139,16 +171,23 @@ const event = list(struct(changeFields), TOUCHED_COUNT_MAX);
 /** The events in one row have at most this many changes together, unless there is only one event. */
 export const GROUP_CHANGES_MAX = 128;
 const GROUP_FORMAT = 2;
+const PART_FORMAT = 3;
 /** Format 2 has a row for each event. `bytes` is the row's share of `historyBytes`. */
 export const eventRow = record("kv revision", { bytes: u53, changes: event });
 const groupFields = { bytes: u53, events: list(event, GROUP_CHANGES_MAX) };
 /** Format 3 puts consecutive events of one version in one row, under the last of their revisions. */
 export const groupRow = record("kv revisions", groupFields, GROUP_FORMAT);
 
-export function groupIn(row: Uint8Array): Infer<typeof groupFields> {
+/** Some changes of a removal's revision. */
+export const partRow = record("kv part", { bytes: u53, changes: event, isLast: flag }, PART_FORMAT);
+
+/** With `isLast` false, its one event goes on in the next row. */
+export type Group = Infer<typeof groupFields> & { readonly isLast?: boolean };
+
+export function groupIn(row: Uint8Array): Group {
   if (row[0] === GROUP_FORMAT) return groupRow.decode(row);
-  const { bytes, changes } = eventRow.decode(row);
-  return { bytes, events: [changes] };
+  const { changes, ...rest } = (row[0] === PART_FORMAT ? partRow : eventRow).decode(row);
+  return { ...rest, events: [changes] };
 }
 
 /** A token's name; empty for the administrator. */
@@ -158,13 +197,11 @@ const leaseFields = {
   owner: tokenName,
   /** Some of its keys are deleted, and the rest will follow. It counts as gone. */
   isEnding: flag,
+  /** Format 3: a put of `/kv/` made it for its key, and it ends once it has no key. */
+  isOfKey: added(1, flag),
 };
 export type Lease = Infer<typeof leaseFields>;
 export const leaseRow = record("kv lease", leaseFields);
-
-/** One more byte than a key has is enough to compare any bound with every key. */
-export const BOUND_BYTES_MAX = KV_KEY_BYTES_MAX + 1;
-export const spanFields = { key: bytes(BOUND_BYTES_MAX), end: bytes(BOUND_BYTES_MAX) };
 
 export const tokenFields = {
   /** SHA-256 of the secret. Null if the holder shows a client certificate instead. */

@@ -17,7 +17,16 @@ import { type Answer, type RequestOf, refused } from "../wire/messages.ts";
 import { commands, type KvCommand, KvFault, type KvResult, results } from "./commands.ts";
 import { Draft, revise, WAITS } from "./draft.ts";
 import { compact, sweep } from "./history.ts";
-import { expire, grant, mustBeGrantable, renew, revoke, timeToLive } from "./leases.ts";
+import {
+  expire,
+  grant,
+  mustBeGrantable,
+  noteVacated,
+  renew,
+  revoke,
+  timeToLive,
+} from "./leases.ts";
+import { finish, step } from "./removal.ts";
 import {
   FORMAT_KEY,
   KV_FORMAT,
@@ -26,13 +35,18 @@ import {
   REVISIONS_FORMAT,
   REVISIONS_PER_VERSION,
   rowKeys,
-  stateOf,
+  stateIfAny,
 } from "./schema.ts";
 import { plainView } from "./stored.ts";
 import { createToken, revokeToken } from "./tokens.ts";
 import { transact } from "./txn.ts";
 
 const WRITES = [rowKeys.state];
+/** A batch of this size still has room for a step of a removal. */
+const STEP_BESIDE_BYTES_MAX = 1_536 * 1_024;
+
+/** The reads of one step share a view, and so read the service's state once. */
+let lastRead: { view?: View; version?: number; plain?: View } = {};
 
 export const storeService: Service = {
   ...kvService,
@@ -49,10 +63,13 @@ export const storeService: Service = {
     return { ops: [], outcome: refused("NOT_READY", "the store has no revisions yet") };
   },
   appended: rowKeys.values,
-  read: (body, view, readVersion) => kvService.read(body, plainView(view), readVersion),
+  read(body, view, readVersion) {
+    if (lastRead.view !== view || lastRead.version !== readVersion)
+      lastRead = { view, version: readVersion, plain: plainView(view) };
+    return kvService.read(body, lastRead.plain ?? view, readVersion);
+  },
   begin(view, version, reign) {
-    // The format's row exists, and finding a row is cheaper than proving that one is missing.
-    const state = (view.get(FORMAT_KEY)?.value[0] ?? 0) < REVISIONS_FORMAT ? null : stateOf(view);
+    const state = stateIfAny(view);
     return state === null ? null : proposalOf(new Draft(view, version, state, reign));
   },
 };
@@ -92,6 +109,7 @@ function upgrade(body: Upgrade, view: View, version: number): Effected {
         historyBytes: 0,
         leaseCount: 0,
         headsAfter,
+        removal: null,
       }),
     ],
     outcome: done({ kind: "done", revision, more: false }),
@@ -111,6 +129,7 @@ function raise(draft: Draft, body: Upgrade): Answer {
 
 function proposalOf(draft: Draft): Proposal {
   const first = draft.state;
+  let hasStepped = false;
   return {
     evaluate(command, isFirst) {
       draft.isEmpty = isFirst;
@@ -125,13 +144,16 @@ function proposalOf(draft: Draft): Proposal {
         return { ops: [], outcome: done({ kind: "failed", fault: thrown.fault }) };
       }
     },
-    isSpent: () => draft.meter.isSpent,
-    close() {
+    isSpent: () => hasStepped || draft.meter.isSpent,
+    close(bytes) {
+      const from = draft.ops.length;
+      draft.writeEvents();
+      hasStepped = draft.isRemovalAwaited;
+      if (hasStepped && bytes <= STEP_BESIDE_BYTES_MAX) step(draft);
+      noteVacated(draft);
       const { state } = draft;
       invariant(state.revision >= first.revision, "kv: the revision never falls");
       invariant(state.compacted >= first.compacted, "kv: a compaction is never undone");
-      const from = draft.ops.length;
-      draft.writeEvents();
       return state === first ? [] : [...draft.ops.slice(from), putState(state)];
     },
   };
@@ -153,7 +175,7 @@ function answer(draft: Draft, command: Command): Answer {
   const { id, ttlSeconds } = asked;
   mustBeGrantable(draft, id);
   const outcome = plain(draft, command, { ...asked, kind: "kv.put" }, id);
-  if (outcome.kind === "kv.written") grant(draft, id, ttlSeconds, body.caller);
+  if (outcome.kind === "kv.written") grant(draft, id, ttlSeconds, body.caller, true);
   return outcome;
 }
 
@@ -171,7 +193,7 @@ function plain(
     const { ops, outcome } = kvService.evaluate({ ...command, body }, view, proposed, place);
     const [op] = ops;
     const before = op === undefined ? null : draft.headBefore(body.key);
-    revision.meter.spend(1, before?.valueBytes ?? 0);
+    revision.meter.spend(1, before?.value?.length ?? 0);
     if (op?.op === "put") revision.put(body.key, op.value, lease, before);
     else if (before !== null) revision.delete(before);
     return outcome;
@@ -204,6 +226,8 @@ function perform(
       return timeToLive(draft, command.id, command.wantsKeys, caller);
     case "expire":
       return expire(draft);
+    case "finish":
+      return finish(draft, command.revision);
     case "announce":
       draft.put(rowKeys.port(command.node), utf8(command.url));
       return unchanged(draft);

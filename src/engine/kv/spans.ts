@@ -1,12 +1,21 @@
 /**
  * Ranges of keys in etcd's form.
  */
-import { toHex } from "../base/bytes.ts";
+import { compareBytes, concatBytes, equalBytes, toHex } from "../base/bytes.ts";
 
 /** `[key, end)`. An empty `end` means only `key`, and a single zero byte means no end. */
 export type Span = { readonly key: Uint8Array; readonly end: Uint8Array };
 
 export const isEndless = ({ end }: Span): boolean => end.length === 1 && end[0] === 0;
+
+export const covers = (span: Span, key: Uint8Array): boolean =>
+  span.end.length === 0
+    ? equalBytes(span.key, key)
+    : compareBytes(span.key, key) <= 0 && (isEndless(span) || compareBytes(key, span.end) < 0);
+
+/** The first key above a span that is not endless. */
+export const endOfSpan = ({ key, end }: Span): Uint8Array =>
+  end.length === 0 ? concatBytes(key, Uint8Array.of(0)) : end;
 
 export const keySpan = (key: Uint8Array): Span => ({ key, end: new Uint8Array(0) });
 

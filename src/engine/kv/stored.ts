@@ -17,9 +17,10 @@ import {
   revisionIn,
   rowKeys,
   type State,
-  stateOf,
+  stateIfAny,
   valueKey,
 } from "./schema.ts";
+import { covers } from "./spans.ts";
 
 /** One state of the store. */
 export type Source = {
@@ -35,14 +36,6 @@ export type Head = Meta & {
   readonly value: Uint8Array | null;
   readonly valueBytes: number;
 };
-
-const HEAD_BYTES = headRow.encode({
-  createRevision: 0,
-  modRevision: 0,
-  version: 0,
-  lease: 0n,
-  valueBytes: 0,
-}).length;
 
 /** A value of an older format may look like a head, so only the row's version tells them apart. */
 const isHead = ({ headsAfter }: State, row: Found): boolean =>
@@ -64,9 +57,17 @@ export function headOf({ view, state }: Source, key: Uint8Array, row: Found): He
   return { key, value, valueBytes, createRevision, modRevision, version, lease };
 }
 
+/** Whether this row of `kv/key/` is of a deleted key, and a removal has yet to erase it. */
+export function isRemoved(source: Source, key: Uint8Array, row: Found): boolean {
+  const { removal } = source.state;
+  if (removal === null) return false;
+  if (removal.lease !== 0n) return headOf(source, key, row).lease === removal.lease;
+  return removal.spans.some((span) => covers(span, key));
+}
+
 export function newestHead(source: Source, key: Uint8Array): Head | null {
   const row = source.view.get(replicatedKeys.kv(key));
-  return row === null ? null : headOf(source, key, row);
+  return row === null || isRemoved(source, key, row) ? null : headOf(source, key, row);
 }
 
 export const entryOf = (key: Uint8Array, value: Uint8Array, meta: Meta): Entry => ({
@@ -96,16 +97,14 @@ export function valueAt({ view, state }: Source, key: Uint8Array, modRevision: n
 
 /** The rows under `kv/key/` as format 1 has them: each with its value. */
 export function plainView(view: View): View {
-  let state: State | null | undefined;
-  const plain = (rowKey: Uint8Array, row: Found): Found => {
-    if (row.value.length !== HEAD_BYTES) return row;
-    state ??= stateOf(view);
-    if (state === null || !isHead(state, row)) return row;
-    const value = valueAt(
-      { view, state },
-      userKeyOf(rowKey),
-      headRow.decode(row.value).modRevision,
-    );
+  const state = stateIfAny(view);
+  if (state === null || state.headsAfter === null) return view;
+  const source = { view, state };
+  const plain = (rowKey: Uint8Array, row: Found): Found | null => {
+    const key = userKeyOf(rowKey);
+    if (isRemoved(source, key, row)) return null;
+    if (!isHead(state, row)) return row;
+    const value = valueAt(source, key, headRow.decode(row.value).modRevision);
     return { value, version: row.version };
   };
   return {
@@ -115,36 +114,51 @@ export function plainView(view: View): View {
     },
     *range(from, to) {
       for (const row of view.range(from, to)) {
-        const { value, version } = plain(row.key, row);
-        yield { key: row.key, value, version };
+        const found = plain(row.key, row);
+        if (found !== null) yield { key: row.key, value: found.value, version: found.version };
       }
     },
   };
 }
 
-/** The event of a revision, and the later ones of its row. None if it is erased. */
-export function storedEvents(source: Source, revision: number): readonly Event[] {
+/** The events of a revision and the next few. With `isCut` there is only one, and it goes on in the next part. */
+export type Slice = { readonly events: readonly Event[]; readonly isCut: boolean };
+const whole = (events: readonly Event[]): Slice => ({ events, isCut: false });
+
+/** It has no events if they are erased. A removal in progress ends with the last part that it has. */
+export function storedSlice(source: Source, revision: number, part = 0): Slice {
   const { view, state, unwritten = [] } = source;
   const firstUnwritten = state.revision + 1 - unwritten.length;
-  if (revision >= firstUnwritten) return unwritten.slice(revision - firstUnwritten);
-  const key = rowKeys.event(revision);
+  if (revision >= firstUnwritten) return whole(unwritten.slice(revision - firstUnwritten));
+  const key = rowKeys.part(revision, part);
   // A lookup costs much less than a scan.
   const own = view.get(key);
-  if (own !== null) return groupIn(own.value).events.slice(-1);
+  if (own !== null) {
+    const { events, isLast } = groupIn(own.value);
+    const isNewest = state.removal?.revision === revision && state.removal.partCount === part + 1;
+    return { events: events.slice(-1), isCut: isLast === false && !isNewest };
+  }
   const [later] = view.range(key, rowKeys.event(revision + GROUP_CHANGES_MAX));
-  if (later === undefined) return [];
-  const { events } = groupIn(later.value);
+  if (later === undefined) return whole([]);
+  const { events, isLast } = groupIn(later.value);
   const count = revisionIn(later.key) + 1 - revision;
-  return count > events.length ? [] : events.slice(-count);
+  return whole(count > events.length || isLast !== undefined ? [] : events.slice(-count));
 }
 
-/** Like `storedEvents`. The first revision of a store, and that of a recovery, changed nothing. */
-export function eventsFrom(source: Source, revision: number): readonly Event[] {
-  const events = storedEvents(source, revision);
-  if (events.length > 0) return events;
-  if (revision <= Math.max(1, source.state.compacted)) return [[]];
+/** Like `storedSlice`. The first revision of a store, and that of a recovery, changed nothing. */
+export function sliceAt(source: Source, revision: number, part = 0): Slice {
+  const slice = storedSlice(source, revision, part);
+  if (slice.events.length > 0) return slice;
+  if (part === 0 && revision <= Math.max(1, source.state.compacted)) return whole([[]]);
   throw new EngineError("STORE_CORRUPT", `the event of revision ${revision} is missing`);
 }
 
-export const changesAt = (source: Source, revision: number): Event =>
-  eventsFrom(source, revision)[0] ?? [];
+export function changesAt(source: Source, revision: number): Event {
+  const parts: Event[] = [];
+  for (let isCut = true; isCut; ) {
+    const slice = sliceAt(source, revision, parts.length);
+    parts.push(slice.events[0] ?? []);
+    isCut = slice.isCut;
+  }
+  return parts.flat();
+}

@@ -1,7 +1,8 @@
 /**
  * Evaluates a put, a delete, a range or a transaction as one revision. As in etcd, every comparison
  * and every check sees the state before it, also in a nested transaction, and each range sees the
- * operations before it.
+ * operations before it. A result that is too long for the leader's step is deferred, and a delete of
+ * many keys begins a removal.
  */
 
 import { compareBytes } from "../base/bytes.ts";
@@ -14,9 +15,10 @@ import {
   type Range,
   type Txn,
 } from "./commands.ts";
-import { type Draft, type Revision, revise } from "./draft.ts";
+import { type Draft, deleteBytesOf, type Revision, revise } from "./draft.ts";
+import { hold } from "./history.ts";
 import { liveLease } from "./leases.ts";
-import { type FoundRange, findRange, Meter, withValues } from "./range.ts";
+import { canAfford, type FoundRange, findRange, Meter, withValues } from "./range.ts";
 import { NO_BYTES, TOUCHED_COUNT_MAX } from "./schema.ts";
 import { keySpan, type Span } from "./spans.ts";
 import { type Head, type Source, withValue } from "./stored.ts";
@@ -68,35 +70,18 @@ function perform(
   operation: Operation,
   outcomes: ReadonlyMap<Txn, boolean>,
 ): OperationResult {
-  const { meter } = revision;
   switch (operation.kind) {
     case "range": {
       const source = operation.revision === 0 ? revision.source : draft;
-      return {
-        ...withValues(source, findAtOnce(operation, source, meter)),
-        revision: revision.reached,
-      };
+      const meter = meterForReads(draft, revision);
+      const found = findAtOnce(operation, source, meter);
+      if (found === null || !canAfford(found.heads, meter)) return defer(draft, revision);
+      return { ...withValues(source, found), revision: revision.reached };
     }
-    case "put": {
-      const { key, value, lease, keepsValue, keepsLease, wantsPrev } = operation;
-      revision.claim(key);
-      const before = draft.headBefore(key);
-      meter.spend(1, before?.valueBytes ?? 0);
-      const prev = before !== null && (wantsPrev || keepsValue) ? withValue(draft, before) : null;
-      const newValue = keepsValue ? (prev?.value ?? value) : value;
-      revision.put(key, newValue, keepsLease ? (before?.lease ?? lease) : lease, before);
-      mustFit(meter);
-      const prevs = wantsPrev && prev !== null ? [prev] : [];
-      return { kind: "put", revision: revision.reached, prevs };
-    }
-    case "delete": {
-      const { source } = revision;
-      const found = headsIn(operation, source, meter);
-      const prevs = operation.wantsPrev ? found.map((head) => withValue(source, head)) : [];
-      for (const head of found) revision.delete(head);
-      mustFit(meter);
-      return { kind: "delete", revision: revision.reached, count: found.length, prevs };
-    }
+    case "put":
+      return put(draft, revision, operation);
+    case "delete":
+      return remove(draft, revision, operation);
     case "txn": {
       const succeeded = outcomes.get(operation);
       invariant(succeeded !== undefined, "kv: a branch is chosen before it is performed");
@@ -108,15 +93,83 @@ function perform(
   }
 }
 
+function put(
+  draft: Draft,
+  revision: Revision,
+  operation: Operation & { kind: "put" },
+): OperationResult {
+  const { key, value, lease, keepsValue, keepsLease, wantsPrev } = operation;
+  revision.claim(key);
+  const before = draft.headBefore(key);
+  revision.meter.spend(1, before?.value?.length ?? 0);
+  const newValue = keepsValue && before !== null ? withValue(draft, before).value : value;
+  revision.put(key, newValue, keepsLease ? (before?.lease ?? lease) : lease, before);
+  mustFit(revision.meter);
+  const heads = wantsPrev && before !== null ? [before] : [];
+  if (!canAfford(heads, meterForReads(draft, revision))) return defer(draft, revision);
+  const prevs = heads.map((head) => withValue(draft, head));
+  return { kind: "put", revision: revision.reached, prevs };
+}
+
+function remove(
+  draft: Draft,
+  revision: Revision,
+  operation: Operation & { kind: "delete" },
+): OperationResult {
+  const { source, share } = revision;
+  const { wantsPrev } = operation;
+  const mayRemove = wantsPrev ? mayDefer(draft) : draft.state.headsAfter !== null;
+  const meter = mayRemove ? share : revision.meter;
+  const heads = findAtOnce(wholeRange(operation), source, meter)?.heads ?? null;
+  if (mayRemove) for (const head of heads ?? []) share.spend(0, deleteBytesOf(head));
+  const fits =
+    heads !== null &&
+    canAfford(wantsPrev ? heads : [], meter) &&
+    (!mayRemove ||
+      heads.length === 0 ||
+      (!share.isSpent && heads.length <= revision.deletableCount));
+  if (!fits) {
+    if (!mayRemove) throw tooWide(draft);
+    const place = revision.remove(operation);
+    mustFit(revision.meter);
+    return { kind: "deferred", revision: revision.reached, base: draft.state.revision, place };
+  }
+  const prevs = wantsPrev ? heads.map((head) => withValue(source, head)) : [];
+  for (const head of heads) {
+    if (mayRemove) revision.meter.spend(0, head.value?.length ?? 0);
+    revision.delete(head);
+  }
+  mustFit(revision.meter);
+  return { kind: "delete", revision: revision.reached, count: heads.length, prevs };
+}
+
+/** Earlier releases know no deferred results, and a nearly full disk keeps no history to read them from. */
+const mayDefer = ({ state, reign }: Draft): boolean => state.headsAfter !== null && !reign.isTight;
+
+const meterForReads = (draft: Draft, revision: Revision): Meter =>
+  mayDefer(draft) ? revision.share : revision.meter;
+
+function defer(draft: Draft, revision: Revision): OperationResult {
+  if (!mayDefer(draft)) throw tooWide(draft);
+  const base = draft.state.revision;
+  hold(draft, base + 1);
+  return { kind: "deferred", revision: revision.reached, base, place: null };
+}
+
+/** Throws WAITS instead if the request may have met many rows that a removal has yet to erase. */
+function tooWide(draft: Draft): KvFault {
+  draft.awaitRemoval();
+  return new KvFault("too-wide");
+}
+
 function mustFit(meter: Meter): void {
   if (meter.isSpent) throw new KvFault("too-wide");
 }
 
-/** The leader's step cannot pause. */
-function findAtOnce(ask: Range, source: Source, meter: Meter): FoundRange {
+/** The leader's step cannot pause, so this is null if the meter does not suffice. */
+function findAtOnce(ask: Range, source: Source, meter: Meter): FoundRange | null {
   const step = findRange(ask, source, meter).next();
-  if (step.done !== true || meter.isSpent) throw new KvFault("too-wide");
-  return step.value;
+  return step.done === true ? step.value : null;
 }
 
 export const wholeRange = ({ key, end }: Span): Range => ({
@@ -131,8 +184,11 @@ export const wholeRange = ({ key, end }: Span): Range => ({
   filter: null,
 });
 
-const headsIn = (span: Span, source: Source, meter: Meter): readonly Head[] =>
-  findAtOnce(wholeRange(span), source, meter).heads;
+function headsIn(span: Span, draft: Draft, meter: Meter): readonly Head[] {
+  const found = findAtOnce(wholeRange(span), draft, meter);
+  if (found === null || meter.isSpent) throw tooWide(draft);
+  return found.heads;
+}
 
 const ABSENT: Head = {
   key: NO_BYTES,
@@ -145,14 +201,15 @@ const ABSENT: Head = {
 };
 
 /** It must hold for every key in its span. No comparison with the value of a missing key holds. */
-function holds(compare: Compare, source: Source, meter: Meter): boolean {
+function holds(compare: Compare, draft: Draft, meter: Meter): boolean {
   const { target, relation, number, value } = compare;
-  const found = headsIn(compare, source, meter);
+  const found = headsIn(compare, draft, meter);
+  if (target === "value" && !canAfford(found, meter)) throw tooWide(draft);
   if (found.length === 0 && target === "value") return false;
   return (found.length === 0 ? [ABSENT] : found).every((head) => {
     const sign =
       target === "value"
-        ? compareBytes(withValue(source, head).value, value)
+        ? compareBytes(withValue(draft, head).value, value)
         : Number(BigInt(head[target]) - number);
     if (relation === "=" || relation === "!=") return (sign === 0) === (relation === "=");
     return relation === ">" ? sign > 0 : sign < 0;

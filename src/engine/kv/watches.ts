@@ -1,24 +1,24 @@
 /**
  * The watches of one node (docs/design/revisions.md). A watch is a position in the store's events
- * and has no queue, so a client that does not read only falls behind. Watches that are behind take
- * turns, one page each.
+ * and has no queue, so a client that does not read only falls behind. One that is up to date waits in
+ * an index, where only a change of its keys finds it. Those that are behind take turns, one page each.
  */
-import { toHex } from "../base/bytes.ts";
-import type { Entry } from "./commands.ts";
-import type { Meter } from "./range.ts";
-import { type Change, NO_BYTES } from "./schema.ts";
-import { isAmong, type Names, namesOf, type Span } from "./spans.ts";
-import { entryAt, entryOf, eventsFrom, type Source } from "./stored.ts";
+import { Meter } from "./range.ts";
+import { type Names, namesOf, type Span } from "./spans.ts";
+import type { Source } from "./stored.ts";
+import { SpanIndex } from "./watch-index.ts";
+import { isWithin, Pages, type Position, type WatchEvent } from "./watch-pages.ts";
 
-const WATCH_COUNT_MAX = 20_000;
+export const WATCH_COUNT_MAX = 200_000;
+/** Watches of closed streams that one call removes. */
+const REMOVED_COUNT_MAX = 10_000;
 const OVERTAKEN_MAX = 1_000;
-/** A page ends after the revision that reaches either limit. */
-const PAGE_BYTES = 256 * 1_024;
-const PAGE_CHANGES = 1_000;
-/** Comparing a key with a watch costs about this much of reading a row. */
-const COMPARE_COST = 1 / 64;
 /** Sending a notice costs about as much as reading this many rows. */
 const SEND_COST = 8;
+/** The same for moving a watch out of the index, or back. */
+const TAKE_COST = 1 / 8;
+/** While the parts of unsent revisions take more than this, only the oldest of those watches goes on. */
+const GATHERED_BYTES_MAX = 64 * 1_024 * 1_024;
 /** The ID in a notice that is about no single watch. */
 export const NO_WATCH = -1n;
 
@@ -34,18 +34,14 @@ export type WatchRequest = Span & {
   readonly wantsFragments: boolean;
 };
 
-export type WatchEvent = {
-  readonly isDelete: boolean;
-  readonly entry: Entry;
-  readonly prev: Entry | null;
-};
-
 /** With only `id` and `revision`, it says that nothing more happened up to that revision. */
 export type Notice = {
   readonly id: bigint;
   readonly revision: number;
   readonly events?: readonly WatchEvent[];
-  /** The events may be divided among several responses. */
+  /** In place of `events`: those of one long revision, as the listener encoded them. */
+  readonly parts?: readonly Uint8Array[];
+  /** Each part may be a response of its own. */
   readonly mayFragment?: boolean;
   readonly isCreated?: boolean;
   readonly isCanceled?: boolean;
@@ -55,17 +51,17 @@ export type Notice = {
 
 export type Listener = {
   send(notice: Notice): void;
+  encode(events: readonly WatchEvent[]): Uint8Array;
   /** Nothing more is sent until `resume` is called. */
   isFull(): boolean;
 };
 
-type Watch = {
+/** `next` is the first revision that it has not been told of. In the index, that may be any later one. */
+type Watch = Position & {
   readonly stream: WatchStream;
   readonly id: bigint;
   readonly asked: WatchRequest;
   readonly names: Names;
-  /** The first revision that it has not been told of. */
-  next: number;
   /** It has had no event since the last round of progress notices. */
   isQuiet: boolean;
 };
@@ -74,6 +70,10 @@ type Watch = {
 export type WatchStream = {
   readonly listener: Listener;
   readonly watches: Map<bigint, Watch>;
+  /** Those that are not in the index. */
+  readonly late: Set<Watch>;
+  /** The late watches that have yet to have their turn in this round. */
+  round: Iterator<Watch, undefined> | null;
   /** Watches that a compaction ended. As in etcd, a client that cancels one still gets an answer. */
   readonly overtaken: Set<bigint>;
   nextId: bigint;
@@ -81,26 +81,55 @@ export type WatchStream = {
   floor: number;
 };
 
-/** A change, with what the watches have already read of it. */
-type Seen = Change & { readonly name: string; entry?: Entry; prev?: Entry };
-
 export class Watches {
   private readonly all = new Set<Watch>();
-  private readonly behind = new Set<Watch>();
+  private readonly index = new SpanIndex<Watch>();
+  /** The streams that have late watches, and whose client reads. */
+  private readonly behind = new Set<WatchStream>();
+  /** Closed streams whose watches are not all removed yet. */
+  private readonly closed = new Set<WatchStream>();
+  /** The encoded events of watches that are within a long revision. */
+  private readonly gathered = new Map<Watch, Uint8Array[]>();
+  private gatheredBytes = 0;
+  private readonly pages = new Pages();
   private readonly awaitingProgress = new Set<WatchStream>();
+  /** The watches that the present round of progress notices has yet to visit. */
+  private untold: Iterator<Watch, undefined> | null = null;
+  /** The index has been searched for every change up to this revision, and for some parts of the next. */
   private revision = 0;
+  private searchedParts = 0;
 
   get count(): number {
     return this.all.size;
   }
 
   open(listener: Listener): WatchStream {
-    return { listener, watches: new Map(), overtaken: new Set(), nextId: 0n, floor: 0 };
+    return {
+      listener,
+      watches: new Map(),
+      late: new Set(),
+      round: null,
+      overtaken: new Set(),
+      nextId: 0n,
+      floor: 0,
+    };
   }
 
   close(stream: WatchStream): void {
-    for (const watch of stream.watches.values()) this.remove(watch);
     this.awaitingProgress.delete(stream);
+    this.closed.add(stream);
+    this.removeClosed();
+  }
+
+  private removeClosed(): void {
+    let count = 0;
+    for (const stream of this.closed) {
+      for (const watch of stream.watches.values()) {
+        if (++count > REMOVED_COUNT_MAX) return;
+        this.remove(watch);
+      }
+      this.closed.delete(stream);
+    }
   }
 
   create(stream: WatchStream, asked: WatchRequest, revision: number): void {
@@ -114,10 +143,10 @@ export class Watches {
     while (asked.id === 0n && stream.watches.has(stream.nextId)) stream.nextId++;
     const id = asked.id === 0n ? stream.nextId++ : asked.id;
     const next = asked.fromRevision === 0 ? revision + 1 : asked.fromRevision;
-    const watch = { stream, id, asked, names, next, isQuiet: true };
+    const watch = { stream, id, asked, names, next, part: 0, index: 0, isQuiet: true };
     stream.watches.set(id, watch);
     this.all.add(watch);
-    this.behind.add(watch);
+    this.fallBehind(watch);
     stream.listener.send({ id, revision, isCreated: true });
   }
 
@@ -136,55 +165,141 @@ export class Watches {
     this.awaitingProgress.add(stream);
   }
 
-  /** Tells the quiet watches that asked for it how far they are. */
+  /** Has `advance` tell the quiet watches that asked for it how far they are. */
   tellProgress(): void {
-    for (const watch of this.all) {
-      const { stream, id, asked, next, isQuiet } = watch;
-      if (asked.wantsProgress && isQuiet && next === this.revision + 1 && !stream.listener.isFull())
-        stream.listener.send({ id, revision: this.revision });
-      watch.isQuiet = true;
-    }
+    this.untold ??= this.all.values();
   }
 
   resume(stream: WatchStream): void {
-    for (const watch of stream.watches.values()) this.behind.add(watch);
+    if (stream.late.size > 0) this.behind.add(stream);
   }
 
   /** Sends what is new. Returns whether the meter ran out before that was done. */
   advance(source: Source, meter: Meter): boolean {
-    const { revision } = source.state;
-    const seen = new Map<number, Seen[]>();
-    if (revision !== this.revision) this.findBehind(source, seen, meter);
-    this.revision = revision;
-    for (const watch of this.behind) {
-      if (meter.isSpent) break;
-      this.behind.delete(watch);
-      if (watch.next > revision || watch.stream.listener.isFull()) continue;
-      if (watch.next < source.state.compacted) this.overtake(watch, source.state.compacted);
-      else if (sendPage(watch, source, seen, meter) < revision) this.behind.add(watch);
+    const { state } = source;
+    // The event of a removal is not complete before its last step.
+    const newest = (state.removal?.revision ?? state.revision + 1) - 1;
+    this.removeClosed();
+    if (this.findBehind(source, newest, new Meter(meter.rows / 2, meter.bytes))) {
+      // It goes on even if its client does not read, since others may wait for its memory.
+      const [oldest] = this.gathered.keys();
+      if (oldest !== undefined) this.serve(oldest, source, meter);
+      for (const stream of this.behind) {
+        if (meter.isSpent) break;
+        this.behind.delete(stream);
+        const watch = stream.listener.isFull() ? undefined : nextLate(stream);
+        if (watch !== undefined) this.serve(watch, source, meter);
+      }
+      this.sendProgress(meter);
     }
+    const waitingCount = this.behind.size + this.closed.size + this.gathered.size;
+    const hasMore = waitingCount > 0 || this.revision < newest || this.untold !== null;
+    this.pages.endTurn(hasMore);
+    return hasMore;
+  }
+
+  /** Takes the watches that new changes concern out of the index. False if it stops within a revision. */
+  private findBehind(source: Source, newest: number, meter: Meter): boolean {
+    const takeOut = (watch: Watch): boolean => {
+      watch.next = Math.max(watch.next, this.revision + 1);
+      this.index.delete(watch);
+      this.fallBehind(watch);
+      meter.spend(TAKE_COST, 0);
+      return !meter.isSpent;
+    };
+    if (this.revision < newest && this.revision + 1 < source.state.compacted)
+      for (const watch of this.index) if (!takeOut(watch)) return false;
+    while (this.revision < newest && !this.index.isEmpty) {
+      if (meter.isSpent) return this.searchedParts === 0;
+      const next = this.revision + 1;
+      const { names, isCut } = this.pages.seenAt(source, next, this.searchedParts, meter);
+      meter.spend(1, 0);
+      for (const name of names)
+        for (const watch of this.index.having(name))
+          if (watch.next <= next && !takeOut(watch)) return false;
+      this.searchedParts = isCut ? this.searchedParts + 1 : 0;
+      if (!isCut) this.revision = next;
+    }
+    this.revision = Math.max(this.revision, newest);
+    this.searchedParts = 0;
+    return true;
+  }
+
+  private fallBehind(watch: Watch): void {
+    watch.stream.late.add(watch);
+    this.behind.add(watch.stream);
+  }
+
+  /** Gives a late watch its turn. */
+  private serve(watch: Watch, source: Source, meter: Meter): void {
+    const { stream } = watch;
+    const { compacted } = source.state;
+    meter.spend(TAKE_COST, 0);
+    if (watch.next <= this.revision) {
+      if (watch.next < compacted) this.overtake(watch, compacted);
+      else this.sendPage(watch, source, meter);
+    }
+    // Sending may have closed the stream.
+    if (watch.next > this.revision && stream.late.delete(watch)) this.index.add(watch);
+    this.resume(stream);
+  }
+
+  private sendPage(watch: Watch, source: Source, meter: Meter): void {
+    const { id, asked, names, stream } = watch;
+    const { listener } = stream;
+    if (isWithin(watch) && this.gatheredBytes > GATHERED_BYTES_MAX) {
+      const [oldest] = this.gathered.keys();
+      if (oldest !== watch) return;
+    }
+    const events = this.pages.read(source, watch, this.revision, names, asked, meter);
+    const parts = this.gathered.get(watch) ?? (isWithin(watch) ? [] : undefined);
+    if (parts !== undefined && events.length > 0) {
+      const part = listener.encode(events);
+      parts.push(part);
+      this.gathered.set(watch, parts);
+      this.gatheredBytes += part.length;
+    }
+    if (isWithin(watch) || (parts ?? events).length === 0) return;
+    const revision = watch.next - 1;
+    meter.spend(SEND_COST, 0);
+    watch.isQuiet = false;
+    stream.floor = Math.max(stream.floor, revision);
+    this.dropGathered(watch);
+    const mayFragment = asked.wantsFragments;
+    listener.send(
+      parts === undefined ? { id, revision, events } : { id, revision, parts, mayFragment },
+    );
+  }
+
+  private dropGathered(watch: Watch): void {
+    for (const { length } of this.gathered.get(watch) ?? []) this.gatheredBytes -= length;
+    this.gathered.delete(watch);
+  }
+
+  private sendProgress(meter: Meter): void {
+    const { revision } = this;
     for (const stream of this.awaitingProgress) {
       let reached = revision;
-      for (const { next } of stream.watches.values()) reached = Math.min(reached, next - 1);
+      for (const { next } of stream.late) {
+        reached = Math.min(reached, next - 1);
+        if (reached < stream.floor) break;
+      }
       if (reached < stream.floor) continue;
       this.awaitingProgress.delete(stream);
       stream.listener.send({ id: NO_WATCH, revision: reached });
     }
-    return this.behind.size > 0;
-  }
-
-  /** A watch of one key that was up to date only moves on, unless that key has changed. */
-  private findBehind(source: Source, seen: Map<number, Seen[]>, meter: Meter): void {
-    const from = this.revision + 1;
-    const changed = new Set<string>();
-    let next = from;
-    if (from >= source.state.compacted)
-      for (; next <= source.state.revision && !meter.isSpent; next++)
-        for (const { name } of seenAt(source, next, seen, meter)) changed.add(name);
-    for (const watch of this.all) {
-      const isUntouched = watch.asked.end.length === 0 && !changed.has(watch.names.from);
-      if (isUntouched && watch.next === from) watch.next = next;
-      if (watch.next <= source.state.revision) this.behind.add(watch);
+    while (this.untold !== null && !meter.isSpent) {
+      const watch = this.untold.next().value;
+      if (watch === undefined) {
+        this.untold = null;
+        return;
+      }
+      const { stream, id, asked, next, isQuiet } = watch;
+      const isDue =
+        asked.wantsProgress && isQuiet && next <= revision + 1 && !stream.late.has(watch);
+      watch.isQuiet = true;
+      meter.spend(isDue ? SEND_COST : 1 / 64, 0);
+      if (isDue && !stream.listener.isFull()) stream.listener.send({ id, revision });
     }
   }
 
@@ -199,65 +314,18 @@ export class Watches {
   private remove(watch: Watch): void {
     watch.stream.watches.delete(watch.id);
     this.all.delete(watch);
-    this.behind.delete(watch);
+    if (!watch.stream.late.delete(watch)) this.index.delete(watch);
+    this.dropGathered(watch);
   }
+}
+
+function nextLate(stream: WatchStream): Watch | undefined {
+  const watch = stream.round?.next().value;
+  if (watch !== undefined) return watch;
+  stream.round = stream.late.values();
+  return stream.round.next().value;
 }
 
 export function refuse({ listener }: WatchStream, reason: string, revision: number): void {
   listener.send({ id: NO_WATCH, revision, isCreated: true, isCanceled: true, reason });
-}
-
-/** Sends the events of whole revisions, and returns the last of those. */
-function sendPage(watch: Watch, source: Source, seen: Map<number, Seen[]>, meter: Meter): number {
-  const { asked, names, stream } = watch;
-  const events: WatchEvent[] = [];
-  let [bytes, count] = [0, 0];
-  for (; watch.next <= source.state.revision; watch.next++) {
-    if (bytes >= PAGE_BYTES || count >= PAGE_CHANGES) break;
-    const changes = seenAt(source, watch.next, seen, meter);
-    count += changes.length;
-    for (const change of changes) {
-      if (!isAmong(change.name, names)) continue;
-      if (!(change.after === null ? asked.wantsDeletes : asked.wantsPuts)) continue;
-      const event = eventOf(change, watch.next, asked.wantsPrev, source);
-      bytes += change.key.length + event.entry.value.length + (event.prev?.value.length ?? 0);
-      events.push(event);
-    }
-  }
-  const revision = watch.next - 1;
-  meter.spend(count * COMPARE_COST + events.length, bytes);
-  if (events.length === 0) return revision;
-  meter.spend(SEND_COST, 0);
-  watch.isQuiet = false;
-  stream.floor = Math.max(stream.floor, revision);
-  stream.listener.send({ id: watch.id, revision, events, mayFragment: asked.wantsFragments });
-  return revision;
-}
-
-function seenAt(source: Source, revision: number, seen: Map<number, Seen[]>, meter: Meter): Seen[] {
-  if (!seen.has(revision))
-    for (const [at, event] of eventsFrom(source, revision).entries()) {
-      if (seen.has(revision + at)) break;
-      seen.set(
-        revision + at,
-        event.map((it) => ({ ...it, name: toHex(it.key) })),
-      );
-      meter.spend(event.length, 0);
-    }
-  return seen.get(revision) ?? [];
-}
-
-function eventOf(change: Seen, revision: number, wantsPrev: boolean, source: Source): WatchEvent {
-  const { key, before, after } = change;
-  change.entry ??=
-    after === null
-      ? entryOf(key, NO_BYTES, { createRevision: 0, modRevision: revision, version: 0, lease: 0n })
-      : entryAt(source, key, after);
-  const hasPrev = wantsPrev && before !== null && revision > source.state.compacted;
-  if (hasPrev) change.prev ??= entryAt(source, key, before);
-  return {
-    isDelete: after === null,
-    entry: change.entry,
-    prev: hasPrev ? (change.prev ?? null) : null,
-  };
 }

@@ -21,7 +21,10 @@ export const MEMBERS_COUNT_MAX = 26;
 /** The longest host name there is, in brackets, and a port. */
 const ENDPOINT_BYTES_MAX = 262;
 export const KV_KEY_BYTES_MAX = 1_000;
+/** On `/kv/`. It is also all that earlier releases can read. */
 export const KV_VALUE_BYTES_MAX = 1_024 * 1_024;
+/** On the etcd API, once the cluster is finalized. */
+export const ETCD_VALUE_BYTES_MAX = 1_536 * 1_024;
 export const KV_ROWS_MAX = 1_024;
 /** Limit on an encoded command of `kv/commands.ts`, or its result. */
 export const KV_COMMAND_BYTES_MAX = 8 * 1_024 * 1_024;
@@ -55,7 +58,7 @@ export const memberSettings = {
   refusesEntries: flag,
 };
 const kvKey = bytes(KV_KEY_BYTES_MAX);
-const kvValue = bytes(KV_VALUE_BYTES_MAX);
+const kvValue = bytes(ETCD_VALUE_BYTES_MAX);
 /** `ifMatch`: the version that the key must have, 0 for any there is. `ifNoneMatch`: there must be no such key. */
 const conditions = { ifMatch: nullable(u53), ifNoneMatch: flag };
 /**

@@ -1,106 +1,12 @@
 /** The etcd API on rows in memory: who may do what, locks, long reads, and a leader that stalls. */
+
 import { describe, expect, test } from "bun:test";
-import { fromUtf8, joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
-import { type Credentials, tokenHash, tokenText } from "../../../src/engine/kv/etcd/access.ts";
-import { EtcdApi, type StreamName } from "../../../src/engine/kv/etcd/api.ts";
-import { toEtcdError } from "../../../src/engine/kv/etcd/errors.ts";
-import { type Form, METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
-import { RevisionStore } from "../../../src/engine/kv/etcd/store.ts";
-import { prefixSpan } from "../../../src/engine/kv/spans.ts";
-import { type Answer, type Request, refused } from "../../../src/engine/wire/messages.ts";
-import { readsOn } from "../../paxos/large-reads.ts";
-import { Bench, fill, listed, put, remove, span, txn } from "./bench.ts";
+import { joinBytes } from "../../../src/engine/base/bytes.ts";
+import type { Encoded } from "../../../src/engine/kv/etcd/pieces.ts";
+import { type Answer, refused } from "../../../src/engine/wire/messages.ts";
+import { fill, listed, put, remove, txn } from "./bench.ts";
 import { b64, type Json, prefix, text } from "./client.ts";
-
-const as = (secret: string | null, certificateName: string | null = null): Credentials => ({
-  secret,
-  certificateName,
-});
-const ADMIN = as("the-admin-token");
-const secretOf = (name: string, fill = 1): string => tokenText(name, new Uint8Array(32).fill(fill));
-const [SHOP, READER] = [as(secretOf("shop")), as(secretOf("reader"))];
-const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
-const message = (name: MethodName, body: Json | string) =>
-  METHODS[name].fromJson(typeof body === "string" ? body : JSON.stringify(body), false);
-
-class Node {
-  readonly bench = new Bench();
-  leader = "a";
-  form: Form = "protobuf";
-  /** Answers in the leader's place. */
-  instead: ((request: Request) => Promise<Answer>) | null = null;
-  /** Runs after each step of a large read. */
-  onStep = (): void => {};
-  readonly store = new RevisionStore({
-    ask: async (request) => {
-      if (request.kind === "table.read") return { kind: "table.version", version: 0 };
-      if (this.instead !== null) return this.instead(request);
-      const [answer] = this.bench.propose(request);
-      this.store.wake();
-      return answer!;
-    },
-    chosen: (work) => work(this.bench.view, this.bench.version),
-    large: readsOn(
-      (spans) => this.bench.freeze(spans),
-      () => this.onStep(),
-    ),
-    firstUpgrade: async () => ({ readers: [], format: null }),
-    leader: () => this.leader,
-    turn,
-    randomId: () => 2n ** 62n + BigInt(this.bench.version),
-    watchesFailed: () => {},
-  });
-  readonly api = new EtcdApi({
-    store: this.store,
-    access: { token: ADMIN.secret, hosts: [] } as never,
-    clusterId: new Uint8Array(16),
-    self: "a",
-    facts: () => ({ leader: this.leader, term: 1, version: 1 }),
-    members: async () => [],
-    storeBytes: () => 0,
-    isReady: () => true,
-    isCutOff: () => false,
-  });
-
-  constructor(format?: number) {
-    this.bench.upgraded(format);
-    const own = { ...prefixSpan(utf8("shop/")), mayWrite: true };
-    const motd = { ...span("motd"), mayWrite: false };
-    for (const [name, grants] of [
-      ["shop", [own, motd]],
-      ["reader", [motd]],
-    ] as const)
-      this.bench.run({ kind: "create-token", name, hash: tokenHash(secretOf(name)), grants });
-    this.bench.run({ kind: "create-token", name: "kube", hash: null, grants: [own] });
-  }
-
-  async call(
-    name: Exclude<MethodName, "watch">,
-    body: Json | string,
-    who = ADMIN,
-    client = new AbortController(),
-  ): Promise<Json> {
-    try {
-      const response = await this.api.call(name, message(name, body), who, client, this.form);
-      const method = METHODS[name];
-      const bytes = joinBytes(method.encodeParts(response, this.form));
-      if (this.form === "json") return JSON.parse(fromUtf8(bytes));
-      return method.toJson(method.response.decode(bytes)) as Json;
-    } catch (error) {
-      return { code: toEtcdError(error).grpc, message: toEtcdError(error).message };
-    }
-  }
-
-  stream(name: StreamName, who: Credentials) {
-    const got: Json[] = [];
-    const fail = (error: unknown): void => void got.push({ code: toEtcdError(error).grpc });
-    const send = (response: object): void => void got.push(METHODS[name].toJson(response) as Json);
-    const stream = this.api.stream(name, who, { send, fail, isFull: () => false });
-    const ask = (...bodies: Json[]): Promise<void> =>
-      stream.receive(bodies.map((body) => message(name, body))).catch(fail);
-    return { got, ask };
-  }
-}
+import { ADMIN, as, message, Node, READER, SHOP, secretOf, turn } from "./node.ts";
 
 describe("tokens", () => {
   test("only the admin token, a token's own secret or a named certificate gets in", async () => {
@@ -244,6 +150,17 @@ test("a branch may put a key only once, and not where another of its operations 
     ]);
 });
 
+test("a value may fill a request once the store has its newest format, and not before", async () => {
+  const body = { key: b64("k"), value: b64("v".repeat(1_500_000)) };
+  expect(await new Node(2).call("put", body)).toMatchObject({ code: 3 });
+  const node = new Node(3);
+  await node.call("put", body);
+  const { responses } = await node.call("txn", {
+    success: [{ request_put: { ...body, prev_kv: true } }],
+  });
+  expect(responses[0].response_put.prev_kv.value === body.value).toBe(true);
+});
+
 describe("a long read", () => {
   function filled(format?: number) {
     const counted = { node: new Node(format), steps: 0 };
@@ -313,11 +230,47 @@ describe("a long read", () => {
       node.onStep = () => void steps++;
       const deleted = await node.call("delete", { ...prefix("k"), prev_kv: true });
       expect([textsIn({ kvs: deleted["prev_kvs"] }), deleted["deleted"]]).toEqual([before, "3000"]);
-      expect([deleted["header"], steps]).toEqual([
-        (await node.call("range", prefix("k")))["header"],
-        2,
-      ]);
+      expect(steps).toBeGreaterThan(0);
+      expect(deleted["header"]).toEqual((await node.call("range", prefix("k")))["header"]);
     }
+  });
+
+  test("of a lease's keys is whole in both forms", async () => {
+    const node = new Node();
+    node.bench.run({ kind: "grant", id: -1n, ttlSeconds: 9 });
+    fill(node.bench, 1_250, -1n);
+    for (const form of ["protobuf", "json"] as const) {
+      node.form = form;
+      const { keys, ...rest } = await node.call("timeToLive", { ID: -1, keys: true });
+      expect(keys.map(text)).toEqual(node.bench.rows("kv/key/"));
+      expect(rest).toMatchObject({ ID: "-1", grantedTTL: "9" });
+      expect((await node.call("range", prefix("k")))["kvs"][0].lease).toBe("-1");
+    }
+  });
+
+  test("that keeps too much to hold is found again, and read only as its client takes it", async () => {
+    const node = new Node(2);
+    for (let at = 0; at < 20; at++) node.bench.run(put(`large${at}`, new Uint8Array(1_000_000)));
+    const ask = (client: AbortController, limit = 0) =>
+      node.api.call(
+        "range",
+        message("range", { ...prefix("l"), limit }),
+        ADMIN,
+        client,
+        "protobuf",
+      );
+    const clients = Array.from({ length: 33 }, () => new AbortController());
+    const answers = clients.map((client) => ask(client, 3) as Promise<Encoded>);
+    for (const { parts } of await Promise.all(answers.slice(0, -1)))
+      expect(joinBytes(parts).length).toBeLessThan(2_100_000);
+    // The last waits for one of the others to leave, and a shorter answer does not.
+    expect(await node.call("range", { ...prefix("l"), keys_only: true })).toMatchObject({
+      count: "20",
+    });
+    expect(await Promise.race([answers.at(-1), turn()])).toBeUndefined();
+    for (const client of clients.slice(0, -1)) client.abort();
+    expect((await answers.at(-1))?.rest).not.toBeNull();
+    expect((await node.call("range", prefix("l")))["kvs"]).toHaveLength(20);
   });
 
   test("stops when its client leaves", async () => {

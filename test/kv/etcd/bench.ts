@@ -10,7 +10,7 @@ import {
   requestOf,
   results,
 } from "../../../src/engine/kv/commands.ts";
-import { listLeases } from "../../../src/engine/kv/leases.ts";
+import { leasesOf as leasesIn } from "../../../src/engine/kv/leases.ts";
 import { findRange, Meter, withValues } from "../../../src/engine/kv/range.ts";
 import { KV_FORMAT, NO_BYTES, REVISIONS_FORMAT, stateOf } from "../../../src/engine/kv/schema.ts";
 import { storeService } from "../../../src/engine/kv/service.ts";
@@ -133,6 +133,11 @@ export class Bench {
     return resultOf(this.propose(requestOf(command, caller))[0]);
   }
 
+  finishRemoval(): void {
+    for (let { removal } = this.source.state; removal !== null; { removal } = this.source.state)
+      this.run({ kind: "finish", revision: removal.revision });
+  }
+
   /** The rows under a prefix, without it. */
   rows(prefix: string): string[] {
     const rows = this.view.range(utf8(prefix), utf8(`${prefix.slice(0, -1)}0`));
@@ -180,4 +185,4 @@ export function listed(bench: Bench, revision = 0): string[] {
 }
 
 export const leasesOf = (bench: Bench, caller: string): bigint[] =>
-  finish(listLeases(caller, bench.view, ENDLESS));
+  [...leasesIn(caller, bench.view)].filter((id) => id !== null);

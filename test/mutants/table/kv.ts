@@ -3,6 +3,7 @@ import type { Mutant } from "../mutant.ts";
 
 const API = "kv/etcd/api.test.ts";
 const FORMATS = "kv/formats.test.ts";
+const REMOVAL = "kv/removal.test.ts";
 const SERVICE = "kv/service.test.ts";
 
 export const kvMutants: readonly Mutant[] = [
@@ -39,7 +40,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.large-request-shares-batch",
     test: [SERVICE, "never exceeds what the store takes"],
-    edits: [["kv/draft", "if («!draft.isEmpty» &&", "false"]],
+    edits: [["kv/draft", "&& («!draft.isEmpty» ||", "false"]],
   },
   {
     name: "kv.renewal-forgotten",
@@ -135,12 +136,12 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.lease-shows-all-keys",
     test: [API, "only its leases"],
-    edits: [["kv/etcd/api", 'mayUse(caller, keySpan(key), "read")', "true"]],
+    edits: [["kv/etcd/long-answers", 'mayUse(caller, keySpan(key), "read")', "true"]],
   },
   {
     name: "kv.all-leases-listed",
     test: [API, "only its leases"],
-    edits: [["kv/etcd/api", "reads.leases(«caller.name», form", '""']],
+    edits: [["kv/etcd/api", "reads.leases(«caller.name», reader", '""']],
   },
   {
     name: "kv.revoked-token-watches",
@@ -196,7 +197,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.watch-passes-unsent-event",
     test: [SERVICE, "never its own"],
-    edits: [["kv/watches", "watch.next === from", "true"]],
+    edits: [["kv/watches", "watch.next <= next && «!takeOut(watch)»", "false"]],
   },
   {
     name: "kv.leases-unbounded",
@@ -217,5 +218,64 @@ export const kvMutants: readonly Mutant[] = [
     name: "kv.sweep-exceeds-room",
     test: [SERVICE, "more operations than fit"],
     edits: [["kv/history", "Math.min(changes.length, from + leftCount)", "changes.length"]],
+  },
+  {
+    name: "kv.removed-keys-stay-visible",
+    test: [REMOVAL, "is whole from its first version"],
+    edits: [["kv/range", "const hidesRemoved = «state.removal !== null» &&", "false"]],
+  },
+  {
+    name: "kv.removal-hides-the-past",
+    test: [REMOVAL, "is whole from its first version"],
+    edits: [["kv/range", "at >= state.removal.revision", "true"]],
+  },
+  {
+    name: "kv.removed-keys-stay-on-kv",
+    test: [REMOVAL, "is whole from its first version"],
+    edits: [
+      ["kv/stored", "if («isRemoved(source, key, row)») return null;\n    if (!isHead", "false"],
+    ],
+  },
+  {
+    name: "kv.write-overtakes-removal",
+    test: [REMOVAL, "makes a write to one of its keys wait"],
+    edits: [["kv/draft", "if («draft.state.removal !== null») {", "false"]],
+  },
+  {
+    name: "kv.removal-beside-a-write",
+    test: [REMOVAL, "waits for the next version"],
+    edits: [["kv/draft", "draft.written.size > 0", "false"]],
+  },
+  {
+    name: "kv.sweep-overtakes-result",
+    test: [REMOVAL, "is whole from its first version"],
+    edits: [["kv/history", "revision < heldFrom", "true"]],
+  },
+  {
+    name: "kv.step-beside-new-members",
+    test: [REMOVAL, "makes a second one wait"],
+    edits: [
+      ["paxos/services/services", "outcomes.length + left.length > 0", "outcomes.length > 0"],
+    ],
+  },
+  {
+    name: "kv.deferred-misses-own-writes",
+    test: [REMOVAL, "those of one step"],
+    edits: [["kv/etcd/long-answers", "!isOld && «revision > base»", "false"]],
+  },
+  {
+    name: "kv.watch-reads-half-a-removal",
+    test: [REMOVAL, "those of one step"],
+    edits: [["kv/watches", "state.removal?.revision ?? state.revision + 1", "state.revision + 1"]],
+  },
+  {
+    name: "kv.revoke-takes-foreign-key",
+    test: [SERVICE, "may write all its keys"],
+    edits: [["kv/leases", 'caller !== "" && «!lease.isEnding»', "false"]],
+  },
+  {
+    name: "kv.large-value-before-finalizing",
+    test: [API, "a value may fill a request"],
+    edits: [["kv/etcd/api", "longestValueIn(operation) > KV_VALUE_BYTES_MAX", "false"]],
   },
 ];

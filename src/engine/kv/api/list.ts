@@ -9,7 +9,7 @@ import type { View } from "../../paxos/services/view.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RequestOf } from "../../wire/messages.ts";
 import { inParts, type Meter } from "../range.ts";
-import { rowKeys } from "../schema.ts";
+import { FORMAT_KEY, rowKeys } from "../schema.ts";
 import { plainView } from "../stored.ts";
 import { kvLine } from "./line.ts";
 
@@ -35,7 +35,7 @@ export function shortList(
 export const listRead: LargeRead<ListAsk, ListPage> = {
   name: "kv.list",
   spansOf: ({ prefix }) =>
-    [replicatedKeys.kv(prefix), rowKeys.state, rowKeys.values].map(rowsUnder),
+    [replicatedKeys.kv(prefix), FORMAT_KEY, rowKeys.state, rowKeys.values, rowKeys.metas].map(rowsUnder),
   *run({ view, version }, ask) {
     const { rows, more } = scan(ask, plainView(view), version);
     for (const part of inParts(rows, ({ key, value }) => key.length + value.length))

@@ -2,22 +2,33 @@
  * etcd's v3 API on the store (docs/etcd.md), whatever carries it: gRPC or JSON. It checks the
  * caller's rights and translates. What a request means is decided in kv/.
  */
-import { utf8, viewOf } from "../../base/bytes.ts";
+import { joinBytes, utf8, viewOf } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { AdminAccess } from "../../http/access.ts";
 import { hashOf } from "../../store/versions.ts";
+import { KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
+import { mustBe } from "../api/routes.ts";
 import { KvFault, type KvResult, type Operation, type OperationResult } from "../commands.ts";
 import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../leases.ts";
-import { keySpan } from "../spans.ts";
 import { type Caller, mayPerform, mayUse } from "../tokens.ts";
 import { refuse, type WatchStream } from "../watches.ts";
 import { type Credentials, callerOf, isApplicationToken } from "./access.ts";
-import { EtcdError, etcdError, toEtcdError, tooBusy } from "./errors.ts";
+import { EtcdError, etcdError, toEtcdError, tooBusy, tooLarge } from "./errors.ts";
 import { lock } from "./lock.ts";
-import { Encoded, type Form, type Int64, int64, type Message, type MethodName } from "./proto.ts";
-import { EtcdReads, leaseItem } from "./reads.ts";
-import { bigOf, deleteOf, numberOf, putOf, rangeOf, txnOf, watchOf } from "./requests.ts";
-import { responseOf, watchResponses } from "./responses.ts";
+import { Encoded, type Form } from "./pieces.ts";
+import { type Int64, int64, METHODS, type Message, type MethodName } from "./proto.ts";
+import { EtcdReads, postponedIn, type Reader } from "./reads.ts";
+import {
+  bigOf,
+  deleteOf,
+  longestValueIn,
+  numberOf,
+  putOf,
+  rangeOf,
+  txnOf,
+  watchOf,
+} from "./requests.ts";
+import { encodeEvents, responseOf, watchResponses } from "./responses.ts";
 import { type Presence, type RevisionStore, resultIn } from "./store.ts";
 
 /** Clients choose features by it. From this one on, Kubernetes trusts progress notifications. */
@@ -49,7 +60,9 @@ export type ApiPorts = {
 
 /** Where the responses of a stream go. */
 export type Outlet = {
-  send(response: Message): void;
+  readonly form: Form;
+  /** A long response is `Encoded` in that form. */
+  send(response: object): void;
   isFull(): boolean;
   /** Ends the stream. The carrier then calls `close`. */
   fail(error: EtcdError): void;
@@ -86,19 +99,20 @@ export class EtcdApi {
 
   constructor(ports: ApiPorts) {
     this.ports = ports;
-    this.reads = new EtcdReads(ports.store);
+    this.reads = new EtcdReads(ports.store, (revision) => this.header(revision));
     this.ids = { cluster_id: idOf(ports.clusterId), member_id: this.memberId(ports.self) };
   }
 
-  /** A long response is `Encoded` in `form`. Without one, that of a write never is. */
+  /** A long response is `Encoded` in `form`. */
   async call(
     name: Exclude<MethodName, "watch">,
     request: Message,
     credentials: Credentials,
     client: Presence,
-    form: Form | null,
+    form: Form,
   ): Promise<object> {
     const { store } = this.ports;
+    const reader = { client, form };
     if (name === "health") return { status: this.ports.isReady() ? SERVING : NOT_SERVING };
     if (name === "authenticate") return this.authenticate(String(request["password"]));
     const caller = await this.admit(credentials);
@@ -108,16 +122,15 @@ export class EtcdApi {
         const range = rangeOf(request);
         if (!mayPerform(caller, range)) throw denied();
         if (request["serializable"] !== true) await store.catchUp();
-        const { parts, result } = await this.reads.range(range, form ?? "protobuf", client);
-        return new Encoded(parts, responseOf(result, this.header(result.revision)));
+        return this.reads.range(range, reader);
       }
       case "put":
-        return this.perform(putOf(request), caller, client, null);
+        return this.perform(putOf(request), caller, reader);
       case "delete":
       case "unlock":
-        return this.perform(deleteOf(request), caller, client, form);
+        return this.perform(deleteOf(request), caller, reader);
       case "txn":
-        return this.perform(txnOf(request), caller, client, form);
+        return this.perform(txnOf(request), caller, reader);
       case "compact": {
         if (!mayUse(caller, EVERY_KEY, "write")) throw denied();
         const revision = numberOf(request["revision"]);
@@ -131,15 +144,13 @@ export class EtcdApi {
       case "keepAlive":
         return (await this.renew([request], caller))[0] ?? {};
       case "timeToLive":
-        return this.timeToLive(request, caller);
-      case "leases": {
+        return this.timeToLive(request, caller, reader);
+      case "leases":
         await store.catchUp();
-        const { parts, result } = await this.reads.leases(caller.name, form ?? "protobuf", client);
-        return new Encoded(parts, { header: this.header(), leases: result.map(leaseItem) });
-      }
+        return this.reads.leases(caller.name, reader);
       case "lock":
         return lock(request, {
-          call: (method, body) => this.call(method, body, credentials, client, null),
+          call: (method, body) => this.callWithin(method, body, credentials, client),
           awaitEvent: (watches) => this.awaitEvent(watches, credentials, client.signal),
         });
       case "members":
@@ -150,6 +161,22 @@ export class EtcdApi {
         if (request["action"] !== 0) throw new EtcdError("unimplemented", "Cairn has no alarms");
         return { header: this.header() };
     }
+  }
+
+  /** For a service that is built on other calls. The response is never `Encoded`. */
+  private async callWithin(
+    name: "grant" | "txn",
+    request: Message,
+    credentials: Credentials,
+    client: Presence,
+  ): Promise<object> {
+    const response = await this.call(name, request, credentials, client, "protobuf");
+    if (!(response instanceof Encoded)) return response;
+    const parts = [...response.parts, ...(await Array.fromAsync(response.rest ?? []))];
+    const decoded = METHODS[name].decodeResponse(joinBytes(parts.slice(1))) as {
+      header: { revision: number };
+    };
+    return { ...decoded, header: this.header(decoded.header.revision) };
   }
 
   /** `needsLeader`: the client wants the stream to end if this node is cut off. */
@@ -164,9 +191,11 @@ export class EtcdApi {
     this.streams.add(opened);
     const watches = store.watches.open({
       isFull: () => outlet.isFull(),
+      encode: (events) => encodeEvents(events, outlet.form),
       send: (notice) => {
         if (this.isRevoked(opened)) return void outlet.fail(toEtcdError(denied()));
-        for (const each of watchResponses(notice, this.header(notice.revision))) outlet.send(each);
+        for (const each of watchResponses(notice, this.header(notice.revision), outlet.form))
+          outlet.send(each);
       },
     });
     return {
@@ -228,19 +257,20 @@ export class EtcdApi {
     return { header: this.header(), token: secret };
   }
 
-  private async perform(
-    operation: Operation,
-    caller: Caller,
-    client: Presence,
-    form: Form | null,
-  ): Promise<object> {
+  private async perform(operation: Operation, caller: Caller, reader: Reader): Promise<object> {
     if (!mayPerform(caller, operation)) throw denied();
     const { store } = this.ports;
+    if (longestValueIn(operation) > KV_VALUE_BYTES_MAX && store.state()?.headsAfter == null) {
+      await store.catchUp();
+      if (store.state()?.headsAfter == null) throw tooLarge();
+    }
     const answer = await store.send(operation, caller.name);
-    if (form !== null && answer.kind === "kv.done" && answer.body.length > SHORT_RESULT_BYTES)
-      return this.reads.encoded({ result: answer.body, header: this.header(0), form }, client);
     const result = resultIn(answer) as OperationResult;
-    return responseOf(result, this.header(result.revision));
+    const postponed = postponedIn(operation, result);
+    const { body } = mustBe(answer, "kv.done");
+    if (postponed.length === 0 && body.length <= SHORT_RESULT_BYTES)
+      return responseOf(result, this.header(result.revision));
+    return this.reads.result(operation, body, postponed, reader);
   }
 
   private async grant(wanted: bigint, ttl: number, caller: Caller): Promise<object> {
@@ -252,7 +282,7 @@ export class EtcdApi {
     return { ...this.headed(result), ID: int64(id), TTL: ttlSeconds };
   }
 
-  /** A lease with very many keys takes several revisions, which the leader may finish first. */
+  /** A lease with very many keys takes several steps, which the leader may finish first. */
   private async revoke(id: bigint, { name }: Caller): Promise<object> {
     const { store } = this.ports;
     let result = await store.command({ kind: "revoke", id }, name);
@@ -279,7 +309,7 @@ export class EtcdApi {
     const stream = this.stream(
       "watch",
       credentials,
-      { send, fail: reject, isFull: () => false },
+      { form: "protobuf", send, fail: reject, isFull: () => false },
       true,
     );
     signal.addEventListener("abort", leave);
@@ -301,17 +331,17 @@ export class EtcdApi {
     return ids.map((id, at) => ({ header, ID: int64(id), TTL: result.ttlsSeconds[at] }));
   }
 
-  private async timeToLive(request: Message, caller: Caller): Promise<object> {
-    const [id, wantsKeys] = [bigOf(request["ID"]), request["keys"] === true];
-    const result = await this.ports.store.command(
-      { kind: "time-to-live", id, wantsKeys },
-      caller.name,
-    );
+  private async timeToLive(request: Message, caller: Caller, reader: Reader): Promise<object> {
+    const { store } = this.ports;
+    const id = bigOf(request["ID"]);
+    const result = await store.command({ kind: "time-to-live", id, wantsKeys: false }, caller.name);
     invariant(result.kind === "lease", "a question about a lease is answered with one");
     const { revision, ttlSeconds, leftSeconds } = result;
-    const lease = { header: this.header(revision), ID: int64(id) };
-    const keys = result.keys.filter((key) => mayUse(caller, keySpan(key), "read"));
-    return { ...lease, TTL: ttlSeconds === 0 ? -1 : leftSeconds, grantedTTL: ttlSeconds, keys };
+    const times = { TTL: ttlSeconds === 0 ? -1 : leftSeconds, grantedTTL: ttlSeconds };
+    if (request["keys"] !== true || ttlSeconds === 0)
+      return { header: this.header(revision), ID: int64(id), ...times };
+    await store.catchUp();
+    return this.reads.leaseKeys(id, times, caller, reader);
   }
 
   private watch(stream: WatchStream, request: Message, caller: Caller): void {

@@ -45,11 +45,16 @@ const FAULTS: Readonly<Record<Fault, readonly [Status, string]>> = {
   "lease-not-found": ["missing", "etcdserver: requested lease not found"],
   "lease-exists": ["conflict", "etcdserver: lease already exists"],
   denied: ["denied", "etcdserver: permission denied"],
-  "too-many-leases": ["exhausted", "the cluster has too many leases"],
+  "too-many-leases": ["exhausted", "the cluster has too many leases: it takes 1,000,000"],
   "too-wide": [
     "exhausted",
-    "the request covers too many keys or bytes: divide it, set a limit, or delete with `cairn kv delete --prefix`",
+    "the request covers too many keys or bytes: it may compare 10,000 keys, and it has further limits on a nearly full disk and until `cairn node finalize`",
   ],
+  "too-large": [
+    "exhausted",
+    "the answer is too large: it may have 2 GiB, or 1,000,000 keys and 256 MiB to sort, so set a limit",
+  ],
+  "result-lost": ["unavailable", "etcdserver: request timed out"],
   "token-exists": ["invalid", "a token has that name already"],
   "token-not-found": ["missing", "no token has that name"],
   "too-many-tokens": ["exhausted", "the cluster has too many tokens"],

@@ -2,13 +2,14 @@
  * The JSON form of the etcd API (docs/etcd.md): `POST /v3/kv/range` and so on, with bytes in base64
  * and numbers of 64 bits as text. A stream is one JSON object on each line.
  */
-import { fromUtf8, joinInTurns, utf8 } from "../../base/bytes.ts";
+import { fromUtf8, joinBytes, joinInTurns, utf8 } from "../../base/bytes.ts";
 import { bearerOf, mustBeLocal } from "../../http/access.ts";
 import { type HttpAnswer, type HttpRequest, jsonAnswer, NO_STORE } from "../../http/types.ts";
 import { RENEWALS_MAX } from "../commands.ts";
 import type { Credentials } from "./access.ts";
 import { ETCD_VERSION, type EtcdApi, isStream } from "./api.ts";
 import { EtcdError, toEtcdError, tooLarge } from "./errors.ts";
+import { Encoded } from "./pieces.ts";
 import { BY_JSON_PATH, METHODS, type Message } from "./proto.ts";
 import { REQUEST_BYTES_MAX } from "./requests.ts";
 
@@ -17,6 +18,8 @@ const BODY_BYTES_MAX = Math.ceil((REQUEST_BYTES_MAX * 4) / 3);
 /** Parsing a longer one is enough for one turn. */
 const LONG_BODY_BYTES = 256 * 1_024;
 const UNSENT_BYTES_MAX = 64 * 1_024;
+/** A longer line of a watch is sent in several chunks. */
+const CHUNK_BYTES_MAX = 16 * 1_024 * 1_024;
 /** A silent stream reports to the server this often, which would otherwise take it for stuck. */
 const ALIVE_MS = 10_000;
 const HEADERS = { ...NO_STORE, "content-type": "application/json" };
@@ -86,8 +89,28 @@ export async function callJson(
     return { status: 200, headers: HEADERS, body: utf8(lines.join("")) };
   }
   const answer = await api.call(name, messages[0] ?? {}, credentials, request, "json");
-  const parts = method.encodeParts(answer, "json");
-  return { status: 200, headers: HEADERS, body: await joinInTurns(parts, turn) };
+  const { parts, rest } = method.encoded(answer, "json");
+  const first = await joinInTurns(parts, turn);
+  if (rest === null) return { status: 200, headers: HEADERS, body: first };
+  return {
+    status: 200,
+    headers: HEADERS,
+    body: NOTHING,
+    stream: piecesOf(first, rest, request.signal),
+  };
+}
+
+async function* piecesOf(
+  first: Uint8Array,
+  rest: AsyncIterable<Uint8Array>,
+  signal: AbortSignal,
+): AsyncGenerator<Uint8Array> {
+  yield first;
+  try {
+    yield* rest;
+  } catch (error) {
+    if (!signal.aborted) throw error;
+  }
 }
 
 /** The requests of a stream follow each other in its body. What is malformed is left to the parser. */
@@ -118,18 +141,27 @@ async function* watchLines(
 ): AsyncGenerator<Uint8Array> {
   const unsent: Uint8Array[] = [];
   let [bytes, isOver, woken] = [0, false, new AbortController()];
-  const add = (line: object): void => {
+  const addPieces = (pieces: readonly Uint8Array[]): void => {
     if (isOver) return;
-    bytes += unsent[unsent.push(utf8(`${JSON.stringify(line)}\n`)) - 1]?.length ?? 0;
+    for (const piece of pieces) {
+      unsent.push(piece);
+      bytes += piece.length;
+    }
     woken.abort();
   };
+  const add = (line: object): void => addPieces([utf8(`${JSON.stringify(line)}\n`)]);
   const fail = (error: EtcdError): void => {
     add({ error: { ...errorJson(error), grpc_code: error.grpc, http_code: error.http } });
     isOver = true;
   };
-  const send = (response: object): void => add({ result: METHODS.watch.toJson(response) });
+  const send = (response: object): void => {
+    if (!(response instanceof Encoded)) return add({ result: METHODS.watch.toJson(response) });
+    const pieces = [utf8('{"result":'), ...response.parts.slice(0, -1), utf8("}\n")];
+    const isShort = pieces.reduce((sum, { length }) => sum + length, 0) <= CHUNK_BYTES_MAX;
+    addPieces(isShort ? [joinBytes(pieces)] : pieces);
+  };
   const isFull = (): boolean => isOver || bytes > UNSENT_BYTES_MAX;
-  const stream = api.stream("watch", credentials, { send, fail, isFull }, true);
+  const stream = api.stream("watch", credentials, { form: "json", send, fail, isFull }, true);
   signal.addEventListener("abort", () => woken.abort());
   try {
     await stream.receive(requests).catch((error: unknown) => fail(toEtcdError(error)));

@@ -6,6 +6,7 @@ import protobuf from "protobufjs";
 import { fromJson, toJson } from "protobufjs/ext/protojson.js";
 import { utf8 } from "../../base/bytes.ts";
 import { EtcdError } from "./errors.ts";
+import { COMMA, Encoded, type Form, framed, type Piece } from "./pieces.ts";
 
 const MESSAGES = `syntax = "proto3";
 message Empty {}
@@ -124,18 +125,6 @@ export const int64 = (value: bigint): Int64 =>
 /** A decoded message. Numbers of 64 bits are objects, and fields that were left out are zero. */
 export type Message = { readonly [field: string]: unknown };
 
-export type Form = "protobuf" | "json";
-
-/** A response that a lane has encoded: the whole of it, or the first items of the list in `rest`. */
-export class Encoded {
-  readonly parts: readonly Uint8Array[];
-  readonly rest: object | null;
-  constructor(parts: readonly Uint8Array[], rest: object | null) {
-    this.parts = parts;
-    this.rest = rest;
-  }
-}
-
 export class Method {
   readonly grpcPath: string;
   readonly jsonPaths: readonly string[];
@@ -168,26 +157,42 @@ export class Method {
     });
   }
 
-  /** Some items of a response's list, to be followed by more. */
-  encodeItems(list: string, items: readonly object[], form: Form): Uint8Array {
+  /** Some items of a response's list. */
+  encodeItems(list: string, items: readonly unknown[], form: Form): Uint8Array {
     // Messages that follow each other are one message to protobuf, with their lists joined.
     if (form === "protobuf")
       return this.response.encode({ [list]: items }, writer.reset()).finish();
     const json = this.toJson({ [list]: items }) as Message;
-    return utf8(`${JSON.stringify(json[list]).slice(1, -1)},`);
+    return utf8(JSON.stringify(json[list]).slice(1, -1));
   }
 
-  /** The parts of the encoded response. As JSON, it is one line. */
-  encodeParts(response: object, form: Form): readonly Uint8Array[] {
-    if (response instanceof Encoded && response.rest === null) return response.parts;
-    const { parts, rest } = response instanceof Encoded ? response : { parts: [], rest: response };
-    if (form === "protobuf") return [...parts, this.encode(rest as object)];
-    const json = this.toJson(rest as object) as Message;
-    if (parts.length === 0) return [utf8(`${JSON.stringify(json)}\n`)];
-    const list = "kvs" in json ? "kvs" : "leases";
-    const { [list]: lastItems, ...others } = json;
-    const end = `${JSON.stringify(lastItems).slice(1)},${JSON.stringify(others).slice(1)}\n`;
-    return [utf8(`{"${list}":[`), ...parts, utf8(end)];
+  encodeIn(response: object, form: Form): Uint8Array {
+    return form === "json" ? utf8(JSON.stringify(this.toJson(response))) : this.encode(response);
+  }
+
+  /** A response whose list has these runs of encoded items. `rest` has its header and other fields. */
+  withList<P extends Piece>(
+    list: string,
+    runs: readonly (readonly P[])[],
+    rest: object,
+    form: Form,
+  ): (P | Uint8Array)[] {
+    const others = this.encodeIn(rest, form);
+    if (form === "protobuf" || runs.length === 0) return [...runs.flat(), others];
+    const items = runs.flatMap((run) => [COMMA, ...run]).slice(1);
+    return [utf8(`{"${list}":[`), ...items, utf8("],"), others.subarray(1)];
+  }
+
+  /** The response as it is sent. */
+  encoded(response: object, form: Form): Encoded {
+    if (response instanceof Encoded) return response;
+    return new Encoded(framed([this.encodeIn(response, form)], form));
+  }
+
+  /** For a caller within this process, which has read it whole as protobuf. */
+  decodeResponse(bytes: Uint8Array): object {
+    const { response } = this;
+    return response.toObject(response.decode(bytes), { longs: Number, arrays: true });
   }
 
   toJson(response: object): unknown {

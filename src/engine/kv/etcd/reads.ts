@@ -1,201 +1,193 @@
 /**
- * The etcd API's ranges and its list of leases. The main thread makes a short answer itself. A lane
- * makes any other (docs/design/lanes.md), and encodes all its items but the last.
+ * The reads of the etcd API. The main thread makes a short answer itself, and leaves any other to a
+ * lane (long-answers.ts).
  */
 import { concatBytes, toHex } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
+import type { LargeRead } from "../../paxos/services/large-read.ts";
 import {
-  type Gathered,
-  type LargeRead,
-  rowsUnder,
-  type Steps,
-} from "../../paxos/services/large-read.ts";
-import {
+  commands,
+  type Deferred,
   type Fault,
   KvFault,
+  type Operation,
   type OperationResult,
   type Range,
-  type RangeResult,
-  results,
 } from "../commands.ts";
-import { listLeases } from "../leases.ts";
+import { leasesOf } from "../leases.ts";
+import { canAfford, findRange, type Meter, withValues } from "../range.ts";
+import { NO_BYTES } from "../schema.ts";
+import { keySpan, type Span } from "../spans.ts";
+import type { Caller } from "../tokens.ts";
 import {
-  bytesOf,
-  type FoundRange,
-  findRange,
-  inParts,
-  Meter,
-  type Reading,
-  rowsOf,
-  withValues,
-} from "../range.ts";
-import { rowKeys, stateOf } from "../schema.ts";
-import { type Head, type Source, valueAt } from "../stored.ts";
-import { Encoded, type Form, int64, METHODS } from "./proto.ts";
-import { type KeyValue, keyValueOf, responseOf } from "./responses.ts";
+  type Asked,
+  leaseItem,
+  leaseKeysAnswer,
+  leasesAnswer,
+  type Page,
+  rangeAnswer,
+  readableKeys,
+  resultAnswer,
+} from "./long-answers.ts";
+import type { Encoded, Form } from "./pieces.ts";
+import { int64 } from "./proto.ts";
+import { responseOf } from "./responses.ts";
 import type { Presence, RevisionStore } from "./store.ts";
 
-/** What a lane scans in one step. */
-const STEP_ROWS = 1_024;
-const STEP_BYTES = 16 * 1_024 * 1_024;
-/** The values of this many parts of an answer are read together. */
-const PARTS_PER_GROUP = 8;
 const REST_COUNTS_MAX = 256;
 
-function* inSteps<T>(begin: (meter: Meter) => Reading<T>): Steps<T> {
-  const meter = new Meter(STEP_ROWS, STEP_BYTES);
-  const reading = begin(meter);
-  for (let step = reading.next(); ; step = reading.next()) {
-    if (step.done === true) return step.value;
-    yield;
-    meter.rows = STEP_ROWS;
-    meter.bytes = STEP_BYTES;
-  }
-}
-
-/** Values are stored in the order of their revisions. Read in that order, they share pages. */
-function* keyValuesOf(source: Source, heads: readonly Head[]): Steps<KeyValue[]> {
-  const kvs: KeyValue[] = new Array(heads.length);
-  const revisions = heads.map(({ modRevision }) => modRevision);
-  const places = revisions.map((_, at) => at);
-  places.sort((a, b) => (revisions[a] as number) - (revisions[b] as number));
-  for (let count = 0; count < places.length; ) {
-    const at = places[count] as number;
-    const head = heads[at] as Head;
-    kvs[at] = keyValueOf(head, head.value ?? valueAt(source, head.key, head.modRevision));
-    if (++count % STEP_ROWS === 0) yield;
-  }
-  return kvs;
-}
-
-/** `listedCount` includes the entries that are encoded already. */
-type Ranged = { readonly range: RangeResult; readonly listedCount: number };
-type RangeAsk = {
-  readonly range: Range;
-  readonly knownCount?: number | undefined;
-  readonly form: Form;
-};
-
-const rangeRead: LargeRead<RangeAsk, Ranged | Fault> = {
-  name: "etcd.range",
-  spansOf: ({ range }) => [
-    rowsOf(range),
-    ...[rowKeys.state, rowKeys.values, rowKeys.metas].map(rowsUnder),
-    ...(range.revision === 0 ? [] : [rowKeys.events, rowKeys.olds].map(rowsUnder)),
-  ],
-  *run({ view }, { range, knownCount, form }) {
-    const state = stateOf(view);
-    invariant(state !== null, "a range is read from a store that has revisions");
-    const source: Source = { view, state };
-    let found: FoundRange;
-    try {
-      found = yield* inSteps((meter) => findRange(range, source, meter, knownCount));
-    } catch (error) {
-      if (error instanceof KvFault) return error.fault;
-      throw error;
-    }
-    const { heads } = found;
-    for (const group of inParts(heads.slice(0, -1), bytesOf, PARTS_PER_GROUP)) {
-      const kvs = yield* keyValuesOf(source, group);
-      for (const part of inParts(kvs, ({ key, value }) => key.length + value.length))
-        yield METHODS.range.encodeItems("kvs", part, form);
-    }
-    const last = withValues(source, { ...found, heads: heads.slice(-1) });
-    return { range: last, listedCount: heads.length };
-  },
-};
-
-export const leaseItem = (id: bigint): object => ({ ID: int64(id) });
-
-const leasesRead: LargeRead<{ readonly caller: string; readonly form: Form }, bigint[]> = {
-  name: "etcd.leases",
-  spansOf: () => [rowsUnder(rowKeys.leases)],
-  *run({ view }, { caller, form }) {
-    const ids = yield* inSteps((meter) => listLeases(caller, view, meter));
-    for (const part of inParts(ids.slice(0, -1), () => 0))
-      yield METHODS.leases.encodeItems("leases", part.map(leaseItem), form);
-    return ids.slice(-1);
-  },
-};
-
-type ResultAsk = { readonly result: Uint8Array; readonly header: object; readonly form: Form };
-
-/** The leader has read the rows of a delete or a transaction, so only their encoding is left. */
-const resultRead: LargeRead<ResultAsk, void> = {
-  name: "etcd.result",
-  spansOf: () => [],
-  *run(_, { result, header, form }) {
-    const done = results.decode(result) as OperationResult;
-    const response = responseOf(done, { ...header, revision: done.revision });
-    yield* METHODS[done.kind].encodeParts(response, form);
-  },
-};
-
-export const READS = [rangeRead, leasesRead, resultRead];
+/** Who reads, and in which form a long answer is wanted. */
+export type Reader = { readonly client: Presence; readonly form: Form };
 
 const pageName = ({ revision, key, end }: Pick<Range, "revision" | "key" | "end">): string =>
   `${revision} ${toHex(key)} ${toHex(end)}`;
 
+/** The items that are not null, unless there are more than the meter allows. */
+function affordable<Item>(items: Iterable<Item | null>, meter: Meter): Item[] | null {
+  const found: Item[] = [];
+  for (const item of items) {
+    meter.spend(1, 0);
+    if (meter.isSpent) return null;
+    if (item !== null) found.push(item);
+  }
+  return found;
+}
+
+export type Postponed = { readonly span: Span; readonly result: Deferred };
+
+/** The operations of a request whose results the leader deferred. */
+export function postponedIn(operation: Operation, result: OperationResult): Postponed[] {
+  if (result.kind === "txn" && operation.kind === "txn") {
+    const branch = result.succeeded ? operation.success : operation.failure;
+    return result.results.flatMap((each, at) => postponedIn(branch[at] as Operation, each));
+  }
+  if (result.kind !== "deferred" || operation.kind === "txn") return [];
+  const { key, end } = operation.kind === "put" ? keySpan(operation.key) : operation;
+  return [{ span: { key, end }, result }];
+}
+
 export class EtcdReads {
   private readonly store: RevisionStore;
+  private readonly headerOf: (revision?: number) => object;
   /** The number of keys from the next page of a list on, by `pageName`. */
   private readonly restCounts = new Map<string, number>();
 
-  constructor(store: RevisionStore) {
+  constructor(store: RevisionStore, headerOf: (revision?: number) => object) {
     this.store = store;
+    this.headerOf = headerOf;
   }
 
-  /** Throws a KvFault. It stops once `client` has left. */
-  async range(range: Range, form: Form, client: Presence): Promise<Gathered<RangeResult>> {
+  /** Throws a KvFault. It stops once the client has left. */
+  async range(range: Range, reader: Reader): Promise<object> {
     const { store } = this;
     const knownCount = range.revision === 0 ? undefined : this.restCounts.get(pageName(range));
-    const short = (meter: Meter): Gathered<Ranged> | null =>
+    const short = await store.short((meter) =>
       store.atNewest((source) => {
-        const step = findRange(range, source, meter, knownCount).next();
-        if (step.done !== true) return null;
-        const result = {
-          range: withValues(source, step.value),
-          listedCount: step.value.heads.length,
-        };
-        return { parts: [], result };
-      });
-    const { parts, result } = await store.read(
-      short,
-      rangeRead,
-      { range, knownCount, form },
-      client,
+        const step = findRange(range, source, meter, { knownCount }).next();
+        if (step.done !== true || !canAfford(step.value.heads, meter)) return null;
+        return withValues(source, step.value);
+      }),
     );
-    if (typeof result === "string") throw new KvFault(result);
-    if (result.range.more) this.noteRest(range, result);
-    return { parts, result: result.range };
+    if (short === null)
+      return this.long(rangeAnswer, { range, knownCount }, reader, (page) =>
+        this.noteRest(range, page),
+      );
+    const { entries } = short;
+    if (short.more)
+      this.noteRest(range, {
+        ...short,
+        last: entries.at(-1)?.key ?? NO_BYTES,
+        listedCount: entries.length,
+      });
+    return responseOf(short, this.headerOf(short.revision));
   }
 
-  leases(caller: string, form: Form, client: Presence): Promise<Gathered<bigint[]>> {
-    const short = (meter: Meter): Gathered<bigint[]> | null => {
-      const step = this.store.view((view) => listLeases(caller, view, meter).next());
-      return step.done === true ? { parts: [], result: step.value } : null;
-    };
-    return this.store.read(short, leasesRead, { caller, form }, client);
+  async leases(caller: string, reader: Reader): Promise<object> {
+    const { store } = this;
+    const ids = await store.short((meter) =>
+      store.view((view) => affordable(leasesOf(caller, view), meter)),
+    );
+    if (ids === null) return this.long(leasesAnswer, { caller }, reader);
+    return { header: this.headerOf(), leases: ids.map(leaseItem) };
   }
 
-  async encoded({ result, header, form }: ResultAsk, client: Presence): Promise<Encoded> {
+  /** `times` are the other fields of the answer. */
+  async leaseKeys(id: bigint, times: object, caller: Caller, reader: Reader): Promise<object> {
+    const { store } = this;
+    const keys = await store.short((meter) =>
+      store.atNewest((source) => affordable(readableKeys(source, id, caller), meter)),
+    );
+    if (keys === null) return this.long(leaseKeysAnswer, { id, caller, times }, reader);
+    return { header: this.headerOf(), ID: int64(id), ...times, keys };
+  }
+
+  /** The answer to a request whose encoded result is long, or has deferred parts. */
+  async result(
+    operation: Operation,
+    result: Uint8Array,
+    postponed: readonly Postponed[],
+    reader: Reader,
+  ): Promise<Encoded> {
+    const { store } = this;
+    const removed = postponed.find(({ result }) => result.place !== null)?.result;
+    let counts: readonly number[] = [];
+    try {
+      if (removed !== undefined) counts = await this.finished(removed.revision);
+      if (postponed.length > 0) await store.catchUp();
+      const spans = postponed.map(({ span }) => span);
+      return await this.long(
+        resultAnswer,
+        { request: commands.encode(operation), result, counts, spans },
+        reader,
+      );
+    } catch (error) {
+      // The request has taken effect, and no error may say otherwise.
+      if (error instanceof KvFault && error.fault === "too-large") throw error;
+      if (error instanceof KvFault || error instanceof EngineError)
+        throw new KvFault("result-lost");
+      throw error;
+    }
+  }
+
+  /** Drives a removal to its end, and returns the number of keys in each of its spans. */
+  private async finished(revision: number): Promise<readonly number[]> {
+    for (;;) {
+      const result = await this.store.command({ kind: "finish", revision });
+      if (result.kind === "removed") return result.counts;
+      invariant(result.kind === "done" && result.more, "a removal goes on until it is finished");
+    }
+  }
+
+  private long<Ask extends Asked, Result>(
+    read: LargeRead<Ask, Result | Fault>,
+    ask: Omit<Ask, keyof Asked>,
+    { client, form }: Reader,
+    onEnd: (result: Result) => void = () => {},
+  ): Promise<Encoded> {
     // As text, since the library's large numbers are no plain data.
-    const texts = Object.entries(header).map(([name, value]) => [name, String(value)]);
-    const ask = { result, header: Object.fromEntries(texts), form };
-    return new Encoded((await this.store.read(() => null, resultRead, ask, client)).parts, null);
+    const texts = Object.entries(this.headerOf()).map(([name, value]) => [name, String(value)]);
+    return this.store.stream(
+      read,
+      { ...ask, form, header: Object.fromEntries(texts) } as Ask,
+      client,
+      (result) => {
+        if (typeof result === "string") throw new KvFault(result as Fault);
+        onEnd(result);
+      },
+    );
   }
 
   /** Each page of a list says how many keys are left. Counting them each time would be quadratic. */
-  private noteRest(ask: Range, { range, listedCount }: Ranged): void {
-    const last = range.entries.at(-1);
+  private noteRest(ask: Range, { more, last, revision, count, listedCount }: Page): void {
     const isInKeyOrder = ask.target === "key" && ask.order !== "descend" && ask.filter === null;
-    if (last === undefined || !isInKeyOrder) return;
+    if (!more || !isInKeyOrder) return;
     const next = {
-      key: concatBytes(last.key, Uint8Array.of(0)),
+      key: concatBytes(last, Uint8Array.of(0)),
       end: ask.end,
-      revision: ask.revision || range.revision,
+      revision: ask.revision || revision,
     };
-    this.restCounts.set(pageName(next), range.count - listedCount);
+    this.restCounts.set(pageName(next), count - listedCount);
     const [oldest = ""] = this.restCounts.keys();
     if (this.restCounts.size > REST_COUNTS_MAX) this.restCounts.delete(oldest);
   }

@@ -5,7 +5,7 @@
 
 import { toHex } from "../../base/bytes.ts";
 import { placeOf } from "../../paxos/services/layer.ts";
-import { KV_KEY_BYTES_MAX, KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
+import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import {
   COMPARED,
   type Compare,
@@ -17,16 +17,15 @@ import {
   SORT_TARGETS,
   TXN_OPS_MAX,
 } from "../commands.ts";
-import { BOUND_BYTES_MAX, NO_BYTES } from "../schema.ts";
+import { BOUND_BYTES_MAX, NESTED_OPS_MAX, NO_BYTES } from "../schema.ts";
 import { type Names, namesOf, type Span } from "../spans.ts";
 import type { WatchRequest } from "../watches.ts";
 import { etcdError, tooLarge } from "./errors.ts";
 import type { Message } from "./proto.ts";
 
 export const REQUEST_BYTES_MAX = 1_536 * 1_024;
-/** Limits on a transaction with everything that is nested in it. */
+/** Levels of nested transactions. */
 const DEPTH_MAX = 16;
-const NESTED_OPS_MAX = 1_024;
 
 type Long = { readonly low: number; readonly high: number };
 
@@ -56,7 +55,7 @@ function spanOf(message: Message, key = bytesOf(message["key"])): Span {
 
 function valueIn(message: Message): Uint8Array {
   const value = bytesOf(message["value"]);
-  if (value.length > KV_VALUE_BYTES_MAX) throw tooLarge();
+  if (value.length > ETCD_VALUE_BYTES_MAX) throw tooLarge();
   return value;
 }
 
@@ -152,6 +151,14 @@ export function txnOf(message: Message): Operation {
   const txn = nested(message, TXN_OPS_MAX, 1);
   writesOf(txn);
   return txn;
+}
+
+/** The length of its longest value. */
+export function longestValueIn(operation: Operation): number {
+  if (operation.kind !== "txn") return operation.kind === "put" ? operation.value.length : 0;
+  const { compares, success, failure } = operation;
+  const compared = compares.map(({ value }) => value.length);
+  return Math.max(0, ...compared, ...success.map(longestValueIn), ...failure.map(longestValueIn));
 }
 
 type Writes = { readonly puts: readonly string[]; readonly deletes: readonly Names[] };

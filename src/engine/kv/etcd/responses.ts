@@ -1,10 +1,12 @@
 /**
  * Turns the store's results and notices into etcd's responses.
  */
+import { BrokenInvariant } from "../../base/invariant.ts";
 import type { Entry, OperationResult } from "../commands.ts";
-import type { Notice, WatchEvent } from "../watches.ts";
-import { int64, type Message } from "./proto.ts";
-import { REQUEST_BYTES_MAX } from "./requests.ts";
+import type { WatchEvent } from "../watch-pages.ts";
+import type { Notice } from "../watches.ts";
+import { Encoded, type Form, framed } from "./pieces.ts";
+import { int64, METHODS, type Message } from "./proto.ts";
 
 export type KeyValue = Message & Pick<Entry, "key" | "value">;
 
@@ -19,14 +21,13 @@ export const keyValueOf = (entry: Omit<Entry, "value">, value: Uint8Array): KeyV
 
 const keyValue = (entry: Entry): KeyValue => keyValueOf(entry, entry.value);
 
-const FIELDS = {
+export const FIELDS = {
   range: "response_range",
   put: "response_put",
   delete: "response_delete_range",
   txn: "response_txn",
 } as const;
 
-/** As in etcd, an operation in a transaction has only its revision, and a nested one nothing. */
 export function responseOf(result: OperationResult, header: object): object {
   switch (result.kind) {
     case "range":
@@ -36,46 +37,51 @@ export function responseOf(result: OperationResult, header: object): object {
     case "delete":
       return { header, deleted: result.count, prev_kvs: result.prevs.map(keyValue) };
     case "txn": {
-      const responses = result.results.map((each) => ({
-        [FIELDS[each.kind]]: responseOf(
-          each,
-          each.kind === "txn" ? {} : { revision: each.revision },
-        ),
-      }));
+      const responses = result.results.map((each) => {
+        const response = responseOf(each, innerHeader(each));
+        return { [FIELDS[each.kind as keyof typeof FIELDS]]: response };
+      });
       return { header, succeeded: result.succeeded, responses };
     }
+    case "deferred":
+      throw new BrokenInvariant("a deferred result is read before it is answered");
   }
 }
 
-const EVENT_BYTES = 100;
+/** As in etcd, an operation in a transaction has only its revision, and a nested one nothing. */
+export const innerHeader = ({ kind, revision }: OperationResult): object =>
+  kind === "txn" ? {} : { revision };
+
+const eventOf = ({ isDelete, entry, prev }: WatchEvent): Message => ({
+  type: isDelete ? 1 : 0,
+  kv: keyValue(entry),
+  prev_kv: prev === null ? undefined : keyValue(prev),
+});
+
+export const encodeEvents = (events: readonly WatchEvent[], form: Form): Uint8Array =>
+  METHODS.watch.encodeItems("events", events.map(eventOf), form);
 
 /** More than one only for a watch that asked for fragments. */
-export function watchResponses(notice: Notice, header: object): Message[] {
-  const parts: WatchEvent[][] = [[]];
-  let bytes = 0;
-  for (const event of notice.events ?? []) {
-    const { entry, prev } = event;
-    const size =
-      EVENT_BYTES + 2 * entry.key.length + entry.value.length + (prev?.value.length ?? 0);
-    if (notice.mayFragment === true && bytes > 0 && bytes + size > REQUEST_BYTES_MAX) {
-      parts.push([]);
-      bytes = 0;
-    }
-    bytes += size;
-    parts.at(-1)?.push(event);
-  }
-  return parts.map((events, at) => ({
-    header,
-    watch_id: int64(notice.id),
-    created: notice.isCreated,
-    canceled: notice.isCanceled,
-    compact_revision: notice.compacted,
-    cancel_reason: notice.reason,
-    fragment: at < parts.length - 1,
-    events: events.map(({ isDelete, entry, prev }) => ({
-      type: isDelete ? 1 : 0,
-      kv: keyValue(entry),
-      prev_kv: prev === null ? undefined : keyValue(prev),
-    })),
-  }));
+export function watchResponses(notice: Notice, header: object, form: Form): object[] {
+  const { parts, mayFragment } = notice;
+  const rest = { header, watch_id: int64(notice.id) };
+  const holding = (some: readonly Uint8Array[], fragment: boolean): Encoded => {
+    const items = some.map((part) => [part]);
+    const pieces = METHODS.watch.withList("events", items, { ...rest, fragment }, form);
+    return new Encoded(framed(pieces, form));
+  };
+  if (parts !== undefined && mayFragment === true)
+    return parts.map((part, at) => holding([part], at < parts.length - 1));
+  if (parts !== undefined) return [holding(parts, false)];
+  return [
+    {
+      header,
+      watch_id: rest.watch_id,
+      created: notice.isCreated,
+      canceled: notice.isCanceled,
+      compact_revision: notice.compacted,
+      cancel_reason: notice.reason,
+      events: notice.events?.map(eventOf),
+    },
+  ];
 }

@@ -30,6 +30,7 @@ import { rowKeys, type State, stateOf } from "../schema.ts";
 import type { Source } from "../stored.ts";
 import { type Caller, createdAt } from "../tokens.ts";
 import { Watches } from "../watches.ts";
+import { Encoded } from "./pieces.ts";
 
 /** What all reads together, and all watches together, may do in one turn: a few milliseconds. */
 const TURN_ROWS = 2_048;
@@ -37,8 +38,12 @@ const TURN_BYTES = 4 * 1_024 * 1_024;
 /** A read that needs more than this leaves the main thread. */
 const SHORT_ROWS = 512;
 const SHORT_BYTES = 1_024 * 1_024;
-/** Each holds a snapshot, and its answer. */
+/** Large reads that have not yet produced the beginning of their answer. */
 const LARGE_READS_MAX = 4;
+/** That beginning. The rest of an answer is read as its client takes it. */
+const AHEAD_BYTES = 1_024 * 1_024;
+/** Answers that are being sent in that way. Each holds a snapshot. */
+const STREAMS_MAX = 32;
 /** A longer transaction is not decoded and evaluated in the same turn. */
 const LONG_COMMAND_BYTES = 256 * 1_024;
 /** How often a repeatable command is sent. */
@@ -70,10 +75,33 @@ export function resultIn(answer: Answer): KvResult {
   return result;
 }
 
+function unlessFault(error: unknown): null {
+  if (error instanceof KvFault) return null;
+  throw error;
+}
+
+function mustBeWanted(client: Presence): void {
+  if (client.signal.aborted) throw new EngineError("TIMEOUT", "the client has left");
+}
+
+async function beginningOf(
+  answer: AsyncIterator<Uint8Array>,
+): Promise<{ parts: Uint8Array[]; isWhole: boolean }> {
+  const parts: Uint8Array[] = [];
+  for (let bytes = 0; bytes < AHEAD_BYTES; ) {
+    const step = await answer.next();
+    if (step.done === true) return { parts, isWhole: true };
+    parts.push(step.value);
+    bytes += step.value.length;
+  }
+  return { parts, isWhole: false };
+}
+
 export class RevisionStore {
   readonly watches = new Watches();
   readonly ports: StorePorts;
   private readonly largeReads = new Slots(LARGE_READS_MAX);
+  private readonly streams = new Slots(STREAMS_MAX);
   private meter = new Meter(TURN_ROWS, TURN_BYTES);
   private refill: Promise<void> | null = null;
   private upgrading: Promise<void> | null = null;
@@ -188,10 +216,14 @@ export class RevisionStore {
   }
 
   /** A page of `GET /kv/`. */
-  list(ask: ListAsk, client: Presence): Promise<Gathered<ListPage>> {
-    const short = (meter: Meter): Gathered<ListPage> | null =>
-      this.ports.chosen((view, version) => shortList(ask, view, version, meter));
-    return this.read(short, listRead, ask, client);
+  async list(ask: ListAsk, client: Presence): Promise<Gathered<ListPage>> {
+    const short = await this.short((meter) =>
+      // A scan cannot pause among the rows that a removal has yet to erase.
+      this.state()?.removal != null
+        ? null
+        : this.ports.chosen((view, version) => shortList(ask, view, version, meter)),
+    );
+    return short ?? this.gathered(listRead, ask, client);
   }
 
   /** The URL of a member's etcd port; empty if it has none, and null if it has not said yet. */
@@ -204,7 +236,11 @@ export class RevisionStore {
   async tend(keepBytes: number): Promise<boolean> {
     const state = this.state();
     if (state === null) return false;
+    const { removal } = state;
     const done = await Promise.all([
+      removal === null
+        ? null
+        : this.command({ kind: "finish", revision: removal.revision }).catch(unlessFault),
       state.leaseCount > 0 ? this.command({ kind: "expire" }) : null,
       isSweepDue(state, keepBytes) ? this.command({ kind: "sweep", keepBytes }) : null,
     ]);
@@ -246,30 +282,69 @@ export class RevisionStore {
     });
   }
 
-  /**
-   * Reads the newest state. `short` is tried on this thread, and gives null if its meter does not
-   * suffice. The read then begins again in a lane, where it stops once `client` has left.
-   */
-  async read<Ask, Result>(
-    short: (meter: Meter) => Gathered<NoInfer<Result>> | null,
-    large: LargeRead<Ask, Result>,
+  /** Tries a read on this thread. It gives null if its meter does not suffice. */
+  async short<Result>(read: (meter: Meter) => Result | null): Promise<Result | null> {
+    while (this.meter.isSpent) await this.nextTurn();
+    const meter = new Meter(SHORT_ROWS, SHORT_BYTES);
+    const found = read(meter);
+    this.meter.spend(SHORT_ROWS - meter.rows, SHORT_BYTES - meter.bytes);
+    return found;
+  }
+
+  /** Reads the newest state in a lane, and stops once `client` has left. */
+  async gathered<Ask, Result>(
+    read: LargeRead<Ask, Result>,
     ask: Ask,
     client: Presence,
   ): Promise<Gathered<Result>> {
-    while (this.meter.isSpent) await this.nextTurn();
-    const meter = new Meter(SHORT_ROWS, SHORT_BYTES);
-    const found = short(meter);
-    this.meter.spend(SHORT_ROWS - meter.rows, SHORT_BYTES - meter.bytes);
-    if (found !== null) return found;
-    const mustBeWanted = (): void => {
-      if (client.signal.aborted) throw new EngineError("TIMEOUT", "the client has left");
-    };
     await this.largeReads.take();
     try {
-      mustBeWanted();
-      return await gather(this.ports.large(large, ask), mustBeWanted);
+      mustBeWanted(client);
+      return await gather(this.ports.large(read, ask), () => mustBeWanted(client));
     } finally {
       this.largeReads.release();
+    }
+  }
+
+  /** The same for an answer of any size. `onEnd` gets the read's result, and may throw. */
+  async stream<Ask, Result>(
+    read: LargeRead<Ask, Result>,
+    ask: Ask,
+    client: Presence,
+    onEnd: (result: Result) => void,
+  ): Promise<Encoded> {
+    const { streams, largeReads, ports } = this;
+    let hasSlot = false;
+    async function* partsOf(): AsyncGenerator<Uint8Array> {
+      const end = (): void => void rest.return(undefined);
+      // The client may leave before anybody takes the rest.
+      client.signal.addEventListener("abort", end);
+      try {
+        await using steps = ports.large(read, ask);
+        for (;;) {
+          mustBeWanted(client);
+          const step = await steps.next();
+          if (step.done === true) return onEnd(step.value);
+          if (step.value !== undefined) yield step.value;
+        }
+      } finally {
+        client.signal.removeEventListener("abort", end);
+        if (hasSlot) streams.release();
+        hasSlot = false;
+      }
+    }
+    let rest = partsOf();
+    for (; ; rest = partsOf()) {
+      await largeReads.take();
+      const { parts, isWhole } = await beginningOf(rest).finally(largeReads.release);
+      mustBeWanted(client);
+      if (isWhole) return new Encoded(parts);
+      hasSlot ||= streams.tryTake();
+      if (hasSlot) return new Encoded(parts, rest);
+      // It waits without a snapshot, and begins again.
+      await rest.return(undefined);
+      await streams.take();
+      hasSlot = true;
     }
   }
 

@@ -69,7 +69,7 @@ export async function listTokens(
   client: Presence,
 ): Promise<JsonAnswer<{ readonly tokens: TokenRow[] }>> {
   await store.catchUp();
-  const { parts } = await store.read(() => null, tokensRead, null, client);
+  const { parts } = await store.gathered(tokensRead, null, client);
   return { ...jsonAnswer(200, { tokens: [] }), body: await joinInTurns(parts, store.ports.turn) };
 }
 

@@ -14,6 +14,7 @@ import { RENEWALS_MAX } from "../../kv/commands.ts";
 import type { Credentials } from "../../kv/etcd/access.ts";
 import { type ApiStream, type EtcdApi, isStream } from "../../kv/etcd/api.ts";
 import { EtcdError, stopped, toEtcdError, tooBusy, tooLarge } from "../../kv/etcd/errors.ts";
+import type { Encoded } from "../../kv/etcd/pieces.ts";
 import { BY_GRPC_PATH, METHODS, type MethodName } from "../../kv/etcd/proto.ts";
 import { REQUEST_BYTES_MAX } from "../../kv/etcd/requests.ts";
 import type { Http2Socket } from "../http/http2-socket.ts";
@@ -25,6 +26,8 @@ const STREAMS_MAX = 4_096;
 const CALLS_MAX = 32_768;
 const UNSENT_BYTES_MAX = 64 * 1_024;
 const WRITE_BYTES = 512 * 1_024;
+/** A long answer is read only this far ahead of its client. */
+const AHEAD_BYTES = 2 * 1_024 * 1_024;
 const HEAD = { ":status": 200, "content-type": "application/grpc" };
 const OK = { "grpc-status": "0" };
 
@@ -106,6 +109,9 @@ class Call {
   private readonly outbox: Uint8Array[] = [];
   private deadlineMs = Number.POSITIVE_INFINITY;
   private trailers: Record<string, string> | null = null;
+  /** A long write is under way, and the next waits for it. */
+  private isPacing = false;
+  private onSent: (() => void) | null = null;
   private isWorking = false;
   private isInputOver = false;
   private isClosed = false;
@@ -139,7 +145,8 @@ class Call {
     };
     if (isStream(name)) {
       const outlet = {
-        send: (response: object) => this.send([METHODS[name].encode(response)]),
+        form: "protobuf" as const,
+        send: (response: object) => this.send(METHODS[name].encoded(response, "protobuf").parts),
         fail: (error: EtcdError) => this.fail(error),
         isFull: () => this.isFull,
       };
@@ -157,9 +164,11 @@ class Call {
     });
   }
 
-  /** Ends a call whose request does not arrive. */
+  /** Ends a call whose request does not arrive, or whose client leaves a snapshot waiting. */
   check(nowMs: number): void {
-    if (nowMs > this.deadlineMs) this.fail(new EtcdError("invalid", "the request took too long"));
+    if (nowMs <= this.deadlineMs) return;
+    if (this.onSent === null) this.fail(new EtcdError("invalid", "the request took too long"));
+    else this.stream.destroy(new Error("the client does not read"));
   }
 
   close(): void {
@@ -167,6 +176,7 @@ class Call {
     this.isClosed = true;
     callCount--;
     this.left?.abort();
+    this.onSent?.();
     this.stopReading();
     this.socket.sent(this.unsentBytes);
     this.socket.host.ended();
@@ -259,7 +269,7 @@ class Call {
           this,
           "protobuf",
         );
-        this.send(METHODS[name].encodeParts(response, "protobuf"), OK);
+        await this.answer(METHODS[name].encoded(response, "protobuf"));
       }
     } catch (error) {
       this.fail(toEtcdError(error));
@@ -270,29 +280,64 @@ class Call {
     else this.next();
   }
 
-  /** With `trailers`, it is the call's last response. */
+  /** Sends the only response of a call. The rest of a long one is read as the client takes it. */
+  private async answer({ parts, rest }: Encoded): Promise<void> {
+    this.send(parts, rest === null ? OK : null);
+    if (rest === null) return;
+    for await (const part of rest) {
+      this.send([part]);
+      while (!this.isOver && this.unsentBytes > AHEAD_BYTES) {
+        this.deadlineMs = performance.now() + this.socket.host.limits.answerMs;
+        await new Promise<void>((resolve) => {
+          this.onSent = resolve;
+        });
+        this.deadlineMs = Number.POSITIVE_INFINITY;
+      }
+      if (this.isOver) return;
+    }
+    this.finish(OK);
+  }
+
+  /** With `trailers`, these are the call's last bytes. */
   private send(parts: readonly Uint8Array[], trailers: typeof OK | null = null): void {
     if (this.isOver) return;
     const bytes = parts.reduce((sum, { length }) => sum + length, 0);
-    this.socket.mustHaveRoom(bytes, this.name === "range");
+    this.socket.mustHaveRoom(bytes, this.name === "range" && !this.stream.headersSent);
     if (this.isOver) return;
     // One revision can be news to all the watches of a stream, and they share one write.
     if (this.outbox.length === 0 && trailers === null) queueMicrotask(() => this.flush());
-    this.outbox.push(Uint8Array.of(0, bytes >>> 24, bytes >>> 16, bytes >>> 8, bytes), ...parts);
+    for (const part of parts) this.outbox.push(part);
     this.respond();
-    this.unsentBytes += PREFIX_BYTES + bytes;
-    this.socket.queued(PREFIX_BYTES + bytes);
+    this.unsentBytes += bytes;
+    this.socket.queued(bytes);
     if (trailers !== null) this.finish(trailers);
   }
 
+  /** The runtime copies all of a write at once, so a long response takes several turns. */
   private flush(): void {
-    if (this.outbox.length === 0 || this.isOver) return;
-    const framed = Buffer.concat(this.outbox.splice(0));
-    this.stream.write(framed, () => {
+    const { stream, socket, outbox } = this;
+    if (this.isPacing || this.isClosed || stream.destroyed || stream.writableEnded) return;
+    if (outbox.length === 0 && this.trailers === null) return;
+    let bytes = 0;
+    let count = 0;
+    while (count < outbox.length && bytes < WRITE_BYTES) bytes += outbox[count++]?.length ?? 0;
+    const taken = outbox.splice(0, count);
+    const joined = count > 1 ? Buffer.concat(taken) : taken[0];
+    socket.queued(0);
+    if (outbox.length === 0 && this.trailers !== null) return void stream.end(joined);
+    const isLong = bytes >= WRITE_BYTES;
+    this.isPacing = isLong;
+    stream.write(joined, () => {
       if (this.isClosed) return;
       const wasFull = this.isFull;
-      this.unsentBytes -= framed.length;
-      this.socket.sent(framed.length);
+      this.unsentBytes -= bytes;
+      socket.sent(bytes);
+      this.onSent?.();
+      if (isLong)
+        atTurnsEnd(() => {
+          this.isPacing = false;
+          this.flush();
+        });
       if (!wasFull || this.isFull) return;
       this.opened?.resume();
       this.next();
@@ -325,28 +370,7 @@ class Call {
     this.trailers = trailers;
     this.stopReading();
     this.respond();
-    this.writeLast(this.outbox.splice(0));
-  }
-
-  /** The runtime copies all of a write at once, so a long response takes several turns. */
-  private writeLast(parts: Uint8Array[]): void {
-    const { stream, socket } = this;
-    if (this.isClosed || stream.destroyed) return;
-    let bytes = 0;
-    let count = 0;
-    while (count < parts.length && bytes < WRITE_BYTES) bytes += parts[count++]?.length ?? 0;
-    const taken = parts.splice(0, count);
-    const pieces = count > 1 && bytes <= UNSENT_BYTES_MAX ? [Buffer.concat(taken)] : taken;
-    const last = pieces.pop();
-    socket.queued(0);
-    for (const piece of pieces) stream.write(piece);
-    if (parts.length === 0) return void stream.end(last);
-    stream.write(last, () => {
-      if (this.isClosed) return;
-      this.unsentBytes -= bytes;
-      socket.sent(bytes);
-      atTurnsEnd(() => this.writeLast(parts));
-    });
+    this.flush();
   }
 
   /** The stream would otherwise stay open for as long as its client likes. */

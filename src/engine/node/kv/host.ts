@@ -142,7 +142,10 @@ export class EtcdHost {
     const every = (ms: number, work: () => void): void => {
       this.timers.push(setInterval(work, ms).unref());
     };
-    every(PROGRESS_MS, () => this.store.watches.tellProgress());
+    every(PROGRESS_MS, () => {
+      this.store.watches.tellProgress();
+      this.store.wake();
+    });
     every(CHECK_MS, () => {
       try {
         this.store.wake();

@@ -15,7 +15,7 @@ type Reads = { readonly READS: readonly LargeRead<never, unknown>[] };
 /** By the first word of a read's name. A lane loads each when it is first needed. */
 const MODULES: Readonly<Record<string, () => Promise<Reads>>> = {
   dump: () => import("../../admin/dumps.ts"),
-  etcd: () => import("../../kv/etcd/reads.ts"),
+  etcd: () => import("../../kv/etcd/long-answers.ts"),
   kv: () => import("../../kv/api/list.ts"),
   s3: () => import("../../s3/api/list.ts"),
   tokens: () => import("../../kv/etcd/token-routes.ts"),

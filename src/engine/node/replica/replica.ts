@@ -60,6 +60,8 @@ const NONCE_BYTES = 8;
 const WOKEN_MAX = 16;
 /** Maximum snapshots open for comparisons. Each pins the pages that later commits free. */
 const PINNED_MAX = 4;
+/** A client's long read outlasts heavy writes, which cannot reuse the pages of its snapshot. */
+const READ_GROWTH_BYTES = 1_024 * 1_024 * 1_024;
 /** Longer than an election. */
 const STUCK_MS = 4_000;
 /** A stopping node waits this long for chosen versions to reach its store. */
@@ -186,7 +188,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
         const { state } = core;
         return unappliedIn(layersOf({ state, snap }, state.last), spans, state.last);
       }),
-    hold: () => applied.hold(),
+    hold: () => applied.hold(READ_GROWTH_BYTES),
     onChosen: (listener) => {
       applied.onChosen = listener;
     },
@@ -279,7 +281,8 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     return { ...held, close };
   }
 
-  hold(): Pinned {
+  /** The store may grow by at least `growthBytes` meanwhile. */
+  hold(growthBytes = 0): Pinned {
     this.mustBeWhole();
     const views = this.disk.views();
     const view = views.open();
@@ -288,7 +291,8 @@ class AppliedReplica implements AppliedStore, PinnedStore {
       this.mustBeOpen();
       const ageMs = performance.now() - sinceMs;
       const grownBytes = views.fileBytes() - fileBytes;
-      if (ageMs > SYNC_TIMING.snapshotAgeMaxMs || hasGrown(fileBytes, grownBytes))
+      const hasOutgrown = grownBytes > growthBytes && hasGrown(fileBytes, grownBytes);
+      if (ageMs > SYNC_TIMING.snapshotAgeMaxMs || hasOutgrown)
         throw new EngineError(
           "TIMEOUT",
           `the snapshot that is read is ${Math.round(ageMs / 1_000)} s old, and the store has since grown by ${grownBytes} bytes`,

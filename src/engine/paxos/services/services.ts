@@ -47,8 +47,8 @@ export type Proposal = {
   evaluate(command: Command, isFirst: boolean): Effected | null;
   /** Its commands have taken so long that other work must come before the next one. */
   isSpent(): boolean;
-  /** The rows that it writes once, after its last command. */
-  close(): readonly Op[];
+  /** The rows that it writes once, after its last command. `bytes` is the size of the batch so far. */
+  close(bytes: number): readonly Op[];
 };
 
 export type Service = {
@@ -147,7 +147,7 @@ export function evaluate(
     const claims = rows !== null && service.seesBatch !== true && proposal === null;
     const waits = claims && claim(rows, service.keysOf(command.body));
     const isAlone = service.isAlone(command.body);
-    if (isEnded || (isAlone && outcomes.length > 0)) {
+    if (isEnded || (isAlone && outcomes.length + left.length > 0)) {
       isEnded = true;
       left.push(command);
       continue;
@@ -187,11 +187,13 @@ export function evaluate(
       opsOf(touched, service).push(op);
     }
   }
-  for (const [service, proposal] of proposals)
-    for (const op of proposal?.close() ?? []) {
+  for (const [service, proposal] of proposals) {
+    for (const op of proposal?.close(bytes) ?? []) {
       operations.push(op);
       opsOf(touched, service).push(op);
     }
+    isSpent ||= proposal?.isSpent() === true;
+  }
   for (const { service, ops } of touched)
     for (const row of ownRows(service, ops, view, version, histories)) operations.push(row);
   return { operations, outcomes, left, isSpent };

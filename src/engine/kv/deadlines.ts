@@ -1,0 +1,57 @@
+/**
+ * When each lease ends, in the leader's memory (docs/design/revisions.md). Leases are filed by the
+ * second of their deadline, so finding those that are due visits no others. It is plain data.
+ */
+
+type Filed = { deadlineMs: number; second: number };
+
+export type Deadlines = {
+  readonly byId: Map<bigint, Filed>;
+  readonly bySecond: Map<number, Set<bigint>>;
+  /** No lease is filed under an earlier second. */
+  firstSecond: number;
+};
+
+const secondOf = (ms: number): number => Math.floor(ms / 1_000);
+
+export const noDeadlines = (nowMs: number): Deadlines => ({
+  byId: new Map(),
+  bySecond: new Map(),
+  firstSecond: secondOf(nowMs),
+});
+
+export function setDeadline(deadlines: Deadlines, id: bigint, deadlineMs: number): void {
+  const { byId, bySecond } = deadlines;
+  const second = secondOf(deadlineMs);
+  const known = byId.get(id);
+  if (known === undefined) byId.set(id, { deadlineMs, second });
+  else {
+    unfile(deadlines, id, known);
+    known.deadlineMs = deadlineMs;
+    known.second = second;
+  }
+  bySecond.set(second, (bySecond.get(second) ?? new Set<bigint>()).add(id));
+  deadlines.firstSecond = Math.min(deadlines.firstSecond, second);
+}
+
+export function forget(deadlines: Deadlines, id: bigint): void {
+  const known = deadlines.byId.get(id);
+  if (known !== undefined) unfile(deadlines, id, known);
+  deadlines.byId.delete(id);
+}
+
+function unfile({ bySecond }: Deadlines, id: bigint, { second }: Filed): void {
+  const filed = bySecond.get(second);
+  if (filed?.delete(id) === true && filed.size === 0) bySecond.delete(second);
+}
+
+/** The leases whose time is up. They stay until they are forgotten or get a new deadline. */
+export function* dueAt(deadlines: Deadlines, nowMs: number): Generator<bigint> {
+  const { byId, bySecond } = deadlines;
+  const last = secondOf(nowMs);
+  while (deadlines.firstSecond < last && !bySecond.has(deadlines.firstSecond))
+    deadlines.firstSecond++;
+  for (let second = deadlines.firstSecond; second <= last; second++)
+    for (const id of bySecond.get(second) ?? [])
+      if ((byId.get(id)?.deadlineMs ?? nowMs) <= nowMs) yield id;
+}

@@ -1,0 +1,408 @@
+/**
+ * The answers that a lane reads and encodes (docs/design/lanes.md): ranges, lists of leases and their
+ * keys, and the deferred results of writes. It first measures each list, and encodes it only as the
+ * client reads, so an answer of any size takes little memory.
+ */
+import { utf8 } from "../../base/bytes.ts";
+import { invariant } from "../../base/invariant.ts";
+import {
+  type FrozenState,
+  type LargeRead,
+  type RowSpan,
+  rowsUnder,
+  type Steps,
+} from "../../paxos/services/large-read.ts";
+import {
+  commands,
+  type Deferred,
+  type Fault,
+  KvFault,
+  type Operation,
+  type OperationResult,
+  type Range,
+  results,
+} from "../commands.ts";
+import { leasesOf } from "../leases.ts";
+import {
+  bytesOf,
+  type Finding,
+  type FoundRange,
+  findRange,
+  heldBytesOf,
+  inParts,
+  Matches,
+  Meter,
+  rowsOf,
+  withValues,
+} from "../range.ts";
+import { leasedKeys } from "../removal.ts";
+import { NO_BYTES, rowKeys, stateOf } from "../schema.ts";
+import { covers, keySpan, type Span } from "../spans.ts";
+import { type Head, type Source, valueAt } from "../stored.ts";
+import { type Caller, mayUse } from "../tokens.ts";
+import { wholeRange } from "../txn.ts";
+import { asField, COMMA, type Form, fieldBytes, framed, varintBytes } from "./pieces.ts";
+import { int64, METHODS, type Method } from "./proto.ts";
+import { FIELDS, innerHeader, type KeyValue, keyValueOf, responseOf } from "./responses.ts";
+
+/** What a lane scans in one step. */
+const STEP_ROWS = 1_024;
+const STEP_BYTES = 4 * 1_024 * 1_024;
+/** The values of this many parts of an answer are read together. */
+const PARTS_PER_GROUP = 4;
+/** An answer keeps the items that it has measured up to this much memory. It finds any others again. */
+const KEPT_BYTES_MAX = 16 * 1_024 * 1_024;
+const ITEM_BYTES = 160;
+/** The numbers of `TxnResponse.responses`, and of the fields of its items. */
+const RESPONSES_FIELD = 3;
+const OPERATION_FIELDS = { range: 1, put: 2, delete: 3, txn: 4 } as const;
+
+/** The items of a list that is measured. */
+type Listing = { readonly length: number; encode(): Steps<void> };
+type Pieces = (Uint8Array | Listing)[];
+
+/** What the lists of one answer share. */
+type Answering = { readonly source: Source; readonly form: Form; keepableBytes: number };
+
+type Lister<Item, Result> = {
+  /** It yields after a few milliseconds, with the items that it has found since. */
+  find(): Generator<readonly Item[], Result, undefined>;
+  /** In protobuf. */
+  sizeOf(item: Item): number;
+  heldBytesOf(item: Item): number;
+  encode(items: readonly Item[]): Steps<void>;
+};
+
+/** `runs` has the list, unless that is empty. */
+type Measured<Result> = { readonly runs: Pieces[]; readonly result: Result };
+
+function* measure<Item, Result>(
+  answering: Answering,
+  lister: Lister<Item, Result>,
+): Steps<Measured<Result>> {
+  let kept: Item[] | null = [];
+  let length = 0;
+  const finding = lister.find();
+  let step = finding.next();
+  for (; step.done !== true; step = finding.next()) {
+    for (const item of step.value) {
+      length += lister.sizeOf(item);
+      if (kept === null) continue;
+      answering.keepableBytes -= ITEM_BYTES + lister.heldBytesOf(item);
+      kept.push(item);
+    }
+    if (answering.keepableBytes < 0) kept = null;
+    yield;
+  }
+  function* encode(): Steps<void> {
+    let bytes = 0;
+    for (const items of kept === null ? lister.find() : [kept]) {
+      for (const part of lister.encode(items)) {
+        if (part !== undefined && bytes > 0 && answering.form === "json") yield COMMA.slice();
+        bytes += part?.length ?? 0;
+        yield part;
+      }
+      yield;
+    }
+    invariant(
+      answering.form === "json" || bytes === length,
+      "a list is as long as it was measured",
+    );
+  }
+  return { runs: length === 0 ? [] : [[{ length, encode }]], result: step.value };
+}
+
+const numberBytes = (value: number | bigint): number =>
+  value === 0 || value === 0n ? 0 : 1 + varintBytes(value);
+
+const keyValueBytes = (head: Head): number =>
+  fieldBytes(
+    fieldBytes(head.key.length) +
+      (head.valueBytes === 0 ? 0 : fieldBytes(head.valueBytes)) +
+      numberBytes(head.createRevision) +
+      numberBytes(head.modRevision) +
+      numberBytes(head.version) +
+      numberBytes(head.lease),
+  );
+
+/** Values are stored in the order of their revisions. Read in that order, they share pages. */
+function* keyValuesOf(source: Source, heads: readonly Head[]): Steps<KeyValue[]> {
+  const kvs: KeyValue[] = new Array(heads.length);
+  const revisions = heads.map(({ modRevision }) => modRevision);
+  const places = revisions.map((_, at) => at);
+  places.sort((a, b) => (revisions[a] as number) - (revisions[b] as number));
+  for (let count = 0; count < places.length; ) {
+    const at = places[count] as number;
+    const head = heads[at] as Head;
+    kvs[at] = keyValueOf(head, head.value ?? valueAt(source, head.key, head.modRevision));
+    if (++count % STEP_ROWS === 0) yield;
+  }
+  return kvs;
+}
+
+/** What the next page of a list needs to know of this one. */
+export type Page = Omit<FoundRange, "heads"> & {
+  readonly last: Uint8Array;
+  readonly listedCount: number;
+};
+
+function keysOf(
+  { source, form }: Answering,
+  range: Range,
+  finding: Finding,
+  method: Method,
+  list: string,
+): Lister<Head, Page> {
+  return {
+    *find() {
+      const found = new Matches(range);
+      const meter = new Meter(STEP_ROWS, STEP_BYTES);
+      const reading = findRange(range, source, meter, { ...finding, found });
+      let last = NO_BYTES;
+      let listedCount = 0;
+      for (;;) {
+        const step = reading.next();
+        const heads = step.done === true ? step.value.heads : found.take();
+        last = heads.at(-1)?.key ?? last;
+        listedCount += heads.length;
+        yield heads;
+        if (step.done === true) {
+          const { kind, revision, more, count } = step.value;
+          return { kind, revision, more, count, last: last.slice(), listedCount };
+        }
+        meter.rows = STEP_ROWS;
+        meter.bytes = STEP_BYTES;
+      }
+    },
+    sizeOf: keyValueBytes,
+    heldBytesOf,
+    *encode(heads) {
+      for (const group of inParts(heads, bytesOf, PARTS_PER_GROUP)) {
+        const kvs = yield* keyValuesOf(source, group);
+        for (const part of inParts(kvs, ({ key, value }) => key.length + value.length))
+          yield method.encodeItems(list, part, form);
+      }
+    },
+  };
+}
+
+/** For short items, of which `all` yields one or null for each row that it reads. */
+function rowsAs<Item>(
+  all: () => Iterable<Item | null>,
+  sizeOf: (item: Item) => number,
+  encode: (items: Item[]) => Uint8Array,
+): Lister<Item, void> {
+  return {
+    *find() {
+      let items: Item[] = [];
+      let count = 0;
+      for (const item of all()) {
+        if (item !== null) items.push(item);
+        if (++count % STEP_ROWS > 0) continue;
+        yield items;
+        items = [];
+      }
+      yield items;
+    },
+    sizeOf,
+    heldBytesOf: sizeOf,
+    *encode(items) {
+      for (const part of inParts(items, sizeOf)) yield encode(part);
+    },
+  };
+}
+
+export type Asked = { readonly form: Form; readonly header: object };
+type Built<Result> = { readonly pieces: Pieces; readonly result: Result };
+
+/** Nothing is sent before `build` has returned, so a fault that it throws is the whole answer. */
+function answer<Ask extends Asked, Result>(
+  name: string,
+  spansOf: (ask: Ask) => readonly RowSpan[],
+  build: (answering: Answering, ask: Ask) => Steps<Built<Result>>,
+): LargeRead<Ask, Result | Fault> {
+  return {
+    name,
+    spansOf: (ask) => [rowsUnder(rowKeys.state), ...spansOf(ask)],
+    *run({ view }: FrozenState, ask) {
+      const state = stateOf(view);
+      invariant(state !== null, "the etcd API reads a store that has revisions");
+      const answering = { source: { view, state }, form: ask.form, keepableBytes: KEPT_BYTES_MAX };
+      let built: Built<Result>;
+      let pieces: Pieces;
+      try {
+        built = yield* build(answering, ask);
+        pieces = framed(built.pieces, ask.form);
+      } catch (error) {
+        if (error instanceof KvFault) return error.fault;
+        throw error;
+      }
+      // A part is given away, and these may be shared.
+      for (const piece of pieces)
+        if (piece instanceof Uint8Array) yield Uint8Array.from(piece);
+        else yield* piece.encode();
+      return built.result;
+    },
+  };
+}
+
+const VALUE_ROWS = [rowKeys.values, rowKeys.metas].map(rowsUnder);
+const HISTORY_ROWS = [rowKeys.events, rowKeys.olds].map(rowsUnder);
+
+type RangeAsk = Asked & { readonly range: Range; readonly knownCount: number | undefined };
+
+export const rangeAnswer = answer(
+  "etcd.range",
+  ({ range }: RangeAsk) => [
+    rowsOf(range),
+    ...VALUE_ROWS,
+    ...(range.revision === 0 ? [] : HISTORY_ROWS),
+  ],
+  function* (answering, { range, knownCount, header, form }) {
+    const lister = keysOf(answering, range, { knownCount }, METHODS.range, "kvs");
+    const { runs, result } = yield* measure(answering, lister);
+    const { revision, more, count } = result;
+    const rest = { header: { ...header, revision }, more, count };
+    return { pieces: METHODS.range.withList("kvs", runs, rest, form), result };
+  },
+);
+
+export const leaseItem = (id: bigint): object => ({ ID: int64(id) });
+
+export const leasesAnswer = answer(
+  "etcd.leases",
+  (_: Asked & { readonly caller: string }) => [rowsUnder(rowKeys.leases)],
+  function* (answering, { caller, header, form }) {
+    const lister = rowsAs(
+      () => leasesOf(caller, answering.source.view),
+      (id) => fieldBytes(numberBytes(id)),
+      (ids) => METHODS.leases.encodeItems("leases", ids.map(leaseItem), form),
+    );
+    const { runs } = yield* measure(answering, lister);
+    return { pieces: METHODS.leases.withList("leases", runs, { header }, form), result: null };
+  },
+);
+
+/** The keys of a lease, with null for each that the caller may not read or that is deleted. */
+export function* readableKeys(
+  source: Source,
+  id: bigint,
+  caller: Caller,
+): Generator<Uint8Array | null> {
+  const removed = source.state.removal?.spans ?? [];
+  for (const key of leasedKeys(source, id))
+    yield mayUse(caller, keySpan(key), "read") && !removed.some((span) => covers(span, key))
+      ? key
+      : null;
+}
+
+type LeaseAsk = Asked & { readonly id: bigint; readonly caller: Caller; readonly times: object };
+
+export const leaseKeysAnswer = answer(
+  "etcd.lease-keys",
+  ({ id }: LeaseAsk) => [rowsUnder(rowKeys.leased(id, NO_BYTES))],
+  function* (answering, { id, caller, times, header, form }) {
+    const method = METHODS.timeToLive;
+    const lister = rowsAs(
+      () => readableKeys(answering.source, id, caller),
+      ({ length }) => fieldBytes(length),
+      (keys) => method.encodeItems("keys", keys, form),
+    );
+    const { runs } = yield* measure(answering, lister);
+    const rest = { header, ID: int64(id), ...times };
+    return { pieces: method.withList("keys", runs, rest, form), result: null };
+  },
+);
+
+/** A request and its result, both encoded. `counts` are those of its removal. */
+type ResultAsk = Asked & {
+  readonly request: Uint8Array;
+  readonly result: Uint8Array;
+  readonly counts: readonly number[];
+  /** Those of the operations that are deferred. */
+  readonly spans: readonly Span[];
+};
+
+type Replay = Answering & { readonly counts: readonly number[]; readonly written: Span[] };
+
+function* deferredPieces(
+  replay: Replay,
+  operation: Exclude<Operation, { kind: "txn" }>,
+  { revision, base, place }: Deferred,
+  header: object,
+): Steps<Pieces> {
+  const { form, source } = replay;
+  const isOld = operation.kind === "range" && operation.revision !== 0;
+  const finding = { applied: !isOld && revision > base ? [...replay.written] : [] };
+  const span = operation.kind === "put" ? keySpan(operation.key) : operation;
+  const range = {
+    ...(operation.kind === "range" ? operation : wholeRange(span)),
+    ...(isOld ? {} : { revision: base }),
+  };
+  const method = METHODS[operation.kind];
+  if (operation.kind === "put") {
+    const reading = findRange(range, source, new Meter(Infinity, Infinity), finding);
+    const prevs = withValues(source, reading.next().value as FoundRange).entries;
+    return [method.encodeIn(responseOf({ kind: "put", revision, prevs }, header), form)];
+  }
+  if (operation.kind === "range") {
+    const { runs, result } = yield* measure(replay, keysOf(replay, range, finding, method, "kvs"));
+    return method.withList("kvs", runs, { header, more: result.more, count: result.count }, form);
+  }
+  const rest = { header, deleted: replay.counts[place ?? -1] };
+  if (!operation.wantsPrev) return [method.encodeIn(rest, form)];
+  const { runs, result } = yield* measure(
+    replay,
+    keysOf(replay, range, finding, method, "prev_kvs"),
+  );
+  invariant(result.count === rest.deleted, "a removal deletes the keys that were there before it");
+  return method.withList("prev_kvs", runs, rest, form);
+}
+
+function* resultPieces(
+  replay: Replay,
+  operation: Operation,
+  result: OperationResult,
+  header: object,
+): Steps<Pieces> {
+  const { form } = replay;
+  if (operation.kind !== "txn") {
+    const pieces =
+      result.kind === "deferred"
+        ? yield* deferredPieces(replay, operation, result, header)
+        : [METHODS[operation.kind].encodeIn(responseOf(result, header), form)];
+    if (operation.kind === "put") replay.written.push(keySpan(operation.key));
+    if (operation.kind === "delete") replay.written.push(operation);
+    return pieces;
+  }
+  invariant(result.kind === "txn", "a transaction has the result of one");
+  const { succeeded } = result;
+  const runs: Pieces[] = [];
+  for (const [at, each] of (succeeded ? operation.success : operation.failure).entries()) {
+    const its = result.results[at] as OperationResult;
+    const pieces = yield* resultPieces(replay, each, its, innerHeader(its));
+    runs.push(
+      form === "json"
+        ? [utf8(`{"${FIELDS[each.kind]}":`), ...pieces, utf8("}")]
+        : asField(RESPONSES_FIELD, asField(OPERATION_FIELDS[each.kind], pieces)),
+    );
+    yield;
+  }
+  return METHODS.txn.withList("responses", runs, { header, succeeded }, form);
+}
+
+/** The result of a write or a transaction that is long, or has deferred parts. */
+export const resultAnswer = answer(
+  "etcd.result",
+  ({ spans }: ResultAsk) =>
+    spans.length === 0 ? [] : [...spans.map(rowsOf), ...VALUE_ROWS, ...HISTORY_ROWS],
+  function* (answering, ask) {
+    const result = results.decode(ask.result) as OperationResult;
+    const replay = { ...answering, counts: ask.counts, written: [] };
+    const header = { ...ask.header, revision: result.revision };
+    const operation = commands.decode(ask.request) as Operation;
+    return { pieces: yield* resultPieces(replay, operation, result, header), result: null };
+  },
+);
+
+export const READS = [rangeAnswer, leasesAnswer, leaseKeysAnswer, resultAnswer];

@@ -1,0 +1,98 @@
+/**
+ * Deletes of more keys than one version takes (docs/design/revisions.md). The keys are gone from the
+ * revision that begins the removal, because every read passes over them. Each later step erases some
+ * of their rows, and adds a part to that revision's event.
+ */
+import { compareBytes } from "../base/bytes.ts";
+import { invariant } from "../base/invariant.ts";
+import { userKeyOf } from "../paxos/services/kv.ts";
+import { endOf, replicatedKeys } from "../store/keys.ts";
+import { KvFault, type KvResult } from "./commands.ts";
+import { type Draft, deleteBytesOf, KEY_OPS, Revision, SHARE_BYTES, SHARE_ROWS } from "./draft.ts";
+import { hold, holdOf } from "./history.ts";
+import { rowsOf } from "./range.ts";
+import { NO_BYTES, partRow, type Removal, rowKeys } from "./schema.ts";
+import { type Head, headOf, type Source } from "./stored.ts";
+
+/** One step ends at either of these. */
+const STEP_KEYS = 500;
+const STEP_BYTES = 512 * 1_024;
+
+/** Says how many keys each span had, once the removal is finished. */
+export function finish(draft: Draft, revision: number): KvResult {
+  const { state } = draft;
+  if (state.removal?.revision === revision) {
+    draft.isRemovalAwaited = true;
+    return { kind: "done", revision: state.revision, more: true };
+  }
+  const counts = holdOf(draft, revision)?.counts;
+  if (counts === undefined) throw new KvFault("result-lost");
+  return { kind: "removed", revision: state.revision, counts };
+}
+
+/** The rows of a lease's keys, from a key on. */
+export function* leasedKeys(
+  { view }: Pick<Source, "view">,
+  id: bigint,
+  from = NO_BYTES,
+): Generator<Uint8Array> {
+  const prefix = rowKeys.leased(id, NO_BYTES);
+  for (const { key } of view.range(rowKeys.leased(id, from), endOf(prefix)))
+    yield key.slice(prefix.length);
+}
+
+/** The keys that are left of the lease, or of the first span. */
+function* headsLeft(source: Source, { lease, spans: [span], from }: Removal): Generator<Head> {
+  const { view } = source;
+  if (span !== undefined) {
+    const rows = rowsOf(span);
+    const start = compareBytes(from, span.key) > 0 ? replicatedKeys.kv(from) : rows.from;
+    for (const row of view.range(start, rows.end)) yield headOf(source, userKeyOf(row.key), row);
+    return;
+  }
+  for (const key of leasedKeys(source, lease, from)) {
+    const row = view.get(replicatedKeys.kv(key));
+    const head = row === null ? null : headOf(source, key, row);
+    invariant(head?.lease === lease, "kv: a lease ends only its own keys");
+    yield head;
+  }
+}
+
+/** Erases the rows of some keys, after the proposal's last command. */
+export function step(draft: Draft): void {
+  const { removal } = draft.state;
+  const countMax = Math.min(STEP_KEYS, Math.floor((draft.opsLeft - 2) / KEY_OPS));
+  if (removal === null || countMax <= 0) return;
+  const part = new Revision(draft);
+  let bytes = 0;
+  let next: Uint8Array | null = null;
+  for (const head of headsLeft(draft, removal)) {
+    if (part.changes.size === countMax || bytes >= STEP_BYTES) {
+      next = head.key.slice();
+      break;
+    }
+    bytes += deleteBytesOf(head);
+    part.delete(head);
+  }
+  const { revision, partCount, lease, spans } = removal;
+  const isLast = next === null && spans.length <= 1;
+  const counts = removal.counts.with(-1, (removal.counts.at(-1) ?? 0) + part.changes.size);
+  const left =
+    next === null
+      ? { spans: spans.slice(1), from: NO_BYTES, counts: [...counts, 0] }
+      : { spans, from: next, counts };
+  for (const op of part.ops) draft.ops.push(op);
+  const row = { bytes: part.historyBytes, changes: [...part.changes.values()], isLast };
+  draft.put(rowKeys.part(revision, partCount), partRow.encode(row));
+  const endsLease = isLast && lease !== 0n;
+  if (endsLease) draft.delete(rowKeys.lease(lease));
+  const { state, reign } = draft;
+  draft.state = {
+    ...state,
+    compacted: reign.isTight ? Math.max(state.compacted, revision) : state.compacted,
+    historyBytes: state.historyBytes + part.historyBytes,
+    leaseCount: state.leaseCount - Number(endsLease),
+    removal: isLast ? null : { revision, partCount: partCount + 1, lease, ...left },
+  };
+  if (isLast) hold(draft, revision, counts);
+}

@@ -1,0 +1,146 @@
+/**
+ * Reads the events that a watch has to be told of, a page at a time (docs/design/revisions.md). The
+ * watches of a node share what it has decoded.
+ */
+import { toHex } from "../base/bytes.ts";
+import type { Entry } from "./commands.ts";
+import type { Meter } from "./range.ts";
+import { type Change, type Event, NO_BYTES } from "./schema.ts";
+import { isAmong, type Names } from "./spans.ts";
+import { entryAt, entryOf, type Source, sliceAt } from "./stored.ts";
+
+/** A page ends after the revision that reaches either limit. */
+const PAGE_BYTES = 256 * 1_024;
+const PAGE_CHANGES = 1_000;
+/** A page ends within a revision rather than exceed either of these. The first is etcd's for a fragment. */
+const CUT_BYTES = 1_536 * 1_024;
+const CUT_EVENTS = 2_000;
+const EVENT_BYTES = 100;
+/** Comparing a key with a watch costs about this much of reading a row. */
+const COMPARE_COST = 1 / 64;
+const KEPT_CHANGES_MAX = 32_768;
+
+export type WatchEvent = {
+  readonly isDelete: boolean;
+  readonly entry: Entry;
+  readonly prev: Entry | null;
+};
+
+export type Wanted = {
+  readonly wantsPuts: boolean;
+  readonly wantsDeletes: boolean;
+  readonly wantsPrev: boolean;
+};
+
+/** A place in the history: a change of a part of a revision's event. */
+export type Position = { next: number; part: number; index: number };
+
+/** A revision's event, or a part of it. `names` are its keys in hex, which lie in `[low, high]`. */
+type Seen = {
+  readonly changes: Event;
+  readonly names: readonly string[];
+  readonly low: string;
+  readonly high: string;
+  readonly isCut: boolean;
+};
+
+export class Pages {
+  private readonly seen = new Map<number | string, Seen>();
+  private seenCount = 0;
+  /** The values that were read in this turn. */
+  private readonly values = new Map<Change, { entry: Entry; prev: Entry | null }>();
+
+  /** With `isAwaited`, some watches are behind, and may need the same events in the next turn. */
+  endTurn(isAwaited: boolean): void {
+    this.values.clear();
+    if (isAwaited && this.seenCount <= KEPT_CHANGES_MAX) return;
+    this.seen.clear();
+    this.seenCount = 0;
+  }
+
+  seenAt(source: Source, revision: number, part: number, meter: Meter): Seen {
+    const name = part === 0 ? revision : `${revision} ${part}`;
+    if (!this.seen.has(name)) {
+      const { events, isCut } = sliceAt(source, revision, part);
+      for (const [at, changes] of events.entries()) {
+        if (at > 0 && this.seen.has(revision + at)) break;
+        const names = changes.map(({ key }) => toHex(key));
+        const low = names.reduce((a, b) => (a < b ? a : b), "g");
+        const high = names.reduce((a, b) => (a > b ? a : b), "");
+        this.seen.set(at === 0 ? name : revision + at, { changes, names, low, high, isCut });
+        this.seenCount += changes.length + 1;
+        meter.spend(changes.length, 0);
+      }
+    }
+    return this.seen.get(name) as Seen;
+  }
+
+  /**
+   * The next events up to revision `last`, past which it moves `at`. They are of whole revisions, or
+   * else all of one revision, in which `at` then was or is.
+   */
+  read(
+    source: Source,
+    at: Position,
+    last: number,
+    span: Names,
+    wanted: Wanted,
+    meter: Meter,
+  ): WatchEvent[] {
+    const events: WatchEvent[] = [];
+    const beganWithin = isWithin(at);
+    let bytes = 0;
+    let count = 0;
+    do {
+      const { changes, names, low, high, isCut } = this.seenAt(source, at.next, at.part, meter);
+      const earlierCount = events.length;
+      if (isCut && earlierCount > 0) break;
+      const isMet = low < span.to && high >= span.from;
+      count += changes.length + 1;
+      meter.spend((isMet ? changes.length + 1 : 1) * COMPARE_COST, 0);
+      for (; isMet && at.index < changes.length; at.index++) {
+        const change = changes[at.index] as Change;
+        if (!isAmong(names[at.index] as string, span)) continue;
+        if (!(change.after === null ? wanted.wantsDeletes : wanted.wantsPuts)) continue;
+        const event = this.eventOf(change, at.next, wanted.wantsPrev, source);
+        const size = sizeOf(event);
+        meter.spend(1, size);
+        bytes += size;
+        if (events.length > 0 && (bytes > CUT_BYTES || events.length === CUT_EVENTS)) {
+          if (earlierCount === 0) return events;
+          at.index = 0;
+          return events.slice(0, earlierCount);
+        }
+        events.push(event);
+      }
+      at.index = 0;
+      at.part = isCut ? at.part + 1 : 0;
+      if (isCut) break;
+      at.next++;
+    } while (!beganWithin && at.next <= last && bytes < PAGE_BYTES && count < PAGE_CHANGES);
+    return events;
+  }
+
+  private eventOf(
+    change: Change,
+    revision: number,
+    wantsPrev: boolean,
+    source: Source,
+  ): WatchEvent {
+    const { key, before, after } = change;
+    const gone = { createRevision: 0, modRevision: revision, version: 0, lease: 0n };
+    const read = this.values.get(change) ?? {
+      entry: after === null ? entryOf(key, NO_BYTES, gone) : entryAt(source, key, after),
+      prev: null,
+    };
+    this.values.set(change, read);
+    const hasPrev = wantsPrev && before !== null && revision > source.state.compacted;
+    if (hasPrev) read.prev ??= entryAt(source, key, before);
+    return { isDelete: after === null, entry: read.entry, prev: hasPrev ? read.prev : null };
+  }
+}
+
+export const isWithin = ({ part, index }: Position): boolean => part > 0 || index > 0;
+
+const sizeOf = ({ entry, prev }: WatchEvent): number =>
+  EVENT_BYTES + 2 * entry.key.length + entry.value.length + (prev?.value.length ?? 0);

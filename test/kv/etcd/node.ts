@@ -1,0 +1,116 @@
+/** One node's etcd API on rows in memory. */
+import { expect } from "bun:test";
+import { fromUtf8, joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
+import { type Credentials, tokenHash, tokenText } from "../../../src/engine/kv/etcd/access.ts";
+import { EtcdApi, type StreamName } from "../../../src/engine/kv/etcd/api.ts";
+import { toEtcdError } from "../../../src/engine/kv/etcd/errors.ts";
+import type { Form } from "../../../src/engine/kv/etcd/pieces.ts";
+import { METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
+import { RevisionStore } from "../../../src/engine/kv/etcd/store.ts";
+import { prefixSpan } from "../../../src/engine/kv/spans.ts";
+import type { Answer, Request } from "../../../src/engine/wire/messages.ts";
+import { readsOn } from "../../paxos/large-reads.ts";
+import { Bench, span } from "./bench.ts";
+import type { Json } from "./client.ts";
+
+export const as = (secret: string | null, certificateName: string | null = null): Credentials => ({
+  secret,
+  certificateName,
+});
+export const ADMIN = as("the-admin-token");
+export const secretOf = (name: string, fill = 1): string =>
+  tokenText(name, new Uint8Array(32).fill(fill));
+export const [SHOP, READER] = [as(secretOf("shop")), as(secretOf("reader"))];
+export const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+export const message = (name: MethodName, body: Json | string) =>
+  METHODS[name].fromJson(typeof body === "string" ? body : JSON.stringify(body), false);
+
+function decoded(name: MethodName, parts: readonly Uint8Array[], form: Form): Json {
+  const bytes = joinBytes(parts);
+  if (form === "json") return JSON.parse(fromUtf8(bytes));
+  expect(Buffer.from(bytes).readUInt32BE(1)).toBe(bytes.length - 5);
+  return METHODS[name].toJson(METHODS[name].response.decode(bytes.subarray(5))) as Json;
+}
+
+export class Node {
+  readonly bench = new Bench();
+  leader = "a";
+  form: Form = "protobuf";
+  /** Answers in the leader's place. */
+  instead: ((request: Request) => Promise<Answer>) | null = null;
+  /** Runs after each step of a large read. */
+  onStep = (): void => {};
+  readonly store = new RevisionStore({
+    ask: async (request) => {
+      if (request.kind === "table.read") return { kind: "table.version", version: 0 };
+      if (this.instead !== null) return this.instead(request);
+      if (this.bench.source.state.removal !== null) await turn();
+      for (; ; await turn()) {
+        const [answer] = this.bench.propose(request);
+        this.store.wake();
+        if (answer !== undefined) return answer;
+      }
+    },
+    chosen: (work) => work(this.bench.view, this.bench.version),
+    large: readsOn(
+      (spans) => this.bench.freeze(spans),
+      () => this.onStep(),
+    ),
+    firstUpgrade: async () => ({ readers: [], format: null }),
+    leader: () => this.leader,
+    turn,
+    randomId: () => 2n ** 62n + BigInt(this.bench.version),
+    watchesFailed: () => {},
+  });
+  readonly api = new EtcdApi({
+    store: this.store,
+    access: { token: ADMIN.secret, hosts: [] } as never,
+    clusterId: new Uint8Array(16),
+    self: "a",
+    facts: () => ({ leader: this.leader, term: 1, version: 1 }),
+    members: async () => [],
+    storeBytes: () => 0,
+    isReady: () => true,
+    isCutOff: () => false,
+  });
+
+  constructor(format?: number) {
+    this.bench.upgraded(format);
+    const own = { ...prefixSpan(utf8("shop/")), mayWrite: true };
+    const motd = { ...span("motd"), mayWrite: false };
+    for (const [name, grants] of [
+      ["shop", [own, motd]],
+      ["reader", [motd]],
+    ] as const)
+      this.bench.run({ kind: "create-token", name, hash: tokenHash(secretOf(name)), grants });
+    this.bench.run({ kind: "create-token", name: "kube", hash: null, grants: [own] });
+  }
+
+  async call(
+    name: Exclude<MethodName, "watch">,
+    body: Json | string,
+    who = ADMIN,
+    client = new AbortController(),
+  ): Promise<Json> {
+    try {
+      const response = await this.api.call(name, message(name, body), who, client, this.form);
+      const method = METHODS[name];
+      const { parts, rest } = method.encoded(response, this.form);
+      return decoded(name, [...parts, ...(await Array.fromAsync(rest ?? []))], this.form);
+    } catch (error) {
+      return { code: toEtcdError(error).grpc, message: toEtcdError(error).message };
+    }
+  }
+
+  stream(name: StreamName, who: Credentials) {
+    const got: Json[] = [];
+    const fail = (error: unknown): void => void got.push({ code: toEtcdError(error).grpc });
+    const { form } = this;
+    const send = (response: object): void =>
+      void got.push(decoded(name, METHODS[name].encoded(response, form).parts, form));
+    const stream = this.api.stream(name, who, { form, send, fail, isFull: () => false });
+    const ask = (...bodies: Json[]): Promise<void> =>
+      stream.receive(bodies.map((body) => message(name, body))).catch(fail);
+    return { got, ask };
+  }
+}
