@@ -109,8 +109,12 @@ test("a page of /kv/ passes over the keys of a removal", async () => {
   const node = new Node();
   node.bench.run({ kind: "grant", id: 1n, ttlSeconds: 9 });
   fill(node.bench, 1_125, 1n);
-  for (const command of [put("z", "kept"), { kind: "revoke", id: 1n } as const]) node.bench.run(command);
-  const { parts } = await node.store.list({ prefix: NO_BYTES, after: null, limit: 9 }, new AbortController());
+  for (const command of [put("z", "kept"), { kind: "revoke", id: 1n } as const])
+    node.bench.run(command);
+  const { parts } = await node.store.list(
+    { prefix: NO_BYTES, after: null, limit: 9 },
+    new AbortController(),
+  );
   expect(JSON.parse(Buffer.concat(parts).toString())).toMatchObject({ key: "z", value: "kept" });
 });
 

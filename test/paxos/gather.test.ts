@@ -6,7 +6,13 @@ import { describe, expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
 import { storeService } from "../../src/engine/kv/service.ts";
-import { APPLY_APPENDED_COUNT, APPLY_TIMER, REST_FACTOR } from "../../src/engine/paxos/history.ts";
+import {
+  APPLY_APPENDED_COUNT,
+  APPLY_TIMER,
+  COMMIT_OPS_MAX,
+  REST_FACTOR,
+} from "../../src/engine/paxos/history.ts";
+import { viewAt } from "../../src/engine/paxos/services/view.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { hashOf, ZERO_HASH } from "../../src/engine/store/versions.ts";
@@ -424,6 +430,36 @@ test("appended rows reach the store in small commits, while other rows wait to b
   const rowCounts = [APPLY_APPENDED_COUNT, 1, 2, 2];
   expect(appliedAfter("kv/value/", rowCounts)).toEqual([0, 0, 3, 3]);
   expect(appliedAfter("kv/key/", rowCounts)).toEqual([0, 0, 0, 0]);
+});
+
+test("a backlog of many deletes reaches the store in several commits, and reads see all of it meanwhile", () => {
+  const member = replicaOn(newDisk(), config, [storeService]);
+  const scope = { ...scopeOf(B, 2), ballot: { round: 1, member: 2 } };
+  const kept = utf8("kv/key/kept");
+  let batch: Uint8Array | null = null;
+  for (let version = 1; version <= 5; version++) {
+    const keys = Array.from({ length: COMMIT_OPS_MAX / 2 }, (_, row) => utf8(`k${version}/${row}`));
+    const ops = keys.map((key) => ({ op: "del", key }) as const);
+    const own = { op: "put", key: kept, value: Uint8Array.of(version) } as const;
+    batch = encodeBatch([...ops, own], batch && hashOf(batch));
+    member.request(B, { kind: "paxos.begin", ...scope, version, batch, reached: 0 });
+    member.storeAll();
+  }
+  member.request(B, { kind: "paxos.commit", ...scope, reached: 5 });
+  const seen: unknown[] = [];
+  while (member.storeNext()) {
+    const { state, snap } = member;
+    seen.push([
+      state.applied,
+      snap.get("replicated", kept)?.[0],
+      viewAt({ state, snap }, 5).get(kept)?.value[0],
+    ]);
+  }
+  expect(seen).toEqual([
+    [2, 2, 5],
+    [4, 4, 5],
+    [5, 5, 5],
+  ]);
 });
 
 test("slow writes share a commit if the last one was slow, and reach a fast store at once", () => {

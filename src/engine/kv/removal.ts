@@ -8,7 +8,7 @@ import { invariant } from "../base/invariant.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import { endOf, replicatedKeys } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
-import { type Draft, deleteBytesOf, KEY_OPS, Revision, SHARE_BYTES, SHARE_ROWS } from "./draft.ts";
+import { type Draft, deleteBytesOf, KEY_OPS, Revision } from "./draft.ts";
 import { hold, holdOf } from "./history.ts";
 import { rowsOf } from "./range.ts";
 import { NO_BYTES, partRow, type Removal, rowKeys } from "./schema.ts";

@@ -7,15 +7,16 @@
  */
 import { arm, halt } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
+import { decodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { lastOp } from "../store/versions.ts";
+import { lastOp, versionOps } from "../store/versions.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { settleOutcomes } from "./clients.ts";
 import { mapIn } from "./cluster-map.ts";
 import { moveAhead, writeApply } from "./effects.ts";
 import { follows } from "./records.ts";
 import { newerFormat } from "./services/formats.ts";
-import { emptyLayer, layOver, opsOf } from "./services/layer.ts";
+import { emptyLayer, lay, layOver, opsOf } from "./services/layer.ts";
 import { appendedIn } from "./services/services.ts";
 import { waitingLayer } from "./services/view.ts";
 import { isPartDue, takePart } from "./space.ts";
@@ -51,6 +52,11 @@ const APPLY_BYTES = 4 * 1_024 * 1_024;
  * is alone meets a large commit only once in thousands of writes.
  */
 export const APPLY_APPENDED_COUNT = 512;
+/**
+ * A backlog with more appended and deleted rows than this goes in several commits of about this many
+ * operations, since the rows of a commit are encoded in one turn.
+ */
+export const COMMIT_OPS_MAX = 4_096;
 const APPLY_MS = 20;
 const APPLY_WAITS_MAX = 100;
 /** Replaces APPLY_WAITS_MAX while a client is watching the store. */
@@ -82,8 +88,11 @@ export const hasLagRoom = ({ config, unapplied, unappliedBytes }: PaxosState): b
  * version of its own.
  */
 const FULL_SHARE = 3 / 4;
+/** Deletes are short, but each costs reads and commits as much as any row, so they keep pace with the store. */
+const LAG_DELETES_MAX = 2 * COMMIT_OPS_MAX;
 export const hasLagRoomForClients = (state: PaxosState): boolean =>
   hasLagRoom(state) &&
+  state.deletedCount < LAG_DELETES_MAX &&
   !(state.refusedUpTo !== null && state.unapplied.length >= state.config.lagCount * FULL_SHARE);
 
 /** Records a version as chosen. Returns false if it does not fit and the node is halting. */
@@ -109,7 +118,9 @@ export function learn(turn: Turn, entry: Entry): boolean {
   state.unappliedBytes += entry.batch.length;
   const comesMs = turn.upMs < state.restsUntilMs ? COMES_MS_MAX : COMES_MS * state.unapplied.length;
   state.comesUntilMs = turn.upMs + Math.min(comesMs, COMES_MS_MAX);
-  if (state.unlaid.push(entry) >= UNLAID_COUNT_MAX) waitingLayer(state);
+  const isLarge = entry.ops.length >= COMMIT_OPS_MAX / 8;
+  if (state.unlaid.push(entry) >= UNLAID_COUNT_MAX || isLarge) waitingLayer(state);
+  if (isLarge) state.deletedCount += entry.ops.filter(({ op }) => op === "del").length;
   const first = firstIn(entry.ops) ?? state.first;
   state.erasedCount += first - state.first;
   state.first = first;
@@ -130,6 +141,8 @@ export function apply(turn: Turn): void {
     state.unapplied.length >= enoughOf(state.config.lagCount) ||
     state.unappliedBytes >= APPLY_BYTES ||
     state.appendedCount >= APPLY_APPENDED_COUNT ||
+    state.deletedCount >= COMMIT_OPS_MAX / 2 ||
+    state.applied < state.partsUpTo ||
     hasErasedEnough(state) ||
     isPartDue(state);
   if (state.applying !== "due" && !isEnough) {
@@ -141,17 +154,36 @@ export function apply(turn: Turn): void {
   }
   state.applying = "asked";
   state.applyWaits = 0;
+  const part = takePart(state);
+  if (part !== null) state.partsUpTo = 0;
+  else if (state.applied >= state.partsUpTo) {
+    if (state.leaving.rows.size + state.leaving.ranges.length === 0)
+      state.leaving = waitingLayer(state);
+    else layOver(state.leaving, waitingLayer(state)); // the last commit failed for lack of space
+    state.waiting = emptyLayer();
+    if (state.appendedCount + state.deletedCount > COMMIT_OPS_MAX) state.partsUpTo = state.last;
+  } else return void writeApply(turn, ...nextPart(state));
   state.erasedCount = 0;
   state.appendedCount = 0;
-  const part = takePart(state);
-  if (part !== null) {
-    writeApply(turn, part.upTo, part.batch);
-    return;
+  state.deletedCount = 0;
+  if (part !== null) writeApply(turn, part.upTo, part.batch);
+  else if (state.applied < state.partsUpTo) writeApply(turn, ...nextPart(state));
+  else writeApply(turn, state.last, wholeBacklog(state));
+}
+
+/** The commit of the oldest versions up to `partsUpTo`. The layer `leaving` has them all until the last. */
+function nextPart({ unapplied, applied, partsUpTo }: PaxosState): [upTo: number, batch: Op[]] {
+  const stored = emptyLayer();
+  let upTo = applied;
+  for (const { version, batch } of unapplied) {
+    if (version > partsUpTo || stored.rows.size >= COMMIT_OPS_MAX) break;
+    upTo = version;
+    lay(stored, version, versionOps(version, batch, decodeBatch(batch).batch));
   }
-  if (state.leaving.rows.size + state.leaving.ranges.length === 0)
-    state.leaving = waitingLayer(state);
-  else layOver(state.leaving, waitingLayer(state)); // the last commit failed for lack of space
-  state.waiting = emptyLayer();
+  return [upTo, [...opsOf(stored), lastOp(upTo)]];
+}
+
+function wholeBacklog(state: PaxosState): Op[] {
   const batch: Op[] = opsOf(state.leaving);
   for (const { version, batch: encoded } of state.unapplied)
     if (version >= state.first)
@@ -162,7 +194,7 @@ export function apply(turn: Turn): void {
         wroteAt: version,
       });
   batch.push(lastOp(state.last));
-  writeApply(turn, state.last, batch);
+  return batch;
 }
 
 /**
@@ -187,7 +219,7 @@ export function onApplied({ state, upMs }: Turn, upTo: number, sinceMs: number):
   state.applying = "idle";
   if (state.refusedUpTo !== null) state.demotedUntilMs = 0; // there is room again
   state.refusedUpTo = null;
-  state.leaving = emptyLayer();
+  if (upTo >= state.partsUpTo) state.leaving = emptyLayer();
   state.applied = upTo;
   const count = state.unapplied.findLastIndex(({ version }) => version <= upTo) + 1;
   for (const { batch } of state.unapplied.splice(0, count)) state.unappliedBytes -= batch.length;

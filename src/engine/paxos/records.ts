@@ -128,6 +128,8 @@ export function load(state: PaxosState, snap: Snapshot): void {
   state.unappliedBytes = 0;
   state.erasedCount = 0;
   state.appendedCount = 0;
+  state.deletedCount = 0;
+  state.partsUpTo = 0;
   state.leaving = emptyLayer();
   state.waiting = emptyLayer();
   state.unlaid.length = 0;

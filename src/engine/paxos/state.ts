@@ -176,6 +176,10 @@ export type PaxosState = {
   erasedCount: number;
   /** Rows that were appended since the last commit began, without the first of each version. */
   appendedCount: number;
+  /** Rows that large versions have deleted since then. */
+  deletedCount: number;
+  /** The versions up to this one reach the store in several commits. */
+  partsUpTo: number;
   /**
    * Overlays of the unapplied versions, used by reads: `leaving` is being committed, and `waiting`
    * came since.
@@ -336,6 +340,8 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     unappliedBytes: 0,
     erasedCount: 0,
     appendedCount: 0,
+    deletedCount: 0,
+    partsUpTo: 0,
     leaving: emptyLayer(),
     waiting: emptyLayer(),
     unlaid: [],

@@ -278,4 +278,9 @@ export const kvMutants: readonly Mutant[] = [
     test: [API, "a value may fill a request"],
     edits: [["kv/etcd/api", "longestValueIn(operation) > KV_VALUE_BYTES_MAX", "false"]],
   },
+  {
+    name: "kv.overlay-dropped-after-a-part",
+    test: ["paxos/gather.test.ts", "several commits"],
+    edits: [["paxos/history", "upTo >= state.partsUpTo", "true"]],
+  },
 ];

@@ -35,7 +35,9 @@ export function shortList(
 export const listRead: LargeRead<ListAsk, ListPage> = {
   name: "kv.list",
   spansOf: ({ prefix }) =>
-    [replicatedKeys.kv(prefix), FORMAT_KEY, rowKeys.state, rowKeys.values, rowKeys.metas].map(rowsUnder),
+    [replicatedKeys.kv(prefix), FORMAT_KEY, rowKeys.state, rowKeys.values, rowKeys.metas].map(
+      rowsUnder,
+    ),
   *run({ view, version }, ask) {
     const { rows, more } = scan(ask, plainView(view), version);
     for (const part of inParts(rows, ({ key, value }) => key.length + value.length))
