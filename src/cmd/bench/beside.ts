@@ -4,7 +4,7 @@
  * the benchmark.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { stopCommand } from "../cli/stop-command.ts";
+import { UserCommand } from "../cli/user-command.ts";
 
 export type Beside<T> = {
   readonly command: string;
@@ -19,17 +19,15 @@ export type Beside<T> = {
 /** Throws BAD_OPTION if the command fails or prints something unexpected. */
 export async function runBeside<T>({ command, env, signal, wants, read }: Beside<T>): Promise<T> {
   signal.throwIfAborted();
-  const child = Bun.spawn(["/bin/sh", "-c", command], {
-    stdin: "ignore",
-    stdout: "pipe",
-    stderr: "inherit",
-    env: { ...process.env, ...env },
+  const { child, ended } = new UserCommand(["/bin/sh", "-c", command], {
+    env,
+    signal,
+    isCaptured: true,
   });
-  // The end of its output shows that all its processes have exited.
-  const stop = (): void => void stopCommand(child);
-  signal.addEventListener("abort", stop, { once: true });
-  const [stdout, status] = await Promise.all([child.stdout.text(), child.exited]);
-  signal.removeEventListener("abort", stop);
+  const [stdout, status] = await Promise.all([
+    new Response(child.stdout as ReadableStream).text(),
+    ended,
+  ]);
   signal.throwIfAborted();
   const found = status === 0 ? read(parsed(stdout.trimEnd().split("\n").at(-1) ?? "")) : null;
   if (found === null)

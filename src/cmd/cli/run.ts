@@ -4,6 +4,7 @@
  * process.exit is called only for a signal that the command does not handle, and for an unhandled
  * error, which the runtime would otherwise print and ignore.
  */
+import { constants } from "node:os";
 import { EngineError, type ErrorCode, errorTable } from "../../engine/base/errors.ts";
 import { confirmPlan } from "./ask.ts";
 import { helpText } from "./help.ts";
@@ -14,7 +15,6 @@ import { versionLine } from "./version.ts";
 
 /** How long the final output waits for a stalled reader before the process exits anyway. */
 const LAST_WORDS_MS = 5_000;
-const SIGNAL_STATUS = { SIGINT: 130, SIGTERM: 143 } as const;
 
 export async function runWords(
   words: readonly string[],
@@ -111,21 +111,20 @@ async function runCommand(
 function watchSignals(): { signal(): AbortSignal; status(): number | null; end(): void } {
   let status: number | null = null;
   let controller: AbortController | null = null;
-  const onSignal = (name: keyof typeof SIGNAL_STATUS): void => {
-    if (status !== null || controller === null) process.exit(SIGNAL_STATUS[name]);
-    status = SIGNAL_STATUS[name];
+  // While a user's command runs, other signals arrive here too (user-command.ts).
+  const onSignal = (name: NodeJS.Signals): void => {
+    if (status !== null || controller === null) process.exit(128 + constants.signals[name]);
+    status = 128 + constants.signals[name];
     controller.abort();
   };
-  const onInterrupt = (): void => onSignal("SIGINT");
-  const onTerminate = (): void => onSignal("SIGTERM");
-  process.on("SIGINT", onInterrupt).on("SIGTERM", onTerminate);
+  process.on("SIGINT", onSignal).on("SIGTERM", onSignal);
   return {
     signal: () => {
       controller ??= new AbortController();
       return controller.signal;
     },
     status: () => status,
-    end: () => process.off("SIGINT", onInterrupt).off("SIGTERM", onTerminate),
+    end: () => process.off("SIGINT", onSignal).off("SIGTERM", onSignal),
   };
 }
 

@@ -11,7 +11,7 @@ import { askEtcd, ETCD_ERRORS, listIn, postEtcd, UPGRADE_TOLD } from "../../engi
 import { bytesOf } from "../../engine/client/kv.ts";
 import { type Fields, fieldsOf } from "../../engine/node/http/http-answer.ts";
 import { command } from "../cli/spec.ts";
-import { stopCommand } from "../cli/stop-command.ts";
+import { UserCommand } from "../cli/user-command.ts";
 import { prefixBounds } from "./many.ts";
 
 const TTL_MS_MIN = 2_000;
@@ -21,6 +21,8 @@ const POLL_MS = 100;
 const RENEW_SHARE = 0.15;
 const TERM_SHARE = 0.7;
 const KILL_SHARE = 0.9;
+/** A suspended holder would renew nothing, and its command would later go on without the lock. */
+const SUSPENDING = ["SIGTSTP", "SIGTTIN", "SIGTTOU"] as const;
 
 const pause = (ms: number, signal: AbortSignal): Promise<void> =>
   sleep(Math.max(0, ms), undefined, { signal }).catch(() => {});
@@ -137,19 +139,38 @@ class Contender {
   }
 }
 
-function start(words: readonly string[], fence: number): Bun.Subprocess {
-  const env = { ...process.env, CAIRN_FENCE: String(fence) };
+function start(words: readonly string[], fence: number, signal: AbortSignal): UserCommand {
   try {
-    return Bun.spawn([...words], { stdio: ["inherit", "inherit", "inherit"], env });
+    return new UserCommand(words, { env: { CAIRN_FENCE: String(fence) }, signal });
   } catch (cause) {
     throw new EngineError("NOT_FOUND", `cannot run ${JSON.stringify(words[0])}`, { cause });
   }
 }
 
+/** Resolves to the command's exit status, once all that it started has ended. */
+async function runHolding(
+  words: readonly string[],
+  contender: Contender,
+  signal: AbortSignal,
+  lost: AbortSignal,
+): Promise<number> {
+  using undo = new DisposableStack();
+  let running: UserCommand | undefined;
+  // A terminal suspends the command too. One that reads it from the background is suspended again.
+  const resume = (): void => void setTimeout(() => running?.send("SIGCONT"), POLL_MS).unref();
+  for (const name of SUSPENDING) {
+    process.on(name, resume);
+    undo.defer(() => void process.off(name, resume));
+  }
+  running = start(words, contender.fence, signal);
+  lost.addEventListener("abort", () => running?.stop(contender.leftMs(KILL_SHARE)));
+  return await running.ended;
+}
+
 export const lock = command({
   name: "lock",
   summary: "Run a command while holding a lock, and stop it if the lock is lost",
-  details: `The command gets CAIRN_FENCE, a number that is higher for each later holder. The exit status is the command's. If the lock cannot be renewed, the command gets SIGTERM and then SIGKILL before the lock can pass on.\n${UPGRADE_TOLD}`,
+  details: `The command gets CAIRN_FENCE, a number that is higher for each later holder. The exit status is the command's. If the lock cannot be renewed, the command gets SIGTERM and then SIGKILL before the lock can pass on. So does everything that it started, also when the command itself has ended.\n${UPGRADE_TOLD}`,
   finishesUnread: true,
   args: [
     { name: "name", means: "the lock, whose keys have the prefix NAME/" },
@@ -199,15 +220,8 @@ export const lock = command({
       // This process may have been paused since it last heard of its lease.
       if (contender.leftMs(TERM_SHARE) <= 0) await Promise.race([keeping, sleep(POLL_MS)]);
       if (!ended.aborted) {
-        const child = start(words, contender.fence);
-        const stops: Promise<void>[] = [];
-        signal.addEventListener("abort", () => stops.push(stopCommand(child)));
-        lost.signal.addEventListener("abort", () =>
-          stops.push(stopCommand(child, Math.max(0, contender.leftMs(KILL_SHARE)))),
-        );
-        await child.exited;
-        await Promise.all(stops);
-        if (!ended.aborted) ctx.exitWith(await child.exited);
+        const status = await runHolding(words, contender, signal, lost.signal);
+        if (!ended.aborted) ctx.exitWith(status);
       }
       if (lost.signal.aborted) throw lostError(lost.signal.reason);
     } finally {

@@ -16,9 +16,9 @@ import { startCommand } from "../../engine/node/os/start-command.ts";
 import { ownLine } from "../../engine/node/up/node-lines.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
-import { stopCommand } from "../cli/stop-command.ts";
 import { formatTable } from "../cli/table.ts";
 import { aborted, inputEnd } from "../cli/until-told.ts";
+import { UserCommand } from "../cli/user-command.ts";
 import { createFirstVolumes, parseVolumes } from "../volume/first-volumes.ts";
 import { clientVariables } from "./env.ts";
 import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
@@ -165,7 +165,13 @@ export const up = command({
     );
     const ready = readyLine(cluster, nodes, s3);
     if (ctx.options.run !== undefined)
-      return ctx.exitWith(await runCommand(ctx.options.run, { dir, ready }, ctx.signal));
+      return ctx.exitWith(
+        await runCommand(
+          ctx.options.run,
+          { dir, ready, ownPids: () => processes.pids() },
+          ctx.signal,
+        ),
+      );
     if (process.stdout.isTTY && !ctx.json) await ctx.answer(ready, summaryOf(dir, ready));
     else {
       await ctx.answer(ready, JSON.stringify(ready));
@@ -363,17 +369,16 @@ async function checkSettings(cluster: Cluster, asked: Settings): Promise<void> {
   }
 }
 
-type Running = { readonly dir: string; readonly ready: ClusterReady };
+type Running = { readonly dir: string; readonly ready: ClusterReady; ownPids(): number[] };
 
 /** Runs the command with our stdin and stdout; resolves with its exit status. */
 async function runCommand(
   text: string,
-  { dir, ready }: Running,
+  { dir, ready, ownPids }: Running,
   signal: AbortSignal,
 ): Promise<number> {
   // point the command at this cluster, not another that is running or named in the environment
   const env = {
-    ...process.env,
     ...clientVariables(
       dir,
       ready.nodes[0] ?? {},
@@ -382,32 +387,6 @@ async function runCommand(
     ),
     CAIRN_READY: JSON.stringify(ready),
   };
-  const child = Bun.spawn(["/bin/sh", "-c", text], {
-    stdin: "inherit",
-    stdout: "inherit",
-    stderr: "inherit",
-    env,
-  });
-  let stopped = Promise.resolve();
-  const stop = (): void => {
-    stopped = stopCommand(child);
-  };
-  signal.addEventListener("abort", stop, { once: true });
-  await child.exited;
-  await stopped; // what the shell started may outlive it
-  signal.removeEventListener("abort", stop);
-  if (signal.aborted) return 0; // the signal decides the status
-  return child.exitCode ?? 128 + (SIGNAL_NUMBERS[child.signalCode ?? ""] ?? 0);
+  const status = await new UserCommand(["/bin/sh", "-c", text], { env, signal, ownPids }).ended;
+  return signal.aborted ? 0 : status; // the signal decides the status
 }
-
-/** What a shell reports for a command that a signal ended. */
-const SIGNAL_NUMBERS: Readonly<Record<string, number>> = {
-  SIGHUP: 1,
-  SIGINT: 2,
-  SIGQUIT: 3,
-  SIGABRT: 6,
-  SIGKILL: 9,
-  SIGSEGV: 11,
-  SIGPIPE: 13,
-  SIGTERM: 15,
-};

@@ -38,6 +38,32 @@ test("a command is stopped if its key is deleted", async () => {
   ]);
 });
 
+/** A daemon in a session of its own, whose parent has exited. It writes its ID to the file `name`. */
+const orphan = (name: string, first = ":"): string =>
+  `(setsid env -i sh -c "${first}; echo \\$\\$ > ${name}.new; mv ${name}.new ${name}; exec sleep 60" > /dev/null 2>&1 &); ${waitFor(name)}`;
+const fateOf = (name: string): string =>
+  `if kill -9 $(cat ${name}) 2> /dev/null; then echo alive; else echo gone; fi`;
+
+test("what a command leaves behind is stopped before the lock is freed", async () => {
+  const ran = await sh(`cairn lock O -- sh -c '${orphan("o")}; exit 7'; echo $?; ${fateOf("o")}`);
+  expect(ran.stdout, ran.stderr).toBe("7\ngone\n");
+});
+
+test("a signal stops the command or changes nothing, and never leaves it without its lock", async () => {
+  const ran = await sh(`cairn lock H -- sh -c '${orphan("h")}; exec sleep 60' & ${waitFor("h")}
+    for name in TSTP TTIN TTOU SEGV ABRT PROF RTMIN RTMAX; do kill -$name $!; done
+    cairn lock H --wait 0 -- true 2> /dev/null; echo $?
+    kill -HUP $!; wait $!; echo $?; ${fateOf("h")}; cairn lock H --wait 0 -- echo next`);
+  expect(ran.stdout, ran.stderr).toBe("6\n129\ngone\nnext\n");
+});
+
+test("a second signal kills what has ignored the first", async () => {
+  const hold = `trap "touch told" TERM; ${orphan("t", 'trap \\"\\" TERM')}; touch began; while :; do sleep 0.1; done`;
+  const ran = await sh(`cairn lock T -- sh -c '${hold}' & ${waitFor("began")}
+    kill $!; ${waitFor("told")}; kill $!; wait $!; echo $?; ${fateOf("t")}`);
+  expect(ran.stdout, ran.stderr).toBe("143\ngone\n");
+});
+
 test("more than one request can hold is imported, exported and deleted", async () => {
   const rows = [
     ...Array.from({ length: 6 }, (_, at) => ({

@@ -145,6 +145,10 @@ export class ClusterProcesses {
     }
   }
 
+  pids(): number[] {
+    return [...this.children].map(({ pid }) => pid);
+  }
+
   /** `delayMs` is the restart delay if the node exits soon. */
   private async startNode(node: ClusterNode, delayMs = RESTART_FIRST_MS): Promise<void> {
     await Promise.race([awaitEnd(node), this.stopped.promise]);
