@@ -278,7 +278,7 @@ test("a long comparison of tables is not cut short by another takeover", () => {
   const { cluster, world, disk, map } = flushedWithoutB();
   const { epoch } = map();
   for (const id of [a, c]) cluster.kill(id);
-  world.startNode(c);
+  for (const id of [a, c]) world.startNode(id);
   runFor(world, 1_000, () => cluster.nodeOf(c) !== null);
   const slow = cluster.nodeOf(c)!;
   const receive = slow.receive.bind(slow);
