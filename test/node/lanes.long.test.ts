@@ -35,7 +35,7 @@ async function openWithLanes(cluster: Cluster, lanes: number, words: string[] = 
   await sdkAt(cluster, 0, 5).createBucket({ Bucket });
 }
 const lanesOf = (pid: number): string[] =>
-  Object.keys(threadMsOf(pid)).filter((name) => name.startsWith("lane"));
+  Object.keys(threadMsOf(pid)).filter((name) => name.startsWith("chunks lane"));
 
 beforeAll(() => openWithLanes(live, 3));
 afterAll(() => live[Symbol.asyncDispose]());
@@ -45,7 +45,7 @@ const bodies = Array.from({ length: 12 }, (_, at) => randomBytes(70_000 + at * 1
 test.skipIf(process.platform !== "linux")(
   "further lanes start with the work, and any lane reads and copies what another has stored (Linux)",
   async () => {
-    expect(lanesOf(live.node(2).pid)).toEqual(["lane 0"]);
+    expect(lanesOf(live.node(2).pid)).toEqual(["chunks lane 0"]);
     const clients = [0, 1, 2].map((at) => sdkAt(live, at, 5));
     const read = async (at: number, Key: string) =>
       md5(await bytesAt(clients[at % 3]!, Bucket, Key));
@@ -59,7 +59,9 @@ test.skipIf(process.platform !== "linux")(
       }),
     );
     expect(sums).toEqual(bodies.map((body) => [md5(body), md5(body)]));
-    expect(lanesOf(live.node(2).pid).toSorted()).toEqual(["lane 0", "lane 1", "lane 2"]);
+    expect(lanesOf(live.node(2).pid).toSorted()).toEqual(
+      [0, 1, 2].map((at) => `chunks lane ${at}`),
+    );
   },
 );
 
@@ -172,7 +174,7 @@ test.skipIf(process.platform !== "linux")(
         for (let at = 0; at < 4; at++) await s3.putObject({ Bucket, Key: `${client}/${at}`, Body });
       }),
     );
-    const { "lane 0": first = 0, "lane 1": second = 0 } = threadMsOf(pid);
+    const { "chunks lane 0": first = 0, "chunks lane 1": second = 0 } = threadMsOf(pid);
     expect(Math.min(first, second) / (first + second)).toBeGreaterThan(1 / 3);
   },
 );

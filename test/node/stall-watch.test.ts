@@ -42,13 +42,16 @@ test("a disk that always has a call open but finishes some is not stalled", asyn
   }
 });
 
-test("a call that blocks a lane is blamed on its own folder, and the node is not ready", () => {
-  const { watch, volumes, chunks, stalled } = watched();
+test("a call that blocks a lane hides no other stalled disk, and only the store makes the node unready", () => {
+  const { watch, store, volumes, chunks, stalled } = watched();
   chunks.during(FLUSH, never());
   volumes.blocking(() => {
     jest.advanceTimersByTime(11_000);
-    expect([stalled(), watch.missing()]).toMatchObject([["volumes"], [{ step: "disk" }]]);
+    expect([stalled(), watch.missing()]).toEqual([["volumes", "chunks"], []]);
   });
+  store.during(FLUSH, never());
+  jest.advanceTimersByTime(11_000);
+  expect(watch.missing()).toMatchObject([{ step: "disk" }]);
 });
 
 test("a stop waits for a slow disk as long as it takes, and for a stalled one briefly", async () => {

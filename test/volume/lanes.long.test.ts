@@ -26,14 +26,16 @@ test.skipIf(process.platform !== "linux")(
     expect(NAMES.map((name) => laneOfName(name, LANES.a))).toEqual([0, 1, 2]);
     const pid = await cluster.pidOf("a");
     const lanesMs = () => threadMsOf(pid);
-    expect(Object.keys(lanesMs()).filter((name) => name.startsWith("lane"))).toEqual(["lane 0"]);
+    expect(Object.keys(lanesMs()).filter((name) => name.startsWith("volumes"))).toEqual([
+      "volumes lane 0",
+    ]);
     await cluster.create("one", MIB, "abc");
     using client = await cluster.attach("a", "one");
     const before = lanesMs();
     for (let round = 0; round < 64; round++) await client.write(0, contents[2]!);
     await client.flush();
     const spentMs = (name: string) => lanesMs()[name]! - before[name]!;
-    expect(spentMs("lane 2")).toBeGreaterThan(2 * spentMs("lane 0"));
+    expect(spentMs("volumes lane 2")).toBeGreaterThan(2 * spentMs("volumes lane 0"));
   },
 );
 

@@ -9,6 +9,7 @@ import type { NodeAnswer } from "../../engine/client/cluster.ts";
 import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
+import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -141,6 +142,7 @@ const nodeRun = command({
   ],
   examples: ["cairn node run --dir ./cluster/a"],
   async run(ctx) {
+    widenThreadPool();
     const { loadNode } = await import("../../engine/node/config/config.ts");
     const { startRepairing } = await import("../../engine/node/daemon/restarts.ts");
     const { EventLog } = await import("../../engine/node/events/event-log.ts");

@@ -44,6 +44,7 @@ import { ClientPorts } from "./http/client-ports.ts";
 import type { HttpServer } from "./http/server.ts";
 import { EtcdHost, etcdUrlOf } from "./kv/host.ts";
 import { Lanes } from "./lane/lanes.ts";
+import type { Duty } from "./lane/protocol.ts";
 import { LaneReads } from "./lane/reads.ts";
 import { type Listener, listenLinks } from "./link/listener.ts";
 import { identityOf } from "./link/member-links.ts";
@@ -147,7 +148,7 @@ class NodeDaemon implements Daemon, AdminParts {
   private ports = { peer: 0, admin: 0, log: 0 };
   disk: Disk | null = null;
   private listener: Listener | null = null;
-  private lanes: Lanes | null = null;
+  private readonly lanes: Lanes[] = [];
   private laneReads: LaneReads | null = null;
   readonly reads: LargeReads = (read, ask) => {
     if (this.laneReads !== null) return this.laneReads.run(read, ask);
@@ -223,9 +224,11 @@ class NodeDaemon implements Daemon, AdminParts {
     await resolveOwnNames(node, this.events);
     warnOfWeakFlush(process.platform, this.events);
     const admin = this.serve(await listenAdmin(this));
-    const lanes = this.openLanes();
+    const chunkLanes = this.openLanes("chunks");
+    const volumeLanes = this.openLanes("volumes");
+    const readLanes = this.openLanes("reads");
     this.closers.push(() => this.s3.close());
-    await this.s3.listen(lanes);
+    await this.s3.listen(chunkLanes);
     await mkdir(join(node.dir, node.merge.folder), { recursive: true });
     const guard = new StoreGuard({
       node,
@@ -257,13 +260,13 @@ class NodeDaemon implements Daemon, AdminParts {
     const replica = this.openReplica(disk);
     guard.watch(disk, replica);
     this.closers.push(() => guard.close());
-    this.laneReads = new LaneReads({ lanes, disk, replica, onDamage: guard.onDamage });
+    this.laneReads = new LaneReads({ lanes: readLanes, disk, replica, onDamage: guard.onDamage });
     this.s3.open(disk, replica);
     const listener = await this.listenPeers(core, replica);
     // After the volumes, which need a leader to stop, and while the peer port still answers votes.
     this.closers.push(() => this.isPlanned && replica.stepAside(ASIDE_MS));
     await this.openEtcd(disk, replica);
-    this.openVolumes(disk, lanes);
+    this.openVolumes(disk, volumeLanes);
     const log = await this.listenLog(disk, core);
     this.ports = { peer: listener.port, admin: admin.port, log: log.port };
     this.closers.push(() => this.s3.close()); // its requests end while the replica still runs
@@ -340,17 +343,17 @@ class NodeDaemon implements Daemon, AdminParts {
     if (failures.length > 0) throw failures[0];
   }
 
-  private openLanes(): Lanes {
-    const lanes = new Lanes(this.node, {
+  private openLanes(duty: Duty): Lanes {
+    const lanes = new Lanes(duty, this.node, {
       ask: (body, timeoutMs) => {
         if (this.replica !== null) return this.replica.request(CLIENT, body, timeoutMs);
         throw new EngineError("NOT_READY", "the node's store is not open");
       },
       mark: (name, text) => this.mark(name, text),
       halt: (error) => this.stopWith(error),
-      countsFor: (folder) => this.stalls.countsFor(folder),
+      counts: () => this.stalls.countsFor(duty === "reads" ? "store" : duty),
     });
-    this.lanes = lanes;
+    this.lanes.push(lanes);
     this.closers.push(() => lanes.close());
     return lanes;
   }
@@ -486,7 +489,7 @@ class NodeDaemon implements Daemon, AdminParts {
     const changed = await taking;
     this.log?.cutLinks(changed);
     this.replica?.cutLinks(changed);
-    this.lanes?.relink(changed);
+    for (const lanes of this.lanes) lanes.relink(changed);
     this.s3.cutLinks(changed);
     return changed;
   }

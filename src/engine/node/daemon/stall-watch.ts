@@ -4,7 +4,7 @@
  */
 import type { Missing } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../../http/metrics.ts";
-import { Activity, BLOCKING, type Counts, KINDS, type Kind, newCounts } from "../disk/activity.ts";
+import { Activity, type Counts, KINDS, type Kind, newCounts } from "../disk/activity.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { step } from "../replica/health.ts";
 
@@ -52,11 +52,10 @@ export class StallWatch {
     return this.stalled.some((each) => each.folder === folder);
   }
 
-  /** A node cannot serve without its store, or with a lane that stands still. */
+  /** A node cannot serve without its store. Any other disk holds up only its own service. */
   missing(): Missing[] {
-    const cause = this.stalled.find(({ folder, kind }) => folder === "store" || kind === BLOCKING);
-    if (cause === undefined) return [];
-    return [step("store", "disk", 0, `the disk that has ${cause.folder}/ does not answer`)];
+    if (!this.isStalled("store")) return [];
+    return [step("store", "disk", 0, "the disk that has store/ does not answer")];
   }
 
   metrics(): Metric[] {
@@ -112,12 +111,8 @@ export class StallWatch {
     }
     const stuck = this.watched.filter(({ checkCount }) => checkCount * CHECK_MS >= STALLED_MS);
     if (stuck.length + this.stalled.length === 0) return;
-    // A blocked lane ends no call in its other folder either.
-    const isBlocked = stuck.some(({ kind }) => kind === BLOCKING);
     const before = new Set(this.stalled.map(({ folder }) => folder));
-    this.stalled = stuck.filter(
-      ({ folder, kind }) => !isBlocked || kind === BLOCKING || folder === "store",
-    );
+    this.stalled = stuck;
     const now = new Set(this.stalled.map(({ folder }) => folder));
     for (const folder of now.difference(before)) this.events.error("disk stalled", { folder });
     for (const folder of before.difference(now)) this.events.info("disk answers again", { folder });

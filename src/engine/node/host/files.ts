@@ -48,8 +48,8 @@ import { type OpenFile, OpenFiles, writeAll } from "./open-files.ts";
 import { canSyncFileSystem, isFileSystemSyncCheap, syncFileSystem } from "./syncfs.ts";
 
 export const OPEN_FILES_MAX = 1_024;
-/** Of reads and writes, and of syncs. More would only wait in the thread pool, with a descriptor each. */
-const AT_ONCE_MAX = 64;
+/** Of reads and writes, and of syncs. Each takes a thread of the pool, and a descriptor. */
+const AT_ONCE_MAX = 16;
 /** The free space, and the amount of unwritten data, are asked for at most this often. */
 const SPACE_MS = 20;
 /** A folder is renamed to this and then removed in the background. */
@@ -322,9 +322,7 @@ export class DiskFiles implements Files {
       this.renamed(from, to);
       return true;
     };
-    return this.futureOf(this.activity.during(TRANSFER, renaming()), (cause) =>
-      this.failedWrite(from, cause),
-    );
+    return this.futureOf(this.transferring(renaming), (cause) => this.failedWrite(from, cause));
   }
 
   renameNow(from: string, to: string): void {
@@ -353,12 +351,13 @@ export class DiskFiles implements Files {
 
   removeLater(file: string): Future<void> {
     this.open.drop(file);
-    const removing = unlink(join(this.root, file)).then(() => {
+    const removing = this.transferring(async () => {
+      await unlink(join(this.root, file));
       this.evicted.delete(file);
       this.names.changed(folderOf(file));
       this.forgetSpace();
     });
-    return this.futureOf(this.activity.during(TRANSFER, removing), (cause) => {
+    return this.futureOf(removing, (cause) => {
       this.unlessMissing(file, cause);
     });
   }
@@ -441,6 +440,11 @@ export class DiskFiles implements Files {
       if (opened !== undefined) this.open.leave(opened);
       slots.release();
     }
+  }
+
+  private async transferring<T>(work: () => Promise<T>): Promise<T> {
+    if (!this.transfers.tryTake()) await this.transfers.take();
+    return this.activity.during(TRANSFER, work()).finally(this.transfers.release);
   }
 
   private create(file: string): Promise<number> {

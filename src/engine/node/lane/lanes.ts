@@ -1,6 +1,6 @@
 /**
- * A node's lanes, as its main thread sees them (docs/design/lanes.md). The first one starts with the
- * node, and each further one when there is work for it. A failure in any of them stops the node.
+ * A node's lanes for one duty, as its main thread sees them (docs/design/lanes.md). Each starts when it
+ * is first asked for. A failure in any of them stops the node.
  */
 
 import type { Worker } from "node:worker_threads";
@@ -14,11 +14,12 @@ import { describeFailure } from "../driver.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import { startThread } from "../os/self.ts";
 import { Mail } from "./mail.ts";
-import type { LaneStart, OfLane, OfMain } from "./protocol.ts";
+import type { Duty, LaneStart, OfLane, OfMain } from "./protocol.ts";
 
 export type LaneHooks = Omit<OfMain, "halt"> & {
   halt(error: EngineError): void;
-  countsFor(folder: keyof LaneStart["counts"]): Counts;
+  /** For the disk calls of one more lane. */
+  counts(): Counts;
 };
 
 export class Lane {
@@ -34,15 +35,16 @@ export class Lane {
       this.mail.close(error);
       if (!this.isClosing) hooks.halt(error);
     };
+    const name = `${start.duty} lane ${start.number}`;
     this.number = start.number;
-    this.worker = startThread("lane/thread", `lane ${start.number}`, start);
+    this.worker = startThread("lane/thread", name, start);
     this.worker.on("error", (error) => {
       const { code, detail } = describeFailure(error);
       fail(new EngineError(code, detail));
     });
     this.worker.on("exit", () => {
       const code = this.isClosing ? "NOT_READY" : "FAILED";
-      fail(new EngineError(code, `lane ${start.number} has ended`));
+      fail(new EngineError(code, `${name} has ended`));
       this.ended.resolve();
     });
     this.mail = new Mail(this.worker);
@@ -68,16 +70,23 @@ export class Lane {
 }
 
 export class Lanes {
-  readonly first: Lane;
+  private readonly duty: Duty;
   private readonly node: NodeConfig;
   private readonly hooks: LaneHooks;
   private readonly running = new Map<number, Lane>();
   private isClosing = false;
 
-  constructor(node: NodeConfig, hooks: LaneHooks) {
+  constructor(duty: Duty, node: NodeConfig, hooks: LaneHooks) {
+    this.duty = duty;
     this.node = node;
     this.hooks = hooks;
-    this.first = this.start(0);
+  }
+
+  /** Throws NOT_READY if the node has begun to stop without it. */
+  get first(): Lane {
+    const lane = this.laneAt(0);
+    if (lane === null) throw new EngineError("NOT_READY", "this node is stopping");
+    return lane;
   }
 
   /** Starts the lane if need be. Null if the node may have no such lane. */
@@ -100,11 +109,8 @@ export class Lanes {
   private start(number: number): Lane {
     const { dir, clusterId, self, members, seed, s3, volumes, nbdAllowPlain, lanes } = this.node;
     const config = { dir, clusterId, self, members, seed, s3, volumes, nbdAllowPlain, lanes };
-    const counts = {
-      volumes: this.hooks.countsFor("volumes"),
-      chunks: this.hooks.countsFor("chunks"),
-    };
-    const lane = new Lane({ number, config, counts }, this.hooks);
+    const { duty, hooks } = this;
+    const lane = new Lane({ duty, number, config, counts: hooks.counts() }, hooks);
     this.running.set(number, lane);
     return lane;
   }

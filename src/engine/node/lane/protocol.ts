@@ -16,11 +16,15 @@ export type LaneConfig = Pick<
   "dir" | "clusterId" | "self" | "members" | "seed" | "s3" | "volumes" | "nbdAllowPlain" | "lanes"
 >;
 
+/** A lane works for one of these, so a disk that blocks it holds up no other. */
+export type Duty = "volumes" | "chunks" | "reads";
+
 export type LaneStart = {
+  readonly duty: Duty;
   readonly number: number;
   readonly config: LaneConfig;
-  /** For the lane's disk calls in each folder. */
-  readonly counts: Readonly<Record<"volumes" | "chunks", Counts>>;
+  /** For the lane's disk calls. */
+  readonly counts: Counts;
 };
 
 export type OfMain = {

@@ -102,11 +102,10 @@ export class LaneReads {
     }
   }
 
-  /** Of equals the last, since the first lane has the volumes. */
   private leastBusy(): Reader {
     const { readers } = this;
     const { lanes, onDamage } = this.parts;
-    const least = readers.toSorted((a, b) => b.count - a.count).at(-1);
+    const least = readers.toSorted((a, b) => a.count - b.count)[0];
     if (least?.count === 0) return least;
     const lane = lanes.laneAt(readers.length);
     if (lane === null && least !== undefined) return least;

@@ -1,47 +1,46 @@
 /**
- * The entry point of a lane's thread (docs/design/lanes.md). It connects the services' parts to the
+ * The entry point of a lane's thread (docs/design/lanes.md). It connects its duty's part to the
  * main thread, and serves the peers' links that it is handed.
  */
 
 import { type MessagePort, parentPort, workerData } from "node:worker_threads";
 import { EngineError } from "../../base/errors.ts";
 import { promised } from "../../host/task.ts";
+import { refused } from "../../wire/messages.ts";
 import { LANES_MAX } from "../config/lanes-config.ts";
 import { Activity } from "../disk/activity.ts";
 import type { HostOptions } from "../host/host.ts";
 import { Connections } from "../link/listener.ts";
 import { allowedOf, identityOf } from "../link/member-links.ts";
-import { S3Lane } from "../s3/lane.ts";
-import { VolumeLane } from "../volume/lane.ts";
 import { Mail } from "./mail.ts";
-import type { LaneStart, OfLane, OfMain } from "./protocol.ts";
-import { serveReads } from "./reader.ts";
+import type { LaneConfig, LaneStart, OfLane, OfMain } from "./protocol.ts";
 
 const start = workerData as LaneStart;
 const config = { ...start.config };
+// Each lane loads only its own code. Letters wait in the port until `Mail` listens.
+const ofVolumes = start.duty === "volumes" ? await import("../volume/lane.ts") : null;
+const ofChunks = start.duty === "chunks" ? await import("../s3/lane.ts") : null;
+const ofReads = start.duty === "reads" ? await import("./reader.ts") : null;
 const mail = new Mail(parentPort as MessagePort);
 const main = mail.pipe<OfMain>("lane");
 let allowed = allowedOf(config.members);
 
-const hosting: Omit<HostOptions, "folder"> = {
+const hosting: Omit<HostOptions, "folder"> & { config: LaneConfig } = {
   config,
+  activity: new Activity(start.counts),
   request: (_, body, timeoutMs) => promised(main.call("ask", body, timeoutMs)),
   mark: (name, text) => main.tell("mark", name, text),
   halt: ({ code, message }) => main.tell("halt", code, message),
 };
-const hostingIn = (folder: keyof LaneStart["counts"]) => ({
-  ...hosting,
-  config,
-  activity: new Activity(start.counts[folder]),
-});
-const volumes = new VolumeLane(mail.pipe("volumes"), hostingIn("volumes"));
-const s3 = new S3Lane(mail, hostingIn("chunks"), start.number);
-serveReads(mail.pipe("reads"));
+const volumes = ofVolumes && new ofVolumes.VolumeLane(mail.pipe("volumes"), hosting);
+const s3 = ofChunks && new ofChunks.S3Lane(mail, hosting, start.number);
+ofReads?.serveReads(mail.pipe("reads"));
 const links = new Connections({
   identity: identityOf(config),
   allow: () => allowed,
-  onRequest: (_, body) => s3.request(body),
-  onStream: (from, body, channel) => volumes.accept(from, body, channel),
+  onRequest: async (_, body) =>
+    s3?.request(body) ?? refused("NOT_READY", "this lane has no chunks"),
+  onStream: (from, body, channel) => volumes?.accept(from, body, channel) ?? null,
   limits: { peerCountMax: LANES_MAX + 2 },
   onRefused: ({ code, message }) => hosting.mark(`link.refused.${code}`, message),
 });
@@ -50,13 +49,13 @@ main.serve<OfLane>({
   setMembers(members, changed) {
     config.members = members;
     allowed = allowedOf(members);
-    volumes.cutLinks(changed);
-    s3.cutLinks(changed);
+    volumes?.cutLinks(changed);
+    s3?.cutLinks(changed);
   },
   takeLink: (link) => links.adopt(link),
   async close() {
-    volumes.end();
-    await Promise.all([s3.end(), links.close()]);
+    volumes?.end();
+    await Promise.all([s3?.end(), links.close()]);
     end();
   },
 });

@@ -65,7 +65,7 @@ const NAMES_MS = 1_000;
 /** A disk that finishes no sync must not keep the node from stopping. */
 const STOP_MS = 8_000;
 
-/** Every lane has one, and the main thread opens it when there is work for it. */
+/** The main thread opens it once the lane has started. */
 export class VolumeLane {
   private opened: OpenVolumes | null = null;
 
