@@ -131,6 +131,20 @@ test("the rows of format 3 are written and read as they were first released", ()
   expect(listed(bench, 5)).toEqual(unchanged.toSpliced(1, 0, "gone=2 4 4 1"));
 });
 
+test("the rows of a removal in progress are written and read as they were first released", () => {
+  const bench = new Bench().upgraded(3);
+  bench.run(txn(...["a", "b1", "b2", "b3", "b4", "c", "d"].map((key) => put(key, "v"))));
+  const expiring = { ...plainPut("e", "v"), kind: "put-for", id: 7n, ttlSeconds: 30 };
+  bench.propose(requestOf(expiring as KvCommand));
+  bench.reign.opsMax = 12;
+  bench.run(txn(remove("a"), remove("b", "d")));
+  bench.run({ kind: "finish", revision: 4 });
+  expect(rowLines(bench)).toBe(fixture("kv-v3-removal"));
+  expect([bench.rows("kv/key/").length, listed(bench).length, listed(bench, 3).length]).toEqual([
+    5, 2, 8,
+  ]);
+});
+
 test("a put of format 3 writes two rows and copies no old value, and puts share their events' row", () => {
   const bench = new Bench().upgraded(3);
   const keys = Array.from({ length: 200 }, (_, at) => `k${at}`);

@@ -249,7 +249,7 @@ async function inputOf(given: string | undefined): Promise<Uint8Array<ArrayBuffe
 const remove = command({
   name: "kv delete",
   summary: "Delete a key; succeeds even if it does not exist",
-  details: `--prefix deletes in one step, or in several if there are more than some thousand keys or 3 MiB. ${UPGRADE_TOLD}`,
+  details: `--prefix deletes in one revision. Until an upgraded cluster is finalized, it takes several above 10,000 keys or 3 MiB. ${UPGRADE_TOLD}`,
   args: [keyArg],
   options: [
     ifVersionOption,

@@ -20,7 +20,12 @@ const PACE_MS = 10;
 /** The transactions that must succeed between two faults. */
 const BETWEEN = 100;
 const ALL = { key: b64("\0"), range_end: b64("\0") };
-const READ = { request_range: prefix("t/") };
+/** It counts the keys behind the last of `KEYS` too, so its result is deferred while they are there. */
+const FIRST_KEYS = { ...prefix("t/"), limit: KEYS.length };
+const READ = { request_range: FIRST_KEYS };
+/** A delete of the last key takes these with it, and so begins a removal. */
+const PAD_COUNT = 1_008;
+const PAD_MS = 1_000;
 
 type Entry = { value: string; create: number; mod: number; version: number };
 type Asked = {
@@ -53,7 +58,7 @@ function txnOf({ expects, writes }: Asked): Json {
   }));
   const changes = Object.entries(writes).map(([key, value]) =>
     value === ""
-      ? { request_delete_range: { key: keyOf(key) } }
+      ? { request_delete_range: prefix(`t/${key}`) }
       : { request_put: { key: keyOf(key), value: b64(value) } },
   );
   return { compare, success: [...changes, READ], failure: [READ] };
@@ -92,7 +97,7 @@ class Load {
       // A client stays with one node, so that some are still at work while another is paused.
       const node = this.nodes[client % 3]!;
       const answer = await (isRead
-        ? node.call("range", prefix("t/"))
+        ? node.call("range", FIRST_KEYS)
         : node.call("txn", txnOf(asked)));
       if ("code" in answer) {
         ok(answer["code"] === 14, `a request failed with ${JSON.stringify(answer)}`);
@@ -104,6 +109,18 @@ class Load {
       const revision = Number(answer["header"].revision);
       this.done.push({ ...asked, succeeded, revision, seen: known, return: nowNs() });
       if (succeeded && !isRead) this.writeCount++;
+    }
+  }
+
+  async pad(): Promise<void> {
+    const puts = Array.from({ length: PAD_COUNT }, (_, at) => ({
+      request_put: { key: keyOf(`3/${at}`) },
+    }));
+    const groups = Map.groupBy(puts, (_, at) => at % 9).values();
+    const success = Array.from(groups, (some) => ({ request_txn: { success: some } }));
+    for (let at = 0; !this.isOver; at++) {
+      await this.nodes[at % 3]!.call("txn", { success });
+      await Bun.sleep(PAD_MS);
     }
   }
 
@@ -246,6 +263,7 @@ export async function runHistory(faultCount: number): Promise<string[]> {
   async function work(): Promise<Json> {
     await Promise.all([
       strike(),
+      load.pad(),
       ...Array.from({ length: CLIENTS }, (_, client) => load.transact(client)),
       ...Array.from({ length: LOCKERS }, (_, locker) => load.lock(locker, path)),
     ]);
@@ -258,6 +276,12 @@ export async function runHistory(faultCount: number): Promise<string[]> {
   const [store, ...watched] = await Promise.all([work(), ...nodes.map((_, at) => load.watch(at))]);
 
   for (const events of watched) mustBeComplete(events, store);
+  const deletes = Map.groupBy(
+    watched[0]!.filter(({ type }) => type === "DELETE"),
+    revisionOf,
+  );
+  const wideCount = [...deletes.values()].filter(({ length }) => length >= PAD_COUNT).length;
+  ok(wideCount > 0, "no delete was wide");
   const history = historyOf(load, watched[0]!);
   deepStrictEqual(await judge(program, history), 0, "Porcupine finds no order");
   const read = load.done.find(({ writes }) => Object.keys(writes).length === 0)!;
@@ -268,7 +292,7 @@ export async function runHistory(faultCount: number): Promise<string[]> {
   await live.settled();
   deepStrictEqual(await live.bench.differences(live.ready.nodes), []);
   return [
-    `${history.length} transactions and reads through ${faultCount} faults are linearizable`,
+    `${history.length} transactions and reads through ${faultCount} faults are linearizable, ${wideCount} wide deletes among them`,
     `${load.failed.length} writes got no answer, of which ${history.length - load.done.length} took effect`,
     `${watched.length} watchers saw all ${load.last - 1} revisions in order; ${holders} holders of a lock had distinct numbers`,
   ];

@@ -5,16 +5,26 @@
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { nextBelow, nextChance, nextOf, prng } from "../../../src/engine/base/prng.ts";
 import { type KvCommand, type KvResult, requestOf } from "../../../src/engine/kv/commands.ts";
-import { changesAt, entryAt } from "../../../src/engine/kv/stored.ts";
+import { changesAt, entryAt, newestHead } from "../../../src/engine/kv/stored.ts";
 import { wholeRange } from "../../../src/engine/kv/txn.ts";
 import { type PaxosCall, PaxosCluster } from "../../../src/engine/sim/paxos/world.ts";
 import { runFor } from "../../../src/engine/sim/world/steer.ts";
-import { put, resultOf, span, upgradeTo } from "./bench.ts";
+import { put, remove, resultOf, span, txn, upgradeTo } from "./bench.ts";
 
 const STEPS = 150;
 const TTL_MS = 2_000;
 /** Answers are collected this often. */
 const STEP_MS = 80;
+
+/** These keys are put and deleted together. They are too many to delete in one version. */
+const WIDE_COUNT = 1_008;
+const WIDE_STEPS = 50;
+const wideKey = (at: number): string => `w${`${at}`.padStart(4, "0")}`;
+const PUT_WIDE = txn(
+  ...Array.from({ length: 9 }, (_, group) =>
+    txn(...Array.from({ length: WIDE_COUNT / 9 }, (_, at) => put(wideKey(9 * at + group)))),
+  ),
+);
 
 type Asked = {
   readonly call: PaxosCall;
@@ -24,8 +34,8 @@ type Asked = {
   readonly floor: number;
 };
 
-/** Throws if a promise is broken. Returns how many swaps succeeded, and how many leases expired. */
-function runSeed(seed: number): readonly [number, number] {
+/** Throws if a promise is broken. Returns how many swaps succeeded, how many leases expired, and how many deletes were wide. */
+function runSeed(seed: number): readonly [number, number, number] {
   const random = prng(seed);
   const cluster = new PaxosCluster({ seed, nodeCount: 3, recording: false });
   const { world, nodeIds } = cluster;
@@ -53,7 +63,8 @@ function runSeed(seed: number): readonly [number, number] {
     });
   };
   function hear({ command, sentMs, ...asked }: Asked, result: KvResult): void {
-    if (result.kind === "failed" || command.kind === "expire") return;
+    if (result.kind === "failed" || command.kind === "expire" || command === PUT_WIDE) return;
+    if (command.kind === "finish") return;
     const wrote = result.kind === "txn" && result.succeeded;
     must(result.revision >= asked.floor + Number(wrote), `${command.kind} went back in time`);
     floor = Math.max(floor, result.revision);
@@ -108,6 +119,17 @@ function runSeed(seed: number): readonly [number, number] {
       });
     }
     ask({ kind: "expire" });
+    if (step % WIDE_STEPS === 0) ask(PUT_WIDE);
+    if (step % WIDE_STEPS === 5 || step % WIDE_STEPS === 25) ask(remove("w", "x"));
+    for (const source of nodeIds.map((id) => cluster.revisionsOf(id))) {
+      if (source === null) continue;
+      const ends = [0, WIDE_COUNT - 1].map((at) => newestHead(source, utf8(wideKey(at))));
+      must(ends[0]?.modRevision === ends[1]?.modRevision, "a node shows half of a wide delete");
+      // It is slow, so that faults meet it.
+      const { removal } = source.state;
+      if (removal !== null && nextChance(random, 0.05))
+        ask({ kind: "finish", revision: removal.revision });
+    }
     if (!promisedUntilMs.has(lease)) ask({ kind: "grant", id: lease, ttlSeconds: TTL_MS / 1_000 });
     if (nextChance(random, 0.05)) ask({ kind: "renew", ids: [lease] });
     else if (promisedUntilMs.has(lease)) ask({ kind: "time-to-live", id: lease, wantsKeys: false });
@@ -120,12 +142,25 @@ function runSeed(seed: number): readonly [number, number] {
   world.network.heal();
   cluster.reviveNodes();
   runFor(world, 12_000);
+  // This write waits for a removal, and takes it to its end.
+  ask(put("w"));
+  runFor(world, 3_000);
   must(world.violations.length === 0, JSON.stringify(world.violations));
+  let wideCount = 0;
   for (const node of nodeIds) {
     const source = cluster.revisionsOf(node)!;
     must(source.state.revision >= floor, `${node} lacks revision ${floor}`);
-    for (let revision = 2; revision <= source.state.revision; revision++)
-      for (const { key, before, after } of changesAt(source, revision)) {
+    for (let revision = 2; revision <= source.state.revision; revision++) {
+      const changes = changesAt(source, revision);
+      if (fromUtf8(changes[0]!.key).startsWith("w")) {
+        must(
+          changes.length === WIDE_COUNT || revision === source.state.revision,
+          `${revision} is not whole`,
+        );
+        wideCount += Number(changes[0]!.after === null && node === nodeIds[0]);
+        continue;
+      }
+      for (const { key, before, after } of changes) {
         const value = fromUtf8(entryAt(source, key, after!).value);
         must(
           value.startsWith(`${before?.modRevision ?? 0} `),
@@ -133,17 +168,20 @@ function runSeed(seed: number): readonly [number, number] {
         );
         must((swaps.get(revision) ?? value) === value, `${node} has another write at ${revision}`);
       }
+    }
   }
-  return [swaps.size, expired];
+  return [swaps.size, expired, wideCount];
 }
 
 export function runRevisionSeeds(last: number, first = 1) {
   const count = last - first + 1;
-  let [swaps, expired] = [0, 0];
+  let [swaps, expired, wide] = [0, 0, 0];
   for (let seed = first; seed <= last; seed++) {
     const done = runSeed(seed);
-    [swaps, expired] = [swaps + done[0], expired + done[1]];
+    [swaps, expired, wide] = [swaps + done[0], expired + done[1], wide + done[2]];
   }
-  const says = [`${count} seeds: ${swaps} swaps and ${expired} expired leases, no violation`];
-  return { isOk: swaps > count && expired > 0, says };
+  const says = [
+    `${count} seeds: ${swaps} swaps, ${expired} expired leases and ${wide} wide deletes, no violation`,
+  ];
+  return { isOk: swaps > count && expired > 0 && wide > 0, says };
 }
