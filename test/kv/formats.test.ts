@@ -252,9 +252,9 @@ test.each([1, 2, 3, 4])(
     raised.reign.isTight = false;
     for (const command of [remove("k", "l"), put("last"), { kind: "sweep", keepBytes: 0 } as const])
       raised.run(command);
-    const counts = ["key", "value", "rev", "meta", "old", "leased"].map(
+    const counts = ["key", "value", "rev", "gone", "meta", "old", "leased"].map(
       (name) => raised.rows(`kv/${name}/`).length,
     );
-    expect([counts, raised.source.state.historyBytes]).toEqual([[1, 1, 1, 0, 0, 0], 164]);
+    expect([counts, raised.source.state.historyBytes]).toEqual([[1, 1, 1, 0, 0, 0, 0], 164]);
   },
 );

@@ -14,7 +14,7 @@ import { ADMIN, Node, turn } from "./etcd/node.ts";
 onlyComputes();
 
 const FRESH = { local: true, minVersion: 0 };
-const ROWS = ["key", "value", "rev", "meta", "old", "leased", "lease"];
+const ROWS = ["key", "value", "rev", "gone", "meta", "old", "leased", "lease"];
 const WAYS: readonly (readonly [string, KvCommand])[] = [
   ["a range", remove("k", "l")],
   ["a lease", { kind: "revoke", id: 1n }],
@@ -65,7 +65,7 @@ describe.each(WAYS)("the removal of %s", (_, command) => {
     if (command.kind === "delete") bench.run({ kind: "revoke", id: 1n });
     for (const each of [remove("a"), remove("z"), put("last")]) bench.run(each);
     while ((bench.run({ kind: "sweep", keepBytes: 0 }) as { more: boolean }).more);
-    expect(ROWS.map((name) => bench.rows(`kv/${name}/`).length)).toEqual([1, 1, 1, 0, 0, 0, 0]);
+    expect(ROWS.map((name) => bench.rows(`kv/${name}/`).length)).toEqual([1, 1, 1, 0, 0, 0, 0, 0]);
     expect(bench.source.state).toMatchObject({ historyBytes: 164, leaseCount: 0 });
   });
 

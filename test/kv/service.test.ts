@@ -4,7 +4,7 @@ import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
 import { type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
 import { LEASE_COUNT_MAX } from "../../src/engine/kv/leases.ts";
-import { Meter } from "../../src/engine/kv/range.ts";
+import { findRange, Meter, withValues } from "../../src/engine/kv/range.ts";
 import { putState } from "../../src/engine/kv/schema.ts";
 import { wholeRange } from "../../src/engine/kv/txn.ts";
 import {
@@ -17,6 +17,7 @@ import { lay } from "../../src/engine/paxos/services/layer.ts";
 import { historyNames } from "../../src/engine/paxos/services/services.ts";
 import { TIGHT_OPS } from "../../src/engine/paxos/space.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
+import { finish } from "../../src/engine/store/steps.ts";
 import { onlyComputes } from "../only-computes.ts";
 import {
   Bench,
@@ -337,6 +338,38 @@ test("the lease of an expiring key on /kv/ ends with that key, also under a new 
   bench.reign.memory = new Map();
   bench.run({ kind: "expire" });
   expect(leasesOf(bench, "")).toEqual([2n, 4n, 9n]);
+});
+
+test("a read at an old revision costs what happened to its keys, however busy the others were", () => {
+  const [bench, random] = [new Bench().upgraded(2), prng(1)];
+  const readAt = (revision: number, keys = span("a", "b")) => {
+    const meter = new Meter(1e9, 1e9);
+    const found = finish(findRange({ ...wholeRange(keys), revision }, bench.source, meter));
+    return { texts: withValues(bench.source, found).entries.map(textOf), rows: 1e9 - meter.rows };
+  };
+  const states = new Map<number, string[]>();
+  for (let round = 0; round < 30; round++) {
+    if (round === 5) bench.upgraded(3);
+    const commands = [0, 1, 2].map((): KvCommand => {
+      const key = `a${nextBelow(random, 6)}`;
+      return nextOf(random, [put(key, `${round}`), put(key), remove(key)]);
+    });
+    bench.propose(...commands.map((command) => requestOf(command)));
+    states.set(bench.source.state.revision, readAt(0).texts);
+    fill(bench, 250);
+  }
+  const newest = bench.source.state.revision;
+  for (const [at, [revision, texts]] of [...states].entries()) {
+    const read = readAt(revision);
+    expect(read.texts).toEqual(texts);
+    expect(readAt(revision, span("a1")).texts).toEqual(texts.filter((it) => it.startsWith("a1")));
+    if (at >= 5) expect(read.rows).toBeLessThan(1_000);
+  }
+  // The leader also sees the deletes of its own proposal.
+  const old = { kind: "range", ...wholeRange(span("a", "b")), revision: newest - 2 } as const;
+  fill(bench, 500);
+  const [, answer] = bench.propose(requestOf(remove("a", "b")), requestOf(old));
+  expect(resultOf(answer)).toMatchObject({ count: [...states.values()].at(-1)!.length });
 });
 
 test("swaps are linearizable and no lease ends early, through simulated faults", () => {

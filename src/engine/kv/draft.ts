@@ -14,6 +14,7 @@ import { KvFault } from "./commands.ts";
 import { Meter } from "./range.ts";
 import {
   type Change,
+  deletesKey,
   type Event,
   eventRow,
   GROUP_CHANGES_MAX,
@@ -148,6 +149,7 @@ export class Draft extends Overlay implements Source {
     };
     if (removal !== null) {
       this.put(rowKeys.event(revision), partRow.encode({ bytes, changes, isLast: false }));
+      this.put(rowKeys.gone(revision), NO_BYTES);
       return;
     }
     if (state.headsAfter === null) {
@@ -165,6 +167,7 @@ export class Draft extends Overlay implements Source {
     if (this.unwritten.length === 0) return;
     const group = { bytes: this.unwrittenBytes, events: this.unwritten };
     this.put(rowKeys.event(this.state.revision), groupRow.encode(group));
+    if (this.unwritten.some(deletesKey)) this.put(rowKeys.gone(this.state.revision), NO_BYTES);
     this.unwritten = [];
     this.unwrittenChanges = 0;
     this.unwrittenBytes = 0;

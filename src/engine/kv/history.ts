@@ -4,7 +4,16 @@
  */
 import { KvFault, type KvResult } from "./commands.ts";
 import { type Draft, WAITS } from "./draft.ts";
-import { type Change, groupIn, revisionIn, rowKeys, type State, valueKey } from "./schema.ts";
+import {
+  type Change,
+  deletesKey,
+  groupIn,
+  isApart,
+  revisionIn,
+  rowKeys,
+  type State,
+  valueKey,
+} from "./schema.ts";
 
 /** One sweep erases at most this many rows, or fewer on a full disk. */
 const SWEEP_ROWS = 4_000;
@@ -97,6 +106,8 @@ export function sweep(draft: Draft, keepBytes: number): KvResult {
       break;
     }
     erased.push(key);
+    const isMarked = group.isLast ?? (isApart(state, revision) && group.events.some(deletesKey));
+    if (isMarked) erased.push(rowKeys.gone(revision));
     state.historyBytes -= group.bytes;
   }
   for (const key of erased) draft.delete(key);

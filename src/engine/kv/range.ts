@@ -2,22 +2,20 @@
  * Reads keys at a revision (docs/design/revisions.md): the newest rows, with the later events
  * undone. It first finds their heads, and values that have rows of their own are read afterwards.
  */
-import { compareBytes, toHex } from "../base/bytes.ts";
-import { EngineError } from "../base/errors.ts";
+import { compareBytes } from "../base/bytes.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
-import type { RowSpan } from "../paxos/services/large-read.ts";
-import { endOf, replicatedKeys } from "../store/keys.ts";
+import { replicatedKeys } from "../store/keys.ts";
 import { KvFault, type Range, type RangeResult } from "./commands.ts";
+import { firstChanges, missing } from "./past.ts";
 import { type Change, NO_BYTES, valueKey } from "./schema.ts";
-import { covers, endOfSpan, isEndless, namesOf, type Span } from "./spans.ts";
-import { type Head, headOf, isRemoved, type Source, storedSlice, withValue } from "./stored.ts";
+import { namesOf, type Span } from "./spans.ts";
+import { type Head, headOf, isRemoved, rowsOf, type Source, withValue } from "./stored.ts";
 
 /** Limits of an answer that has to be sorted. Values count only if it is sorted by them. */
 const SORTED_COUNT_MAX = 1_000_000;
 const SORTED_BYTES_MAX = 256 * 1_024 * 1_024;
 const PART_COUNT = 1_000;
 const PART_BYTES = 1_024 * 1_024;
-const KEYS_END = endOf(replicatedKeys.kv(NO_BYTES));
 
 /** The work that may still be done without a pause. */
 export class Meter {
@@ -58,17 +56,6 @@ export type Reading<T> = Generator<undefined, T, undefined>;
 
 /** The result of a range, before the values are read. */
 export type FoundRange = Omit<RangeResult, "entries"> & { readonly heads: readonly Head[] };
-
-const missing = (at: number): Error =>
-  new EngineError("STORE_CORRUPT", `the history after revision ${at} is incomplete`);
-
-/** The rows of the newest state that a range scans. */
-export function rowsOf(ask: Span): RowSpan {
-  return {
-    from: replicatedKeys.kv(ask.key),
-    end: isEndless(ask) ? KEYS_END : replicatedKeys.kv(endOfSpan(ask)),
-  };
-}
 
 export const withValues = (source: Source, found: FoundRange): RangeResult => ({
   kind: "range",
@@ -130,7 +117,8 @@ export function* findRange(
   const names = namesOf(ask);
   if (names.from >= names.to) return found.result(revision);
 
-  const undone = at === revision ? [] : yield* firstChanges(ask, source, meter, at, applied);
+  const undone =
+    at === revision ? [] : yield* metered(firstChanges(ask, source, at, applied), meter);
   let undoneCount = 0;
   const addUndone = (): void => {
     const { key, before } = undone[undoneCount++] as Change;
@@ -169,33 +157,13 @@ export function* findRange(
   return found.result(revision);
 }
 
-/** The first change of each key in the span after `at`, in the order of the keys. */
-function* firstChanges(
-  span: Span,
-  source: Source,
-  meter: Meter,
-  at: number,
-  applied: readonly Span[],
-): Reading<Change[]> {
-  const first = new Map<string, Change>();
-  const isFound = (): boolean => span.end.length === 0 && first.size > 0;
-  for (let next = at + 1, part = 0; next <= source.state.revision && !isFound(); ) {
+/** `work` yields the number of rows that it has read. */
+function* metered<T>(work: Generator<number, T>, meter: Meter): Reading<T> {
+  for (let step = work.next(); ; step = work.next()) {
+    if (step.done === true) return step.value;
+    meter.spend(step.value, 0);
     if (meter.isSpent) yield;
-    const { events, isCut } = storedSlice(source, next, part);
-    if (events.length === 0) throw missing(at);
-    for (const changes of events) {
-      meter.spend(changes.length, 0);
-      for (const change of changes) {
-        if (!covers(span, change.key)) continue;
-        if (next === at + 1 && applied.some((each) => covers(each, change.key))) continue;
-        const name = toHex(change.key);
-        if (!first.has(name)) first.set(name, change);
-      }
-      if (!isCut) next++;
-    }
-    part = isCut ? part + 1 : 0;
   }
-  return [...first.keys()].sort().map((name) => first.get(name) as Change);
 }
 
 const byKey = (a: Head, b: Head): number => compareBytes(a.key, b.key);

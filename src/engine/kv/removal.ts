@@ -10,9 +10,8 @@ import { endOf, replicatedKeys } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
 import { type Draft, deleteBytesOf, KEY_OPS, Revision } from "./draft.ts";
 import { hold, holdOf } from "./history.ts";
-import { rowsOf } from "./range.ts";
 import { NO_BYTES, partRow, type Removal, rowKeys } from "./schema.ts";
-import { type Head, headOf, type Source } from "./stored.ts";
+import { type Head, headOf, rowsOf, type Source } from "./stored.ts";
 
 /** One step ends at either of these. */
 const STEP_KEYS = 500;

@@ -58,6 +58,7 @@ const under = (prefix: string): ((...rest: readonly Uint8Array[]) => Uint8Array)
 };
 const [events, olds] = [under("kv/rev/"), under("kv/old/")];
 const values = under("kv/value/");
+const gone = under("kv/gone/");
 const metas = under("kv/meta/");
 const [leases, leased] = [under("kv/lease/"), under("kv/leased/")];
 
@@ -71,6 +72,9 @@ export const rowKeys = {
   part: (revision: number, part: number) =>
     part === 0 ? events(u64be(revision)) : events(u64be(revision), u64be(part)),
   events: events(),
+  /** Format 3: an empty row for each row of events that deletes a key. */
+  gone: (revision: number) => gone(u64be(revision)),
+  gones: gone(),
   olds: olds(),
   values: values(),
   lease: (id: bigint) => leases(i64be(id)),
@@ -167,6 +171,7 @@ const changeFields = { key: bytes(KV_KEY_BYTES_MAX), before: meta, after: meta }
 export type Change = Infer<typeof changeFields>;
 /** What one revision changed, in order. */
 export type Event = readonly Change[];
+export const deletesKey = (event: Event): boolean => event.some(({ after }) => after === null);
 const event = list(struct(changeFields), TOUCHED_COUNT_MAX);
 /** The events in one row have at most this many changes together, unless there is only one event. */
 export const GROUP_CHANGES_MAX = 128;

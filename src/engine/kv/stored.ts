@@ -3,8 +3,9 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
+import type { RowSpan } from "../paxos/services/large-read.ts";
 import type { Found, View } from "../paxos/services/view.ts";
-import { replicatedKeys } from "../store/keys.ts";
+import { endOf, replicatedKeys } from "../store/keys.ts";
 import type { Entry } from "./commands.ts";
 import {
   type Event,
@@ -14,13 +15,14 @@ import {
   isApart,
   type Meta,
   metaRow,
+  NO_BYTES,
   revisionIn,
   rowKeys,
   type State,
   stateIfAny,
   valueKey,
 } from "./schema.ts";
-import { covers } from "./spans.ts";
+import { covers, endOfSpan, isEndless, type Span } from "./spans.ts";
 
 /** One state of the store. */
 export type Source = {
@@ -36,6 +38,16 @@ export type Head = Meta & {
   readonly value: Uint8Array | null;
   readonly valueBytes: number;
 };
+
+const KEYS_END = endOf(replicatedKeys.kv(NO_BYTES));
+
+/** The rows of the newest state that a range scans. */
+export function rowsOf(ask: Span): RowSpan {
+  return {
+    from: replicatedKeys.kv(ask.key),
+    end: isEndless(ask) ? KEYS_END : replicatedKeys.kv(endOfSpan(ask)),
+  };
+}
 
 /** A value of an older format may look like a head, so only the row's version tells them apart. */
 const isHead = ({ headsAfter }: State, row: Found): boolean =>
@@ -121,35 +133,40 @@ export function plainView(view: View): View {
   };
 }
 
-/** The events of a revision and the next few. With `isCut` there is only one, and it goes on in the next part. */
-export type Slice = { readonly events: readonly Event[]; readonly isCut: boolean };
-const whole = (events: readonly Event[]): Slice => ({ events, isCut: false });
+/** The events of consecutive revisions. With `isCut` there is only one, and it goes on in the next part. */
+export type Slice = {
+  readonly first: number;
+  readonly events: readonly Event[];
+  readonly isCut: boolean;
+};
 
-/** It has no events if they are erased. A removal in progress ends with the last part that it has. */
-export function storedSlice(source: Source, revision: number, part = 0): Slice {
+/** The row that has a revision's event, or null if that is erased. A removal in progress ends with the last part that it has. */
+export function rowAt(source: Source, revision: number, part = 0): Slice | null {
   const { view, state, unwritten = [] } = source;
   const firstUnwritten = state.revision + 1 - unwritten.length;
-  if (revision >= firstUnwritten) return whole(unwritten.slice(revision - firstUnwritten));
+  if (revision >= firstUnwritten) return { first: firstUnwritten, events: unwritten, isCut: false };
   const key = rowKeys.part(revision, part);
   // A lookup costs much less than a scan.
   const own = view.get(key);
   if (own !== null) {
     const { events, isLast } = groupIn(own.value);
     const isNewest = state.removal?.revision === revision && state.removal.partCount === part + 1;
-    return { events: events.slice(-1), isCut: isLast === false && !isNewest };
+    return { first: revision + 1 - events.length, events, isCut: isLast === false && !isNewest };
   }
   const [later] = view.range(key, rowKeys.event(revision + GROUP_CHANGES_MAX));
-  if (later === undefined) return whole([]);
+  if (later === undefined) return null;
   const { events, isLast } = groupIn(later.value);
-  const count = revisionIn(later.key) + 1 - revision;
-  return whole(count > events.length || isLast !== undefined ? [] : events.slice(-count));
+  const first = revisionIn(later.key) + 1 - events.length;
+  return first > revision || isLast !== undefined ? null : { first, events, isCut: false };
 }
 
-/** Like `storedSlice`. The first revision of a store, and that of a recovery, changed nothing. */
+/** The events of that row from a revision on. The first revision of a store, and that of a recovery, changed nothing. */
 export function sliceAt(source: Source, revision: number, part = 0): Slice {
-  const slice = storedSlice(source, revision, part);
-  if (slice.events.length > 0) return slice;
-  if (part === 0 && revision <= Math.max(1, source.state.compacted)) return whole([[]]);
+  const row = rowAt(source, revision, part);
+  if (row !== null)
+    return { ...row, first: revision, events: row.events.slice(revision - row.first) };
+  if (part === 0 && revision <= Math.max(1, source.state.compacted))
+    return { first: revision, events: [[]], isCut: false };
   throw new EngineError("STORE_CORRUPT", `the event of revision ${revision} is missing`);
 }
 

@@ -15,7 +15,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.value-taken-for-head",
     test: [FORMATS, "answers as one of format 2"],
-    edits: [["kv/stored", "row.version > headsAfter.version", "row.value.length === HEAD_BYTES"]],
+    edits: [["kv/stored", "row.version > headsAfter.version", "row.value.length === 37"]],
   },
   {
     name: "kv.format-raised-twice",
@@ -282,5 +282,15 @@ export const kvMutants: readonly Mutant[] = [
     name: "kv.overlay-dropped-after-a-part",
     test: ["paxos/gather.test.ts", "several commits"],
     edits: [["paxos/history", "upTo >= state.partsUpTo", "true"]],
+  },
+  {
+    name: "kv.delete-not-marked",
+    test: [SERVICE, "however busy the others were"],
+    edits: [["kv/draft", "this.unwritten.some(deletesKey)", "false"]],
+  },
+  {
+    name: "kv.unwritten-delete-missed",
+    test: [SERVICE, "however busy the others were"],
+    edits: [["kv/past", "unwritten.length > 0", "false"]],
   },
 ];

@@ -32,13 +32,12 @@ import {
   inParts,
   Matches,
   Meter,
-  rowsOf,
   withValues,
 } from "../range.ts";
 import { leasedKeys } from "../removal.ts";
 import { NO_BYTES, rowKeys, stateOf } from "../schema.ts";
 import { covers, keySpan, type Span } from "../spans.ts";
-import { type Head, type Source, valueAt } from "../stored.ts";
+import { type Head, rowsOf, type Source, valueAt } from "../stored.ts";
 import { type Caller, mayUse } from "../tokens.ts";
 import { wholeRange } from "../txn.ts";
 import { asField, COMMA, type Form, fieldBytes, framed, varintBytes } from "./pieces.ts";
@@ -247,7 +246,7 @@ function answer<Ask extends Asked, Result>(
 }
 
 const VALUE_ROWS = [rowKeys.values, rowKeys.metas].map(rowsUnder);
-const HISTORY_ROWS = [rowKeys.events, rowKeys.olds].map(rowsUnder);
+const HISTORY_ROWS = [rowKeys.events, rowKeys.gones, rowKeys.olds].map(rowsUnder);
 
 type RangeAsk = Asked & { readonly range: Range; readonly knownCount: number | undefined };
 

@@ -1,0 +1,130 @@
+/**
+ * Finds what a read at an old revision has to undo (docs/design/revisions.md): the first change of
+ * each of its keys since then. Two searches take turns, and the one that ends first has the answer.
+ */
+import { readU64be, toHex } from "../base/bytes.ts";
+import { EngineError } from "../base/errors.ts";
+import { userKeyOf } from "../paxos/services/kv.ts";
+import { endOf } from "../store/keys.ts";
+import { type Change, isApart, rowKeys } from "./schema.ts";
+import { covers, type Span } from "./spans.ts";
+import { headOf, rowAt, rowsOf, type Slice, type Source } from "./stored.ts";
+
+/** A recent revision is found by reading forward, so that search has this many rows to itself. */
+const HEAD_START_ROWS = 256;
+
+export const missing = (at: number): Error =>
+  new EngineError("STORE_CORRUPT", `the history after revision ${at} is incomplete`);
+
+/** It yields the number of rows that it has read. */
+type Search<T> = Generator<number, T, undefined>;
+
+class FirstChanges {
+  readonly span: Span;
+  readonly at: number;
+  private readonly applied: readonly Span[];
+  private readonly found = new Map<string, { revision: number; change: Change }>();
+
+  constructor(span: Span, at: number, applied: readonly Span[]) {
+    this.span = span;
+    this.at = at;
+    this.applied = applied;
+  }
+
+  get isEmpty(): boolean {
+    return this.found.size === 0;
+  }
+
+  /** Notes the changes of a row. `onChange` gets each that is of the span and to be undone. */
+  add({ first, events }: Slice, onChange?: (change: Change) => void): number {
+    const { span, at, applied, found } = this;
+    let count = 1;
+    for (const [place, changes] of events.entries()) {
+      const revision = first + place;
+      count += changes.length;
+      for (const change of revision > at ? changes : []) {
+        if (!covers(span, change.key)) continue;
+        if (revision === at + 1 && applied.some((each) => covers(each, change.key))) continue;
+        const name = toHex(change.key);
+        if (revision < (found.get(name)?.revision ?? Infinity))
+          found.set(name, { revision, change });
+        onChange?.(change);
+      }
+    }
+    return count;
+  }
+
+  inOrder(): Change[] {
+    const { found } = this;
+    return [...found.keys()].sort().map((name) => found.get(name)?.change as Change);
+  }
+}
+
+/** The row of a revision, or the parts of its event. */
+function* rowsAt(source: Source, revision: number, at: number): Generator<Slice> {
+  for (let part = 0, isCut = true; isCut; part++) {
+    const row = rowAt(source, revision, part);
+    if (row === null) throw missing(at);
+    isCut = row.isCut;
+    yield row;
+  }
+}
+
+/** Reads every event since the revision, or for one key those up to its first change. */
+function* forward(source: Source, changes: FirstChanges): Search<FirstChanges> {
+  const { span, at } = changes;
+  for (let next = at + 1; next <= source.state.revision; )
+    for (const row of rowsAt(source, next, at)) {
+      yield changes.add(row);
+      if (span.end.length === 0 && !changes.isEmpty) return changes;
+      next = row.first + row.events.length;
+    }
+  return changes;
+}
+
+/** Reads only the events that delete keys, and those that the span's keys lead back to. */
+function* backward(source: Source, changes: FirstChanges): Search<FirstChanges> {
+  const { view, state, unwritten = [] } = source;
+  const { span, at } = changes;
+  const unread = unwritten.length > 0 ? [state.revision] : [];
+  const follow = (revision = 0): void => void (revision > at && unread.push(revision));
+  const { from, end } = rowsOf(span);
+  for (const row of view.range(from, end)) {
+    follow(headOf(source, userKeyOf(row.key), row).modRevision);
+    yield 1;
+  }
+  for (const { key } of view.range(rowKeys.gone(at + 1), endOf(rowKeys.gones))) {
+    follow(readU64be(key, rowKeys.gones.length) ?? 0);
+    yield 1;
+  }
+  const read = new Set<number>();
+  for (let next = unread.pop(); next !== undefined; next = unread.pop())
+    for (const row of read.has(next) ? [] : rowsAt(source, next, at)) {
+      for (const place of row.events.keys()) read.add(row.first + place);
+      yield changes.add(row, ({ before }) => follow(before?.modRevision));
+    }
+  return changes;
+}
+
+/** They are in the order of their keys. Those of revision `at + 1` within `applied` do not count. */
+export function* firstChanges(
+  span: Span,
+  source: Source,
+  at: number,
+  applied: readonly Span[],
+): Search<Change[]> {
+  const ahead = forward(source, new FirstChanges(span, at, applied));
+  const back = backward(source, new FirstChanges(span, at, applied));
+  // Format 2 does not mark its deletes.
+  let lead = isApart(source.state, at + 1) ? -HEAD_START_ROWS : Number.NEGATIVE_INFINITY;
+  try {
+    for (;;) {
+      const step = (lead < 0 ? ahead : back).next();
+      if (step.done === true) return step.value.inOrder();
+      lead += lead < 0 ? step.value : -step.value;
+      yield step.value;
+    }
+  } finally {
+    back.return(undefined as never);
+  }
+}
