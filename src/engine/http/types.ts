@@ -19,6 +19,8 @@ export type HttpRequest = {
   body(bytesMax: number, tooLarge: ErrorCode): Promise<Uint8Array>;
   /** The common name of the client's verified certificate, if it has one. */
   certificateName?(): string | null;
+  /** After the body is read: the answer may take any time, for as long as the client keeps its side open. */
+  keepWaiting?(): void;
   /** Aborted when the client disconnects or times out. */
   readonly signal: AbortSignal;
 };

@@ -225,7 +225,9 @@ test("a node without a leader ends the watches that ask for one, and still reads
   const stream = await client.watch({ key: b64("last") });
   await live.kill("b", "c");
   expect(await stream.ended).toEqual({ code: 14, message: "etcdserver: no leader" });
-  expect(await client.get("last", { serializable: true })).toBe("1");
+  const local = { key: b64("last"), serializable: true };
+  expect(await client.call("range", local)).toEqual({ code: 14, message: "etcdserver: no leader" });
+  expect(await at("a").get("last", local)).toBe("1");
 
   // The recovery of that node
   const stopped = await at("a").watch({ key: b64("last") });

@@ -72,6 +72,7 @@ export class Node {
     storeBytes: () => 0,
     isReady: () => true,
     isCutOff: () => false,
+    canServe: () => true,
   });
 
   constructor(format?: number) {

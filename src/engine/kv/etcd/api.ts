@@ -13,7 +13,15 @@ import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../leases.ts";
 import { type Caller, mayPerform, mayUse } from "../tokens.ts";
 import { refuse, type WatchStream } from "../watches.ts";
 import { type Credentials, callerOf, isApplicationToken } from "./access.ts";
-import { EtcdError, etcdError, toEtcdError, tooBusy, tooLarge } from "./errors.ts";
+import {
+  EtcdError,
+  etcdError,
+  noLeader,
+  stopped,
+  toEtcdError,
+  tooBusy,
+  tooLarge,
+} from "./errors.ts";
 import { lock } from "./lock.ts";
 import { Encoded, type Form } from "./pieces.ts";
 import { type Int64, int64, METHODS, type Message, type MethodName } from "./proto.ts";
@@ -56,6 +64,8 @@ export type ApiPorts = {
   isReady(): boolean;
   /** It has known no leader for longer than an election takes. */
   isCutOff(): boolean;
+  /** False while its own store is of no use, so that clients should ask the other nodes. */
+  canServe(): boolean;
 };
 
 /** Where the responses of a stream go. */
@@ -221,12 +231,18 @@ export class EtcdApi {
     };
   }
 
-  /** Ends the streams whose token was revoked, or that need a leader and have none. */
+  /** A client that asks for a leader is then refused at once. Through an election it waits. */
+  lacksLeader(): boolean {
+    return this.ports.isCutOff() && this.ports.facts().leader === null;
+  }
+
+  /** Ends the streams that cannot be served, whose token was revoked, or that need a leader and have none. */
   checkStreams(): void {
+    if (!this.ports.canServe()) return void this.failStreams(stopped());
     const isCutOff = this.ports.isCutOff();
     for (const opened of this.streams) {
       const { outlet, needsLeader } = opened;
-      if (isCutOff && needsLeader) outlet.fail(etcdError("unavailable", "no leader"));
+      if (isCutOff && needsLeader) outlet.fail(noLeader());
       else if (this.isRevoked(opened)) outlet.fail(toEtcdError(denied()));
     }
   }

@@ -35,6 +35,7 @@ export const etcdError = (status: Status, text: string): EtcdError =>
   new EtcdError(status, `etcdserver: ${text}`);
 export const tooLarge = (): EtcdError => etcdError("invalid", "request is too large");
 export const tooBusy = (): EtcdError => etcdError("exhausted", "too many requests");
+export const noLeader = (): EtcdError => etcdError("unavailable", "no leader");
 export const stopped = (): EtcdError => etcdError("unavailable", "server stopped");
 
 const FAULTS: Readonly<Record<Fault, readonly [Status, string]>> = {
@@ -67,7 +68,7 @@ export function toEtcdError(error: unknown): EtcdError {
   if (error instanceof BrokenInvariant || !(error instanceof EngineError)) throw error;
   switch (error.code) {
     case "PAXOS_NO_QUORUM":
-      return etcdError("unavailable", "no leader");
+      return noLeader();
     case "PAXOS_OUTCOME_UNKNOWN":
     case "TIMEOUT":
       return etcdError("unavailable", "request timed out");

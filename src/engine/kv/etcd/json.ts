@@ -8,7 +8,7 @@ import { type HttpAnswer, type HttpRequest, jsonAnswer, NO_STORE } from "../../h
 import { RENEWALS_MAX } from "../commands.ts";
 import type { Credentials } from "./access.ts";
 import { ETCD_VERSION, type EtcdApi, isStream } from "./api.ts";
-import { EtcdError, toEtcdError, tooLarge } from "./errors.ts";
+import { EtcdError, noLeader, toEtcdError, tooLarge } from "./errors.ts";
 import { Encoded } from "./pieces.ts";
 import { BY_JSON_PATH, METHODS, type Message } from "./proto.ts";
 import { REQUEST_BYTES_MAX } from "./requests.ts";
@@ -70,6 +70,8 @@ export async function callJson(
   const body = fromUtf8(await request.body(BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE"));
   const texts = isStream(name) ? objectsIn(body) : [body];
   const messages = texts.map((text) => method.fromJson(text, !isStrict));
+  if (request.header("grpc-metadata-hasleader") === "true" && api.lacksLeader()) throw noLeader();
+  if (name === "lock") request.keepWaiting?.();
   const { turn } = api.ports.store.ports;
   if (body.length > LONG_BODY_BYTES) await turn();
   const credentials = {
@@ -131,7 +133,7 @@ function objectsIn(body: string): string[] {
   return rest === "" && texts.length > 0 ? texts : [...texts, rest];
 }
 
-/** A client of this form cannot say that it needs a leader, so its watch always ends without one. */
+/** Few clients of this form say that they need a leader, so their watch always ends without one. */
 async function* watchLines(
   api: EtcdApi,
   requests: readonly Message[],

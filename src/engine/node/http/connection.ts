@@ -212,6 +212,7 @@ export class HttpConnection {
     this.expect(host.limits.answerMs);
     const answer = await host.answer(exchange);
     if (this.exchange !== exchange) return; // the client is gone
+    if (exchange.isStream) this.expect(host.limits.answerMs);
     exchange.isLast = exchange.isLast || host.isClosing || exchange.isUnread;
     if (answer.stream !== undefined && head.method !== "HEAD")
       return this.isHalfClosed ? this.hangUp() : this.stream(exchange, answer, answer.stream);

@@ -33,6 +33,7 @@ export type ExchangeHost = {
 /** What a request needs of the connection that it came on. */
 type Carrier = {
   readonly certificateName: string | null;
+  readonly isHalfClosed: boolean;
   write(bytes: Uint8Array): void;
   /** Sets a new deadline. */
   expect(withinMs: number): void;
@@ -149,6 +150,13 @@ export class Exchange implements HttpRequest {
     this.stopReading(({ body, reject }) =>
       reject(new EngineError("HTTP_TOO_SLOW", detail(body.bytesSoFar))),
     );
+  }
+
+  /** Like a stream, it then ends when the client closes its side, or the server stops. */
+  keepWaiting(): void {
+    if (this.isOver || this.connection.isHalfClosed) return;
+    this.isStream = true;
+    this.connection.expect(Number.POSITIVE_INFINITY);
   }
 
   stopStream(): void {

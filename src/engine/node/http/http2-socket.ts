@@ -7,6 +7,8 @@ import type { ClientSocket, ConnectionHost } from "./connection.ts";
 
 /** A client that has read nothing for this long may lose its connection when memory is short. */
 const STALLED_MS = 2_000;
+/** A paused client answers no ping, so the first comes late. TCP finds a dead machine sooner. */
+const PING_MS = 2 * 3_600_000;
 /** Up to this much waits for the end of the turn, so that many responses share one system call. */
 const GATHERED_BYTES_MAX = 64 * 1_024;
 
@@ -95,8 +97,8 @@ export class Http2Socket {
   /** A client that answers no ping is gone. */
   checkDeadlines(nowMs: number): void {
     const silentMs = nowMs - this.heardMs;
-    if (silentMs > this.host.limits.answerMs) return void this.cut();
-    if (silentMs > this.host.limits.answerMs / 2 && !this.isPinged) {
+    if (silentMs > PING_MS + this.host.limits.answerMs) return void this.cut();
+    if (silentMs > PING_MS && !this.isPinged) {
       this.isPinged = true;
       this.server?.ping();
     }

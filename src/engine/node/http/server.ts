@@ -52,6 +52,9 @@ const SMALL_BYTES = 64 * 1_024;
  */
 const DONE_SHARE = 4;
 
+/** Clients of a port with HTTP/2 may be silent for hours. After this long, TCP looks for their machine. */
+const KEEPALIVE_MS = 120_000;
+
 /** Deadlines are checked this many times within the shortest timeout. */
 const CHECKS_PER_DEADLINE = 10;
 
@@ -274,6 +277,7 @@ class HttpService implements HttpServer, ConnectionHost {
     socket.data = null;
     const certificate = this.entrance.certificate();
     const isUndecided = this.entrance.http2 !== undefined;
+    if (isUndecided) socket.setKeepAlive(true, KEEPALIVE_MS);
     const [raw, served] =
       certificate === null
         ? [socket, socket]

@@ -4,16 +4,19 @@
  * server of the etcd port accepts the connection, does TLS, and has the budgets for memory.
  */
 import {
+  constants,
   createServer,
   type IncomingHttpHeaders,
   type ServerHttp2Session,
   type ServerHttp2Stream,
+  type ServerOptions,
 } from "node:http2";
 import { Duplex } from "node:stream";
+import { gunzipSync } from "node:zlib";
 import { RENEWALS_MAX } from "../../kv/commands.ts";
 import type { Credentials } from "../../kv/etcd/access.ts";
 import { type ApiStream, type EtcdApi, isStream } from "../../kv/etcd/api.ts";
-import { EtcdError, stopped, toEtcdError, tooBusy, tooLarge } from "../../kv/etcd/errors.ts";
+import { EtcdError, noLeader, toEtcdError, tooBusy, tooLarge } from "../../kv/etcd/errors.ts";
 import type { Encoded } from "../../kv/etcd/pieces.ts";
 import { BY_GRPC_PATH, METHODS, type MethodName } from "../../kv/etcd/proto.ts";
 import { REQUEST_BYTES_MAX } from "../../kv/etcd/requests.ts";
@@ -28,26 +31,52 @@ const UNSENT_BYTES_MAX = 64 * 1_024;
 const WRITE_BYTES = 512 * 1_024;
 /** A long answer is read only this far ahead of its client. */
 const AHEAD_BYTES = 2 * 1_024 * 1_024;
+/** What a client may send unacknowledged: a whole request on each stream, and 800 MB/s at 20 ms on all. */
+const STREAM_WINDOW_BYTES = 2 * 1_024 * 1_024;
+const CONNECTION_WINDOW_BYTES = 32 * 1_024 * 1_024;
+const UNLIMITED = 2 ** 32 - 1;
+const OPTIONS: ServerOptions & Record<`streamReset${"Burst" | "Rate"}`, number> = {
+  settings: { maxConcurrentStreams: STREAMS_MAX, initialWindowSize: STREAM_WINDOW_BYTES },
+  // Each of these limits would end a connection. The port has its own budgets, and clients reset a
+  // stream whenever they are done with it.
+  maxSessionMemory: 4_096,
+  maxSessionRejectedStreams: UNLIMITED,
+  streamResetBurst: UNLIMITED,
+  streamResetRate: UNLIMITED,
+};
 const HEAD = { ":status": 200, "content-type": "application/grpc" };
 const OK = { "grpc-status": "0" };
 
 let callCount = 0;
 
+/**
+ * A client takes turns among the nodes to which it has a connection, and does not repeat a write that
+ * failed. So a node that cannot serve keeps no connection.
+ */
 export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
-  const server = createServer({
-    settings: { maxConcurrentStreams: STREAMS_MAX },
-    // In megabytes. The port has its own budget, and this one would end a connection.
-    maxSessionMemory: 4_096,
-  });
+  if (!api.ports.canServe()) return void socket.cut();
+  const server = createServer(OPTIONS);
   const calls = new Set<Call>();
   let session: ServerHttp2Session | null = null;
+  let isLeaving = false;
+  const sendAway = (): void => {
+    if (!isLeaving && session?.destroyed === false) session.goaway();
+    isLeaving = true;
+  };
   server.on("session", (opened) => {
     session = opened;
-    // The window keeps its size: after `setLocalWindowSize` the runtime stalls on a large request.
+    // Without a larger `initialWindowSize` as well, the runtime then stalls on a large request.
+    opened.setLocalWindowSize(CONNECTION_WINDOW_BYTES);
     opened.on("error", () => socket.cut());
   });
   server.on("sessionError", () => socket.cut());
   server.on("stream", (stream: ServerHttp2Stream, headers) => {
+    stream.on("error", () => {}); // it closes next
+    if (socket.host.isClosing || !api.ports.canServe()) {
+      sendAway();
+      // This tells the client that nothing was done, and it asks another node (RFC 9113 section 8.7).
+      return void stream.close(constants.NGHTTP2_REFUSED_STREAM);
+    }
     const call = new Call(stream, socket, api);
     calls.add(call);
     stream.once("close", () => calls.delete(call));
@@ -79,11 +108,10 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
       if (session?.destroyed === false && !session.closed) session.ping(() => {});
     },
     check: (nowMs) => {
+      if (!api.ports.canServe()) sendAway();
       for (const call of calls) call.check(nowMs);
     },
-    stop: () => {
-      if (session?.destroyed === false) session.goaway();
-    },
+    stop: sendAway,
     over: () => {
       for (const call of calls) call.close();
       duplex.destroy();
@@ -104,6 +132,8 @@ class Call {
   /** The length of the message that is arriving, with its prefix, once that is known. */
   private wantedBytes = PREFIX_BYTES;
   private reservedBytes = 0;
+  /** Reserved for what the runtime holds while the stream is paused. */
+  private pausedBytes = 0;
   private unsentBytes = 0;
   /** Responses that are counted as unsent, and not yet written to the stream. */
   private readonly outbox: Uint8Array[] = [];
@@ -112,6 +142,7 @@ class Call {
   /** A long write is under way, and the next waits for it. */
   private isPacing = false;
   private onSent: (() => void) | null = null;
+  private isGzip = false;
   private isWorking = false;
   private isInputOver = false;
   private isClosed = false;
@@ -122,7 +153,6 @@ class Call {
     this.api = api;
     callCount++;
     socket.host.began();
-    stream.on("error", () => {}); // it closes next
     stream.on("close", () => this.close());
   }
 
@@ -136,8 +166,10 @@ class Call {
         new EtcdError("unimplemented", `Cairn does not serve ${headers[":path"]}`),
       );
     if (callCount > CALLS_MAX) return void this.fail(tooBusy());
-    if (this.socket.host.isClosing) return void this.fail(stopped());
+    const needsLeader = headers["hasleader"] === "true";
+    if (needsLeader && this.api.lacksLeader()) return void this.fail(noLeader());
     this.name = name;
+    this.isGzip = headers["grpc-encoding"] === "gzip";
     const secret = headers["token"] ?? headers.authorization?.replace(/^bearer +/i, "");
     this.credentials = {
       secret: typeof secret === "string" ? secret : null,
@@ -150,12 +182,7 @@ class Call {
         fail: (error: EtcdError) => this.fail(error),
         isFull: () => this.isFull,
       };
-      this.opened = this.api.stream(
-        name,
-        this.credentials,
-        outlet,
-        headers["hasleader"] === "true",
-      );
+      this.opened = this.api.stream(name, this.credentials, outlet, needsLeader);
     } else this.expectMore();
     stream.on("data", (bytes: Buffer) => this.take(bytes));
     stream.on("end", () => {
@@ -202,16 +229,34 @@ class Call {
 
   private take(bytes: Buffer): void {
     if (this.isOver) return;
-    try {
-      this.socket.host.reserve(bytes.length);
-    } catch (error) {
-      return void this.fail(toEtcdError(error));
-    }
-    this.reservedBytes += bytes.length;
+    if (!this.reserve(bytes.length)) return;
     this.inbox.push(bytes);
     this.inboxBytes += bytes.length;
-    if (this.inboxBytes > UNSENT_BYTES_MAX && (this.isWorking || this.isFull)) this.stream.pause();
+    if (this.inboxBytes > UNSENT_BYTES_MAX && (this.isWorking || this.isFull)) {
+      if (!this.reserve(STREAM_WINDOW_BYTES - this.pausedBytes)) return;
+      this.pausedBytes = STREAM_WINDOW_BYTES;
+      this.stream.pause();
+    }
     this.next();
+  }
+
+  /** If the port has no memory left, the call fails. */
+  private reserve(bytes: number): boolean {
+    try {
+      this.socket.host.reserve(bytes);
+    } catch (error) {
+      this.fail(toEtcdError(error));
+      return false;
+    }
+    this.reservedBytes += bytes;
+    return true;
+  }
+
+  private resume(): void {
+    this.socket.host.release(this.pausedBytes);
+    this.reservedBytes -= this.pausedBytes;
+    this.pausedBytes = 0;
+    this.stream.resume();
   }
 
   /** Requests are handled in order, and only while the client reads the responses. */
@@ -219,7 +264,7 @@ class Call {
     if (this.isWorking || this.isFull) return;
     if (this.inboxBytes < this.wantedBytes) {
       if (this.inboxBytes > 0) this.expectMore();
-      if (this.stream.isPaused()) this.stream.resume();
+      if (this.pausedBytes > 0) this.resume();
       // A watch goes on after its client has said everything.
       if (!this.isInputOver || (this.name === "watch" && this.inboxBytes === 0)) return;
       if (this.opened !== null && this.inboxBytes === 0) return void this.finish(OK);
@@ -227,29 +272,29 @@ class Call {
     }
     const bytes = this.inbox.length === 1 ? (this.inbox[0] as Buffer) : Buffer.concat(this.inbox);
     const end = PREFIX_BYTES + bytes.readUInt32BE(1);
-    if (bytes[0] !== 0)
-      return void this.fail(new EtcdError("unimplemented", "compression is not served"));
     if (end > PREFIX_BYTES + REQUEST_BYTES_MAX) return void this.fail(tooLarge());
     if (end > bytes.length) {
       [this.inbox, this.wantedBytes] = [[bytes], end];
       return void this.next();
     }
-    const messages = [bytes.subarray(PREFIX_BYTES, end)];
-    let taken = end;
-    // A client with many leases sends their keep-alives faster than the leader can be asked.
-    while (this.name === "keepAlive" && messages.length < RENEWALS_MAX) {
-      const from = taken + PREFIX_BYTES;
-      if (from > bytes.length || bytes[taken] !== 0) break;
-      const to = from + bytes.readUInt32BE(taken + 1);
-      if (to > bytes.length) break;
-      messages.push(bytes.subarray(from, to));
-      taken = to;
+    let messages: Uint8Array[];
+    let taken: number;
+    try {
+      ({ messages, taken } = messagesIn(
+        bytes,
+        this.name === "keepAlive" ? RENEWALS_MAX : 1,
+        this.isGzip,
+      ));
+    } catch (error) {
+      return void this.fail(toEtcdError(error));
     }
+    const inflatedBytes = this.isGzip ? messages.reduce((sum, { length }) => sum + length, 0) : 0;
+    if (!this.reserve(inflatedBytes)) return;
     this.inbox = taken === bytes.length ? [] : [bytes.subarray(taken)];
     this.inboxBytes -= taken;
     this.wantedBytes = PREFIX_BYTES;
     this.deadlineMs = Number.POSITIVE_INFINITY;
-    void this.work(messages, taken);
+    void this.work(messages, taken + inflatedBytes);
   }
 
   private async work(messages: readonly Uint8Array[], bytes: number): Promise<void> {
@@ -382,7 +427,46 @@ class Call {
     this.opened?.close();
     this.socket.host.release(this.reservedBytes);
     [this.inbox, this.inboxBytes, this.reservedBytes] = [[], 0, 0];
+    this.pausedBytes = 0;
     this.deadlineMs = Number.POSITIVE_INFINITY;
     if (!this.isClosed) this.stream.resume();
+  }
+}
+
+/**
+ * The whole messages with which `bytes` begin, and how many bytes they take there. A client with many
+ * leases sends their keep-alives faster than the leader can be asked, so they are handled together.
+ */
+function messagesIn(
+  bytes: Buffer,
+  countMax: number,
+  isGzip: boolean,
+): { messages: Uint8Array[]; taken: number } {
+  const messages: Uint8Array[] = [];
+  let taken = 0;
+  for (let size = 0; messages.length < countMax && size < WRITE_BYTES; ) {
+    const from = taken + PREFIX_BYTES;
+    if (from > bytes.length) break;
+    const to = from + bytes.readUInt32BE(taken + 1);
+    if (to > bytes.length) break;
+    if (bytes[taken] !== 0 && !isGzip)
+      throw new EtcdError("unimplemented", "the only compression that is served is gzip");
+    const message =
+      bytes[taken] === 0 ? bytes.subarray(from, to) : inflated(bytes.subarray(from, to));
+    messages.push(message);
+    size += message.length;
+    taken = to;
+  }
+  return { messages, taken };
+}
+
+function inflated(message: Uint8Array): Uint8Array {
+  try {
+    // The result keeps a whole chunk alive, and most requests are short.
+    const chunkSize = Math.max(256, 2 * message.length);
+    return gunzipSync(message, { maxOutputLength: REQUEST_BYTES_MAX, chunkSize });
+  } catch (error) {
+    if (error instanceof RangeError) throw tooLarge();
+    throw new EtcdError("invalid", "malformed request: it is not gzip");
   }
 }

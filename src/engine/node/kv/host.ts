@@ -173,7 +173,16 @@ export class EtcdHost {
       storeBytes: () => disk.views().fileBytes(),
       isReady,
       isCutOff: () => replica.store.stuck() !== null,
+      canServe: () => this.canServe(),
     };
+  }
+
+  /** A node that only lacks a leader still serves local reads, and so does a full one among others that are. */
+  private canServe(): boolean {
+    const { node, replica } = this.parts;
+    const { mustSync, isFull, leader } = replica.facts();
+    if (isFull && leader !== null && leader !== node.self.name) return false;
+    return mustSync === null && replica.isMember() && !replica.sync().synchronizing;
   }
 
   /** A client that replaces its endpoints with this list must not lose the other nodes. */
