@@ -184,6 +184,8 @@ class RealDisk implements Disk {
   private readonly writing = new Set<Promise<void>>();
   private readonly pages = new MappedPages();
   private readonly compacting = new Map<EnvironmentName, Promise<unknown>>();
+  /** A second caller waits for the same one. */
+  private compaction: Promise<readonly Compacted[]> | null = null;
   private room: { readonly atMs: number; readonly bytes: number } | null = null;
   private dead: EngineError | null = null;
   switching: Promise<void> | null = null;
@@ -407,7 +409,14 @@ class RealDisk implements Disk {
     return this.room.bytes;
   }
 
-  async compact(): Promise<readonly Compacted[]> {
+  compact(): Promise<readonly Compacted[]> {
+    this.compaction ??= this.compactAll().finally(() => {
+      this.compaction = null;
+    });
+    return this.compaction;
+  }
+
+  private async compactAll(): Promise<readonly Compacted[]> {
     const done: Compacted[] = [];
     for (const name of COMPACTED) {
       this.mustBeUsable();
