@@ -214,6 +214,12 @@ describe("invalid configurations", () => {
       "clientCaPorts",
     ],
     [
+      "a URL for etcd clients with a path",
+      add("listen", 'etcdUrl = "http://etcd.example:2379/v3"'),
+      "without a path",
+      "etcdUrl",
+    ],
+    [
       "an old token without a new one",
       add("listen", 'oldAdminToken = "0123456789abcdef"'),
       "needs listen.adminToken",

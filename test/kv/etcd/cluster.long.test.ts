@@ -71,8 +71,24 @@ test("the members, the status and health are reported, and other methods are uni
   expect(name).toBe((await statusOf(live.node("b")))?.paxos.leader);
   expect(await at("c").call("health")).toEqual({ status: 1 });
   expect(await (await fetch(`${at("c").url}/health`)).json()).toMatchObject({ health: "true" });
-  const other = at("a").stream("status", "/etcdserverpb.Maintenance/Defragment");
+  const other = at("a").stream("status", "/etcdserverpb.Maintenance/MoveLeader");
   expect(await other.ended).toMatchObject({ code: 12 });
+});
+
+test("all nodes have the same hash at a revision, also after they are defragmented", async () => {
+  const revision = revisionOf(await at("a").put("hashed", "1"));
+  const { hash } = await at("a").call("hashKv");
+  await at("a").put("hashed", "2");
+  const done = await Promise.all([at("b").call("defragment"), at("b").json("defragment")]);
+  expect(done.map((answer) => answer["code"])).toEqual([undefined, undefined]);
+  for (const id of live.ids)
+    expect(await at(id).call("hashKv", { revision })).toMatchObject({ hash });
+  expect((await at("b").json("hashKv"))["hash"]).not.toBe(hash);
+  const metrics = await (await fetch(`${at("b").url}/metrics`)).text();
+  expect(metrics).toContain("\netcd_server_has_leader 1\n");
+  expect(metrics).toContain(`\netcd_debugging_mvcc_current_revision ${revision + 1}\n`);
+  const own = await (await fetch(`${live.node("b").admin}/metrics`)).text();
+  expect(own).toContain(`\ncairn_kv_revision ${revision + 1}\n`);
 });
 
 test("a JSON stream takes several requests, also under /v3beta/", async () => {
@@ -98,7 +114,7 @@ test("bad requests are refused, and the connection stays usable", async () => {
   const client = at("a");
   const tooLarge = { code: 3, message: "etcdserver: request is too large" };
   for (const [key, value] of [
-    ["k", `${MIB}x`],
+    ["k", "x".repeat(1_536 * 1_024)],
     ["k", MIB + MIB],
     ["k".repeat(1_001), ""],
   ] as const)
@@ -200,6 +216,25 @@ test("thousands of keep-alives on one stream share their trips to the leader", a
   expect(new Set(stream.got.map(revisionOf)).size).toBeLessThan(30);
 });
 
+test("a node that copies the store sends its clients away until it is done", async () => {
+  const leader = (await statusOf(live.node("a")))!.paxos.leader!;
+  const copier = live.ids.find((id) => id !== leader)!;
+  using client = new Client(at(copier).url);
+  const { raw } = await client.watch({ key: b64("k") });
+  let isSentAway = false;
+  raw.session?.on("goaway", () => {
+    isSentAway = true;
+  });
+  const copying = live.run("sync", "force", copier, "--yes");
+  const isCopied = (): boolean => Bun.peek.status(copying) !== "pending";
+  while (!isSentAway && !isCopied()) await client.call("health");
+  expect([(await copying).status, isSentAway]).toEqual([0, true]);
+  await eventually(
+    () => client.put("copied"),
+    (answer) => "header" in answer,
+  );
+});
+
 test("leases and watches survive the leader, and a lease expires no earlier than its time", async () => {
   const leader = (await statusOf(live.node("a")))!.paxos.leader!;
   const client = at(live.ids.find((id) => id !== leader)!);
@@ -228,6 +263,12 @@ test("a node without a leader ends the watches that ask for one, and still reads
   const local = { key: b64("last"), serializable: true };
   expect(await client.call("range", local)).toEqual({ code: 14, message: "etcdserver: no leader" });
   expect(await at("a").get("last", local)).toBe("1");
+  for (const [path, status] of [
+    ["/livez", 200],
+    ["/health?serializable=true", 200],
+    ["/readyz", 503],
+  ] as const)
+    expect([path, (await fetch(client.url + path)).status]).toEqual([path, status]);
 
   // The recovery of that node
   const stopped = await at("a").watch({ key: b64("last") });

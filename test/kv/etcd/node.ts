@@ -35,6 +35,7 @@ function decoded(name: MethodName, parts: readonly Uint8Array[], form: Form): Js
 export class Node {
   readonly bench = new Bench();
   leader = "a";
+  canServe = true;
   form: Form = "protobuf";
   /** Answers in the leader's place. */
   instead: ((request: Request) => Promise<Answer>) | null = null;
@@ -70,9 +71,12 @@ export class Node {
     facts: () => ({ leader: this.leader, term: 1, version: 1 }),
     members: async () => [],
     storeBytes: () => 0,
+    isFull: () => false,
+    defragment: async () => {},
+    metrics: () => [],
     isReady: () => true,
     isCutOff: () => false,
-    canServe: () => true,
+    canServe: () => this.canServe,
   });
 
   constructor(format?: number) {
@@ -88,7 +92,7 @@ export class Node {
   }
 
   async call(
-    name: Exclude<MethodName, "watch">,
+    name: Exclude<MethodName, "watch" | "observe">,
     body: Json | string,
     who = ADMIN,
     client = new AbortController(),

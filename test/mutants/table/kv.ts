@@ -3,6 +3,8 @@ import type { Mutant } from "../mutant.ts";
 
 const API = "kv/etcd/api.test.ts";
 const FORMATS = "kv/formats.test.ts";
+const PORT = "kv/etcd/port.test.ts";
+const SERVICES = "kv/etcd/services.test.ts";
 const REMOVAL = "kv/removal.test.ts";
 const SERVICE = "kv/service.test.ts";
 
@@ -182,12 +184,37 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.lock-without-lease",
     test: [API, "ended while it waited"],
-    edits: [["kv/etcd/lock", "rows[0]?.create_revision !== own.create_revision", "false"]],
+    edits: [["kv/etcd/lock", 'numberOf(rows[0]?.["create_revision"]) !== created', "false"]],
   },
   {
     name: "kv.lock-of-later-call-freed",
     test: [API, "contender that leaves"],
     edits: [["kv/etcd/lock", "{ compare, success }", "{ success }"]],
+  },
+  {
+    name: "kv.former-leader-proclaims",
+    test: [SERVICES, "passes the leadership on"],
+    edits: [["kv/etcd/election", "{ compare, success: [operation] }", "{ success: [operation] }"]],
+  },
+  {
+    name: "kv.anyone-maintains",
+    test: [SERVICES, "only the administrator"],
+    edits: [["kv/etcd/maintenance", "grants !== null", "false"]],
+  },
+  {
+    name: "kv.call-after-goaway",
+    test: [PORT, "cannot serve"],
+    edits: [["node/kv/grpc", "isLeaving || !api.ports.canServe()", "false"]],
+  },
+  {
+    name: "kv.gzip-unbounded",
+    test: [PORT, "gzip"],
+    edits: [["node/kv/grpc", "maxOutputLength: «REQUEST_BYTES_MAX»", "2 ** 30"]],
+  },
+  {
+    name: "kv.metrics-for-anyone",
+    test: [PORT, "metrics"],
+    edits: [["kv/etcd/json", "request.certificateName?.() == null", "false"]],
   },
   {
     name: "kv.sweep-skips-values",

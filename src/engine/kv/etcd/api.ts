@@ -2,9 +2,8 @@
  * etcd's v3 API on the store (docs/etcd.md), whatever carries it: gRPC or JSON. It checks the
  * caller's rights and translates. What a request means is decided in kv/.
  */
-import { joinBytes, utf8, viewOf } from "../../base/bytes.ts";
+import { utf8, viewOf } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
-import type { AdminAccess } from "../../http/access.ts";
 import { hashOf } from "../../store/versions.ts";
 import { KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { mustBe } from "../api/routes.ts";
@@ -13,18 +12,16 @@ import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../leases.ts";
 import { type Caller, mayPerform, mayUse } from "../tokens.ts";
 import { refuse, type WatchStream } from "../watches.ts";
 import { type Credentials, callerOf, isApplicationToken } from "./access.ts";
-import {
-  EtcdError,
-  etcdError,
-  noLeader,
-  stopped,
-  toEtcdError,
-  tooBusy,
-  tooLarge,
-} from "./errors.ts";
+import { Delegate } from "./delegate.ts";
+import { ELECTION, observe } from "./election.ts";
+import { type EtcdError, etcdError, noLeader, stopped, toEtcdError, tooLarge } from "./errors.ts";
+import { EVERY_KEY } from "./hash.ts";
 import { lock } from "./lock.ts";
-import { Encoded, type Form } from "./pieces.ts";
-import { type Int64, int64, METHODS, type Message, type MethodName } from "./proto.ts";
+import { MAINTENANCE, noSnapshots } from "./maintenance.ts";
+import { CallCounts } from "./metrics.ts";
+import type { Form } from "./pieces.ts";
+import type { ApiPorts, ApiStream, Outlet } from "./ports.ts";
+import { type Int64, int64, type Message, type MethodName } from "./proto.ts";
 import { EtcdReads, postponedIn, type Reader } from "./reads.ts";
 import {
   bigOf,
@@ -37,54 +34,11 @@ import {
   watchOf,
 } from "./requests.ts";
 import { encodeEvents, responseOf, watchResponses } from "./responses.ts";
-import { type Presence, type RevisionStore, resultIn } from "./store.ts";
+import { type Presence, resultIn } from "./store.ts";
 
-/** Clients choose features by it. From this one on, Kubernetes trusts progress notifications. */
-export const ETCD_VERSION = "3.5.21";
 /** A lane turns a longer result of a write into its response. */
 const SHORT_RESULT_BYTES = 128 * 1_024;
-const EVERY_KEY = { key: Uint8Array.of(0), end: Uint8Array.of(0) };
 const [SERVING, NOT_SERVING] = [1, 2];
-
-export type NodeFacts = {
-  readonly leader: string | null;
-  readonly term: number;
-  readonly version: number;
-};
-
-export type ApiPorts = {
-  readonly store: RevisionStore;
-  readonly access: AdminAccess;
-  readonly clusterId: Uint8Array;
-  readonly self: string;
-  facts(): NodeFacts;
-  /** With the URLs of their etcd ports, as far as they are known. */
-  members(): Promise<readonly { name: string; peer: string; url: string; votes: boolean }[]>;
-  storeBytes(): number;
-  isReady(): boolean;
-  /** It has known no leader for longer than an election takes. */
-  isCutOff(): boolean;
-  /** False while its own store is of no use, so that clients should ask the other nodes. */
-  canServe(): boolean;
-};
-
-/** Where the responses of a stream go. */
-export type Outlet = {
-  readonly form: Form;
-  /** A long response is `Encoded` in that form. */
-  send(response: object): void;
-  isFull(): boolean;
-  /** Ends the stream. The carrier then calls `close`. */
-  fail(error: EtcdError): void;
-};
-
-export type ApiStream = {
-  /** Up to RENEWALS_MAX requests. The next ones must wait until these are done. */
-  receive(requests: readonly Message[]): Promise<void>;
-  /** The outlet is no longer full. */
-  resume(): void;
-  close(): void;
-};
 
 type Opened = {
   readonly credentials: Credentials;
@@ -93,9 +47,9 @@ type Opened = {
   caller: Caller | null;
 };
 
-export type StreamName = "watch" | "keepAlive";
+export type StreamName = "watch" | "keepAlive" | "observe";
 export const isStream = (name: MethodName): name is StreamName =>
-  name === "watch" || name === "keepAlive";
+  name === "watch" || name === "keepAlive" || name === "observe";
 
 /** Positive, since some clients hold it in a signed number. */
 const idOf = (bytes: Uint8Array): Int64 => int64(viewOf(hashOf(bytes)).getBigUint64(0) >> 1n);
@@ -103,6 +57,7 @@ const denied = (): KvFault => new KvFault("denied");
 
 export class EtcdApi {
   readonly ports: ApiPorts;
+  readonly calls = new CallCounts();
   private readonly ids: { readonly cluster_id: Int64; readonly member_id: Int64 };
   private readonly reads: EtcdReads;
   private readonly streams = new Set<Opened>();
@@ -115,7 +70,7 @@ export class EtcdApi {
 
   /** A long response is `Encoded` in `form`. */
   async call(
-    name: Exclude<MethodName, "watch">,
+    name: Exclude<MethodName, "watch" | "observe">,
     request: Message,
     credentials: Credentials,
     client: Presence,
@@ -125,6 +80,7 @@ export class EtcdApi {
     const reader = { client, form };
     if (name === "health") return { status: this.ports.isReady() ? SERVING : NOT_SERVING };
     if (name === "authenticate") return this.authenticate(String(request["password"]));
+    if (name === "snapshot") throw noSnapshots();
     const caller = await this.admit(credentials);
     await store.open();
     switch (name) {
@@ -159,34 +115,15 @@ export class EtcdApi {
         await store.catchUp();
         return this.reads.leases(caller.name, reader);
       case "lock":
-        return lock(request, {
-          call: (method, body) => this.callWithin(method, body, credentials, client),
-          awaitEvent: (watches) => this.awaitEvent(watches, credentials, client.signal),
-        });
-      case "members":
-        return { header: this.header(0), members: await this.members() };
-      case "status":
-        return this.status();
-      case "alarm":
-        if (request["action"] !== 0) throw new EtcdError("unimplemented", "Cairn has no alarms");
-        return { header: this.header() };
+        return lock(request, new Delegate(this, credentials, client));
+      case "campaign":
+      case "proclaim":
+      case "leader":
+      case "resign":
+        return ELECTION[name](request, new Delegate(this, credentials, client));
+      default:
+        return MAINTENANCE[name](this, { request, caller, client });
     }
-  }
-
-  /** For a service that is built on other calls. The response is never `Encoded`. */
-  private async callWithin(
-    name: "grant" | "txn",
-    request: Message,
-    credentials: Credentials,
-    client: Presence,
-  ): Promise<object> {
-    const response = await this.call(name, request, credentials, client, "protobuf");
-    if (!(response instanceof Encoded)) return response;
-    const parts = [...response.parts, ...(await Array.fromAsync(response.rest ?? []))];
-    const decoded = METHODS[name].decodeResponse(joinBytes(parts.slice(1))) as {
-      header: { revision: number };
-    };
-    return { ...decoded, header: this.header(decoded.header.revision) };
   }
 
   /** `needsLeader`: the client wants the stream to end if this node is cut off. */
@@ -196,6 +133,7 @@ export class EtcdApi {
     outlet: Outlet,
     needsLeader = false,
   ): ApiStream {
+    if (name === "observe") return observe(this, credentials, outlet);
     const { store } = this.ports;
     const opened: Opened = { credentials, outlet, needsLeader, caller: null };
     this.streams.add(opened);
@@ -310,35 +248,6 @@ export class EtcdApi {
     return this.headed(result);
   }
 
-  /** It also resolves if a compaction may have hidden the event. */
-  private async awaitEvent(
-    watches: readonly Message[],
-    credentials: Credentials,
-    signal: AbortSignal,
-  ): Promise<void> {
-    const { promise, resolve, reject } = Promise.withResolvers<void>();
-    const send = ({ created, canceled }: Message): void => {
-      if (created !== true) resolve();
-      else if (canceled === true) reject(tooBusy());
-    };
-    const leave = (): void => reject(etcdError("unavailable", "request cancelled"));
-    const stream = this.stream(
-      "watch",
-      credentials,
-      { form: "protobuf", send, fail: reject, isFull: () => false },
-      true,
-    );
-    signal.addEventListener("abort", leave);
-    if (signal.aborted) leave();
-    stream.receive(watches.map((each) => ({ create_request: each }))).catch(reject);
-    try {
-      await promise;
-    } finally {
-      signal.removeEventListener("abort", leave);
-      stream.close();
-    }
-  }
-
   private async renew(requests: readonly Message[], caller: Caller): Promise<Message[]> {
     const ids = requests.map((request) => bigOf(request["ID"]));
     const result = await this.ports.store.command({ kind: "renew", ids }, caller.name);
@@ -377,36 +286,11 @@ export class EtcdApi {
     store.wake();
   }
 
-  private async members(): Promise<object[]> {
-    return (await this.ports.members()).map(({ name, peer, url, votes }) => ({
-      ID: this.memberId(name),
-      name,
-      peerURLs: [`cairn://${peer}`],
-      clientURLs: url === "" ? [] : [url],
-      isLearner: !votes,
-    }));
-  }
-
-  private status(): object {
-    const { leader, term, version } = this.ports.facts();
-    const bytes = this.ports.storeBytes();
-    return {
-      header: this.header(),
-      version: ETCD_VERSION,
-      dbSize: bytes,
-      dbSizeInUse: bytes,
-      leader: leader === null ? 0 : this.memberId(leader),
-      raftIndex: version,
-      raftAppliedIndex: version,
-      raftTerm: term,
-    };
-  }
-
-  private memberId(name: string): Int64 {
+  memberId(name: string): Int64 {
     return idOf(utf8(`${this.ports.clusterId.toHex()}/${name}`));
   }
 
-  private header(revision = this.ports.store.state()?.revision ?? 0): object {
+  header(revision = this.ports.store.state()?.revision ?? 0): object {
     const { cluster_id, member_id } = this.ids;
     return { cluster_id, member_id, revision, raft_term: this.ports.facts().term };
   }

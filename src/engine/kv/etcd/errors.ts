@@ -8,6 +8,7 @@ import { type Fault, KvFault } from "../commands.ts";
 
 /** The gRPC status, the HTTP status of the JSON form, and the code on the admin port. */
 const STATUSES = {
+  unknown: [2, 500, "KV_CONDITION"],
   invalid: [3, 400, "USAGE"],
   missing: [5, 404, "NOT_FOUND"],
   denied: [7, 403, "NOT_ALLOWED"],

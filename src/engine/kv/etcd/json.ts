@@ -3,12 +3,21 @@
  * and numbers of 64 bits as text. A stream is one JSON object on each line.
  */
 import { fromUtf8, joinBytes, joinInTurns, utf8 } from "../../base/bytes.ts";
-import { bearerOf, mustBeLocal } from "../../http/access.ts";
-import { type HttpAnswer, type HttpRequest, jsonAnswer, NO_STORE } from "../../http/types.ts";
+import { admitCaller, bearerOf, mustBeLocal } from "../../http/access.ts";
+import { metricsAnswer } from "../../http/metrics.ts";
+import {
+  type HttpAnswer,
+  type HttpRequest,
+  jsonAnswer,
+  NO_STORE,
+  textAnswer,
+} from "../../http/types.ts";
 import { RENEWALS_MAX } from "../commands.ts";
 import type { Credentials } from "./access.ts";
-import { ETCD_VERSION, type EtcdApi, isStream } from "./api.ts";
+import { type EtcdApi, isStream } from "./api.ts";
 import { EtcdError, noLeader, toEtcdError, tooLarge } from "./errors.ts";
+import { VERSIONS } from "./maintenance.ts";
+import { etcdMetrics } from "./metrics.ts";
 import { Encoded } from "./pieces.ts";
 import { BY_JSON_PATH, METHODS, type Message } from "./proto.ts";
 import { REQUEST_BYTES_MAX } from "./requests.ts";
@@ -44,10 +53,16 @@ export async function answerJson(
     const { access } = api.ports;
     if (access.token === null) mustBeLocal(request, access.hosts);
     const path = request.target.split("?", 1)[0] ?? "";
-    if (path === "/version")
-      return jsonAnswer(200, { etcdserver: ETCD_VERSION, etcdcluster: "3.5.0" });
+    if (path === "/version") return jsonAnswer(200, VERSIONS);
+    if (path === "/livez") return textAnswer(200, "text/plain; charset=utf-8", "ok\n");
+    if (path === "/metrics") {
+      if (request.certificateName?.() == null) admitCaller(request, "reader", access);
+      return metricsAnswer(etcdMetrics(api.ports, api.calls));
+    }
     if (!["/health", "/readyz"].includes(path)) return await callJson(request, path, api, pause);
-    const isReady = api.ports.isReady();
+    // Liveness probes from before `/livez` ask so, and would restart a node that lacks a leader.
+    const isLiveness = path === "/health" && /[?&]serializable=true/.test(request.target);
+    const isReady = isLiveness || api.ports.isReady();
     return jsonAnswer(isReady ? 200 : 503, { health: String(isReady), reason: "" });
   } catch (thrown) {
     const error = toEtcdError(thrown);
@@ -71,15 +86,15 @@ export async function callJson(
   const texts = isStream(name) ? objectsIn(body) : [body];
   const messages = texts.map((text) => method.fromJson(text, !isStrict));
   if (request.header("grpc-metadata-hasleader") === "true" && api.lacksLeader()) throw noLeader();
-  if (name === "lock") request.keepWaiting?.();
+  if (["lock", "campaign", "hashKv", "defragment"].includes(name)) request.keepWaiting?.();
   const { turn } = api.ports.store.ports;
   if (body.length > LONG_BODY_BYTES) await turn();
   const credentials = {
     secret: bearerOf(request) ?? (request.header("authorization") || null),
     certificateName: request.certificateName?.() ?? null,
   };
-  if (name === "watch") {
-    const stream = watchLines(api, messages, credentials, request.signal, pause);
+  if (name === "watch" || name === "observe") {
+    const stream = streamLines(api, name, messages, credentials, request.signal, pause);
     return { status: 200, headers: HEADERS, body: NOTHING, stream };
   }
   if (name === "keepAlive") {
@@ -134,8 +149,9 @@ function objectsIn(body: string): string[] {
 }
 
 /** Few clients of this form say that they need a leader, so their watch always ends without one. */
-async function* watchLines(
+async function* streamLines(
   api: EtcdApi,
+  name: "watch" | "observe",
   requests: readonly Message[],
   credentials: Credentials,
   signal: AbortSignal,
@@ -157,13 +173,13 @@ async function* watchLines(
     isOver = true;
   };
   const send = (response: object): void => {
-    if (!(response instanceof Encoded)) return add({ result: METHODS.watch.toJson(response) });
+    if (!(response instanceof Encoded)) return add({ result: METHODS[name].toJson(response) });
     const pieces = [utf8('{"result":'), ...response.parts.slice(0, -1), utf8("}\n")];
     const isShort = pieces.reduce((sum, { length }) => sum + length, 0) <= CHUNK_BYTES_MAX;
     addPieces(isShort ? [joinBytes(pieces)] : pieces);
   };
   const isFull = (): boolean => isOver || bytes > UNSENT_BYTES_MAX;
-  const stream = api.stream("watch", credentials, { form: "json", send, fail, isFull }, true);
+  const stream = api.stream(name, credentials, { form: "json", send, fail, isFull }, true);
   signal.addEventListener("abort", () => woken.abort());
   try {
     await stream.receive(requests).catch((error: unknown) => fail(toEtcdError(error)));

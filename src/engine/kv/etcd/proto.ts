@@ -89,13 +89,25 @@ message StatusResponse {
 }
 message AlarmRequest {
   enum Action { GET = 0; ACTIVATE = 1; DEACTIVATE = 2; }
-  Action action = 1;
+  enum Type { NONE = 0; NOSPACE = 1; CORRUPT = 2; }
+  Action action = 1; uint64 memberID = 2; Type alarm = 3;
 }
+message Alarm { uint64 memberID = 1; AlarmRequest.Type alarm = 2; }
+message AlarmResponse { Header header = 1; repeated Alarm alarms = 2; }
+message HashRequest { int64 revision = 1; }
+message HashResponse { Header header = 1; uint32 hash = 2; int64 compact_revision = 3; int64 hash_revision = 4; }
 message AuthenticateRequest { string name = 1; string password = 2; }
 message AuthenticateResponse { Header header = 1; string token = 2; }
 message LockRequest { bytes name = 1; int64 lease = 2; }
 message LockResponse { Header header = 1; bytes key = 2; }
 message UnlockRequest { bytes key = 1; }
+message LeaderKey { bytes name = 1; bytes key = 2; int64 rev = 3; int64 lease = 4; }
+message CampaignRequest { bytes name = 1; int64 lease = 2; bytes value = 3; }
+message CampaignResponse { Header header = 1; LeaderKey leader = 2; }
+message ProclaimRequest { LeaderKey leader = 1; bytes value = 2; }
+message ResignRequest { LeaderKey leader = 1; }
+message LeaderRequest { bytes name = 1; }
+message LeaderResponse { Header header = 1; KeyValue kv = 2; }
 message HealthResponse { int32 status = 1; }
 `;
 
@@ -190,9 +202,8 @@ export class Method {
   }
 
   /** For a caller within this process, which has read it whole as protobuf. */
-  decodeResponse(bytes: Uint8Array): object {
-    const { response } = this;
-    return response.toObject(response.decode(bytes), { longs: Number, arrays: true });
+  decodeResponse(bytes: Uint8Array): Message {
+    return this.response.decode(bytes) as object as Message;
   }
 
   toJson(response: object): unknown {
@@ -233,9 +244,17 @@ export const METHODS = {
   leases: new Method("Lease/LeaseLeases", "Empty", "LeasesResponse", ...leasePaths("leases")),
   lock: new Method("/v3lockpb.Lock/Lock", "LockRequest", "LockResponse", "lock/lock"),
   unlock: new Method("/v3lockpb.Lock/Unlock", "UnlockRequest", "HeaderOnly", "lock/unlock"),
+  campaign: new Method("/v3electionpb.Election/Campaign", "CampaignRequest", "CampaignResponse", "election/campaign"),
+  proclaim: new Method("/v3electionpb.Election/Proclaim", "ProclaimRequest", "HeaderOnly", "election/proclaim"),
+  leader: new Method("/v3electionpb.Election/Leader", "LeaderRequest", "LeaderResponse", "election/leader"),
+  observe: new Method("/v3electionpb.Election/Observe", "LeaderRequest", "LeaderResponse", "election/observe"),
+  resign: new Method("/v3electionpb.Election/Resign", "ResignRequest", "HeaderOnly", "election/resign"),
   members: new Method("Cluster/MemberList", "Empty", "MembersResponse", "cluster/member/list"),
   status: new Method("Maintenance/Status", "Empty", "StatusResponse", "maintenance/status"),
-  alarm: new Method("Maintenance/Alarm", "AlarmRequest", "HeaderOnly", "maintenance/alarm"),
+  alarm: new Method("Maintenance/Alarm", "AlarmRequest", "AlarmResponse", "maintenance/alarm"),
+  hashKv: new Method("Maintenance/HashKV", "HashRequest", "HashResponse", "maintenance/hashkv"),
+  defragment: new Method("Maintenance/Defragment", "Empty", "HeaderOnly", "maintenance/defragment"),
+  snapshot: new Method("Maintenance/Snapshot", "Empty", "Empty", "maintenance/snapshot"),
   authenticate: new Method("Auth/Authenticate", "AuthenticateRequest", "AuthenticateResponse", "auth/authenticate"),
   health: new Method("/grpc.health.v1.Health/Check", "Empty", "HealthResponse"),
 } as const;

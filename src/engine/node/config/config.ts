@@ -85,6 +85,8 @@ export type NodeConfig = Tokens & {
   } & Readonly<Record<ServicePort, Endpoint | null>>;
   /** Whether NBD clients may connect without TLS, and to an address other than loopback. */
   readonly nbdAllowPlain: boolean;
+  /** Where clients reach the etcd port, if that is not its address. */
+  readonly etcdUrl: string | null;
   readonly tls: TlsFiles | null;
   /** Ed25519 seed of this node's links. */
   readonly seed: Uint8Array;
@@ -257,10 +259,20 @@ const originForm = textForm(
   /^[\x21-\x2a\x2c-\x7e]{1,200}$/,
 );
 
+const clientUrlForm: Form<string> = {
+  what: "a URL such as https://HOST:PORT, without a path",
+  parse: (value) =>
+    typeof value === "string" &&
+    /^https?:\/\/[\w.:[\]-]{1,200}:\d+$/.test(value) &&
+    URL.canParse(value)
+      ? value
+      : null,
+};
+
 function readListen(
   section: TomlSection,
   tls: TlsFiles | null,
-): Tokens & Pick<NodeConfig, "listen" | "nbdAllowPlain"> {
+): Tokens & Pick<NodeConfig, "listen" | "nbdAllowPlain" | "etcdUrl"> {
   const listen = {
     peer: section.take("peer", endpointForm),
     admin: section.take("admin", endpointForm),
@@ -280,6 +292,8 @@ function readListen(
       "nbdAllowPlain",
       "would admit NBD clients without the certificate of tls.clientCa",
     );
+  const etcdUrl = section.maybe("etcdUrl", clientUrlForm);
+  if (etcdUrl !== null && listen.etcd === null) section.refuse("etcdUrl", "needs listen.etcd");
   const tokens = readTokens(section);
   for (const port of ["admin", "etcd"] as const) {
     const at = listen[port];
@@ -290,7 +304,7 @@ function readListen(
       );
   }
   section.end();
-  return { listen, nbdAllowPlain, ...tokens };
+  return { listen, nbdAllowPlain, etcdUrl, ...tokens };
 }
 
 function readMember(section: TomlSection): Member {

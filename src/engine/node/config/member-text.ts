@@ -114,6 +114,7 @@ export function withRoles(text: string, name: string, roles: readonly Role[]): s
  */
 export function textFor(text: string, name: string): string {
   const own = sectionOf(text, name);
+  const othersKeys = [...SERVICE_PORTS, "etcdUrl"];
   const address = (port: string): string => own?.lines.find((line) => keyIn(line) === port) ?? "";
   let section: string | null = null;
   const edited = text
@@ -122,14 +123,14 @@ export function textFor(text: string, name: string): string {
       section = headerIn(line) ?? section;
       const key = keyIn(line) ?? "";
       if (section === "node" && key === "name") return pair("name", name);
-      if (section === "listen" && SERVICE_PORTS.some((port) => port === key)) return []; // the other node's
+      if (section === "listen" && othersKeys.includes(key)) return [];
       return section === "listen" && ["peer", "admin", "log"].includes(key) ? address(key) : line;
     })
     .join("\n");
   return checkedEdit(text, edited, (root) => {
     const { peer, admin, log } = memberIn(root, name, "the config");
     const listen = Object.assign(tableIn(root, "listen"), { peer, admin, log });
-    for (const port of SERVICE_PORTS) delete listen[port];
+    for (const key of othersKeys) delete listen[key];
     tableIn(root, "node")["name"] = name;
   });
 }

@@ -144,6 +144,7 @@ export function adminView(parts: AdminParts): AdminView {
           ...metricsOf(parts.view()),
           ...ofVolumes,
           ...s3.metrics(),
+          ...(parts.isClosing ? [] : (parts.etcd?.metrics() ?? [])),
           ...clients.metrics(),
           ...backups.metrics(),
           ...(parts.isClosing ? [] : (parts.monitor?.metrics() ?? [])),

@@ -15,9 +15,10 @@ import { Duplex } from "node:stream";
 import { gunzipSync } from "node:zlib";
 import { RENEWALS_MAX } from "../../kv/commands.ts";
 import type { Credentials } from "../../kv/etcd/access.ts";
-import { type ApiStream, type EtcdApi, isStream } from "../../kv/etcd/api.ts";
+import { type EtcdApi, isStream } from "../../kv/etcd/api.ts";
 import { EtcdError, noLeader, toEtcdError, tooBusy, tooLarge } from "../../kv/etcd/errors.ts";
 import type { Encoded } from "../../kv/etcd/pieces.ts";
+import type { ApiStream } from "../../kv/etcd/ports.ts";
 import { BY_GRPC_PATH, METHODS, type MethodName } from "../../kv/etcd/proto.ts";
 import { REQUEST_BYTES_MAX } from "../../kv/etcd/requests.ts";
 import type { Http2Socket } from "../http/http2-socket.ts";
@@ -45,6 +46,7 @@ const OPTIONS: ServerOptions & Record<`streamReset${"Burst" | "Rate"}`, number> 
   streamResetRate: UNLIMITED,
 };
 const HEAD = { ":status": 200, "content-type": "application/grpc" };
+const CANCELED = 1;
 const OK = { "grpc-status": "0" };
 
 let callCount = 0;
@@ -54,7 +56,7 @@ let callCount = 0;
  * failed. So a node that cannot serve keeps no connection.
  */
 export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
-  if (!api.ports.canServe()) return void socket.cut();
+  if (socket.host.isClosing || !api.ports.canServe()) return void socket.cut();
   const server = createServer(OPTIONS);
   const calls = new Set<Call>();
   let session: ServerHttp2Session | null = null;
@@ -72,10 +74,9 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
   server.on("sessionError", () => socket.cut());
   server.on("stream", (stream: ServerHttp2Stream, headers) => {
     stream.on("error", () => {}); // it closes next
-    if (socket.host.isClosing || !api.ports.canServe()) {
+    if (isLeaving || !api.ports.canServe()) {
       sendAway();
-      // This tells the client that nothing was done, and it asks another node (RFC 9113 section 8.7).
-      return void stream.close(constants.NGHTTP2_REFUSED_STREAM);
+      return void refuse(stream);
     }
     const call = new Call(stream, socket, api);
     calls.add(call);
@@ -119,11 +120,19 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
   });
 }
 
+/** Tells the client that nothing was done, so that it asks another node (RFC 9113 section 8.7). */
+function refuse(stream: ServerHttp2Stream): void {
+  // The runtime would first end the stream in the normal way, which a client takes for a failed call.
+  stream._final = (done) => done();
+  stream.close(constants.NGHTTP2_REFUSED_STREAM);
+}
+
 class Call {
   private readonly stream: ServerHttp2Stream;
   private readonly socket: Http2Socket;
   private readonly api: EtcdApi;
   private name: MethodName = "health";
+  private isCounted = false;
   private credentials: Credentials = { secret: null, certificateName: null };
   private opened: ApiStream | null = null;
   private left: AbortController | null = null;
@@ -165,10 +174,12 @@ class Call {
       return void this.fail(
         new EtcdError("unimplemented", `Cairn does not serve ${headers[":path"]}`),
       );
+    this.name = name;
+    this.isCounted = true;
+    this.api.calls.started(name);
     if (callCount > CALLS_MAX) return void this.fail(tooBusy());
     const needsLeader = headers["hasleader"] === "true";
     if (needsLeader && this.api.lacksLeader()) return void this.fail(noLeader());
-    this.name = name;
     this.isGzip = headers["grpc-encoding"] === "gzip";
     const secret = headers["token"] ?? headers.authorization?.replace(/^bearer +/i, "");
     this.credentials = {
@@ -202,6 +213,8 @@ class Call {
     if (this.isClosed) return;
     this.isClosed = true;
     callCount--;
+    if (this.isCounted)
+      this.api.calls.handled(this.name, Number(this.trailers?.["grpc-status"] ?? CANCELED));
     this.left?.abort();
     this.onSent?.();
     this.stopReading();
@@ -266,7 +279,8 @@ class Call {
       if (this.inboxBytes > 0) this.expectMore();
       if (this.pausedBytes > 0) this.resume();
       // A watch goes on after its client has said everything.
-      if (!this.isInputOver || (this.name === "watch" && this.inboxBytes === 0)) return;
+      const isEndless = this.name === "watch" || this.name === "observe";
+      if (!this.isInputOver || (isEndless && this.inboxBytes === 0)) return;
       if (this.opened !== null && this.inboxBytes === 0) return void this.finish(OK);
       return void this.fail(new EtcdError("invalid", "the request is incomplete"));
     }
@@ -305,7 +319,7 @@ class Call {
     try {
       const requests = messages.map((message) => METHODS[name].decode(message));
       if (opened !== null) await opened.receive(requests);
-      else if (name !== "watch") {
+      else if (name !== "watch" && name !== "observe") {
         if (bytes > WRITE_BYTES) await new Promise<void>(atTurnsEnd); // decoding it was enough for a turn
         const response = await this.api.call(
           name,

@@ -8,10 +8,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { viewOf } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Metric } from "../../http/metrics.ts";
 import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
 import { splitTarget } from "../../http/types.ts";
-import type { ApiPorts, EtcdApi } from "../../kv/etcd/api.ts";
+import type { EtcdApi } from "../../kv/etcd/api.ts";
 import { stopped, toEtcdError } from "../../kv/etcd/errors.ts";
+import type { ApiPorts } from "../../kv/etcd/ports.ts";
 import { RevisionStore, type StorePorts } from "../../kv/etcd/store.ts";
 import { KV_FORMAT } from "../../kv/schema.ts";
 import { allMembers, isNonVoter } from "../../paxos/cluster-map.ts";
@@ -26,6 +28,7 @@ import { bindable } from "../os/own-name.ts";
 import { random } from "../os/random.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 import type { Replica } from "../replica/replica.ts";
+import { kvMetrics, metricsAsEtcd } from "./metrics.ts";
 
 /** A lease ends at most this much after its time. */
 const TEND_MS = 200;
@@ -60,6 +63,7 @@ export type EtcdParts = {
 export function etcdUrlOf(node: NodeConfig): string | null {
   const at = node.listen.etcd;
   if (at === null) return null;
+  if (node.etcdUrl !== null) return node.etcdUrl;
   const isWildcard = at.host === "0.0.0.0" || at.host === "::";
   return urlOf(node, { host: isWildcard ? node.self.peer.host : at.host, port: at.port });
 }
@@ -71,6 +75,7 @@ export class EtcdHost {
   private readonly timers: Timer[] = [];
   private server: HttpServer | null = null;
   private api: EtcdApi | null = null;
+  private readonly leaders = { last: "", count: 0 };
 
   constructor(parts: EtcdParts) {
     const { replica } = parts;
@@ -127,6 +132,10 @@ export class EtcdHost {
     }
   }
 
+  metrics(): Metric[] {
+    return kvMetrics(this.store);
+  }
+
   async close(): Promise<void> {
     this.closed.abort();
     for (const timer of this.timers) clearInterval(timer);
@@ -160,9 +169,11 @@ export class EtcdHost {
 
   private apiPorts(): ApiPorts {
     const { node, replica, disk, isReady } = this.parts;
+    const access = accessOf(node, node.listen.etcd);
+    const advertised = node.etcdUrl === null ? [] : [new URL(node.etcdUrl).hostname];
     return {
       store: this.store,
-      access: accessOf(node, node.listen.etcd),
+      access: { ...access, hosts: [...access.hosts, ...advertised] },
       clusterId: node.clusterId,
       self: node.self.name,
       facts: () => {
@@ -171,18 +182,24 @@ export class EtcdHost {
       },
       members: () => this.members(),
       storeBytes: () => disk.views().fileBytes(),
+      isFull: () => replica.facts().isFull,
+      defragment: () => {
+        if (!replica.sync().synchronizing) return disk.compact();
+        throw new EngineError("NOT_READY", "this node is copying another node's store");
+      },
+      metrics: () => metricsAsEtcd(this.store, replica, this.leaders.count),
       isReady,
       isCutOff: () => replica.store.stuck() !== null,
       canServe: () => this.canServe(),
     };
   }
 
-  /** A node that only lacks a leader still serves local reads, and so does a full one among others that are. */
+  /** A node without a leader still serves local reads. A full one gives way only to a leader elsewhere. */
   private canServe(): boolean {
     const { node, replica } = this.parts;
-    const { mustSync, isFull, leader } = replica.facts();
+    const { phase, mustSync, isFull, leader } = replica.facts();
     if (isFull && leader !== null && leader !== node.self.name) return false;
-    return mustSync === null && replica.isMember() && !replica.sync().synchronizing;
+    return phase !== "syncing" && mustSync === null && replica.isMember();
   }
 
   /** A client that replaces its endpoints with this list must not lose the other nodes. */
@@ -224,6 +241,11 @@ export class EtcdHost {
     for (let hasMore = false; !closed.signal.aborted; ) {
       if (!hasMore) await replica.store.pause(TEND_MS, closed.signal);
       hasMore = false;
+      const { leader } = replica.facts();
+      if (leader !== null && leader !== this.leaders.last) {
+        this.leaders.last = leader;
+        this.leaders.count++;
+      }
       try {
         if (closed.signal.aborted || !replica.hasQuorum() || store.state() === null) continue;
         if (replica.facts().isSettledLeader) hasMore = await store.tend(node.historyBytes);

@@ -16,6 +16,7 @@ type Reads = { readonly READS: readonly LargeRead<never, unknown>[] };
 const MODULES: Readonly<Record<string, () => Promise<Reads>>> = {
   dump: () => import("../../admin/dumps.ts"),
   etcd: () => import("../../kv/etcd/long-answers.ts"),
+  hash: () => import("../../kv/etcd/hash.ts"),
   kv: () => import("../../kv/api/list.ts"),
   s3: () => import("../../s3/api/list.ts"),
   tokens: () => import("../../kv/etcd/token-routes.ts"),

@@ -1,0 +1,66 @@
+/**
+ * Makes calls and watches on a client's behalf and with its rights, for the services that are built
+ * on them: locks and elections.
+ */
+import { joinBytes } from "../../base/bytes.ts";
+import type { Credentials } from "./access.ts";
+import { etcdError, tooBusy } from "./errors.ts";
+import { Encoded } from "./pieces.ts";
+import type { Api } from "./ports.ts";
+import { METHODS, type Message, type MethodName } from "./proto.ts";
+import { numberOf } from "./requests.ts";
+import type { Presence } from "./store.ts";
+
+const PREFIX_BYTES = 5;
+
+export const revisionOf = (response: Message): number =>
+  numberOf((response["header"] as Message)["revision"]);
+
+async function decoded(name: MethodName, response: object): Promise<Message> {
+  if (!(response instanceof Encoded)) return response as Message;
+  const bytes = joinBytes([...response.parts, ...(await Array.fromAsync(response.rest ?? []))]);
+  return METHODS[name].decodeResponse(bytes.subarray(PREFIX_BYTES));
+}
+
+export class Delegate {
+  private readonly api: Api;
+  private readonly credentials: Credentials;
+  private readonly client: Presence;
+
+  constructor(api: Api, credentials: Credentials, client: Presence) {
+    this.api = api;
+    this.credentials = credentials;
+    this.client = client;
+  }
+
+  async call(name: "grant" | "range" | "txn", request: Message): Promise<Message> {
+    const { api, credentials, client } = this;
+    return decoded(name, await api.call(name, request, credentials, client, "protobuf"));
+  }
+
+  /**
+   * Resolves to the revision of the first event of these watches, or to 0 if a compaction may have
+   * hidden it. Throws if the client leaves, or this node is cut off.
+   */
+  async awaitEvent(watches: readonly Message[]): Promise<number> {
+    const { signal } = this.client;
+    const { promise, resolve, reject } = Promise.withResolvers<object>();
+    const send = (response: Message): void => {
+      if (response["created"] !== true) resolve(response);
+      else if (response["canceled"] === true) reject(tooBusy());
+    };
+    const leave = (): void => reject(etcdError("unavailable", "request cancelled"));
+    const outlet = { form: "protobuf", send, fail: reject, isFull: () => false } as const;
+    const stream = this.api.stream("watch", this.credentials, outlet, true);
+    signal.addEventListener("abort", leave);
+    if (signal.aborted) leave();
+    stream.receive(watches.map((each) => ({ create_request: each }))).catch(reject);
+    try {
+      const { events } = (await decoded("watch", await promise)) as { events?: { kv: Message }[] };
+      return numberOf(events?.[0]?.kv["mod_revision"]);
+    } finally {
+      signal.removeEventListener("abort", leave);
+      stream.close();
+    }
+  }
+}

@@ -1,0 +1,69 @@
+/**
+ * The checksum of `HashKV`, which a lane computes (docs/design/lanes.md). It covers the keys as they
+ * were at one revision, and not how they are stored, so it is the same on all nodes.
+ */
+import { crc32 } from "node:zlib";
+import { invariant } from "../../base/invariant.ts";
+import type { LargeRead } from "../../paxos/services/large-read.ts";
+import { type Fault, KvFault, type Range } from "../commands.ts";
+import { bytesOf, findRange, inParts, Matches, Meter } from "../range.ts";
+import { stateOf } from "../schema.ts";
+import { withValue } from "../stored.ts";
+import { wholeRange } from "../txn.ts";
+import { rangeAnswer } from "./long-answers.ts";
+
+const STEP_ROWS = 1_024;
+const STEP_BYTES = 4 * 1_024 * 1_024;
+export const EVERY_KEY = { key: Uint8Array.of(0), end: Uint8Array.of(0) };
+
+const rangeAt = (revision: number): Range => ({ ...wholeRange(EVERY_KEY), revision });
+
+type Hashed = { readonly hash: number; readonly revision: number; readonly compacted: number };
+
+/** The revision 0 is the newest. The result has the newest in any case. */
+export const hashRead: LargeRead<{ readonly revision: number }, Hashed | Fault> = {
+  name: "hash.keys",
+  spansOf: ({ revision }) =>
+    rangeAnswer.spansOf?.({
+      range: rangeAt(revision),
+      knownCount: undefined,
+      form: "protobuf",
+      header: {},
+    }) ?? [],
+  *run({ view }, { revision }) {
+    const state = stateOf(view);
+    invariant(state !== null, "the etcd API reads a store that has revisions");
+    const source = { view, state };
+    const range = rangeAt(revision);
+    const found = new Matches(range);
+    const meter = new Meter(STEP_ROWS, STEP_BYTES);
+    const reading = findRange(range, source, meter, { found });
+    try {
+      for (let hash = 0; ; ) {
+        const step = reading.next();
+        for (const part of inParts(step.done === true ? step.value.heads : found.take(), bytesOf)) {
+          for (const head of part) {
+            const { key, value, createRevision, modRevision, version, lease } = withValue(
+              source,
+              head,
+            );
+            const numbers = [key.length, value.length, createRevision, modRevision, version, lease];
+            for (const bytes of [`${numbers} `, key, value])
+              if (bytes.length > 0) hash = crc32(bytes, hash);
+          }
+          yield;
+        }
+        if (step.done === true)
+          return { hash, revision: state.revision, compacted: state.compacted };
+        yield;
+        meter.rows = STEP_ROWS;
+        meter.bytes = STEP_BYTES;
+      }
+    } catch (error) {
+      if (error instanceof KvFault) return error.fault;
+      throw error;
+    }
+  },
+};
+
+export const READS = [hashRead];

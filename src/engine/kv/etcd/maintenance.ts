@@ -1,0 +1,89 @@
+/**
+ * etcd's Cluster and Maintenance services, as far as they have a meaning here. Each answers for the
+ * node that is asked.
+ */
+import { KvFault } from "../commands.ts";
+import type { Caller } from "../tokens.ts";
+import { EtcdError } from "./errors.ts";
+import { hashRead } from "./hash.ts";
+import type { Api } from "./ports.ts";
+import type { Message } from "./proto.ts";
+import { numberOf } from "./requests.ts";
+import type { Presence } from "./store.ts";
+
+/**
+ * Clients choose features by it. kubeadm refuses one below 3.5.24, and the Go client 3.7 can be set to
+ * refuse one below 3.6. The only feature that kube-apiserver infers from it is progress on request.
+ */
+export const VERSIONS = { etcdserver: "3.6.0", etcdcluster: "3.6.0" };
+const GET = 0;
+const ACTIVATE = 1;
+const NO_SPACE = 1;
+
+type Asked = { readonly request: Message; readonly caller: Caller; readonly client: Presence };
+
+function mustBeAdministrator({ grants }: Caller): void {
+  if (grants !== null) throw new KvFault("denied");
+}
+
+async function members(api: Api): Promise<object> {
+  const all = (await api.ports.members()).map(({ name, peer, url, votes }) => ({
+    ID: api.memberId(name),
+    name,
+    peerURLs: [`cairn://${peer}`],
+    clientURLs: url === "" ? [] : [url],
+    isLearner: !votes,
+  }));
+  return { header: api.header(0), members: all };
+}
+
+function status(api: Api): object {
+  const { leader, term, version } = api.ports.facts();
+  const bytes = api.ports.storeBytes();
+  return {
+    header: api.header(),
+    version: VERSIONS.etcdserver,
+    dbSize: bytes,
+    dbSizeInUse: bytes,
+    leader: leader === null ? 0 : api.memberId(leader),
+    raftIndex: version,
+    raftAppliedIndex: version,
+    raftTerm: term,
+  };
+}
+
+/** The only alarm is a full disk. It ends by itself, so there is never one to disarm. */
+function alarm(api: Api, { request }: Asked): object {
+  if (request["action"] === ACTIVATE)
+    throw new EtcdError("unimplemented", "Cairn raises no alarms on request");
+  const isRaised = request["action"] === GET && api.ports.isFull();
+  const alarms = isRaised ? [{ memberID: api.memberId(api.ports.self), alarm: NO_SPACE }] : [];
+  return { header: api.header(), alarms };
+}
+
+async function hashKv(api: Api, { request, caller, client }: Asked): Promise<object> {
+  mustBeAdministrator(caller);
+  const { store } = api.ports;
+  const asked = Math.max(0, numberOf(request["revision"]));
+  await store.catchUp();
+  const { result } = await store.gathered(hashRead, { revision: asked }, client);
+  if (typeof result === "string") throw new KvFault(result);
+  const { hash, revision, compacted } = result;
+  return {
+    header: api.header(revision),
+    hash,
+    compact_revision: compacted || -1,
+    hash_revision: asked || revision,
+  };
+}
+
+async function defragment(api: Api, { caller }: Asked): Promise<object> {
+  mustBeAdministrator(caller);
+  await api.ports.defragment();
+  return { header: api.header() };
+}
+
+export const MAINTENANCE = { members, status, alarm, hashKv, defragment };
+
+export const noSnapshots = (): EtcdError =>
+  new EtcdError("unimplemented", "Cairn makes no etcd snapshots: use `cairn backup create`");

@@ -1,0 +1,70 @@
+/**
+ * What the etcd API (api.ts) needs of its node and of the carriers of its streams, and what it offers
+ * to the services that have files of their own.
+ */
+import type { AdminAccess } from "../../http/access.ts";
+import type { Metric } from "../../http/metrics.ts";
+import type { Credentials } from "./access.ts";
+import type { EtcdError } from "./errors.ts";
+import type { Form } from "./pieces.ts";
+import type { Int64, Message } from "./proto.ts";
+import type { Presence, RevisionStore } from "./store.ts";
+
+type NodeFacts = {
+  readonly leader: string | null;
+  readonly term: number;
+  readonly version: number;
+};
+
+export type ApiPorts = {
+  readonly store: RevisionStore;
+  readonly access: AdminAccess;
+  readonly clusterId: Uint8Array;
+  readonly self: string;
+  facts(): NodeFacts;
+  /** With the URLs of their etcd ports, as far as they are known. */
+  members(): Promise<readonly { name: string; peer: string; url: string; votes: boolean }[]>;
+  storeBytes(): number;
+  isFull(): boolean;
+  /** Rewrites the store's file without its free pages. */
+  defragment(): Promise<unknown>;
+  /** Those of the node, under etcd's names. */
+  metrics(): readonly Metric[];
+  isReady(): boolean;
+  /** It has known no leader for longer than an election takes. */
+  isCutOff(): boolean;
+  /** False while its own store is of no use, so that clients should ask the other nodes. */
+  canServe(): boolean;
+};
+
+/** Where the responses of a stream go. */
+export type Outlet = {
+  readonly form: Form;
+  /** A long response is `Encoded` in that form. */
+  send(response: object): void;
+  isFull(): boolean;
+  /** Ends the stream. The carrier then calls `close`. */
+  fail(error: EtcdError): void;
+};
+
+export type ApiStream = {
+  /** Up to RENEWALS_MAX requests. The next ones must wait until these are done. */
+  receive(requests: readonly Message[]): Promise<void>;
+  /** The outlet is no longer full. */
+  resume(): void;
+  close(): void;
+};
+
+export type Api = {
+  readonly ports: ApiPorts;
+  call(
+    name: "grant" | "range" | "txn",
+    request: Message,
+    credentials: Credentials,
+    client: Presence,
+    form: Form,
+  ): Promise<object>;
+  stream(name: "watch", credentials: Credentials, outlet: Outlet, needsLeader: boolean): ApiStream;
+  header(revision?: number): object;
+  memberId(name: string): Int64;
+};
