@@ -173,7 +173,7 @@ async function* streamLines(
     isOver = true;
   };
   const send = (response: object): void => {
-    if (!(response instanceof Encoded)) return add({ result: METHODS[name].toJson(response) });
+    if (!(response instanceof Encoded)) return void add({ result: METHODS[name].toJson(response) });
     const pieces = [utf8('{"result":'), ...response.parts.slice(0, -1), utf8("}\n")];
     const isShort = pieces.reduce((sum, { length }) => sum + length, 0) <= CHUNK_BYTES_MAX;
     addPieces(isShort ? [joinBytes(pieces)] : pieces);

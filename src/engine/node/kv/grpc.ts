@@ -212,7 +212,8 @@ class Call {
   close(): void {
     if (this.isClosed) return;
     this.isClosed = true;
-    callCount--;
+    // Resets are not limited, so a call counts for as long as its work goes on.
+    if (!this.isWorking) callCount--;
     if (this.isCounted)
       this.api.calls.handled(this.name, Number(this.trailers?.["grpc-status"] ?? CANCELED));
     this.left?.abort();
@@ -335,6 +336,7 @@ class Call {
     }
     socket.host.release(bytes);
     this.isWorking = false;
+    if (this.isClosed) callCount--;
     if (this.inboxBytes > 0 && !this.isOver) setImmediate(() => this.next());
     else this.next();
   }
