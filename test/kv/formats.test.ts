@@ -79,7 +79,7 @@ test("the rows of format 2 are written and read as they were first released", ()
   bench.run({ kind: "announce", node: "a", url: "http://a:7106" });
   expect(rowLines(bench)).toBe(fixture("kv-v2"));
   expect(listed(bench, 4)).toEqual(["a=1 4 4 1", "old=0 2 2 1"]);
-  expect(tokenOf(bench.view, "app")).toEqual(token);
+  expect(tokenOf(bench.view, "app")).toMatchObject(token);
 });
 
 test("a recovery raises the revision and compacts, also if the upgrade comes after it", () => {

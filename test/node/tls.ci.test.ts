@@ -50,6 +50,7 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
     clientKey: join(folder.path, key),
     clientCa: null,
     clientCaPorts: [],
+    clientCertAuth: false,
   });
   beforeAll(async () => {
     folder = await emptyFolder();

@@ -224,15 +224,45 @@ function rowsIn(input: Uint8Array, name: string): Map<string, string> {
 
 export const kvImport = command({
   name: "kv import",
-  summary: "Write the keys that `kv export` or `kv scan --json` printed",
-  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. If it is interrupted, run it again.\n${UPGRADE_TOLD}`,
+  summary: "Write the keys that `kv export` or `kv scan --json` printed, or copy a running etcd",
+  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. If it is interrupted, run it again.\n--from-etcd copies all keys as of one revision, with their revisions and leases, into a store that has no keys.\n${UPGRADE_TOLD}`,
   args: [
     { name: "file", optional: true, means: "up to 1 GiB of JSON lines (default: read stdin)" },
   ],
-  options: [],
-  errors: [...ETCD_ERRORS, "NOT_FOUND", "INPUT_TOO_LARGE", "STORE_FULL"],
+  options: [
+    {
+      name: "from-etcd",
+      form: "string",
+      value: "URL",
+      means: "copy the etcd at http[s]://[USER:PASSWORD@]HOST:PORT",
+    },
+    {
+      name: "etcd-cacert",
+      form: "string",
+      value: "FILE",
+      means: "the authority of that etcd's certificate",
+    },
+    { name: "etcd-cert", form: "string", value: "FILE", means: "the client certificate for it" },
+    { name: "etcd-key", form: "string", value: "FILE", means: "the key of that certificate" },
+  ],
+  errors: [
+    ...ETCD_ERRORS,
+    "NOT_FOUND",
+    "INPUT_TOO_LARGE",
+    "STORE_FULL",
+    "KV_CONDITION",
+    "BAD_OPTION",
+    "SYNC_TRIMMED",
+  ],
   examples: ["cairn kv import users.jsonl"],
   async run(ctx) {
+    const { "from-etcd": url, "etcd-cacert": ca, "etcd-cert": cert, "etcd-key": key } = ctx.options;
+    if (url !== undefined && ctx.args.file === undefined) {
+      const { importFromEtcd } = await import("./from-etcd.ts");
+      return importFromEtcd(ctx, url, { ca, cert, key });
+    }
+    if ((url ?? ca ?? cert ?? key) !== undefined)
+      throw new EngineError("USAGE", "pass either a file, or --from-etcd and its options");
     const { file = "-" } = ctx.args;
     const cluster = await resolveCluster(ctx.cluster);
     const input = await (file === "-"

@@ -33,7 +33,8 @@ const create = command({
     {
       name: "name",
       optional: true,
-      means: "letters, digits, dots and dashes (default: a random name)",
+      means:
+        "letters, digits, dots and dashes, or any common name of a certificate (default: a random name)",
     },
   ],
   options: [
@@ -76,10 +77,12 @@ const list = command({
   examples: ["cairn token list"],
   async run(ctx) {
     const { tokens } = await ask(ctx, "GET /tokens", {});
-    const rows = tokens.map(({ name, certificate, grants }) =>
-      [name, certificate ? "certificate" : "secret", grants.join(" ")].map((cell) =>
-        cellOf(cell, null),
-      ),
+    const rows = tokens.map(({ name, certificate, isRotating, grants }) =>
+      [
+        name,
+        certificate ? "certificate" : isRotating ? "two secrets" : "secret",
+        grants.join(" "),
+      ].map((cell) => cellOf(cell, null)),
     );
     await ctx.answer(tokens, formatTable([["NAME", "PROOF", "GRANTS"], ...rows]));
   },
@@ -95,8 +98,26 @@ const revoke = command({
   async run(ctx) {
     const { name } = ctx.args;
     await ask(ctx, "POST /tokens/revoke", { body: { name } });
-    await ctx.answer({ name }, `${name} is revoked`);
+    await ctx.answer({ name }, `${cellOf(name, null)} is revoked`);
   },
 });
 
-export const tokenCommands = [create, list, revoke];
+const rotate = command({
+  name: "token rotate",
+  summary: "Give a token a new secret, and print it once",
+  details:
+    "Both secrets work, with the same grants and leases, until --finish ends the former one. Before that, another rotation replaces the new secret.",
+  args: [{ name: "name", means: "as `token list` shows it" }],
+  options: [{ name: "finish", form: "flag", means: "end the former secret and its watches" }],
+  errors: [...ETCD_ERRORS, "NOT_FOUND", "KV_CONDITION"],
+  examples: ["cairn token rotate shop", "cairn token rotate shop --finish"],
+  async run(ctx) {
+    const { name } = ctx.args;
+    const done = await ask(ctx, "POST /tokens/rotate", {
+      body: { name, finish: ctx.options.finish },
+    });
+    await ctx.answer(done, done.token ?? `${name} has only its new secret`);
+  },
+});
+
+export const tokenCommands = [create, list, rotate, revoke];

@@ -74,7 +74,7 @@ const someCount = optional(count);
 /** A scan of the store tells its versions first, and then how many rows it has read. */
 const scan = { first: someCount, last: someCount, read: someCount };
 const memberKeys = { key: someText, cosignerKey: someText, receiptKey: someText };
-const token = { name: text, grants: texts, certificate: flag };
+const token = { name: text, grants: texts, certificate: flag, isRotating: someFlag };
 const usage = { count, bytes: number };
 const newVolume = {
   name: someText,
@@ -99,6 +99,16 @@ export const ROUTES = {
     body: { name: text, grants: optional(texts), certificate: someFlag },
     bodyLimit: bodyUpTo(128 * KIB),
     answer: { ...token, token: orNull(text) },
+  },
+  "POST /tokens/rotate": {
+    body: { name: text, finish: someFlag },
+    answer: { name: text, token: orNull(text) },
+  },
+  // `command` is one of kv/import.ts, in base64.
+  "POST /store/import": {
+    body: { command: text },
+    bodyLimit: bodyUpTo(5 * MIB),
+    answer: { revision: count, more: flag },
   },
   "POST /tokens/revoke": { body: { name: text }, answer: {} },
 

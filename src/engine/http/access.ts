@@ -13,6 +13,8 @@ export type AdminAccess = {
   readonly logToken?: string | null;
   /** Their former values, while they are being changed. */
   readonly old?: Pick<AdminAccess, "token" | "readToken" | "logToken">;
+  /** On the etcd port, every verified client certificate allows everything. */
+  readonly trustsCertificates?: boolean;
   /** Host names accepted by a port without a token, besides the loopback ones. */
   readonly hosts: readonly string[];
 };

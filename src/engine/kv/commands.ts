@@ -25,17 +25,19 @@ import {
 import {
   i64,
   metaFields,
-  NESTED_OPS_MAX,
   spanFields,
   TOUCHED_COUNT_MAX,
   tokenFields,
   tokenName,
 } from "./schema.ts";
+import { ETCD_LIMITS_MAX, NESTED_OPS_MAX } from "./settings.ts";
 
-/** Comparisons, or operations in one branch, of a transaction. */
-export const TXN_OPS_MAX = 128;
+const TXN_OPS_MAX = ETCD_LIMITS_MAX.txnOpsMax;
 /** Leases that one command renews. */
 export const RENEWALS_MAX = 1_000;
+
+/** Keys that one command imports. */
+export const IMPORT_COUNT_MAX = 500;
 
 const FAULTS = [
   "compacted",
@@ -52,6 +54,10 @@ const FAULTS = [
   "too-many-tokens",
   "too-large",
   "result-lost",
+  "not-finalized",
+  "token-has-no-secret",
+  "not-empty",
+  "bad-import",
 ] as const;
 export type Fault = (typeof FAULTS)[number];
 
@@ -161,6 +167,19 @@ export const commands = messages({
   ],
   /** Takes the removal of this revision a step further. */
   finish: [16, { revision: u53 }],
+  /** Gives a token a second secret. Null ends the former one. */
+  "rotate-token": [17, { name: tokenName, hash: tokenFields.hash }],
+  /** Raises the revision of an empty store above `revision`, which is that of the source. */
+  "begin-import": [18, { revision: u53 }],
+  /** `since` is the revision that `begin-import` gave. */
+  import: [
+    19,
+    {
+      since: u53,
+      leases: list(struct({ id: i64, ttlSeconds: u53 }), IMPORT_COUNT_MAX),
+      entries: list(struct(entryFields), IMPORT_COUNT_MAX),
+    },
+  ],
 });
 export type KvCommand = MessageOf<typeof commands>;
 
@@ -219,7 +238,7 @@ export type KvResult = MessageOf<typeof results>;
 const adds = (command: KvCommand): boolean =>
   command.kind === "txn"
     ? command.success.some(adds) || command.failure.some(adds)
-    : ["put", "put-for", "grant"].includes(command.kind);
+    : ["put", "put-for", "grant", "import"].includes(command.kind);
 
 /** Its effect is the same if it runs twice, so it may be sent again while its outcome is unknown. */
 export const isRepeatable = (command: KvCommand): boolean =>

@@ -25,6 +25,7 @@ import {
 } from "../wire/codec.ts";
 import { KV_KEY_BYTES_MAX } from "../wire/paxos-messages.ts";
 import { record } from "../wire/record.ts";
+import { NESTED_OPS_MAX } from "./settings.ts";
 
 export const REVISIONS_FORMAT = 2;
 /** It waits until the cluster is finalized. */
@@ -95,9 +96,6 @@ export const leaseIdIn = (rowKey: Uint8Array): bigint =>
 /** One more byte than a key has is enough to compare any bound with every key. */
 export const BOUND_BYTES_MAX = KV_KEY_BYTES_MAX + 1;
 export const spanFields = { key: bytes(BOUND_BYTES_MAX), end: bytes(BOUND_BYTES_MAX) };
-
-/** Operations in a transaction, with those that are nested in it. */
-export const NESTED_OPS_MAX = 1_024;
 
 const removalFields = {
   revision: u53,
@@ -213,8 +211,13 @@ export const tokenFields = {
   hash: nullable(fixed(32)),
   grants: list(struct({ ...spanFields, mayWrite: flag }), GRANT_COUNT_MAX),
 };
-export type Token = Infer<typeof tokenFields>;
-export const tokenRow = record("kv token", tokenFields);
+const storedTokenFields = {
+  ...tokenFields,
+  /** Format 3: the hash of the former secret, which is valid until the change is finished. */
+  oldHash: added(1, fixed(32)),
+};
+export type Token = Infer<typeof storedTokenFields>;
+export const tokenRow = record("kv token", storedTokenFields);
 
 /**
  * After a recovery, revisions continue at this multiple of the version. That version comes from the

@@ -17,6 +17,7 @@ import { type Answer, type RequestOf, refused } from "../wire/messages.ts";
 import { commands, type KvCommand, KvFault, type KvResult, results } from "./commands.ts";
 import { Draft, revise, WAITS } from "./draft.ts";
 import { compact, sweep } from "./history.ts";
+import { beginImport, importKeys } from "./import.ts";
 import {
   expire,
   grant,
@@ -38,7 +39,7 @@ import {
   stateIfAny,
 } from "./schema.ts";
 import { plainView } from "./stored.ts";
-import { createToken, revokeToken } from "./tokens.ts";
+import { createToken, revokeToken, rotateToken } from "./tokens.ts";
 import { transact } from "./txn.ts";
 
 const WRITES = [rowKeys.state];
@@ -234,6 +235,13 @@ function perform(
     case "create-token":
       createToken(draft, command.name, command);
       return unchanged(draft);
+    case "rotate-token":
+      rotateToken(draft, command.name, command.hash);
+      return unchanged(draft);
+    case "begin-import":
+      return beginImport(draft, command.revision);
+    case "import":
+      return importKeys(draft, command);
     case "revoke-token":
       revokeToken(draft, command.name);
       return unchanged(draft);

@@ -2,7 +2,7 @@
  * Tokens for applications (docs/security.md): each has a name, and the keys that it may read or
  * write. The store has only the hash of a secret.
  */
-import { fromUtf8 } from "../base/bytes.ts";
+import { equalBytes, fromUtf8 } from "../base/bytes.ts";
 import type { View } from "../paxos/services/view.ts";
 import { endOf } from "../store/keys.ts";
 import { KvFault, type Operation } from "./commands.ts";
@@ -17,30 +17,47 @@ const TOKENS = rowKeys.token("");
 export type Caller = {
   readonly name: string;
   readonly grants: Token["grants"] | null;
-  /** The version that created its token. A later one of the same name is another token. */
-  readonly since: number;
+  /**
+   * The hash of its secret, or for a certificate the version that created its token. A later token of
+   * the same name has neither.
+   */
+  readonly proof: Uint8Array | number;
 };
-export const ADMINISTRATOR: Caller = { name: "", grants: null, since: 0 };
+export const ADMINISTRATOR: Caller = { name: "", grants: null, proof: 0 };
 
-export function tokenOf(view: View, name: string): Token | null {
+export type StoredToken = Token & { readonly version: number };
+
+export function tokenOf(view: View, name: string): StoredToken | null {
   const row = view.get(rowKeys.token(name));
-  return row === null ? null : tokenRow.decode(row.value);
+  return row === null ? null : { ...tokenRow.decode(row.value), version: row.version };
 }
 
-export const createdAt = (view: View, name: string): number | null =>
-  view.get(rowKeys.token(name))?.version ?? null;
+export const proves = (proof: Caller["proof"], { hash, oldHash, version }: StoredToken): boolean =>
+  typeof proof === "number"
+    ? hash === null && proof === version
+    : [hash, oldHash].some((each) => each !== null && equalBytes(each, proof));
 
 export function* allTokens(view: View): Generator<Token & { readonly name: string }> {
   for (const { key, value } of view.range(TOKENS, endOf(TOKENS)))
     yield { name: fromUtf8(key.subarray(TOKENS.length)), ...tokenRow.decode(value) };
 }
 
-export function createToken(draft: Draft, name: string, token: Token): void {
+export function createToken(draft: Draft, name: string, token: Omit<Token, "oldHash">): void {
   if (tokenOf(draft.view, name) !== null) throw new KvFault("token-exists");
   const count = [...draft.view.range(TOKENS, endOf(TOKENS), { isKeysOnly: true })].length;
   draft.meter.spend(count, 0);
   if (count >= TOKEN_COUNT_MAX) throw new KvFault("too-many-tokens");
-  draft.put(rowKeys.token(name), tokenRow.encode(token));
+  draft.put(rowKeys.token(name), tokenRow.encode({ ...token, oldHash: null }));
+}
+
+/** A second rotation replaces the new secret, so one whose answer was lost can be repeated. */
+export function rotateToken(draft: Draft, name: string, hash: Uint8Array | null): void {
+  const token = tokenOf(draft.view, name);
+  if (token === null) throw new KvFault("token-not-found");
+  if (token.hash === null) throw new KvFault("token-has-no-secret");
+  if (draft.state.headsAfter === null) throw new KvFault("not-finalized");
+  const oldHash = hash === null ? null : (token.oldHash ?? token.hash);
+  draft.put(rowKeys.token(name), tokenRow.encode({ ...token, hash: hash ?? token.hash, oldHash }));
 }
 
 export function revokeToken(draft: Draft, name: string): void {

@@ -23,8 +23,8 @@ const ENDPOINT_BYTES_MAX = 262;
 export const KV_KEY_BYTES_MAX = 1_000;
 /** On `/kv/`. It is also all that earlier releases can read. */
 export const KV_VALUE_BYTES_MAX = 1_024 * 1_024;
-/** On the etcd API, once the cluster is finalized. */
-export const ETCD_VALUE_BYTES_MAX = 1_536 * 1_024;
+/** On the etcd API with its highest setting, once the cluster is finalized. */
+export const ETCD_VALUE_BYTES_MAX = 3 * 1_024 * 1_024;
 export const KV_ROWS_MAX = 1_024;
 /** Limit on an encoded command of `kv/commands.ts`, or its result. */
 export const KV_COMMAND_BYTES_MAX = 8 * 1_024 * 1_024;

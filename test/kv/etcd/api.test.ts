@@ -2,7 +2,10 @@
 
 import { describe, expect, test } from "bun:test";
 import { joinBytes } from "../../../src/engine/base/bytes.ts";
+import type { Credentials } from "../../../src/engine/kv/etcd/access.ts";
 import type { Encoded } from "../../../src/engine/kv/etcd/pieces.ts";
+import { createToken, revokeToken, rotateToken } from "../../../src/engine/kv/etcd/token-routes.ts";
+import { ETCD_LIMITS_MAX } from "../../../src/engine/kv/settings.ts";
 import { type Answer, refused } from "../../../src/engine/wire/messages.ts";
 import { fill, listed, put, remove, txn } from "./bench.ts";
 import { b64, type Json, prefix, text } from "./client.ts";
@@ -159,6 +162,71 @@ test("a value may fill a request once the store has its newest format, and not b
     success: [{ request_put: { ...body, prev_kv: true } }],
   });
   expect(responses[0].response_put.prev_kv.value === body.value).toBe(true);
+});
+
+test("both secrets of a token work until its rotation is finished, with the same leases", async () => {
+  const node = new Node();
+  const [{ ID }, watch] = [await node.call("grant", { TTL: 9 }, SHOP), node.stream("watch", SHOP)];
+  await watch.ask({ create_request: prefix("shop/") });
+  const rotate = async (fill: number | null) =>
+    as(
+      (await rotateToken(node.store, "shop", fill === null ? null : new Uint8Array(32).fill(fill)))
+        .token,
+    );
+  const codeOf = async (who: Credentials) =>
+    (await node.call("put", { key: b64("shop/a"), lease: ID }, who))["code"];
+  const [lost, next] = [await rotate(2), await rotate(3)];
+  expect([await codeOf(SHOP), await codeOf(lost), await codeOf(next)]).toEqual([
+    undefined,
+    16,
+    undefined,
+  ]);
+  node.api.checkStreams();
+  expect(watch.got).not.toContainEqual({ code: 7 });
+  await rotate(null);
+  node.api.checkStreams();
+  expect([await codeOf(SHOP), await codeOf(next), watch.got.at(-1)]).toEqual([
+    16,
+    undefined,
+    { code: 7 },
+  ]);
+  await expect(rotateToken(node.store, "kube", null)).rejects.toThrow("token-has-no-secret");
+  await expect(rotateToken(new Node(2).store, "shop", null)).rejects.toThrow("not-finalized");
+});
+
+test("a certificate of any name can have grants, or all can have full access", async () => {
+  const node = new Node();
+  const long = `system:node:${"ü".repeat(60)}`;
+  for (const name of ["system:kube_api server", long])
+    await createToken(node.store, name, ["kv:a:rw"], null);
+  const codesOf = async (...names: string[]) =>
+    Promise.all(
+      names.map(
+        async (name) => (await node.call("put", { key: b64("a") }, as(null, name)))["code"],
+      ),
+    );
+  expect(await codesOf("system:kube_api server", long, `${long}2`, "")).toEqual([
+    undefined,
+    undefined,
+    7,
+    7,
+  ]);
+  await revokeToken(node.store, long);
+  expect(await codesOf(long)).toEqual([7]);
+  Object.assign(node.api.ports.access, { trustsCertificates: true });
+  expect(await codesOf(long, "")).toEqual([undefined, undefined]);
+  expect(await node.call("put", { key: b64("a") }, as(null))).toMatchObject({ code: 3 });
+});
+
+test("a higher setting allows longer transactions", async () => {
+  const node = new Node();
+  const success = Array.from({ length: 1_024 }, (_, at) => ({
+    request_put: { key: b64(`k${at}`) },
+  }));
+  const txn = { compare: success.map(({ request_put }) => request_put), success };
+  expect(await node.call("txn", txn)).toMatchObject({ code: 3 });
+  Object.assign(node.api.ports, { limits: ETCD_LIMITS_MAX });
+  expect((await node.call("txn", txn))["responses"]).toHaveLength(1_024);
 });
 
 describe("a long read", () => {

@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { shell } from "../../cli/run-cairn.ts";
 import { Cluster } from "../../cluster/cluster.ts";
+import { b64, Client } from "./client.ts";
 
 setDefaultTimeout(90_000);
 const live = new Cluster();
@@ -119,5 +120,47 @@ test("a command that ignores SIGTERM is killed if the cluster stops answering", 
   expect([ran.stdout, ran.stderr]).toEqual([
     "5\ngone\n",
     expect.stringContaining("could not be renewed"),
+  ]);
+});
+
+test("another server of the etcd API is copied with its revisions and leases", async () => {
+  await using target = await new Cluster().open(["--nodes", "1"]);
+  using from = new Client(live.node(0).etcd);
+  using to = new Client(target.node(0).etcd);
+  for (const ID of [71, 72]) await from.call("grant", { ID, TTL: 3_600 });
+  for (let batch = 0; batch < 6; batch++) {
+    const put = (at: number) => ({
+      request_put: {
+        key: b64(`i/${batch % 5}/${at}`),
+        value: b64(`${batch}`),
+        lease: at === 7 ? 71 : 0,
+      },
+    });
+    await from.call("txn", { success: Array.from({ length: 128 }, (_, at) => put(at)) });
+  }
+  await from.put("i/large", "v".repeat(1_500_000));
+  const importing = (url: string) => target.run("kv", "import", "--from-etcd", url, "--json");
+  const done = await importing(live.node(0).etcd);
+  const all = { key: b64("\0"), range_end: b64("\0") };
+  const [source, copy] = [await from.call("range", all), await to.call("range", all)];
+  expect(copy["kvs"], done.stderr).toEqual(source["kvs"]);
+  expect(JSON.parse(done.stdout)).toMatchObject({
+    imported: source["kvs"].length,
+    sourceRevision: Number(source["header"].revision),
+  });
+  expect(Number(copy["header"].revision)).toBeGreaterThan(Number(source["header"].revision));
+  expect(await to.call("timeToLive", { ID: 72 })).toMatchObject({ grantedTTL: "3600" });
+  expect((await to.call("timeToLive", { ID: 71, keys: true }))["keys"]).toHaveLength(5);
+  const codes = [live.node(0).etcd, "http://127.0.0.1:1", "ftp://x", target.admin(0)].map(
+    async (url) => {
+      const { stdout, stderr } = await importing(url);
+      return /"code":"(\w+)"/.exec(stdout + stderr)?.[1];
+    },
+  );
+  expect(await Promise.all(codes)).toEqual([
+    "KV_CONDITION",
+    "UNAVAILABLE",
+    "BAD_OPTION",
+    "UNAVAILABLE",
   ]);
 });

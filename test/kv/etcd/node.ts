@@ -7,6 +7,7 @@ import { toEtcdError } from "../../../src/engine/kv/etcd/errors.ts";
 import type { Form } from "../../../src/engine/kv/etcd/pieces.ts";
 import { METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
 import { RevisionStore } from "../../../src/engine/kv/etcd/store.ts";
+import { ETCD_LIMITS } from "../../../src/engine/kv/settings.ts";
 import { prefixSpan } from "../../../src/engine/kv/spans.ts";
 import type { Answer, Request } from "../../../src/engine/wire/messages.ts";
 import { readsOn } from "../../paxos/large-reads.ts";
@@ -66,6 +67,7 @@ export class Node {
   readonly api = new EtcdApi({
     store: this.store,
     access: { token: ADMIN.secret, hosts: [] } as never,
+    limits: ETCD_LIMITS,
     clusterId: new Uint8Array(16),
     self: "a",
     facts: () => ({ leader: this.leader, term: 1, version: 1 }),

@@ -62,12 +62,12 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.any-secret",
     test: [API, "gets in"],
-    edits: [["kv/etcd/access", "equalBytes(hash, tokenHash(secret))", "true"]],
+    edits: [["kv/tokens", "equalBytes(each, proof)", "true"]],
   },
   {
     name: "kv.certificate-for-secret",
     test: [API, "gets in"],
-    edits: [["kv/etcd/access", "grants !== null && «hash === null»", "true"]],
+    edits: [["kv/tokens", "? «hash === null» &&", "true"]],
   },
   {
     name: "kv.stranger-is-administrator",
@@ -163,13 +163,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.token-of-same-name",
     test: [API, "revoked token's streams"],
-    edits: [
-      [
-        "kv/etcd/store",
-        "this.tokensSince.get(name) === since",
-        "this.tokensSince.get(name) !== null",
-      ],
-    ],
+    edits: [["kv/etcd/store", "proves(proof, token)", "true"]],
   },
   {
     name: "kv.write-sent-twice",
@@ -209,7 +203,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.gzip-unbounded",
     test: [PORT, "gzip"],
-    edits: [["node/kv/grpc", "maxOutputLength: «REQUEST_BYTES_MAX»", "2 ** 30"]],
+    edits: [["node/kv/grpc", "maxOutputLength: «bytesMax»", "2 ** 30"]],
   },
   {
     name: "kv.metrics-for-anyone",
@@ -319,5 +313,15 @@ export const kvMutants: readonly Mutant[] = [
     name: "kv.unwritten-delete-missed",
     test: [SERVICE, "however busy the others were"],
     edits: [["kv/past", "unwritten.length > 0", "false"]],
+  },
+  {
+    name: "kv.import-before-the-sweep",
+    test: ["kv/import.test.ts", "earlier history"],
+    edits: [["kv/import", "state.swept < since", "false"]],
+  },
+  {
+    name: "kv.import-misreads-old-rows",
+    test: ["kv/import.test.ts", "is refused"],
+    edits: [["kv/import", "first !== undefined", "false"]],
   },
 ];

@@ -2,23 +2,32 @@
  * Who a client of the store is (docs/security.md): the administrator, or the holder of an
  * application's token or certificate.
  */
-import { equalBytes, utf8 } from "../../base/bytes.ts";
+import { utf8 } from "../../base/bytes.ts";
 import { type AdminAccess, isToken } from "../../http/access.ts";
 import { hashOf } from "../../store/versions.ts";
-import { ADMINISTRATOR, type Caller, createdAt, tokenOf } from "../tokens.ts";
+import { ADMINISTRATOR, type Caller, proves, tokenOf } from "../tokens.ts";
 import type { RevisionStore } from "./store.ts";
 
 export const TOKEN_NAME = /^[A-Za-z0-9][A-Za-z0-9.-]{0,62}$/;
+const NAME_BYTES_MAX = 64;
 const APPLICATION_TOKEN = /^cairn_([A-Za-z0-9.-]{1,63})_[0-9a-f]{64}$/;
 
 export const tokenText = (name: string, secret: Uint8Array): string =>
   `cairn_${name}_${secret.toHex()}`;
 export const tokenHash = (text: string): Uint8Array => hashOf(utf8(text));
+
+/** The name of a certificate's token. A common name that is too long for one ends in its hash. */
+export function certificateToken(commonName: string): string {
+  const bytes = utf8(commonName);
+  if (bytes.length <= NAME_BYTES_MAX) return commonName;
+  return `${commonName.replace(/[^ -~]/g, "?").slice(0, 30)}~${hashOf(bytes).toHex().slice(0, 32)}`;
+}
+
 export const isApplicationToken = (text: string): boolean => APPLICATION_TOKEN.test(text);
 
 export type Credentials = {
   readonly secret: string | null;
-  /** The common name of a verified client certificate. */
+  /** The common name of a verified client certificate, which is empty if it has none. */
   readonly certificateName: string | null;
 };
 
@@ -29,14 +38,18 @@ function callerNow(
   store: RevisionStore,
 ): Caller | null {
   if (isToken(secret, access.token, access.old?.token)) return ADMINISTRATOR;
-  const name = secret === null ? certificateName : APPLICATION_TOKEN.exec(secret)?.[1];
-  if (name != null && TOKEN_NAME.test(name)) {
-    const [token, since] = store.view((view) => [tokenOf(view, name), createdAt(view, name) ?? 0]);
-    const { hash, grants } = token ?? { hash: null, grants: null };
-    const caller = { name, grants, since };
-    if (secret !== null)
-      return hash !== null && equalBytes(hash, tokenHash(secret)) ? caller : null;
-    if (grants !== null && hash === null) return caller;
+  if (secret === null && certificateName !== null) {
+    if (access.trustsCertificates === true) return ADMINISTRATOR;
+    const name = certificateToken(certificateName);
+    const token = store.view((view) => tokenOf(view, name));
+    if (token !== null && proves(token.version, token))
+      return { name, grants: token.grants, proof: token.version };
+  }
+  const name = secret === null ? undefined : APPLICATION_TOKEN.exec(secret)?.[1];
+  if (secret !== null && name !== undefined) {
+    const token = store.view((view) => tokenOf(view, name));
+    const proof = tokenHash(secret);
+    return token !== null && proves(proof, token) ? { name, grants: token.grants, proof } : null;
   }
   return access.token === null ? ADMINISTRATOR : null;
 }

@@ -96,7 +96,7 @@ export class EtcdApi {
       case "unlock":
         return this.perform(deleteOf(request), caller, reader);
       case "txn":
-        return this.perform(txnOf(request), caller, reader);
+        return this.perform(txnOf(request, this.ports.limits.txnOpsMax), caller, reader);
       case "compact": {
         if (!mayUse(caller, EVERY_KEY, "write")) throw denied();
         const revision = numberOf(request["revision"]);

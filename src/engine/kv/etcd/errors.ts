@@ -57,6 +57,16 @@ const FAULTS: Readonly<Record<Fault, readonly [Status, string]>> = {
     "the answer is too large: it may have 2 GiB, or 1,000,000 keys and 256 MiB to sort, so set a limit",
   ],
   "result-lost": ["unavailable", "etcdserver: request timed out"],
+  "not-finalized": [
+    "conflict",
+    "this needs the newest format of the store: run `cairn node finalize`",
+  ],
+  "token-has-no-secret": ["invalid", "that token is for a certificate, and has no secret"],
+  "not-empty": [
+    "conflict",
+    "the store has keys, and an import needs an empty one: `cairn kv delete --prefix ''` deletes them all",
+  ],
+  "bad-import": ["invalid", "the revisions of the import are impossible"],
   "token-exists": ["invalid", "a token has that name already"],
   "token-not-found": ["missing", "no token has that name"],
   "too-many-tokens": ["exhausted", "the cluster has too many tokens"],

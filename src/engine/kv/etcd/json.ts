@@ -20,10 +20,9 @@ import { VERSIONS } from "./maintenance.ts";
 import { etcdMetrics } from "./metrics.ts";
 import { Encoded } from "./pieces.ts";
 import { BY_JSON_PATH, METHODS, type Message } from "./proto.ts";
-import { REQUEST_BYTES_MAX } from "./requests.ts";
 
-/** Base64 makes a request a third longer. */
-const BODY_BYTES_MAX = Math.ceil((REQUEST_BYTES_MAX * 4) / 3);
+/** Cairn's commands read an answer whole, and ask for a shorter page if this is refused. */
+const OWN_RANGE_BYTES_MAX = 64 * 1_024 * 1_024;
 /** Parsing a longer one is enough for one turn. */
 const LONG_BODY_BYTES = 256 * 1_024;
 const UNSENT_BYTES_MAX = 64 * 1_024;
@@ -82,7 +81,9 @@ export async function callJson(
   if (name === undefined || request.method !== "POST")
     throw new EtcdError("unimplemented", `Cairn does not serve ${request.method} ${path}`);
   const method = METHODS[name];
-  const body = fromUtf8(await request.body(BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE"));
+  // Base64 makes a request a third longer.
+  const bytesMax = Math.ceil((api.ports.limits.requestBytesMax * 4) / 3);
+  const body = fromUtf8(await request.body(bytesMax, "HTTP_BODY_TOO_LARGE"));
   const texts = isStream(name) ? objectsIn(body) : [body];
   const messages = texts.map((text) => method.fromJson(text, !isStrict));
   if (request.header("grpc-metadata-hasleader") === "true" && api.lacksLeader()) throw noLeader();
@@ -105,7 +106,10 @@ export async function callJson(
     }
     return { status: 200, headers: HEADERS, body: utf8(lines.join("")) };
   }
-  const answer = await api.call(name, messages[0] ?? {}, credentials, request, "json");
+  const client = isStrict
+    ? { signal: request.signal, rangeBytesMax: OWN_RANGE_BYTES_MAX }
+    : request;
+  const answer = await api.call(name, messages[0] ?? {}, credentials, client, "json");
   const { parts, rest } = method.encoded(answer, "json");
   const first = await joinInTurns(parts, turn);
   if (rest === null) return { status: 200, headers: HEADERS, body: first };

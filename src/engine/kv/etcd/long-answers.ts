@@ -248,7 +248,11 @@ function answer<Ask extends Asked, Result>(
 const VALUE_ROWS = [rowKeys.values, rowKeys.metas].map(rowsUnder);
 const HISTORY_ROWS = [rowKeys.events, rowKeys.gones, rowKeys.olds].map(rowsUnder);
 
-type RangeAsk = Asked & { readonly range: Range; readonly knownCount: number | undefined };
+type RangeAsk = Asked & {
+  readonly range: Range;
+  readonly knownCount: number | undefined;
+  readonly bytesMax?: number | undefined;
+};
 
 export const rangeAnswer = answer(
   "etcd.range",
@@ -257,9 +261,10 @@ export const rangeAnswer = answer(
     ...VALUE_ROWS,
     ...(range.revision === 0 ? [] : HISTORY_ROWS),
   ],
-  function* (answering, { range, knownCount, header, form }) {
+  function* (answering, { range, knownCount, bytesMax = Infinity, header, form }) {
     const lister = keysOf(answering, range, { knownCount }, METHODS.range, "kvs");
     const { runs, result } = yield* measure(answering, lister);
+    if ((runs[0]?.[0]?.length ?? 0) > bytesMax) throw new KvFault("too-large");
     const { revision, more, count } = result;
     const rest = { header: { ...header, revision }, more, count };
     return { pieces: METHODS.range.withList("kvs", runs, rest, form), result };

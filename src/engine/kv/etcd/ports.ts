@@ -2,8 +2,10 @@
  * What the etcd API (api.ts) needs of its node and of the carriers of its streams, and what it offers
  * to the services that have files of their own.
  */
+
 import type { AdminAccess } from "../../http/access.ts";
 import type { Metric } from "../../http/metrics.ts";
+import type { EtcdLimits } from "../settings.ts";
 import type { Credentials } from "./access.ts";
 import type { EtcdError } from "./errors.ts";
 import type { Form } from "./pieces.ts";
@@ -19,6 +21,7 @@ type NodeFacts = {
 export type ApiPorts = {
   readonly store: RevisionStore;
   readonly access: AdminAccess;
+  readonly limits: EtcdLimits;
   readonly clusterId: Uint8Array;
   readonly self: string;
   facts(): NodeFacts;

@@ -90,8 +90,11 @@ export class EtcdReads {
       }),
     );
     if (short === null)
-      return this.long(rangeAnswer, { range, knownCount }, reader, (page) =>
-        this.noteRest(range, page),
+      return this.long(
+        rangeAnswer,
+        { range, knownCount, bytesMax: reader.client.rangeBytesMax },
+        reader,
+        (page) => this.noteRest(range, page),
       );
     const { entries } = short;
     if (short.more)

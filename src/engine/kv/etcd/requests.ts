@@ -15,15 +15,14 @@ import {
   RELATIONS,
   SORT_ORDERS,
   SORT_TARGETS,
-  TXN_OPS_MAX,
 } from "../commands.ts";
-import { BOUND_BYTES_MAX, NESTED_OPS_MAX, NO_BYTES } from "../schema.ts";
+import { BOUND_BYTES_MAX, NO_BYTES } from "../schema.ts";
+import { nestedOpsMax } from "../settings.ts";
 import { type Names, namesOf, type Span } from "../spans.ts";
 import type { WatchRequest } from "../watches.ts";
 import { etcdError, tooLarge } from "./errors.ts";
 import type { Message } from "./proto.ts";
 
-export const REQUEST_BYTES_MAX = 1_536 * 1_024;
 /** Levels of nested transactions. */
 const DEPTH_MAX = 16;
 
@@ -124,13 +123,13 @@ function compareOf(message: Message): Compare {
     : { ...span, target, relation, number: bigOf(message[OPERANDS[at] ?? ""]), value: NO_BYTES };
 }
 
-export function txnOf(message: Message): Operation {
+export function txnOf(message: Message, txnOpsMax: number): Operation {
   let count = 0;
   const nested = (txn: Message, opsMax: number, depth: number): Operation => {
     const lists = [txn["compare"], txn["success"], txn["failure"]].map(listOf);
     const longest = Math.max(...lists.map(({ length }) => length));
     for (const { length } of lists) count += length;
-    if (longest > opsMax || count > NESTED_OPS_MAX || depth > DEPTH_MAX)
+    if (longest > opsMax || count > nestedOpsMax(txnOpsMax) || depth > DEPTH_MAX)
       throw invalid("too many operations in txn request");
     const operationOf = (op: Message): Operation => {
       if (op["request_range"] != null) return rangeOf(op["request_range"] as Message);
@@ -148,7 +147,7 @@ export function txnOf(message: Message): Operation {
       failure: failure.map(operationOf),
     };
   };
-  const txn = nested(message, TXN_OPS_MAX, 1);
+  const txn = nested(message, txnOpsMax, 1);
   writesOf(txn);
   return txn;
 }

@@ -28,7 +28,7 @@ import { isSweepDue } from "../history.ts";
 import { Meter } from "../range.ts";
 import { rowKeys, type State, stateOf } from "../schema.ts";
 import type { Source } from "../stored.ts";
-import { type Caller, createdAt } from "../tokens.ts";
+import { type Caller, proves, type StoredToken, tokenOf } from "../tokens.ts";
 import { Watches } from "../watches.ts";
 import { Encoded } from "./pieces.ts";
 
@@ -50,7 +50,7 @@ const LONG_COMMAND_BYTES = 256 * 1_024;
 const SEND_TRIES = 3;
 
 /** Its signal is aborted once the client has stopped waiting. Short requests never look at it. */
-export type Presence = { readonly signal: AbortSignal };
+export type Presence = { readonly signal: AbortSignal; readonly rangeBytesMax?: number };
 
 export type StorePorts = {
   readonly ask: AskReplica;
@@ -106,7 +106,7 @@ export class RevisionStore {
   private refill: Promise<void> | null = null;
   private upgrading: Promise<void> | null = null;
   /** What `isCurrent` has looked up in the newest version. */
-  private readonly tokensSince = new Map<string, number | null>();
+  private readonly tokens = new Map<string, StoredToken | null>();
   /** For each repeatable command that has no answer yet, what sends it again. */
   private readonly unanswered = new Set<() => void>();
   private leader: string | null = null;
@@ -132,15 +132,16 @@ export class RevisionStore {
     return this.ports.chosen(work);
   }
 
-  /** False once its token is revoked. */
-  isCurrent({ name, grants, since }: Caller): boolean {
+  /** False once its token or its secret is revoked. */
+  isCurrent({ name, grants, proof }: Caller): boolean {
     if (grants === null) return true;
-    if (!this.tokensSince.has(name))
-      this.tokensSince.set(
+    if (!this.tokens.has(name))
+      this.tokens.set(
         name,
-        this.view((view) => createdAt(view, name)),
+        this.view((view) => tokenOf(view, name)),
       );
-    return this.tokensSince.get(name) === since;
+    const token = this.tokens.get(name) ?? null;
+    return token !== null && proves(proof, token);
   }
 
   /** `PUT /kv/KEY?ttl=`: the key gets a lease of its own. */
@@ -160,6 +161,13 @@ export class RevisionStore {
       this.upgrading = null;
     });
     await this.upgrading;
+  }
+
+  /** For a command that a leader of an earlier release would not know. Throws a KvFault too. */
+  async mustHaveNewestFormat(): Promise<void> {
+    await this.open();
+    if (this.state()?.headsAfter == null) await this.catchUp();
+    if (this.state()?.headsAfter == null) throw new KvFault("not-finalized");
   }
 
   private async upgrade(): Promise<void> {
@@ -249,7 +257,7 @@ export class RevisionStore {
 
   /** To be called when a version is chosen, or a watch has something new to do. */
   wake(): void {
-    if (this.tokensSince.size > 0) this.tokensSince.clear();
+    if (this.tokens.size > 0) this.tokens.clear();
     if (this.unanswered.size === 0) this.leader = null;
     else this.followLeader();
     if (this.isAdvancing || this.watches.count === 0) return;

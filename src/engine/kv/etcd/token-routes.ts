@@ -9,11 +9,16 @@ import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { GRANT_COUNT_MAX, rowKeys, type Token } from "../schema.ts";
 import { keySpan, prefixSpan } from "../spans.ts";
 import { allTokens } from "../tokens.ts";
-import { TOKEN_NAME, tokenHash, tokenText } from "./access.ts";
+import { certificateToken, TOKEN_NAME, tokenHash, tokenText } from "./access.ts";
 import type { Presence, RevisionStore } from "./store.ts";
 
 type Grant = Token["grants"][number];
-type TokenRow = { readonly name: string; readonly grants: string[]; readonly certificate: boolean };
+type TokenRow = {
+  readonly name: string;
+  readonly grants: string[];
+  readonly certificate: boolean;
+  readonly isRotating: boolean;
+};
 
 function parseGrant(text: string): Grant {
   const [, name = "", star, rights] = /^kv:([^*]*)(\*?):(r|rw)$/s.exec(text) ?? [];
@@ -29,10 +34,11 @@ function parseGrant(text: string): Grant {
 const grantText = ({ key, end, mayWrite }: Grant): string =>
   `kv:${fromUtf8(key)}${end.length > 0 ? "*" : ""}:${mayWrite ? "rw" : "r"}`;
 
-const rowOf = (name: string, { hash, grants }: Token): TokenRow => ({
+const rowOf = (name: string, { hash, oldHash, grants }: Token): TokenRow => ({
   name,
   grants: grants.map(grantText),
   certificate: hash === null,
+  isRotating: oldHash !== null,
 });
 
 function checkName(name: string): void {
@@ -40,6 +46,16 @@ function checkName(name: string): void {
   throw new EngineError(
     "USAGE",
     `the name ${JSON.stringify(name)}: expected up to 63 letters, digits, dots and dashes`,
+  );
+}
+
+/** A certificate may have any name. */
+function storedName(commonName: string): string {
+  if (/^\P{Cc}+$/u.test(commonName) && commonName.isWellFormed())
+    return certificateToken(commonName);
+  throw new EngineError(
+    "USAGE",
+    `the name ${JSON.stringify(commonName)}: expected text without control characters`,
   );
 }
 
@@ -74,8 +90,8 @@ export async function listTokens(
 }
 
 /** Throws a KvFault too. */
-export async function revokeToken(store: RevisionStore, name: string): Promise<object> {
-  checkName(name);
+export async function revokeToken(store: RevisionStore, asked: string): Promise<object> {
+  const name = storedName(asked);
   await store.catchUp();
   if (store.state() === null) throw new EngineError("NOT_FOUND", "no token has that name");
   await store.command({ kind: "revoke-token", name });
@@ -85,17 +101,35 @@ export async function revokeToken(store: RevisionStore, name: string): Promise<o
 /** `secret` is 32 random bytes, or null for a certificate. Throws a KvFault too. */
 export async function createToken(
   store: RevisionStore,
-  name: string,
+  asked: string,
   grantTexts: readonly string[],
   secret: Uint8Array | null,
 ): Promise<TokenRow & { readonly token: string | null }> {
-  checkName(name);
+  if (secret !== null) checkName(asked);
+  const name = storedName(asked);
   const grants = grantTexts.map(parseGrant);
   if (grants.length === 0 || grants.length > GRANT_COUNT_MAX)
     throw new EngineError("USAGE", `${grants.length} grants: expected 1 to ${GRANT_COUNT_MAX}`);
   const text = secret === null ? null : tokenText(name, secret);
-  const token = { hash: text === null ? null : tokenHash(text), grants };
+  const token = { hash: text === null ? null : tokenHash(text), oldHash: null, grants };
   await store.open();
   await store.command({ kind: "create-token", name, ...token });
   return { ...rowOf(name, token), token: text };
+}
+
+/** `secret` is 32 random bytes, or null to end the former secret. Throws a KvFault too. */
+export async function rotateToken(
+  store: RevisionStore,
+  asked: string,
+  secret: Uint8Array | null,
+): Promise<{ readonly name: string; readonly token: string | null }> {
+  const name = storedName(asked);
+  await store.mustHaveNewestFormat();
+  const token = secret === null ? null : tokenText(name, secret);
+  await store.command({
+    kind: "rotate-token",
+    name,
+    hash: token === null ? null : tokenHash(token),
+  });
+  return { name, token };
 }

@@ -9,6 +9,7 @@ import { join, resolve } from "node:path";
 import { equalBytes, fromHex, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES, type LogId, NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
+import { ETCD_LIMITS, ETCD_LIMITS_MAX, type EtcdLimits } from "../../kv/settings.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { derivedSeed, keyPairOf, parsePublicKey, publicKeyText } from "../../wire/identity.ts";
@@ -107,6 +108,7 @@ export type NodeConfig = Tokens & {
   readonly syncMode: "full" | "delta";
   /** How much of the store's past revisions is kept, while this node leads. */
   readonly historyBytes: number;
+  readonly etcdLimits: EtcdLimits;
 
   /** Every effective setting, in file order, with its origin. */
   readonly settings: readonly Setting[];
@@ -185,6 +187,13 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     countForm(0, Number.MAX_SAFE_INTEGER),
     HISTORY_BYTES,
   );
+  const limitOf = (name: keyof EtcdLimits, least: number): number =>
+    storeSection.takeOr(name, countForm(least, ETCD_LIMITS_MAX[name]), ETCD_LIMITS[name]);
+  const etcdLimits = {
+    requestBytesMax: limitOf("requestBytesMax", 1_024),
+    txnOpsMax: limitOf("txnOpsMax", 1),
+    progressMs: limitOf("progressMs", 100),
+  };
   storeSection.end();
   const s3 = readS3(s3Section);
   const volumes = readVolumes(file.root.table("volumes"));
@@ -232,6 +241,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     publish,
     syncMode,
     historyBytes,
+    etcdLimits,
     settings: file.settings,
   };
 }

@@ -7,7 +7,7 @@ import { resolve } from "node:path";
 import type { AdminAccess } from "../../http/access.ts";
 import type { ClientPort } from "../os/descriptors.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
-import { choiceForm, listForm, type TomlSection, textForm } from "./toml-section.ts";
+import { choiceForm, flagForm, listForm, type TomlSection, textForm } from "./toml-section.ts";
 
 export type Tokens = {
   /** Allows everything. Required if the admin port is not on loopback. */
@@ -36,6 +36,8 @@ export type TlsFiles = {
   /** Signs the certificates that clients must have on `clientCaPorts`, which is empty without it. */
   readonly clientCa: string | null;
   readonly clientCaPorts: readonly ClientPort[];
+  /** Every such certificate has full access to the etcd port, without a token. */
+  readonly clientCertAuth: boolean;
 };
 
 const tokenForm = {
@@ -103,7 +105,10 @@ export function readTls(section: TomlSection, dir: string): TlsFiles | null {
   const [clientCert, clientKey] = [pathOf("clientCert"), pathOf("clientKey")];
   const clientCa = pathOf("clientCa");
   const ports = section.maybe("clientCaPorts", listForm(choiceForm(...CLIENT_PORTS)));
+  const clientCertAuth = section.maybe("clientCertAuth", flagForm) ?? false;
   section.end();
+  if (clientCertAuth && (clientCa === null || ports?.includes("etcd") === false))
+    section.refuse("clientCertAuth", "needs tls.clientCa for the etcd port");
   if (ports !== null && clientCa === null) section.refuse("clientCaPorts", "needs tls.clientCa");
   if ((clientCert === null) !== (clientKey === null))
     section.refuse(
@@ -115,7 +120,7 @@ export function readTls(section: TomlSection, dir: string): TlsFiles | null {
     return section.refuse(cert === null ? "cert" : "key", "is missing: TLS needs cert and key");
   const client = { clientCert: clientCert ?? cert, clientKey: clientKey ?? key };
   const clientCaPorts = clientCa === null ? [] : (ports ?? CLIENT_PORTS);
-  return { cert, key, ca, ...client, clientCa, clientCaPorts };
+  return { cert, key, ca, ...client, clientCa, clientCaPorts, clientCertAuth };
 }
 
 /** The URL of an HTTP port of any member. A cluster uses TLS on all nodes or on none. */

@@ -21,7 +21,8 @@ import { metricsAnswer } from "../../http/metrics.ts";
 import type { HttpAnswer } from "../../http/types.ts";
 import { jsonAnswer } from "../../http/types.ts";
 import { type AskReplica, answerKv, KV_PATH } from "../../kv/api/routes.ts";
-import { createToken, listTokens, revokeToken } from "../../kv/etcd/token-routes.ts";
+import { importStep } from "../../kv/etcd/import-route.ts";
+import { createToken, listTokens, revokeToken, rotateToken } from "../../kv/etcd/token-routes.ts";
 import type { Promoter } from "../../log/api/promote.ts";
 import { seedOf } from "../../log/api/promote.ts";
 import { ScrubRoute } from "../../log/api/scrub.ts";
@@ -134,6 +135,12 @@ export function adminView(parts: AdminParts): AdminView {
         open(parts.etcd).forAdmin(({ store }) =>
           createToken(store, name, grants, certificate ? null : random(32)),
         ),
+      "POST /tokens/rotate": ({ body: { name, finish } }) =>
+        open(parts.etcd).forAdmin(({ store }) =>
+          rotateToken(store, name, finish ? null : random(32)),
+        ),
+      "POST /store/import": ({ body }) =>
+        open(parts.etcd).forAdmin(({ store }) => importStep(store, body.command)),
       "POST /tokens/revoke": ({ body }) =>
         open(parts.etcd).forAdmin(({ store }) => revokeToken(store, body.name)),
       "GET /health": () => healthAnswer(view.health()),

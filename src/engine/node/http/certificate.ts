@@ -144,12 +144,12 @@ export function withHttp2(certificate: Certificate): Certificate {
   return { ...certificate, pem };
 }
 
-/** The common name of the client's certificate, if the port requires one and it was verified. */
+/** The common name of the client's certificate, if the port requires one and it was verified. It may be empty. */
 export function certificateNameOf(
   socket: Pick<Bun.Socket<unknown>, "authorized" | "getPeerCertificate">,
   own: Certificate | null,
 ): string | null {
   if (own === null || !("requestCert" in own.pem) || !socket.authorized) return null;
   const name: unknown = socket.getPeerCertificate()?.subject?.CN;
-  return typeof name === "string" ? name : null;
+  return typeof name === "string" ? name : "";
 }

@@ -20,7 +20,6 @@ import { EtcdError, noLeader, toEtcdError, tooBusy, tooLarge } from "../../kv/et
 import type { Encoded } from "../../kv/etcd/pieces.ts";
 import type { ApiStream } from "../../kv/etcd/ports.ts";
 import { BY_GRPC_PATH, METHODS, type MethodName } from "../../kv/etcd/proto.ts";
-import { REQUEST_BYTES_MAX } from "../../kv/etcd/requests.ts";
 import type { Http2Socket } from "../http/http2-socket.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 
@@ -287,7 +286,8 @@ class Call {
     }
     const bytes = this.inbox.length === 1 ? (this.inbox[0] as Buffer) : Buffer.concat(this.inbox);
     const end = PREFIX_BYTES + bytes.readUInt32BE(1);
-    if (end > PREFIX_BYTES + REQUEST_BYTES_MAX) return void this.fail(tooLarge());
+    if (end > PREFIX_BYTES + this.api.ports.limits.requestBytesMax)
+      return void this.fail(tooLarge());
     if (end > bytes.length) {
       [this.inbox, this.wantedBytes] = [[bytes], end];
       return void this.next();
@@ -298,7 +298,7 @@ class Call {
       ({ messages, taken } = messagesIn(
         bytes,
         this.name === "keepAlive" ? RENEWALS_MAX : 1,
-        this.isGzip,
+        this.isGzip ? this.api.ports.limits.requestBytesMax : null,
       ));
     } catch (error) {
       return void this.fail(toEtcdError(error));
@@ -452,11 +452,12 @@ class Call {
 /**
  * The whole messages with which `bytes` begin, and how many bytes they take there. A client with many
  * leases sends their keep-alives faster than the leader can be asked, so they are handled together.
+ * `inflatedBytesMax` is null unless the call uses gzip.
  */
 function messagesIn(
   bytes: Buffer,
   countMax: number,
-  isGzip: boolean,
+  inflatedBytesMax: number | null,
 ): { messages: Uint8Array[]; taken: number } {
   const messages: Uint8Array[] = [];
   let taken = 0;
@@ -465,10 +466,12 @@ function messagesIn(
     if (from > bytes.length) break;
     const to = from + bytes.readUInt32BE(taken + 1);
     if (to > bytes.length) break;
-    if (bytes[taken] !== 0 && !isGzip)
+    if (bytes[taken] !== 0 && inflatedBytesMax === null)
       throw new EtcdError("unimplemented", "the only compression that is served is gzip");
     const message =
-      bytes[taken] === 0 ? bytes.subarray(from, to) : inflated(bytes.subarray(from, to));
+      bytes[taken] === 0
+        ? bytes.subarray(from, to)
+        : inflated(bytes.subarray(from, to), inflatedBytesMax ?? 0);
     messages.push(message);
     size += message.length;
     taken = to;
@@ -476,11 +479,14 @@ function messagesIn(
   return { messages, taken };
 }
 
-function inflated(message: Uint8Array): Uint8Array {
+function inflated(message: Uint8Array, bytesMax: number): Uint8Array {
   try {
     // The result keeps a whole chunk alive, and most requests are short.
     const chunkSize = Math.max(256, 2 * message.length);
-    return gunzipSync(message, { maxOutputLength: REQUEST_BYTES_MAX, chunkSize });
+    return gunzipSync(message, {
+      maxOutputLength: bytesMax,
+      chunkSize,
+    });
   } catch (error) {
     if (error instanceof RangeError) throw tooLarge();
     throw new EtcdError("invalid", "malformed request: it is not gzip");

@@ -33,7 +33,6 @@ import { kvMetrics, metricsAsEtcd } from "./metrics.ts";
 /** A lease ends at most this much after its time. */
 const TEND_MS = 200;
 const CHECK_MS = 1_000;
-const PROGRESS_MS = 5_000;
 /** Once the store has revisions, every running member tells its URL within this time. */
 const ANNOUNCED_MS = 5 * TEND_MS;
 const GRACE_MS = 2_000;
@@ -151,7 +150,7 @@ export class EtcdHost {
     const every = (ms: number, work: () => void): void => {
       this.timers.push(setInterval(work, ms).unref());
     };
-    every(PROGRESS_MS, () => {
+    every(this.parts.node.etcdLimits.progressMs, () => {
       this.store.watches.tellProgress();
       this.store.wake();
     });
@@ -169,11 +168,13 @@ export class EtcdHost {
 
   private apiPorts(): ApiPorts {
     const { node, replica, disk, isReady } = this.parts;
-    const access = accessOf(node, node.listen.etcd);
+    const trustsCertificates = node.tls?.clientCertAuth === true;
+    const access = { ...accessOf(node, node.listen.etcd), trustsCertificates };
     const advertised = node.etcdUrl === null ? [] : [new URL(node.etcdUrl).hostname];
     return {
       store: this.store,
       access: { ...access, hosts: [...access.hosts, ...advertised] },
+      limits: node.etcdLimits,
       clusterId: node.clusterId,
       self: node.self.name,
       facts: () => {

@@ -4,15 +4,10 @@
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import {
-  type Compare,
-  type KvCommand,
-  type Operation,
-  requestOf,
-  TXN_OPS_MAX,
-} from "../../kv/commands.ts";
+import { type Compare, type KvCommand, type Operation, requestOf } from "../../kv/commands.ts";
 import { TTL_SECONDS_MIN } from "../../kv/leases.ts";
 import { NO_BYTES, rowKeys } from "../../kv/schema.ts";
+import { ETCD_LIMITS } from "../../kv/settings.ts";
 import { keySpan } from "../../kv/spans.ts";
 import { changesAt, entryAt, type Source } from "../../kv/stored.ts";
 import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
@@ -105,8 +100,8 @@ function txnOf(words: Words): Operation {
     else compares.push({ ...equal, target: "modRevision", number: BigInt(rest) });
   }
   if (success.length === 0) throw words.refuse("expected at least one --put or --delete");
-  if (Math.max(compares.length, success.length) > TXN_OPS_MAX)
-    throw words.refuse(`at most ${TXN_OPS_MAX} conditions, and as many changes`);
+  if (Math.max(compares.length, success.length) > ETCD_LIMITS.txnOpsMax)
+    throw words.refuse(`at most ${ETCD_LIMITS.txnOpsMax} conditions, and as many changes`);
   return { kind: "txn", compares, success, failure: [] };
 }
 

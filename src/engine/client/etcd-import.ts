@@ -1,0 +1,176 @@
+/**
+ * Copies a running etcd into the store, as of one revision (docs/etcd.md).
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { concatBytes } from "../base/bytes.ts";
+import { EngineError } from "../base/errors.ts";
+import { keyText } from "../kv/api/line.ts";
+import { commands, type Entry, IMPORT_COUNT_MAX, type KvCommand } from "../kv/commands.ts";
+import { int64, type Message } from "../kv/etcd/proto.ts";
+import { bigOf, bytesOf, numberOf } from "../kv/etcd/requests.ts";
+import { askNode } from "../node/http/ask-node.ts";
+import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../wire/paxos-messages.ts";
+import { askInTurn, MAYBE_DONE } from "./ask-in-turn.ts";
+import type { ClientCluster } from "./cluster.ts";
+import { inParts } from "./etcd.ts";
+import type { EtcdSource } from "./etcd-source.ts";
+
+const ZERO = Uint8Array.of(0);
+/** A page this long stays below a gigabyte, even if all its values fill a request of the default size. */
+const PAGE_COUNT = 512;
+const KEYS_PAGE_COUNT = 10_000;
+const STEP_BYTES = 768 * 1_024;
+const SWEEP_WAIT_MS = 200;
+const LEASE_CALLS_MAX = 64;
+
+export type Imported = {
+  readonly imported: number;
+  readonly leases: number;
+  /** Keys whose lease had ended at the source before they were copied. */
+  readonly expired: number;
+  readonly sourceRevision: number;
+  readonly revision: number;
+};
+
+type Page = { readonly key: Uint8Array; readonly end: Uint8Array };
+
+const listIn = (answer: Message, name: string): Message[] => (answer[name] ?? []) as Message[];
+const after = (key: Uint8Array): Uint8Array => concatBytes(key, ZERO);
+
+function entryOf(row: Message): Entry {
+  const [key, value] = [bytesOf(row["key"]), bytesOf(row["value"])];
+  if (key.length > KV_KEY_BYTES_MAX || value.length > ETCD_VALUE_BYTES_MAX)
+    throw new EngineError(
+      "INPUT_TOO_LARGE",
+      `the key ${keyText(key.subarray(0, 100))} has ${key.length} bytes and a value of ${value.length}: at most ${KV_KEY_BYTES_MAX} and ${ETCD_VALUE_BYTES_MAX}`,
+    );
+  return {
+    key,
+    value,
+    createRevision: numberOf(row["create_revision"]),
+    modRevision: numberOf(row["mod_revision"]),
+    version: numberOf(row["version"]),
+    lease: bigOf(row["lease"]),
+  };
+}
+
+/** Divides the keys into pages. etcd counts all keys up to a range's end, so a page needs a near one. */
+async function pagesOf(source: EtcdSource): Promise<{ pages: Page[]; revision: number }> {
+  const pages: Page[] = [];
+  let revision = 0;
+  for (let key: Uint8Array = ZERO, more = true; more; ) {
+    const asked = { key, range_end: ZERO, revision, keys_only: true, limit: KEYS_PAGE_COUNT };
+    const answer = await source.call("range", asked);
+    revision ||= numberOf((answer["header"] as Message | null)?.["revision"]);
+    const keys = listIn(answer, "kvs").map((row) => entryOf(row).key);
+    for (let at = 0; at < keys.length; at += PAGE_COUNT) {
+      const end = after(keys[Math.min(at + PAGE_COUNT, keys.length) - 1] as Uint8Array);
+      pages.push({ key, end });
+      key = end;
+    }
+    more = answer["more"] === true && keys.length > 0;
+  }
+  return { pages, revision };
+}
+
+function* stepsOf(entries: readonly Entry[]): Generator<Entry[]> {
+  let step: Entry[] = [];
+  let bytes = 0;
+  for (const entry of entries) {
+    const size = 4 * entry.key.length + entry.value.length;
+    if (step.length === IMPORT_COUNT_MAX || (step.length > 0 && bytes + size > STEP_BYTES)) {
+      yield step;
+      step = [];
+      bytes = 0;
+    }
+    step.push(entry);
+    bytes += size;
+  }
+  if (step.length > 0) yield step;
+}
+
+/** Adds the time to live of each of these leases to `known`, and 0 for one that has ended. */
+async function learnLeases(
+  source: EtcdSource,
+  ids: readonly bigint[],
+  known: Map<bigint, number>,
+): Promise<void> {
+  const unknown = [...new Set(ids)].filter((id) => !known.has(id));
+  const learn = async (id: bigint): Promise<void> => {
+    const answer = await source.call("timeToLive", { ID: int64(id) });
+    known.set(id, numberOf(answer["TTL"]) < 0 ? 0 : numberOf(answer["grantedTTL"]));
+  };
+  while (unknown.length > 0) await Promise.all(unknown.splice(0, LEASE_CALLS_MAX).map(learn));
+}
+
+export async function importEtcd(
+  source: EtcdSource,
+  cluster: ClientCluster,
+  timeoutMs: number,
+): Promise<Imported> {
+  const send = async (command: KvCommand): Promise<number> => {
+    const body = { command: commands.encode(command).toBase64() };
+    for (; ; await sleep(SWEEP_WAIT_MS)) {
+      const { revision, more } = await askInTurn(cluster, {
+        timeoutMs,
+        tryNext: MAYBE_DONE,
+        ifOlder: "UNAVAILABLE",
+        ask: (node, leftMs) => askNode(node, "POST /store/import", leftMs, { body }),
+      });
+      if (!more) return revision;
+    }
+  };
+  const { pages, revision: sourceRevision } = await pagesOf(source);
+  const since = await send({ kind: "begin-import", revision: sourceRevision });
+  const ttls = new Map<bigint, number>();
+  const leasesOf = (ids: readonly bigint[]): { id: bigint; ttlSeconds: number }[] =>
+    [...new Set(ids)].flatMap((id) =>
+      ttls.get(id) ? [{ id, ttlSeconds: ttls.get(id) ?? 0 }] : [],
+    );
+  let revision = since;
+  let imported = 0;
+  let expired = 0;
+  const write = async (all: readonly Entry[]): Promise<void> => {
+    for (const step of stepsOf(all))
+      await inParts(step, async (entries) => {
+        const leases = leasesOf(entries.map(({ lease }) => lease));
+        revision = await send({ kind: "import", since, leases, entries });
+      });
+    imported += all.length;
+  };
+  const read = async ({ key, end }: Page): Promise<Entry[]> =>
+    listIn(
+      await source.call("range", { key, range_end: end, revision: sourceRevision }),
+      "kvs",
+    ).map(entryOf);
+
+  // A lease's time runs from its import, so keys that have one come last.
+  const withLeases: Page[] = [];
+  for (const page of pages) {
+    const entries = await read(page);
+    const plain = entries.filter(({ lease }) => lease === 0n);
+    if (plain.length < entries.length) withLeases.push(page);
+    await write(plain);
+  }
+  for (const page of withLeases) {
+    const leased = (await read(page)).filter(({ lease }) => lease !== 0n);
+    await learnLeases(
+      source,
+      leased.map(({ lease }) => lease),
+      ttls,
+    );
+    const live = leased.filter(({ lease }) => ttls.get(lease) !== 0);
+    expired += leased.length - live.length;
+    await write(live);
+  }
+  const others = listIn(await source.call("leases", {}), "leases")
+    .map(({ ID }) => bigOf(ID))
+    .filter((id) => !ttls.has(id));
+  await learnLeases(source, others, ttls);
+  for (let at = 0; at < others.length; at += IMPORT_COUNT_MAX)
+    await inParts(leasesOf(others.slice(at, at + IMPORT_COUNT_MAX)), async (leases) => {
+      revision = await send({ kind: "import", since, leases, entries: [] });
+    });
+  const leases = [...ttls.values()].filter((ttl) => ttl > 0).length;
+  return { imported, leases, expired, sourceRevision, revision };
+}

@@ -1,0 +1,135 @@
+/**
+ * A gRPC client of another server's etcd API, with the few calls that an import needs.
+ */
+import { type ClientHttp2Session, connect, type IncomingHttpHeaders } from "node:http2";
+import { EngineError } from "../base/errors.ts";
+import { framed } from "../kv/etcd/pieces.ts";
+import { METHODS, type Message } from "../kv/etcd/proto.ts";
+
+const PREFIX_BYTES = 5;
+const ANSWER_BYTES_MAX = 1_024 * 1_024 * 1_024;
+const [INVALID, OUT_OF_RANGE, DENIED, UNAUTHENTICATED] = ["3", "11", "7", "16"];
+
+export type SourceOptions = {
+  /** Its user and password, if it has them, are those of an etcd user. */
+  readonly url: URL;
+  /** In PEM. */
+  readonly tls: { readonly ca?: string; readonly cert?: string; readonly key?: string };
+  readonly timeoutMs: number;
+};
+
+export class EtcdSource implements Disposable {
+  private readonly options: SourceOptions;
+  private readonly session: ClientHttp2Session;
+  private failure: Error | null = null;
+  private token: Promise<string> | null = null;
+
+  constructor(options: SourceOptions) {
+    this.options = options;
+    this.session = connect(options.url.origin, { ...options.tls, maxSessionMemory: 2_048 });
+    this.session.on("error", (error: Error) => {
+      this.failure = error;
+    });
+  }
+
+  [Symbol.dispose](): void {
+    this.session.destroy();
+  }
+
+  /** Throws UNAVAILABLE, TIMEOUT, TLS_UNTRUSTED, NOT_ALLOWED or SYNC_TRIMMED. */
+  async call(name: "range" | "timeToLive" | "leases", request: object): Promise<Message> {
+    if (this.options.url.username === "") return this.send(name, request, null);
+    const token = this.token ?? this.logIn();
+    try {
+      return await this.send(name, request, await token);
+    } catch (error) {
+      // A token lasts five minutes by default.
+      if (!(error instanceof EngineError) || error.code !== "NOT_ALLOWED") throw error;
+      return this.send(name, request, await (this.token === token ? this.logIn() : this.token));
+    }
+  }
+
+  private logIn(): Promise<string> {
+    const { username, password } = this.options.url;
+    const user = { name: decodeURIComponent(username), password: decodeURIComponent(password) };
+    this.token = this.send("authenticate", user, null).then(({ token }) => String(token));
+    return this.token;
+  }
+
+  private async send(
+    name: keyof typeof METHODS,
+    request: object,
+    token: string | null,
+  ): Promise<Message> {
+    const { url, timeoutMs } = this.options;
+    const method = METHODS[name];
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
+    const fail = (code: "TIMEOUT" | "FRAME_CORRUPT", why: string): void =>
+      reject(new EngineError(code, `${url.host} ${why}`));
+    if (this.session.destroyed || this.session.closed) throw this.lost(null);
+    const stream = this.session.request({
+      ":method": "POST",
+      ":path": method.grpcPath,
+      "content-type": "application/grpc",
+      te: "trailers",
+      ...(token === null ? {} : { token }),
+    });
+    const parts: Buffer[] = [];
+    let bytes = 0;
+    let status: IncomingHttpHeaders = {};
+    const hear = (headers: IncomingHttpHeaders): void => {
+      status = headers;
+    };
+    const silence = setTimeout(
+      () => fail("TIMEOUT", `sent nothing for ${timeoutMs} ms`),
+      timeoutMs,
+    );
+    stream.on("response", hear).on("trailers", hear).on("close", resolve);
+    stream.on("error", (error: Error) => reject(this.lost(error)));
+    stream.on("data", (part: Buffer) => {
+      silence.refresh();
+      parts.push(part);
+      bytes += part.length;
+      if (bytes > ANSWER_BYTES_MAX) fail("FRAME_CORRUPT", "sent an answer of over 1 GiB");
+    });
+    stream.end(Buffer.concat(framed([method.request.encode(request).finish()], "protobuf")));
+    await promise.finally(() => {
+      clearTimeout(silence);
+      if (!stream.closed) stream.destroy();
+    });
+    if (status["grpc-status"] !== "0") throw this.refusalOf(status);
+    try {
+      return method.response.decode(
+        Buffer.concat(parts).subarray(PREFIX_BYTES),
+      ) as unknown as Message;
+    } catch (cause) {
+      throw new EngineError("FRAME_CORRUPT", `${url.host} sent a malformed answer`, { cause });
+    }
+  }
+
+  private lost(error: Error | null): EngineError {
+    const cause = this.failure ?? error;
+    const why = cause?.message ?? "the connection is lost";
+    const code = /certificate|altnames/i.test(why) ? "TLS_UNTRUSTED" : "UNAVAILABLE";
+    return new EngineError(code, `etcd at ${this.options.url.host}: ${why}`, { cause });
+  }
+
+  private refusalOf(headers: IncomingHttpHeaders): EngineError {
+    const status = headers["grpc-status"];
+    if (status === undefined)
+      return this.lost(
+        new Error("it gave no answer in gRPC; check the scheme and the certificates"),
+      );
+    const text = `etcd at ${this.options.url.host}: ${String(headers["grpc-message"])}`;
+    if (status === OUT_OF_RANGE)
+      return new EngineError(
+        "SYNC_TRIMMED",
+        `${text}; stop the program that compacts it, and import again`,
+      );
+    const isDenied =
+      status === DENIED ||
+      status === UNAUTHENTICATED ||
+      (status === INVALID && /auth|user name/.test(text));
+    return new EngineError(isDenied ? "NOT_ALLOWED" : "UNAVAILABLE", text);
+  }
+}
