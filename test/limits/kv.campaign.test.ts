@@ -1,8 +1,9 @@
 /** No request of the etcd API or of `/kv/`, at its limits, holds a main thread for long. */
 import { afterAll, expect, test } from "bun:test";
 import type { MethodName } from "../../src/engine/kv/etcd/proto.ts";
+import { times } from "../cluster/times.ts";
 import { b64, Client, type Json, prefix } from "../kv/etcd/client.ts";
-import { numbered, ProbedCluster, times } from "./turns.ts";
+import { numbered, ProbedCluster } from "./turns.ts";
 
 const live = new ProbedCluster({ runsMerge: false });
 const MIB = 2 ** 20;

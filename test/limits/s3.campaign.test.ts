@@ -1,7 +1,8 @@
 /** No S3 request at its limits holds a main thread for long. */
 import { expect, test } from "bun:test";
 import { type S3Ask, S3Client } from "../../src/engine/client/s3.ts";
-import { numbered, ProbedCluster, repeated, times } from "./turns.ts";
+import { times } from "../cluster/times.ts";
+import { numbered, ProbedCluster, repeated } from "./turns.ts";
 
 const live = new ProbedCluster({ runsMerge: true });
 const MIB = 2 ** 20;

@@ -60,21 +60,6 @@ export class ProbedCluster extends Cluster {
   }
 }
 
-/** Calls `work` with each number below `count`, some at a time. */
-export async function times<T>(
-  count: number,
-  work: (at: number) => Promise<T>,
-  width = 32,
-): Promise<T[]> {
-  const results: T[] = [];
-  let next = 0;
-  const client = async (): Promise<void> => {
-    for (let at = next++; at < count; at = next++) results[at] = await work(at);
-  };
-  await Promise.all(Array.from({ length: width }, client));
-  return results;
-}
-
 export const repeated = (count: number, textOf: (at: number) => string): string =>
   Array.from({ length: count }, (_, at) => textOf(at)).join("");
 

@@ -6,7 +6,9 @@ import { runHistory } from "./history-run.ts";
 import { runKubernetes } from "./kubernetes-run.ts";
 import { runPatroni } from "./patroni-run.ts";
 import { runRevisionSeeds } from "./seed-run.ts";
+import { runLists, runSizes } from "./sizes-run.ts";
 import { runBesideEarlier, runBesideEtcd } from "./speed-run.ts";
+import { runVault } from "./vault-run.ts";
 
 type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
 type Campaign = { name: string; means: string; run(words: readonly string[]): Promise<Outcome> };
@@ -26,8 +28,29 @@ export const etcdCampaigns = (
 ): Campaign[] => [
   {
     name: "etcd-kubernetes",
-    means: "kube-apiserver on three nodes while the leader is killed (etcd-kubernetes [PROGRAM])",
-    run: ([program]) => runKubernetes(program),
+    means:
+      "kube-apiserver with 10,000 Pods and 1,000 Secrets moves from etcd to three nodes, whose leader is then killed (etcd-kubernetes [PROGRAM] [PODS])",
+    run: ([program = "kube-apiserver", pods]) =>
+      besideEtcd((peer) =>
+        runKubernetes(program, join(dirname(peer), "etcd"), Number(pods ?? 10_000)),
+      ),
+  },
+  {
+    name: "etcd-vault",
+    means: "Vault is restarted with 200,000 leases (etcd-vault [PROGRAM] [LEASES])",
+    run: ([program = "vault", count]) => runVault(program, Number(count ?? 200_000)),
+  },
+  {
+    name: "etcd-lists",
+    means: "eight clients list 200 MB each at once, which wants Go",
+    run: runLists,
+  },
+  {
+    name: "etcd-sizes",
+    means:
+      "the CPU time of a large range, a wide delete and puts beside idle watchers, beside etcd's (etcd-sizes [ROUNDS])",
+    run: ([rounds]) =>
+      besideEtcd((peer) => outcomeOf(runSizes(join(dirname(peer), "etcd"), Number(rounds ?? 3)))),
   },
   {
     name: "etcd-patroni",

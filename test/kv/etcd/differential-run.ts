@@ -3,11 +3,11 @@
  * answer and watch event must be equal. With REWRITE=1 it also records etcd's answers for `differential.test.ts`.
  */
 import { join } from "node:path";
-import { freePorts } from "../../../src/engine/node/folder/cluster-folder.ts";
 import { Cluster } from "../../cluster/cluster.ts";
-import { eventually } from "../../cluster/eventually.ts";
 import { COMPILED } from "../../node/up-bench.ts";
 import { Client } from "./client.ts";
+import { limitLinesOf } from "./limits-script.ts";
+import { startEtcd } from "./real-etcd.ts";
 import { linesOf } from "./script.ts";
 
 export const RECORDED = {
@@ -16,38 +16,31 @@ export const RECORDED = {
   count: 1_000,
 };
 
-async function etcdLines(
+async function linesFrom(
   etcd: string,
   dir: string,
-  seed: number,
-  count: number,
+  script: (client: Client) => AsyncGenerator<string>,
 ): Promise<string[]> {
-  const [url, peer] = (await freePorts(2, [])).map((port) => `http://127.0.0.1:${port}`) as [
-    string,
-    string,
-  ];
-  const urls = [
-    "--listen-client-urls",
-    url,
-    "--advertise-client-urls",
-    url,
-    "--listen-peer-urls",
-    peer,
-  ];
-  const own = ["--initial-advertise-peer-urls", peer, "--initial-cluster", `default=${peer}`];
-  await using _ = Bun.spawn([etcd, "--data-dir", dir, "--unsafe-no-fsync", ...urls, ...own], {
-    stderr: "ignore",
-  });
-  using client = new Client(url);
-  await eventually(
-    () =>
-      fetch(`${url}/health`).then(
-        ({ ok }) => ok,
-        () => false,
-      ),
-    (isUp) => isUp,
+  await using peer = await startEtcd(etcd, dir, 1, "--unsafe-no-fsync");
+  using client = new Client(peer.urls[0]!);
+  return await Array.fromAsync(script(client));
+}
+
+const etcdLines = (etcd: string, dir: string, seed: number, count: number): Promise<string[]> =>
+  linesFrom(etcd, dir, (client) => linesOf(client, seed, count));
+
+/** The lines that differ, of the requests at and beyond etcd's limits. */
+async function differencesAtLimits(
+  etcd: string,
+): Promise<{ count: number; differences: string[] }> {
+  await using live = await new Cluster().open();
+  const expected = await linesFrom(etcd, join(live.bench.folder, "etcd"), limitLinesOf);
+  using client = new Client(live.node(1).etcd);
+  const lines = await Array.fromAsync(limitLinesOf(client));
+  const differences = lines.flatMap((line, at) =>
+    line === expected[at] ? [] : `etcd:  ${expected[at]}\ncairn: ${line}`,
   );
-  return await Array.fromAsync(linesOf(client, seed, count));
+  return { count: lines.length, differences };
 }
 
 /** The first line that differs, or null. */
@@ -95,8 +88,13 @@ export async function runDifferential(
     if (difference !== null) return { isOk: false, says: [difference] };
     total += lines.length;
   }
+  const limits = await differencesAtLimits(etcd);
   return {
-    isOk: true,
-    says: [`${seeds} seeds of ${count} requests: all ${total} lines are equal`],
+    isOk: limits.differences.length === 0,
+    says: [
+      `${seeds} seeds of ${count} requests: all ${total} lines are equal`,
+      `${limits.count} lines at the limits, of which ${limits.differences.length} differ`,
+      ...limits.differences,
+    ],
   };
 }

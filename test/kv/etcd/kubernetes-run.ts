@@ -1,19 +1,21 @@
 /**
- * The campaign `etcd-kubernetes`: kube-apiserver keeps its objects on three nodes, and goes on working when the leader is
- * killed. A client creates, updates, lists in pages, watches and deletes ConfigMaps before and after.
+ * The campaign `etcd-kubernetes`: kube-apiserver moves its objects from etcd to three nodes, and goes on working when the
+ * leader is killed. A client creates, updates, lists in pages, watches and deletes ConfigMaps before and after.
  */
-import { generateKeyPairSync } from "node:crypto";
+import { generateKeyPairSync, randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { freePorts } from "../../../src/engine/node/folder/cluster-folder.ts";
 import { Cluster } from "../../cluster/cluster.ts";
 import { eventually } from "../../cluster/eventually.ts";
+import { times } from "../../cluster/times.ts";
 import { statusOf } from "../../node/up-bench.ts";
 import type { Json } from "./client.ts";
+import { startEtcd } from "./real-etcd.ts";
 
 const COUNT = 20;
 const TOKEN = "only-for-this-run";
 
-export async function runKubernetes(program = "kube-apiserver") {
+export async function runKubernetes(program: string, etcd: string, podCount: number) {
   await using live = await new Cluster().open();
   await live.stopUp();
   await live.startAll();
@@ -24,7 +26,7 @@ export async function runKubernetes(program = "kube-apiserver") {
   await Bun.write(tokens, `${TOKEN},admin,1,system:masters\n`);
   const [port] = await freePorts(1, []);
   const options = {
-    "etcd-servers": live.ready.nodes.map(({ etcd }) => etcd).join(","),
+    "disable-admission-plugins": "ServiceAccount",
     "bind-address": "127.0.0.1",
     "advertise-address": "127.0.0.1",
     "secure-port": port,
@@ -37,8 +39,6 @@ export async function runKubernetes(program = "kube-apiserver") {
     "service-cluster-ip-range": "10.0.0.0/24",
   };
   const words = Object.entries(options).map(([name, value]) => `--${name}=${value}`);
-  const server = Bun.spawn([program, ...words], { stderr: Bun.file(join(folder, "kube.log")) });
-  using _ = { [Symbol.dispose]: () => server.kill("SIGKILL") };
   const ask = (path: string, method = "GET", body?: object): Promise<Response> =>
     fetch(`https://127.0.0.1:${port}${path}`, {
       method,
@@ -63,8 +63,62 @@ export async function runKubernetes(program = "kube-apiserver") {
       Boolean,
       120_000,
     );
-  await answers("/readyz");
-  await answers("/api/v1/namespaces/default");
+  async function serve(endpoints: readonly string[]): Promise<AsyncDisposable> {
+    const server = Bun.spawn([program, ...words, `--etcd-servers=${endpoints.join()}`], {
+      stderr: Bun.file(join(folder, "kube.log")),
+    });
+    const stop = async (): Promise<void> => {
+      server.kill("SIGKILL");
+      await server.exited;
+    };
+    for (const path of ["/readyz", "/api/v1/namespaces/default"])
+      await answers(path).catch((error) => stop().then(() => Promise.reject(error)));
+    return { [Symbol.asyncDispose]: stop };
+  }
+  async function create(kind: string, count: number, rest: object): Promise<void> {
+    await times(
+      count,
+      async (at) => {
+        const answer = await ask(`/api/v1/namespaces/default/${kind}`, "POST", {
+          metadata: { name: `n${at}` },
+          ...rest,
+        });
+        const text = await answer.text();
+        if (!answer.ok) throw new Error(`${kind}: ${text}`);
+      },
+      16,
+    );
+  }
+  /** How many there are, and a hash of them all with their resource versions. */
+  async function everything(): Promise<string> {
+    const found: string[] = [];
+    for (const kind of ["pods", "secrets"]) {
+      const { items } = (await (await ask(`/api/v1/${kind}`)).json()) as Json;
+      found.push(
+        `${items.length} ${kind} (${Bun.SHA256.hash(JSON.stringify(items), "hex").slice(0, 8)})`,
+      );
+    }
+    return found.join(" and ");
+  }
+  async function fillAndImport(): Promise<{ before: string; seconds: string }> {
+    await using source = await startEtcd(etcd, join(folder, "etcd"), 1, "--unsafe-no-fsync");
+    let before = "";
+    {
+      await using _ = await serve(source.urls);
+      await create("pods", podCount, { spec: { containers: [{ name: "app", image: "app" }] } });
+      await create("secrets", podCount / 10, { data: { key: randomBytes(100_000).toBase64() } });
+      before = await everything();
+    }
+    const beganMs = performance.now();
+    const ran = await live.run("kv", "import", "--from-etcd", source.urls[0]!);
+    if (ran.status !== 0) throw new Error(ran.stderr);
+    return { before, seconds: ((performance.now() - beganMs) / 1_000).toFixed(1) };
+  }
+  const { before, seconds } = await fillAndImport();
+  const endpoints = live.ready.nodes.map(({ etcd }) => etcd);
+  await (await serve(endpoints))[Symbol.asyncDispose]();
+  await using _ = await serve(endpoints);
+  const after = await everything();
 
   const from = (await must(""))["metadata"].resourceVersion;
   const watch = await ask(`${MAPS}?watch=true&resourceVersion=${from}`);
@@ -95,8 +149,9 @@ export async function runKubernetes(program = "kube-apiserver") {
   }
   const events = seen.match(/"type":"(ADDED|MODIFIED|DELETED)"/g)?.length;
   return {
-    isOk: events === 6 * COUNT && listed.every((count) => count === COUNT),
+    isOk: before === after && events === 6 * COUNT && listed.every((count) => count === COUNT),
     says: [
+      `etcd had ${before}; the import took ${seconds} s; after a restart on Cairn there are ${after}`,
       `listed ${listed.join(" and ")} of ${COUNT}; one watch saw ${events} of ${6 * COUNT} events`,
       `a list succeeded ${pauseMs} ms after the leader was killed`,
     ],

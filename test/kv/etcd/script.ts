@@ -142,7 +142,7 @@ class Requests {
 }
 
 /** Keys in order, and without what may differ. */
-const lineOf = (value: unknown): string =>
+export const lineOf = (value: unknown): string =>
   JSON.stringify(value, (name, inner) => {
     if (LEFT_OUT.includes(name)) return undefined;
     if (typeof inner !== "object" || inner === null || Array.isArray(inner)) return inner;
