@@ -491,3 +491,23 @@ test("slow writes share a commit if the last one was slow, and reach a fast stor
   expect(appliedAfter(0)).toEqual([4, 4]);
   expect(appliedAfter(30)).toEqual([1, 4]);
 });
+
+test("a forwarded call counts as repeated even after its number is forgotten", () => {
+  const member = replicaOn();
+  const numbers = new Set(Array.from({ length: 36_863 }, (_, at) => 2 * at));
+  member.state.calls.set(B, [{ run: 1, numbers, forgottenUpTo: -1 }]);
+  const isRepeated = (number: number): boolean => {
+    const call = { ballot: { round: 1, member: 1 }, run: 1, number, from: B, body: utf8("") };
+    member.marks.length = 0;
+    member.request(B, { kind: "paxos.call", ...scopeOf(B, 2), ...call });
+    return member.marks.includes("paxos.repeated-call");
+  };
+  expect([99_999, 0, 8_190, 8_191, 8_191].map(isRepeated)).toEqual([
+    false,
+    true,
+    true,
+    false,
+    true,
+  ]);
+  expect(member.state.calls.get(B)?.[0]?.numbers.size).toBe(32_769);
+});

@@ -43,6 +43,7 @@ const FORWARDS_MAX = 48;
 const FORWARD_BYTES_MAX = 8 * 1_024 * 1_024;
 /** Forwarded request numbers kept per follower process, to detect duplicates. */
 const CALLS_REMEMBERED = 32_768;
+const CALLS_FORGOTTEN = 4_096;
 /** Process lifetimes tracked per follower: a request sent before a restart can arrive after it. */
 const RUNS_REMEMBERED = 4;
 const SWEEP_MS = 250;
@@ -140,15 +141,18 @@ function isNew({ calls }: PaxosState, peer: NodeId, run: number, number: number)
   // The wall clock cannot tell which run is later.
   let known = runs.find((each) => each.run === run);
   if (known === undefined) {
-    known = { run, numbers: new Set() };
+    known = { run, numbers: new Set(), forgottenUpTo: -1 };
     runs.push(known);
     if (runs.length > RUNS_REMEMBERED) runs.shift();
   }
-  const [oldest] = known.numbers;
-  const isFull = known.numbers.size >= CALLS_REMEMBERED && oldest !== undefined;
-  if (known.numbers.has(number) || (isFull && number < oldest)) return false;
-  if (isFull) known.numbers.delete(oldest);
-  known.numbers.add(number);
+  const { numbers } = known;
+  if (number <= known.forgottenUpTo || numbers.has(number)) return false;
+  // Many go at once, because finding the first of a set passes over all that were deleted before it.
+  if (numbers.add(number).size >= CALLS_REMEMBERED + CALLS_FORGOTTEN)
+    for (const oldest of numbers.values().take(CALLS_FORGOTTEN)) {
+      numbers.delete(oldest);
+      known.forgottenUpTo = Math.max(known.forgottenUpTo, oldest);
+    }
   return true;
 }
 

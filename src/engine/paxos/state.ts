@@ -300,7 +300,10 @@ export type PaxosState = {
    * Forwarded calls that this process has taken, by sender, so that a duplicate is never executed,
    * whoever leads by then.
    */
-  readonly calls: Map<NodeId, { readonly run: number; readonly numbers: Set<number> }[]>;
+  readonly calls: Map<
+    NodeId,
+    { readonly run: number; readonly numbers: Set<number>; forgottenUpTo: number }[]
+  >;
   /** Commands forwarded to a leader, by request ID. */
   readonly forwards: Map<number, { readonly command: Command; readonly to: NodeId }>;
   /** Outcomes by the version they were computed on, and the hash that it must have. */
