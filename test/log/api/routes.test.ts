@@ -6,15 +6,17 @@ import type { HttpAnswer } from "../../../src/engine/http/types.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import type { AddAnswer, AddRequest } from "../../../src/engine/log/merge/config.ts";
 import { rows } from "../../../src/engine/log/merge/records.ts";
+import { initialStorage, stepStorage } from "../../../src/engine/log/merge/storage/storage.ts";
 import { answerLog, type LogPort } from "../../../src/engine/node/log/log-routes.ts";
 import { applyFlush, DiskSnapshot, flipBit } from "../../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
-import { A, bundle, hashesOf, range } from "../merge/fixture.ts";
+import { CoreBench } from "../merge/core-bench.ts";
+import { A, bundle, configOf, hashesOf, range } from "../merge/fixture.ts";
 import { QueueCluster } from "../merge/queue-cluster.ts";
 
 /** Adds entries that `cluster` has taken already; the answer, and how often the event loop turned meanwhile. */
 async function addTo(
-  { config, primary }: QueueCluster,
+  { config, primary }: Pick<QueueCluster, "config" | "primary">,
   numbers: readonly number[],
   query: string,
   ask?: (body: AddRequest) => unknown,
@@ -96,19 +98,27 @@ test("nor does waiting for many entries whose last is not there yet", async () =
 });
 
 test("a large add is hashed and printed in turns, and gets the receipts that one step gives", async () => {
-  const cluster = new QueueCluster("a");
-  const storage = cluster.storage(A);
+  const storage = new CoreBench(stepStorage, initialStorage(configOf(A, { storagequorum: 1 })));
+  storage.start();
   const numbers = range(0, 10_000);
   const add = (body: AddRequest): AddAnswer => {
     const id = storage.request(CLIENT, body);
     storage.storeAll();
     return storage.answers.get(id) as AddAnswer;
   };
-  const { lines } = add({ kind: "add", bundle: bundle(...numbers) });
-  storage.cloning = false;
-  const { answer, turnCount } = await addTo(cluster, numbers, "", add);
-  expect([answer.status, Buffer.compare(answer.body, lines)]).toEqual([202, 0]);
-  expect(turnCount).toBeGreaterThan(6);
+  const node = { config: storage.state.config, primary: storage.disk };
+  const shuffled = range(0, 200).map((at) => (at * 3_571) % 10_000);
+  for (const [sent, receipts, turnsMin] of [
+    [numbers, "entry", 6],
+    [numbers, "batch", 4],
+    [shuffled, "entry", 2],
+  ] as const) {
+    const { lines } = add({ kind: "add", bundle: bundle(...sent), receipts });
+    const query = `receipts=${receipts}`;
+    const { answer, turnCount } = await addTo(node, sent, query, add);
+    expect([answer.status, Buffer.compare(answer.body, lines)]).toEqual([202, 0]);
+    expect(turnCount).toBeGreaterThan(turnsMin);
+  }
 });
 
 test("waiting clients still get their receipts if this node's copy of the log is damaged", async () => {

@@ -1,6 +1,8 @@
 /** The receiving side of a copy: every request is answered, whatever the disk does. */
 import { describe, expect, test } from "bun:test";
-import { EMPTY_ROOT, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { EMPTY_ROOT, leafHashes, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import type { MergeConfig } from "../../../src/engine/log/merge/config.ts";
 import { stepReceiver } from "../../../src/engine/log/merge/copy/receiver.ts";
 import { initialReceiver, type ReceiverState } from "../../../src/engine/log/merge/copy/state.ts";
@@ -69,6 +71,23 @@ function copyTo(bench: Bench, size: number): string | undefined {
   }
   return last;
 }
+
+test("a bundle of several rows is joined in one step, and written in the next", () => {
+  const bench = receiver();
+  const long = bundleOf(range(0, 256).map((at) => new Uint8Array(17_000).fill(at)));
+  const hashes = leafHashes(long);
+  bench.request(P, { kind: "copy.order", ...scope, start: 0, hashes });
+  bench.storeAll();
+  const id = bench.request(P, { kind: "copy.entries", ...scope, start: 0, bundle: long });
+  expect([bench.writes.length, bench.fire("commit"), said(bench, id)]).toEqual([
+    0,
+    true,
+    undefined,
+  ]);
+  bench.storeAll();
+  expect(said(bench, id)).toBe("copy.stored");
+  expect(Buffer.compare(new LogReader(bench.snap, scope.log).entryBundle(0, 256), long)).toBe(0);
+});
 
 describe("a full disk", () => {
   test("refuses each chunk of the commit, and the receiver takes the next", () => {

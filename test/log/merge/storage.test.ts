@@ -8,6 +8,7 @@ import { nodeHash, rootOf } from "../../../src/engine/log/format/merkle.ts";
 import { verifyNote } from "../../../src/engine/log/format/note.ts";
 import type { AddAnswer, MergeConfig } from "../../../src/engine/log/merge/config.ts";
 import { PUT_WAIT_MS } from "../../../src/engine/log/merge/storage/copies.ts";
+import { FORM_TIMER } from "../../../src/engine/log/merge/storage/group.ts";
 import { receiptKeyName } from "../../../src/engine/log/merge/storage/receipt.ts";
 import type {
   StorageReply,
@@ -692,6 +693,26 @@ describe("settling and admission", () => {
       "storage.noted",
       "closed",
     ]);
+  });
+
+  test("a large add is formed in steps and written at once, before later adds and a drain", () => {
+    const bench = lone();
+    const large = add(bench, ...range(0, 10_000));
+    const later = add(bench, 9_999, 10_000);
+    let stepCount = 0;
+    for (; bench.writes.length === 0; stepCount++) expect(bench.fire(FORM_TIMER)).toBe(true);
+    expect(stepCount).toBeGreaterThan(2);
+    bench.storeNext();
+    expect(linesOf(bench, large)).toHaveLength(10_000);
+    bench.storeAll();
+    expect(linesOf(bench, later)[0]).toBe(linesOf(bench, large)[9_999] as string);
+    expect([bench.writeCount, bench.state.storedSeq]).toEqual([2, 10_001]);
+
+    const known = add(bench, ...range(0, 2_000));
+    const drain = bench.request(CLIENT, { kind: "drain" });
+    expect([bench.writes.length, bench.answers.has(drain)]).toEqual([0, false]);
+    bench.storeAll();
+    expect([codeOf(bench, known), codeOf(bench, drain)]).toEqual(["added", "storage.noted"]);
   });
 
   test("a counter row that does not decode stops the role", () => {

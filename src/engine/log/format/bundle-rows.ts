@@ -9,7 +9,11 @@ import type { Op, Snapshot } from "../../base/effects.ts";
 import type { LogId } from "../../base/ids.ts";
 import { logKeys } from "../../store/keys.ts";
 import { VALUE_BYTES_MAX } from "../../store/limits.ts";
-import { bundleOf, entryAt } from "./entry.ts";
+import { BUNDLE_COUNT, bundleOf, ENTRY_BYTES_MAX, entryAt, LENGTH_BYTES } from "./entry.ts";
+
+const PART_COUNT_MAX = Math.ceil(
+  (BUNDLE_COUNT * (LENGTH_BYTES + ENTRY_BYTES_MAX)) / VALUE_BYTES_MAX,
+);
 
 const partKey = (log: LogId, n: number, part: number): Uint8Array =>
   part === 0 ? logKeys.bundle(log, n) : concatBytes(logKeys.bundle(log, n), Uint8Array.of(part));
@@ -21,20 +25,25 @@ export function peekBundle(snap: Snapshot, log: LogId, n: number): Uint8Array | 
   const first = snap.peek("log", logKeys.bundle(log, n));
   return first === undefined || first.length < VALUE_BYTES_MAX
     ? first
-    : joinParts(snap, log, n, first.slice());
+    : joinParts(snap, log, n, first);
 }
 
 /** A copy of full bundle n. */
 export const readBundle = (snap: Snapshot, log: LogId, n: number): Uint8Array | undefined =>
   peekBundle(snap, log, n)?.slice();
 
+/** Each part is copied once. The pages beyond the bundle's end are never touched, and cost nothing. */
 function joinParts(snap: Snapshot, log: LogId, n: number, first: Uint8Array): Uint8Array {
-  const parts = [first];
-  for (let last: Uint8Array | undefined = first; last?.length === VALUE_BYTES_MAX; ) {
-    last = snap.get("log", partKey(log, n, parts.length));
-    if (last !== undefined) parts.push(last);
+  const bundle = new Uint8Array(PART_COUNT_MAX * VALUE_BYTES_MAX);
+  let length = 0;
+  let part: Uint8Array | undefined = first;
+  for (let count = 1; part !== undefined; count++) {
+    bundle.set(part, length);
+    length += part.length;
+    const isLast: boolean = part.length < VALUE_BYTES_MAX || count === PART_COUNT_MAX;
+    part = isLast ? undefined : snap.peek("log", partKey(log, n, count));
   }
-  return concatBytes(...parts);
+  return bundle.subarray(0, length);
 }
 
 export function putBundle(log: LogId, n: number, bundle: Uint8Array): Op[] {

@@ -101,19 +101,21 @@ export type AddRequest = {
   readonly receipts?: ReceiptForm;
   /** The entries' leaf hashes, if the server has computed them. */
   readonly hashes?: Uint8Array;
+  /** Whether the server prints the receipts itself if that takes long. */
+  readonly canPrint?: boolean;
 };
 /**
  * One self-contained line per entry, or one line per signed batch with the hashes from which each
- * entry's path can be derived. With `unprinted`, the server prints a line per entry itself, in slices.
+ * entry's path can be derived.
  */
-export type ReceiptForm = "entry" | "batch" | "unprinted";
+export type ReceiptForm = "entry" | "batch";
 /** One receipt batch signs up to 256 entries; `lines` is the receipts in the form asked for, each with LF, in the order submitted. */
 export type AddAnswer = {
   readonly kind: "added";
   readonly lines: Uint8Array;
   readonly hashes: Uint8Array;
-  /** In place of the lines, the steps that print them. Each yields how many entries it took. */
-  readonly unprinted?: Generator<number, Uint8Array>;
+  /** In place of the lines, the entries' sequence numbers, for `printReceipts`. */
+  readonly unprinted?: Float64Array;
 };
 
 /** Reports the free disk space. Below 5% or 1 GiB, the storage role accepts no more entries. */

@@ -28,6 +28,7 @@ import { LogReader } from "../../log/format/reader.ts";
 import type { AddAnswer, Head, MergeConfig, ReceiptForm } from "../../log/merge/config.ts";
 import { findEntries } from "../../log/merge/find.ts";
 import { readEdge, rows } from "../../log/merge/records.ts";
+import { printReceipts, storedBatchAt } from "../../log/merge/storage/print.ts";
 import { ADD_COUNT_MAX } from "../../log/merge/storage/storage.ts";
 import { refusalError } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -104,13 +105,14 @@ async function read(port: LogPort, request: HttpRequest, path: string): Promise<
       "NOT_FOUND",
       `${port.node.self.name} is not a frontend; ask ${port.node.merge.frontends.join(", ")}`,
     );
-  const guarded = <T>(work: () => T): T => port.guard?.(work) ?? work();
-  const answer = guarded(() => {
+  const answer = guarded(port, () => {
     using snap = port.disk.snapshot();
     return answerLogRead(request, path, snap, port.node.merge);
   });
-  return "status" in answer ? answer : inTurns({ next: () => guarded(() => answer.next()) });
+  return "status" in answer ? answer : inTurns({ next: () => guarded(port, () => answer.next()) });
 }
+
+const guarded = <T>(port: LogPort, work: () => T): T => port.guard?.(work) ?? work();
 
 /** Each step tells how many entries' worth of work it did. */
 async function inTurns<T>(steps: Iterator<number, T>): Promise<T> {
@@ -126,7 +128,7 @@ async function inTurns<T>(steps: Iterator<number, T>): Promise<T> {
 
 const turn = (): Promise<void> => new Promise(atTurnsEnd);
 
-/** The storage role cannot pause, so a large add is hashed, and its receipts are printed, here. */
+/** A large add is hashed here, and receipts that take long are printed here. */
 async function addInTurns(
   port: LogPort,
   bundle: Uint8Array,
@@ -134,14 +136,20 @@ async function addInTurns(
 ): Promise<DaemonAnswer> {
   const count = bundle.length > 2 * ENTRIES_AT_ONCE ? bundleCount(bundle) : 1;
   const isSmall = count <= ENTRIES_AT_ONCE && bundle.length <= BYTES_AT_ONCE;
-  if (isSmall || count > ADD_COUNT_MAX) return port.ask({ kind: "add", bundle, receipts: form });
-  const hashes = await inTurns(leafHashesInSteps(bundle));
-  await turn();
-  const receipts = form === "entry" ? "unprinted" : form;
-  const answer = await port.ask({ kind: "add", bundle, hashes, receipts });
+  const isHashedHere = !isSmall && count <= ADD_COUNT_MAX;
+  const known = isHashedHere ? { hashes: await inTurns(leafHashesInSteps(bundle)) } : {};
+  if (isHashedHere) await turn();
+  const answer = await port.ask({ kind: "add", bundle, receipts: form, canPrint: true, ...known });
   if (answer.kind !== "added" || answer.unprinted === undefined) return answer;
   await turn();
-  return { ...answer, lines: await inTurns(answer.unprinted) };
+  const { merge } = port.node;
+  const printing = printReceipts(merge, form, answer.unprinted, (seq) =>
+    guarded(port, () => {
+      using snap = port.disk.snapshot();
+      return storedBatchAt(snap, merge, seq);
+    }),
+  );
+  return { ...answer, lines: await inTurns(printing) };
 }
 
 type Wait = { readonly until: "kept" | "sequenced" | "signed"; readonly timeoutMs: number };

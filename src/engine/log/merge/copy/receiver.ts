@@ -11,6 +11,7 @@ import type { Event, Op, Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { LogId, NodeId } from "../../../base/ids.ts";
 import { unreachable } from "../../../base/invariant.ts";
+import { VALUE_BYTES_MAX } from "../../../store/limits.ts";
 import {
   type Answer,
   type AnswerOf,
@@ -74,9 +75,10 @@ export function stepReceiver(
       return pump(state, snap);
     case "full":
       return onFull(state, event.ticket, snap);
+    case "timer":
+      return state.held.splice(0);
     case "start":
     case "message":
-    case "timer":
     case "lost":
       return [];
     default:
@@ -384,10 +386,14 @@ function onEntries(
   const storedSize = Math.max(sizes.storedSize, end);
   const replaced =
     start < sizes.storedSize ? [dropTail(config.log, start, Math.min(sizes.storedSize, end))] : [];
-  return [
+  const effects = [
     commit(state, [...replaced, ...added, rows.putCopy(config.log, { ...sizes, storedSize })]),
     ...answers,
   ];
+  // Joining a bundle that fills rows takes a while, and so does handing it to the store.
+  if (!added.some((op) => op.op === "put" && op.value.length === VALUE_BYTES_MAX)) return effects;
+  state.held = effects;
+  return [{ kind: "arm", timer: "commit", afterMs: 0 }];
 }
 
 /**

@@ -37,6 +37,8 @@ export type ReceiverState = {
   waiting: Waiting[];
   /** Ticket of the commit in flight, or null. */
   writing: number | null;
+  /** That commit and its replies, while they wait for a turn of their own. */
+  held: ReceiverEffect[];
   /**
    * The requests of the current group, which wait for that commit or for a verification to finish.
    */
@@ -61,6 +63,7 @@ export const initialReceiver = (config: MergeConfig): ReceiverState => ({
   phase: "following",
   waiting: [],
   writing: null,
+  held: [],
   taken: [],
   lastTicket: 0,
   proving: null,

@@ -7,7 +7,6 @@
  * again is harmless.
  */
 
-import { concatBytes } from "../../../base/bytes.ts";
 import { markOf } from "../../../base/effect-list.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
@@ -17,15 +16,8 @@ import { finish } from "../../../store/steps.ts";
 import { type Answer, BUNDLE_BYTES_MAX, refused } from "../../../wire/messages.ts";
 import { bundleCount, joinBundles } from "../../format/entry.ts";
 import type { MergeConfig } from "../config.ts";
-import {
-  batchReceiptLine,
-  printReceipts,
-  type ReceiptBatch,
-  type ReceiptPrinter,
-  type ReceiptRuns,
-  receiptCount,
-  receiptsAt,
-} from "./receipt.ts";
+import { printReceipts, storedBatchAt } from "./print.ts";
+import { type ReceiptBatch, type ReceiptPrinter, receiptsAt } from "./receipt.ts";
 import {
   answer,
   type Group,
@@ -40,13 +32,9 @@ import {
  * more before the client's timeout.
  */
 export const PUT_WAIT_MS = 2_000;
-/**
- * A line lists all hashes of its batch, not only those added. New entries are adjacent, so their
- * lines take about 5 MiB at most.
- */
-const BATCH_LINES_BYTES_MAX = 8 * 1_024 * 1_024;
-const TOO_MANY_BATCHES =
-  "receipts=batch: these entries were added earlier in too many batches for one response; request receipts per entry, or send fewer entries";
+/** Receipts for more entries, or for more that are not in the lots at hand, take long to print. */
+const PRINTED_COUNT_MAX = 4_096;
+const READ_COUNT_MAX = 32;
 
 const putTimer = (requestId: number): string => `put.${requestId}`;
 
@@ -347,13 +335,6 @@ function close(state: StorageState, lot: Lot): void {
   state.lotBytes -= lot.bundle.length;
 }
 
-/** Where to find receipt batches: the lots in memory, in ascending order, then the stored rows. */
-type Batches = {
-  readonly config: MergeConfig;
-  readonly lots: readonly Lot[];
-  readonly snap: Snapshot;
-};
-
 const NO_LINES = new Uint8Array(0);
 
 /** Adds that share a batch share its tree. */
@@ -364,66 +345,29 @@ function answerAdds(
   snap: Snapshot,
 ): StorageEffect[] {
   const printers = new Map<number, ReceiptPrinter>();
-  const batches = { config, lots: [...lots].sort((a, b) => a.firstSeq - b.firstSeq), snap };
-  return adds.map((add) => {
-    const added = { kind: "added", lines: NO_LINES, hashes: add.hashes } as const;
-    if (add.receipts === "batch") {
-      const lines = batchLines(batches, add);
-      return answer(
-        add.id,
-        lines === null ? refused("USAGE", TOO_MANY_BATCHES) : { ...added, lines },
-      );
+  const sorted = lots.toSorted((a, b) => a.firstSeq - b.firstSeq);
+  const batchAt = (seq: number): ReceiptBatch => {
+    const lot = lotAt(sorted, seq);
+    return lot === null
+      ? storedBatchAt(snap, config, seq)
+      : { firstSeq: lot.firstSeq, row: lot.receipts };
+  };
+  return adds.map(({ id, receipts, canPrint, seqs, hashes }) => {
+    if (canPrint && takesLong(seqs, sorted))
+      return answer(id, { kind: "added", lines: NO_LINES, hashes, unprinted: seqs });
+    try {
+      const lines = finish(printReceipts(config, receipts, seqs, batchAt, printers));
+      return answer(id, { kind: "added", lines, hashes });
+    } catch (error) {
+      if (!(error instanceof EngineError && error.code === "USAGE")) throw error;
+      return answer(id, refused(error.code, error.message));
     }
-    const unprinted = printReceipts(config, runsOf(batches, add), printers);
-    const rest = add.receipts === "unprinted" ? { unprinted } : { lines: finish(unprinted) };
-    return answer(add.id, { ...added, ...rest });
   });
 }
 
-/** A line for each batch that holds some of the entries, oldest first; null where they are too long together. */
-function batchLines(batches: Batches, add: OpenAdd): Uint8Array | null {
-  const seqs = add.seqs.toSorted(); // so that each batch comes once
-  const lines: Uint8Array[] = [];
-  let bytes = 0;
-  for (let at = 0; at < seqs.length; ) {
-    const { firstSeq, row } = batchAt(batches, seqs[at] as number);
-    const indexes: number[] = [];
-    for (; at < seqs.length; at++) {
-      const index = (seqs[at] as number) - firstSeq;
-      if (index < 0 || index >= receiptCount(row)) break;
-      indexes.push(index);
-    }
-    const line = batchReceiptLine(batches.config, row, indexes);
-    bytes += line.length;
-    if (bytes > BATCH_LINES_BYTES_MAX) return null;
-    lines.push(line);
-  }
-  return concatBytes(...lines);
-}
-
-function batchAt({ config, lots, snap }: Batches, seq: number): ReceiptBatch {
-  const lot = lotAt(lots, seq);
-  if (lot !== null) return { firstSeq: lot.firstSeq, row: lot.receipts };
-  const found = receiptsAt(snap, config.log, seq);
-  if (found === null)
-    throw new EngineError(
-      "STORE_CORRUPT",
-      `${config.self}: entry ${seq} is known, and no receipt batch holds it`,
-    );
-  return found;
-}
-
-function runsOf(batches: Batches, { seqs }: OpenAdd): ReceiptRuns {
-  const runs: ReceiptRuns["runs"][number][] = [];
-  for (let from = 0, to = 0; from < seqs.length; from = to) {
-    const { firstSeq, row } = batchAt(batches, seqs[from] as number);
-    const end = firstSeq + receiptCount(row);
-    for (
-      to = from + 1;
-      to < seqs.length && (seqs[to] as number) >= firstSeq && (seqs[to] as number) < end;
-    )
-      to++;
-    runs.push({ firstSeq, row, from, to });
-  }
-  return { seqs, runs };
+function takesLong(seqs: Float64Array, lots: readonly Lot[]): boolean {
+  if (seqs.length > PRINTED_COUNT_MAX) return true;
+  let readCount = 0;
+  for (const seq of seqs) if (lotAt(lots, seq) === null) readCount++;
+  return readCount > READ_COUNT_MAX;
 }

@@ -1,8 +1,9 @@
 /**
- * Group commit for the storage role, which has one write in flight and needs no timer. Everything
- * that arrived during the previous write is deduplicated, numbered, split into lots with one
- * signature each, and committed together. Hot path: no object per entry; hashes are contiguous, and
- * entries are copied once, from request to lot.
+ * Group commit for the storage role, which has one write in flight. Everything that arrived during
+ * the previous write is deduplicated, numbered, split into lots with one signature each, and
+ * committed together. A large write is formed in several steps, and other work runs between them.
+ * Hot path: no object per entry; hashes are contiguous, and entries are copied once, from request
+ * to lot.
  */
 import { markOf } from "../../../base/effect-list.ts";
 import type { Op, Snapshot } from "../../../base/effects.ts";
@@ -21,10 +22,12 @@ import {
   signReceipts,
 } from "./receipt.ts";
 import {
+  type Entries,
   encodeCounters,
+  type Forming,
   type Group,
   heldBytes,
-  type Lot,
+  type LotDraft,
   type OpenAdd,
   type StorageEffect,
   type StorageState,
@@ -46,13 +49,16 @@ const LOT_BYTES_MAX = 32 * 1_024 * 1_024;
  */
 const OPEN_COUNT_MAX = 65_536;
 
-type Entries = Exclude<Waiting, { kind: "settle" }>;
-/** New entries from one source: clients, or a storage node that already has them on disk. */
-type Source = { readonly holder: NodeId | null; readonly requests: Entries[] };
+/** A step ends at this cost. Looking up, signing or indexing one new entry costs 1. */
+const STEP_COST = 8_192;
+/** Finding a known entry also reads its rows. */
+const KNOWN_COST = 16;
+const LOOKUP_COUNT = 512;
+export const FORM_TIMER = "form";
 
 /** Forms and starts the next write, if none is in flight and something waits. */
 export function pump(state: StorageState, snap: Snapshot, timeMs: number): StorageEffect[] {
-  if (state.writing !== null || state.phase === "failed") return [];
+  if (state.writing !== null || state.forming !== null || state.phase === "failed") return [];
   if (state.isRenewing) {
     const renewal = renewalOps(snap, state.config.log, "j", state.storedSeq, (from, to) =>
       receiptHashes(snap, state.config.log, from, to),
@@ -74,8 +80,47 @@ export function pump(state: StorageState, snap: Snapshot, timeMs: number): Stora
       key: logKeys.pending(state.config.log, state.forgottenSeq),
       end: logKeys.pending(state.config.log, forgottenSeq),
     });
-  const lostSeqs = new Set<number>();
-  const group = number(state, snap, { taken, ops, timeMs, settledSeq, forgottenSeq, lostSeqs });
+  const requests = bySource(taken);
+  const table = emptyTable(requests.reduce((sum, each) => sum + each.hashes.length / 32, 0));
+  state.forming = {
+    requests,
+    settles: taken.flatMap((each) => (each.kind === "settle" ? [each.id] : [])),
+    ops,
+    timeMs,
+    settledSeq,
+    forgottenSeq,
+    lostSeqs: new Set(),
+    slots: requests.map((each) => slotsOf(table, each.hashes)),
+    hashes: tableHashes(table),
+    seqs: new Float64Array(table.count),
+    numberedCount: 0,
+    fresh: [],
+    unsigned: null,
+    lots: [],
+    isIndexed: false,
+  };
+  return form(state, snap);
+}
+
+/**
+ * Takes the next step with the write that is being formed, and starts it once it is whole. The
+ * role's rows do not change meanwhile, because no other write is in flight.
+ */
+export function form(state: StorageState, snap: Snapshot): StorageEffect[] {
+  const { forming } = state;
+  if (forming === null) return [];
+  let cost = 0;
+  while (!forming.isIndexed) {
+    if (forming.numberedCount < forming.seqs.length) cost += number(state, forming, snap);
+    else {
+      forming.unsigned ??= cutLots(state, forming);
+      const lot = forming.unsigned.shift();
+      cost += lot === undefined ? index(state, forming, snap) : sign(state, forming, lot);
+    }
+    if (cost >= STEP_COST) return [{ kind: "arm", timer: FORM_TIMER, afterMs: 0 }];
+  }
+  const { ops, settledSeq, forgottenSeq } = forming;
+  const group = groupOf(state, forming);
   const confirmedSeq = Math.min(confirmedBelow(state), group.lots[0]?.firstSeq ?? group.endSeq);
   ops.push({
     op: "put",
@@ -88,9 +133,10 @@ export function pump(state: StorageState, snap: Snapshot, timeMs: number): Stora
       confirmedSeq,
     }),
   });
+  state.forming = null;
   state.writing = group;
   return [
-    ...[...lostSeqs].map(unreadable),
+    ...[...forming.lostSeqs].map(unreadable),
     { kind: "write", ticket: group.ticket, db: "log", batch: ops },
   ];
 }
@@ -172,64 +218,63 @@ function forgettable(state: StorageState, snap: Snapshot, timeMs: number): numbe
   return Math.max(state.forgottenSeq, receiptsAt(snap, state.config.log, seq)?.firstSeq ?? seq);
 }
 
-type Draft = {
-  readonly taken: readonly Waiting[];
-  readonly ops: Op[];
-  readonly timeMs: number;
-  readonly settledSeq: number;
-  readonly forgottenSeq: number;
-  readonly lostSeqs: Set<number>;
-};
-
-/** Assigns sequence numbers to new entries, and looks up those of known ones. */
-function number(state: StorageState, snap: Snapshot, draft: Draft): Group {
-  const sources = bySource(draft.taken);
-  const requests = sources.flatMap((source) => source.requests);
-  const table = emptyTable(requests.reduce((sum, each) => sum + each.hashes.length / 32, 0));
-  const slots = requests.map((each) => slotsOf(table, each.hashes));
-  const known = findKept(state, snap, tableHashes(table), draft.lostSeqs);
-  const seqs = new Float64Array(table.count);
-  const fresh: number[] = [];
-  for (let slot = 0; slot < table.count; slot++) {
-    const seq = known[slot] as number;
-    seqs[slot] = seq < 0 ? state.storedSeq + fresh.length : seq;
-    if (seq < 0) fresh.push(slot);
+/** Assigns sequence numbers to some more new entries, and looks up those of known ones. Returns the cost. */
+function number(state: StorageState, forming: Forming, snap: Snapshot): number {
+  const { seqs, fresh, numberedCount: from } = forming;
+  const hashes = forming.hashes.subarray(from * 32, (from + LOOKUP_COUNT) * 32);
+  const known = findKept(state, snap, hashes, forming.lostSeqs);
+  let cost = 0;
+  for (let i = 0; i < known.length; i++) {
+    const seq = known[i] as number;
+    seqs[from + i] = seq < 0 ? state.storedSeq + fresh.length : seq;
+    if (seq < 0) fresh.push(from + i);
+    cost += seq < 0 ? 1 : KNOWN_COST;
   }
-  const freshHashes =
-    fresh.length === table.count ? tableHashes(table) : pickHashes(tableHashes(table), fresh);
-  const lots = cutLots(state, sources, { seqs, slots, freshHashes }, draft);
+  forming.numberedCount += known.length;
+  return cost;
+}
+
+/** Adds the new entries to the hash index. Returns the cost. */
+function index(state: StorageState, forming: Forming, snap: Snapshot): number {
+  const { hashes, fresh, seqs, ops } = forming;
+  const freshHashes = fresh.length === seqs.length ? hashes : pickHashes(hashes, fresh);
   if (fresh.length > 0)
-    draft.ops.push(...insertOps(snap, state.config.log, "j", freshHashes, state.storedSeq));
+    ops.push(...insertOps(snap, state.config.log, "j", freshHashes, state.storedSeq));
+  forming.isIndexed = true;
+  return fresh.length;
+}
+
+function groupOf(state: StorageState, forming: Forming): Group {
+  const { requests, slots, seqs, settles, lots, settledSeq, forgottenSeq } = forming;
   return {
     ticket: ++state.lastTicket,
-    endSeq: state.storedSeq + fresh.length,
+    endSeq: state.storedSeq + forming.fresh.length,
     adds: requests.flatMap((each, i) =>
       each.kind === "add" ? [openAdd(each, slots[i] as Int32Array, seqs)] : [],
     ),
     puts: requests.flatMap((each) =>
       each.kind === "put" ? [{ id: each.id, count: each.hashes.length / 32 }] : [],
     ),
-    settles: draft.taken.flatMap((each) => (each.kind === "settle" ? [each.id] : [])),
+    settles,
     lots,
-    settledSeq: draft.settledSeq,
-    forgottenSeq: draft.forgottenSeq,
+    settledSeq,
+    forgottenSeq,
   };
 }
 
+/** The storage node that has a request's entries on disk already. Null for a client's. */
+const holderOf = (request: Entries): NodeId | null =>
+  request.kind === "put" ? request.from : null;
+
 /**
- * Groups requests by source, clients first and then storage nodes by name, so that each lot has one
+ * Orders requests by source, clients first and then storage nodes by name, so that each lot has one
  * source and lots stay large.
  */
-function bySource(taken: readonly Waiting[]): Source[] {
-  const sources = new Map<string, Source>();
-  for (const each of taken) {
-    if (each.kind === "settle") continue;
-    const holder = each.kind === "put" ? each.from : null;
-    const source = sources.get(holder ?? "") ?? { holder, requests: [] };
-    source.requests.push(each);
-    sources.set(holder ?? "", source);
-  }
-  return [...sources.entries()].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, source]) => source);
+function bySource(taken: readonly Waiting[]): Entries[] {
+  const nameOf = (request: Entries): string => holderOf(request) ?? "";
+  return taken
+    .filter((each) => each.kind !== "settle")
+    .sort((a, b) => Number(nameOf(a) > nameOf(b)) - Number(nameOf(a) < nameOf(b)));
 }
 
 /** Number within the group of each of the hashes. */
@@ -249,6 +294,7 @@ function openAdd(
   return {
     id: request.id,
     receipts: request.receipts,
+    canPrint: request.canPrint,
     hashes: request.hashes,
     seqs,
     lots: [],
@@ -256,56 +302,35 @@ function openAdd(
   };
 }
 
-type Numbered = {
-  readonly seqs: Float64Array;
-  readonly slots: readonly Int32Array[];
-  readonly freshHashes: Uint8Array;
-};
-
-/** Lots of up to 256 entries and 1 MiB, each with its rows. Walks the requests in the order the numbers were given. */
-function cutLots(
-  state: StorageState,
-  sources: readonly Source[],
-  { seqs, slots, freshHashes }: Numbered,
-  { ops, timeMs }: Draft,
-): Lot[] {
-  const lots: Lot[] = [];
+/** Lots of up to 256 entries and 1 MiB. Walks the requests in the order the numbers were given. */
+function cutLots(state: StorageState, { requests, seqs, slots }: Forming): LotDraft[] {
+  const lots: LotDraft[] = [];
   let next = state.storedSeq;
-  let request = 0;
-  for (const { holder, requests } of sources) {
-    let open = newLot(next);
-    const close = (): void => {
-      if (open.lengths.length > 0)
-        lots.push(closeLot(state, open, holder, freshHashes, ops, timeMs));
-      open = newLot(next);
-    };
-    for (const { bundle, offsets } of requests) {
-      const slotOf = slots[request++] as Int32Array;
-      for (let i = 0; i < slotOf.length; i++) {
-        // Known, or a duplicate of one already numbered.
-        if (seqs[slotOf[i] as number] !== next) continue;
-        const from = offsets[i] as number;
-        const to = offsets[i + 1] as number;
-        if (open.lengths.length === RECEIPT_COUNT_MAX || open.bytes + to - from > BUNDLE_BYTES_MAX)
-          close();
-        addPart(open, bundle, from, to);
-        next++;
+  let open: LotDraft | null = null;
+  for (const [at, request] of requests.entries()) {
+    const { bundle, offsets } = request;
+    const holder = holderOf(request);
+    const slotOf = slots[at] as Int32Array;
+    for (let i = 0; i < slotOf.length; i++) {
+      // Known, or a duplicate of one already numbered.
+      if (seqs[slotOf[i] as number] !== next) continue;
+      const from = offsets[i] as number;
+      const to = offsets[i + 1] as number;
+      if (
+        open === null ||
+        open.holder !== holder ||
+        open.lengths.length === RECEIPT_COUNT_MAX ||
+        open.bytes + to - from > BUNDLE_BYTES_MAX
+      ) {
+        open = { firstSeq: next, holder, lengths: [], bytes: 0, parts: [] };
+        lots.push(open);
       }
+      addPart(open, bundle, from, to);
+      next++;
     }
-    close();
   }
   return lots;
 }
-
-/** `parts` are runs of neighbouring entries of one request. */
-type LotDraft = {
-  readonly firstSeq: number;
-  readonly lengths: number[];
-  bytes: number;
-  readonly parts: { bundle: Uint8Array; from: number; to: number }[];
-};
-
-const newLot = (firstSeq: number): LotDraft => ({ firstSeq, lengths: [], bytes: 0, parts: [] });
 
 function addPart(lot: LotDraft, bundle: Uint8Array, from: number, to: number): void {
   const last = lot.parts[lot.parts.length - 1];
@@ -315,20 +340,15 @@ function addPart(lot: LotDraft, bundle: Uint8Array, from: number, to: number): v
   lot.bytes += to - from;
 }
 
-function closeLot(
-  state: StorageState,
-  draft: LotDraft,
-  holder: NodeId | null,
-  freshHashes: Uint8Array,
-  ops: Op[],
-  timeMs: number,
-): Lot {
+/** Signs a lot, and adds its rows. Returns the cost. */
+function sign(state: StorageState, forming: Forming, draft: LotDraft): number {
+  const { ops, timeMs, fresh } = forming;
   const { log } = state.config;
-  const { firstSeq } = draft;
+  const { firstSeq, holder } = draft;
   const count = draft.lengths.length;
   const bundle = joinBundles(draft.parts.map((part) => part.bundle.subarray(part.from, part.to)));
-  const first = (firstSeq - state.storedSeq) * 32;
-  const hashes = freshHashes.slice(first, first + count * 32);
+  const first = firstSeq - state.storedSeq;
+  const hashes = pickHashes(forming.hashes, fresh.slice(first, first + count));
   const lengths = new Uint8Array(count * 2);
   for (let i = 0; i < count; i++) {
     lengths[2 * i] = (draft.lengths[i] as number) >> 8;
@@ -337,7 +357,7 @@ function closeLot(
   ops.push({ op: "put", key: logKeys.pending(log, firstSeq), value: bundle });
   const receipts = signReceipts(state.config, { hashes, lengths, timeMs });
   ops.push(putReceipts(log, firstSeq, receipts));
-  return {
+  forming.lots.push({
     firstSeq,
     count,
     bundle,
@@ -346,5 +366,6 @@ function closeLot(
     asked: [],
     silent: [],
     waiters: [],
-  };
+  });
+  return count;
 }

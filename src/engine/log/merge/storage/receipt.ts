@@ -213,40 +213,6 @@ export function receiptPrinter(
   };
 }
 
-/** The entries of an add by their sequence numbers. Those of each run `[from, to)` are in one batch. */
-export type ReceiptRuns = {
-  readonly seqs: Float64Array;
-  readonly runs: readonly (ReceiptBatch & { readonly from: number; readonly to: number })[];
-};
-
-/** A line for each entry. After each piece of work it yields the number of entries in that. */
-export function* printReceipts(
-  config: Pick<MergeConfig, "origin" | "self">,
-  { seqs, runs }: ReceiptRuns,
-  printers = new Map<number, ReceiptPrinter>(),
-): Generator<number, Uint8Array> {
-  let bytesMax = 0;
-  for (const { firstSeq, row, from, to } of runs) {
-    const known = printers.get(firstSeq);
-    const printer = known ?? receiptPrinter(config, row);
-    printers.set(firstSeq, printer);
-    bytesMax += (to - from) * lineBytesMax(printer);
-    if (known === undefined) yield receiptCount(row);
-  }
-  const lines = new Uint8Array(bytesMax);
-  let at = 0;
-  for (const { firstSeq, from, to } of runs) {
-    const printer = printers.get(firstSeq) as ReceiptPrinter;
-    for (let i = from, before = -1; i < to; i++) {
-      const index = (seqs[i] as number) - firstSeq;
-      at = putReceiptLine(lines, at, printer, index, before);
-      before = index;
-    }
-    yield to - from;
-  }
-  return lines.subarray(0, at);
-}
-
 const bytesText = utf8(`","bytes":`);
 const COMMA = 0x2c;
 const QUOTE = 0x22;

@@ -3,7 +3,7 @@
  * `storage.ts` takes requests and answers reads, `group.ts` forms the write in flight, and
  * `copies.ts` copies entries to other storage nodes.
  */
-import type { Effect, Snapshot } from "../../../base/effects.ts";
+import type { Effect, Op, Snapshot } from "../../../base/effects.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { logKeys } from "../../../store/keys.ts";
@@ -37,6 +37,7 @@ export type Waiting =
       readonly kind: "add";
       readonly id: number;
       readonly receipts: ReceiptForm;
+      readonly canPrint: boolean;
       readonly bundle: Uint8Array;
       readonly hashes: Uint8Array;
       readonly offsets: Uint32Array;
@@ -51,13 +52,43 @@ export type Waiting =
     }
   | { readonly kind: "settle"; readonly id: number; readonly seq: number };
 
+export type Entries = Exclude<Waiting, { kind: "settle" }>;
+
 /** The memory that a waiting request holds. Even an empty entry has a hash. */
-export const heldBytes = ({
-  bundle,
-  hashes,
-  offsets,
-}: Exclude<Waiting, { kind: "settle" }>): number =>
+export const heldBytes = ({ bundle, hashes, offsets }: Entries): number =>
   bundle.length + hashes.length + 4 * offsets.length;
+
+/** The next write, while it is being formed. A slot is the position of a hash in `hashes`. */
+export type Forming = Pick<Group, "settles" | "settledSeq" | "forgottenSeq"> & {
+  readonly requests: readonly Entries[];
+  readonly ops: Op[];
+  readonly timeMs: number;
+  /** The first sequence numbers of the pending rows that were found unreadable. */
+  readonly lostSeqs: Set<number>;
+  /** The distinct hashes of all requests. */
+  readonly hashes: Uint8Array;
+  /** For each request, the slots of its entries. */
+  readonly slots: readonly Int32Array[];
+  /** By slot. The first `numberedCount` are set. */
+  readonly seqs: Float64Array;
+  numberedCount: number;
+  /** The slots of the new entries. */
+  readonly fresh: number[];
+  /** Null until the new entries are cut into lots. */
+  unsigned: LotDraft[] | null;
+  readonly lots: Lot[];
+  isIndexed: boolean;
+};
+
+/** New entries from one source. `parts` are runs of neighbouring entries of one request. */
+export type LotDraft = {
+  readonly firstSeq: number;
+  /** The storage node that sent them, or null for clients. */
+  readonly holder: NodeId | null;
+  readonly lengths: number[];
+  bytes: number;
+  readonly parts: { bundle: Uint8Array; from: number; to: number }[];
+};
 
 /** Entries of one write, in batches with a receipt row each, and who is answered when it is stored. */
 export type Group = {
@@ -92,6 +123,7 @@ export type Lot = {
 export type OpenAdd = {
   readonly id: number;
   readonly receipts: ReceiptForm;
+  readonly canPrint: boolean;
   readonly hashes: Uint8Array;
   /** Sequence number of each entry, in the order submitted. */
   readonly seqs: Float64Array;
@@ -123,6 +155,8 @@ export type StorageState = {
   spaceLow: boolean;
   readonly waiting: Waiting[];
   waitingBytes: number;
+  /** Invariant: at most one of these two is set. */
+  forming: Forming | null;
   writing: Group | null;
   /** The hash index is being rebuilt. Nothing is looked up, and requests that need a write wait. */
   isRenewing: boolean;

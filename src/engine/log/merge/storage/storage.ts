@@ -26,7 +26,7 @@ import { leafHashes, leafHashesAt } from "../../format/merkle.ts";
 import type { AddRequest, MergeConfig } from "../config.ts";
 import { rows } from "../records.ts";
 import { copyGroup, onPeerLost, onPutAnswer, onPutTimer } from "./copies.ts";
-import { pump } from "./group.ts";
+import { FORM_TIMER, form, pump } from "./group.ts";
 import { readEntries, readList } from "./reads.ts";
 import { findSeqs, receiptsAt } from "./receipt.ts";
 import {
@@ -71,6 +71,7 @@ export const initialStorage = (config: MergeConfig): StorageState => ({
   spaceLow: false,
   waiting: [],
   waitingBytes: 0,
+  forming: null,
   writing: null,
   isRenewing: false,
   lots: new Map(),
@@ -140,7 +141,7 @@ function take(
     case "message":
       return onPutAnswer(state, event.from, event.requestId, event.body, snap);
     case "timer":
-      return onTimer(state, event.timer);
+      return event.timer === FORM_TIMER ? form(state, snap) : onTimer(state, event.timer);
     case "stored":
       return onStored(state, event.ticket, snap, event.timeMs);
     case "full":
@@ -245,7 +246,7 @@ function refusal(
 function onAdd(
   state: StorageState,
   id: number,
-  { bundle, receipts = "entry", hashes: known }: AddRequest,
+  { bundle, receipts = "entry", canPrint = false, hashes: known }: AddRequest,
   timeMs: number,
   snap: Snapshot,
 ): StorageEffect[] {
@@ -268,7 +269,7 @@ function onAdd(
   const hashes = known ?? leafHashesAt(bundle, offsets);
   const late = backlog(state, timeMs);
   if (late !== null && (state.isRenewing || !isPromised(state, hashes, snap))) return refuse(late);
-  wait(state, { kind: "add", id, receipts, bundle, offsets, hashes });
+  wait(state, { kind: "add", id, receipts, canPrint, bundle, offsets, hashes });
   return [];
 }
 
@@ -420,6 +421,7 @@ function onDrain(state: StorageState, id: number): StorageEffect[] {
 function drained(state: StorageState): StorageEffect[] {
   if (
     state.phase === "draining" &&
+    state.forming === null &&
     state.writing === null &&
     state.waiting.length === 0 &&
     state.lots.size === 0

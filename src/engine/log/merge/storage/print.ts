@@ -1,0 +1,115 @@
+/**
+ * Prints the receipts of one add, in steps. The storage role takes them all at once for a short
+ * answer, and the log's port takes them in turns for a long one.
+ */
+import { concatBytes } from "../../../base/bytes.ts";
+import type { Snapshot } from "../../../base/effects.ts";
+import { EngineError } from "../../../base/errors.ts";
+import type { MergeConfig, ReceiptForm } from "../config.ts";
+import {
+  batchReceiptLine,
+  lineBytesMax,
+  putReceiptLine,
+  type ReceiptBatch,
+  type ReceiptPrinter,
+  receiptCount,
+  receiptPrinter,
+  receiptsAt,
+} from "./receipt.ts";
+
+/**
+ * A line lists all hashes of its batch, not only those added. New entries are adjacent, so their
+ * lines take about 5 MiB at most.
+ */
+const BATCH_LINES_BYTES_MAX = 8 * 1_024 * 1_024;
+const TOO_MANY_BATCHES =
+  "receipts=batch: these entries were added earlier in too many batches for one response; request receipts per entry, or send fewer entries";
+/** Reading a batch takes as long as printing so many receipts. */
+const READ_COST = 16;
+
+type Signer = Pick<MergeConfig, "origin" | "self" | "log">;
+type BatchAt = (seq: number) => ReceiptBatch;
+/** Each step yields its cost, as a number of receipts. */
+type Printing = Generator<number, Uint8Array>;
+
+export function storedBatchAt(snap: Snapshot, { self, log }: Signer, seq: number): ReceiptBatch {
+  const found = receiptsAt(snap, log, seq);
+  if (found !== null) return found;
+  throw new EngineError(
+    "STORE_CORRUPT",
+    `${self}: entry ${seq} is known, and no receipt batch holds it`,
+  );
+}
+
+/** The entries are given by their sequence numbers. Throws USAGE if their batches are too many. */
+export const printReceipts = (
+  config: Signer,
+  form: ReceiptForm,
+  seqs: Float64Array,
+  batchAt: BatchAt,
+  printers = new Map<number, ReceiptPrinter>(),
+): Printing =>
+  form === "batch"
+    ? batchLines(config, seqs, batchAt)
+    : entryLines(config, seqs, batchAt, printers);
+
+/** The entries `[from, to)` of an add, which are neighbours in it and lie in one batch. */
+type Run = ReceiptBatch & { readonly from: number; readonly to: number };
+
+function* runsOf(seqs: Float64Array, batchAt: BatchAt): Generator<Run> {
+  for (let from = 0, to = 0; from < seqs.length; from = to) {
+    const { firstSeq, row } = batchAt(seqs[from] as number);
+    const end = firstSeq + receiptCount(row);
+    do to++;
+    while (to < seqs.length && (seqs[to] as number) >= firstSeq && (seqs[to] as number) < end);
+    yield { firstSeq, row, from, to };
+  }
+}
+
+/** A line for each entry, in the order submitted. */
+function* entryLines(
+  config: Signer,
+  seqs: Float64Array,
+  batchAt: BatchAt,
+  printers: Map<number, ReceiptPrinter>,
+): Printing {
+  const runs: Omit<Run, "row">[] = [];
+  let bytesMax = 0;
+  for (const { firstSeq, row, from, to } of runsOf(seqs, batchAt)) {
+    const known = printers.get(firstSeq);
+    const printer = known ?? receiptPrinter(config, row);
+    printers.set(firstSeq, printer);
+    runs.push({ firstSeq, from, to });
+    bytesMax += (to - from) * lineBytesMax(printer);
+    yield READ_COST + (known === undefined ? receiptCount(row) : 0);
+  }
+  const lines = new Uint8Array(bytesMax);
+  let at = 0;
+  for (const { firstSeq, from, to } of runs) {
+    const printer = printers.get(firstSeq) as ReceiptPrinter;
+    for (let i = from, before = -1; i < to; i++) {
+      const index = (seqs[i] as number) - firstSeq;
+      at = putReceiptLine(lines, at, printer, index, before);
+      before = index;
+    }
+    yield to - from;
+  }
+  return lines.subarray(0, at);
+}
+
+/** A line for each batch that holds some of the entries, oldest first. */
+function* batchLines(config: Signer, submitted: Float64Array, batchAt: BatchAt): Printing {
+  const seqs = submitted.toSorted(); // so that each batch comes once
+  const lines: Uint8Array[] = [];
+  let bytes = 0;
+  for (const { firstSeq, row, from, to } of runsOf(seqs, batchAt)) {
+    const indexes: number[] = [];
+    for (let i = from; i < to; i++) indexes.push((seqs[i] as number) - firstSeq);
+    const line = batchReceiptLine(config, row, indexes);
+    bytes += line.length;
+    if (bytes > BATCH_LINES_BYTES_MAX) throw new EngineError("USAGE", TOO_MANY_BATCHES);
+    lines.push(line);
+    yield READ_COST + receiptCount(row);
+  }
+  return concatBytes(...lines);
+}
