@@ -199,8 +199,8 @@ const campaigns: readonly Campaign[] = [
   {
     name: "lanes",
     means:
-      "the CPU time of S3 and volume requests, and the main threads' share (lanes [ROUNDS] [BINARY])",
-    run: ([rounds, ...others]) => outcomeOf(runLanes(Number(rounds ?? 3), others)),
+      "the CPU time of requests, and the main threads' share ([LOADS=PATTERN] lanes [ROUNDS] [BINARY])",
+    run: ([rounds, ...others]) => outcomeOf(runLanes(Number(rounds ?? 8), others)),
   },
   {
     name: "s3-speed",

@@ -1,38 +1,35 @@
 /**
- * The campaign `lanes`: the CPU time of S3 and volume requests, and the main threads' share of it, for
- * this build and other binaries in alternating rounds. Each load is a fixed number of requests, and runs
- * once to warm up. Linux only; needs fio.
+ * The campaign `lanes`: the CPU time of S3, KV and volume requests, and the main threads' share of it,
+ * for this build and other binaries. All their clusters keep running and take turns in short rounds, so
+ * that the machine's drift affects them alike. Linux only; needs fio.
  */
 import { readdirSync, readFileSync } from "node:fs";
-import { median } from "../../src/cmd/bench/figures.ts";
 import { S3Client } from "../../src/engine/client/s3.ts";
 import { Cluster } from "../cluster/cluster.ts";
+import { numbered, times } from "../limits/turns.ts";
 import { randomBytes } from "../s3/cluster.ts";
-import { COMPILED } from "./up-bench.ts";
+import { COMPILED, type Ready, type ReadyNode } from "./up-bench.ts";
 
 const MIB = 2 ** 20;
-const OBJECT_LOADS = [
-  { name: "4 KiB", bytes: 4_096, count: 6_000, clients: 16 },
-  { name: "32 KiB", bytes: 32_768, count: 2_000, clients: 16 },
-  { name: "1 MiB", bytes: MIB, count: 256, clients: 16 },
-  { name: "64 MiB", bytes: 64 * MIB, count: 6, clients: 2 },
+const OBJECT_SIZES = [
+  { name: "4 KiB", bytes: 4_096, count: 1_000, clients: 16 },
+  { name: "32 KiB", bytes: 32_768, count: 500, clients: 16 },
+  { name: "1 MiB", bytes: MIB, count: 64, clients: 16 },
+  { name: "64 MiB", bytes: 64 * MIB, count: 2, clients: 2 },
 ];
 /** A GET costs far less than a PUT. */
-const GETS_PER_PUT = 4;
-const VOLUME_LOADS = [
-  {
-    name: "sequential writes, MiB",
-    job: "--rw=write --bs=1M --iodepth=4 --io_size=512M",
-    count: 512,
-  },
-  {
-    name: "random 4 KiB writes",
-    job: "--rw=randwrite --bs=4k --iodepth=32 --io_size=160M",
-    count: 40_960,
-  },
-];
+const GETS_PER_PUT = 8;
+const LISTED_COUNT = 3_000;
+const KV_KEY_COUNT = 2_048;
+const WARMING_ROUNDS = 4;
 
-type Figures = Record<string, number>;
+/** Each round is `count` operations. `prepare` writes what they read. */
+type Load = {
+  readonly name: string;
+  readonly count: number;
+  readonly prepare?: Load["run"];
+  run(subject: Subject): Promise<unknown>;
+};
 
 /** The CPU time of each thread of a process, in ms, by the thread's name. The main one is `main`. */
 export function threadMsOf(pid: number): Record<string, number> {
@@ -57,71 +54,172 @@ function processMsOf(pid: number): number {
 const pssMibOf = (pid: number): number =>
   Number(/^Pss:\s*(\d+)/m.exec(readFileSync(`/proc/${pid}/smaps_rollup`, "utf8"))?.[1]) / 1_024;
 
-async function measure(program: readonly string[], only: RegExp): Promise<Figures> {
-  await using cluster = await new Cluster().open([], program);
-  const { nodes, s3 } = cluster.ready;
-  const sum = (of: (pid: number) => number) => nodes.reduce((all, { pid }) => all + of(pid), 0);
-  const figures: Figures = { "idle, MiB PSS of the three nodes": sum(pssMibOf) };
-  const costOf = async (name: string, count: number, load: () => Promise<unknown>) => {
-    const mainMs = () => sum((pid) => threadMsOf(pid)["main"] ?? 0);
-    await load();
-    const before = { all: sum(processMsOf), main: mainMs() };
-    await load();
-    const allMs = sum(processMsOf) - before.all;
-    figures[`${name}, CPU ms each`] = allMs / count;
-    figures[`${name}, % on the main threads`] = (100 * (mainMs() - before.main)) / allMs;
-  };
+/** A running cluster, and its clients. */
+class Subject {
+  readonly nodes: readonly ReadyNode[];
+  private readonly clients: S3Client[];
 
-  const clients = nodes.map((node) => new S3Client({ ...s3, url: node.s3 }, 0));
-  const send = async (turn: number, method: string, path: string, more = {}): Promise<number> => {
-    const { target, headers } = clients[turn % 3]!.sign({ method, path: `lanes${path}`, ...more });
-    const answer = await fetch(nodes[turn % 3]!.s3 + target, { method, headers, ...more });
-    const { length } = await answer.bytes();
-    // A node that is starved of CPU may lose its lease.
-    if (answer.status === 503) return send(turn, method, path, more);
-    if (!answer.ok) throw new Error(`${method} ${path}: ${answer.status}`);
-    return length;
-  };
-  await send(0, "PUT", "");
-  for (const { name, bytes, count, clients: width } of OBJECT_LOADS) {
-    if (!only.test(name)) continue;
-    const body = randomBytes(bytes);
-    const payloadHash = bytes > MIB ? "UNSIGNED-PAYLOAD" : Bun.SHA256.hash(body, "hex");
-    const times = (all: number, work: (turn: number) => Promise<unknown>) => () => {
-      let turn = 0;
-      const client = async () => {
-        while (turn < all) await work(turn++);
-      };
-      return Promise.all(Array.from({ length: width }, client));
-    };
-    const put = (turn: number) => send(turn, "PUT", `/${bytes}/${turn}`, { body, payloadHash });
-    const get = async (turn: number) => {
-      const length = await send(turn, "GET", `/${bytes}/${turn % count}`);
-      if (length !== bytes) throw new Error(`got ${length} of ${bytes} bytes`);
-    };
-    await costOf(`PUT ${name}`, count, times(count, put));
-    await costOf(`GET ${name}`, GETS_PER_PUT * count, times(GETS_PER_PUT * count, get));
+  constructor({ nodes, s3 }: Ready) {
+    this.nodes = nodes;
+    this.clients = nodes.map((node) => new S3Client({ ...s3, url: node.s3 }, 0));
   }
 
-  const fixed = ["fio", "--name=lanes", "--ioengine=nbd", "--size=256M", "--end_fsync=1"];
-  for (const { name, job, count } of VOLUME_LOADS.filter((load) => only.test(load.name)))
-    await costOf(name, count, async () => {
-      const words = [...fixed, `--uri=${nodes[0]!.nbd}/vol0`, ...job.split(" ")];
-      const status = await Bun.spawn(words, { stdout: "ignore" }).exited;
-      if (status !== 0) throw new Error(`fio ended with status ${status}`);
+  sum(of: (pid: number) => number): number {
+    return this.nodes.reduce((all, { pid }) => all + of(pid), 0);
+  }
+
+  s3(turn: number, method: string, path: string, more = {}): Promise<Uint8Array> {
+    const { target, headers } = this.clients[turn % 3]!.sign({
+      method,
+      path: `lanes${path}`,
+      ...more,
     });
-  return figures;
+    return send(this.nodes[turn % 3]!.s3 + target, { method, headers, ...more });
+  }
+
+  kv(turn: number, rest: string, init: RequestInit = {}): Promise<Uint8Array> {
+    return send(`${this.nodes[turn % 3]!.admin}/kv/${rest}`, init);
+  }
 }
 
-/** This build, then each of `others`. `LOADS` in the environment selects by name. Returns medians. */
-export async function runLanes(rounds: number, others: readonly string[]): Promise<string[]> {
-  const subjects = [COMPILED, ...others.map((path) => [path])];
-  const results = subjects.map((): Figures[] => []);
-  const only = new RegExp(process.env["LOADS"] ?? "");
-  for (let round = 0; round < rounds; round++)
-    for (const [at, program] of subjects.entries()) results[at]!.push(await measure(program, only));
-  return Object.keys(results[0]?.[0] ?? {}).map((name) => {
-    const cells = results.map((all) => median(all.map((each) => each[name]!)).toPrecision(3));
-    return `${name}: ${cells.join(", ")}`;
+async function send(url: string, init: RequestInit): Promise<Uint8Array> {
+  const answer = await fetch(url, init);
+  const body = await answer.bytes();
+  // A node that is starved of CPU may lose its lease.
+  if (answer.status === 503) return send(url, init);
+  if (!answer.ok) throw new Error(`${url}: ${answer.status}`);
+  return body;
+}
+
+const requests = (
+  name: string,
+  { count, clients }: { readonly count: number; readonly clients: number },
+  request: (subject: Subject, turn: number) => Promise<unknown>,
+): Load => ({
+  name,
+  count,
+  run: (subject) => times(count, (turn) => request(subject, turn), clients),
+});
+
+async function mustHave(bytesMin: number, body: Promise<Uint8Array>): Promise<void> {
+  const { length } = await body;
+  if (length < bytesMin) throw new Error(`got ${length} of ${bytesMin} bytes`);
+}
+
+function objectLoads({ name, bytes, count, clients }: (typeof OBJECT_SIZES)[number]): Load[] {
+  const body = randomBytes(bytes);
+  const payloadHash = bytes > MIB ? "UNSIGNED-PAYLOAD" : Bun.SHA256.hash(body, "hex");
+  const put = requests(`PUT ${name}`, { count, clients }, (subject, turn) =>
+    subject.s3(turn, "PUT", `/${bytes}/${turn}`, { body, payloadHash }),
+  );
+  const get = requests(`GET ${name}`, { count: GETS_PER_PUT * count, clients }, (subject, turn) =>
+    mustHave(bytes, subject.s3(turn, "GET", `/${bytes}/${turn % count}`)),
+  );
+  return [put, { ...get, prepare: put.run }];
+}
+
+function listLoads(): Load[] {
+  const prepare: Load["run"] = (subject) =>
+    times(LISTED_COUNT, (turn) => subject.s3(turn, "PUT", `/listed/${numbered(turn)}`));
+  const list = (name: string, keys: number, more = {}): Load => {
+    const query = { "list-type": "2", prefix: "listed/", "max-keys": `${keys}`, ...more };
+    const load = requests(name, { count: 200, clients: 1 }, (subject) =>
+      mustHave(150 * keys, subject.s3(0, "GET", "", { query })),
+    );
+    return { ...load, prepare };
+  };
+  const token = Buffer.from(`listed/${numbered(999)}`).toString("base64url");
+  return [
+    list("LIST of 300", 300),
+    list("LIST of 1,000, the first page", 1_000),
+    list("LIST of 1,000, a later page", 1_000, { "continuation-token": token }),
+  ];
+}
+
+function kvLoads(): Load[] {
+  const body = "v".repeat(256);
+  const keyOf = (turn: number): string => `lanes/${numbered(turn % KV_KEY_COUNT)}`;
+  const put = requests("KV put", { count: 2 * KV_KEY_COUNT, clients: 64 }, (subject, turn) =>
+    subject.kv(turn, keyOf(turn), { method: "PUT", body }),
+  );
+  const get = requests("KV get", { count: 10_000, clients: 64 }, (subject, turn) =>
+    subject.kv(turn, keyOf(turn)),
+  );
+  const page = requests("KV page of 1,024", { count: 150, clients: 1 }, (subject) =>
+    mustHave(1_024 * body.length, subject.kv(0, "?prefix=lanes/&limit=1024")),
+  );
+  return [put, { ...get, prepare: put.run }, { ...page, prepare: put.run }];
+}
+
+const volumeLoad = (name: string, count: number, job: string): Load => ({
+  name,
+  count,
+  async run({ nodes }) {
+    const fixed = `fio --name=lanes --ioengine=nbd --size=256M --end_fsync=1 --uri=${nodes[0]!.nbd}/vol0`;
+    const status = await Bun.spawn(`${fixed} ${job}`.split(" "), { stdout: "ignore" }).exited;
+    if (status !== 0) throw new Error(`fio ended with status ${status}`);
+  },
+});
+
+const allLoads = (): Load[] => [
+  ...OBJECT_SIZES.flatMap(objectLoads),
+  ...listLoads(),
+  ...kvLoads(),
+  volumeLoad("sequential writes, MiB", 128, "--rw=write --bs=1M --iodepth=4 --io_size=128M"),
+  volumeLoad("random 4 KiB writes", 10_240, "--rw=randwrite --bs=4k --iodepth=32 --io_size=40M"),
+];
+
+type Cost = { readonly allMs: number; readonly mainMs: number };
+
+async function costOf(subject: Subject, load: Load): Promise<Cost> {
+  const mainMsOf = (pid: number): number => threadMsOf(pid)["main"] ?? 0;
+  const before = { allMs: subject.sum(processMsOf), mainMs: subject.sum(mainMsOf) };
+  await load.run(subject);
+  return {
+    allMs: (subject.sum(processMsOf) - before.allMs) / load.count,
+    mainMs: (subject.sum(mainMsOf) - before.mainMs) / load.count,
+  };
+}
+
+/** Means over the rounds. A ratio is this build's to the other's, with the range of single rounds. */
+function lineOf(name: string, [own = [], ...others]: readonly Cost[][]): string {
+  const mean = (costs: readonly Cost[], field: keyof Cost = "allMs"): number =>
+    costs.reduce((sum, cost) => sum + cost[field], 0) / costs.length;
+  const share = Math.round((100 * mean(own, "mainMs")) / mean(own));
+  const compared = others.map((other) => {
+    const ratios = own.map(({ allMs }, round) => allMs / other[round]!.allMs);
+    const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
+    const ratio = (mean(own) / mean(other)).toFixed(2);
+    return `; against ${mean(other).toPrecision(3)} ms: ${ratio} (${range})`;
   });
+  return `${name}: ${mean(own).toPrecision(3)} ms, ${share}% on the main threads${compared.join("")}`;
+}
+
+/** This build, then each of `others`. `LOADS` in the environment is a pattern that selects by name. */
+export async function runLanes(rounds: number, others: readonly string[]): Promise<string[]> {
+  await using clusters = new AsyncDisposableStack();
+  const subjects: Subject[] = [];
+  const idle: string[] = [];
+  for (const program of [COMPILED, ...others.map((path) => [path])]) {
+    const subject = new Subject(clusters.use(await new Cluster().open([], program)).ready);
+    idle.push(subject.sum(pssMibOf).toPrecision(3));
+    await subject.s3(0, "PUT", "");
+    subjects.push(subject);
+  }
+  const lines = [`idle, MiB PSS of the three nodes: ${idle.join(", ")}`];
+  const only = new RegExp(process.env["LOADS"] ?? "");
+  const done = new Set<Load["run"]>();
+  for (const load of allLoads().filter(({ name }) => only.test(name))) {
+    if (load.prepare !== undefined && !done.has(load.prepare))
+      for (const subject of subjects) await load.prepare(subject);
+    done.add(load.prepare ?? load.run);
+    const costs = subjects.map((): Cost[] => []);
+    for (let round = -WARMING_ROUNDS; round < rounds; round++)
+      for (const [at, subject] of subjects.entries()) {
+        const cost = await costOf(subject, load);
+        if (round >= 0) costs[at]!.push(cost);
+      }
+    lines.push(lineOf(load.name, costs));
+  }
+  return lines;
 }
