@@ -30,6 +30,25 @@ test("on a full disk, small chunks reuse the space of deleted ones", async () =>
   await expect(promised(file)).rejects.toMatchObject({ code: "CHUNK_FULL" });
 });
 
+test("a block's buffer is used again only after it is given back, and never for a shorter block", async () => {
+  await using folder = await emptyFolder();
+  await using opened = await openChunks(folder.path);
+  const { chunks } = opened;
+  const read = async (index: number) => (await promised(chunks.read(ID, index)))!;
+  const draft = chunks.stage(ID);
+  for (const index of [0, 1]) await promised(draft.write(index, blockOf(index + 1)));
+  await promised(draft.seal(2, blockOf(3).subarray(0, 100)));
+  const first = await read(0);
+  expect((await read(1)).buffer).not.toBe(first.buffer);
+  chunks.spare.giveBack(first.subarray(0, 10));
+  chunks.spare.giveBack(first.subarray(10, 20));
+  expect((await read(2)).buffer.byteLength).toBe(100);
+  const second = await read(1);
+  expect(second.buffer).toBe(first.buffer);
+  expect(second).toEqual(blockOf(2));
+  expect((await read(0)).buffer).not.toBe(first.buffer);
+});
+
 test("more chunks than descriptors can wait for their next block, and are sealed whole", async () => {
   await using folder = await emptyFolder();
   await using opened = await openChunks(folder.path, 4);

@@ -6,7 +6,6 @@
  * this thread, with all that it has received of that request. Hot path.
  */
 import { STATUS_CODES } from "node:http";
-import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { BodyReader } from "../../http/body.ts";
@@ -49,7 +48,10 @@ export type ClientResponse = {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
   readonly body?: string | Uint8Array | undefined;
-  /** Follows `body`. If `next` throws, the connection is reset. `close` is always called. */
+  /**
+   * Follows `body`. `next` is called once all earlier bytes are sent, and may reuse them. If it throws,
+   * the connection is reset. `close` is always called.
+   */
   readonly rest?: { next(): Promise<Uint8Array | null>; close(): void };
 };
 
@@ -271,7 +273,6 @@ export class S3Connection {
     for (let piece: Uint8Array | null = isJoined ? NOTHING : sent; piece !== null; ) {
       await this.send(piece);
       if (this.phase !== "open") return;
-      if (rest !== undefined) letGo(piece);
       piece = rest === undefined ? null : await rest.next();
     }
   }

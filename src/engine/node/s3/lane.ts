@@ -183,7 +183,13 @@ export class S3Lane {
       this.main.tell("ended", id);
     };
     try {
-      const next = openSpans(this.path, plan);
+      const read = openSpans(this.path, plan);
+      let last: Uint8Array | null = null;
+      const next = async (): Promise<Uint8Array | null> => {
+        if (last !== null) this.chunks?.lane.chunks.spare.giveBack(last);
+        last = await read();
+        return last;
+      };
       this.respond(id, head, { body: (await next()) ?? undefined, rest: { next, close } });
     } catch (error) {
       end();

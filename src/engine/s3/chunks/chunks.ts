@@ -13,6 +13,7 @@ import { CHECKSUM_BYTES } from "./blocks.ts";
 import type { S3Ports } from "./ports.ts";
 import { diskFull, Room } from "./room.ts";
 import { type Seal, SealGroups } from "./seal-groups.ts";
+import { SpareBlocks } from "./spare-blocks.ts";
 
 /** In the node's directory. The others are inside it. */
 export const CHUNKS_FOLDER = "chunks";
@@ -39,6 +40,7 @@ export class DiskChunks {
   readonly stride: number;
   readonly groups: SealGroups;
   readonly room: Room;
+  readonly spare: SpareBlocks;
   /** Tells this lane's drafts from those of the others. */
   private readonly suffix: string;
   private draftCount = 0;
@@ -49,6 +51,7 @@ export class DiskChunks {
     this.ports = ports;
     this.groups = new SealGroups(ports);
     this.stride = ports.settings.blockBytes + CHECKSUM_BYTES;
+    this.spare = new SpareBlocks(ports, this.stride);
   }
 
   /** Removes what the last process left unsealed. */
@@ -89,7 +92,7 @@ export class DiskChunks {
     try {
       const length = Math.min(this.stride, files.size(path) - at);
       if (length <= 0) return null;
-      const block = new Uint8Array(length);
+      const block = this.spare.take(length);
       return (yield* files.read(path, at, block)) === length ? block : null;
     } catch (error) {
       if (error instanceof EngineError && error.code === "FAILED") return null;

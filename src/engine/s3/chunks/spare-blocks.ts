@@ -1,0 +1,52 @@
+/**
+ * The buffers of whole blocks that a download has sent, which later reads use again. A new one costs
+ * page faults and zeroing, about as much as the read itself. Hot path.
+ */
+import { letGo } from "../../base/bytes.ts";
+import type { Host } from "../../host/host.ts";
+
+/** As many as the transfers of a node have in flight. */
+const SPARE_COUNT_MAX = 64;
+/** The spare buffers are freed once none has come back for so long. */
+const KEEP_MS = 1_000;
+
+export class SpareBlocks {
+  private readonly host: Pick<Host, "timer">;
+  private readonly blockLength: number;
+  private readonly lent = new WeakMap<ArrayBufferLike, Uint8Array>();
+  private readonly spare: Uint8Array[] = [];
+  /** How many came back since the timer was set. Null without a timer. */
+  private keptCount: number | null = null;
+
+  constructor(host: Pick<Host, "timer">, blockLength: number) {
+    this.host = host;
+    this.blockLength = blockLength;
+  }
+
+  /** It may hold another object's data, so the caller must fill all of it. */
+  take(length: number): Uint8Array {
+    if (length !== this.blockLength) return new Uint8Array(length);
+    const block = this.spare.pop() ?? new Uint8Array(length);
+    this.lent.set(block.buffer, block);
+    return block;
+  }
+
+  /** Nobody reads the piece's buffer afterwards. One that did not come from `take` is freed. */
+  giveBack(piece: Uint8Array): void {
+    const block = this.lent.get(piece.buffer);
+    this.lent.delete(piece.buffer);
+    if (block === undefined || this.spare.length >= SPARE_COUNT_MAX) return letGo(piece);
+    this.spare.push(block);
+    if (this.keptCount === null) this.watch();
+    else this.keptCount++;
+  }
+
+  private watch(): void {
+    this.keptCount = 0;
+    this.host.timer(KEEP_MS, "spare", () => {
+      if (this.keptCount !== 0) return this.watch();
+      this.keptCount = null;
+      for (const block of this.spare.splice(0)) letGo(block);
+    });
+  }
+}
