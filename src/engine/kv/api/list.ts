@@ -2,7 +2,6 @@
  * A page of `GET /kv/`, as JSON lines (docs/http-api.md). The main thread makes a short one, and a
  * lane any other.
  */
-import { utf8 } from "../../base/bytes.ts";
 import { scan } from "../../paxos/services/kv.ts";
 import { type Gathered, type LargeRead, rowsUnder } from "../../paxos/services/large-read.ts";
 import type { View } from "../../paxos/services/view.ts";
@@ -11,9 +10,11 @@ import type { RequestOf } from "../../wire/messages.ts";
 import { inParts, type Meter } from "../range.ts";
 import { FORMAT_KEY, rowKeys } from "../schema.ts";
 import { plainView } from "../stored.ts";
-import { kvLine } from "./line.ts";
+import { linesOf } from "./page-lines.ts";
 
 const SHORT_ROWS = 128;
+/** A page of short rows is one part, which the main thread need not join. */
+const PART_TIMES = 2;
 
 export type ListAsk = Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit">;
 export type ListPage = { readonly readVersion: number; readonly more: boolean };
@@ -25,11 +26,13 @@ export function shortList(
   version: number,
   meter: Meter,
 ): Gathered<ListPage> | null {
+  // The page before this one was full, so this one mostly is too.
+  if (ask.after !== null && ask.limit > SHORT_ROWS) return null;
   const limit = Math.min(ask.limit, SHORT_ROWS);
   const { rows, more } = scan({ ...ask, limit }, plainView(view), version, meter.bytes);
   for (const { key, value } of rows) meter.spend(1, key.length + value.length);
   if (meter.isSpent || (more && rows.length < ask.limit)) return null;
-  return { parts: [utf8(rows.map(kvLine).join(""))], result: { readVersion: version, more } };
+  return { parts: [linesOf(rows)], result: { readVersion: version, more } };
 }
 
 export const listRead: LargeRead<ListAsk, ListPage> = {
@@ -40,8 +43,8 @@ export const listRead: LargeRead<ListAsk, ListPage> = {
     ),
   *run({ view, version }, ask) {
     const { rows, more } = scan(ask, plainView(view), version);
-    for (const part of inParts(rows, ({ key, value }) => key.length + value.length))
-      yield utf8(part.map(kvLine).join(""));
+    for (const part of inParts(rows, ({ key, value }) => key.length + value.length, PART_TIMES))
+      yield linesOf(part);
     return { readVersion: version, more };
   },
 };

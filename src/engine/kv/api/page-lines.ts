@@ -1,0 +1,68 @@
+/**
+ * The lines of a page of `/kv/`, as `kvLine` formats them. A row of printable ASCII is written
+ * straight into the page's bytes, at a third of the cost of its strings. Hot path.
+ */
+import { joinBytes, utf8 } from "../../base/bytes.ts";
+import { type KvLine, kvLine } from "./line.ts";
+
+const KEY = utf8('{"key":"');
+const VERSION = utf8('","version":');
+const VALUE = utf8(',"value":"');
+const END = utf8('"}\n');
+/** What a line has besides its key and value, at most. */
+const FRAME_BYTES = 64;
+const QUOTE = 0x22;
+const BACKSLASH = 0x5c;
+const BUFFER_BYTES = 512 * 1_024;
+
+let buffer: Uint8Array | null = null;
+
+type Row = KvLine & { readonly value: Uint8Array };
+
+export function linesOf(rows: readonly Row[]): Uint8Array {
+  buffer ??= new Uint8Array(BUFFER_BYTES);
+  const to = buffer;
+  const parts: Uint8Array[] = [];
+  let at = 0;
+  let others = "";
+  for (const row of rows) {
+    const bytesMax = FRAME_BYTES + 2 * (row.key.length + row.value.length);
+    if (at + bytesMax > to.length && at > 0) {
+      parts.push(to.slice(0, at));
+      at = 0;
+    }
+    // Once a row needs strings, the rest mostly do too.
+    const end = others === "" && bytesMax <= to.length ? putLine(to, at, row) : -1;
+    if (end < 0) others += kvLine(row);
+    else at = end;
+  }
+  if (parts.length === 0 && others === "") return to.slice(0, at);
+  return joinBytes([...parts, to.subarray(0, at), utf8(others)]);
+}
+
+/** Returns where the line ends, or -1 if the row is not printable ASCII. */
+function putLine(to: Uint8Array, start: number, { key, version, value }: Row): number {
+  let at = putEscaped(to, put(to, start, KEY), key);
+  if (at < 0) return -1;
+  at = put(to, at, VERSION);
+  const digits = String(version);
+  for (let i = 0; i < digits.length; i++) to[at++] = digits.charCodeAt(i);
+  at = putEscaped(to, put(to, at, VALUE), value);
+  return at < 0 ? -1 : put(to, at, END);
+}
+
+function put(to: Uint8Array, at: number, bytes: Uint8Array): number {
+  for (let i = 0; i < bytes.length; i++) to[at + i] = bytes[i] as number;
+  return at + bytes.length;
+}
+
+function putEscaped(to: Uint8Array, start: number, bytes: Uint8Array): number {
+  let at = start;
+  for (let i = 0; i < bytes.length; i++) {
+    const byte = bytes[i] as number;
+    if (byte < 0x20 || byte > 0x7e) return -1;
+    if (byte === QUOTE || byte === BACKSLASH) to[at++] = BACKSLASH;
+    to[at++] = byte;
+  }
+  return at;
+}
