@@ -1,9 +1,10 @@
-/** A long page of a listing, which the main thread begins and a lane ends, against short pages. */
+/** Pages of a listing that a lane makes or ends, against short pages of the main thread. */
 import { expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { frozenState, unappliedIn } from "../../src/engine/paxos/services/large-read.ts";
 import type { Call } from "../../src/engine/s3/api/call.ts";
 import { listBucket, listBucketUploads, listBucketVersions } from "../../src/engine/s3/api/list.ts";
+import { ListBudget } from "../../src/engine/s3/api/list-budget.ts";
 import type { Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { treeSnapshot } from "../../src/engine/store/memory.ts";
 import { emptyTree } from "../../src/engine/store/tree.ts";
@@ -12,9 +13,9 @@ import { inBucket, Master, PLAIN } from "./master.ts";
 
 const master = new Master();
 master.setVersioning("Enabled");
-// Three versions and uploads of each key, so that the main thread stops inside one.
+// The keys are long, and each has three versions and uploads, so that the main thread stops inside one.
 for (let at = 0; at < 3 * 420; at++) {
-  const key = `${1_000 + (at % 420)}${at % 420 < 300 ? "" : "/in"}`;
+  const key = `${1_000 + (at % 420)}${"-".repeat(600)}${at % 420 < 300 ? "" : "/in"}`;
   master.put(key);
   master.run({ kind: "begin", ...PLAIN, key });
 }
@@ -29,7 +30,15 @@ const MARKERS = {
   NextUploadIdMarker: "upload-id-marker",
 };
 
-async function listAll(list: typeof listBucket, count: number) {
+/** Without `turns`, all pages are asked for in one turn of the main thread. */
+async function listAll(list: typeof listBucket, count: number, turns = true) {
+  const timers: (() => void)[] = [];
+  const listBudget = new ListBudget({
+    timer(_ms, _name, work) {
+      timers.push(work);
+      return () => {};
+    },
+  });
   const found = { entries: [] as string[], prefixes: [] as string[], largeCount: 0 };
   const { rows, layer } = master;
   const large = readsOn(
@@ -38,11 +47,12 @@ async function listAll(list: typeof listBucket, count: number) {
   );
   const fixed = { delimiter: "/", "max-keys": `${count}`, "max-uploads": `${count}` };
   for (let markers = {}; ; ) {
+    if (turns) for (const work of timers.splice(0)) work();
     const { body = "" } = await list({
       query: new Map(Object.entries({ ...fixed, ...markers })),
       bucket: { id: inBucket.bucketId },
       read: (work: (rows: Rows) => unknown) => work(rows),
-      services: { large },
+      services: { large, listBudget },
     } as unknown as Call);
     const xml = typeof body === "string" ? body : fromUtf8(body);
     const [entries, prefixes] = [xml.match(ENTRIES) ?? [], xml.match(PREFIXES) ?? []];
@@ -64,14 +74,18 @@ test.each([
   ["versions", listBucketVersions, 900],
   ["uploads", listBucketUploads, 900],
 ] as const)("long pages of %s have the entries of short ones", async (_, list, entryCount) => {
-  const short = await listAll(list, 250);
+  const short = await listAll(list, 50);
   expect([short.entries.length, short.prefixes.length, short.largeCount]).toEqual([
     entryCount,
     120,
     0,
   ]);
-  for (const count of [251, 333, 1_000]) {
-    const { largeCount, ...long } = await listAll(list, count);
+  for (const [count, turns] of [
+    [333, true],
+    [1_000, true],
+    [50, false],
+  ] as const) {
+    const { largeCount, ...long } = await listAll(list, count, turns);
     expect({ ...long, largeCount: 0 }).toEqual(short);
     expect(largeCount).toBeGreaterThan(0);
   }

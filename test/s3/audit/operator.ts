@@ -17,6 +17,7 @@ import { parseVkey, vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../../src/engine/log/format/policy.ts";
 import type { Call } from "../../../src/engine/s3/api/call.ts";
 import { listBucketVersions } from "../../../src/engine/s3/api/list.ts";
+import { ListBudget } from "../../../src/engine/s3/api/list-budget.ts";
 import type { S3Response } from "../../../src/engine/s3/api/request.ts";
 import { type AuditRecord, hashOf, signLeaf } from "../../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
@@ -142,6 +143,7 @@ export class Operator {
         query: new Map(Object.entries(query)),
         bucket: rows.get(rowKeys.bucket("docs"), bucketRow),
         read: (work: (rows: Rows) => unknown) => work(rows),
+        services: { listBudget: new ListBudget({ timer: () => () => {} }) },
       };
       return [
         "listing",

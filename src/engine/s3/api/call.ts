@@ -27,10 +27,13 @@ export const LONG_XML_BYTES_MAX = 4 * 1_024 * 1_024;
 /** Of a single PUT, a part or a copy. */
 export const BODY_BYTES_MAX = 5 * 1_024 ** 3;
 
+import type { ListBudget } from "./list-budget.ts";
+
 /** Its `DataPath` is that of the main thread. */
 export type Services = DataPath & {
   readonly lanes: LaneJobs;
   readonly large: LargeReads;
+  readonly listBudget: ListBudget;
   readonly table: S3Node;
   readonly log: LogClient;
   readonly keyring: Keyring;

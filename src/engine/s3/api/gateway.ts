@@ -21,6 +21,7 @@ import { startDownload } from "./data/object-data.ts";
 import { Transfers } from "./data/transfers.ts";
 import { asS3Error, S3Error } from "./errors.ts";
 import { allows, type Keyring } from "./keys.ts";
+import { ListBudget } from "./list-budget.ts";
 import { healthCheckIn, refuseAdminApi } from "./minio.ts";
 import {
   countOf,
@@ -144,6 +145,7 @@ export class Gateway {
       transfers: new Transfers(table.mover),
       lanes: options.lanes(),
       large: options.large,
+      listBudget: new ListBudget(table.ports),
     };
     return this.services;
   }

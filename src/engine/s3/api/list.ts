@@ -1,6 +1,7 @@
 /**
  * ListObjects (both versions), ListObjectVersions and ListMultipartUploads. Each page is read from
- * one version of the metadata, a long one in a lane (docs/design/lanes.md).
+ * one version of the metadata. A lane makes what exceeds the main thread's budget
+ * (docs/design/lanes.md).
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { gather, type LargeRead } from "../../paxos/services/large-read.ts";
@@ -28,15 +29,13 @@ import {
 import { OWNER, storageClassOf } from "./attributes.ts";
 import type { Call } from "./call.ts";
 import { S3Error } from "./errors.ts";
+import { type ListBudget, PAGE_COST_MAX } from "./list-budget.ts";
 import { uploadXml } from "./multipart.ts";
 import { checkVersionId } from "./object-read.ts";
 import { countOf, encodePath, type S3Response } from "./request.ts";
 import { documentResponse, element, escapeXml, isoTime, leaf, xmlDocument } from "./xml.ts";
 
 const PAGE_MAX = 1_000;
-/** The main thread writes up to so many entries of a page, with so many characters in their keys. */
-const SHORT_PAGE_MAX = 250;
-const SHORT_KEYS_LENGTH_MAX = 32 * 1_024;
 const OWNER_XML = element("Owner", OWNER);
 
 /** All that a page depends on besides the rows. */
@@ -288,21 +287,16 @@ function documentOf(ask: PageAsk, page: Page<Keyed>, rows: Rows): string {
   );
 }
 
-/** The main thread's part. It gives the document of a short page, or else what a lane has to do. */
-function beginPage(ask: PageAsk, rows: Rows): string | PageAsk {
+/** The main thread's part. It gives the whole document, or else what a lane has to do. */
+function beginPage(ask: PageAsk, rows: Rows, budget: ListBudget): string | PageAsk {
+  if (budget.isSpent) return ask;
   const { query } = ask;
   const { list, stampOf } = KINDS[ask.kind];
-  const isCut = query.countMax > SHORT_PAGE_MAX;
-  // The page before this one was full, so this one mostly is too.
-  if (isCut && ask.given.get("continuation-token")) return ask;
-  const page = list(rows, isCut ? { ...query, countMax: SHORT_PAGE_MAX } : query);
-  let length = 0;
-  for (const { key } of page.entries) length += key.length;
-  for (const prefix of page.prefixes) length += prefix.length;
-  if (length > SHORT_KEYS_LENGTH_MAX) return ask;
-  if (!isCut || page.next === null) return documentOf(ask, page, rows);
+  const page = list(rows, { ...query, costMax: PAGE_COST_MAX });
+  budget.spend(page.cost);
+  const countMax = query.countMax - page.entries.length - page.prefixes.length;
+  if (page.next === null || countMax === 0) return documentOf(ask, page, rows);
   const { marker, entry } = page.next;
-  const countMax = query.countMax - SHORT_PAGE_MAX;
   const rest = { ...query, marker, stampMarker: entry && stampOf(entry), countMax };
   return { ...ask, begun: { written: write(new Listing(ask), page, rows), rest } };
 }
@@ -331,7 +325,7 @@ function respond(
   query: Query,
 ): S3Response | Promise<S3Response> {
   const ask = { kind, bucketName: call.bucketName, given: call.query, query, begun: null };
-  const begun = call.read((rows) => beginPage(ask, rows));
+  const begun = call.read((rows) => beginPage(ask, rows, call.services.listBudget));
   if (typeof begun === "string") return documentResponse(begun);
   return gather(call.services.large(pageRead, begun)).then(({ result }) =>
     documentResponse(result),

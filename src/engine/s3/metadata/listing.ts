@@ -24,6 +24,8 @@ export type Query = {
   /** With versions and uploads: the page begins inside the marker's key, after this stamp. */
   readonly stampMarker: number | null;
   readonly countMax: number;
+  /** The page ends early once it has cost this much. */
+  readonly costMax?: number;
 };
 
 export type Page<Entry> = {
@@ -31,24 +33,31 @@ export type Page<Entry> = {
   readonly prefixes: readonly string[];
   /** Where the next page begins; null on the last page. `entry` is null after a common prefix. */
   readonly next: { readonly marker: string; readonly entry: Entry | null } | null;
+  /** The work of reading it and writing it out. A tiny entry costs 1. */
+  readonly cost: number;
 };
 
-type Keyed = { readonly key: string };
-export type ListedObject = Keyed & { readonly row: Row };
+const KEY_LENGTH_PER_COST = 100;
+const ROW_BYTES_PER_COST = 1_000;
+/** A common prefix is followed by a seek. */
+const SEEK_COST = 6;
+
+export type ListedObject = { readonly key: string; readonly row: Row };
 export type ListedVersion = ListedObject & {
   readonly head: ObjectHead;
   readonly isLatest: boolean;
 };
-export type ListedUpload = Keyed & { readonly id: number; readonly upload: Upload };
+export type ListedUpload = ListedObject & { readonly id: number; readonly upload: Upload };
 
 /** `source(skipped)` gives the entries from the marker on, or those after a common prefix. */
-function pageOf<Entry extends Keyed>(
-  { prefix, delimiter, marker, countMax }: Query,
+function pageOf<Entry extends ListedObject>(
+  { prefix, delimiter, marker, countMax, costMax = Number.POSITIVE_INFINITY }: Query,
   source: (skipped: string | null) => Iterable<Entry>,
 ): Page<Entry> {
   const entries: Entry[] = [];
   const prefixes: string[] = [];
   let last: Page<Entry>["next"] = null;
+  let cost = 0;
   let skipped = null as string | null;
   for (let isDone = countMax === 0; !isDone; ) {
     isDone = true;
@@ -56,9 +65,13 @@ function pageOf<Entry extends Keyed>(
       const at: number = delimiter === "" ? -1 : entry.key.indexOf(delimiter, prefix.length);
       const common: string | null = at < 0 ? null : entry.key.slice(0, at + delimiter.length);
       const isNew = common === null || !marker.startsWith(common);
-      if (isNew && entries.length + prefixes.length === countMax)
-        return { entries, prefixes, next: last };
-      if (isNew) last = { marker: common ?? entry.key, entry: common === null ? entry : null };
+      if (isNew) {
+        if (entries.length + prefixes.length === countMax || cost >= costMax)
+          return { entries, prefixes, next: last, cost };
+        last = { marker: common ?? entry.key, entry: common === null ? entry : null };
+        cost += (common === null ? 1 : SEEK_COST) + entry.key.length / KEY_LENGTH_PER_COST;
+        cost += entry.row.value.length / ROW_BYTES_PER_COST;
+      }
       if (common === null) {
         entries.push(entry);
         continue;
@@ -68,7 +81,7 @@ function pageOf<Entry extends Keyed>(
       break;
     }
   }
-  return { entries, prefixes, next: null };
+  return { entries, prefixes, next: null, cost };
 }
 
 function* currents(rows: Rows, query: Query, skipped: string | null): Generator<ListedObject> {
@@ -134,11 +147,12 @@ export function listUploads(rows: Rows, query: Query): Page<ListedUpload> {
       skipped === null
         ? after(rowKeys.upload(bucket, marker, stampMarker ?? Number.MAX_SAFE_INTEGER))
         : endOf(rowKeys.uploadsFrom(bucket, skipped));
-    for (const { key, value } of rows.scan(rowKeys.uploadsFrom(bucket, query.prefix), from))
+    for (const row of rows.scan(rowKeys.uploadsFrom(bucket, query.prefix), from))
       yield {
-        key: keyParts.stampedKey(key),
-        id: keyParts.upload(key),
-        upload: uploadRow.decode(value),
+        key: keyParts.stampedKey(row.key),
+        row,
+        id: keyParts.upload(row.key),
+        upload: uploadRow.decode(row.value),
       };
   });
 }

@@ -154,8 +154,20 @@ export const objectRow = record("object", {
 });
 export type ObjectVersion = ReturnType<typeof objectRow.decode>;
 export type ObjectHead = Infer<typeof headFields>;
-const head = struct(headFields);
-export const decodeHead = (raw: Uint8Array): ObjectHead => head.read(new Reader(raw, 1), "object");
+
+/** Spelled out, since a listing calls it for each entry and `struct` is several times slower. */
+export function decodeHead(raw: Uint8Array): ObjectHead {
+  const from = new Reader(raw, 1);
+  return {
+    stamp: headFields.stamp.read(from, "object.stamp"),
+    isNull: headFields.isNull.read(from, "object.isNull"),
+    isMarker: headFields.isMarker.read(from, "object.isMarker"),
+    modifiedMs: headFields.modifiedMs.read(from, "object.modifiedMs"),
+    size: headFields.size.read(from, "object.size"),
+    etag: headFields.etag.read(from, "object.etag"),
+    isReduced: headFields.isReduced.read(from, "object.isReduced"),
+  };
+}
 export const versionIdOf = ({ isNull, stamp }: Pick<ObjectHead, "isNull" | "stamp">): string =>
   isNull ? "null" : stampId(stamp);
 

@@ -1,0 +1,32 @@
+/**
+ * Bounds the work on listings in one turn of the main thread. Passing a page to a lane costs a third
+ * as much as making it, so only the pages beyond this budget go there. Costs are those of `Page`.
+ */
+import type { Host } from "../../host/host.ts";
+
+/** It covers 1,000 entries with keys of 60 characters and few headers. */
+export const PAGE_COST_MAX = 2_000;
+/** No further page begins in a turn that has cost this much. */
+const TURN_COST_MAX = 1_000;
+
+export class ListBudget {
+  private readonly host: Pick<Host, "timer">;
+  private spent = 0;
+
+  constructor(host: Pick<Host, "timer">) {
+    this.host = host;
+  }
+
+  get isSpent(): boolean {
+    return this.spent >= TURN_COST_MAX;
+  }
+
+  /** Short pages add up over several turns, so that they need no timer each. */
+  spend(cost: number): void {
+    this.spent += cost;
+    if (!this.isSpent) return;
+    this.host.timer(0, "listed", () => {
+      this.spent = 0;
+    });
+  }
+}
