@@ -10,8 +10,6 @@ import { Cluster } from "../cluster/cluster.ts";
 import { COMPILED } from "../node/up-bench.ts";
 
 const TURN_MS_MAX = 50;
-/** For the requests that docs/limits.md names as known gaps. */
-export const ATOMIC_MS_MAX = 300;
 const TEST_MS = 600_000;
 
 export class ProbedCluster extends Cluster {
@@ -36,7 +34,7 @@ export class ProbedCluster extends Cluster {
   }
 
   /** The request counts until every node has stored what it wrote. It prints the figure of each node. */
-  async mustBeBrief<T>(name: string, request: () => Promise<T>, msMax = TURN_MS_MAX): Promise<T> {
+  async mustBeBrief<T>(name: string, request: () => Promise<T>): Promise<T> {
     const paths = this.ids.map((id) => this.turnsFile(id));
     await this.settled();
     for (const path of paths) truncateSync(path);
@@ -46,7 +44,7 @@ export class ProbedCluster extends Cluster {
       Math.round(Math.max(...readFileSync(path, "utf8").split("\n").map(Number))),
     );
     process.stdout.write(`${longestMs.map((ms) => `${ms}`.padStart(5)).join("")} ms  ${name}\n`);
-    if (Math.max(...longestMs) > msMax) this.tooLong.push(`${name}: ${longestMs} ms`);
+    if (Math.max(...longestMs) > TURN_MS_MAX) this.tooLong.push(`${name}: ${longestMs} ms`);
     return result;
   }
 
