@@ -35,7 +35,11 @@ export class SpareBlocks {
   giveBack(piece: Uint8Array): void {
     const block = this.lent.get(piece.buffer);
     this.lent.delete(piece.buffer);
-    if (block === undefined || this.spare.length >= SPARE_COUNT_MAX) return letGo(piece);
+    if (block === undefined || this.spare.length >= SPARE_COUNT_MAX) letGo(piece);
+    else this.keep(block);
+  }
+
+  private keep(block: Uint8Array): void {
     this.spare.push(block);
     if (this.keptCount === null) this.watch();
     else this.keptCount++;

@@ -25,7 +25,9 @@ const BATCH_LINES_BYTES_MAX = 8 * 1_024 * 1_024;
 const TOO_MANY_BATCHES =
   "receipts=batch: these entries were added earlier in too many batches for one response; request receipts per entry, or send fewer entries";
 /** Reading a batch takes as long as printing so many receipts. */
-const READ_COST = 16;
+const READ_COST = 32;
+/** Entries whose numbers are this close are mostly in one batch. */
+const NEAR_COUNT = 16;
 
 type Signer = Pick<MergeConfig, "origin" | "self" | "log">;
 type BatchAt = (seq: number) => ReceiptBatch;
@@ -56,13 +58,26 @@ export const printReceipts = (
 /** The entries `[from, to)` of an add, which are neighbours in it and lie in one batch. */
 type Run = ReceiptBatch & { readonly from: number; readonly to: number };
 
+const holds = ({ firstSeq, row }: ReceiptBatch, seq: number): boolean =>
+  seq >= firstSeq && seq < firstSeq + receiptCount(row);
+
+/** Entries in random order would otherwise read their batch once each. */
 function* runsOf(seqs: Float64Array, batchAt: BatchAt): Generator<Run> {
+  const byFirstSeq = new Map<number, ReceiptBatch>();
+  const nearby = new Map<number, ReceiptBatch>();
   for (let from = 0, to = 0; from < seqs.length; from = to) {
-    const { firstSeq, row } = batchAt(seqs[from] as number);
-    const end = firstSeq + receiptCount(row);
+    const seq = seqs[from] as number;
+    const place = Math.floor(seq / NEAR_COUNT);
+    let batch = nearby.get(place);
+    if (batch === undefined || !holds(batch, seq)) {
+      const read = batchAt(seq);
+      batch = byFirstSeq.get(read.firstSeq) ?? read;
+      byFirstSeq.set(batch.firstSeq, batch);
+      nearby.set(place, batch);
+    }
     do to++;
-    while (to < seqs.length && (seqs[to] as number) >= firstSeq && (seqs[to] as number) < end);
-    yield { firstSeq, row, from, to };
+    while (to < seqs.length && holds(batch, seqs[to] as number));
+    yield { firstSeq: batch.firstSeq, row: batch.row, from, to };
   }
 }
 
