@@ -46,7 +46,7 @@ const PROVED_COUNT_MAX = 4_096;
  * entry up to 30 µs.
  */
 const PROOFS_AT_ONCE = 32;
-const FOUND_AT_ONCE = 512;
+const FOUND_AT_ONCE = 256;
 /** Hashing an entry, or printing its receipt, takes about a microsecond. */
 const ENTRIES_AT_ONCE = 4_096;
 const BYTES_AT_ONCE = 1_024 * 1_024;

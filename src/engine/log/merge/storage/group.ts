@@ -52,8 +52,8 @@ const OPEN_COUNT_MAX = 65_536;
 /** A step ends at this cost. Looking up, signing or indexing one new entry costs 1. */
 const STEP_COST = 8_192;
 /** Finding a known entry also reads its rows. */
-const KNOWN_COST = 16;
-const LOOKUP_COUNT = 512;
+const KNOWN_COST = 32;
+const LOOKUP_COUNT = 256;
 export const FORM_TIMER = "form";
 
 /** Forms and starts the next write, if none is in flight and something waits. */
