@@ -2,6 +2,7 @@
  * A gRPC client of another server's etcd API, with the few calls that an import needs.
  */
 import { type ClientHttp2Session, connect, type IncomingHttpHeaders } from "node:http2";
+import { joinBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { framed } from "../kv/etcd/pieces.ts";
 import { METHODS, type Message } from "../kv/etcd/proto.ts";
@@ -74,7 +75,7 @@ export class EtcdSource implements Disposable {
       te: "trailers",
       ...(token === null ? {} : { token }),
     });
-    const parts: Buffer[] = [];
+    const parts: Uint8Array[] = [];
     let bytes = 0;
     let status: IncomingHttpHeaders = {};
     const hear = (headers: IncomingHttpHeaders): void => {
@@ -86,22 +87,20 @@ export class EtcdSource implements Disposable {
     );
     stream.on("response", hear).on("trailers", hear).on("close", resolve);
     stream.on("error", (error: Error) => reject(this.lost(error)));
-    stream.on("data", (part: Buffer) => {
+    stream.on("data", (part: Uint8Array) => {
       silence.refresh();
       parts.push(part);
       bytes += part.length;
       if (bytes > ANSWER_BYTES_MAX) fail("FRAME_CORRUPT", "sent an answer of over 1 GiB");
     });
-    stream.end(Buffer.concat(framed([method.request.encode(request).finish()], "protobuf")));
+    stream.end(joinBytes(framed([method.request.encode(request).finish()], "protobuf")));
     await promise.finally(() => {
       clearTimeout(silence);
       if (!stream.closed) stream.destroy();
     });
     if (status["grpc-status"] !== "0") throw this.refusalOf(status);
     try {
-      return method.response.decode(
-        Buffer.concat(parts).subarray(PREFIX_BYTES),
-      ) as unknown as Message;
+      return method.response.decode(joinBytes(parts).subarray(PREFIX_BYTES)) as unknown as Message;
     } catch (cause) {
       throw new EngineError("FRAME_CORRUPT", `${url.host} sent a malformed answer`, { cause });
     }
