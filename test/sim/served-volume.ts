@@ -21,7 +21,7 @@ export const c = nodeId("c");
 export const BLOCK = 4_096;
 
 export function served(sizeBytes = 1_024 * BLOCK, windowBytes = STORY_LIMITS.windowBytes) {
-  const limits = { ...STORY_LIMITS, windowBytes };
+  const limits = { ...STORY_LIMITS, windowBytes, syncBytes: windowBytes / 4 };
   const story = new VolumeStory({ seed: 1, nodeCount: 3, recording: false, limits });
   const volume = story.create({ name: "v", sizeBytes, answer: "applied" });
   const { cluster } = story;

@@ -7,8 +7,8 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
+import { deleteSnapshot, takeSnapshot } from "../../src/engine/volume/layers/operator.ts";
 import { missingSource } from "../../src/engine/volume/owner/takeover.ts";
-import { HOLE, NO_BODY } from "../../src/engine/wire/volume-messages.ts";
 import { a, BLOCK, b, c, served } from "./served-volume.ts";
 
 setDefaultTimeout(120_000);
@@ -47,7 +47,7 @@ function reverted(abandoned: Writes, present: Writes, windowBytes?: number) {
   return {
     ...all,
     reconnect: () => cluster.gate.clear(),
-    loseTrail: (id: NodeId) => cluster.nodeOf(id)!.localMirror("v")!.open!.trail.clear(),
+    loseTrail: (id: NodeId) => cluster.nodeOf(id)!.localMirror("v")!.open!.store.trail.clear(),
     /** The first byte of blocks 0 to 2 on each mirror, once all are clean. */
     mirrors: () => {
       runFor(world, 5_000);
@@ -60,6 +60,16 @@ function reverted(abandoned: Writes, present: Writes, windowBytes?: number) {
       return [a, b, c].map(bytesOn);
     },
   };
+}
+
+function startWithoutTrail(
+  { cluster, world }: Pick<ReturnType<typeof served>, "cluster" | "world">,
+  id: NodeId,
+): void {
+  const store = () => cluster.nodeOf(id)?.localMirror("v")?.open?.store;
+  world.startNode(id);
+  runFor(world, 1_000, () => store() !== undefined);
+  store()!.trail.clear();
 }
 
 const writes = (...blocksAndBytes: number[]): Writes =>
@@ -161,7 +171,7 @@ test("a takeover that cannot choose between two histories waits until one is sto
   runFor(world, 10_000);
   expect(cluster.activeOwner(disk.id)).toBeUndefined();
   expect(missingSource(cluster.ownersOf(disk.id)[0]!.state)).toContain("different histories");
-  world.startNode(a);
+  startWithoutTrail({ cluster, world }, a);
   runFor(world, 10_000);
   expect(cluster.activeOwner(disk.id)).toBeUndefined();
   cluster.kill(c);
@@ -211,13 +221,14 @@ for (const isRecorded of [false, true])
     expect(mirrors()).toEqual([bytes, bytes, bytes]);
   });
 
-for (const [name, abandoned] of [
-  ["other blocks", writes(1, 0xbb, 2, 0xbb)],
-  ["more than a window of writes", Array.from({ length: 2_100 }, () => [0, 0xbb] as const)],
+for (const [name, abandoned, applied] of [
+  ["other blocks", writes(1, 0xbb, 2, 0xbb), 3],
+  ["more writes than an owner can be ahead", writes(0, 0xbb, 0, 0xbb), 6_200],
 ] as const)
   test(`a takeover waits for the third mirror if the one without a trail has ${name}`, () => {
     const all = reverted(abandoned, writes(0, 0xcc), 512 * 1_024);
     const { cluster, world, disk, reconnect, mirrors, loseTrail } = all;
+    cluster.act(c, (node) => node.localMirror("v")!.open!.store.setPosition({ applied }));
     loseTrail(c);
     cluster.kill(a);
     reconnect();
@@ -232,12 +243,13 @@ for (const [name, abandoned] of [
   });
 
 test("a waiting takeover goes on once the table of the third mirror decides", () => {
-  const { cluster, world, disk, reconnect, mirrors } = reverted(writes(0, 0xbb), writes(1, 0xcc));
+  const all = reverted(writes(0, 0xbb), writes(1, 0xcc));
+  const { cluster, world, disk, reconnect, mirrors } = all;
   cluster.kill(a);
   reconnect();
   runFor(world, 10_000);
   expect(cluster.activeOwner(disk.id)).toBeUndefined();
-  world.startNode(a);
+  startWithoutTrail(all, a);
   const bytes = [0xaa, 0xcc, 0xaa];
   expect(mirrors()).toEqual([bytes, bytes, bytes]);
 });
@@ -258,7 +270,7 @@ function flushedWithoutB() {
 test("a write that was flushed on a dead owner and a restarted mirror survives", () => {
   const { cluster, world, disk } = flushedWithoutB();
   for (const id of [a, c]) cluster.kill(id);
-  world.startNode(c);
+  startWithoutTrail({ cluster, world }, c);
   runFor(world, 10_000);
   expect([0, 1, 2].map(disk.byteAt)).toEqual([0xcc, 0xbb, 0xaa]);
 });
@@ -269,17 +281,45 @@ test("a damaged checksum in a journal does not pass for another history", () => 
   for (const id of [a, c]) cluster.kill(id);
   // The record has two checksums, and then two blocks.
   expect(world.filesOf(c).flip(file, at - BLOCK - 1)).toBe(true);
-  world.startNode(c);
+  startWithoutTrail({ cluster, world }, c);
   runFor(world, 10_000);
   expect(disk.byteAt(0)).toBe(0xcc);
+});
+
+test("a trim that one mirror has forgotten does not pass for another history", () => {
+  const { cluster, world, disk, map, on, merge, paxos } = served();
+  disk.write(0, 4, 0xaa);
+  runFor(world, 1_000);
+  const { mirrors } = map();
+  on("one", takeSnapshot);
+  disk.write(0, 1, 0xbb);
+  runFor(world, 100);
+  // The power cut will take the trims from b, and leave it the block that they remove.
+  cluster.nodeOf(b)!.localMirror("v")!.open!.store.journal.sync = () => {};
+  on("one", deleteSnapshot);
+  merge();
+  const hasForgotten = (): boolean =>
+    cluster.nodeOf(c)!.localMirror("v")!.open!.store.table.forgottenAt.seq > 0;
+  runFor(world, 5_000, hasForgotten);
+  expect(hasForgotten()).toBe(true);
+  expect(map().mirrors.every(({ isClean }) => isClean)).toBe(true);
+  cluster.act(a, (node) => node.resign(disk.id));
+  // An owner of an earlier release leaves the prefixes in the map as they were.
+  paxos({ kind: "volume.swap", map: { ...map(), version: map().version + 1, mirrors } });
+  cluster.kill(a);
+  world.crashNode(b, "none");
+  startWithoutTrail({ cluster, world }, b);
+  runFor(world, 10_000);
+  expect(cluster.activeOwner(disk.id) !== undefined).toBe(true);
+  expect([0, 1].map(disk.byteAt)).toEqual([0xbb, 0xaa]);
 });
 
 test("a long comparison of tables is not cut short by another takeover", () => {
   const { cluster, world, disk, map } = flushedWithoutB();
   const { epoch } = map();
   for (const id of [a, c]) cluster.kill(id);
-  for (const id of [a, c]) world.startNode(id);
-  runFor(world, 1_000, () => cluster.nodeOf(c) !== null);
+  world.startNode(a);
+  startWithoutTrail({ cluster, world }, c);
   const slow = cluster.nodeOf(c)!;
   const receive = slow.receive.bind(slow);
   slow.receive = (from, message) => {
@@ -315,9 +355,9 @@ test("a takeover leaves out a mirror that does not show its table", () => {
 test("a takeover does not trust a trail that begins after the histories parted", () => {
   const [, abandoned, present, bytes] = CASES[3]!;
   const { cluster, disk, reconnect, mirrors, loseTrail } = reverted(abandoned, present);
-  const { store, trail } = cluster.nodeOf(c)!.localMirror("v")!.open!;
+  const { position, trail } = cluster.nodeOf(c)!.localMirror("v")!.open!.store;
   loseTrail(c);
-  trail.add({ kind: HOLE, first: 2, count: 1, ...store.position.top, body: NO_BODY });
+  trail.add(position.top, 7, 300);
   cluster.act(a, (node) => node.resign(disk.id));
   reconnect();
   expect(mirrors()).toEqual([bytes, bytes, bytes]);

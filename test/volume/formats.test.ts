@@ -4,12 +4,14 @@
  * `volume-v2/` has blocks in both layers, before and after a checkpoint, and one in the journal.
  * `volume-maps-v2/` is the store of a node with an exclusive volume, a plain one and a retired name.
  * `volume-v3/` and `volume-maps-v3/` are a mirror with two snapshots, and its store with a clone.
+ * `volume-trail-v1/` is a mirror with two transactions in its trail file, and a third in its journal.
  */
 import { expect, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
+import { readU32be } from "../../src/engine/base/bytes.ts";
 import { promised, Scope, until } from "../../src/engine/host/task.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
@@ -25,6 +27,7 @@ import { openStore } from "../../src/engine/volume/mirror/open-store.ts";
 import { extentsOf, runsOf } from "../../src/engine/volume/mirror/queries.ts";
 import { prefixOf, readState } from "../../src/engine/volume/mirror/state-file.ts";
 import type { BlockStore } from "../../src/engine/volume/mirror/store.ts";
+import { HASH_BYTES, hashOf } from "../../src/engine/volume/mirror/trail.ts";
 import { WriteQueue } from "../../src/engine/volume/mirror/write-queue.ts";
 import type { Range } from "../../src/engine/volume/runs.ts";
 import { volumeService } from "../../src/engine/volume/service.ts";
@@ -94,6 +97,18 @@ test("a mirror of format 2 opens with the blocks of both layers and of its journ
   for (const [block, how, file] of rows) {
     expect(blockOf(store, block)).toEqual(Buffer.alloc(BLOCK, `${how} ${block};`));
     expect(store.stretchAt(block, block + 1).file).toBe(`disk/${file}`);
+  }
+});
+
+test("a mirror opens with the hashes of its trail file and of its journal", async () => {
+  await using undo = new AsyncDisposableStack();
+  const store = await openFixture(join(FIXTURE, "../volume-trail-v1"), undo);
+  const { epoch, hashes } = store.trail.tell(1);
+  expect(prefixOf(store.state.position)).toEqual({ epoch, seq: 2 });
+  for (const [block, text] of ["one", "two", "three"].entries()) {
+    expect(blockOf(store, block)).toEqual(Buffer.alloc(BLOCK, text));
+    const [run] = runsOf(store, { first: block, count: 1 });
+    expect(readU32be(hashes, block * HASH_BYTES)).toBe(hashOf(run!));
   }
 });
 

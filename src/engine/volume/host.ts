@@ -27,6 +27,9 @@ export type VolumeHost = Host & {
 
 const MIB = 1_024 * 1_024;
 
+/** Writes wait for a mirror at this multiple of the amounts that start a sync or a checkpoint. */
+export const BEHIND_FACTOR = 4;
+
 export const VOLUME_LIMITS = {
   /** All timeouts are checked this often. */
   tickMs: 50,

@@ -176,7 +176,7 @@ export class LocalMirrors {
       node.isStopping
     )
       return null;
-    const mirror = new Mirror(node.host, this.budget, { id, name, sizeBytes });
+    const mirror = new Mirror(node.host, this.budget, node.releases, { id, name, sizeBytes });
     this.mirrors.set(name, mirror);
     this.checkFormat();
     return mirror;
@@ -188,7 +188,7 @@ export class LocalMirrors {
       const state = readState(host.files, name);
       if (state === null) return;
       const identity = { id: state.volume, name, sizeBytes: state.sizeBytes };
-      this.mirrors.set(name, new Mirror(host, this.budget, identity));
+      this.mirrors.set(name, new Mirror(host, this.budget, this.node.releases, identity));
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       host.mark("volume.mirror-failed", `${name}: ${error.message}`); // the other services still start

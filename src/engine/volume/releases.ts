@@ -74,6 +74,12 @@ export class Releases {
     return this.of(node) !== null && (this.levels.get(node) ?? 0) >= LANES_LEVEL;
   }
 
+  /** Whether the node's mirrors keep trails. Null if that is not known yet; the node is then asked. */
+  keepsTrails(node: NodeId): boolean | null {
+    if (this.of(node) === null) return null;
+    return node === this.host.self || (this.levels.get(node) ?? 0) >= TRAIL_LEVEL;
+  }
+
   /** Null if the node does not answer. */
   *levelOf(node: NodeId): Task<number | null> {
     if (node === this.host.self) return LEVEL;

@@ -281,7 +281,14 @@ export const volumeMessages = messages({
   /** `hashes` begin at transaction `first`. Those before `keptFrom` were dropped for their age. */
   "volume.trail": [
     49,
-    { ...call, epoch: u32, keptFrom: u53, first: u53, hashes: bytes(TRAIL_BYTES_MAX) },
+    {
+      ...call,
+      resynced: stampField,
+      epoch: u32,
+      keptFrom: u53,
+      first: u53,
+      hashes: bytes(TRAIL_BYTES_MAX),
+    },
   ],
 
   ...clientMessages({ stamp: stampField, history: mapFields.history, extents }),

@@ -7,6 +7,12 @@ const byRevertTest = (name: string, title: string, [file, ...edit]: Edit): Mutan
   edits: [[`volume/owner/${file}`, ...edit]],
 });
 
+const byTrailTest = (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
+  name: `volume.revert-${name}`,
+  test: ["sim/volume-trails.test.ts", title],
+  edits: [[`volume/${file}`, ...edit]],
+});
+
 export const volumeMutants: readonly Mutant[] = [
   {
     name: "volume.attach-without-sync",
@@ -206,9 +212,9 @@ export const volumeMutants: readonly Mutant[] = [
     "sourceOf(owner, proven)",
     "null",
   ]),
-  byRevertTest("distant-mirror-trusted", "more than a window of writes", [
+  byRevertTest("distant-mirror-trusted", "more writes than an owner", [
     "histories",
-    "report.prefix.seq - txnsMaxOf(host.limits)",
+    "report.prefix.seq - leadTxnsOf(host.limits)",
     "0",
   ]),
   byRevertTest("damage-taken-for-history", "a damaged checksum", [
@@ -240,5 +246,50 @@ export const volumeMutants: readonly Mutant[] = [
     "takeover",
     "withSides(owner, compared)",
     "compared",
+  ]),
+  byRevertTest("forgotten-trim-taken-for-history", "has forgotten", [
+    "tables",
+    "deadUpTo(map, Math.floor((first + index) / AREA_BLOCKS))",
+    "stamps.after",
+  ]),
+  byTrailTest("hash-not-journaled", "after a power cut", [
+    "mirror/store",
+    "journal.appendHash(run, hash, cost);",
+    ";",
+  ]),
+  byTrailTest("trail-not-synced", "after a checkpoint and", [
+    "mirror/trail-file",
+    "store.extents.unsynced.add(file);",
+    ";",
+  ]),
+  byTrailTest("old-trail-believed", "under any name", [
+    "mirror/trail-file",
+    "(salt ^ offset) >>> 0",
+    "salt",
+  ]),
+  byTrailTest("torn-hash-believed", "torn off", [
+    "mirror/open-store",
+    "record.synced <= hash.offset",
+    "true",
+  ]),
+  byTrailTest("unknown-resync-trusted", "after a resync", [
+    "owner/histories",
+    "compareStamps(trail.resynced, recorded) > 0",
+    "false",
+  ]),
+  byTrailTest("unrecorded-resync-taken-for-history", "did not record", [
+    "mirror/attachment",
+    "level >= TRAIL_LEVEL",
+    "true",
+  ]),
+  byTrailTest("trims-outrun-trail", "unsynced trims", [
+    "mirror/journal",
+    "this.extraBytes += cost - body.length;",
+    ";",
+  ]),
+  byTrailTest("trailless-mirror-passed-over", "c runs an earlier release", [
+    "owner/answers",
+    "!owner.peers.some(lacksTrail)",
+    "true",
   ]),
 ];

@@ -17,6 +17,7 @@ import {
 } from "../../wire/volume-messages.ts";
 import { failed, type Reply } from "../calls.ts";
 import { validPrefix } from "../map.ts";
+import { type Releases, TRAIL_LEVEL } from "../releases.ts";
 import { rangeText, sumsMatch } from "../runs.ts";
 import {
   compareStamps,
@@ -29,7 +30,6 @@ import {
 import { findBlocks, prefetchTable } from "./queries.ts";
 import type { BlockStore } from "./store.ts";
 import { compareAt, kindAt, stampAt } from "./table-page.ts";
-import type { Trail } from "./trail.ts";
 import type { Upkeep } from "./upkeep.ts";
 
 export type AckStatus = "applied" | "already" | "stale" | "badsum" | "nospace";
@@ -39,7 +39,6 @@ type Unwritten = { readonly written: Future<void>; readonly entries: AckEntry[];
 export type OpenMirror = {
   readonly store: BlockStore;
   readonly upkeep: Upkeep;
-  readonly trail: Trail;
   readonly tasks: Scope;
 };
 
@@ -210,7 +209,6 @@ export class Attachment {
     if (isFirst) {
       store.setPosition({ isJoined: false, base, applied: 0 });
       store.table.beginResync(isWhole);
-      this.mirror.trail.clear();
       this.durable = 0;
       for (const batch of this.unwritten) batch.applied = 0;
       const top = laterStamp(base, lower(store.position.top));
@@ -225,8 +223,13 @@ export class Attachment {
       : failed(resetting.call, "no space left");
   }
 
-  *join({ call, start, cut }: Message<"volume.join">): Task<Reply> {
+  *join({ call, start, cut }: Message<"volume.join">, releases: Releases): Task<Reply> {
     const { store } = this.mirror;
+    const level = yield* releases.levelOf(this.owner);
+    if (level === null || this.isReplaced) return failed(call, "it has lost its owner");
+    // An owner of an earlier release does not write the cut into the map, so it would prove nothing.
+    if (level >= TRAIL_LEVEL && !store.position.isJoined)
+      store.setResynced(cut === 0 ? start : { epoch: store.position.epoch, seq: cut });
     const applied = Math.max(store.position.applied, cut);
     store.setPosition({ isJoined: true, base: start, applied });
     yield* until((done) => store.journal.sync(done));
@@ -235,7 +238,7 @@ export class Attachment {
   }
 
   tellTrail({ call, from }: Message<"volume.trail-req">): Reply {
-    return { kind: "volume.trail", call, ...this.mirror.trail.tell(from) };
+    return { kind: "volume.trail", call, ...this.mirror.store.trail.tell(from) };
   }
 
   private *demote(base: Stamp, lower: (stamp: Stamp) => Stamp): Task<boolean> {
@@ -298,7 +301,6 @@ export class Attachment {
       for (applied++; ahead.size > 0 && ahead.has(applied + 1); ) applied++;
     const status = store.put(run, "newer", applied);
     if (status === "nospace") return status;
-    this.mirror.trail.add(run);
     if (applied === before) ahead.add(run.seq);
     for (let seq = run.seq + 1; seq <= applied; seq++) ahead.delete(seq);
     return status;

@@ -11,6 +11,7 @@ import type { DeadExtents } from "./dead-extents.ts";
 import { extentOffset } from "./extents.ts";
 import type { BlockStore } from "./store.ts";
 import { hasBit, kindAt, PAGE_BLOCKS } from "./table-page.ts";
+import { encodeTrail, removeOtherTrails, writeTrail } from "./trail-file.ts";
 
 /** Storing a table page, and freeing or provisioning a run, each count as this many blocks. */
 const CALL_COST = 8;
@@ -33,6 +34,7 @@ export class Checkpointer {
     const { journal, table, extents, writes } = this.store;
     const cut = journal.end;
     const position = { ...this.store.position };
+    const trail = encodeTrail(this.store);
     if (!(yield* journal.settle())) return false;
     const buffer = new Uint8Array(PAGE_BLOCKS * BLOCK_BYTES);
     let isWhole = true;
@@ -50,7 +52,7 @@ export class Checkpointer {
       moved = 0;
       yield* this.startSync();
     }
-    if (!isWhole) return false;
+    if (!isWhole || !(yield* writeTrail(this.store, cut, trail))) return false;
     yield* this.dead.drop();
     const spare = [...table.spare];
     yield* this.startSync();
@@ -62,6 +64,7 @@ export class Checkpointer {
       return false;
     journal.release(cut);
     this.dead.removeFiles();
+    yield* removeOtherTrails(this.store);
     return true;
   }
 

@@ -20,6 +20,13 @@ export const SYNCED = 3;
 export const END = 4;
 /** Format 2: a run whose data is in the slot that `kind` names. Its body has only the checksums. */
 export const PLACED = 5;
+/**
+ * Precedes the records of a transaction, with its hash in `first` and its cost in `count`. Earlier
+ * releases skip this type and the next.
+ */
+export const HASH = 6;
+/** A resync has ended. The stamp is its cut. */
+export const RESYNCED = 7;
 
 export type Header = Omit<Run, "body"> & {
   readonly type: number;

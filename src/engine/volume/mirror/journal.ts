@@ -9,7 +9,15 @@ import { invariant } from "../../base/invariant.ts";
 import type { Files } from "../../host/files.ts";
 import { Future, lastOf, type Task, until } from "../../host/task.ts";
 import { HOLE, NO_BODY, type Run } from "../../wire/volume-messages.ts";
-import { END, HEADER_BYTES, PLACED, RecordBuffer, recordBytes, SYNCED } from "./journal-record.ts";
+import {
+  END,
+  HASH,
+  HEADER_BYTES,
+  PLACED,
+  RecordBuffer,
+  recordBytes,
+  SYNCED,
+} from "./journal-record.ts";
 import type { MirrorState, Position } from "./state-file.ts";
 import type { WriteQueue } from "./write-queue.ts";
 
@@ -66,8 +74,8 @@ export class Journal {
   private stagedBytes = 0;
   /** Extents with data of records that no sync has started on. */
   private readonly placedFiles = new Set<string>();
-  /** The data of the records from `synced` on that is in extents. */
-  private placedBytes = 0;
+  /** What the records from `synced` on weigh beside their size: data in extents, and cost in a window. */
+  private extraBytes = 0;
   /** The `synced` of the newest record. */
   private stated = 0;
   private waiting: (() => void)[] = [];
@@ -104,7 +112,7 @@ export class Journal {
   }
 
   get unsyncedBytes(): number {
-    return this.end - this.synced + this.placedBytes;
+    return this.end - this.synced + this.extraBytes;
   }
 
   get hasSpare(): boolean {
@@ -190,11 +198,18 @@ export class Journal {
     if (after !== null) this.contentEnd = this.end;
   }
 
+  /** Adds a transaction's hash. `unsyncedBytes` will grow by at least its cost, also for a trim. */
+  appendHash({ epoch, seq, body }: Run, hash: number, cost: number): void {
+    const { kind } = NO_RUN;
+    this.append(HASH, { kind, first: hash, count: cost, epoch, seq, body: NO_BODY }, null);
+    this.extraBytes += cost - body.length;
+  }
+
   /** Writes a run's data to a free place, and adds a record that says so. */
   place(run: Run, slot: number, file: string, at: number, data: Uint8Array, after: Position): void {
     this.writes.add(file, at, data);
     this.placedFiles.add(file);
-    this.placedBytes += data.length;
+    this.extraBytes += data.length;
     this.append(PLACED, { ...run, kind: slot }, after);
     this.placedEnd = this.end;
   }
@@ -405,7 +420,7 @@ export class Journal {
 
   private syncWaiting(): void {
     if (this.isSyncing || this.waiting.length === 0) return;
-    const { waiting, end, stated, placedBytes } = this;
+    const { waiting, end, stated, extraBytes } = this;
     const unsynced = [...this.placedFiles];
     const [first, last] = [this.segmentOf(this.synced), this.segmentOf(end)];
     this.waiting = [];
@@ -414,7 +429,7 @@ export class Journal {
     const finish = (): void => {
       this.synced = end;
       this.vouched = stated;
-      this.placedBytes -= placedBytes;
+      this.extraBytes -= extraBytes;
       this.isSyncing = false;
       this.checkOffsets();
       for (const done of waiting) done();

@@ -10,6 +10,7 @@ import { Future, Scope, spawn, type Task, until } from "../../host/task.ts";
 import type { Message } from "../../wire/volume-messages.ts";
 import { clipReason, failed, type Reply } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
+import type { Releases } from "../releases.ts";
 import type { Range } from "../runs.ts";
 import { laterStamp, NO_STAMP } from "../stamp.ts";
 import { Answers, type Query } from "./answers.ts";
@@ -19,7 +20,6 @@ import { openStore } from "./open-store.ts";
 import { entriesOf } from "./queries.ts";
 import { prefixOf } from "./state-file.ts";
 import type { VolumeIdentity } from "./store.ts";
-import { Trail } from "./trail.ts";
 import { Upkeep } from "./upkeep.ts";
 import { WriteQueue } from "./write-queue.ts";
 
@@ -51,6 +51,7 @@ export class Mirror {
   writtenMs = Number.NEGATIVE_INFINITY;
   private readonly host: VolumeHost;
   private readonly budget: MirrorBudget;
+  private readonly releases: Releases;
   private tasks = new Scope();
   private failure: { readonly reason: string; readonly atMs: number } | null = null;
   /** The lease is not on disk, so a mirror that starts assumes that it has just granted one. */
@@ -61,7 +62,8 @@ export class Mirror {
   private writes: WriteQueue | null = null;
   private restUntilMs = 0;
 
-  constructor(host: VolumeHost, budget: MirrorBudget, volume: VolumeIdentity) {
+  constructor(host: VolumeHost, budget: MirrorBudget, releases: Releases, volume: VolumeIdentity) {
+    this.releases = releases;
     this.budget = budget;
     this.host = host;
     this.volume = volume;
@@ -194,7 +196,7 @@ export class Mirror {
       yield* upkeep.checkpoint(); // or the next start would find the same damage
     }
     if (store.position.epoch === 0) this.lease.untilMs = 0;
-    this.open = { store, upkeep, tasks, trail: new Trail(host.limits.windowBytes) };
+    this.open = { store, upkeep, tasks };
     const { early } = this;
     this.early = null;
     if (early !== null) this.attach(early.from, early.message);
@@ -261,7 +263,7 @@ export class Mirror {
         this.tasks.run(attachment.reset(message), reply);
         return;
       case "volume.join":
-        this.tasks.run(attachment.join(message), reply);
+        this.tasks.run(attachment.join(message, this.releases), reply);
         return;
       case "volume.trail-req":
         reply(attachment.tellTrail(message));

@@ -7,8 +7,8 @@ import { compareStamps, NO_STAMP } from "../stamp.ts";
 import { BlockTable } from "./block-table.ts";
 import { Extents } from "./extents.ts";
 import { firstFileBytes, segmentFile } from "./journal.ts";
-import { PLACED, POSITION, RUN } from "./journal-record.ts";
-import { replay } from "./replay.ts";
+import { HASH, PLACED, POSITION, RESYNCED, RUN } from "./journal-record.ts";
+import { type Replayed, replay } from "./replay.ts";
 import {
   hadState,
   type MirrorState,
@@ -18,6 +18,7 @@ import {
   writeState,
 } from "./state-file.ts";
 import { BlockStore, enterRecord, type MirrorContext, type VolumeIdentity } from "./store.ts";
+import { readTrail } from "./trail-file.ts";
 
 /** Throws STORE_FULL, STORE_CORRUPT, NOT_ALLOWED. */
 export function* openStore(
@@ -38,10 +39,19 @@ export function* openStore(
     throw new EngineError("STORE_FULL", `no space left for the state of volumes/${folder}`);
   const table = new BlockTable(host.files, budget, folder, state.extents);
   const extents = new Extents(host, folder, table);
+  const trail = readTrail(context, state);
+  let hash: Replayed | null = null;
   let placedEnd = 0;
   let position: Position = { ...state.position };
   const { end, isDamaged } = yield* replay(context, state, extents, (record) => {
-    if (record.type === POSITION) position = { ...positionRecord.decode(record.body) };
+    // After a sync, the next record is not the transaction of a hash: a torn tail has lost that one.
+    if (hash !== null && record.synced <= hash.offset) trail.add(hash, hash.first, hash.count);
+    hash = record.type === HASH ? record : null;
+    if (record.type === RESYNCED) trail.resynced = { epoch: record.epoch, seq: record.seq };
+    if (record.type === POSITION) {
+      position = { ...positionRecord.decode(record.body) };
+      trail.follow(position);
+    }
     if (record.type !== RUN && record.type !== PLACED) return;
     if (record.type === PLACED) placedEnd = record.offset + 1;
     enterRecord(table, record, record.offset, record.slot);
@@ -54,7 +64,7 @@ export function* openStore(
   // A write or a checkpoint that was interrupted may have left a place behind in a changed page.
   for (const page of state.spare === null ? [] : [...state.spare, ...table.dirty.keys()])
     table.addSpare(page);
-  const store = new BlockStore(context, state, { table, extents, position, end });
+  const store = new BlockStore(context, state, { table, extents, trail, position, end });
   store.journal.placedEnd = placedEnd;
   return { store, isDamaged };
 }

@@ -76,14 +76,30 @@ const LENGTH_BYTES = 4;
 const FILE_BYTES_MAX = 256 * 1_024 * 1_024;
 const copiesIn = (folder: string): string[] => [`${folder}/state.0`, `${folder}/state.1`];
 
+/** Puts a length before the content and a CRC-32 after it. */
+export function sealed(content: Uint8Array, seed = 0): Uint8Array {
+  const raw = concatBytes(new Uint8Array(LENGTH_BYTES), content, new Uint8Array(CRC_BYTES));
+  const end = raw.length - CRC_BYTES;
+  writeU32be(raw, 0, content.length);
+  writeU32be(raw, end, crc32(raw.subarray(0, end), seed));
+  return raw;
+}
+
+/** Null if the file is missing or damaged. */
+export function readSealed(files: Files, file: string, seed = 0): Uint8Array | null {
+  const raw = new Uint8Array(Math.min(files.size(file), FILE_BYTES_MAX));
+  if (files.readNow(file, 0, raw, 0, raw.length) < LENGTH_BYTES) return null;
+  const end = LENGTH_BYTES + readU32be(raw, 0);
+  const isWhole =
+    end + CRC_BYTES <= raw.length && crc32(raw.subarray(0, end), seed) === readU32be(raw, end);
+  return isWhole ? raw.subarray(LENGTH_BYTES, end) : null;
+}
+
 /** Null if neither copy is whole. Throws STORE_CORRUPT for a format that this build cannot read. */
 export function readState(files: Files, folder: string): MirrorState | null {
   for (const file of copiesIn(folder)) {
-    const raw = new Uint8Array(Math.min(files.size(file), FILE_BYTES_MAX));
-    if (files.readNow(file, 0, raw, 0, raw.length) < LENGTH_BYTES) continue;
-    const end = LENGTH_BYTES + readU32be(raw, 0);
-    if (end + CRC_BYTES <= raw.length && crc32(raw.subarray(0, end)) === readU32be(raw, end))
-      return decodeState(raw.subarray(LENGTH_BYTES, end));
+    const content = readSealed(files, file);
+    if (content !== null) return decodeState(content);
   }
   return null;
 }
@@ -99,14 +115,7 @@ export function* writeState(
   folder: string,
   state: MirrorState,
 ): Task<boolean> {
-  const raw = concatBytes(
-    new Uint8Array(LENGTH_BYTES),
-    encodeState(state),
-    new Uint8Array(CRC_BYTES),
-  );
-  const end = raw.length - CRC_BYTES;
-  writeU32be(raw, 0, end - LENGTH_BYTES);
-  writeU32be(raw, end, crc32(raw.subarray(0, end)));
+  const raw = sealed(encodeState(state));
   for (const file of copiesIn(folder)) {
     if (!(yield* writes.attempt(file, 0, raw))) return false;
     yield* files.sync(file);

@@ -17,13 +17,14 @@ import {
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
 import type { VolumeHost } from "../host.ts";
+import { costOf } from "../owner/window.ts";
 import { addBlock, blockSum, blocksIn, dataOffset, type Range, sliceRun } from "../runs.ts";
-import { compareStamps } from "../stamp.ts";
+import { compareStamps, type Stamp } from "../stamp.ts";
 import type { BlockTable } from "./block-table.ts";
 import type { MirrorBudget } from "./budget.ts";
 import { type Extents, extentOffset, type Placement } from "./extents.ts";
 import { Journal, NO_RUN } from "./journal.ts";
-import { HEADER_BYTES, POSITION, RUN, recordBytes } from "./journal-record.ts";
+import { HEADER_BYTES, POSITION, RESYNCED, RUN, recordBytes } from "./journal-record.ts";
 import { type MirrorState, type Position, positionRecord, writeState } from "./state-file.ts";
 import {
   compareAt,
@@ -35,6 +36,7 @@ import {
   takesSpace,
   WORD,
 } from "./table-page.ts";
+import { hashOf, type Trail } from "./trail.ts";
 import type { WriteQueue } from "./write-queue.ts";
 
 export type VolumeIdentity = {
@@ -69,12 +71,19 @@ export class BlockStore {
   readonly table: BlockTable;
   readonly extents: Extents;
   readonly journal: Journal;
+  readonly trail: Trail;
   position: Position;
 
   constructor(
     { host, budget, writes, folder }: MirrorContext,
     state: MirrorState,
-    recovered: { table: BlockTable; extents: Extents; position: Position; end: number },
+    recovered: {
+      table: BlockTable;
+      extents: Extents;
+      trail: Trail;
+      position: Position;
+      end: number;
+    },
   ) {
     this.host = host;
     this.budget = budget;
@@ -83,6 +92,7 @@ export class BlockStore {
     this.state = state;
     this.table = recovered.table;
     this.extents = recovered.extents;
+    this.trail = recovered.trail;
     this.position = recovered.position;
     const roomBytes = (): number => budget.roomBytes();
     this.journal = new Journal(host.files, writes, folder, state, recovered.end, roomBytes);
@@ -97,11 +107,17 @@ export class BlockStore {
     const isNewest = compareStamps(run, position.top) > 0;
     const parts = isNewest || fence === "any" ? [run] : this.winningParts(run, fence);
     const places = parts[0] === run ? this.placesFor(run) : null;
-    let bytes = HEADER_BYTES;
+    let bytes = 2 * HEADER_BYTES;
     for (const { count } of places ?? []) bytes += recordBytes(count * SUM_BYTES);
     for (const part of places === null ? parts : []) bytes += recordBytes(part.body.length);
     if (!journal.makeRoom(bytes, run.kind === DATA)) return "nospace";
     if (takesSpace(run.kind) && !this.canPlace(parts)) return "nospace";
+    if (fence === "newer") {
+      const hash = hashOf(run);
+      const cost = costOf(run.count, run.body);
+      this.trail.add(run, hash, cost);
+      journal.appendHash(run, hash, cost);
+    }
     if (isNewest) position.top = { epoch: run.epoch, seq: run.seq };
     let left = (places ?? parts).length;
     const enter = (part: Run, slot: number | null): void => {
@@ -165,12 +181,19 @@ export class BlockStore {
   setPosition(change: Partial<Position>): void {
     const next = { ...this.position, ...change };
     const body = positionRecord.encode(next);
+    this.trail.follow(next);
     if (equalBytes(body, positionRecord.encode(this.position))) return;
-    if (!this.journal.makeRoom(recordBytes(body.length), false))
-      throw new EngineError("STORE_FULL", `no space left for the journal of ${this.folder}`);
+    this.needRoom(recordBytes(body.length));
     this.position = next;
     this.journal.append(POSITION, { ...NO_RUN, first: crc32(body), body }, next);
     this.journal.commit();
+  }
+
+  /** Journals the cut of a resync that ends. Throws STORE_FULL. */
+  setResynced(cut: Stamp): void {
+    this.needRoom(HEADER_BYTES);
+    this.trail.resynced = cut;
+    this.journal.append(RESYNCED, { ...NO_RUN, ...cut }, null);
   }
 
   /**
@@ -246,6 +269,11 @@ export class BlockStore {
     return { first, count, kind, file, at };
   }
 
+  private needRoom(bytes: number): void {
+    if (!this.journal.makeRoom(bytes, false))
+      throw new EngineError("STORE_FULL", `no space left for the journal of ${this.folder}`);
+  }
+
   /** Returns whether all its blocks were read and match their checksums. */
   private readStretch(
     stretch: Stretch,
@@ -302,7 +330,7 @@ export class BlockStore {
 
 function bytesMaxOf(runs: readonly Run[]): number {
   let bytes = 0;
-  for (const { body } of runs) bytes += HEADER_BYTES + recordBytes(body.length);
+  for (const { body } of runs) bytes += 2 * HEADER_BYTES + recordBytes(body.length);
   return bytes;
 }
 

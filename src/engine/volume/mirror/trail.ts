@@ -1,18 +1,36 @@
 /**
- * A mirror's trail: a hash of each of its latest transactions, in memory. An owner whose machine was put
- * back to a copy of its memory gives out stamps again, and only the trail shows that two transactions
- * with one stamp differ (docs/design/volumes.md). Hot path.
+ * A mirror's trail: a hash of each of its latest transactions. An owner whose machine was put back to a
+ * copy of its memory gives out stamps again, and only the trail shows that two transactions with one
+ * stamp differ (docs/design/volumes.md). The journal has the hashes since the last checkpoint, and
+ * `trail-file.ts` the earlier ones. Hot path.
  */
 import { readU32be, writeU32be } from "../../base/bytes.ts";
+import { fixed, type Infer, list, struct, u32, u53 } from "../../wire/codec.ts";
+import { stampField } from "../../wire/volume-layers.ts";
 import { DATA, type Message, type Run, SUM_BYTES } from "../../wire/volume-messages.ts";
-import { costOf } from "../owner/window.ts";
+import type { VolumeLimits } from "../host.ts";
+import { leadBytesOf, leadTxnsOf } from "../owner/window.ts";
+import { NO_STAMP, type Stamp } from "../stamp.ts";
+import type { Position } from "./state-file.ts";
 
 export type Told = Omit<Message<"volume.trail">, "kind" | "call">;
 
 export const HASH_BYTES = 4;
 const PART_TXNS = 1_024;
-/** The trail reaches back by this many windows. */
-const WINDOWS = 2;
+const PARTS_MAX = 1_024;
+
+export const trailFields = {
+  resynced: stampField,
+  epoch: u32,
+  firstKept: u53,
+  parts: list(
+    struct({ number: u53, bytes: u53, hashes: fixed(PART_TXNS * HASH_BYTES) }),
+    PARTS_MAX,
+  ),
+};
+export type StoredTrail = Infer<typeof trailFields>;
+/** The hashes of `PART_TXNS` transactions, and their cost in a window. */
+type Part = { readonly hashes: Uint8Array; bytes: number };
 
 const mixed = (hash: number, word: number): number =>
   Math.imul((hash << 13) | (hash >>> 19), 0x9e37_79b1) ^ word;
@@ -26,33 +44,58 @@ export function hashOf({ kind, first, count, body }: Run): number {
 }
 
 export class Trail {
-  private readonly bytesMax: number;
+  /** The cut of the last resync, which left the trail without the transactions up to there. */
+  resynced: Stamp = NO_STAMP;
+  private readonly limits: VolumeLimits;
   private epoch = 0;
-  /** Each has the hashes of `PART_TXNS` transactions, and their cost in a window. */
-  private readonly parts = new Map<number, { readonly hashes: Uint8Array; bytes: number }>();
+  private readonly parts = new Map<number, Part>();
   private bytes = 0;
   /** The parts before this one were dropped. */
   private firstKept = 0;
 
-  constructor(windowBytes: number) {
-    this.bytesMax = WINDOWS * windowBytes;
+  constructor(limits: VolumeLimits, stored: StoredTrail | null) {
+    this.limits = limits;
+    if (stored === null) return;
+    this.resynced = stored.resynced;
+    this.epoch = stored.epoch;
+    this.firstKept = stored.firstKept;
+    for (const { number, bytes, hashes } of stored.parts) {
+      this.parts.set(number, { bytes, hashes: hashes.slice() });
+      this.bytes += bytes;
+    }
   }
 
-  add(run: Run): void {
-    if (run.epoch !== this.epoch) this.clear();
-    this.epoch = run.epoch;
-    const number = Math.floor(run.seq / PART_TXNS);
+  /** `bytes` is the transaction's cost in a window. */
+  add({ epoch, seq }: Stamp, hash: number, bytes: number): void {
+    if (epoch !== this.epoch) this.clear();
+    this.epoch = epoch;
+    const number = Math.floor(seq / PART_TXNS);
     const part = this.parts.get(number) ?? this.begin(number);
-    const bytes = costOf(run.count, run.body);
-    writeU32be(part.hashes, (run.seq % PART_TXNS) * HASH_BYTES, hashOf(run));
-    part.bytes += bytes;
-    this.bytes += bytes;
+    const at = (seq % PART_TXNS) * HASH_BYTES;
+    const added = readU32be(part.hashes, at) === 0 ? bytes : 0;
+    writeU32be(part.hashes, at, hash);
+    part.bytes += added;
+    this.bytes += added;
+  }
+
+  /** The start of a resync ends the trail, under any release. */
+  follow({ isJoined, applied }: Position): void {
+    if (isJoined || applied > 0) return;
+    this.clear();
+    this.resynced = NO_STAMP;
   }
 
   clear(): void {
     this.parts.clear();
     this.bytes = 0;
     this.firstKept = 0;
+  }
+
+  /** It shares its hashes with the trail. */
+  stored(): StoredTrail {
+    const { resynced, epoch, firstKept } = this;
+    const parts = [...this.parts].map(([number, part]) => ({ number, ...part }));
+    return { resynced, epoch, firstKept, parts };
   }
 
   /** The hashes from transaction `from` on. */
@@ -64,6 +107,7 @@ export class Trail {
       hashes.set(part.hashes, (number - start) * PART_TXNS * HASH_BYTES);
     const first = Math.max(from, start * PART_TXNS);
     return {
+      resynced: this.resynced,
       epoch: this.epoch,
       keptFrom: this.firstKept * PART_TXNS,
       first,
@@ -71,9 +115,11 @@ export class Trail {
     };
   }
 
-  private begin(number: number): { readonly hashes: Uint8Array; bytes: number } {
+  private begin(number: number): Part {
     for (const [oldest, { bytes }] of [...this.parts].sort((a, b) => a[0] - b[0])) {
-      if (this.bytes - bytes <= this.bytesMax) break;
+      // An earlier release leaves a gap that has no cost.
+      const isNear = (number - oldest - 1) * PART_TXNS <= leadTxnsOf(this.limits);
+      if (isNear && this.bytes - bytes <= leadBytesOf(this.limits)) break;
       this.parts.delete(oldest);
       this.bytes -= bytes;
       this.firstKept = oldest + 1;

@@ -5,13 +5,12 @@
 
 import type { Scope, Task } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
+import { BEHIND_FACTOR } from "../host.ts";
 import { Checkpointer } from "./checkpoint.ts";
 import { DeadExtents } from "./dead-extents.ts";
 import { firstFileBytes } from "./journal.ts";
 import type { BlockStore } from "./store.ts";
 
-/** Writes wait at this multiple of the amounts that start a sync or a checkpoint. */
-const BEHIND_FACTOR = 4;
 const RETRY_MS = 1_000;
 
 /** A `roomBytes` of 1 means that only blocks which have their space already can be written. */

@@ -13,6 +13,8 @@ type Waiting = { readonly seq: number; readonly sinceMs: number; readonly done: 
 const NEEDS: readonly Need[] = ["lease", "applied", "durable"];
 const appliedOf = (peer: Peer): number => peer.applied;
 const durableOf = (peer: Peer): number => peer.durable;
+const mayBeSource = (peer: Peer): boolean => peer.isClean || peer.isJoining;
+const lacksTrail = (peer: Peer): boolean => !peer.keepsTrail && mayBeSource(peer);
 
 export class Answers {
   private readonly owner: OwnerState;
@@ -62,7 +64,12 @@ export class Answers {
 
   private reached(need: Need): number {
     if (need === "lease") return Number.POSITIVE_INFINITY;
-    return this.owner.quorumOf(need === "applied" ? appliedOf : durableOf);
+    const { owner } = this;
+    if (need === "applied") return owner.quorumOf(appliedOf);
+    const durable = owner.quorumOf(durableOf);
+    if (!owner.peers.some(lacksTrail)) return durable;
+    // A takeover could not tell whether a mirror that this flush passes over has another history.
+    return Math.min(durable, ...owner.peers.filter(mayBeSource).map(appliedOf));
   }
 
   private answer(need: Need, seq: number, done: Done): void {

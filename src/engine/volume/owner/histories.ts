@@ -10,12 +10,12 @@ import { compareAt, kindAt, sumAt } from "../mirror/table-page.ts";
 import { HASH_BYTES, hashOf, type Told } from "../mirror/trail.ts";
 import { TRAIL_LEVEL } from "../releases.ts";
 import type { Range } from "../runs.ts";
-import { compareStamps, earlierStamp, laterStamp, type Stamp } from "../stamp.ts";
+import { compareStamps, earlierStamp, laterStamp, NO_STAMP, type Stamp } from "../stamp.ts";
 import type { Peer } from "./peer.ts";
 import { spansOf, wordsOf } from "./spans.ts";
 import type { OwnerState } from "./state.ts";
 import { compareTables } from "./tables.ts";
-import { txnsMaxOf } from "./window.ts";
+import { leadTxnsOf, txnsMaxOf } from "./window.ts";
 
 type Report = Message<"volume.attached">;
 export type Witness = {
@@ -29,7 +29,13 @@ export type Witness = {
 /** For two reports, whether the tables of their mirrors differ. */
 const verdicts = new WeakMap<Report, WeakMap<Report, boolean>>();
 
-export const NO_TRAIL: Told = { epoch: 0, keptFrom: 0, first: 0, hashes: new Uint8Array(0) };
+export const NO_TRAIL: Told = {
+  resynced: NO_STAMP,
+  epoch: 0,
+  keptFrom: 0,
+  first: 0,
+  hashes: new Uint8Array(0),
+};
 
 const endOf = ({ first, hashes }: Told): number => first + hashes.length / HASH_BYTES;
 /** 0 if the trail lacks the transaction. */
@@ -76,7 +82,7 @@ export function* hasForeignWrites(
     if (hash !== 0 && hash !== hashOf(run)) return true;
     if (hash === 0 && seq > peer.applied && compareStamps(run, prefix) <= 0) unhashed.push(run);
   }
-  // A mirror that has restarted has only its table to show.
+  // A mirror without a trail has only its table to show.
   const spans = spansOf(unhashed, SUMS_BLOCKS_MAX);
   const found = yield* owner.tasks.all(
     spans.map((span) => lacksRuns(owner, peer, report, span, unhashed)),
@@ -112,17 +118,18 @@ function* lacksRuns(
 
 /** Whether two clean mirrors cannot both have followed the history that the map describes. */
 export function areInConflict({ map, host }: OwnerState, a: Witness, b: Witness): boolean {
-  const isUnheardOf = ({ report }: Witness): boolean =>
-    report.top.epoch > (map.history.at(-1)?.epoch ?? 0);
+  const isUnheardOf = ({ report, trail, recorded }: Witness): boolean =>
+    report.top.epoch > (map.history.at(-1)?.epoch ?? 0) ||
+    compareStamps(trail.resynced, recorded) > 0;
   if (isUnheardOf(a) !== isUnheardOf(b) || verdictOn(a, b) === true) return true;
-  // No owner gets more than a window ahead of a clean mirror that keeps running.
+  // In one history, a trail reaches back to the prefix of every other clean mirror that keeps one.
   const isOutrun = (one: Witness, { report, trail }: Witness): boolean => {
     const { prefix } = one.report;
     const reach = Math.max(
       trail.epoch === prefix.epoch ? trail.keptFrom : 0,
-      report.prefix.epoch === prefix.epoch ? report.prefix.seq - txnsMaxOf(host.limits) : 0,
+      report.prefix.epoch === prefix.epoch ? report.prefix.seq - leadTxnsOf(host.limits) : 0,
     );
-    return keptRunning(one) && prefix.seq < reach && compareStamps(prefix, map.flushed) >= 0;
+    return endsInTrail(one) && prefix.seq < reach && compareStamps(prefix, map.flushed) >= 0;
   };
   if (isOutrun(a, b) || isOutrun(b, a)) return true;
   if (a.trail.epoch !== b.trail.epoch) return false;
@@ -134,15 +141,15 @@ export function areInConflict({ map, host }: OwnerState, a: Witness, b: Witness)
   return false;
 }
 
-const keptRunning = ({ report: { prefix }, trail }: Witness): boolean =>
+const endsInTrail = ({ report: { prefix }, trail }: Witness): boolean =>
   trail.epoch === prefix.epoch && hashAt(trail, prefix.seq) !== 0;
 
-/** Whether its trail has no gap after this stamp, such as a restart or a resync leaves. */
+/** Whether its trail has no gap after this stamp, such as an earlier release or a lost file leaves. */
 export function hasWholeTrail(witness: Witness, after: Stamp): boolean {
   const { report, trail } = witness;
   const first = Math.max(after.epoch === trail.epoch ? after.seq + 1 : 1, trail.keptFrom);
   for (let seq = first; seq < report.prefix.seq; seq++) if (hashAt(trail, seq) === 0) return false;
-  return keptRunning(witness);
+  return endsInTrail(witness);
 }
 
 /** Whether their tables differ. Undefined if they have not been compared. */

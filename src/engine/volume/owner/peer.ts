@@ -27,6 +27,9 @@ export class Peer {
   /** Why it is not attached, or not clean. */
   reason = "";
 
+  /** Whether its release keeps a trail, as of its last answer. */
+  keepsTrail = false;
+
   /** 0 while it is not attached. */
   link = 0;
   attempt: number;

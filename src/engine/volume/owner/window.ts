@@ -7,7 +7,7 @@
 import { BLOCK_BYTES, type Run, SUM_BYTES, ZERO } from "../../wire/volume-messages.ts";
 import type { Bodies } from "../bodies.ts";
 import { type Client, WRITE_BLOCKS_MAX } from "../disk.ts";
-import type { VolumeHost, VolumeLimits } from "../host.ts";
+import { BEHIND_FACTOR, type VolumeHost, type VolumeLimits } from "../host.ts";
 import { type LanePlace, TALLY } from "../lanes.ts";
 import { overlaps, type Range } from "../runs.ts";
 
@@ -33,6 +33,14 @@ export const costOf = (count: number, body: Uint8Array): number =>
 /** No window holds more transactions. */
 export const txnsMaxOf = ({ windowBytes }: VolumeLimits): number =>
   Math.ceil(windowBytes / TXN_BYTES);
+/**
+ * No owner gets further ahead of what a clean mirror has synced: the mirror reports that it is behind
+ * at most one window late, and may then lack one more.
+ */
+export const leadBytesOf = ({ windowBytes, syncBytes }: VolumeLimits): number =>
+  BEHIND_FACTOR * syncBytes + 2 * windowBytes;
+export const leadTxnsOf = (limits: VolumeLimits): number =>
+  Math.ceil(leadBytesOf(limits) / TXN_BYTES);
 /** One write of the largest size. */
 const FLOOR_BYTES = TXN_BYTES + WRITE_BLOCKS_MAX * (INDEX_BYTES + SUM_BYTES + BLOCK_BYTES);
 /** The rest of the window is kept for the floors. */

@@ -1,0 +1,260 @@
+/**
+ * The mirror c has an abandoned history that has overwritten every block in which the two differ, so its
+ * files equal those of a faster mirror. It has also restarted, or runs an earlier release.
+ */
+import { expect, setDefaultTimeout, test } from "bun:test";
+import type { NodeId } from "../../src/engine/base/ids.ts";
+import { until } from "../../src/engine/host/task.ts";
+import { runFor } from "../../src/engine/sim/world/steer.ts";
+import { HASH, RUN } from "../../src/engine/volume/mirror/journal-record.ts";
+import { missingSource } from "../../src/engine/volume/owner/takeover.ts";
+import { HOLE, NO_BODY } from "../../src/engine/wire/volume-messages.ts";
+import { a, b, c, served } from "./served-volume.ts";
+
+setDefaultTimeout(120_000);
+type Served = ReturnType<typeof served>;
+const WINDOW_BYTES = 512 * 1_024;
+const mirrorOn = ({ cluster }: Served, id: NodeId) => cluster.nodeOf(id)!.localMirror("v")!.open!;
+
+function started(): Served {
+  const all = served(undefined, WINDOW_BYTES);
+  all.disk.write(0, 4, 0xaa);
+  runFor(all.world, 1_000);
+  return all;
+}
+
+function checkpoint(all: Served): void {
+  const { upkeep } = mirrorOn(all, c);
+  all.cluster.finish(c, 5_000, () => upkeep.checkpoint());
+}
+
+/** From now on, the other nodes take this one for an earlier release. */
+function passForEarlier({ cluster }: Served, id: NodeId): void {
+  for (const other of [a, b, c].filter((each) => each !== id)) {
+    const node = cluster.nodeOf(other)!;
+    const receive = node.receive.bind(node);
+    node.receive = (from, message) => {
+      if (from !== id || message.kind !== "volume.result") return receive(from, message);
+      receive(from, { ...message, json: message.json.replace(/,"level":\d+/, "") });
+    };
+    cluster.finish(other, 1_000, () => node.releases.probe(id));
+  }
+  runFor(cluster.world, 1_000);
+}
+
+/** Runs one seed twice. In the second run, c has the files of the first, and a and b flush 0xcc without it. */
+function reverted(abandon: (first: Served) => void, prepare = (_: Served): void => {}): Served {
+  const first = started();
+  abandon(first);
+  const all = started();
+  prepare(all);
+  all.cluster.kill(c);
+  all.world.filesOf(c).restore(first.world.filesOf(c).copy());
+  expect(all.disk.write(0, 1, 0xcc)).toBeNull();
+  return all;
+}
+
+function overwrite({ disk, world }: Served, times = 2, count = 1): void {
+  for (let done = 0; done < times; done++) disk.write(0, count, 0xbb);
+  runFor(world, 100);
+}
+
+function expectFlushToSurvive({ cluster, world, disk }: Served, meanwhile = (): void => {}): void {
+  cluster.kill(a);
+  meanwhile();
+  world.startNode(c);
+  runFor(world, 10_000);
+  if (cluster.activeOwner(disk.id) === undefined) {
+    expect(missingSource(cluster.ownersOf(disk.id)[0]!.state)).toContain("different histories");
+    cluster.kill(c);
+  }
+  world.startNode(a);
+  runFor(world, 10_000);
+  expect(disk.byteAt(0)).toBe(0xcc);
+}
+
+const RESTARTS: Record<string, (first: Served) => void> = {
+  "a clean stop"(first) {
+    overwrite(first);
+    first.cluster.finish(c, 5_000, (node) => node.localMirror("v")!.drain());
+  },
+  "a power cut"(first) {
+    overwrite(first);
+    first.world.crashNode(c, "none");
+  },
+  "writes that bypassed the journal, and a power cut"(first) {
+    overwrite(first, 2, 16);
+    first.world.crashNode(c, "none");
+  },
+  "a checkpoint and a power cut"(first) {
+    overwrite(first);
+    checkpoint(first);
+    first.world.crashNode(c, "none");
+  },
+  "a power cut in its second checkpoint"(first) {
+    overwrite(first);
+    checkpoint(first);
+    overwrite(first);
+    const { upkeep, tasks } = mirrorOn(first, c);
+    const isWritingState = (): boolean => first.world.filesOf(c).isUnsynced("v/state.0");
+    first.cluster.act(c, () => tasks.run(upkeep.checkpoint()));
+    runFor(first.world, 1_000, isWritingState);
+    expect(isWritingState()).toBe(true);
+    first.world.crashNode(c, "none");
+  },
+  "a resync"(first) {
+    first.cluster.kill(c);
+    overwrite(first);
+    runFor(first.world, 1_000);
+    first.world.startNode(c);
+    runFor(first.world, 10_000, () => first.cluster.isWhole(first.disk.id));
+    expect(first.cluster.isWhole(first.disk.id)).toBe(true);
+  },
+  "a resync and a checkpoint"(first) {
+    RESTARTS["a resync"]!(first);
+    checkpoint(first);
+  },
+};
+
+for (const [name, abandon] of Object.entries(RESTARTS))
+  test(`a flush survives a mirror that comes back from an abandoned history after ${name}`, () => {
+    const all = reverted(abandon);
+    expect(all.disk.owner().state.peerOf(c)?.counts).toBe(true);
+    expectFlushToSurvive(all);
+  });
+
+test("a flush survives a mirror that is far ahead in an abandoned history, if all have restarted", () => {
+  const all = reverted((first) => {
+    overwrite(first, 2_100);
+    checkpoint(first);
+  });
+  expectFlushToSurvive(all, () => {
+    all.world.crashNode(b, "none");
+    all.world.startNode(b);
+  });
+});
+
+for (const earlier of [b, c])
+  test(`a flush waits until the absent mirror is stale if ${earlier} runs an earlier release`, () => {
+    const all = reverted(overwrite, (each) => passForEarlier(each, earlier));
+    expect(all.map().mirrors.map(({ isClean }) => isClean)).toEqual([true, true, false]);
+    expectFlushToSurvive(all);
+  });
+
+test("a resync that an owner of an earlier release did not record is no other history", () => {
+  const all = started();
+  const { cluster, world, disk, map, paxos } = all;
+  const { mirrors } = map();
+  cluster.kill(c);
+  overwrite(all);
+  runFor(world, 1_000);
+  world.startNode(c);
+  runFor(world, 1_000, () => cluster.nodeOf(c) !== null);
+  const { releases } = cluster.nodeOf(c)!;
+  const levelOf = releases.levelOf.bind(releases);
+  releases.levelOf = function* (node) {
+    return node === a ? 0 : yield* levelOf(node);
+  };
+  runFor(world, 10_000, () => cluster.isWhole(disk.id));
+  cluster.act(a, (node) => node.resign(disk.id));
+  paxos({ kind: "volume.swap", map: { ...map(), version: map().version + 1, mirrors } });
+  cluster.kill(a);
+  runFor(world, 10_000);
+  expect(disk.byteAt(0)).toBe(0xbb);
+});
+
+test("a mirror that loses all its unsynced trims in a power cut is no other history", () => {
+  const all = started();
+  const { cluster, world, disk } = all;
+  const { journal } = mirrorOn(all, b).store;
+  journal.sync = () => {};
+  const { state } = disk.owner();
+  const write = { kind: HOLE, first: 4, count: 12, body: NO_BODY, keepHead: 0, keepTail: 0 };
+  const client = { id: "trims", unreadBytes: () => 0, resume() {}, close() {} };
+  const direct = disk.owner().connect(client);
+  for (let batch = 0; batch < 15 && state.peerOf(b)?.isBehind === false; batch++) {
+    cluster.act(a, () => {
+      for (let count = 0; count < 300; count++) direct.write({ ...write, done() {} });
+    });
+    runFor(world, 20);
+  }
+  expect(state.peerOf(b)?.isClean).toBe(true);
+  cluster.kill(a);
+  world.crashNode(b, "none");
+  world.startNode(b);
+  runFor(world, 10_000);
+  expect(disk.byteAt(0)).toBe(0xaa);
+});
+
+/** The transactions that c has hashes of after a restart, while no owner attaches it. */
+function hashedAfterRestart(all: Served, change: () => void): number[] {
+  for (const id of [a, b, c]) all.cluster.kill(id);
+  change();
+  all.world.startNode(c);
+  runFor(all.world, 1_000);
+  const { first, hashes } = mirrorOn(all, c).store.trail.tell(0);
+  return [...new Uint32Array(hashes.buffer)].flatMap((hash, at) => (hash === 0 ? [] : first + at));
+}
+
+const trailFiles = ({ world }: Served): string[] =>
+  world
+    .filesOf(c)
+    .list("v")
+    .flatMap((name) => (name.startsWith("trail") ? `v/${name}` : []));
+
+for (const [name, isFlipped, hashed] of [
+  ["a whole trail file", false, [1, 2, 3]],
+  ["a damaged trail file, without an error", true, [3]],
+] as const)
+  test(`a mirror starts with ${name}`, () => {
+    const all = started();
+    checkpoint(all);
+    overwrite(all, 1);
+    checkpoint(all);
+    overwrite(all, 1);
+    expect(trailFiles(all)).toHaveLength(1);
+    const flip = () => isFlipped && all.world.filesOf(c).flip(trailFiles(all)[0]!, 100);
+    expect(hashedAfterRestart(all, flip)).toEqual([...hashed]);
+  });
+
+test("a trail file of an earlier checkpoint is not believed under any name", () => {
+  const all = started();
+  const files = all.world.filesOf(c);
+  checkpoint(all);
+  const earlier = files.copy().get(trailFiles(all)[0]!)!;
+  const [earlierName] = trailFiles(all);
+  overwrite(all, 1);
+  checkpoint(all);
+  const putBack = (): void =>
+    files.restore(
+      new Map(files.copy()).set(trailFiles(all)[0]!, earlier).set(earlierName!, earlier),
+    );
+  expect(hashedAfterRestart(all, putBack)).toEqual([]);
+});
+
+test("a hash whose transaction was torn off is not given to the next one with its stamp", () => {
+  const all = started();
+  const { store } = mirrorOn(all, c);
+  const run = {
+    kind: HOLE,
+    first: 0,
+    count: 1,
+    epoch: store.position.epoch,
+    seq: 2,
+    body: NO_BODY,
+  };
+  all.cluster.finish(c, 1_000, function* () {
+    store.journal.append(HASH, { ...run, first: 7 }, null);
+    yield* until((done) => store.journal.sync(done));
+    // So an earlier release goes on after its recovery.
+    store.journal.append(RUN, run, { ...store.position, applied: 2 });
+    yield* until((done) => store.journal.sync(done));
+  });
+  expect(hashedAfterRestart(all, () => {})).toEqual([1]);
+});
+
+test("a trail stays short after a long gap", () => {
+  const { trail } = mirrorOn(started(), c).store;
+  trail.add({ epoch: trail.tell(0).epoch, seq: 10_000_000 }, 7, 300);
+  expect(trail.tell(0).hashes.length).toBe(4_096);
+});
