@@ -6,7 +6,8 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { S3Client } from "../../src/engine/client/s3.ts";
 import { Cluster } from "../cluster/cluster.ts";
-import { numbered, times } from "../limits/turns.ts";
+import { times } from "../cluster/times.ts";
+import { numbered } from "../limits/turns.ts";
 import { randomBytes } from "../s3/cluster.ts";
 import { COMPILED, type Ready, type ReadyNode } from "./up-bench.ts";
 
