@@ -8,6 +8,7 @@ import type { MethodName } from "../../../src/engine/kv/etcd/proto.ts";
 import type { Http2Socket } from "../../../src/engine/node/http/http2-socket.ts";
 import { HTTP_LIMITS, listenHttp, OPEN_ENTRANCE } from "../../../src/engine/node/http/server.ts";
 import { serveGrpc } from "../../../src/engine/node/kv/grpc.ts";
+import { SendWindows } from "../../../src/engine/node/kv/send-windows.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { b64, Client, framed, type Json } from "./client.ts";
 import { ADMIN, Node, SHOP } from "./node.ts";
@@ -169,4 +170,75 @@ test("the metrics count calls, and need a token that may read them", async () =>
     async () => (await metrics(token)).text(),
     (text) => text.includes(line),
   );
+});
+
+const [DATA, HEADERS, SETTINGS, WINDOW_UPDATE] = [0, 1, 4, 8];
+const PREFACE = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+const word = (value: number): Buffer => Buffer.from(value.toString(16).padStart(8, "0"), "hex");
+const frame = (type: number, flags: number, id: number, body: Buffer): Buffer =>
+  Buffer.concat([word(body.length).subarray(1), Buffer.of(type, flags), word(id), body]);
+const initialWindow = (bytes: number): Buffer =>
+  frame(SETTINGS, 0, 0, Buffer.concat([Buffer.of(0, 4), word(bytes)]));
+const credit = (id: number, bytes: number): Buffer => frame(WINDOW_UPDATE, 0, id, word(bytes));
+
+test("a new initial window size moves the window of an open stream by the difference", async () => {
+  await using it = await open();
+  await it.client.put("k", "x".repeat(400_000));
+  const socket = connect(it.port, "127.0.0.1").on("error", () => {});
+  let unread = Buffer.alloc(0);
+  let dataBytes = 0;
+  socket.on("data", (bytes: Buffer) => {
+    unread = Buffer.concat([unread, bytes]);
+    while (unread.length >= 9 && unread.length >= 9 + unread.readUIntBE(0, 3)) {
+      if (unread[3] === DATA) dataBytes += unread.readUIntBE(0, 3);
+      unread = unread.subarray(9 + unread.readUIntBE(0, 3));
+    }
+  });
+  const brings = async (totalBytes: number, ...frames: Buffer[]): Promise<void> => {
+    socket.write(Buffer.concat(frames));
+    await eventually(
+      () => dataBytes,
+      (bytes) => bytes >= totalBytes,
+    );
+    await it.client.call("health");
+    expect(dataBytes).toBe(totalBytes);
+  };
+  const fields = Object.entries({
+    ":method": "POST",
+    ":scheme": "http",
+    ":authority": "cairn",
+    ":path": "/etcdserverpb.KV/Range",
+    "content-type": "application/grpc",
+    token,
+  }).map(([name, value]) =>
+    Buffer.of(0, name.length, ...Buffer.from(name), value.length, ...Buffer.from(value)),
+  );
+  await brings(
+    65_535,
+    PREFACE,
+    initialWindow(65_535),
+    credit(0, 1_000_000),
+    frame(HEADERS, 4, 1, Buffer.concat(fields)),
+    frame(DATA, 1, 1, framed("range", { key: b64("k") })),
+  );
+  await brings(165_535, credit(1, 100_000));
+  await brings(200_000, initialWindow(100_000));
+  await brings(210_000, initialWindow(50_000), credit(1, 20_000), credit(1, 40_000));
+  await brings(380_000, initialWindow(220_000));
+  socket.destroy();
+});
+
+test("windows are corrected wherever the client's bytes are cut, and a flood of settings is refused", () => {
+  const opening = [PREFACE, frame(HEADERS, 4, 1, word(0)), frame(DATA, 0, 1, initialWindow(9))];
+  const same = Buffer.concat([...opening, credit(1, 100_000), initialWindow(70_000)]);
+  const sent = Buffer.concat([same, credit(0, 1)]);
+  for (let step = 1; step <= sent.length; step++) {
+    const windows = new SendWindows(1);
+    const parts: Buffer[] = [];
+    for (let at = 0; at < sent.length; at += step)
+      parts.push(windows.correct(sent.subarray(at, at + step))!);
+    expect(Buffer.concat(parts)).toEqual(Buffer.concat([same, credit(1, 4_465), credit(0, 1)]));
+  }
+  const flood = Array.from({ length: 100 }, (_, at) => initialWindow(at));
+  expect(new SendWindows(1).correct(Buffer.concat([PREFACE, ...flood]))).toBeNull();
 });

@@ -324,4 +324,9 @@ export const kvMutants: readonly Mutant[] = [
     test: ["kv/import.test.ts", "is refused"],
     edits: [["kv/import", "first !== undefined", "false"]],
   },
+  {
+    name: "kv.stream-window-not-moved",
+    test: ["kv/etcd/port.test.ts", "new initial window size"],
+    edits: [["node/kv/grpc", "windows.correct(bytes)", "bytes"]],
+  },
 ];

@@ -22,6 +22,7 @@ import type { ApiStream } from "../../kv/etcd/ports.ts";
 import { BY_GRPC_PATH, METHODS, type MethodName } from "../../kv/etcd/proto.ts";
 import type { Http2Socket } from "../http/http2-socket.ts";
 import { atTurnsEnd } from "../os/turn.ts";
+import { SendWindows } from "./send-windows.ts";
 
 const PREFIX_BYTES = 5;
 /** Calls on one connection, and on all. */
@@ -58,6 +59,7 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
   if (socket.host.isClosing || !api.ports.canServe()) return void socket.cut();
   const server = createServer(OPTIONS);
   const calls = new Set<Call>();
+  const windows = new SendWindows(2 * STREAMS_MAX);
   let session: ServerHttp2Session | null = null;
   let isLeaving = false;
   const sendAway = (): void => {
@@ -73,6 +75,8 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
   server.on("sessionError", () => socket.cut());
   server.on("stream", (stream: ServerHttp2Stream, headers) => {
     stream.on("error", () => {}); // it closes next
+    const { id = 0 } = stream;
+    stream.once("close", () => windows.forget(id));
     if (isLeaving || !api.ports.canServe()) {
       sendAway();
       return void refuse(stream);
@@ -100,7 +104,11 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
   });
   server.emit("connection", duplex);
   socket.serve({
-    take: (bytes) => duplex.push(bytes),
+    take: (bytes) => {
+      const corrected = windows.correct(bytes);
+      if (corrected === null) socket.cut();
+      return corrected !== null && (corrected.length === 0 || duplex.push(corrected));
+    },
     // While one stream waits for its window, the runtime queues what the others write, and sends it
     // only when the client next says something, or on this event.
     flush: () => void duplex.emit("drain"),
