@@ -48,6 +48,21 @@ test("imported keys keep their revisions and leases, also in a store that had ol
   ]);
 });
 
+test("a lease that an earlier import left gets its whole time again", () => {
+  const bench = new Bench().upgraded();
+  const importAt = (upMs: number): void => {
+    bench.reign.upMs = upMs;
+    bench.run(remove("a", "z"));
+    const since = begin(bench);
+    for (const command of [SWEEP, step(since, entry("b", 5n))]) bench.run(command);
+  };
+  importAt(0);
+  importAt(1_900);
+  bench.reign.upMs = 3_500;
+  bench.run({ kind: "expire" });
+  expect(listed(bench)).toEqual(["b=v 2 3 2"]);
+});
+
 test("an import waits for the sweep of earlier history, which would erase its values", () => {
   const bench = new Bench().upgraded();
   for (const command of [put("a", "1"), put("a", "2"), remove("a")]) bench.run(command);

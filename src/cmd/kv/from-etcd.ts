@@ -15,12 +15,21 @@ type Paths = Readonly<Record<"ca" | "cert" | "key", string | undefined>>;
 function urlOf(text: string, hasTls: boolean): URL {
   const url = URL.parse(text.includes("://") ? text : `${hasTls ? "https" : "http"}://${text}`);
   const schemes = hasTls ? ["https:"] : ["http:", "https:"];
-  if (url !== null && schemes.includes(url.protocol) && url.pathname === "/" && !text.includes(","))
-    return url;
+  const isOne = url !== null && schemes.includes(url.protocol) && url.pathname === "/";
+  if (isOne && !url.host.includes(",") && isEncoded(`${url.username}:${url.password}`)) return url;
   throw new EngineError(
     "BAD_OPTION",
-    `--from-etcd: expected one URL, such as ${hasTls ? "https" : "http"}://HOST:2379`,
+    `--from-etcd: expected one URL, such as ${hasTls ? "https" : "http"}://HOST:2379, with a password in percent-encoding`,
   );
+}
+
+function isEncoded(text: string): boolean {
+  try {
+    decodeURIComponent(text);
+    return true;
+  } catch {
+    return false;
+  }
 }
 
 async function tlsOf(paths: Paths): Promise<Record<string, string>> {

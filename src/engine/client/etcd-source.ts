@@ -109,8 +109,10 @@ export class EtcdSource implements Disposable {
   private lost(error: Error | null): EngineError {
     const cause = this.failure ?? error;
     const why = cause?.message ?? "the connection is lost";
-    const code = /certificate|altnames/i.test(why) ? "TLS_UNTRUSTED" : "UNAVAILABLE";
-    return new EngineError(code, `etcd at ${this.options.url.host}: ${why}`, { cause });
+    const text = `etcd at ${this.options.url.host}: ${why}`;
+    if (!/certificate|altnames/i.test(why)) return new EngineError("UNAVAILABLE", text, { cause });
+    const advice = "etcd's certificates come from --etcd-cacert, --etcd-cert and --etcd-key";
+    return new EngineError("TLS_UNTRUSTED", `${text}; ${advice}`, { cause });
   }
 
   private refusalOf(headers: IncomingHttpHeaders): EngineError {
@@ -129,6 +131,8 @@ export class EtcdSource implements Disposable {
       status === DENIED ||
       status === UNAUTHENTICATED ||
       (status === INVALID && /auth|user name/.test(text));
-    return new EngineError(isDenied ? "NOT_ALLOWED" : "UNAVAILABLE", text);
+    if (!isDenied) return new EngineError("UNAVAILABLE", text);
+    const advice = "the URL or the certificate must name a user who may read every key";
+    return new EngineError("NOT_ALLOWED", `${text}; ${advice}`);
   }
 }

@@ -6,7 +6,7 @@ import { toHex } from "../base/bytes.ts";
 import { endOf, replicatedKeys } from "../store/keys.ts";
 import { type KvCommand, KvFault, type KvResult } from "./commands.ts";
 import { type Draft, WAITS } from "./draft.ts";
-import { grant, LEASE_COUNT_MAX, TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "./leases.ts";
+import { grant, LEASE_COUNT_MAX, renew, TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "./leases.ts";
 import { headRow, isApart, leaseRow, NO_BYTES, rowKeys, valueKey } from "./schema.ts";
 
 /** Leaves room for the leaps of later recoveries. */
@@ -72,6 +72,8 @@ export function importKeys(
   for (const { id, ttlSeconds } of leases)
     if (draft.view.get(rowKeys.lease(id)) === null)
       grant(draft, id, Math.min(Math.max(ttlSeconds, TTL_SECONDS_MIN), TTL_SECONDS_MAX), "");
+    // An earlier import may have left it, with little of its time.
+    else renew(draft, [id], "");
   const isLive = (id: bigint): boolean => {
     const row = draft.view.get(rowKeys.lease(id));
     return row !== null && !leaseRow.decode(row.value).isEnding;

@@ -151,16 +151,21 @@ test("another server of the etcd API is copied with its revisions and leases", a
   expect(Number(copy["header"].revision)).toBeGreaterThan(Number(source["header"].revision));
   expect(await to.call("timeToLive", { ID: 72 })).toMatchObject({ grantedTTL: "3600" });
   expect((await to.call("timeToLive", { ID: 71, keys: true }))["keys"]).toHaveLength(5);
-  const codes = [live.node(0).etcd, "http://127.0.0.1:1", "ftp://x", target.admin(0)].map(
-    async (url) => {
-      const { stdout, stderr } = await importing(url);
-      return /"code":"(\w+)"/.exec(stdout + stderr)?.[1];
-    },
-  );
+  const codes = [
+    live.node(0).etcd,
+    "http://u:a,b@127.0.0.1:1",
+    "ftp://x",
+    target.admin(0),
+    "http://u:%zz@127.0.0.1:1",
+  ].map(async (url) => {
+    const { stdout, stderr } = await importing(url);
+    return /"code":"(\w+)"/.exec(stdout + stderr)?.[1];
+  });
   expect(await Promise.all(codes)).toEqual([
     "KV_CONDITION",
     "UNAVAILABLE",
     "BAD_OPTION",
     "UNAVAILABLE",
+    "BAD_OPTION",
   ]);
 });
