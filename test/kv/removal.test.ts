@@ -94,6 +94,42 @@ describe.each(WAYS)("the removal of %s", (_, command) => {
     expect(resultOf(bench.propose(second)[0])).toMatchObject({ kind: "deferred" });
   });
 
+  test("holds up only the watches of its keys, and each gets its events whole and in order", async () => {
+    const node = new Node();
+    const { bench, store } = node;
+    bench.run({ kind: "grant", id: 1n, ttlSeconds: 1_000 });
+    fill(bench, 1_125, 1n);
+    const base = bench.source.state.revision;
+    const watch = (keys: Json, start_revision = 0) => {
+      const stream = node.stream("watch", ADMIN);
+      void stream.ask({ create_request: { ...keys, start_revision } });
+      return stream;
+    };
+    const told = async (): Promise<string[][]> => {
+      store.wake();
+      for (let count = 0; count < 30; count++) await turn();
+      return streams.map(({ got }) =>
+        got
+          .splice(0)
+          .filter(({ created }) => !created)
+          .map(({ header, events }) => `${events?.length ?? "progress"}@${header.revision - base}`),
+      );
+    };
+    const everything = { key: b64("a"), range_end: b64("\0") };
+    const streams = [watch(prefix("other")), watch(everything), watch({ key: b64("k999") })];
+    await told();
+    for (const each of [command, { kind: "finish", revision: base + 1 } as const, put("other")])
+      bench.run(each);
+    streams.push(watch(prefix("other"), base), watch(everything, base + 1));
+    await turn();
+    for (const stream of streams) await stream.ask({ progress_request: {} });
+    const passing = ["1@2", "progress@2"];
+    expect(await told()).toEqual([passing, [], [], passing, []]);
+    bench.finishRemoval();
+    const all = ["1125@1", ...passing];
+    expect(await told()).toEqual([[], all, ["1@1", "progress@2"], [], all]);
+  });
+
   test("on a nearly full disk keeps no old value", () => {
     const bench = filled();
     bench.run({ kind: "sweep", keepBytes: 0 });

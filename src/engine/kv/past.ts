@@ -8,7 +8,7 @@ import { userKeyOf } from "../paxos/services/kv.ts";
 import { endOf } from "../store/keys.ts";
 import { type Change, isApart, rowKeys } from "./schema.ts";
 import { covers, type Span } from "./spans.ts";
-import { headOf, rowAt, rowsOf, type Slice, type Source } from "./stored.ts";
+import { goesOn, headOf, rowAt, rowsOf, type Slice, type Source } from "./stored.ts";
 
 /** A recent revision is found by reading forward, so that search has this many rows to itself. */
 const HEAD_START_ROWS = 256;
@@ -65,7 +65,7 @@ function* rowsAt(source: Source, revision: number, at: number): Generator<Slice>
   for (let part = 0, isCut = true; isCut; part++) {
     const row = rowAt(source, revision, part);
     if (row === null) throw missing(at);
-    isCut = row.isCut;
+    isCut = goesOn(source, row, revision, part);
     yield row;
   }
 }

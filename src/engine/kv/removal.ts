@@ -11,6 +11,7 @@ import { KvFault, type KvResult } from "./commands.ts";
 import { type Draft, deleteBytesOf, KEY_OPS, Revision } from "./draft.ts";
 import { hold, holdOf } from "./history.ts";
 import { NO_BYTES, partRow, type Removal, rowKeys } from "./schema.ts";
+import { covers, type Span } from "./spans.ts";
 import { type Head, headOf, rowsOf, type Source } from "./stored.ts";
 
 /** One step ends at either of these. */
@@ -38,6 +39,16 @@ export function* leasedKeys(
   const prefix = rowKeys.leased(id, NO_BYTES);
   for (const { key } of view.range(rowKeys.leased(id, from), endOf(prefix)))
     yield key.slice(prefix.length);
+}
+
+/** Whether the removal in progress may still add a key of this span to its event. */
+export function mayStillRemove(source: Source, span: Span): boolean {
+  const { removal } = source.state;
+  if (removal === null) return false;
+  if (removal.lease === 0n)
+    return removal.spans.some((each) => covers(each, span.key) || covers(span, each.key));
+  const [key] = leasedKeys(source, removal.lease, span.key);
+  return key !== undefined && covers(span, key);
 }
 
 /** The keys that are left of the lease, or of the first span. */

@@ -140,7 +140,7 @@ export type Slice = {
   readonly isCut: boolean;
 };
 
-/** The row that has a revision's event, or null if that is erased. A removal in progress ends with the last part that it has. */
+/** The row that has a revision's event, or null if that is erased. */
 export function rowAt(source: Source, revision: number, part = 0): Slice | null {
   const { view, state, unwritten = [] } = source;
   const firstUnwritten = state.revision + 1 - unwritten.length;
@@ -150,8 +150,7 @@ export function rowAt(source: Source, revision: number, part = 0): Slice | null 
   const own = view.get(key);
   if (own !== null) {
     const { events, isLast } = groupIn(own.value);
-    const isNewest = state.removal?.revision === revision && state.removal.partCount === part + 1;
-    return { first: revision + 1 - events.length, events, isCut: isLast === false && !isNewest };
+    return { first: revision + 1 - events.length, events, isCut: isLast === false };
   }
   const [later] = view.range(key, rowKeys.event(revision + GROUP_CHANGES_MAX));
   if (later === undefined) return null;
@@ -170,12 +169,20 @@ export function sliceAt(source: Source, revision: number, part = 0): Slice {
   throw new EngineError("STORE_CORRUPT", `the event of revision ${revision} is missing`);
 }
 
+/** Whether a part that is cut has a next one yet. The last part of a removal in progress has none. */
+export const goesOn = (
+  { state: { removal } }: Source,
+  { isCut }: Pick<Slice, "isCut">,
+  revision: number,
+  part: number,
+): boolean => isCut && (removal?.revision !== revision || part + 1 < removal.partCount);
+
 export function changesAt(source: Source, revision: number): Event {
   const parts: Event[] = [];
   for (let isCut = true; isCut; ) {
     const slice = sliceAt(source, revision, parts.length);
     parts.push(slice.events[0] ?? []);
-    isCut = slice.isCut;
+    isCut = goesOn(source, slice, revision, parts.length - 1);
   }
   return parts.flat();
 }

@@ -42,7 +42,7 @@ export class SpanIndex<Item extends { readonly names: Names }> {
         if (isAmong(name, item.names)) yield item;
   }
 
-  *[Symbol.iterator](): Generator<Item> {
+  *[Symbol.iterator](): Generator<Item, undefined> {
     for (const items of this.byStem.values()) yield* items;
   }
 

@@ -7,7 +7,7 @@ import type { Entry } from "./commands.ts";
 import type { Meter } from "./range.ts";
 import { type Change, type Event, NO_BYTES } from "./schema.ts";
 import { isAmong, type Names } from "./spans.ts";
-import { entryAt, entryOf, type Source, sliceAt } from "./stored.ts";
+import { entryAt, entryOf, goesOn, type Source, sliceAt } from "./stored.ts";
 
 /** A page ends after the revision that reaches either limit. */
 const PAGE_BYTES = 256 * 1_024;
@@ -92,7 +92,9 @@ export class Pages {
     let bytes = 0;
     let count = 0;
     do {
-      const { changes, names, low, high, isCut } = this.seenAt(source, at.next, at.part, meter);
+      const seen = this.seenAt(source, at.next, at.part, meter);
+      const { changes, names, low, high } = seen;
+      const isCut = goesOn(source, seen, at.next, at.part);
       const earlierCount = events.length;
       if (isCut && earlierCount > 0) break;
       const isMet = low < span.to && high >= span.from;

@@ -4,8 +4,9 @@
  * an index, where only a change of its keys finds it. Those that are behind take turns, one page each.
  */
 import { Meter } from "./range.ts";
+import { mayStillRemove } from "./removal.ts";
 import { type Names, namesOf, type Span } from "./spans.ts";
-import type { Source } from "./stored.ts";
+import { goesOn, type Source } from "./stored.ts";
 import { SpanIndex } from "./watch-index.ts";
 import { isWithin, Pages, type Position, type WatchEvent } from "./watch-pages.ts";
 
@@ -74,6 +75,8 @@ export type WatchStream = {
   readonly late: Set<Watch>;
   /** The late watches that have yet to have their turn in this round. */
   round: Iterator<Watch, undefined> | null;
+  /** Those that wait for the end of a removal. They are neither late nor in the index. */
+  readonly held: Set<Watch>;
   /** Watches that a compaction ended. As in etcd, a client that cancels one still gets an answer. */
   readonly overtaken: Set<bigint>;
   nextId: bigint;
@@ -98,6 +101,11 @@ export class Watches {
   /** The index has been searched for every change up to this revision, and for some parts of the next. */
   private revision = 0;
   private searchedParts = 0;
+  /** The watches of the index that have yet to be compared with the removal at the next revision. */
+  private uncompared: Iterator<Watch, undefined> | "none" | null = null;
+  /** The streams with held watches, and the revision of the removal that holds them. */
+  private readonly holding = new Set<WatchStream>();
+  private heldAt = 0;
 
   get count(): number {
     return this.all.size;
@@ -109,6 +117,7 @@ export class Watches {
       watches: new Map(),
       late: new Set(),
       round: null,
+      held: new Set(),
       overtaken: new Set(),
       nextId: 0n,
       floor: 0,
@@ -177,10 +186,11 @@ export class Watches {
   /** Sends what is new. Returns whether the meter ran out before that was done. */
   advance(source: Source, meter: Meter): boolean {
     const { state } = source;
-    // The event of a removal is not complete before its last step.
-    const newest = (state.removal?.revision ?? state.revision + 1) - 1;
+    const newest = state.revision;
+    const searching = new Meter(meter.rows / 2, meter.bytes);
     this.removeClosed();
-    if (this.findBehind(source, newest, new Meter(meter.rows / 2, meter.bytes))) {
+    const isReleased = state.removal?.revision === this.heldAt || this.release(searching);
+    if (isReleased && this.findBehind(source, newest, searching)) {
       // It goes on even if its client does not read, since others may wait for its memory.
       const [oldest] = this.gathered.keys();
       if (oldest !== undefined) this.serve(oldest, source, meter);
@@ -193,9 +203,24 @@ export class Watches {
       this.sendProgress(meter);
     }
     const waitingCount = this.behind.size + this.closed.size + this.gathered.size;
-    const hasMore = waitingCount > 0 || this.revision < newest || this.untold !== null;
+    const hasMore =
+      !isReleased || waitingCount > 0 || this.revision < newest || this.untold !== null;
     this.pages.endTurn(hasMore);
     return hasMore;
+  }
+
+  /** Lets the held watches go on. False if the meter ran out first. */
+  private release(meter: Meter): boolean {
+    for (const stream of this.holding) {
+      for (const watch of stream.held) {
+        if (meter.isSpent) return false;
+        stream.held.delete(watch);
+        this.fallBehind(watch);
+        meter.spend(TAKE_COST, 0);
+      }
+      this.holding.delete(stream);
+    }
+    return true;
   }
 
   /** Takes the watches that new changes concern out of the index. False if it stops within a revision. */
@@ -212,16 +237,31 @@ export class Watches {
     while (this.revision < newest && !this.index.isEmpty) {
       if (meter.isSpent) return this.searchedParts === 0;
       const next = this.revision + 1;
-      const { names, isCut } = this.pages.seenAt(source, next, this.searchedParts, meter);
+      // A key that a removal no longer has is in a part of its event, so those are searched afterwards.
+      if (source.state.removal?.revision === next)
+        this.uncompared ??= this.index[Symbol.iterator]();
+      while (this.uncompared !== null && this.uncompared !== "none") {
+        const watch = this.uncompared.next().value;
+        if (watch === undefined) this.uncompared = "none";
+        else if (watch.next <= next && mayStillRemove(source, watch.asked)) takeOut(watch);
+        meter.spend(1, 0);
+        if (meter.isSpent) return false;
+      }
+      const seen = this.pages.seenAt(source, next, this.searchedParts, meter);
+      const { names } = seen;
+      const isCut = goesOn(source, seen, next, this.searchedParts);
       meter.spend(1, 0);
       for (const name of names)
         for (const watch of this.index.having(name))
           if (watch.next <= next && !takeOut(watch)) return false;
       this.searchedParts = isCut ? this.searchedParts + 1 : 0;
-      if (!isCut) this.revision = next;
+      if (isCut) continue;
+      this.revision = next;
+      this.uncompared = null;
     }
     this.revision = Math.max(this.revision, newest);
     this.searchedParts = 0;
+    this.uncompared = null;
     return true;
   }
 
@@ -233,11 +273,16 @@ export class Watches {
   /** Gives a late watch its turn. */
   private serve(watch: Watch, source: Source, meter: Meter): void {
     const { stream } = watch;
-    const { compacted } = source.state;
+    const { compacted, removal } = source.state;
     meter.spend(TAKE_COST, 0);
     if (watch.next <= this.revision) {
       if (watch.next < compacted) this.overtake(watch, compacted);
-      else this.sendPage(watch, source, meter);
+      else if (watch.next === removal?.revision && mayStillRemove(source, watch.asked)) {
+        stream.late.delete(watch);
+        stream.held.add(watch);
+        this.holding.add(stream);
+        this.heldAt = removal.revision;
+      } else this.sendPage(watch, source, meter);
     }
     // Sending may have closed the stream.
     if (watch.next > this.revision && stream.late.delete(watch)) this.index.add(watch);
@@ -251,7 +296,10 @@ export class Watches {
       const [oldest] = this.gathered.keys();
       if (oldest !== watch) return;
     }
-    const events = this.pages.read(source, watch, this.revision, names, asked, meter);
+    // It enters the revision of a removal only by way of `serve`.
+    const open = source.state.removal?.revision ?? 0;
+    const last = watch.next < open ? Math.min(this.revision, open - 1) : this.revision;
+    const events = this.pages.read(source, watch, last, names, asked, meter);
     const parts = this.gathered.get(watch) ?? (isWithin(watch) ? [] : undefined);
     if (parts !== undefined && events.length > 0) {
       const part = listener.encode(events);
@@ -279,7 +327,7 @@ export class Watches {
   private sendProgress(meter: Meter): void {
     const { revision } = this;
     for (const stream of this.awaitingProgress) {
-      let reached = revision;
+      let reached = stream.held.size > 0 ? this.heldAt - 1 : revision;
       for (const { next } of stream.late) {
         reached = Math.min(reached, next - 1);
         if (reached < stream.floor) break;
@@ -296,7 +344,11 @@ export class Watches {
       }
       const { stream, id, asked, next, isQuiet } = watch;
       const isDue =
-        asked.wantsProgress && isQuiet && next <= revision + 1 && !stream.late.has(watch);
+        asked.wantsProgress &&
+        isQuiet &&
+        next <= revision + 1 &&
+        !stream.late.has(watch) &&
+        !stream.held.has(watch);
       watch.isQuiet = true;
       meter.spend(isDue ? SEND_COST : 1 / 64, 0);
       if (isDue && !stream.listener.isFull()) stream.listener.send({ id, revision });
@@ -314,7 +366,8 @@ export class Watches {
   private remove(watch: Watch): void {
     watch.stream.watches.delete(watch.id);
     this.all.delete(watch);
-    if (!watch.stream.late.delete(watch)) this.index.delete(watch);
+    const { late, held } = watch.stream;
+    if (!late.delete(watch) && !held.delete(watch)) this.index.delete(watch);
     this.dropGathered(watch);
   }
 }

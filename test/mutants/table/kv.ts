@@ -286,8 +286,13 @@ export const kvMutants: readonly Mutant[] = [
   },
   {
     name: "kv.watch-reads-half-a-removal",
-    test: [REMOVAL, "those of one step"],
-    edits: [["kv/watches", "state.removal?.revision ?? state.revision + 1", "state.revision + 1"]],
+    test: [REMOVAL, "holds up only the watches"],
+    edits: [["kv/watches", "watch.next === removal?.revision", "false"]],
+  },
+  {
+    name: "kv.idle-watch-misses-removal",
+    test: [REMOVAL, "holds up only the watches"],
+    edits: [["kv/watches", "source.state.removal?.revision === next", "false"]],
   },
   {
     name: "kv.revoke-takes-foreign-key",
