@@ -235,7 +235,8 @@ export const results = messages({
 });
 export type KvResult = MessageOf<typeof results>;
 
-const adds = (command: KvCommand): boolean =>
+/** It may need room on the disks. */
+export const adds = (command: KvCommand): boolean =>
   command.kind === "txn"
     ? command.success.some(adds) || command.failure.some(adds)
     : ["put", "put-for", "grant", "import"].includes(command.kind);

@@ -218,6 +218,22 @@ test("a certificate of any name can have grants, or all can have full access", a
   expect(await node.call("put", { key: b64("a") }, as(null))).toMatchObject({ code: 3 });
 });
 
+test("a put that finds no space raises the alarm, until one succeeds", async () => {
+  const node = new Node();
+  const alarmsAfter = async (name: "put" | "delete"): Promise<unknown> => {
+    await node.call(name, { key: b64("k") });
+    return (await node.call("alarm", {}))["alarms"]?.length;
+  };
+  node.instead = async () => refused("STORE_FULL", "");
+  const whileFull = await alarmsAfter("put");
+  node.instead = null;
+  expect([whileFull, await alarmsAfter("delete"), await alarmsAfter("put")]).toEqual([
+    1,
+    1,
+    undefined,
+  ]);
+});
+
 test("a higher setting allows longer transactions", async () => {
   const node = new Node();
   const success = Array.from({ length: 1_024 }, (_, at) => ({

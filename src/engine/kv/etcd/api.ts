@@ -7,7 +7,7 @@ import { invariant } from "../../base/invariant.ts";
 import { hashOf } from "../../store/versions.ts";
 import { KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { mustBe } from "../api/routes.ts";
-import { KvFault, type KvResult, type Operation, type OperationResult } from "../commands.ts";
+import { adds, KvFault, type KvResult, type Operation, type OperationResult } from "../commands.ts";
 import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../leases.ts";
 import { type Caller, mayPerform, mayUse } from "../tokens.ts";
 import { refuse, type WatchStream } from "../watches.ts";
@@ -219,6 +219,8 @@ export class EtcdApi {
       if (store.state()?.headsAfter == null) throw tooLarge();
     }
     const answer = await store.send(operation, caller.name);
+    if (answer.kind === "refused") store.wasOutOfSpace ||= answer.code === "STORE_FULL";
+    else if (store.wasOutOfSpace && adds(operation)) store.wasOutOfSpace = false;
     const result = resultIn(answer) as OperationResult;
     const postponed = postponedIn(operation, result);
     const { body } = mustBe(answer, "kv.done");

@@ -56,7 +56,9 @@ function status(api: Api): object {
 function alarm(api: Api, { request }: Asked): object {
   if (request["action"] === ACTIVATE)
     throw new EtcdError("unimplemented", "Cairn raises no alarms on request");
-  const isRaised = request["action"] === GET && api.ports.isFull();
+  const { store, isFull } = api.ports;
+  if (request["action"] !== GET) store.wasOutOfSpace = false;
+  const isRaised = request["action"] === GET && (store.wasOutOfSpace || isFull());
   const alarms = isRaised ? [{ memberID: api.memberId(api.ports.self), alarm: NO_SPACE }] : [];
   return { header: api.header(), alarms };
 }

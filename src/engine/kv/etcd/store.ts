@@ -100,6 +100,8 @@ async function beginningOf(
 export class RevisionStore {
   readonly watches = new Watches();
   readonly ports: StorePorts;
+  /** The last put through this node's etcd API was refused for lack of space. */
+  wasOutOfSpace = false;
   private readonly largeReads = new Slots(LARGE_READS_MAX);
   private readonly streams = new Slots(STREAMS_MAX);
   private meter = new Meter(TURN_ROWS, TURN_BYTES);
