@@ -11,7 +11,7 @@
 
 import { chmodSync, existsSync, mkdirSync, statSync } from "node:fs";
 import { join } from "node:path";
-import type { Batch, CopiedRows, Db, FileChange, Row, Snapshot } from "../../base/effects.ts";
+import type { Batch, CopiedRows, Db, FileChange, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
 import type { KeyedSnapshot } from "../../log/merge/repair/run.ts";
@@ -24,23 +24,22 @@ import {
 } from "../../store/lmdb/store.ts";
 import { mirrorEnvironment } from "../../store/mirrored.ts";
 import { canCreateFiles, roomBytesOf, type Space, spaceOf } from "../../store/os/file-system.ts";
-import type { RangeOptions, StoreSnapshot } from "../../store/types.ts";
+import type { StoreSnapshot } from "../../store/types.ts";
 import type { Views } from "../../sync/state.ts";
 import { type Compacted, removeCopy, replaceByCopy, untilUnread, writeCopy } from "./compact.ts";
-import {
-  changeFile,
-  type FileCalls,
-  fileCalls,
-  fileList,
-  fileRead,
-  fileSize,
-  insidePath,
-} from "./file-changes.ts";
+import { changeFile, type FileCalls, fileCalls, insidePath } from "./file-changes.ts";
 import type { Flusher } from "./flusher.ts";
 import { JOURNAL_FILE, type JournalStore, makeJournal, openJournal } from "./journal.ts";
 import { journalExists } from "./journal-files.ts";
 import { MappedPages } from "./mapped-pages.ts";
 import { storeRoomOf } from "./room.ts";
+import {
+  DiskSnapshot,
+  ENVIRONMENTS,
+  type EnvironmentName,
+  type LmdbName,
+  RANGE_READS,
+} from "./snapshot.ts";
 
 export type DiskWrite = {
   readonly db: Db;
@@ -119,15 +118,6 @@ export type DiskOptions = {
   readonly onStoreDamage?: (error: EngineError) => void;
 };
 
-export type EnvironmentName = "store" | "log" | "small";
-
-type LmdbName = Exclude<Db, "accepts">;
-const ENVIRONMENTS: Readonly<Record<LmdbName, EnvironmentName>> = {
-  replicated: "store",
-  local: "store",
-  log: "log",
-  small: "small",
-};
 const DATABASES: Readonly<Record<EnvironmentName, readonly LmdbName[]>> = {
   store: ["replicated", "local"],
   log: ["log"],
@@ -146,8 +136,6 @@ const COMPACTED: readonly EnvironmentName[] = ["store", "small"];
 const COPIED_READS = 256;
 /** How often a commit checks whether another process has finished opening its environment. */
 const OPENED_MS = 1;
-/** The assumed row count of a range without a limit. Most ranges are short. */
-const RANGE_READS = 4;
 /**
  * Extra free space required for a write with both a batch and files, so that the files do not fail
  * after the batch is stored.
@@ -502,100 +490,6 @@ class RealDisk implements Disk {
 
   private checkOpen(): void {
     if (this.closed) invariant(false, `the disk ${this.dir} is open`);
-  }
-}
-
-/** Opens a read transaction only for the environments that are read. */
-class DiskSnapshot implements KeyedSnapshot, Disposable {
-  private readonly dir: string;
-  private readonly open: (name: EnvironmentName) => EnvironmentSnapshot<LmdbName> | null;
-  private readonly openAccepts: () => StoreSnapshot;
-  private readonly pages: MappedPages;
-  /** Null until one is opened, since most steps read nothing. */
-  private opened: Map<EnvironmentName, EnvironmentSnapshot<LmdbName> | null> | null = null;
-  private accepts: StoreSnapshot | null = null;
-  private closed = false;
-
-  constructor(
-    dir: string,
-    open: (name: EnvironmentName) => EnvironmentSnapshot<LmdbName> | null,
-    openAccepts: () => StoreSnapshot,
-    pages: MappedPages,
-  ) {
-    this.dir = dir;
-    this.pages = pages;
-    this.open = open;
-    this.openAccepts = openAccepts;
-  }
-
-  get(db: Db, key: Uint8Array): Uint8Array | undefined {
-    this.pages.reading(1);
-    return this.store(db)?.get(key);
-  }
-
-  peek(db: Db, key: Uint8Array): Uint8Array | undefined {
-    this.pages.reading(1);
-    return this.store(db)?.peek(key);
-  }
-
-  row(db: Db, key: Uint8Array): Row | undefined {
-    this.pages.asked();
-    return this.store(db)?.row(key);
-  }
-
-  wroteAt(db: Db, key: Uint8Array): number | undefined {
-    this.pages.reading(1);
-    return this.store(db)?.wroteAt(key);
-  }
-
-  range(
-    db: Db,
-    from: Uint8Array,
-    to: Uint8Array,
-    options?: RangeOptions,
-  ): Iterable<readonly [Uint8Array, Uint8Array]> {
-    this.pages.reading(options?.limit ?? RANGE_READS);
-    return this.store(db)?.iterate(from, to, options) ?? [];
-  }
-
-  logKeys(from: Uint8Array): Iterable<Uint8Array> {
-    return this.store("log")?.keys(from) ?? [];
-  }
-
-  fileSize(file: string): number | null {
-    return fileSize(this.dir, file);
-  }
-
-  fileRead(file: string, from: number, to: number): Uint8Array | null {
-    return fileRead(this.dir, file, from, to);
-  }
-
-  fileList(folder: string): readonly string[] {
-    return fileList(this.dir, folder);
-  }
-
-  [Symbol.dispose](): void {
-    if (this.closed) return;
-    this.closed = true;
-    if (this.opened !== null)
-      for (const snapshot of this.opened.values()) snapshot?.[Symbol.dispose]();
-    this.accepts?.[Symbol.dispose]();
-  }
-
-  private store(db: Db): StoreSnapshot | undefined {
-    invariant(!this.closed, `a snapshot of ${this.dir} is read while it is open`);
-    if (db === "accepts") {
-      this.accepts ??= this.openAccepts();
-      return this.accepts;
-    }
-    const name = ENVIRONMENTS[db];
-    this.opened ??= new Map();
-    let found = this.opened.get(name);
-    if (found === undefined) {
-      found = this.open(name);
-      this.opened.set(name, found);
-    }
-    return found?.stores[db];
   }
 }
 
