@@ -37,8 +37,12 @@ export const etcdCampaigns = (
   },
   {
     name: "etcd-vault",
-    means: "Vault is restarted with 200,000 leases (etcd-vault [PROGRAM] [LEASES])",
-    run: ([program = "vault", count]) => runVault(program, Number(count ?? 200_000)),
+    means:
+      "Vault moves from etcd with 200,000 leases, and is unsealed (etcd-vault [PROGRAM] [LEASES])",
+    run: ([program = "vault", count]) =>
+      besideEtcd((peer) =>
+        runVault(program, join(dirname(peer), "etcd"), Number(count ?? 200_000)),
+      ),
   },
   {
     name: "etcd-lists",

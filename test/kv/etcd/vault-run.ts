@@ -1,15 +1,16 @@
-/** The campaign `etcd-vault`: Vault keeps many leases on three nodes, is restarted, and restores them all. */
+/** The campaign `etcd-vault`: Vault moves with many leases from etcd to three nodes, is unsealed there, and restores them all. */
 import { join } from "node:path";
 import { freePorts } from "../../../src/engine/node/folder/cluster-folder.ts";
 import { Cluster } from "../../cluster/cluster.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { times } from "../../cluster/times.ts";
+import { COMPILED } from "../../node/up-bench.ts";
 import type { Json } from "./client.ts";
-import { isServing } from "./real-etcd.ts";
+import { isServing, startEtcd } from "./real-etcd.ts";
 
 const RESTORE_MS = 1_200_000;
 
-export async function runVault(program: string, count: number) {
+export async function runVault(program: string, etcd: string, count: number) {
   await using live = await new Cluster().open();
   const [port, clusterPort] = await freePorts(2, []);
   const url = `http://127.0.0.1:${port}`;
@@ -17,17 +18,11 @@ export async function runVault(program: string, count: number) {
     join(live.bench.folder, "vault.json"),
     join(live.bench.folder, "vault.log"),
   ];
-  const address = live.ready.nodes.map(({ etcd }) => etcd).join();
   const tcp = {
     address: `127.0.0.1:${port}`,
     cluster_address: `127.0.0.1:${clusterPort}`,
     tls_disable: true,
   };
-  const storage = { etcd: { address, etcd_api: "v3", ha_enabled: "true" } };
-  await Bun.write(
-    config,
-    JSON.stringify({ storage, listener: { tcp }, api_addr: url, disable_mlock: true }),
-  );
   let token = "";
   async function ask(method: string, path: string, body?: object): Promise<Json> {
     const answer = await fetch(`${url}/v1/${path}`, {
@@ -38,7 +33,13 @@ export async function runVault(program: string, count: number) {
     if (!answer.ok) throw new Error(`${path}: ${await answer.text()}`);
     return (await answer.json()) as Json;
   }
-  async function start() {
+  async function start(endpoints: readonly string[]) {
+    const storage = { etcd: { address: endpoints.join(), etcd_api: "v3", ha_enabled: "true" } };
+    await Bun.write(
+      config,
+      JSON.stringify({ storage, listener: { tcp }, api_addr: url, disable_mlock: true }),
+    );
+    await Bun.write(log, "");
     const server = Bun.spawn([program, "server", `-config=${config}`], {
       stdout: "ignore",
       stderr: Bun.file(log),
@@ -46,22 +47,34 @@ export async function runVault(program: string, count: number) {
     await eventually(() => isServing(`${url}/v1/sys/seal-status`), Boolean, 60_000);
     return server;
   }
+  const createLease = async (): Promise<void> =>
+    void (await ask("POST", "auth/token/create-orphan", { ttl: "24h", policies: ["default"] }));
   async function unseal(key: string): Promise<void> {
     await ask("PUT", "sys/unseal", { key });
     await eventually(() => isServing(`${url}/v1/sys/health`), Boolean, 120_000);
   }
 
+  async function fill(endpoints: readonly string[]): Promise<string> {
+    await using _ = await start(endpoints);
+    const made = await ask("PUT", "sys/init", { secret_shares: 1, secret_threshold: 1 });
+    token = made["root_token"];
+    await unseal(made["keys"][0]);
+    await times(count, createLease, 64);
+    return made["keys"][0];
+  }
+
   let key = "";
   {
-    await using _ = await start();
-    const made = await ask("PUT", "sys/init", { secret_shares: 1, secret_threshold: 1 });
-    [key, token] = [made["keys"][0], made["root_token"]];
-    await unseal(key);
-    const child = { ttl: "24h", policies: ["default"] };
-    await times(count, async () => void (await ask("POST", "auth/token/create-orphan", child)), 64);
+    await using source = await startEtcd(
+      etcd,
+      join(live.bench.folder, "etcd"),
+      1,
+      "--unsafe-no-fsync",
+    );
+    key = await fill(source.urls);
+    await Bun.$`${COMPILED} kv import --from-etcd ${source.urls[0]} --cluster ${live.bench.data}`.quiet();
   }
-  await Bun.write(log, "");
-  await using _ = await start();
+  await using _ = await start(live.ready.nodes.map(({ etcd }) => etcd));
   const beganMs = performance.now();
   await unseal(key);
   const said = await eventually(
@@ -70,13 +83,16 @@ export async function runVault(program: string, count: number) {
     RESTORE_MS,
   );
   const seconds = Math.round((performance.now() - beganMs) / 1_000);
+  if (!said.includes("lease restore complete"))
+    return { isOk: false, says: said.split("\n").filter((line) => line.includes("[ERROR]")) };
+  await createLease();
   const { sealed } = await ask("GET", "sys/seal-status");
   const listed = (await ask("GET", "sys/leases/lookup/auth/token/create-orphan?list=true"))["data"]
     .keys.length;
   return {
-    isOk: sealed === false && said.includes("lease restore complete") && listed === count,
+    isOk: sealed === false && listed === count + 1,
     says: [
-      `after its restart Vault is ${sealed ? "sealed" : "unsealed"}, restored its leases in ${seconds} s, and lists ${listed} of ${count}`,
+      `Vault is ${sealed ? "sealed" : "unsealed"}, restored its leases in ${seconds} s, and lists ${listed} after one more`,
     ],
   };
 }
