@@ -17,7 +17,7 @@ import type { EtcdSource } from "./etcd-source.ts";
 
 const ZERO = Uint8Array.of(0);
 /** A page this long stays below a gigabyte, even if all its values fill a request of the default size. */
-const PAGE_COUNT = 512;
+const PAGE_COUNT = IMPORT_COUNT_MAX;
 const KEYS_PAGE_COUNT = 10_000;
 const STEP_BYTES = 768 * 1_024;
 const SWEEP_WAIT_MS = 200;
