@@ -65,8 +65,12 @@ export class Pages {
       for (const [at, changes] of events.entries()) {
         if (at > 0 && this.seen.has(revision + at)) break;
         const names = changes.map(({ key }) => toHex(key));
-        const low = names.reduce((a, b) => (a < b ? a : b), "g");
-        const high = names.reduce((a, b) => (a > b ? a : b), "");
+        let low = "g";
+        let high = "";
+        for (const each of names) {
+          if (each < low) low = each;
+          if (each > high) high = each;
+        }
         this.seen.set(at === 0 ? name : revision + at, { changes, names, low, high, isCut });
         this.seenCount += changes.length + 1;
         meter.spend(changes.length, 0);
