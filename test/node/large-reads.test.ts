@@ -1,4 +1,5 @@
 /** Large reads between a real store and a lane's reader, both in this thread. */
+
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -7,6 +8,7 @@ import { fromUtf8, joinBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { type Functions, Pipe } from "../../src/engine/host/pipe.ts";
 import { listRead } from "../../src/engine/kv/api/list.ts";
+import { FORMAT_KEY } from "../../src/engine/kv/schema.ts";
 import { type Disk, openDisk } from "../../src/engine/node/disk/disk.ts";
 import type { Lane } from "../../src/engine/node/lane/lanes.ts";
 import { serveReads } from "../../src/engine/node/lane/reader.ts";
@@ -140,10 +142,13 @@ test("it sees the versions that are not in the store yet, and gets only the rows
 
 test("a read of rows that it did not name fails, and the lane goes on", async () => {
   await bench.open();
-  const spansOf = () => [rowsUnder(rowKey("k1"))];
-  await expect(gather(bench.reads.run({ ...listRead, spansOf }, ALL))).rejects.toThrow(
-    "that it named",
-  );
+  // The first lacks a range that the read scans, and the second a row that it looks up.
+  for (const named of [[rowKey("k1"), FORMAT_KEY], [rowKey("")]]) {
+    const spansOf = () => named.map(rowsUnder);
+    await expect(gather(bench.reads.run({ ...listRead, spansOf }, ALL))).rejects.toThrow(
+      "that it named",
+    );
+  }
   expect(await bench.list()).toEqual(FIRST);
 });
 

@@ -25,7 +25,7 @@ const FIRST_KEYS = { ...prefix("t/"), limit: KEYS.length };
 const READ = { request_range: FIRST_KEYS };
 /** A delete of the last key takes these with it, and so begins a removal. */
 const PAD_COUNT = 1_008;
-const PAD_MS = 1_000;
+const PAD_MS = 5_000;
 
 type Entry = { value: string; create: number; mod: number; version: number };
 type Asked = {
@@ -70,6 +70,7 @@ class Load {
   /** The exit status of each `cairn lock`, by its name in the file of holders. */
   readonly lockers = new Map<string, number>();
   writeCount = 0;
+  wideCount = 0;
   isOver = false;
   /** The revision at which the watchers stop. */
   last = Number.POSITIVE_INFINITY;
@@ -109,6 +110,8 @@ class Load {
       const revision = Number(answer["header"].revision);
       this.done.push({ ...asked, succeeded, revision, seen: known, return: nowNs() });
       if (succeeded && !isRead) this.writeCount++;
+      for (const { response_delete_range: done } of answer["responses"] ?? [])
+        if (Number(done?.deleted) >= PAD_COUNT) this.wideCount++;
     }
   }
 
@@ -250,7 +253,7 @@ export async function runHistory(faultCount: number): Promise<string[]> {
     for (let round = 0; !load.isOver; round++) {
       const [writes, holders] = [load.writeCount + BETWEEN, load.lockers.size + LOCKERS];
       await eventually(
-        () => [load.writeCount - writes, load.lockers.size - holders],
+        () => [load.writeCount - writes, load.lockers.size - holders, load.wideCount - 1],
         (counts) => counts.every((count) => count >= 0),
         60_000,
       );
