@@ -32,6 +32,9 @@ export const emptyLayer = (): Layer => ({ rows: new Map(), ranges: [], order: nu
 /** More new keys than this are sorted in together, and not inserted one by one. */
 const INSERT_COUNT_MAX = 256;
 
+/** With a comparator the sort merges runs that are in order. Without one it goes through every character. */
+const byName = (a: string, b: string): number => (a < b ? -1 : 1);
+
 function set(layer: Layer, name: string, row: LaidRow): void {
   if (layer.order !== null && !layer.rows.has(name)) layer.order.added.push(name);
   layer.rows.set(name, row);
@@ -39,10 +42,10 @@ function set(layer: Layer, name: string, row: LaidRow): void {
 
 /** The hex keys in `[from, to)` that the layer has rows for, in order. */
 export function namesIn(layer: Layer, from: string, to: string): string[] {
-  layer.order ??= { sorted: [...layer.rows.keys()].sort(), added: [] };
+  layer.order ??= { sorted: [...layer.rows.keys()].sort(byName), added: [] };
   const { order } = layer;
   const added = order.added.splice(0);
-  if (added.length > INSERT_COUNT_MAX) order.sorted = order.sorted.concat(added).sort();
+  if (added.length > INSERT_COUNT_MAX) order.sorted = order.sorted.concat(added).sort(byName);
   else for (const name of added) order.sorted.splice(placeOf(order.sorted, name), 0, name);
   return order.sorted.slice(placeOf(order.sorted, from), placeOf(order.sorted, to));
 }
