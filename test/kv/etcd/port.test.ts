@@ -57,6 +57,22 @@ test("a client may send a whole request before it hears from the node", async ()
   expect((await Promise.all(puts)).filter((answer) => "code" in answer)).toEqual([]);
 });
 
+test("a stream may send several times its window", async () => {
+  await using it = await open();
+  const { raw } = await it.client.watch({ key: b64("w") });
+  const stream = it.client.stream("watch");
+  const create_request = { key: b64("k".repeat(500_000)) };
+  const count = Math.ceil((3 * (raw.session?.remoteSettings.initialWindowSize ?? 0)) / 500_000);
+  for (let at = 0; at < count; at++) {
+    const created = stream.ask({ create_request });
+    // A node that withholds its window answers other calls, and never this request.
+    for (let round = 0; stream.got.length === at && round < 1_000; round++)
+      await it.client.call("health");
+    expect(stream.got).toHaveLength(at + 1);
+    await created;
+  }
+});
+
 test("a node that cannot serve refuses calls as not begun, ends streams and takes no connection", async () => {
   await using it = await open();
   const watch = await it.client.watch({ key: b64("k") });

@@ -334,4 +334,9 @@ export const kvMutants: readonly Mutant[] = [
     test: ["kv/etcd/port.test.ts", "new initial window size"],
     edits: [["node/kv/grpc", "windows.correct(bytes)", "bytes"]],
   },
+  {
+    name: "kv.stream-window-never-renewed",
+    test: ["kv/etcd/port.test.ts", "several times its window"],
+    edits: [["node/kv/grpc", "setLocalWindowSize(«WINDOW_BYTES»)", "16 * WINDOW_BYTES"]],
+  },
 ];

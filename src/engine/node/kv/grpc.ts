@@ -32,12 +32,14 @@ const UNSENT_BYTES_MAX = 64 * 1_024;
 const WRITE_BYTES = 512 * 1_024;
 /** A long answer is read only this far ahead of its client. */
 const AHEAD_BYTES = 2 * 1_024 * 1_024;
-/** What a client may send unacknowledged: a whole request on each stream, and 800 MB/s at 20 ms on all. */
-const STREAM_WINDOW_BYTES = 2 * 1_024 * 1_024;
-const CONNECTION_WINDOW_BYTES = 32 * 1_024 * 1_024;
+/**
+ * What a client may send unacknowledged, on a stream and on its connection: 50 MB/s or more at 20 ms.
+ * The two must be equal, or the runtime never renews the window of a stream.
+ */
+const WINDOW_BYTES = 2 * 1_024 * 1_024;
 const UNLIMITED = 2 ** 32 - 1;
 const OPTIONS: ServerOptions & Record<`streamReset${"Burst" | "Rate"}`, number> = {
-  settings: { maxConcurrentStreams: STREAMS_MAX, initialWindowSize: STREAM_WINDOW_BYTES },
+  settings: { maxConcurrentStreams: STREAMS_MAX, initialWindowSize: WINDOW_BYTES },
   // Each of these limits would end a connection. The port has its own budgets, and clients reset a
   // stream whenever they are done with it.
   maxSessionMemory: 4_096,
@@ -68,8 +70,7 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
   };
   server.on("session", (opened) => {
     session = opened;
-    // Without a larger `initialWindowSize` as well, the runtime then stalls on a large request.
-    opened.setLocalWindowSize(CONNECTION_WINDOW_BYTES);
+    opened.setLocalWindowSize(WINDOW_BYTES);
     opened.on("error", () => socket.cut());
   });
   server.on("sessionError", () => socket.cut());
@@ -254,8 +255,8 @@ class Call {
     this.inbox.push(bytes);
     this.inboxBytes += bytes.length;
     if (this.inboxBytes > UNSENT_BYTES_MAX && (this.isWorking || this.isFull)) {
-      if (!this.reserve(STREAM_WINDOW_BYTES - this.pausedBytes)) return;
-      this.pausedBytes = STREAM_WINDOW_BYTES;
+      if (!this.reserve(WINDOW_BYTES - this.pausedBytes)) return;
+      this.pausedBytes = WINDOW_BYTES;
       this.stream.pause();
     }
     this.next();
