@@ -37,8 +37,12 @@ export const etcdCampaigns = (
   },
   {
     name: "etcd-vault",
-    means:
-      "Vault moves from etcd with 200,000 leases, and is unsealed (etcd-vault [PROGRAM] [LEASES])",
+    means: "Vault makes 200,000 leases, and is started again (etcd-vault [PROGRAM] [LEASES])",
+    run: ([program = "vault", count]) => runVault(program, null, Number(count ?? 200_000)),
+  },
+  {
+    name: "etcd-vault-move",
+    means: "the same, with leases that are imported from etcd, which wants Go",
     run: ([program = "vault", count]) =>
       besideEtcd((peer) =>
         runVault(program, join(dirname(peer), "etcd"), Number(count ?? 200_000)),

@@ -1,4 +1,4 @@
-/** The campaign `etcd-vault`: Vault moves with many leases from etcd to three nodes, is unsealed there, and restores them all. */
+/** The campaign `etcd-vault`: Vault is started again on three nodes that have many of its leases, and restores them all. */
 import { join } from "node:path";
 import { freePorts } from "../../../src/engine/node/folder/cluster-folder.ts";
 import { Cluster } from "../../cluster/cluster.ts";
@@ -10,7 +10,8 @@ import { isServing, startEtcd } from "./real-etcd.ts";
 
 const RESTORE_MS = 1_200_000;
 
-export async function runVault(program: string, etcd: string, count: number) {
+/** With the program `etcd`, Vault writes its leases there, and they are imported. */
+export async function runVault(program: string, etcd: string | null, count: number) {
   await using live = await new Cluster().open();
   const [port, clusterPort] = await freePorts(2, []);
   const url = `http://127.0.0.1:${port}`;
@@ -63,8 +64,10 @@ export async function runVault(program: string, etcd: string, count: number) {
     return made["keys"][0];
   }
 
+  const endpoints = live.ready.nodes.map((node) => node.etcd);
   let key = "";
-  {
+  if (etcd === null) key = await fill(endpoints);
+  else {
     await using source = await startEtcd(
       etcd,
       join(live.bench.folder, "etcd"),
@@ -74,7 +77,7 @@ export async function runVault(program: string, etcd: string, count: number) {
     key = await fill(source.urls);
     await Bun.$`${COMPILED} kv import --from-etcd ${source.urls[0]} --cluster ${live.bench.data}`.quiet();
   }
-  await using _ = await start(live.ready.nodes.map(({ etcd }) => etcd));
+  await using _ = await start(endpoints);
   const beganMs = performance.now();
   await unseal(key);
   const said = await eventually(
