@@ -163,6 +163,18 @@ for (const [name, abandoned, present, bytes] of CASES.slice(0, 2))
     expect(mirrors()).toEqual([bytes, bytes, bytes]);
   });
 
+test("a mirror that has dropped the hashes of unacked writes is resynced when it attaches again", () => {
+  const all = reverted(writes(0, 0xbb, 1, 0xbb, 0, 0xbb), writes(0, 0xcc, 1, 0xbb, 0, 0xbb));
+  const { cluster, disk, reconnect, map } = all;
+  const { replicator, state } = disk.owner();
+  all.loseTrail(c);
+  cluster.nodeOf(c)!.localMirror("v")!.open!.store.trail.firstKept = 1;
+  cluster.act(a, () => replicator.detach(state.peerOf(c)!, "the connection to it broke"));
+  reconnect();
+  runFor(all.world, 5_000, () => map().mirrors.some(({ isClean }) => !isClean));
+  expect(map().mirrors.map(({ isClean }) => isClean)).toEqual([true, true, false]);
+});
+
 test("a takeover that cannot choose between two histories waits until one is stopped", () => {
   const [, abandoned, present, bytes] = OVERWRITTEN;
   const { cluster, world, disk, reconnect, mirrors } = reverted(abandoned, present);

@@ -3,10 +3,13 @@
  * files equal those of a faster mirror. It has also restarted, or runs an earlier release.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
+import { readU32be } from "../../src/engine/base/bytes.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { until } from "../../src/engine/host/task.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { HASH, RUN } from "../../src/engine/volume/mirror/journal-record.ts";
+import { Trail } from "../../src/engine/volume/mirror/trail.ts";
+import { areInConflict, hasWholeTrail } from "../../src/engine/volume/owner/histories.ts";
 import { missingSource } from "../../src/engine/volume/owner/takeover.ts";
 import { HOLE, NO_BODY } from "../../src/engine/wire/volume-messages.ts";
 import { a, b, c, served } from "./served-volume.ts";
@@ -196,15 +199,15 @@ function hashedAfterRestart(all: Served, change: () => void): number[] {
   return [...new Uint32Array(hashes.buffer)].flatMap((hash, at) => (hash === 0 ? [] : first + at));
 }
 
-const trailFiles = ({ world }: Served): string[] =>
-  world
-    .filesOf(c)
-    .list("v")
-    .flatMap((name) => (name.startsWith("trail") ? `v/${name}` : []));
+const STATE_FILES = ["v/state.0", "v/state.1"];
+/** Within the trail, which follows the state. */
+const TRAIL_BYTE = 2_000;
 
-for (const [name, isFlipped, hashed] of [
-  ["a whole trail file", false, [1, 2, 3]],
-  ["a damaged trail file, without an error", true, [3]],
+for (const [name, damaged, hashed] of [
+  ["both copies of its trail", [], [1, 2, 3]],
+  ["the second copy of its trail", ["v/state.0"], [1, 2, 3]],
+  ["the first copy of its trail", ["v/state.1"], [1, 2, 3]],
+  ["neither copy of its trail, without an error", STATE_FILES, [3]],
 ] as const)
   test(`a mirror starts with ${name}`, () => {
     const all = started();
@@ -212,24 +215,71 @@ for (const [name, isFlipped, hashed] of [
     overwrite(all, 1);
     checkpoint(all);
     overwrite(all, 1);
-    expect(trailFiles(all)).toHaveLength(1);
-    const flip = () => isFlipped && all.world.filesOf(c).flip(trailFiles(all)[0]!, 100);
+    const flip = (): void => {
+      for (const file of damaged) expect(all.world.filesOf(c).flip(file, TRAIL_BYTE)).toBe(true);
+    };
     expect(hashedAfterRestart(all, flip)).toEqual([...hashed]);
   });
 
-test("a trail file of an earlier checkpoint is not believed under any name", () => {
+test("a flush survives a mirror that comes back from an abandoned history with a damaged trail", () => {
+  const all = reverted((first) => {
+    overwrite(first);
+    checkpoint(first);
+    first.world.filesOf(c).flip("v/state.0", TRAIL_BYTE);
+  });
+  expectFlushToSurvive(all);
+});
+
+test("the trail that a checkpoint of an earlier release leaves in the file is not believed", () => {
   const all = started();
   const files = all.world.filesOf(c);
   checkpoint(all);
-  const earlier = files.copy().get(trailFiles(all)[0]!)!;
-  const [earlierName] = trailFiles(all);
+  const earlier = files.copy().get("v/state.0")!;
   overwrite(all, 1);
   checkpoint(all);
-  const putBack = (): void =>
-    files.restore(
-      new Map(files.copy()).set(trailFiles(all)[0]!, earlier).set(earlierName!, earlier),
-    );
+  const putBack = (): void => {
+    const copy = new Map(files.copy());
+    for (const file of STATE_FILES) {
+      const { pages } = copy.get(file)!;
+      const stateBytes = readU32be(pages.get(0)!, 0) + 8;
+      const first = earlier.pages.get(0)!.slice();
+      expect(readU32be(first, 0) + 8).toBe(stateBytes);
+      first.set(pages.get(0)!.subarray(0, stateBytes));
+      copy.set(file, { size: earlier.size, pages: new Map(earlier.pages).set(0, first) });
+    }
+    files.restore(copy);
+  };
   expect(hashedAfterRestart(all, putBack)).toEqual([]);
+});
+
+/** A mirror that has taken these transactions in one history. It has small ones until `smallEnd`. */
+function witnessOf(all: Served, end: number, smallEnd: number, hashOf: (seq: number) => number) {
+  const { state } = all.disk.owner();
+  const { epoch } = state;
+  const trail = new Trail(state.host.limits, NO_BODY);
+  for (let seq = 1; seq <= end; seq++)
+    if (hashOf(seq) !== 0) trail.add({ epoch, seq }, hashOf(seq), seq < smallEnd ? 256 : 65_536);
+  const prefix = { epoch, seq: end };
+  const restarted = new Trail(state.host.limits, trail.encode());
+  return { report: { prefix, top: prefix }, trail: restarted.tell(0), recorded: { epoch, seq: 1 } };
+}
+
+test("two histories differ in transactions whose hashes the longer one has dropped", () => {
+  const all = started();
+  const { state } = all.disk.owner();
+  const shorter = witnessOf(all, 1_100, 1_100, (seq) => seq);
+  const longer = (fifth: number) =>
+    witnessOf(all, 2_100, 1_100, (seq) => (seq === 5 ? fifth : seq));
+  expect(longer(5).trail.keptFrom).toBe(1_024);
+  expect(areInConflict(state, shorter, longer(5))).toBe(false);
+  expect(areInConflict(state, shorter, longer(77))).toBe(true);
+  expect(areInConflict(state, longer(77), shorter)).toBe(true);
+  // A gap proves nothing, so the tables must decide.
+  expect(areInConflict(state, shorter, longer(0))).toBe(false);
+  expect([5, 0].map((fifth) => hasWholeTrail(longer(fifth), shorter.recorded))).toEqual([
+    true,
+    false,
+  ]);
 });
 
 test("a hash whose transaction was torn off is not given to the next one with its stamp", () => {

@@ -4,7 +4,7 @@
  * `volume-v2/` has blocks in both layers, before and after a checkpoint, and one in the journal.
  * `volume-maps-v2/` is the store of a node with an exclusive volume, a plain one and a retired name.
  * `volume-v3/` and `volume-maps-v3/` are a mirror with two snapshots, and its store with a clone.
- * `volume-trail-v1/` is a mirror with two transactions in its trail file, and a third in its journal.
+ * `volume-trail-v1/` is a mirror with two transactions in the trail of its state files, and a third in its journal.
  */
 import { expect, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -100,7 +100,7 @@ test("a mirror of format 2 opens with the blocks of both layers and of its journ
   }
 });
 
-test("a mirror opens with the hashes of its trail file and of its journal", async () => {
+test("a mirror opens with the hashes of its state files and of its journal", async () => {
   await using undo = new AsyncDisposableStack();
   const store = await openFixture(join(FIXTURE, "../volume-trail-v1"), undo);
   const { epoch, hashes } = store.trail.tell(1);

@@ -37,6 +37,7 @@ export const EMPTY_BLOCKS_MAX = 8_192;
 const JSON_BYTES_MAX = 4 * 1_024 * 1_024;
 const ENTRIES_BYTES_MAX = 1_024 * 1_024;
 const TRAIL_BYTES_MAX = 4 * 1_024 * 1_024;
+export const TRAIL_DIGESTS_MAX = 4_096;
 
 /** What a block holds. `UNKNOWN`: this mirror has no good copy, and never serves it. */
 export const HOLE = 0;
@@ -278,7 +279,7 @@ export const volumeMessages = messages({
   "volume.result": [47, { ...call, json: text(JSON_BYTES_MAX) }],
   /** `data` is empty if the blocks cannot be read. */
   "volume.blocks": [48, { ...call, data: bytes(DATA_BLOCKS_MAX * BLOCK_BYTES) }],
-  /** `hashes` begin at transaction `first`. Those before `keptFrom` were dropped for their age. */
+  /** `hashes` begin at transaction `first`. Those before `keptFrom` were dropped, but for their `digests`. */
   "volume.trail": [
     49,
     {
@@ -286,6 +287,7 @@ export const volumeMessages = messages({
       resynced: stampField,
       epoch: u32,
       keptFrom: u53,
+      digests: list(u32, TRAIL_DIGESTS_MAX),
       first: u53,
       hashes: bytes(TRAIL_BYTES_MAX),
     },

@@ -184,7 +184,17 @@ export const volumeMutants: readonly Mutant[] = [
   ]),
   byRevertTest("trails-not-compared", "leaves out a mirror with as many", [
     "histories",
-    "hash !== other",
+    "differ(hashAt(a.trail, seq), hashAt(b.trail, seq))",
+    "false",
+  ]),
+  byRevertTest("dropped-hashes-trusted", "has dropped the hashes", [
+    "histories",
+    "trail.keptFrom > peer.applied + 1",
+    "false",
+  ]),
+  byTrailTest("digests-not-compared", "the longer one has dropped", [
+    "owner/histories",
+    "differ(digestAt(a.trail, part), digestAt(b.trail, part))",
     "false",
   ]),
   byRevertTest("outrun-mirror-trusted", "no longer reaches", [
@@ -257,14 +267,14 @@ export const volumeMutants: readonly Mutant[] = [
     "journal.appendHash(run, hash, cost);",
     ";",
   ]),
-  byTrailTest("trail-not-synced", "after a checkpoint and", [
-    "mirror/trail-file",
-    "store.extents.unsynced.add(file);",
-    ";",
+  byTrailTest("second-trail-unread", "with a damaged trail", [
+    "mirror/state-file",
+    "found = { ...state, trail: NO_BODY };",
+    "return { ...state, trail: NO_BODY };",
   ]),
-  byTrailTest("old-trail-believed", "under any name", [
-    "mirror/trail-file",
-    "(salt ^ offset) >>> 0",
+  byTrailTest("old-trail-believed", "is not believed", [
+    "mirror/state-file",
+    "(salt ^ replayFrom) >>> 0",
     "salt",
   ]),
   byTrailTest("torn-hash-believed", "torn off", [

@@ -11,7 +11,6 @@ import type { DeadExtents } from "./dead-extents.ts";
 import { extentOffset } from "./extents.ts";
 import type { BlockStore } from "./store.ts";
 import { hasBit, kindAt, PAGE_BLOCKS } from "./table-page.ts";
-import { encodeTrail, removeOtherTrails, writeTrail } from "./trail-file.ts";
 
 /** Storing a table page, and freeing or provisioning a run, each count as this many blocks. */
 const CALL_COST = 8;
@@ -34,7 +33,7 @@ export class Checkpointer {
     const { journal, table, extents, writes } = this.store;
     const cut = journal.end;
     const position = { ...this.store.position };
-    const trail = encodeTrail(this.store);
+    const trail = this.store.trail.encode();
     if (!(yield* journal.settle())) return false;
     const buffer = new Uint8Array(PAGE_BLOCKS * BLOCK_BYTES);
     let isWhole = true;
@@ -52,19 +51,18 @@ export class Checkpointer {
       moved = 0;
       yield* this.startSync();
     }
-    if (!isWhole || !(yield* writeTrail(this.store, cut, trail))) return false;
+    if (!isWhole) return false;
     yield* this.dead.drop();
     const spare = [...table.spare];
     yield* this.startSync();
     yield* this.syncing;
     // A block that was written again after the cut was skipped: its newer record must be durable.
     yield* until((done) => journal.sync(done));
-    const change = { replayFrom: cut, position, extents: [...table.extents.values()] };
+    const change = { replayFrom: cut, position, trail, extents: [...table.extents.values()] };
     if (!(yield* this.store.changeState(table.hasSlots ? { ...change, spare } : change)))
       return false;
     journal.release(cut);
     this.dead.removeFiles();
-    yield* removeOtherTrails(this.store);
     return true;
   }
 

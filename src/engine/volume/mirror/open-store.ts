@@ -3,6 +3,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
+import { NO_BODY } from "../../wire/volume-messages.ts";
 import { compareStamps, NO_STAMP } from "../stamp.ts";
 import { BlockTable } from "./block-table.ts";
 import { Extents } from "./extents.ts";
@@ -18,7 +19,7 @@ import {
   writeState,
 } from "./state-file.ts";
 import { BlockStore, enterRecord, type MirrorContext, type VolumeIdentity } from "./store.ts";
-import { readTrail } from "./trail-file.ts";
+import { Trail } from "./trail.ts";
 
 /** Throws STORE_FULL, STORE_CORRUPT, NOT_ALLOWED. */
 export function* openStore(
@@ -39,7 +40,7 @@ export function* openStore(
     throw new EngineError("STORE_FULL", `no space left for the state of volumes/${folder}`);
   const table = new BlockTable(host.files, budget, folder, state.extents);
   const extents = new Extents(host, folder, table);
-  const trail = readTrail(context, state);
+  const trail = new Trail(host.limits, state.trail);
   let hash: Replayed | null = null;
   let placedEnd = 0;
   let position: Position = { ...state.position };
@@ -99,6 +100,7 @@ function* createState(
     },
     extents: [],
     spare: null,
+    trail: NO_BODY,
   };
   const segment = segmentFile(name, 1);
   const fileBytes = firstFileBytes(limits.segmentBytes);

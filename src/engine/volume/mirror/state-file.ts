@@ -1,7 +1,8 @@
 /**
  * A mirror's state file: which volume the folder holds, and the state at the last checkpoint.
- * It is kept twice, as `state.0` and `state.1`, each ending in a CRC-32. They are written one
- * after the other, so a torn write or a flipped bit always leaves one good copy.
+ * It is kept twice, as `state.0` and `state.1`. They are written one after the other, so a torn write
+ * or a flipped bit always leaves one good copy. Each has the state and then the trail, both sealed with
+ * a CRC-32. Earlier releases read and write only the first part.
  */
 import { crc32 } from "node:zlib";
 import { concatBytes, readU32be, writeU32be } from "../../base/bytes.ts";
@@ -10,6 +11,7 @@ import type { Task } from "../../host/task.ts";
 import { fixed, flag, type Infer, list, struct, u32, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 import { stampField } from "../../wire/volume-layers.ts";
+import { NO_BODY } from "../../wire/volume-messages.ts";
 import type { Stamp } from "../stamp.ts";
 import { EXTENTS_MAX, PAGES_PER_EXTENT } from "./table-page.ts";
 import type { WriteQueue } from "./write-queue.ts";
@@ -59,16 +61,20 @@ const stateFields = {
 };
 /** Format 2 adds the pages whose spare places may still take space. */
 const slottedFields = { ...stateFields, spare: list(u32, SPARE_PAGES_MAX) };
-/** `spare` is null in format 1. */
-export type MirrorState = Infer<typeof stateFields> & { readonly spare: readonly number[] | null };
+export type MirrorState = Infer<typeof stateFields> & {
+  /** Null in format 1. */
+  readonly spare: readonly number[] | null;
+  /** The encoded trail at `replayFrom`. Empty after a checkpoint of an earlier release. */
+  readonly trail: Uint8Array;
+};
 const firstRecord = record("mirror state", stateFields);
 const slottedRecord = record("mirror state", slottedFields, 2);
 
-const encodeState = ({ spare, ...state }: MirrorState): Uint8Array =>
+const encodeState = ({ spare, trail: _, ...state }: MirrorState): Uint8Array =>
   spare === null
     ? firstRecord.encode(state)
     : slottedRecord.encode({ ...state, spare: spare.slice(0, SPARE_PAGES_MAX) });
-const decodeState = (raw: Uint8Array): MirrorState =>
+const decodeState = (raw: Uint8Array): Omit<MirrorState, "trail"> =>
   raw[0] === 1 ? { ...firstRecord.decode(raw), spare: null } : slottedRecord.decode(raw);
 
 const CRC_BYTES = 4;
@@ -77,7 +83,7 @@ const FILE_BYTES_MAX = 256 * 1_024 * 1_024;
 const copiesIn = (folder: string): string[] => [`${folder}/state.0`, `${folder}/state.1`];
 
 /** Puts a length before the content and a CRC-32 after it. */
-export function sealed(content: Uint8Array, seed = 0): Uint8Array {
+function sealed(content: Uint8Array, seed = 0): Uint8Array {
   const raw = concatBytes(new Uint8Array(LENGTH_BYTES), content, new Uint8Array(CRC_BYTES));
   const end = raw.length - CRC_BYTES;
   writeU32be(raw, 0, content.length);
@@ -85,23 +91,36 @@ export function sealed(content: Uint8Array, seed = 0): Uint8Array {
   return raw;
 }
 
-/** Null if the file is missing or damaged. */
-export function readSealed(files: Files, file: string, seed = 0): Uint8Array | null {
-  const raw = new Uint8Array(Math.min(files.size(file), FILE_BYTES_MAX));
-  if (files.readNow(file, 0, raw, 0, raw.length) < LENGTH_BYTES) return null;
+/** Null if the content is cut short or damaged. */
+function unsealed(raw: Uint8Array, seed = 0): Uint8Array | null {
+  if (raw.length < LENGTH_BYTES) return null;
   const end = LENGTH_BYTES + readU32be(raw, 0);
   const isWhole =
     end + CRC_BYTES <= raw.length && crc32(raw.subarray(0, end), seed) === readU32be(raw, end);
   return isWhole ? raw.subarray(LENGTH_BYTES, end) : null;
 }
 
+/** A checkpoint of an earlier release leaves the old trail in the file, and changes its seed. */
+const trailSeedOf = ({ salt, replayFrom }: Omit<MirrorState, "trail">): number =>
+  (salt ^ replayFrom) >>> 0;
+
 /** Null if neither copy is whole. Throws STORE_CORRUPT for a format that this build cannot read. */
 export function readState(files: Files, folder: string): MirrorState | null {
+  let found: MirrorState | null = null;
   for (const file of copiesIn(folder)) {
-    const content = readSealed(files, file);
-    if (content !== null) return decodeState(content);
+    const raw = new Uint8Array(Math.min(files.size(file), FILE_BYTES_MAX));
+    const content = unsealed(raw.subarray(0, files.readNow(file, 0, raw, 0, raw.length)));
+    if (content === null) continue;
+    const state = decodeState(content);
+    const trail = unsealed(
+      raw.subarray(LENGTH_BYTES + content.length + CRC_BYTES),
+      trailSeedOf(state),
+    );
+    if (trail !== null) return { ...state, trail };
+    // The first copy may be torn after its state. The journal still has all that the second one needs.
+    found = { ...state, trail: NO_BODY };
   }
-  return null;
+  return found;
 }
 
 /** Whether a state was ever written completely: the second copy is started only after that. */
@@ -115,7 +134,7 @@ export function* writeState(
   folder: string,
   state: MirrorState,
 ): Task<boolean> {
-  const raw = sealed(encodeState(state));
+  const raw = concatBytes(sealed(encodeState(state)), sealed(state.trail, trailSeedOf(state)));
   for (const file of copiesIn(folder)) {
     if (!(yield* writes.attempt(file, 0, raw))) return false;
     yield* files.sync(file);

@@ -2,12 +2,19 @@
  * A mirror's trail: a hash of each of its latest transactions. An owner whose machine was put back to a
  * copy of its memory gives out stamps again, and only the trail shows that two transactions with one
  * stamp differ (docs/design/volumes.md). The journal has the hashes since the last checkpoint, and
- * `trail-file.ts` the earlier ones. Hot path.
+ * the state files the earlier ones. Hot path.
  */
 import { readU32be, writeU32be } from "../../base/bytes.ts";
-import { fixed, type Infer, list, struct, u32, u53 } from "../../wire/codec.ts";
+import { fixed, list, struct, u32, u53 } from "../../wire/codec.ts";
+import { record } from "../../wire/record.ts";
 import { stampField } from "../../wire/volume-layers.ts";
-import { DATA, type Message, type Run, SUM_BYTES } from "../../wire/volume-messages.ts";
+import {
+  DATA,
+  type Message,
+  type Run,
+  SUM_BYTES,
+  TRAIL_DIGESTS_MAX,
+} from "../../wire/volume-messages.ts";
 import type { VolumeLimits } from "../host.ts";
 import { leadBytesOf, leadTxnsOf } from "../owner/window.ts";
 import { NO_STAMP, type Stamp } from "../stamp.ts";
@@ -16,19 +23,21 @@ import type { Position } from "./state-file.ts";
 export type Told = Omit<Message<"volume.trail">, "kind" | "call">;
 
 export const HASH_BYTES = 4;
-const PART_TXNS = 1_024;
+export const PART_TXNS = 1_024;
 const PARTS_MAX = 1_024;
 
-export const trailFields = {
+const FORMAT = 1;
+const trailFields = {
   resynced: stampField,
   epoch: u32,
   firstKept: u53,
+  digests: list(u32, TRAIL_DIGESTS_MAX),
   parts: list(
     struct({ number: u53, bytes: u53, hashes: fixed(PART_TXNS * HASH_BYTES) }),
     PARTS_MAX,
   ),
 };
-export type StoredTrail = Infer<typeof trailFields>;
+const trailRecord = record("mirror trail", trailFields, FORMAT);
 /** The hashes of `PART_TXNS` transactions, and their cost in a window. */
 type Part = { readonly hashes: Uint8Array; bytes: number };
 
@@ -43,6 +52,17 @@ export function hashOf({ kind, first, count, body }: Run): number {
   return hash >>> 0 || 1;
 }
 
+/** Of a part's hashes. 0 if it lacks one. No transaction has the number 0. */
+export function digestOf(number: number, hashes: Uint8Array): number {
+  let digest = 0;
+  for (let index = number === 0 ? 1 : 0; index < PART_TXNS; index++) {
+    const hash = readU32be(hashes, index * HASH_BYTES);
+    if (hash === 0) return 0;
+    digest = mixed(digest, hash);
+  }
+  return digest >>> 0 || 1;
+}
+
 export class Trail {
   /** The cut of the last resync, which left the trail without the transactions up to there. */
   resynced: Stamp = NO_STAMP;
@@ -52,10 +72,17 @@ export class Trail {
   private bytes = 0;
   /** The parts before this one were dropped. */
   private firstKept = 0;
+  /**
+   * Of the parts just before `firstKept`. Two histories can part one lead before the shorter one ends,
+   * and the longer one can end a lead later, so these reach back two leads.
+   */
+  private digests: number[] = [];
 
-  constructor(limits: VolumeLimits, stored: StoredTrail | null) {
+  constructor(limits: VolumeLimits, encoded: Uint8Array) {
     this.limits = limits;
-    if (stored === null) return;
+    if (encoded[0] !== FORMAT) return;
+    const stored = trailRecord.decode(encoded);
+    this.digests = [...stored.digests];
     this.resynced = stored.resynced;
     this.epoch = stored.epoch;
     this.firstKept = stored.firstKept;
@@ -89,13 +116,13 @@ export class Trail {
     this.parts.clear();
     this.bytes = 0;
     this.firstKept = 0;
+    this.digests = [];
   }
 
-  /** It shares its hashes with the trail. */
-  stored(): StoredTrail {
-    const { resynced, epoch, firstKept } = this;
+  encode(): Uint8Array {
+    const { resynced, epoch, firstKept, digests } = this;
     const parts = [...this.parts].map(([number, part]) => ({ number, ...part }));
-    return { resynced, epoch, firstKept, parts };
+    return trailRecord.encode({ resynced, epoch, firstKept, digests, parts });
   }
 
   /** The hashes from transaction `from` on. */
@@ -110,20 +137,25 @@ export class Trail {
       resynced: this.resynced,
       epoch: this.epoch,
       keptFrom: this.firstKept * PART_TXNS,
+      digests: [...this.digests],
       first,
       hashes: hashes.subarray((first - start * PART_TXNS) * HASH_BYTES),
     };
   }
 
   private begin(number: number): Part {
-    for (const [oldest, { bytes }] of [...this.parts].sort((a, b) => a[0] - b[0])) {
+    for (const [oldest, { bytes, hashes }] of [...this.parts].sort((a, b) => a[0] - b[0])) {
       // An earlier release leaves a gap that has no cost.
       const isNear = (number - oldest - 1) * PART_TXNS <= leadTxnsOf(this.limits);
       if (isNear && this.bytes - bytes <= leadBytesOf(this.limits)) break;
       this.parts.delete(oldest);
       this.bytes -= bytes;
+      // The 0 says that what came before this part is unknown.
+      if (oldest !== this.firstKept) this.digests = [0];
+      this.digests.push(digestOf(oldest, hashes));
       this.firstKept = oldest + 1;
     }
+    this.digests = this.digests.slice(-2 * Math.ceil(leadTxnsOf(this.limits) / PART_TXNS) - 1);
     const part = { hashes: new Uint8Array(PART_TXNS * HASH_BYTES), bytes: 0 };
     this.parts.set(number, part);
     return part;

@@ -7,7 +7,7 @@ import type { Task } from "../../host/task.ts";
 import { DATA, type Message, type Run, SUM_BYTES } from "../../wire/volume-messages.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
 import { compareAt, kindAt, sumAt } from "../mirror/table-page.ts";
-import { HASH_BYTES, hashOf, type Told } from "../mirror/trail.ts";
+import { digestOf, HASH_BYTES, hashOf, PART_TXNS, type Told } from "../mirror/trail.ts";
 import { TRAIL_LEVEL } from "../releases.ts";
 import type { Range } from "../runs.ts";
 import { compareStamps, earlierStamp, laterStamp, NO_STAMP, type Stamp } from "../stamp.ts";
@@ -33,6 +33,7 @@ export const NO_TRAIL: Told = {
   resynced: NO_STAMP,
   epoch: 0,
   keptFrom: 0,
+  digests: [],
   first: 0,
   hashes: new Uint8Array(0),
 };
@@ -43,6 +44,19 @@ const hashAt = (trail: Told, seq: number): number =>
   seq < trail.first || seq >= endOf(trail)
     ? 0
     : readU32be(trail.hashes, (seq - trail.first) * HASH_BYTES);
+
+/** The first part that has a digest, or else hashes. */
+const firstPartOf = ({ keptFrom, digests }: Told): number => keptFrom / PART_TXNS - digests.length;
+
+/** 0 if the trail lacks a transaction of that part. */
+function digestAt(trail: Told, part: number): number {
+  const first = part * PART_TXNS;
+  if (first < trail.keptFrom) return trail.digests[part - firstPartOf(trail)] ?? 0;
+  if (first < trail.first || first + PART_TXNS > endOf(trail)) return 0;
+  return digestOf(part, trail.hashes.subarray((first - trail.first) * HASH_BYTES));
+}
+
+const differ = (one: number, other: number): boolean => one !== other && one !== 0 && other !== 0;
 
 /** Null if the mirror does not answer. An earlier release has no trail. */
 export function* askTrail(
@@ -75,6 +89,8 @@ export function* hasForeignWrites(
   if (top.seq > window.newest) return true;
   const trail = yield* askTrail(owner, peer, report, peer.applied + 1);
   if (trail === null) return null;
+  // A trail is longer than a window.
+  if (trail.epoch === epoch && trail.keptFrom > peer.applied + 1) return true;
   const unhashed: Run[] = [];
   for (let seq = window.released + 1; seq <= top.seq; seq++) {
     const { run } = window.at(seq);
@@ -133,22 +149,25 @@ export function areInConflict({ map, host }: OwnerState, a: Witness, b: Witness)
   };
   if (isOutrun(a, b) || isOutrun(b, a)) return true;
   if (a.trail.epoch !== b.trail.epoch) return false;
-  for (let seq = a.trail.first; seq < endOf(a.trail); seq++) {
-    const hash = hashAt(a.trail, seq);
-    const other = hashAt(b.trail, seq);
-    if (hash !== other && hash !== 0 && other !== 0) return true;
-  }
+  for (let seq = a.trail.first; seq < endOf(a.trail); seq++)
+    if (differ(hashAt(a.trail, seq), hashAt(b.trail, seq))) return true;
+  const later = a.trail.keptFrom > b.trail.keptFrom ? a.trail : b.trail;
+  for (let part = firstPartOf(later); part * PART_TXNS < later.keptFrom; part++)
+    if (differ(digestAt(a.trail, part), digestAt(b.trail, part))) return true;
   return false;
 }
 
 const endsInTrail = ({ report: { prefix }, trail }: Witness): boolean =>
   trail.epoch === prefix.epoch && hashAt(trail, prefix.seq) !== 0;
 
-/** Whether its trail has no gap after this stamp, such as an earlier release or a lost file leaves. */
+/** Whether its trail has no gap after this stamp, such as an earlier release leaves. */
 export function hasWholeTrail(witness: Witness, after: Stamp): boolean {
   const { report, trail } = witness;
-  const first = Math.max(after.epoch === trail.epoch ? after.seq + 1 : 1, trail.keptFrom);
-  for (let seq = first; seq < report.prefix.seq; seq++) if (hashAt(trail, seq) === 0) return false;
+  const first = after.epoch === trail.epoch ? after.seq + 1 : 1;
+  const firstPart = Math.floor(first / PART_TXNS);
+  if (trail.digests.includes(0, Math.max(0, firstPart - firstPartOf(trail)))) return false;
+  for (let seq = Math.max(first, trail.keptFrom); seq < report.prefix.seq; seq++)
+    if (hashAt(trail, seq) === 0) return false;
   return endsInTrail(witness);
 }
 
