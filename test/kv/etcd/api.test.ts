@@ -423,6 +423,30 @@ describe("the Lock service", () => {
     expect([await settled(second), await settled(third)]).toMatchObject([{ code: 9 }, null]);
   });
 
+  test("keeps a waiter in its place while the node is cut off or copies the store", async () => {
+    const { node, lock } = await contended();
+    const second = lock(2);
+    await turn();
+    for (const trouble of [{ isCutOff: true }, { canServe: false }]) {
+      Object.assign(node, trouble);
+      node.api.checkStreams();
+      expect(await settled(second)).toBeNull();
+    }
+    node.bench.run(txn(remove("L/1")));
+    Object.assign(node, { isCutOff: false, canServe: true });
+    expect(await second).toMatchObject({ key: b64("L/2") });
+  });
+
+  test("sends a waiter away when the node stops", async () => {
+    const { node, lock } = await contended();
+    const second = lock(2);
+    await turn();
+    Object.assign(node, { isStopping: true, canServe: false });
+    node.api.checkStreams();
+    expect(await second).toMatchObject({ code: 14 });
+    expect(node.bench.rows("kv/key/")).toEqual(["L/1"]);
+  });
+
   test("forgets a contender that leaves, unless it has asked again", async () => {
     const { node, lock } = await contended();
     const client = new AbortController();

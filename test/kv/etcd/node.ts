@@ -9,7 +9,7 @@ import { METHODS, type MethodName } from "../../../src/engine/kv/etcd/proto.ts";
 import { RevisionStore } from "../../../src/engine/kv/etcd/store.ts";
 import { ETCD_LIMITS } from "../../../src/engine/kv/settings.ts";
 import { prefixSpan } from "../../../src/engine/kv/spans.ts";
-import type { Answer, Request } from "../../../src/engine/wire/messages.ts";
+import { type Answer, type Request, refused } from "../../../src/engine/wire/messages.ts";
 import { readsOn } from "../../paxos/large-reads.ts";
 import { Bench, span } from "./bench.ts";
 import type { Json } from "./client.ts";
@@ -37,6 +37,8 @@ export class Node {
   readonly bench = new Bench();
   leader = "a";
   canServe = true;
+  isCutOff = false;
+  isStopping = false;
   form: Form = "protobuf";
   /** Answers in the leader's place. */
   instead: ((request: Request) => Promise<Answer>) | null = null;
@@ -44,6 +46,7 @@ export class Node {
   onStep = (): void => {};
   readonly store = new RevisionStore({
     ask: async (request) => {
+      if (this.isCutOff) return refused("PAXOS_NO_QUORUM", "no leader");
       if (request.kind === "table.read") return { kind: "table.version", version: 0 };
       if (this.instead !== null) return this.instead(request);
       if (this.bench.source.state.removal !== null) await turn();
@@ -77,8 +80,9 @@ export class Node {
     defragment: async () => {},
     metrics: () => [],
     isReady: () => true,
-    isCutOff: () => false,
+    isCutOff: () => this.isCutOff,
     canServe: () => this.canServe,
+    mayRecover: () => turn().then(() => !this.isStopping),
   });
 
   constructor(format?: number) {

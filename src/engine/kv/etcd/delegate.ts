@@ -4,7 +4,7 @@
  */
 import { joinBytes } from "../../base/bytes.ts";
 import type { Credentials } from "./access.ts";
-import { etcdError, tooBusy } from "./errors.ts";
+import { etcdError, toEtcdError, tooBusy } from "./errors.ts";
 import { Encoded } from "./pieces.ts";
 import type { Api } from "./ports.ts";
 import { METHODS, type Message, type MethodName } from "./proto.ts";
@@ -36,6 +36,18 @@ export class Delegate {
   async call(name: "grant" | "range" | "txn", request: Message): Promise<Message> {
     const { api, credentials, client } = this;
     return decoded(name, await api.call(name, request, credentials, client, "protobuf"));
+  }
+
+  /** Repeats reads until this node can serve them again, unless the client leaves first. */
+  async patiently<T>(reads: () => Promise<T>): Promise<T> {
+    const { signal } = this.client;
+    for (;;)
+      try {
+        return await reads();
+      } catch (error) {
+        const mayPass = toEtcdError(error).code === "NOT_READY" && !signal.aborted;
+        if (!mayPass || !(await this.api.ports.mayRecover(signal))) throw error;
+      }
   }
 
   /**

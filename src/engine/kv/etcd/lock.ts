@@ -48,7 +48,7 @@ export async function awaitTurn(request: Message, delegate: Delegate): Promise<P
   const modified = numberOf(own["mod_revision"]);
   const older = { range_end: queue.end, max_create_revision: created - 1, ...NEWEST };
   let isWaiting = created === modified;
-  try {
+  const awaitFirstPlace = async (): Promise<Place> => {
     for (;;) {
       const { answer, rows } = await txn(read({ key }), read({ key: queue.key, ...older }));
       if (numberOf(rows[0]?.["create_revision"]) !== created)
@@ -58,6 +58,9 @@ export async function awaitTurn(request: Message, delegate: Delegate): Promise<P
       const deletes = { start_revision: revisionOf(answer) + 1, filters: [NO_PUT] };
       await delegate.awaitEvent([key, rows[1]["key"]].map((each) => ({ key: each, ...deletes })));
     }
+  };
+  try {
+    return await delegate.patiently(awaitFirstPlace);
   } catch (error) {
     // It leaves the queue, unless the lease held the lock already or has asked again since.
     const compare = [{ key, target: MOD_REVISION, result: 0, mod_revision: modified }];

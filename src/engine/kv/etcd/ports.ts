@@ -38,6 +38,8 @@ export type ApiPorts = {
   isCutOff(): boolean;
   /** False while its own store is of no use, so that clients should ask the other nodes. */
   canServe(): boolean;
+  /** Waits a moment for a leader or a copy of the store. False if the node will not serve again by itself. */
+  mayRecover(signal: AbortSignal): Promise<boolean>;
 };
 
 /** Where the responses of a stream go. */

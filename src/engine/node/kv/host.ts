@@ -192,15 +192,25 @@ export class EtcdHost {
       isReady,
       isCutOff: () => replica.store.stuck() !== null,
       canServe: () => this.canServe(),
+      mayRecover: async (signal) => {
+        if (this.closed.signal.aborted || this.isOutOfService()) return false;
+        await replica.store.pause(TEND_MS, signal);
+        return true;
+      },
     };
   }
 
-  /** A node without a leader still serves local reads. A full one gives way only to a leader elsewhere. */
+  /** A node without a leader still serves local reads. */
   private canServe(): boolean {
+    const { phase, mustSync } = this.parts.replica.facts();
+    return phase !== "syncing" && mustSync === null && !this.isOutOfService();
+  }
+
+  /** A full node gives way only to a leader elsewhere. */
+  private isOutOfService(): boolean {
     const { node, replica } = this.parts;
-    const { phase, mustSync, isFull, leader } = replica.facts();
-    if (isFull && leader !== null && leader !== node.self.name) return false;
-    return phase !== "syncing" && mustSync === null && replica.isMember();
+    const { isFull, leader } = replica.facts();
+    return (isFull && leader !== null && leader !== node.self.name) || !replica.isMember();
   }
 
   /** A client that replaces its endpoints with this list must not lose the other nodes. */
