@@ -13,7 +13,12 @@ import { type Disk, openDisk } from "../../src/engine/node/disk/disk.ts";
 import type { Lane } from "../../src/engine/node/lane/lanes.ts";
 import { serveReads } from "../../src/engine/node/lane/reader.ts";
 import { LaneReads } from "../../src/engine/node/lane/reads.ts";
-import { gather, rowsUnder, unappliedIn } from "../../src/engine/paxos/services/large-read.ts";
+import {
+  gather,
+  laidRows,
+  rowsUnder,
+  unappliedIn,
+} from "../../src/engine/paxos/services/large-read.ts";
 import { emptyLayer, type Layer, lay } from "../../src/engine/paxos/services/layer.ts";
 import { overlaid, viewAt } from "../../src/engine/paxos/services/view.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
@@ -137,7 +142,8 @@ test("it sees the versions that are not in the store yet, and gets only the rows
     "newer of k1100",
     "first of k1399",
   ]);
-  expect(unappliedIn(bench.layers, [rowsUnder(rowKey("k"))], 9).rows).toHaveLength(4);
+  const { rows } = unappliedIn(bench.layers, [rowsUnder(rowKey("k"))], 9);
+  expect(laidRows.decode(rows).rows).toHaveLength(4);
 });
 
 test("a read of rows that it did not name fails, and the lane goes on", async () => {

@@ -56,7 +56,7 @@ export const APPLY_APPENDED_COUNT = 512;
  * A backlog with more appended and deleted rows than this goes in several commits of about this many
  * operations, since the rows of a commit are encoded in one turn.
  */
-export const COMMIT_OPS_MAX = 4_096;
+export const COMMIT_OPS_MAX = 1_024;
 const APPLY_MS = 20;
 const APPLY_WAITS_MAX = 100;
 /** Replaces APPLY_WAITS_MAX while a client is watching the store. */

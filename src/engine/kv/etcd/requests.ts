@@ -195,8 +195,11 @@ function haveConflict(all: readonly Writes[]): boolean {
 export function watchOf(message: Message): WatchRequest {
   const key = bytesOf(message["key"]);
   const filters = (message["filters"] ?? []) as number[];
+  const span = spanOf(message, key.length === 0 ? Uint8Array.of(0) : key);
   return {
-    ...spanOf(message, key.length === 0 ? Uint8Array.of(0) : key.slice()),
+    // A view would keep the socket's buffer for as long as the watch.
+    key: span.key.slice(),
+    end: span.end.slice(),
     id: bigOf(message["watch_id"]),
     fromRevision: numberOf(message["start_revision"]),
     wantsPuts: !filters.includes(0),

@@ -7,6 +7,8 @@ import { compareBytes, toHex } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
 import { endOf } from "../../store/keys.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
+import { bytes, list, nullable, struct, u53 } from "../../wire/codec.ts";
+import { record } from "../../wire/record.ts";
 import { emptyLayer, type Layer, laidAt, namesIn } from "./layer.ts";
 import { overlaid, type View } from "./view.ts";
 
@@ -60,11 +62,16 @@ export async function gather<Result>(
 
 type LaidRow = NonNullable<ReturnType<Layer["rows"]["get"]>>;
 
+const COUNT_MAX = 2 ** 32 - 1;
+const laidRow = struct({ key: bytes(COUNT_MAX), value: nullable(bytes(COUNT_MAX)), wroteAt: u53 });
+export const laidRows = record("unapplied rows", { rows: list(laidRow, COUNT_MAX) });
+
 /** What the versions that are not applied change within some spans. */
 export type Unapplied = {
   readonly version: number;
   readonly spans: readonly RowSpan[];
-  readonly rows: readonly LaidRow[];
+  /** As `laidRows`. A message to a lane costs far more for each array than for its bytes. */
+  readonly rows: Uint8Array;
   readonly erased: readonly RowSpan[];
 };
 
@@ -74,22 +81,25 @@ export function unappliedIn(
   spans: readonly RowSpan[],
   version: number,
 ): Unapplied {
-  const rows: LaidRow[] = [];
+  const rows: ReturnType<typeof laidRow.read>[] = [];
   for (const [at, layer] of layers.entries()) {
     const newer = layers.slice(0, at);
     for (const { from, end } of spans)
       for (const name of namesIn(layer, toHex(from), toHex(end))) {
         const row = layer.rows.get(name) as LaidRow;
-        if (newer.every((each) => laidAt(each, row.key, name) === undefined)) rows.push(row);
+        if (newer.every((each) => laidAt(each, row.key, name) === undefined))
+          rows.push(row.op === "put" ? row : { key: row.key, value: null, wroteAt: 0 });
       }
   }
   const isMet = ({ from, end }: RowSpan): boolean =>
     spans.some((span) => compareBytes(from, span.end) < 0 && compareBytes(span.from, end) < 0);
-  return { version, spans, rows, erased: layers.flatMap(({ ranges }) => ranges.filter(isMet)) };
+  const erased = layers.flatMap(({ ranges }) => ranges.filter(isMet));
+  return { version, spans, rows: laidRows.encode({ rows }), erased };
 }
 
 export function frozenState(stored: StoreSnapshot, unapplied: Unapplied): FrozenState {
-  const { version, spans, rows, erased } = unapplied;
+  const { version, spans, erased } = unapplied;
+  const { rows } = laidRows.decode(unapplied.rows);
   const isErased = (key: Uint8Array): boolean => erased.some((span) => isIn(key, span));
   const below: View = {
     get(key) {
@@ -102,7 +112,11 @@ export function frozenState(stored: StoreSnapshot, unapplied: Unapplied): Frozen
     },
   };
   const layer = emptyLayer();
-  for (const row of rows) layer.rows.set(toHex(row.key), row);
+  for (const { key, value, wroteAt } of rows)
+    layer.rows.set(
+      toHex(key),
+      value === null ? { op: "del", key } : { op: "put", key, value, wroteAt },
+    );
   const whole = rows.length === 0 ? below : overlaid(below, layer);
   // Any other row could be older than the version.
   const mustBeNamed = (from: Uint8Array, to: Uint8Array): void =>
