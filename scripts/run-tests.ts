@@ -33,8 +33,7 @@ const TIERS: Readonly<Record<string, readonly string[]>> = {
 };
 const CHECKS: readonly (readonly [name: string, ...command: string[]])[] = [
   ["lint", "node_modules/.bin/biome", "check", "--error-on-warnings"],
-  ["types of the source alone", "node_modules/.bin/tsc", "-p", "tsconfig.src.json"],
-  ["types", "node_modules/.bin/tsc", "-p", "."],
+  ["types", "node_modules/.bin/tsc", "-p", "tsconfig.src.json"],
   ["types of the page", "node_modules/.bin/tsc", "-p", "src/engine/page"],
   ["dead code", "node_modules/.bin/knip", "--no-progress"],
 ];
