@@ -16,6 +16,7 @@ import {
   commonOptionsOf,
   type OptionSpec,
   type OptionValues,
+  variableOf,
 } from "./spec.ts";
 import { parseCount, parseDuration, parseSize } from "./units.ts";
 
@@ -140,10 +141,26 @@ function readOptions(
   }
   return {
     options: Object.fromEntries(
-      declared.map((option) => [option.name, settle(option, values.get(option.name))]),
+      declared.map((option) => [
+        option.name,
+        settle(option, values.get(option.name) ?? fromVariable(option)),
+      ]),
     ),
     positionals,
   };
+}
+
+/** An empty variable counts as unset. */
+function fromVariable(option: OptionSpec): (string | number | boolean)[] | undefined {
+  const name = variableOf(option);
+  const value = option.hasVariable === true ? process.env[name] : undefined;
+  if (!value) return undefined;
+  if (option.form !== "flag") return [checkForm(option, name, value)];
+  return ["1", "true"].includes(
+    String(checkForm({ ...option, form: ["1", "true", "0", "false"] }, name, value)),
+  )
+    ? [true]
+    : undefined;
 }
 
 /** One value, or the list, or the default. */

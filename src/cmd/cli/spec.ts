@@ -20,6 +20,8 @@ export type OptionSpec = {
   readonly value?: string;
   /** As it would be typed. */
   readonly default?: string;
+  /** Its variable, such as CAIRN_SECRET_FILE for `secret-file`, counts if the option is not given. */
+  readonly hasVariable?: true;
   /** May be given several times. */
   readonly many?: true;
   /** A duration that is not a timeout, for which 0 makes sense. */
@@ -28,6 +30,9 @@ export type OptionSpec = {
   readonly isAge?: true;
   readonly means: string;
 };
+
+export const variableOf = ({ name }: OptionSpec): string =>
+  `CAIRN_${name.toUpperCase().replaceAll("-", "_")}`;
 
 export type ArgSpec = {
   readonly name: string;

@@ -26,6 +26,7 @@ import { becomeOwnerFor } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
 import { amend, amendable, layoutOf, obstacleIn } from "./log-roles.ts";
 import { machineName } from "./machine-name.ts";
+import { remoteSibling } from "./remote-sibling.ts";
 
 export const nodeAdd = command({
   name: "node add",
@@ -38,7 +39,7 @@ export const nodeAdd = command({
       name: "dir",
       form: "string",
       value: "DIR",
-      means: "its directory (default: next to a local member's directory)",
+      means: "its directory (default: next to a local member's directory, or else ./NODE)",
     },
     {
       name: "host",
@@ -79,23 +80,24 @@ export const nodeAdd = command({
     const member = members.find((each) => each.id === id);
     if (member !== undefined)
       throw new EngineError("NODE_EXISTS", `${id} is already a member (number ${member.number})`);
-    const sibling = cluster.nodes.find(
-      (node) => node.id !== id && node.dir !== null && hasConfig(node.dir),
-    )?.dir;
+    await using remote = await remoteSibling(cluster, ctx.timeoutMs);
+    const sibling =
+      remote?.dir ??
+      cluster.nodes.find((node) => node.id !== id && node.dir !== null && hasConfig(node.dir))?.dir;
     if (sibling == null)
       throw new EngineError(
         "NOT_FOUND",
         `${cluster.name}: no local member directory to copy the config from; pass one with --cluster`,
       );
     const dir =
-      ctx.options.dir === undefined
+      ctx.options.dir === undefined && remote === null
         ? join(dirname(sibling), id)
-        : namedFolder("--dir", ctx.options.dir);
+        : namedFolder("--dir", ctx.options.dir ?? id);
     const host =
       ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
     const { clusterAround } = await import("../../engine/node/folder/cluster-folder.ts");
     const listedIn = host === undefined ? await clusterAround(sibling) : null;
-    becomeOwnerFor(dir, sibling, ...(listedIn === null ? [] : [listedIn]));
+    becomeOwnerFor(dir, remote === null ? sibling : dir, ...(listedIn === null ? [] : [listedIn]));
     const plan = await planAdded(id, dir, sibling, host);
     const votes = !ctx.options["no-vote"];
     const layout = await layoutOf(cluster, ctx.timeoutMs);

@@ -1,31 +1,26 @@
 /**
- * `cairn node`: commands for one node. `init` creates an identity, `run` runs a node in the
- * foreground, and `status` queries running nodes.
+ * `cairn node`: commands for one node. `init` creates an identity, and `status` queries running nodes.
  */
 
-import { join, resolve } from "node:path";
-import { EngineError } from "../../engine/base/errors.ts";
+import { join } from "node:path";
 import type { NodeAnswer } from "../../engine/client/cluster.ts";
 import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
-import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { aborted, inputEnd } from "../cli/until-told.ts";
-import { versionLine } from "../cli/version.ts";
 import { tellVoteless } from "../sync/paxos.ts";
 import { nodeAdd } from "./add.ts";
 import { nodeBackup } from "./backup.ts";
 import { nodeDrain } from "./drain.ts";
 import { nodeFinalize } from "./finalize.ts";
-import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
 import { machineNames } from "./machine-name.ts";
 import { nodeRecover } from "./recover.ts";
 import { nodeRemove } from "./remove.ts";
 import { nodeReplace } from "./replace.ts";
 import { nodeRole } from "./role.ts";
+import { nodeRun } from "./run.ts";
 import { nodeUnit } from "./unit.ts";
 
 const nodeInit = command({
@@ -102,98 +97,6 @@ async function initCluster(
     `keep a copy of ${join(rows[0]?.dir ?? dir, "log.key")} in a safe place: nothing else can sign the log`,
   );
 }
-
-export const paranoidMaxOption = {
-  name: "paranoid-max",
-  form: "size",
-  value: "SIZE",
-  default: "256M",
-  means: "with --paranoid: refuse to start if the store is larger than this",
-} as const;
-
-const nodeRun = command({
-  name: "node run",
-  finishesUnread: true,
-  summary: "Run a node in the foreground",
-  args: [],
-  options: [
-    { name: "dir", form: "string", value: "DIR", default: ".", means: "the node's directory" },
-    { name: "no-merge", form: "flag", means: "on the primary: do not run the merge loop" },
-    {
-      name: "paranoid",
-      form: "flag",
-      means:
-        "mirror the replicated store in memory, compare every read, and stop at the first difference",
-    },
-    paranoidMaxOption,
-    logLevelOption,
-    logFormatOption,
-    { name: "stdin", form: "flag", means: "for a parent process: stop when stdin closes" },
-  ],
-  errors: [
-    "NOT_FOUND",
-    "NODE_RUNNING",
-    "BAD_CONFIG",
-    "IDENTITY_MODE",
-    "STORE_CORRUPT",
-    "STORE_TRUNCATED",
-    "STORE_SYNC_FAILED",
-    "CANNOT_LISTEN",
-  ],
-  examples: ["cairn node run --dir ./cluster/a"],
-  async run(ctx) {
-    widenThreadPool();
-    const { loadNode } = await import("../../engine/node/config/config.ts");
-    const { startRepairing } = await import("../../engine/node/daemon/restarts.ts");
-    const { EventLog } = await import("../../engine/node/events/event-log.ts");
-    const { signal } = ctx;
-    const stdinEnd = ctx.options.stdin ? inputEnd() : new Promise<null>(() => {});
-    try {
-      becomeOwnerOf(resolve(ctx.options.dir), process.execPath);
-      const node = await loadNode(resolve(ctx.options.dir));
-      const events = new EventLog({
-        write: ctx.note,
-        level: logLevelOf(ctx.options["log-level"]),
-        format: ctx.options["log-format"],
-        secrets: [node.adminToken, node.readToken, node.logToken].concat(
-          node.oldAdminToken,
-          node.oldReadToken,
-          node.oldLogToken,
-        ),
-      });
-      const stop = new AbortController();
-      void Promise.race([stdinEnd, aborted(signal)]).then(() => stop.abort());
-      const daemon = await startRepairing(() => loadNode(node.dir), {
-        signal: stop.signal,
-        merge: !ctx.options["no-merge"],
-        paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
-        version: versionLine,
-        note: events.note,
-        events,
-      });
-      const { id, pid, admin } = daemon.ready;
-      events.info("node started", { node: id, version: versionLine, pid, admin });
-      try {
-        await ctx.answer(daemon.ready, JSON.stringify(daemon.ready));
-        await Promise.race([daemon.ended, stdinEnd, aborted(signal)]);
-      } finally {
-        await daemon.close();
-        events.flush();
-        await daemon.ended.then(
-          () => events.info("node stopped", { node: id }),
-          (error: unknown) => {
-            const code = error instanceof EngineError ? error.code : "FAILED";
-            events.error("node stopped", { node: id, code });
-          },
-        );
-      }
-      await daemon.ended;
-    } finally {
-      // Reading stdin keeps the process alive, even if the node failed to start.
-      process.stdin.pause();
-    }
-  },
-});
 
 const nodeStatus = command({
   name: "node status",

@@ -16,8 +16,8 @@ import {
   askStatuses,
   type ClientCluster,
   type ClientNode,
-  resolveCluster,
 } from "../../engine/client/cluster.ts";
+import { wholeCluster } from "../../engine/client/discover.ts";
 import type { MapMember } from "../../engine/client/members-now.ts";
 import {
   mapVoters,
@@ -36,6 +36,7 @@ import { command } from "../cli/spec.ts";
 import { mirrorsText, volumesOn } from "../volume/held-volumes.ts";
 import { amend, amendable, layoutOf, recorded } from "./log-roles.ts";
 import { machineName } from "./machine-name.ts";
+import { remoteSibling } from "./remote-sibling.ts";
 
 /** A hung node delays the others' answers by at most this long. */
 const STATUS_MS = 1_000;
@@ -52,7 +53,8 @@ export const nodeReplace = command({
       name: "dir",
       form: "string",
       value: "DIR",
-      means: "its directory (default: its previous one in the cluster's data directory)",
+      means:
+        "its directory (default: its previous one in the cluster's data directory, or else ./NODE)",
     },
     {
       name: "host",
@@ -88,10 +90,11 @@ export const nodeReplace = command({
       "../../engine/node/folder/cluster-folder.ts"
     );
     const { nodeId } = await import("../../engine/base/ids.ts");
-    const cluster = await resolveCluster(ctx.cluster);
+    const cluster = await wholeCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
     const known = cluster.nodes.find((node) => node.id === id);
-    const dir = ctx.options.dir === undefined ? known?.dir : namedFolder("--dir", ctx.options.dir);
+    const given = ctx.options.dir ?? (cluster.nodes.every((node) => node.dir === null) ? id : null);
+    const dir = given === null ? known?.dir : namedFolder("--dir", given);
     if (dir === undefined || dir === null)
       throw new EngineError(
         "NOT_FOUND",
@@ -107,13 +110,15 @@ export const nodeReplace = command({
         `${id} is not a member; the members are ${namesOf(members)}`,
       );
     await mustBeMajority(others, votersIn(members), id, ctx.timeoutMs);
-    const siblings = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
+    const local = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
+    await using remote = hasConfig(dir) ? null : await remoteSibling(cluster, ctx.timeoutMs);
+    const siblings = remote === null ? local : [remote.dir];
     const host =
       ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
     const listedIn = host === undefined ? [] : await Promise.all(siblings.map(clusterAround));
     const changed = listedIn.filter((each) => each !== null);
     becomeOwnerOf(dir, ...changed);
-    becomeOwnerFor(dir, siblings[0] ?? dir, ...changed);
+    becomeOwnerFor(dir, local[0] ?? dir, ...changed);
     const options = { host, voters: mapVoters(members) };
     const { isNewIdentity, isDamaged } = await checkReplaceable(dir, id, siblings, options);
     if (host !== undefined) amendable(await layoutOf(others, ctx.timeoutMs, id));

@@ -22,7 +22,7 @@ import { UserCommand } from "../cli/user-command.ts";
 import { createFirstVolumes, parseVolumes } from "../volume/first-volumes.ts";
 import { clientVariables } from "./env.ts";
 import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
-import { paranoidMaxOption } from "./node.ts";
+import { paranoidMaxOption } from "./run.ts";
 
 const NODES = 3;
 /** A timer that stays armed after all nodes have exited. Without one, the runtime busy-loops. */

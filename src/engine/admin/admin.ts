@@ -6,7 +6,7 @@
 import { fromUtf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { type AdminAccess, admitCaller, bearerOf, isToken } from "../http/access.ts";
-import { type Health, healthAnswer } from "../http/health.ts";
+import { ALIVE, type Health, healthAnswer, publicHealth } from "../http/health.ts";
 import {
   errorAnswer,
   type HttpAnswer,
@@ -64,6 +64,7 @@ export type AdminView = AdminAccess & {
   /** The ID of the node's cluster, in hex. */
   readonly cluster?: string;
   health(): Health;
+  readiness(): Promise<Health>;
   status(): Sent<typeof nodeStatus>;
   /** Has the applications' tokens. Throws NOT_READY. */
   revisions(): RevisionStore;
@@ -129,7 +130,9 @@ export function answerAdmin(
   if ((request.header(CLUSTER_HEADER) ?? view.cluster) !== view.cluster)
     throw new EngineError("UNAVAILABLE", "the node at this address belongs to another cluster");
   if (who === "admin" || who === "reader") return dispatch(ADMINISTRATOR);
-  if (spec.who === "anyone") return healthAnswer(publicHealth(view.health()));
+  if (route === "GET /readyz") return view.readiness().then(publicHealth).then(healthAnswer);
+  if (spec.who === "anyone")
+    return healthAnswer(publicHealth(route === "GET /livez" ? ALIVE : view.health()));
   if (who !== "application") return jsonAnswer(200, submitterStatus(view.status()));
   return callerOf({ secret, certificateName: null }, view, view.revisions()).then((caller) => {
     if (caller === null) throw new EngineError("NOT_ALLOWED", "the token is wrong");
@@ -196,12 +199,6 @@ function patienceOf(request: HttpRequest): number | undefined {
     );
   return Number(text);
 }
-
-/** The details name nodes, files and errors. A probe needs none of them. */
-const publicHealth = ({ ready, missing }: Health): Health => ({
-  ready,
-  missing: missing.map((each) => ({ ...each, detail: "" })),
-});
 
 /** For the log token: where to add entries, and nothing else. */
 const submitterStatus = ({ id, addresses }: Sent<typeof nodeStatus>): Sent<typeof whereabouts> => ({

@@ -113,6 +113,8 @@ export const ROUTES = {
   "POST /tokens/revoke": { body: { name: text }, answer: {} },
 
   "GET /health": { who: "anyone", hasHead: true, answer: {} },
+  "GET /livez": { who: "anyone", hasHead: true, answer: {} },
+  "GET /readyz": { who: "anyone", hasHead: true, answer: {} },
   "GET /status": { who: "submitter", hasHead: true, answer: nodeStatus },
   "GET /metrics": REPORT,
   "GET /events": { ...REPORT, answer: { events: list({ time: text, level: text, text }) } },
@@ -125,6 +127,7 @@ export const ROUTES = {
   "POST /finalize": { body: {}, answer: { wasFinalized: flag } },
 
   "GET /members": { ...REPORT, answer: { ...clusterMap, nonVoters: optional(list(mapMember)) } },
+  "GET /members/config": { answer: { config: text, witnessPolicy: orNull(text) } },
   "GET /members/roles": { query: ["mayBeDown"], answer: layout },
   "POST /members/amend": {
     body: {

@@ -10,7 +10,7 @@ import { type NodeStatus, whereabouts } from "../admin/answers.ts";
 import type { Read } from "../admin/shape.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeConfig } from "../node/config/config.ts";
-import { tokenChanges, urlOf } from "../node/config/security-config.ts";
+import { tokenChanges, tokensInFile, urlOf } from "../node/config/security-config.ts";
 import { answerIn, asFailure, askNode, type Callee, exchange } from "../node/http/ask-node.ts";
 import { type ClusterAccess, headersOf, trustCluster } from "../node/http/fetch-node.ts";
 import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
@@ -236,13 +236,18 @@ async function securityIn(
     const value = setting("tls", key);
     return value && resolve(dir, value);
   };
+  const inFile = (token: string): readonly (string | null)[] | null => {
+    const file = setting("listen", `${token}File`);
+    const found = file === null ? "" : tokensInFile(resolve(dir, file));
+    return typeof found === "string" ? null : found;
+  };
   const clientCert = path("clientCert") ?? path("cert");
   const clientKey = path("clientKey") ?? path("key");
   return {
-    adminToken: setting("listen", "adminToken"),
-    logToken: setting("listen", "logToken"),
-    oldAdminToken: setting("listen", "oldAdminToken"),
-    oldLogToken: setting("listen", "oldLogToken"),
+    adminToken: inFile("adminToken")?.[0] ?? setting("listen", "adminToken"),
+    logToken: inFile("logToken")?.[0] ?? setting("listen", "logToken"),
+    oldAdminToken: inFile("adminToken")?.[1] ?? setting("listen", "oldAdminToken"),
+    oldLogToken: inFile("logToken")?.[1] ?? setting("listen", "oldLogToken"),
     tls:
       clientCert === null || clientKey === null ? null : { clientCert, clientKey, ca: path("ca") },
   };

@@ -40,6 +40,15 @@ export function healthAnswer(health: Health): HttpAnswer {
   return jsonAnswer(503, health, { "cache-control": "no-store", "retry-after": String(seconds) });
 }
 
+/** `GET /livez`. Nothing that a node waits for is helped by a restart. */
+export const ALIVE: Health = { ready: true, missing: [] };
+
+/** The details name nodes, files and errors. A probe needs none of them. */
+export const publicHealth = ({ ready, missing }: Health): Health => ({
+  ready,
+  missing: missing.map((each) => ({ ...each, detail: "" })),
+});
+
 export function retryAfterSeconds({ missing }: Health): number {
   const etaMs = Math.max(0, ...missing.map((each) => each.etaMs ?? 0));
   return Math.min(Math.max(Math.ceil(etaMs / 1_000), 1), RETRY_AFTER_S_MAX);

@@ -30,9 +30,11 @@ import { StallWatch } from "./daemon/stall-watch.ts";
 import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
 import { StoreGuard, type Suspicion } from "./daemon/store-guard.ts";
 import { reportToSupervisor } from "./daemon/supervisor.ts";
+import { watchTokens } from "./daemon/token-watch.ts";
 import { warnOfWeakFlush } from "./daemon/weak-flush.ts";
 import { DamageRegistry } from "./damage.ts";
 import { Activity } from "./disk/activity.ts";
+import { birthOf } from "./disk/birth.ts";
 import { type Disk, openDisk } from "./disk/disk.ts";
 import { Flusher } from "./disk/flusher.ts";
 import { markForRecheck } from "./disk/recheck.ts";
@@ -42,6 +44,9 @@ import { Marks } from "./events/marks.ts";
 import { recoverLoneBackup } from "./folder/recover.ts";
 import { ClientPorts } from "./http/client-ports.ts";
 import type { HttpServer } from "./http/server.ts";
+import { signFirstHead } from "./join/first-head.ts";
+import { startPrepared } from "./join/prepared.ts";
+import { WaitReport } from "./join/wait-report.ts";
 import { EtcdHost, etcdUrlOf } from "./kv/host.ts";
 import { Lanes } from "./lane/lanes.ts";
 import type { Duty } from "./lane/protocol.ts";
@@ -83,9 +88,13 @@ export type DaemonOptions = {
   readonly note: Note;
   /** Without it, events are written to `note`. */
   readonly events?: EventLog;
-  /** Ends a start that is waiting for another node to repair this one's store. */
+  /** Ends a start that is waiting for other nodes. */
   readonly signal?: AbortSignal;
   readonly suspicion?: Suspicion;
+  /** Whether the primary does what `cairn log init` does. */
+  readonly signsFirstHead?: boolean;
+  /** Called if a first start has to wait for the other nodes, which a parent may start only then. */
+  readonly onWait?: (ready: ReadyLine) => void;
 };
 
 export type ReadyLine = {
@@ -145,7 +154,8 @@ class NodeDaemon implements Daemon, AdminParts {
   private readonly marks: Marks;
   private readonly stalls: StallWatch;
   private readonly damage = new DamageRegistry((text, level) => this.events.note(text, level));
-  private ports = { peer: 0, admin: 0, log: 0 };
+  private ports: Record<"peer" | "admin" | "log", number>;
+  firstStart: WaitReport | null = null;
   disk: Disk | null = null;
   private listener: Listener | null = null;
   private readonly lanes: Lanes[] = [];
@@ -172,6 +182,11 @@ class NodeDaemon implements Daemon, AdminParts {
     this.config = new LiveConfig(node);
     this.node = this.config.node;
     this.options = options;
+    this.ports = {
+      peer: node.listen.peer.port,
+      admin: node.listen.admin.port,
+      log: node.listen.log.port,
+    };
     this.events = options.events ?? new EventLog({ write: options.note });
     this.marks = new Marks(this.events);
     this.stalls = new StallWatch(this.events);
@@ -220,6 +235,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(reportToSupervisor(() => this.health()));
     await removeRunning(node.dir); // left by a run that was killed
     this.closers.push(await this.clients.open());
+    this.closers.push(await watchTokens(this.config, this.events));
     await mustBeOnlyOne(node);
     await resolveOwnNames(node, this.events);
     warnOfWeakFlush(process.platform, this.events);
@@ -252,6 +268,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(() => disk.close());
     guard.readJournal(disk);
     await recheckAtStart(node.dir, disk, this.events);
+    await this.startPrepared(disk);
     const version = await recoverLoneBackup(node, disk);
     if (version !== null) this.events.warn("restored from a backup; the log may fork", { version });
     this.missing = this.missing.filter(({ task }) => task !== "store");
@@ -309,6 +326,23 @@ class NodeDaemon implements Daemon, AdminParts {
     });
     this.monitor = monitor;
     this.closers.push(() => monitor.close());
+    if (options.signsFirstHead === true && options.merge)
+      this.closers.push(signFirstHead({ node, disk, replica, events: this.events }));
+  }
+
+  private async startPrepared(disk: Disk): Promise<void> {
+    const { node, events, options, missing } = this;
+    const report = new WaitReport(events);
+    const onWait = (): void => {
+      if (this.firstStart === null) options.onWait?.(this.ready);
+      this.firstStart = report;
+      this.missing = [step("cluster", "join", 0, report.reason)];
+    };
+    const signal = options.signal ?? new AbortController().signal;
+    if (await startPrepared({ node, disk, report, signal, onWait }))
+      events.info("admitted to the cluster", { disk: toHex(birthOf(disk, node.dir)) });
+    this.firstStart = null;
+    this.missing = missing;
   }
 
   /**

@@ -91,6 +91,8 @@ const historyOf = ofService((service) => numbered(`${service}/hist/`));
 /** The `local` database: this node's own state. */
 export const localKeys = {
   birth: fixed("node/birth"),
+  /** How far the first start of the disk has come. */
+  life: fixed("node/life"),
   /** Set while the store is being replaced: the node does not vote, lead, serve or provide. */
   synchronizing: fixed("sync/synchronizing"),
   /** The node never again serves a version below this. It stays when the sync flag is cleared. */

@@ -19,7 +19,7 @@ export const SIGNATURE_BYTES = 64;
 export type KeyPair = { readonly publicKey: Uint8Array; readonly seed: Uint8Array };
 
 /** Purposes with their own keys, so that a signature made for one is useless for another. */
-export type KeyPurpose = "cosigner" | "receipt";
+export type KeyPurpose = "cosigner" | "receipt" | "founding";
 
 export function keyPairOf(seed: Uint8Array): KeyPair {
   invariant(seed.length === SEED_BYTES, `a seed has ${SEED_BYTES} bytes, this one ${seed.length}`);

@@ -4,7 +4,7 @@
  * the parsed values, which says what is meant. The result is always parsed back and compared.
  */
 import { EngineError } from "../../base/errors.ts";
-import { parseToml } from "./toml-section.ts";
+import { headerIn, keyIn, parseToml } from "./toml-section.ts";
 
 export type Table = Record<string, unknown>;
 
@@ -39,4 +39,48 @@ function means(text: string, wanted: Table): boolean {
 export function tableIn(root: Table, key: string): Table {
   if (typeof root[key] !== "object") root[key] = {};
   return root[key] as Table;
+}
+
+/** Sets keys, by section. An undefined value removes its key. */
+export function withValues(text: string, values: Readonly<Record<string, Table>>): string {
+  let lines = text.split("\n");
+  for (const [section, table] of Object.entries(values))
+    for (const [key, value] of Object.entries(table)) lines = withLine(lines, section, key, value);
+  return checkedEdit(text, lines.join("\n"), (root) => {
+    for (const [section, table] of Object.entries(values))
+      for (const [key, value] of Object.entries(table))
+        if (value !== undefined) tableIn(root, section)[key] = value;
+        else if (section in root) delete tableIn(root, section)[key];
+  });
+}
+
+function withLine(lines: string[], section: string, key: string, value: unknown): string[] {
+  const line = value === undefined ? [] : [`${key} = ${JSON.stringify(value)}`];
+  const header = lines.findIndex((each) => headerIn(each) === section);
+  if (header < 0) {
+    const members = lines.findIndex((each) => headerIn(each) === "member");
+    const added = line.length === 0 ? [] : [`[${section}]`, ...line, ""];
+    return lines.toSpliced(members < 0 ? lines.length : members, 0, ...added);
+  }
+  const next = lines.findIndex((each, at) => at > header && headerIn(each) !== null);
+  const own = lines.slice(header, next < 0 ? lines.length : next);
+  const at = own.findIndex((each) => keyIn(each) === key);
+  const comment = own[at]?.match(STRING_OR_COMMENT)?.find((each) => each.startsWith("#"));
+  const before = comment && own[at]?.slice(0, -comment.length).match(/\s*$/)?.[0];
+  if (at >= 0)
+    return lines.toSpliced(
+      header + at,
+      1,
+      ...line.map((each) => each + (before ?? "") + (comment ?? "")),
+    );
+  return lines.toSpliced(
+    header +
+      Math.max(
+        0,
+        own.findLastIndex((each) => keyIn(each) !== null),
+      ) +
+      1,
+    0,
+    ...line,
+  );
 }

@@ -74,6 +74,8 @@ export type Member = {
 
 export type NodeConfig = Tokens & {
   readonly dir: string;
+  /** The paths of the files that have tokens. */
+  readonly tokenFiles: readonly string[];
   /** 32 bytes. */
   readonly clusterId: Uint8Array;
   readonly self: Member;
@@ -139,10 +141,38 @@ const keyForm: Form<Uint8Array> = {
   },
 };
 
+/** What `config.toml` says, without the node's keys. */
+export type NodeSettings = Omit<NodeConfig, "seed" | "merge"> & {
+  readonly merge: Omit<MergeConfig, "boot" | "logSeed" | "cosignerSeed" | "receiptSeed">;
+};
+
 /** Reads and validates a node's directory. `text`, if given, is used instead of its config file. */
 export async function loadNode(dir: string, text?: string): Promise<NodeConfig> {
-  const path = join(dir, CONFIG_FILE);
-  const file = new TomlFile(path, text ?? (await readConfig(path)));
+  const file = new TomlFile(join(dir, CONFIG_FILE), text ?? (await readConfig(dir)));
+  const settings = settingsIn(dir, file);
+  const { self, merge } = settings;
+  const seed = readSeedFile(join(dir, IDENTITY_FILE));
+  checkKey(file, seed, self);
+  const secrets = {
+    boot: (await readRunning(dir))?.boot ?? null,
+    logSeed: self.name === merge.primary ? readLogSeed(dir, merge.logPublicKey) : null,
+    cosignerSeed: derivedSeed(seed, "cosigner"),
+    receiptSeed: derivedSeed(seed, "receipt"),
+  };
+  return { ...settings, seed, merge: { ...merge, ...secrets } };
+}
+
+/** `name` is what errors call the text. */
+export const readSettings = (
+  dir: string,
+  text: string,
+  name = join(dir, CONFIG_FILE),
+): NodeSettings => settingsIn(dir, new TomlFile(name, text));
+
+export const loadSettings = async (dir: string): Promise<NodeSettings> =>
+  readSettings(dir, await readConfig(dir));
+
+function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const cluster = file.root.table("cluster");
   const clusterId = cluster.take("id", hexForm(32));
   const origin = cluster.takeOr(
@@ -158,7 +188,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   node.takeOr("pollUs", countForm(0, 2_000), 0); // has no effect, but released configurations may set it
   const lanes = node.takeOr("lanes", countForm(1, LANES_MAX), defaultLanes());
   const tls = readTls(file.root.table("tls"), dir);
-  const listening = readListen(file.root.table("listen"), tls);
+  const listening = readListen(file.root.table("listen"), tls, dir);
   const mergeSection = file.root.table("merge");
   const syncSection = file.root.table("sync");
   const s3Section = file.root.table("s3");
@@ -200,18 +230,15 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   const publish = readPublish(dir, mergeSection, file.root.table("publish"));
   for (const section of [file.root, cluster, node, mergeSection, syncSection]) section.end();
 
-  const seed = readSeedFile(join(dir, IDENTITY_FILE));
-  checkKey(node, seed, self);
   const keysOf = (pick: (member: Member) => Uint8Array): Record<string, Uint8Array> =>
     Object.fromEntries(members.map((each) => [each.name, pick(each)]));
-  const merge: MergeConfig = {
+  const merge: NodeSettings["merge"] = {
     log: logIdOf(origin),
     origin,
     logName: "main",
     folder: "merge",
     self: name,
     epoch,
-    boot: (await readRunning(dir))?.boot ?? null,
     primary,
     secondaries: withRole("secondary"),
     storages: withRole("storage"),
@@ -220,9 +247,6 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     logPublicKey,
     cosignerKeys: keysOf((member) => member.cosignerKey),
     receiptKeys: keysOf((member) => member.receiptKey),
-    logSeed: name === primary ? readLogSeed(dir, logPublicKey) : null,
-    cosignerSeed: derivedSeed(seed, "cosigner"),
-    receiptSeed: derivedSeed(seed, "receipt"),
   };
   return {
     dir,
@@ -231,7 +255,6 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     members,
     ...listening,
     tls,
-    seed,
     merge,
     mergeProcesses,
     witnessPolicy: witnessFile === null ? null : resolve(dir, witnessFile),
@@ -282,7 +305,8 @@ const clientUrlForm: Form<string> = {
 function readListen(
   section: TomlSection,
   tls: TlsFiles | null,
-): Tokens & Pick<NodeConfig, "listen" | "nbdAllowPlain" | "etcdUrl"> {
+  dir: string,
+): Tokens & Pick<NodeConfig, "tokenFiles" | "listen" | "nbdAllowPlain" | "etcdUrl"> {
   const listen = {
     peer: section.take("peer", endpointForm),
     admin: section.take("admin", endpointForm),
@@ -304,7 +328,7 @@ function readListen(
     );
   const etcdUrl = section.maybe("etcdUrl", clientUrlForm);
   if (etcdUrl !== null && listen.etcd === null) section.refuse("etcdUrl", "needs listen.etcd");
-  const tokens = readTokens(section);
+  const tokens = readTokens(section, dir);
   for (const port of ["admin", "etcd"] as const) {
     const at = listen[port];
     if (at !== null && !isLoopback(at.host) && tokens.adminToken === null)
@@ -434,12 +458,12 @@ function readKnobs(
   return merge;
 }
 
-function checkKey(node: TomlSection, seed: Uint8Array, self: Member): void {
+function checkKey(file: TomlFile, seed: Uint8Array, self: Member): void {
   const own = keyPairOf(seed).publicKey;
   if (!equalBytes(own, self.key))
-    node.refuse(
-      "name",
-      `is ${self.name}, whose key is ${publicKeyText(self.key)}; the file ${IDENTITY_FILE} gives ${publicKeyText(own)}`,
+    file.refuse(
+      file.keyLine(file.headerLine("node", 0), "name"),
+      `node.name is ${self.name}, whose key is ${publicKeyText(self.key)}; the file ${IDENTITY_FILE} gives ${publicKeyText(own)}`,
     );
 }
 
@@ -455,7 +479,8 @@ export function readLogSeed(dir: string, logPublicKey: Uint8Array): Uint8Array {
   return seed;
 }
 
-async function readConfig(path: string): Promise<string> {
+export async function readConfig(dir: string): Promise<string> {
+  const path = join(dir, CONFIG_FILE);
   try {
     return await readText(path, CONFIG_LIMIT);
   } catch (cause) {

@@ -14,6 +14,7 @@ import {
   linkSync,
   openSync,
   readSync,
+  statSync,
   unlinkSync,
   writeSync,
 } from "node:fs";
@@ -24,7 +25,20 @@ import { syncFolderNow } from "../../store/os/file-system.ts";
 import { keyPairOf, publicKeyText, SEED_BYTES } from "../../wire/identity.ts";
 import { random } from "../os/random.ts";
 
-const OTHERS_MODE = 0o077;
+const GROUP_MODE = 0o070;
+const OTHERS_MODE = 0o007;
+const SET_GROUP_ID = 0o2000;
+
+/**
+ * Kubernetes's `fsGroup` gives a volume's files to a group of the pod at each mount, opens them to it,
+ * and sets the set-group-ID bit of their folders. In such a folder the group may have access.
+ */
+export function forbiddenModeOf(path: string, gid: number): number {
+  const folder = statSync(dirname(path));
+  const isOwn = process.getgid?.() === gid || process.getgroups?.().includes(gid) === true;
+  const isPodGroup = (folder.mode & SET_GROUP_ID) !== 0 && folder.gid === gid && isOwn;
+  return isPodGroup ? OTHERS_MODE : GROUP_MODE | OTHERS_MODE;
+}
 
 export const fileText = (seed: Uint8Array): string =>
   `${toHex(seed)}\n${publicKeyText(keyPairOf(seed).publicKey)}\n`;
@@ -40,7 +54,7 @@ export function readSeedFile(path: string): Uint8Array {
     const stat = fstatSync(file);
     const mode = stat.mode & 0o777;
     if (!stat.isFile()) throw new EngineError("IDENTITY_CORRUPT", `${path} is not a regular file`);
-    if ((mode & OTHERS_MODE) !== 0)
+    if ((mode & forbiddenModeOf(path, stat.gid)) !== 0)
       throw new EngineError("IDENTITY_MODE", `${path} has mode ${octal(mode)}, expected 0600`);
     const raw = new Uint8Array(FILE_BYTES + 1);
     const length = readSync(file, raw, 0, raw.length, 0);

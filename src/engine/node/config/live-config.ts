@@ -1,5 +1,5 @@
 /**
- * The config of a running node. Only the members, their keys and roles, and the log's quorums can
+ * The config of a running node. Only the tokens, the members, their keys and roles, and the log's quorums can
  * change: `config.toml` is updated when a member is added, removed, promoted or given a new
  * identity (docs/operations.md). Links and allow lists look them up here on every use. Other edits
  * to the file take effect at the next start. Never writes a config that a start would reject.
@@ -15,9 +15,10 @@ import { type PublicKeys, publicKeyText } from "../../wire/identity.ts";
 import { allowedOf } from "../link/member-links.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
-import { CONFIG_FILE, loadNode, type Member, type NodeConfig } from "./config.ts";
+import { CONFIG_FILE, loadNode, loadSettings, type Member, type NodeConfig } from "./config.ts";
 import { ADDED_ROLES, withKeys, withMember, withoutMember } from "./member-text.ts";
 import { areSameRoles, checkRoleChange } from "./roles.ts";
+import { ALL_TOKEN_NAMES } from "./security-config.ts";
 import { type Roles, withReachableQuorums, withTerm } from "./term-text.ts";
 
 /** Transforms the text of `config.toml`. */
@@ -46,6 +47,23 @@ export class LiveConfig {
         return now.merge;
       },
     };
+  }
+
+  tokenSources(): string[] {
+    return [join(this.node.dir, CONFIG_FILE), ...this.node.tokenFiles];
+  }
+
+  /** Reads the tokens again. Returns the settings that have changed. Throws BAD_CONFIG. */
+  takeTokens(): Promise<string[]> {
+    return this.inTurn(async () => {
+      const next = await loadSettings(this.node.dir);
+      if (next.adminToken === null && this.node.adminToken !== null)
+        throw new EngineError("BAD_CONFIG", "only a restart takes listen.adminToken away");
+      const changed = ALL_TOKEN_NAMES.filter((name) => next[name] !== this.node[name]);
+      const tokens = Object.fromEntries(changed.map((name) => [name, next[name]]));
+      Object.assign(this.node, tokens, { tokenFiles: next.tokenFiles });
+      return changed;
+    });
   }
 
   /** Who may open a link, by key in hex. */

@@ -3,6 +3,7 @@
  * the `[tls]` section. The certificate files are only named here, so a directory can be prepared
  * before it has them.
  */
+import { readFileSync, statSync } from "node:fs";
 import { resolve } from "node:path";
 import type { AdminAccess } from "../../http/access.ts";
 import type { ClientPort } from "../os/descriptors.ts";
@@ -16,10 +17,13 @@ export type Tokens = {
   readonly readToken: string | null;
   /** Allows adding log entries. Without it, anyone may. */
   readonly logToken: string | null;
+  /** Admits an empty node to the cluster, as the admin token does. */
+  readonly joinToken: string | null;
   /** While a token is being changed, its former value allows the same. */
   readonly oldAdminToken: string | null;
   readonly oldReadToken: string | null;
   readonly oldLogToken: string | null;
+  readonly oldJoinToken: string | null;
 };
 
 export const CLIENT_PORTS = ["admin", "log", "s3", "nbd", "etcd"] as const;
@@ -46,18 +50,54 @@ const tokenForm = {
 };
 const pathForm = textForm("the path of a PEM file", /^\P{Cc}{1,4096}$/u);
 
-const OLD_NAMES = {
+export const OLD_NAMES = {
   adminToken: "oldAdminToken",
   readToken: "oldReadToken",
   logToken: "oldLogToken",
+  joinToken: "oldJoinToken",
 } as const;
-const TOKEN_NAMES = ["adminToken", "readToken", "logToken"] as const;
+export const TOKEN_NAMES = ["adminToken", "readToken", "logToken", "joinToken"] as const;
+export const ALL_TOKEN_NAMES = [...TOKEN_NAMES, ...Object.values(OLD_NAMES)];
+const TOKEN_FILE_BYTES_MAX = 1_024;
 
-export function readTokens(listen: TomlSection): Tokens {
-  const names = [...TOKEN_NAMES, ...Object.values(OLD_NAMES)];
+/** The token, and on a second line its former value while it is being changed. A string says what is wrong. */
+export function tokensInFile(path: string): [token: string, old: string | null] | string {
+  let text: string;
+  try {
+    const stat = statSync(path);
+    if (!stat.isFile() || stat.size > TOKEN_FILE_BYTES_MAX) return "is not a small file";
+    text = readFileSync(path, "latin1");
+  } catch (cause) {
+    return `cannot be read: ${cause instanceof Error ? cause.message : String(cause)}`;
+  }
+  const [token, ...older] = text
+    .trim()
+    .split(/\s*\n\s*/)
+    .map(tokenForm.parse);
+  return token == null || older.length > 1 || older.includes(null)
+    ? `must have a line of ${tokenForm.what}, as \`openssl rand -hex 32\` prints`
+    : [token, older[0] ?? null];
+}
+
+export function readTokens(listen: TomlSection, dir: string): Tokens & { tokenFiles: string[] } {
   const tokens = Object.fromEntries(
-    names.map((name) => [name, listen.maybe(name, tokenForm)]),
-  ) as Tokens;
+    ALL_TOKEN_NAMES.map((name) => [name, listen.maybe(name, tokenForm)]),
+  ) as Record<keyof Tokens, string | null>;
+  const tokenFiles: string[] = [];
+  for (const name of TOKEN_NAMES) {
+    const file = listen.maybe(`${name}File`, textForm("a path", /^\P{Cc}{1,4096}$/u));
+    if (file === null) continue;
+    if ((tokens[name] ?? tokens[OLD_NAMES[name]]) !== null)
+      listen.refuse(
+        `${name}File`,
+        `takes the place of listen.${name} and listen.${OLD_NAMES[name]}`,
+      );
+    const path = resolve(dir, file);
+    const found = tokensInFile(path);
+    if (typeof found === "string") return listen.refuse(`${name}File`, `${path} ${found}`);
+    [tokens[name], tokens[OLD_NAMES[name]]] = found;
+    tokenFiles.push(path);
+  }
   for (const name of TOKEN_NAMES)
     if (tokens[name] === null && tokens[OLD_NAMES[name]] !== null)
       listen.refuse(OLD_NAMES[name], `needs listen.${name}`);
@@ -72,18 +112,26 @@ export function readTokens(listen: TomlSection): Tokens {
       if (tokens[log] === tokens[read])
         listen.refuse(log, `equals listen.${read}, which would then not be read-only`);
   }
-  return tokens;
+  return { ...tokens, tokenFiles };
 }
 
-/** Who may use a port that listens at this address. */
+/** Who may use a port that listens at this address. It follows the tokens, which may be read again. */
 export const accessOf = (tokens: Tokens, at: Endpoint | null): AdminAccess => ({
-  token: tokens.adminToken,
-  readToken: tokens.readToken,
-  logToken: tokens.logToken,
-  old: {
-    token: tokens.oldAdminToken,
-    readToken: tokens.oldReadToken,
-    logToken: tokens.oldLogToken,
+  get token() {
+    return tokens.adminToken;
+  },
+  get readToken() {
+    return tokens.readToken;
+  },
+  get logToken() {
+    return tokens.logToken;
+  },
+  get old() {
+    return {
+      token: tokens.oldAdminToken,
+      readToken: tokens.oldReadToken,
+      logToken: tokens.oldLogToken,
+    };
   },
   hosts: at === null ? [] : [at.host.includes(":") ? `[${at.host}]` : at.host],
 });

@@ -4,11 +4,10 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Term } from "../../paxos/services/register.ts";
-import { checkedEdit, tableIn } from "./checked-edit.ts";
+import { withValues } from "./checked-edit.ts";
 import type { NodeConfig, Role } from "./config.ts";
-import { pair, withRoles } from "./member-text.ts";
+import { withRoles } from "./member-text.ts";
 import { QUORUMS } from "./roles.ts";
-import { headerIn, keyIn } from "./toml-section.ts";
 
 export type Roles = Pick<Term, "epoch" | "primary" | "backupquorum">;
 
@@ -40,20 +39,5 @@ export function withReachableQuorums(text: string): string {
   }, text);
 }
 
-function withNumber(text: string, table: string, key: string, value: number): string {
-  const lines = text.split("\n");
-  const header = lines.findIndex((line) => headerIn(line) === table);
-  const end = lines.findIndex((line, at) => at > header && headerIn(line) !== null);
-  const at = lines.findIndex(
-    (line, at) => at > header && (end < 0 || at < end) && keyIn(line) === key,
-  );
-  const edited =
-    header < 0
-      ? [text.trimEnd(), "", `[${table}]`, pair(key, value), ""]
-      : at < 0
-        ? lines.toSpliced(header + 1, 0, pair(key, value))
-        : lines.with(at, (lines[at] ?? "").replace(/(?<==\s*)\d+/, String(value)));
-  return checkedEdit(text, edited.join("\n"), (root) => {
-    tableIn(root, table)[key] = value;
-  });
-}
+const withNumber = (text: string, table: string, key: string, value: number): string =>
+  withValues(text, { [table]: { [key]: value } });

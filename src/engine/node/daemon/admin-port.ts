@@ -15,8 +15,9 @@ import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { promised } from "../../host/task.ts";
+import type { AdminAccess } from "../../http/access.ts";
 import type { Health } from "../../http/health.ts";
-import { healthAnswer } from "../../http/health.ts";
+import { ALIVE, healthAnswer } from "../../http/health.ts";
 import { metricsAnswer } from "../../http/metrics.ts";
 import type { HttpAnswer } from "../../http/types.ts";
 import { jsonAnswer } from "../../http/types.ts";
@@ -32,13 +33,18 @@ import { createKey, listKeys, revokeKey, updateKey } from "../../s3/admin/keys.t
 import { bucketNames, readUsage, setQuota } from "../../s3/admin/usage.ts";
 import { commit } from "../../s3/chunks/ports.ts";
 import type { LiveConfig } from "../config/live-config.ts";
+import { portableConfig } from "../config/portable.ts";
 import { accessOf } from "../config/security-config.ts";
+import { witnessPolicyBytes } from "../config/witness-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { mustBeClearable } from "../disk/recheck.ts";
 import { describeEvent } from "../events/event.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import type { HttpServer } from "../http/server.ts";
+import { joinRoute } from "../join/admission.ts";
+import { JOIN_PATH } from "../join/exchange.ts";
+import type { WaitReport } from "../join/wait-report.ts";
 import type { EtcdHost } from "../kv/host.ts";
 import type { LogHost } from "../log/log-host.ts";
 import { random } from "../os/random.ts";
@@ -56,6 +62,7 @@ import { doctorRoute } from "./doctor-route.ts";
 import type { Finalizer } from "./finalize.ts";
 import { amend, formatObstacle, layoutOf } from "./member-routes.ts";
 import type { Monitor } from "./monitor.ts";
+import { Readiness } from "./readiness.ts";
 
 /** What the admin port needs of the daemon. Null parts are not open yet. */
 export type AdminParts = {
@@ -74,6 +81,8 @@ export type AdminParts = {
   readonly decided: DecidedMembers | null;
   readonly events: EventLog;
   readonly monitor: Monitor | null;
+  /** While a prepared directory waits for the other nodes. */
+  readonly firstStart: WaitReport | null;
   readonly isClosing: boolean;
   health(): Health;
   view(): NodeView;
@@ -85,9 +94,11 @@ type Patience = Pick<Call, "patienceMs">;
 
 export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
   const view = adminView(parts);
+  const join = joinRoute(parts);
   return parts.clients.listen("admin", (request) => {
     if (request.target.startsWith(KV_PATH))
       return parts.clients.times.timed("kv", () => answerAdmin(request, view));
+    if (request.target === JOIN_PATH) return join(request);
     return isPage(request) ? answerPage(request) : answerAdmin(request, view);
   });
 }
@@ -111,10 +122,18 @@ export function adminView(parts: AdminParts): AdminView {
     const access = { caller: call.caller, revisions: view.revisions };
     return answerKv(call.request, askFor(call), open(parts.replica).store, access);
   };
-  const view: AdminView = {
-    cluster: toHex(config.node.clusterId),
-    ...accessOf(config.node, config.node.listen.admin),
+  const readiness = new Readiness({
+    node: config.node,
+    s3,
+    replica: () => parts.replica,
     health: () => parts.health(),
+    awaitsStart: () => parts.firstStart?.awaitsStart === true,
+    staleMirrors: () => open(parts.volumes, "volume service").staleMirrors(),
+  });
+  const own: Omit<AdminView, keyof AdminAccess> = {
+    cluster: toHex(config.node.clusterId),
+    health: () => parts.health(),
+    readiness: () => readiness.check(),
     status: () => ({
       ...statusOf(parts.view()),
       ...clients.status(),
@@ -144,6 +163,8 @@ export function adminView(parts: AdminParts): AdminView {
       "POST /tokens/revoke": ({ body }) =>
         open(parts.etcd).forAdmin(({ store }) => revokeToken(store, body.name)),
       "GET /health": () => healthAnswer(view.health()),
+      "GET /livez": () => healthAnswer(ALIVE),
+      "GET /readyz": () => readiness.check().then(healthAnswer),
       "GET /status": () => view.status(),
       "GET /metrics": async () => {
         const ofVolumes = (await parts.volumes?.metrics()) ?? [];
@@ -168,6 +189,10 @@ export function adminView(parts: AdminParts): AdminView {
       "POST /drain": () => parts.drain().then(() => ({ id: config.node.self.name })),
       "GET /finalize": () => open(parts.finalizer).check(),
       "POST /finalize": () => open(parts.finalizer).finalize(),
+      "GET /members/config": async () => ({
+        config: await portableConfig(config.node),
+        witnessPolicy: witnessPolicyBytes(config.node)?.toBase64() ?? null,
+      }),
       "GET /members/roles": ({ query }) => layoutOf(parts, query.get("mayBeDown")),
       "POST /members/amend": ({ body }) => amend(parts, body),
       "GET /sync/trace": ({ request }) => answerTrace(request, open(parts.replica).trace),
@@ -190,6 +215,7 @@ export function adminView(parts: AdminParts): AdminView {
       ...backups.handlers,
     },
   };
+  const view: AdminView = Object.assign(accessOf(config.node, config.node.listen.admin), own);
   return view;
 }
 

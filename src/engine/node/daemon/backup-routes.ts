@@ -17,11 +17,11 @@ import { bytesAnswer } from "../../http/types.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import { catchUp } from "../../s3/chunks/ports.ts";
 import type { Span } from "../../s3/chunks/reader.ts";
-import { CONFIG_FILE, type NodeConfig, readLogSeed } from "../config/config.ts";
+import { type NodeConfig, readLogSeed } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
+import { portableConfig } from "../config/portable.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
@@ -129,7 +129,7 @@ export class BackupRoutes {
       logKey: merge.logPublicKey.toHex(),
       logSeed: hasLogKey({ dir }) ? readLogSeed(dir, merge.logPublicKey).toHex() : null,
       secrets: (keyring ? [keyring.secret, ...keyring.older] : []).map((each) => each.toHex()),
-      config: await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT),
+      config: await portableConfig(config.node),
       witnessPolicy: witnessPolicyBytes(config.node)?.toBase64() ?? null,
     };
   }

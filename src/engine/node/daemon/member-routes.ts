@@ -29,7 +29,7 @@ import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 
 /** Null parts are not open yet. */
-type Parts = {
+export type MemberParts = {
   readonly config: LiveConfig;
   readonly s3: S3Host;
   readonly disk: Disk | null;
@@ -38,14 +38,14 @@ type Parts = {
   readonly isClosing: boolean;
 };
 
-function replicaOf({ replica, isClosing }: Parts): Replica {
+export function replicaOf({ replica, isClosing }: MemberParts): Replica {
   if (replica === null || isClosing)
     throw new EngineError("NOT_READY", "the node's store is not open");
   return replica;
 }
 
 /** A linearizable read. */
-async function newestMap(parts: Parts): Promise<ClusterMap> {
+export async function newestMap(parts: MemberParts): Promise<ClusterMap> {
   mustBe(await replicaOf(parts).ask({ kind: "cluster.read" }), "cluster.is");
   return replicaOf(parts).map();
 }
@@ -61,7 +61,7 @@ const membersOf = (map: ClusterMap, { members }: NodeConfig): MemberRoles[] =>
 
 /** An older release cannot read a map with settings. */
 export async function formatObstacle(
-  parts: Parts,
+  parts: MemberParts,
   mayBeDown: string | null,
 ): Promise<string | null> {
   const replica = replicaOf(parts);
@@ -71,7 +71,7 @@ export async function formatObstacle(
   return doubt && `every member must be known to run this release, but ${doubt}`;
 }
 
-export async function layoutOf(parts: Parts, mayBeDown: string | null): Promise<Layout> {
+export async function layoutOf(parts: MemberParts, mayBeDown: string | null): Promise<Layout> {
   const map = await newestMap(parts);
   const { node } = parts.config;
   const { backupquorum, storagequorum } = node.merge;
@@ -85,7 +85,7 @@ export async function layoutOf(parts: Parts, mayBeDown: string | null): Promise<
   };
 }
 
-function entriesOf({ disk, log, config }: Parts): Layout["entries"] {
+function entriesOf({ disk, log, config }: MemberParts): Layout["entries"] {
   if (disk === null || log === null || log.care.isClosed) return null;
   return log.guard(() => {
     using snap = disk.snapshot();
@@ -95,7 +95,7 @@ function entriesOf({ disk, log, config }: Parts): Layout["entries"] {
 }
 
 export async function amend(
-  parts: Parts,
+  parts: MemberParts,
   asked: BodyOf<"POST /members/amend">,
 ): Promise<AnswerTo<"POST /members/amend">> {
   const id = nodeId(asked.id);

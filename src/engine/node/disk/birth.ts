@@ -4,8 +4,9 @@
  * until the map names it (docs/design/paxos.md).
  */
 
+import type { Op } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
-import { localKeys } from "../../store/keys.ts";
+import { acceptsKeys, localKeys, replicatedKeys } from "../../store/keys.ts";
 import { random } from "../os/random.ts";
 import type { Disk } from "./disk.ts";
 
@@ -25,6 +26,38 @@ export function birthOf(disk: Disk, dir: string): Uint8Array {
   const birth = storedBirth(disk);
   if (birth === null) throw new EngineError("STORE_CORRUPT", `${dir}: its store has no node/birth`);
   return birth;
+}
+
+/**
+ * A command prepares a disk with a birth that every copy of it shares. It is `reborn` once it has its
+ * own, and `started` once the cluster counts on it.
+ */
+export type Life = "prepared" | "reborn" | "started";
+const LIVES: readonly Life[] = ["prepared", "reborn", "started"];
+
+/** Earlier releases do not write the row, but their disks have a vote or a version. */
+export const isUsed = (disk: Disk): boolean => {
+  using snap = disk.snapshot();
+  const traces = [
+    snap.get("accepts", acceptsKeys.vote()),
+    snap.get("replicated", replicatedKeys.clusterMap()),
+    snap.get("local", localKeys.synchronizing()),
+  ];
+  return traces.some((row) => row !== undefined);
+};
+
+export function lifeOf(disk: Disk): Life {
+  if (isUsed(disk)) return "started";
+  using snap = disk.snapshot();
+  return LIVES[snap.get("local", localKeys.life())?.[0] ?? 0] ?? "started";
+}
+
+export function setLife(disk: Disk, life: Exclude<Life, "prepared">): Promise<void> {
+  const value = Uint8Array.of(LIVES.indexOf(life));
+  const batch: Op[] = [{ op: "put", key: localKeys.life(), value }];
+  if (life === "reborn")
+    batch.push({ op: "put", key: localKeys.birth(), value: random(BIRTH_BYTES) });
+  return disk.write({ db: "local", batch });
 }
 
 function storedBirth(disk: Disk): Uint8Array | null {

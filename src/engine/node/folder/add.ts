@@ -14,7 +14,13 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
-import { CONFIG_FILE, IDENTITY_FILE, loadNode, type Member } from "../config/config.ts";
+import {
+  CONFIG_FILE,
+  IDENTITY_FILE,
+  loadNode,
+  loadSettings,
+  type Member,
+} from "../config/config.ts";
 import { ADDED_ROLES, textOf } from "../config/member-text.ts";
 import { copyWitnessPolicy } from "../config/witness-config.ts";
 import { isLoopback } from "../os/endpoint.ts";
@@ -42,7 +48,7 @@ export async function planAdded(
   sibling: string,
   host: string | undefined,
 ): Promise<AddPlan> {
-  const { clusterId, self, members } = await loadNode(sibling);
+  const { clusterId, self, members } = await loadSettings(sibling);
   if (existsSync(join(dir, CONFIG_FILE))) {
     const found = await loadNode(dir);
     if (
@@ -108,7 +114,7 @@ export async function makeAdded(
   const birth = await createStore(dir);
   const keys = publicKeysOf(keptSeed(join(dir, IDENTITY_FILE)));
   if (!existsSync(join(dir, CONFIG_FILE))) {
-    const known = await loadNode(sibling);
+    const known = await loadSettings(sibling);
     const taken = known.members.flatMap(({ peer, admin, log }) => [
       peer.port,
       admin.port,

@@ -37,6 +37,7 @@ import {
   parseEndpoint,
 } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
+import { loopbackAddressesOf } from "../os/own-name.ts";
 import { CLUSTER_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile, rewriteFile } from "../os/replace-file.ts";
 import { startCommand } from "../os/start-command.ts";
@@ -153,13 +154,19 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
   }
   shareSecret(names.map((name) => join(dir, name)));
   const logKey = keyPairOf(keptSeed(join(dir, names[0] ?? "a", LOG_KEY_FILE))).publicKey;
-  for (const { name, peer, admin, log } of members)
+  // Names may stand for several loopback addresses of this machine, and each needs its own for NBD.
+  const loopbacks = hosts === undefined ? null : await loopbackAddressesOf(hosts);
+  const servicePorts = (host: string, at: number): Record<ServicePort, Endpoint> => ({
+    ...hostServicePorts(host),
+    nbd: hostServicePorts(loopbacks?.[at] ?? host).nbd,
+  });
+  for (const [at, { name, peer, admin, log }] of members.entries())
     await writeConfig(join(dir, name), {
       clusterId: id,
       origin,
       logKey,
       self: name,
-      listen: { peer, admin, log, ...(hosts === undefined ? {} : hostServicePorts(peer.host)) },
+      listen: { peer, admin, log, ...(hosts === undefined ? {} : servicePorts(peer.host, at)) },
       adminToken,
       members,
       knobs: draft.knobs,

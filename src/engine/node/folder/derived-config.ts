@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
-import { CONFIG_FILE, type Member, type NodeConfig, SERVICE_PORTS } from "../config/config.ts";
+import { CONFIG_FILE, type Member, type NodeSettings, SERVICE_PORTS } from "../config/config.ts";
 import { textFor, textOf, withListen, withMember } from "../config/member-text.ts";
 import { type Endpoint, endpointText, isLoopback } from "../os/endpoint.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
@@ -14,7 +14,7 @@ import { HOST_PORTS } from "./cluster-folder.ts";
 
 /** Throws BAD_OPTION if the node `id` cannot run on this machine. */
 export function mustBeFreeFor(
-  { self, members }: Pick<NodeConfig, "self" | "members">,
+  { self, members }: Pick<NodeSettings, "self" | "members">,
   id: NodeId,
   host: string,
 ): void {
@@ -46,7 +46,7 @@ export function portsOn(
  * store knows no other map, and those in the sibling's config may be long outdated.
  */
 export async function derivedConfig(
-  sibling: NodeConfig,
+  sibling: NodeSettings,
   own: Member,
   voters: readonly Voter[],
 ): Promise<string> {
@@ -64,7 +64,7 @@ export async function derivedConfig(
  * NBD, S3 and etcd on the same ports.
  */
 function configLike(
-  { listen, self }: NodeConfig,
+  { listen, self }: NodeSettings,
   text: string,
   own: Pick<Member, "name" | "peer" | "admin" | "log">,
 ): string {

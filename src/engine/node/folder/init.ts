@@ -1,18 +1,18 @@
 /**
  * Creates a node's identity and empty store, and returns the `[[member]]` lines that other nodes
- * need. The administrator writes the rest of config.toml, including who the members are. Nothing
- * else in the program creates a store, so a lost store is reported instead of being silently
- * replaced by an empty one.
+ * need. The administrator writes the rest of config.toml, including who the members are. No
+ * daemon creates a store, so a lost store is reported instead of being silently replaced by an empty one.
  */
 import { existsSync } from "node:fs";
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { toHex } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
 import { type PublicKeys, publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
 import { IDENTITY_FILE } from "../config/config.ts";
 import { createSeedFile } from "../config/identity-file.ts";
 import { isBackup, unmarkBackup } from "../disk/backup-mark.ts";
-import { keptBirth } from "../disk/birth.ts";
+import { birthOf, isUsed, keptBirth, lifeOf, setLife } from "../disk/birth.ts";
 import { openDisk } from "../disk/disk.ts";
 
 /** Public keys and the disk's birth, under their names in config.toml. */
@@ -34,6 +34,23 @@ export async function createStore(dir: string): Promise<Uint8Array> {
   const disk = await openDisk(dir, { create: true });
   try {
     return await keptBirth(disk);
+  } finally {
+    await disk.close();
+  }
+}
+
+/** For a node that starts from settings, and has no config yet. Returns the disk's own birth. Throws NODE_EXISTS. */
+export async function createStartedStore(dir: string): Promise<Uint8Array> {
+  const disk = await openDisk(dir, { create: true });
+  try {
+    if (isUsed(disk))
+      throw new EngineError(
+        "NODE_EXISTS",
+        `${dir} has a node's store, but no config.toml: restore that file, or empty the directory`,
+      );
+    if (lifeOf(disk) === "prepared") await setLife(disk, "reborn");
+    if (lifeOf(disk) === "reborn") await setLife(disk, "started");
+    return birthOf(disk, dir);
   } finally {
     await disk.close();
   }

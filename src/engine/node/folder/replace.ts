@@ -22,6 +22,7 @@ import {
   IDENTITY_FILE,
   LOG_KEY_FILE,
   loadNode,
+  loadSettings,
   type NodeConfig,
   votersOf,
 } from "../config/config.ts";
@@ -96,7 +97,7 @@ export async function checkReplaceable(
       `${join(dir, CONFIG_FILE)} is missing, and there is no other member's directory here to recreate it from`,
     );
   const [sibling] = siblings;
-  const { merge, ...known } = await loadNode(sibling ?? dir);
+  const { merge, ...known } = await loadSettings(sibling ?? dir);
   if (host !== undefined) {
     mustBeFreeFor(known, id, host);
     // The other members take a new address together with new keys.
@@ -162,7 +163,7 @@ export async function replaceNode(
   );
   const [sibling] = siblings;
   if (!hasConfig(dir) && sibling !== undefined) {
-    await copyWitnessPolicy(await loadNode(sibling), dir);
+    await copyWitnessPolicy(await loadSettings(sibling), dir);
     await replaceFile(join(dir, CONFIG_FILE), await configFrom(sibling, id, options), 0o600);
   }
   await putKeys(join(dir, CONFIG_FILE), id, keys);
@@ -183,7 +184,7 @@ export async function replaceNode(
 
 /** Derives this node's config from another member's, which has its addresses unless it moves. */
 async function configFrom(sibling: string, id: NodeId, options: ReplaceOptions): Promise<string> {
-  const known = await loadNode(sibling);
+  const known = await loadSettings(sibling);
   const { members } = known;
   const own = members.find(({ name }) => name === id);
   if (own === undefined)

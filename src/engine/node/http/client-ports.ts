@@ -1,6 +1,6 @@
 /**
  * What a node's client ports (admin, log, S3, NBD and etcd) have in common: one budget of
- * descriptors, and one TLS certificate, which SIGHUP reloads.
+ * descriptors, and one TLS certificate, which is read again on SIGHUP and when its files change.
  */
 
 import type { nodeStatus } from "../../admin/answers.ts";
@@ -9,7 +9,8 @@ import { EngineError } from "../../base/errors.ts";
 import type { Metric } from "../../http/metrics.ts";
 import { gauge } from "../../http/metrics.ts";
 import type { HttpHandler } from "../../http/types.ts";
-import type { NodeConfig } from "../config/config.ts";
+import type { NodeSettings } from "../config/config.ts";
+import { watchFiles } from "../config/file-watch.ts";
 import { tokenChanges } from "../config/security-config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { ClientDescriptors, type ClientPort } from "../os/descriptors.ts";
@@ -22,14 +23,14 @@ import { type Entrance, HTTP_LIMITS, type HttpServer, listenHttp } from "./serve
 
 export class ClientPorts {
   readonly times = new RequestTimes();
-  private readonly node: NodeConfig;
+  private readonly node: NodeSettings;
   private readonly events: EventLog;
   private readonly descriptors: ClientDescriptors;
   private certificate: Certificate | null = null;
   /** Reloads run in turn, so that the last one decides. */
   private reloading = Promise.resolve();
 
-  constructor(node: NodeConfig, events: EventLog, mark: (name: string) => void) {
+  constructor(node: NodeSettings, events: EventLog, mark: (name: string) => void) {
     this.node = node;
     this.events = events;
     this.descriptors = new ClientDescriptors((port) => mark(`clients.refused.${port}`));
@@ -38,12 +39,24 @@ export class ClientPorts {
   /** Before any port listens. Returns what undoes it. Throws BAD_CONFIG. */
   async open(): Promise<() => void> {
     trustCluster(this.node);
-    await this.load();
-    const reload = (): void => {
+    const reload = (): Promise<void> => {
       this.reloading = this.reloading.then(() => this.reload());
+      return this.reloading;
     };
+    const { tls } = this.node;
+    const files = tls && [tls.cert, tls.key, tls.ca, tls.clientCert, tls.clientKey, tls.clientCa];
+    const unwatch =
+      files && (await watchFiles(() => files.filter((each) => each !== null), reload));
+    const close = (): void => {
+      process.off("SIGHUP", reload);
+      unwatch?.();
+    };
+    await this.load().catch((error: unknown) => {
+      close();
+      throw error;
+    });
     process.on("SIGHUP", reload);
-    return () => void process.off("SIGHUP", reload);
+    return close;
   }
 
   entrance(port: ClientPort): Entrance {

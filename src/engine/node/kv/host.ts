@@ -169,11 +169,14 @@ export class EtcdHost {
   private apiPorts(): ApiPorts {
     const { node, replica, disk, isReady } = this.parts;
     const trustsCertificates = node.tls?.clientCertAuth === true;
-    const access = { ...accessOf(node, node.listen.etcd), trustsCertificates };
+    const access = accessOf(node, node.listen.etcd);
     const advertised = node.etcdUrl === null ? [] : [new URL(node.etcdUrl).hostname];
     return {
       store: this.store,
-      access: { ...access, hosts: [...access.hosts, ...advertised] },
+      access: Object.assign(access, {
+        trustsCertificates,
+        hosts: [...access.hosts, ...advertised],
+      }),
       limits: node.etcdLimits,
       clusterId: node.clusterId,
       self: node.self.name,

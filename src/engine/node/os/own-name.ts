@@ -43,6 +43,16 @@ export async function findLoopbackNames(
   return found;
 }
 
+/** The address of each host, if all of them are on this machine's loopback. */
+export async function loopbackAddressesOf(hosts: readonly string[]): Promise<string[] | null> {
+  const found = await Promise.all(
+    hosts.map((host) => (isLoopback(host) ? [host] : addressesOf(host))),
+  );
+  return found.every((all) => all.length > 0 && all.every(isLoopback))
+    ? found.map(([first = ""]) => first)
+    : null;
+}
+
 /** What a server binds to be reachable at this endpoint. */
 export const bindable = ({ host, port }: Endpoint): Endpoint => ({
   host: widened.get(host) ?? host,

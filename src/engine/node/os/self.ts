@@ -42,7 +42,17 @@ export function selfEnvironment(heapHintBytes = HEAP_HINT_BYTES): Environment {
   return { ...rest, [HEAP_HINT]: String(heapHintBytes) };
 }
 
-export const daemonEnvironment = (): Environment => selfEnvironment(DAEMON_HEAP_HINT_BYTES);
+/** The variables of `node run` that describe one node. */
+const NODE_VARIABLE =
+  /^CAIRN_(NAME|PEERS|LISTEN|ZONE|DATA_DIRS|CONFIG|NO_VOTE|TLS_\w+|(SECRET|(ADMIN|READ|LOG)_TOKEN)(_FILE)?)$/;
+
+/** For the nodes of a local cluster, whose directories have their settings. */
+export const daemonEnvironment = (): Environment =>
+  Object.fromEntries(
+    Object.entries(selfEnvironment(DAEMON_HEAP_HINT_BYTES)).filter(
+      ([name]) => !NODE_VARIABLE.test(name),
+    ),
+  );
 
 /**
  * For the merge's processes. The compiler's top tier would gain a few percent, and costs more than

@@ -5,7 +5,7 @@
  * the node's key there is a twin. Finding none proves nothing, as a twin may be unreachable.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Answer } from "../../wire/messages.ts";
+import type { Answer, Request } from "../../wire/messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import { openLink } from "../link/link.ts";
 import { identityOf } from "../link/member-links.ts";
@@ -26,31 +26,42 @@ export async function mustBeOnlyOne(node: NodeConfig): Promise<void> {
   );
 }
 
-/** Opens a fresh link to a member and asks it once. Null if it answers, otherwise why it did not. */
-export async function probeMember(
+/** Opens a fresh link to a member and asks it once. The error is TIMEOUT if it is silent. */
+export async function askMember(
   node: NodeConfig,
   member: Member,
+  body: Request,
   withinMs: number,
-  onAnswer: (answer: Answer) => void = () => {},
-): Promise<string | null> {
-  const { promise, resolve } = Promise.withResolvers<string | null>();
+): Promise<Answer | EngineError> {
+  const { promise, resolve } = Promise.withResolvers<Answer | EngineError>();
   const link = openLink({
     to: member.name,
     ...member.peer,
     identity: identityOf(node),
     peerKey: member.key,
-    onAnswer: (_requestId, answer) => {
-      onAnswer(answer);
-      resolve(null);
-    },
-    onLost: ({ message }) => resolve(message),
+    onAnswer: (_requestId, answer) => resolve(answer),
+    onLost: resolve,
   });
-  link.send(1, probeOf(node));
-  const timer = setTimeout(() => resolve(`no answer within ${withinMs} ms`), withinMs);
+  link.send(1, body);
+  const late = (): void => resolve(new EngineError("TIMEOUT", `no answer within ${withinMs} ms`));
+  const timer = setTimeout(late, withinMs);
   try {
     return await promise;
   } finally {
     clearTimeout(timer);
     link.close();
   }
+}
+
+/** Null if the member answers, otherwise why it did not. */
+export async function probeMember(
+  node: NodeConfig,
+  member: Member,
+  withinMs: number,
+  onAnswer: (answer: Answer) => void = () => {},
+): Promise<string | null> {
+  const answer = await askMember(node, member, probeOf(node), withinMs);
+  if (answer instanceof EngineError) return answer.message;
+  onAnswer(answer);
+  return null;
 }

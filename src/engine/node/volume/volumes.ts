@@ -6,6 +6,8 @@
 
 import { closeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { VolumeAnswer } from "../../admin/answers.ts";
+import type { AnswerTo } from "../../admin/table.ts";
 import { type VolumeCall, volumeCallMs } from "../../admin/volumes.ts";
 import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -103,6 +105,18 @@ export class Volumes {
     const result = await orLate(opened.pipe.call("answer", call), waitMs);
     if (result !== null) return result;
     throw new EngineError("TIMEOUT", `this node's volumes gave no answer in ${waitMs} ms`);
+  }
+
+  /** The volumes whose mirror on this node is not clean, as their owners see it. */
+  async staleMirrors(): Promise<string[]> {
+    const call = { route: "GET /volumes", target: "/volumes", name: "", snapshot: "" } as const;
+    const rest = { body: {}, data: new Uint8Array(0), patienceMs: undefined };
+    const { volumes } = (await this.answer({ ...call, ...rest })) as AnswerTo<"GET /volumes">;
+    const isStale = ({ node, state, isAttached }: VolumeAnswer["mirrors"][number]): boolean =>
+      node === this.config.self.name && (state !== "clean" || !isAttached);
+    return volumes
+      .filter(({ epoch, mirrors }) => epoch > 0 && mirrors.some(isStale))
+      .map(({ name }) => name);
   }
 
   /** Without those of the volumes whose lane does not answer. */

@@ -89,6 +89,11 @@ export class S3Node {
     this.collector = new Collector(ports, this.repairer, this.store);
   }
 
+  /** Whether it has looked for its missing copies since its start, and fetched those that it could. */
+  get hasRefilled(): boolean {
+    return this.audited.nodes !== "" || !this.ports.read(isUsed);
+  }
+
   /** Answers a `chunk.*` request. */
   *answer(body: Request): Task<Answer> {
     if (body.kind === "chunk.read" && body.id === FORMAT_CHUNK)

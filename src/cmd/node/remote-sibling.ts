@@ -1,0 +1,35 @@
+/**
+ * `node add` and `node replace` derive a config from another member's directory. For a cluster that is
+ * given by addresses, a member sends its config, and a temporary directory stands for the member's.
+ */
+import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { dirname, join, relative } from "node:path";
+import { askCluster } from "../../engine/client/ask-in-turn.ts";
+import type { ClientCluster } from "../../engine/client/cluster.ts";
+
+export type RemoteSibling = { readonly dir: string } & AsyncDisposable;
+
+/** Null if the cluster has local directories. */
+export async function remoteSibling(
+  cluster: ClientCluster,
+  timeoutMs: number,
+): Promise<RemoteSibling | null> {
+  if (cluster.nodes.some(({ dir }) => dir !== null)) return null;
+  const { CONFIG_FILE, readSettings } = await import("../../engine/node/config/config.ts");
+  const { config, witnessPolicy } = await askCluster(cluster, "GET /members/config", timeoutMs);
+  const dir = await mkdtemp(join(tmpdir(), "cairn-member-"));
+  const remove = (): Promise<void> => rm(dir, { recursive: true, force: true });
+  try {
+    await writeFile(join(dir, CONFIG_FILE), config, { mode: 0o600 });
+    const policy = readSettings(dir, config).witnessPolicy;
+    if (policy !== null && witnessPolicy !== null && !relative(dir, policy).startsWith("..")) {
+      await mkdir(dirname(policy), { recursive: true });
+      await writeFile(policy, Uint8Array.fromBase64(witnessPolicy));
+    }
+  } catch (error) {
+    await remove();
+    throw error;
+  }
+  return { dir, [Symbol.asyncDispose]: remove };
+}

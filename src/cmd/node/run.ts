@@ -1,0 +1,133 @@
+/**
+ * `cairn node run`: runs a node in the foreground, from its directory or from settings.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import type { ReadyLine } from "../../engine/node/daemon.ts";
+import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
+import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
+import { command } from "../cli/spec.ts";
+import { aborted, inputEnd } from "../cli/until-told.ts";
+import { versionLine } from "../cli/version.ts";
+import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
+import { startOptions, startSettingsOf } from "./start-options.ts";
+
+export const paranoidMaxOption = {
+  name: "paranoid-max",
+  form: "size",
+  value: "SIZE",
+  default: "256M",
+  means: "with --paranoid: refuse to start if the store is larger than this",
+} as const;
+
+export const nodeRun = command({
+  name: "node run",
+  finishesUnread: true,
+  summary: "Run a node in the foreground",
+  details:
+    "With --name, --peers and --secret-file, the directory may be empty. The node then founds the cluster once all peers run and are empty. If they are a cluster already, it joins them, or takes the place of its own lost disk.\nAn option's variable counts if the option is not given: CAIRN_SECRET_FILE for --secret-file, and so on. CAIRN_SECRET, CAIRN_ADMIN_TOKEN, CAIRN_READ_TOKEN and CAIRN_LOG_TOKEN take the values themselves. Settings are written into config.toml, and stay there.",
+  args: [],
+  options: [
+    ...startOptions,
+    {
+      name: "no-merge",
+      form: "flag",
+      hasVariable: true,
+      means: "on the primary: do not run the merge loop",
+    },
+    {
+      name: "paranoid",
+      form: "flag",
+      hasVariable: true,
+      means:
+        "mirror the replicated store in memory, compare every read, and stop at the first difference",
+    },
+    { ...paranoidMaxOption, hasVariable: true },
+    { ...logLevelOption, hasVariable: true },
+    { ...logFormatOption, hasVariable: true },
+    { name: "stdin", form: "flag", means: "for a parent process: stop when stdin closes" },
+  ],
+  errors: [
+    "NOT_FOUND",
+    "NODE_RUNNING",
+    "NODE_EXISTS",
+    "BAD_OPTION",
+    "BAD_CONFIG",
+    "IDENTITY_MODE",
+    "STORE_CORRUPT",
+    "STORE_TRUNCATED",
+    "STORE_SYNC_FAILED",
+    "CANNOT_LISTEN",
+  ],
+  examples: [
+    "cairn node run --dir ./cluster/a",
+    "cairn node run --dir /var/lib/cairn --name a --peers a=alpha,b=beta,c=gamma --secret-file /etc/cairn/secret",
+  ],
+  async run(ctx) {
+    widenThreadPool();
+    const { loadNode } = await import("../../engine/node/config/config.ts");
+    const { ALL_TOKEN_NAMES } = await import("../../engine/node/config/security-config.ts");
+    const { startRepairing } = await import("../../engine/node/daemon/restarts.ts");
+    const { EventLog } = await import("../../engine/node/events/event-log.ts");
+    const { prepareNode, watchPeers } = await import("../../engine/node/join/start.ts");
+    const stdinEnd = ctx.options.stdin ? inputEnd() : new Promise<null>(() => {});
+    const stop = new AbortController();
+    const { signal } = stop;
+    void Promise.race([stdinEnd, aborted(ctx.signal)]).then(() => stop.abort());
+    try {
+      const settings = await startSettingsOf(ctx.options);
+      becomeOwnerOf(settings.dir, process.execPath);
+      const secrets: (string | null)[] = [];
+      const events = new EventLog({
+        write: ctx.note,
+        level: logLevelOf(ctx.options["log-level"]),
+        format: ctx.options["log-format"],
+        secrets,
+      });
+      const node = await prepareNode(settings, events, signal);
+      if (node === null) return;
+      secrets.push(...ALL_TOKEN_NAMES.map((name) => node[name]));
+      let told: Promise<void> | undefined;
+      const tell = (ready: ReadyLine): Promise<void> => {
+        told ??= ctx.answer(ready, JSON.stringify(ready));
+        return told;
+      };
+      const daemon = await startRepairing(() => loadNode(node.dir), {
+        signal,
+        merge: !ctx.options["no-merge"],
+        signsFirstHead: settings.peers !== null,
+        paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
+        version: versionLine,
+        note: events.note,
+        events,
+        onWait: (ready) => void tell(ready).catch(() => {}),
+      }).catch((error: unknown) => {
+        if (told === undefined || !signal.aborted) throw error;
+        return null; // it was stopped while it waited for the other nodes
+      });
+      if (daemon === null) return;
+      const { id, pid, admin } = daemon.ready;
+      events.info("node started", { node: id, version: versionLine, pid, admin });
+      try {
+        await tell(daemon.ready);
+        const checked = settings.peers && watchPeers(node, settings.peers, events, signal);
+        const stopped = aborted(signal);
+        await Promise.race([daemon.ended, stopped, Promise.all([checked, stopped])]);
+      } finally {
+        await daemon.close();
+        events.flush();
+        await daemon.ended.then(
+          () => events.info("node stopped", { node: id }),
+          (error: unknown) => {
+            const code = error instanceof EngineError ? error.code : "FAILED";
+            events.error("node stopped", { node: id, code });
+          },
+        );
+      }
+      await daemon.ended;
+    } finally {
+      stop.abort();
+      // Reading stdin keeps the process alive, even if the node failed to start.
+      process.stdin.pause();
+    }
+  },
+});

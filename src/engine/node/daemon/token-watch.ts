@@ -1,0 +1,22 @@
+/**
+ * Takes up new tokens when `config.toml` or a token's file changes (docs/security.md).
+ */
+import { EngineError } from "../../base/errors.ts";
+import { watchFiles } from "../config/file-watch.ts";
+import type { LiveConfig } from "../config/live-config.ts";
+import type { EventLog } from "../events/event-log.ts";
+
+/** Returns what ends the watch. */
+export const watchTokens = (config: LiveConfig, events: EventLog): Promise<() => void> =>
+  watchFiles(
+    () => config.tokenSources(),
+    async () => {
+      try {
+        const changed = await config.takeTokens();
+        if (changed.length > 0) events.info("tokens loaded", { settings: changed.join() });
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+        events.error("tokens not reloaded, the old ones stay in use", { reason: error.message });
+      }
+    },
+  );

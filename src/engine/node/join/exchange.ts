@@ -1,0 +1,180 @@
+/**
+ * `POST /join` on the admin port (docs/design/founding.md): how a node that has no keys in the cluster
+ * yet talks to the others. Request and answer are sealed with a key from the shared secret, so they
+ * need no TLS. An answer is bound to its request.
+ */
+import { createHmac } from "node:crypto";
+import { faultIn, flag, oneOf, orNull, type Read, type Shape, text } from "../../admin/shape.ts";
+import { utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import {
+  bytesAnswer,
+  errorAnswer,
+  type HttpAnswer,
+  type HttpRequest,
+  methodRefused,
+} from "../../http/types.ts";
+import type { Round, Unheard } from "../../paxos/founding.ts";
+import { seal, unseal } from "../../s3/api/data/cipher.ts";
+import type { NodeSettings } from "../config/config.ts";
+import { urlOf } from "../config/security-config.ts";
+import { fetchNode } from "../http/fetch-node.ts";
+import { boundedBody, type Fields, parseObject, toldError } from "../http/http-answer.ts";
+import { fetchReason } from "../os/endpoint.ts";
+import { random } from "../os/random.ts";
+import type { Peer } from "./settings.ts";
+
+export const JOIN_PATH = "/join";
+const HELLO_MS = 2_000;
+const ENTER_MS = 15_000;
+/** A refusal without this header comes from an earlier release, or from another program. */
+const JOIN_HEADER = "x-cairn-join";
+const REQUEST_BYTES_MAX = 16 * 1_024;
+const ANSWER_BYTES_MAX = 4 * 1_024 * 1_024;
+
+/** Keys and addresses are written as in `config.toml`. */
+const newcomer = {
+  ...{ name: text, birth: text, peer: text, admin: text, log: text },
+  ...{ key: text, cosignerKey: text, receiptKey: text },
+};
+export type Newcomer = Read<typeof newcomer>;
+
+const empty = {
+  kind: oneOf("empty"),
+  ...newcomer,
+  terms: text,
+  proposal: orNull(text),
+  /** Its part of the randomness in the cluster's ID and the log's key. */
+  share: text,
+};
+const member = { kind: oneOf("member"), name: text, cluster: text };
+export type Hello = Read<typeof empty> | Read<typeof member>;
+
+const entry = { kind: oneOf("enter"), ...newcomer, votes: flag };
+export type Entry = Read<typeof entry>;
+/** `config` lacks the settings of the node's own machine. */
+const welcome = { config: text, logSeed: orNull(text), witnessPolicy: orNull(text) };
+export type Welcome = Read<typeof welcome>;
+
+export type Joiner = Pick<
+  NodeSettings,
+  "tls" | "adminToken" | "oldAdminToken" | "joinToken" | "oldJoinToken"
+>;
+
+const keysOf = (node: Joiner): Uint8Array[] =>
+  [node.joinToken, node.oldJoinToken, node.adminToken, node.oldAdminToken].flatMap((secret) =>
+    secret === null ? [] : createHmac("sha256", secret).update("cairn join").digest(),
+  );
+
+export async function answerJoin(
+  request: HttpRequest,
+  node: Joiner,
+  handlers: { hello(): Hello; enter(entry: Entry): Promise<Welcome> },
+): Promise<HttpAnswer> {
+  if (request.method !== "POST") return methodRefused(request.method, "POST");
+  const sealed = await request.body(REQUEST_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
+  for (const key of keysOf(node)) {
+    const opened = unseal(key, "request", sealed);
+    if (opened === null) continue;
+    const asked = parseObject(opened) ?? {};
+    let answer: object;
+    try {
+      answer =
+        faultIn(entry, asked) === null ? await handlers.enter(asked as Entry) : handlers.hello();
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      answer = { error: { code: error.code, message: error.message } };
+    }
+    return bytesAnswer(seal(key, `answer ${asked["nonce"]}`, utf8(JSON.stringify(answer)), random));
+  }
+  const refusal = errorAnswer("NOT_ALLOWED", "the request is not sealed with this node's secret");
+  return { ...refusal, headers: { ...refusal.headers, [JOIN_HEADER]: "refused" } };
+}
+
+const unheard = (kind: Unheard["kind"], detail: string): { unheard: Unheard } => ({
+  unheard: { kind, detail },
+});
+
+async function exchange(
+  node: Joiner,
+  { admin }: Pick<Peer, "admin">,
+  asked: object,
+  signal: AbortSignal,
+): Promise<{ fields: Fields } | { unheard: Unheard }> {
+  const url = urlOf(node, admin);
+  const nonce = random(16).toHex();
+  try {
+    for (const key of keysOf(node)) {
+      const body = seal(key, "request", utf8(JSON.stringify({ ...asked, nonce })), random);
+      const response = await fetchNode(`${url}${JOIN_PATH}`, {
+        method: "POST",
+        body: body as Uint8Array<ArrayBuffer>,
+        signal,
+        keepalive: false,
+        redirect: "error",
+        proxy: false,
+      });
+      const bytes = await boundedBody(response, url, ANSWER_BYTES_MAX);
+      if (response.headers.has(JOIN_HEADER)) continue;
+      const fields = parseObject(unseal(key, `answer ${nonce}`, bytes) ?? new Uint8Array(0));
+      if (fields !== null) return { fields };
+      const said = toldError(parseObject(bytes))?.message ?? `HTTP ${response.status}`;
+      if (response.status >= 500) return unheard("silent", `at ${url} says: ${said}`);
+      const why = response.status === 403 ? "it runs an earlier release" : said;
+      return unheard("refused", `at ${url} admits no nodes: ${why}`);
+    }
+    return unheard("refused", `at ${url} has another secret`);
+  } catch (cause) {
+    if (cause instanceof EngineError)
+      return unheard("refused", `cannot be asked: ${cause.message}`);
+    const { name, code } = cause as { name?: string; code?: string };
+    if (name === "TimeoutError") return unheard("silent", `does not answer at ${url}`);
+    return unheard(code === "EPROTO" ? "refused" : "absent", `at ${url}: ${fetchReason(cause)}`);
+  }
+}
+
+const fits = <S extends Shape>(shape: S, fields: object): fields is Read<S> & object =>
+  faultIn(shape, fields) === null;
+
+export async function askHello(
+  node: Joiner,
+  peer: Pick<Peer, "admin">,
+  timeoutMs = HELLO_MS,
+): Promise<Hello | Unheard> {
+  const answer = await exchange(node, peer, { kind: "hello" }, AbortSignal.timeout(timeoutMs));
+  if ("unheard" in answer) return answer.unheard;
+  const { fields } = answer;
+  if (fits(empty, fields) || fits(member, fields)) return fields;
+  return { kind: "refused", detail: "gives an answer that this release does not know" };
+}
+
+export async function askRound(
+  node: Joiner,
+  peers: readonly Peer[],
+  timeoutMs?: number,
+): Promise<Round<Hello | Unheard>> {
+  const ask = async (peer: Peer) => [peer.name, await askHello(node, peer, timeoutMs)] as const;
+  return new Map(await Promise.all(peers.map(ask)));
+}
+
+/** It may be sent again, whatever became of it. */
+export async function askEntry(
+  node: Joiner,
+  peer: Peer,
+  asked: Entry,
+  signal: AbortSignal,
+): Promise<Welcome | EngineError> {
+  const answer = await exchange(
+    node,
+    peer,
+    asked,
+    AbortSignal.any([signal, AbortSignal.timeout(ENTER_MS)]),
+  );
+  if ("unheard" in answer)
+    return new EngineError("UNAVAILABLE", `${peer.name} ${answer.unheard.detail}`);
+  const { fields } = answer;
+  if (fits(welcome, fields)) return fields;
+  return (
+    toldError(fields) ?? new EngineError("UNAVAILABLE", `${peer.name} gives an unknown answer`)
+  );
+}

@@ -1,0 +1,59 @@
+/**
+ * In a cluster that was started from settings, the primary signs the first checkpoint by itself. It
+ * runs `cairn log init`, since a step of the merge needs a process of its own.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { rows } from "../../log/merge/records.ts";
+import type { NodeConfig } from "../config/config.ts";
+import type { Disk } from "../disk/disk.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { pause } from "../os/pause.ts";
+import { mergeEnvironment, selfCommand } from "../os/self.ts";
+import type { Replica } from "../replica/replica.ts";
+
+const LOOK_MS = 200;
+const RETRY_MS = 2_000;
+
+type Parts = { node: NodeConfig; disk: Disk; replica: Replica; events: EventLog };
+
+/** Null while this node's store may lack what is decided. */
+function hasHead({ node, disk, replica }: Parts): boolean | null {
+  try {
+    using snap = disk.snapshot();
+    if (rows.register(snap, node.merge.log)?.head != null) return true;
+    const { applied, last } = replica.facts();
+    return replica.hasQuorum() && applied > 0 && applied === last ? false : null;
+  } catch (error) {
+    if (error instanceof EngineError) return null;
+    throw error;
+  }
+}
+
+/** Returns what ends it. */
+export function signFirstHead(parts: Parts): () => Promise<void> {
+  const { node, events } = parts;
+  const stop = new AbortController();
+  const { signal } = stop;
+  const run = async (): Promise<void> => {
+    for (; !signal.aborted; await pause(LOOK_MS, signal)) {
+      const has = hasHead(parts);
+      if (has === true) return;
+      if (has === null || node.merge.primary !== node.self.name) continue;
+      const words = selfCommand("log", "init", "--dir", node.dir);
+      const child = Bun.spawn(words, {
+        stdio: ["ignore", "ignore", "pipe"],
+        env: mergeEnvironment(),
+        signal,
+      });
+      const [said] = (await child.stderr.text()).split("\n");
+      if ((await child.exited) === 0) return events.info("first checkpoint signed", {});
+      if (!signal.aborted) events.warn("first checkpoint not signed yet", { reason: said ?? "" });
+      await pause(RETRY_MS, signal);
+    }
+  };
+  const ended = run();
+  return () => {
+    stop.abort();
+    return ended;
+  };
+}

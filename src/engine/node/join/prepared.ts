@@ -1,0 +1,129 @@
+/**
+ * The first start of a directory that `node init`, `node add` or `node replace` prepared
+ * (docs/design/founding.md). It may be a second copy of that directory, whose first copy has voted. So
+ * unless it founds the cluster, the disk takes a new birth, and waits until the members have admitted it.
+ */
+import { equalBytes } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { type Past, preparedStep, type Waiting } from "../../paxos/founding.ts";
+import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import type { Member, NodeConfig } from "../config/config.ts";
+import { birthOf, lifeOf, setLife } from "../disk/birth.ts";
+import type { Disk } from "../disk/disk.ts";
+import { clusterAround } from "../folder/cluster-folder.ts";
+import { listenLinks } from "../link/listener.ts";
+import { allowedOf, identityOf } from "../link/member-links.ts";
+import { bindable } from "../os/own-name.ts";
+import { pause } from "../os/pause.ts";
+import { probeOf } from "../replica/replica.ts";
+import { askMember } from "../replica/twin.ts";
+import type { WaitReport } from "./wait-report.ts";
+
+const ROUND_MS = 200;
+const PROBE_MS = 2_000;
+const CHANGE_MS = 10_000;
+const FIRST_START = "this is its first start";
+
+export type FirstStart = {
+  readonly node: NodeConfig;
+  readonly disk: Disk;
+  readonly report: WaitReport;
+  readonly signal: AbortSignal;
+  /** Called after each round that leaves it waiting. */
+  onWait(): void;
+};
+
+/** Returns whether the disk has a new birth. Throws NOT_READY if `signal` ends the wait. */
+export async function startPrepared(start: FirstStart): Promise<boolean> {
+  const { node, disk, report, signal, onWait } = start;
+  const others = node.members.filter(({ name }) => name !== node.self.name);
+  // `cairn up` runs its directories where it made them.
+  if (lifeOf(disk) === "started" || others.length === 0 || (await clusterAround(node.dir)) !== null)
+    return false;
+  const listener = await listenLinks({
+    ...bindable(node.listen.peer),
+    identity: identityOf(node),
+    allow: () => allowedOf(node.members),
+    onRequest: async () => refused("NOT_READY", FIRST_START, { retry: true }),
+  });
+  try {
+    for (; !signal.aborted; await pause(ROUND_MS, signal)) {
+      const pasts = await Promise.all(others.map((member) => pastOf(node, member)));
+      const voters = others.flatMap(({ name, voter }, at) =>
+        voter === null ? [] : [[name, pasts[at] as Past] as const],
+      );
+      const isFounder =
+        lifeOf(disk) === "prepared" &&
+        equalBytes(node.self.voter?.birth ?? new Uint8Array(0), birthOf(disk, node.dir));
+      const next = isFounder ? preparedStep(new Map(voters)) : ({ kind: "renew" } as const);
+      const used = others.filter((_, at) => pasts[at]?.kind === "used");
+      const waiting = next.kind === "renew" ? await renew(start, used) : next;
+      if (waiting?.kind !== "wait") {
+        await setLife(disk, "started");
+        return next.kind === "renew";
+      }
+      report.waits(waiting, pasts);
+      onWait();
+    }
+  } finally {
+    await listener.close();
+  }
+  throw new EngineError("NOT_READY", "the node is stopping");
+}
+
+async function pastOf(node: NodeConfig, member: Member): Promise<Past> {
+  const answer = await askMember(node, member, probeOf(node), PROBE_MS);
+  if (answer instanceof EngineError)
+    return {
+      kind: answer.code === "UNAVAILABLE" ? "absent" : "silent",
+      detail: `is not reached: ${answer.message}`,
+    };
+  if (answer.kind === "refused" && answer.text === FIRST_START) return { kind: "unused" };
+  if (answer.kind !== "paxos.probe-reply")
+    return { kind: "silent", detail: "does not tell its versions" };
+  const { last, promised, synchronizing } = answer;
+  return { kind: last > 0 || promised.round > 0 || synchronizing ? "used" : "unused" };
+}
+
+/** Null once a member has had the new birth decided. */
+async function renew(
+  { node, disk }: FirstStart,
+  members: readonly Member[],
+): Promise<Waiting | null> {
+  if (lifeOf(disk) === "prepared") await setLife(disk, "reborn");
+  const { name: id, key, cosignerKey, receiptKey } = node.self;
+  const birth = birthOf(disk, node.dir);
+  const said: string[] = [];
+  for (const member of members) {
+    const ask = async (body: Request): Promise<Answer> => {
+      const answer = await askMember(node, member, body, CHANGE_MS);
+      return answer instanceof EngineError ? refused(answer.code, answer.message) : answer;
+    };
+    const map = await ask({ kind: "cluster.read" });
+    let answer = map;
+    if (map.kind === "cluster.is") {
+      const own = map.members.find((each) => each.id === id);
+      const rank = own?.rank ?? Math.max(...map.members.map((each) => each.rank)) + 1;
+      const renewal = { id, rank, birth, key, cosignerKey, receiptKey };
+      answer = await ask({ kind: "cluster.renew", ...renewal, was: own?.birth ?? null });
+      if (own === undefined && answer.kind === "refused" && answer.code === "NODE_EXISTS") {
+        // It is a member without a vote, or else it is invited with the prepared birth.
+        const change = { kind: "cluster.change", id, rank, birth } as const;
+        answer = await ask({ ...change, what: "replace" });
+        const was = answer.kind === "cluster.is" ? birth : null;
+        if (answer.kind === "refused" && answer.code === "UNKNOWN_NODE")
+          answer = await ask({ ...change, what: "remove" });
+        if (answer.kind === "cluster.is")
+          answer = await ask({ kind: "cluster.renew", ...renewal, was });
+      }
+    }
+    if (answer.kind === "cluster.is") return null;
+    said.push(`${member.name}: ${answer.kind === "refused" ? answer.text : answer.kind}`);
+  }
+  const why = said.length === 0 ? "none of them is reached" : said.join("; ");
+  return {
+    kind: "wait",
+    reason: `a majority of the other members must admit this disk: ${why}`,
+    isMistake: false,
+  };
+}

@@ -1,0 +1,90 @@
+/**
+ * Takes a directory and its settings to the point where a daemon can run on it (docs/deployment.md).
+ */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import { strangenessOf } from "../../paxos/founding.ts";
+import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { trustCluster } from "../http/fetch-node.ts";
+import { endpointText } from "../os/endpoint.ts";
+import { makeFolder } from "../os/make-folder.ts";
+import { pause } from "../os/pause.ts";
+import { askRound, type Joiner } from "./exchange.ts";
+import { joinCluster, type Listed } from "./newcomer.ts";
+import { applySettings, type Peer, type StartSettings, withSettings } from "./settings.ts";
+
+/** A node that is down must not delay the start for longer. */
+const FIRST_CHECK_MS = 500;
+const CHECK_MS = 2_000;
+/** Nodes that start together have all done so by then. */
+const CHECK_COUNT = 300;
+
+/** Null if `signal` ends the wait for the other nodes. */
+export async function prepareNode(
+  settings: StartSettings,
+  events: EventLog,
+  signal: AbortSignal,
+): Promise<NodeConfig | null> {
+  const { dir, name, peers } = settings;
+  if (peers === null) return applySettings(settings);
+  const self = peers.find((each) => each.name === name);
+  if (self === undefined)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--name ${name ?? "is missing"}: expected one of the --peers, ${peers.map((each) => each.name).join(", ")}`,
+    );
+  const listed = { ...settings, self, peers };
+  if (existsSync(join(dir, CONFIG_FILE))) await mustBelong(listed, events);
+  else {
+    await makeFolder("--dir", dir);
+    if (!(await joinCluster(listed, events, signal))) return null;
+  }
+  return applySettings(settings);
+}
+
+/** Before the settings are written into a directory that may be the wrong one. */
+async function mustBelong(listed: Listed, events: EventLog): Promise<void> {
+  const { peers } = listed;
+  const { node } = await withSettings(listed);
+  trustCluster(node);
+  await checkPeers(node, peers, events, FIRST_CHECK_MS);
+  for (const { name, peer } of peers) {
+    const known = node.members.find((each) => each.name === name)?.peer ?? peer;
+    if (endpointText(known) !== endpointText(peer))
+      events.warn("--peers has another address than the cluster, whose address counts", {
+        node: name,
+        address: endpointText(known),
+      });
+  }
+}
+
+/** Returns whether every listed node has said that it is a member. Throws BAD_CONFIG. */
+async function checkPeers(
+  node: Joiner & Pick<NodeConfig, "dir" | "clusterId">,
+  peers: readonly Peer[],
+  events: EventLog,
+  timeoutMs?: number,
+): Promise<boolean> {
+  const round = await askRound(node, peers, timeoutMs);
+  const strangeness = strangenessOf(node.clusterId.toHex(), round);
+  if (strangeness?.kind === "fail")
+    throw new EngineError("BAD_CONFIG", `${node.dir}: ${strangeness.reason}`);
+  if (strangeness !== null)
+    events.error("node is in the wrong cluster", { reason: strangeness.reason });
+  return strangeness === null && [...round.values()].every(({ kind }) => kind === "member");
+}
+
+/** Rejects if most of the listed nodes turn out to be another cluster. */
+export async function watchPeers(
+  node: NodeConfig,
+  peers: readonly Peer[],
+  events: EventLog,
+  signal: AbortSignal,
+): Promise<void> {
+  for (let count = 0; count < CHECK_COUNT && !signal.aborted; count++) {
+    await pause(CHECK_MS, signal);
+    if (signal.aborted || (await checkPeers(node, peers, events))) return;
+  }
+}

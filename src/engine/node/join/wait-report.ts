@@ -1,0 +1,30 @@
+/**
+ * What a node says while it waits for the others at its first start.
+ */
+import type { Waiting } from "../../paxos/founding.ts";
+import type { EventLog } from "../events/event-log.ts";
+
+/** Nodes that start together see each other within this time, and have nothing to report. */
+const QUIET_MS = 1_000;
+
+export class WaitReport {
+  reason = "the other nodes have not been asked yet";
+  /** It only waits for a node that has not been started. */
+  awaitsStart = false;
+  private readonly events: EventLog;
+  private readonly sinceMs = performance.now();
+  private logged = "";
+
+  constructor(events: EventLog) {
+    this.events = events;
+  }
+
+  waits({ reason, isMistake }: Waiting, answers: Iterable<{ readonly kind: string }>): void {
+    this.reason = reason;
+    this.awaitsStart = !isMistake && [...answers].some(({ kind }) => kind === "absent");
+    if (reason === this.logged || (!isMistake && performance.now() - this.sinceMs < QUIET_MS))
+      return;
+    this.logged = reason;
+    this.events.log(isMistake ? "error" : "info", "waiting for the other nodes", { reason });
+  }
+}

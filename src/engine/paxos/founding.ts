@@ -1,0 +1,160 @@
+/**
+ * What a disk decides at its first start, before it may vote (docs/design/founding.md). It asks the
+ * other nodes in rounds, one after the other, and these functions say what follows from one round.
+ */
+import { majorityAmong } from "../base/majority.ts";
+
+/** A node that gave no usable answer. It is `absent` if it is known not to run. */
+export type Unheard = { readonly kind: "absent" | "silent" | "refused"; readonly detail: string };
+
+/** What a node says of itself. A disk is named by its birth. */
+export type Report =
+  | {
+      readonly kind: "empty";
+      readonly name: string;
+      readonly birth: string;
+      /** The settings on which founders must agree. */
+      readonly terms: string;
+      /** The disks with which it would found the cluster. */
+      readonly proposal: string | null;
+    }
+  | { readonly kind: "member"; readonly name: string; readonly cluster: string }
+  | Unheard;
+
+export type Waiting = {
+  readonly kind: "wait";
+  readonly reason: string;
+  /** Only an operator can end it. */
+  readonly isMistake: boolean;
+};
+export type Failing = { readonly kind: "fail"; readonly reason: string };
+export type FoundingStep =
+  | { readonly kind: "found" }
+  /** It has made a new proposal, which the others have yet to see. */
+  | { readonly kind: "propose" }
+  /** The cluster exists. Any of these members can admit the disk. */
+  | { readonly kind: "enter"; readonly via: readonly string[] }
+  | Waiting
+  | Failing;
+
+/** By the name under which each node was asked. */
+export type Round<Answer = Report> = ReadonlyMap<string, Answer>;
+
+const waiting = (reason: string, isMistake = false): Waiting => ({
+  kind: "wait",
+  reason,
+  isMistake,
+});
+
+/** An empty disk that was started from settings. */
+export class Founder {
+  private readonly name: string;
+  private readonly birth: string;
+  private readonly terms: string;
+  private proposal: string | null = null;
+
+  constructor(name: string, birth: string, terms: string) {
+    this.name = name;
+    this.birth = birth;
+    this.terms = terms;
+  }
+
+  report(): Extract<Report, { kind: "empty" }> {
+    const { name, birth, terms, proposal } = this;
+    return { kind: "empty", name, birth, terms, proposal };
+  }
+
+  /**
+   * The round must have begun after the previous call, and have every listed node, this one too.
+   * After `found` there is no further call, so the proposal stays.
+   */
+  next(asked: Round): FoundingStep {
+    const own = asked.get(this.name);
+    if (own?.kind === "member" || (own?.kind === "empty" && own.birth !== this.birth))
+      return {
+        kind: "fail",
+        reason: `another node, called ${own.name}, runs at the address of ${this.name}`,
+      };
+    const round = new Map(asked).set(this.name, this.report());
+    const mistakes = mistakesIn(round, this.terms);
+    const clusters = clustersIn(round);
+    const [largest] = clusters;
+    const majority = majorityAmong(round.size);
+    if (largest !== undefined && (clusters.length === 1 || largest.length >= majority))
+      return { kind: "enter", via: largest };
+    if (largest !== undefined)
+      return waiting(
+        `${clusters.map(([name]) => name).join(" and ")} belong to different clusters`,
+        true,
+      );
+    if (mistakes.length >= majority) return { kind: "fail", reason: mistakes.join("; ") };
+    if (mistakes.length > 0) return waiting(mistakes.join("; "), true);
+    const disks = [...round.values()].flatMap((each) => (each.kind === "empty" ? each : []));
+    if (disks.length < round.size)
+      return waiting(`a new cluster needs every node: ${unheardIn(round)}`);
+    const proposal = disks
+      .map(({ name, birth }) => `${name}=${birth}`)
+      .sort()
+      .join();
+    if (proposal !== this.proposal) {
+      this.proposal = proposal;
+      return { kind: "propose" };
+    }
+    const others = disks.filter((each) => each.proposal !== proposal).map(({ name }) => name);
+    return others.length === 0 ? { kind: "found" } : waiting(`${others.join(", ")} must agree`);
+  }
+}
+
+/** The names of the members, by cluster, the largest first. */
+function clustersIn(round: Round): string[][] {
+  const members = [...round].flatMap(([name, each]) =>
+    each.kind === "member" && each.name === name ? each : [],
+  );
+  return [...Map.groupBy(members, ({ cluster }) => cluster).values()]
+    .map((all) => all.map(({ name }) => name))
+    .sort((a, b) => b.length - a.length);
+}
+
+function mistakesIn(round: Round, terms: string): string[] {
+  return [...round].flatMap(([name, report]) => {
+    if (report.kind === "refused") return `${name} ${report.detail}`;
+    if (report.kind !== "empty" && report.kind !== "member") return [];
+    if (report.name !== name) return `the node at the address of ${name} is called ${report.name}`;
+    return report.kind === "empty" && report.terms !== terms
+      ? `${name} was started with ${report.terms}, and this node with ${terms}`
+      : [];
+  });
+}
+
+const unheardIn = (round: Round<Report | Past>): string =>
+  [...round]
+    .flatMap(([name, each]) => ("detail" in each ? `${name} ${each.detail}` : []))
+    .join("; ");
+
+/** Why a directory of `cluster` does not belong among the listed nodes, or null. */
+export function strangenessOf(cluster: string, round: Round): Waiting | Failing | null {
+  const strangers = [...round].flatMap(([name, each]) =>
+    each.kind === "member" && each.cluster !== cluster ? name : [],
+  );
+  if (strangers.length === 0) return null;
+  const reason = `its directory belongs to another cluster than ${strangers.join(", ")}`;
+  return strangers.length >= majorityAmong(round.size)
+    ? { kind: "fail", reason }
+    : waiting(reason, true);
+}
+
+/** Whether a member has promised a ballot or knows a version. */
+export type Past = { readonly kind: "used" | "unused" } | Unheard;
+
+/**
+ * For a directory that a command prepared, and that may be one of several copies. It keeps the
+ * prepared birth only to found the cluster with a majority. `round` has the other voters.
+ */
+export function preparedStep(round: Round<Past>): { readonly kind: "keep" | "renew" } | Waiting {
+  const kinds = [...round.values()].map(({ kind }) => kind);
+  if (kinds.includes("used")) return { kind: "renew" };
+  const count = 1 + kinds.filter((kind) => kind === "unused").length;
+  return count >= majorityAmong(round.size + 1)
+    ? { kind: "keep" }
+    : waiting(`a first start needs a majority: ${unheardIn(round)}`);
+}

@@ -1,0 +1,101 @@
+/** The settings of `node run`, tokens in files, and keys on a volume with an `fsGroup`, without a process. */
+import { expect, test } from "bun:test";
+import { chmodSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { withValues } from "../../src/engine/node/config/checked-edit.ts";
+import { loadNode } from "../../src/engine/node/config/config.ts";
+import { exposedFiles } from "../../src/engine/node/config/key-files.ts";
+import { LiveConfig } from "../../src/engine/node/config/live-config.ts";
+import { portableConfig } from "../../src/engine/node/config/portable.ts";
+import { accessOf } from "../../src/engine/node/config/security-config.ts";
+import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import {
+  applySettings,
+  parsePeers,
+  peersText,
+  readValues,
+} from "../../src/engine/node/join/settings.ts";
+import { UpBench } from "./up-bench.ts";
+
+const [FIRST, SECOND] = ["first-token-0123456789", "second-token-0123456789"];
+
+async function prepared() {
+  const bench = await UpBench.open();
+  await createCluster(bench.data, { nodeCount: 1, knobs: {}, hosts: ["alpha"] });
+  const [dir, file] = [join(bench.data, "a"), join(bench.folder, "token")];
+  const listen = { adminToken: undefined, adminTokenFile: file };
+  const settings = {
+    dir,
+    name: "a",
+    peers: null,
+    votes: true,
+    listenHost: null,
+    values: { listen },
+  };
+  return { dir, file, settings, [Symbol.asyncDispose]: () => bench[Symbol.asyncDispose]() };
+}
+
+test("a list of peers is the same in any order and spelling", () => {
+  expect(peersText(parsePeers("b=Beta, a=[::1]:8101,c=10.0.0.3"))).toBe(
+    "a=[::1]:8101,b=beta:7101,c=10.0.0.3:7101",
+  );
+  for (const [text, why] of [
+    ["alpha,beta", "is not NAME=HOST"],
+    ["a=http://alpha", "is not NAME=HOST"],
+    ["a=0.0.0.0", "is not NAME=HOST"],
+    ["a=alpha,a=beta", "two nodes are called a"],
+    ["a=alpha,b=alpha:7103", "ports must be 6 apart"],
+    ["a=alpha:65533", "do not fit"],
+  ])
+    expect(() => parsePeers(text)).toThrow(why);
+});
+
+test("settings change their lines of a config, and leave the rest", () => {
+  const text = '# mine\n[listen]\nlog = "x:1"  # here\nold = 1\n\n[[member]]\nname = "a"\n';
+  expect(
+    withValues(text, { listen: { log: "y:2", old: undefined, s3: "y:3" }, tls: { ca: "c" } }),
+  ).toBe(
+    '# mine\n[listen]\nlog = "y:2"  # here\ns3 = "y:3"\n\n[tls]\nca = "c"\n\n[[member]]\nname = "a"\n',
+  );
+});
+
+test("settings that a start would refuse change nothing", async () => {
+  await using node = await prepared();
+  const before = await Bun.file(join(node.dir, "config.toml")).text();
+  await expect(applySettings(node.settings)).rejects.toThrow("cannot be read");
+  writeFileSync(node.file, "short\n");
+  await expect(applySettings(node.settings)).rejects.toThrow("openssl rand");
+  writeFileSync(node.file, FIRST);
+  await expect(applySettings({ ...node.settings, name: "b" })).rejects.toThrow(
+    "belongs to node a, not to b",
+  );
+  expect(await Bun.file(join(node.dir, "config.toml")).text()).toBe(before);
+  writeFileSync(node.file, '[cluster]\nid = "00"\n');
+  await expect(readValues(node.file)).rejects.toThrow("cluster.id cannot be set");
+});
+
+test("a token's file is read again, and a broken one leaves the token", async () => {
+  await using node = await prepared();
+  writeFileSync(node.file, `${FIRST}\n`);
+  const config = new LiveConfig(await applySettings(node.settings));
+  const access = accessOf(config.node, null);
+  writeFileSync(node.file, `${SECOND}\r\n${FIRST}\r\n`);
+  expect(await config.takeTokens()).toEqual(["adminToken", "oldAdminToken"]);
+  expect(Bun.TOML.parse(await portableConfig(config.node)).listen).toMatchObject({
+    adminToken: SECOND,
+    oldAdminToken: FIRST,
+  });
+  writeFileSync(node.file, "");
+  await expect(config.takeTokens()).rejects.toThrow("listen.adminTokenFile");
+  expect([access.token, access.old.token]).toEqual([SECOND, FIRST]);
+});
+
+test("the group may read a key only on a volume that is set up for it", async () => {
+  await using node = await prepared();
+  chmodSync(join(node.dir, "identity"), 0o660);
+  await expect(loadNode(node.dir)).rejects.toThrow("has mode 0660");
+  await Bun.$`chmod 2770 ${node.dir}`;
+  expect(exposedFiles(node.dir, await loadNode(node.dir))).toEqual([]);
+  chmodSync(join(node.dir, "identity"), 0o664);
+  await expect(loadNode(node.dir)).rejects.toThrow("has mode 0664");
+});

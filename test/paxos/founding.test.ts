@@ -1,0 +1,69 @@
+/** What an empty or prepared disk decides from one round of answers. */
+import { expect, test } from "bun:test";
+import { Founder, preparedStep, strangenessOf } from "../../src/engine/paxos/founding.ts";
+
+const ABSENT = { kind: "absent", detail: "does not run" };
+const member = (name: string, cluster = "x") => ({ kind: "member", name, cluster });
+const founders = (terms = "abc") => [..."abc"].map((name) => new Founder(name, `${name}1`, terms));
+const roundOf = (a, b, c) =>
+  new Map(
+    Object.entries({ a, b, c }).map(([name, each]) => [
+      name,
+      each instanceof Founder ? each.report() : each,
+    ]),
+  );
+
+test("a cluster is founded once every node has proposed the same disks", () => {
+  const [a, b, c] = founders();
+  expect(a.next(roundOf(a, b, ABSENT))).toMatchObject({ kind: "wait", isMistake: false });
+  for (const each of [a, b]) expect(each.next(roundOf(a, b, c)).kind).toBe("propose");
+  expect(a.next(roundOf(a, b, c))).toMatchObject({ kind: "wait", reason: "c must agree" });
+  expect(c.next(roundOf(a, b, c)).kind).toBe("propose");
+  expect(a.next(roundOf(ABSENT, b, c)).kind).toBe("found");
+  expect(b.next(roundOf(member("a"), b, c))).toEqual({ kind: "enter", via: ["a"] });
+});
+
+test("a proposal for a disk that has since been lost founds nothing", () => {
+  const [a, b, c] = founders();
+  for (const each of [a, b, c]) each.next(roundOf(a, b, c));
+  const again = new Founder("c", "c2", "abc");
+  expect(again.next(roundOf(a, b, again)).kind).toBe("propose");
+  expect(again.next(roundOf(a, b, again)).kind).toBe("wait");
+  expect(a.next(roundOf(a, b, again)).kind).toBe("propose");
+  expect(a.next(roundOf(a, b, again))).toMatchObject({ reason: "b must agree" });
+});
+
+test("a mistake is named, and ends the node that differs from a majority", () => {
+  const [a, b] = founders();
+  const [otherA, , otherC] = founders("abcd");
+  const refused = { kind: "refused", detail: "has another secret" };
+  for (const [round, kind, reason] of [
+    [roundOf(a, b, otherC), "wait", "c was started with abcd, and this node with abc"],
+    [roundOf(a, b, b), "wait", "the node at the address of c is called b"],
+    [roundOf(a, ABSENT, refused), "wait", "c has another secret"],
+    [roundOf(a, refused, refused), "fail", "b has another secret; c has another secret"],
+    [roundOf(new Founder("a", "a2", "abc"), b, ABSENT), "fail", "another node, called a, runs"],
+    [roundOf(member("a"), member("b"), member("c")), "fail", "another node, called a, runs"],
+    [roundOf(a, member("b"), member("c", "y")), "wait", "b and c belong to different clusters"],
+  ])
+    expect(a.next(round)).toMatchObject({ kind, reason: expect.stringContaining(reason) });
+  expect(otherC.next(roundOf(a, b, otherC)).kind).toBe("fail");
+  expect(otherA.report().proposal).toBeNull();
+});
+
+test("a directory is given up only if most of the listed nodes are another cluster", () => {
+  expect(strangenessOf("x", roundOf(ABSENT, member("b"), ABSENT))).toBeNull();
+  expect(strangenessOf("x", roundOf(ABSENT, member("b"), member("c", "y")))?.kind).toBe("wait");
+  expect(strangenessOf("x", roundOf(ABSENT, member("b", "y"), member("c", "y")))?.kind).toBe(
+    "fail",
+  );
+});
+
+test("a prepared disk keeps its birth only in a majority without a past", () => {
+  const stepAfter = (...kinds: string[]) =>
+    preparedStep(new Map(kinds.map((kind, at) => [`n${at}`, { kind, detail: "" }]))).kind;
+  expect(stepAfter("unused", "absent")).toBe("keep");
+  expect(stepAfter("absent", "silent")).toBe("wait");
+  expect(stepAfter("unused", "absent", "absent", "absent")).toBe("wait");
+  expect(stepAfter("unused", "used")).toBe("renew");
+});
