@@ -34,6 +34,10 @@ function placeIn(folder: string, dice: Prng) {
 class FlippedVolume {
   private readonly cluster: VolumeCluster;
   private readonly content = Buffer.alloc(SIZE_BYTES);
+  /** For each block, what it has held so far. */
+  private readonly versions = Array.from({ length: SIZE_BYTES / BLOCK }, () => [
+    Buffer.alloc(BLOCK),
+  ]);
 
   constructor(cluster: VolumeCluster) {
     this.cluster = cluster;
@@ -76,7 +80,9 @@ class FlippedVolume {
 
   private async recover(victim: string): Promise<FlipResult["outcome"]> {
     const { cluster } = this;
-    const isHarmless = await this.isWhole(victim, `${NAME}@${victim}`);
+    // This export shows a mirror as it is, and one that has found its journal damaged is stale.
+    const isStale = (): boolean => cluster.output(victim).includes("volume journal damaged");
+    const isHarmless = await this.isWhole(victim, `${NAME}@${victim}`, isStale);
     await cluster.whole(NAME);
     for (const id of cluster.ids)
       if (!(await this.isWhole(id, NAME))) throw new Error(`a read through ${id} fails`);
@@ -87,12 +93,16 @@ class FlippedVolume {
     throw new Error(`the mirror is still damaged after verify --repair, which ended with ${exit}`);
   }
 
-  /** False if the read fails. Throws if it gives other bytes. */
-  private async isWhole(via: string, name: string): Promise<boolean> {
+  /** False if the read fails, or if a stale mirror gives earlier blocks. Throws if it gives other bytes. */
+  private async isWhole(via: string, name: string, isStale = () => false): Promise<boolean> {
     using client = await this.cluster.attach(via, name);
     const { error, data } = await client.ask({ type: CMD.read, offset: 0, length: SIZE_BYTES });
-    if (error === 0 && !data.equals(this.content)) throw new Error(`WRONG BLOCKS from ${name}`);
-    return error === 0;
+    if (error !== 0 || data.equals(this.content)) return error === 0;
+    const wereAllWritten = this.versions.every((held, block) =>
+      held.some((each) => each.equals(data.subarray(block * BLOCK, (block + 1) * BLOCK))),
+    );
+    if (isStale() && wereAllWritten) return false;
+    throw new Error(`WRONG BLOCKS from ${name}`);
   }
 
   private async write(offset: number, length: number): Promise<void> {
@@ -101,6 +111,8 @@ class FlippedVolume {
     await client.write(offset, data);
     await client.flush();
     this.content.set(data, offset);
+    for (let at = 0; at < length; at += BLOCK)
+      this.versions[(offset + at) / BLOCK]!.push(data.subarray(at, at + BLOCK));
   }
 }
 
