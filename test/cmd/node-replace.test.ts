@@ -63,7 +63,7 @@ async function refusal(
 }
 
 test("nodes report their names, and two of three decide about the third", async () => {
-  expect(await refusal("c", ["a", "b"], ["a", "b", "c"])).toStartWith("error[NOT_FOUND]"); // the next thing that is looked for
+  expect(await refusal("c", ["a", "b"], ["a", "b", "c"])).toContain("GET /members/config"); // the next thing that is looked for
   expect(await refusal("c", ["a"], ["a", "b", "c"])).toContain(
     "2 members other than c must agree to this, but b is also down",
   );
