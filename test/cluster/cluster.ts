@@ -22,7 +22,7 @@ import { eventually, until } from "./eventually.ts";
 const READY_MS = 60_000;
 
 type Who = string | number;
-type Listen = { readonly admin: string; readonly nbd?: string };
+type Listen = Readonly<Record<"admin" | "log" | "s3" | "nbd", string>>;
 export type Child = Bun.Subprocess<"pipe", number, number>;
 
 export const isOver = (child: Bun.Subprocess): boolean =>
@@ -33,6 +33,7 @@ export class Cluster implements AsyncDisposable {
   ids: string[] = [];
   /** Whether the nodes that this class starts run the merge. */
   runsMerge = false;
+  readonly token: string | null = null;
   protected readonly upWords: readonly string[] = ["--no-merge"];
   private opened: UpBench | null = null;
   private up: { readonly child: Bun.Subprocess; readonly ready: Ready } | null = null;
@@ -58,6 +59,10 @@ export class Cluster implements AsyncDisposable {
 
   get ready(): Ready {
     return this.up?.ready ?? notOpen();
+  }
+
+  get s3Key(): Ready["s3"] {
+    return this.ready.s3;
   }
 
   node(who: Who): ReadyNode {
@@ -208,7 +213,8 @@ export class Cluster implements AsyncDisposable {
     return child;
   }
 
-  protected listen(id: string): Listen {
+  /** Where clients reach the node. */
+  listen(id: string): Listen {
     const config = Bun.TOML.parse(readFileSync(this.path(id, "config.toml"), "utf8"));
     return (config as { listen: Listen }).listen;
   }

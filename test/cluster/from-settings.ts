@@ -2,7 +2,7 @@
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
-import { type Ran, UpBench } from "../node/up-bench.ts";
+import { type Ran, type Ready, UpBench } from "../node/up-bench.ts";
 import { Cluster } from "./cluster.ts";
 import { eventually } from "./eventually.ts";
 
@@ -10,6 +10,8 @@ export const SECRET = "the-secret-of-this-test-0123456789";
 const PORT_COUNT = 6;
 
 export class SettingsCluster extends Cluster {
+  override readonly token = SECRET;
+  private key: Ready["s3"] | null = null;
   private names: string[] = [];
   private firstPort = 0;
   private own: UpBench | null = null;
@@ -25,6 +27,18 @@ export class SettingsCluster extends Cluster {
 
   override get bench(): UpBench {
     return this.own!;
+  }
+
+  override get s3Key(): Ready["s3"] {
+    return this.key!;
+  }
+
+  /** Waits until these nodes are ready. A `ServiceLoad` can then use them. */
+  async formed(names: readonly string[]): Promise<void> {
+    this.ids = [...names];
+    await this.passes("/health", ...names);
+    await this.passes("/readyz", ...names);
+    this.key = JSON.parse((await this.probe(names[0]!, "/s3/access")).text);
   }
 
   get secretFile(): string {

@@ -1,9 +1,3 @@
-/**
- * KV, S3, NBD and log load through one node, by clients that neither retry nor reconnect. Each
- * service has one connection. The load records every error and the longest wait, and afterwards
- * checks through any node that nothing acknowledged was lost.
- */
-import { readFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
 import { headOf, type Raw, signRaw } from "../s3/cluster.ts";
 import { BlockLoad } from "../volume/block-load.ts";
@@ -81,12 +75,13 @@ export class NodeClients implements Disposable {
 
   constructor(cluster: Cluster, id: string) {
     this.cluster = cluster;
-    const config = Bun.TOML.parse(readFileSync(cluster.path(id, "config.toml"), "utf8"));
-    this.listen = (config as { listen: NodeClients["listen"] }).listen;
+    this.listen = cluster.listen(id);
   }
 
   admin(method: string, path: string, body = ""): Promise<Buffer> {
-    return this.ask({ method, host: this.listen.admin, path, headers: {}, body });
+    const { token } = this.cluster;
+    const headers = token === null ? {} : { authorization: `Bearer ${token}` };
+    return this.ask({ method, host: this.listen.admin, path, headers, body });
   }
 
   log(method: string, path: string, body = ""): Promise<Buffer> {
@@ -95,7 +90,7 @@ export class NodeClients implements Disposable {
 
   s3(method: string, path: string, body: string | Uint8Array = ""): Promise<Buffer> {
     const url = `http://${this.listen.s3}`;
-    return this.ask(signRaw(url, this.cluster.ready.s3, { method, path, body }));
+    return this.ask(signRaw(url, this.cluster.s3Key, { method, path, body }));
   }
 
   attach(volume: string): Promise<RawNbd> {

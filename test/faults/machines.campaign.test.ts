@@ -31,8 +31,13 @@ test.skipIf(!canUnshare)(
   "a node whose own name is 127.0.1.1 can be reached at the machine's address (unshare, ip)",
   async () => {
     const { status, stdout } = await onOwnNetwork(`
-      hosts '127.0.1.1 alpha' '192.0.2.2 beta' '192.0.2.3 gamma'
+      hosts '192.0.2.1 alpha' '192.0.2.2 beta' '192.0.2.3 gamma'
       cairn node init --dir c --hosts alpha,beta,gamma > /dev/null
+      sed -i /^nbd/d c/b/config.toml # they share one 127.0.0.1
+      run a; run b # a first start needs a majority
+      cairn kv put k v --cluster c/a --timeout 60s > /dev/null
+      kill $(jobs -p); wait
+      hosts '127.0.1.1 alpha' '192.0.2.2 beta' '192.0.2.3 gamma'
       run a
       accepts() { (: < /dev/tcp/$1/$2) 2> /dev/null; }
       for port in 7101 7102 7103 7105; do until_ok accepts 192.0.2.1 $port; done
@@ -41,6 +46,20 @@ test.skipIf(!canUnshare)(
       cat a.log`);
     expect([status, stdout]).toEqual([0, expect.stringContaining("NBD stays local")]);
     expect(stdout).toMatch(/listens on all addresses.* host=alpha address=127\.0\.1\.1/);
+  },
+  120_000,
+);
+
+test.skipIf(!canUnshare)(
+  "names of several loopback addresses of one machine each get their own NBD port (unshare, ip)",
+  async () => {
+    const { status, stdout } = await onOwnNetwork(`
+      hosts '127.0.0.11 alpha' '127.0.0.12 beta'
+      cairn node init --dir c --hosts alpha,beta > /dev/null
+      run a; run b
+      cairn kv put k both --cluster c/a --timeout 60s > /dev/null
+      cairn kv get k --cluster c/b`);
+    expect([status, stdout]).toEqual([0, "both"]);
   },
   120_000,
 );
