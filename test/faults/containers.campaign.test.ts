@@ -1,0 +1,175 @@
+/**
+ * Three containers from the shipped Containerfile, with a read-only root and no privileges. The base image
+ * is made of this machine's own libraries, and the network is a bridge that leads nowhere. Needs root.
+ */
+import { expect, test } from "bun:test";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { $ } from "bun";
+import { eventually } from "../cluster/eventually.ts";
+import { SECRET, SettingsCluster } from "../cluster/from-settings.ts";
+import { ServiceLoad } from "../cluster/service-load.ts";
+
+const ROOT = join(import.meta.dir, "../..");
+const NAMES = ["a", "b", "c"];
+const OWN = `cairn${process.pid}`;
+/** A range for benchmarks (RFC 2544), which no real network uses. */
+const addressOf = (name: string): string => `198.18.7.${NAMES.indexOf(name) + 11}`;
+const canRun =
+  process.getuid?.() === 0 && ["podman", "runc", "catatonit"].every((tool) => Bun.which(tool));
+
+class Containers extends SettingsCluster {
+  private get podman(): string[] {
+    const { folder } = this.bench;
+    const storage = [
+      "--root",
+      `${folder}/storage`,
+      "--runroot",
+      `${folder}/run`,
+      "--storage-driver",
+      "vfs",
+    ];
+    return [
+      "podman",
+      ...storage,
+      "--runtime",
+      "runc",
+      "--cgroup-manager",
+      "cgroupfs",
+      "--events-backend",
+      "none",
+    ];
+  }
+
+  async build(): Promise<void> {
+    const base = join(this.bench.folder, "base.tar");
+    const programs = ["/bin/sh", "/usr/bin/install"];
+    const needed =
+      await $`ldd ${programs} ${ROOT}/dist/cairn /usr/lib/x86_64-linux-gnu/libstdc++.so.6`.text();
+    const libraries = [...needed.matchAll(/\s(\/\S+) \(0x/g)].map(([, path]) => path);
+    const files = new Set([...programs, ...libraries, "/usr/lib/x86_64-linux-gnu/libstdc++.so.6"]);
+    await $`tar -chf ${base} --hard-dereference ${[...files]}`.quiet();
+    await $`${this.podman} import --change ENV=PATH=/usr/local/bin:/usr/bin:/bin ${base} localhost/base`.quiet();
+    const file = join(ROOT, "scripts/containers/Containerfile");
+    await $`${this.podman} build --isolation chroot --pull-never --build-arg BASE=localhost/base -t cairn -f ${file} ${ROOT}/dist`.quiet();
+  }
+
+  async connect(): Promise<void> {
+    await $`ip link add ${OWN} type bridge && ip address add 198.18.7.1/24 dev ${OWN} && ip link set ${OWN} up`;
+    for (const name of NAMES) {
+      const space = OWN + name;
+      await $`ip netns add ${space} && ip link add ${space} type veth peer name eth0 netns ${space}`;
+      await $`ip link set ${space} master ${OWN} up && ip -n ${space} address add ${addressOf(name)}/24 dev eth0`;
+      await $`ip -n ${space} link set eth0 up && ip -n ${space} link set lo up`;
+    }
+    writeFileSync(this.settingsFile, '[listen]\nnbd = "0.0.0.0:7104"\nnbdAllowPlain = true\n');
+  }
+
+  private get settingsFile(): string {
+    return join(this.bench.folder, "settings.toml");
+  }
+
+  startContainer(name: string): void {
+    const variables = { NAME: name, PEERS: "a=a,b=b,c=c", SECRET, CONFIG: "/settings.toml" };
+    this.spawn(name, [
+      ...[
+        ...this.podman,
+        "run",
+        "--rm",
+        "--name",
+        name,
+        "--init",
+        "--cgroups=no-conmon",
+        "--cgroup-parent",
+        OWN,
+      ],
+      ...["--read-only", "--read-only-tmpfs=false", "--tmpfs", "/tmp:exec,mode=1777,size=64m"],
+      ...[
+        "--cap-drop",
+        "ALL",
+        "--security-opt",
+        "no-new-privileges",
+        "--ulimit",
+        "nofile=4096:4096",
+        "--ulimit",
+        "nproc=4096:4096",
+      ],
+      ...[
+        "--network",
+        `ns:/run/netns/${OWN}${name}`,
+        "-v",
+        `${name}:/data`,
+        "-v",
+        `${this.settingsFile}:/settings.toml:ro`,
+      ],
+      ...NAMES.map((each) => `--add-host=${each}:${addressOf(each)}`),
+      ...Object.entries(variables).map(([key, value]) => `--env=CAIRN_${key}=${value}`),
+      "cairn",
+    ]);
+  }
+
+  async loseVolume(name: string): Promise<void> {
+    await $`${this.podman} kill ${name}`.quiet();
+    await this.process(name).exited;
+    await $`${this.podman} volume rm --force ${name}`.quiet();
+  }
+
+  async statusIn(name: string): Promise<number> {
+    return (await $`${this.podman} exec ${name} cairn status`.quiet().nothrow()).exitCode;
+  }
+
+  override admin(name: string | number): string {
+    return `http://${addressOf(String(name))}:7102`;
+  }
+
+  override listen(name: string) {
+    const at = (port: number): string => `${addressOf(name)}:${port}`;
+    return { admin: at(7_102), log: at(7_103), nbd: at(7_104), s3: at(7_105) };
+  }
+
+  override async [Symbol.asyncDispose](): Promise<void> {
+    await $`${this.podman} rm --all --force --time 30`.quiet().nothrow();
+    for (const name of NAMES) await $`ip netns delete ${OWN + name}`.quiet().nothrow();
+    await $`ip link delete ${OWN}`.quiet().nothrow();
+    await $`find /sys/fs/cgroup -depth -type d -path ${`*/${OWN}*`} -delete`.quiet().nothrow();
+    await super[Symbol.asyncDispose]();
+  }
+}
+
+test.skipIf(!canRun)(
+  "containers form a cluster, and each in turn returns with an empty volume under load (root, podman, runc, catatonit)",
+  async () => {
+    await using live = await new Containers().reserve(NAMES);
+    await live.build();
+    await live.connect();
+    for (const name of ["c", "a", "b"]) {
+      live.startContainer(name);
+      await live.passes("/readyz", name);
+    }
+    await live.formed(NAMES);
+    const load = await ServiceLoad.prepare(live);
+    for (const [at, name] of NAMES.entries()) {
+      const via = NAMES[(at + 1) % NAMES.length]!;
+      await load.start(via);
+      await live.loseVolume(name);
+      // A request in flight may fail, and a client that fails ends.
+      await load.advance();
+      await load.stop();
+      load.errors.length = 0;
+      await live.passes("/health", via);
+      await load.start(via);
+      live.startContainer(name);
+      await live.formed(NAMES);
+      await load.advance();
+      await load.stop();
+      expect(load.errors).toEqual([]);
+    }
+    expect(await load.lost("c")).toEqual([]);
+    await eventually(
+      () => live.statusIn("a"),
+      (status) => status === 0,
+      60_000,
+    );
+  },
+  600_000,
+);
