@@ -93,7 +93,8 @@ const campaigns: readonly Campaign[] = [
   },
   {
     name: "upgrade",
-    means: "the manual's rolling upgrade under load: upgrade EARLIER-BINARY",
+    means:
+      "the manual's rolling upgrade under load, there and back and there, and its finalizing: upgrade EARLIER-BINARY",
     async run([earlier]) {
       if (earlier === undefined)
         return { isOk: false, says: ["name the earlier release's binary"] };

@@ -91,8 +91,8 @@ const awaitHealthy = (cluster: Cluster): Promise<unknown> =>
   );
 
 /**
- * Upgrades from the binary `earlier` under load, with the lines of the manual. The cluster's
- * children stand in for systemd. Clients may see errors only while some node is not upgraded.
+ * Upgrades from the binary `earlier` under load, with the lines of the manual. The cluster's children
+ * stand in for systemd. If `earlier` is 0.3.0, it then goes back and upgrades again. At last it finalizes.
  */
 export async function runUpgrade(earlier: string): Promise<string[]> {
   const manual = readFileSync(join(import.meta.dir, "../../docs/operations.md"), "utf8");
@@ -100,23 +100,38 @@ export async function runUpgrade(earlier: string): Promise<string[]> {
   await using cluster = await openCluster([earlier]);
   const load = await ServiceLoad.prepare(cluster);
   await mustRun(cluster, "node", "backup", "a", "--to", join(cluster.bench.folder, "backup"));
-  const follow = async (line: string, id: string): Promise<unknown> => {
+  const follow = async (line: string, id: string, program: readonly string[]): Promise<unknown> => {
     if (line === "systemctl stop cairn") return cluster.signal(id, "SIGTERM");
-    if (line === "install ./cairn /usr/local/bin/cairn") return cluster.programs.delete(id);
+    if (line === "install ./cairn /usr/local/bin/cairn") return cluster.programs.set(id, program);
     if (line === "systemctl start cairn") return cluster.start(id);
-    const [program, ...words] = line.split(" ").map((word) => (word === "a" ? id : word));
-    const ran = program === "./cairn" && (await cairn([...words, "--cluster", cluster.path(id)]));
+    const [first, ...words] = line.split(" ").map((word) => (word === "a" ? id : word));
+    const ran = first === "./cairn" && (await cairn([...words, "--cluster", cluster.path(id)]));
     if (ran === false || ran.status !== 0) throw new Error(`${line}: ${JSON.stringify(ran)}`);
     return ran;
   };
   const report: string[] = [];
-  for (const id of cluster.ids) {
-    await load.start(cluster.ids.findLast((each) => each !== id)!);
-    for (const line of lines) await follow(line, id);
+  const underLoad = async (
+    what: string,
+    via: string,
+    work: () => Promise<unknown>,
+  ): Promise<void> => {
+    await load.start(via);
+    await work();
     await load.advance();
     await load.stop();
-    report.push(`${id} upgraded; errors of clients: ${load.errors.splice(0).join("; ") || "none"}`);
+    report.push(`${what}; errors of clients: ${load.errors.splice(0).join("; ") || "none"}`);
+  };
+  const canGoBack = (await Bun.$`${earlier} --version`.text()).includes(" 0.3.0");
+  for (const program of [COMPILED, ...(canGoBack ? [[earlier], COMPILED] : [])]) {
+    for (const id of cluster.ids) {
+      const what = `${id} ${program === COMPILED ? "upgraded" : "downgraded"}`;
+      await underLoad(what, cluster.ids.findLast((each) => each !== id)!, async () => {
+        for (const line of lines) await follow(line, id, program);
+      });
+    }
+    await awaitHealthy(cluster);
   }
+  await underLoad("finalized", "a", () => follow("./cairn node finalize --yes", "a", COMPILED));
   await awaitHealthy(cluster);
   await mustHaveLostNothing(load);
   return [...report, "the cluster is healthy, and nothing that was acknowledged is lost"];
