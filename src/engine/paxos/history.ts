@@ -35,7 +35,7 @@ export const LAG_COUNT = ACCEPTED_COUNT_MAX - 128;
 const LAG_BYTES_MAX = 8 * 1_024 * 1_024;
 /**
  * Chosen versions are applied to LMDB in batches, because each commit delays journal fsyncs on the
- * same disk. A batch is applied when the backlog nears `lagCount`, reaches 4 MiB, or is 20 ms old.
+ * same disk. A batch is applied when the backlog nears `lagCount`, reaches 2 MiB, or is 20 ms old.
  * While writes keep arriving, the 20 ms stretch to at most 2 s, since most of those rows will be
  * rewritten.
  */
@@ -45,7 +45,7 @@ const APPLY_SHARE = 0.66;
  * during the commit.
  */
 const APPLY_ROOM_COUNT = 128;
-const APPLY_BYTES = 4 * 1_024 * 1_024;
+const APPLY_BYTES = 2 * 1_024 * 1_024;
 /**
  * No later version rewrites an appended row, so waiting saves nothing, and every client waits while
  * the rows of a commit are encoded. The first such row of each version does not count: a client that
