@@ -1,6 +1,6 @@
 /** What an empty or prepared disk decides from one round of answers. */
 import { expect, test } from "bun:test";
-import { Founder, preparedStep, strangenessOf } from "../../src/engine/paxos/founding.ts";
+import { Founder, pastIn, preparedStep, strangenessOf } from "../../src/engine/paxos/founding.ts";
 
 const ABSENT = { kind: "absent", detail: "does not run" };
 const member = (name: string, cluster = "x") => ({ kind: "member", name, cluster });
@@ -66,4 +66,12 @@ test("a prepared disk keeps its birth only in a majority without a past", () => 
   expect(stepAfter("absent", "silent")).toBe("wait");
   expect(stepAfter("unused", "absent", "absent", "absent")).toBe("wait");
   expect(stepAfter("unused", "used")).toBe("renew");
+});
+
+test("an empty member helps to found only with its prepared birth", () => {
+  const birth = Uint8Array.of(1);
+  const reply = { kind: "paxos.probe-reply", last: 0, promised: { round: 0 }, birth };
+  expect(pastIn(reply, birth).kind).toBe("unused");
+  expect(pastIn(reply, Uint8Array.of(2)).kind).toBe("silent");
+  expect(pastIn({ ...reply, last: 1 }, Uint8Array.of(2)).kind).toBe("used");
 });

@@ -2,7 +2,9 @@
  * What a disk decides at its first start, before it may vote (docs/design/founding.md). It asks the
  * other nodes in rounds, one after the other, and these functions say what follows from one round.
  */
+import { equalBytes } from "../base/bytes.ts";
 import { majorityAmong } from "../base/majority.ts";
+import { type Answer, refused } from "../wire/messages.ts";
 
 /** A node that gave no usable answer. It is `absent` if it is known not to run. */
 export type Unheard = { readonly kind: "absent" | "silent" | "refused"; readonly detail: string };
@@ -38,7 +40,7 @@ export type FoundingStep =
   | Failing;
 
 /** By the name under which each node was asked. */
-export type Round<Answer = Report> = ReadonlyMap<string, Answer>;
+export type Round<Said = Report> = ReadonlyMap<string, Said>;
 
 const waiting = (reason: string, isMistake = false): Waiting => ({
   kind: "wait",
@@ -145,6 +147,26 @@ export function strangenessOf(cluster: string, round: Round): Waiting | Failing 
 
 /** Whether a member has promised a ballot or knows a version. */
 export type Past = { readonly kind: "used" | "unused" } | Unheard;
+
+const FIRST_START = "this is its first start";
+
+/** What a prepared directory answers until its replica is open. */
+export const firstStartAnswer = (hasNewBirth: boolean): Answer =>
+  refused("NOT_READY", hasNewBirth ? "it waits to be admitted" : FIRST_START, { retry: true });
+
+/**
+ * From a member's answer to a probe. A disk with another birth than its `prepared` one has seen that
+ * the cluster exists, so it is no founder even while it is empty.
+ */
+export function pastIn(answer: Answer, prepared: Uint8Array | undefined): Past {
+  if (answer.kind === "refused" && answer.text === FIRST_START) return { kind: "unused" };
+  if (answer.kind !== "paxos.probe-reply")
+    return { kind: "silent", detail: "does not tell its versions" };
+  const { last, promised, synchronizing, birth } = answer;
+  if (last > 0 || promised.round > 0 || synchronizing) return { kind: "used" };
+  const isFounder = prepared !== undefined && equalBytes(birth, prepared);
+  return isFounder ? { kind: "unused" } : { kind: "silent", detail: "has a new, empty disk" };
+}
 
 /**
  * For a directory that a command prepared, and that may be one of several copies. It keeps the

@@ -2,13 +2,20 @@
  * A member's side of `POST /join` (docs/design/founding.md): it has the cluster admit an empty disk,
  * in the place of a member's lost one or as a new member, and gives it the config.
  */
-import { toHex } from "../../base/bytes.ts";
+import { equalBytes, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
 import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
 import { mustBe } from "../../kv/api/routes.ts";
-import { allMembers, anyMemberOf, invitationRow, settingsOf } from "../../paxos/cluster-map.ts";
-import { replicatedKeys } from "../../store/keys.ts";
+import {
+  type Admitter,
+  type Applicant,
+  admit,
+  isAdmitted,
+  votersFor,
+} from "../../paxos/admission.ts";
+import { settingsOf } from "../../paxos/cluster-map.ts";
+import type { Report } from "../../paxos/founding.ts";
 import { parsePublicKey } from "../../wire/identity.ts";
 import { withValues } from "../config/checked-edit.ts";
 import { readLogSeed, SERVICE_PORTS } from "../config/config.ts";
@@ -17,16 +24,10 @@ import { ADDED_ROLES, textOf, withMember } from "../config/member-text.ts";
 import { portableConfig } from "../config/portable.ts";
 import { lackingRoles } from "../config/roles.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
-import {
-  amend,
-  layoutOf,
-  type MemberParts,
-  newestMap,
-  replicaOf,
-} from "../daemon/member-routes.ts";
+import { amend, layoutOf, type MemberParts, replicaOf } from "../daemon/member-routes.ts";
 import { BIRTH_BYTES } from "../disk/birth.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { endpointText, parseEndpoint } from "../os/endpoint.ts";
+import { parseEndpoint } from "../os/endpoint.ts";
 import { random } from "../os/random.ts";
 import { answerJoin, askHello, type Entry, type Welcome } from "./exchange.ts";
 
@@ -41,69 +42,60 @@ export function joinRoute(parts: Parts): (request: HttpRequest) => Promise<HttpA
     answerJoin(request, node, {
       hello: () => ({ kind: "member", name: node.self.name, cluster: toHex(node.clusterId) }),
       enter: async (entry) => {
-        if (!isAdmitted(parts, entry)) await admit(parts, entry);
+        if (!isAdmitted(admitterOf(parts), applicantOf(entry))) await runAdmission(parts, entry);
         return welcomeOf(parts, entry);
       },
     });
 }
 
-/** A disk that has no config has never voted, so this needs no majority. Its first answer was lost, or it is a founder. */
-function isAdmitted(parts: Parts, { name, birth }: Entry): boolean {
-  const replica = replicaOf(parts);
-  const invitation = replica.chosen((view) => view.get(replicatedKeys.invitation(name)));
-  const known =
-    anyMemberOf(replica.map(), name) ?? (invitation && invitationRow.decode(invitation.value));
-  return known?.birth.toHex() === birth;
+function admitterOf(parts: Parts): Admitter {
+  const { node } = parts.config;
+  const { map, chosen, birth } = replicaOf(parts);
+  return {
+    name: node.self.name,
+    map,
+    row: (key) => chosen((view) => view.get(key)?.value ?? null),
+    listed(id) {
+      const member = node.members.find(({ name }) => name === id);
+      return member === undefined ? null : textOf(member);
+    },
+    isFounder: node.self.voter !== null && equalBytes(node.self.voter.birth, birth),
+  };
 }
 
-async function admit(parts: Parts, entry: Entry): Promise<void> {
+const applicantOf = (entry: Entry): Applicant => ({
+  id: nodeId(entry.name),
+  birth: birthIn(entry),
+  key: parsePublicKey(entry.key),
+  cosignerKey: parsePublicKey(entry.cosignerKey),
+  receiptKey: parsePublicKey(entry.receiptKey),
+  address: { peer: entry.peer, log: entry.log, admin: entry.admin },
+});
+
+async function runAdmission(parts: Parts, entry: Entry): Promise<void> {
   const { config, events } = parts;
   const { name, peer, log, admin, key, cosignerKey, receiptKey } = entry;
   const id = nodeId(name);
   const listed = config.node.members.find((each) => each.name === id);
-  if (listed !== undefined && endpointText(listed.peer) !== peer)
-    throw new EngineError(
-      "BAD_CONFIG",
-      `the cluster has ${id} at ${endpointText(listed.peer)}, but its --peers say ${peer}; to move it, run \`cairn node replace ${id} --host HOST\``,
-    );
   if (listed?.roles.includes("primary") === true && !hasLogKey(config.node))
     throw new EngineError(
       "NOT_READY",
       `${id} signs the log, and ${config.node.self.name} does not have its key: promote a secondary`,
     );
-  const map = await newestMap(parts);
-  // Asked after the map is read, so that a request which was delayed cannot depose a later disk.
-  await mustRunAtItsAddress(parts, entry);
-  const member = anyMemberOf(map, id);
-  const disk = {
-    id,
-    rank: member?.rank ?? Math.max(...allMembers(map).map(({ rank }) => rank)) + 1,
-    birth: birthIn(entry),
-    key: parsePublicKey(key),
-    cosignerKey: parsePublicKey(cosignerKey),
-    receiptKey: parsePublicKey(receiptKey),
-  };
-  const { ask, chosen } = replicaOf(parts);
-  const isInvited = chosen((view) => view.get(replicatedKeys.invitation(id))) !== null;
-  if (member !== null || (listed !== undefined && !isInvited)) {
-    mustBe(await ask({ kind: "cluster.renew", ...disk, was: member?.birth ?? null }), "cluster.is");
-    return events.warn("member came back empty, and has a new disk", {
-      node: id,
-      disk: entry.birth,
-    });
+  const calls = admit(admitterOf(parts), applicantOf(entry));
+  let next = calls.next();
+  while (next.done !== true) {
+    const call = next.value;
+    if (call.kind === "ask") mustBe(await replicaOf(parts).ask(call.body), "cluster.is");
+    if (call.kind === "make-room") {
+      await config.checkAdded({ id, peer, log, admin, key, cosignerKey, receiptKey });
+      if (!call.hasRoles) await setRoles(parts, entry);
+    }
+    next = calls.next(call.kind === "ask-back" ? await askBack(parts, call.admin) : null);
   }
-  await config.checkAdded({ id, peer, log, admin, key, cosignerKey, receiptKey });
-  if (isInvited)
-    mustBe(
-      await ask({ kind: "cluster.change", what: "remove", id, rank: 0, birth: disk.birth }),
-      "cluster.is",
-    );
-  else await setRoles(parts, entry);
-  mustBe(
-    await ask({ kind: "cluster.invite", ...disk, address: { peer, log, admin } }),
-    "cluster.is",
-  );
-  events.info("new member invited", { node: id, peer });
+  if (next.value === "invited") events.info("new member invited", { node: id, peer });
+  if (next.value === "renewed")
+    events.warn("member came back empty, and has a new disk", { node: id, disk: entry.birth });
 }
 
 function birthIn({ birth }: Entry): Uint8Array {
@@ -112,24 +104,10 @@ function birthIn({ birth }: Entry): Uint8Array {
   throw new EngineError("USAGE", `a disk's ID has ${2 * BIRTH_BYTES} hex digits`);
 }
 
-/** Otherwise a second node with a member's name could take its place. */
-async function mustRunAtItsAddress(
-  { config }: Parts,
-  { name, admin, birth }: Entry,
-): Promise<void> {
-  const at = config.node.members.find((each) => each.name === name)?.admin ?? parseEndpoint(admin);
-  if (at === null) throw new EngineError("USAGE", `${JSON.stringify(admin)} is not HOST:PORT`);
-  const found = await askHello(config.node, { admin: at });
-  if ("detail" in found)
-    throw new EngineError(
-      "UNAVAILABLE",
-      `${config.node.self.name} cannot ask back: ${name} ${found.detail}`,
-    );
-  if (found.kind !== "empty" || found.birth !== birth)
-    throw new EngineError(
-      "NODE_RUNNING",
-      `another node, called ${found.name}, runs at the address of ${name}`,
-    );
+function askBack({ config }: Parts, address: string): Promise<Report> {
+  const admin = parseEndpoint(address);
+  if (admin === null) throw new EngineError("USAGE", `${JSON.stringify(address)} is not HOST:PORT`);
+  return askHello(config.node, { admin });
 }
 
 /** As `cairn node add` does. */
@@ -148,17 +126,14 @@ async function welcomeOf(parts: Parts, entry: Entry): Promise<Welcome> {
   const { node } = parts.config;
   const { name, peer, log, admin, key, cosignerKey, receiptKey } = entry;
   const map = replicaOf(parts).map();
+  const voters = votersFor(admitterOf(parts), name, random(BIRTH_BYTES));
   let text = await portableConfig(node);
-  const voterOf = (id: string) => map.members.find((each) => each.id === id) ?? null;
+  const voterOf = (id: string) => voters.find((each) => each.id === id) ?? null;
   for (const member of node.members)
     text = withMember(text, textOf({ ...member, voter: voterOf(member.name) }));
   const roles = node.members.find((each) => each.name === name)?.roles ?? ADDED_ROLES;
   const own = voterOf(name);
-  // Only a founder votes before it has the store, whose map then names its disk.
-  const voter = own && {
-    number: own.number,
-    birth: (map.version === 0 ? own.birth : random(BIRTH_BYTES)).toHex(),
-  };
+  const voter = own && { number: own.number, birth: own.birth.toHex() };
   text = withMember(text, {
     name,
     roles,

@@ -5,7 +5,13 @@
  */
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { type Past, preparedStep, type Waiting } from "../../paxos/founding.ts";
+import {
+  firstStartAnswer,
+  type Past,
+  pastIn,
+  preparedStep,
+  type Waiting,
+} from "../../paxos/founding.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import { birthOf, lifeOf, setLife } from "../disk/birth.ts";
@@ -22,7 +28,6 @@ import type { WaitReport } from "./wait-report.ts";
 const ROUND_MS = 200;
 const PROBE_MS = 2_000;
 const CHANGE_MS = 10_000;
-const FIRST_START = "this is its first start";
 
 export type FirstStart = {
   readonly node: NodeConfig;
@@ -44,7 +49,7 @@ export async function startPrepared(start: FirstStart): Promise<boolean> {
     ...bindable(node.listen.peer),
     identity: identityOf(node),
     allow: () => allowedOf(node.members),
-    onRequest: async () => refused("NOT_READY", FIRST_START, { retry: true }),
+    onRequest: async () => firstStartAnswer(lifeOf(disk) === "reborn"),
   });
   try {
     for (; !signal.aborted; await pause(ROUND_MS, signal)) {
@@ -78,11 +83,7 @@ async function pastOf(node: NodeConfig, member: Member): Promise<Past> {
       kind: answer.code === "UNAVAILABLE" ? "absent" : "silent",
       detail: `is not reached: ${answer.message}`,
     };
-  if (answer.kind === "refused" && answer.text === FIRST_START) return { kind: "unused" };
-  if (answer.kind !== "paxos.probe-reply")
-    return { kind: "silent", detail: "does not tell its versions" };
-  const { last, promised, synchronizing } = answer;
-  return { kind: last > 0 || promised.round > 0 || synchronizing ? "used" : "unused" };
+  return pastIn(answer, member.voter?.birth);
 }
 
 /** Null once a member has had the new birth decided. */

@@ -72,6 +72,7 @@ const STEP_ASIDE_MS = 2_500;
 export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close"> & {
   /** For this node's own clients. */
   readonly ask: AskReplica;
+  readonly birth: Uint8Array;
   /** Whether a peer's request is the replica's. */
   handles(body: Request): boolean;
   facts(): ReplicaFacts;
@@ -175,6 +176,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
   return {
     request,
     ask: (body, patienceMs) => request(CLIENT, body, patienceMs),
+    birth: paxos.birth,
     ended: driver.ended,
     handles: core.handles,
     facts,

@@ -341,6 +341,12 @@ const addressText = (address: Address | null): string =>
 function change(body: Change, map: ClusterMap, view: View, version: number): Effected {
   const { what, id, rank, birth } = body;
   const key = replicatedKeys.invitation(id);
+  // Unlike a removal, this may come late: it spares a member, and the invitation of another disk.
+  if (what === "cancel") {
+    const row = view.get(key);
+    const isMeant = row !== null && equalBytes(invitationRow.decode(row.value).birth, birth);
+    return { ops: isMeant ? [{ op: "del", key }] : [], outcome: said(map) };
+  }
   // Removing a node that has not joined yet cancels its invitation.
   if (what === "remove" && anyMemberOf(map, id) === null && view.get(key) !== null)
     return { ops: [{ op: "del", key }], outcome: said(map) };
