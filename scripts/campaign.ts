@@ -128,6 +128,11 @@ const campaigns: readonly Campaign[] = [
     run: ([seeds]) => runSeeds("sync", seeds ?? String(SYNC_SEEDS)),
   },
   {
+    name: "founding-seeds",
+    means: "1000 seeds of founding a cluster and replacing its disks (or: founding-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("founding", seeds ?? "1000"),
+  },
+  {
     name: "expiry-seeds",
     means: "1000 seeds of S3's expiry with one wrong clock (or: expiry-seeds N|A..B)",
     run: ([seeds]) => runSeeds("expiry", seeds ?? "1000"),

@@ -3,6 +3,7 @@
  * the title, the comments of each stanza explain that step, and a last stanza without verbs sums up.
  */
 import auditedPut from "../../fixtures/tours/audited-put.txt";
+import founding from "../../fixtures/tours/founding.txt";
 import leaderDies from "../../fixtures/tours/leader-dies.txt";
 import lockFence from "../../fixtures/tours/lock-fence.txt";
 import merge from "../../fixtures/tours/merge.txt";
@@ -39,6 +40,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   "leader-dies": leaderDies,
   "lock-fence": lockFence,
   "store-sync": storeSync,
+  founding,
   merge,
   "slow-secondary": slowSecondary,
   "volume-resend": volumeResend,

@@ -2,6 +2,7 @@
 import type { Mutant } from "./mutant.ts";
 import { auditMutants } from "./table/audit.ts";
 import { backupMutants } from "./table/backup.ts";
+import { foundingMutants } from "./table/founding.ts";
 import { guardMutants } from "./table/guards.ts";
 import { healthMutants } from "./table/health.ts";
 import { kvMutants } from "./table/kv.ts";
@@ -23,6 +24,7 @@ export const mutants: readonly Mutant[] = [
   ...mergeMutants,
   ...witnessMutants,
   ...paxosMutants,
+  ...foundingMutants,
   ...storeMutants,
   ...syncMutants,
   ...s3Mutants,

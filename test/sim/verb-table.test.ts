@@ -27,7 +27,7 @@ function stateOf(story: Story): unknown {
   ];
 }
 
-test.each(["world sync spares=1", "world merge", "world table", "world node"])(
+test.each(["world sync spares=1", "world merge", "world table", "world node", "world founding"])(
   "%s: the examples in help refer to things that exist",
   (line) => {
     const story = new Story(areas);

@@ -3,6 +3,7 @@
  * shows them. Adding one takes one import and one line here.
  */
 
+import { foundingArea } from "./founding/area.ts";
 import { logArea, mergeArea, promotionArea, witnessArea } from "./log/area.ts";
 import { auditArea, nodeArea } from "./node/area.ts";
 import { expiryArea, s3Area } from "./s3/area.ts";
@@ -22,4 +23,5 @@ export const areas: readonly Area[] = [
   nodeArea,
   auditArea,
   expiryArea,
+  foundingArea,
 ];

@@ -75,7 +75,7 @@ export type PaxosWorldOptions = {
   readonly describe?: (body: unknown) => string;
 };
 
-const wire: WireCodec<Request, Answer, Request, Answer> = {
+export const paxosWire: WireCodec<Request, Answer, Request, Answer> = {
   encodeRequest: (body) => requests.encode(body),
   decodeRequest: (raw) => requests.decode(raw),
   encodeAnswer: (body) => answers.encode(body),
@@ -114,7 +114,7 @@ export class PaxosCluster {
       spareCount = 0,
       keepCount = 2 ** 30,
       sharesRank = false,
-      wire: ownWire = wire,
+      wire: ownWire = paxosWire,
       timing: _,
       sync: __,
       ...rest
@@ -135,7 +135,7 @@ export class PaxosCluster {
     const periodic = (timer: string): boolean => PERIODIC.includes(timer.replace(/^0\./, ""));
     this.world = new HostWorld({
       seed,
-      wire: ownWire as typeof wire,
+      wire: ownWire as typeof paxosWire,
       describe: describePaxos,
       periodic,
       joins: joinsOthers,
@@ -184,7 +184,7 @@ export class PaxosCluster {
     return was;
   }
 
-  private start(id: NodeId): DaemonCore {
+  protected start(id: NodeId): DaemonCore {
     const registers = [{ log: this.log, epoch: 1, primary: "a" }];
     const paxos = this.configOf(id);
     const { sync } = this.options;
@@ -223,7 +223,7 @@ export class PaxosCluster {
     return core;
   }
 
-  private syncConfigOf({ cluster, self, birth }: PaxosConfig, profile: SyncProfile): SyncConfig {
+  protected syncConfigOf({ cluster, self, birth }: PaxosConfig, profile: SyncProfile): SyncConfig {
     const members = [...this.members].sort((a, b) => a.rank - b.rank).map(({ id }) => id);
     return {
       cluster,
@@ -256,7 +256,7 @@ export class PaxosCluster {
     };
   }
 
-  private configOf(self: NodeId): PaxosConfig {
+  protected configOf(self: NodeId): PaxosConfig {
     const { timing, lagCount = LAG_COUNT } = this.options;
     return {
       cluster: this.clusterId,
@@ -386,7 +386,7 @@ export function keyName(key: Uint8Array): string {
 const isBallot = (value: unknown): value is Ballot =>
   typeof value === "object" && value !== null && "round" in value && "member" in value;
 
-function digest(text: string): Uint8Array {
+export function digest(text: string): Uint8Array {
   const out = new Uint8Array(32);
   Bun.SHA256.hash(utf8(text), out);
   return out;

@@ -10,6 +10,8 @@ const NAMES: Readonly<Record<string, string>> = {
   dist: `head-refused not-stored serves`,
   fetch: `bad-line late new-queue nonsense other-disk refused regressed rotated silent tail-lost
     torn-tail`,
+  founding: `admitted asks-back founds invites keeps known moves-in proposes reborn refuses renews
+    waits`,
   gate: `behind`,
   hold: `active anew deposed expired follows grace late-release new-leader refused released
     stale-ack waits was-refused`,

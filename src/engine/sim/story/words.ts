@@ -212,10 +212,19 @@ export class Words {
   }
 }
 
+/** They stand for `POST /join`, and exist only in the simulator. */
+export const JOIN_KINDS: readonly string[] = [
+  "join.hello",
+  "join.report",
+  "join.enter",
+  "join.welcome",
+];
+
 export const messageKinds = (): readonly string[] => [
   ...requests.kinds,
   ...answers.kinds,
   ...volumeMessages.kinds,
+  ...JOIN_KINDS,
 ];
 
 /** The message kinds of the same area, or else the list of areas. */

@@ -1,0 +1,131 @@
+/**
+ * The area `founding` for scenarios and seed runs: empty nodes that found a cluster, join it and
+ * replace its lost disks.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { NODES_MAX } from "../paxos/world.ts";
+import { type Area, defineArea, traced, type Verb } from "../story/area.ts";
+import { markNames } from "../story/mark-names.ts";
+import { nodeAmong, type Words } from "../story/words.ts";
+import { profileNamed, syncConditions, syncExamples } from "../sync/area.ts";
+import { type PaxosScene, paxosVerbs } from "../sync/paxos-verbs.ts";
+import { runNow } from "../world/steer.ts";
+import { FoundingCluster } from "./cluster.ts";
+import { runFoundingSeed } from "./seed.ts";
+
+type FoundingScene = PaxosScene & { readonly story: FoundingCluster };
+
+const CHUNK_KEYS = 2_000;
+const PAXOS_VERBS = "kv put,kv get,write,answers,members,paxos status,diff,trace".split(",");
+
+function makeWorld(words: Words): FoundingScene {
+  const nodeCount = words.count("nodes", 3);
+  const spareCount = words.count("spares", 0);
+  const seed = words.count("seed", 1);
+  const isPrepared = words.oneOf("from", ["settings", "init"], "settings") === "init";
+  if (nodeCount < 2 || nodeCount + spareCount > NODES_MAX)
+    throw words.refuse(`expected 2 nodes or more, and at most ${NODES_MAX} with the spares`);
+  const sync = profileNamed("default", CHUNK_KEYS, "full");
+  const story = new FoundingCluster({ seed, nodeCount, spareCount, isPrepared, sync });
+  return { world: story.world, story };
+}
+
+const nodeIn = ({ story }: FoundingScene, name: string): NodeId => nodeAmong(story.nodeIds, name);
+
+function loseDisk(scene: FoundingScene, name: string): string[] {
+  const { story } = scene;
+  const id = nodeIn(scene, name);
+  if (story.isLastDisk(id))
+    throw new EngineError("USAGE", `no other founder has a config: begin a new world instead`);
+  return story.told(() => {
+    story.diskReplaced(id);
+    story.loseDisk(id);
+    return [story.diskLine(id)];
+  });
+}
+
+const foundingVerbs: readonly Verb<FoundingScene>[] = [
+  {
+    name: "disks",
+    forms: [""],
+    example: "disks",
+    summary: "show each node's disk ID, its cluster or proposal, and whether it votes",
+    isReading: true,
+    run: ({ story }) => story.nodeIds.map((id) => story.diskLine(id)),
+  },
+  {
+    name: "lose-disk",
+    forms: ["NODE"],
+    example: "lose-disk c",
+    summary:
+      "replace a node's disk by an empty one, or by a new copy of its prepared directory, and leave the node down",
+    run(scene, words) {
+      const name = words.text("node");
+      words.done();
+      return loseDisk(scene, name);
+    },
+  },
+  {
+    name: "folder",
+    forms: ["NODE wipe"],
+    example: "folder c wipe",
+    summary: "the same as `lose-disk`, and then start the node",
+    run(scene, words) {
+      const name = words.text("node");
+      if (!words.flag("wipe")) return null;
+      words.done();
+      const lines = loseDisk(scene, name);
+      return [...lines, ...traced(scene.world, () => scene.world.startNode(name as NodeId))];
+    },
+  },
+  {
+    name: "twin",
+    forms: ["NODE [listed]"],
+    example: "twin b",
+    summary:
+      "start an empty node with the same name at the address x; with `listed`, its own --peers have that address",
+    run(scene, words) {
+      const { story } = scene;
+      const id = nodeIn(scene, words.text("node"));
+      const listsItself = words.flag("listed");
+      words.done();
+      if (!story.hasAddress(id)) throw new EngineError("USAGE", `${id} has not been admitted yet`);
+      return story.told(() => {
+        story.startTwin(id, listsItself);
+        runNow(story.world);
+        return [];
+      });
+    },
+  },
+];
+
+export const foundingArea: Area = defineArea<FoundingScene>({
+  name: "founding",
+  summary: "Empty nodes that found a cluster, join it and replace lost disks",
+  example: "world founding nodes=3",
+  forms: ["[nodes=3] [spares=0] [seed=1] [from=settings|init]"],
+  makeWorld,
+  verbs: [...foundingVerbs, ...paxosVerbs.filter(({ name }) => PAXOS_VERBS.includes(name))],
+  conditions: [
+    {
+      name: "CONFIGURED",
+      summary:
+        "CONFIGURED(a): the node has founded the cluster or was admitted, and has its config",
+      holds: (scene, name) => scene.story.dirOf(nodeIn(scene, name)).config !== null,
+    },
+    {
+      name: "VOTING",
+      summary: "VOTING(c): the node has a store, whose map names its disk",
+      holds: (scene, name) => scene.story.votes(nodeIn(scene, name)),
+    },
+    ...syncConditions.filter(({ name }) => name === "LEADING" || name === "ANSWERED"),
+  ],
+  status: ({ story }) => [story.statusLine()],
+  examples: syncExamples,
+  marks: markNames(["founding", "paxos", "sync", "hold"]),
+  isRestless: true,
+  show: "founding",
+  runSeed: runFoundingSeed,
+  nodeCounts: { min: 3, max: 7 },
+});

@@ -1,0 +1,252 @@
+/**
+ * A simulated cluster that does not exist yet. Each node runs the process `join`, which opens the
+ * replica once the directory may have one. The invariants F1 to F4 of docs/design/founding.md are
+ * checked after every event, beside those of Paxos and store sync.
+ */
+import { equalBytes } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { Admitter } from "../../paxos/admission.ts";
+import { type ClusterMap, memberOf } from "../../paxos/cluster-map.ts";
+import type { PaxosConfig } from "../../paxos/config.ts";
+import { canVote } from "../../paxos/queries.ts";
+import { storedVote } from "../../paxos/records.ts";
+import { viewAt } from "../../paxos/services/view.ts";
+import type { PaxosState } from "../../paxos/state.ts";
+import { historyIn } from "../../store/versions.ts";
+import type { SyncConfig } from "../../sync/state.ts";
+import type { PaxosWorldOptions, SyncProfile } from "../paxos/world.ts";
+import { JOIN_KINDS } from "../story/words.ts";
+import { PaxosStory } from "../sync/story.ts";
+import { DAEMON } from "../world/process.ts";
+import { configOf, type Directory, JOIN, JoinProcess, type Machine } from "./join.ts";
+import { type Config, describeJoin, joinWire, shortened } from "./messages.ts";
+
+/** The address of a second node with a member's name. */
+export const TWIN = "x" as NodeId;
+
+export type FoundingOptions = Omit<PaxosWorldOptions, "recording"> & {
+  /** Every disk begins as a copy of the output of `node init`. */
+  readonly isPrepared: boolean;
+};
+
+export class FoundingCluster extends PaxosStory {
+  readonly founders: readonly NodeId[] = this.members.map(({ id }) => id);
+  /** The config that `node init` wrote, if it did. */
+  readonly prepared: Config | null;
+  /** The births of lost disks that had voted, in hex. */
+  readonly spent = new Set<string>();
+  private readonly dirs = new Map<NodeId, Directory>();
+  /** The directories that a chosen map has named. */
+  private readonly named = new Set<Directory>();
+  private checkedMap: ClusterMap | null = null;
+
+  constructor({ isPrepared, ...options }: FoundingOptions) {
+    super({ ...options, wire: joinWire, describe: describeJoin });
+    const { world } = this;
+    const disks = this.members.map(({ id, birth }) => ({ name: id, birth: birth.toHex() }));
+    this.prepared = isPrepared ? configOf(disks) : null;
+    for (const id of this.nodeIds) {
+      this.putDirectory(id, super.birthOf(id));
+      world.node(id).services.delete(DAEMON);
+      this.setJoin(id, () => this.machineOf(id, id, this.peersOf(id)));
+    }
+    world.courier.serviceOf = ({ kind, server }) =>
+      JOIN_KINDS.includes(kind) || this.dirOf(server).life !== "started" ? JOIN : DAEMON;
+    world.addCheck(() => this.checkDirectories() ?? this.checkMap());
+  }
+
+  dirOf(id: NodeId): Directory {
+    return this.dirs.get(this.world.node(id).id) as Directory;
+  }
+
+  override birthOf(id: NodeId): Uint8Array {
+    return this.dirs?.get(id)?.birth ?? super.birthOf(id); // The constructor of the base asks too.
+  }
+
+  /** Null while the node is down. */
+  joinOf(id: NodeId): JoinProcess | null {
+    return (this.world.running(id, JOIN)?.core as JoinProcess | undefined) ?? null;
+  }
+
+  /** Whether the disk has promised a ballot or has a version. */
+  isUsed(id: NodeId): boolean {
+    const snap = this.snapOf(id);
+    return storedVote(snap).promised.round > 0 || historyIn(snap).last > 0 || this.isCopying(id);
+  }
+
+  /** Whether the node votes, with a disk that the newest map names. */
+  votes(id: NodeId): boolean {
+    const state = this.stateOf(id);
+    return state !== null && state.last > 0 && canVote(state) && this.isNamed(id);
+  }
+
+  /** Without this disk, the founders would rightly begin anew, and the checkers know one history. */
+  isLastDisk(id: NodeId): boolean {
+    const hasPast = this.spent.size > 0 || this.nodeIds.some((each) => this.isUsed(each));
+    return hasPast && !this.founders.some((each) => each !== id && this.dirOf(each).config);
+  }
+
+  override loseDisk(id: NodeId): Uint8Array {
+    if (this.joinOf(id) !== null) this.world.crashNode(id, "none");
+    if (this.isUsed(id)) this.spent.add(this.birthOf(id).toHex());
+    const was = super.loseDisk(id);
+    this.putDirectory(id, this.freshBirth(id));
+    return was;
+  }
+
+  /** Starts an empty node called `name` at another address. Its own `--peers` may say so. */
+  startTwin(name: NodeId, listsItself: boolean): void {
+    const { world } = this;
+    if (!world.nodes.has(TWIN)) world.addNode(TWIN, {});
+    if (this.joinOf(TWIN) !== null) world.crashNode(TWIN);
+    this.putDirectory(TWIN, this.freshBirth(TWIN));
+    const peers = this.peersOf(name).set(name, listsItself ? TWIN : name);
+    this.setJoin(TWIN, () => this.machineOf(TWIN, name, peers));
+    world.startNode(TWIN);
+  }
+
+  /** Whether the cluster has an address for this name, so that a twin has no right to it. */
+  hasAddress(id: NodeId): boolean {
+    return this.founders.includes(id) || this.dirOf(id).config !== null;
+  }
+
+  /** `a b vote, leader a; c is empty` */
+  override statusLine(): string {
+    const leader = this.leader();
+    const groups = Map.groupBy(this.nodeIds, (id) => this.standingOf(id));
+    const parts = [...groups].map(([standing, ids]) => `${ids.join(" ")} ${standing}`);
+    return [...parts, ...(leader === null ? [] : [`leader ${leader}`])].join("; ");
+  }
+
+  diskLine(id: NodeId): string {
+    const { birth, config } = this.dirOf(id);
+    const member = this.clients.checkers.map && memberOf(this.clients.checkers.map, id);
+    const proposal = config === null && this.joinOf(id)?.founder.report().proposal;
+    const parts = [
+      `disk ${birth.toHex()}`,
+      this.standingOf(id),
+      config && `cluster ${config.cluster}`,
+      proposal && `proposes ${proposal}`,
+      member && !this.isNamed(id) && `the map has disk ${member.birth.toHex()}`,
+    ];
+    return shortened(`${id}: ${parts.filter(Boolean).join(", ")}`);
+  }
+
+  protected override configOf(self: NodeId): PaxosConfig {
+    const { cluster, voters } = this.dirOf(self).config as Config;
+    const members = voters.map(({ id, number, birth }) => ({
+      id,
+      number,
+      rank: number,
+      birth: Uint8Array.fromHex(birth),
+    }));
+    return { ...super.configOf(self), cluster: Uint8Array.fromHex(cluster), members };
+  }
+
+  protected override syncConfigOf(paxos: PaxosConfig, profile: SyncProfile): SyncConfig {
+    return { ...super.syncConfigOf(paxos, profile), members: this.nodeIds };
+  }
+
+  private standingOf(id: NodeId): string {
+    const { config, life } = this.dirOf(id);
+    const kind = config === null ? "empty" : life === "started" ? null : life;
+    if (this.joinOf(id) === null) return kind === null ? "down" : `${kind} and down`;
+    if (kind !== null) return `${kind} and waiting`;
+    return this.votes(id) ? "voting" : "not voting yet";
+  }
+
+  private isNamed(id: NodeId): boolean {
+    const { map } = this.clients.checkers;
+    const member = map && memberOf(map, id);
+    return member !== null && equalBytes(member.birth, this.birthOf(id));
+  }
+
+  private putDirectory(id: NodeId, birth: Uint8Array): void {
+    const voter = this.prepared?.voters.find((each) => each.id === id);
+    this.dirs.set(
+      id,
+      voter === undefined
+        ? { birth, life: "started", config: null }
+        : { birth: Uint8Array.fromHex(voter.birth), life: "prepared", config: this.prepared },
+    );
+  }
+
+  /** A spare lists the nodes before it. Once it is a member, every node that starts lists it. */
+  private peersOf(id: NodeId): Map<NodeId, NodeId> {
+    const members = this.clients.checkers.map?.members.map((each) => each.id) ?? this.founders;
+    const listed = this.nodeIds.filter((each) => each <= id || members.includes(each));
+    return new Map(listed.map((each) => [each, each]));
+  }
+
+  private setJoin(address: NodeId, machine: () => Machine): void {
+    this.world.setService(address, JOIN, () => new JoinProcess(machine()) as never);
+  }
+
+  private machineOf(address: NodeId, name: NodeId, peers: Machine["peers"]): Machine {
+    return {
+      name,
+      peers,
+      dir: this.dirOf(address),
+      newBirth: () => this.freshBirth(address),
+      openReplica: () => {
+        if (address !== TWIN && !this.isUp(name))
+          this.world.startProcess(name, DAEMON, this.start(name));
+      },
+      admitter: (config) => this.admitterOf(name, config),
+    };
+  }
+
+  /** Its config never learns of a new node, which is the most that a real one can lag. */
+  private admitterOf(name: NodeId, config: Config): Admitter {
+    const open = (): PaxosState => {
+      const state = this.stateOf(name);
+      if (state !== null && this.world.running(name, DAEMON)?.stepCount && !this.isCopying(name))
+        return state;
+      throw new EngineError("NOT_READY", "its store is not open");
+    };
+    return {
+      name,
+      map: () => open().map,
+      row: (key) => {
+        const state = open();
+        return viewAt({ state, snap: this.snapOf(name) }, state.last).get(key)?.value ?? null;
+      },
+      listed: (id) => (config.listed.includes(id as NodeId) ? { peer: id, admin: id } : null),
+      isFounder: hasBirth(config, this.birthOf(name)),
+    };
+  }
+
+  private checkDirectories(): string | null {
+    let first: NodeId | null = null;
+    for (const [id, { config, birth }] of this.dirs) {
+      if (config === null) continue;
+      first ??= id;
+      if (config.cluster !== this.dirOf(first).config?.cluster)
+        return `F1 ${first} and ${id} have the configs of different clusters`;
+      if (id === TWIN) return "F3 a second node with a member's name was admitted";
+      if (!this.isUp(id) || this.world.running(id, DAEMON)?.stepCount !== 0) continue;
+      if (this.spent.has(birth.toHex())) return `F2 ${id} runs with the birth of a lost disk`;
+      const founded = configOf(config.voters.map((each) => ({ ...each, name: each.id })));
+      if (hasBirth(config, birth) && founded.cluster !== config.cluster)
+        return `F4 ${id} may vote without a store, among other voters than the founders`;
+    }
+    return null;
+  }
+
+  private checkMap(): string | null {
+    const { map } = this.clients.checkers;
+    if (map === this.checkedMap) return null;
+    this.checkedMap = map;
+    for (const id of this.nodeIds) {
+      const dir = this.dirOf(id);
+      if (!this.isNamed(id) && this.named.has(dir))
+        return `F3 version ${map?.version} deposes the disk of ${id}, which is not lost`;
+      if (this.isNamed(id) && dir.life !== "prepared") this.named.add(dir);
+    }
+    return null;
+  }
+}
+
+const hasBirth = ({ voters }: Config, birth: Uint8Array): boolean =>
+  voters.some((voter) => voter.birth === birth.toHex());

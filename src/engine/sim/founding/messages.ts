@@ -1,0 +1,56 @@
+/**
+ * What stands for `POST /join` in the simulator. It travels as JSON among the messages of Paxos.
+ */
+import { concatBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { Report } from "../../paxos/founding.ts";
+import type { Answer, Request } from "../../wire/messages.ts";
+import { describePaxos, paxosWire } from "../paxos/world.ts";
+import { JOIN_KINDS } from "../story/words.ts";
+import type { WireCodec } from "../world/courier.ts";
+import { describeBody } from "../world/describe.ts";
+import { kindOf } from "../world/process.ts";
+
+/** What `config.toml` says of the cluster. IDs are in hex. */
+export type Config = {
+  readonly cluster: string;
+  readonly voters: readonly { id: NodeId; number: number; birth: string }[];
+  /** The nodes whose addresses it has. */
+  readonly listed: readonly NodeId[];
+};
+
+/** `address` is the one in its `--peers`: an ID in the world, which is the name unless it is a twin. */
+export type Entry = { kind: "join.enter"; name: NodeId; birth: string; address: NodeId };
+export type JoinRequest = Request | Entry | { kind: "join.hello" };
+export type JoinAnswer =
+  | Answer
+  | { kind: "join.report"; report: Report }
+  | { kind: "join.welcome"; config: Config };
+
+/** No other message has this tag. */
+const JSON_TAG = 0;
+const isJoin = (body: unknown): boolean => JOIN_KINDS.includes(kindOf(body));
+const toJson = (body: unknown): Uint8Array =>
+  concatBytes(Uint8Array.of(JSON_TAG), utf8(JSON.stringify(body)));
+const fromJson = (raw: Uint8Array) =>
+  raw[0] === JSON_TAG ? JSON.parse(fromUtf8(raw.subarray(1))) : null;
+
+export const joinWire: WireCodec<unknown, Answer, never, Answer> = {
+  encodeRequest: (body) => (isJoin(body) ? toJson(body) : paxosWire.encodeRequest(body)),
+  decodeRequest: (raw) => fromJson(raw) ?? paxosWire.decodeRequest(raw),
+  encodeAnswer: (body) => (isJoin(body) ? toJson(body) : paxosWire.encodeAnswer(body)),
+  decodeAnswer: (raw) => fromJson(raw) ?? paxosWire.decodeAnswer(raw),
+};
+
+/** Cuts the IDs of disks and clusters to four digits. */
+export const shortened = (text: string): string =>
+  text.replaceAll(/\b([0-9a-f]{4})[0-9a-f]{12}\b/g, "$1");
+
+export function describeJoin(message: unknown): string {
+  if (!isJoin(message)) return describePaxos(message);
+  const body = message as JoinRequest | JoinAnswer;
+  if (body.kind === "join.welcome") return shortened(`${body.kind} cluster=${body.config.cluster}`);
+  if (body.kind !== "join.report") return shortened(describeBody(body));
+  const { name: _, terms: __, ...shown } = { name: "", terms: "", ...body.report };
+  return shortened(`${body.kind} ${describeBody(shown)}`);
+}

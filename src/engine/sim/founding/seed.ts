@@ -1,0 +1,263 @@
+/**
+ * One seed run of founding and replacing. Nodes start empty in any order, and clients write as soon as
+ * they can. Faults cluster around the steps of the protocol. Most seeds keep a majority of the disks,
+ * and then every node must vote in the end. The others lose any disks but the last.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { majorityAmong } from "../../base/majority.ts";
+import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { put, read } from "../paxos/clients.ts";
+import { stuckWrite, takenForOldCopy } from "../paxos/liveness.ts";
+import {
+  drawClockRates,
+  endOneFault,
+  healLinks,
+  healNode,
+  replayOne,
+  runSeed,
+  type SeedPart,
+  storesEqual,
+} from "../seeds/seed-run.ts";
+import type { SeedOptions, SeedReport } from "../story/area.ts";
+import { JOIN_KINDS } from "../story/words.ts";
+import { drawMembers } from "../sync/seed.ts";
+import { runFor } from "../world/steer.ts";
+import { FoundingCluster, TWIN } from "./cluster.ts";
+import { JOIN } from "./join.ts";
+
+const SEED_EVENTS = 4_000;
+const FAULTS = [
+  "wipe",
+  "wipe",
+  "crash",
+  "trap",
+  "cut",
+  "isolate",
+  "pause",
+  "stall",
+  "replay",
+  "twin",
+] as const;
+/** After one of these marks, a fault is likely. */
+const STEPS = ["proposes", "founds", "asks-back", "renews", "invites", "keeps", "reborn"].map(
+  (name) => `founding.${name}`,
+);
+const LATE_KINDS = [
+  ...JOIN_KINDS,
+  "cluster.read",
+  "cluster.renew",
+  "cluster.invite",
+  "cluster.change",
+];
+const LATE_MS = 6_000;
+const KEYS = ["a", "b", "c"];
+const OPEN_MAX = 3;
+const KEEP_COUNT = 24;
+const WHOLE_MS = 120_000;
+const RESTART_MS = 500;
+
+export function runFoundingSeed(seed: number, how: SeedOptions = {}): SeedReport {
+  const dice = prng(seed ^ 0xf0d1);
+  const isPrepared = nextChance(dice, 0.25);
+  const drawnCount = nextChance(dice, 0.65) ? 3 : 5;
+  const cluster = new FoundingCluster({
+    ...drawMembers(seed, dice, false),
+    nodeCount: how.nodeCount ?? drawnCount,
+    spareCount: isPrepared ? 0 : nextBelow(dice, 3),
+    keepCount: nextChance(dice, 0.5) ? KEEP_COUNT : 2 ** 30,
+    isPrepared,
+  });
+  const { world } = cluster;
+  world.trace.recording = false;
+  drawClockRates(world, dice);
+  const lossy = nextChance(dice, 0.4);
+  world.network.faults = {
+    delayMs: [1, nextOf(dice, [4, 40, 150])],
+    loss: lossy ? 0.02 : 0,
+    repeat: lossy ? 0.04 : 0,
+    corrupt: 0,
+  };
+  const begin = (): SeedPart => new FoundingPart(cluster, dice);
+  return runSeed(world, how, { seed, dice, events: SEED_EVENTS, driftMax: 16, begin });
+}
+
+class FoundingPart implements SeedPart {
+  private readonly cluster: FoundingCluster;
+  private readonly dice: Prng;
+  private readonly faultShare: number;
+  private readonly mayLoseMajority: boolean;
+  private hasLostMajority = false;
+  /** The nodes that have run. Each may be a voter by now. */
+  private readonly started: Set<NodeId>;
+  private stepCount = 0;
+
+  constructor(cluster: FoundingCluster, dice: Prng) {
+    this.cluster = cluster;
+    this.dice = dice;
+    this.faultShare = nextOf(dice, [2, 4, 8]);
+    this.mayLoseMajority = nextChance(dice, 0.25);
+    this.started = new Set(cluster.founders);
+  }
+
+  act(): void {
+    const { cluster, dice } = this;
+    const stepCount = STEPS.reduce(
+      (sum, name) => sum + (cluster.world.trace.marks.get(name) ?? 0),
+      0,
+    );
+    const isAtStep = stepCount > this.stepCount;
+    this.stepCount = stepCount;
+    const id = nextOf(dice, cluster.nodeIds);
+    const roll = nextBelow(dice, 100);
+    if (isAtStep && roll < 50) {
+      const waiting = cluster.nodeIds.filter((each) => !cluster.isUp(each) && cluster.joinOf(each));
+      this.fault(waiting.length > 0 && nextChance(dice, 0.6) ? nextOf(dice, waiting) : id);
+    } else if (roll < this.faultShare) this.fault(id);
+    else if (roll < this.faultShare + 20) this.revive(id);
+    else if (roll < 60 && cluster.isUp(id) && cluster.clients.openCount < OPEN_MAX) {
+      const key = nextOf(dice, KEYS);
+      cluster.clients.ask(
+        id,
+        nextChance(dice, 0.3) ? read(key) : put(key, cluster.clients.nextValue()),
+      );
+    }
+  }
+
+  recover(): string | null {
+    const { cluster } = this;
+    const { world, nodeIds } = cluster;
+    const isBroken = (): boolean => world.violations.length > 0;
+    healLinks(world);
+    world.crashPoints.clear();
+    for (const id of nodeIds) healNode(world, id);
+    const isWhole = (): boolean => nodeIds.every((id) => cluster.votes(id));
+    const endMs = world.nowMs + (this.hasLostMajority ? LATE_MS : WHOLE_MS);
+    while (world.nowMs < endMs && !isWhole() && !isBroken()) {
+      cluster.startNodes(); // A spare exits for as long as the founders have shorter lists.
+      runFor(world, RESTART_MS, isBroken);
+    }
+    if (isBroken() || (this.hasLostMajority && !isWhole())) return null;
+    if (!isWhole()) return `L1 not every node votes after the last fault: ${cluster.statusLine()}`;
+    const stuck = stuckWrite(cluster, cluster.clients, nodeIds);
+    if (stuck !== null) return stuck;
+    runFor(world, WHOLE_MS, () => isBroken() || storesEqual(world, nodeIds));
+    if (isBroken()) return null;
+    return storesEqual(world, nodeIds) ? takenForOldCopy(cluster) : "L1 the stores stay different";
+  }
+
+  private revive(id: NodeId): void {
+    const { world } = this.cluster;
+    if (this.cluster.joinOf(id) === null) this.start(id);
+    else if (world.node(id).paused || nextChance(this.dice, 0.25)) endOneFault(world, id);
+  }
+
+  private start(id: NodeId): void {
+    if (!this.started.has(id) && nextChance(this.dice, 0.8)) return;
+    this.started.add(id);
+    this.cluster.world.startNode(id);
+  }
+
+  private fault(id: NodeId): void {
+    const { cluster, dice } = this;
+    const { world, nodeIds } = cluster;
+    switch (nextOf(dice, FAULTS)) {
+      case "wipe":
+        if (this.wipe(id) && nextChance(dice, 0.7)) this.start(id);
+        break;
+      case "crash":
+        world.crashNode(id);
+        break;
+      case "trap":
+        world.crashAt({ process: JOIN, kind: "mark", what: nextOf(dice, STEPS), keep: "random" });
+        break;
+      case "cut":
+        world.network.cut(id, nextOf(dice, world.nodeIds()));
+        break;
+      case "isolate":
+        for (const other of world.nodeIds()) {
+          world.network.cut(id, other);
+          world.network.cut(other, id);
+        }
+        break;
+      case "pause":
+        if (cluster.joinOf(id) !== null) world.pauseNode(id);
+        break;
+      case "stall":
+        for (const { frame } of world.courier.frames()) {
+          if (!LATE_KINDS.includes(frame.kind) || nextChance(dice, 0.5)) continue;
+          world.courier.pluck(frame);
+          world.courier.launch(frame, nextBelow(dice, nextOf(dice, [LATE_MS / 4, LATE_MS])));
+        }
+        break;
+      case "replay":
+        replayOne(world, dice, { kinds: LATE_KINDS, withinMs: LATE_MS });
+        break;
+      default: {
+        const name = nextOf(dice, nodeIds);
+        if (cluster.prepared !== null || !cluster.hasAddress(name)) break;
+        cluster.startTwin(name, nextChance(dice, 0.5));
+        world.network.cut(TWIN, name); // Otherwise it finds the other at once, and exits.
+      }
+    }
+  }
+
+  private wipe(id: NodeId): boolean {
+    const { cluster } = this;
+    if (cluster.isLastDisk(id) || this.wouldFoundAgain(id)) return false;
+    if (!this.leavesMajority(id)) {
+      if (!this.mayLoseMajority || nextChance(this.dice, 0.7)) return false;
+      this.hasLostMajority = true;
+    }
+    cluster.diskReplaced(id);
+    cluster.loseDisk(id);
+    return true;
+  }
+
+  /** The case that remains for prepared directories: with a new copy, a majority knows of no past. */
+  private wouldFoundAgain(id: NodeId): boolean {
+    const { cluster } = this;
+    const { prepared, founders, spent } = cluster;
+    if (prepared === null || (spent.size === 0 && !founders.some((each) => cluster.isUsed(each))))
+      return false;
+    const blank = prepared.voters.filter(
+      (each) =>
+        each.id !== id &&
+        each.birth === cluster.birthOf(each.id).toHex() &&
+        !cluster.isUsed(each.id),
+    );
+    // A copy that is in its first round remembers the answers of nodes that are blank no more.
+    const isAsking = blank.some((each) => spent.has(each.birth));
+    return isAsking || 1 + blank.length >= majorityAmong(founders.length);
+  }
+
+  /** Whether the other disks can decide, in the cluster and in any that may yet be founded. */
+  private leavesMajority(id: NodeId): boolean {
+    const { cluster } = this;
+    const { founders, nodeIds, keepCount } = cluster;
+    const { map, change, newest } = cluster.clients.checkers;
+    const isLeft = (each: NodeId): boolean =>
+      each !== id &&
+      cluster.dirOf(each).life === "started" &&
+      !cluster.isCopying(each) &&
+      cluster.clients.checkers.appliedOn(each) >=
+        Math.max(change?.version ?? 0, newest - keepCount / 2);
+    const left = nodeIds.filter(isLeft).map((each) => cluster.birthOf(each).toHex());
+    const countIn = (births: string): number => left.filter((each) => births.includes(each)).length;
+    if (map !== null)
+      return (
+        countIn(map.members.map(({ birth }) => birth.toHex()).join()) >=
+        majorityAmong(this.started.size)
+      );
+    return founders.every((each) => {
+      const { config, life } = cluster.dirOf(each);
+      const births =
+        config?.voters.map(({ birth }) => birth).join() ??
+        cluster.joinOf(each)?.founder.report().proposal;
+      return (
+        !births ||
+        (life === "prepared" && cluster.joinOf(each) === null) ||
+        countIn(births) >= majorityAmong(founders.length)
+      );
+    });
+  }
+}
