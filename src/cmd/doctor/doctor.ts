@@ -86,7 +86,7 @@ async function examine(
     health: shared("health"),
     clocks: machines.clocks(surveyed),
     versions: machines.versions(surveyed),
-    disk: shared("disk"),
+    disk: [...shared("disk"), ...machines.sharedDisks(surveyed)],
     descriptors: machines.descriptors(surveyed),
     "key-files": machines.keyFiles(surveyed),
     quorums: quorums(surveyed),

@@ -91,6 +91,18 @@ export function versions({ nodes }: Survey): Found[] {
   return found;
 }
 
+/** A directory whose disk was never mounted looks like this. */
+export const sharedDisks = ({ nodes }: Survey): Found[] =>
+  nodes.flatMap(({ id, status }) =>
+    (status?.disks ?? [])
+      .filter(({ state, sharesWith }) => sharesWith !== null && state !== "emptying")
+      .map(({ dir, sharesWith }) => ({
+        node: id,
+        problem: `its data directory ${dir} is on the same file system as ${sharesWith}`,
+        fix: "take it out of [data] dirs, wait until it is empty, mount its disk, and list it again",
+      })),
+  );
+
 export function descriptors({ nodes }: Survey): Found[] {
   return nodes.flatMap(({ id, status }) => {
     if (status?.descriptors === undefined) return [];

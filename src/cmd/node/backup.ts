@@ -97,7 +97,9 @@ export const nodeBackup = command({
       return ctx.note(`interrupted: ${to} is not a usable backup; the next run starts over`);
     const { copyChunkFiles } = await import("../../engine/node/s3/chunk-backup.ts");
     const tell = longWork(ctx.note);
-    await copyChunkFiles(node.dir, to, (count) => tell(() => `${count} S3 chunk files copied`));
+    const absent = await copyChunkFiles(node, to, (count) =>
+      tell(() => `${count} S3 chunk files copied`),
+    );
     const secrets = await finishBackup(node, to, mark, secret);
     await mark.release();
     const id = node.self.name;
@@ -114,6 +116,7 @@ export const nodeBackup = command({
     const parts = [
       ...(volumes.length === 0 ? [] : [`the blocks of the volumes ${volumes.join(", ")}`]),
       ...(chunks === 0 ? [] : [`${sizeText(chunkBytes)} of objects that have no copy on ${id}`]),
+      ...absent.map((dir) => `the chunks on the missing disk ${dir}`),
     ];
     if (parts.length > 0)
       ctx.note(

@@ -22,6 +22,7 @@ import { nodeReplace } from "./replace.ts";
 import { nodeRole } from "./role.ts";
 import { nodeRun } from "./run.ts";
 import { nodeUnit } from "./unit.ts";
+import { nodeUseDisk } from "./use-disk.ts";
 
 const nodeInit = command({
   name: "node init",
@@ -160,4 +161,5 @@ export const nodeCommands = [
   nodeRecover,
   nodeBackup,
   nodeUnit,
+  nodeUseDisk,
 ];

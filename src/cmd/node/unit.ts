@@ -38,18 +38,23 @@ export const nodeUnit = command({
       );
     if (!existsSync(join(dir, "config.toml")))
       ctx.note(`${dir} has no config.toml yet; the service cannot start without one`);
-    const unit = unitText(selfCommand("node", "run", "--dir", dir), user);
+    const { loadSettings } = await import("../../engine/node/config/config.ts");
+    // The start reports a config that cannot be read.
+    const disks = (await loadSettings(dir).catch(() => null))?.data.dirs ?? [];
+    const unit = unitText(selfCommand("node", "run", "--dir", dir), user, disks);
     await ctx.answer({ dir, user, unit }, unit);
   },
 });
 
-function unitText(words: readonly string[], user: string): string {
+/** The node waits for its data disks to be mounted, but also runs without one. */
+function unitText(words: readonly string[], user: string, disks: readonly string[]): string {
+  const wanted = disks.map((disk) => `WantsMountsFor=${quoted(disk)}\n`).join("");
   return `[Unit]
 Description=Cairn storage node
 Wants=network-online.target
 After=network-online.target
 RequiresMountsFor=${quoted(words.at(-1) ?? "")}
-
+${wanted}
 [Service]
 # A start ends when the node serves, or has waited 5 s for other nodes. Copying a store takes longer.
 Type=notify

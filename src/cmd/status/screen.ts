@@ -4,7 +4,7 @@
  */
 
 import type { OverviewAnswer } from "../../engine/admin/answers.ts";
-import { escapeLine } from "../../engine/base/text.ts";
+import { escapeLine, sizeText } from "../../engine/base/text.ts";
 import { AWAITS_FINALIZE, roughDuration } from "../../engine/health/overview.ts";
 import { formatTable } from "../cli/table.ts";
 
@@ -12,6 +12,10 @@ export function statusLines(overview: OverviewAnswer): string[] {
   const { cluster, state, leader, services, nodes, problems } = overview;
   const table = (rows: readonly (readonly unknown[])[]): string[] =>
     formatTable(rows.map((row) => row.map((cell) => escapeLine(String(cell ?? "-"))))).split("\n");
+  const sized = (bytes: number | null): string | null => (bytes === null ? null : sizeText(bytes));
+  const disks = nodes.flatMap(({ id, disks = [] }) =>
+    disks.map((each) => [id, each.dir, each.state, sized(each.freeBytes), sized(each.totalBytes)]),
+  );
   return [
     escapeLine(`cluster ${cluster?.slice(0, 8)}: ${state}`),
     "",
@@ -24,6 +28,9 @@ export function statusLines(overview: OverviewAnswer): string[] {
       ["NODE", "STATE", "ROLE", "KV VERSION", "LOG SIZE", "UPTIME", "ADMIN"],
       ...nodes.map((node) => nodeRow(node, leader)),
     ]),
+    ...(disks.length === 0
+      ? []
+      : ["", ...table([["NODE", "DISK", "STATE", "FREE", "SIZE"], ...disks])]),
     "",
     `last backup: ${backupAge(overview)}`,
     ...(overview.awaitsFinalize === true ? [AWAITS_FINALIZE] : []),

@@ -115,6 +115,18 @@ const sync = {
   explain: texts,
 };
 
+export const dataDisk = {
+  dir: text,
+  state: word<
+    "ok" | "full" | "emptying" | "empty" | "missing" | "foreign" | "failed" | "stalled"
+  >(),
+  reason: orNull(text),
+  isSeparate: flag,
+  freeBytes: orNull(number),
+  totalBytes: orNull(number),
+  sharesWith: orNull(text),
+};
+
 export const nodeStatus = {
   id: text,
   cluster: text,
@@ -150,6 +162,7 @@ export const nodeStatus = {
   descriptors: since(2, { limit: number, clients: number, clientsMax: number }),
   secret: since(3, { id: orNull(text), isAgreed: flag, isWrong: flag, unreadableKeys: count }),
   backup: since(3, orNull({ time: text })),
+  disks: optional(list(dataDisk)),
   /** Null while the node cannot tell. Releases up to 0.3.0 leave it out. */
   isFinalized: optional(orNull(flag)),
 };
@@ -182,6 +195,7 @@ export const overview = {
     applied: orNull(count),
     logSize: orNull(count),
     sync: orNull({ percent: number }),
+    disks: optional(list(dataDisk)),
   }),
   lastBackup: since(3, orNull(text)),
   awaitsFinalize: optional(flag),

@@ -9,6 +9,7 @@ import {
   accessKey,
   clusterMap,
   compared,
+  dataDisk,
   job,
   layout,
   machine,
@@ -123,6 +124,7 @@ export const ROUTES = {
   "GET /overview": { ...REPORT, answer: overview },
   "GET /overview/metrics": REPORT,
   "POST /drain": { body: {}, answer: {} },
+  "POST /disks/use": { body: { dir: text }, answer: dataDisk },
   "GET /finalize": { answer: { isFinalized: flag, obstacle: orNull(text) } },
   "POST /finalize": { body: {}, answer: { wasFinalized: flag } },
 

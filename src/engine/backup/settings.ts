@@ -12,7 +12,7 @@ import type { Manifest } from "./repository/manifest.ts";
 const IDENTITY = /^(cluster\.|node\.name$|listen\.(peer|admin|log|nbd|s3|etcd)$)/;
 /** These would let a trial reach the old cluster's files, clients or witnesses. */
 const LEFT_OUT =
-  /^(tls\.|publish\.|node\.|listen\.(?!(admin|read|log|join)Token$)|merge\.(publish|witnessPolicy)$)/;
+  /^(tls\.|data\.|publish\.|node\.|listen\.(?!(admin|read|log|join)Token$)|merge\.(publish|witnessPolicy)$)/;
 
 export type CarriedSettings = {
   /** Those of `[merge]`. */

@@ -6,6 +6,7 @@
 import { type NodeStatus, releaseOf } from "../admin/answers.ts";
 import { shellWord, sizeText } from "../base/text.ts";
 import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
+import { diskProblems } from "./disks.ts";
 import { type NodeOverview, type Problem, REQUEST_SERVICES } from "./overview.ts";
 import { isRefusal, type NodeReport } from "./reports.ts";
 
@@ -127,7 +128,7 @@ type NodeFacts = Omit<NodeOverview, "id" | "roles" | "isReached">;
 
 function absentNode(report: NodeReport | undefined, isHeard: boolean): NodeFacts {
   const unknown = { version: null, uptimeMs: null, applied: null, logSize: null, sync: null };
-  const machine = { disk: null, certificateExpires: null, requests: null };
+  const machine = { disk: null, disks: [], certificateExpires: null, requests: null };
   const rest = { admin: report?.admin ?? null, ...unknown, ...machine, s3: null };
   if (report === undefined)
     return isHeard
@@ -169,6 +170,7 @@ function answeringNode({ admin, metrics }: NodeReport, status: NodeStatus): Node
             freeInodes: sum(METRICS.diskFreeInodes),
             totalInodes: sum(METRICS.diskInodes),
           },
+    disks: status.disks ?? [],
     certificateExpires: status.security?.certificateExpires ?? null,
     requests: Object.fromEntries(requests),
     s3: {
@@ -246,8 +248,11 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
       `the disk of node ${node} is stalled: writes to its store do not finish`,
       "check the disk and the kernel's log, or wait for `cairn store compact` if that is running",
     );
+  const isNamed = (folder: string): boolean =>
+    seen.disks.some(({ dir, state }) => state === "stalled" && dir.endsWith(`/${folder}`));
+  problems.push(...diskProblems(node, seen.disks));
   for (const folder of ["volumes", "chunks"])
-    if (isSet(seen, METRICS.dataDiskStalled, folder))
+    if (isSet(seen, METRICS.dataDiskStalled, folder) && !isNamed(folder))
       add(
         "disk",
         `the disk of node ${node} that has ${folder}/ is stalled: calls on its files do not finish`,

@@ -98,6 +98,8 @@ export type NodeOverview = {
   readonly disk: Readonly<
     Record<"freeBytes" | "totalBytes" | "freeInodes" | "totalInodes", number>
   > | null;
+  /** Where it keeps chunks and mirrors. Empty if that is only the disk of its directory. */
+  readonly disks: readonly DiskOverview[];
   /** In ISO 8601. Null without TLS. */
   readonly certificateExpires: string | null;
   /** Since the node started. `seconds` is the sum of their durations. */
@@ -113,6 +115,30 @@ export type NodeOverview = {
     readonly readBytes: number;
     readonly garbageBytes: number | null;
   } | null;
+};
+
+/** Only a disk that is `ok`, `full` or `emptying` is in use. */
+export type DiskState =
+  | "ok"
+  | "full"
+  | "emptying"
+  | "empty"
+  | "missing"
+  | "foreign"
+  | "failed"
+  | "stalled";
+
+export type DiskOverview = {
+  readonly dir: string;
+  readonly state: DiskState;
+  readonly reason: string | null;
+  /** False for a plain folder in the node's directory. */
+  readonly isSeparate: boolean;
+  /** Null while it is out of use. */
+  readonly freeBytes: number | null;
+  readonly totalBytes: number | null;
+  /** For one of `[data] dirs`: another directory of the node on the same file system. */
+  readonly sharesWith: string | null;
 };
 
 export type LogOverview = {

@@ -5,8 +5,9 @@
  * 2. A power cut may lose any 512-byte sector written since the file's last sync, and any creation,
  *    rename or removal since the last sync of its folder's names. A rename is atomic.
  * 3. A sync covers the writes that had ended when it was called.
- * 4. A failed sync halts the node, and its future is never done. Linux then marks the pages as
- *    clean: the next process reads them, but they reach the disk only if it writes them again.
+ * 4. A failed sync halts the node, or takes its disk out of use, and no future is done any more.
+ *    Linux then marks the pages as clean: the next process reads them, but they reach the disk only
+ *    if it writes them again.
  * 5. A full disk is a result, not an error. A part of the write may have happened.
  * 6. The bytes of a read or write belong to it until its future is done. Operations that are in
  *    progress together end in any order.
@@ -23,6 +24,8 @@ export type Files = {
   list(folder: string): readonly string[];
   /** 0 without a file. */
   size(file: string): number;
+  /** Up to this offset, from `at` on, the file has only a hole. Infinity if no data follows. */
+  nextData(file: string, at: number): number;
   /** Gives the bytes read: fewer at the end of the file, 0 without a file, -1 on a media error. */
   read(file: string, at: number, into: Uint8Array): Future<number>;
   readNow(file: string, at: number, into: Uint8Array, offset: number, length: number): number;

@@ -33,6 +33,7 @@ import { reportToSupervisor } from "./daemon/supervisor.ts";
 import { watchTokens } from "./daemon/token-watch.ts";
 import { warnOfWeakFlush } from "./daemon/weak-flush.ts";
 import { DamageRegistry } from "./damage.ts";
+import { DataDisks } from "./data/data-disks.ts";
 import { Activity } from "./disk/activity.ts";
 import { birthOf } from "./disk/birth.ts";
 import { type Disk, openDisk } from "./disk/disk.ts";
@@ -153,6 +154,7 @@ class NodeDaemon implements Daemon, AdminParts {
   readonly events: EventLog;
   private readonly marks: Marks;
   private readonly stalls: StallWatch;
+  readonly dataDisks: DataDisks;
   private readonly damage = new DamageRegistry((text, level) => this.events.note(text, level));
   private ports: Record<"peer" | "admin" | "log", number>;
   firstStart: WaitReport | null = null;
@@ -190,11 +192,13 @@ class NodeDaemon implements Daemon, AdminParts {
     this.events = options.events ?? new EventLog({ write: options.note });
     this.marks = new Marks(this.events);
     this.stalls = new StallWatch(this.events);
+    this.dataDisks = new DataDisks(node, this.events, this.stalls);
     this.clients = new ClientPorts(this.node, this.events, (name) => this.mark(name));
     this.s3 = new S3Host(this.node, {
       entrance: this.clients.entrance("s3"),
       times: this.clients.times,
       reads: this.reads,
+      dataDisks: this.dataDisks,
       health: () => this.health(),
       log: () => this.logPort,
       mark: (name, text) => this.mark(name, text),
@@ -240,6 +244,7 @@ class NodeDaemon implements Daemon, AdminParts {
     await resolveOwnNames(node, this.events);
     warnOfWeakFlush(process.platform, this.events);
     const admin = this.serve(await listenAdmin(this));
+    this.closers.push(await this.dataDisks.follow(node.data));
     const chunkLanes = this.openLanes("chunks");
     const volumeLanes = this.openLanes("volumes");
     const readLanes = this.openLanes("reads");
@@ -385,7 +390,7 @@ class NodeDaemon implements Daemon, AdminParts {
       },
       mark: (name, text) => this.mark(name, text),
       halt: (error) => this.stopWith(error),
-      counts: () => this.stalls.countsFor(duty === "reads" ? "store" : duty),
+      dataDisks: this.dataDisks,
     });
     this.lanes.push(lanes);
     this.closers.push(() => lanes.close());

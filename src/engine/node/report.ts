@@ -68,7 +68,10 @@ export function statusOf({
   replica,
   listener,
 }: NodeView): Sent<
-  Omit<typeof nodeStatus, "security" | "descriptors" | "secret" | "backup" | "isFinalized">
+  Omit<
+    typeof nodeStatus,
+    "security" | "descriptors" | "secret" | "backup" | "disks" | "isFinalized"
+  >
 > {
   return {
     id: node.self.name,

@@ -2,12 +2,14 @@
  * What the volume code needs beside the common `Host`, and its limits.
  */
 import type { NodeId } from "../base/ids.ts";
+import type { Disks } from "../host/disks.ts";
 import type { Host } from "../host/host.ts";
 import type { VolumeMessage } from "../wire/volume-messages.ts";
 import type { Bodies } from "./bodies.ts";
 import type { LanePlace } from "./lanes.ts";
 
-export type VolumeHost = Host & {
+export type VolumeHost = Omit<Host, "files"> & {
+  readonly disks: Disks;
   readonly limits: VolumeLimits;
   readonly bodies: Bodies;
   readonly lane: LanePlace;
@@ -24,6 +26,10 @@ export type VolumeHost = Host & {
   /** A number that changes when this node's store has applied a change to a volume map. */
   mapCounter(): number;
 };
+
+/** What a mirror needs. `files` is the folder of the volumes on its disk. */
+export type MirrorHost = Pick<Host, "self" | "files" | "upMs" | "random" | "timer" | "mark"> &
+  Pick<VolumeHost, "limits" | "lane" | "isTracing" | "send" | "release">;
 
 const MIB = 1_024 * 1_024;
 

@@ -3,6 +3,7 @@
  * one a message is for, and the amounts that all of them count against the node's limits.
  */
 import { crc32 } from "node:zlib";
+import { DISK_SLOTS } from "../host/disks.ts";
 import type { VolumeMessage } from "../wire/volume-messages.ts";
 
 /** It goes by the name, so that two volumes which follow each other in one folder have the same lane. */
@@ -19,16 +20,16 @@ export const TALLY = {
   keptBytes: 1,
   /** Lanes with a resync. */
   resyncing: 2,
-  owedBlocks: 3,
-  dirtyPages: 4,
-  dirtyTables: 5,
-  cachedPages: 6,
-  sparePages: 7,
-  writers: 8,
+  dirtyPages: 3,
+  dirtyTables: 4,
+  cachedPages: 5,
+  sparePages: 6,
+  /** These two are followed by those of the other disks, by their slots. */
+  owedBlocks: 16,
+  writers: 16 + DISK_SLOTS,
 } as const;
-type Tally = (typeof TALLY)[keyof typeof TALLY];
 /** The tallies of two lanes share no cache line. */
-const CELLS_PER_LANE = 16;
+const CELLS_PER_LANE = 16 + 2 * DISK_SLOTS;
 
 export const newTallies = (laneCount: number): Float64Array =>
   new Float64Array(
@@ -54,13 +55,12 @@ export class LanePlace {
   }
 
   /** Shows this lane's amount to the others, and returns that of the whole node. Hot path. */
-  total(tally: Tally, own: number): number {
+  total(tally: number, own: number): number {
     if (this.count === 1) return own;
     const { tallies } = this;
     tallies[this.number * CELLS_PER_LANE + tally] = own;
     let sum = 0;
-    for (let at: number = tally; at < tallies.length; at += CELLS_PER_LANE)
-      sum += tallies[at] as number;
+    for (let at = tally; at < tallies.length; at += CELLS_PER_LANE) sum += tallies[at] as number;
     return sum;
   }
 

@@ -1,17 +1,20 @@
 /**
- * The mirrors of one lane on this node's disk. One is made when an owner first attaches it, and its files are
- * removed only on evidence: the volume's tombstone, or an owner that is whole without it.
+ * The mirrors of one lane on this node's disks. One is made when an owner first attaches it, and its files are
+ * removed only on evidence: the volume's tombstone, or an owner that is whole without it. If several disks
+ * have a folder of one name, one is the mirror and the others are extras (docs/design/disks.md).
  */
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { Scope, Task } from "../host/task.ts";
-import type { VolumeMap } from "../wire/volume-messages.ts";
+import { BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
 import { type Calls, failed } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 import { VOLUME_NAME, wasActivated } from "./map.ts";
-import { MirrorBudget } from "./mirror/budget.ts";
+import { type Home, Homes, unlessLost } from "./mirror/homes.ts";
 import { Mirror, type MirrorMessage } from "./mirror/mirror.ts";
-import { readState } from "./mirror/state-file.ts";
+import { moveMirror } from "./mirror/move.ts";
+import { hadState, readState } from "./mirror/state-file.ts";
+import type { VolumeIdentity } from "./mirror/store.ts";
 import type { Releases } from "./releases.ts";
 import type { VolumeStatus } from "./status.ts";
 
@@ -23,36 +26,64 @@ export type MirrorsNode = {
   mapOf(volume: number): VolumeMap | undefined;
   refresh(): void;
   startLaneOf(name: string): void;
+  planTick(): void;
 };
+
+/** A folder with a mirror, as of its last checkpoint. */
+type Stored = {
+  readonly home: Home;
+  readonly volume: VolumeIdentity;
+  readonly incarnation: number;
+  readonly replayFrom: number;
+};
+
+/** In journal segments: a mirror leaves a disk with less room, for one that keeps twice as much. */
+const TIGHT_SEGMENTS = 4;
+const MOVE_RETRY_MS = 30_000;
 
 export class LocalMirrors {
   /** Whether every member has been seen to run this release. */
   mayUpgrade = false;
-  readonly budget: MirrorBudget;
+  private readonly homes: Homes;
   private readonly node: MirrorsNode;
   private readonly tasks: Scope;
   /** By volume name, which is the name of the folder. */
   private readonly mirrors = new Map<string, Mirror>();
-  /** Those that no map lists, while their owner is being asked. */
+  private readonly extras = new Map<string, readonly Stored[]>();
+  /** The mirrors whose owner is being asked whether it needs them, or their extras. */
   private readonly doubted = new Set<Mirror>();
-  /** The folders that are removed as soon as their last writes have ended. */
-  private readonly leaving = new Set<string>();
+  /** The folders that are being removed, moved or exchanged. They are looked for again afterwards. */
+  private readonly busy = new Set<string>();
+  /** One mirror moves at a time. */
+  private nextMoveMs = 0;
+  private moveFailures = 0;
 
   constructor(node: MirrorsNode, tasks: Scope) {
+    const { host } = node;
     this.node = node;
     this.tasks = tasks;
-    this.budget = new MirrorBudget(node.host);
-    for (const name of node.host.files.list("").filter((each) => VOLUME_NAME.test(each)))
-      if (node.host.lane.has(name)) this.openFolder(name);
-      else node.startLaneOf(name);
+    this.homes = new Homes(host);
+    host.disks.onChange = () =>
+      void host.timer(0, "disks", () => {
+        this.followDisks();
+        node.refresh();
+        node.planTick();
+      });
+    this.followDisks();
   }
 
   get count(): number {
-    return this.mirrors.size;
+    return this.mirrors.size + this.busy.size;
   }
 
   all(): Mirror[] {
     return [...this.mirrors.values()];
+  }
+
+  /** The IDs of the volumes that have a folder here. */
+  stored(): number[] {
+    const folders = [...this.all(), ...[...this.extras.values()].flat()];
+    return [...new Set(folders.map(({ volume }) => volume.id))];
   }
 
   named(name: string): Mirror | undefined {
@@ -60,20 +91,16 @@ export class LocalMirrors {
   }
 
   receive(from: NodeId, message: MirrorMessage): void {
-    const { host, isStopping } = this.node;
+    const { host } = this.node;
     const { volume } = message;
-    const mirror =
-      this.find(volume) ?? (message.kind === "volume.attach" ? this.create(message) : null);
+    const isAttach = message.kind === "volume.attach";
+    if (isAttach && this.isUndecided(message)) return; // the owner asks again
+    const mirror = this.find(volume) ?? (isAttach ? this.create(message) : null);
     if (mirror !== null) {
       mirror.receive(from, message);
       return;
     }
-    const isAttach = message.kind === "volume.attach";
-    const reason = isStopping
-      ? "its node is stopping"
-      : isAttach
-        ? `volumes/${message.name} on ${host.self} holds another volume of the same name; move it away`
-        : `${host.self} has no copy of the volume`;
+    const reason = this.refusal(isAttach ? message.name : null);
     if ("call" in message) host.send(from, failed(message.call, reason));
     else if (message.kind !== "volume.release") {
       const link = isAttach ? message.attempt : message.link;
@@ -88,23 +115,32 @@ export class LocalMirrors {
     }
   }
 
+  showTallies(): void {
+    for (const { budget } of this.homes.all) budget.showTallies();
+  }
+
   removeDeleted(deleted: readonly number[]): void {
+    const why = "the volume was deleted";
+    for (const name of [...this.extras.keys()])
+      this.removeExtras(name, why, ({ volume }) => deleted.includes(volume.id));
     for (const mirror of this.all())
-      if (deleted.includes(mirror.volume.id)) this.remove(mirror, "the volume was deleted");
+      if (deleted.includes(mirror.volume.id)) this.remove(mirror, why);
   }
 
   /** Shows each mirror its volume's map, and looks for those that it no longer lists. */
   check(): void {
     const { host } = this.node;
     this.checkFormat();
-    for (const mirror of this.mirrors.values()) {
+    for (const mirror of this.all()) {
       const map = this.node.mapOf(mirror.volume.id);
       if (map === undefined || !wasActivated(map) || this.doubted.has(mirror)) continue;
       mirror.open?.upkeep.dead.learn(map);
-      if (map.mirrors.some(({ node }) => node === host.self)) continue;
+      const isListed = map.mirrors.some(({ node }) => node === host.self);
+      if (isListed && (!this.extras.has(map.name) || this.exchange(mirror))) continue;
       this.doubted.add(mirror);
       this.tasks.run(this.removeIfSpare(mirror, map), () => this.doubted.delete(mirror));
     }
+    this.moveIfDue();
   }
 
   /** Takes no more transactions, and ends when all earlier ones are durable. */
@@ -125,29 +161,58 @@ export class LocalMirrors {
       host.members().filter(isCurrent).length === host.members().length;
   }
 
+  /** `name` is given for an attach. */
+  private refusal(name: string | null): string {
+    const { host, isStopping } = this.node;
+    if (isStopping) return "its node is stopping";
+    if (name === null) return `${host.self} has no copy of the volume`;
+    if (this.busy.has(name)) return `volumes/${name} on ${host.self} is being moved or removed`;
+    return this.mirrors.has(name) || this.homes.best() !== undefined
+      ? `volumes/${name} on ${host.self} holds another volume of the same name; move it away`
+      : `${host.self} has no usable disk for mirrors`;
+  }
+
   /** The map alone is no evidence: this node's copy may be old, or restored from a backup. */
-  private *removeIfSpare(mirror: Mirror, { id, owner }: VolumeMap): Task {
+  private *removeIfSpare(mirror: Mirror, { id, name, owner }: VolumeMap): Task {
     const { host, calls } = this.node;
     const { attachment } = mirror;
+    const wasAttached = attachment?.isOpen === true && attachment.owner === owner;
     const json = JSON.stringify({ kind: "status", countsDirty: false });
     const call = { kind: "volume.command", volume: id, json } as const;
     const reply = yield* calls.reply(owner as NodeId, call, host.limits.leaseMs);
     if (reply.kind !== "volume.result") return;
     const { value } = JSON.parse(reply.json) as { value?: VolumeStatus }; // made by a member
-    if (value?.state !== "ok" || value.mirrors.some(({ node }) => node === host.self)) return;
-    if (this.mirrors.get(mirror.volume.name) === mirror && mirror.attachment === attachment)
+    if (value?.state !== "ok") return;
+    if (this.mirrors.get(name) !== mirror || mirror.attachment !== attachment) return;
+    if (!value.mirrors.some(({ node }) => node === host.self))
       this.remove(mirror, "its mirrors are on other nodes now");
+    else if (wasAttached)
+      this.removeExtras(name, "another disk has its mirror", ({ volume }) => volume.id === id);
   }
 
   private remove(mirror: Mirror, why: string): void {
-    const { host } = this.node;
     const { name } = mirror.volume;
+    const { home } = mirror;
+    if (this.busy.has(name)) return; // it is moving, and is looked at again afterwards
     this.mirrors.delete(name);
-    this.leaving.add(name);
-    mirror.close().onDone(() => {
-      this.leaving.delete(name);
-      host.files.removeFolder(name);
-      host.mark("volume.removed", `${name}: ${why}; removed its mirror`);
+    this.busy.add(name);
+    unlessLost(mirror.close(), home).onDone(() => {
+      this.removeFolder(home, name, why);
+      this.endBusy(name);
+    });
+  }
+
+  private removeExtras(name: string, why: string, isSpare: (extra: Stored) => boolean): void {
+    const spare = this.extras.get(name)?.filter(isSpare) ?? [];
+    if (spare.length === 0 || this.busy.has(name)) return;
+    for (const { home } of spare) this.removeFolder(home, name, why);
+    this.look(name);
+  }
+
+  private removeFolder(home: Home, name: string, why: string): void {
+    this.onDisk(home, name, () => {
+      home.disk.files.removeFolder(name);
+      this.node.host.mark("volume.removed", `${name}: ${why}; removed its mirror`);
     });
   }
 
@@ -167,31 +232,180 @@ export class LocalMirrors {
     name: string;
     sizeBytes: number;
   }): Mirror | null {
-    const { node } = this;
+    const { node, homes } = this;
     node.refresh(); // a folder of that name may belong to a volume that was deleted
-    if (
-      this.mirrors.has(name) ||
-      this.leaving.has(name) ||
-      !VOLUME_NAME.test(name) ||
-      node.isStopping
-    )
-      return null;
-    const mirror = new Mirror(node.host, this.budget, node.releases, { id, name, sizeBytes });
-    this.mirrors.set(name, mirror);
+    if (this.mirrors.has(name) || this.busy.has(name) || !VOLUME_NAME.test(name)) return null;
+    // A folder that could not be opened is tried again, and never passed over for an empty one.
+    const has = (home: Home): boolean =>
+      this.onDisk(home, name, () => hadState(home.disk.files, name)) === true;
+    const home = homes.all.find(has) ?? homes.best();
+    const mirror = home === undefined ? null : this.open(home, { id, name, sizeBytes });
     this.checkFormat();
     return mirror;
   }
 
-  private openFolder(name: string): void {
+  private open(home: Home, volume: VolumeIdentity): Mirror | null {
+    if (this.node.isStopping) return null;
+    const mirror = new Mirror(home, this.node.releases, volume);
+    this.mirrors.set(volume.name, mirror);
+    return mirror;
+  }
+
+  /** Returns false if it was closed already. */
+  private *shut(mirror: Mirror): Task<boolean> {
+    if (this.mirrors.get(mirror.volume.name) !== mirror) return false;
+    this.mirrors.delete(mirror.volume.name);
+    yield* unlessLost(mirror.close(), mirror.home);
+    return true;
+  }
+
+  private endBusy(name: string): void {
+    this.busy.delete(name);
+    this.look(name);
+  }
+
+  private followDisks(): void {
+    const { node } = this;
+    const names = new Set<string>(this.extras.keys());
+    const added = this.homes.follow(({ disk }) => {
+      for (const mirror of this.all()) {
+        if (mirror.home.disk !== disk) continue;
+        names.add(mirror.volume.name);
+        this.mirrors.delete(mirror.volume.name);
+        mirror.fail(new EngineError("UNAVAILABLE", `its disk ${disk.name} is out of use`));
+      }
+    });
+    for (const home of added)
+      for (const name of this.onDisk(home, "volumes", () => home.disk.files.list("")) ?? [])
+        if (VOLUME_NAME.test(name)) names.add(name);
+    for (const name of names)
+      if (node.host.lane.has(name)) this.look(name);
+      else node.startLaneOf(name);
+  }
+
+  /** Finds the folders of this name, and opens the best one unless a mirror is open. */
+  private look(name: string): void {
+    if (this.busy.has(name)) return;
+    const open = this.mirrors.get(name);
+    const found = this.homes.all
+      .filter(({ disk }) => disk !== open?.home.disk)
+      .flatMap((home) => this.storedOn(home, name) ?? [])
+      .sort(
+        (a, b) =>
+          Number(this.isInMap(b)) - Number(this.isInMap(a)) ||
+          b.replayFrom - a.replayFrom ||
+          Number(a.home.disk.isEmptying) - Number(b.home.disk.isEmptying),
+      );
+    const best = open === undefined ? found.shift() : undefined;
+    if (best !== undefined) this.open(best.home, best.volume);
+    if (found.length > 0) this.extras.set(name, found);
+    else this.extras.delete(name);
+  }
+
+  private storedOn(home: Home, name: string): Stored | undefined {
+    const { files } = home.disk;
+    return this.onDisk(home, name, () => {
+      const state = readState(files, name);
+      // An interrupted move has left it, and no later creation may come to this disk.
+      const isLeftOver = state === null && this.homes.all.length > 1 && !hadState(files, name);
+      if (isLeftOver && files.list(name).length > 0) files.removeFolder(name);
+      files.releaseFolder(name);
+      if (state === null) return undefined;
+      const { volume: id, sizeBytes, position, replayFrom } = state;
+      return {
+        home,
+        volume: { id, name, sizeBytes },
+        incarnation: position.incarnation,
+        replayFrom,
+      };
+    });
+  }
+
+  private isInMap({ volume, incarnation }: Pick<Stored, "volume" | "incarnation">): boolean {
+    const rows = this.node.mapOf(volume.id)?.mirrors ?? [];
+    return rows.some((row) => row.node === this.node.host.self && row.incarnation === incarnation);
+  }
+
+  /** Only the map says which of several folders is the mirror. */
+  private isUndecided({ volume, name }: { volume: number; name: string }): boolean {
+    const mirror = this.mirrors.get(name);
+    if (mirror === undefined || !this.extras.has(name)) return false;
+    if (this.node.mapOf(volume) !== undefined) return this.exchange(mirror);
+    this.node.refresh();
+    return true;
+  }
+
+  /** Goes back to the folder that the map names, unless this one is about to take its place there. */
+  private exchange(mirror: Mirror): boolean {
+    const { volume, home, open, attachment } = mirror;
+    const { name } = volume;
+    const isInMap = (extra: Stored): boolean =>
+      extra.volume.id === volume.id && this.isInMap(extra);
+    if (this.busy.has(name) || this.extras.get(name)?.some(isInMap) !== true) return false;
+    const position = open?.store.position;
+    const own = position ?? this.storedOn(home, name);
+    if (own !== undefined && this.isInMap({ volume, incarnation: own.incarnation })) return false;
+    if (attachment !== null && position?.isJoined === true && position.base.epoch > 0) {
+      const row = this.node.mapOf(volume.id)?.mirrors.find(({ node }) => node === home.host.self);
+      if (row?.isClean === false) return false;
+    }
+    this.busy.add(name);
+    this.tasks.run(this.shut(mirror), () => this.endBusy(name));
+    return true;
+  }
+
+  /** Moves one mirror off a disk that is being emptied, or is about to run full. */
+  private moveIfDue(): void {
+    const { homes } = this;
+    const { host, isStopping } = this.node;
+    if (homes.all.length < 2 || isStopping || host.upMs() < this.nextMoveMs) return;
+    const tightBytes = TIGHT_SEGMENTS * host.limits.segmentBytes;
+    const moves = this.all().flatMap((mirror) => {
+      const { home, volume, open } = mirror;
+      const isDue = home.disk.isEmptying || home.budget.roomBytes() < tightBytes;
+      if (!isDue || this.busy.has(volume.name) || this.extras.has(volume.name)) return [];
+      if (open === null && this.storedOn(home, volume.name) === undefined) return [];
+      const bytes = (open?.store.position.allocatedBlocks ?? 0) * BLOCK_BYTES;
+      const to = homes.best(bytes + 2 * tightBytes);
+      return to === undefined || to.disk === home.disk ? [] : { mirror, to };
+    });
+    // A mirror that cannot be moved does not hold the others up.
+    const next = moves[this.moveFailures % moves.length];
+    if (next !== undefined) this.tasks.run(this.move(next.mirror, next.to));
+  }
+
+  private *move(mirror: Mirror, to: Home): Task {
     const { host } = this.node;
+    const { volume } = mirror;
+    const way = `from ${mirror.home.disk.name} to ${to.disk.name}`;
+    this.busy.add(volume.name);
+    this.nextMoveMs = Number.POSITIVE_INFINITY;
     try {
-      const state = readState(host.files, name);
-      if (state === null) return;
-      const identity = { id: state.volume, name, sizeBytes: state.sizeBytes };
-      this.mirrors.set(name, new Mirror(host, this.budget, this.node.releases, identity));
+      yield* moveMirror(mirror, to, {
+        shut: (each) => this.shut(each),
+        open: (home) => this.open(home, volume),
+      });
+      this.nextMoveMs = 0;
+      host.mark("volume.mirror-moved", `${volume.name}: the mirror has moved ${way}`);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
-      host.mark("volume.mirror-failed", `${name}: ${error.message}`); // the other services still start
+      this.nextMoveMs = host.upMs() + MOVE_RETRY_MS;
+      this.moveFailures++;
+      host.mark("disk.move-failed", `the mirror of ${volume.name} ${way}: ${error.message}`);
+    }
+    this.endBusy(volume.name);
+    this.node.refresh(); // the volume may have been deleted meanwhile
+  }
+
+  /** Undefined if the disk is out of use or fails. The other mirrors and services go on. */
+  private onDisk<T>({ disk }: Home, name: string, work: () => T): T | undefined {
+    const { host } = this.node;
+    try {
+      return host.disks.all.includes(disk) ? work() : undefined;
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      host.mark("volume.mirror-failed", `${name}: ${error.message}`);
+      return undefined;
     }
   }
 }

@@ -66,7 +66,7 @@ export class VolumeNode {
     this.attachments = new Attachments(host, this.tasks);
     this.unused = new UnusedVolumes(this, this.tasks);
     this.catalog = new Catalog(host, {
-      stored: () => this.mirrors.all().map(({ volume }) => volume.id),
+      stored: () => this.mirrors.stored(),
       take: (answer) => this.takeMaps(answer),
     });
     this.tickedMs = host.upMs();
@@ -288,7 +288,7 @@ export class VolumeNode {
             from,
             probeReply(message, {
               isStopping: this.isStopping,
-              freeBytes: this.host.files.space().freeBytes,
+              freeBytes: this.host.disks.space().freeBytes,
               mayUpgrade: this.mirrors.mayUpgrade,
             }),
           );
@@ -348,7 +348,7 @@ export class VolumeNode {
     lane.total(TALLY.windowBytes, this.windows.bytes);
     lane.total(TALLY.keptBytes, this.kept.bytes);
     lane.total(TALLY.resyncing, Number(isResyncing));
-    this.mirrors.budget.showTallies();
+    this.mirrors.showTallies();
   }
 
   private toGateway(from: NodeId, message: Parameters<Gateway["uplink"]["receive"]>[1]): void {
@@ -438,7 +438,7 @@ export class VolumeNode {
   }
 
   /** The tick runs only while some volume is in use. */
-  private planTick(): void {
+  planTick(): void {
     if (this.isTickPlanned || this.tasks.isStopped) return;
     const isUsed = this.mirrors.count > 0 || this.gateways.size > 0;
     if (!isUsed && !this.watches.values().some(({ isActive }) => isActive)) return;

@@ -52,7 +52,9 @@ export const laneMutants: readonly Mutant[] = [
   {
     name: "lanes.limit-for-each-lane",
     test: ["volume/lanes.test.ts", "owe"],
-    edits: [["volume/mirror/budget", "lane.total(TALLY[sum], this[sum])", "this[sum]"]],
+    edits: [
+      ["volume/mirror/budget", "this.host.lane.total(TALLY.owedBlocks + this.slot, own)", "own"],
+    ],
   },
   {
     name: "lanes.journal-grows-on-the-loop",

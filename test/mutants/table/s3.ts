@@ -99,7 +99,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.damage-mark-not-synced",
     test: ["s3/background.test.ts", "a lost chunk"],
-    edits: [["s3/chunks/chunks", "yield* files.sync(path);", ";"]],
+    edits: [["s3/chunks/chunks", "yield* this.unlessLost(files.sync(path));", ";"]],
   },
   {
     name: "table.rebalance-unlimited",

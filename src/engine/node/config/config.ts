@@ -17,6 +17,7 @@ import { BIRTH_BYTES } from "../disk/birth.ts";
 import { DEFAULT_LAYOUT, LAYOUTS, type Layout } from "../log/layout.ts";
 import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "../os/endpoint.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
+import { type DataConfig, readData } from "./data-config.ts";
 import { readSeedFile } from "./identity-file.ts";
 import { defaultLanes, LANES_MAX } from "./lanes-config.ts";
 import { type PublishConfig, readPublish } from "./publish-config.ts";
@@ -102,6 +103,8 @@ export type NodeConfig = Tokens & {
   readonly lanes: number;
   readonly s3: S3Config;
   readonly volumes: VolumeConfig;
+  /** As of the start. */
+  readonly data: DataConfig;
   readonly publish: PublishConfig;
   /**
    * What this node requests when it must copy another node's store: everything, or only the
@@ -227,6 +230,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   storeSection.end();
   const s3 = readS3(s3Section);
   const volumes = readVolumes(file.root.table("volumes"));
+  const data = readData(file.root.table("data"), dir);
   const publish = readPublish(dir, mergeSection, file.root.table("publish"));
   for (const section of [file.root, cluster, node, mergeSection, syncSection]) section.end();
 
@@ -261,6 +265,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
     lanes,
     s3,
     volumes,
+    data,
     publish,
     syncMode,
     historyBytes,

@@ -1,15 +1,16 @@
 /**
- * A node's config for use on another machine, where its token files may not exist.
+ * A node's config for use on another machine, where its token files and disks may not exist.
  */
 import { join } from "node:path";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { withValues } from "./checked-edit.ts";
 import { CONFIG_FILE, type NodeSettings, readSettings } from "./config.ts";
+import { withoutData } from "./data-config.ts";
 import { OLD_NAMES, TOKEN_NAMES } from "./security-config.ts";
 
 /** The text of `config.toml`, with the tokens in the place of their files. */
 export async function portableConfig({ dir }: Pick<NodeSettings, "dir">): Promise<string> {
-  const text = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT);
+  const text = withoutData(await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT));
   const node = readSettings(dir, text);
   if (node.tokenFiles.length === 0) return text;
   const listen = TOKEN_NAMES.flatMap((name) => [

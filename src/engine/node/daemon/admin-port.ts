@@ -36,6 +36,7 @@ import type { LiveConfig } from "../config/live-config.ts";
 import { portableConfig } from "../config/portable.ts";
 import { accessOf } from "../config/security-config.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
+import type { DataDisks } from "../data/data-disks.ts";
 import type { Disk } from "../disk/disk.ts";
 import { mustBeClearable } from "../disk/recheck.ts";
 import { describeEvent } from "../events/event.ts";
@@ -71,6 +72,7 @@ export type AdminParts = {
   readonly clients: ClientPorts;
   readonly boot: string;
   readonly disk: Disk | null;
+  readonly dataDisks: DataDisks;
   readonly log: LogHost | null;
   readonly terms: Promoter | null;
   readonly replica: Replica | null;
@@ -139,6 +141,7 @@ export function adminView(parts: AdminParts): AdminView {
       ...clients.status(),
       secret: s3.secret.status(),
       backup: backups.status(),
+      disks: parts.dataDisks.status(),
       isFinalized: parts.finalizer?.status() ?? null,
     }),
     revisions: () => open(parts.etcd).store,
@@ -175,6 +178,7 @@ export function adminView(parts: AdminParts): AdminView {
           ...(parts.isClosing ? [] : (parts.etcd?.metrics() ?? [])),
           ...clients.metrics(),
           ...backups.metrics(),
+          ...parts.dataDisks.metrics(),
           ...(parts.isClosing ? [] : (parts.monitor?.metrics() ?? [])),
         ]);
       },
@@ -187,6 +191,7 @@ export function adminView(parts: AdminParts): AdminView {
       "GET /overview/metrics": ({ request }) =>
         overview(request).then(overviewMetrics).then(metricsAnswer),
       "POST /drain": () => parts.drain().then(() => ({ id: config.node.self.name })),
+      "POST /disks/use": ({ body }) => parts.dataDisks.accept(body.dir),
       "GET /finalize": () => open(parts.finalizer).check(),
       "POST /finalize": () => open(parts.finalizer).finalize(),
       "GET /members/config": async () => ({

@@ -15,8 +15,8 @@ const STOP_MS = 5_000;
 /** The gauge of the delay covers the last one or two of these periods. */
 const DELAY_PERIOD_MS = 30_000;
 
-/** `store` stands for the journal and the databases. */
-export type Folder = "store" | "volumes" | "chunks";
+/** `store` stands for the journal and the databases. A directory of `[data] dirs` goes by its path. */
+type Folder = "store" | "volumes" | "chunks" | (string & {});
 
 type Watched = {
   readonly folder: Folder;

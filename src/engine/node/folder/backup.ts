@@ -10,6 +10,7 @@ import { dirname, join } from "node:path";
 import type { Db, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { decodeText } from "../../base/text.ts";
 import { filePath } from "../../log/merge/files.ts";
 import { chunkRow, prefixes } from "../../s3/metadata/schema.ts";
 import { endOf, replicatedKeys } from "../../store/keys.ts";
@@ -19,6 +20,7 @@ import type { StoreSnapshot } from "../../store/types.ts";
 import { mapRow, mayHoldData } from "../../volume/stored-map.ts";
 import { SECRET_FILE, writeSecret } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
+import { withoutData } from "../config/data-config.ts";
 import { copyWitnessPolicy } from "../config/witness-config.ts";
 import { markAsBackup } from "../disk/backup-mark.ts";
 import { copyChunks } from "../disk/compact.ts";
@@ -109,7 +111,10 @@ export async function finishBackup(
     const path = join(dir, name);
     using source = openAsOwner(dir, path);
     const parts = createReadStream(path, { fd: source.fd, autoClose: false });
-    await replaceFile(join(to, name), await readStream(parts, path, CONFIG_LIMIT), 0o600);
+    const bytes = await readStream(parts, path, CONFIG_LIMIT);
+    // The copy has the chunks of all disks, and a trial of it must not take those of the node.
+    const hasDisks = name === CONFIG_FILE && node.data.dirs.length > 0;
+    await replaceFile(join(to, name), hasDisks ? withoutData(decodeText(bytes)) : bytes, 0o600);
   };
   const secrets = SECRETS.filter(isThere);
   for (const name of secrets) await copy(name);

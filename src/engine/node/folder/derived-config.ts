@@ -7,6 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { CONFIG_FILE, type Member, type NodeSettings, SERVICE_PORTS } from "../config/config.ts";
+import { withoutData } from "../config/data-config.ts";
 import { textFor, textOf, withListen, withMember } from "../config/member-text.ts";
 import { type Endpoint, endpointText, isLoopback } from "../os/endpoint.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
@@ -50,7 +51,7 @@ export async function derivedConfig(
   own: Member,
   voters: readonly Voter[],
 ): Promise<string> {
-  let text = await readText(join(sibling.dir, CONFIG_FILE), CONFIG_LIMIT);
+  let text = withoutData(await readText(join(sibling.dir, CONFIG_FILE), CONFIG_LIMIT));
   for (const member of [...sibling.members.filter(({ name }) => name !== own.name), own]) {
     const voter = voters.find(({ id }) => id === member.name) ?? null;
     text = withMember(text, textOf({ ...member, voter }));

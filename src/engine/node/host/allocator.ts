@@ -8,6 +8,7 @@ import { startThread } from "../os/self.ts";
 export class Allocator {
   private worker: Worker | null = null;
   private readonly waiting: ((code: string | null) => void)[] = [];
+  private isClosed = false;
 
   /** Gives what `fallocateError` returns. `fd` must stay open until then. */
   run(fd: number, mode: "allocate" | "punch", at: number, bytes: number): Promise<string | null> {
@@ -16,13 +17,18 @@ export class Allocator {
     return new Promise((resolve) => this.waiting.push(resolve));
   }
 
+  /** The calls that have begun still end. */
   close(): void {
-    void this.worker?.terminate();
+    this.isClosed = true;
+    if (this.waiting.length === 0) void this.worker?.terminate();
   }
 
   private start(): Worker {
     const worker = startThread("host/allocate-thread", "allocator");
-    worker.on("message", (code: string | null) => this.waiting.shift()?.(code));
+    worker.on("message", (code: string | null) => {
+      this.waiting.shift()?.(code);
+      if (this.isClosed) this.close();
+    });
     worker.on("error", (error) => {
       throw error;
     });

@@ -1,6 +1,6 @@
 /**
  * The real `Files`: one folder of a node's directory. Calls that return a future run on the thread
- * pool. A failed sync halts the node and is never retried: the kernel may have dropped the pages.
+ * pool. A failed sync calls `halt` and is never retried: the kernel may have dropped the pages.
  */
 
 import {
@@ -22,7 +22,7 @@ import {
   unlinkSync,
   writeSync,
 } from "node:fs";
-import { mkdir, rename, rm, unlink } from "node:fs/promises";
+import { mkdir, rename, unlink } from "node:fs/promises";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -35,6 +35,7 @@ import {
   fallocateError,
   isMissing,
   isNoSpace,
+  nextDataIn,
   type Space,
   spaceOf,
   syncFolder,
@@ -44,16 +45,14 @@ import { descriptorShare } from "../os/descriptors.ts";
 import { Allocator } from "./allocator.ts";
 import { readWithoutWaiting } from "./cached-read.ts";
 import { FolderNames } from "./folder-names.ts";
+import { Measured } from "./measured.ts";
 import { type OpenFile, OpenFiles, writeAll } from "./open-files.ts";
 import { canSyncFileSystem, isFileSystemSyncCheap, syncFileSystem } from "./syncfs.ts";
+import { emptyTrash, newTrashName } from "./trash.ts";
 
 export const OPEN_FILES_MAX = 1_024;
 /** Of reads and writes, and of syncs. Each takes a thread of the pool, and a descriptor. */
 const AT_ONCE_MAX = 16;
-/** The free space, and the amount of unwritten data, are asked for at most this often. */
-const SPACE_MS = 20;
-/** A folder is renamed to this and then removed in the background. */
-const TRASH = ".deleted-";
 /** From this many files on, one syncfs replaces their syncs. */
 const SYNCFS_FILES_MIN = 64;
 /** Of one `syncAll`. Leaves threads of the pool to the journals. */
@@ -93,8 +92,13 @@ export class DiskFiles implements Files {
   private readonly evicted = new Map<string, OpenFile>();
   /** Open since before the first write, so that syncfs reports every failed one. */
   private rootFd: number | null = null;
-  private known = { space: { freeBytes: 0, totalBytes: 0 }, atMs: Number.NEGATIVE_INFINITY };
-  private atOnce = { isCheap: false, atMs: Number.NEGATIVE_INFINITY };
+  /** The folder may be a disk of its own. */
+  private readonly free = new Measured(() =>
+    spaceOf(existsSync(this.root) ? this.root : this.nodeDir),
+  );
+  private readonly isAtOnceCheap = new Measured(
+    () => this.rootFd !== null && isFileSystemSyncCheap(this.root),
+  );
   private lastSyncfs = Promise.resolve(true);
   private stalledUntilMs = 0;
   /** The syncs in progress, and since when none has ended. */
@@ -121,7 +125,7 @@ export class DiskFiles implements Files {
       await this.syncs.take();
       await activity.during(FLUSH, syncFolder(path)).finally(this.syncs.release);
     });
-    for (const name of this.list("")) if (name.startsWith(TRASH)) this.empty(name);
+    emptyTrash(this.root, this.list(""));
   }
 
   list(folder: string): readonly string[] {
@@ -130,6 +134,10 @@ export class DiskFiles implements Files {
 
   size(file: string): number {
     return this.orMissing(file, 0, (path) => statSync(path, { throwIfNoEntry: false })?.size ?? 0);
+  }
+
+  nextData(file: string, at: number): number {
+    return this.orMissing(file, Infinity, () => nextDataIn(this.openNow(file, false).fd, at));
   }
 
   read(file: string, at: number, into: Uint8Array): Future<number> {
@@ -231,7 +239,7 @@ export class DiskFiles implements Files {
     const size = this.size(file);
     if (size >= bytes) return true;
     if (!this.hasSpace(bytes - size) || !this.writeNow(file, 0, new Uint8Array(0))) return false;
-    this.forgetSpace();
+    this.free.forget();
     const { fd } = this.openNow(file, true);
     const code = this.activity.blocking(() => fallocateError(fd, "allocate", size, bytes - size));
     if (code === "ENOTSUP") return this.writeNow(file, size, new Uint8Array(bytes - size));
@@ -244,7 +252,7 @@ export class DiskFiles implements Files {
       // ENOTSUP: the system or its file system lacks the call.
       if (code === "ENOTSUP") await writeAll(opened, at, [new Uint8Array(bytes)]);
       else if (code !== null) throw systemError(code);
-      this.forgetSpace();
+      this.free.forget();
       return true;
     });
     return this.futureOf(providing, (cause) => this.failedWrite(file, cause));
@@ -289,12 +297,7 @@ export class DiskFiles implements Files {
   }
 
   canSyncAtOnce(): boolean {
-    const nowMs = performance.now();
-    if (nowMs - this.atOnce.atMs >= SPACE_MS) {
-      const isCheap = this.rootFd !== null && isFileSystemSyncCheap(this.root);
-      this.atOnce = { isCheap, atMs: nowMs };
-    }
-    return this.atOnce.isCheap;
+    return this.isAtOnceCheap.get();
   }
 
   syncData(file: string): Future<boolean> {
@@ -342,7 +345,7 @@ export class DiskFiles implements Files {
         this.open.drop(file);
         unlinkSync(path);
       } finally {
-        close(fd, () => this.forgetSpace());
+        close(fd, () => this.free.forget());
       }
       this.evicted.delete(file);
       this.names.changed(folderOf(file));
@@ -355,21 +358,20 @@ export class DiskFiles implements Files {
       await unlink(join(this.root, file));
       this.evicted.delete(file);
       this.names.changed(folderOf(file));
-      this.forgetSpace();
+      this.free.forget();
     });
     return this.futureOf(removing, (cause) => {
       this.unlessMissing(file, cause);
     });
   }
 
-  /** Removing gigabytes takes seconds, so the folder is only renamed here. */
   removeFolder(folder: string): void {
     for (const file of this.open.names()) if (folderOf(file) === folder) this.open.drop(file);
-    const trash = `${TRASH}${crypto.randomUUID()}`;
+    const trash = newTrashName();
     this.orMissing(folder, undefined, (path) => {
       renameSync(path, join(this.root, trash));
       this.names.removed(folder);
-      this.empty(trash);
+      emptyTrash(this.root, [trash]);
     });
   }
 
@@ -381,15 +383,8 @@ export class DiskFiles implements Files {
     for (const file of this.open.names()) if (folderOf(file) === folder) this.release(file);
   }
 
-  /** The folder may be a disk of its own. */
   space(): Space {
-    const nowMs = performance.now();
-    if (nowMs - this.known.atMs >= SPACE_MS)
-      this.known = {
-        space: spaceOf(existsSync(this.root) ? this.root : this.nodeDir),
-        atMs: nowMs,
-      };
-    return this.known.space;
+    return this.free.get();
   }
 
   /** Halts if one of the next few open files was removed or replaced by another program. */
@@ -444,7 +439,8 @@ export class DiskFiles implements Files {
 
   private async transferring<T>(work: () => Promise<T>): Promise<T> {
     if (!this.transfers.tryTake()) await this.transfers.take();
-    return this.activity.during(TRANSFER, work()).finally(this.transfers.release);
+    const working = this.isClosed ? Promise.reject(new Error("closed")) : work();
+    return this.activity.during(TRANSFER, working).finally(this.transfers.release);
   }
 
   private create(file: string): Promise<number> {
@@ -459,6 +455,7 @@ export class DiskFiles implements Files {
     } catch (cause) {
       if (!isMissing(cause)) throw cause;
       const folder = folderOf(file);
+      this.beforeNewFolder();
       this.names.made(folder, await mkdir(join(this.root, folder), NEW_FOLDER));
       return await work(join(this.root, file));
     }
@@ -471,12 +468,18 @@ export class DiskFiles implements Files {
 
   private openAnew(file: string, creates: boolean): OpenFile {
     const path = join(this.root, file);
+    if (this.isClosed) throw new Error("closed");
     const isNew = creates && !existsSync(path);
+    if (isNew) this.beforeNewFolder();
     if (isNew) this.names.made(folderOf(file), mkdirSync(join(path, ".."), NEW_FOLDER));
     return this.adopt(file, openSync(path, isNew ? CREATE : constants.O_RDWR, 0o600), isNew);
   }
 
   private adopt(file: string, fd: number, isNew: boolean): OpenFile {
+    if (this.isClosed) {
+      closeSync(fd);
+      throw new Error("closed");
+    }
     if (isNew) this.names.changed(folderOf(file));
     else this.names.used(folderOf(file));
     const found = this.open.get(file); // another write may have opened it meanwhile
@@ -555,8 +558,9 @@ export class DiskFiles implements Files {
 
   private failedRead(file: string, cause: unknown): number {
     if (isMissing(cause)) return 0;
-    if (codeOf(cause) === "EIO") return -1;
-    throw this.failure(file, cause);
+    const error = codeOf(cause) === "EIO" ? null : this.failure(file, cause);
+    if (error === null || this.isClosed) return -1;
+    throw error;
   }
 
   private failedWrite(file: string, cause: unknown): false {
@@ -570,17 +574,12 @@ export class DiskFiles implements Files {
   }
 
   private hasSpace(bytes: number): boolean {
-    this.forgetSpace();
+    this.free.forget();
     return this.space().freeBytes >= bytes;
   }
 
-  private forgetSpace(): void {
-    this.known.atMs = Number.NEGATIVE_INFINITY;
-  }
-
-  private empty(trash: string): void {
-    rm(join(this.root, trash), { recursive: true, force: true }).catch(() => {}); // the next start tries again
-  }
+  /** May throw. */
+  protected beforeNewFolder(): void {}
 
   private orMissing<T>(name: string, absent: T, work: (path: string) => T): T {
     try {
@@ -591,7 +590,7 @@ export class DiskFiles implements Files {
     }
   }
 
-  private failure(name: string, cause: unknown): EngineError {
+  protected failure(name: string, cause: unknown): EngineError {
     const mayPass = isMissing(cause) || codeOf(cause) === "EMFILE" || codeOf(cause) === "ENFILE";
     const text = `${join(this.root, name)}: ${textOf(cause)}`;
     return new EngineError(mayPass ? "UNAVAILABLE" : "FAILED", text, { cause });

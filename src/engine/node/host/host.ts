@@ -1,6 +1,6 @@
 /**
  * The real `Host` of one service: the process's clocks and timers, the node's replica, links to the
- * members and a folder. Once it is closed or has halted, the service gets no further event.
+ * members and its files. Once it is closed or has halted, the service gets no further event.
  */
 
 import { EngineError } from "../../base/errors.ts";
@@ -8,19 +8,14 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import type { Host } from "../../host/host.ts";
 import { Future } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
-import type { Activity } from "../disk/activity.ts";
 import type { LinkConfig } from "../link/member-links.ts";
 import { DiskFiles } from "./files.ts";
 import { freshRandom } from "./fresh-random.ts";
+import type { LaneDisks } from "./lane-disks.ts";
 import { MemberCalls } from "./member-calls.ts";
 
 export type HostOptions = {
   readonly config: LinkConfig & { readonly dir: string };
-  /** The service's folder in the node's directory. */
-  readonly folder: string;
-  readonly openFilesMax?: number;
-  /** Counts the calls on its files. */
-  readonly activity?: Activity;
   /** Is sent first on each link to a member. Its answer is dropped. */
   readonly firstRequest?: Request;
   /** Asks this node's replica. */
@@ -29,9 +24,10 @@ export type HostOptions = {
   halt(error: EngineError): void;
 };
 
-export class NodeHost implements Host {
+export type LaneHostOptions = HostOptions & { readonly disks: LaneDisks };
+
+abstract class BareHost implements Omit<Host, "files"> {
   readonly self: NodeId;
-  readonly files: DiskFiles;
   readonly mark: Host["mark"];
   isOver = false;
   private readonly options: HostOptions;
@@ -42,14 +38,6 @@ export class NodeHost implements Host {
     this.options = options;
     this.self = config.self.name;
     this.mark = options.mark;
-    this.files = new DiskFiles(
-      config.dir,
-      options.folder,
-      (error) => this.halt(error),
-      options.openFilesMax,
-      options.activity,
-    );
-    this.files.onPunchFailed = (text) => this.mark("disk.no-holes", text);
     this.calls = new MemberCalls(config, options.firstRequest ?? null);
   }
 
@@ -108,6 +96,36 @@ export class NodeHost implements Host {
   close(): void {
     this.isOver = true;
     this.calls.close();
+  }
+}
+
+/** Has one folder in the node's directory. */
+export class NodeHost extends BareHost implements Host {
+  readonly files: DiskFiles;
+
+  constructor(options: HostOptions & { readonly folder: string }) {
+    super(options);
+    this.files = new DiskFiles(options.config.dir, options.folder, (error) => this.halt(error));
+  }
+
+  override close(): void {
+    super.close();
     this.files.close();
+  }
+}
+
+/** Has a folder on each data disk. `laneCount` lanes share the open files. */
+export class LaneHost extends BareHost {
+  readonly disks: LaneDisks;
+
+  constructor(options: LaneHostOptions, laneCount: number) {
+    super(options);
+    this.disks = options.disks;
+    this.disks.open({ laneCount, mark: this.mark, halt: (error) => this.halt(error) });
+  }
+
+  override close(): void {
+    super.close();
+    this.disks.close();
   }
 }

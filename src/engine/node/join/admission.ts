@@ -145,17 +145,12 @@ async function welcomeOf(parts: Parts, entry: Entry): Promise<Welcome> {
     receiptKey,
     ...voter,
   });
-  const {
-    node: sibling = {},
-    tls = {},
-    data = {},
-  } = Bun.TOML.parse(text) as Record<string, object>;
+  const { node: sibling = {}, tls = {} } = Bun.TOML.parse(text) as Record<string, object>;
   const without = (keys: readonly string[]) =>
     Object.fromEntries(keys.map((each) => [each, undefined]));
   const config = withValues(text, {
     node: without(Object.keys(sibling)),
     tls: without(Object.keys(tls)),
-    data: without(Object.keys(data)),
     listen: without(OWN_KEYS),
   });
   const maySign =

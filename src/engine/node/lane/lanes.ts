@@ -9,17 +9,17 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { promised } from "../../host/task.ts";
 import type { NodeConfig } from "../config/config.ts";
-import type { Counts } from "../disk/activity.ts";
+import type { DataDisks } from "../data/data-disks.ts";
 import { describeFailure } from "../driver.ts";
+import type { DiskUse } from "../host/lane-disks.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import { startThread } from "../os/self.ts";
 import { Mail } from "./mail.ts";
 import type { Duty, LaneStart, OfLane, OfMain } from "./protocol.ts";
 
-export type LaneHooks = Omit<OfMain, "halt"> & {
+export type LaneHooks = Pick<OfMain, "ask" | "mark"> & {
   halt(error: EngineError): void;
-  /** For the disk calls of one more lane. */
-  counts(): Counts;
+  readonly dataDisks: DataDisks;
 };
 
 export class Lane {
@@ -52,6 +52,7 @@ export class Lane {
     this.pipe.serve<OfMain>({
       ask: hooks.ask,
       mark: hooks.mark,
+      diskFailed: (key, reason) => hooks.dataDisks.failed(key, reason),
       halt: (code, detail) => hooks.halt(new EngineError(code, detail)),
     });
   }
@@ -80,6 +81,10 @@ export class Lanes {
     this.duty = duty;
     this.node = node;
     this.hooks = hooks;
+    hooks.dataDisks.listen(() => {
+      for (const { pipe, number } of this.running.values())
+        pipe.tell("setDisks", this.disksOf(number));
+    });
   }
 
   /** Throws NOT_READY if the node has begun to stop without it. */
@@ -106,11 +111,15 @@ export class Lanes {
     await Promise.all(this.running.values().map((lane) => lane.close()));
   }
 
+  private disksOf(lane: number): DiskUse[] {
+    return this.duty === "reads" ? [] : this.hooks.dataDisks.usesOf(this.duty, lane);
+  }
+
   private start(number: number): Lane {
     const { dir, clusterId, self, members, seed, s3, volumes, nbdAllowPlain, lanes } = this.node;
     const config = { dir, clusterId, self, members, seed, s3, volumes, nbdAllowPlain, lanes };
     const { duty, hooks } = this;
-    const lane = new Lane({ duty, number, config, counts: hooks.counts() }, hooks);
+    const lane = new Lane({ duty, number, config, disks: this.disksOf(number) }, hooks);
     this.running.set(number, lane);
     return lane;
   }

@@ -8,7 +8,7 @@ import type { Unapplied } from "../../paxos/services/large-read.ts";
 import type { SnapshotLocation } from "../../store/types.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
-import type { Counts } from "../disk/activity.ts";
+import type { DiskUse } from "../host/lane-disks.ts";
 import type { MovedChannel } from "../link/channel.ts";
 
 export type LaneConfig = Pick<
@@ -23,8 +23,7 @@ export type LaneStart = {
   readonly duty: Duty;
   readonly number: number;
   readonly config: LaneConfig;
-  /** For the lane's disk calls. */
-  readonly counts: Counts;
+  readonly disks: readonly DiskUse[];
 };
 
 export type OfMain = {
@@ -32,11 +31,13 @@ export type OfMain = {
   ask(request: Request, timeoutMs?: number): Promise<Answer>;
   mark(name: string, text?: string): void;
   halt(code: ErrorCode, detail: string): void;
+  diskFailed(key: number, reason: string): void;
 };
 
 export type OfLane = {
   /** `changed` have new keys or addresses, or have left. */
   setMembers(members: readonly Member[], changed: readonly NodeId[]): void;
+  setDisks(disks: readonly DiskUse[]): void;
   /** Ends when the link does. */
   takeLink(link: MovedChannel): Promise<void>;
   /** Closes every socket and file, and ends the thread. */

@@ -8,8 +8,8 @@ import { EngineError } from "../../base/errors.ts";
 import { promised } from "../../host/task.ts";
 import { refused } from "../../wire/messages.ts";
 import { LANES_MAX } from "../config/lanes-config.ts";
-import { Activity } from "../disk/activity.ts";
-import type { HostOptions } from "../host/host.ts";
+import type { LaneHostOptions } from "../host/host.ts";
+import { LaneDisks } from "../host/lane-disks.ts";
 import { Connections } from "../link/listener.ts";
 import { allowedOf, identityOf } from "../link/member-links.ts";
 import { Mail } from "./mail.ts";
@@ -25,9 +25,11 @@ const mail = new Mail(parentPort as MessagePort);
 const main = mail.pipe<OfMain>("lane");
 let allowed = allowedOf(config.members);
 
-const hosting: Omit<HostOptions, "folder"> & { config: LaneConfig } = {
+const hosting: LaneHostOptions & { config: LaneConfig } = {
   config,
-  activity: new Activity(start.counts),
+  disks: new LaneDisks(start.duty, start.disks, (...failure) =>
+    main.tell("diskFailed", ...failure),
+  ),
   request: (_, body, timeoutMs) => promised(main.call("ask", body, timeoutMs)),
   mark: (name, text) => main.tell("mark", name, text),
   halt: ({ code, message }) => main.tell("halt", code, message),
@@ -52,6 +54,7 @@ main.serve<OfLane>({
     volumes?.cutLinks(changed);
     s3?.cutLinks(changed);
   },
+  setDisks: (disks) => hosting.disks.take(disks),
   takeLink: (link) => links.adopt(link),
   async close() {
     volumes?.end();

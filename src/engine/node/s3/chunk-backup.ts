@@ -5,28 +5,45 @@
  */
 import { existsSync, fstatSync } from "node:fs";
 import { mkdir, open, readdir } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { dirname, isAbsolute, join, resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { CHUNKS_FOLDER, SEALED_FOLDER } from "../../s3/chunks/chunks.ts";
 import { isMissing, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
 import { openAsOwner } from "../../store/os/owner.ts";
+import type { NodeSettings } from "../config/config.ts";
+import { readKnown, readMark } from "../data/marks.ts";
 
-/** Returns the number of files. Throws STORE_FULL. */
+/** Returns the disks that are not there, whose chunks the copy lacks. Throws STORE_FULL. */
 export async function copyChunkFiles(
-  dir: string,
+  { dir, data }: Pick<NodeSettings, "dir" | "data">,
   to: string,
   progress: (count: number) => void,
-): Promise<number> {
-  const sealed = join(CHUNKS_FOLDER, SEALED_FOLDER);
-  const [from, into] = [join(dir, sealed), join(to, sealed)];
+): Promise<string[]> {
+  const absent: string[] = [];
+  const bases = [dir];
+  for (const known of await readKnown(dir)) {
+    const mark = await readMark(resolve(dir, known.dir)).catch(() => null);
+    if (mark?.id === known.id && isAbsolute(known.dir)) bases.push(known.dir);
+    if (mark?.id !== known.id && known.dir !== "volumes") absent.push(resolve(dir, known.dir));
+  }
+  // Chunks move from the disks that are being emptied to the others, so those come first.
+  const stays = (base: string): number =>
+    Number(base === dir ? data.useOwnDir : data.dirs.includes(base));
   let count = 0;
+  for (const base of bases.sort((a, b) => stays(a) - stays(b)))
+    await copyDisk(dir, base, to, () => progress(++count));
+  return absent;
+}
+
+async function copyDisk(dir: string, base: string, to: string, copied: () => void): Promise<void> {
+  const from = join(base, CHUNKS_FOLDER, SEALED_FOLDER);
+  const into = join(to, CHUNKS_FOLDER, SEALED_FOLDER);
   try {
     const shards = await namesIn(from);
     for (const shard of shards) {
       await mkdir(join(into, shard), { recursive: true, mode: 0o700 });
       for (const name of await namesIn(join(from, shard))) {
-        if (await copyIfThere(dir, join(from, shard, name), join(into, shard, name)))
-          progress(++count);
+        if (await copyIfThere(dir, join(from, shard, name), join(into, shard, name))) copied();
       }
       await syncFolder(join(into, shard));
     }
@@ -36,7 +53,6 @@ export async function copyChunkFiles(
       cause,
     });
   }
-  return count;
 }
 
 const namesIn = (folder: string): Promise<string[]> =>

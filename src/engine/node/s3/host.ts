@@ -26,6 +26,7 @@ import { isUpgraded, isUsed } from "../../s3/metadata/format.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
+import type { DataDisks } from "../data/data-disks.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { RequestTimes } from "../http/request-times.ts";
 import type { Entrance } from "../http/server.ts";
@@ -46,6 +47,7 @@ const CONNECTIONS_MAX = 4_096;
 /** Less than an overview waits for a node. */
 const PING_MS = 2_000;
 const UPGRADE_RETRY_MS = 5_000;
+const SETTLE_MS = 1_000;
 /** Requests in progress get this long when the node stops, and when a new master withdraws. */
 const STOP_GRACE_MS = 2_000;
 const WITHDRAW_GRACE_MS = 30_000;
@@ -54,6 +56,7 @@ export type S3Hooks = {
   readonly entrance: Entrance;
   readonly times: RequestTimes;
   readonly reads: LargeReads;
+  readonly dataDisks: DataDisks;
   health(): Health;
   /** Null until the log is open. */
   log(): LogPort | null;
@@ -124,6 +127,7 @@ export class S3Host {
     const ports = new NodeS3Ports({
       config: this.node,
       disk,
+      dataDisks: hooks.dataDisks,
       replica,
       mark: hooks.mark,
       halt: hooks.halt,
@@ -149,7 +153,8 @@ export class S3Host {
     const table: S3Node = new S3Node(ports, ends);
     this.ports = ports;
     this.table = table;
-    for (const work of [...table.start(), ...startAudits(this.gateway.servicesOf(table))])
+    const settling = table.every(SETTLE_MS, () => table.settleDisks());
+    for (const work of [...table.start(), settling, ...startAudits(this.gateway.servicesOf(table))])
       promised(work).catch(fail);
     this.upgradeRows(table).catch((error) => this.failed(error));
     this.secret.follow(table).catch((error) => this.failed(error));

@@ -16,15 +16,12 @@ import type { ReadPlan, ResponseHead } from "../../s3/api/data/plans.ts";
 import { Transfers } from "../../s3/api/data/transfers.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import { parseList } from "../../s3/api/long-lists.ts";
-import { CHUNKS_FOLDER } from "../../s3/chunks/chunks.ts";
 import { ChunkLane, LANE_CHUNK, type LanePorts, type Traffic } from "../../s3/chunks/lane.ts";
 import { type S3Settings, SMALL_BYTES_MAX } from "../../s3/chunks/ports.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
-import { OPEN_FILES_MAX } from "../host/files.ts";
-import { type HostOptions, NodeHost } from "../host/host.ts";
+import { LaneHost, type LaneHostOptions } from "../host/host.ts";
 import type { Mail } from "../lane/mail.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
-import { descriptorShare } from "../os/descriptors.ts";
 import { random } from "../os/random.ts";
 import type { ClientRequest, ClientResponse, S3Handler } from "./connection.ts";
 import { type Head, outcomeOf, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
@@ -33,7 +30,7 @@ import { S3Servers } from "./server.ts";
 /** After this many small requests in a row, a plain connection returns to the main thread. */
 const SMALL_RUN_MAX = 8;
 
-type Options = Omit<HostOptions, "folder"> & { readonly config: LaneConfig };
+type Options = LaneHostOptions & { readonly config: LaneConfig };
 type Open = {
   readonly request: ClientRequest;
   readonly response: PromiseWithResolvers<ClientResponse>;
@@ -41,7 +38,7 @@ type Open = {
 };
 type Chunks = { readonly ports: NodeLanePorts; readonly lane: ChunkLane; readonly path: DataPath };
 
-class NodeLanePorts extends NodeHost implements LanePorts {
+class NodeLanePorts extends LaneHost implements LanePorts {
   readonly settings: S3Settings;
   readonly number: number;
   readonly laneCount: number;
@@ -52,12 +49,7 @@ class NodeLanePorts extends NodeHost implements LanePorts {
 
   constructor(options: Options, number: number, traffic: Traffic) {
     const { s3, lanes } = options.config;
-    super({
-      ...options,
-      folder: CHUNKS_FOLDER,
-      openFilesMax: Math.max(4, Math.ceil(descriptorShare(OPEN_FILES_MAX) / lanes)),
-      firstRequest: { kind: "chunk.read", id: LANE_CHUNK, index: 1 },
-    });
+    super({ ...options, firstRequest: { kind: "chunk.read", id: LANE_CHUNK, index: 1 } }, lanes);
     this.settings = s3;
     this.number = number;
     this.laneCount = lanes;

@@ -6,13 +6,14 @@ import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type Future, futureOf } from "../../host/task.ts";
 import { allMembers, leavingOf } from "../../paxos/cluster-map.ts";
-import { CHUNKS_FOLDER } from "../../s3/chunks/chunks.ts";
 import type { S3Ports, S3Settings, SmallRows } from "../../s3/chunks/ports.ts";
 import { SMALL_BYTES_MAX } from "../../s3/chunks/ports.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
+import type { Space } from "../../store/os/file-system.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
+import type { DataDisks } from "../data/data-disks.ts";
 import type { Disk } from "../disk/disk.ts";
 import { type HostOptions, NodeHost } from "../host/host.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -21,6 +22,7 @@ type Options = Pick<HostOptions, "mark" | "halt"> &
   Pick<S3Ports, "isGateOpen" | "setServing"> & {
     readonly config: NodeConfig;
     readonly disk: Disk;
+    readonly dataDisks: DataDisks;
     readonly replica: Replica;
     /** Asks this node's own chunk store. */
     answer(request: Request): Future<Answer>;
@@ -32,15 +34,17 @@ export class NodeS3Ports extends NodeHost implements S3Ports {
   readonly isGateOpen: S3Ports["isGateOpen"];
   readonly setServing: S3Ports["setServing"];
   private readonly replica: Replica;
+  private readonly dataDisks: DataDisks;
   private readonly answer: Options["answer"];
 
   constructor(options: Options) {
-    super({ ...options, folder: CHUNKS_FOLDER, request: options.replica.request });
+    super({ ...options, folder: "small", request: options.replica.request });
     this.settings = options.config.s3;
     this.small = smallChunksOn(options.disk, (error) => this.halt(error));
     this.isGateOpen = options.isGateOpen;
     this.setServing = options.setServing;
     this.replica = options.replica;
+    this.dataDisks = options.dataDisks;
     this.answer = options.answer;
   }
 
@@ -60,6 +64,14 @@ export class NodeS3Ports extends NodeHost implements S3Ports {
   read<T>(work: (rows: Rows) => T): T {
     if (this.isOver) throw new EngineError("NOT_READY", `${this.self} is stopping`);
     return this.replica.chosen((view, version) => work(new Rows(view, version)));
+  }
+
+  chunkSpaces(): readonly Space[] {
+    return this.dataDisks.spacesOf("chunks");
+  }
+
+  diskChanges(): number {
+    return this.dataDisks.chunkChanges;
   }
 
   leader(): NodeId | null {

@@ -7,15 +7,11 @@ import type { Bodies } from "../../volume/bodies.ts";
 import { VOLUME_LIMITS, type VolumeHost, type VolumeLimits } from "../../volume/host.ts";
 import type { LanePlace } from "../../volume/lanes.ts";
 import type { VolumeMessage } from "../../wire/volume-messages.ts";
-import { OPEN_FILES_MAX } from "../host/files.ts";
-import { type HostOptions, NodeHost } from "../host/host.ts";
+import { LaneHost, type LaneHostOptions } from "../host/host.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
-import { descriptorShare } from "../os/descriptors.ts";
 import type { VolumeLinks } from "./links.ts";
 
-export const VOLUMES_FOLDER = "volumes";
-
-export class NodeVolumeHost extends NodeHost implements VolumeHost {
+export class NodeVolumeHost extends LaneHost implements VolumeHost {
   readonly limits: VolumeLimits;
   readonly bodies: Bodies;
   readonly lane: LanePlace;
@@ -26,12 +22,11 @@ export class NodeVolumeHost extends NodeHost implements VolumeHost {
   private readonly messages: VolumeLinks;
 
   constructor(
-    options: Omit<HostOptions, "folder"> & { config: LaneConfig },
+    options: LaneHostOptions & { config: LaneConfig },
     messages: VolumeLinks,
     { counter, lane, pass }: Pick<NodeVolumeHost, "counter" | "lane" | "pass">,
   ) {
-    const openFilesMax = Math.max(4, Math.ceil(descriptorShare(OPEN_FILES_MAX) / lane.count));
-    super({ ...options, folder: VOLUMES_FOLDER, openFilesMax });
+    super(options, lane.count);
     this.lane = lane;
     this.pass = pass;
     this.limits = { ...VOLUME_LIMITS, ...options.config.volumes };

@@ -14,7 +14,7 @@ import { VolumeNode } from "../../volume/node.ts";
 import type { Releases } from "../../volume/releases.ts";
 import type { Request } from "../../wire/messages.ts";
 import type { VolumeMessage } from "../../wire/volume-messages.ts";
-import type { HostOptions } from "../host/host.ts";
+import type { LaneHostOptions } from "../host/host.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
 import type { Channel } from "../link/channel.ts";
 import { openStream } from "../link/link.ts";
@@ -58,7 +58,7 @@ export type VolumesOfMain = {
   lost: VolumesOfLane["lost"];
 };
 
-type Options = Omit<HostOptions, "folder"> & { readonly config: LaneConfig };
+type Options = LaneHostOptions & { readonly config: LaneConfig };
 
 const REVIEW_MS = 100;
 const NAMES_MS = 1_000;
@@ -164,7 +164,7 @@ class OpenVolumes {
     this.exports = new Exports(this.node, dial, machineOf);
     this.server = new NbdServer(this.exports, config.nbdAllowPlain);
     this.reviewer = setInterval(() => this.exports.review(), REVIEW_MS).unref();
-    this.nameChecker = setInterval(() => this.host.files.checkNames(), NAMES_MS).unref();
+    this.nameChecker = setInterval(() => this.host.disks.checkNames(), NAMES_MS).unref();
   }
 
   async handOver(): Promise<void> {

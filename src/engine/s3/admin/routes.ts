@@ -239,7 +239,7 @@ export function s3Metrics(
     gauge(
       METRICS.chunkStoreFull,
       "1 while this node has no room for a new chunk.",
-      !table.store.room.has(table.ports.settings.blockBytes),
+      !table.store.hasRoomForFile(table.ports.settings.blockBytes),
     ),
     gauge(
       METRICS.chunksLost,

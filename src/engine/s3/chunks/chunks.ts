@@ -1,8 +1,8 @@
 /**
- * The chunk files of a node. Each is `v1/<2 hex digits>/<ID>`, made in this order: write a draft in
+ * The chunk files on one disk. Each is `v1/<2 hex digits>/<ID>`, made in this order: write a draft in
  * `tmp/`, sync its content, rename it, sync the folder. So a power cut leaves a whole chunk or none.
  * Concurrent chunks share those syncs (`seal-groups.ts`). Any write error other than a full disk or a
- * lack of descriptors stops the node.
+ * lack of descriptors takes the disk out of use, or stops the node if it has the store too.
  */
 
 import { EngineError } from "../../base/errors.ts";
@@ -25,11 +25,19 @@ export const SYNC_EVERY_BLOCKS = 128;
 
 export type ChunkPorts = Pick<S3Ports, "files" | "halt" | "upMs" | "timer"> & {
   readonly settings: Pick<S3Ports["settings"], "blockBytes">;
+  /** Whether the disk can be lost while the node runs. */
+  readonly isApart?: boolean;
 };
 
 export function chunkPath(id: ChunkId): string {
   const shard = (Bun.hash.crc32(id) & 0xff).toString(16).padStart(2, "0");
   return `${SEALED_FOLDER}/${shard}/${id}`;
+}
+
+const diskLost = (): EngineError => new EngineError("UNAVAILABLE", "the disk is out of use");
+
+function* resultOf<T>(work: Task<T> | Future<T>): Task<T> {
+  return yield* work;
 }
 
 const isChunkId = (name: string): boolean => /^[0-9a-f]{32}$/.test(name);
@@ -44,14 +52,37 @@ export class DiskChunks {
   /** Tells this lane's drafts from those of the others. */
   private readonly suffix: string;
   private draftCount = 0;
+  /** The work that `abandon` ends. */
+  private readonly open = new Set<Future<unknown>>();
+  isLost = false;
 
-  constructor(ports: ChunkPorts, lane = 0) {
+  constructor(ports: ChunkPorts, lane = 0, spare?: SpareBlocks) {
     this.room = new Room(ports.files);
     this.suffix = lane === 0 ? "" : `.${lane}`;
     this.ports = ports;
     this.groups = new SealGroups(ports);
     this.stride = ports.settings.blockBytes + CHECKSUM_BYTES;
-    this.spare = new SpareBlocks(ports, this.stride);
+    this.spare = spare ?? new SpareBlocks(ports, this.stride);
+  }
+
+  /** The disk is out of use. Whatever waits for it fails. */
+  abandon(): void {
+    this.isLost = true;
+    for (const work of [...this.open]) work.reject(diskLost());
+  }
+
+  /** Throws UNAVAILABLE if the disk is lost first, since its futures are then never done. */
+  *unlessLost<T>(work: Task<T> | Future<T>): Task<T> {
+    if (this.isLost) throw diskLost();
+    if (this.ports.isApart !== true) return yield* work;
+    const result = spawn(resultOf(work));
+    if (this.isLost) throw diskLost();
+    this.open.add(result);
+    try {
+      return yield* result;
+    } finally {
+      this.open.delete(result);
+    }
   }
 
   /** Removes what the last process left unsealed. */
@@ -69,7 +100,8 @@ export class DiskChunks {
   *markDamaged(id: ChunkId): Task {
     const [{ files }, path] = [this.ports, `${DAMAGED_FOLDER}/${id}`];
     try {
-      if (yield* files.write(path, 0, new Uint8Array(1))) yield* files.sync(path);
+      if (yield* this.unlessLost(files.write(path, 0, new Uint8Array(1))))
+        yield* this.unlessLost(files.sync(path));
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
     } finally {
@@ -93,9 +125,11 @@ export class DiskChunks {
       const length = Math.min(this.stride, files.size(path) - at);
       if (length <= 0) return null;
       const block = this.spare.take(length);
-      return (yield* files.read(path, at, block)) === length ? block : null;
+      const reading = files.read(path, at, block);
+      const bytes = yield* this.ports.isApart === true ? this.unlessLost(reading) : reading;
+      return bytes === length ? block : null;
     } catch (error) {
-      if (error instanceof EngineError && error.code === "FAILED") return null;
+      if (error instanceof EngineError && (error.code === "FAILED" || this.isLost)) return null;
       throw error;
     } finally {
       files.release(path);
@@ -118,18 +152,24 @@ export class DiskChunks {
 
   /** Makes a chunk that was found here durable. Its writer may have died right after the rename. */
   *adopt(id: ChunkId): Task {
-    yield* this.ports.files.syncNames(folderOf(chunkPath(id)));
+    yield* this.unlessLost(this.ports.files.syncNames(folderOf(chunkPath(id))));
   }
 
   /** Nothing is synced: a file that comes back after a power cut is collected again. */
   remove(ids: readonly ChunkId[]): void {
     for (const id of ids) this.ports.files.remove(chunkPath(id));
   }
+
+  /** The same off the event loop, so that a disk which stalls holds up no other. */
+  *removeLater(ids: readonly ChunkId[]): Task {
+    const { files } = this.ports;
+    yield* this.unlessLost(lastOf(ids.map((id) => files.removeLater(chunkPath(id)))));
+  }
 }
 
 /** A chunk that is being written. Nobody can read it before it is sealed. */
 export class Draft implements Seal {
-  private readonly chunks: DiskChunks;
+  readonly chunks: DiskChunks;
   private readonly id: ChunkId;
   private readonly path: string;
   private readonly writing = new Set<Future<void>>();
@@ -168,8 +208,10 @@ export class Draft implements Seal {
   discard(): void {
     this.chunks.groups.forget(this);
     lastOf([...this.writing]).onDone(() => {
+      const { files, isApart } = this.chunks.ports;
       try {
-        this.chunks.ports.files.remove(this.path);
+        if (isApart !== true) files.remove(this.path);
+        else if (!this.chunks.isLost) files.removeLater(this.path);
       } catch (error) {
         if (!(error instanceof EngineError)) throw error; // the next start removes it
       }
@@ -206,7 +248,7 @@ export class Draft implements Seal {
   private *guarded(work: Task): Task {
     if (this.failure !== null) throw this.failure;
     try {
-      yield* work;
+      yield* this.chunks.unlessLost(work);
     } catch (cause) {
       this.failure = cause;
       if (cause instanceof EngineError && cause.code === "FAILED")

@@ -7,17 +7,25 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Disks } from "../../host/disks.ts";
 import { type Host, sleep } from "../../host/host.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import type { Task } from "../../host/task.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
 import { type ChunkId, chunkIdOf, chunkName } from "../metadata/schema.ts";
-import { blockCountOf, isBlockOf, mustBeIntact, type Sized, storedBytesOf } from "./blocks.ts";
-import { DiskChunks, type Draft } from "./chunks.ts";
+import {
+  blockCountOf,
+  CHECKSUM_BYTES,
+  isBlockOf,
+  mustBeIntact,
+  type Sized,
+  storedBytesOf,
+} from "./blocks.ts";
+import { ChunkDisks } from "./chunk-disks.ts";
+import type { DiskChunks, Draft } from "./chunks.ts";
 import { Mover } from "./mover.ts";
 import type { Router, S3Settings } from "./ports.ts";
 import { readBlock } from "./reader.ts";
-import { diskFull } from "./room.ts";
 
 /** A lane reads this chunk first on each of its links, and the peer hands such a link to a lane. */
 export const LANE_CHUNK = chunkIdOf(0, 1);
@@ -34,7 +42,8 @@ export const WRITTEN = 0;
 export const READ = 1;
 
 /** `call` also reaches the lane itself. */
-export type LanePorts = Host & {
+export type LanePorts = Omit<Host, "files"> & {
+  readonly disks: Disks;
   readonly settings: S3Settings;
   /** Which lane this is, and how many the node may have. */
   readonly number: number;
@@ -53,7 +62,7 @@ export type ChunksOfLane = ReturnType<ChunkLane["functions"]>;
 type Staging = { readonly file: Draft; readonly written: Set<number> };
 
 export class ChunkLane {
-  readonly chunks: DiskChunks;
+  readonly chunks: ChunkDisks;
   readonly mover: Mover;
   private readonly ports: LanePorts;
   private readonly main: Pipe<ChunksOfMain>;
@@ -62,7 +71,7 @@ export class ChunkLane {
   constructor(ports: LanePorts, main: Pipe<ChunksOfMain>) {
     this.ports = ports;
     this.main = main;
-    this.chunks = new DiskChunks(ports, ports.number);
+    this.chunks = new ChunkDisks(ports, ports.number);
     const router: Router = {
       *sourcesOf(id) {
         return yield* main.call("sourcesOf", id);
@@ -112,6 +121,9 @@ export class ChunkLane {
       remove: (ids: readonly ChunkId[]) => chunks.remove(ids),
       isWhole: (chunk: Sized, depth: Depth) => this.isWhole(chunk, depth),
       copy: (chunk: Sized, sources: readonly NodeId[]) => this.copy(chunk, sources),
+      misplaced: (shard: string) => chunks.misplaced(shard),
+      settle: (id: ChunkId, size: number | null, sources: readonly NodeId[]) =>
+        this.settle(id, size, sources),
       adopt: (id: ChunkId) => chunks.adopt(id),
       markedDamaged: () => chunks.markedDamaged(),
       markDamaged: (id: ChunkId) => chunks.markDamaged(id),
@@ -154,8 +166,27 @@ export class ChunkLane {
     yield* (staging?.file ?? this.chunks.stage(id)).seal(index, block);
   }
 
-  private *isWhole(chunk: Sized, { reads, bytesPerMs }: Depth): Task<boolean> {
+  /** Leaves one intact copy of a chunk, on a disk that stays. `size` is null if no row tells it. */
+  private *settle(id: ChunkId, size: number | null, sources: readonly NodeId[]): Task {
     const { chunks, ports } = this;
+    const holders = chunks.holdersOf(id);
+    if (holders.length === 0) return;
+    const bytes = Math.max(...holders.map((each) => each.chunks.bytesOf(id)));
+    const blockCount = Math.ceil(bytes / (ports.settings.blockBytes + CHECKSUM_BYTES));
+    const chunk = { id, size: size ?? bytes - blockCount * CHECKSUM_BYTES };
+    const kept = holders.find(({ disk }) => !disk.isEmptying)?.chunks;
+    if (kept === undefined || !(yield* this.isWhole(chunk, { reads: true }, kept)))
+      return yield* this.copy(chunk, sources);
+    yield* kept.adopt(id);
+    yield* chunks.remove([id], kept);
+  }
+
+  private *isWhole(
+    chunk: Sized,
+    { reads, bytesPerMs }: Depth,
+    chunks: ChunkDisks | DiskChunks = this.chunks,
+  ): Task<boolean> {
+    const { ports } = this;
     const { blockBytes } = ports.settings;
     if (chunks.bytesOf(chunk.id) !== storedBytesOf(chunk.size, blockBytes)) return false;
     if (!reads) return true;
@@ -171,9 +202,8 @@ export class ChunkLane {
   private *copy(chunk: Sized, sources: readonly NodeId[]): Task<void> {
     const { ports, chunks } = this;
     const { blockBytes } = ports.settings;
-    if (!chunks.room.has(storedBytesOf(chunk.size, blockBytes))) throw diskFull();
     const last = blockCountOf(chunk.size, blockBytes) - 1;
-    const staged = chunks.stage(chunk.id);
+    const staged = chunks.stage(chunk.id, storedBytesOf(chunk.size, blockBytes));
     try {
       for (let index = 0; index <= last; index++) {
         const block = yield* readBlock(ports, this.mover.router, chunk, index, sources);
@@ -183,6 +213,7 @@ export class ChunkLane {
       staged.discard();
       throw error;
     }
+    yield* chunks.remove([chunk.id], staged.chunks);
   }
 }
 

@@ -25,6 +25,7 @@ import { Manifests } from "./reader.ts";
 import { type Census, rebalance, takeCensus } from "./rebalance.ts";
 import { emptyRepair, Repairer, type RepairReport } from "./repair.ts";
 import { Sessions } from "./sessions.ts";
+import { settleChunks } from "./settle.ts";
 import type { LaneEnds } from "./store.ts";
 import { ChunkStore } from "./store.ts";
 import { FORMAT_CHUNK, Upgrader } from "./upgrade.ts";
@@ -67,6 +68,8 @@ export class S3Node {
   private reviewedMs = 0;
   private audited = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
   private balanced = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
+  /** The counts of disk changes that the repair and `settleDisks` have dealt with. */
+  private readonly disksSeen = { audited: 0, settled: 0, failedMs: Number.NEGATIVE_INFINITY };
 
   constructor(ports: S3Ports, lanes: LaneEnds) {
     const placement = new Placement(ports);
@@ -284,20 +287,36 @@ export class S3Node {
     this.balanced = { nodes, atMs: ports.upMs() - (isComplete ? 0 : AUDIT_MS - RETRY_MS) };
   }
 
-  /** Walks all chunks after a start, when the set of usable nodes changes, and every few hours. */
+  /** Walks all chunks after a start, when the usable nodes or disks change, and every few hours. */
   private *repair(): Task<void> {
     const { ports, repairer } = this;
     const report = emptyRepair();
-    const isReviewDue = ports.upMs() - this.reviewedMs >= RETRY_MS;
+    const changes = ports.diskChanges();
+    const areDisksNew = changes !== this.disksSeen.audited;
+    const isReviewDue = areDisksNew || ports.upMs() - this.reviewedMs >= RETRY_MS;
     if (isReviewDue) this.reviewedMs = ports.upMs();
     yield* repairer.review(isReviewDue ? emptyRepair() : null);
     yield* repairer.checkSuspects(report);
     yield* repairer.payOwed(report);
     const usable = ports.members().filter((node) => !this.isGone(node));
     const nodes = `${usable} ${ports.leaving()}`;
-    if (nodes === this.audited.nodes && ports.upMs() - this.audited.atMs < AUDIT_MS) return;
+    const isSame = nodes === this.audited.nodes && !areDisksNew;
+    if (isSame && ports.upMs() - this.audited.atMs < AUDIT_MS) return;
     yield* catchUp(ports);
     yield* repairer.pass(report, { reads: false });
-    this.audited = { nodes, atMs: ports.upMs() - (report.failed > 0 ? AUDIT_MS - RETRY_MS : 0) };
+    // A chunk that a lost disk had acknowledged may get its row only after this pass.
+    const isRepeated = report.failed > 0 || areDisksNew;
+    this.audited = { nodes, atMs: ports.upMs() - (isRepeated ? AUDIT_MS - RETRY_MS : 0) };
+    this.disksSeen.audited = changes;
+  }
+
+  /** Runs after the disks have changed, until a pass finds nothing to do. */
+  *settleDisks(): Task<void> {
+    const { ports, disksSeen } = this;
+    const changes = ports.diskChanges();
+    if (changes === disksSeen.settled || ports.upMs() - disksSeen.failedMs < RETRY_MS) return;
+    const { settled, failed } = yield* settleChunks(ports, this.store, this.repairer.lock);
+    if (failed > 0) disksSeen.failedMs = ports.upMs();
+    else if (settled === 0) disksSeen.settled = changes;
   }
 }

@@ -9,6 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type Host, sleep } from "../../host/host.ts";
 import type { Future, Task } from "../../host/task.ts";
+import type { Space } from "../../store/os/file-system.ts";
 import { type Answer, refusalError } from "../../wire/messages.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { type Dating, encodeDated } from "../metadata/dated.ts";
@@ -57,12 +58,16 @@ export type SmallRows = {
   freePageBytes(): number;
 };
 
-/** `files` is the folder of the chunks. `call` also reaches this node's own chunk store. */
+/** `files` is on the disk of the small chunks. `call` also reaches this node's own chunk store. */
 export type S3Ports = Host & {
   readonly settings: S3Settings;
   readonly small: SmallRows;
   /** Reads the newest chosen state that this node knows. Throws NOT_READY during a store sync. */
   read<T>(work: (rows: Rows) => T): T;
+  /** Of each file system that takes new chunk files. */
+  chunkSpaces(): readonly Space[];
+  /** Rises when a disk for chunks comes, goes or begins to be emptied. 0 if there has been only one. */
+  diskChanges(): number;
   leader(): NodeId | null;
   /** The members that are being removed. */
   leaving(): readonly NodeId[];

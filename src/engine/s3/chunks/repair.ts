@@ -109,8 +109,27 @@ export class Repairer {
   *checkSuspects(report: RepairReport): Task<void> {
     for (const id of [...this.store.suspects]) {
       yield* this.visitChunk(id, report, { reads: true });
+      yield* this.standIn(id, report);
       this.store.suspects.delete(id);
     }
+  }
+
+  /** A holder that has no room to restore its copy reports the chunk to a node that could take its place. */
+  private *standIn(id: ChunkId, report: RepairReport): Task<void> {
+    const { ports } = this;
+    const holders = this.chunkOf(id)?.holders ?? [];
+    for (const node of holders.includes(ports.self) ? [] : holders) {
+      const answer = yield* ports.call(node, { kind: "chunk.read", id, index: 0 });
+      if (answer.kind === "chunk.block" && answer.block === null)
+        return yield* this.lock.hold(this.restore(id, report, true, node));
+    }
+  }
+
+  private askStandIn({ id, holders }: Chunk): void {
+    const { ports, placement } = this;
+    const other = placement.order(id).find((node) => !holders.includes(node));
+    if (other !== undefined && holders.includes(ports.self))
+      ports.call(other, { kind: "chunk.suspect", id });
   }
 
   /** Walks all chunks: replaces this node's bad copies, and copies those of lost nodes. */
@@ -192,7 +211,12 @@ export class Repairer {
     return others.slice(0, lacking).includes(ports.self);
   }
 
-  private *restore(id: ChunkId, report: RepairReport, isMove = false): Task<void> {
+  private *restore(
+    id: ChunkId,
+    report: RepairReport,
+    isMove = false,
+    lacking?: NodeId,
+  ): Task<void> {
     const { ports } = this;
     const chunk = this.chunkOf(id);
     if (chunk === null) return;
@@ -207,13 +231,14 @@ export class Repairer {
       }
       if (yield* this.store.isWhole(chunk, { reads: true })) yield* this.store.adopt(chunk);
       else yield* this.copy(chunk);
-      yield* this.list(chunk, isMove);
+      yield* this.list(chunk, isMove, lacking);
       this.forget(id);
       report.copied++;
       ports.mark("table.copied", `${chunkName(id)} has a new copy here`);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       report.failed++;
+      if (error.code === "CHUNK_FULL") this.askStandIn(chunk);
       if (!isMove) yield* this.remember(chunk, error.code === "CHUNK_UNREADABLE");
       ports.mark("table.repair-failed", error.message);
     }
@@ -241,11 +266,11 @@ export class Repairer {
     yield* this.store.copy(chunk, sources);
   }
 
-  private *list({ id, holders }: Chunk, isMove: boolean): Task<void> {
+  private *list({ id, holders }: Chunk, isMove: boolean, lacking?: NodeId): Task<void> {
     const guard = yield* this.sessions.open();
     this.lastGuard = guard;
     const { placement } = this;
-    const gone = holders.filter((node) => placement.isGone(node));
+    const gone = holders.filter((node) => node === lacking || placement.isGone(node));
     const kept = isMove ? placement.homes(id) : placement.staying();
     // A copy that can still be read is given up last.
     const replaces = gone.length > 0 ? gone : holders.filter((node) => !kept.includes(node));

@@ -6,9 +6,11 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { sumOf } from "../../host/disks.ts";
 import { sleep } from "../../host/host.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { eachOf, type Task } from "../../host/task.ts";
+import type { Space } from "../../store/os/file-system.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { ChunkId } from "../metadata/schema.ts";
 import { isBlockOf, mustBeIntact, type Sized, storedBytesOf } from "./blocks.ts";
@@ -24,13 +26,11 @@ import {
 } from "./lane.ts";
 import type { Router, S3Ports } from "./ports.ts";
 import { readBlock } from "./reader.ts";
-import { diskFull, Room } from "./room.ts";
+import { diskFull, ROOMY_BYTES, Room, reserveOf } from "./room.ts";
 import { PAGE_COUNT, SmallChunks } from "./small.ts";
 
 /** Further reports are dropped; the next read or scrub finds those chunks again. */
 const SUSPECT_COUNT_MAX = 4_096;
-/** With less room than this, a store asks to be chosen last for new chunks. */
-const ROOMY_BYTES = 256 * 1_024 * 1_024;
 
 /** Some stored chunks, all small or all files. */
 export type ChunkPage = {
@@ -47,8 +47,8 @@ export type LaneEnds = readonly [LaneEnd, ...LaneEnd[]];
 export class ChunkStore {
   /** Chunks that a reader or the scrubber found damaged or missing here. */
   readonly suspects = new Set<ChunkId>();
-  /** For files. */
-  readonly room: Room;
+  /** Of the node's directory. */
+  private readonly room: Room;
   private readonly ports: S3Ports;
   private readonly lanes: LaneEnds;
   private readonly router: Router;
@@ -69,7 +69,16 @@ export class ChunkStore {
   }
 
   get isRoomy(): boolean {
-    return this.room.has(ROOMY_BYTES);
+    return this.room.has(ROOMY_BYTES) && this.hasRoomForFile(ROOMY_BYTES);
+  }
+
+  /** Of all disks that take new chunk files. */
+  space(): Space {
+    return sumOf(this.ports.chunkSpaces());
+  }
+
+  hasRoomForFile(bytes: number): boolean {
+    return this.ports.chunkSpaces().some((space) => bytes <= space.freeBytes - reserveOf(space));
   }
 
   get traffic(): { readonly writtenBytes: number; readonly readBytes: number } {

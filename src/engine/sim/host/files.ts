@@ -92,6 +92,13 @@ export class SimFiles implements Files {
     return this.names.get(file)?.cached.size ?? 0;
   }
 
+  nextData(file: string, at: number): number {
+    let next = Number.POSITIVE_INFINITY;
+    for (const number of this.names.get(file)?.cached.pages.keys() ?? [])
+      if ((number + 1) * PAGE_BYTES > at) next = Math.min(next, Math.max(at, number * PAGE_BYTES));
+    return next;
+  }
+
   read(file: string, at: number, into: Uint8Array): Future<number> {
     return this.later("read", this.transferMs, () => {
       const inode = this.names.get(file);

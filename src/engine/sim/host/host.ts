@@ -9,6 +9,7 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { nextBelow, nextU32, type Prng } from "../../base/prng.ts";
 import { OpenCalls } from "../../host/calls.ts";
+import { Disks, ownDisk } from "../../host/disks.ts";
 import { CALL_MS, type Host } from "../../host/host.ts";
 import { Future } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
@@ -38,6 +39,8 @@ export abstract class SimHost<Extra = never>
   readonly name: string = "daemon";
   readonly self: NodeId;
   readonly files: SimFiles;
+  /** Only that of `files`. */
+  readonly disks: Disks;
   private readonly service: keyof typeof FIRST_IDS;
   private readonly options: SimHostOptions<Request | Extra>;
   /** By timer name. */
@@ -60,6 +63,7 @@ export abstract class SimHost<Extra = never>
     this.options = options;
     this.self = options.self;
     this.files = options.files;
+    this.disks = new Disks([ownDisk(options.files, (error) => this.halt(error))]);
     this.lastTicket = FIRST_IDS[service];
     this.calls = new OpenCalls<Answer>(FIRST_IDS[service], (_, reason) =>
       refused("UNAVAILABLE", reason),

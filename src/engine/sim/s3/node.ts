@@ -22,6 +22,7 @@ import { S3Node } from "../../s3/chunks/node.ts";
 import type { S3Ports, S3Settings, SmallRows } from "../../s3/chunks/ports.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
+import type { Space } from "../../store/os/file-system.ts";
 import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
 import { type Asked, SimHost, type SimHostOptions } from "../host/host.ts";
 
@@ -114,6 +115,14 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
 
   leader(): NodeId | null {
     return this.replica.state.leader;
+  }
+
+  chunkSpaces(): readonly Space[] {
+    return [this.files.space()];
+  }
+
+  diskChanges(): number {
+    return 0;
   }
 
   leaving(): readonly NodeId[] {

@@ -3,6 +3,7 @@
  * the network, as on a real node. Its lanes run in the simulator's thread.
  */
 import type { NodeId } from "../../base/ids.ts";
+import { Disks } from "../../host/disks.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { Bodies } from "../../volume/bodies.ts";
 import type { VolumeHost, VolumeLimits } from "../../volume/host.ts";
@@ -78,10 +79,10 @@ export class VolumeDaemon extends SimHost<VolumeMessage> {
   }
 
   private hostOf(number: number): VolumeHost {
-    const { hooks, bodies, self, files } = this;
+    const { hooks, bodies, self } = this;
     return {
       self,
-      files,
+      disks: new Disks(this.disks.all),
       bodies,
       limits: hooks.limits,
       lane: new LanePlace(number, this.tallies),

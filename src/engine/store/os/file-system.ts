@@ -39,12 +39,13 @@ export function syncFolderNow(path: string): void {
 const FALLOCATE_MODES = { allocate: 0, reserve: 1, punch: 3 };
 /** File systems and sandboxes have several ways to say that they lack a call or a mode. */
 const LACKING = ["ENOTSUP", "EOPNOTSUPP", "ENOSYS", "EINVAL", "EPERM"];
-const loadFallocate = () =>
+const loadCalls = () =>
   fromLibc({
     fallocate: { args: [FFIType.i32, FFIType.i32, FFIType.i64, FFIType.i64], returns: FFIType.i32 },
+    lseek: { args: [FFIType.i32, FFIType.i64, FFIType.i32], returns: FFIType.i64 },
     __errno_location: { args: [], returns: FFIType.ptr },
   });
-let libc: ReturnType<typeof loadFallocate> | undefined;
+let libc: ReturnType<typeof loadCalls> | undefined;
 
 /** fallocate(2). Null, or why it failed: ENOTSUP if the system or its file system lacks the call. */
 export function fallocateError(
@@ -53,7 +54,7 @@ export function fallocateError(
   at: number,
   bytes: number,
 ): string | null {
-  if (libc === undefined) libc = loadFallocate();
+  if (libc === undefined) libc = loadCalls();
   const errno = libc?.__errno_location() ?? null;
   if (libc === null || errno === null) return "ENOTSUP";
   while (libc.fallocate(fd, FALLOCATE_MODES[mode], at, bytes) !== 0) {
@@ -68,6 +69,19 @@ export function fallocateError(
 /** False if fallocate(2) fails, for whatever reason. */
 export const fallocate = (...words: Parameters<typeof fallocateError>): boolean =>
   fallocateError(...words) === null;
+
+const SEEK_DATA = 3;
+
+/** Where the hole at `at` ends: Infinity at the end of the file, and `at` if the system cannot tell. */
+export function nextDataIn(fd: number, at: number): number {
+  if (libc === undefined) libc = loadCalls();
+  const errno = libc?.__errno_location() ?? null;
+  if (libc === null || errno === null) return at;
+  const next = libc.lseek(fd, at, SEEK_DATA);
+  const code = read.i32(errno);
+  if (next >= 0) return Number(next);
+  return code === constants.errno.ENXIO ? Number.POSITIVE_INFINITY : at;
+}
 
 /** Bytes that this user may still write to the file system of a folder. */
 export const roomBytesOf = (dir: string): number => spaceOf(dir).freeBytes;

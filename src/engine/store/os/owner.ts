@@ -32,7 +32,7 @@ const NO_GROUP = 65_534;
 /** What commands change in a directory, along with the entries of these … */
 const WRITTEN = /^(store|log|small|merge|chunks|volumes|accepts\.\d|lock\..+|\..+\.tmp)$/;
 /** … and what they read, or replace as a whole. */
-const READ = /^(config\.toml|identity|log\.key|cluster\.secret|cluster\.json)$/;
+const READ = /^(config\.toml|identity|log\.key|cluster\.secret|(cluster|disks)\.json)$/;
 const { R_OK, W_OK, X_OK, O_RDONLY, O_NONBLOCK } = constants;
 
 /** The other user whose directory root is working on, if any. */

@@ -8,7 +8,7 @@ import type { Task } from "../../host/task.ts";
 import { END_BLOCK } from "../../wire/volume-layers.ts";
 import { DATA_BLOCKS_MAX, type Message } from "../../wire/volume-messages.ts";
 import { failed, type Reply } from "../calls.ts";
-import type { VolumeHost } from "../host.ts";
+import type { MirrorHost } from "../host.ts";
 import { blocksIn } from "../runs.ts";
 import type { OpenMirror } from "./attachment.ts";
 import { entriesOf, extentsOf, prefetchTable, runsOf, scan } from "./queries.ts";
@@ -24,14 +24,14 @@ const AT_ONCE_MAX = 32;
 const TURN_MS = 5;
 
 export class Answers {
-  private readonly host: VolumeHost;
+  private readonly host: MirrorHost;
   /** The link of the mirror's attachment. */
   private readonly linkOf: () => number | undefined;
   private readonly waiting: { from: NodeId; query: Query }[] = [];
   private open: OpenMirror | null = null;
   private runningCount = 0;
 
-  constructor(host: VolumeHost, linkOf: () => number | undefined) {
+  constructor(host: MirrorHost, linkOf: () => number | undefined) {
     this.host = host;
     this.linkOf = linkOf;
   }

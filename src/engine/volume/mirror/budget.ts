@@ -1,11 +1,11 @@
 /**
- * What the mirrors of one node share: the free space of its disk, and the memory for block tables.
+ * What the mirrors on one disk share: its free space, and the node's memory for block tables.
  * The tables keep their lane's sums current, so that no ack has to visit every volume. The limits
- * apply to the sums of all lanes. Hot path.
+ * apply to the sums of all lanes, and for memory of all disks. Hot path.
  */
 import { Lock } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
-import type { VolumeHost } from "../host.ts";
+import type { MirrorHost } from "../host.ts";
 import { TALLY } from "../lanes.ts";
 import { PAGE_BLOCKS } from "./table-page.ts";
 
@@ -26,7 +26,7 @@ const WAIT_FACTOR = 3;
 const HEADROOM_STEPS = 128;
 /** Spare places may take this share of the room. */
 const SPARE_SHARE = 16;
-const SUMS = ["owedBlocks", "dirtyPages", "dirtyTables", "cachedPages", "sparePages"] as const;
+const SUMS = ["dirtyPages", "dirtyTables", "cachedPages", "sparePages"] as const;
 
 export class MirrorBudget {
   /** Blocks in journals that will take new space in an extent at their checkpoint. */
@@ -40,7 +40,7 @@ export class MirrorBudget {
   readonly replayLock = new Lock();
   /** Tables that have dirty pages. */
   dirtyTables = 0;
-  private readonly host: Pick<VolumeHost, "files" | "lane" | "limits" | "upMs">;
+  private readonly host: Pick<MirrorHost, "files" | "lane" | "limits" | "upMs">;
   /** By folder. */
   private readonly tables = new Map<string, Table>();
   /**
@@ -49,9 +49,27 @@ export class MirrorBudget {
    */
   private headroomPages = 0;
   private writers = { now: new Set<string>(), before: 0, sinceMs: 0 };
+  private readonly slot: number;
+  /** Those of all disks in this lane. */
+  private readonly budgets: MirrorBudget[];
 
-  constructor(host: MirrorBudget["host"]) {
+  constructor(host: MirrorBudget["host"], slot = 0, budgets: MirrorBudget[] = []) {
     this.host = host;
+    this.slot = slot;
+    this.budgets = budgets;
+    budgets.push(this);
+  }
+
+  get mirrorCount(): number {
+    return this.tables.size;
+  }
+
+  /** The disk is out of use, and its mirrors are closed. */
+  close(): void {
+    for (const tally of [TALLY.owedBlocks, TALLY.writers])
+      this.host.lane.total(tally + this.slot, 0);
+    this.budgets.splice(this.budgets.indexOf(this), 1);
+    for (const sum of SUMS) this.total(sum);
   }
 
   add(folder: string, table: Table): void {
@@ -73,8 +91,7 @@ export class MirrorBudget {
   /** The space above the reserve once every mirror has made its checkpoint. May be negative. */
   roomBytes(): number {
     const { files, limits } = this.host;
-    const owedBytes = (this.total("owedBlocks") + this.total("dirtyPages")) * BLOCK_BYTES;
-    return files.space().freeBytes - owedBytes - limits.reserveBytes;
+    return files.space().freeBytes - this.owedOnDisk() * BLOCK_BYTES - limits.reserveBytes;
   }
 
   /** Spare segments and spare places are then not worth their space. */
@@ -107,7 +124,7 @@ export class MirrorBudget {
     if (nowMs - this.writers.sinceMs >= WRITER_MS)
       this.writers = { now: new Set(), before: this.writers.now.size, sinceMs: nowMs };
     const own = Math.max(this.writers.before, this.writers.now.size);
-    return Math.max(1, this.host.lane.total(TALLY.writers, own));
+    return Math.max(1, this.host.lane.total(TALLY.writers + this.slot, own));
   }
 
   makeCacheRoom(): void {
@@ -118,6 +135,7 @@ export class MirrorBudget {
   showTallies(): void {
     this.evictAbove(this.host.limits.cachedPages);
     this.writerCount();
+    this.owedOnDisk();
     for (const sum of SUMS) this.total(sum);
   }
 
@@ -151,17 +169,29 @@ export class MirrorBudget {
   /** Takes pages from the table that caches the most. A lane may always keep its share. */
   private evictAbove(pagesMax: number): void {
     const share = Math.floor(pagesMax / this.host.lane.count);
-    while (this.total("cachedPages") > pagesMax && this.cachedPages > share) {
+    while (this.total("cachedPages") > pagesMax && this.inLane("cachedPages") > share) {
       let largest: Table | undefined;
-      for (const table of this.tables.values())
-        if (table.cachedCount > (largest?.cachedCount ?? 0)) largest = table;
+      for (const { tables } of this.budgets)
+        for (const table of tables.values())
+          if (table.cachedCount > (largest?.cachedCount ?? 0)) largest = table;
       if (largest === undefined) return;
       largest.evict();
     }
   }
 
   private total(sum: (typeof SUMS)[number]): number {
-    const { lane } = this.host;
-    return lane.count === 1 ? this[sum] : lane.total(TALLY[sum], this[sum]);
+    return this.host.lane.total(TALLY[sum], this.inLane(sum));
+  }
+
+  private inLane(sum: (typeof SUMS)[number]): number {
+    let amount = 0;
+    for (const budget of this.budgets) amount += budget[sum];
+    return amount;
+  }
+
+  /** In blocks. A dirty page takes one. */
+  private owedOnDisk(): number {
+    const own = this.owedBlocks + this.dirtyPages;
+    return this.host.lane.total(TALLY.owedBlocks + this.slot, own);
   }
 }

@@ -7,7 +7,7 @@
 import { sleep } from "../../host/host.ts";
 import { Future, lastOf, type Task } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
-import type { VolumeHost } from "../host.ts";
+import type { MirrorHost } from "../host.ts";
 import type { Range } from "../runs.ts";
 import type { BlockTable } from "./block-table.ts";
 import type { MirrorBudget } from "./budget.ts";
@@ -28,12 +28,12 @@ export class Extents {
   swept: { readonly page: number; readonly done: Future<void> } | null = null;
   /** Files that the next checkpoint must sync. */
   readonly unsynced = new Set<string>();
-  private readonly host: VolumeHost;
+  private readonly host: MirrorHost;
   private readonly folder: string;
   private readonly table: BlockTable;
   private readonly names = new Map<number, string>();
 
-  constructor(host: VolumeHost, folder: string, table: BlockTable) {
+  constructor(host: MirrorHost, folder: string, table: BlockTable) {
     this.host = host;
     this.folder = folder;
     this.table = table;

@@ -9,13 +9,14 @@ import { sleep } from "../../host/host.ts";
 import { Future, Scope, spawn, type Task, until } from "../../host/task.ts";
 import type { Message } from "../../wire/volume-messages.ts";
 import { clipReason, failed, type Reply } from "../calls.ts";
-import type { VolumeHost } from "../host.ts";
+import type { MirrorHost } from "../host.ts";
 import type { Releases } from "../releases.ts";
 import type { Range } from "../runs.ts";
 import { laterStamp, NO_STAMP } from "../stamp.ts";
 import { Answers, type Query } from "./answers.ts";
 import { Attachment, type OpenMirror } from "./attachment.ts";
 import type { MirrorBudget } from "./budget.ts";
+import type { Home } from "./homes.ts";
 import { openStore } from "./open-store.ts";
 import { entriesOf } from "./queries.ts";
 import { prefixOf } from "./state-file.ts";
@@ -44,12 +45,13 @@ const REST_MS = 1_000;
 
 export class Mirror {
   readonly volume: VolumeIdentity;
+  readonly home: Home;
   /** Null while it is being opened, and after a failure. */
   open: OpenMirror | null = null;
   attachment: Attachment | null = null;
   /** When the last transaction arrived. */
   writtenMs = Number.NEGATIVE_INFINITY;
-  private readonly host: VolumeHost;
+  private readonly host: MirrorHost;
   private readonly budget: MirrorBudget;
   private readonly releases: Releases;
   private tasks = new Scope();
@@ -62,7 +64,9 @@ export class Mirror {
   private writes: WriteQueue | null = null;
   private restUntilMs = 0;
 
-  constructor(host: VolumeHost, budget: MirrorBudget, releases: Releases, volume: VolumeIdentity) {
+  constructor(home: Home, releases: Releases, volume: VolumeIdentity) {
+    const { host, budget } = home;
+    this.home = home;
     this.releases = releases;
     this.budget = budget;
     this.host = host;
@@ -211,7 +215,7 @@ export class Mirror {
     }
   }
 
-  private fail(error: unknown): void {
+  fail(error: unknown): void {
     if (!(error instanceof EngineError)) throw error;
     // The operator may move the folder away now, which must not look like the loss of open files.
     this.close().onDone(() => this.host.files.releaseFolder(this.volume.name));

@@ -80,7 +80,7 @@ const decodeState = (raw: Uint8Array): Omit<MirrorState, "trail"> =>
 const CRC_BYTES = 4;
 const LENGTH_BYTES = 4;
 const FILE_BYTES_MAX = 256 * 1_024 * 1_024;
-const copiesIn = (folder: string): string[] => [`${folder}/state.0`, `${folder}/state.1`];
+export const copiesIn = (folder: string): string[] => [`${folder}/state.0`, `${folder}/state.1`];
 
 /** Puts a length before the content and a CRC-32 after it. */
 function sealed(content: Uint8Array, seed = 0): Uint8Array {

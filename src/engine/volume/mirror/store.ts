@@ -16,7 +16,7 @@ import {
   SUM_BYTES,
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
-import type { VolumeHost } from "../host.ts";
+import type { MirrorHost } from "../host.ts";
 import { costOf } from "../owner/window.ts";
 import { addBlock, blockSum, blocksIn, dataOffset, type Range, sliceRun } from "../runs.ts";
 import { compareStamps, type Stamp } from "../stamp.ts";
@@ -50,7 +50,7 @@ export type PutStatus = "applied" | "stale" | "nospace";
 
 /** What the parts of one mirror share. */
 export type MirrorContext = {
-  readonly host: VolumeHost;
+  readonly host: MirrorHost;
   readonly budget: MirrorBudget;
   readonly writes: WriteQueue;
   readonly folder: string;
@@ -62,7 +62,7 @@ type Stretch = Range & { readonly kind: number; readonly file: string; readonly 
 const UNUSED = new Uint8Array(DATA_BLOCKS_MAX * BLOCK_BYTES);
 
 export class BlockStore {
-  readonly host: VolumeHost;
+  readonly host: MirrorHost;
   readonly budget: MirrorBudget;
   readonly writes: WriteQueue;
   readonly folder: string;

@@ -1,0 +1,42 @@
+/**
+ * The part of the health model that judges a node's data disks (docs/disks.md). Pure.
+ */
+import { shellWord, sizeText } from "../base/text.ts";
+import type { DiskOverview, Problem } from "./overview.ts";
+
+export function diskProblems(node: string, disks: readonly DiskOverview[]): Problem[] {
+  const hasRoom = disks.some(({ state }) => state === "ok");
+  return disks.flatMap(({ dir, state, reason, isSeparate, freeBytes, totalBytes }): Problem[] => {
+    const problem = (what: string, fix: string): Problem[] => [
+      { check: "disk", node, text: `the disk ${dir} of node ${node} ${what}`, fix },
+    ];
+    const use = `\`cairn node use-disk ${shellWord(node)} ${shellWord(dir)}\``;
+    const addDisk = "add a disk to [data] dirs";
+    switch (state) {
+      case "missing":
+        return problem(`is missing: ${reason}`, `mount it; if it was replaced, run ${use}`);
+      case "foreign":
+        return problem(
+          `is not used: ${reason}`,
+          "mount the right disk, or correct [data] dirs; if nobody needs its data, erase it",
+        );
+      case "failed":
+        return problem(
+          `has failed: ${reason}`,
+          `check the kernel's log, and that the node's user may write there; repair or replace the disk, and run ${use}`,
+        );
+      case "stalled":
+        return problem(`is stalled: ${reason}`, "check the disk and the kernel's log");
+      case "full": {
+        const free = `${sizeText(freeBytes ?? 0)} of ${sizeText(totalBytes ?? 0)} are free`;
+        // The node's directory has a problem of its own for that.
+        if (!isSeparate) return [];
+        return problem(`is full: ${reason ?? free}`, `enlarge it, delete data, or ${addDisk}`);
+      }
+      case "emptying":
+        return hasRoom ? [] : problem("cannot be emptied: no other disk has room", addDisk);
+      default:
+        return [];
+    }
+  });
+}

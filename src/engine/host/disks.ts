@@ -1,0 +1,73 @@
+/**
+ * The disks on which a lane keeps chunks or mirrors (docs/design/disks.md). The driver adds and removes
+ * them while the service runs.
+ */
+import type { EngineError } from "../base/errors.ts";
+import type { Space } from "../store/os/file-system.ts";
+import type { Files } from "./files.ts";
+
+/** Of `[data] dirs`. */
+export const DATA_DIRS_MAX = 32;
+/** As many again may be being emptied. */
+export const DISK_SLOTS = 2 * DATA_DIRS_MAX;
+
+/** A disk that comes back is another object. */
+export type DataDisk = {
+  /** The service's folder on it. */
+  readonly files: Files;
+  /** The same in every lane, and below `DISK_SLOTS`. */
+  readonly slot: number;
+  /** Stays the same across starts. */
+  readonly name: string;
+  /** Two disks with the same number share their space. */
+  readonly device: number;
+  /**
+   * Whether it can fail without the node. Once such a disk has left `Disks.all`, its open futures are
+   * never done, and its files must not be used.
+   */
+  readonly isApart: boolean;
+  /** Its data is to move to the other disks. */
+  readonly isEmptying: boolean;
+  readonly takesNew: boolean;
+  /** Takes it out of use, or stops the node if it is not apart. */
+  fail(error: EngineError): void;
+};
+
+export class Disks {
+  /** Those in use. A change replaces the array. */
+  all: readonly DataDisk[];
+  /** May be called from within a call on a disk's files. */
+  onChange: () => void = () => {};
+
+  constructor(all: readonly DataDisk[] = []) {
+    this.all = all;
+  }
+
+  set(all: readonly DataDisk[]): void {
+    this.all = all;
+    this.onChange();
+  }
+
+  /** Of the disks that take new data. */
+  space(): Space {
+    const taking = this.all.filter(({ takesNew }) => takesNew);
+    return sumOf([...new Map(taking.map(({ device, files }) => [device, files.space()])).values()]);
+  }
+}
+
+export const sumOf = (spaces: readonly Space[]): Space => ({
+  freeBytes: spaces.reduce((sum, { freeBytes }) => sum + freeBytes, 0),
+  totalBytes: spaces.reduce((sum, { totalBytes }) => sum + totalBytes, 0),
+});
+
+/** The service's folder in the node's directory, on the disk of the store. */
+export const ownDisk = (files: Files, halt: DataDisk["fail"]): DataDisk => ({
+  files,
+  slot: 0,
+  name: "",
+  device: 0,
+  isApart: false,
+  isEmptying: false,
+  takesNew: true,
+  fail: halt,
+});

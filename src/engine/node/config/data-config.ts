@@ -1,0 +1,53 @@
+/**
+ * The `[data]` section of `config.toml` (docs/disks.md). Every setting is optional.
+ */
+import { join, resolve } from "node:path";
+import { DATA_DIRS_MAX } from "../../host/disks.ts";
+import { checkedEdit } from "./checked-edit.ts";
+import { flagForm, headerIn, keyIn, listForm, type TomlSection, textForm } from "./toml-section.ts";
+
+export type DataConfig = {
+  /** Absolute paths. */
+  readonly dirs: readonly string[];
+  /** Whether the node's own directory keeps chunks and mirrors too. */
+  readonly useOwnDir: boolean;
+};
+
+/** In the node's directory, and in each of `[data] dirs`. */
+export const DATA_FOLDERS = ["chunks", "volumes"] as const;
+export type DataFolder = (typeof DATA_FOLDERS)[number];
+
+const isWithin = (path: string, dir: string): boolean => join(path, "/").startsWith(join(dir, "/"));
+
+export function readData(section: TomlSection, dir: string): DataConfig {
+  const listed = section.maybe("dirs", listForm(textForm("a path", /^[^\p{Cc}]{1,1000}$/u))) ?? [];
+  const dirs = listed.map((each) => resolve(dir, each));
+  if (dirs.length > DATA_DIRS_MAX)
+    section.refuse("dirs", `has ${dirs.length} directories: at most ${DATA_DIRS_MAX}`);
+  const own = DATA_FOLDERS.map((folder) => resolve(dir, folder));
+  for (const [at, path] of dirs.entries()) {
+    if (path === resolve(dir))
+      section.refuse("dirs", `has the node's own directory, ${path}: list only the further ones`);
+    if (dirs.indexOf(path) < at) section.refuse("dirs", `has ${path} twice`);
+    const outer = [...own, ...dirs.toSpliced(at, 1)].find((each) => isWithin(path, each));
+    if (outer !== undefined && !dirs.slice(at + 1).includes(path))
+      section.refuse("dirs", `has ${path}, which is part of ${outer}`);
+  }
+  const useOwnDir = section.maybe("useOwnDir", flagForm) ?? true;
+  if (!useOwnDir && dirs.length === 0)
+    section.refuse("useOwnDir", "is false, and data.dirs names no other directory");
+  section.end();
+  return { dirs, useOwnDir };
+}
+
+/** The config for another machine or directory, which must not take this node's disks. */
+export function withoutData(text: string): string {
+  let section: string | null = null;
+  const lines = text.split("\n").filter((line) => {
+    section = headerIn(line) ?? section;
+    return section !== "data" || (headerIn(line) === null && keyIn(line) === null);
+  });
+  return checkedEdit(text, lines.join("\n"), (root) => {
+    delete root["data"];
+  });
+}

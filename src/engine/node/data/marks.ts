@@ -1,0 +1,65 @@
+/**
+ * The two files by which a node knows its data disks (docs/design/disks.md): the mark on each disk, and
+ * the list of them in the node's directory. A node that has only one disk has neither.
+ */
+import { open, rm } from "node:fs/promises";
+import { join } from "node:path";
+import { faultIn, flag, list, type Read, type Shape, text } from "../../admin/shape.ts";
+import { EngineError } from "../../base/errors.ts";
+import { isMissing, syncFolder } from "../../store/os/file-system.ts";
+import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
+import { replaceFile } from "../os/replace-file.ts";
+
+export const MARK_FILE = ".cairn-disk";
+export const DISKS_FILE = "disks.json";
+const FORMAT = 1;
+
+const markShape = { cluster: text, node: text, id: text };
+export type Mark = Read<typeof markShape>;
+
+/** `dir` is absolute, or the name of a folder in the node's directory. */
+const knownShape = { dir: text, id: text, isMounted: flag };
+export type KnownDisk = Read<typeof knownShape>;
+
+/** Null without the file. Throws STORE_CORRUPT, or what the system does. */
+async function readJson<S extends Shape>(path: string, shape: S): Promise<Read<S> | null> {
+  let value: { readonly format?: unknown } | null;
+  try {
+    value = JSON.parse(await readText(path, CONFIG_LIMIT));
+  } catch (cause) {
+    if (isMissing(cause)) return null;
+    if (!(cause instanceof SyntaxError || cause instanceof EngineError)) throw cause;
+    throw new EngineError("STORE_CORRUPT", `${path} is damaged`, { cause });
+  }
+  const fault = value?.format === FORMAT ? faultIn(shape, value) : `its format is not ${FORMAT}`;
+  if (fault !== null) throw new EngineError("STORE_CORRUPT", `${path} cannot be read: ${fault}`);
+  return value as Read<S>;
+}
+
+const lineOf = (value: object): string => `${JSON.stringify({ format: FORMAT, ...value })}\n`;
+
+export const readMark = (dir: string): Promise<Mark | null> =>
+  readJson(join(dir, MARK_FILE), markShape);
+
+/** Fails with EEXIST if there is one, so two nodes cannot both take a disk. */
+export async function createMark(dir: string, mark: Mark): Promise<void> {
+  const path = join(dir, MARK_FILE);
+  await using file = await open(path, "wx", 0o600);
+  try {
+    await file.writeFile(lineOf(mark));
+    await file.sync();
+    await syncFolder(dir);
+  } catch (error) {
+    await rm(path, { force: true });
+    throw error;
+  }
+}
+
+export async function readKnown(nodeDir: string): Promise<readonly KnownDisk[]> {
+  return (await readJson(join(nodeDir, DISKS_FILE), { disks: list(knownShape) }))?.disks ?? [];
+}
+
+export function writeKnown(nodeDir: string, disks: readonly KnownDisk[]): Promise<void> {
+  const path = join(nodeDir, DISKS_FILE);
+  return disks.length > 0 ? replaceFile(path, lineOf({ disks }), 0o600) : rm(path, { force: true });
+}

@@ -1,0 +1,119 @@
+/**
+ * Looks at a data disk without blocking a thread of the node, and says whether it is the node's to use
+ * (docs/design/disks.md).
+ */
+import { constants } from "node:fs";
+import { open, readdir, stat, statfs } from "node:fs/promises";
+import { join } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import { DRAFTS_FOLDER, SEALED_FOLDER } from "../../s3/chunks/chunks.ts";
+import { isMissing, type Space, spaceIn } from "../../store/os/file-system.ts";
+import { VOLUME_NAME } from "../../volume/map.ts";
+import { CONFIG_FILE } from "../config/config.ts";
+import type { DataFolder } from "../config/data-config.ts";
+import { type KnownDisk, type Mark, readMark } from "./marks.ts";
+
+export const PROBE_FILE = ".cairn-probe";
+
+/** A directory of `[data] dirs`, or the node's own `chunks/` or `volumes/`. */
+export type Place = {
+  readonly dir: string;
+  /** The directory that has `folders`. */
+  readonly base: string;
+  readonly folders: readonly DataFolder[];
+  readonly isOwn: boolean;
+};
+
+export type Sight = {
+  readonly exists: boolean;
+  readonly device: number;
+  /** Whether it is on another file system than the node's directory. */
+  readonly isMounted: boolean;
+  readonly space: Space;
+  readonly hasInodes: boolean;
+  readonly mark: Mark | "damaged" | null;
+  /** What a further directory without a mark holds. */
+  readonly content: "node" | "data" | null;
+};
+
+export type Refusal = { readonly state: "missing" | "foreign"; readonly reason: string };
+
+const unlessMissing = (error: unknown): null | Promise<never> =>
+  isMissing(error) ? null : Promise.reject(error);
+const namesIn = async (path: string): Promise<string[]> =>
+  (await readdir(path).catch(unlessMissing)) ?? [];
+
+/** Throws what the system does. */
+export async function look(nodeDir: string, place: Place, isKnown: boolean): Promise<Sight> {
+  const { dir, isOwn } = place;
+  const [node, found] = await Promise.all([stat(nodeDir), stat(dir).catch(unlessMissing)]);
+  const exists = found?.isDirectory() === true;
+  const device = exists ? found.dev : node.dev;
+  const isMounted = device !== node.dev;
+  const system = await statfs(exists ? dir : nodeDir);
+  const mayHaveMark = exists && (!isOwn || isMounted || isKnown);
+  const mark = mayHaveMark ? await readMark(dir).catch(damaged) : null;
+  const content = exists && !isOwn && mark === null ? await contentOf(place) : null;
+  const hasInodes = system.files === 0 || system.ffree > 0;
+  return { exists, device, isMounted, space: spaceIn(system), hasInodes, mark, content };
+}
+
+const damaged = (error: unknown): "damaged" | Promise<never> =>
+  error instanceof EngineError ? "damaged" : Promise.reject(error);
+
+async function contentOf(place: Place): Promise<Sight["content"]> {
+  if ((await namesIn(place.dir)).includes(CONFIG_FILE)) return "node";
+  return (await holdsData(place)) ? "data" : null;
+}
+
+/** Whether it has a mirror, a chunk, or the draft of one. */
+export async function holdsData({ base, folders }: Place): Promise<boolean> {
+  const mirrors = folders.includes("volumes") ? await namesIn(join(base, "volumes")) : [];
+  if (mirrors.some((name) => VOLUME_NAME.test(name))) return true;
+  if (!folders.includes("chunks")) return false;
+  // A chunk is a draft first, so one that is sealed meanwhile is not missed.
+  if ((await namesIn(join(base, "chunks", DRAFTS_FOLDER))).length > 0) return true;
+  const sealed = join(base, "chunks", SEALED_FOLDER);
+  for (const shard of await namesIn(sealed))
+    if ((await namesIn(join(sealed, shard))).length > 0) return true;
+  return false;
+}
+
+/** Shows a disk that fails or stalls while nothing else writes to it. Throws what the system does. */
+export async function probe({ dir }: Place): Promise<void> {
+  const { O_WRONLY, O_CREAT, O_NOFOLLOW } = constants;
+  await using file = await open(join(dir, PROBE_FILE), O_WRONLY | O_CREAT | O_NOFOLLOW, 0o600);
+  await file.write("\n", 0);
+  await file.datasync();
+}
+
+export type Expected = Pick<Mark, "cluster" | "node"> & {
+  readonly isOwn: boolean;
+  /** As the node last saw it. */
+  readonly known: Pick<KnownDisk, "isMounted"> | null;
+  /** The operator has said that the node may use what is there. */
+  readonly isAccepted: boolean;
+};
+
+/** Why the node must not use it, or null. */
+export function refusalOf(sight: Sight, expected: Expected): Refusal | null {
+  const { exists, mark, content, isMounted } = sight;
+  const { cluster, node, known, isOwn, isAccepted } = expected;
+  const missing = (reason: string): Refusal => ({ state: "missing", reason });
+  const foreign = (reason: string): Refusal => ({ state: "foreign", reason });
+  if (!exists && (!isOwn || (known !== null && !isAccepted)))
+    return missing("there is no such directory");
+  if (content === "node") return foreign("it is the directory of a node");
+  if (mark !== null && mark !== "damaged") {
+    if (mark.cluster !== cluster)
+      return foreign(`it belongs to another cluster, ${mark.cluster.slice(0, 8)}`);
+    if (mark.node !== node) return foreign(`it belongs to node ${mark.node}`);
+  }
+  if (isAccepted) return null;
+  if (mark === "damaged") return missing("its mark is damaged");
+  // A further directory may have been used, and marked, before a disk was mounted on it.
+  if (known?.isMounted === true && !isMounted && (mark === null || !isOwn))
+    return missing("its disk is not mounted");
+  if (mark === null && known !== null) return missing("it has lost its mark");
+  return content === "data" ? missing("it has chunks or mirrors, but no mark") : null;
+}

@@ -1,0 +1,168 @@
+/**
+ * The real `Disks` of a lane (docs/design/disks.md). The main thread says which disks are in use. The
+ * lane opens its folder on each, and drops a disk by itself as soon as that fails.
+ */
+import { existsSync } from "node:fs";
+import { EngineError } from "../../base/errors.ts";
+import { type DataDisk, Disks } from "../../host/disks.ts";
+import type { Future } from "../../host/task.ts";
+import { codeOf, type Space } from "../../store/os/file-system.ts";
+import { Activity, type Counts, KINDS } from "../disk/activity.ts";
+import { descriptorShare } from "../os/descriptors.ts";
+import { DiskFiles, OPEN_FILES_MAX } from "./files.ts";
+
+/** One disk, from the moment that it is taken into use until it leaves. */
+export type DiskUse = Omit<DataDisk, "files" | "fail"> & {
+  /** Never used again. */
+  readonly key: number;
+  /** The directory that has the service's folder. */
+  readonly base: string;
+  /** The path of its mark, if it has one. */
+  readonly mark: string | null;
+  /** For this lane's calls on it, also in earlier uses. */
+  readonly counts: Counts;
+};
+
+export type LaneDiskHooks = {
+  readonly laneCount: number;
+  halt(error: EngineError): void;
+  mark(name: string, text: string): void;
+};
+
+type Opened = { -readonly [Key in keyof DataDisk]: DataDisk[Key] } & {
+  readonly files: DiskFiles;
+  use: DiskUse;
+};
+
+/** These say that the disk is broken, and not that one file is. */
+const BROKEN_CODES: readonly unknown[] = ["EIO", "EROFS", "ENODEV", "ENXIO", "ESTALE", "ENOTCONN"];
+const RETRY_MS = 100;
+
+/** The files on a disk that can fail without the node. */
+class ApartFiles extends DiskFiles {
+  disk: Opened | null = null;
+  /** A write that blocked the lane would hold up the mirrors on the other disks. */
+  isAlone = true;
+
+  override writeQuickly(file: string, at: number, ...pieces: Uint8Array[]): Future<boolean> {
+    return this.isAlone ? super.writeQuickly(file, at, ...pieces) : this.write(file, at, ...pieces);
+  }
+
+  override space(): Space {
+    try {
+      return super.space();
+    } catch (cause) {
+      this.disk?.fail(super.failure("", cause));
+      return { freeBytes: 0, totalBytes: 0 };
+    }
+  }
+
+  /** Below a mount point that has lost its disk there are no folders, so any file would need one. */
+  protected override beforeNewFolder(): void {
+    const mark = this.disk?.use.mark ?? null;
+    if (mark === null || existsSync(mark)) return;
+    const error = new EngineError("UNAVAILABLE", `${mark} is gone`);
+    this.disk?.fail(error);
+    throw error;
+  }
+
+  protected override failure(name: string, cause: unknown): EngineError {
+    const error = super.failure(name, cause);
+    if (BROKEN_CODES.includes(codeOf(cause))) this.disk?.fail(error);
+    return error;
+  }
+}
+
+export class LaneDisks extends Disks {
+  private readonly folder: string;
+  private readonly failed: (key: number, reason: string) => void;
+  private uses: readonly DiskUse[];
+  private hooks: LaneDiskHooks | null = null;
+  private opened: readonly Opened[] = [];
+  /** The folder on the store's disk is never closed before the lane, so that all its calls end. */
+  private own: DiskFiles | null = null;
+  /** The uses that have failed here, until the main thread has ended them. */
+  private readonly failedKeys = new Set<number>();
+  private retry: Timer | undefined;
+
+  constructor(folder: string, uses: readonly DiskUse[], failed: LaneDisks["failed"]) {
+    super();
+    this.folder = folder;
+    this.uses = uses;
+    this.failed = failed;
+  }
+
+  open(hooks: LaneDiskHooks): void {
+    this.hooks = hooks;
+    this.follow();
+  }
+
+  take(uses: readonly DiskUse[]): void {
+    this.uses = uses;
+    for (const key of this.failedKeys)
+      if (!uses.some((use) => use.key === key)) this.failedKeys.delete(key);
+    this.follow();
+  }
+
+  checkNames(): void {
+    for (const { files } of this.opened) files.checkNames();
+  }
+
+  close(): void {
+    this.hooks = null;
+    clearTimeout(this.retry);
+    for (const { files } of this.opened) files.close();
+    this.own?.close();
+  }
+
+  private follow(): void {
+    const { hooks, opened: before } = this;
+    if (hooks === null) return;
+    const uses = this.uses.filter(({ key }) => !this.failedKeys.has(key));
+    for (const { use, files } of before)
+      if (use.isApart && !uses.some(({ key }) => key === use.key)) files.close();
+    this.opened = uses.flatMap((use) => {
+      const disk = before.find((each) => each.use.key === use.key) ?? this.openDisk(use, hooks);
+      if (disk === null) return [];
+      if (disk.files instanceof ApartFiles) disk.files.isAlone = uses.length === 1;
+      return Object.assign(disk, { use, isEmptying: use.isEmptying, takesNew: use.takesNew });
+    });
+    this.set(this.opened);
+  }
+
+  private openDisk(use: DiskUse, hooks: LaneDiskHooks): Opened | null {
+    const { base, counts, isApart, key } = use;
+    const activity = new Activity(counts);
+    // A write of its last use could otherwise land in a mirror that has been recovered since.
+    if (KINDS.some((kind) => activity.progressOf(kind) !== null)) {
+      clearTimeout(this.retry);
+      this.retry = setTimeout(() => this.follow(), RETRY_MS).unref();
+      return null;
+    }
+    const report = ({ message }: EngineError): void => {
+      if (this.failedKeys.has(key)) return;
+      this.failedKeys.add(key);
+      this.failed(key, message);
+    };
+    const drop = (error: EngineError): void => {
+      report(error);
+      this.follow();
+    };
+    const fail = isApart ? drop : hooks.halt;
+    const { length } = this.uses;
+    const share = descriptorShare(OPEN_FILES_MAX * length) / (length * hooks.laneCount);
+    const words = [base, this.folder, fail, Math.max(4, Math.ceil(share)), activity] as const;
+    try {
+      if (!isApart) this.own ??= new DiskFiles(...words);
+      const files = isApart ? new ApartFiles(...words) : (this.own as DiskFiles);
+      const disk: Opened = { ...use, use, files, fail };
+      files.onPunchFailed = (text) => hooks.mark("disk.no-holes", text);
+      if (files instanceof ApartFiles) files.disk = disk;
+      return disk;
+    } catch (error) {
+      if (!isApart || !(error instanceof EngineError)) throw error;
+      report(error);
+      return null;
+    }
+  }
+}

@@ -1,0 +1,166 @@
+/**
+ * The chunk files on all disks of a node (docs/design/disks.md). Nothing records which disk has a
+ * chunk. A rendezvous hash, weighted by the disks' sizes, gives the order in which a new chunk
+ * looks for room and a reader looks for the chunk. Hot path.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { DataDisk, Disks } from "../../host/disks.ts";
+import type { Task } from "../../host/task.ts";
+import type { ChunkId } from "../metadata/schema.ts";
+import { CHECKSUM_BYTES } from "./blocks.ts";
+import { type ChunkPorts, DiskChunks, type Draft } from "./chunks.ts";
+import { diskFull, ROOMY_BYTES } from "./room.ts";
+import { SpareBlocks } from "./spare-blocks.ts";
+
+type Ports = Pick<ChunkPorts, "upMs" | "timer" | "settings"> & { readonly disks: Disks };
+export type ChunkDisk = { readonly disk: DataDisk; readonly chunks: DiskChunks };
+
+export class ChunkDisks {
+  readonly spare: SpareBlocks;
+  private readonly ports: Ports;
+  private readonly lane: number;
+  private all: readonly ChunkDisk[] = [];
+
+  constructor(ports: Ports, lane = 0) {
+    this.ports = ports;
+    this.lane = lane;
+    this.spare = new SpareBlocks(ports, ports.settings.blockBytes + CHECKSUM_BYTES);
+    ports.disks.onChange = () => this.follow();
+    this.follow();
+  }
+
+  /** Removes what the last process left unsealed. A disk that is apart comes without drafts. */
+  removeDrafts(): void {
+    for (const { disk, chunks } of this.all) if (!disk.isApart) chunks.removeDrafts();
+  }
+
+  markedDamaged(): ChunkId[] {
+    return this.fromAll((chunks) => chunks.markedDamaged());
+  }
+
+  *markDamaged(id: ChunkId): Task {
+    const chunks = this.all.find(({ disk }) => disk.takesNew)?.chunks;
+    if (chunks !== undefined) yield* chunks.markDamaged(id);
+  }
+
+  unmarkDamaged(id: ChunkId): void {
+    for (const each of this.all) attempt(each, undefined, (chunks) => chunks.unmarkDamaged(id));
+  }
+
+  /** `bytes` is the chunk's size on disk, if that is known. Throws CHUNK_FULL. */
+  stage(id: ChunkId, bytes = 0): Draft {
+    const order = this.orderOf(id);
+    const withRoom = (wanted: number): ChunkDisk | undefined =>
+      order.find(({ disk, chunks }) => disk.takesNew && (wanted === 0 || chunks.room.has(wanted)));
+    const best =
+      order.length === 1
+        ? withRoom(bytes)
+        : (withRoom(bytes + ROOMY_BYTES) ?? withRoom(bytes || this.ports.settings.blockBytes));
+    if (best === undefined) throw diskFull();
+    return best.chunks.stage(id);
+  }
+
+  /** Null if no disk has such a block, or can read it. Throws UNAVAILABLE if that may pass. */
+  *read(id: ChunkId, index: number): Task<Uint8Array | null> {
+    for (const { chunks } of this.orderOf(id)) {
+      const block = yield* chunks.read(id, index);
+      if (block !== null) return block;
+    }
+    return null;
+  }
+
+  /** Of the copy that a reader finds; 0 without one. */
+  bytesOf(id: ChunkId): number {
+    for (const each of this.orderOf(id)) {
+      const bytes = bytesOn(each, id);
+      if (bytes > 0) return bytes;
+    }
+    return 0;
+  }
+
+  /** The disks that have the chunk, in the order in which a reader asks them. */
+  holdersOf(id: ChunkId): ChunkDisk[] {
+    return this.orderOf(id).filter((each) => bytesOn(each, id) > 0);
+  }
+
+  shards(): string[] {
+    return this.fromAll((chunks) => chunks.shards());
+  }
+
+  list(shard: string): ChunkId[] {
+    return this.fromAll((chunks) => chunks.list(shard));
+  }
+
+  /** The chunks that are on two disks, or on one that is being emptied. */
+  misplaced(shard: string): ChunkId[] {
+    const seen = new Set<ChunkId>();
+    const found = new Set<ChunkId>();
+    for (const each of this.all)
+      for (const id of attempt(each, [], (chunks) => chunks.list(shard)))
+        (each.disk.isEmptying || seen.has(id) ? found : seen).add(id);
+    return [...found];
+  }
+
+  *adopt(id: ChunkId): Task {
+    const holders = this.all.length === 1 ? this.all : this.holdersOf(id);
+    for (const { chunks } of holders) yield* chunks.adopt(id);
+  }
+
+  /** With `kept`, the copies on that disk stay. It must be in use, or nothing is removed. */
+  *remove(ids: readonly ChunkId[], kept: DiskChunks | null = null): Task {
+    for (const { disk, chunks } of this.all) {
+      if (chunks === kept || kept?.isLost === true) continue;
+      if (disk.isApart) yield* chunks.removeLater(ids);
+      else chunks.remove(ids);
+    }
+  }
+
+  /** A disk that is being emptied comes first, so a reader cannot miss a chunk that moves meanwhile. */
+  private orderOf(id: ChunkId): readonly ChunkDisk[] {
+    if (this.all.length === 1) return this.all;
+    const costOf = ({ name, files, isEmptying }: DataDisk): number => {
+      const draw = (Bun.hash.xxHash32(`${id}/${name}`) + 0.5) / 2 ** 32;
+      return isEmptying ? 0 : -Math.log(draw) / Math.max(1, files.space().totalBytes);
+    };
+    return this.all
+      .map((each) => ({ each, cost: costOf(each.disk) }))
+      .sort((a, b) => a.cost - b.cost)
+      .map(({ each }) => each);
+  }
+
+  private fromAll<T extends string>(namesOf: (chunks: DiskChunks) => T[]): T[] {
+    return [...new Set(this.all.flatMap((each) => attempt(each, [], namesOf)))].sort();
+  }
+
+  private follow(): void {
+    const { ports, spare } = this;
+    const before = this.all;
+    const open = (disk: DataDisk): ChunkDisk => {
+      const own: ChunkPorts = {
+        files: disk.files,
+        isApart: disk.isApart,
+        settings: ports.settings,
+        halt: (error) => disk.fail(error),
+        upMs: () => ports.upMs(),
+        timer: (ms, name, work) => ports.timer(ms, name, work),
+      };
+      return { disk, chunks: new DiskChunks(own, this.lane, spare) };
+    };
+    this.all = ports.disks.all.map((disk) => before.find((old) => old.disk === disk) ?? open(disk));
+    for (const each of before) if (!this.all.includes(each)) each.chunks.abandon();
+  }
+}
+
+const bytesOn = (each: ChunkDisk, id: ChunkId): number =>
+  attempt(each, 0, (chunks) => chunks.bytesOf(id));
+
+/** A disk that is apart and cannot answer is taken out of use, and has nothing. */
+function attempt<T>({ disk, chunks }: ChunkDisk, absent: T, work: (chunks: DiskChunks) => T): T {
+  try {
+    return chunks.isLost ? absent : work(chunks);
+  } catch (error) {
+    if (!disk.isApart || !(error instanceof EngineError) || error.code !== "FAILED") throw error;
+    disk.fail(error);
+    return absent;
+  }
+}

@@ -1,0 +1,189 @@
+/**
+ * Copies the folder of a mirror to another disk while the mirror is being written
+ * (docs/design/disks.md). The mirror writes through `watched`, and what it changes is copied again.
+ * The state files come last, so an unfinished copy is no mirror.
+ */
+import { equalBytes } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { Files } from "../../host/files.ts";
+import { type Host, sleep } from "../../host/host.ts";
+import { Future, type Task } from "../../host/task.ts";
+import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
+import { addBlock } from "../runs.ts";
+import type { Home } from "./homes.ts";
+import { copiesIn } from "./state-file.ts";
+import { WriteQueue } from "./write-queue.ts";
+
+const PIECE_BYTES = 1_024 * 1_024;
+/** So many changed pieces are left for the time in which the mirror is closed. */
+const LAST_PIECES_MAX = 16;
+/** A mirror that is written faster than it is copied is closed for longer. */
+const ROUNDS_MAX = 8;
+
+type Change = { isWhole: boolean; readonly pieces: Set<number> };
+
+export class FolderCopy {
+  /** The files of the source. */
+  readonly watched: Files;
+  private readonly host: Pick<Host, "timer">;
+  private readonly source: Files;
+  private readonly target: Home;
+  private readonly folder: string;
+  private readonly writes: WriteQueue;
+  private readonly wanted = new Uint8Array(PIECE_BYTES);
+  private readonly found = new Uint8Array(PIECE_BYTES);
+  /** By file. Null once the copy has stopped. */
+  private changes: Map<string, Change> | null = new Map();
+
+  /** The mirror must be closed. */
+  constructor(source: Files, target: Home, folder: string) {
+    this.host = target.host;
+    this.source = source;
+    this.target = target;
+    this.folder = folder;
+    this.writes = new WriteQueue(target.disk.files, () => {});
+    this.watched = this.watch(source);
+    for (const name of source.list(folder)) this.note(`${folder}/${name}`);
+  }
+
+  /** Ends when little is left to copy. Throws an EngineError. */
+  *approach(): Task {
+    for (let round = 0; round < ROUNDS_MAX; round++) {
+      yield* this.round();
+      const left = [...(this.changes?.values() ?? [])];
+      const count = left.reduce((sum, { pieces }) => sum + pieces.size, 0);
+      if (count <= LAST_PIECES_MAX) return;
+    }
+  }
+
+  /** The mirror must be closed. The copy is a durable mirror afterwards. Throws an EngineError. */
+  *finish(): Task {
+    yield* this.round();
+    for (const file of copiesIn(this.folder)) {
+      yield* this.copy(file, { isWhole: true, pieces: new Set() });
+      yield* this.target.disk.files.sync(file);
+    }
+  }
+
+  /** Done when the target is no longer being written. */
+  stop(): Future<void> {
+    this.changes = null;
+    return this.writes.stop();
+  }
+
+  private *round(): Task {
+    const states = copiesIn(this.folder);
+    const changed = [...(this.changes ?? [])].filter(([file]) => !states.includes(file));
+    this.changes?.clear();
+    for (const [file, change] of changed) yield* this.copy(file, change);
+    if (changed.length > 0) yield* this.target.disk.files.syncAll(changed.map(([file]) => file));
+  }
+
+  private *copy(file: string, { isWhole, pieces }: Change): Task {
+    const { source, writes } = this;
+    const { files } = this.target.disk;
+    if (isWhole) yield* writes.track(files.removeLater(file));
+    const size = source.size(file);
+    if (size === 0) return;
+    // A journal counts on having the space of its segments.
+    const isSegment = file.startsWith(`${this.folder}/journal.`);
+    if (isSegment && !(yield* writes.track(files.allocate(file, size)))) throw this.full();
+    for (const piece of isWhole ? this.piecesWithData(file, size) : pieces)
+      yield* this.copyPiece(file, piece * PIECE_BYTES);
+    const endsEarly = files.size(file) < size;
+    if (endsEarly && !(yield* writes.attempt(file, size - 1, new Uint8Array(1)))) throw this.full();
+  }
+
+  private *piecesWithData(file: string, size: number): Generator<number> {
+    for (let at = this.source.nextData(file, 0); at < size; ) {
+      const piece = Math.floor(at / PIECE_BYTES);
+      yield piece;
+      at = this.source.nextData(file, (piece + 1) * PIECE_BYTES);
+    }
+  }
+
+  /** Writes only the blocks that differ, so holes stay holes. */
+  private *copyPiece(file: string, at: number): Task {
+    const { wanted, found, target } = this;
+    const length = yield* this.source.read(file, at, wanted);
+    const foundLength = yield* target.disk.files.read(file, at, found);
+    if (length < 0 || foundLength < 0) throw new EngineError("FAILED", `cannot read ${file}`);
+    found.fill(0, foundLength);
+    const part = (bytes: Uint8Array, first: number, count: number): Uint8Array =>
+      bytes.subarray(first * BLOCK_BYTES, Math.min(length, (first + count) * BLOCK_BYTES));
+    const differing: { first: number; count: number }[] = [];
+    for (let block = 0; block * BLOCK_BYTES < length; block++)
+      if (!equalBytes(part(wanted, block, 1), part(found, block, 1))) addBlock(differing, block);
+    if (target.budget.roomBytes() < length) throw this.full();
+    for (const { first, count } of differing) {
+      const bytes = part(wanted, first, count);
+      if (!(yield* this.writes.attempt(file, at + first * BLOCK_BYTES, bytes))) throw this.full();
+    }
+    yield* sleep(this.host, 0, "move");
+  }
+
+  private full(): EngineError {
+    return new EngineError("STORE_FULL", `no space left on ${this.target.disk.name}`);
+  }
+
+  /** Without a range, the file was replaced or removed. */
+  private note(file: string, at?: number, bytes = 0): void {
+    const change = this.changes?.getOrInsertComputed(file, () => ({
+      isWhole: false,
+      pieces: new Set(),
+    }));
+    if (change === undefined) return;
+    if (at === undefined) change.isWhole = true;
+    else
+      for (let piece = Math.floor(at / PIECE_BYTES); piece * PIECE_BYTES < at + bytes; piece++)
+        change.pieces.add(piece);
+  }
+
+  /** A change is noted when it has ended, since a copy that was made before may lack it. */
+  private watch(files: Files): Files {
+    const written = (file: string, at: number, ...pieces: Uint8Array[]): void =>
+      this.note(
+        file,
+        at,
+        pieces.reduce((sum, { length }) => sum + length, 0),
+      );
+    const ranged = (file: string, at: number, bytes: number): void => this.note(file, at, bytes);
+    const grown = (file: string): void => this.note(file, 0);
+    const removed = (file: string): void => this.note(file);
+    const renamed = (...both: string[]): void => both.forEach(removed);
+    const notes: Readonly<Record<PropertyKey, ((...words: never[]) => void) | null>> = {
+      write: written,
+      writeQuickly: written,
+      writeNow: written,
+      provision: ranged,
+      punch: ranged,
+      allocate: grown,
+      allocateNow: grown,
+      rename: renamed,
+      renameNow: renamed,
+      remove: removed,
+      removeLater: removed,
+      // Only a mirror without a state removes its folder.
+      removeFolder: null,
+      ...{ list: null, size: null, nextData: null, space: null },
+      ...{ read: null, readNow: null, readCached: null, release: null, releaseFolder: null },
+      ...{ sync: null, syncAll: null, syncData: null, syncNames: null },
+      ...{ syncAtOnce: null, canSyncAtOnce: null },
+    } satisfies Record<keyof Files, unknown>;
+    const calls = Object.entries(notes).map(([name, note]) => {
+      const call = (files[name as keyof Files] as (...words: never[]) => unknown).bind(files);
+      const noting = (...words: never[]): unknown => {
+        let result: unknown;
+        try {
+          result = call(...words);
+          return result;
+        } finally {
+          if (result instanceof Future) result.onDone(() => note?.(...words));
+          else note?.(...words);
+        }
+      };
+      return [name, note === null ? call : noting];
+    });
+    return Object.fromEntries(calls) as Files;
+  }
+}

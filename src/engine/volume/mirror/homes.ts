@@ -1,0 +1,80 @@
+/**
+ * The disks of a lane as its mirrors see them (docs/design/disks.md). A mirror lives on one of them,
+ * and gets a host whose files are that disk's.
+ */
+import type { DataDisk } from "../../host/disks.ts";
+import type { Files } from "../../host/files.ts";
+import { Future, firstOf } from "../../host/task.ts";
+import type { MirrorHost, VolumeHost } from "../host.ts";
+import { MirrorBudget } from "./budget.ts";
+
+export type Home = {
+  readonly disk: DataDisk;
+  readonly host: MirrorHost;
+  readonly budget: MirrorBudget;
+  /** Done once the disk is out of use. */
+  readonly lost: Future<void>;
+};
+
+export const hostOn = (host: Omit<MirrorHost, "files">, files: Files): MirrorHost => ({
+  files,
+  self: host.self,
+  limits: host.limits,
+  lane: host.lane,
+  get isTracing() {
+    return host.isTracing;
+  },
+  upMs: () => host.upMs(),
+  random: () => host.random(),
+  timer: (ms, name, work) => host.timer(ms, name, work),
+  mark: (name, text) => host.mark(name, text),
+  send: (to, message) => host.send(to, message),
+  release: (message) => host.release(message),
+});
+
+/** Done when work on the files of these disks is, or when it never will be. */
+export function unlessLost(work: Future<unknown>, ...homes: readonly Home[]): Future<unknown> {
+  const apart = homes.filter(({ disk }) => disk.isApart);
+  return apart.length === 0 ? work : firstOf([work, ...apart.map(({ lost }) => lost)]);
+}
+
+export class Homes {
+  all: readonly Home[] = [];
+  private readonly host: VolumeHost;
+  private readonly budgets: MirrorBudget[] = [];
+
+  constructor(host: VolumeHost) {
+    this.host = host;
+  }
+
+  /** Takes the host's disks. `close` must close the mirrors on a disk that has left. Returns the new ones. */
+  follow(close: (home: Home) => void): Home[] {
+    const { host, budgets, all: before } = this;
+    const disks = host.disks.all;
+    const gone = before.filter(({ disk }) => !disks.includes(disk));
+    this.all = before.filter((home) => !gone.includes(home));
+    for (const home of gone) {
+      close(home);
+      home.budget.close();
+    }
+    const added = disks
+      .filter((disk) => !before.some((home) => home.disk === disk))
+      .map((disk): Home => {
+        const own = hostOn(host, disk.files);
+        const budget = new MirrorBudget(own, disk.slot, budgets);
+        return { disk, host: own, budget, lost: new Future() };
+      });
+    this.all = [...this.all, ...added];
+    for (const { lost } of gone) lost.resolve();
+    return added;
+  }
+
+  /** Where one more mirror gets the largest share of the room. Volumes are thin, so no size helps. */
+  best(roomBytesMin = Number.NEGATIVE_INFINITY): Home | undefined {
+    const taking = this.all.filter(({ disk }) => disk.takesNew);
+    const shareOf = ({ budget }: Home): number => budget.roomBytes() / (budget.mirrorCount + 1);
+    return taking
+      .filter(({ budget }) => budget.roomBytes() >= roomBytesMin)
+      .sort((a, b) => shareOf(b) - shareOf(a))[0];
+  }
+}
