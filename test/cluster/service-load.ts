@@ -108,7 +108,7 @@ export class NodeClients implements Disposable {
   }
 }
 
-const objectOf = (name: string): Buffer => Buffer.alloc(OBJECT_BYTES, `${name} `);
+const objectOf = (name: string, bytes: number): Buffer => Buffer.alloc(bytes, `${name} `);
 
 function mustEqual(what: string, found: Buffer, expected: Buffer | string): void {
   if (!found.equals(Buffer.from(expected))) throw new Error(`${what} has other content`);
@@ -123,6 +123,8 @@ export class ServiceLoad {
   private readonly blocks = new BlockLoad(VOLUME_BYTES / BLOCK);
   /** The names of the keys, objects and entries that were acknowledged. */
   private readonly written: Record<HttpService, string[]> = { kv: [], s3: [], log: [] };
+  /** Set it before `start`. Above 64 KiB, a chunk is a file. */
+  objectBytes = OBJECT_BYTES;
   private services: readonly LoadedService[] = SERVICES;
   private running: Promise<unknown> | null = null;
   private isStopped = false;
@@ -195,7 +197,7 @@ export class ServiceLoad {
     for (const name of this.written.s3)
       await clients
         .s3("GET", `/${LOAD_BUCKET}/${name}`)
-        .then((body) => mustEqual(`object ${name}`, body, objectOf(name)))
+        .then((body) => mustEqual(`object ${name}`, body, objectOf(name, this.objectBytes)))
         .catch(note);
     for (const name of this.written.log) {
       const hash = Bun.SHA256.hash(`\0${name}`, "hex");
@@ -237,7 +239,7 @@ export class ServiceLoad {
       await timed(clients.admin("PUT", `/kv/${name}`, name));
       mustEqual(`key ${name}`, await timed(clients.admin("GET", `/kv/${name}`)), name);
     } else if (service === "s3") {
-      const [path, body] = [`/${LOAD_BUCKET}/${name}`, objectOf(name)];
+      const [path, body] = [`/${LOAD_BUCKET}/${name}`, objectOf(name, this.objectBytes)];
       await timed(clients.s3("PUT", path, body));
       mustEqual(`object ${name}`, await timed(clients.s3("GET", path)), body);
     } else await timed(clients.log("POST", "/add", name));

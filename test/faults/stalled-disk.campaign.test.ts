@@ -7,8 +7,8 @@ import { VolumeCluster } from "../volume/volume-cluster.ts";
 import { canFreeze, ownDisk } from "./own-disk.ts";
 
 test.skipIf(!canFreeze).each([
-  ["volumes", "file system", "the disk of node c that has volumes/ is stalled"],
-  ["chunks", "file system", "the disk of node c that has chunks/ is stalled"],
+  ["volumes", "file system", "/volumes of node c is stalled"],
+  ["chunks", "file system", "/chunks of node c is stalled"],
   ["", "file system", "the disk of node c is stalled"],
   ["", "device", "the disk of node c is stalled"],
 ] as const)(

@@ -2,6 +2,7 @@
 import type { Mutant } from "./mutant.ts";
 import { auditMutants } from "./table/audit.ts";
 import { backupMutants } from "./table/backup.ts";
+import { diskMutants } from "./table/disks.ts";
 import { foundingMutants } from "./table/founding.ts";
 import { guardMutants } from "./table/guards.ts";
 import { healthMutants } from "./table/health.ts";
@@ -40,4 +41,5 @@ export const mutants: readonly Mutant[] = [
   ...nodeMutants,
   ...kvMutants,
   ...laneMutants,
+  ...diskMutants,
 ];

@@ -177,6 +177,7 @@ test.skipIf(!canMount)(
     await expectCopy("c", "spare", data);
     await cluster.deleteAll();
     await cluster.stop("c");
+    wipe("c", "disks.json"); // the tmpfs has ended with the node
   },
 );
 

@@ -7,7 +7,7 @@ import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Files } from "../../host/files.ts";
 import { type Host, sleep } from "../../host/host.ts";
-import { Future, type Task } from "../../host/task.ts";
+import { Future, lastOf, type Task } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { addBlock } from "../runs.ts";
 import type { Home } from "./homes.ts";
@@ -115,10 +115,11 @@ export class FolderCopy {
     for (let block = 0; block * BLOCK_BYTES < length; block++)
       if (!equalBytes(part(wanted, block, 1), part(found, block, 1))) addBlock(differing, block);
     if (target.budget.roomBytes() < length) throw this.full();
-    for (const { first, count } of differing) {
-      const bytes = part(wanted, first, count);
-      if (!(yield* this.writes.attempt(file, at + first * BLOCK_BYTES, bytes))) throw this.full();
-    }
+    const written = differing.map(({ first, count }) =>
+      this.writes.attempt(file, at + first * BLOCK_BYTES, part(wanted, first, count)),
+    );
+    yield* lastOf(written);
+    if (!written.every((each) => each.result())) throw this.full();
     yield* sleep(this.host, 0, "move");
   }
 

@@ -1,0 +1,160 @@
+/** Chunks on a simulated node with several disks, which are lost, come back, fill up and are emptied. */
+import { expect, test } from "bun:test";
+import type { NodeId } from "../../src/engine/base/ids.ts";
+import { type DataDisk, ownDisk } from "../../src/engine/host/disks.ts";
+import { type Future, spawn, type Task } from "../../src/engine/host/task.ts";
+import { chunkPath, SEALED_FOLDER } from "../../src/engine/s3/chunks/chunks.ts";
+import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
+import { SimFiles } from "../../src/engine/sim/host/files.ts";
+import { outcomeOf } from "../../src/engine/sim/s3/clients.ts";
+import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
+import { DAEMON } from "../../src/engine/sim/world/process.ts";
+import { runFor } from "../../src/engine/sim/world/steer.ts";
+
+const [A, C] = ["a", "c"] as [NodeId, NodeId];
+const COUNT = 12;
+
+const idsOn = (files: SimFiles): string[] =>
+  files.list(SEALED_FOLDER).flatMap((shard) => files.list(`${SEALED_FOLDER}/${shard}`));
+
+/** The node c has its own folder and one more disk. */
+function bench(nodeCount = 3) {
+  const settings = { blockBytes: 1_000, rebalanceBytesPerSecond: 0 };
+  const scene = new S3Scene({ seed: 1, nodeCount, settings });
+  const { cluster, world, clients } = scene;
+  cluster.begin();
+  const node = cluster.nodeAt(C)!;
+  const [own, more] = [node.files, new SimFiles()];
+  const chunksAt = cluster.chunksAt.bind(cluster);
+  cluster.chunksAt = (id) => {
+    const stored = chunksAt(id);
+    const onMore = Object.assign(chunksAt(id), { files: more });
+    const isIntact = stored.isIntact.bind(stored);
+    stored.isIntact = (chunk) => isIntact(chunk) || (id === C && onMore.isIntact(chunk));
+    return stored;
+  };
+  let changes = 0;
+  node.diskChanges = () => changes;
+  const act = (work: () => void): void =>
+    world.inject(world.running(C, DAEMON)!, { kind: "timer", timer: node.plan("test", work) }, "");
+  const set = (disks: DataDisk[]): void => {
+    node.disks.set(disks);
+    changes++;
+  };
+  const [ownUse] = node.disks.all as [DataDisk];
+  const attach = (isEmptying = false): void => {
+    const fail = (): void => set([ownUse]);
+    const apart = { isApart: true, name: "more", isEmptying, takesNew: !isEmptying };
+    more.process = { later: own.process.later, halt: fail };
+    act(() => set([ownUse, { ...ownDisk(more, fail), ...apart }]));
+  };
+  const finish = <T>(task: Task<T>): T => {
+    const results: Future<T>[] = [];
+    act(() => results.push(spawn(task)));
+    runFor(world, 60_000, () => results[0]?.isDone === true);
+    return results[0]!.result();
+  };
+  const put = (key: string): void => {
+    const request = clients.put(A, key, 2_500);
+    scene.wait([request]);
+    expect(outcomeOf(request)).toStartWith("200");
+  };
+  const fill = (): void => {
+    for (let at = 0; at < COUNT; at++) put(`k${at}`);
+    runFor(world, 5_000);
+  };
+  const holding = (): number =>
+    scene.checkers.chunks.filter(({ holders }) => holders.includes(C)).length;
+  const isAllOnOwn = (): boolean =>
+    scene.checkers.chunks.every((chunk) => chunksAt(C).isIntact(chunk));
+  const until = (holds: () => boolean): void => expect(runFor(world, 90_000, holds)).toBe("met");
+  const settle = (): void => finish(node.table.settleDisks());
+  const detach = (): void => act(() => set([ownUse]));
+  return {
+    scene,
+    node,
+    own,
+    more,
+    attach,
+    detach,
+    put,
+    fill,
+    holding,
+    isAllOnOwn,
+    until,
+    settle,
+    act,
+  };
+}
+
+test("chunks spread over the disks, and pass over one that is full", () => {
+  const { own, more, attach, fill, put } = bench();
+  attach();
+  fill();
+  const counts = [idsOn(own).length, idsOn(more).length];
+  expect([Math.min(...counts) > 0, counts[0]! + counts[1]!]).toEqual([true, COUNT]);
+  more.leaveFree(0);
+  for (let at = 0; at < 6; at++) put(`late${at}`);
+  expect([idsOn(own).length, idsOn(more).length]).toEqual([counts[0]! + 6, counts[1]!]);
+});
+
+test("the chunks of a lost disk are made again on the other, and its return leaves one intact copy of each", () => {
+  const { scene, own, more, attach, detach, fill, isAllOnOwn, until, settle } = bench();
+  attach();
+  fill();
+  const twice = idsOn(more);
+  detach();
+  until(isAllOnOwn);
+  runFor(scene.world, 1_000);
+  for (const [at, id] of twice.entries()) (at % 2 === 0 ? own : more).flip(chunkPath(id), 1_500);
+  attach();
+  settle();
+  expect(idsOn(own).length + idsOn(more).length).toBe(COUNT);
+  expect(scene.checkers.chunks.every((chunk) => scene.cluster.chunksAt(C).isIntact(chunk))).toBe(
+    true,
+  );
+});
+
+test("a disk that is being emptied takes no chunk, and gives up its own only for durable copies", () => {
+  const { scene, own, more, attach, fill, put, isAllOnOwn, settle } = bench();
+  attach();
+  fill();
+  const before = idsOn(more);
+  attach(true);
+  for (let at = 0; at < 6; at++) put(`late${at}`);
+  own.leaveFree(0);
+  settle();
+  expect(idsOn(more)).toEqual(before);
+  own.leaveFree(null);
+  runFor(scene.world, 30_000);
+  settle();
+  scene.world.crashNode(C, "none");
+  expect([idsOn(more), isAllOnOwn(), scene.world.violations]).toEqual([[], true, []]);
+});
+
+test("a failed sync ends the writes on its disk with a refusal, and the node goes on", () => {
+  const { scene, node, own, more, attach, act, fill, holding, isAllOnOwn, until } = bench();
+  attach();
+  own.leaveFree(0);
+  more.failsNextSync = true;
+  const sealed: Future<void>[] = [];
+  act(() => sealed.push(spawn(node.lane.chunks.stage(chunkIdOf(9, 1)).seal(0, new Uint8Array(9)))));
+  runFor(scene.world, 1_000);
+  expect(() => sealed[0]?.result()).toThrow("the disk is out of use");
+  own.leaveFree(null);
+  fill();
+  until(() => holding() === COUNT && isAllOnOwn());
+});
+
+test("a node without room for the chunks of its lost disk has another node take its place", () => {
+  const { scene, own, attach, detach, fill, holding, until } = bench(4);
+  attach();
+  fill();
+  const kept = idsOn(own).length;
+  expect(holding()).toBeGreaterThan(kept);
+  own.leaveFree(0);
+  detach();
+  until(() => holding() === kept);
+  expect(scene.checkers.chunks.map(({ holders }) => holders.length)).toEqual(Array(COUNT).fill(3));
+  expect(scene.world.violations).toEqual([]);
+});

@@ -1,0 +1,180 @@
+/** Mirrors on a simulated node with several disks, which are lost, come back, fill up and are emptied. */
+import { expect, test } from "bun:test";
+import type { NodeId } from "../../src/engine/base/ids.ts";
+import { prng } from "../../src/engine/base/prng.ts";
+import { type DataDisk, ownDisk } from "../../src/engine/host/disks.ts";
+import { SimFiles } from "../../src/engine/sim/host/files.ts";
+import { readMirror } from "../../src/engine/sim/volume/audit.ts";
+import { runFor } from "../../src/engine/sim/world/steer.ts";
+import { a, BLOCK, b, c, served } from "./served-volume.ts";
+
+const BLOCKS = 1_024;
+
+/** The node begins with the disk `one`, which has the mirror. */
+function bench(id: NodeId = c) {
+  const volume = served(BLOCKS * BLOCK);
+  const { cluster, world, disk } = volume;
+  const [one, two] = [new SimFiles(), new SimFiles()];
+  const model = new Uint8Array(BLOCKS);
+  const inUse = new Map<SimFiles, DataDisk>();
+  const use = (all: readonly SimFiles[], emptying?: SimFiles): void => {
+    for (const files of [...inUse.keys()]) if (!all.includes(files)) inUse.delete(files);
+    for (const files of all.filter((each) => !inUse.has(each))) {
+      const apart = { isApart: true, slot: files === one ? 1 : 2, name: files === one ? "1" : "2" };
+      const used = { ...ownDisk(files, () => {}), ...apart };
+      inUse.set(files, used);
+      const { later } = world.filesOf(id).process;
+      files.process = {
+        later: (name, ms, work) => later(name, ms, () => inUse.get(files) === used && work()),
+        halt: () =>
+          cluster.nodeOf(id)?.host.disks.set([...inUse.values()].filter((each) => each !== used)),
+      };
+    }
+    for (const [files, used] of inUse)
+      Object.assign(used, { isEmptying: files === emptying, takesNew: files !== emptying });
+    cluster.act(id, ({ host }) => host.disks.set([...inUse.values()]));
+    runFor(world, 1);
+  };
+  const write = (first: number, count: number, byte: number): void => {
+    expect(disk.write(first, count, byte)).toBeNull();
+    model.fill(byte, first, first + count);
+  };
+  const mirror = () => cluster.nodeOf(id)!.localMirror("v");
+  const expectWholeOn = (files: SimFiles): void => {
+    const isThere = () => cluster.isWhole(disk.id) && mirror()?.home.disk.files === files;
+    expect(runFor(world, 60_000, isThere)).toBe("met");
+    for (let first = 0; first < BLOCKS; first += 128) {
+      const held = readMirror(cluster, volume.map(), id, { first, count: 128 });
+      const wanted = model.subarray(first, first + 128);
+      expect(wanted.map((_, block) => held?.[block * BLOCK] ?? 0xff).toHex()).toBe(wanted.toHex());
+    }
+    expect(world.violations).toEqual([]);
+  };
+  const expectEmpty = (files: SimFiles): void =>
+    expect(runFor(world, 10_000, () => files.list("").length === 0)).toBe("met");
+  write(0, 1, 1);
+  use([one]);
+  for (let first = 0; first < BLOCKS; first += 100) write(first, 12, 2);
+  expectWholeOn(one);
+  const incarnation = () => mirror()?.open?.store.position.incarnation;
+  return { ...volume, one, two, use, write, mirror, incarnation, expectWholeOn, expectEmpty };
+}
+
+test.each([a, c])(
+  "a lost mirror of %s is made again on its other disk, and the old one goes when it returns",
+  (id) => {
+    const { one, two, use, write, expectWholeOn, expectEmpty } = bench(id);
+    use([two]);
+    write(5, 10, 3);
+    expectWholeOn(two);
+    use([one, two]);
+    write(7, 1, 4);
+    expectEmpty(one);
+    expectWholeOn(two);
+  },
+);
+
+test("a failed sync takes out only the mirror", () => {
+  const { one, two, use, write, expectWholeOn } = bench();
+  use([one, two]);
+  one.failsNextSync = true;
+  write(5, 10, 3);
+  expectWholeOn(two);
+});
+
+test("of two folders the one in the map is the mirror, although the other is found first", () => {
+  const { one, two, use, write, incarnation, expectWholeOn, expectEmpty, world, cluster } = bench();
+  use([two]);
+  write(5, 10, 3);
+  expectWholeOn(two);
+  const newer = incarnation();
+  for (const id of [a, b]) world.pauseNode(id);
+  use([one]);
+  use([one, two]);
+  runFor(world, 1_000);
+  expect([one.list(""), two.list("")]).toEqual([["v"], ["v"]]);
+  for (const id of [a, b]) world.resumeNode(id);
+  expectWholeOn(two);
+  expectEmpty(one);
+  expect([incarnation(), cluster.isUp(c)]).toEqual([newer, true]);
+});
+
+test("an old folder that is the only one left is resynced before it is read", () => {
+  const { one, two, use, write, expectWholeOn } = bench();
+  use([two]);
+  write(5, 10, 3);
+  expectWholeOn(two);
+  use([one]);
+  write(500, 1, 4);
+  expectWholeOn(one);
+});
+
+test("a volume that needs the lost mirror goes on when its disk returns", () => {
+  const { one, two, use, write, expectWholeOn, expectEmpty, cluster, world, disk } = bench();
+  cluster.kill(a);
+  use([two]);
+  runFor(world, 10_000);
+  expect([cluster.activeOwner(disk.id), two.list("")]).toEqual([undefined, ["v"]]);
+  use([one, two]);
+  expect(runFor(world, 10_000, () => cluster.activeOwner(disk.id) !== undefined)).toBe("met");
+  world.startNode(a);
+  write(1, 1, 5);
+  expectWholeOn(one);
+  expectEmpty(two);
+});
+
+test("a mirror leaves a disk that is being emptied while it is written, and is the same mirror", () => {
+  const { one, two, use, write, incarnation, expectWholeOn, expectEmpty, cluster, world } = bench();
+  const before = incarnation();
+  // Every flush now needs this mirror, so no resync can make up for a bad copy.
+  cluster.kill(b);
+  two.transferMs = [2, 4];
+  use([one, two], one);
+  let count = 0;
+  for (; one.list("").length > 0 && count < 1_000; count++)
+    write((37 * count) % 1_000, 1 + (count % 12), count % 250);
+  expect(count).toBeWithin(20, 1_000);
+  two.transferMs = [0, 1];
+  world.startNode(b);
+  expectWholeOn(two);
+  expectEmpty(one);
+  expect(incarnation()).toBe(before);
+});
+
+test("a power cut at any moment of a move leaves one whole mirror that counts", () => {
+  const { one, two, use, incarnation, expectWholeOn, expectEmpty, world, write } = bench();
+  const before = incarnation();
+  let [from, to] = [one, two];
+  let cutCount = 0;
+  for (let isMoved = false; !isMoved; cutCount++) {
+    write(cutCount, 9, cutCount);
+    use([one, two], from);
+    runFor(world, 5_000, () => to.list("").length > 0);
+    runFor(world, 6 * cutCount);
+    isMoved = from.list("").length === 0;
+    use([]);
+    for (const files of [one, two]) files.cutPower("none", prng(cutCount));
+    use([one, two]);
+    runFor(world, 5_000);
+    if (from.list("").length === 0) [from, to] = [to, from];
+    expectWholeOn(from);
+    expectEmpty(to);
+    expect(incarnation()).toBe(before);
+    runFor(world, 30_000);
+  }
+  expect(cutCount).toBeGreaterThan(3);
+}, 60_000);
+
+test("a mirror leaves a full disk for one with room, and stays if the move fails", () => {
+  const { one, two, use, write, expectWholeOn, expectEmpty, world } = bench();
+  use([one, two]);
+  one.leaveFree(0);
+  runFor(world, 5_000, () => two.list("").length > 0);
+  two.leaveFree(0);
+  expectEmpty(two);
+  write(5, 1, 3);
+  expect(one.list("")).toEqual(["v"]);
+  two.leaveFree(null);
+  expectWholeOn(two);
+  expectEmpty(one);
+});
