@@ -1,3 +1,8 @@
+/**
+ * KV, S3, NBD and log load through one node, by clients that neither retry nor reconnect. Each
+ * service has one connection. The load records every error and the longest wait, and afterwards
+ * checks through any node that nothing acknowledged was lost.
+ */
 import { connect, type Socket } from "node:net";
 import { headOf, type Raw, signRaw } from "../s3/cluster.ts";
 import { BlockLoad } from "../volume/block-load.ts";
