@@ -119,11 +119,21 @@ export async function askEach<T>(
   return await Promise.all(nodes.map(answerOf)).finally(() => clearTimeout(late));
 }
 
-export const askStatuses = (
+/** A node that was given by its address gets its name, which is what other commands take. */
+export async function askStatuses(
   { nodes }: ClientCluster,
   timeoutMs: number,
   note?: (text: string) => void,
-): Promise<NodeAnswer[]> => askEach(nodes, (node) => askNode(node, "GET /status", timeoutMs), note);
+): Promise<NodeAnswer[]> {
+  const answers = await askEach(nodes, (node) => askNode(node, "GET /status", timeoutMs), note);
+  const members = answers.flatMap(({ value }) => value?.members ?? []);
+  return answers.map((answer) => {
+    const { node, value } = answer;
+    if (!node.admin.endsWith(`//${node.id}`)) return answer;
+    const id = value?.id ?? members.find(({ admin }) => admin === node.admin)?.id ?? node.id;
+    return { ...answer, node: { ...node, id } };
+  });
+}
 
 /** Every token may ask this. */
 export const askWhereabouts = (
