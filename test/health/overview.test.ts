@@ -4,7 +4,7 @@ import { statusLines } from "../../src/cmd/status/screen.ts";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { assess, examine } from "../../src/engine/health/assess.ts";
-import type { Overview } from "../../src/engine/health/overview.ts";
+import { type Overview, ZONE_SERVICES } from "../../src/engine/health/overview.ts";
 import { METRICS, metricsText } from "../../src/engine/http/metrics.ts";
 import { Monitor, type MonitorOptions } from "../../src/engine/node/daemon/monitor.ts";
 import { StallWatch } from "../../src/engine/node/daemon/stall-watch.ts";
@@ -359,4 +359,66 @@ test("drain waits for a gateway that does not say which chunk stores it uses", a
   const health = examine(await gather(all()), new Date());
   const silent = { node: { ...node("c"), log: null, dir: null }, value: null, error: LATE };
   expect(avoidedStores(health, "b", [silent])).toEqual([expect.stringContaining("too late")]);
+});
+
+/** Three storage nodes with automatic failover, in these zones. */
+function zoned(zones: string, { status, s3, ...rest }: Differences = {}): Promise<Overview> {
+  const members = IDS.map((id) => ({
+    id,
+    admin: "",
+    roles: [id === "a" ? "primary" : "secondary", "storage", "frontend"],
+  }));
+  const paxos = { zones: Object.fromEntries(IDS.map((id, at) => [id, zones[at]])) };
+  const common = { members, paxos, canTakeOver: true, log: { storagequorum: 2 } };
+  return overviewOf(
+    ...all({ ...rest, status: { ...common, ...status }, s3: { confined: {}, ...s3 } }),
+  );
+}
+
+test("a zone's loss is survived only if each service keeps its quorum and its data elsewhere", async () => {
+  const failing = async (zones: string, differences?: Differences): Promise<string[]> =>
+    (await zoned(zones, differences)).zones.flatMap((zone) =>
+      ZONE_SERVICES.filter((service) => !zone[service].survives).map(
+        (service) => `${zone.name} ${service}`,
+      ),
+    );
+  expect(await failing("xyz", { volumes: [volumeOf("v")] })).toEqual([]);
+  expect(await failing("xyy")).toEqual(["y paxos", "y log", "y s3", "y volumes"]);
+  expect(await failing("xyz", { s3: { confined: { y: 2 } } })).toEqual(["y s3"]);
+  expect(await failing("xyz", { s3: { confined: null } })).toEqual(["x s3", "y s3", "z s3"]);
+  expect(await failing("xyz", { status: { canTakeOver: false } })).toEqual(["x log"]);
+  expect(await failing("xyz", { status: { log: { storagequorum: 1 } } })).toEqual([
+    "x log",
+    "y log",
+    "z log",
+  ]);
+  expect(await failing("xyz", { status: { log: { storagequorum: 2, backupquorum: 0 } } })).toEqual([
+    "x log",
+  ]);
+  // With a write quorum of 1, a new owner must hear from every clean mirror.
+  expect(await failing("xyz", { volumes: [volumeOf("v", { writeQuorum: 1 })] })).toEqual([
+    "x volumes",
+  ]);
+});
+
+test("the screen shows the zones, and each volume names those that it needs", async () => {
+  const overview = await zoned("xyz", { volumes: [volumeOf("v", {}, { c: { state: "stale" } })] });
+  expect(overview.volumes?.[0]?.needsZones).toEqual(["x", "y"]);
+  const screen = statusLines(overview).join("\n");
+  expect(screen).toMatch(/^y +b +survives +survives +survives +fails$/m);
+  expect(screen).toContain("without zone y, volumes fails: volume v needs 2 and would have 1");
+});
+
+test("a drained node is shown until it serves in another process, also with an earlier release", async () => {
+  const reserved = { id: "c", run: "1" };
+  const shown = async (status: object) =>
+    (await overviewOf(node("a"), node("b", { status: { reserved } }), node("c", { status })))
+      .reserved;
+  const starting = { run: "2", ready: false, missing: [step("open", "opening")] };
+  expect(await Promise.all([{ pid: 1 }, starting, { run: "2" }, { pid: 2 }].map(shown))).toEqual([
+    "c",
+    "c",
+    null,
+    null,
+  ]);
 });

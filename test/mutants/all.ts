@@ -20,6 +20,7 @@ import { syncMutants } from "./table/sync.ts";
 import { volumeMutants } from "./table/volume.ts";
 import { volumeSyncMutants } from "./table/volume-syncs.ts";
 import { witnessMutants } from "./table/witness.ts";
+import { zoneMutants } from "./table/zones.ts";
 
 export const mutants: readonly Mutant[] = [
   ...mergeMutants,
@@ -42,4 +43,5 @@ export const mutants: readonly Mutant[] = [
   ...kvMutants,
   ...laneMutants,
   ...diskMutants,
+  ...zoneMutants,
 ];

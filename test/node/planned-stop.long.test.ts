@@ -30,6 +30,12 @@ test("a drain hands over the leadership, the volumes and the log, and waits for 
   expect(await duties()).not.toContain("a");
   await load.stop();
 
+  const second = await cluster.run("node", "drain", "c", "--timeout", "1s");
+  expect([second.status, second.stderr]).toEqual([6, expect.stringContaining("a is drained")]);
+  expect((await cluster.run("status")).stdout).toContain("a is drained");
+  await mustRun(cluster, "node", "drain", "a", "--cancel");
+  expect((await cluster.run("status")).stdout).not.toContain("is drained");
+
   await load.start("a");
   await cluster.signal(primary, "SIGTERM");
   expect(cluster.output(primary)).toContain("log handed over");

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { decodeMap, majorityOf, putMap } from "../../src/engine/paxos/cluster-map.ts";
+import { reservationIn } from "../../src/engine/paxos/reservation.ts";
 
 const member = (id: string, number: number) => ({
   id: nodeId(id),
@@ -25,10 +26,30 @@ test("a stored map of format 2 has its non-voters and settings, and only voters 
   expect(majorityOf(map)).toBe(1);
 });
 
+test("a stored map of format 3 has its zones and capacities, and a stored reservation its node", () => {
+  const stored = (name: string): Uint8Array =>
+    Uint8Array.fromHex(
+      readFileSync(
+        `${import.meta.dir}/../../fixtures/formats/cluster-map-v3/${name}.hex`,
+        "utf8",
+      ).trim(),
+    );
+  const map = decodeMap(stored("map"));
+  expect(map).toEqual({
+    ...voters,
+    places: [{ id: "a", zone: "y", configured: "x", capacityBytes: 2 ** 40 }],
+  });
+  const get = (key: Uint8Array) =>
+    Buffer.from(key).toString() === "cluster/reserved"
+      ? { value: stored("reserved"), version: 9 }
+      : null;
+  expect(reservationIn({ get }, map)).toEqual({ id: "a", run: "7f" });
+});
+
 test("a map without non-voters and settings is written in format 1", () => {
   const value =
     "01 0000000000000009 00000002 00000001 0000000161 00000001 00000001 0101010101010101";
-  expect(putMap({ ...voters, nonVoters: [], settings: [] })).toMatchObject({
+  expect(putMap({ ...voters, nonVoters: [], settings: [], places: [] })).toMatchObject({
     value: Uint8Array.fromHex(value.replaceAll(" ", "")),
   });
 });

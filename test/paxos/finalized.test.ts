@@ -1,13 +1,21 @@
-/** `cluster.finalize`, on rows in memory. */
+/** Finalizing, zones and the reservation of a drain, on rows in memory. */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { configMap, putMap, SETTINGS_FORMAT } from "../../src/engine/paxos/cluster-map.ts";
+import {
+  configMap,
+  decodeMap,
+  placesOf,
+  putMap,
+  SETTINGS_FORMAT,
+} from "../../src/engine/paxos/cluster-map.ts";
 import { isFinalized, PUT_FINALIZED } from "../../src/engine/paxos/finalized.ts";
+import { reservationIn } from "../../src/engine/paxos/reservation.ts";
 import { clusterService } from "../../src/engine/paxos/services/cluster.ts";
 import { newerFormat } from "../../src/engine/paxos/services/formats.ts";
 import { emptyLayer, lay, opsOf } from "../../src/engine/paxos/services/layer.ts";
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
+import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import type { Request } from "../../src/engine/wire/messages.ts";
 
 const EARLIER = [{ ...clusterService, format: SETTINGS_FORMAT }];
@@ -35,7 +43,15 @@ function cluster() {
     lay(layer, version, operations);
     return outcomes[0]?.body.kind;
   };
-  return { view, run, stopsEarlier: () => newerFormat(EARLIER, opsOf(layer)) !== null };
+  const map = () => decodeMap(view.get(replicatedKeys.clusterMap())!.value);
+  const reserved = () => reservationIn(view, map())?.id;
+  return {
+    view,
+    run,
+    map,
+    reserved,
+    stopsEarlier: () => newerFormat(EARLIER, opsOf(layer)) !== null,
+  };
 }
 
 test("finalizing needs every member and every invited node among its readers", () => {
@@ -55,4 +71,58 @@ test("only finalizing stops an earlier release, and no later change undoes that"
   run({ kind: "cluster.finalize", readers: ["a", "b"] });
   run(AMEND);
   expect(stopsEarlier()).toBe(true);
+});
+
+const zoning = (zone: string, configured: string | null, readers = ["a", "b"]): Request => ({
+  kind: "cluster.place",
+  readers,
+  changes: [{ id: "b", zone, configured, capacityBytes: null }],
+});
+
+test("the first zone needs every member among its readers, and stops an earlier release", () => {
+  const { run, stopsEarlier } = cluster();
+  expect([run(zoning("x", null, ["a"])), stopsEarlier()]).toEqual(["refused", false]);
+  expect([run(zoning("x", null)), stopsEarlier()]).toEqual(["cluster.is", true]);
+  expect(run(zoning("y", null, []))).toBe("cluster.is");
+});
+
+test("a member's zone is the one that was changed last, by its setting or by the operator", () => {
+  const { run, map } = cluster();
+  const after = (request: Request) =>
+    run(request) &&
+    placesOf(map())
+      .map(({ zone }) => zone)
+      .join();
+  const steps = [zoning("x", "x"), zoning("y", null), zoning("x", "x"), zoning("z", "z")];
+  expect(steps.map(after)).toEqual(["x", "y", "y", "z"]);
+  expect(after({ kind: "cluster.change", what: "remove", id: "b", rank: 0, birth })).toBe("");
+  expect(run(zoning("x", null))).toBe("refused");
+});
+
+const reserving = (id: string): Request => ({ kind: "cluster.reserve", id, run: "7f" });
+
+test("one member is reserved at a time, which stops no earlier release", () => {
+  const { run, reserved, stopsEarlier } = cluster();
+  expect(["z", "b", "a"].map((id) => run(reserving(id)))).toEqual([
+    "refused",
+    "cluster.is",
+    "refused",
+  ]);
+  run({ kind: "cluster.boot", id: "a" });
+  expect([reserved(), stopsEarlier()]).toEqual(["b", false]);
+});
+
+test("a reservation ends with a new boot number, a new disk, or the member's removal", () => {
+  const change = { kind: "cluster.change", id: "b", rank: 2, birth: birth.with(0, 1) } as const;
+  const endings: Request[] = [
+    { kind: "cluster.boot", id: "b" },
+    { ...change, what: "replace" },
+    { ...change, what: "remove" },
+  ];
+  for (const ending of endings) {
+    const { run, reserved } = cluster();
+    run(reserving("b"));
+    run(ending);
+    expect([reserved(), run(reserving("a")), reserved()]).toEqual([undefined, "cluster.is", "a"]);
+  }
 });

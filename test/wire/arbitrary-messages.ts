@@ -181,6 +181,19 @@ const requestRows: Rows<Request> = {
     receiptKey: hash,
   },
   "cluster.finalize": { readers: list(fc.string({ maxLength: 32 }), 52) },
+  "cluster.place": {
+    readers: list(name, 52),
+    changes: list(
+      fc.record({
+        id: name,
+        zone: fc.option(name),
+        configured: fc.option(name),
+        capacityBytes: fc.option(u32),
+      }),
+      26,
+    ),
+  },
+  "cluster.reserve": { id: name, run: name },
   "cluster.amend": {
     id: name,
     votes: fc.boolean(),

@@ -12,7 +12,7 @@ import type { ClientCluster } from "../../engine/client/cluster.ts";
 import { cosignerName } from "../../engine/log/format/cosignature.ts";
 import type { Vkey } from "../../engine/log/format/note.ts";
 import type { MergeConfig } from "../../engine/log/merge/config.ts";
-import type { ReadyLine } from "../../engine/node/daemon.ts";
+import type { ReadyLine } from "../../engine/node/daemon/start.ts";
 import { aborted } from "../cli/until-told.ts";
 
 const NODES = 3;

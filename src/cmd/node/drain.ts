@@ -1,11 +1,12 @@
 /**
- * `cairn node drain`: waits until the cluster can do without a node, and has that node hand over
+ * `cairn node drain`: waits until the cluster can do without a node, reserves it, and has it hand over
  * its duties (docs/operations.md). It never stops the node.
  */
 
 import type { AnswerTo } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { escapeLine } from "../../engine/base/text.ts";
+import { MAYBE_DONE } from "../../engine/client/ask-in-turn.ts";
 import {
   askEach,
   type ClientNode,
@@ -15,10 +16,12 @@ import {
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { gatherFrom } from "../../engine/client/health.ts";
 import { type Assessment, examine } from "../../engine/health/assess.ts";
+import { reservedText } from "../../engine/health/overview.ts";
 import { LOG_PRIMARY } from "../../engine/health/quorums.ts";
 import { askNode, OlderRelease } from "../../engine/node/http/ask-node.ts";
 import { ASK_MS } from "../../engine/node/overview/gather.ts";
 import { command } from "../cli/spec.ts";
+import { Reserver } from "./reserve.ts";
 
 const POLL_MS = 250;
 /** A node votes in no election for 1.1 s after its start. */
@@ -32,23 +35,53 @@ export const nodeDrain = command({
   name: "node drain",
   summary: "Prepare a node for a stop, and wait until the others can do without it",
   details:
-    "Exits with 0 once every service and every volume would keep its quorum without the node. Until then it reports what it waits for, and exits with 6 at the timeout.\nThe node hands over the leadership, its volumes and, with automatic failover, the log. It keeps serving, and avoids the leadership for ten minutes.",
+    "Exits with 0 once every service and every volume would keep its quorum without the node. Until then it reports what it waits for, and exits with 6 at the timeout.\nThe node hands over the leadership, its volumes and, with automatic failover, the log. It keeps serving, and avoids the leadership for ten minutes.\nThe node is reserved until it has restarted and serves, or is removed or replaced. Meanwhile a drain of another node waits.",
   args: [{ name: "node", means: "the node that is to be stopped" }],
-  options: [],
-  errors: ["UNKNOWN_NODE", "TIMEOUT", "NOT_ALLOWED", "NOT_FOUND"],
-  examples: ["cairn node drain b", "cairn node drain b --timeout 10m"],
+  options: [
+    {
+      name: "cancel",
+      form: "flag",
+      means: "end the reservation of a node that will not be restarted",
+    },
+  ],
+  errors: ["UNKNOWN_NODE", "TIMEOUT", "NOT_ALLOWED", "NOT_FOUND", "PAXOS_NO_QUORUM", "UNAVAILABLE"],
+  examples: [
+    "cairn node drain b",
+    "cairn node drain b --timeout 10m",
+    "cairn node drain b --cancel",
+  ],
   async run(ctx) {
     const cluster = await wholeCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
     const { id } = node;
+    const reserver = new Reserver(cluster, id);
+    const assessed = async (): Promise<Assessment> =>
+      examine(await gatherFrom(cluster, ASK_MS), new Date());
+    if (ctx.options.cancel) {
+      const wasReserved = await reserver.cancel((await assessed()).nodes, ctx.timeoutMs);
+      return ctx.answer(
+        { id, wasReserved },
+        wasReserved ? `the drain of ${id} is cancelled` : `${id} is not drained`,
+      );
+    }
     const untilMs = performance.now() + ctx.timeoutMs;
     let told = "";
+    const obstaclesIn = async (health: Assessment): Promise<string[]> => {
+      const others = cluster.nodes.filter((each) => isOther(health, id, each.id));
+      const stores = await askEach(others, (each) => askNode(each, "GET /s3/status", ASK_MS));
+      const reasons = [...obstacles(health, id), ...avoidedStores(health, id, stores)];
+      const { nodes } = health;
+      const asking = reasons.length === 0 ? reserver.reserve(nodes) : reserver.obstacle(nodes);
+      const reserved = await asking.catch(asObstacle);
+      return reserved === null ? reasons : [reserved, ...reasons];
+    };
     const awaitSpare = async (): Promise<Assessment> => {
       for (; ; await Bun.sleep(POLL_MS)) {
-        const health = examine(await gatherFrom(cluster, ASK_MS), new Date());
-        const others = cluster.nodes.filter((each) => isOther(health, id, each.id));
-        const stores = await askEach(others, (each) => askNode(each, "GET /s3/status", ASK_MS));
-        const reasons = [...obstacles(health, id), ...avoidedStores(health, id, stores)];
+        const wasHeld = reserver.isHeld;
+        const health = await assessed();
+        const reasons = await obstaclesIn(health);
+        // Reports from before the reservation may still count on the node of the drain before.
+        if (reasons.length === 0 && reserver.isHeld && !wasHeld) continue;
         if (reasons.length === 0) return health;
         const more = reasons.length > REASONS_MAX ? [`${reasons.length - REASONS_MAX} more`] : [];
         const text = [...reasons.slice(0, REASONS_MAX), ...more].join("; ");
@@ -58,20 +91,38 @@ export const nodeDrain = command({
         told = text;
       }
     };
-    const before = await awaitSpare();
-    const isDown = before.overview.nodes.some((each) => each.id === id && each.state === "down");
-    if (!isDown && !(await handOverDuties(node)))
-      ctx.note(`${id} runs an older release, which hands nothing over: clients will see a pause`);
-    // The log's roles may have changed.
-    const { overview } = await awaitSpare();
+    const drain = async (): Promise<Assessment> => {
+      const before = await awaitSpare();
+      const isDown = before.overview.nodes.some((each) => each.id === id && each.state === "down");
+      if (!isDown && !(await handOverDuties(node)))
+        ctx.note(`${id} runs an older release, which hands nothing over: clients will see a pause`);
+      // The log's roles may have changed.
+      return awaitSpare();
+    };
+    const { overview } = await drain().catch(async (error: unknown) => {
+      await reserver.undo().catch(() => ctx.note(reservedText(id)));
+      throw error;
+    });
+    if (!reserver.isHeld)
+      ctx.note(
+        `the leader runs an older release, so ${id} is not reserved: drain no other node until it is back`,
+      );
     const isPrimary = overview.log?.primary === id;
     if (isPrimary)
       ctx.note(
         `${id} is the log's primary: while it is down, entries get receipts but are not signed`,
       );
-    await ctx.answer({ id, leader: overview.leader, isPrimary }, `${id} can be stopped`);
+    await ctx.answer(
+      { id, leader: overview.leader, isPrimary, isReserved: reserver.isHeld },
+      `${id} can be stopped`,
+    );
   },
 });
+
+function asObstacle(error: unknown): string {
+  if (!(error instanceof EngineError) || !MAYBE_DONE.includes(error.code)) throw error;
+  return `the reservation cannot be changed: ${error.message}`;
+}
 
 /** False if the node's release cannot. */
 export async function handOverDuties(node: ClientNode): Promise<boolean> {

@@ -13,7 +13,7 @@ import { ADDED_REASON } from "../../engine/volume/edits.ts";
 import { runJob } from "../s3/jobs.ts";
 import { mayHoldLastCopy } from "../volume/held-volumes.ts";
 import { moveMirror } from "../volume/mirror.ts";
-import type { Waiter } from "./log-roles.ts";
+import { statusesOf, type Waiter } from "./log-roles.ts";
 
 const AGAIN_MS = 200;
 
@@ -107,6 +107,8 @@ export function mirrorTarget(
   volume: VolumeAnswer,
   volumes: readonly VolumeAnswer[],
   candidates: readonly string[],
+  /** How many of the mirrors that stay share a candidate's zone, which counts first. */
+  neighboursOf: (id: string) => number = () => 0,
 ): string | undefined {
   const begun = volume.mirrors.find(
     ({ node, state, reason }) =>
@@ -114,7 +116,10 @@ export function mirrorTarget(
   );
   const countOn = (id: string): number => volumes.filter((each) => hasMirrorOn(each, id)).length;
   const spares = candidates.filter((id) => !hasMirrorOn(volume, id));
-  return begun?.node ?? spares.sort((a, b) => countOn(a) - countOn(b))[0];
+  return (
+    begun?.node ??
+    spares.sort((a, b) => neighboursOf(a) - neighboursOf(b) || countOn(a) - countOn(b))[0]
+  );
 }
 
 /** Moves each mirror that has somewhere to go, also of volumes that are created meanwhile. */
@@ -125,11 +130,19 @@ export async function moveMirrors(
   candidates: readonly string[],
 ): Promise<void> {
   const client = new VolumeClient(cluster, waiter.timeoutMs);
+  const [status] = (await statusesOf(cluster)).values();
+  const zones = new Map(Object.entries(status?.paxos?.zones ?? {}));
   for (let isMoved = true; isMoved; ) {
     isMoved = false;
     const volumes = [...(await volumesIn(cluster, waiter.timeoutMs))];
     for (const [at, volume] of volumes.entries()) {
-      const to = hasMirrorOn(volume, id) ? mirrorTarget(volume, volumes, candidates) : undefined;
+      const neighboursOf = (spare: string): number =>
+        volume.mirrors.filter(
+          ({ node }) => node !== id && zones.has(node) && zones.get(node) === zones.get(spare),
+        ).length;
+      const to = hasMirrorOn(volume, id)
+        ? mirrorTarget(volume, volumes, candidates, neighboursOf)
+        : undefined;
       if (to === undefined) continue;
       waiter.note(`moving the mirror of ${volume.name} from ${id} to ${to}`);
       volumes[at] = await moveMirror(client, { name: volume.name, from: id, to }, waiter);

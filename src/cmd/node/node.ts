@@ -23,6 +23,7 @@ import { nodeRole } from "./role.ts";
 import { nodeRun } from "./run.ts";
 import { nodeUnit } from "./unit.ts";
 import { nodeUseDisk } from "./use-disk.ts";
+import { nodeZone } from "./zone.ts";
 
 const nodeInit = command({
   name: "node init",
@@ -157,6 +158,7 @@ export const nodeCommands = [
   nodeAdd,
   nodeRemove,
   nodeRole,
+  nodeZone,
   nodeReplace,
   nodeRecover,
   nodeBackup,

@@ -2,7 +2,7 @@
  * `cairn node run`: runs a node in the foreground, from its directory or from settings.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import type { ReadyLine } from "../../engine/node/daemon.ts";
+import type { ReadyLine } from "../../engine/node/daemon/start.ts";
 import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";

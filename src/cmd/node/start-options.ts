@@ -31,7 +31,11 @@ export const startOptions = [
     means: "join a running cluster without a vote",
   },
   text("listen", "HOST", "the address on which a new node listens (default: all)"),
-  text("zone", "NAME", "the rack or site that the node is in"),
+  text(
+    "zone",
+    "NAME",
+    "the rack or site that the node is in; the first use of zones ends the way back to an earlier release",
+  ),
   text("data-dirs", "DIR,…", "further directories for chunks and mirrors"),
   text("admin-token-file", "FILE", "an admin token that is not the secret"),
   text("read-token-file", "FILE", "the token for status and metrics"),

@@ -8,7 +8,7 @@
 import { existsSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
-import type { ReadyLine } from "../../engine/node/daemon.ts";
+import type { ReadyLine } from "../../engine/node/daemon/start.ts";
 import type { Cluster, ClusterDraft } from "../../engine/node/folder/cluster-folder.ts";
 import { LAYOUTS, type Layout } from "../../engine/node/log/layout.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";

@@ -1,17 +1,23 @@
 /**
- * The screen of `cairn status`: the cluster's state, a table of services, a table of nodes, and the
- * problems.
+ * The screen of `cairn status`: the cluster's state, a table of services, tables of nodes and zones,
+ * and the problems.
  */
 
 import type { OverviewAnswer } from "../../engine/admin/answers.ts";
 import { escapeLine, sizeText } from "../../engine/base/text.ts";
-import { AWAITS_FINALIZE, roughDuration } from "../../engine/health/overview.ts";
+import {
+  AWAITS_FINALIZE,
+  reservedText,
+  roughDuration,
+  ZONE_SERVICES,
+} from "../../engine/health/overview.ts";
 import { formatTable } from "../cli/table.ts";
+
+const table = (rows: readonly (readonly unknown[])[]): string[] =>
+  formatTable(rows.map((row) => row.map((cell) => escapeLine(String(cell ?? "-"))))).split("\n");
 
 export function statusLines(overview: OverviewAnswer): string[] {
   const { cluster, state, leader, services, nodes, problems } = overview;
-  const table = (rows: readonly (readonly unknown[])[]): string[] =>
-    formatTable(rows.map((row) => row.map((cell) => escapeLine(String(cell ?? "-"))))).split("\n");
   const sized = (bytes: number | null): string | null => (bytes === null ? null : sizeText(bytes));
   const disks = nodes.flatMap(({ id, disks = [] }) =>
     disks.map((each) => [id, each.dir, each.state, sized(each.freeBytes), sized(each.totalBytes)]),
@@ -32,10 +38,38 @@ export function statusLines(overview: OverviewAnswer): string[] {
       ? []
       : ["", ...table([["NODE", "DISK", "STATE", "FREE", "SIZE"], ...disks])]),
     "",
+    ...zoneLines(overview),
     `last backup: ${backupAge(overview)}`,
     ...(overview.awaitsFinalize === true ? [AWAITS_FINALIZE] : []),
+    ...(overview.reserved ? [escapeLine(reservedText(overview.reserved))] : []),
     ...(problems.length === 0 ? [] : ["", "PROBLEMS"]),
     ...problems.map((problem) => `- ${escapeLine(problem)}`),
+  ];
+}
+
+function zoneLines({ zones = [], nodes }: OverviewAnswer): string[] {
+  if (zones.length === 0) return [];
+  const rows = zones.map((zone) => [
+    zone.name,
+    zone.nodes.join(),
+    ...ZONE_SERVICES.map((service) => (zone[service].survives ? "survives" : "fails")),
+  ]);
+  // Without Paxos nothing goes on, so the other reasons would add little.
+  const reasons = zones.flatMap((zone) =>
+    (zone.paxos.survives ? ZONE_SERVICES : (["paxos"] as const)).flatMap((service) =>
+      zone[service].survives
+        ? []
+        : `without zone ${zone.name}, ${service} fails: ${zone[service].reason}`,
+    ),
+  );
+  const others = nodes
+    .map(({ id }) => id)
+    .filter((id) => !zones.some((zone) => zone.nodes.includes(id)));
+  return [
+    ...table([["LOSS OF ZONE", "NODES", "PAXOS", "LOG", "S3", "VOLUMES"], ...rows]),
+    ...reasons.map((line) => escapeLine(line)),
+    ...(others.length === 0 ? [] : [escapeLine(`in no zone: ${others.join(", ")}`)]),
+    "",
   ];
 }
 

@@ -80,6 +80,8 @@ const paxos = {
   members: since(2, texts),
   nonVoters: since(3, texts),
   leaving: since(3, texts),
+  /** By member. Those without a zone are left out. */
+  zones: optional(byName(text)),
 };
 
 const sync = {
@@ -127,6 +129,8 @@ export const dataDisk = {
   sharesWith: orNull(text),
 };
 
+export const reservation = { id: text, run: text };
+
 export const nodeStatus = {
   id: text,
   cluster: text,
@@ -165,6 +169,11 @@ export const nodeStatus = {
   disks: optional(list(dataDisk)),
   /** Null while the node cannot tell. Releases up to 0.3.0 leave it out. */
   isFinalized: optional(orNull(flag)),
+  /** They leave these out too. `run` names the process, and `reserved` is the member that is drained. */
+  run: optional(text),
+  reserved: optional(orNull(reservation)),
+  /** Whether it would take over the signing of the log by itself. */
+  canTakeOver: optional(flag),
 };
 export type NodeStatus = Read<typeof nodeStatus>;
 
@@ -172,12 +181,17 @@ export type NodeStatus = Read<typeof nodeStatus>;
 export const releaseOf = ({ damage, secret }: NodeStatus): number =>
   secret !== undefined ? 3 : damage !== undefined ? 2 : 1;
 
+/** Names the process of a node. An earlier release tells only its process ID. */
+export const runOf = ({ run, pid }: NodeStatus): string => run ?? String(pid);
+
 /** The part of `/status` that says where nodes are. The log token gets no more, and no members. */
 export const whereabouts = {
   id: text,
   addresses: { log: text },
   members: optional(list({ id: text, admin: optional(text) })),
 };
+
+const survival = { survives: flag, reason: orNull(text) };
 
 export const overview = {
   state: oneOf("healthy", "degraded", "unavailable"),
@@ -199,6 +213,18 @@ export const overview = {
   }),
   lastBackup: since(3, orNull(text)),
   awaitsFinalize: optional(flag),
+  reserved: optional(orNull(text)),
+  zones: optional(
+    list({
+      name: text,
+      nodes: texts,
+      survives: flag,
+      paxos: survival,
+      log: survival,
+      s3: survival,
+      volumes: survival,
+    }),
+  ),
 };
 export type OverviewAnswer = Read<typeof overview>;
 
@@ -319,6 +345,8 @@ export const s3Status = {
   uploads: optional(count),
   underReplicated: optional(count),
   isGcHeld: optional(flag),
+  /** By zone, the chunks that only it has. Null while they are not counted. */
+  confined: optional(orNull(byName(count))),
   auditBacklog: optional(count),
   auditWaitsSinceMs: optional(orNull(number)),
 };

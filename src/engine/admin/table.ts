@@ -16,6 +16,7 @@ import {
   mapMember,
   nodeStatus,
   overview,
+  reservation,
   s3Status,
   scrubResult,
   snapshot,
@@ -125,6 +126,11 @@ export const ROUTES = {
   "GET /overview/metrics": REPORT,
   "POST /drain": { body: {}, answer: {} },
   "POST /disks/use": { body: { dir: text }, answer: dataDisk },
+  "POST /drain/reserve": {
+    body: reservation,
+    answer: { reserved: orNull(reservation), isNew: flag },
+  },
+  "POST /drain/cancel": { body: { id: text, run: someText }, answer: { wasReserved: flag } },
   "GET /finalize": { answer: { isFinalized: flag, obstacle: orNull(text) } },
   "POST /finalize": { body: {}, answer: { wasFinalized: flag } },
 
@@ -144,6 +150,7 @@ export const ROUTES = {
     },
     answer: { version: count },
   },
+  "POST /members/zone": { body: { id: text, zone: text }, answer: {} },
   "POST /members/change": {
     body: {
       what: oneOf("add", "replace"),

@@ -9,16 +9,24 @@ import type { NodeStatus, VolumeAnswer } from "../admin/answers.ts";
 import { counted } from "../base/text.ts";
 import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
 import { clockProblems } from "./clocks.ts";
-import { isSet, nodeProblems, type Seen, type SeenNode, seenIn } from "./members.ts";
+import {
+  isBack,
+  isSet,
+  nodeProblems,
+  reservationSeenBy,
+  type Seen,
+  type SeenNode,
+  seenIn,
+} from "./members.ts";
 import type {
   EventOverview,
   LogOverview,
   Overview,
   Problem,
   S3Overview,
+  SeenVolume,
   Service,
   ServiceState,
-  VolumeOverview,
 } from "./overview.ts";
 import {
   faultyIn,
@@ -33,6 +41,7 @@ import {
 } from "./quorums.ts";
 import type { Gathered, S3Counts } from "./reports.ts";
 import { signingOf } from "./signing.ts";
+import { zonesOf } from "./zones.ts";
 
 const VOLUMES_MAX = 100;
 const EVENTS_MAX = 100;
@@ -81,6 +90,8 @@ export function examine(gathered: Gathered, time: Date): Assessment {
     ...Object.values(verdicts).flatMap((verdict) => verdict.problems),
   ];
   if (leader !== null && problems.length === 0) problems.push(...unexplained(verdicts));
+  const zones = zonesOf({ seen, quorums, log: logStatus, s3: gathered.s3, volumes });
+  const reserved = reservationSeenBy(nodes);
   const brief = ({ state, summary }: Verdict): Omit<Verdict, "problems"> => ({ state, summary });
   const overview: Overview = {
     state: leader === null ? "unavailable" : problems.length > 0 ? "degraded" : "healthy",
@@ -99,7 +110,13 @@ export function examine(gathered: Gathered, time: Date): Assessment {
     ),
     quorums: quorums.filter(({ service }) => service !== "volumes").map(plainQuorum),
     log: log.overview,
-    volumes: volumes?.slice(0, VOLUMES_MAX) ?? null,
+    volumes:
+      volumes?.slice(0, VOLUMES_MAX).map((volume) => ({
+        ...volume,
+        needsZones: zones
+          .filter(({ lostVolumes }) => lostVolumes.has(volume.name))
+          .map(({ name }) => name),
+      })) ?? null,
     volumeCount: volumes?.length ?? 0,
     s3,
     lastBackup:
@@ -108,6 +125,8 @@ export function examine(gathered: Gathered, time: Date): Assessment {
         .sort()
         .at(-1) ?? null,
     awaitsFinalize: nodes.length > 0 && nodes.every(({ status }) => status?.isFinalized === false),
+    reserved: reserved === null || isBack(nodes, reserved) ? null : reserved.id,
+    zones: zones.map(({ lostVolumes: _, ...zone }) => zone),
     events: eventsOf(nodes),
   };
   return { overview, problems, quorums, brokenLinks, nodes, isS3Unknown };
@@ -261,8 +280,8 @@ function assessLog(
   };
 }
 
-function volumesOf(volumes: readonly VolumeAnswer[]): VolumeOverview[] {
-  const rank = ({ state }: VolumeOverview): number => ["degraded", "ok"].indexOf(state);
+function volumesOf(volumes: readonly VolumeAnswer[]): SeenVolume[] {
+  const rank = ({ state }: SeenVolume): number => ["degraded", "ok"].indexOf(state);
   return volumes
     .map(({ name, state, reason, sizeBytes, allocatedBytes, owner, writeQuorum, mirrors }) => ({
       ...{ name, state, reason, sizeBytes, allocatedBytes, owner, writeQuorum },
@@ -281,7 +300,7 @@ function volumesOf(volumes: readonly VolumeAnswer[]): VolumeOverview[] {
 
 function assessVolumes(
   { leader }: Seen,
-  volumes: readonly VolumeOverview[] | null,
+  volumes: readonly SeenVolume[] | null,
   quorums: readonly JudgedQuorum[],
 ): Verdict {
   if (leader === null) return NO_QUORUM;

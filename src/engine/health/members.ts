@@ -3,9 +3,10 @@
  * others reach it, and its own problems. Pure.
  */
 
-import { type NodeStatus, releaseOf } from "../admin/answers.ts";
+import { type NodeStatus, releaseOf, runOf } from "../admin/answers.ts";
 import { shellWord, sizeText } from "../base/text.ts";
 import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
+import type { Reservation } from "../paxos/reservation.ts";
 import { diskProblems } from "./disks.ts";
 import { type NodeOverview, type Problem, REQUEST_SERVICES } from "./overview.ts";
 import { isRefusal, type NodeReport } from "./reports.ts";
@@ -62,6 +63,7 @@ export function seenIn(reports: readonly NodeReport[]): Seen {
     const knowsPing = status == null || releaseOf(status) >= 3;
     return knowsPing && reportOf(from)?.unreached?.includes(to) === true;
   };
+  const zones = new Map(Object.entries(paxos?.zones ?? {}));
   const nodes = (witness?.members ?? []).map(({ id, roles }): SeenNode => {
     const report = reportOf(id);
     const { status = null, metrics = "", events = [] } = report ?? {};
@@ -73,7 +75,8 @@ export function seenIn(reports: readonly NodeReport[]): Seen {
         ? facts.state !== "down" && !isBroken(witness?.id, id)
         : isHeard && !lacksQuorum && !isBroken(id, leader);
     const gap = report && status ? gapIn(report, status) : "it gives no report";
-    return { id, roles, isReached, ...facts, status, metrics, events, gap };
+    const zone = zones.get(id) ?? null;
+    return { id, roles, zone, isReached, ...facts, status, metrics, events, gap };
   });
   const reached = nodes.filter(({ isReached }) => isReached).map(({ id }) => id);
   return {
@@ -87,6 +90,17 @@ export function seenIn(reports: readonly NodeReport[]): Seen {
     ),
   };
 }
+
+/** As the node with the newest store knows it. An earlier release does not tell. */
+export function reservationSeenBy(nodes: readonly SeenNode[]): Reservation | null {
+  const telling = nodes.flatMap(({ status }) => (status?.reserved === undefined ? [] : status));
+  const lastOf = ({ paxos, ready }: NodeStatus): number => (ready ? (paxos?.last ?? 0) : 0);
+  return telling.sort((a, b) => lastOf(b) - lastOf(a))[0]?.reserved ?? null;
+}
+
+/** Whether the reserved node has restarted and serves. */
+export const isBack = (nodes: readonly SeenNode[], { id, run }: Reservation): boolean =>
+  nodes.some((node) => node.id === id && node.status?.ready === true && runOf(node.status) !== run);
 
 /** What a node leaves out that its release reports. A damaged log is reported as damage instead. */
 function gapIn({ metrics, unreached }: NodeReport, status: NodeStatus): string | null {
@@ -124,7 +138,7 @@ function witnessOf(reports: readonly NodeReport[]): NodeStatus | null {
   return [leading, ...statuses].flat().find(hasQuorum) ?? statuses[0] ?? null;
 }
 
-type NodeFacts = Omit<NodeOverview, "id" | "roles" | "isReached">;
+type NodeFacts = Omit<NodeOverview, "id" | "roles" | "zone" | "isReached">;
 
 function absentNode(report: NodeReport | undefined, isHeard: boolean): NodeFacts {
   const unknown = { version: null, uptimeMs: null, applied: null, logSize: null, sync: null };

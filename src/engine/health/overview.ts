@@ -18,6 +18,20 @@ export const CERTIFICATE_MS_MIN = 14 * 86_400_000;
 export const AWAITS_FINALIZE =
   "the upgrade is not finalized: run `cairn node finalize` once you will not go back to the earlier release";
 
+export const reservedText = (id: string): string =>
+  `${id} is drained: other drains wait until it has restarted, or for \`cairn node drain ${id} --cancel\``;
+
+/** Whether a service would go on, with all that it has acknowledged, if a zone were lost now. */
+export type Survival = { readonly survives: boolean; readonly reason: string | null };
+export const ZONE_SERVICES = ["paxos", "log", "s3", "volumes"] as const;
+
+export type ZoneOverview = Readonly<Record<(typeof ZONE_SERVICES)[number], Survival>> & {
+  readonly name: string;
+  readonly nodes: readonly string[];
+  /** Whether all four do. */
+  readonly survives: boolean;
+};
+
 export type Problem = {
   /** The check of `cairn doctor` that reports it. */
   readonly check:
@@ -70,6 +84,10 @@ export type Overview = {
   readonly lastBackup: string | null;
   /** Every node runs this release, and the upgrade is not finalized. That is no problem. */
   readonly awaitsFinalize: boolean;
+  /** The node that a drain has reserved, and that has not come back yet. That is no problem either. */
+  readonly reserved: string | null;
+  /** By name. Empty if no member has a zone. */
+  readonly zones: readonly ZoneOverview[];
   /** The newest events of all nodes, oldest first. */
   readonly events: readonly EventOverview[];
 };
@@ -86,6 +104,7 @@ export type NodeOverview = {
   /** Why it is not ready. */
   readonly detail: string | null;
   readonly roles: readonly string[];
+  readonly zone: string | null;
   readonly admin: string | null;
   readonly version: string | null;
   readonly uptimeMs: number | null;
@@ -166,6 +185,8 @@ export type VolumeOverview = {
   readonly allocatedBytes: number | null;
   readonly owner: string;
   readonly writeQuorum: number;
+  /** The zones whose loss it would not survive now. */
+  readonly needsZones: readonly string[];
   readonly mirrors: readonly {
     readonly node: string;
     /** `clean`, `stale` or `resyncing`. */
@@ -176,6 +197,8 @@ export type VolumeOverview = {
     readonly resync: { readonly changedBytes: number; readonly sentBytes: number } | null;
   }[];
 };
+
+export type SeenVolume = Omit<VolumeOverview, "needsZones">;
 
 /** Each is counted up to 10,000. */
 export type S3Overview = {

@@ -8,7 +8,7 @@ import type { NodeStatus } from "../admin/answers.ts";
 import { majorityAmong } from "../base/majority.ts";
 import { METRICS } from "../http/metrics.ts";
 import { hasNoInodes, isSet, type Seen, type SeenNode } from "./members.ts";
-import type { Quorum, Service, VolumeOverview } from "./overview.ts";
+import type { Quorum, SeenVolume, Service } from "./overview.ts";
 
 /** Copies of an S3 chunk before a PUT succeeds (s3/chunks/placement.ts). */
 const S3_COPY_COUNT = 2;
@@ -31,7 +31,7 @@ export type JudgedQuorum = Quorum & {
 export function quorumsOf(
   { nodes, voters, leaving, brokenLinks }: Seen,
   log: NodeStatus["log"],
-  volumes: readonly VolumeOverview[],
+  volumes: readonly SeenVolume[],
 ): JudgedQuorum[] {
   if (nodes.length === 0) return [];
   const usable = nodes.filter(

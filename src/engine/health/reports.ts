@@ -23,7 +23,12 @@ export type NodeReport = {
 
 export type S3Counts = Readonly<
   Record<"buckets" | "uploads" | "underReplicated" | "auditBacklog", number>
-> & { readonly auditWaitsSinceMs: number | null; readonly isGcHeld: boolean };
+> & {
+  readonly auditWaitsSinceMs: number | null;
+  readonly isGcHeld: boolean;
+  /** By zone, the chunks that only it has. Null if they are not counted. */
+  readonly confined: Readonly<Record<string, number>> | null;
+};
 
 export type Gathered = {
   readonly reports: readonly NodeReport[];

@@ -12,6 +12,7 @@ import type { DaemonAnswer, DaemonRequest } from "../assembly/assemble.ts";
 import { toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
+import { invariant } from "../base/invariant.ts";
 import type { Health, Missing } from "../http/health.ts";
 import { settingsOf } from "../paxos/cluster-map.ts";
 import type { LargeReads } from "../paxos/services/large-read.ts";
@@ -26,12 +27,15 @@ import { DiskWatch } from "./daemon/disk-watch.ts";
 import { Finalizer } from "./daemon/finalize.ts";
 import { Monitor } from "./daemon/monitor.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
+import { Reservations } from "./daemon/reservations.ts";
 import { StallWatch } from "./daemon/stall-watch.ts";
+import type { DaemonOptions, ReadyLine } from "./daemon/start.ts";
 import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
-import { StoreGuard, type Suspicion } from "./daemon/store-guard.ts";
+import { StoreGuard } from "./daemon/store-guard.ts";
 import { reportToSupervisor } from "./daemon/supervisor.ts";
 import { watchTokens } from "./daemon/token-watch.ts";
 import { warnOfWeakFlush } from "./daemon/weak-flush.ts";
+import { Zones } from "./daemon/zones.ts";
 import { DamageRegistry } from "./damage.ts";
 import { DataDisks } from "./data/data-disks.ts";
 import { Activity } from "./disk/activity.ts";
@@ -40,7 +44,7 @@ import { type Disk, openDisk } from "./disk/disk.ts";
 import { Flusher } from "./disk/flusher.ts";
 import { markForRecheck } from "./disk/recheck.ts";
 import { describeFailure } from "./driver.ts";
-import { EventLog, type Note } from "./events/event-log.ts";
+import { EventLog } from "./events/event-log.ts";
 import { Marks } from "./events/marks.ts";
 import { recoverLoneBackup } from "./folder/recover.ts";
 import { ClientPorts } from "./http/client-ports.ts";
@@ -74,43 +78,6 @@ import { Volumes } from "./volume/volumes.ts";
 const GRACE_MS = 2_000;
 /** A drained node avoids the leadership for this long, or until it restarts. */
 const ASIDE_MS = 600_000;
-
-export type DaemonOptions = {
-  /** Whether the primary runs the merge loop. */
-  readonly merge: boolean;
-  /**
-   * Mirror the replicated store in memory while it has at most this many bytes, and check every
-   * read against the mirror.
-   */
-  readonly paranoidBytesMax?: number | undefined;
-  /** Shown by `/status`. */
-  readonly version: string;
-  /** Logs a plain sentence. */
-  readonly note: Note;
-  /** Without it, events are written to `note`. */
-  readonly events?: EventLog;
-  /** Ends a start that is waiting for other nodes. */
-  readonly signal?: AbortSignal;
-  readonly suspicion?: Suspicion;
-  /** Whether the primary does what `cairn log init` does. */
-  readonly signsFirstHead?: boolean;
-  /** Called if a first start has to wait for the other nodes, which a parent may start only then. */
-  readonly onWait?: (ready: ReadyLine) => void;
-};
-
-export type ReadyLine = {
-  readonly event: "ready";
-  readonly id: NodeId;
-  readonly pid: number;
-  readonly dir: string;
-  readonly admin: string;
-  readonly peer: string;
-  readonly log: string;
-  /** `nbd://host:port`; null without `listen.nbd`. */
-  readonly nbd: string | null;
-  readonly s3: string | null;
-  readonly etcd: string | null;
-};
 
 export type Daemon = {
   readonly ready: ReadyLine;
@@ -169,6 +136,8 @@ class NodeDaemon implements Daemon, AdminParts {
   volumes: Volumes | null = null;
   etcd: EtcdHost | null = null;
   finalizer: Finalizer | null = null;
+  zones: Zones | null = null;
+  reservations: Reservations | null = null;
   log: LogHost | null = null;
   private logPort: LogPort | null = null;
   terms: TermWatch | null = null;
@@ -289,6 +258,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(() => this.isPlanned && replica.stepAside(ASIDE_MS));
     await this.openEtcd(disk, replica);
     this.openVolumes(disk, volumeLanes);
+    this.followCluster(replica, core);
     const log = await this.listenLog(disk, core);
     this.ports = { peer: listener.port, admin: admin.port, log: log.port };
     this.closers.push(() => this.s3.close()); // its requests end while the replica still runs
@@ -432,6 +402,18 @@ class NodeDaemon implements Daemon, AdminParts {
     this.volumes = volumes;
     this.closers.push(() => volumes.close());
     volumes.listen(this.clients.entrance("nbd"));
+  }
+
+  private followCluster(replica: Replica, log: LogHost): void {
+    const { node, s3, volumes, finalizer, events, boot: run } = this;
+    invariant(volumes !== null && finalizer !== null, "the volumes and the etcd API open first");
+    const isReady = (): boolean => this.health().ready;
+    this.zones = new Zones({ node, replica, s3, log, volumes, finalizer, events });
+    this.reservations = new Reservations({ self: node.self.name, run, replica, events, isReady });
+    this.closers.push(
+      () => this.zones?.close(),
+      () => this.reservations?.close(),
+    );
   }
 
   private openReplica(disk: Disk): Replica {

@@ -11,9 +11,10 @@ import type { Health } from "../http/health.ts";
 import type { Metric } from "../http/metrics.ts";
 import { gauge, METRICS } from "../http/metrics.ts";
 import type { LogStatus, MergeStatus } from "../log/api/status.ts";
-import { isNonVoter, leavingOf, nonVotersOf } from "../paxos/cluster-map.ts";
+import { isNonVoter, leavingOf, nonVotersOf, placesOf } from "../paxos/cluster-map.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
 import type { NodeConfig } from "./config/config.ts";
+import { hasLogKey } from "./config/log-key.ts";
 import { urlOf } from "./config/security-config.ts";
 import type { DiskSpace } from "./daemon/disk-watch.ts";
 import type { DamageRegistry } from "./damage.ts";
@@ -70,7 +71,7 @@ export function statusOf({
 }: NodeView): Sent<
   Omit<
     typeof nodeStatus,
-    "security" | "descriptors" | "secret" | "backup" | "disks" | "isFinalized"
+    "security" | "descriptors" | "secret" | "backup" | "disks" | "isFinalized" | "run" | "reserved"
   >
 > {
   return {
@@ -94,6 +95,7 @@ export function statusOf({
     log,
     paxos: replica === null ? null : paxosOf(replica),
     sync: replica === null ? null : { ...replica.sync(), explain: replica.explainSync() },
+    canTakeOver: node.merge.failover === "auto" && hasLogKey(node),
     links: listener?.stats() ?? null,
   };
 }
@@ -104,6 +106,9 @@ function paxosOf(replica: Replica): Sent<typeof nodeStatus.paxos> {
     members: replica.memberIds(),
     nonVoters: nonVotersOf(replica.map()).map(({ id }) => id),
     leaving: leavingOf(replica.map()),
+    zones: Object.fromEntries(
+      placesOf(replica.map()).flatMap(({ id, zone }) => (zone === "" ? [] : [[id, zone]])),
+    ),
     silent: replica.silent(),
     isMember: replica.isMember(),
     voteless: replica.voteless(),

@@ -7,6 +7,7 @@ import { equalBytes } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { majorityAmong } from "../base/majority.ts";
+import { NO_PLACES, type Places } from "../base/zones.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { added, fixed, list, nullable, struct, text, u32, u53 } from "../wire/codec.ts";
 import {
@@ -14,6 +15,7 @@ import {
   memberAddress,
   memberKeys,
   memberSettings,
+  zone,
 } from "../wire/paxos-messages.ts";
 import { record } from "../wire/record.ts";
 
@@ -58,6 +60,8 @@ export type ClusterMap = {
   /** Members that learn what is chosen and serve clients, but count towards no majority. */
   readonly nonVoters?: readonly Member[];
   readonly settings?: readonly MemberSettings[];
+  /** Zones and capacities, which need format 3. Only members have them. */
+  readonly places?: Places;
 };
 
 const MAP_KEY = replicatedKeys.clusterMap();
@@ -72,6 +76,10 @@ const row = record("cluster map", {
   members: memberList,
   nonVoters: added(1, memberList),
   settings: added(2, list(struct(memberSettings), SETTINGS_COUNT_MAX)),
+  places: added(
+    3,
+    list(struct({ id: text(32), zone, configured: zone, capacityBytes: u53 }), MEMBERS_COUNT_MAX),
+  ),
 });
 
 export const memberKeysRow = record("member keys", memberKeys);
@@ -88,20 +96,26 @@ export const invitationRow = record("cluster invitation", { rank: u32, birth: fi
 export const putMap = (map: ClusterMap): Op => ({
   op: "put",
   key: MAP_KEY,
-  value: row.encode({ ...map, nonVoters: orNull(map.nonVoters), settings: orNull(map.settings) }),
+  value: row.encode({
+    ...map,
+    nonVoters: orNull(map.nonVoters),
+    settings: orNull(map.settings),
+    places: orNull(map.places),
+  }),
 });
 
 const orNull = <T>(items: readonly T[] = []): readonly T[] | null =>
   items.length === 0 ? null : items;
 
 export function decodeMap(raw: Uint8Array): ClusterMap {
-  const { version, lastNumber, members, nonVoters, settings } = row.decode(raw);
+  const { version, lastNumber, members, nonVoters, settings, places } = row.decode(raw);
   return {
     version,
     lastNumber,
     members: members as readonly Member[],
     ...(nonVoters === null ? {} : { nonVoters: nonVoters as readonly Member[] }),
     ...(settings === null ? {} : { settings }),
+    ...(places === null ? {} : { places }),
   };
 }
 
@@ -143,6 +157,8 @@ export const settingsOf = ({ settings }: ClusterMap, id: string): MemberSettings
     isLeaving: false,
     refusesEntries: false,
   };
+
+export const placesOf = ({ places }: ClusterMap): Places => places ?? NO_PLACES;
 
 /** The members whose data is being moved to the others. */
 export const leavingOf = ({ settings = [] }: ClusterMap): NodeId[] =>

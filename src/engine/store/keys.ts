@@ -151,7 +151,9 @@ export const replicatedKeys = {
   memberAddress: (id: string) => utf8(`cluster/address/${id}`),
   /** Who may become a member, with which disk. */
   invitation: (id: string) => utf8(`cluster/invited/${id}`),
-  /** How many times a node's process has started. */
+  /** The member that a drain has reserved (paxos/reservation.ts). */
+  reservation: fixed("cluster/reserved"),
+  /** A counter whose next step ends a node's reservation. */
   boot: (node: string) => utf8(`cluster/boot/${node}`),
   /** A user key of the `kv` service. The prefix keeps it apart from the service's own rows. */
   kv: under("kv/key/"),

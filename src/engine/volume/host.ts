@@ -2,6 +2,7 @@
  * What the volume code needs beside the common `Host`, and its limits.
  */
 import type { NodeId } from "../base/ids.ts";
+import type { Places } from "../base/zones.ts";
 import type { Disks } from "../host/disks.ts";
 import type { Host } from "../host/host.ts";
 import type { VolumeMessage } from "../wire/volume-messages.ts";
@@ -25,11 +26,15 @@ export type VolumeHost = Omit<Host, "files"> & {
   release(message: VolumeMessage): void;
   /** A number that changes when this node's store has applied a change to a volume map. */
   mapCounter(): number;
+  layout(): MemberLayout;
 };
 
 /** What a mirror needs. `files` is the folder of the volumes on its disk. */
 export type MirrorHost = Pick<Host, "self" | "files" | "upMs" | "random" | "timer" | "mark"> &
   Pick<VolumeHost, "limits" | "lane" | "isTracing" | "send" | "release">;
+
+/** What the cluster map says about where mirrors may go. */
+export type MemberLayout = { readonly places: Places; readonly leaving: readonly NodeId[] };
 
 const MIB = 1_024 * 1_024;
 
@@ -66,6 +71,8 @@ export const VOLUME_LIMITS = {
   inFlightBytes: 8 * MIB,
   /** Data that the resyncs of all volumes which this node owns may copy. 0: no limit. */
   resyncBytesPerSecond: 0,
+  /** The same for mirrors that move to another zone. 0: none moves. */
+  spreadBytesPerSecond: 32 * MIB,
   /** A write of this size goes straight to its extent. A smaller one goes through the journal. */
   directBytesMin: 32 * 1_024,
   /** Pages (1 MiB of a volume each) of a node that keep the space of overwritten blocks while they are written. */

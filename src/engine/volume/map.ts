@@ -88,6 +88,19 @@ export function newMirror(
   return { node, isClean, incarnation: 0, prefix: NO_STAMP, reason: isClean ? "" : reason };
 }
 
+const SPREAD_REASON = "it spreads the zones, in the place of the mirror on ";
+
+/** The reason of a mirror that is to replace the one on `from`. It stays in the map until that is gone. */
+export const spreadReason = (from: string): string => SPREAD_REASON + from;
+
+/** The node whose mirror this one is to replace, or null. */
+export const displacedBy = ({ reason }: MirrorRow): string | null =>
+  reason.startsWith(SPREAD_REASON) ? reason.slice(SPREAD_REASON.length) : null;
+
+/** The reason that a mirror keeps when it becomes clean. */
+export const cleanReason = (row: MirrorRow): string =>
+  displacedBy(row) === null ? "" : row.reason;
+
 /** The first map of a volume. `members` are in order of preference. Throws BAD_OPTION, UNKNOWN_NODE. */
 export function newMap(id: number, draft: VolumeDraft, members: readonly NodeId[]): VolumeMap {
   checkNameAndSize(draft);

@@ -47,8 +47,9 @@ export function* createVolume(
   );
   if (draft.ifUnused === true && isUsed) return null;
   const presences = yield* node.releases.survey();
+  const { places } = host.layout();
   const map = placed(
-    { ...newMap(host.random(), draft, byMirrors(maps, presences)), tree: draft.tree },
+    { ...newMap(host.random(), draft, byMirrors({ maps, presences, places })), tree: draft.tree },
     draft,
     maps,
     presences,

@@ -1,8 +1,11 @@
 /**
- * Where mirrors and owners go: to nodes that are up, and to those that have the fewest so far.
+ * Where mirrors and owners go: to nodes that are up, to the zones that the volume lacks, and to the
+ * nodes that have the fewest so far for their capacity.
  */
 import type { NodeId } from "../base/ids.ts";
+import { countInZone, type Places, placeOf, spread, weightOf } from "../base/zones.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
+import type { MemberLayout } from "./host.ts";
 import { answersNeeded, cleanNodes } from "./map.ts";
 import { isUp, type Presence } from "./releases.ts";
 
@@ -13,13 +16,27 @@ const ranked = <Node extends string>(
   cost: (node: Node) => number,
 ): Node[] => nodes.toSorted((a, b) => cost(a) - cost(b));
 
-/** The best node for a new mirror first. Those that are down come last. */
-export function byMirrors(maps: readonly VolumeMap[], presences: Presences): NodeId[] {
-  const count = (node: string): number =>
-    maps.filter(({ mirrors }) => mirrors.some((row) => row.node === node)).length;
-  const cost = (node: string): number =>
-    count(node) + (isUp(presences.get(node)) ? 0 : maps.length + 1);
+/** What is known about the nodes when a mirror is placed. */
+export type Sites = {
+  readonly maps: readonly VolumeMap[];
+  readonly presences: Presences;
+  readonly places: Places;
+};
+
+export const nodesOf = ({ mirrors }: VolumeMap): string[] => mirrors.map(({ node }) => node);
+
+function byLoad({ maps, presences, places }: Sites): NodeId[] {
+  const count = (node: string): number => maps.filter((map) => nodesOf(map).includes(node)).length;
+  const cost = (node: string): number => (count(node) + 1) / weightOf(places, node);
   return ranked([...presences.keys()].sort(), cost) as NodeId[];
+}
+
+/** The best nodes for the mirrors of a new volume first. Those that are down come last. */
+export function byMirrors(sites: Sites): NodeId[] {
+  const nodes = byLoad(sites);
+  const up = nodes.filter((node) => isUp(sites.presences.get(node)));
+  const down = nodes.filter((node) => !up.includes(node));
+  return [...spread(sites.places, up), ...spread(sites.places, down, up)];
 }
 
 /** Those of `nodes` that are up, the best owner first. */
@@ -34,15 +51,45 @@ export function byOwners<Node extends string>(
   );
 }
 
-/** The nodes that are up and have no mirror of this volume, the best first. */
-export const sparesFor = (
-  map: VolumeMap,
-  maps: readonly VolumeMap[],
-  presences: Presences,
-): NodeId[] =>
-  byMirrors(maps, presences).filter(
-    (node) => isUp(presences.get(node)) && !map.mirrors.some((row) => row.node === node),
+/** The nodes that are up and have no mirror of this volume, the best for those on `replaced` first. */
+export function sparesFor(map: VolumeMap, replaced: readonly string[], sites: Sites): NodeId[] {
+  const held = nodesOf(map);
+  const spares = byLoad(sites).filter(
+    (node) => isUp(sites.presences.get(node)) && !held.includes(node),
   );
+  return spread(
+    sites.places,
+    spares,
+    held.filter((node) => !replaced.includes(node)),
+  );
+}
+
+export type Move = { readonly from: string; readonly to: NodeId };
+
+/**
+ * A move to the first of `spares` whose zone has at least two mirrors fewer than the fullest one, or
+ * null. The owner's mirror stays. A node without a zone gets none, since it may be about to tell one.
+ */
+export function spreadingMove(
+  map: VolumeMap,
+  spares: readonly NodeId[],
+  { places, leaving }: MemberLayout,
+): Move | null {
+  const held = nodesOf(map);
+  const count = (node: string): number => countInZone(places, held, node);
+  const [from] = ranked(
+    held.filter((node) => node !== map.owner).reverse(),
+    (node) => -count(node),
+  );
+  if (from === undefined) return null;
+  const to = spares.find(
+    (node) =>
+      placeOf(places, node).zone !== "" &&
+      !leaving.includes(node) &&
+      count(node) + 2 <= count(from),
+  );
+  return to === undefined ? null : { from, to };
+}
 
 /** Why an owner could not start and answer writes; null if it could. */
 export function obstacleTo(map: VolumeMap, presences: Presences): string | null {

@@ -1,13 +1,20 @@
 /**
- * Looks after volumes that were never used. They have no owner to replace a mirror that stays away,
- * and no data, so any node can move their mirrors by changing the map alone.
+ * Looks after volumes that were never used. They have no owner to replace a mirror that stays away
+ * or to spread them over the zones, and no data, so any node can move their mirrors by changing the map alone.
  */
 import type { Scope, Task } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { VolumeHost } from "./host.ts";
 import { newMirror, wasActivated } from "./map.ts";
 import { SWAP_MS } from "./owner/swap.ts";
-import { byOwners, obstacleTo, type Presences, sparesFor } from "./placement.ts";
+import {
+  byOwners,
+  nodesOf,
+  obstacleTo,
+  type Presences,
+  sparesFor,
+  spreadingMove,
+} from "./placement.ts";
 import { isUp, type Releases } from "./releases.ts";
 
 export type UnusedNode = {
@@ -102,9 +109,14 @@ export class UnusedVolumes {
       !presences.has(node) ||
       (limitMs > 0 && host.upMs() - (this.downMs.get(node) ?? host.upMs()) >= limitMs);
     const maps = this.node.maps();
-    const spares = sparesFor(map, maps, presences);
+    const layout = host.layout();
+    const due = nodesOf(map).filter(isDue);
+    const spares = sparesFor(map, due, { maps, presences, places: layout.places });
+    const maySpread = due.length === 0 && !isWanted && host.limits.spreadBytesPerSecond > 0;
+    const move = maySpread ? spreadingMove(map, spares, layout) : null;
     const mirrors = map.mirrors.map((row) => {
-      const spare = isDue(row.node) ? spares.shift() : undefined;
+      if (row.node === move?.from) return newMirror(map, move.to, "");
+      const spare = due.includes(row.node) ? spares.shift() : undefined;
       return spare === undefined ? row : newMirror(map, spare, "");
     });
     if (mirrors.every((row, at) => row === map.mirrors[at])) return null;

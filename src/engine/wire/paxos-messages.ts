@@ -57,6 +57,10 @@ export const memberSettings = {
   isLeaving: flag,
   refusesEntries: flag,
 };
+/** The name of a zone, or empty for none. */
+export const zone = text(63);
+/** Names one process of a node. It is empty for a node that is down. */
+export const nodeRun = text(32);
 const kvKey = bytes(KV_KEY_BYTES_MAX);
 const kvValue = bytes(ETCD_VALUE_BYTES_MAX);
 /** `ifMatch`: the version that the key must have, 0 for any there is. `ifNoneMatch`: there must be no such key. */
@@ -103,7 +107,7 @@ export const paxosRequests = {
   /** `what`: add, remove, replace (another disk), or join, which a node that was added asks for itself; `rank` is that of a new member. */
   "cluster.change": [54, { what: name, id: name, rank: u32, birth: fixed(8) }],
   "cluster.read": [55, {}],
-  /** A node's process has started: increments its boot number. */
+  /** Increments a node's boot number, which ends its reservation. */
   "cluster.boot": [56, { id: name }],
   /**
    * Gives a node that the configs know a new disk and keys. `was` is its disk in the map, or null
@@ -123,6 +127,24 @@ export const paxosRequests = {
   ],
   /** Gives up the earlier releases, if `readers` has every member and every invited node. */
   "cluster.finalize": [88, { readers: list(name, 2 * MEMBERS_COUNT_MAX) }],
+  /** Sets zones and capacities. Null keeps a value. The first one needs `readers` as `cluster.finalize` does. */
+  "cluster.place": [
+    89,
+    {
+      readers: list(name, 2 * MEMBERS_COUNT_MAX),
+      changes: list(
+        struct({
+          id: name,
+          zone: nullable(zone),
+          configured: nullable(zone),
+          capacityBytes: nullable(u53),
+        }),
+        MEMBERS_COUNT_MAX,
+      ),
+    },
+  ],
+  /** Reserves a member for a stop, unless one is reserved. A leader of an earlier release refuses it. */
+  "cluster.reserve": [90, { id: name, run: nodeRun }],
   /**
    * Asks what the receiver remembers of the sender's disk. `isAnew`: the sender's process has just
    * started.

@@ -11,7 +11,7 @@ import { leafHashes, rootOf } from "../../../src/engine/log/format/merkle.ts";
 import { parseVkey } from "../../../src/engine/log/format/note.ts";
 import { openProof, parseProof } from "../../../src/engine/log/format/proof-file.ts";
 import { loadNode } from "../../../src/engine/node/config/config.ts";
-import type { ReadyLine } from "../../../src/engine/node/daemon.ts";
+import type { ReadyLine } from "../../../src/engine/node/daemon/start.ts";
 import { openSteps } from "../../../src/engine/node/log/steps.ts";
 import { distributed } from "../../node/distributed.ts";
 import { type Ready, UpBench } from "../../node/up-bench.ts";

@@ -30,6 +30,8 @@ export type MergeConfig = {
   readonly backupquorum: number;
   /** How many storage nodes must have an entry on disk before its receipt is sent. */
   readonly storagequorum: number;
+  /** Only in a daemon's core: the members that answer in other zones than this node's. */
+  readonly elsewhere?: readonly NodeId[];
   readonly promiseMs: number;
   readonly intervalMs: number;
   readonly cosign: "prefer" | "require";

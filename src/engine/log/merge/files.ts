@@ -1,6 +1,6 @@
 /**
  * The merge's small hand-over files (docs/design/log.md): `currentsize`, `position.<secondary>`,
- * `sth` and `latch`. Each is one line of JSON that a shell script can read. LMDB is authoritative,
+ * `sth`, `latch` and `elsewhere`. Each is one line of JSON that a shell script can read. LMDB is authoritative,
  * and each file can be rebuilt. A reader never throws or guesses: a line is exactly what the writer
  * produces, or it counts as torn. The two append-only files are in `merge/queue/file.ts` and
  * `merge/queue/order-file.ts`.
@@ -103,6 +103,19 @@ export function sthFile(
 
 export function latchFile(config: MergeConfig, { code, detail, timeMs }: Latch): FileChange {
   return replaceFile(config, "latch", { format: 1, code, detail, timeMs });
+}
+
+/** The members in other zones of which one must verify a size before it is signed. The daemon writes it. */
+export const ELSEWHERE_FILE = "elsewhere";
+
+export const elsewhereLine = (members: readonly string[]): string =>
+  `${JSON.stringify({ format: 1, members })}\n`;
+
+export function readElsewhere(snap: Snapshot, config: MergeConfig): readonly string[] {
+  const file = readFile(snap, config, ELSEWHERE_FILE, ({ members }) =>
+    isTextList(members) ? members : null,
+  );
+  return file.kind === "ok" ? file.value : [];
 }
 
 export function readCurrentSize(snap: Snapshot, config: MergeConfig): FileRead<CurrentSize> {

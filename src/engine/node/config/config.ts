@@ -9,6 +9,7 @@ import { join, resolve } from "node:path";
 import { equalBytes, fromHex, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES, type LogId, NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
+import { ZONE_FORM, ZONE_PATTERN } from "../../base/zones.ts";
 import { ETCD_LIMITS, ETCD_LIMITS_MAX, type EtcdLimits } from "../../kv/settings.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
@@ -99,6 +100,8 @@ export type NodeConfig = Tokens & {
   readonly mergeProcesses: Layout;
   /** The path of `[merge] witnessPolicy`. */
   readonly witnessPolicy: string | null;
+  /** `[node] zone`. The zone that counts is in the cluster map. */
+  readonly zone: string | null;
   /** How many threads may move the data of volumes and objects. */
   readonly lanes: number;
   readonly s3: S3Config;
@@ -190,6 +193,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const name = node.take("name", nameForm);
   node.takeOr("pollUs", countForm(0, 2_000), 0); // has no effect, but released configurations may set it
   const lanes = node.takeOr("lanes", countForm(1, LANES_MAX), defaultLanes());
+  const zone = node.maybe("zone", textForm(ZONE_FORM, ZONE_PATTERN));
   const tls = readTls(file.root.table("tls"), dir);
   const listening = readListen(file.root.table("listen"), tls, dir);
   const mergeSection = file.root.table("merge");
@@ -262,6 +266,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
     merge,
     mergeProcesses,
     witnessPolicy: witnessFile === null ? null : resolve(dir, witnessFile),
+    zone,
     lanes,
     s3,
     volumes,

@@ -123,6 +123,7 @@ export function textFor(text: string, name: string): string {
       section = headerIn(line) ?? section;
       const key = keyIn(line) ?? "";
       if (section === "node" && key === "name") return pair("name", name);
+      if (section === "node" && key === "zone") return [];
       if (section === "listen" && othersKeys.includes(key)) return [];
       return section === "listen" && ["peer", "admin", "log"].includes(key) ? address(key) : line;
     })
@@ -132,6 +133,7 @@ export function textFor(text: string, name: string): string {
     const listen = Object.assign(tableIn(root, "listen"), { peer, admin, log });
     for (const key of othersKeys) delete listen[key];
     tableIn(root, "node")["name"] = name;
+    delete tableIn(root, "node")["zone"];
   });
 }
 

@@ -4,24 +4,32 @@
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
 import { countForm, type Form, type TomlSection } from "./toml-section.ts";
 
-export type VolumeConfig = Pick<VolumeLimits, "resyncBytesPerSecond" | "replaceMs">;
+export type VolumeConfig = Pick<
+  VolumeLimits,
+  "resyncBytesPerSecond" | "spreadBytesPerSecond" | "replaceMs"
+>;
 
 /** One copy of a resync. */
 const RATE_MIN = 1_024 * 1_024;
 
 const YEAR_MS = 365 * 86_400_000;
 
-const rateForm: Form<number> = {
-  what: `0 for no limit, or a whole number from ${RATE_MIN} on`,
+const rateForm = (zero: string): Form<number> => ({
+  what: `0 for ${zero}, or a whole number from ${RATE_MIN} on`,
   parse: (value) => (value === 0 ? 0 : countForm(RATE_MIN, Number.MAX_SAFE_INTEGER).parse(value)),
-};
+});
 
 export function readVolumes(section: TomlSection): VolumeConfig {
   const config: VolumeConfig = {
     resyncBytesPerSecond: section.takeOr(
       "resyncBytesPerSecond",
-      rateForm,
+      rateForm("no limit"),
       VOLUME_LIMITS.resyncBytesPerSecond,
+    ),
+    spreadBytesPerSecond: section.takeOr(
+      "spreadBytesPerSecond",
+      rateForm("no moves"),
+      VOLUME_LIMITS.spreadBytesPerSecond,
     ),
     replaceMs: section.takeOr("replaceMs", countForm(0, YEAR_MS), VOLUME_LIMITS.replaceMs),
   };

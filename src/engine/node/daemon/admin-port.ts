@@ -64,6 +64,8 @@ import type { Finalizer } from "./finalize.ts";
 import { amend, formatObstacle, layoutOf } from "./member-routes.ts";
 import type { Monitor } from "./monitor.ts";
 import { Readiness } from "./readiness.ts";
+import type { Reservations } from "./reservations.ts";
+import type { Zones } from "./zones.ts";
 
 /** What the admin port needs of the daemon. Null parts are not open yet. */
 export type AdminParts = {
@@ -80,6 +82,8 @@ export type AdminParts = {
   readonly volumes: Volumes | null;
   readonly etcd: EtcdHost | null;
   readonly finalizer: Finalizer | null;
+  readonly zones: Zones | null;
+  readonly reservations: Reservations | null;
   readonly decided: DecidedMembers | null;
   readonly events: EventLog;
   readonly monitor: Monitor | null;
@@ -143,6 +147,8 @@ export function adminView(parts: AdminParts): AdminView {
       backup: backups.status(),
       disks: parts.dataDisks.status(),
       isFinalized: parts.finalizer?.status() ?? null,
+      run: parts.boot,
+      reserved: parts.isClosing ? null : (parts.reservations?.status() ?? null),
     }),
     revisions: () => open(parts.etcd).store,
     handlers: {
@@ -192,6 +198,8 @@ export function adminView(parts: AdminParts): AdminView {
         overview(request).then(overviewMetrics).then(metricsAnswer),
       "POST /drain": () => parts.drain().then(() => ({ id: config.node.self.name })),
       "POST /disks/use": ({ body }) => parts.dataDisks.accept(body.dir),
+      "POST /drain/reserve": ({ body }) => open(parts.reservations).reserve(body),
+      "POST /drain/cancel": ({ body }) => open(parts.reservations).cancel(body),
       "GET /finalize": () => open(parts.finalizer).check(),
       "POST /finalize": () => open(parts.finalizer).finalize(),
       "GET /members/config": async () => ({
@@ -200,6 +208,10 @@ export function adminView(parts: AdminParts): AdminView {
       }),
       "GET /members/roles": ({ query }) => layoutOf(parts, query.get("mayBeDown")),
       "POST /members/amend": ({ body }) => amend(parts, body),
+      "POST /members/zone": ({ body }) =>
+        open(parts.zones)
+          .set(body.id, body.zone)
+          .then(() => body),
       "GET /sync/trace": ({ request }) => answerTrace(request, open(parts.replica).trace),
       "GET /store/tree": ({ request }) => open(parts.replica).trees.answerTree(request),
       "GET /store/digests": ({ request }) => open(parts.replica).trees.answerDigests(request),

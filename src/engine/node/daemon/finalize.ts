@@ -63,6 +63,12 @@ export class Finalizer {
     return this.replica.chosen(isFinalized) && (await this.doubtAbout(members)) === null;
   }
 
+  /** Why the members and the invited nodes are not all known to read this release's cluster map, or null. */
+  async doubtAboutAll(members: readonly NodeId[]): Promise<string | null> {
+    if (this.replica.chosen(clusterFormatOf) >= RELEASE_FORMAT) return null;
+    return this.invitedDoubt() ?? this.doubtAbout(members);
+  }
+
   /** The leader raises the formats that are left behind after a restore or an interruption. */
   async follow(): Promise<void> {
     const { replica, closed } = this;
@@ -88,16 +94,18 @@ export class Finalizer {
     return promised(this.s3.openTable().upgrader.doubtAboutRelease(members));
   }
 
+  private invitedDoubt(): string | null {
+    const [invited] = this.replica.chosen(invitedIn);
+    if (invited === undefined) return null;
+    return `${invited} is invited and has not joined: start it, or run \`cairn node remove ${invited}\``;
+  }
+
   private async survey(): Promise<AnswerTo<"GET /finalize"> & { readonly readers: NodeId[] }> {
     const { replica } = this;
     mustBe(await replica.ask({ kind: "cluster.read" }), "cluster.is");
     const readers = allMembers(replica.map()).map(({ id }) => id);
     if (replica.chosen(isFinalized)) return { isFinalized: true, obstacle: null, readers };
-    const [invited] = replica.chosen(invitedIn);
-    const doubt =
-      invited === undefined
-        ? await this.doubtAbout(readers)
-        : `${invited} is invited and has not joined: start it, or run \`cairn node remove ${invited}\``;
+    const doubt = this.invitedDoubt() ?? (await this.doubtAbout(readers));
     return { isFinalized: false, obstacle: doubt && obstacleOf(doubt), readers };
   }
 

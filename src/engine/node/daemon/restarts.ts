@@ -4,7 +4,8 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeConfig } from "../config/config.ts";
-import { type Daemon, type DaemonOptions, startDaemon } from "../daemon.ts";
+import { type Daemon, startDaemon } from "../daemon.ts";
+import type { DaemonOptions } from "./start.ts";
 
 /** A disk that is damaged more often than this in the period is failing, and the process ends. */
 const RESTARTS_MAX = 3;

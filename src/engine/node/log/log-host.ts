@@ -50,6 +50,8 @@ export type LogHostOptions = {
 export class LogHost implements LogService {
   readonly care: LogCare;
   readonly connect: MemberLinks["connect"];
+  /** The members that answer in other zones. */
+  elsewhere: readonly NodeId[] = [];
   private readonly options: LogHostOptions;
   private readonly links: MemberLinks;
   private readonly stop = new AbortController();
@@ -258,6 +260,7 @@ export class LogHost implements LogService {
 
   private openCore(): Driver<DaemonRequest, DaemonAnswer> {
     const { node, disk, events, marks, halt } = this.options;
+    const elsewhere = (): readonly NodeId[] => this.elsewhere;
     const config: MergeConfig = {
       ...node.merge,
       // It names a new disk of the storage role, and one run of the daemon may begin several.
@@ -267,6 +270,9 @@ export class LogHost implements LogService {
       },
       get secondaries() {
         return node.merge.secondaries;
+      },
+      get elsewhere() {
+        return elsewhere();
       },
       get storagequorum() {
         return node.merge.storagequorum;

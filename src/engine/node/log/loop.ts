@@ -101,7 +101,8 @@ export async function runParallel(options: LoopOptions): Promise<void> {
     }
     if (step === distStep && (result.counts["resumed"] ?? 0) > 0) want(distStep.key); // sign what was verified beyond the resumed head: nothing else may trigger that
     if (step !== distStep) return ASKED_AGAIN_MS;
-    const { published = 0, owed = 0, witnessed = 0, witnesses } = result.counts;
+    const { published = 0, owed = 0, witnessed = 0, witnesses, awaitsZone } = result.counts;
+    if (awaitsZone !== undefined) return OWED_MS; // the daemon may give that zone up
     if (published < config.frontends.length || owed > 0 || witnessed < (witnesses ?? 0))
       return OWED_MS;
     return witnesses === undefined ? null : WITNESSED_MS;

@@ -104,5 +104,6 @@ async function s3CountsOf({ source, release }: Ready): Promise<S3Counts | null> 
   const told = { ...(release < 3 && before), ...(await read(source, "GET /s3/status")) };
   const { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs, isGcHeld } = told;
   const counts = { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs, isGcHeld };
-  return Object.values(counts).includes(undefined) ? null : (counts as S3Counts);
+  if (Object.values(counts).includes(undefined)) return null;
+  return { ...counts, confined: told.confined ?? null } as S3Counts;
 }

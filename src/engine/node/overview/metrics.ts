@@ -21,6 +21,7 @@ export const overviewMetrics = ({
   nodes,
   quorums,
   s3,
+  zones,
 }: Overview): Metric[] => [
   gauge("cairn_cluster_state", `The cluster: ${LEGEND}`, LEVELS[state]),
   gauge("cairn_cluster_problems", "Problems that `cairn status` lists.", problems.length),
@@ -62,5 +63,14 @@ export const overviewMetrics = ({
     type: "gauge",
     help: "How many more nodes a quorum is known to be able to lose. Below 0 it is lost, or unknown.",
     samples: quorums.map(({ name, margin }) => ({ labels: { quorum: name }, value: margin })),
+  },
+  {
+    name: "cairn_cluster_zone_survivable",
+    type: "gauge",
+    help: "1 while all four services are known to survive the loss of this zone.",
+    samples: zones.map(({ name, survives }) => ({
+      labels: { zone: name },
+      value: Number(survives),
+    })),
   },
 ];

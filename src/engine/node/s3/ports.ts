@@ -4,8 +4,9 @@
 
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Places } from "../../base/zones.ts";
 import { type Future, futureOf } from "../../host/task.ts";
-import { allMembers, leavingOf } from "../../paxos/cluster-map.ts";
+import { allMembers, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
 import type { S3Ports, S3Settings, SmallRows } from "../../s3/chunks/ports.ts";
 import { SMALL_BYTES_MAX } from "../../s3/chunks/ports.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
@@ -51,6 +52,10 @@ export class NodeS3Ports extends NodeHost implements S3Ports {
   /** Voters and non-voters. The config also lists nodes that are only invited. */
   override members(): readonly NodeId[] {
     return allMembers(this.replica.map()).map(({ id }) => id);
+  }
+
+  places(): Places {
+    return placesOf(this.replica.map());
   }
 
   leaving(): readonly NodeId[] {

@@ -12,7 +12,7 @@ import type { Health } from "../../http/health.ts";
 import { loadNode, type NodeConfig } from "../config/config.ts";
 import { readRunning } from "../config/running.ts";
 import { urlOf } from "../config/security-config.ts";
-import type { ReadyLine } from "../daemon.ts";
+import type { ReadyLine } from "../daemon/start.ts";
 import type { Cluster, ClusterNode } from "../folder/cluster-folder.ts";
 import { fetchNode, trustCluster } from "../http/fetch-node.ts";
 import { makeFirstHead, runStep } from "../log/steps.ts";

@@ -3,8 +3,14 @@
  */
 
 import type { NodeId } from "../../base/ids.ts";
+import { NO_PLACES } from "../../base/zones.ts";
 import type { Bodies } from "../../volume/bodies.ts";
-import { VOLUME_LIMITS, type VolumeHost, type VolumeLimits } from "../../volume/host.ts";
+import {
+  type MemberLayout,
+  VOLUME_LIMITS,
+  type VolumeHost,
+  type VolumeLimits,
+} from "../../volume/host.ts";
 import type { LanePlace } from "../../volume/lanes.ts";
 import type { VolumeMessage } from "../../wire/volume-messages.ts";
 import { LaneHost, type LaneHostOptions } from "../host/host.ts";
@@ -17,8 +23,9 @@ export class NodeVolumeHost extends LaneHost implements VolumeHost {
   readonly lane: LanePlace;
   readonly pass: VolumeHost["pass"];
   readonly isTracing = false;
-  /** The main thread keeps it up to date. */
+  /** The main thread keeps these two up to date. */
   counter: number;
+  memberLayout: MemberLayout = { places: NO_PLACES, leaving: [] };
   private readonly messages: VolumeLinks;
 
   constructor(
@@ -45,6 +52,10 @@ export class NodeVolumeHost extends LaneHost implements VolumeHost {
 
   isBacklogged(to: NodeId): boolean {
     return this.messages.isBacklogged(to);
+  }
+
+  layout(): MemberLayout {
+    return this.memberLayout;
   }
 
   mapCounter(): number {

@@ -9,6 +9,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import type { Task } from "../../host/task.ts";
 import type { Metric } from "../../http/metrics.ts";
+import type { MemberLayout } from "../../volume/host.ts";
 import { LanePlace } from "../../volume/lanes.ts";
 import { VolumeNode } from "../../volume/node.ts";
 import type { Releases } from "../../volume/releases.ts";
@@ -31,6 +32,7 @@ export type VolumesOfLane = {
   /** Comes first. */
   open(mapCounter: number, lane: number, tallies: Float64Array): void;
   setMapCounter(counter: number): void;
+  setLayout(layout: MemberLayout): void;
   /** Ends when the connection does, or must move. */
   serveNbd(client: NbdClient): Promise<Moving | null>;
   takePassed(from: NodeId, message: VolumeMessage): void;
@@ -80,6 +82,9 @@ export class VolumeLane {
       },
       setMapCounter: (counter) => {
         open().host.counter = counter;
+      },
+      setLayout: (layout) => {
+        open().host.memberLayout = layout;
       },
       serveNbd: (client) => open().server.serve(client),
       takePassed: (from, message) =>

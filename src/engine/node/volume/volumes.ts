@@ -15,6 +15,7 @@ import type { Pipe } from "../../host/pipe.ts";
 import { type Future, promised } from "../../host/task.ts";
 import { gauge, type Metric } from "../../http/metrics.ts";
 import { replicatedKeys } from "../../store/keys.ts";
+import type { MemberLayout } from "../../volume/host.ts";
 import { laneOfName, newTallies } from "../../volume/lanes.ts";
 import type { Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -47,6 +48,7 @@ export class Volumes {
   private readonly disk: Disk;
   private readonly watcher: Timer;
   private mapCounter: number;
+  private layout: MemberLayout | null = null;
   private port: LanePort | null = null;
   private isLeft: VolumesOfMain["isLeft"] = () => false;
   private isClosing = false;
@@ -139,6 +141,11 @@ export class Volumes {
     await promised(this.first.pipe.call("deleteLeftSnapshots", only));
   }
 
+  setLayout(layout: MemberLayout): void {
+    this.layout = layout;
+    for (const { pipe } of this.opened.values()) pipe.tell("setLayout", layout);
+  }
+
   async handOver(): Promise<void> {
     await this.askAll((pipe) => orLate(pipe.call("handOver"), STOP_MS));
   }
@@ -179,6 +186,7 @@ export class Volumes {
       },
     });
     opened.pipe.tell("open", this.mapCounter, lane.number, this.tallies);
+    if (this.layout !== null) opened.pipe.tell("setLayout", this.layout);
     this.opened.set(lane.number, opened);
     return opened;
   }

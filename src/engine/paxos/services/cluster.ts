@@ -1,16 +1,17 @@
 /**
  * The `cluster` service (docs/design/paxos.md). It stores the members and their disk IDs, the keys
- * of members that got a new identity, the addresses of added members, and boot numbers, which
- * increase at each process start. Each proposal makes at most one membership change, effective from
+ * of members that got a new identity, the addresses of added members, their zones, and the
+ * reservation of a drain. Each proposal makes at most one membership change, effective from
  * the next version. A replacement disk is admitted by a proposal that is decided without its vote.
  * A new node is first invited: it copies the store without voting, finds the invitation there, and
- * asks to join. `cluster.amend`, `cluster.move` and `cluster.finalize` raise the service's format, so
- * their sender first makes sure that every member reads it.
+ * asks to join. `cluster.amend`, `cluster.move`, `cluster.place` and `cluster.finalize` raise the
+ * service's format, so their sender first makes sure that every member reads it.
  */
-import { equalBytes, fromUtf8, readU64be } from "../../base/bytes.ts";
+import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
+import { placeOf } from "../../base/zones.ts";
 import { BEHIND_NAMES, replicatedKeys } from "../../store/keys.ts";
 import { putNumber } from "../../store/versions.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
@@ -25,12 +26,14 @@ import {
   memberAddressRow,
   memberKeysRow,
   nonVotersOf,
+  placesOf,
   putMap,
   SETTINGS_COUNT_MAX,
   SETTINGS_FORMAT,
   settingsOf,
 } from "../cluster-map.ts";
 import { clusterFormatOf, PUT_FINALIZED, RELEASE_FORMAT } from "../finalized.ts";
+import { bootNumberOf, putReservation, reservationIn } from "../reservation.ts";
 import type { Command } from "./command.ts";
 import { behind, type Effected, type Service } from "./services.ts";
 import type { View } from "./view.ts";
@@ -46,7 +49,9 @@ type Write =
   | Change
   | Invite
   | Renew
-  | RequestOf<"cluster.boot" | "cluster.forget" | "cluster.finalize">;
+  | RequestOf<
+      "cluster.boot" | "cluster.forget" | "cluster.finalize" | "cluster.place" | "cluster.reserve"
+    >;
 
 const isWrite = (body: Request): body is Write =>
   body.kind === "cluster.change" ||
@@ -56,6 +61,8 @@ const isWrite = (body: Request): body is Write =>
   body.kind === "cluster.renew" ||
   body.kind === "cluster.forget" ||
   body.kind === "cluster.finalize" ||
+  body.kind === "cluster.place" ||
+  body.kind === "cluster.reserve" ||
   body.kind === "cluster.invite";
 
 export const clusterService: Service = {
@@ -69,6 +76,7 @@ export const clusterService: Service = {
     body.kind === "cluster.amend" ||
     body.kind === "cluster.move" ||
     body.kind === "cluster.invite" ||
+    body.kind === "cluster.place" ||
     body.kind === "cluster.renew", // two in one proposal would not see each other
   evaluate: ({ body }: Command, view, version) => {
     invariant(isWrite(body), `cluster does not write ${body.kind}`);
@@ -80,6 +88,8 @@ export const clusterService: Service = {
     if (body.kind === "cluster.move") return move(body, map, view, version);
     if (body.kind === "cluster.amend") return amend(body, map, view, version);
     if (body.kind === "cluster.finalize") return finalize(body.readers, map, view);
+    if (body.kind === "cluster.place") return place(body, map, view, version);
+    if (body.kind === "cluster.reserve") return reserve(body, map, view);
     return forget(body.id, map, view);
   },
   read: (_, view) => said(mapOf(view)),
@@ -91,6 +101,7 @@ function keysOf(body: Write): Uint8Array[] {
     case "cluster.change":
       return [replicatedKeys.clusterMap()];
     case "cluster.amend":
+    case "cluster.place":
       return [replicatedKeys.clusterMap(), FORMAT_KEY];
     case "cluster.finalize":
       return [PUT_FINALIZED.key, FORMAT_KEY];
@@ -102,6 +113,8 @@ function keysOf(body: Write): Uint8Array[] {
       ];
     case "cluster.boot":
       return [replicatedKeys.boot(body.id)];
+    case "cluster.reserve":
+      return [replicatedKeys.reservation(), replicatedKeys.boot(body.id)];
     case "cluster.renew":
       return [
         replicatedKeys.clusterMap(),
@@ -153,12 +166,48 @@ const said = ({ version, members }: ClusterMap): Answer => ({
 });
 
 function boot(id: string, view: View, version: number): Effected {
-  const found = view.get(replicatedKeys.boot(id));
-  const next = (found === null ? 0 : (readU64be(found.value) ?? 0)) + 1;
+  const next = bootNumberOf(view, id) + 1;
   return {
     ops: [putNumber(replicatedKeys.boot(id), next)],
     outcome: { kind: "cluster.booted", boot: next, version },
   };
+}
+
+const notMember = (id: string, map: ClusterMap): Answer =>
+  refused("UNKNOWN_NODE", `${id} is not a member; the members are ${names(map)}`);
+
+function reserve({ id, run }: RequestOf<"cluster.reserve">, map: ClusterMap, view: View): Effected {
+  const member = anyMemberOf(map, id);
+  if (member === null) return { ops: [], outcome: notMember(id, map) };
+  const held = reservationIn(view, map);
+  if (held !== null) return { ops: [], outcome: refused("NODE_CHANGED", `${held.id} is reserved`) };
+  return { ops: [putReservation(view, member, run)], outcome: said(map) };
+}
+
+function place(
+  { readers, changes }: RequestOf<"cluster.place">,
+  map: ClusterMap,
+  view: View,
+  version: number,
+): Effected {
+  if (clusterFormatOf(view) < RELEASE_FORMAT && !areAll(readers, map, view))
+    return { ops: [], outcome: MEMBERS_CHANGED };
+  let places = placesOf(map);
+  for (const { id, zone, configured, capacityBytes } of changes) {
+    if (anyMemberOf(map, id) === null) return { ops: [], outcome: notMember(id, map) };
+    const was = placeOf(places, id);
+    // A setting that is told again must not undo what the operator has set since.
+    if (configured === was.configured) continue;
+    const next = {
+      id,
+      zone: zone ?? was.zone,
+      configured: configured ?? was.configured,
+      capacityBytes: capacityBytes ?? was.capacityBytes,
+    };
+    places = [...places.filter((each) => each.id !== id), next];
+  }
+  const next = { ...map, version, places };
+  return { ops: [putMap(next), raiseFormat(view, RELEASE_FORMAT)], outcome: said(next) };
 }
 
 /** The second step of a removal. It does nothing if the name was invited again since the first. */
@@ -234,11 +283,16 @@ export function invitedIn(view: View): string[] {
   return Array.from(rows, ({ key }) => fromUtf8(key.subarray(from.length)));
 }
 
+function areAll(readers: readonly string[], map: ClusterMap, view: View): boolean {
+  const nodes = [...allMembers(map).map(({ id }) => id), ...invitedIn(view)];
+  return !nodes.some((id) => !readers.includes(id));
+}
+
+const MEMBERS_CHANGED = refused("NOT_READY", "the members have just changed");
+
 /** The new format stops a node of an earlier release, whatever the other services have written. */
 function finalize(readers: readonly string[], map: ClusterMap, view: View): Effected {
-  const nodes = [...allMembers(map).map(({ id }) => id), ...invitedIn(view)];
-  if (nodes.some((id) => !readers.includes(id)))
-    return { ops: [], outcome: refused("NOT_READY", "the members have just changed") };
+  if (!areAll(readers, map, view)) return { ops: [], outcome: MEMBERS_CHANGED };
   return { ops: [PUT_FINALIZED, raiseFormat(view, RELEASE_FORMAT)], outcome: said(map) };
 }
 
@@ -393,8 +447,7 @@ function changed(
         : { ...next, nonVoters: [...nonVotersOf(map), member] };
     }
     case "remove":
-      if (known === null)
-        return refused("UNKNOWN_NODE", `${id} is not a member; the members are ${names(map)}`);
+      if (known === null) return notMember(id, map);
       if (others.length === 0)
         return refused("USAGE", `${id} is the last member${map.nonVoters ? " that votes" : ""}`);
       return {
@@ -403,10 +456,10 @@ function changed(
         members: others,
         nonVoters: nonVotersOf(map).filter(isOther),
         settings: map.settings?.filter(isOther) ?? [],
+        places: placesOf(map).filter(isOther),
       };
     case "replace": {
-      if (known === null)
-        return refused("UNKNOWN_NODE", `${id} is not a member; the members are ${names(map)}`);
+      if (known === null) return notMember(id, map);
       const renewed = (member: Member): Member => (isOther(member) ? member : { ...member, birth });
       return {
         ...map,

@@ -66,7 +66,10 @@ type JobReport = ExpiryReport | CollectReport | ResealReport | Census | RepairRe
 type Job = { readonly name: string; readonly report: JobReport; readonly done: Future<void> };
 type JobStatus = Omit<Job, "done"> & { readonly isDone: boolean };
 type Counts = Backlog &
-  Record<"version" | "buckets" | "uploads" | "underReplicated", number> & { isGcHeld: boolean };
+  Record<"version" | "buckets" | "uploads" | "underReplicated", number> & {
+    isGcHeld: boolean;
+    confined: Record<string, number> | null;
+  };
 type S3Status = { [Name in keyof Counts]: Counts[Name] | undefined } & {
   readonly id: string;
   readonly url: string | null;
@@ -83,6 +86,7 @@ const UNCOUNTED: Record<keyof Counts, undefined> = {
   uploads: undefined,
   underReplicated: undefined,
   isGcHeld: undefined,
+  confined: undefined,
   auditBacklog: undefined,
   auditWaitsSinceMs: undefined,
 };
@@ -121,6 +125,7 @@ export class S3Admin {
       uploads: count(rows, prefixes.upload),
       underReplicated: count(rows, prefixes.owed),
       isGcHeld: rows.has(rowKeys.gcHold()),
+      confined: this.table.confined && Object.fromEntries(this.table.confined),
       ...backlogOf(rows),
     });
     const url = this.view.url();

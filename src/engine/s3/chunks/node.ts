@@ -6,6 +6,7 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { hasZones } from "../../base/zones.ts";
 import { within } from "../../host/host.ts";
 import { Future, spawn, spawnQueued, type Task } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
@@ -22,7 +23,7 @@ import { PendingWrite } from "./pending.ts";
 import { Placement } from "./placement.ts";
 import { catchUp, type Router, type S3Ports } from "./ports.ts";
 import { Manifests } from "./reader.ts";
-import { type Census, rebalance, takeCensus } from "./rebalance.ts";
+import { type Census, rebalance, surveyZones, takeCensus, type ZoneSurvey } from "./rebalance.ts";
 import { emptyRepair, Repairer, type RepairReport } from "./repair.ts";
 import { Sessions } from "./sessions.ts";
 import { settleChunks } from "./settle.ts";
@@ -38,6 +39,9 @@ const REPAIR_MS = 2_000;
 /** A pass that could not repair everything is repeated after this long. */
 const RETRY_MS = 30_000;
 const REBALANCE_MS = 5_000;
+/** After a survey of the zones, a node rests this long, or this multiple of the time that it took. */
+const SURVEY_MS = 5_000;
+const SURVEY_REST_FACTOR = 100;
 const FLOOR_MS = 60_000;
 const COLLECT_MS = 600_000;
 const EXPIRE_MS = 600_000;
@@ -70,6 +74,8 @@ export class S3Node {
   private balanced = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
   /** The counts of disk changes that the repair and `settleDisks` have dealt with. */
   private readonly disksSeen = { audited: 0, settled: 0, failedMs: Number.NEGATIVE_INFINITY };
+  /** Null without zones. */
+  lastSurvey: (ZoneSurvey & { layout: string; dueMs: number }) | null = null;
 
   constructor(ports: S3Ports, lanes: LaneEnds) {
     const placement = new Placement(ports);
@@ -97,10 +103,19 @@ export class S3Node {
     return this.audited.nodes !== "" || !this.ports.read(isUsed);
   }
 
+  /** See `ZoneSurvey`. Null until the chunks have been surveyed with the present members and zones. */
+  get confined(): ReadonlyMap<string, number> | null {
+    if (!this.ports.read(isUsed)) return new Map();
+    return this.lastSurvey?.layout === this.layout() ? this.lastSurvey.confined : null;
+  }
+
   /** Answers a `chunk.*` request. */
   *answer(body: Request): Task<Answer> {
     if (body.kind === "chunk.read" && body.id === FORMAT_CHUNK)
-      return { kind: "chunk.block", block: this.upgrader.report() };
+      return {
+        kind: "chunk.block",
+        block: this.upgrader.report(this.store.space().totalBytes),
+      };
     if (body.kind === "chunk.clock") return { kind: "chunk.clock-is", ...this.clock.read() };
     if (body.kind !== "chunk.serves") return yield* this.store.answer(body);
     return this.ports.isGateOpen() ? { kind: "chunk.ack" } : refused("NOT_READY", "gate shut");
@@ -274,15 +289,36 @@ export class S3Node {
     yield* expire(this.ports, this.clock, this.isGone, { versions: 0, uploads: 0 });
   }
 
-  /** Runs after a start, when the members change, and every few hours. */
+  /** All that the homes of chunks depend on, as text to compare. */
+  private layout(): string {
+    return JSON.stringify([this.placement.staying(), this.ports.places()]);
+  }
+
+  private *survey(): Task<void> {
+    const { ports, lastSurvey } = this;
+    if (!hasZones(ports.places())) {
+      this.lastSurvey = null;
+      return;
+    }
+    const layout = this.layout();
+    const startMs = ports.upMs();
+    if (lastSurvey?.layout === layout && startMs < lastSurvey.dueMs) return;
+    const survey = yield* surveyZones(this);
+    const restMs = Math.max(SURVEY_MS, SURVEY_REST_FACTOR * (ports.upMs() - startMs));
+    this.lastSurvey = { ...survey, layout, dueMs: ports.upMs() + Math.min(restMs, AUDIT_MS) };
+  }
+
+  /** Runs after a start, when the layout changes, when a survey asks for it, and every few hours. */
   private *rebalance(): Task<void> {
     const { ports, placement, repairer, store, balanced } = this;
     const staying = placement.staying();
-    const nodes = staying.join();
+    const nodes = this.layout();
+    const restMs = this.lastSurvey?.isWanted === true ? RETRY_MS : AUDIT_MS;
     if (staying.length <= COPY_COUNT || ports.settings.rebalanceBytesPerSecond === 0) return;
-    if (nodes === balanced.nodes && ports.upMs() - balanced.atMs < AUDIT_MS) return;
+    if (nodes === balanced.nodes && ports.upMs() - balanced.atMs < restMs) return;
     if (!placement.isSettled || !store.isRoomy) return;
     yield* catchUp(ports);
+    if (this.lastSurvey !== null) this.lastSurvey.isWanted = false;
     const isComplete = yield* rebalance({ ports, placement, repairer, store });
     this.balanced = { nodes, atMs: ports.upMs() - (isComplete ? 0 : AUDIT_MS - RETRY_MS) };
   }
@@ -298,6 +334,7 @@ export class S3Node {
     yield* repairer.review(isReviewDue ? emptyRepair() : null);
     yield* repairer.checkSuspects(report);
     yield* repairer.payOwed(report);
+    yield* this.survey();
     const usable = ports.members().filter((node) => !this.isGone(node));
     const nodes = `${usable} ${ports.leaving()}`;
     const isSame = nodes === this.audited.nodes && !areDisksNew;

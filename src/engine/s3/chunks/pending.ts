@@ -2,6 +2,8 @@
  * The main thread's part in storing one body: it gives the chunk its ID and its targets, and commits
  * the command that names it. A `ChunkWriter` moves the data in between, in any thread.
  */
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { formatNeededBy } from "../metadata/format.ts";
@@ -24,6 +26,7 @@ type Parts = {
 export class PendingWrite {
   private readonly parts: Parts;
   private id: ChunkId | null = null;
+  private targets: readonly NodeId[] = [];
 
   constructor(parts: Parts) {
     this.parts = parts;
@@ -34,12 +37,20 @@ export class PendingWrite {
     const { placement, sessions } = this.parts;
     const id = yield* sessions.open();
     this.id = id;
-    return { id, targets: placement.targets(id), ackCount: placement.ackCount };
+    const targets = placement.targets(id);
+    this.targets = targets;
+    return { id, targets, ackCount: placement.ackCount, vital: placement.vitalAmong(targets) };
   }
 
   /** `chunk` must be durable. It is null if the body is empty or inline. */
   *commit(chunk: Chunk | null, command: () => S3Command): Task<Done> {
-    const { sessions, upgrader, clock } = this.parts;
+    const { placement, sessions, upgrader, clock } = this.parts;
+    const missed = chunk && (yield* placement.missedZone(chunk.holders, this.targets));
+    if (missed !== null)
+      throw new EngineError(
+        "UNAVAILABLE",
+        `the data reached only one zone, although ${missed} answers in another`,
+      );
     // First, so that the caller's last look at its client is not followed by a wait.
     yield* clock.refresh();
     const body = command();

@@ -1,21 +1,45 @@
 /**
  * Which chunk stores answer, and which of them get a new chunk. The order for a chunk is a
- * rendezvous hash of its ID and the node names. It only picks targets: the nodes that acknowledged
- * are recorded in the chunk's row, and readers use that row.
+ * rendezvous hash of its ID and the node names, weighted by capacity and spread over the zones. It
+ * only picks targets: the nodes that acknowledged are recorded in the chunk's row, and readers use that row.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { eachOf, type Task } from "../../host/task.ts";
+import {
+  countInZone,
+  NO_PLACES,
+  type Places,
+  spread,
+  weightOf,
+  zoneCount,
+  zoneOf,
+} from "../../base/zones.ts";
+import { within } from "../../host/host.ts";
+import { eachOf, spawn, type Task } from "../../host/task.ts";
 import { type ChunkId, COPY_COUNT } from "../metadata/schema.ts";
 import type { S3Ports } from "./ports.ts";
 
 /** Durable copies before a PUT is committed, in a cluster with at least that many members. */
 const ACK_COUNT = 2;
 
-const scoreOf = (id: ChunkId, node: NodeId): number => Bun.hash.xxHash32(`${id}/${node}`);
+/** A write whose copies lie in one zone waits this long to learn whether another zone answers. */
+const ELSEWHERE_MS = 2_000;
+
+/**
+ * The best place first. The scores are exponentially distributed, so a node comes first in proportion
+ * to its weight. With equal weights they have the order of the hashes.
+ */
+function byScore(places: Places, nodes: readonly NodeId[], id: ChunkId): NodeId[] {
+  const scoreOf = (node: NodeId): number =>
+    -Math.log1p(-Bun.hash.xxHash32(`${id}/${node}`) / 2 ** 32) / weightOf(places, node);
+  return nodes
+    .map((node) => ({ node, score: scoreOf(node) }))
+    .sort((a, b) => a.score - b.score)
+    .map(({ node }) => node);
+}
 
 /** Where a chunk belongs among these nodes. */
-export const homesAmong = (nodes: readonly NodeId[], id: ChunkId): NodeId[] =>
-  nodes.toSorted((a, b) => scoreOf(id, a) - scoreOf(id, b)).slice(0, COPY_COUNT);
+export const homesAmong = (nodes: readonly NodeId[], id: ChunkId, places = NO_PLACES): NodeId[] =>
+  spread(places, byScore(places, nodes, id)).slice(0, COPY_COUNT);
 
 export class Placement {
   private readonly ports: S3Ports;
@@ -55,7 +79,20 @@ export class Placement {
 
   /** Where a chunk belongs while every member is up and has room. */
   homes(id: ChunkId): NodeId[] {
-    return homesAmong(this.staying(), id);
+    return homesAmong(this.staying(), id, this.ports.places());
+  }
+
+  /**
+   * The holders whose place this node may take. Those of its own zone come first, so that several
+   * moves at once never leave a chunk in fewer zones.
+   */
+  displaced(id: ChunkId, holders: readonly NodeId[]): NodeId[] {
+    const places = this.ports.places();
+    const homes = this.homes(id);
+    const strays = holders.filter((node) => !homes.includes(node));
+    const near = strays.filter((node) => zoneOf(places, node) === zoneOf(places, this.ports.self));
+    const doubled = strays.filter((node) => countInZone(places, holders, node) > 1);
+    return [near, doubled].find(({ length }) => length > 0) ?? strays;
   }
 
   /** Whether this node may take over chunks that have all their copies elsewhere. */
@@ -87,24 +124,46 @@ export class Placement {
     yield* eachOf(nodes, nodes.length, (node) => this.ping(node));
   }
 
-  /** The members that stay, the best place for this chunk first. */
-  order(id: ChunkId): NodeId[] {
+  /** The members that stay and are not among `holders`, the best place for a further copy first. */
+  order(id: ChunkId, holders: readonly NodeId[] = []): NodeId[] {
+    const places = this.ports.places();
     const master = this.dedicatedMaster();
-    return this.staying()
-      .map((node) => ({
-        node,
-        rank: (this.isDown(node) ? 4 : this.crowded.has(node) ? 2 : 0) + (node === master ? 1 : 0),
-        score: scoreOf(id, node),
-      }))
-      .sort((a, b) => a.rank - b.rank || a.score - b.score)
-      .map(({ node }) => node);
+    const rankOf = (node: NodeId): number =>
+      (this.isDown(node) ? 4 : this.crowded.has(node) ? 2 : 0) + (node === master ? 1 : 0);
+    const others = this.staying().filter((node) => !holders.includes(node));
+    const ranks = Map.groupBy(byScore(places, others, id), rankOf);
+    const held = holders.filter((node) => this.counts(node));
+    const order: NodeId[] = [];
+    for (const [, nodes] of [...ranks].sort(([a], [b]) => a - b))
+      order.push(...spread(places, nodes, [...held, ...order]));
+    return order;
   }
 
   /** Where a new chunk goes. Stores that are down are tried only if the others are too few. */
   targets(id: ChunkId): NodeId[] {
-    const best = this.order(id).slice(0, this.copyCount);
+    const order = this.order(id);
+    const best = order.slice(0, this.copyCount);
+    // A second zone matters more than room to spare, or a master without data.
+    const [elsewhere] = this.upElsewhere(best, order);
+    if (elsewhere !== undefined) best.splice(-1, 1, elsewhere);
     const up = best.filter((node) => !this.isDown(node));
     return up.length >= this.ackCount ? up : best;
+  }
+
+  /** The target without which the others would lie in one zone. */
+  vitalAmong(targets: readonly NodeId[]): NodeId | null {
+    const places = this.ports.places();
+    if (targets.length <= ACK_COUNT || zoneCount(places, targets) !== 2) return null;
+    return targets.find((node) => countInZone(places, targets, node) === 1) ?? null;
+  }
+
+  /** A store that was no target, answers now, and would take the chunk out of the one zone of its holders. */
+  *missedZone(holders: readonly NodeId[], targets: readonly NodeId[]): Task<NodeId | null> {
+    const untried = this.staying().filter((node) => !targets.includes(node));
+    const answering: NodeId[] = [];
+    const others = this.upElsewhere(holders, untried);
+    yield* eachOf(others, others.length, (node) => this.pingBriefly(node, answering));
+    return answering[0] ?? null;
   }
 
   /** Holders in the order to read from: this node first, then slaves, then the master. */
@@ -114,6 +173,18 @@ export class Placement {
     const rankOf = (node: NodeId): number =>
       node === self ? 0 : 1 + (this.isDown(node) ? 2 : 0) + (node === leader ? 1 : 0);
     return holders.toSorted((a, b) => rankOf(a) - rankOf(b));
+  }
+
+  /** If `holders` lie in one zone, those of `nodes` that are up in another. */
+  private upElsewhere(holders: readonly NodeId[], nodes: readonly NodeId[]): NodeId[] {
+    const places = this.ports.places();
+    if (holders.length < ACK_COUNT || zoneCount(places, holders) > 1) return [];
+    return nodes.filter((node) => !this.isDown(node) && countInZone(places, holders, node) === 0);
+  }
+
+  private *pingBriefly(node: NodeId, roomy: NodeId[]): Task<void> {
+    if (!(yield* within(this.ports, ELSEWHERE_MS, spawn(this.ping(node))))) this.failed(node);
+    if (!this.isDown(node) && !this.crowded.has(node)) roomy.push(node);
   }
 
   private dedicatedMaster(): NodeId | null {

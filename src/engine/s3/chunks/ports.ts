@@ -7,6 +7,7 @@
 import type { Batch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Places } from "../../base/zones.ts";
 import { type Host, sleep } from "../../host/host.ts";
 import type { Future, Task } from "../../host/task.ts";
 import type { Space } from "../../store/os/file-system.ts";
@@ -71,6 +72,7 @@ export type S3Ports = Host & {
   leader(): NodeId | null;
   /** The members that are being removed. */
   leaving(): readonly NodeId[];
+  places(): Places;
   /** Whether this node's gateway listens and is ready. */
   isGateOpen(): boolean;
   /** Opens or closes the gateway's port. */

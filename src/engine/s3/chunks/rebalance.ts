@@ -4,6 +4,7 @@
  * repair copies it: the new copy is durable before it is listed in the place of an old one.
  */
 import type { NodeId } from "../../base/ids.ts";
+import { placeOf, zoneCount } from "../../base/zones.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { COPY_COUNT, chunkRow, keyParts, prefixes } from "../metadata/schema.ts";
@@ -35,12 +36,42 @@ export function* rebalance({ ports, placement, repairer, store }: Parts): Task<b
         isComplete = false;
         continue;
       }
-      yield* repairer.takeOver(id, report);
+      if (!(yield* repairer.takeOver(id, report))) isComplete = false;
       const seconds = Math.max(size, MOVE_BYTES_MIN) / ports.settings.rebalanceBytesPerSecond;
       yield* sleep(ports, Math.ceil(1_000 * seconds), "rebalance");
     }
   });
-  return isComplete && report.failed === 0;
+  return isComplete;
+}
+
+/** What a pass over the chunk rows finds in a cluster with zones. */
+export type ZoneSurvey = {
+  /** By zone, the chunks that have no copy on a store that answers outside it. */
+  readonly confined: Map<string, number>;
+  /** Whether some chunk that belongs here lies in fewer zones than it could. */
+  isWanted: boolean;
+};
+
+export function* surveyZones({
+  ports,
+  placement,
+}: Pick<Parts, "ports" | "placement">): Task<ZoneSurvey> {
+  const survey: ZoneSurvey = { confined: new Map(), isWanted: false };
+  yield* scanPages(ports, prefixes.chunk, function* (page) {
+    const places = ports.places();
+    const up = ports.members().filter((node) => !placement.isDown(node));
+    const widest = Math.min(COPY_COUNT, zoneCount(places, placement.staying()));
+    for (const { key, value } of page) {
+      const { holders } = chunkRow.decode(value);
+      if (zoneCount(places, holders) < widest && !holders.includes(ports.self))
+        survey.isWanted ||= placement.homes(keyParts.chunk(key)).includes(ports.self);
+      const readable = holders.filter((node) => up.includes(node));
+      const { zone } = placeOf(places, readable[0] ?? "");
+      if (zone !== "" && zoneCount(places, readable) === 1)
+        survey.confined.set(zone, (survey.confined.get(zone) ?? 0) + 1);
+    }
+  });
+  return survey;
 }
 
 /** The chunks that are listed on one node. */

@@ -127,7 +127,8 @@ export class Repairer {
 
   private askStandIn({ id, holders }: Chunk): void {
     const { ports, placement } = this;
-    const other = placement.order(id).find((node) => !holders.includes(node));
+    const others = holders.filter((node) => node !== ports.self);
+    const other = placement.order(id, others).find((node) => node !== ports.self);
     if (other !== undefined && holders.includes(ports.self))
       ports.call(other, { kind: "chunk.suspect", id });
   }
@@ -145,9 +146,13 @@ export class Repairer {
     );
   }
 
-  /** Copies a chunk to this node, in the place of a holder where it does not belong. */
-  *takeOver(id: ChunkId, report: RepairReport): Task<void> {
+  /**
+   * Copies a chunk to this node, in the place of a holder where it does not belong. Returns false if
+   * that failed, or if another node took that place first.
+   */
+  *takeOver(id: ChunkId, report: RepairReport): Task<boolean> {
     yield* this.lock.hold(this.restore(id, report, true));
+    return this.chunkOf(id)?.holders.includes(this.ports.self) ?? true;
   }
 
   private visit(page: readonly Row[], report: RepairReport, depth: Depth | null): Task<void> {
@@ -207,8 +212,7 @@ export class Repairer {
     const { placement, ports } = this;
     const lacking = placement.copyCount - holders.filter((node) => placement.counts(node)).length;
     if (lacking <= 0) return false;
-    const others = placement.order(id).filter((node) => !holders.includes(node));
-    return others.slice(0, lacking).includes(ports.self);
+    return placement.order(id, holders).slice(0, lacking).includes(ports.self);
   }
 
   private *restore(
@@ -271,9 +275,10 @@ export class Repairer {
     this.lastGuard = guard;
     const { placement } = this;
     const gone = holders.filter((node) => node === lacking || placement.isGone(node));
-    const kept = isMove ? placement.homes(id) : placement.staying();
+    const leaving = holders.filter((node) => !placement.staying().includes(node));
+    const spare = isMove ? placement.displaced(id, holders) : leaving;
     // A copy that can still be read is given up last.
-    const replaces = gone.length > 0 ? gone : holders.filter((node) => !kept.includes(node));
+    const replaces = gone.length > 0 ? gone : spare;
     const node = this.ports.self;
     yield* this.sessions.commit(
       guard,

@@ -1,9 +1,10 @@
 /**
- * Raises the format of the S3 rows once every member reads it. A node tells that format, and the
- * format of its release, as the bytes of a reserved chunk. An older release answers that it has no
+ * Raises the format of the S3 rows once every member reads it. A node tells that format, the format
+ * of its release and its capacity, as the bytes of a reserved chunk. An older release answers that it has no
  * such chunk, where a message of a new kind would make it close the link.
  */
 
+import { concatBytes, readU64be, u64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { within } from "../../host/host.ts";
@@ -21,6 +22,7 @@ import { commit, type S3Ports } from "./ports.ts";
 
 /** No boot has the number 0. */
 export const FORMAT_CHUNK = chunkIdOf(0, 0);
+const CAPACITY_AT = 2;
 const ANSWER_MS = 2_000;
 /** Requests reuse a failed attempt for this long. */
 const RETRY_MS = 1_000;
@@ -39,8 +41,16 @@ export class Upgrader {
   }
 
   /** The contents of `FORMAT_CHUNK`. */
-  report(): Uint8Array {
-    return Uint8Array.of(S3_FORMAT, RELEASE_FORMAT);
+  report(capacityBytes: number): Uint8Array {
+    return concatBytes(Uint8Array.of(S3_FORMAT, RELEASE_FORMAT), u64be(capacityBytes));
+  }
+
+  /** The size of the node's chunk store. Null if it does not answer, or does not tell. */
+  *capacityOf(node: NodeId): Task<number | null> {
+    const call = this.ports.call(node, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
+    const answer = (yield* within(this.ports, ANSWER_MS, call)) ? call.result() : null;
+    const block = answer?.kind === "chunk.block" ? answer.block : null;
+    return (block && readU64be(block, CAPACITY_AT)) || null;
   }
 
   /** Upgrades if that is possible. Returns null once it is done, and otherwise what prevents it. */

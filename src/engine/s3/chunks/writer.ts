@@ -23,6 +23,8 @@ export type NewChunk = {
   readonly id: ChunkId;
   readonly targets: readonly NodeId[];
   readonly ackCount: number;
+  /** The only target in a second zone. It is dropped if it fails, but not for being slow. */
+  readonly vital: NodeId | null;
 };
 
 type Target = { readonly node: NodeId; pending: number; failure: string | null };
@@ -32,6 +34,7 @@ export class ChunkWriter {
   private readonly ports: MoverPorts;
   private readonly router: Router;
   private readonly ackCount: number;
+  private readonly vital: NodeId | null;
   /** Unacknowledged blocks allowed per store. It shrinks when the node has many transfers. */
   private readonly window: () => number;
   private readonly targets: readonly Target[];
@@ -46,6 +49,7 @@ export class ChunkWriter {
     this.ports = ports;
     this.router = router;
     this.ackCount = chunk.ackCount;
+    this.vital = chunk.vital;
     this.window = window;
     this.targets = chunk.targets.map((node) => ({ node, pending: 0, failure: null }));
   }
@@ -128,7 +132,10 @@ export class ChunkWriter {
       const behind = live.filter(({ pending }) => pending > limit);
       if (behind.length === 0) return;
       this.changed = new Future();
-      if (live.length - behind.length < ackCount) {
+      if (
+        live.length - behind.length < ackCount ||
+        behind.some(({ node }) => node === this.vital)
+      ) {
         yield* this.changed;
         continue;
       }

@@ -7,10 +7,11 @@ import type { ReplicaCore } from "../../assembly/assemble.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Places } from "../../base/zones.ts";
 import { sleep } from "../../host/host.ts";
 import { type Letter, Pipe } from "../../host/pipe.ts";
 import { Future, Scope, type Task } from "../../host/task.ts";
-import { allMembers, leavingOf } from "../../paxos/cluster-map.ts";
+import { allMembers, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import {
   ChunkLane,
@@ -123,6 +124,10 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
 
   diskChanges(): number {
     return 0;
+  }
+
+  places(): Places {
+    return placesOf(this.replica.state.map);
   }
 
   leaving(): readonly NodeId[] {

@@ -8,6 +8,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
 import type { S3Settings } from "../../s3/chunks/ports.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import { placing, zonesOfSeed } from "../seeds/zones.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
@@ -43,7 +44,15 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
   for (const from of cluster.ids)
     for (const to of cluster.ids) if (from !== to) world.network.setLink(from, to, faults);
   for (const id of cluster.ids) world.filesOf(id, "chunks").syncMs = flushMs;
-  const begin = (): SeedPart => s3Part(scene, dice);
+  const begin = (): SeedPart => {
+    const part = s3Part(scene, dice);
+    const zones = zonesOfSeed(seed);
+    if (zones !== null)
+      cluster.run(cluster.newest(), function* ({ ports }) {
+        yield* ports.ask(placing(cluster.ids, zones));
+      });
+    return part;
+  };
   return runSeed(world, how, { seed, dice, events: EVENTS_MAX, driftMax: 50, begin });
 }
 

@@ -6,6 +6,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { Scope, type Task } from "../../host/task.ts";
+import { type ClusterMap, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
 import type { VolumeLimits } from "../../volume/host.ts";
 import { laneOfName } from "../../volume/lanes.ts";
 import type { VolumeDraft } from "../../volume/map.ts";
@@ -75,7 +76,9 @@ export class VolumeCluster {
     this.limits = limits;
     this.laneCounts = laneCounts;
     this.nodeIds = paxos.nodeIds;
-    this.world = paxos.addLayer<Body>("volumes", (host) => this.start(host));
+    this.world = paxos.addLayer<Body>("volumes", (host) =>
+      this.start(host, paxos.coreOf(host.self).state),
+    );
   }
 
   isUp(id: NodeId): boolean {
@@ -218,13 +221,14 @@ export class VolumeCluster {
     if (this.world.node(id).paused) this.world.resumeNode(id);
   }
 
-  private start(host: SimHostOptions<Body>): VolumeDaemon {
+  private start(host: SimHostOptions<Body>, replica: { readonly map: ClusterMap }): VolumeDaemon {
     const { world, limits } = this;
     const { self } = host;
     const daemon = new VolumeDaemon({
       ...host,
       limits,
       laneCount: this.laneCounts[this.nodeIds.indexOf(self)] ?? 1,
+      layout: () => ({ places: placesOf(replica.map), leaving: leavingOf(replica.map) }),
       isTracing: () => world.trace.recording,
       screen: (from, message) =>
         this.gate.screen(from, self, message, (fate) => world.trace.causes.remark(fate)),

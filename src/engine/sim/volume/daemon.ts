@@ -25,6 +25,7 @@ const MAPS_CHANGED = replicatedKeys.serviceLast("volume");
 
 export type DaemonOptions = SimHostOptions<Body> & {
   readonly limits: VolumeLimits;
+  readonly layout: VolumeHost["layout"];
   readonly laneCount: number;
   readonly isTracing: () => boolean;
   /** Sees each volume message on arrival. Returns what is delivered, or null. */
@@ -111,6 +112,7 @@ export class VolumeDaemon extends SimHost<VolumeMessage> {
       },
       release: (message) => bodies.releaseAll(message),
       isBacklogged: () => false,
+      layout: hooks.layout,
       mapCounter: () => this.snap.wroteAt("replicated", MAPS_CHANGED) ?? 0,
     };
   }

@@ -14,6 +14,7 @@ import type { Range } from "../../volume/runs.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { FilesCopy } from "../host/files.ts";
 import { drawClockRates, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import { placing, zonesOfSeed } from "../seeds/zones.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
@@ -100,7 +101,13 @@ export function runVolumeSeed(
     keep: "random",
   });
   drawClockRates(cluster.world, dice);
-  const begin = (): SeedPart => volumePart(cluster, dice, { isAlone: true, hasSnapshots });
+  const begin = (): SeedPart => {
+    const part = volumePart(cluster, dice, { isAlone: true, hasSnapshots });
+    const zones = zonesOfSeed(seed);
+    if (zones !== null)
+      cluster.act(cluster.awakeNode(), ({ host }) => host.ask(placing(cluster.nodeIds, zones)));
+    return part;
+  };
   return runSeed(cluster.world, how, {
     seed,
     dice,

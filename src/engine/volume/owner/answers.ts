@@ -65,8 +65,8 @@ export class Answers {
   private reached(need: Need): number {
     if (need === "lease") return Number.POSITIVE_INFINITY;
     const { owner } = this;
-    if (need === "applied") return owner.quorumOf(appliedOf);
-    const durable = owner.quorumOf(durableOf);
+    if (need === "applied") return owner.spreadQuorumOf(appliedOf);
+    const durable = owner.spreadQuorumOf(durableOf);
     if (!owner.peers.some(lacksTrail)) return durable;
     // A takeover could not tell whether a mirror that this flush passes over has another history.
     return Math.min(durable, ...owner.peers.filter(mayBeSource).map(appliedOf));

@@ -7,17 +7,28 @@ import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { type Task, until } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
+import type { Done } from "../disk.ts";
 import { type Edit, edited } from "../edits.ts";
 import { cleanNodes } from "../map.ts";
-import type { Owner } from "./owner.ts";
+import type { Gateways } from "./gateways.ts";
 import type { Peer } from "./peer.ts";
+import type { Replicator } from "./replicator.ts";
 import type { OwnerState } from "./state.ts";
 import { idleMap, swapMap } from "./swap.ts";
 
 const POLL_MS = 2;
 
+/** What an edit needs of the volume's owner. */
+export type Editable = {
+  readonly state: OwnerState;
+  readonly gateways: Gateways;
+  readonly replicator: Replicator;
+  changed(): void;
+  flush(done: Done): void;
+};
+
 /** Throws BAD_OPTION, VOLUME_CONFLICT, VOLUME_SUSPENDED. The last one means: ask again. */
-export function* commitEdit(owner: Owner, edit: Edit): Task {
+export function* commitEdit(owner: Editable, edit: Edit): Task {
   const { state, gateways } = owner;
   const { host } = state;
   if (state.phase !== "active") throw again("it has no active owner yet");
@@ -80,7 +91,7 @@ function checkQuorum(state: OwnerState, next: VolumeMap): void {
 }
 
 /** Pauses the clients until enough of the mirrors that stay have what was promised. */
-function* settled(owner: Owner, edit: Edit): Task {
+function* settled(owner: Editable, edit: Edit): Task {
   const { state, gateways } = owner;
   const { host } = state;
   const isSettled = (): boolean => {

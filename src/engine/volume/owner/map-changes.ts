@@ -5,7 +5,7 @@
  */
 
 import type { Task } from "../../host/task.ts";
-import type { MirrorRow } from "../map.ts";
+import { cleanReason, type MirrorRow } from "../map.ts";
 import { stampText } from "../stamp.ts";
 import { FlushRecord } from "./flush-record.ts";
 import type { Peer } from "./peer.ts";
@@ -133,7 +133,9 @@ export class MapChanges {
     const prefix = owner.stampOf(peer.applied);
     peer.isJoining = true;
     const isDone = yield* this.commit((row) =>
-      row.node === peer.node ? { ...row, isClean: true, incarnation, prefix, reason: "" } : row,
+      row.node === peer.node
+        ? { ...row, isClean: true, incarnation, prefix, reason: cleanReason(row) }
+        : row,
     );
     if (!isDone) return;
     peer.resync = null;

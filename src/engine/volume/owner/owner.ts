@@ -19,6 +19,7 @@ import type { Peer } from "./peer.ts";
 import { Reads } from "./reads.ts";
 import { Replicator } from "./replicator.ts";
 import { startResync } from "./resync.ts";
+import { Spreading } from "./spreading.ts";
 import { type OwnerNode, OwnerState } from "./state.ts";
 import { takeOver } from "./takeover.ts";
 import type { Share } from "./window.ts";
@@ -36,6 +37,7 @@ export class Owner {
   readonly cleanup: Cleanup;
   private readonly answers: Answers;
   private readonly changes: MapChanges;
+  private readonly spreading = new Spreading(this);
 
   /** `map` must be the committed map that names this node and its new epoch. */
   constructor(node: OwnerNode, map: VolumeMap, isForced: boolean) {
@@ -134,6 +136,7 @@ export class Owner {
     for (const peer of state.peers) this.replicator.tick(peer, nowMs, elapsedMs);
     this.gateways.tick(elapsedMs);
     this.cleanup.wake();
+    this.spreading.tick(nowMs);
     if (this.isAtRest(nowMs)) {
       this.gateways.guests.pumpHeld();
       return;

@@ -33,7 +33,8 @@ export function* replaceMirror(owner: OwnerState, peer: Peer, replicator: Replic
   const presences = yield* node.releases.survey();
   yield* idleMap(owner);
   const { map } = owner;
-  const spare = sparesFor(map, node.maps(), presences).find((each) =>
+  const sites = { maps: node.maps(), presences, places: host.layout().places };
+  const spare = sparesFor(map, [peer.node], sites).find((each) =>
     node.releases.hasRoom(each, owner.allocatedBytes() ?? 0),
   );
   const reason = owner.peers.includes(peer) ? reasonFor(owner, peer) : null;

@@ -14,7 +14,7 @@ import { BLOCK_BYTES, DATA, HOLE, NO_BODY, UNKNOWN } from "../../wire/volume-mes
 import { type Call, type Reply, reasonOf } from "../calls.ts";
 import { TALLY } from "../lanes.ts";
 import { deadUpTo, endOf } from "../layers/tree.ts";
-import { validPrefix } from "../map.ts";
+import { displacedBy, validPrefix } from "../map.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
 import { addBlock, blocksIn, intersection, type Range } from "../runs.ts";
 import {
@@ -42,6 +42,8 @@ const NO_SPACE = "no space left";
 
 /** For each lane, when the copies that it has sent so far fit its part of the rate limit. */
 const pacedUntilMs = new WeakMap<OwnerNode, number>();
+/** The same for mirrors that move to another zone, whose lower rate must not hold up the others. */
+const spreadUntilMs = new WeakMap<OwnerNode, number>();
 
 type Parts = { readonly reads: Reads; readonly replicator: Replicator; changed(): void };
 
@@ -300,7 +302,11 @@ class Resyncing {
         run.kind === UNKNOWN && run.epoch === 0 ? { ...run, ...lost } : run,
       );
       const bytes = blocksIn(runs.filter(({ kind }) => kind === DATA)) * BLOCK_BYTES;
-      yield* this.pace(bytes);
+      const { resyncBytesPerSecond, spreadBytesPerSecond } = owner.host.limits;
+      const row = owner.map.mirrors.find(({ node }) => node === peer.node);
+      if (row !== undefined && displacedBy(row) !== null)
+        yield* this.pace(bytes, spreadBytesPerSecond, spreadUntilMs);
+      yield* this.pace(bytes, resyncBytesPerSecond, pacedUntilMs);
       yield* this.call({ kind: "volume.copy", ...this.linked, runs }, CALL_MS);
       peer.failures = 0;
       resync.sentBytes += bytes;
@@ -309,13 +315,13 @@ class Resyncing {
   }
 
   /** All resyncs of this node share the rate. */
-  private *pace(bytes: number): Task {
+  private *pace(bytes: number, bytesPerSecond: number, untilMs: typeof pacedUntilMs): Task {
     const { host, node } = this.owner;
-    const rate = host.limits.resyncBytesPerSecond / host.lane.total(TALLY.resyncing, 1);
+    const rate = bytesPerSecond / host.lane.total(TALLY.resyncing, 1);
     if (rate === 0) return;
     const nowMs = host.upMs();
-    const turnMs = Math.max(nowMs, pacedUntilMs.get(node) ?? 0);
-    pacedUntilMs.set(node, turnMs + (1_000 * bytes) / rate);
+    const turnMs = Math.max(nowMs, untilMs.get(node) ?? 0);
+    untilMs.set(node, turnMs + (1_000 * bytes) / rate);
     if (turnMs > nowMs) yield* sleep(host, Math.ceil(turnMs - nowMs), "resync");
   }
 

@@ -4,6 +4,7 @@
  */
 import { CLOCK_MARGIN } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { hasZones, zoneOf } from "../../base/zones.ts";
 import { Scope } from "../../host/task.ts";
 import { BLOCK_BYTES, type VolumeMap, type VolumeMessage } from "../../wire/volume-messages.ts";
 import type { Calls } from "../calls.ts";
@@ -131,6 +132,23 @@ export class OwnerState {
   quorumOf(measure: (peer: Peer) => number): number {
     const count = Math.max(this.map.writeQuorum, this.proposed?.writeQuorum ?? 0);
     return this.highestOf(count, (peer) => (peer.counts ? measure(peer) : -1));
+  }
+
+  /**
+   * The same for what clients are promised: the value must have been reached in two zones, unless the
+   * counting mirrors that are not known to be down lie in one.
+   */
+  spreadQuorumOf(measure: (peer: Peer) => number): number {
+    const quorum = this.quorumOf(measure);
+    const { places } = this.host.layout();
+    if (!hasZones(places)) return quorum;
+    const up = this.peers.filter((peer) => peer.counts && !peer.isDown);
+    let inTwo: number | null = null;
+    for (const one of up)
+      for (const other of up)
+        if (one.node < other.node && zoneOf(places, one.node) !== zoneOf(places, other.node))
+          inTwo = Math.max(inTwo ?? -1, Math.min(measure(one), measure(other)));
+    return Math.min(quorum, inTwo ?? quorum);
   }
 
   /** The owner's own lease is shorter than the mirror's, in case their clocks run at other rates. */

@@ -8,7 +8,7 @@ import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { layersAt } from "../layers/record.ts";
-import { answersNeeded, type MirrorRow, wasActivated, withEpoch } from "../map.ts";
+import { answersNeeded, cleanReason, type MirrorRow, wasActivated, withEpoch } from "../map.ts";
 import type { Told } from "../mirror/trail.ts";
 import { compareStamps, earlierStamp, NO_STAMP, stampText } from "../stamp.ts";
 import {
@@ -184,7 +184,13 @@ function* activate(
   const mirrors = map.mirrors.map((row): MirrorRow => {
     const report = answers.find(({ peer }) => peer.node === row.node)?.report;
     if (report !== undefined && clean.some((each) => each.report === report))
-      return { ...row, isClean: true, incarnation: report.incarnation, prefix: start, reason: "" };
+      return {
+        ...row,
+        isClean: true,
+        incarnation: report.incarnation,
+        prefix: start,
+        reason: cleanReason(row),
+      };
     const why =
       report === undefined
         ? "it did not answer the new owner"

@@ -9,7 +9,7 @@ import type { Snapshot } from "../../../base/effects.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig } from "../config.ts";
-import { readCurrentSize, readPosition } from "../files.ts";
+import { readCurrentSize, readElsewhere, readPosition } from "../files.ts";
 import { readEdge } from "../records.ts";
 
 export type Standing = {
@@ -29,6 +29,8 @@ export type Choice = {
   readonly k: number;
   /** The size that may be signed. */
   readonly size: number;
+  /** If `size` is lower than the formula gives, the secondaries in other zones that it waits for. */
+  readonly awaited: readonly NodeId[];
   /**
    * `desc(positions)[k]`, the formula without the primary. It is shown but not used. Null if k is
    * at least the number of secondaries.
@@ -64,7 +66,11 @@ export function choose(
     standing(snap, config, reader, secondary, currentSize),
   );
   const sizes = standings.map((each) => each.size);
-  const size = quorumSize(currentSize, sizes, k) ?? 0;
+  const byQuorum = quorumSize(currentSize, sizes, k) ?? 0;
+  const elsewhere = k === 0 ? [] : readElsewhere(snap, config);
+  const far = standings.filter(({ secondary }) => elsewhere.includes(secondary));
+  const size =
+    far.length === 0 ? byQuorum : Math.min(byQuorum, Math.max(...far.map((each) => each.size)));
   const behind = standings.filter((each) => each.size < currentSize).map((each) => each.secondary);
   return {
     currentSize,
@@ -72,6 +78,7 @@ export function choose(
     standings,
     k,
     size,
+    awaited: size < byQuorum ? far.map(({ secondary }) => secondary) : [],
     otherReading: desc(sizes)[k] ?? null,
     counted: standings
       .filter((each) => each.size >= size && size > 0)
@@ -135,5 +142,8 @@ function standing(
 
 /** The formula with its numbers, as one readable line. */
 export function formula(choice: Choice): string {
-  return `desc([${desc([choice.currentSize, ...choice.standings.map((each) => each.size)]).join(", ")}])[${choice.k}] = ${choice.size}`;
+  const sizes = desc([choice.currentSize, ...choice.standings.map((each) => each.size)]);
+  const left = `desc([${sizes.join(", ")}])[${choice.k}]`;
+  if (choice.awaited.length === 0) return `${left} = ${choice.size}`;
+  return `${left} = ${sizes[choice.k]}, but ${choice.size} in another zone (${choice.awaited.join(" or ")})`;
 }

@@ -219,6 +219,7 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
   if (choice.currentWhy !== null) state.notes.push(choice.currentWhy);
   for (const each of choice.standings) if (each.why !== null) state.notes.push(each.why);
   const size = choice.size;
+  state.awaitsZone = choice.awaited.length > 0;
   if (size <= head.size || size < state.floor) {
     // The same head again, so that even an idle log's next primary knows about the witnesses.
     if (flagAfter(head, config.witnessPolicy) !== needsWitnesses(head))

@@ -82,6 +82,8 @@ export type DistState = {
   lastTicket: number;
   /** The write whose `stored` moves the phase on. */
   awaited: number;
+  /** More could be signed, but for the secondaries in other zones. */
+  awaitsZone: boolean;
   failure: Failure | null;
   notes: string[];
 };
@@ -116,6 +118,7 @@ export const initialDist = (config: MergeConfig, init = false): DistState => ({
   lastRequestId: 0,
   lastTicket: 0,
   awaited: 0,
+  awaitsZone: false,
   failure: null,
   notes: [],
 });
@@ -139,6 +142,7 @@ export function finish(state: DistState, failure: Failure | null = state.failure
     frontends: state.config.frontends.length,
     cosigned: state.cosignLines.size,
     owed: state.settleOwed,
+    ...(state.awaitsZone && { awaitsZone: 1 }),
     ...(witnessing !== null && {
       witnessed: witnessing.outcome?.count ?? 0,
       witnesses: witnessing.asked.length,

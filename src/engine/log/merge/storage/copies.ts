@@ -1,8 +1,8 @@
 /**
  * Copies clients' entries to `storagequorum` storage nodes before a receipt is sent
  * (docs/design/log.md). A `storage.put` is sent only after the local commit, so its receiver knows
- * that the sender has the entries on disk. The next storage nodes by name are asked first. One that
- * is silent for 2 s, down or refusing is replaced by another, and asked last from then on. If too
+ * that the sender has the entries on disk. One copy goes to another zone if a node answers there.
+ * The next storage nodes by name are asked first. One that is silent for 2 s, down or refusing is replaced by another, and asked last from then on. If too
  * few remain, the add fails and names them; the entries are still kept and merged, and adding them
  * again is harmless.
  */
@@ -62,7 +62,18 @@ export function copyGroup(state: StorageState, group: Group, snap: Snapshot): St
 }
 
 const isKept = (config: MergeConfig, lot: Lot): boolean =>
-  lot.holders.length + 1 >= config.storagequorum;
+  lot.holders.length + 1 >= config.storagequorum && wantedElsewhere(config, lot).length === 0;
+
+/** Until the lot is in a second zone, the storage nodes there that have not failed to keep it. */
+function wantedElsewhere(
+  { elsewhere = [], storages, storagequorum }: MergeConfig,
+  lot: Lot,
+): NodeId[] {
+  if (storagequorum <= 1 || lot.holders.some((node) => elsewhere.includes(node))) return [];
+  return elsewhere.filter(
+    (node) => storages.includes(node) && !lot.silent.some((each) => each.node === node),
+  );
+}
 
 function open(state: StorageState, lot: Lot, wanting: Lot[]): void {
   state.lots.set(lot.firstSeq, lot);
@@ -136,11 +147,16 @@ function askOthers(state: StorageState, lots: readonly Lot[]): StorageEffect[] {
   const effects: StorageEffect[] = [];
   const byPeer = new Map<NodeId, Lot[]>();
   for (const lot of lots) {
-    for (const peer of others(state)) {
-      if (askedFor(lot) + 1 >= state.config.storagequorum) break;
-      if (lot.asked.includes(peer) || lot.holders.includes(peer)) continue;
+    const ask = (peer: NodeId): void => {
       lot.asked.push(peer);
       byPeer.set(peer, [...(byPeer.get(peer) ?? []), lot]);
+    };
+    const wanted = wantedElsewhere(state.config, lot);
+    const far = others(state).find((peer) => wanted.includes(peer));
+    if (far !== undefined && !wanted.some((peer) => lot.asked.includes(peer))) ask(far);
+    for (const peer of others(state)) {
+      if (askedFor(lot) + 1 >= state.config.storagequorum) break;
+      if (!lot.asked.includes(peer) && !lot.holders.includes(peer)) ask(peer);
     }
     if (askedFor(lot) + 1 < state.config.storagequorum) effects.push(...giveUp(state, lot));
   }
@@ -227,22 +243,29 @@ export function onPutAnswer(
   return [
     disarm,
     markOf("storage.put-refused", `${from}: ${why}`),
-    ...onSilent(state, [requestId], why),
+    ...onSilent(state, [requestId], why, snap),
   ];
 }
 
 function onKept(state: StorageState, requestId: number, snap: Snapshot): StorageEffect[] {
   const put = state.puts.get(requestId);
   state.puts.delete(requestId);
-  const ready: OpenAdd[] = [];
-  const kept: Lot[] = [];
+  const lots: Lot[] = [];
   for (const firstSeq of put?.lots ?? []) {
     const lot = state.lots.get(firstSeq);
     if (put === undefined || lot === undefined) continue; // given up meanwhile
     lot.holders.push(put.to);
-    if (!isKept(state.config, lot)) continue;
+    lots.push(lot);
+  }
+  return advance(state, lots, snap);
+}
+
+/** Answers the adds whose lots are all kept now, and asks further nodes for the other lots. */
+function advance(state: StorageState, lots: readonly Lot[], snap: Snapshot): StorageEffect[] {
+  const ready: OpenAdd[] = [];
+  const kept = lots.filter((lot) => isKept(state.config, lot));
+  for (const lot of kept) {
     close(state, lot);
-    kept.push(lot);
     for (const id of lot.waiters) {
       const add = state.adds.get(id);
       if (add === undefined || --add.missingCount > 0) continue;
@@ -250,19 +273,20 @@ function onKept(state: StorageState, requestId: number, snap: Snapshot): Storage
       ready.push(add);
     }
   }
-  return answerAdds(state, ready, kept, snap);
+  const wanting = lots.filter((lot) => state.lots.has(lot.firstSeq));
+  return [...answerAdds(state, ready, kept, snap), ...askOthers(state, wanting)];
 }
 
-export function onPutTimer(state: StorageState, timer: string): StorageEffect[] {
+export function onPutTimer(state: StorageState, timer: string, snap: Snapshot): StorageEffect[] {
   const requestId = Number(timer.slice(putTimer(0).length - 1));
   const to = state.puts.get(requestId)?.to;
   return [
     markOf("storage.put-silent", `${to}: no answer in ${PUT_WAIT_MS} ms`),
-    ...onSilent(state, [requestId], "silent"),
+    ...onSilent(state, [requestId], "silent", snap),
   ];
 }
 
-export function onPeerLost(state: StorageState, peer: NodeId): StorageEffect[] {
+export function onPeerLost(state: StorageState, peer: NodeId, snap: Snapshot): StorageEffect[] {
   const over = [...state.puts.entries()]
     .filter(([, put]) => put.to === peer)
     .map(([requestId]) => requestId);
@@ -273,7 +297,7 @@ export function onPeerLost(state: StorageState, peer: NodeId): StorageEffect[] {
   return [
     ...disarms,
     markOf("storage.put-lost", `${peer}: link lost`),
-    ...onSilent(state, over, "not reachable"),
+    ...onSilent(state, over, "not reachable", snap),
   ];
 }
 
@@ -281,8 +305,9 @@ function onSilent(
   state: StorageState,
   requestIds: readonly number[],
   why: string,
+  snap: Snapshot,
 ): StorageEffect[] {
-  const again: Lot[] = [];
+  const again = new Set<Lot>();
   for (const requestId of requestIds) {
     const put = state.puts.get(requestId);
     state.puts.delete(requestId);
@@ -290,11 +315,11 @@ function onSilent(
     for (const firstSeq of put?.lots ?? []) {
       const lot = state.lots.get(firstSeq);
       if (put === undefined || lot === undefined) continue;
-      lot.silent.push(`${put.to} (${why})`);
-      again.push(lot);
+      lot.silent.push({ node: put.to, why });
+      again.add(lot);
     }
   }
-  return askOthers(state, again);
+  return advance(state, [...again], snap);
 }
 
 /**
@@ -306,7 +331,8 @@ function giveUp(state: StorageState, lot: Lot): StorageEffect[] {
   doubt(state, lot);
   const { self, storagequorum } = state.config;
   const have = [self, ...lot.holders].join(", ");
-  const missing = lot.silent.length === 0 ? "there are no others" : lot.silent.join(", ");
+  const missing =
+    lot.silent.map(({ node, why }) => `${node} (${why})`).join(", ") || "there are no others";
   const text = `storagequorum ${storagequorum}: on disk at ${have}; not kept by ${missing}`;
   const effects: StorageEffect[] = [];
   for (const id of lot.waiters)

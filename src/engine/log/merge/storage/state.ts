@@ -113,8 +113,8 @@ export type Lot = {
   readonly holders: NodeId[];
   /** Other storage nodes that were asked, in order. Invariant: none is asked twice. */
   readonly asked: NodeId[];
-  /** The nodes that did not store it and why, for the error message. */
-  readonly silent: string[];
+  /** The nodes that did not store it and why. */
+  readonly silent: { readonly node: NodeId; readonly why: string }[];
   /** Requests in `adds` that wait for it. */
   readonly waiters: number[];
 };

@@ -141,13 +141,13 @@ function take(
     case "message":
       return onPutAnswer(state, event.from, event.requestId, event.body, snap);
     case "timer":
-      return event.timer === FORM_TIMER ? form(state, snap) : onTimer(state, event.timer);
+      return event.timer === FORM_TIMER ? form(state, snap) : onTimer(state, event.timer, snap);
     case "stored":
       return onStored(state, event.ticket, snap, event.timeMs);
     case "full":
       return onFull(state, event.ticket, event.timeMs);
     case "lost":
-      return onPeerLost(state, event.peer);
+      return onPeerLost(state, event.peer, snap);
     default:
       return unreachable(event);
   }
@@ -387,10 +387,10 @@ function onSettle(
   return [];
 }
 
-function onTimer(state: StorageState, timer: string): StorageEffect[] {
+function onTimer(state: StorageState, timer: string, snap: Snapshot): StorageEffect[] {
   if (timer === KEEP_TIMER) return armKeep(state);
   if (timer === SPACE_TIMER) return state.spaceLow ? [] : setFull(state, false);
-  return onPutTimer(state, timer);
+  return onPutTimer(state, timer, snap);
 }
 
 /** The node has reported its free disk space. */

@@ -1,0 +1,48 @@
+/**
+ * `cairn node zone`: puts a member into a zone, or takes it out (docs/zones.md).
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { askCluster } from "../../engine/client/ask-in-turn.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { OlderRelease } from "../../engine/node/http/ask-node.ts";
+import { command } from "../cli/spec.ts";
+
+export const nodeZone = command({
+  name: "node zone",
+  summary: "Say which rack or site a member is in",
+  details:
+    "Copies then spread over the zones, and existing data moves at a limited rate. The zone holds until this command or a changed `[node] zone` sets another.\nThe first use of zones needs every member to answer, and ends the way back to an earlier release.",
+  args: [
+    { name: "node", means: "the member" },
+    { name: "zone", optional: true, means: "the zone's name" },
+  ],
+  options: [{ name: "clear", form: "flag", means: "take the member out of its zone" }],
+  errors: [
+    "UNKNOWN_NODE",
+    "BAD_OPTION",
+    "NOT_READY",
+    "PAXOS_NO_QUORUM",
+    "PAXOS_OUTCOME_UNKNOWN",
+    "UNAVAILABLE",
+  ],
+  examples: ["cairn node zone b rack-2", "cairn node zone b --clear"],
+  async run(ctx) {
+    const { node: id, zone = "" } = ctx.args;
+    if ((zone === "") !== ctx.options.clear)
+      throw new EngineError("USAGE", "pass either a zone or --clear");
+    const cluster = await resolveCluster(ctx.cluster);
+    await askCluster(cluster, "POST /members/zone", ctx.timeoutMs, { body: { id, zone } }).catch(
+      explainOlder,
+    );
+    await ctx.answer(
+      { id, zone: zone || null },
+      `${id} is in ${zone === "" ? "no zone" : `zone ${zone}`}`,
+    );
+  },
+});
+
+function explainOlder(cause: unknown): never {
+  if (!(cause instanceof OlderRelease)) throw cause;
+  const text = `zones need every node to run this release: ${cause.message}`;
+  throw new EngineError("NOT_READY", text, { cause });
+}

@@ -1,0 +1,82 @@
+/**
+ * Zones and capacities of the members, and the rules that all services share (docs/zones.md). A member
+ * without a zone counts as a zone of its own, so a cluster without zones is placed by node alone.
+ */
+
+/** Any value of a Kubernetes label fits. */
+export const ZONE_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
+export const ZONE_FORM =
+  'up to 63 letters, digits, ".", "_" and "-", starting with a letter or digit';
+
+export type Place = {
+  readonly id: string;
+  /** Empty for none. */
+  readonly zone: string;
+  /** The `[node] zone` that the member last told. Only a change of it replaces `zone`. */
+  readonly configured: string;
+  /** 0 until the members' capacities have been found to differ. */
+  readonly capacityBytes: number;
+};
+export type Places = readonly Place[];
+
+export const NO_PLACES: Places = [];
+
+export function placeOf(places: Places, id: string): Place {
+  for (const place of places) if (place.id === id) return place;
+  return { id, zone: "", configured: "", capacityBytes: 0 };
+}
+
+export const hasZones = (places: Places): boolean => places.some(({ zone }) => zone !== "");
+
+/** For comparisons only: that of a member without a zone is a name that no zone can have. */
+export const zoneOf = (places: Places, id: string): string => placeOf(places, id).zone || ` ${id}`;
+
+/** How many of `nodes` share the zone of `id`. */
+export function countInZone(places: Places, nodes: readonly string[], id: string): number {
+  const zone = zoneOf(places, id);
+  return nodes.filter((node) => zoneOf(places, node) === zone).length;
+}
+
+export const zoneCount = (places: Places, nodes: readonly string[]): number =>
+  new Set(nodes.map((node) => zoneOf(places, node))).size;
+
+/** A member whose capacity is not recorded weighs as much as the mean of the others. */
+export function weightOf(places: Places, id: string): number {
+  const own = placeOf(places, id).capacityBytes;
+  if (own > 0) return own;
+  const known = places.filter(({ capacityBytes }) => capacityBytes > 0);
+  return known.reduce((sum, each) => sum + each.capacityBytes, 0) / known.length || 1;
+}
+
+/**
+ * Reorders `ranked` so that each next node is the first of those whose zone has the fewest copies so
+ * far. The nodes in `held` have one already.
+ */
+export function spread<Node extends string>(
+  places: Places,
+  ranked: readonly Node[],
+  held: readonly string[] = [],
+): Node[] {
+  if (!hasZones(places)) return [...ranked];
+  const counts = new Map<string, number>();
+  const turnOf = (node: string): number => {
+    const zone = zoneOf(places, node);
+    const turn = counts.get(zone) ?? 0;
+    counts.set(zone, turn + 1);
+    return turn;
+  };
+  for (const node of held) turnOf(node);
+  return ranked
+    .map((node) => ({ node, turn: turnOf(node) }))
+    .sort((a, b) => a.turn - b.turn)
+    .map(({ node }) => node);
+}
+
+/** Capacities within this factor of their weights move no data. */
+const CAPACITY_TOLERANCE = 1.25;
+
+/** Whether placement is far from proportional to these capacities. */
+export function isMisweighted(places: Places, capacities: ReadonlyMap<string, number>): boolean {
+  const ratios = Array.from(capacities, ([id, bytes]) => bytes / weightOf(places, id));
+  return Math.max(...ratios) > CAPACITY_TOLERANCE * Math.min(...ratios);
+}

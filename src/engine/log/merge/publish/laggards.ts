@@ -1,0 +1,25 @@
+/**
+ * Finds the secondaries that answer but verify nothing, as with a full disk. The signer stops waiting
+ * for such a one, even if it is the only one in another zone (docs/design/log.md).
+ */
+
+/** Less than the time after which a log counts as stalled. */
+export const LAGGING_MS = 10_000;
+
+export class Laggards {
+  /** The position of each secondary that is behind, and since when it has stood there. */
+  private standing = new Map<string, { readonly size: number; readonly sinceMs: number }>();
+
+  among(positions: Readonly<Record<string, number>>, currentSize: number, upMs: number): string[] {
+    const behind = Object.entries(positions).filter(([, size]) => size < currentSize);
+    this.standing = new Map(
+      behind.map(([id, size]) => {
+        const known = this.standing.get(id);
+        return [id, known?.size === size ? known : { size, sinceMs: upMs }];
+      }),
+    );
+    return [...this.standing]
+      .filter(([, { sinceMs }]) => upMs - sinceMs >= LAGGING_MS)
+      .map(([id]) => id);
+  }
+}

@@ -1,0 +1,41 @@
+/**
+ * Repeats a daemon's small background jobs. One that fails is tried again, a little later.
+ */
+import { describeFailure } from "../driver.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { pause } from "../os/pause.ts";
+
+const RETRY_MS = 1_000;
+
+export class Chores {
+  private readonly events: EventLog;
+  private readonly closed = new AbortController();
+
+  constructor(events: EventLog) {
+    this.events = events;
+  }
+
+  /** A failure is logged as `warning` if it has happened twice in a row, and then not again. */
+  repeat(everyMs: number, warning: string, work: () => Promise<void>): void {
+    void this.run(everyMs, warning, work);
+  }
+
+  close(): void {
+    this.closed.abort();
+  }
+
+  private async run(everyMs: number, warning: string, work: () => Promise<void>): Promise<void> {
+    const { signal } = this.closed;
+    for (let failures = 0; ; ) {
+      await pause(failures > 0 ? Math.max(everyMs, RETRY_MS) : everyMs, signal);
+      if (signal.aborted) return;
+      try {
+        await work();
+        failures = 0;
+      } catch (error) {
+        if (++failures === 2 && !signal.aborted)
+          this.events.warn(warning, { detail: describeFailure(error).detail });
+      }
+    }
+  }
+}

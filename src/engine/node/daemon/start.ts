@@ -1,0 +1,43 @@
+/**
+ * What a node's daemon is started with, and the line with which it reports that it has started.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { EventLog, Note } from "../events/event-log.ts";
+import type { Suspicion } from "./store-guard.ts";
+
+export type DaemonOptions = {
+  /** Whether the primary runs the merge loop. */
+  readonly merge: boolean;
+  /**
+   * Mirror the replicated store in memory while it has at most this many bytes, and check every
+   * read against the mirror.
+   */
+  readonly paranoidBytesMax?: number | undefined;
+  /** Shown by `/status`. */
+  readonly version: string;
+  /** Logs a plain sentence. */
+  readonly note: Note;
+  /** Without it, events are written to `note`. */
+  readonly events?: EventLog;
+  /** Ends a start that is waiting for other nodes. */
+  readonly signal?: AbortSignal;
+  readonly suspicion?: Suspicion;
+  /** Whether the primary does what `cairn log init` does. */
+  readonly signsFirstHead?: boolean;
+  /** Called if a first start has to wait for the other nodes, which a parent may start only then. */
+  readonly onWait?: (ready: ReadyLine) => void;
+};
+
+export type ReadyLine = {
+  readonly event: "ready";
+  readonly id: NodeId;
+  readonly pid: number;
+  readonly dir: string;
+  readonly admin: string;
+  readonly peer: string;
+  readonly log: string;
+  /** `nbd://host:port`; null without `listen.nbd`. */
+  readonly nbd: string | null;
+  readonly s3: string | null;
+  readonly etcd: string | null;
+};

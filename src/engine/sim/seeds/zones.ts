@@ -1,0 +1,21 @@
+/**
+ * Zones in simulated clusters. Every twelfth seed of S3 and of volumes names them as its run begins.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { Request } from "../../wire/messages.ts";
+
+/** Each letter of `zones` is the zone of one node. */
+export const placing = (ids: readonly NodeId[], zones: string): Request => ({
+  kind: "cluster.place",
+  readers: ids,
+  changes: ids.map((id, at) => ({
+    id,
+    zone: zones.charAt(at),
+    configured: null,
+    capacityBytes: null,
+  })),
+});
+
+/** Null for a seed without zones. */
+export const zonesOfSeed = (seed: number): string | null =>
+  seed % 12 !== 9 ? null : seed % 24 === 9 ? "xxyzy" : "xxyyx";

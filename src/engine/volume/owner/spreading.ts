@@ -1,0 +1,120 @@
+/**
+ * Moves a mirror out of a zone that has too many (docs/zones.md): the owner adds the new one, and
+ * removes the old one once all others are clean. The new mirror's row names the old one, so any later
+ * owner finishes the move.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Task } from "../../host/task.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
+import { MIRRORS_MAX } from "../../wire/volume-messages.ts";
+import { ADDED_REASON } from "../edits.ts";
+import { displacedBy, type MirrorRow, newMirror, spreadReason } from "../map.ts";
+import { nodesOf, sparesFor, spreadingMove } from "../placement.ts";
+import { commitEdit, type Editable } from "./editing.ts";
+import { idleMap, swapMap } from "./swap.ts";
+
+/**
+ * In leases: how long a move must have been due, so that an operator can finish naming the zones, and
+ * how long the new mirror may be silent before the move is given up.
+ */
+const SETTLE_FACTOR = 5;
+const SILENT_FACTOR = 15;
+/** It is also given up after this many resyncs in a row have failed, as for lack of space. */
+const FAILURES_MAX = 6;
+
+const arrivingIn = ({ mirrors }: VolumeMap): MirrorRow | undefined =>
+  mirrors.find((row) => displacedBy(row) !== null);
+
+export class Spreading {
+  private readonly owner: Editable;
+  private isBusy = false;
+  private lookedMs = 0;
+  private dueSinceMs: number | null = null;
+
+  constructor(owner: Editable) {
+    this.owner = owner;
+  }
+
+  tick(nowMs: number): void {
+    const { state } = this.owner;
+    if (this.isBusy || nowMs - this.lookedMs < state.host.limits.leaseMs / 2) return;
+    this.lookedMs = nowMs;
+    const step = state.phase === "active" && !state.isStopping ? this.next(nowMs) : null;
+    if (step === null) return;
+    this.isBusy = true;
+    state.tasks.run(step, () => {
+      this.isBusy = false;
+    });
+  }
+
+  private next(nowMs: number): Task | null {
+    const { state } = this.owner;
+    const arriving = arrivingIn(state.map);
+    if (arriving !== undefined) return this.nextOfMove(arriving);
+    this.dueSinceMs = this.isDue() ? (this.dueSinceMs ?? nowMs) : null;
+    if (nowMs - (this.dueSinceMs ?? nowMs) < SETTLE_FACTOR * state.host.limits.leaseMs) return null;
+    this.dueSinceMs = null;
+    return this.begin();
+  }
+
+  private nextOfMove(arriving: MirrorRow): Task | null {
+    const { state } = this.owner;
+    const peer = state.peerOf(arriving.node);
+    const old = state.peerOf(displacedBy(arriving) ?? "");
+    if (old === undefined) return this.end();
+    if (state.peers.every((each) => each === old || each.isReadable)) return this.remove(old.node);
+    const isSilent = (peer?.silentMs ?? 0) >= SILENT_FACTOR * state.host.limits.leaseMs;
+    const isFailing = (peer?.failures ?? 0) >= FAILURES_MAX;
+    return !arriving.isClean && (isSilent || isFailing) ? this.remove(arriving.node) : null;
+  }
+
+  /** A node moves one mirror at a time, and only of a volume that is whole. */
+  private isDue(): boolean {
+    const { host, map, peers, node } = this.owner.state;
+    const spares = host.members().filter((each) => !nodesOf(map).includes(each));
+    return (
+      host.limits.spreadBytesPerSecond > 0 &&
+      peers.length < MIRRORS_MAX &&
+      peers.every((peer) => peer.isReadable) &&
+      spreadingMove(map, spares, host.layout()) !== null &&
+      !node.maps().some((each) => each.owner === host.self && arrivingIn(each) !== undefined)
+    );
+  }
+
+  private *begin(): Task {
+    const { state } = this.owner;
+    const { host, node } = state;
+    const presences = yield* node.releases.survey();
+    yield* idleMap(state);
+    const { map } = state;
+    const layout = host.layout();
+    const spares = sparesFor(map, [], { maps: node.maps(), presences, places: layout.places });
+    const roomy = spares.filter((each) => node.releases.hasRoom(each, state.allocatedBytes() ?? 0));
+    const move = this.isDue() ? spreadingMove(map, roomy, layout) : null;
+    if (move === null) return;
+    const mirrors = [...map.mirrors, newMirror(map, move.to, spreadReason(move.from))];
+    if (!(yield* swapMap(state, { mirrors }))) return;
+    host.mark(
+      "volume.mirror-moved",
+      `${map.name}: the mirror on ${move.from} moves to ${move.to}, in another zone`,
+    );
+    this.owner.changed();
+  }
+
+  private *remove(node: string): Task {
+    try {
+      yield* commitEdit(this.owner, { kind: "remove", node, keepsQuorum: true });
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error; // the next look tries again
+    }
+  }
+
+  private *end(): Task {
+    const { state } = this.owner;
+    yield* idleMap(state);
+    const mirrors = state.map.mirrors.map((row) =>
+      displacedBy(row) === null ? row : { ...row, reason: row.isClean ? "" : ADDED_REASON },
+    );
+    if (yield* swapMap(state, { mirrors })) this.owner.changed();
+  }
+}

@@ -1,0 +1,97 @@
+/** Six real nodes in three zones lose each zone in turn, under load on all four services. */
+import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import type { Overview } from "../../src/engine/health/overview.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { SettingsCluster } from "../cluster/from-settings.ts";
+import { ServiceLoad } from "../cluster/service-load.ts";
+
+setDefaultTimeout(600_000);
+const NAMES = [..."abcdef"];
+const ZONES = { x: ["a", "b"], y: ["c", "d"], z: ["e", "f"] };
+const live = new SettingsCluster();
+let load: ServiceLoad;
+beforeAll(() => live.reserve(NAMES));
+afterAll(() => live[Symbol.asyncDispose]());
+
+/** Those of zone z get theirs by command. */
+const begin = (name: string): void =>
+  live.begin(name, NAMES, name < "e" ? { zone: name < "c" ? "x" : "y" } : {});
+
+async function ok(...words: string[]): Promise<string> {
+  const ran = await live.run(...words, "--timeout", "90s");
+  expect(ran).toMatchObject({ status: 0 });
+  return ran.stdout;
+}
+
+const overviewOnce = (via: string, holds: (overview: Overview) => boolean): Promise<Overview> =>
+  eventually(
+    async (): Promise<Overview> => {
+      await Bun.sleep(500); // an overview asks every node
+      return JSON.parse((await live.probe(via, "/overview")).text);
+    },
+    (overview) => overview.zones !== undefined && holds(overview),
+    120_000,
+    ({ problems, zones }) => JSON.stringify({ problems, zones }),
+  );
+
+const isSafe = ({ state, zones }: Overview): boolean =>
+  state === "healthy" && zones.length === 3 && zones.every(({ survives }) => survives);
+
+test("zones come from settings and from the command, and a volume's mirrors move to them", async () => {
+  for (const name of NAMES) begin(name);
+  await live.formed(NAMES);
+  await live.says("a", "first checkpoint signed");
+  load = await ServiceLoad.prepare(live);
+  await load.start("b");
+  const before = await overviewOnce(
+    "a",
+    ({ zones }) => zones.flatMap(({ nodes }) => nodes).length === 4,
+  );
+  expect(before.volumes?.[0]?.needsZones).toEqual(["x"]);
+  for (const name of ZONES.z) await ok("node", "zone", name, "z");
+  expect((await live.run("node", "zone", "e", "no good")).stderr).toContain("invalid zone");
+  expect((await live.run("node", "zone", "q", "z")).stderr).toContain("UNKNOWN_NODE");
+  const after = await overviewOnce(
+    "a",
+    (each) => isSafe(each) && each.volumes?.[0]?.mirrors.length === 3,
+  );
+  expect(after.zones.map(({ nodes }) => nodes)).toEqual(Object.values(ZONES));
+  await load.stop();
+  expect(load.errors).toEqual([]);
+});
+
+for (const [zone, names] of Object.entries(ZONES))
+  test(`zone ${zone} is lost with its disks: all four services go on, and nothing is lost`, async () => {
+    const via = NAMES.find((name) => !names.includes(name))!;
+    await load.start(via);
+    await Promise.all(names.map((name) => live.loseDisk(name)));
+    await load.advance();
+    await load.stop();
+    // A request that was on its way to a lost leader has an unknown outcome. Later ones must succeed.
+    const unsure = load.errors.splice(0);
+    expect(unsure.filter((error) => !/^(kv|s3) through .*: 50[34] /.test(error))).toEqual([]);
+    await overviewOnce(via, ({ leader }) => leader !== null && !names.includes(leader));
+    await load.start(via);
+    await load.advance(30);
+    await load.stop();
+    expect([load.errors, await load.lost(via)]).toEqual([[], []]);
+    const during = await overviewOnce(via, ({ services }) => services.log.state === "degraded");
+    expect(during.zones.filter(({ survives }) => survives).map(({ name }) => name)).toEqual([zone]);
+
+    for (const name of names) begin(name);
+    await live.passes("/health", ...names);
+    await overviewOnce(via, isSafe);
+  });
+
+test("a drain holds up another until its node has restarted, also under a new leader", async () => {
+  const { leader } = await overviewOnce("a", isSafe);
+  const [first, second] = [leader!, NAMES.find((name) => name !== leader)!];
+  await ok("node", "drain", first);
+  await live.signal(first, "SIGTERM");
+  expect((await live.run("node", "drain", second, "--timeout", "2s")).stderr).toContain(
+    `${first} is drained`,
+  );
+  begin(first);
+  await ok("node", "drain", second);
+  expect(await load.lost(second)).toEqual([]);
+});

@@ -1,0 +1,162 @@
+/** Where chunks go in a cluster with zones or unequal disks, and when a write is acknowledged there. */
+import { expect, test } from "bun:test";
+import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
+import { isMisweighted, type Places, zoneCount } from "../../src/engine/base/zones.ts";
+import { homesAmong, Placement } from "../../src/engine/s3/chunks/placement.ts";
+import { DEFAULT_SETTINGS, type S3Ports } from "../../src/engine/s3/chunks/ports.ts";
+import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
+import { outcomeOf } from "../../src/engine/sim/s3/clients.ts";
+import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
+import { placing } from "../../src/engine/sim/seeds/zones.ts";
+import { runFor } from "../../src/engine/sim/world/steer.ts";
+
+const IDS = [..."abcdef"].map(nodeId);
+const [A, B, C, D] = IDS as [NodeId, NodeId, NodeId, NodeId];
+const CHUNKS = Array.from({ length: 2_000 }, (_, at) => chunkIdOf(7, at));
+
+const placesOf = (zones: string, capacities: readonly number[] = []): Places =>
+  IDS.map((id, at) => ({
+    id,
+    zone: zones.charAt(at),
+    configured: "",
+    capacityBytes: capacities[at] ?? 0,
+  }));
+
+function placementAt(self: NodeId, places: Places): Placement {
+  const ports = {
+    self,
+    settings: DEFAULT_SETTINGS,
+    members: () => IDS,
+    leaving: () => [],
+    places: () => places,
+    upMs: () => 0,
+  };
+  return new Placement(ports as unknown as S3Ports);
+}
+
+test("without zones and with equal capacities, chunks belong where earlier releases put them", () => {
+  const hash = (id: string, node: string): number => Bun.hash.xxHash32(`${id}/${node}`);
+  const earlier = CHUNKS.map((id) => IDS.toSorted((a, b) => hash(id, a) - hash(id, b)).slice(0, 3));
+  for (const places of [[], placesOf("", Array(6).fill(1e12))]) {
+    const placement = placementAt(A, places);
+    expect(CHUNKS.map((id) => placement.homes(id))).toEqual(earlier);
+    expect(CHUNKS.map((id) => placement.targets(id))).toEqual(earlier);
+  }
+});
+
+test("a node gets chunks in proportion to its capacity, and small differences count for nothing", () => {
+  const places = placesOf("xxyyzz", [3e12, 1e12, 1e12, 1e12, 1e12, 1e12]);
+  const homes = Array.from({ length: 20_000 }, (_, at) =>
+    homesAmong(IDS, chunkIdOf(7, at), places),
+  );
+  const countOn = (node: NodeId): number => homes.filter((each) => each.includes(node)).length;
+  expect(countOn(A) + countOn(B)).toBe(homes.length);
+  expect(countOn(A) / countOn(B)).toBeWithin(2.8, 3.2);
+  const measured = (a: number) =>
+    new Map([
+      [A, a],
+      [B, 1e12],
+    ]);
+  expect([1.2e12, 1.3e12].map((a) => isMisweighted([], measured(a)))).toEqual([false, true]);
+  expect([2.6e12, 1e12].map((a) => isMisweighted(places, measured(a)))).toEqual([false, true]);
+});
+
+test("targets and further copies lie in as many zones as answer", () => {
+  const places = placesOf("xxxyyz");
+  const placement = placementAt(A, places);
+  const spreads = () => new Set(CHUNKS.map((id) => zoneCount(places, placement.targets(id))));
+  expect(spreads()).toEqual(new Set([3]));
+  expect(new Set(CHUNKS.map((id) => placement.order(id, [A, D])[0]))).toEqual(
+    new Set([nodeId("f")]),
+  );
+  placement.failed(nodeId("f"));
+  expect(spreads()).toEqual(new Set([2]));
+});
+
+test("moves that are decided at the same time never leave a chunk in one zone", () => {
+  const triples = IDS.flatMap((a) => IDS.flatMap((b) => IDS.map((c) => [a, b, c]))).filter(
+    (each) => new Set(each).size === 3,
+  );
+  for (const places of ["xxxyyy", "xxxxyy", "xxyyzz", "xxyyzw"].map((zones) => placesOf(zones)))
+    for (const id of CHUNKS.slice(0, 12))
+      for (const before of triples.filter((each) => zoneCount(places, each) > 1)) {
+        let holders = before;
+        for (const mover of homesAmong(IDS, id, places).filter((node) => !before.includes(node))) {
+          const displaced = placementAt(mover, places).displaced(id, before);
+          const leaving = holders.find((node) => displaced.includes(node));
+          holders = holders.map((node) => (node === leaving ? mover : node));
+          expect(zoneCount(places, holders)).toBeGreaterThan(1);
+        }
+      }
+});
+
+function begun(nodeCount: number) {
+  const scene = new S3Scene({ seed: 1, nodeCount, settings: { blockBytes: 1_000 } });
+  const { cluster, clients, world, checkers } = scene;
+  cluster.begin();
+  let count = 0;
+  return {
+    scene,
+    name(zones: string): void {
+      cluster.run(A, function* ({ ports }) {
+        yield* ports.ask(placing(cluster.ids, zones));
+      });
+      runFor(world, 500);
+    },
+    put: () => clients.put(A, `k${++count}`, 2_500),
+    holders: () => checkers.chunks.map(({ holders }) => holders.toSorted().join("")),
+  };
+}
+
+test("a write waits for the only store in another zone while that is slow, and not once it is down", () => {
+  const { scene, name, put, holders } = begun(3);
+  const { world } = scene;
+  name("xxy");
+  world.pauseNode(C);
+  const slow = put();
+  runFor(world, 3_000);
+  expect(outcomeOf(slow)).toBeNull();
+  world.resumeNode(C);
+  scene.wait([slow]);
+  expect(holders()).toEqual(["abc"]);
+  world.crashNode(C);
+  scene.wait([put()]);
+  expect(holders()).toEqual(["abc", "ab"]);
+});
+
+test("a write that misses the other zone is refused while a store answers there, and taken once none does", () => {
+  for (const lost of [[D], [D, nodeId("e")]]) {
+    const { scene, name, put, holders } = begun(5);
+    name("xxxyy");
+    for (const id of lost) scene.world.crashNode(id);
+    const statuses = (): Set<unknown> => {
+      const puts = Array.from({ length: 12 }, put);
+      scene.wait(puts);
+      return new Set(puts.map((each) => outcomeOf(each)?.slice(0, 3)));
+    };
+    expect(statuses()).toEqual(new Set(["200", "503"]));
+    expect(holders().every((each) => each.includes("e"))).toBe(lost.length === 1);
+    expect(statuses()).toEqual(new Set(["200"]));
+  }
+});
+
+test("existing chunks are counted by the zone that alone has them, and then spread", () => {
+  const { scene, name, put, holders } = begun(5);
+  const { cluster, world } = scene;
+  const confined = () => cluster.nodeAt(A)?.table.lastSurvey?.confined.get("x") ?? 0;
+  scene.wait(Array.from({ length: 30 }, put));
+  const inX = holders().filter((each) => each === "abc").length;
+  expect(inX).toBeGreaterThan(0);
+  world.pauseNode(nodeId("e"));
+  scene.wait([scene.scrub(D)]);
+  name("xxxyz");
+  runFor(world, 3_000);
+  expect(confined()).toBeGreaterThanOrEqual(inX);
+  world.resumeNode(nodeId("e"));
+  runFor(world, 90_000, () => holders().every((each) => each.endsWith("de")) && confined() === 0);
+  expect([holders().filter((each) => !each.endsWith("de")), confined(), world.violations]).toEqual([
+    [],
+    0,
+    [],
+  ]);
+});
