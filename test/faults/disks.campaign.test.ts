@@ -114,6 +114,8 @@ beforeAll(async () => {
     undo.defer(() => release(disk(name)));
     await newDisk(disk(name));
   }
+  const config = live.path("c", "config.toml");
+  writeFileSync(config, withValues(readFileSync(config, "utf8"), { node: { lanes: 3 } }));
   live.runsMerge = true;
   await live.startAll();
   load = await ServiceLoad.prepare(live);

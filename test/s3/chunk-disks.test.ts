@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { type DataDisk, ownDisk } from "../../src/engine/host/disks.ts";
 import { type Future, spawn, type Task } from "../../src/engine/host/task.ts";
+import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import { chunkPath, SEALED_FOLDER } from "../../src/engine/s3/chunks/chunks.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
@@ -46,7 +47,7 @@ function bench(nodeCount = 3) {
     const fail = (): void => set([ownUse]);
     const apart = { isApart: true, name: "more", isEmptying, takesNew: !isEmptying };
     more.process = { later: own.process.later, halt: fail };
-    act(() => set([ownUse, { ...ownDisk(more, fail), ...apart }]));
+    act(() => set([ownUse, Object.assign(node.disks.all[1] ?? ownDisk(more, fail), apart)]));
   };
   const finish = <T>(task: Task<T>): T => {
     const results: Future<T>[] = [];
@@ -130,6 +131,27 @@ test("a disk that is being emptied takes no chunk, and gives up its own only for
   settle();
   scene.world.crashNode(C, "none");
   expect([idsOn(more), isAllOnOwn(), scene.world.violations]).toEqual([[], true, []]);
+});
+
+test("an upload that began before its disk was to be emptied is moved when it has ended", () => {
+  const { scene, node, own, more, attach, act, settle } = bench();
+  attach();
+  own.leaveFree(0);
+  runFor(scene.world, 1);
+  const id = chunkIdOf(9, 1);
+  const draft = node.lane.chunks.stage(id);
+  expect(draft.chunks.ports.files).toBe(more);
+  own.leaveFree(null);
+  attach(true);
+  const settleLater = (): void => {
+    runFor(scene.world, 30_000);
+    settle();
+  };
+  settleLater();
+  settleLater();
+  act(() => spawn(draft.seal(0, makeBlock(id, 0, [new Uint8Array(9)], 9))));
+  settleLater();
+  expect([idsOn(own), idsOn(more)]).toEqual([[id], []]);
 });
 
 test("a failed sync ends the writes on its disk with a refusal, and the node goes on", () => {

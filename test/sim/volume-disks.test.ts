@@ -124,9 +124,12 @@ test("a volume that needs the lost mirror goes on when its disk returns", () => 
 });
 
 test("a mirror leaves a disk that is being emptied while it is written, and is the same mirror", () => {
-  const { one, two, use, write, incarnation, expectWholeOn, expectEmpty, cluster, world } = bench();
+  const { one, two, use, write, incarnation, expectWholeOn, expectEmpty, cluster, world, disk } =
+    bench();
   const before = incarnation();
-  // Every flush now needs this mirror, so no resync can make up for a bad copy.
+  const peer = cluster.ownersOf(disk.id)[0]!.state.peerOf(c)!;
+  const { lastResync } = peer;
+  // Every flush now needs this mirror, so only a bad copy leads to a resync.
   cluster.kill(b);
   two.transferMs = [2, 4];
   use([one, two], one);
@@ -139,6 +142,7 @@ test("a mirror leaves a disk that is being emptied while it is written, and is t
   expectWholeOn(two);
   expectEmpty(one);
   expect(incarnation()).toBe(before);
+  expect(cluster.activeOwner(disk.id)?.state.peerOf(c)?.lastResync).toBe(lastResync);
 });
 
 test("a power cut at any moment of a move leaves one whole mirror that counts", () => {

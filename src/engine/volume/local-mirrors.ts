@@ -360,6 +360,7 @@ export class LocalMirrors {
     const { host, isStopping } = this.node;
     if (homes.all.length < 2 || isStopping || host.upMs() < this.nextMoveMs) return;
     const tightBytes = TIGHT_SEGMENTS * host.limits.segmentBytes;
+    const stuck: string[] = [];
     const moves = this.all().flatMap((mirror) => {
       const { home, volume, open } = mirror;
       const isDue = home.disk.isEmptying || home.budget.roomBytes() < tightBytes;
@@ -367,11 +368,16 @@ export class LocalMirrors {
       if (open === null && this.storedOn(home, volume.name) === undefined) return [];
       const bytes = (open?.store.position.allocatedBlocks ?? 0) * BLOCK_BYTES;
       const to = homes.best(bytes + 2 * tightBytes);
+      if (to === undefined && home.disk.isEmptying) stuck.push(volume.name);
       return to === undefined || to.disk === home.disk ? [] : { mirror, to };
     });
     // A mirror that cannot be moved does not hold the others up.
     const next = moves[this.moveFailures % moves.length];
     if (next !== undefined) this.tasks.run(this.move(next.mirror, next.to));
+    else if (stuck.length > 0) {
+      this.nextMoveMs = host.upMs() + MOVE_RETRY_MS;
+      host.mark("disk.move-failed", `no other disk has room for the mirror of ${stuck[0]}`);
+    }
   }
 
   private *move(mirror: Mirror, to: Home): Task {

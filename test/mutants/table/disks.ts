@@ -42,6 +42,11 @@ export const diskMutants: readonly Mutant[] = [
     edits: [["s3/chunks/lane", "!(yield* this.isWhole(chunk, { reads: true }, kept))", "false"]],
   },
   {
+    name: "disks.late-upload-left",
+    test: [CHUNKS, "an upload that began before"],
+    edits: [["s3/chunks/settle", '!(yield* lane.call("isEmptying"))', "true"]],
+  },
+  {
     name: "disks.changes-not-copied",
     test: [MIRRORS, "while it is written"],
     edits: [["volume/mirror/folder-copy", "change.pieces.add(piece);", ";"]],

@@ -121,6 +121,7 @@ export class ChunkLane {
       remove: (ids: readonly ChunkId[]) => chunks.remove(ids),
       isWhole: (chunk: Sized, depth: Depth) => this.isWhole(chunk, depth),
       copy: (chunk: Sized, sources: readonly NodeId[]) => this.copy(chunk, sources),
+      isEmptying: () => this.ports.disks.all.some(({ isEmptying }) => isEmptying),
       misplaced: (shard: string) => chunks.misplaced(shard),
       settle: (id: ChunkId, size: number | null, sources: readonly NodeId[]) =>
         this.settle(id, size, sources),

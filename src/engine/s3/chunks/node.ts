@@ -73,7 +73,7 @@ export class S3Node {
   private audited = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
   private balanced = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
   /** The counts of disk changes that the repair and `settleDisks` have dealt with. */
-  private readonly disksSeen = { audited: 0, settled: 0, failedMs: Number.NEGATIVE_INFINITY };
+  private readonly disksSeen = { audited: 0, settled: 0, tried: 0, triedMs: 0 };
   /** Null without zones. */
   lastSurvey: (ZoneSurvey & { layout: string; dueMs: number }) | null = null;
 
@@ -347,13 +347,16 @@ export class S3Node {
     this.disksSeen.audited = changes;
   }
 
-  /** Runs after the disks have changed, until a pass finds nothing to do. */
+  /** Runs after the disks have changed, until a repeated pass finds nothing to do. */
   *settleDisks(): Task<void> {
     const { ports, disksSeen } = this;
     const changes = ports.diskChanges();
-    if (changes === disksSeen.settled || ports.upMs() - disksSeen.failedMs < RETRY_MS) return;
-    const { settled, failed } = yield* settleChunks(ports, this.store, this.repairer.lock);
-    if (failed > 0) disksSeen.failedMs = ports.upMs();
-    else if (settled === 0) disksSeen.settled = changes;
+    const isRepeated = changes === disksSeen.tried;
+    if (changes === disksSeen.settled) return;
+    if (isRepeated && ports.upMs() - disksSeen.triedMs < RETRY_MS) return;
+    const isDone = yield* settleChunks(ports, this.store, this.repairer.lock);
+    disksSeen.tried = changes;
+    disksSeen.triedMs = ports.upMs();
+    if (isDone && isRepeated) disksSeen.settled = changes;
   }
 }
