@@ -15,6 +15,7 @@ import {
   memberOf,
   putMap,
 } from "../../src/engine/paxos/cluster-map.ts";
+import { invitedDiskIn } from "../../src/engine/paxos/services/cluster.ts";
 import type { Command } from "../../src/engine/paxos/services/command.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
 import { evaluate, PROPOSAL_OPS_MAX } from "../../src/engine/paxos/services/services.ts";
@@ -372,6 +373,17 @@ test("a renewal does not change an invitation, and a member that returns at its 
     expect(decided(d, renewal(second))).toEqual(["done", CLASH]);
   expect(decided(d, renewal(d))).toEqual(["done", "done"]);
   expect(decided(renewal(d), renewal({ ...e, id: "d" }))).toEqual(["done", "done"]);
+});
+
+test("the refusal of a renewal names the invited disk, so that only its invitation is cancelled", () => {
+  const other = renewal({ ...d, birth: e.birth });
+  const [refusal] = evaluate(services, [bodyOf(other, 0)], decide(d).view, 3).outcomes;
+  expect(invitedDiskIn(refusal.body.text)).toEqual(d.birth);
+  expect(invitedDiskIn("d is already a member (number 2)")).toBeNull();
+  const cancel = changeOfD("cancel");
+  expect(decided(d, cancel, other, cancel, { ...changeOfD("join"), birth: e.birth })).toEqual(
+    Array(5).fill("done"),
+  );
 });
 
 test("of two replacements of one disk the second is refused and writes no keys, while the first can be repeated", () => {

@@ -12,6 +12,7 @@ import {
   preparedStep,
   type Waiting,
 } from "../../paxos/founding.ts";
+import { invitedDiskIn } from "../../paxos/services/cluster.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import { birthOf, lifeOf, setLife } from "../disk/birth.ts";
@@ -86,6 +87,9 @@ async function pastOf(node: NodeConfig, member: Member): Promise<Past> {
   return pastIn(answer, member.voter?.birth);
 }
 
+const isRefusal = (answer: Answer, code: string): boolean =>
+  answer.kind === "refused" && answer.code === code;
+
 /** Null once a member has had the new birth decided. */
 async function renew(
   { node, disk }: FirstStart,
@@ -109,10 +113,14 @@ async function renew(
       answer = await ask({ kind: "cluster.renew", ...renewal, was: own?.birth ?? null });
       if (own === undefined && answer.kind === "refused" && answer.code === "NODE_EXISTS") {
         // It is a member without a vote, or else it is invited with the prepared birth.
+        const invited = invitedDiskIn(answer.text);
         const change = { kind: "cluster.change", id, rank, birth } as const;
         answer = await ask({ ...change, what: "replace" });
         const was = answer.kind === "cluster.is" ? birth : null;
-        if (answer.kind === "refused" && answer.code === "UNKNOWN_NODE")
+        if (invited !== null && isRefusal(answer, "UNKNOWN_NODE"))
+          answer = await ask({ ...change, what: "cancel", birth: invited });
+        // A leader of an earlier release knows only the removal, which does not spare another disk.
+        if (invited !== null && isRefusal(answer, "USAGE"))
           answer = await ask({ ...change, what: "remove" });
         if (answer.kind === "cluster.is")
           answer = await ask({ kind: "cluster.renew", ...renewal, was });

@@ -376,6 +376,12 @@ function differenceOf(body: Invite | Renew, invited: Uint8Array, view: View): st
     : "with other keys";
 }
 
+/** The invited disk that a refusal by `differenceOf` names. Every release words that part alike. */
+export function invitedDiskIn(refusal: string): Uint8Array | null {
+  const hex = /invited, with disk ([0-9a-f]{16}),/.exec(refusal)?.[1];
+  return hex === undefined ? null : Uint8Array.fromHex(hex);
+}
+
 function likenessOf(body: Invite | Renew, other: Disk, view: View): string | null {
   if (body.kind === "cluster.invite" && addressOf(other.id, view)?.peer === body.address.peer)
     return `at ${body.address.peer}`;
