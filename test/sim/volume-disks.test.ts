@@ -4,9 +4,11 @@ import type { NodeId } from "../../src/engine/base/ids.ts";
 import { prng } from "../../src/engine/base/prng.ts";
 import { type DataDisk, ownDisk } from "../../src/engine/host/disks.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
+import { STORY_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
+import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
-import { a, BLOCK, b, c, served } from "./served-volume.ts";
+import { a, BLOCK, b, c, direct, served } from "./served-volume.ts";
 
 const BLOCKS = 1_024;
 
@@ -181,4 +183,23 @@ test("a mirror leaves a full disk for one with room, and stays if the move fails
   two.leaveFree(null);
   expectWholeOn(two);
   expectEmpty(one);
+});
+
+test("a mirror whose node has no room on any disk is replaced on another node, but not at once", () => {
+  const limits = { ...STORY_LIMITS, replaceMs: 20_000 };
+  const story = new VolumeStory({ seed: 1, nodeCount: 4, recording: false, limits });
+  const volume = story.create({ name: "v", sizeBytes: BLOCKS * BLOCK, on: [a, b, c] });
+  const { cluster } = story;
+  const disk = direct(cluster, volume.map.id);
+  const nodes = (): string =>
+    story
+      .mapOf(volume)
+      .mirrors.map(({ node }) => node)
+      .join();
+  cluster.world.filesOf(c).leaveFree(0);
+  for (let first = 0; first < BLOCKS; first += 128) expect(disk.write(first, 128, 7)).toBeNull();
+  runFor(cluster.world, 10_000);
+  expect(nodes()).toBe("a,b,c");
+  runFor(cluster.world, 40_000, () => nodes() === "a,b,d" && cluster.isWhole(disk.id));
+  expect([nodes(), cluster.isWhole(disk.id)]).toEqual(["a,b,d", true]);
 });

@@ -47,6 +47,11 @@ export const diskMutants: readonly Mutant[] = [
     edits: [["s3/chunks/settle", '!(yield* lane.call("isEmptying"))', "true"]],
   },
   {
+    name: "disks.full-mirror-stays",
+    test: [MIRRORS, "has no room on any disk"],
+    edits: [["volume/owner/replacing", "fullMs >= replaceMs", "false"]],
+  },
+  {
     name: "disks.changes-not-copied",
     test: [MIRRORS, "while it is written"],
     edits: [["volume/mirror/folder-copy", "change.pieces.add(piece);", ";"]],

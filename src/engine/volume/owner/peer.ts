@@ -69,6 +69,8 @@ export class Peer {
   silentMs = 0;
   lagMs = 0;
   syncLagMs = 0;
+  /** For how long it has been stale for lack of space. */
+  fullMs = 0;
   /** The lag at which unacked transactions are sent again, and the wait after that. */
   resendAtMs = 0;
   backoffMs = 0;

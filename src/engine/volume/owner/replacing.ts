@@ -1,5 +1,5 @@
 /**
- * Replaces a stale mirror whose node was removed, or has stayed away too long, with an empty one on
+ * Replaces a stale mirror whose node was removed, or has been away or full for too long, with an empty one on
  * a spare node. A resync then fills it.
  */
 
@@ -20,12 +20,14 @@ export function dueForReplacement(owner: OwnerState): Peer | undefined {
 }
 
 /** The stale copy is given up only while the volume does not depend on it. */
-function reasonFor(owner: OwnerState, { node, isClean, link, silentMs }: Peer): string | null {
+function reasonFor(owner: OwnerState, peer: Peer): string | null {
+  const { node, isClean, link, silentMs, fullMs, resync } = peer;
   if (isClean) return null;
   const { replaceMs } = owner.host.limits;
   if (!owner.host.members().includes(node)) return `the mirror on the removed node ${node}`;
-  const isOverdue = replaceMs > 0 && link === 0 && silentMs >= replaceMs;
-  return isOverdue && owner.isServing() ? `the mirror on ${node}, which stayed away` : null;
+  if (replaceMs === 0 || !owner.isServing()) return null;
+  if (link === 0 && silentMs >= replaceMs) return `the mirror on ${node}, which stayed away`;
+  return fullMs >= replaceMs && resync === null ? `the mirror on ${node}, which stayed full` : null;
 }
 
 export function* replaceMirror(owner: OwnerState, peer: Peer, replicator: Replicator): Task {

@@ -129,6 +129,8 @@ export class Replicator {
     const { owner } = this;
     const { host, window, map, syncTo } = owner;
     peer.silentMs += elapsedMs;
+    const isFull = !peer.isClean && peer.reason.startsWith("no space left");
+    peer.fullMs = isFull ? peer.fullMs + elapsedMs : 0;
     const hasWork = peer.holds && peer.applied < this.batched;
     if (hasWork) peer.lagMs += elapsedMs;
     else this.progressed(peer);
