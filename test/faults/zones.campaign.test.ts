@@ -64,7 +64,10 @@ for (const [zone, names] of Object.entries(ZONES))
   test(`zone ${zone} is lost with its disks: all four services go on, and nothing is lost`, async () => {
     const via = NAMES.find((name) => !names.includes(name))!;
     await load.start(via);
-    await Promise.all(names.map((name) => live.loseDisk(name)));
+    // One zone falls silent, as in a power cut. The others close their connections.
+    await Promise.all(
+      names.map((name) => (zone === "y" ? live.signal(name, "SIGSTOP") : live.loseDisk(name))),
+    );
     await load.advance();
     await load.stop();
     // A request that was on its way to a lost leader has an unknown outcome. Later ones must succeed.
@@ -78,6 +81,7 @@ for (const [zone, names] of Object.entries(ZONES))
     const during = await overviewOnce(via, ({ services }) => services.log.state === "degraded");
     expect(during.zones.filter(({ survives }) => survives).map(({ name }) => name)).toEqual([zone]);
 
+    if (zone === "y") await Promise.all(names.map((name) => live.loseDisk(name)));
     for (const name of names) begin(name);
     await live.passes("/health", ...names);
     await overviewOnce(via, isSafe);

@@ -81,7 +81,9 @@ test("moves that are decided at the same time never leave a chunk in one zone", 
     for (const id of CHUNKS.slice(0, 12))
       for (const before of triples.filter((each) => zoneCount(places, each) > 1)) {
         let holders = before;
-        for (const mover of homesAmong(IDS, id, places).filter((node) => !before.includes(node))) {
+        for (const mover of homesAmong(IDS, id, places)
+          .sort()
+          .filter((node) => !before.includes(node))) {
           const displaced = placementAt(mover, places).displaced(id, before);
           const leaving = holders.find((node) => displaced.includes(node));
           holders = holders.map((node) => (node === leaving ? mover : node));
