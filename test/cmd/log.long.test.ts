@@ -633,6 +633,25 @@ test("the log is found from a cluster's admin addresses alone", async () => {
   ).toMatchObject([{ origin: ready.log.origin }]);
 });
 
+test("a node that stores no entries does not hide why the storage nodes failed", async () => {
+  using nodes = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    fetch: ({ url }) =>
+      url.includes("/frontend/")
+        ? Response.json({ error: { code: "NOT_FOUND", message: "no storage" } }, { status: 404 })
+        : Response.json({ error: { code: "UNAVAILABLE", message: "stalled" } }, { status: 503 }),
+  });
+  const listed = ["frontend", "storage"].map((name, at) => ({
+    ...ready.nodes[at],
+    log: `${nodes.url}${name}/log`,
+  }));
+  const cluster = write("mixed.json", JSON.stringify({ ...ready, nodes: listed }));
+  // The first round takes all of the time, as it does when a storage node is silent.
+  const run = await cairn(["log", "add", "-", "--timeout", "100ms"], { cluster, stdin: "entry" });
+  expect([run.status, run.stderr]).toEqual([6, expect.not.stringContaining("no storage;")]);
+});
+
 test("no cluster: not found", async () => {
   const runs = await Promise.all(
     ["add hello", "proof 0", "tail", "checkpoint", "verify", "init"].map((words) =>

@@ -288,7 +288,8 @@ class Sender {
           if (error.code === "NOT_FOUND" || error.code === "NOT_ALLOWED")
             this.addresses = this.addresses.filter((each) => each !== address);
           else if (!errorTable[error.code].retryable) return { lines: kept, failure: error };
-          failures.push(error);
+          // While storage nodes are left, their failures are the cause.
+          if (error.code !== "NOT_FOUND" || this.addresses.length === 0) failures.push(error);
         }
       }
       if (failures.length > 0) failure = worstOf(failures);
