@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { chmodSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { startSettingsOf } from "../../src/cmd/node/start-options.ts";
 import { withValues } from "../../src/engine/node/config/checked-edit.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { exposedFiles } from "../../src/engine/node/config/key-files.ts";
@@ -48,6 +49,14 @@ test("a list of peers is the same in any order and spelling", () => {
     ["a=alpha:65533", "do not fit"],
   ])
     expect(() => parsePeers(text)).toThrow(why);
+});
+
+test("a token in a variable may end with the line end of the file that it came from", async () => {
+  process.env["CAIRN_SECRET"] = `${FIRST}\r\n`;
+  const { values } = await startSettingsOf({ dir: "." }).finally(() => {
+    delete process.env["CAIRN_SECRET"];
+  });
+  expect(values["listen"]).toMatchObject({ adminToken: FIRST });
 });
 
 test("settings change their lines of a config, and leave the rest", () => {

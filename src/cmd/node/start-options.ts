@@ -55,7 +55,7 @@ const defined = (table: Table): Table =>
 
 /** A token is given as a file, or else in a variable: a command line is no place for one. */
 function tokenValues(setting: string, file: string | undefined, variable: string): Table | null {
-  const value = process.env[variable] || undefined;
+  const value = process.env[variable]?.trim() || undefined;
   if (file === undefined && value === undefined) return null;
   const old = `old${setting.charAt(0).toUpperCase()}${setting.slice(1)}`;
   if (file === undefined) return { [setting]: value, [`${setting}File`]: undefined };
