@@ -120,10 +120,15 @@ test("a directory of another cluster is refused", async () => {
   await live.passes("/readyz", "c");
 });
 
-test("a new node joins from settings, and is removed by addresses", async () => {
+test("a new node joins from settings, takes log entries, and is removed by addresses", async () => {
   live.begin("d", "abcd");
   await live.passes("/readyz", "d");
   expect((await members()).map(({ id }) => id)).toEqual([..."abcd"]);
+  const add = async () => {
+    const url = `http://127.0.0.1:${live.port("d", 2)}/log/add`;
+    return (await fetch(url, { method: "POST", body: "through d" })).status;
+  };
+  await eventually(add, (status) => status === 202, 60_000);
   await ok("node", "remove", "d", "--yes");
   await live.stop("d");
 });
@@ -143,6 +148,24 @@ test("a copy of a prepared directory never votes as the first", async () => {
   }
   const replaced = JSON.parse(await ok("node", "replace", "e", "--dir", dir, "--yes", "--json"));
   expect(replaced.was).toBe(births.at(-1));
+});
+
+test("a backup is restored as nodes that start from settings with their own names", async () => {
+  const names = ["pod-0", "pod-1"];
+  await using restored = await new SettingsCluster().reserve(names);
+  const target = `dir:${join(live.bench.folder, "backups")}`;
+  const backup = async (...words: string[]) => {
+    const env = { ...live.bench.env, CAIRN_TOKEN: SECRET, CAIRN_BACKUP_PASSPHRASE: SECRET };
+    const command = [...live.bench.program, "backup", ...words, "--timeout", "60s"];
+    const child = Bun.spawn(command, { env, stdout: "ignore", stderr: "pipe" });
+    expect([await child.stderr.text(), await child.exited]).toEqual([expect.any(String), 0]);
+  };
+  await backup("create", "--to", target, "--cluster", live.admin("b"));
+  const place = ["--dir", restored.bench.data, "--peers", restored.peers(names)];
+  await backup("restore", "--from", target, ...place);
+  for (const name of names) restored.begin(name, names);
+  await restored.passes("/health", ...names);
+  expect((await restored.run("kv", "get", "motd")).stdout).toContain("hello");
 });
 
 test("a new secret in the file becomes the admin token", async () => {

@@ -7,6 +7,7 @@ import type { Manifest } from "../../engine/backup/repository/manifest.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { counted, shellWord } from "../../engine/base/text.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
+import type { PlacedNode } from "../../engine/node/folder/cluster-folder.ts";
 import { namedFolder } from "../../engine/node/os/make-folder.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
@@ -52,6 +53,12 @@ const options = [
     form: "string",
     value: "HOST,…",
     means: "restore as one node for each of these machines",
+  },
+  {
+    name: "peers",
+    form: "string",
+    value: "NAME=HOST[:PORT],…",
+    means: "restore as the nodes that `node run` starts with this list",
   },
   {
     name: "checkpoint",
@@ -101,7 +108,7 @@ export const backupRestore = command({
     const { only } = ctx.options;
     for (const name of only === undefined
       ? (["as"] as const)
-      : (["dir", "nodes", "hosts", "checkpoint"] as const))
+      : (["dir", "nodes", "hosts", "peers", "checkpoint"] as const))
       if (ctx.options[name] !== undefined)
         throw new EngineError(
           "USAGE",
@@ -123,9 +130,13 @@ async function restoreAll(ctx: Restoring): Promise<void> {
     ctx.options.hosts === undefined
       ? undefined
       : machineNames(ctx.options.hosts, CLUSTER_NODES_MAX);
-  if (hosts !== undefined && ctx.options.nodes !== undefined)
-    throw new EngineError("USAGE", "--nodes cannot be used with --hosts");
-  const nodeCount = hosts?.length ?? ctx.options.nodes ?? NODES;
+  const [one, other] = (["nodes", "hosts", "peers"] as const).filter(
+    (name) => ctx.options[name] !== undefined,
+  );
+  if (other !== undefined)
+    throw new EngineError("USAGE", `--${one} cannot be used with --${other}`);
+  const placed = ctx.options.peers === undefined ? undefined : await placedAt(ctx.options.peers);
+  const nodeCount = (placed ?? hosts)?.length ?? ctx.options.nodes ?? NODES;
   if (nodeCount < 1 || nodeCount > CLUSTER_NODES_MAX)
     throw new EngineError("BAD_OPTION", `--nodes ${nodeCount}: expected 1 to ${CLUSTER_NODES_MAX}`);
   await mustBeFree(dir);
@@ -138,6 +149,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
     dir,
     nodeCount,
     hosts,
+    placed,
     timeoutMs,
     note,
     progress: progressOf(ctx),
@@ -151,9 +163,17 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   note(forkText(backup.manifest.log.size, lostEntries));
   note(`the old settings are in ${OLD_CONFIG_FILE}, for comparison`);
   note(
-    hosts === undefined
+    (placed ?? hosts) === undefined
       ? `start it with: cairn up --data ${shellWord(dir)}`
       : "move each directory to its machine and run `cairn node run --dir DIR` there",
+  );
+}
+
+async function placedAt(list: string): Promise<PlacedNode[]> {
+  const { listenAddresses, parsePeers } = await import("../../engine/node/join/settings.ts");
+  const peers = parsePeers(list);
+  return await Promise.all(
+    peers.map(async (peer) => ({ ...peer, listen: await listenAddresses(peer, peers, null) })),
   );
 }
 

@@ -22,6 +22,7 @@ import {
   CLUSTER_FILE,
   type Cluster,
   createCluster,
+  type PlacedNode,
   RESTORE_FOLDER,
 } from "../node/folder/cluster-folder.ts";
 import { afterRestore } from "../node/folder/recover.ts";
@@ -71,6 +72,7 @@ export type RestoreOptions = {
   readonly dir: string;
   readonly nodeCount: number;
   readonly hosts: readonly string[] | undefined;
+  readonly placed?: readonly PlacedNode[] | undefined;
   readonly timeoutMs: number;
   readonly progress: Progress;
   note(text: string): void;
@@ -116,8 +118,8 @@ export async function restoreCluster(
   });
   const built = async (): Promise<string[]> =>
     (await readdir(work)).filter((name) => name !== LOCK_FILE);
-  const { nodeCount, hosts, note } = options;
-  const what = { manifest: backup.manifest, work, nodeCount, hosts };
+  const { nodeCount, hosts, placed, note } = options;
+  const what = { manifest: backup.manifest, work, nodeCount, hosts, placed };
   const journal: Journal = await RestoreJournal.open(join(work, JOURNAL_FILE), what);
   let isKept = false;
   try {
@@ -181,16 +183,16 @@ async function build(
 async function createNodes(
   manifest: Manifest,
   { knobs, settings }: CarriedSettings,
-  { work, nodeCount, hosts }: RestoreOptions & { readonly work: string },
+  { work, nodeCount, hosts, placed }: RestoreOptions & { readonly work: string },
 ) {
-  const first = join(work, "a");
+  const first = join(work, placed?.[0]?.name ?? "a");
   const logSeed = Uint8Array.fromHex(manifest.log.seed);
   await mkdir(first, { mode: 0o700 });
   createSeedFile(join(first, LOG_KEY_FILE), logSeed);
   if (manifest.secret !== null)
     createSeedFile(join(first, SECRET_FILE), Uint8Array.fromHex(manifest.secret));
   const { origin } = manifest.log;
-  const draft = { nodeCount, knobs, settings, origin, ...(hosts && { hosts }) };
+  const draft = { nodeCount, knobs, settings, origin, placed, ...(hosts && { hosts }) };
   const { nodes, vkey } = await createCluster(work, draft);
   if (knobs["failover"] === "auto")
     for (const { dir } of nodes.slice(1)) createSeedFile(join(dir, LOG_KEY_FILE), logSeed);

@@ -28,7 +28,7 @@ import {
   type ServicePort,
 } from "../config/config.ts";
 import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
-import { type Settings, writeConfig } from "../config/write-config.ts";
+import { type ConfigDraft, type Settings, writeConfig } from "../config/write-config.ts";
 import {
   type Endpoint,
   endpointText,
@@ -72,6 +72,9 @@ export type Cluster = {
   readonly nodes: readonly ClusterNode[];
 };
 
+export type PlacedNode = Pick<Member, "name" | "peer" | "admin" | "log"> &
+  Pick<ConfigDraft, "listen">;
+
 export type ClusterDraft = {
   readonly nodeCount: number;
   readonly knobs: Readonly<Record<string, number | string>>;
@@ -80,6 +83,8 @@ export type ClusterDraft = {
    * machine.
    */
   readonly hosts?: readonly string[];
+  /** In the place of `hosts`: nodes with names and ports of their own. */
+  readonly placed?: readonly PlacedNode[] | undefined;
   /** Of a log that exists. Its key is then in the first node's directory. */
   readonly origin?: string;
   readonly settings?: Settings;
@@ -116,16 +121,12 @@ export async function readCluster(dir: string): Promise<Cluster | null> {
  * an interrupted creation left them.
  */
 export async function createCluster(dir: string, draft: ClusterDraft): Promise<Cluster> {
-  const { hosts } = draft;
-  const names = Array.from({ length: draft.nodeCount }, (_, at) =>
-    nodeId(String.fromCharCode(97 + at)),
-  );
+  const isLocal = (draft.placed ?? draft.hosts) === undefined;
+  const placed = draft.placed ?? (await placeNodes(draft));
+  const names = placed.map(({ name }) => name);
   const id = crypto.getRandomValues(new Uint8Array(32));
   const origin = draft.origin ?? defaultOrigin(id);
-  const ports =
-    hosts === undefined ? await freePorts(names.length * 3) : names.flatMap(() => HOST_PORTS);
-  const adminToken =
-    hosts === undefined ? null : toHex(crypto.getRandomValues(new Uint8Array(TOKEN_BYTES)));
+  const adminToken = isLocal ? null : toHex(crypto.getRandomValues(new Uint8Array(TOKEN_BYTES)));
   const mark = join(dir, MARK_FILE);
   const found = existsSync(mark)
     ? undefined
@@ -138,35 +139,27 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
   await mkdir(dir, { recursive: true });
   await replaceFile(mark, "", 0o600);
   const members: Member[] = [];
-  for (const [at, name] of names.entries()) {
+  for (const [at, { name, peer, admin, log }] of placed.entries()) {
     await mkdir(join(dir, name), { recursive: true, mode: 0o700 });
     const birth = await createStore(join(dir, name));
     const seed = keptSeed(join(dir, name, IDENTITY_FILE));
-    const [peer = 0, admin = 0, log = 0] = ports.slice(at * 3, at * 3 + 3);
-    const on = (port: number): Endpoint => ({ host: hosts?.[at] ?? LOOPBACK_HOST, port });
     members.push({
       ...memberOf(name, seed, at === 0 ? "primary" : "secondary"),
-      peer: on(peer),
-      admin: on(admin),
-      log: on(log),
+      peer,
+      admin,
+      log,
       voter: { number: at + 1, birth },
     });
   }
   shareSecret(names.map((name) => join(dir, name)));
   const logKey = keyPairOf(keptSeed(join(dir, names[0] ?? "a", LOG_KEY_FILE))).publicKey;
-  // Names may stand for several loopback addresses of this machine, and each needs its own for NBD.
-  const loopbacks = hosts === undefined ? null : await loopbackAddressesOf(hosts);
-  const servicePorts = (host: string, at: number): Record<ServicePort, Endpoint> => ({
-    ...hostServicePorts(host),
-    nbd: hostServicePorts(loopbacks?.[at] ?? host).nbd,
-  });
-  for (const [at, { name, peer, admin, log }] of members.entries())
+  for (const { name, listen } of placed)
     await writeConfig(join(dir, name), {
       clusterId: id,
       origin,
       logKey,
       self: name,
-      listen: { peer, admin, log, ...(hosts === undefined ? {} : servicePorts(peer.host, at)) },
+      listen,
       adminToken,
       members,
       knobs: draft.knobs,
@@ -181,9 +174,24 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
   }));
   const cluster = { dir, id, origin, vkey: vkeyOf(origin, 1, logKey), nodes };
   // Otherwise `up` would run them all here.
-  if (hosts === undefined) await replaceFile(join(dir, CLUSTER_FILE), clusterText(cluster), 0o644);
+  if (isLocal) await replaceFile(join(dir, CLUSTER_FILE), clusterText(cluster), 0o644);
   await rm(mark);
   return cluster;
+}
+
+async function placeNodes({ nodeCount, hosts }: ClusterDraft): Promise<PlacedNode[]> {
+  const ports = hosts === undefined ? await freePorts(nodeCount * 3) : null;
+  // Names may stand for several loopback addresses of this machine, and each needs its own for NBD.
+  const loopbacks = hosts === undefined ? null : await loopbackAddressesOf(hosts);
+  return Array.from({ length: nodeCount }, (_, at) => {
+    const host = hosts?.[at] ?? LOOPBACK_HOST;
+    const [peer = 0, admin = 0, log = 0] = ports?.slice(at * 3) ?? HOST_PORTS;
+    const on = (port: number): Endpoint => ({ host, port });
+    const addresses = { peer: on(peer), admin: on(admin), log: on(log) };
+    const { nbd } = hostServicePorts(loopbacks?.[at] ?? host);
+    const listen = { ...addresses, ...(hosts && { ...hostServicePorts(host), nbd }) };
+    return { name: nodeId(String.fromCharCode(97 + at)), ...addresses, listen };
+  });
 }
 
 /** The data directory that a node's directory belongs to, or null. */

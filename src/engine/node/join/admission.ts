@@ -22,7 +22,7 @@ import { readLogSeed, SERVICE_PORTS } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
 import { ADDED_ROLES, textOf, withMember } from "../config/member-text.ts";
 import { portableConfig } from "../config/portable.ts";
-import { lackingRoles } from "../config/roles.ts";
+import { CHANGEABLE_ROLES } from "../config/roles.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
 import { amend, layoutOf, type MemberParts, replicaOf } from "../daemon/member-routes.ts";
 import { BIRTH_BYTES } from "../disk/birth.ts";
@@ -110,16 +110,11 @@ function askBack({ config }: Parts, address: string): Promise<Report> {
   return askHello(config.node, { admin });
 }
 
-/** As `cairn node add` does. */
+/** A voter gets the roles of a founder, since a load balancer sends log entries to any node. */
 async function setRoles(parts: Parts, { name: id, votes }: Entry): Promise<void> {
   const layout = await layoutOf(parts, null);
   if (layout.obstacle !== null && votes) return;
-  const staying = layout.members.filter(({ isLeaving }) => !isLeaving);
-  await amend(parts, {
-    id,
-    votes,
-    roles: [...(votes ? lackingRoles(staying, layout) : []), "frontend"],
-  });
+  await amend(parts, { id, votes, roles: votes ? [...CHANGEABLE_ROLES] : ["frontend"] });
 }
 
 async function welcomeOf(parts: Parts, entry: Entry): Promise<Welcome> {

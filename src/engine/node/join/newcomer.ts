@@ -53,7 +53,7 @@ import {
   type Welcome,
 } from "./exchange.ts";
 import {
-  listenValues,
+  listenAddresses,
   merged,
   type Peer,
   peersText,
@@ -107,7 +107,9 @@ function foundingConfig(disks: readonly Disk[], origin: unknown): Welcome {
 /** The node's own part of its config. */
 async function ownValues({ self, peers, listenHost, values }: Listed): Promise<Values> {
   const { cluster: _, ...given } = values;
-  return merged({ node: { name: self.name } }, await listenValues(self, peers, listenHost), given);
+  const addresses = Object.entries(await listenAddresses(self, peers, listenHost));
+  const listen = Object.fromEntries(addresses.map(([port, at]) => [port, endpointText(at)]));
+  return merged({ node: { name: self.name }, listen }, given);
 }
 
 /**

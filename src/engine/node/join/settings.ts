@@ -109,11 +109,11 @@ export async function readValues(path: string): Promise<Values> {
  * A name may not resolve before its container runs, and may resolve to a gateway afterwards. So a
  * node listens on all addresses, unless every node is on this machine's loopback.
  */
-export async function listenValues(
+export async function listenAddresses(
   { peer }: Peer,
   peers: readonly Peer[],
   given: string | null,
-): Promise<Values> {
+): Promise<Record<(typeof PORTS)[number], Endpoint>> {
   const hosts = [peer.host, ...peers.map((each) => each.peer.host)];
   const loopback = (await loopbackAddressesOf(hosts))?.[0];
   const hasIpv6 = Object.values(networkInterfaces())
@@ -122,11 +122,9 @@ export async function listenValues(
   const host = given ?? loopback ?? (hasIpv6 ? "::" : "0.0.0.0");
   // NBD has no authentication.
   const hostOf = (port: string): string => (port === "nbd" ? (loopback ?? LOOPBACK_HOST) : host);
-  const at = PORTS.map((port) => [
-    port,
-    endpointText({ host: hostOf(port), port: portOf(peer, port) }),
-  ]);
-  return { listen: Object.fromEntries(at) };
+  return Object.fromEntries(
+    PORTS.map((port) => [port, { host: hostOf(port), port: portOf(peer, port) }]),
+  ) as Record<(typeof PORTS)[number], Endpoint>;
 }
 
 /** An existing config with the settings. `text` is null if it has them already. Throws what a start with them would. */
