@@ -84,7 +84,7 @@ export class Flattening {
       const missing = intersection(data, gaps).map((each) => ({ ...each, kind: DATA }));
       const copied = mover.fitting(missing);
       if (blocksIn(copied) < blocksIn(missing)) next = endOfLast(copied);
-      for (const part of batchesOf(copied).flat()) {
+      for (const part of [...batchesOf(copied)].flat()) {
         const body = new Uint8Array(bodyBytes(DATA, part.count));
         const from = { ...origin, range: part };
         if (!(yield* readSnapshot(state.node, from, body, dataOffset(part, 0))))

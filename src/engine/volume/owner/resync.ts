@@ -25,6 +25,7 @@ import {
   type Stamp,
   stampText,
 } from "../stamp.ts";
+import { CopySize } from "./copy-size.ts";
 import type { Peer, Resync } from "./peer.ts";
 import type { Reads } from "./reads.ts";
 import type { Replicator } from "./replicator.ts";
@@ -128,12 +129,14 @@ class Resyncing {
   /** The mirror has everything up to `base`, and is sent every transaction after `cut`. */
   private readonly base: Stamp;
   private cut = 0;
+  private readonly size: CopySize;
 
   constructor(owner: OwnerState, peer: Peer, resync: Resync, parts: Parts) {
     this.owner = owner;
     this.peer = peer;
     this.resync = resync;
     this.parts = parts;
+    this.size = new CopySize(owner.host.limits.lagMs / 4);
     this.linked = { volume: owner.map.id, link: peer.link };
     const known = owner.map.mirrors.find(({ node }) => node === peer.node)?.prefix ?? NO_STAMP;
     // If the other machines were put back to a copy, the stamps after the map's were given out twice.
@@ -281,7 +284,7 @@ class Resyncing {
     for (let first = 0; first < endOf(this.owner.map); ) {
       const found = yield* scan(first);
       if (found === null) throw unavailable("no clean mirror answers");
-      const batches = batchesOf(found.ranges).reverse();
+      const batches = batchesOf(found.ranges, () => this.size.blocks);
       yield* this.resync.tasks.all(
         Array.from({ length: COPIES_IN_FLIGHT }, () => this.copy(batches)),
       );
@@ -289,10 +292,11 @@ class Resyncing {
     }
   }
 
-  /** Takes batches from the list until it is empty. */
-  private *copy(batches: Range[][]): Task {
-    const { owner, peer, resync } = this;
-    for (let ranges = batches.pop(); ranges !== undefined; ranges = batches.pop()) {
+  /** Takes batches until none is left. */
+  private *copy(batches: Iterator<Range[], undefined>): Task {
+    const { owner, peer, resync, size } = this;
+    for (let ranges = batches.next().value; ranges !== undefined; ranges = batches.next().value) {
+      const allowed = size.blocks;
       while (peer.isBehind) yield* sleep(owner.host, owner.host.limits.tickMs, "resync");
       const fetched = yield* this.parts.reads.fetchRuns(ranges, this.cut);
       if (fetched === null) throw unavailable("no clean mirror answers");
@@ -307,7 +311,9 @@ class Resyncing {
       if (row !== undefined && displacedBy(row) !== null)
         yield* this.pace(bytes, spreadBytesPerSecond, spreadUntilMs);
       yield* this.pace(bytes, resyncBytesPerSecond, pacedUntilMs);
+      const sentMs = owner.host.upMs();
       yield* this.call({ kind: "volume.copy", ...this.linked, runs }, CALL_MS);
+      size.answered(allowed, owner.host.upMs() - sentMs);
       peer.failures = 0;
       resync.sentBytes += bytes;
       owner.counters.resyncBytes += bytes;

@@ -9,22 +9,25 @@ import type { Range } from "../runs.ts";
 /** A range that covers its `parts` and the short gaps between them. */
 export type Span = { first: number; count: number; readonly parts: Range[] };
 
-/** Groups ranges into batches that one read can carry. */
-export function batchesOf(ranges: readonly Range[]): Range[][] {
-  const batches: Range[][] = [];
+/** Groups ranges into batches that one read can carry. `blocksMax` is asked anew for each. */
+export function* batchesOf(
+  ranges: readonly Range[],
+  blocksMax: () => number = () => DATA_BLOCKS_MAX,
+): Generator<Range[], undefined> {
+  let batch: Range[] = [];
   let room = 0;
   for (const { first, count } of ranges)
     for (let done = 0; done < count; ) {
-      if (room === 0) {
-        batches.push([]);
-        room = DATA_BLOCKS_MAX;
-      }
+      if (batch.length === 0) room = blocksMax();
       const taken = Math.min(room, count - done);
-      batches.at(-1)?.push({ first: first + done, count: taken });
+      batch.push({ first: first + done, count: taken });
       done += taken;
       room -= taken;
+      if (room > 0) continue;
+      yield batch;
+      batch = [];
     }
-  return batches;
+  if (batch.length > 0) yield batch;
 }
 
 /** Covers ranges, which may overlap, with ascending spans of at most `blocksMax` blocks. */
