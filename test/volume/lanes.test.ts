@@ -19,6 +19,19 @@ test("a message goes to the lane of its volume's name, which an attach tells bef
   expect(lane.destinationOf(release, unknown)).toBe(2);
 });
 
+test("without a map, a read that has no link finds its mirror through the first lane", () => {
+  const tallies = newTallies(3);
+  const first = new LanePlace(0, tallies);
+  const second = new LanePlace(1, tallies);
+  const attach = { kind: "volume.attach", volume: 7, name: "one" } as const;
+  const read = { kind: "volume.read", call: 1, volume: 7, link: 0, ranges: [] } as const;
+  expect(second.destinationOf(read, unknown)).toBe(0);
+  expect(second.destinationOf(attach, unknown)).toBe(0);
+  expect(first.destinationOf(attach, unknown)).toBe(2);
+  expect(first.destinationOf(read, unknown)).toBe(2);
+  expect(second.destinationOf({ ...read, volume: 8, link: 3 }, unknown)).toBe(1);
+});
+
 test("a reply goes to the lane that made the call", () => {
   const lane = new LanePlace(0, newTallies(32));
   const reply = { kind: "volume.done", call: 31 * CALLS_PER_LANE + 5 } as const;

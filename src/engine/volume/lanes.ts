@@ -36,6 +36,14 @@ export const newTallies = (laneCount: number): Float64Array =>
     new SharedArrayBuffer(laneCount * CELLS_PER_LANE * Float64Array.BYTES_PER_ELEMENT),
   );
 
+/**
+ * A node that is copying its store has no maps, and knows its mirrors' lanes only from their attaches.
+ * The first lane sees them all, so it can direct a call without a link, which may arrive in any lane.
+ */
+export const mayGoByFirstLane = (message: VolumeMessage): boolean =>
+  message.kind === "volume.attach" ||
+  ("call" in message && "link" in message && message.link === 0);
+
 /** One lane's place among those of its node. */
 export class LanePlace {
   readonly number: number;
@@ -64,16 +72,18 @@ export class LanePlace {
     return sum;
   }
 
-  /** A message about no known volume stays in this lane, which refuses it. Hot path. */
+  /** Apart from `mayGoByFirstLane`, a message about no known volume stays in this lane, which refuses it. Hot path. */
   destinationOf(message: VolumeMessage, nameOf: (volume: number) => string | undefined): number {
     if (this.count === 1) return 0;
     if (message.kind === "volume.attach") {
       if (this.attached.size >= ATTACHED_MAX) this.attached.clear();
       this.attached.set(message.volume, message.name);
+      if (this.number !== 0) return 0;
     }
     if ("volume" in message) {
       const name = nameOf(message.volume) ?? this.attached.get(message.volume);
-      return name === undefined ? this.number : laneOfName(name, this.count);
+      if (name !== undefined) return laneOfName(name, this.count);
+      return mayGoByFirstLane(message) ? 0 : this.number;
     }
     return "call" in message ? Math.floor(message.call / CALLS_PER_LANE) % this.count : this.number;
   }

@@ -15,7 +15,7 @@ import { type OwnerCommand, runCommand } from "./commands.ts";
 import type { Disk } from "./disk.ts";
 import { handOver } from "./handover.ts";
 import type { VolumeHost } from "./host.ts";
-import { laneOfName, TALLY } from "./lanes.ts";
+import { laneOfName, mayGoByFirstLane, TALLY } from "./lanes.ts";
 import { answerSnapshotRead } from "./layers/commands.ts";
 import { LocalMirrors } from "./local-mirrors.ts";
 import { cleanNodes, wasActivated } from "./map.ts";
@@ -218,11 +218,16 @@ export class VolumeNode {
       return;
     }
     if (message.kind === "volume.changed" && host.lane.count > 1) host.pass(null, from, message);
-    this.takePassed(from, message);
+    this.take(from, message);
   }
 
-  /** Takes a message for this lane. */
+  /** Takes a message from another lane. */
   takePassed(from: NodeId, message: VolumeMessage): void {
+    if (this.host.lane.number === 0 && mayGoByFirstLane(message)) this.receive(from, message);
+    else this.take(from, message);
+  }
+
+  private take(from: NodeId, message: VolumeMessage): void {
     if (this.tasks.isStopped) return;
     switch (message.kind) {
       case "volume.ack":
