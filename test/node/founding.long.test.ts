@@ -109,10 +109,20 @@ test("a second node with a member's name cannot take its place while it is down"
   expect(await members()).toEqual(before);
 });
 
+test("an empty node that lists only itself founds nothing while members call it", async () => {
+  live.begin("d", "c", { name: "c" });
+  await live.says("d", "a member of an existing cluster calls this node from 127.0.0.1");
+  await live.stop("d");
+  expect(existsSync(live.path("d", "config.toml"))).toBe(false);
+});
+
 test("a directory of another cluster is refused", async () => {
+  for (const name of "ab") await live.stop(name);
   live.begin("d", "c", { name: "c", "no-merge": true });
   await live.passes("/health", "c");
   await live.stop("d");
+  for (const name of "ab") live.begin(name, "abc");
+  await live.passes("/health", ..."ab");
   live.begin("d", "abc", { name: "c" });
   await refuses("d", "belongs to another cluster than a, b");
   rmSync(live.path("d"), { recursive: true });

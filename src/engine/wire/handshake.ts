@@ -36,7 +36,7 @@ import { x25519, x25519PublicKey } from "./x25519.ts";
 
 export const CLUSTER_ID_BYTES = 32;
 export const EPHEMERAL_SEED_BYTES = 32;
-const HELLO_BYTES = 64;
+export const HELLO_BYTES = 64;
 const PROOF_BYTES = 112;
 const ACCEPT_BYTES = 80;
 /** Boxes 3 and 4 are each the only one under their key, so a nonce of zeros repeats nothing. */

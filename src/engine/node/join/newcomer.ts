@@ -11,7 +11,13 @@ import { EngineError } from "../../base/errors.ts";
 import { admitCaller } from "../../http/access.ts";
 import { ALIVE, type Health, healthAnswer, publicHealth } from "../../http/health.ts";
 import { errorAnswer, type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
-import { Founder, type Round, type Unheard, type Waiting } from "../../paxos/founding.ts";
+import {
+  Founder,
+  type Report,
+  type Round,
+  type Unheard,
+  type Waiting,
+} from "../../paxos/founding.ts";
 import {
   derivedSeed,
   keyPairOf,
@@ -40,9 +46,11 @@ import { createStartedStore } from "../folder/init.ts";
 import { ClientPorts } from "../http/client-ports.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
+import { bindable } from "../os/own-name.ts";
 import { pause } from "../os/pause.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { step } from "../replica/health.ts";
+import { callerAt } from "./callers.ts";
 import {
   answerJoin,
   askEntry,
@@ -168,6 +176,7 @@ class WaitingRoom {
   private readonly founder: Founder;
   private readonly report: WaitReport;
   private node: NodeSettings;
+  private isUncalled = false;
 
   constructor(listed: Listed, disk: Disk, draft: () => NodeSettings, events: EventLog) {
     const origin = listed.values["cluster"]?.["origin"];
@@ -214,7 +223,7 @@ class WaitingRoom {
     while (!signal.aborted) {
       this.reload();
       const round = await askRound(this.node, peers);
-      const next = this.founder.next(round);
+      const next = (await this.objection(round, signal)) ?? this.founder.next(round);
       if (next.kind === "fail") throw new EngineError("BAD_CONFIG", next.reason);
       if (next.kind === "found") {
         this.events.info("cluster founded", { members: peersText(peers) });
@@ -227,6 +236,21 @@ class WaitingRoom {
       await pause(ROUND_MS, signal);
     }
     return null;
+  }
+
+  /** Before it proposes a founding, the node makes sure that no cluster is calling it. */
+  private async objection(round: Round, signal: AbortSignal): Promise<Waiting | null> {
+    const areEmpty = [...round.values()].every(({ kind }) => kind === "empty");
+    const isOwn = (said?: Report): boolean =>
+      said?.kind === "empty" && said.birth === this.disk.birth;
+    if (this.isUncalled || !areEmpty || !isOwn(round.get(this.disk.name))) return null;
+    const caller = await callerAt(bindable(this.node.listen.peer), signal);
+    this.isUncalled = caller === null;
+    const reason =
+      caller === null
+        ? "every node is there, and the cluster is being founded"
+        : `a member of an existing cluster calls this node from ${caller}, so it founds no other: add that member to --peers, or stop it`;
+    return { kind: "wait", reason, isMistake: caller !== null };
   }
 
   /** A secret that was wrong may have been corrected in its file. */
