@@ -171,6 +171,23 @@ test("a power cut at any moment of a move leaves one whole mirror that counts", 
   expect(cutCount).toBeGreaterThan(3);
 }, 60_000);
 
+test("the copy of a mirror is durable when the original is removed", () => {
+  const { one, two, use, world } = bench();
+  const sizes = () => [...two.copy()].map(([file, { size, pages }]) => [file, size, pages.size]);
+  const found = [];
+  const removeFolder = one.removeFolder.bind(one);
+  one.removeFolder = (name) => {
+    found.push(sizes());
+    two.cutPower("none", prng(1));
+    found.push(sizes());
+    removeFolder(name);
+  };
+  use([one, two], one);
+  runFor(world, 10_000, () => found.length > 0);
+  expect(found[0].length).toBeGreaterThan(2);
+  expect(found[1].sort()).toEqual(found[0].sort());
+});
+
 test("a mirror leaves a full disk for one with room, and stays if the move fails", () => {
   const { one, two, use, write, expectWholeOn, expectEmpty, world } = bench();
   use([one, two]);

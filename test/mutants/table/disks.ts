@@ -58,12 +58,12 @@ export const diskMutants: readonly Mutant[] = [
   },
   {
     name: "disks.moved-mirror-not-synced",
-    test: [MIRRORS, "a power cut"],
+    test: [MIRRORS, "is durable when the original"],
     edits: [["volume/mirror/folder-copy", "changed.length > 0", "false"]],
   },
   {
     name: "disks.moved-state-not-synced",
-    test: [MIRRORS, "a power cut"],
+    test: [MIRRORS, "is durable when the original"],
     edits: [["volume/mirror/folder-copy", "yield* this.target.disk.files.sync(file);", ";"]],
   },
   {
