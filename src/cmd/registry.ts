@@ -9,6 +9,7 @@ import { completeCommand } from "./cli/complete.ts";
 import { completion } from "./cli/completion.ts";
 import { explain } from "./cli/explain.ts";
 import { manCommand } from "./cli/man.ts";
+import { underDebug } from "./cli/names.ts";
 import type { CommandSpec } from "./cli/spec.ts";
 import { versionCommand } from "./cli/version.ts";
 import { demo } from "./demo/demo.ts";
@@ -25,6 +26,7 @@ import { nodeCommands } from "./node/node.ts";
 import { up } from "./node/up.ts";
 import { s3Commands } from "./s3/s3.ts";
 import { secretRotate } from "./s3/secret.ts";
+import { scrubCommand } from "./scrub.ts";
 import { simGrid } from "./sim/grid.ts";
 import { withLive } from "./sim/live.ts";
 import { repl } from "./sim/repl.ts";
@@ -37,6 +39,9 @@ import { paxosCommands } from "./sync/paxos.ts";
 import { syncCommands } from "./sync/sync.ts";
 import { volumeCommands } from "./volume/volume.ts";
 
+/** The commands for developers and for rare repairs. */
+const DEBUG = /^((paxos|sync|store|sim|bench) |volume (diff|txns)$)/;
+
 export const registry: readonly CommandSpec[] = [
   up,
   env,
@@ -44,6 +49,7 @@ export const registry: readonly CommandSpec[] = [
   status,
   tour,
   doctor,
+  scrubCommand(() => registry),
   ...nodeCommands,
   ...backupCommands,
   ...mergeCommands,
@@ -69,4 +75,4 @@ export const registry: readonly CommandSpec[] = [
   manCommand(() => registry),
   versionCommand,
   completeCommand(() => registry, suggest),
-];
+].map((spec) => (DEBUG.test(spec.name) ? underDebug(spec) : spec));

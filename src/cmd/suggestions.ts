@@ -10,7 +10,7 @@ import { SHELLS } from "./cli/completion.ts";
 /** Arguments and options with these names take a node's name in every command. */
 const NODE_SLOTS = ["node", "storage", "secondary", "peer"];
 /** Every argument of these commands is a node's name or directory. */
-const NODE_COMMANDS = ["store diff", "store check", "store digest", "sync offline"];
+const NODE_COMMANDS = /^debug (store (diff|check|digest)|sync offline)$/;
 
 /** Null if nothing is known about the slot. `cluster` is the value of --cluster or CAIRN_CLUSTER. */
 export async function suggest(slot: Slot, cluster: string | undefined): Promise<Completion | null> {
@@ -30,7 +30,7 @@ export async function suggest(slot: Slot, cluster: string | undefined): Promise<
     };
   }
   if (command === "node add") return null; // it takes a new name
-  if (NODE_SLOTS.includes(name) || (!isOption && NODE_COMMANDS.includes(command)))
+  if (NODE_SLOTS.includes(name) || (!isOption && NODE_COMMANDS.test(command)))
     return offer(await nodeNames(cluster), "node", true);
   return null;
 }

@@ -1,5 +1,5 @@
 /**
- * Fixture clusters: the arguments of a `world` line as a TOML file (docs/tours.md), with a line
+ * Fixture clusters: the arguments of a `world` line as a TOML file (docs/repl.md), with a line
  * about it and the first commands to try. The project's own are compiled in and found by name;
  * others are read from a file.
  */

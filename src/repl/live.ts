@@ -20,6 +20,8 @@ export type LiveOutcome = {
 export type LiveCommands = {
   /** One word or more: `status`, `kv put`. */
   readonly names: readonly string[];
+  /** Other names that work, and are not listed. */
+  readonly spellings?: readonly string[];
   readonly nodes: readonly string[];
   /** The help of a command, or of a group of them. */
   help(topic: string): string;
@@ -81,11 +83,13 @@ export class LiveSession {
 
   private async run(typed: readonly string[]): Promise<LiveOutcome> {
     // A line from the manual works as it stands.
-    const words = typed[0] === "cairn" ? typed.slice(1) : typed;
+    const line = typed[0] === "cairn" ? typed.slice(1) : typed;
+    const words = line[0] === "debug" ? line.slice(1) : line;
     const [first = "help", ...rest] = words;
     if (first === "help") return { lines: this.help(rest), status: 0 };
     if (first === "trace") return this.commands.run(this.traceWords(rest));
-    const isCommand = this.commands.names.some((name) => startsWith(words, name));
+    const { names, spellings = [] } = this.commands;
+    const isCommand = [...names, ...spellings].some((name) => startsWith(words, name));
     if (!isCommand) this.mustBeGroup(words);
     return this.commands.run(words);
   }

@@ -255,6 +255,6 @@ test("a missing majority is reported with the next step, whichever node was aske
     "--yes",
   );
   expect(stderr).toMatch(
-    /^error\[PAXOS_NO_QUORUM\]: no majority is reachable: b, d are silent.*`cairn node recover`/,
+    /^error\[PAXOS_NO_QUORUM\]: no majority is reachable: b, d are silent.*`cairn help node recover`/,
   );
 });

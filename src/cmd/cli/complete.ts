@@ -3,6 +3,7 @@
  * prints `candidate TAB meaning` lines, then `:4`, or `:0` if file names are also valid. This is
  * the protocol of the common completion libraries. Words are compared and never expanded.
  */
+import { namedBy, startsWithWords } from "./names.ts";
 import {
   type CommandSpec,
   command,
@@ -30,12 +31,20 @@ type Suggest = (slot: Slot, cluster: string | undefined) => Promise<Completion |
 
 export function complete(words: readonly string[], specs: readonly CommandSpec[]): Completion {
   const shown = specs.filter((spec) => spec.hidden !== true);
-  const { before, current } = splitAtCursor(words);
-  const spec = shown
-    .filter(({ name }) => startsWithWords(before, name.split(" ")))
-    .sort((a, b) => b.name.length - a.name.length)[0];
+  const { before: typed, current } = splitAtCursor(words);
+  const before = asInHelp(typed, shown);
+  const spec = namedBy(before, shown)?.spec;
   const declared = spec === undefined ? commonOptions : [...spec.options, ...commonOptionsOf(spec)];
   return matching(candidatesFor({ before, current, spec, declared, shown }), current);
+}
+
+/** Puts the names that the help has in the place of other spellings. */
+function asInHelp(words: readonly string[], shown: readonly CommandSpec[]): readonly string[] {
+  if (words.length === 0 || nextWords(words, shown).length > 0) return words;
+  const named = namedBy(words, shown);
+  if (named !== null) return [...named.spec.name.split(" "), ...words.slice(named.wordCount)];
+  const withDebug = ["debug", ...words];
+  return nextWords(withDebug, shown).length > 0 ? withDebug : words;
 }
 
 const matching = (found: Completion, current: string): Completion => ({
@@ -158,9 +167,6 @@ function nextWords(before: readonly string[], shown: readonly CommandSpec[]): Ca
   }
   return [...found].map(([value, means]) => ({ value, means }));
 }
-
-const startsWithWords = (words: readonly string[], start: readonly string[]): boolean =>
-  start.every((word, index) => words[index] === word);
 
 /** The command that the shells call. The registry is passed in: this command is part of it. */
 export const completeCommand = (

@@ -2,8 +2,8 @@
  * Help for the whole program, for a group such as `merge`, and for one command, made from the
  * command table. It ignores the terminal's width, so it prints the same bytes everywhere.
  */
-import { EngineError, errorTable, isErrorCode } from "../../engine/base/errors.ts";
-import { nearest } from "../../engine/base/nearest.ts";
+import { errorTable, isErrorCode } from "../../engine/base/errors.ts";
+import { groupOf, namedBy, unknownCommand } from "./names.ts";
 import { argUsage } from "./parse.ts";
 import { type CommandSpec, commonOptions, commonOptionsOf, type OptionSpec } from "./spec.ts";
 import { formatTable } from "./table.ts";
@@ -20,29 +20,26 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     up: "Run a cluster on this machine",
     env: "Print the exports that lead clients to a cluster",
     status: "Show the nodes and all four services on one screen",
+    log: "Transparency log, with witnesses",
+    kv: "Key-value store, also on etcd's API",
+    lock: "Run a command while holding a lock",
+    token: "Give an application access to some keys",
+    volume: "Block volumes, over NBD",
+    s3: "S3 objects, and audits of buckets",
+  },
+  "Operate and repair": {
     node: "Manage nodes",
+    doctor: "Check the nodes and their machines, and say what to fix",
+    scrub: "Read every stored copy, and repair what is damaged",
     backup: "Back up and restore the whole cluster",
     config: "Read a node's settings",
     secret: "Replace the cluster secret",
-    log: "Transparency log",
-    kv: "Key-value store",
-    lock: "Run a command while holding a lock",
-    token: "Give an application access to some keys",
-    volume: "Block volumes",
-    s3: "S3 objects",
+    merge: "The log's merge, step by step",
+    debug: "Look inside, simulate and measure",
   },
-  "Inspect and repair": {
-    doctor: "Check the nodes and their machines, and say what to fix",
-    merge: "The log's pipeline",
-    paxos: "Consensus",
-    sync: "Store synchronisation",
-    store: "A node's databases",
-  },
-  "Learn, measure and look up": {
+  "Learn and look up": {
     tour: "Guided tours of the protocols: start here",
     repl: "Step a simulated cluster by hand",
-    sim: "Scenarios and random runs",
-    bench: "Benchmarks",
     explain: "Explain an error code",
     completion: "Print the completion script for bash, zsh or fish",
     man: "Print the manual page",
@@ -69,20 +66,17 @@ export function helpText(topic: string, specs: readonly CommandSpec[]): string {
   if (topic === "") return programHelp(shown);
   if (topic === OPTIONS_TOPIC) return `Options of every command:\n${optionList(commonOptions)}`;
   if (topic === EXIT_TOPIC) return `Exit status:\n${formatTable(EXIT_STATUS, { indent: "  " })}`;
-  const spec = specs.find(({ name }) => name === topic);
-  const group = shown.filter(({ name }) => name.startsWith(`${topic} `));
-  if (spec !== undefined)
+  const words = topic.split(" ");
+  const named = namedBy(words, specs);
+  const spec = named?.wordCount === words.length ? named.spec : undefined;
+  const group = groupOf(words, shown).filter(
+    ({ name }) => name.startsWith(`${topic} `) || name.startsWith(`debug ${topic} `),
+  );
+  if (spec !== undefined && (spec.name === topic || group.length === 0))
     return commandHelp(spec) + (group.length > 0 ? `\n\nSubcommands:\n${commandList(group)}` : "");
   if (group.length > 0)
     return `Usage: cairn ${topic} COMMAND [options]\n\nCommands:\n${commandList(group)}\n\nMore: cairn help ${topic} COMMAND`;
-  const guess = nearest(topic, [
-    ...shown.map(({ name }) => name),
-    ...shown.map(({ name }) => name.split(" ")[0] ?? name),
-  ]);
-  throw new EngineError(
-    "USAGE",
-    `no help on ${JSON.stringify(topic)}${guess === null ? "" : `; did you mean \`cairn help ${guess}\`?`}`,
-  );
+  throw unknownCommand(words, shown);
 }
 
 /** One line for each group, so that the list fits on a screen. */

@@ -8,6 +8,7 @@ import { parseArgs } from "node:util";
 import { cac } from "cac";
 import { EngineError } from "../../engine/base/errors.ts";
 import { nearest } from "../../engine/base/nearest.ts";
+import { groupOf, type Named, namedBy, unknownCommand } from "./names.ts";
 import {
   type ArgSpec,
   type ArgValues,
@@ -37,16 +38,18 @@ export function parseWords(words: readonly string[], specs: readonly CommandSpec
   if (lead.includes("--help") || lead.includes("-h"))
     return { kind: "help", topic: rest.join(" ") };
   if (rest[0] === "help") return { kind: "help", topic: rest.slice(1).join(" ") };
-  const [group = "", flag = ""] = rest;
-  if (["--help", "-h"].includes(flag) && !specs.some(({ name }) => name === group))
-    return { kind: "help", topic: group };
-  const spec = findCommand(rest, specs);
-  const declared = [...spec.options, ...commonOptionsOf(spec)];
-  const { options, positionals } = readOptions(
-    [...lead, ...rest.slice(spec.name.split(" ").length)],
-    declared,
-    spec,
+  const group = rest.slice(
+    0,
+    Math.max(
+      0,
+      rest.findIndex((word) => word === "--help" || word === "-h"),
+    ),
   );
+  if (group.length > 0 && (isGroup(group, specs) || namedBy(group, specs) === null))
+    return { kind: "help", topic: group.join(" ") };
+  const { spec, wordCount } = findCommand(rest, specs);
+  const declared = [...spec.options, ...commonOptionsOf(spec)];
+  const { options, positionals } = readOptions([...lead, ...rest.slice(wordCount)], declared, spec);
   if (options["help"] === true) return { kind: "help", topic: spec.name };
   return { kind: "run", spec, options, args: bindArgs(spec, positionals) };
 }
@@ -67,37 +70,23 @@ function leadingOptions(words: readonly string[]): readonly string[] {
   return words.slice(0, count);
 }
 
-/** Finds the command with the longest name that the words start with. */
-function findCommand(words: readonly string[], specs: readonly CommandSpec[]): CommandSpec {
-  const [first, second] = words;
+function findCommand(words: readonly string[], specs: readonly CommandSpec[]): Named {
+  const [first] = words;
   if (first === undefined) throw new EngineError("USAGE", "no command given");
   if (first.startsWith("-")) throw unknownOption(first, commonOptions, null);
-  const found = specs
-    .filter(({ name }) => words.slice(0, name.split(" ").length).join(" ") === name)
-    .sort((a, b) => b.name.length - a.name.length)[0];
-  const verbs = specs.filter(({ name }) => name.startsWith(`${first} `)).map(({ name }) => name);
-  const strayWord =
-    found?.name === first &&
-    found.args.length === 0 &&
-    verbs.length > 0 &&
-    second !== undefined &&
-    !second.startsWith("-");
-  if (found !== undefined && !strayWord) return found;
-  if (verbs.length > 0 && (second === undefined || second.startsWith("-")))
-    throw new EngineError(
-      "USAGE",
-      `\`cairn ${first}\` needs a subcommand: ${verbs.map((name) => name.slice(first.length + 1)).join(", ")}`,
-    );
-  const wanted = verbs.length > 0 ? `${first} ${second}` : first;
-  const groups = specs
-    .filter((spec) => spec.hidden !== true)
-    .map(({ name }) => name.replace(/ .*/, ""));
-  const guess = nearest(wanted, verbs.length > 0 ? verbs : [...groups, "help"]);
-  throw new EngineError(
-    "USAGE",
-    `unknown command ${JSON.stringify(wanted)}${guess === null ? "" : `; did you mean \`cairn ${guess}\`?`}`,
-  );
+  const found = namedBy(words, specs);
+  if (found === null) throw unknownCommand(words, specs);
+  const isStray =
+    found.spec.args.length === 0 &&
+    words[found.wordCount]?.startsWith("-") === false &&
+    groupOf(words.slice(0, found.wordCount), specs).length > 0;
+  if (isStray) throw unknownCommand(words, specs);
+  return found;
 }
+
+/** Whether the words name a group of commands, and not a command of that name. */
+const isGroup = (words: readonly string[], specs: readonly CommandSpec[]): boolean =>
+  groupOf(words, specs).length > 0 && !specs.some(({ name }) => name === words.join(" "));
 
 type Raw = { readonly options: OptionValues; readonly positionals: readonly string[] };
 

@@ -105,6 +105,8 @@ export type AnyContext = Omit<Context, "options" | "args"> & {
 type Common = {
   /** Words as typed: `merge fetch`. */
   readonly name: string;
+  /** Other names that work, such as those of earlier releases. The help leaves them out. */
+  readonly spellings?: readonly string[];
   readonly summary: string;
   /** Extra text for the command's own help, below the summary. */
   readonly details?: string;

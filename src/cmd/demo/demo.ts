@@ -172,7 +172,7 @@ async function perform(
   show.say(
     `  backupquorum ${backupquorum}: the number of secondaries that must verify an entry before it is signed.`,
   );
-  show.say(`  From another terminal: cairn merge status --watch --cluster ${cluster.dir}`);
+  show.say(`  From another terminal: cairn log status --watch --cluster ${cluster.dir}`);
 
   show.act(
     `1  add ${half} of ${entries.length} certificates at all three, and check every receipt`,

@@ -36,7 +36,7 @@ export function reachability({ nodes }: Survey): Found[] {
         : error.code === "TLS_UNTRUSTED"
           ? error.row.hint
           : isDown(id)
-            ? `start it with \`cairn node run\`, or check the way to ${admin}; if its disk is lost, run \`cairn node replace\``
+            ? `start it with \`cairn node run --dir DIR\`, or check the way to ${admin}; if its disk is lost, run \`cairn node replace ${id}\``
             : `it is running: check listen.admin, the certificate, and firewalls on the way to ${admin}`;
     return [{ node: id, problem: `gives no report: ${error.message}`, fix }];
   });

@@ -1,5 +1,5 @@
 /**
- * `cairn kv import --from-etcd` (docs/etcd.md). It is loaded only when it is used, with the protobuf library.
+ * `cairn kv import --from-etcd` (docs/store.md). It is loaded only when it is used, with the protobuf library.
  */
 import { createSecureContext } from "node:tls";
 import { EngineError } from "../../engine/base/errors.ts";

@@ -300,7 +300,8 @@ const WATCH_TOLD =
   "To miss no change, pass the version from --read-version to `kv watch --from`. After a scan of several pages, the watch may repeat some changes.";
 
 const scan = command({
-  name: "kv scan",
+  name: "kv list",
+  spellings: ["kv scan"],
   summary: "List keys with their versions and values, in key order",
   details: `${CELLS_TOLD}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer.\n${WATCH_TOLD}`,
   args: [{ name: "prefix", optional: true, means: "only keys with this prefix" }],
@@ -322,9 +323,9 @@ const scan = command({
   ],
   errors,
   examples: [
-    "cairn kv scan",
-    "cairn kv scan users/ --limit 10 --json",
-    "cairn kv scan users/ --read-version",
+    "cairn kv list",
+    "cairn kv list users/ --limit 10 --json",
+    "cairn kv list users/ --read-version",
   ],
   async run(ctx) {
     const { after, limit = Number.POSITIVE_INFINITY, local } = ctx.options;

@@ -224,7 +224,7 @@ function rowsIn(input: Uint8Array, name: string): Map<string, string> {
 
 export const kvImport = command({
   name: "kv import",
-  summary: "Write the keys that `kv export` or `kv scan --json` printed, or copy a running etcd",
+  summary: "Write the keys that `kv export` or `kv list --json` printed, or copy a running etcd",
   details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. If it is interrupted, run it again.\n--from-etcd copies all keys as of one revision, with their revisions and leases, into a store that has no keys.\n${UPGRADE_TOLD}`,
   args: [
     { name: "file", optional: true, means: "up to 1 GiB of JSON lines (default: read stdin)" },

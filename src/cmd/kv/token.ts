@@ -89,12 +89,13 @@ const list = command({
 });
 
 const revoke = command({
-  name: "token revoke",
+  name: "token delete",
+  spellings: ["token revoke"],
   summary: "Revoke a token, and end its watches",
   args: [{ name: "name", means: "as `token list` shows it" }],
   options: [],
   errors: [...ETCD_ERRORS, "NOT_FOUND"],
-  examples: ["cairn token revoke shop"],
+  examples: ["cairn token delete shop"],
   async run(ctx) {
     const { name } = ctx.args;
     await ask(ctx, "POST /tokens/revoke", { body: { name } });

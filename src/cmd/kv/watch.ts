@@ -17,7 +17,7 @@ const AGAIN_MS = 200;
 export const kvWatch = command({
   name: "kv watch",
   summary: "Stream changes to keys until interrupted",
-  details: `${CELLS_TOLD}\n--timeout is how long to keep trying while no node answers. The wait for a change has no limit.\nTo continue from a scan, pass the version from \`kv scan --read-version\` to --from.`,
+  details: `${CELLS_TOLD}\n--timeout is how long to keep trying while no node answers. The wait for a change has no limit.\nTo continue from a scan, pass the version from \`kv list --read-version\` to --from.`,
   args: [{ name: "prefix", optional: true, means: "only keys with this prefix" }],
   options: [
     {

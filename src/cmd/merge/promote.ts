@@ -1,5 +1,5 @@
 /**
- * `cairn merge promote`: shows the plan, gives a secondary the log's key and asks it to take over
+ * `cairn log promote`: shows the plan, gives a secondary the log's key and asks it to take over
  * (docs/operations.md). The node does the work, and the other nodes follow by themselves.
  */
 
@@ -29,7 +29,8 @@ const FOLLOW_MS = 10_000;
 const ASK_EVERY_MS = 100;
 
 export const mergePromote = command({
-  name: "merge promote",
+  name: "log promote",
+  spellings: ["merge promote"],
   summary: "Make a secondary the primary of the log",
   details:
     "The old primary can no longer sign, whether it is running or not, and becomes a secondary. No node stops. A majority of the members must be running. Every signed entry stays, and entries that only have a receipt are ordered again.",
@@ -70,8 +71,8 @@ export const mergePromote = command({
     "UNAVAILABLE",
   ],
   examples: [
-    "cairn merge promote b --key cluster/a/log.key",
-    "cairn merge promote c --backupquorum 0 --yes",
+    "cairn log promote b --key cluster/a/log.key",
+    "cairn log promote c --backupquorum 0 --yes",
   ],
   async run(ctx) {
     const { readSeedFile } = await import("../../engine/node/config/identity-file.ts");

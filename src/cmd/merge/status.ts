@@ -1,5 +1,5 @@
 /**
- * `cairn merge status` and `cairn merge explain`: each node's progress, the size that the quorum
+ * `cairn log status` and `cairn merge explain`: each node's progress, the size that the quorum
  * formula allows under its two readings, and which nodes the next head waits for. Both only read
  * `/status`.
  */
@@ -32,7 +32,8 @@ const OLD_MS = 5_000;
 const PIPE_COLUMNS = 100;
 
 export const mergeStatus = command({
-  name: "merge status",
+  name: "log status",
+  spellings: ["merge status"],
   summary: "Show each node's progress in the log and what the next head waits for",
   args: [],
   options: [
@@ -44,7 +45,7 @@ export const mergeStatus = command({
     },
   ],
   errors: ["UNAVAILABLE", "NOT_FOUND"],
-  examples: ["cairn merge status", "cairn merge status --watch", "cairn merge status --json"],
+  examples: ["cairn log status", "cairn log status --watch", "cairn log status --json"],
   async run(ctx) {
     const cluster = await wholeCluster(ctx.cluster);
     mustBeMain(ctx.options.log, cluster.name);

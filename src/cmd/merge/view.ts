@@ -1,5 +1,5 @@
 /**
- * Collects `/status` from all nodes into one value, which the picture, `merge status`,
+ * Collects `/status` from all nodes into one value, which the picture, `log status`,
  * `merge explain` and the demo read.
  */
 

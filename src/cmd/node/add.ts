@@ -1,5 +1,5 @@
 /**
- * `cairn node add`: adds a member to a running cluster (docs/members.md). It creates the node's
+ * `cairn node add`: adds a member to a running cluster (docs/operations.md). It creates the node's
  * directory, with an identity and an empty store. The cluster commits the node's address and keys,
  * which every member reads from its store, and invites it. Once started, the node copies the store
  * and joins automatically. This command never starts it.
@@ -114,7 +114,7 @@ export const nodeAdd = command({
     if (obstacle === null) await amend(cluster, { id, votes, roles }, ctx.timeoutMs);
     else if (lacking.length > 0)
       ctx.note(
-        `${id} does not get the roles ${lacking.join(", ")}, which the cluster lacks: ${obstacle}. Use \`cairn node role\` later`,
+        `${id} does not get the roles ${lacking.join(", ")}, which the cluster lacks: ${obstacle}. Use \`cairn node role ${id} add ROLE\` later`,
       );
     const body = { what: "add", rank: nextRank(members), birth: birth.toHex(), ...added } as const;
     const { version } = await askCluster(cluster, "POST /members/change", ctx.timeoutMs, { body });

@@ -1,5 +1,5 @@
 /**
- * The options of the event log (docs/monitoring.md), for `cairn node run` and `cairn up`.
+ * The options of the event log (docs/operations.md), for `cairn node run` and `cairn up`.
  */
 import { LEVELS, type Level } from "../../engine/node/events/event.ts";
 

@@ -144,6 +144,6 @@ export async function untilSigned(
     if (wanted === undefined || layout.storagequorum === 1) wanted = stored;
     return signed >= wanted
       ? null
-      : `${wanted - signed} log entries that ${id} has taken are not signed yet (see \`cairn merge status\`)`;
+      : `${wanted - signed} log entries that ${id} has taken are not signed yet (see \`cairn log status\`)`;
   });
 }

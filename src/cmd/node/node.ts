@@ -101,13 +101,14 @@ async function initCluster(
 }
 
 const nodeStatus = command({
-  name: "node status",
+  name: "node list",
+  spellings: ["node status"],
   summary: "Show whether each node is ready and how much of the log it has",
   details: "READY is `resyncing` if the node serves, but one of its mirrors is not clean yet.",
   args: [],
   options: [],
   errors: ["UNAVAILABLE", "NOT_FOUND"],
-  examples: ["cairn node status", "cairn node status --json"],
+  examples: ["cairn node list", "cairn node list --json"],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
     const answers = await askStatuses(cluster, ctx.timeoutMs, ctx.note);

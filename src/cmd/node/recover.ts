@@ -66,7 +66,7 @@ export const nodeRecover = command({
     const volumes =
       mirrors === null
         ? ""
-        : ` Its mirrors of ${mirrors} are kept, and each may need \`cairn volume recover\` afterwards.`;
+        : ` Its mirrors of ${mirrors} are kept, and each may need \`cairn volume recover VOLUME --accept-loss\` afterwards.`;
     const clock = recovery.isFromClock
       ? ""
       : ` The new version numbers cannot be taken from this machine's clock (${new Date().toISOString()}), so a second recovery from the same data would reuse them. If the clock is wrong, set it first.`;

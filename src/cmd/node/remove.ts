@@ -1,5 +1,5 @@
 /**
- * `cairn node remove`: permanently removes a member from a running cluster (docs/members.md).
+ * `cairn node remove`: permanently removes a member from a running cluster (docs/operations.md).
  * Its roles, chunks and mirrors go to the other members first. They then commit the removal, drop
  * the node from their configs and stop linking to it. If it is running, it reports that it is no
  * longer a member. Never stops its process or touches its directory.
@@ -36,6 +36,7 @@ import { planRemoval, planText, type Removal } from "./removal-plan.ts";
 
 export const nodeRemove = command({
   name: "node remove",
+  spellings: ["node delete"],
   summary: "Move a member's data to the other members, and remove it permanently",
   details:
     "It hands the member's roles in the log to other members where they would be lacking, and moves its S3 chunks and volume mirrors. It refuses to drop the last copy of anything. --timeout limits the time without progress. If it is interrupted, run it again, or with --cancel.",

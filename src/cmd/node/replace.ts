@@ -247,7 +247,7 @@ async function mustBeMajority(
   const wanted = majorityAmong(members.length);
   if (rest.length - silent.length >= wanted) return;
   const text = `${wanted} members other than ${id} must agree to this, but`;
-  const way = "see `cairn node recover`";
+  const way = "see `cairn help node recover`";
   if (silent.length === 0)
     throw new EngineError(
       "PAXOS_NO_QUORUM",
@@ -284,7 +284,7 @@ async function untilStored(
   const text = `version ${version} replaces the disk of ${id}, but has not reached ${wanted} stores after ${timeoutMs} ms: it is missing on ${lacking}`;
   throw new EngineError(
     "TIMEOUT",
-    `${text}. Until it has, no other disk may be lost; check \`cairn paxos status\` and run this again`,
+    `${text}. Until it has, no other disk may be lost; check \`cairn kv status\` and run this again`,
   );
 }
 

@@ -1,6 +1,6 @@
 /**
  * `cairn node role`: gives a member a role in the log, or takes one away, in a running cluster
- * (docs/members.md). The cluster commits the roles, and every node writes them into its config.
+ * (docs/operations.md). The cluster commits the roles, and every node writes them into its config.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
@@ -24,7 +24,7 @@ export const nodeRole = command({
   name: "node role",
   summary: "Give a member a role in the log, or take one away",
   details:
-    "Before a running node loses a role, the command waits until its entries are signed, or until enough other secondaries have the log. --timeout limits the time without progress. `cairn merge promote` changes the primary.",
+    "Before a running node loses a role, the command waits until its entries are signed, or until enough other secondaries have the log. --timeout limits the time without progress. `log promote` changes the primary.",
   args: [
     { name: "node", means: "the member" },
     { name: "action", means: "add or remove" },
@@ -55,7 +55,7 @@ export const nodeRole = command({
     if (role === undefined)
       throw new EngineError(
         "USAGE",
-        `cannot ${action} the role ${JSON.stringify(ctx.args.role)}: expected ${CHANGEABLE_ROLES.join(", ")}; \`cairn merge promote\` changes the primary`,
+        `cannot ${action} the role ${JSON.stringify(ctx.args.role)}: expected ${CHANGEABLE_ROLES.join(", ")}; \`cairn log promote NODE\` changes the primary`,
       );
     const cluster = await wholeCluster(ctx.cluster);
     const layout = amendable(await layoutOf(cluster, timeoutMs));

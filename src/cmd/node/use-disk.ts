@@ -1,5 +1,5 @@
 /**
- * `cairn node use-disk`: has a running node use a data disk that it has left out (docs/disks.md).
+ * `cairn node use-disk`: has a running node use a data disk that it has left out (docs/deployment.md).
  */
 import { escapeLine } from "../../engine/base/text.ts";
 import { namedNode } from "../../engine/client/cluster.ts";

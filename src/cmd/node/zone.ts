@@ -1,5 +1,5 @@
 /**
- * `cairn node zone`: puts a member into a zone, or takes it out (docs/zones.md).
+ * `cairn node zone`: puts a member into a zone, or takes it out (docs/deployment.md).
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { askCluster } from "../../engine/client/ask-in-turn.ts";

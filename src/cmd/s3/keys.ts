@@ -147,12 +147,13 @@ export const keyList = command({
 });
 
 export const keyRevoke = command({
-  name: "s3 key revoke",
+  name: "s3 key delete",
+  spellings: ["s3 key revoke"],
   summary: "Revoke an access key, and the URLs that it signed, for good",
   args: [{ name: "key", means: "the access key ID" }],
   options: [],
   errors: [...errors, "NOT_FOUND", "PAXOS_OUTCOME_UNKNOWN", "NEEDS_ANSWER"],
-  examples: ["cairn s3 key revoke CK0123456789ABCDEF01 --yes"],
+  examples: ["cairn s3 key delete CK0123456789ABCDEF01 --yes"],
   async run(ctx) {
     const accessKey = ctx.args.key;
     const cluster = await resolveCluster(ctx.cluster);

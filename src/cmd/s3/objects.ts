@@ -134,7 +134,8 @@ function linesOf(page: XmlElement): Line[] {
 }
 
 export const s3Ls = command({
-  name: "s3 ls",
+  name: "s3 list",
+  spellings: ["s3 ls"],
   summary: "List the objects of a bucket, or the buckets",
   args: [{ name: "prefix", optional: true, means: "BUCKET or BUCKET/PREFIX" }],
   options: [
@@ -143,7 +144,7 @@ export const s3Ls = command({
     nodeOption,
   ],
   errors: S3_ERRORS,
-  examples: ["cairn s3 ls docs", "cairn s3 ls docs/2026/ --delimiter / --json"],
+  examples: ["cairn s3 list docs", "cairn s3 list docs/2026/ --delimiter / --json"],
   async run(ctx) {
     const client = await clientOf(ctx);
     if (ctx.args.prefix === undefined) return listBuckets(ctx, client);
@@ -218,7 +219,8 @@ async function deleteFolder(
 }
 
 export const s3Rm = command({
-  name: "s3 rm",
+  name: "s3 delete",
+  spellings: ["s3 rm"],
   summary: "Delete objects",
   details:
     "As in S3, deleting a key that does not exist succeeds. In a bucket with versioning, older versions stay.",
@@ -234,7 +236,7 @@ export const s3Rm = command({
     nodeOption,
   ],
   errors: [...S3_ERRORS, "S3_LOCKED", "NEEDS_ANSWER"],
-  examples: ["cairn s3 rm docs/readme", "cairn s3 rm docs/site --recursive --yes"],
+  examples: ["cairn s3 delete docs/readme", "cairn s3 delete docs/site --recursive --yes"],
   async run(ctx) {
     if (ctx.options.recursive) {
       refuseVersion(ctx.options["version-id"]);

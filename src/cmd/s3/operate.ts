@@ -50,7 +50,7 @@ export const s3Status = command({
         ? [node.id, "-", error.code]
         : [
             value.id,
-            value.isMaster ? "master" : "slave",
+            value.isMaster ? "leader" : "follower",
             value.gate,
             ...columns.map((name) => value[name] ?? "-"),
           ],

@@ -53,7 +53,7 @@ export const secretRotate = command({
     ctx.note(`the secret is replaced, and the root key is now ${rootKey}`);
     for (const oldRootKey of oldRootKeys)
       ctx.note(
-        `an old root key still works, and its secret yields it: once its users have another, run \`cairn s3 key revoke ${oldRootKey}\``,
+        `an old root key still works, and its secret yields it: once its users have another, run \`cairn s3 key delete ${oldRootKey}\``,
       );
     const text = ({ keys, objects }: ResealReport): string =>
       `sealed with the new secret: access keys ${keys}, encrypted objects and uploads ${objects}`;

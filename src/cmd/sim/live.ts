@@ -14,7 +14,7 @@ import type { AnyContext, CommandSpec } from "../cli/spec.ts";
 
 /** The commands, and groups of commands, that the prompt offers. */
 const OFFERED =
-  /^(status|doctor|explain|node status|(kv|log|merge|volume|s3|paxos|sync|store) .*)$/;
+  /^(status|doctor|scrub|explain|node list|(kv|log|merge|volume|s3|paxos|sync|store) .*)$/;
 /** Commands that run until they are interrupted. So does any with --follow or --watch. */
 const ENDLESS = ["sync trace", "kv watch"];
 const CONNECT_MS = 10_000;
@@ -45,15 +45,19 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
   const answers = await askStatuses(cluster, ctx.timeoutMs || CONNECT_MS, ctx.note);
   mustHaveAnswered(answers);
   const nodes = cluster.nodes.map(({ id }) => id);
-  const specs = registry.filter(({ name, hidden }) => hidden !== true && OFFERED.test(name));
+  // At this prompt everything is for debugging, so that word is left out.
+  const specs = registry
+    .map((spec) => ({ ...spec, name: spec.name.replace(/^debug /, "") }))
+    .filter(({ name, hidden }) => hidden !== true && OFFERED.test(name));
   // The cluster is fixed now, so that a later `cairn up` does not redirect the prompt.
   const target = { ctx, specs, cluster: ctx.cluster ?? cluster.name, isOnTerminal: isOnTerminal() };
   const commands: LiveCommands = {
     names: specs.map(({ name }) => name),
+    spellings: specs.flatMap(({ spellings }) => spellings ?? []),
     nodes: [
       ...new Set([...answers.flatMap(({ node, error }) => (error ? [] : [node.id])), ...nodes]),
     ],
-    help: (topic) => helpText(topic, specs).replaceAll(/(?<=^ +|: )cairn /gm, ""),
+    help: (topic) => helpText(topic, specs).replaceAll(/(?<=^ +|: )cairn (debug )?/gm, ""),
     completions(words) {
       const typed = words.at(-1) ?? "";
       const { candidates, slot } = complete(words, specs);

@@ -1,5 +1,5 @@
 /**
- * `cairn status`: the nodes and all four services on one screen (docs/monitoring.md). It asks the
+ * `cairn status`: the nodes and all four services on one screen (docs/operations.md). It asks the
  * nodes that it knows. If the cluster has more members, one of those nodes asks the rest.
  */
 

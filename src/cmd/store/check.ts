@@ -1,5 +1,5 @@
 /**
- * `cairn store check`: verifies LMDB's own pages, the journal, and that every row of every database
+ * `cairn debug store check`: verifies LMDB's own pages, the journal, and that every row of every database
  * is present and matches its checksum. Each directory is read in a separate process, which can be
  * stopped at any moment.
  */

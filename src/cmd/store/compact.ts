@@ -1,5 +1,5 @@
 /**
- * `cairn store compact`: gives the disk space of deleted data back. A running node does it itself,
+ * `cairn debug store compact`: gives the disk space of deleted data back. A running node does it itself,
  * on request. A stopped node's directory is compacted here, under the node's lock.
  */
 

@@ -58,7 +58,7 @@ const shortHex = (value: Uint8Array): string =>
 const storeGet = command({
   name: "store get",
   summary: "Print one value of a node's store, as hex",
-  args: [dbArg, { name: "key", means: "the key as `store ls` prints it, or 0x and hex digits" }],
+  args: [dbArg, { name: "key", means: "the key as `store list` prints it, or 0x and hex digits" }],
   options: [nodeOption],
   errors: ["NOT_FOUND", "UNKNOWN_NODE", "STORE_CORRUPT", "STORE_TRUNCATED"],
   examples: [
@@ -89,7 +89,8 @@ const storeGet = command({
 });
 
 const storeList = command({
-  name: "store ls",
+  name: "store list",
+  spellings: ["store ls"],
   summary: "List the keys of a node's store and which module wrote each",
   args: [dbArg],
   options: [
@@ -105,8 +106,8 @@ const storeList = command({
   ],
   errors: ["NOT_FOUND", "UNKNOWN_NODE", "STORE_CORRUPT", "STORE_TRUNCATED"],
   examples: [
-    "cairn store ls local",
-    "cairn store ls log --prefix be6cfa06f0ebe200/tile --limit 10",
+    "cairn store list local",
+    "cairn store list log --prefix be6cfa06f0ebe200/tile --limit 10",
   ],
   async run(ctx) {
     const db = databaseNamed(ctx.args.db);

@@ -173,7 +173,7 @@ const diedOr = (cause: unknown): unknown =>
 async function whatFor(node: ClientNode): Promise<string> {
   const status = await askNode(node, "GET /status", STATUS_MS).catch(asFailure);
   if (status instanceof EngineError) return status.message;
-  return status.sync?.explain.slice(1).join("; ") || "`cairn sync status` shows its progress";
+  return status.sync?.explain.slice(1).join("; ") || "`cairn debug sync status` shows its progress";
 }
 
 const STATUS_MS = 500;

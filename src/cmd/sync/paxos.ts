@@ -17,12 +17,13 @@ import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 
 const status = command({
-  name: "paxos status",
+  name: "kv status",
+  spellings: ["paxos status", "debug paxos status"],
   summary: "Show the leader and the versions that each member holds",
   args: [],
   options: [],
   errors: ["UNAVAILABLE", "NOT_FOUND"],
-  examples: ["cairn paxos status", "cairn paxos status --json"],
+  examples: ["cairn kv status", "cairn kv status --json"],
   async run(ctx) {
     const answers = await askStatuses(await resolveCluster(ctx.cluster), ctx.timeoutMs, ctx.note);
     const rows = answers.map(({ node, value, error }) =>
@@ -64,7 +65,7 @@ export function tellVoteless(
   const why = status?.paxos?.voteless;
   if (why != null)
     note(
-      `the vote of ${id} is not counted: ${why}; stop it, then run \`cairn node replace ${id}\`, or \`cairn node add\` if it was removed`,
+      `the vote of ${id} is not counted: ${why}; stop it, then run \`cairn node replace ${id}\`, or \`cairn node add ${id}\` if it was removed`,
     );
 }
 

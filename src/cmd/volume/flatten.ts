@@ -1,5 +1,5 @@
 /**
- * `cairn volume flatten`: frees a clone from the snapshot that it was made of (docs/snapshots.md).
+ * `cairn volume flatten`: frees a clone from the snapshot that it was made of (docs/volumes.md).
  */
 import { command } from "../cli/spec.ts";
 import { clientOf, nameArg } from "./arguments.ts";

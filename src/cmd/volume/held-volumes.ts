@@ -77,6 +77,6 @@ export function mirrorsText(id: string, volumes: readonly VolumeAnswer[], fate: 
   const risk =
     needed.length === 0
       ? ""
-      : ` WARNING: it may hold the only copy of flushed writes to ${names(needed)}; first use \`cairn volume mirror move\` if you can.`;
+      : ` WARNING: it may hold the only copy of flushed writes to ${names(needed)}; first use \`cairn volume mirror move VOLUME FROM TO\` if you can.`;
   return ` Its mirrors of ${names(volumes)} ${fate}.${risk}`;
 }

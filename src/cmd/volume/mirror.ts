@@ -83,6 +83,7 @@ const add = command({
 
 const remove = command({
   name: "volume mirror remove",
+  spellings: ["volume mirror delete"],
   summary: "Remove a mirror from a volume",
   details: `Refused unless a write quorum of clean mirrors stays. The node deletes the mirror's files once all that stay are clean. ${QUORUM_RULE}`,
   args: [nameArg, { name: "node", means: "the node that has the mirror" }],

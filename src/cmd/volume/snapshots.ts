@@ -1,5 +1,5 @@
 /**
- * The commands for snapshots and clones of volumes (docs/snapshots.md).
+ * The commands for snapshots and clones of volumes (docs/volumes.md).
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import type { VolumeClient } from "../../engine/client/volume.ts";
@@ -31,16 +31,52 @@ async function find(client: VolumeClient, text: string): Promise<SnapshotStatus>
   if (found !== undefined) return found;
   throw new EngineError(
     "NOT_FOUND",
-    `${volume} has no snapshot named ${name}; \`cairn volume snapshots ${volume}\` lists them`,
+    `${volume} has no snapshot named ${name}; \`cairn volume snapshot list ${volume}\` lists them`,
   );
 }
 
-const take = command({
-  name: "volume snapshot",
+type Answering = Pick<Context, "answer">;
+
+async function take(
+  ctx: Answering,
+  client: VolumeClient,
+  name: string,
+  snapshot: string,
+): Promise<void> {
+  const body = { name: snapshot };
+  await ctx.answer(
+    await client.ask("POST /volumes/:name/snapshots", { name, body }),
+    `took ${name}:${snapshot}`,
+  );
+}
+
+/**
+ * `volume snapshot VOLUME SNAPSHOT` is a released spelling, and a volume may be called `create`, `list`
+ * or `delete`. If there is such a volume, and none called `word`, this takes its snapshot `word`.
+ */
+async function tookOfVerb(
+  ctx: Answering,
+  client: VolumeClient,
+  verb: string,
+  word: string,
+): Promise<boolean> {
+  if (word.includes(":")) return false;
+  const names = (await client.list()).map(({ name }) => name);
+  const isMeant = names.includes(verb) && !names.includes(word);
+  if (isMeant) await take(ctx, client, verb, word);
+  return isMeant;
+}
+
+const create = command({
+  name: "volume snapshot create",
+  spellings: ["volume snapshot"],
   summary: "Take a snapshot of a volume while it is in use",
   details:
     "The snapshot has every write that was answered before the command, and is as consistent as the volume after a crash. Every node serves it read-only as nbd://HOST:PORT/VOLUME:SNAPSHOT.",
-  args: [nameArg, { name: "snapshot", means: NAME_FORM }],
+  args: [
+    { name: "name", means: "the volume, or VOLUME:SNAPSHOT" },
+    { name: "snapshot", optional: true, means: NAME_FORM },
+  ],
   options: [],
   errors: [
     "NOT_FOUND",
@@ -50,29 +86,30 @@ const take = command({
     "VOLUME_SUSPENDED",
     "UNAVAILABLE",
   ],
-  examples: ["cairn volume snapshot vol0 monday"],
+  examples: ["cairn volume snapshot create vol0 monday"],
   async run(ctx) {
     const { name, snapshot } = ctx.args;
     const client = await clientOf(ctx);
-    const taken = await client.ask("POST /volumes/:name/snapshots", {
-      name,
-      body: { name: snapshot },
-    });
-    await ctx.answer(taken, `took ${name}:${snapshot}`);
+    if (snapshot !== undefined) return take(ctx, client, name, snapshot);
+    if (await tookOfVerb(ctx, client, "create", name)) return;
+    const names = parsed(name);
+    await take(ctx, client, names.name, names.snapshot);
   },
 });
 
 const list = command({
-  name: "volume snapshots",
+  name: "volume snapshot list",
+  spellings: ["volume snapshots"],
   summary: "List the snapshots of a volume, with the space that each holds",
   details:
     "HELD is what deleting that snapshot alone would free on each mirror. It is a dash if counting took too long; raise --timeout then.",
   args: [nameArg],
   options: [],
   errors: ["NOT_FOUND", "UNAVAILABLE"],
-  examples: ["cairn volume snapshots vol0"],
+  examples: ["cairn volume snapshot list vol0"],
   async run(ctx) {
     const client = await clientOf(ctx);
+    if (await tookOfVerb(ctx, client, "list", ctx.args.name)) return;
     const asked = { name: ctx.args.name, query: { space: "true" } };
     const { snapshots, isFreeing } = await client.ask("GET /volumes/:name/snapshots", asked);
     const rows = snapshots.map(({ name, takenAt, sizeBytes, heldBytes, clones }) => [
@@ -158,4 +195,20 @@ export async function deleteSnapshot(
     );
 }
 
-export const snapshotCommands: readonly CommandSpec[] = [take, list, rollback, clone];
+const remove = command({
+  name: "volume snapshot delete",
+  summary: "Delete a snapshot",
+  details:
+    "Its space is given back in the background. A snapshot that has a clone cannot be deleted.",
+  args: [snapshotArg],
+  options: [],
+  errors: ["NOT_FOUND", "NEEDS_ANSWER", "VOLUME_CONFLICT", "VOLUME_SUSPENDED"],
+  examples: ["cairn volume snapshot delete vol0:monday --yes"],
+  async run(ctx) {
+    const { snapshot } = ctx.args;
+    if (await tookOfVerb(ctx, await clientOf(ctx), "delete", snapshot)) return;
+    await deleteSnapshot(ctx, snapshot);
+  },
+});
+
+export const snapshotCommands: readonly CommandSpec[] = [create, list, remove, rollback, clone];

@@ -91,6 +91,7 @@ const list = command({
 
 const status = command({
   name: "volume status",
+  spellings: ["volume mirror list"],
   summary: "Show a volume's owner, mirrors, window and clients",
   details:
     "Exits 6 if the volume is suspended. It waits up to 4 s for a takeover before it says so.",

@@ -107,7 +107,7 @@ export class Source implements AsyncDisposable {
             clusterId: fromHex(this.clusterId) ?? new Uint8Array(0),
           });
       } else if (error.code === "NOT_FOUND")
-        refuse("runs an older release: upgrade it, or use `cairn node backup`");
+        refuse("runs an older release: upgrade it, or use `cairn node backup DIR --to COPY`");
       else if (error.code !== "PAXOS_OUTCOME_UNKNOWN") failed.push(error);
       else failed.push(new EngineError("UNAVAILABLE", error.message));
     }

@@ -102,7 +102,7 @@ export const errorTable = {
     400,
     false,
     "backupquorum is larger than the number of secondaries, or a change would leave too few nodes for a quorum of the log",
-    "give another member the role with `cairn node role`, or lower the quorum",
+    "give another member the role with `cairn node role NODE add ROLE`, or lower the quorum",
   ),
   LOG_ENTRY_TOO_LARGE: row(
     2,
@@ -152,7 +152,7 @@ export const errorTable = {
     404,
     false,
     "the cluster has no node with that name",
-    "`cairn node status` lists the nodes",
+    "`cairn node list` lists the nodes",
   ),
   UNKNOWN_CODE: row(
     3,
@@ -266,14 +266,14 @@ export const errorTable = {
     409,
     false,
     "this primary is fenced off by a newer epoch, or by another primary of the same epoch",
-    "`cairn merge status` names the primary; a deposed one becomes a secondary by itself",
+    "`cairn log status` names the primary; a deposed one becomes a secondary by itself",
   ),
   MERGE_PRIMARY_STAYS: row(
     5,
     409,
     false,
     "the primary, which orders and signs the log, cannot be removed",
-    "promote a secondary first: `cairn merge promote NODE --key FILE`",
+    "promote a secondary first: `cairn log promote NODE --key FILE`",
   ),
   MERGE_STEP_BUSY: row(
     5,
@@ -287,14 +287,14 @@ export const errorTable = {
     409,
     false,
     "the volume is serving, so there is nothing to recover",
-    "a stale mirror is resynced when its node returns; see `cairn volume status`",
+    "a stale mirror is resynced when its node returns; see `cairn volume status VOLUME`",
   ),
   VOLUME_CONFLICT: row(
     5,
     409,
     false,
     "the volume's mirrors, settings, clients or snapshots do not allow this change",
-    "`cairn volume status` and `cairn volume snapshots` show them",
+    "`cairn volume status VOLUME` and `cairn volume snapshot list VOLUME` show them",
   ),
   VOLUME_NAME_RETIRED: row(
     5,
@@ -308,7 +308,7 @@ export const errorTable = {
     409,
     false,
     "a volume or snapshot of this name exists already",
-    "choose another name, or remove it with `cairn volume delete`",
+    "choose another name, or remove it with `cairn volume delete VOLUME`",
   ),
   KV_CONDITION: row(
     5,
@@ -336,21 +336,21 @@ export const errorTable = {
     403,
     false,
     "the bucket would exceed its size quota",
-    "see `cairn s3 du`; delete objects or old versions, or raise it with `cairn s3 bucket quota`",
+    "see `cairn s3 du`; delete objects or old versions, or raise it with `cairn s3 bucket quota BUCKET SIZE`",
   ),
   S3_LOCKED: row(
     4,
     403,
     false,
     "a retention or a legal hold protects the version",
-    "`cairn s3 head --version-id` shows its locks; `s3 rm --bypass-governance` overrides only a governance retention",
+    "`cairn s3 head BUCKET/KEY --version-id ID` shows its locks; `s3 delete --bypass-governance` overrides only a governance retention",
   ),
   S3_CONFLICT: row(
     5,
     409,
     false,
     "a bucket, object or access key exists already, or a bucket is not empty",
-    "`cairn s3 ls BUCKET --versions` or `cairn s3 key list` shows what is there",
+    "`cairn s3 list BUCKET --versions` or `cairn s3 key list` shows what is there",
   ),
   LOG_ORDER_GAP: row(
     5,
@@ -385,14 +385,14 @@ export const errorTable = {
     409,
     false,
     "a disk is missing data that its node acknowledged, so it is an old copy",
-    "move the node's directory aside, then run `cairn node replace`",
+    "move the node's directory aside, then run `cairn node replace NODE`",
   ),
   PAXOS_QUORUM: row(
     5,
     409,
     false,
     "a quorum is still available, so recovery is not needed",
-    "use `cairn node replace` for a member that is lost",
+    "use `cairn node replace NODE` for a member that is lost",
   ),
   SYNC_BEHIND: row(
     5,
@@ -414,7 +414,7 @@ export const errorTable = {
     503,
     true,
     "a node could not be reached in time",
-    "check that it is running with `cairn node status`",
+    "check that it is running with `cairn node list`",
   ),
   CANNOT_LISTEN: row(
     6,
@@ -491,7 +491,7 @@ export const errorTable = {
     503,
     true,
     "too few secondaries answered to rule out that the primary's directory is an old copy",
-    "start the secondaries that are down; `cairn merge status` lists them",
+    "start the secondaries that are down; `cairn log status` lists them",
   ),
   LOG_UNINITIALISED: row(
     6,
@@ -512,14 +512,14 @@ export const errorTable = {
     503,
     true,
     "no mirror answered that a new epoch of the volume could start from",
-    "start a node that holds a mirror; `cairn volume status` lists them",
+    "start a node that holds a mirror; `cairn volume status VOLUME` lists them",
   ),
   PAXOS_NO_QUORUM: row(
     6,
     503,
     true,
     "no leader with a majority was reachable in time; the request was not executed",
-    "check the nodes with `cairn paxos status`; it is safe to retry",
+    "check the nodes with `cairn kv status`; it is safe to retry",
   ),
   PAXOS_OUTCOME_UNKNOWN: row(
     6,
@@ -534,7 +534,7 @@ export const errorTable = {
     500,
     false,
     "stored data does not match its checksum",
-    "`cairn store check` shows what is damaged. Start the node: it repairs `store/` and `log/` from the other nodes, or names the command to run. `cairn log scrub --repair` shows the result for the log. For `accepts.*`, run `cairn node replace`",
+    "`cairn debug store check` shows what is damaged. Start the node: it repairs `store/` and `log/` from the other nodes, or names the command to run. `cairn log scrub --repair` shows the result for the log. For `accepts.*`, run `cairn node replace NODE`",
   ),
   STORE_FORMAT: row(
     7,
@@ -548,7 +548,7 @@ export const errorTable = {
     500,
     false,
     "a store file is shorter than its header says",
-    "the file was not opened, which would crash the process. Start the node: it repairs `store/` and `log/` from the other nodes, or names the command to run. `cairn log scrub --repair` shows the result for the log. For `accepts.*`, run `cairn node replace`",
+    "the file was not opened, which would crash the process. Start the node: it repairs `store/` and `log/` from the other nodes, or names the command to run. `cairn log scrub --repair` shows the result for the log. For `accepts.*`, run `cairn node replace NODE`",
   ),
   FRAME_CORRUPT: row(
     7,
@@ -632,7 +632,7 @@ export const errorTable = {
     422,
     false,
     "a bucket is not what its records in the log say",
-    "keep the state file as evidence, and see `cairn s3 history`",
+    "keep the state file as evidence, and see `cairn s3 history BUCKET`",
   ),
   LOG_PROOF: row(
     7,
@@ -667,7 +667,7 @@ export const errorTable = {
     409,
     false,
     "two nodes hold different data for the same version",
-    "one of them ran from an old copy of a disk. Stop all nodes and keep their directories. Run `cairn node recover` for the node that has the acknowledged writes, then `cairn node replace` for each of the others",
+    "one of them ran from an old copy of a disk. Stop all nodes and keep their directories. Run `cairn node recover DIR` for the node that has the acknowledged writes, then `cairn node replace NODE` for each of the others",
   ),
   BACKUP_DAMAGED: row(
     7,

@@ -1,5 +1,5 @@
 /**
- * Zones and capacities of the members, and the rules that all services share (docs/zones.md). A member
+ * Zones and capacities of the members, and the rules that all services share (docs/deployment.md). A member
  * without a zone counts as a zone of its own, so a cluster without zones is placed by node alone.
  */
 

@@ -1,5 +1,5 @@
 /**
- * Copies a running etcd into the store, as of one revision (docs/etcd.md).
+ * Copies a running etcd into the store, as of one revision (docs/store.md).
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { concatBytes } from "../base/bytes.ts";

@@ -1,5 +1,5 @@
 /**
- * Gathers the nodes' reports for the commands that use the health model (docs/monitoring.md).
+ * Gathers the nodes' reports for the commands that use the health model (docs/operations.md).
  */
 
 import type { Gathered } from "../health/reports.ts";

@@ -37,7 +37,7 @@ export async function membersNow(
   if (!MAYBE_DONE.includes(cause.code)) throw cause;
   throw new EngineError(
     cause.code,
-    `no majority is reachable: ${cause.message}. Start the stopped nodes; if most disks are lost, see \`cairn node recover\``,
+    `no majority is reachable: ${cause.message}. Start the stopped nodes; if most disks are lost, see \`cairn help node recover\``,
     { cause },
   );
 }

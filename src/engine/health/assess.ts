@@ -1,5 +1,5 @@
 /**
- * The health model (docs/monitoring.md): turns the nodes' reports into the state of each service
+ * The health model (docs/operations.md): turns the nodes' reports into the state of each service
  * and the problems that an operator should look at. `cairn status`, `doctor`, `node drain`, the page
  * and the cluster's metrics all show its result. A report that is missing is a problem, and leaves
  * the services that depend on it `unknown`. Pure.
@@ -140,7 +140,7 @@ const unexplained = (verdicts: Readonly<Record<Service, Verdict>>): Problem[] =>
       check: "health",
       node: null,
       text: `the service ${service} is ${state}: ${summary}`,
-      fix: "if that lasts, compare the nodes with `cairn node status`, and read their event logs",
+      fix: "if that lasts, compare the nodes with `cairn node list`, and read their event logs",
     }));
 
 export function plainQuorum(quorum: JudgedQuorum): Overview["quorums"][number] {
@@ -244,7 +244,7 @@ function assessLog(
   };
   const signed = `${counted(signedSize ?? publishedSize ?? 0, "entry", "entries")} signed`;
   const problems = lostQuorums(quorums.filter(({ name }) => name === LOG_STORAGE));
-  const fix = 'see "When a witness fails" in docs/witnesses.md';
+  const fix = 'see "When a witness fails" in docs/design/log-clients.md';
   const failing = merge?.witnesses?.filter(({ error }) => error !== null) ?? [];
   for (const each of failing) {
     const text = `the witness ${each.name} does not cosign: ${each.error}`;
@@ -420,7 +420,7 @@ function assessS3(
   if (auditWaitMs > AUDIT_WAIT_MS_MAX)
     add(
       `S3 has ${unlogged}, the oldest for ${counted(Math.floor(auditWaitMs / 60_000), "minute")}`,
-      "make the log publish again: see `cairn merge status`",
+      "make the log publish again: see `cairn log status`",
     );
   const state = stateOf(
     quorums,

@@ -1,5 +1,5 @@
 /**
- * The part of the health model that judges a node's data disks (docs/disks.md). Pure.
+ * The part of the health model that judges a node's data disks (docs/deployment.md). Pure.
  */
 import { shellWord, sizeText } from "../base/text.ts";
 import type { DiskOverview, Problem } from "./overview.ts";

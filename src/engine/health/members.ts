@@ -1,5 +1,5 @@
 /**
- * The first part of the health model (docs/monitoring.md): the state of each node, whether the
+ * The first part of the health model (docs/operations.md): the state of each node, whether the
  * others reach it, and its own problems. Pure.
  */
 
@@ -253,14 +253,14 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
   }
   const voteless = status?.paxos?.voteless ?? null;
   if (voteless !== null && status?.ready) {
-    const text = `node ${node} has no vote: ${voteless}; see \`cairn node replace\``;
+    const text = `node ${node} has no vote: ${voteless}; see \`cairn help node replace\``;
     add("health", text, "see Recovery in docs/operations.md");
   }
   if (isSet(seen, METRICS.diskStalled))
     add(
       "disk",
       `the disk of node ${node} is stalled: writes to its store do not finish`,
-      "check the disk and the kernel's log, or wait for `cairn store compact` if that is running",
+      "check the disk and the kernel's log, or wait for `store compact` if that is running",
     );
   const isNamed = (folder: string): boolean =>
     seen.disks.some(({ dir, state }) => state === "stalled" && dir.endsWith(`/${folder}`));
@@ -277,7 +277,7 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
     add(
       "disk",
       `node ${node} is low on disk space${free ?? ""}, and rejects new log entries`,
-      `free at least 5% and 1 GiB: enlarge the disk, or delete data and run \`cairn store compact ${shellWord(node)}\``,
+      `free at least 5% and 1 GiB: enlarge the disk, or delete data and run \`cairn debug store compact ${shellWord(node)}\``,
     );
   }
   const { freeInodes = 0, totalInodes = 0 } = disk ?? {};

@@ -1,5 +1,5 @@
 /**
- * The state of a whole cluster, as `GET /overview` returns it (docs/monitoring.md). `cairn status`
+ * The state of a whole cluster, as `GET /overview` returns it (docs/operations.md). `cairn status`
  * and the page both show it. The page's bundle includes this file, so it imports nothing.
  */
 

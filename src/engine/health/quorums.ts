@@ -1,5 +1,5 @@
 /**
- * The second part of the health model (docs/monitoring.md): which nodes each service needs, and how
+ * The second part of the health model (docs/operations.md): which nodes each service needs, and how
  * many more it can lose. A node counts only if the others reach it, its report is complete and
  * its disk works. Pure.
  */
@@ -60,7 +60,7 @@ export function quorumsOf(
     .filter(({ id, status }) => voters.includes(id) || status?.paxos?.isMember)
     .map(({ id }) => id)
     .filter((id) => !leaving.includes(id));
-  const grow = "add a member with `cairn node add`";
+  const grow = "add a member with `cairn node add NODE`";
   const ofLog = (name: string, loss: string, role: string) =>
     ({ name, service: "log", loss, grow: `give one more member the role ${role}` }) as const;
   const unsigned = "the log is not signed";

@@ -1,5 +1,5 @@
 /**
- * What the nodes said about themselves: the input of the health model (docs/monitoring.md). Null
+ * What the nodes said about themselves: the input of the health model (docs/operations.md). Null
  * stands for a report that did not arrive, or that was incomplete.
  */
 import type { NodeStatus, VolumeAnswer } from "../admin/answers.ts";

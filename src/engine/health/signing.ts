@@ -36,7 +36,7 @@ export function signingOf(facts: SigningFacts): Signing {
 
 function obstacle(facts: SigningFacts): string | null {
   const { primary, backupquorum, secondaries, down, latch } = facts;
-  if (latch !== null) return `the merge stopped with ${latch}: see \`cairn merge status\``;
+  if (latch !== null) return `the merge stopped with ${latch}: see \`cairn log status\``;
   if (down.includes(primary)) return `its primary, ${primary}, is down, cut off or unable to write`;
   if (!facts.hasQuorum) return "the cluster has no quorum";
   const up = secondaries.filter((id) => !down.includes(id));

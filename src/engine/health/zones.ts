@@ -1,5 +1,5 @@
 /**
- * The third part of the health model (docs/zones.md): whether each service would go on, with all that
+ * The third part of the health model (docs/deployment.md): whether each service would go on, with all that
  * it has acknowledged, if a zone were lost now. What is not known does not count as surviving. Pure.
  */
 import type { NodeStatus } from "../admin/answers.ts";
@@ -102,7 +102,7 @@ function logRisk({ seen, log }: ZoneFacts, loss: Loss): string | null {
     return "no secondary in another zone is known to have all that is signed";
   return outside.some(({ id, status }) => secondaries.includes(id) && status?.canTakeOver === true)
     ? null
-    : "nothing would be signed until `cairn merge promote`, since no secondary in another zone has automatic failover";
+    : "nothing would be signed until `cairn log promote NODE`, since no secondary in another zone has automatic failover";
 }
 
 function chunkRisk({ s3 }: ZoneFacts, { zone }: Loss): string | null {

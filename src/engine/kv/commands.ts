@@ -1,6 +1,6 @@
 /**
  * The commands of the `kv` service beyond put and delete, and their results. They travel encoded in
- * `kv.command` and `kv.done`. Their meaning is etcd's (docs/etcd.md).
+ * `kv.command` and `kv.done`. Their meaning is etcd's (docs/store.md).
  */
 import {
   bytes,

@@ -192,7 +192,7 @@ function paxosMetrics(replica: Replica): readonly Metric[] {
     gauge("cairn_paxos_leading", "1 while this node leads and may decide.", facts.isSettledLeader),
     gauge(
       "cairn_paxos_voteless",
-      "1 while this node's disk has no vote; see `cairn node replace`.",
+      "1 while this node's disk has no vote; see `cairn help node replace`.",
       replica.voteless() !== null,
     ),
     gauge(

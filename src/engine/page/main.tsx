@@ -1,5 +1,5 @@
 /**
- * The page at `/ui/` (docs/monitoring.md). It runs in the browser, only reads, and shows what
+ * The page at `/ui/` (docs/operations.md). It runs in the browser, only reads, and shows what
  * `GET /overview` returns. Preact inserts every string as text, never as markup.
  */
 import { type JSX, render } from "preact";

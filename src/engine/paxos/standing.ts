@@ -66,7 +66,7 @@ export function voteless(state: PaxosState, isInvited: () => boolean): string | 
   if (isRegressed)
     return "its disk is missing data that it acknowledged, so it is an old copy (PAXOS_REGRESSED)";
   if (config.isBackup === true)
-    return "its disk is a backup (if the other disks are lost, stop it and run `cairn node recover`)";
+    return "its disk is a backup (if the other disks are lost, stop it and run `cairn node recover DIR`)";
   const self = anyMemberOf(map, config.self);
   // Before the first version the map is the config's, which lacks nodes added since.
   if (self === null)

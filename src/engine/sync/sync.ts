@@ -252,7 +252,7 @@ function onAnswer(turn: Turn, from: NodeId, requestId: number, body: Answer): vo
         halt(
           turn,
           "PAXOS_FORK",
-          `this disk has versions that \`cairn node recover\` gave up, and ${from} continued without them`,
+          `this disk has versions that \`node recover\` gave up, and ${from} continued without them`,
         );
       else endedBy(turn, body.reason, Math.max(timingOf(turn).backoffMs, body.retryAfterMs));
       return;

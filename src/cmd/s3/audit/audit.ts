@@ -28,7 +28,8 @@ function evidenceLines({ head, saved }: AuditReport, hasState: boolean): string[
 function changeLines(changes: readonly KeyChange[], hasState: boolean): string[] {
   const removed = changes.filter(({ change }) => change === "deleted" || change === "hidden");
   const sums = `${counted(changes.length - removed.length, "replacement")} and ${counted(removed.length, "deletion")}`;
-  if (!hasState) return [`${sums} so far${changes.length > 0 ? "; see `cairn s3 history`" : ""}`];
+  if (!hasState)
+    return [`${sums} so far${changes.length > 0 ? "; see `cairn s3 history BUCKET`" : ""}`];
   return [
     `${sums} since the last audit`,
     ...changes.map((each) => historyLine({ ...each, op: each.change, version: each.versionId })),

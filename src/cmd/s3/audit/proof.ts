@@ -129,7 +129,7 @@ export const s3Verify = command({
   summary: "Verify the proof of an object, without a cluster",
   details:
     "Anyone who may add entries to the log can make a proof under another ID. Pass --id, --bucket and --key, or compare what is printed.",
-  args: [{ name: "proof", means: "a file from `cairn s3 proof`" }],
+  args: [{ name: "proof", means: "a file from `s3 proof`" }],
   options: [
     { name: "object", form: "string", value: "PATH", means: "the object's bytes; - for stdin" },
     { name: "bucket", form: "string", value: "NAME", means: "the bucket that it must be of" },

@@ -1,7 +1,7 @@
 /**
  * Keeps the targets of `[merge] publish` current, beside the merge on the primary. It reads the log
  * from the frontends as any client does, so it publishes only released heads, and signing never
- * waits for it. Each target has its own loop. Their state goes to a file, for `merge status`.
+ * waits for it. Each target has its own loop. Their state goes to a file, for `log status`.
  */
 import { rm } from "node:fs/promises";
 import { join } from "node:path";

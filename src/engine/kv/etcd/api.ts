@@ -1,5 +1,5 @@
 /**
- * etcd's v3 API on the store (docs/etcd.md), whatever carries it: gRPC or JSON. It checks the
+ * etcd's v3 API on the store (docs/store.md), whatever carries it: gRPC or JSON. It checks the
  * caller's rights and translates. What a request means is decided in kv/.
  */
 import { utf8, viewOf } from "../../base/bytes.ts";

@@ -1,5 +1,5 @@
 /**
- * The JSON form of the etcd API (docs/etcd.md): `POST /v3/kv/range` and so on, with bytes in base64
+ * The JSON form of the etcd API (docs/store.md): `POST /v3/kv/range` and so on, with bytes in base64
  * and numbers of 64 bits as text. A stream is one JSON object on each line.
  */
 import { fromUtf8, joinBytes, joinInTurns, utf8 } from "../../base/bytes.ts";

@@ -1,5 +1,5 @@
 /**
- * `/metrics` on the etcd port (docs/etcd.md): what dashboards and alerts for etcd read, under etcd's
+ * `/metrics` on the etcd port (docs/store.md): what dashboards and alerts for etcd read, under etcd's
  * names.
  */
 import { gauge, type Metric, metric } from "../../http/metrics.ts";

@@ -1,5 +1,5 @@
 /**
- * The `[data]` section of `config.toml` (docs/disks.md). Every setting is optional.
+ * The `[data]` section of `config.toml` (docs/deployment.md). Every setting is optional.
  */
 import { join, resolve } from "node:path";
 import { DATA_DIRS_MAX } from "../../host/disks.ts";

@@ -1,5 +1,5 @@
 /**
- * The rules for changing the log's roles (docs/members.md): which roles a cluster lacks, and which
+ * The rules for changing the log's roles (docs/operations.md): which roles a cluster lacks, and which
  * changes would lower a quorum. Pure; shared by the nodes and the membership commands.
  */
 import { EngineError } from "../../base/errors.ts";

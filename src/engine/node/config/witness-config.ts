@@ -1,5 +1,5 @@
 /**
- * The file that `[merge] witnessPolicy` names (docs/witnesses.md). Every run of dist reads it, so an
+ * The file that `[merge] witnessPolicy` names (docs/log.md). Every run of dist reads it, so an
  * edit needs no restart, and a broken one stops only the publishing of checkpoints.
  */
 import { fstatSync, readFileSync } from "node:fs";

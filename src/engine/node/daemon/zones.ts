@@ -1,5 +1,5 @@
 /**
- * A running node's part in zones and capacities (docs/zones.md). It has the cluster record its
+ * A running node's part in zones and capacities (docs/deployment.md). It has the cluster record its
  * `[node] zone`, and passes the cluster map on to the volumes and the log. The leader also records the
  * members' capacities.
  */

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { syncFolderNow } from "../../store/os/file-system.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
-const TEXT = "This store is a backup. `cairn node recover` puts it into service.\n";
+const TEXT = "This store is a backup. `cairn node recover DIR` puts it into service.\n";
 const pathIn = (dir: string): string => join(dir, "store", "is-backup");
 
 export const isBackup = (dir: string): boolean => existsSync(pathIn(dir));

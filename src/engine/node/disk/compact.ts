@@ -1,5 +1,5 @@
 /**
- * The file work of `cairn store compact` (docs/design/storage.md). LMDB never shrinks a file, so the
+ * The file work of `cairn debug store compact` (docs/design/storage.md). LMDB never shrinks a file, so the
  * live rows are copied to a new one in `compacting/`, which then replaces it by a rename. A crash
  * leaves either file, complete, and perhaps a `compacting/` to be removed. The caller keeps writes
  * away from the copy's start until the rename.

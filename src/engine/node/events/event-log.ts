@@ -1,5 +1,5 @@
 /**
- * A node's event log (docs/monitoring.md): filters by level, limits repeats, writes one line for
+ * A node's event log (docs/operations.md): filters by level, limits repeats, writes one line for
  * each event, and keeps the newest for `/events`. A message is a fixed phrase. What varies goes in
  * the fields, and the first field names the subject (a peer, a volume).
  */

@@ -1,5 +1,5 @@
 /**
- * An event and its two line formats (docs/monitoring.md). Fields may hold users' text, so a line
+ * An event and its two line formats (docs/operations.md). Fields may hold users' text, so a line
  * never contains a raw control character, and text cannot pass for another field.
  */
 

@@ -1,5 +1,5 @@
 /**
- * Creates the directory of a node that joins a running cluster (docs/members.md): a new
+ * Creates the directory of a node that joins a running cluster (docs/operations.md): a new
  * identity, an empty store with a disk ID, and a member's config rewritten for this node. The
  * config gives it no vote; it asks for one after it has copied the store. The config is written
  * last, so rerunning after an interruption finishes with the same identity and disk ID.

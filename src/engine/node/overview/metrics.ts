@@ -1,5 +1,5 @@
 /**
- * The health model as Prometheus metrics, for `GET /overview/metrics` (docs/monitoring.md).
+ * The health model as Prometheus metrics, for `GET /overview/metrics` (docs/operations.md).
  */
 
 import type { Overview, ServiceState } from "../../health/overview.ts";

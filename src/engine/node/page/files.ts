@@ -1,5 +1,5 @@
 /**
- * Serves the files of the page at `/ui/` (docs/monitoring.md). They are the same on every cluster
+ * Serves the files of the page at `/ui/` (docs/operations.md). They are the same on every cluster
  * and hold no data, so they need no token. The policy lets the page load only these files, and
  * talk only to its own node.
  */

@@ -54,7 +54,7 @@ export function missingOf(
         "store",
         "replace",
         0,
-        `this node has no vote: ${voteless}; run \`cairn node replace\`, or \`cairn node add\` if it was removed`,
+        `this node has no vote: ${voteless}; run \`cairn node replace NODE\`, or \`cairn node add NODE\` if it was removed`,
       ),
     ];
   const silent = replica.silent();

@@ -280,7 +280,7 @@ function exportOf(map: VolumeMap, mirror: NodeId | null): VolumeExport {
 function snapshotExport(map: VolumeMap, name: string): VolumeExport | Refusal {
   const found = readySnapshots(map).find((each) => each.name === name);
   if (found === undefined)
-    return unknown(`no such snapshot; \`cairn volume snapshots ${map.name}\` shows them`);
+    return unknown(`no such snapshot; \`cairn volume snapshot list ${map.name}\` shows them`);
   return {
     ...exportOf(map, null),
     name: `${map.name}:${name}`,

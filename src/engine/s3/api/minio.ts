@@ -17,7 +17,10 @@ export function healthCheckIn(
     headers.has("authorization") || query.has("X-Amz-Signature") || query.has("AWSAccessKeyId");
   if (name === undefined || isSigned) return null;
   if (query.get("maintenance") === "true")
-    throw new S3Error("NotImplemented", "`cairn node drain` tells whether a node can be stopped.");
+    throw new S3Error(
+      "NotImplemented",
+      "`cairn node drain NODE` tells whether a node can be stopped.",
+    );
   return name === "live" ? "live" : "ready";
 }
 
@@ -27,6 +30,6 @@ export function refuseAdminApi(call: Call): void {
   if (call.read((rows) => bucketIn(rows, bucketName)) === null)
     throw new S3Error(
       "NotImplemented",
-      "This is Cairn, which does not have MinIO's admin API. Use `cairn status` and `cairn s3 key`.",
+      "This is Cairn, which does not have MinIO's admin API. Use `cairn status` and `cairn s3 key list`.",
     );
 }

@@ -132,9 +132,9 @@ export class AgreedClock {
       this.last = null;
       if (boundsOf(yield* this.round(), "wallMs") === null) throw tooFew();
       this.masterAheadMs = done.timeMs - Math.floor((this.present?.offsetMs ?? 0) + refusedMs);
-      ports.mark("table.clock-moved", "the master's clock is not where this node expected it");
+      ports.mark("table.clock-moved", "the leader's clock is not where this node expected it");
     }
-    throw new EngineError("NOT_READY", "the master's clock keeps moving; run `cairn doctor`");
+    throw new EngineError("NOT_READY", "the leader's clock keeps moving; run `cairn doctor`");
   }
 
   /** Makes sure that this node can date a command, unless older releases prevent that. Throws NOT_READY. */

@@ -1,5 +1,5 @@
 /**
- * Moves a mirror out of a zone that has too many (docs/zones.md): the owner adds the new one, and
+ * Moves a mirror out of a zone that has too many (docs/deployment.md): the owner adds the new one, and
  * removes the old one once all others are clean. The new mirror's row names the old one, so any later
  * owner finishes the move.
  */

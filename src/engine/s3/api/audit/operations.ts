@@ -56,7 +56,7 @@ export async function putAudit(call: Call): Promise<S3Response> {
   if (call.query.has("replaces"))
     throw new S3Error(
       "AccessDenied",
-      "Only the admin token can begin an audit again: run `cairn s3 bucket audit --restart` of this release.",
+      "Only the admin token can begin an audit again: run `cairn s3 bucket audit BUCKET --restart` of this release.",
     );
   if (call.audit() === null)
     await call.commit({

@@ -1,0 +1,70 @@
+/**
+ * `cairn scrub`: runs the scrubs of the log, the objects and each volume, one after the other.
+ */
+import { EngineError, errorTable } from "../engine/base/errors.ts";
+import { parseWords } from "./cli/parse.ts";
+import { type AnyContext, type CommandSpec, command } from "./cli/spec.ts";
+import { clientOf } from "./volume/arguments.ts";
+
+/** Lost data matters most, then a difference, then a part that could not be checked. */
+const BY_WEIGHT = [errorTable.STORE_CORRUPT.exit, errorTable.DIFFERENCES.exit];
+
+/** The registry is passed in, because this command is part of it. */
+export const scrubCommand = (specs: () => readonly CommandSpec[]): CommandSpec =>
+  command({
+    name: "scrub",
+    summary: "Read every copy of the log, the objects and the volumes, and repair what is damaged",
+    details:
+      "It runs `log scrub --repair`, `s3 scrub`, and `volume verify --repair` for each volume, and goes on if one of them fails. It exits with 7 if damage remains, with 8 if a mirror was left out, and with 6 if a node did not answer. With --json, each of their lines also has `scrub`, which names the command. A node checks its own store when it reads it.",
+    finishesUnread: true,
+    args: [],
+    options: [],
+    errors: ["STORE_CORRUPT", "CHUNK_UNREADABLE", "VOLUME_BLOCK_LOST", "UNAVAILABLE"],
+    examples: ["cairn scrub"],
+    async run(ctx) {
+      const volumes = await (await clientOf(ctx)).list();
+      const parts = [
+        ["log", "scrub", "--repair"],
+        ["s3", "scrub"],
+        ...volumes.map(({ name }) => ["volume", "verify", "--repair", "--", name]),
+      ];
+      const failures: number[] = [];
+      for (const words of parts) {
+        const status = await runPart(ctx, words, specs());
+        if (status === null) return;
+        if (status !== 0) failures.push(status);
+      }
+      ctx.exitWith(BY_WEIGHT.find((each) => failures.includes(each)) ?? failures[0] ?? 0);
+    },
+  });
+
+/** Returns the exit status that the command would have had, or null after a signal. */
+async function runPart(
+  ctx: AnyContext,
+  words: readonly string[],
+  specs: readonly CommandSpec[],
+): Promise<number | null> {
+  const call = parseWords(words, specs);
+  if (call.kind !== "run") throw new EngineError("FAILED", `${words.join(" ")} is no command`);
+  const scrub = words.filter((word) => !word.startsWith("--")).join(" ");
+  const tagged = (row: object): object => ({ scrub, ...row });
+  let status = 0;
+  ctx.note(`${scrub}:`);
+  try {
+    await call.spec.run({
+      ...ctx,
+      options: call.options,
+      args: call.args,
+      answer: (value, text) => ctx.answer([value].flat().map(tagged), text),
+      exitWith: (wanted) => {
+        status = wanted;
+      },
+    });
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    const { code, message } = error;
+    await ctx.answer(tagged({ error: { code, message } }), `error[${code}]: ${message}`);
+    status = errorTable[code].exit;
+  }
+  return ctx.signal.aborted ? null : status;
+}

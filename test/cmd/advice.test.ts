@@ -1,0 +1,44 @@
+/** Every command that a hint, a finding or another message suggests exists, with its options and arguments. */
+import { expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { ROOT } from "../../scripts/docs/pages.ts";
+import { parseWords } from "../../src/cmd/cli/parse.ts";
+import { registry } from "../../src/cmd/registry.ts";
+
+const COMMENT = /^\s*(\/\/|\/?\*)/;
+/** A value that is filled in, also with a template inside it. */
+const VALUE = /\$\{(?:[^{}]|\{[^{}]*\})*\}/g;
+/** These build their commands from the command table itself. */
+const FROM_THE_TABLE = /^src\/cmd\/cli\//;
+/** A verb, an option or one of a few allowed words is filled in, or the text is no command. */
+const NOT_LITERAL = /^(1$|\(|volume 1$|s3 bucket 1 |log scrub 1 1$|sim grid merge --scope 1 )/;
+
+const advice = [...new Bun.Glob("src/**/*.ts").scanSync(ROOT)]
+  .filter((path) => !FROM_THE_TABLE.test(path))
+  .flatMap((path) =>
+    readFileSync(join(ROOT, path), "utf8")
+      .split("\n")
+      .filter((line) => !COMMENT.test(line))
+      .flatMap((line) => [...line.replace(VALUE, "1").matchAll(/`cairn ([^`\\]+)\\?`/g)])
+      .map(([, line]) => ({ path, line: line! }))
+      .filter(({ line }) => !NOT_LITERAL.test(line)),
+  );
+
+function refusalOf(line: string): string | null {
+  try {
+    parseWords(line.replace(/ [|>&].*/, "").split(" "), registry);
+    return null;
+  } catch (error) {
+    return (error as Error).message;
+  }
+}
+
+test("every suggested command parses", () => {
+  expect(advice.length).toBeGreaterThan(100);
+  const refused = advice.flatMap(({ path, line }) => {
+    const refusal = refusalOf(line);
+    return refusal === null ? [] : `${path}: cairn ${line}: ${refusal}`;
+  });
+  expect(refused).toEqual([]);
+});
