@@ -42,7 +42,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.instance }} has no vote. See `cairn node replace`."
+          summary: "The disk of {{ $labels.instance }} has no vote. See `cairn help node replace`."
       - alert: CairnDataDamaged
         expr: cairn_damaged == 1
         for: 10m
@@ -54,13 +54,13 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The log publishes no checkpoints, for lack of witnesses. Run `cairn merge status`."
+          summary: "The log publishes no checkpoints, for lack of witnesses. Run `cairn log status`."
       - alert: CairnWitnessFailing
         expr: cairn_log_witness_failing == 1
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "The witness {{ $labels.witness }} does not cosign. Run `cairn merge status`."
+          summary: "The witness {{ $labels.witness }} does not cosign. Run `cairn log status`."
       - alert: CairnObjectsLost
         expr: cairn_chunks_lost > 0
         labels: { severity: critical }

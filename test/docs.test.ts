@@ -74,3 +74,10 @@ function wordsOf(line: string): string[] {
     .slice(0, end === -1 ? undefined : end)
     .map(([, single, double, bare]) => single ?? double ?? bare ?? "");
 }
+
+test("the manual has at most 25,000 words, and each release at most 6 kB of the changelog", () => {
+  const manual = pages.filter(({ path }) => /^docs\/[^/]+$/.test(path) && !generated.has(path));
+  expect(manual.flatMap(({ text }) => text.split(/\s+/)).length).toBeLessThanOrEqual(25_000);
+  const releases = readFileSync(join(ROOT, "CHANGELOG.md"), "utf8").split(/^## /m);
+  expect(releases.filter((text) => Buffer.byteLength(text) > 6_000)).toEqual([]);
+});

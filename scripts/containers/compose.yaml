@@ -1,4 +1,4 @@
-# Three nodes on one machine (docs/containers.md):
+# Three nodes on one machine (docs/deployment.md):
 #   export CAIRN_SECRET=$(openssl rand -hex 32)
 #   docker compose -f scripts/containers/compose.yaml up -d
 name: cairn

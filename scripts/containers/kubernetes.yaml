@@ -1,4 +1,4 @@
-# Three nodes on Kubernetes (docs/containers.md). Set the image and the size of the disks, and then:
+# Three nodes on Kubernetes (docs/deployment.md). Set the image and the size of the disks, and then:
 #   kubectl create secret generic cairn --from-literal=secret="$(openssl rand -hex 32)"
 #   kubectl apply -f scripts/containers/kubernetes.yaml
 
