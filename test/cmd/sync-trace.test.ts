@@ -72,10 +72,9 @@ test("sync status lists below its table what each node does for others", async (
     stdout: "pipe",
     stderr: "pipe",
   });
-  const id = node.client.admin.replace("http://", "");
   expect((await child.stdout.text()).split("\n").slice(2)).toEqual([
-    `${id} sends version 36 to c: streaming, 2 of 4 chunks acknowledged, 3 MiB, limited by window; its snapshot is 2 s old, under which the file grew by 1 MiB`,
-    `${id} keeps versions from 26 on for b: active, 21 s left unless renewed`,
+    "a sends version 36 to c: streaming, 2 of 4 chunks acknowledged, 3 MiB, limited by window; its snapshot is 2 s old, under which the file grew by 1 MiB",
+    "a keeps versions from 26 on for b: active, 21 s left unless renewed",
     "",
   ]);
 });

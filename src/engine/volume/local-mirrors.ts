@@ -376,7 +376,7 @@ export class LocalMirrors {
     if (next !== undefined) this.tasks.run(this.move(next.mirror, next.to));
     else if (stuck.length > 0) {
       this.nextMoveMs = host.upMs() + MOVE_RETRY_MS;
-      host.mark("disk.move-failed", `no other disk has room for the mirror of ${stuck[0]}`);
+      host.mark("volume.move-failed", `no other disk has room for the mirror of ${stuck[0]}`);
     }
   }
 
@@ -397,7 +397,7 @@ export class LocalMirrors {
       if (!(error instanceof EngineError)) throw error;
       this.nextMoveMs = host.upMs() + MOVE_RETRY_MS;
       this.moveFailures++;
-      host.mark("disk.move-failed", `the mirror of ${volume.name} ${way}: ${error.message}`);
+      host.mark("volume.move-failed", `the mirror of ${volume.name} ${way}: ${error.message}`);
     }
     this.endBusy(volume.name);
     this.node.refresh(); // the volume may have been deleted meanwhile

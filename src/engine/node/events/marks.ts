@@ -30,7 +30,7 @@ const EVENTS = new Map<string, readonly ["info" | "warn" | "error", string]>([
   ["volume.journal-damaged", ["error", "volume journal damaged"]],
   ["volume.checkpoint-full", ["error", "volume checkpoint failed"]],
   ["disk.no-holes", ["warn", "space not freed"]],
-  ["disk.move-failed", ["warn", "mirror not moved"]],
+  ["volume.move-failed", ["warn", "mirror not moved"]],
   ["sync.no-provider", ["warn", "sync finds no provider"]],
   ["sync.abandoned", ["warn", "sync transfer failed"]],
   ["table.bad-copy", ["error", "chunk damaged"]],

@@ -40,7 +40,7 @@ const NAMES: Readonly<Record<string, string>> = {
   volume: `activated admitted already answered applied badsum block-lost checkpoint
     checkpoint-full claimed client-failed client-gone client-resumed client-superseded
     deposed edited handover holder journal-damaged late-answer mirror-failed mirror-moved
-    mirror-stale nospace old-epoch released removed repaired resend restart resync-done
+    mirror-stale move-failed nospace old-epoch released removed repaired resend restart resync-done
     resync-failed resync-start short-prefix stale torn-tail
     layer-removed rolled-back snapshot snapshot-deleted`,
 };
