@@ -47,11 +47,14 @@ test("the resyncs of one owner share its rate", () => {
   const copiedMib = (): number =>
     volumes.reduce((sum, { state }) => sum + state.counters.resyncBytes, 0) / MIB;
   runFor(world, 10_000, () => copiedMib() > 0);
-  const seen = [500, 1_000, 1_000, 3_000].map((ms) => {
+  let seconds = 0;
+  for (const ms of [500, 1_000, 1_000, 3_000]) {
     runFor(world, ms);
-    return copiedMib();
-  });
-  expect(seen).toEqual([1, 2, 3, 6]);
+    seconds += ms / 1_000;
+    expect(Math.abs(copiedMib() - seconds)).toBeLessThan(0.5);
+  }
+  runFor(world, 1_000);
+  expect(copiedMib()).toBe(6);
 });
 
 test("one comparison covers many written spots of a thin volume, and finds a damaged one", () => {
