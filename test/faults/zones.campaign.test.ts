@@ -1,9 +1,12 @@
-/** Six real nodes in three zones lose each zone in turn, under load on all four services. */
+/** Six real nodes in three zones lose each zone in turn and then a disk, under load on all four services. */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import type { Overview } from "../../src/engine/health/overview.ts";
+import { withValues } from "../../src/engine/node/config/checked-edit.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { SettingsCluster } from "../cluster/from-settings.ts";
-import { ServiceLoad } from "../cluster/service-load.ts";
+import { LOAD_VOLUME, ServiceLoad } from "../cluster/service-load.ts";
 
 setDefaultTimeout(600_000);
 const NAMES = [..."abcdef"];
@@ -98,4 +101,31 @@ test("a drain holds up another until its node has restarted, also under a new le
   begin(first);
   await ok("node", "drain", second);
   expect(await load.lost(second)).toEqual([]);
+});
+
+test("a node loses one of its two disks: all four services go on, and nothing is lost", async () => {
+  const { volumes } = await overviewOnce("a", isSafe);
+  const id = volumes![0]!.mirrors[0]!.node;
+  const dirs = ["one", "two"].map((name) => join(live.bench.folder, name));
+  for (const dir of dirs) mkdirSync(dir);
+  const config = live.path(id, "config.toml");
+  writeFileSync(
+    config,
+    withValues(readFileSync(config, "utf8"), { data: { dirs, useOwnDir: false } }),
+  );
+  const states = ({ nodes }: Overview) =>
+    nodes.find((node) => node.id === id)!.disks.map(({ state }) => state);
+  await overviewOnce("a", (each) => isSafe(each) && states(each).includes("empty"));
+  const hasMirror = (dir: string): boolean => existsSync(join(dir, "volumes", LOAD_VOLUME));
+  const [lost, kept] = hasMirror(dirs[0]!) ? dirs : dirs.toReversed();
+  expect([hasMirror(lost!), hasMirror(kept!)]).toEqual([true, false]);
+
+  await load.start(id);
+  renameSync(lost!, `${lost}.gone`);
+  await overviewOnce("a", (each) => states(each).includes("missing"));
+  await load.advance(30);
+  await load.stop();
+  await overviewOnce("a", ({ volumes }) => hasMirror(kept!) && volumes?.[0]?.state === "ok");
+  expect([load.errors, await load.lost(id)]).toEqual([[], []]);
+  await ok("scrub");
 });
