@@ -75,13 +75,16 @@ export class XmlElement {
   all(name: string): XmlElement[] {
     const { value } = this;
     if (typeof value === "string" || !Object.hasOwn(value, name)) return [];
-    return [value[name] ?? []].flat().map((child) => new XmlElement(name, child));
+    const found = value[name] ?? [];
+    return Array.isArray(found)
+      ? found.map((child) => new XmlElement(name, child))
+      : [new XmlElement(name, found)];
   }
 
   child(name: string): XmlElement | null {
-    const [first = null, second] = this.all(name);
-    if (second !== undefined) throw malformed(`${this.name} has more than one ${name}.`);
-    return first;
+    const found = this.all(name);
+    if (found.length > 1) throw malformed(`${this.name} has more than one ${name}.`);
+    return found[0] ?? null;
   }
 
   get content(): string {
