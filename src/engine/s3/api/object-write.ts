@@ -30,7 +30,7 @@ import { checkKey, countOf, type S3Response } from "./request.ts";
 import { element, leaf, xmlResponse } from "./xml.ts";
 
 /** The characters of all keys in one command, which the master evaluates in one step. */
-const COMMAND_KEYS_LENGTH_MAX = 64 * 1_024;
+const COMMAND_KEYS_LENGTH_MAX = 32 * 1_024;
 
 /** The body of a PutObject or UploadPart. */
 export function dataPayload(call: Call): Payload {
