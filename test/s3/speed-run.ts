@@ -1,6 +1,7 @@
 /**
  * The campaign `s3-speed`: PUTs and GETs against this build, another binary and MinIO, in alternating
- * rounds. Flushes are those of the whole disk under TMPDIR, so nothing else should use it. Linux only.
+ * rounds. Flushes are those of the whole disk under TMPDIR, so nothing else should use it. It needs
+ * Linux and fio.
  */
 import { readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -10,10 +11,12 @@ import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { COMPILED, UpBench } from "../node/up-bench.ts";
+import { tool } from "../volume/volume-cluster.ts";
 import { randomBytes } from "./cluster.ts";
 
 const MIB = 2 ** 20;
 const LOAD_MS = 3_000;
+const VOLUME_SIZE = "512M";
 const KV_PAUSE_MS = 5;
 const TRIES_MAX = 50;
 const RETRY_MS = 100;
@@ -27,19 +30,21 @@ type Server = AsyncDisposable & {
   readonly accesses: readonly S3Access[];
   readonly folder: string;
   readonly pids: readonly number[];
-  /** Null without a key-value store. */
-  readonly admin: string | null;
+  /** The admin port, and the URI of a volume. Null for MinIO. */
+  readonly others: { readonly admin: string; readonly volume: string } | null;
 };
 type Figures = Record<string, number>;
 
 async function startCairn(program: readonly string[]): Promise<Server> {
   const cluster = await new Cluster().open([], program);
   const { nodes, s3 } = cluster.ready;
+  const created = await cluster.run("volume", "create", "speed", "--size", VOLUME_SIZE);
+  if (created.status !== 0) throw new Error(created.stderr);
   return {
     accesses: nodes.map((node) => ({ ...s3, url: node.s3 })),
     folder: cluster.bench.folder,
     pids: nodes.map(({ pid }) => pid),
-    admin: cluster.admin(0),
+    others: { admin: cluster.admin(0), volume: `nbd://${cluster.listen("a").nbd}/speed` },
     [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose](),
   };
 }
@@ -80,7 +85,7 @@ async function startMinio(): Promise<Server> {
   };
   const accesses = urls.map((url) => ({ ...key, url }));
   const pids = children.map(({ pid }) => pid);
-  return { accesses, folder: bench.folder, pids, admin: null, [Symbol.asyncDispose]: stop };
+  return { accesses, folder: bench.folder, pids, others: null, [Symbol.asyncDispose]: stop };
 }
 
 function flushCountOf(folder: string): number {
@@ -124,7 +129,14 @@ async function bodyOf(url: string, init: RequestInit, tries = TRIES_MAX): Promis
   return bodyOf(url, init, tries - 1);
 }
 
-async function measure({ accesses, folder, pids, admin }: Server): Promise<Figures> {
+/** Writes in sequence as fast as it can, and flushes every 32 MiB. Returns the MiB a second. */
+async function writeVolume(uri: string): Promise<number> {
+  const job = `--name=speed --ioengine=nbd --uri=${uri} --size=${VOLUME_SIZE} --rw=write --bs=128k --iodepth=8 --fsync=256 --time_based --runtime=${LOAD_MS}ms --output-format=json`;
+  const text = await tool("fio", ...job.split(" "));
+  return JSON.parse(text.slice(text.indexOf("{"))).jobs[0].write.bw_bytes / MIB;
+}
+
+async function measure({ accesses, folder, pids, others }: Server): Promise<Figures> {
   const gateways = accesses.map((access) => [access.url, new S3Client(access, 0)] as const);
   let turn = 0;
   const send = (
@@ -147,7 +159,7 @@ async function measure({ accesses, folder, pids, admin }: Server): Promise<Figur
     (failures) => failures.every((failure) => failure === null),
   );
   const kvP99Ms = async (): Promise<number> => {
-    const put = () => bodyOf(`${admin}/kv/speed`, { method: "PUT", body: "x" });
+    const put = () => bodyOf(`${others?.admin}/kv/speed`, { method: "PUT", body: "x" });
     return waitsOf((await repeat(1, put, KV_PAUSE_MS)).waits).p99Ms;
   };
   const cpuMs = (): number => pids.reduce((sum, pid) => sum + cpuMsOf(pid), 0);
@@ -163,7 +175,7 @@ async function measure({ accesses, folder, pids, admin }: Server): Promise<Figur
         throw new Error("an object came back with other bytes");
     };
     figures[`PUT ${name}, cold, ${unit}`] = (await repeat(clients, put)).perSecond * scale;
-    if (admin !== null) {
+    if (others !== null) {
       const [p99Ms] = await Promise.all([kvP99Ms(), repeat(clients, put)]);
       figures[`KV p99 beside PUT ${name}, ms`] = p99Ms;
     } else await repeat(clients, put);
@@ -177,8 +189,16 @@ async function measure({ accesses, folder, pids, admin }: Server): Promise<Figur
     const gets = await repeat(clients, get);
     figures[`GET ${name}, warm, ${unit}`] = gets.perSecond * scale;
     figures[`GET ${name}, CPU ms each`] = (cpuMs() - cpuBeforeGets) / gets.waits.length;
+    if (others === null) continue;
+    const [p99Ms, , mib] = await Promise.all([
+      kvP99Ms(),
+      repeat(clients, put),
+      writeVolume(others.volume),
+    ]);
+    figures[`KV p99 beside PUT ${name} and volume writes, ms`] = p99Ms;
+    figures[`Volume writes beside PUT ${name}, MiB/s`] = mib;
   }
-  if (admin !== null) figures["KV p99 idle, ms"] = await kvP99Ms();
+  if (others !== null) figures["KV p99 idle, ms"] = await kvP99Ms();
   figures["peak MiB of a node"] = Math.max(...pids.map(peakMibOf));
   const rounded = Object.entries(figures).map(([name, value]) => [
     name,
