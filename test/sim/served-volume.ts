@@ -1,5 +1,6 @@
 /** A simulated cluster of three nodes with the volume `v`, and what tests of snapshots do with it. */
 import { expect } from "bun:test";
+import { crc32 } from "node:zlib";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import { Future, type Task, until } from "../../src/engine/host/task.ts";
 import { STORY_LIMITS } from "../../src/engine/sim/volume/area.ts";
@@ -19,6 +20,8 @@ export const a = nodeId("a");
 export const b = nodeId("b");
 export const c = nodeId("c");
 export const BLOCK = 4_096;
+/** A direct write of one of these bytes ends in the CRC-32 of its last block, so that both have one checksum. */
+export const SELF_CHECKED = [0xe1, 0xe2];
 
 export function served(sizeBytes = 1_024 * BLOCK, windowBytes = STORY_LIMITS.windowBytes) {
   const limits = { ...STORY_LIMITS, windowBytes, syncBytes: windowBytes / 4 };
@@ -136,6 +139,8 @@ export function direct(cluster: VolumeCluster, id: number) {
     });
   const submit = (kind: number, first: number, count: number, byte: number) => {
     const body = new Uint8Array(bodyBytes(kind, count)).fill(byte);
+    if (SELF_CHECKED.includes(byte))
+      Buffer.from(body.buffer).writeUInt32LE(crc32(body.subarray(-BLOCK, -4)), body.length - 4);
     const write = { kind, first, count, body, keepHead: 0, keepTail: 0 };
     return (
       ask<IoError | null>((disk, done) => disk.write({ ...write, done })) ??

@@ -5,11 +5,13 @@
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
+import { until } from "../../src/engine/host/task.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { deleteSnapshot, takeSnapshot } from "../../src/engine/volume/layers/operator.ts";
 import { missingSource } from "../../src/engine/volume/owner/takeover.ts";
-import { a, BLOCK, b, c, served } from "./served-volume.ts";
+import { TRAIL_LEVEL } from "../../src/engine/volume/releases.ts";
+import { a, BLOCK, b, c, SELF_CHECKED, served } from "./served-volume.ts";
 
 setDefaultTimeout(120_000);
 type Writes = readonly (readonly [block: number, byte: number])[];
@@ -82,11 +84,13 @@ const OVERWRITTEN: Case = [
   writes(0, 0xcc),
   [0xcc, 0xaa, 0xaa],
 ];
+const [ONE, OTHER] = SELF_CHECKED;
 const CASES: readonly Case[] = [
   ["as many writes", writes(0, 0xbb), writes(1, 0xcc), [0xaa, 0xcc, 0xaa]],
   ["the same block", writes(0, 0xbb), writes(0, 0xcc), [0xcc, 0xaa, 0xaa]],
   ["fewer writes", writes(0, 0xbb), writes(1, 0xcc, 2, 0xdd), [0xaa, 0xcc, 0xdd]],
   ["more writes", writes(0, 0xbb, 1, 0xbb, 2, 0xbb), writes(1, 0xcc), [0xaa, 0xcc, 0xaa]],
+  ["the same checksum", writes(0, ONE), writes(0, OTHER), [OTHER, 0xaa, 0xaa]],
   ["the same last write", writes(0, 0xbb, 2, 0xdd), writes(1, 0xcc, 2, 0xdd), [0xaa, 0xcc, 0xdd]],
 ];
 
@@ -123,6 +127,25 @@ for (const [name, abandoned, present, bytes] of CASES) {
     expect(mirrors()).toEqual([bytes, bytes, bytes]);
   });
 }
+
+test("a block with the same checksum is replaced although its resync is interrupted", () => {
+  const { cluster, world, disk, reconnect, mirrors } = reverted(writes(0, ONE), writes(0, OTHER));
+  const { store } = cluster.nodeOf(c)!.localMirror("v")!.open!;
+  const put = store.put.bind(store);
+  let hasRefused = false;
+  store.put = (run, fence, applied) => {
+    if (fence !== "any" || hasRefused) return put(run, fence, applied);
+    hasRefused = true;
+    return "nospace";
+  };
+  const { replicator, state } = disk.owner();
+  cluster.act(a, () => replicator.detach(state.peerOf(c)!, "the connection to it broke"));
+  reconnect();
+  runFor(world, 5_000);
+  expect(hasRefused).toBe(true);
+  const bytes = [OTHER, 0xaa, 0xaa];
+  expect(mirrors()).toEqual([bytes, bytes, bytes]);
+});
 
 test("a takeover leaves out a mirror whose trail no longer reaches back to the copy", () => {
   const abandoned = Array.from({ length: 2_100 }, () => [0, 0xbb] as const);
@@ -287,16 +310,19 @@ test("a write that was flushed on a dead owner and a restarted mirror survives",
   expect([0, 1, 2].map(disk.byteAt)).toEqual([0xcc, 0xbb, 0xaa]);
 });
 
-test("a damaged checksum in a journal does not pass for another history", () => {
-  const { cluster, world, disk } = flushedWithoutB();
-  const { file, at } = cluster.nodeOf(c)!.localMirror("v")!.open!.store.stretchAt(1, 2);
-  for (const id of [a, c]) cluster.kill(id);
-  // The record has two checksums, and then two blocks.
-  expect(world.filesOf(c).flip(file, at - BLOCK - 1)).toBe(true);
-  startWithoutTrail({ cluster, world }, c);
-  runFor(world, 10_000);
-  expect(disk.byteAt(0)).toBe(0xcc);
-});
+for (const level of [0, TRAIL_LEVEL])
+  test(`a damaged checksum in a journal does not pass for another history, among nodes of level ${level}`, () => {
+    const { cluster, world, disk } = flushedWithoutB();
+    const { file, at } = cluster.nodeOf(c)!.localMirror("v")!.open!.store.stretchAt(1, 2);
+    for (const id of [a, c]) cluster.kill(id);
+    // The record has two checksums, and then two blocks.
+    expect(world.filesOf(c).flip(file, at - BLOCK - 1)).toBe(true);
+    startWithoutTrail({ cluster, world }, c);
+    for (const id of [b, c])
+      cluster.nodeOf(id)!.releases.levelOf = () => until((done) => done(level));
+    runFor(world, 10_000);
+    expect(disk.byteAt(0)).toBe(0xcc);
+  });
 
 test("a trim that one mirror has forgotten does not pass for another history", () => {
   const { cluster, world, disk, map, on, merge, paxos } = served();

@@ -207,7 +207,7 @@ for (const [name, damaged, hashed] of [
   ["both copies of its trail", [], [1, 2, 3]],
   ["the second copy of its trail", ["v/state.0"], [1, 2, 3]],
   ["the first copy of its trail", ["v/state.1"], [1, 2, 3]],
-  ["neither copy of its trail, without an error", STATE_FILES, [3]],
+  ["neither copy of its trail, and keeps the journal's hashes", STATE_FILES, [3]],
 ] as const)
   test(`a mirror starts with ${name}`, () => {
     const all = started();
@@ -230,6 +230,23 @@ test("a flush survives a mirror that comes back from an abandoned history with a
   expectFlushToSurvive(all);
 });
 
+test("a flush survives a mirror of an abandoned history with both copies of its trail damaged", () => {
+  const all = reverted((first) => {
+    overwrite(first);
+    checkpoint(first);
+    for (const file of STATE_FILES) first.world.filesOf(c).flip(file, TRAIL_BYTE);
+  });
+  const { cluster, world, disk } = all;
+  cluster.kill(a);
+  world.startNode(c);
+  runFor(world, 10_000);
+  expect(cluster.activeOwner(disk.id)).toBeUndefined();
+  world.startNode(a);
+  runFor(world, 20_000, () => cluster.isWhole(disk.id));
+  expect(cluster.isWhole(disk.id)).toBe(true);
+  expect(disk.byteAt(0)).toBe(0xcc);
+});
+
 test("the trail that a checkpoint of an earlier release leaves in the file is not believed", () => {
   const all = started();
   const files = all.world.filesOf(c);
@@ -250,6 +267,7 @@ test("the trail that a checkpoint of an earlier release leaves in the file is no
     files.restore(copy);
   };
   expect(hashedAfterRestart(all, putBack)).toEqual([]);
+  expect(mirrorOn(all, c).store.position.isJoined).toBe(true);
 });
 
 /** A mirror that has taken these transactions in one history. It has small ones until `smallEnd`. */

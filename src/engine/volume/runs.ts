@@ -16,6 +16,10 @@ export type Extent = { readonly kind: number; readonly count: number };
 export const blockSum = (volume: number, block: number, bytes: Uint8Array, at: number): number =>
   crc32(bytes.subarray(at, at + BLOCK_BYTES), (volume ^ block) >>> 0);
 
+/** Tells apart what checksums cannot: all blocks that end in their own CRC-32 have the same `blockSum`. */
+export const contentHashOf = (bytes: Uint8Array): number =>
+  Number(BigInt.asUintN(32, Bun.hash.xxHash3(bytes)));
+
 /** Where the data of the run's block number `index` starts in its body. */
 export const dataOffset = ({ count }: Range, index: number): number =>
   count * SUM_BYTES + index * BLOCK_BYTES;

@@ -258,6 +258,8 @@ export const volumeMessages = messages({
   "volume.rewind": [50, { ...call, ...linked, base: stampField, history: mapFields.history }],
   /** Asks for the hashes of the mirror's latest transactions, from the one with this `seq` on. */
   "volume.trail-req": [52, { ...call, ...linked, from: u53 }],
+  /** Like a deep `volume.sums`, but each block's entry has a hash of its content in place of the checksum. */
+  "volume.hashes": [53, { ...call, ...linked, first: blockField, count: u32 }],
 
   // Between nodes, whatever their role.
   "volume.poll": [30, { ...call, volume: u53 }],

@@ -39,7 +39,13 @@ export const volumeMutants: readonly Mutant[] = [
   {
     name: "volume.demote-skipped",
     area: "volume",
-    edits: [["volume/mirror/attachment", "yield* this.demote(base, lower)", "true"]],
+    edits: [
+      [
+        "volume/mirror/attachment",
+        "if (!(«yield* this.demote(base, lower)»)) return false;",
+        "true",
+      ],
+    ],
   },
   {
     name: "volume.edges-not-reread",
@@ -229,7 +235,7 @@ export const volumeMutants: readonly Mutant[] = [
   ]),
   byRevertTest("damage-taken-for-history", "a damaged checksum", [
     "tables",
-    "isDeep || (yield* differs(owner, pair, stamps, block, true))",
+    'depth !== "table" || (yield* differs(owner, pair, stamps, block, "checked"))',
     "true",
   ]),
   byRevertTest("later-write-taken-for-history", "a dead owner and a restarted mirror", [
@@ -269,8 +275,28 @@ export const volumeMutants: readonly Mutant[] = [
   ]),
   byTrailTest("second-trail-unread", "with a damaged trail", [
     "mirror/state-file",
-    "found = { ...state, trail: NO_BODY };",
-    "return { ...state, trail: NO_BODY };",
+    "if (trail !== null) return { ...state, trail };",
+    "return { ...state, trail: trail ?? NO_BODY };",
+  ]),
+  byTrailTest("lost-trail-ignored", "both copies of its trail damaged", [
+    "mirror/open-store",
+    "isDamaged || state.trail === null",
+    "isDamaged",
+  ]),
+  byRevertTest("trail-of-checksums", "the same checksum", [
+    "../mirror/trail",
+    "contentHashOf(body)",
+    "contentHashOf(body.subarray(0, 4))",
+  ]),
+  byRevertTest("resync-by-checksums", "the same checksum", [
+    "resync",
+    "yield* this.comparesContent()",
+    "false",
+  ]),
+  byRevertTest("left-before-demotion", "is interrupted", [
+    "../mirror/attachment",
+    "!store.position.isJoined || «(yield* this.demote(base, lower))»",
+    "true",
   ]),
   byTrailTest("old-trail-believed", "is not believed", [
     "mirror/state-file",

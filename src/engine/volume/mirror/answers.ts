@@ -11,10 +11,12 @@ import { failed, type Reply } from "../calls.ts";
 import type { MirrorHost } from "../host.ts";
 import { blocksIn } from "../runs.ts";
 import type { OpenMirror } from "./attachment.ts";
-import { entriesOf, extentsOf, prefetchTable, runsOf, scan } from "./queries.ts";
+import { entriesOf, extentsOf, hashesOf, prefetchTable, runsOf, scan } from "./queries.ts";
 import type { BlockStore } from "./store.ts";
 
-export type Query = Message<"volume.read" | "volume.extents" | "volume.sums" | "volume.scan">;
+export type Query = Message<
+  "volume.read" | "volume.extents" | "volume.sums" | "volume.hashes" | "volume.scan"
+>;
 
 /** Blocks of one `volume.sums`. */
 export const SUMS_BLOCKS_MAX = 16_384;
@@ -88,6 +90,7 @@ function isWithin(query: Query): boolean {
   const blocksMax = {
     "volume.read": DATA_BLOCKS_MAX,
     "volume.sums": SUMS_BLOCKS_MAX,
+    "volume.hashes": DATA_BLOCKS_MAX,
     "volume.extents": END_BLOCK,
   }[query.kind];
   return (
@@ -98,7 +101,8 @@ function isWithin(query: Query): boolean {
 function* prefetch(store: BlockStore, query: Query): Task {
   if (query.kind === "volume.scan") yield* prefetchTable(store, query.first, query.after);
   else if (query.kind === "volume.read") yield* store.prefetch(query.ranges);
-  else if (query.kind === "volume.sums" && query.isDeep) yield* store.prefetch([query]);
+  else if (query.kind === "volume.hashes" || (query.kind === "volume.sums" && query.isDeep))
+    yield* store.prefetch([query]);
   else yield* prefetchTable(store, query.first, null, query.first + query.count);
 }
 
@@ -115,5 +119,7 @@ function answer(store: BlockStore, query: Query): Reply {
   if (query.kind === "volume.extents")
     return { kind: "volume.kinds", call, extents: extentsOf(store, query) };
   const next = store.table.nextTouched(query.first + query.count, END_BLOCK);
-  return { kind: "volume.entries", call, entries: entriesOf(store, query, query.isDeep), next };
+  const entries =
+    query.kind === "volume.hashes" ? hashesOf(store, query) : entriesOf(store, query, query.isDeep);
+  return { kind: "volume.entries", call, entries, next };
 }

@@ -196,8 +196,7 @@ export class Attachment {
     const { call, base } = message;
     const lower = (stamp: Stamp): Stamp =>
       message.kind === "volume.rewind" ? validPrefix(message, stamp) : earlierStamp(stamp, base);
-    const isWhole = compareStamps(base, NO_STAMP) === 0;
-    if (!isWhole && compareStamps(store.table.forgottenAt, base) > 0) {
+    if (compareStamps(base, NO_STAMP) > 0 && compareStamps(store.table.forgottenAt, base) > 0) {
       // The next attach reports that it has nothing for sure.
       store.setPosition({ isJoined: false, base: NO_STAMP, applied: 0 });
       return failed(call, "it has dropped blocks that the volume may still have");
@@ -207,15 +206,12 @@ export class Attachment {
     const { resetting } = this;
     resetting.call = Math.max(resetting.call, call);
     if (isFirst) {
-      store.setPosition({ isJoined: false, base, applied: 0 });
-      store.table.beginResync(isWhole);
-      this.durable = 0;
-      for (const batch of this.unwritten) batch.applied = 0;
-      const top = laterStamp(base, lower(store.position.top));
-      const isDemoted = yield* this.demote(base, lower);
-      if (isDemoted) store.setPosition({ top });
-      if (isDemoted) yield* until((done) => store.journal.sync(done));
-      resetting.isDone = isDemoted;
+      // An owner compares content only with a joined mirror, so foreign blocks must be gone before it leaves.
+      const mayLeave =
+        message.kind === "volume.rewind" ||
+        !store.position.isJoined ||
+        (yield* this.demote(base, lower));
+      resetting.isDone = mayLeave && (yield* this.leave(base, lower));
     }
     if (resetting.isDone === null) return null;
     return resetting.isDone
@@ -239,6 +235,20 @@ export class Attachment {
 
   tellTrail({ call, from }: Message<"volume.trail-req">): Reply {
     return { kind: "volume.trail", call, ...this.mirror.store.trail.tell(from) };
+  }
+
+  /** Returns false if the disk is full. */
+  private *leave(base: Stamp, lower: (stamp: Stamp) => Stamp): Task<boolean> {
+    const { store } = this.mirror;
+    store.setPosition({ isJoined: false, base, applied: 0 });
+    store.table.beginResync(compareStamps(base, NO_STAMP) === 0);
+    this.durable = 0;
+    for (const batch of this.unwritten) batch.applied = 0;
+    const top = laterStamp(base, lower(store.position.top));
+    if (!(yield* this.demote(base, lower))) return false;
+    store.setPosition({ top });
+    yield* until((done) => store.journal.sync(done));
+    return true;
   }
 
   private *demote(base: Stamp, lower: (stamp: Stamp) => Stamp): Task<boolean> {

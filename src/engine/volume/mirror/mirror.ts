@@ -194,7 +194,7 @@ export class Mirror {
     if (isDamaged) {
       host.mark(
         "volume.journal-damaged",
-        `${volume.name}: the journal is damaged; this mirror needs a full copy`,
+        `${volume.name}: the journal or the trail is damaged; this mirror needs a full copy`,
       );
       store.setPosition({ incarnation: host.random(), isJoined: false, base: NO_STAMP });
       yield* upkeep.checkpoint(); // or the next start would find the same damage
@@ -371,4 +371,5 @@ export const isQuery = (message: MirrorMessage): message is Query =>
   message.kind === "volume.read" ||
   message.kind === "volume.extents" ||
   message.kind === "volume.sums" ||
+  message.kind === "volume.hashes" ||
   message.kind === "volume.scan";

@@ -40,7 +40,7 @@ export function* openStore(
     throw new EngineError("STORE_FULL", `no space left for the state of volumes/${folder}`);
   const table = new BlockTable(host.files, budget, folder, state.extents);
   const extents = new Extents(host, folder, table);
-  const trail = new Trail(host.limits, state.trail);
+  const trail = new Trail(host.limits, state.trail ?? NO_BODY);
   let hash: Replayed | null = null;
   let placedEnd = 0;
   let position: Position = { ...state.position };
@@ -67,7 +67,8 @@ export function* openStore(
     table.addSpare(page);
   const store = new BlockStore(context, state, { table, extents, trail, position, end });
   store.journal.placedEnd = placedEnd;
-  return { store, isDamaged };
+  // Without its trail, a mirror of an abandoned history could pass for a faster one.
+  return { store, isDamaged: isDamaged || state.trail === null };
 }
 
 function* createState(

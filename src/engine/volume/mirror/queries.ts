@@ -16,7 +16,15 @@ import {
   SUM_BYTES,
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
-import { addBlock, addExtent, dataOffset, type Extent, type Range, sliceRun } from "../runs.ts";
+import {
+  addBlock,
+  addExtent,
+  contentHashOf,
+  dataOffset,
+  type Extent,
+  type Range,
+  sliceRun,
+} from "../runs.ts";
 import type { Stamp } from "../stamp.ts";
 import type { BlockStore } from "./store.ts";
 import {
@@ -117,6 +125,19 @@ export function entriesOf(store: BlockStore, { first, count }: Range, isDeep: bo
     if (isDeep)
       for (const bad of store.read(block, length, buffer, 0) ?? [])
         setUnknown(entries, bad - first);
+  }
+  return new Uint8Array(entries.buffer);
+}
+
+/** The same, with a hash of each block's content in place of its checksum. */
+export function hashesOf(store: BlockStore, range: Range): Uint8Array {
+  const entries = new Uint32Array(entriesOf(store, range, false).buffer);
+  const data = new Uint8Array(range.count * BLOCK_BYTES);
+  for (const bad of store.read(range.first, range.count, data, 0) ?? [])
+    setUnknown(entries, bad - range.first);
+  for (let index = 0; index < range.count; index++) {
+    const block = data.subarray(index * BLOCK_BYTES, (index + 1) * BLOCK_BYTES);
+    if (kindAt(entries, index) === DATA) entries[index * ENTRY_WORDS] = contentHashOf(block);
   }
   return new Uint8Array(entries.buffer);
 }

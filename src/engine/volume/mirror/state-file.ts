@@ -1,8 +1,8 @@
 /**
  * A mirror's state file: which volume the folder holds, and the state at the last checkpoint.
  * It is kept twice, as `state.0` and `state.1`. They are written one after the other, so a torn write
- * or a flipped bit always leaves one good copy. Each has the state and then the trail, both sealed with
- * a CRC-32. Earlier releases read and write only the first part.
+ * or a flipped bit always leaves one good copy. Each has the state, a mark that a trail follows, and the
+ * trail, each sealed with a CRC-32. Earlier releases read and write only the first part.
  */
 import { crc32 } from "node:zlib";
 import { concatBytes, readU32be, writeU32be } from "../../base/bytes.ts";
@@ -64,8 +64,8 @@ const slottedFields = { ...stateFields, spare: list(u32, SPARE_PAGES_MAX) };
 export type MirrorState = Infer<typeof stateFields> & {
   /** Null in format 1. */
   readonly spare: readonly number[] | null;
-  /** The encoded trail at `replayFrom`. Empty after a checkpoint of an earlier release. */
-  readonly trail: Uint8Array;
+  /** The encoded trail at `replayFrom`. Empty after a checkpoint of an earlier release, and null if it is damaged. */
+  readonly trail: Uint8Array | null;
 };
 const firstRecord = record("mirror state", stateFields);
 const slottedRecord = record("mirror state", slottedFields, 2);
@@ -79,6 +79,9 @@ const decodeState = (raw: Uint8Array): Omit<MirrorState, "trail"> =>
 
 const CRC_BYTES = 4;
 const LENGTH_BYTES = 4;
+const MARK_BYTES = LENGTH_BYTES + CRC_BYTES;
+/** No file is this long. */
+const DAMAGED_TRAIL = new Uint8Array(LENGTH_BYTES).fill(0xff);
 const FILE_BYTES_MAX = 256 * 1_024 * 1_024;
 export const copiesIn = (folder: string): string[] => [`${folder}/state.0`, `${folder}/state.1`];
 
@@ -107,18 +110,18 @@ const trailSeedOf = ({ salt, replayFrom }: Omit<MirrorState, "trail">): number =
 /** Null if neither copy is whole. Throws STORE_CORRUPT for a format that this build cannot read. */
 export function readState(files: Files, folder: string): MirrorState | null {
   let found: MirrorState | null = null;
+  let markedFrom = -1;
   for (const file of copiesIn(folder)) {
     const raw = new Uint8Array(Math.min(files.size(file), FILE_BYTES_MAX));
     const content = unsealed(raw.subarray(0, files.readNow(file, 0, raw, 0, raw.length)));
     if (content === null) continue;
     const state = decodeState(content);
-    const trail = unsealed(
-      raw.subarray(LENGTH_BYTES + content.length + CRC_BYTES),
-      trailSeedOf(state),
-    );
+    const rest = raw.subarray(LENGTH_BYTES + content.length + CRC_BYTES);
+    const trail = unsealed(rest.subarray(MARK_BYTES), trailSeedOf(state));
     if (trail !== null) return { ...state, trail };
+    if (unsealed(rest, trailSeedOf(state)) !== null) markedFrom = state.replayFrom;
     // The first copy may be torn after its state. The journal still has all that the second one needs.
-    found = { ...state, trail: NO_BODY };
+    found = { ...state, trail: markedFrom === state.replayFrom ? null : NO_BODY };
   }
   return found;
 }
@@ -134,7 +137,9 @@ export function* writeState(
   folder: string,
   state: MirrorState,
 ): Task<boolean> {
-  const raw = concatBytes(sealed(encodeState(state)), sealed(state.trail, trailSeedOf(state)));
+  const seed = trailSeedOf(state);
+  const trail = state.trail === null ? DAMAGED_TRAIL : sealed(state.trail, seed);
+  const raw = concatBytes(sealed(encodeState(state)), sealed(NO_BODY, seed), trail);
   for (const file of copiesIn(folder)) {
     if (!(yield* writes.attempt(file, 0, raw))) return false;
     yield* files.sync(file);

@@ -8,15 +8,10 @@ import { readU32be, writeU32be } from "../../base/bytes.ts";
 import { fixed, list, struct, u32, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 import { stampField } from "../../wire/volume-layers.ts";
-import {
-  DATA,
-  type Message,
-  type Run,
-  SUM_BYTES,
-  TRAIL_DIGESTS_MAX,
-} from "../../wire/volume-messages.ts";
+import { type Message, type Run, TRAIL_DIGESTS_MAX } from "../../wire/volume-messages.ts";
 import type { VolumeLimits } from "../host.ts";
 import { leadBytesOf, leadTxnsOf } from "../owner/window.ts";
+import { contentHashOf } from "../runs.ts";
 import { NO_STAMP, type Stamp } from "../stamp.ts";
 import type { Position } from "./state-file.ts";
 
@@ -46,10 +41,7 @@ const mixed = (hash: number, word: number): number =>
 
 /** Never 0, which stands for a transaction that the trail lacks. */
 export function hashOf({ kind, first, count, body }: Run): number {
-  let hash = mixed(mixed(kind + 1, first), count);
-  for (let index = 0; kind === DATA && index < count; index++)
-    hash = mixed(hash, readU32be(body, index * SUM_BYTES));
-  return hash >>> 0 || 1;
+  return mixed(mixed(mixed(kind + 1, first), count), contentHashOf(body)) >>> 0 || 1;
 }
 
 /** Of a part's hashes. 0 if it lacks one. No transaction has the number 0. */

@@ -10,12 +10,20 @@ import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import { Scope, type Task } from "../../host/task.ts";
 import { AREA_BLOCKS, END_BLOCK } from "../../wire/volume-layers.ts";
-import { BLOCK_BYTES, DATA, HOLE, NO_BODY, UNKNOWN } from "../../wire/volume-messages.ts";
+import {
+  BLOCK_BYTES,
+  DATA,
+  DATA_BLOCKS_MAX,
+  HOLE,
+  NO_BODY,
+  UNKNOWN,
+} from "../../wire/volume-messages.ts";
 import { type Call, type Reply, reasonOf } from "../calls.ts";
 import { TALLY } from "../lanes.ts";
 import { deadUpTo, endOf } from "../layers/tree.ts";
 import { displacedBy, validPrefix } from "../map.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
+import { TRAIL_LEVEL } from "../releases.ts";
 import { addBlock, blocksIn, intersection, type Range } from "../runs.ts";
 import {
   compareStamps,
@@ -177,15 +185,28 @@ class Resyncing {
   /** Whether the mirror has a block after `base` that this history did not write, and a rewind would keep. */
   private *hasForeignBlocks(): Task<boolean> {
     const { map, window } = this.owner;
+    const byContent = yield* this.comparesContent();
     this.cut = window.newest;
     for (let first = 0; first < END_BLOCK; ) {
       const held = yield* this.scanHeld(first, this.base, LAST_STAMP);
-      for (const span of spansOf(held.ranges, SUMS_BLOCKS_MAX))
-        if ((yield* this.select(span, isForeignTo(map))).length > 0) return true;
+      for (const span of spansOf(held.ranges, byContent ? DATA_BLOCKS_MAX : SUMS_BLOCKS_MAX))
+        if ((yield* this.select(span, isForeignTo(map), byContent)).length > 0) return true;
       // A mirror of release 0.2.0 scans no further than the volume's size.
       first = held.next > first ? held.next : END_BLOCK;
     }
     return false;
+  }
+
+  /** An earlier release has only checksums. In a resync that was interrupted, the content was compared before. */
+  private *comparesContent(): Task<boolean> {
+    const { node, peers } = this.owner;
+    if (this.peer.report?.isJoined !== true) return false;
+    for (const peer of peers.filter((each) => each === this.peer || each.counts)) {
+      const level = yield* node.releases.levelOf(peer.node);
+      if (level === null && peer === this.peer) throw unavailable("it does not answer");
+      if (level !== null && level < TRAIL_LEVEL) return false;
+    }
+    return true;
   }
 
   /** Repeats the call until it is answered: it, or its reply, may have been lost. */
@@ -255,10 +276,14 @@ class Resyncing {
     return { ranges, next: found.next };
   }
 
-  private *select({ first, count, parts }: Span, wants: Wants): Task<Range[]> {
-    const call = { kind: "volume.sums", ...this.linked, first, count, isDeep: false } as const;
+  private *select({ first, count, parts }: Span, wants: Wants, byContent = false): Task<Range[]> {
+    const { releases } = this.owner.node;
+    const call = byContent
+      ? ({ kind: "volume.hashes", ...this.linked, first, count } as const)
+      : ({ kind: "volume.sums", ...this.linked, first, count, isDeep: false } as const);
     const source = yield* this.parts.reads.ask(
-      ({ applied }) => applied >= this.cut,
+      ({ applied, node }) =>
+        applied >= this.cut && (!byContent || releases.keepsTrails(node) === true),
       (link) => ({ ...call, link }),
     );
     const held = yield* this.call(call, CALL_MS);

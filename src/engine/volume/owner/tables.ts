@@ -4,11 +4,12 @@
  */
 import type { Task } from "../../host/task.ts";
 import { AREA_BLOCKS, END_BLOCK } from "../../wire/volume-layers.ts";
-import { type Message, UNKNOWN } from "../../wire/volume-messages.ts";
+import { DATA_BLOCKS_MAX, type Message, UNKNOWN } from "../../wire/volume-messages.ts";
 import type { Call, Reply } from "../calls.ts";
 import { deadUpTo } from "../layers/tree.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
 import { kindAt, stampAt } from "../mirror/table-page.ts";
+import { TRAIL_LEVEL } from "../releases.ts";
 import { intersection, type Range } from "../runs.ts";
 import { compareStamps, laterStamp, type Stamp } from "../stamp.ts";
 import { Peer } from "./peer.ts";
@@ -19,6 +20,8 @@ import { isSame } from "./verify.ts";
 type Side = { readonly peer: Peer; readonly report: Message<"volume.attached"> };
 type Pair = readonly [Side, Side];
 type Stamps = { readonly after: Stamp; readonly upTo: Stamp };
+/** An earlier release has only the checksums of its table, which it can check against the data. */
+type Depth = "table" | "checked" | "content";
 
 /** Whether a block with a stamp in `(after, upTo]` differs, or else a mirror that did not answer. */
 export function* compareTables(
@@ -27,6 +30,13 @@ export function* compareTables(
   stamps: Stamps,
 ): Task<boolean | Peer> {
   const volume = owner.map.id;
+  const levels = yield* owner.tasks.all(
+    pair.map(({ peer }) => owner.node.releases.levelOf(peer.node)),
+  );
+  const silent = pair.find((_, at) => levels[at] === null);
+  if (silent !== undefined) return silent.peer;
+  const depth = levels.every((level) => (level ?? 0) >= TRAIL_LEVEL) ? "content" : "table";
+  const blocksMax = depth === "content" ? DATA_BLOCKS_MAX : SUMS_BLOCKS_MAX;
   for (let first = 0; first < END_BLOCK; ) {
     const from = first;
     const scans = yield* askBoth(owner, pair, "volume.ranges", (link) => {
@@ -38,7 +48,7 @@ export function* compareTables(
     const scanned = [{ first: from, count: first - from }];
     const changed = scans.flatMap(({ ranges }) => intersection(ranges, scanned));
     const found = yield* owner.tasks.all(
-      spansOf(changed, SUMS_BLOCKS_MAX).map((span) => differs(owner, pair, stamps, span, false)),
+      spansOf(changed, blocksMax).map((span) => differs(owner, pair, stamps, span, depth)),
     );
     const verdict = found.find((each) => each !== false);
     if (verdict !== undefined) return verdict;
@@ -52,11 +62,13 @@ function* differs(
   pair: Pair,
   stamps: Stamps,
   { first, count }: Range,
-  isDeep: boolean,
+  depth: Depth,
 ): Task<boolean | Peer> {
   const { map } = owner;
   const replies = yield* askBoth(owner, pair, "volume.entries", (link) => {
-    return { kind: "volume.sums", volume: map.id, link, first, count, isDeep };
+    const fields = { volume: map.id, link, first, count };
+    if (depth === "content") return { kind: "volume.hashes", ...fields };
+    return { kind: "volume.sums", ...fields, isDeep: depth === "checked" };
   });
   if (replies instanceof Peer) return replies;
   const left = wordsOf(replies[0].entries);
@@ -73,7 +85,7 @@ function* differs(
     if (compareStamps(newest, after) <= 0 || compareStamps(newest, stamps.upTo) > 0) continue;
     // A damaged checksum is no other history, and only the block's data shows the damage.
     const block = { first: first + index, count: 1 };
-    const verdict = isDeep || (yield* differs(owner, pair, stamps, block, true));
+    const verdict = depth !== "table" || (yield* differs(owner, pair, stamps, block, "checked"));
     if (verdict !== false) return verdict;
   }
   return false;
