@@ -34,7 +34,7 @@ test.skipIf(!canUnshare)(
       hosts '192.0.2.1 alpha' '192.0.2.2 beta' '192.0.2.3 gamma'
       cairn node init --dir c --hosts alpha,beta,gamma > /dev/null
       sed -i /^nbd/d c/b/config.toml # they share one 127.0.0.1
-      run a; run b # a first start needs a majority
+      run a; run b # a first start needs these two
       cairn kv put k v --cluster c/a --timeout 60s > /dev/null
       kill $(jobs -p); wait
       hosts '127.0.1.1 alpha' '192.0.2.2 beta' '192.0.2.3 gamma'
@@ -129,3 +129,26 @@ test("the root of a fresh file system serves as a cluster's, a node's and a back
   expect(readdirSync(join(folder.path, "copy/lost+found"))).toEqual(["#12"]);
   expect(existsSync(join(folder.path, "c/d/config.toml"))).toBeTrue();
 }, 120_000);
+
+test.skipIf(!canUnshare)(
+  "a copy of the only prepared founder does not start while later members call it (unshare, ip)",
+  async () => {
+    const { status, stdout } = await onOwnNetwork(`
+      hosts '127.0.0.11 alpha' '127.0.0.12 beta'
+      cairn node init --dir c --hosts alpha > /dev/null
+      cp -a c/a seed
+      run a; first=$!
+      until_ok cairn kv put k v --cluster c/a > /dev/null
+      cairn node add b --host beta --dir c/b --cluster c/a --yes > /dev/null
+      sed -i /^nbd/d c/b/config.toml
+      run b
+      until_ok grep -q "node started" b.log
+      kill -9 $first; wait $first || true
+      rm -r c/a; cp -a seed c/a
+      run a
+      until_ok grep -q "does not list is calling" a.log
+      cairn kv put k other --cluster c/a --timeout 1s || echo it takes no write`);
+    expect([status, stdout]).toEqual([0, expect.stringContaining("it takes no write")]);
+  },
+  120_000,
+);

@@ -1,6 +1,13 @@
 /** What an empty or prepared disk decides from one round of answers. */
 import { expect, test } from "bun:test";
-import { Founder, pastIn, preparedStep, strangenessOf } from "../../src/engine/paxos/founding.ts";
+import {
+  Founder,
+  firstStartAnswer,
+  pastIn,
+  preparedStep,
+  shortListAmong,
+  strangenessOf,
+} from "../../src/engine/paxos/founding.ts";
 
 const ABSENT = { kind: "absent", detail: "does not run" };
 const member = (name: string, cluster = "x") => ({ kind: "member", name, cluster });
@@ -59,18 +66,40 @@ test("a directory is given up only if most of the listed nodes are another clust
   );
 });
 
-test("a prepared disk keeps its birth only in a majority without a past", () => {
-  const stepAfter = (...kinds: string[]) =>
-    preparedStep(new Map(kinds.map((kind, at) => [`n${at}`, { kind, detail: "" }]))).kind;
-  expect(stepAfter("unused", "absent")).toBe("keep");
-  expect(stepAfter("absent", "silent")).toBe("wait");
-  expect(stepAfter("unused", "absent", "absent", "absent")).toBe("wait");
-  expect(stepAfter("unused", "used")).toBe("renew");
+test("a prepared disk keeps its birth only in the first majority, and without a past", () => {
+  const stepOf = (name: string, kinds: Record<string, string>) => {
+    const round = new Map(Object.entries(kinds).map(([id, kind]) => [id, { kind, detail: "" }]));
+    return preparedStep(name, [name, ...round.keys()].sort(), round).kind;
+  };
+  expect(stepOf("a", { b: "unused", c: "absent" })).toBe("keep");
+  expect(stepOf("a", { b: "absent", c: "silent" })).toBe("wait");
+  expect(stepOf("a", { b: "unused", c: "absent", d: "absent", e: "absent" })).toBe("wait");
+  expect(stepOf("a", { b: "unused", c: "used" })).toBe("renew");
+  // This may be a new copy of a, and c may never have heard of the cluster that a and b founded.
+  expect(stepOf("a", { b: "absent", c: "unused" })).toBe("wait");
+  expect(stepOf("c", { a: "unused", b: "unused" })).toBe("wait");
+  expect(stepOf("c", { a: "absent", b: "used" })).toBe("renew");
+});
+
+test("a list of peers is too short if all its nodes have it, and the others are a majority", () => {
+  const shortAmong = (names: string, lists: Record<string, string>) =>
+    shortListAmong(
+      [...names],
+      new Map(Object.entries(lists).map(([id, list]) => [id, [...list]])),
+    )?.join("");
+  expect(shortAmong("ab", { a: "a" })).toBeUndefined();
+  expect(shortAmong("abc", { a: "a", b: "ab" })).toBe("a");
+  expect(shortAmong("abc", { a: "", b: "" })).toBeUndefined();
+  expect(shortAmong("abcdef", { a: "abc", b: "abc", c: "abc" })).toBeUndefined();
+  expect(shortAmong("abcdefg", { a: "abc", b: "cba", d: "abcd" })).toBe("abc");
+  expect(shortAmong("abcdefg", { a: "abc", b: "abc", c: "abcdefg" })).toBeUndefined();
 });
 
 test("an empty member helps to found only with its prepared birth", () => {
   const birth = Uint8Array.of(1);
   const reply = { kind: "paxos.probe-reply", last: 0, promised: { round: 0 }, birth };
+  expect(pastIn(firstStartAnswer(false), birth).kind).toBe("unused");
+  expect(pastIn(firstStartAnswer(true), birth).kind).toBe("silent");
   expect(pastIn(reply, birth).kind).toBe("unused");
   expect(pastIn(reply, Uint8Array.of(2)).kind).toBe("silent");
   expect(pastIn({ ...reply, last: 1 }, Uint8Array.of(2)).kind).toBe("used");

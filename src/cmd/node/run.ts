@@ -94,7 +94,7 @@ export const nodeRun = command({
       const daemon = await startRepairing(() => loadNode(node.dir), {
         signal,
         merge: !ctx.options["no-merge"],
-        signsFirstHead: settings.peers !== null,
+        listed: settings.peers?.map(({ name }) => name),
         paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
         version: versionLine,
         note: events.note,

@@ -301,8 +301,12 @@ class NodeDaemon implements Daemon, AdminParts {
     });
     this.monitor = monitor;
     this.closers.push(() => monitor.close());
-    if (options.signsFirstHead === true && options.merge)
+    if (options.listed !== undefined && options.merge)
       this.closers.push(signFirstHead({ node, disk, replica, events: this.events }));
+  }
+
+  get listed(): readonly string[] {
+    return this.options.listed ?? [];
   }
 
   private async startPrepared(disk: Disk): Promise<void> {

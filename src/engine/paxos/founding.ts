@@ -169,14 +169,37 @@ export function pastIn(answer: Answer, prepared: Uint8Array | undefined): Past {
 }
 
 /**
- * For a directory that a command prepared, and that may be one of several copies. It keeps the
- * prepared birth only to found the cluster with a majority. `round` has the other voters.
+ * For a directory that a command prepared, and that may be one of several copies. Only the first majority
+ * of the `voters` keeps its prepared births, so a second founding needs all of those disks to be lost.
+ * `round` has the other voters.
  */
-export function preparedStep(round: Round<Past>): { readonly kind: "keep" | "renew" } | Waiting {
-  const kinds = [...round.values()].map(({ kind }) => kind);
-  if (kinds.includes("used")) return { kind: "renew" };
-  const count = 1 + kinds.filter((kind) => kind === "unused").length;
-  return count >= majorityAmong(round.size + 1)
-    ? { kind: "keep" }
-    : waiting(`a first start needs a majority: ${unheardIn(round)}`);
+export function preparedStep(
+  name: string,
+  voters: readonly string[],
+  round: Round<Past>,
+): { readonly kind: "keep" | "renew" } | Waiting {
+  if ([...round.values()].some(({ kind }) => kind === "used")) return { kind: "renew" };
+  const founders = voters.slice(0, majorityAmong(voters.length));
+  const isThere = (each: string): boolean => each === name || round.get(each)?.kind === "unused";
+  if (founders.includes(name) && founders.every(isThere)) return { kind: "keep" };
+  const unheard = unheardIn(new Map([...round].filter(([each]) => founders.includes(each))));
+  return waiting(
+    `a first start needs ${founders.join(" and ")}: ${unheard || "they are starting"}`,
+  );
+}
+
+/**
+ * A list of peers whose nodes would found a cluster of their own if they lost their disks, although the
+ * others among `names` are a majority. `lists` has the members that have told theirs.
+ */
+export function shortListAmong(
+  names: readonly string[],
+  lists: ReadonlyMap<string, readonly string[]>,
+): readonly string[] | null {
+  const textOf = (list: readonly string[]): string => list.toSorted().join();
+  const isShared = (list: readonly string[]): boolean =>
+    list.length > 0 && list.every((name) => textOf(lists.get(name) ?? list) === textOf(list));
+  const isShort = (list: readonly string[]): boolean =>
+    names.filter((name) => !list.includes(name)).length >= majorityAmong(names.length);
+  return [...lists.values()].find((list) => isShared(list) && isShort(list)) ?? null;
 }

@@ -21,8 +21,22 @@ export const foundingMutants: readonly Mutant[] = [
   seeded("without-agreement", [FOUNDING, "others.length === 0", "true"]),
   seeded("with-a-majority", [FOUNDING, "disks.length < «round.size»", "majority"]),
   seeded("copy-keeps-its-birth", [FOUNDING, 'return «{ kind: "renew" }»;', '({ kind: "keep" })']),
-  seeded("copy-starts-alone", [FOUNDING, "majorityAmong(round.size + 1)", "1"]),
-  seeded("waiting-disk-is-a-founder", [FOUNDING, '"NOT_READY", «hasNewBirth» ?', "false"]),
+  seeded("copy-starts-alone", [FOUNDING, "founders.every(isThere)", "true"]),
+  tested("any-majority-founds", "paxos/founding", "only in the first majority", [
+    FOUNDING,
+    "founders.includes(name)",
+    "true",
+  ]),
+  tested("cluster-outgrows-a-list", "node/founding.long", "outgrow", [
+    "node/join/growth",
+    "short !== null",
+    "false",
+  ]),
+  tested("waiting-disk-is-a-founder", "paxos/founding", "only with its prepared birth", [
+    FOUNDING,
+    '"NOT_READY", «hasNewBirth» ?',
+    "false",
+  ]),
   tested("new-disk-is-a-founder", "paxos/founding", "only with its prepared birth", [
     FOUNDING,
     "equalBytes(birth, prepared)",

@@ -22,8 +22,8 @@ export type DaemonOptions = {
   /** Ends a start that is waiting for other nodes. */
   readonly signal?: AbortSignal;
   readonly suspicion?: Suspicion;
-  /** Whether the primary does what `cairn log init` does. */
-  readonly signsFirstHead?: boolean;
+  /** The names in `--peers`. With them, the primary does what `cairn log init` does. */
+  readonly listed?: readonly string[] | undefined;
   /** Called if a first start has to wait for the other nodes, which a parent may start only then. */
   readonly onWait?: (ready: ReadyLine) => void;
 };

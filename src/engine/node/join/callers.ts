@@ -7,7 +7,7 @@ import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { pause } from "../os/pause.ts";
 
 /** Members try again at least every two seconds. */
-const LISTEN_MS = 3_000;
+export const LISTEN_MS = 3_000;
 
 /** The address of someone who began a link's handshake at `peer`, or null. Throws CANNOT_LISTEN. */
 export async function callerAt(peer: Endpoint, signal: AbortSignal): Promise<string | null> {

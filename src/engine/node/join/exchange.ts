@@ -4,7 +4,17 @@
  * need no TLS. An answer is bound to its request.
  */
 import { createHmac } from "node:crypto";
-import { faultIn, flag, oneOf, orNull, type Read, type Shape, text } from "../../admin/shape.ts";
+import {
+  faultIn,
+  flag,
+  oneOf,
+  optional,
+  orNull,
+  type Read,
+  type Shape,
+  text,
+  texts,
+} from "../../admin/shape.ts";
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import {
@@ -47,7 +57,7 @@ const empty = {
   /** Its part of the randomness in the cluster's ID and the log's key. */
   share: text,
 };
-const member = { kind: oneOf("member"), name: text, cluster: text };
+const member = { kind: oneOf("member"), name: text, cluster: text, listed: optional(texts) };
 export type Hello = Read<typeof empty> | Read<typeof member>;
 
 const entry = { kind: oneOf("enter"), ...newcomer, votes: flag };

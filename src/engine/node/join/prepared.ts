@@ -24,11 +24,19 @@ import { bindable } from "../os/own-name.ts";
 import { pause } from "../os/pause.ts";
 import { probeOf } from "../replica/replica.ts";
 import { askMember } from "../replica/twin.ts";
+import { LISTEN_MS } from "./callers.ts";
 import type { WaitReport } from "./wait-report.ts";
 
 const ROUND_MS = 200;
 const PROBE_MS = 2_000;
 const CHANGE_MS = 10_000;
+/** The caller has proved that it knows the cluster's ID. */
+const OUTGROWN: Waiting = {
+  kind: "wait",
+  reason:
+    "a member that this directory does not list is calling, so the cluster exists: prepare a new directory with `cairn node replace NODE --dir DIR`",
+  isMistake: true,
+};
 
 export type FirstStart = {
   readonly node: NodeConfig;
@@ -44,13 +52,21 @@ export async function startPrepared(start: FirstStart): Promise<boolean> {
   const { node, disk, report, signal, onWait } = start;
   const others = node.members.filter(({ name }) => name !== node.self.name);
   // `cairn up` runs its directories where it made them.
-  if (lifeOf(disk) === "started" || others.length === 0 || (await clusterAround(node.dir)) !== null)
-    return false;
+  if (lifeOf(disk) === "started" || (await clusterAround(node.dir)) !== null) return false;
+  const order = node.members
+    .flatMap(({ name, voter }) => (voter === null ? [] : { name, number: voter.number }))
+    .sort((a, b) => a.number - b.number)
+    .map(({ name }) => name);
+  const keepsFromMs = performance.now() + LISTEN_MS;
+  let isOutgrown = false;
   const listener = await listenLinks({
     ...bindable(node.listen.peer),
     identity: identityOf(node),
     allow: () => allowedOf(node.members),
     onRequest: async () => firstStartAnswer(lifeOf(disk) === "reborn"),
+    onRefused: ({ code }) => {
+      isOutgrown ||= code === "PEER_UNKNOWN";
+    },
   });
   try {
     for (; !signal.aborted; await pause(ROUND_MS, signal)) {
@@ -61,9 +77,13 @@ export async function startPrepared(start: FirstStart): Promise<boolean> {
       const isFounder =
         lifeOf(disk) === "prepared" &&
         equalBytes(node.self.voter?.birth ?? new Uint8Array(0), birthOf(disk, node.dir));
-      const next = isFounder ? preparedStep(new Map(voters)) : ({ kind: "renew" } as const);
+      const next = isFounder
+        ? preparedStep(node.self.name, order, new Map(voters))
+        : ({ kind: "renew" } as const);
       const used = others.filter((_, at) => pasts[at]?.kind === "used");
-      const waiting = next.kind === "renew" ? await renew(start, used) : next;
+      if (next.kind === "keep" && !isOutgrown && performance.now() < keepsFromMs) continue;
+      const unrenewed = isOutgrown ? OUTGROWN : next;
+      const waiting = next.kind === "renew" ? await renew(start, used) : unrenewed;
       if (waiting?.kind !== "wait") {
         await setLife(disk, "started");
         return next.kind === "renew";

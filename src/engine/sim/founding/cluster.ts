@@ -3,9 +3,11 @@
  * replica once the directory may have one. The invariants F1 to F4 of docs/design/founding.md are
  * checked after every event, beside those of Paxos and store sync.
  */
+
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { majorityAmong } from "../../base/majority.ts";
 import type { Admitter } from "../../paxos/admission.ts";
 import { type ClusterMap, memberOf } from "../../paxos/cluster-map.ts";
 import type { PaxosConfig } from "../../paxos/config.ts";
@@ -84,7 +86,10 @@ export class FoundingCluster extends PaxosStory {
   /** Without this disk, the founders would rightly begin anew, and the checkers know one history. */
   isLastDisk(id: NodeId): boolean {
     const hasPast = this.spent.size > 0 || this.nodeIds.some((each) => this.isUsed(each));
-    return hasPast && !this.founders.some((each) => each !== id && this.dirOf(each).config);
+    if (this.prepared === null)
+      return hasPast && !this.founders.some((each) => each !== id && this.dirOf(each).config);
+    const first = this.founders.slice(0, majorityAmong(this.founders.length));
+    return hasPast && first.includes(id) && !first.some((each) => each !== id && this.isUsed(each));
   }
 
   override loseDisk(id: NodeId): Uint8Array {

@@ -217,7 +217,14 @@ export class JoinProcess extends JobProcess {
         return [id, said ? pastIn(said, Uint8Array.fromHex(birth)) : UNHEARD];
       }),
     );
-    const next = dir.life === "prepared" ? preparedStep(pasts) : ({ kind: "renew" } as const);
+    const next =
+      dir.life === "prepared"
+        ? preparedStep(
+            name,
+            voters.map(({ id }) => id),
+            pasts,
+          )
+        : ({ kind: "renew" } as const);
     if (next.kind === "wait") return yield* this.pause(next.reason);
     if (next.kind === "keep") mark(this, "founding.keeps", "keeps the prepared birth");
     else if (!(yield* this.renew(asking.to.filter((id) => pasts.get(id)?.kind === "used"))))

@@ -203,7 +203,7 @@ class FoundingPart implements SeedPart {
 
   private wipe(id: NodeId): boolean {
     const { cluster } = this;
-    if (cluster.isLastDisk(id) || this.wouldFoundAgain(id)) return false;
+    if (cluster.isLastDisk(id)) return false;
     if (!this.leavesMajority(id)) {
       if (!this.mayLoseMajority || nextChance(this.dice, 0.7)) return false;
       this.hasLostMajority = true;
@@ -211,23 +211,6 @@ class FoundingPart implements SeedPart {
     cluster.diskReplaced(id);
     cluster.loseDisk(id);
     return true;
-  }
-
-  /** The case that remains for prepared directories: with a new copy, a majority knows of no past. */
-  private wouldFoundAgain(id: NodeId): boolean {
-    const { cluster } = this;
-    const { prepared, founders, spent } = cluster;
-    if (prepared === null || (spent.size === 0 && !founders.some((each) => cluster.isUsed(each))))
-      return false;
-    const blank = prepared.voters.filter(
-      (each) =>
-        each.id !== id &&
-        each.birth === cluster.birthOf(each.id).toHex() &&
-        !cluster.isUsed(each.id),
-    );
-    // A copy that is in its first round remembers the answers of nodes that are blank no more.
-    const isAsking = blank.some((each) => spent.has(each.birth));
-    return isAsking || 1 + blank.length >= majorityAmong(founders.length);
   }
 
   /** Whether the other disks can decide, in the cluster and in any that may yet be founded. */
