@@ -194,7 +194,7 @@ test("PUT, GET, DELETE, copies, tags and multipart uploads are linearizable thro
   );
   const faults = (async () => {
     for (let round = 0; round < FAULTS; round++) {
-      // Each kind of fault meets the master in half of its rounds.
+      // Each kind of fault meets the leader in half of its rounds.
       const leader = (await statusOf(live.node(0)))?.paxos.leader;
       const master = Math.max(
         0,

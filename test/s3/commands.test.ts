@@ -1,4 +1,4 @@
-/** The master's rules for the row format, shared data, batches of deletes and quotas. */
+/** The leader's rules for the row format, shared data, batches of deletes and quotas. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import type { Op } from "../../src/engine/base/effects.ts";
@@ -115,7 +115,7 @@ test("nothing of format 3 is written before every member reads it", () => {
   expect(newer.map((command) => master.run(command).error)).toEqual(newer.map(() => ""));
 });
 
-test("the master refuses what only format 4 has until the rows have it", () => {
+test("the leader refuses what only format 4 has until the rows have it", () => {
   const master = new Master();
   master.upgrade(MEMBERS, 3);
   const key = { kind: "create-key", sealed: Uint8Array.of(1), grants: [], name: null } as const;

@@ -1,4 +1,4 @@
-/** The master's commands at their limits. Cost is counted in rows read and bytes written, never in time. */
+/** The leader's commands at their limits. Cost is counted in rows read and bytes written, never in time. */
 import { expect, test } from "bun:test";
 import { PROPOSAL_BYTES_MAX } from "../../src/engine/paxos/services/services.ts";
 import { FREED_COUNT_MAX } from "../../src/engine/s3/metadata/change.ts";

@@ -29,7 +29,7 @@ const NO_ACTION = {
   abortDays: null,
 };
 
-/** `a` is the master, and the bucket has versions. */
+/** `a` is the leader, and the bucket has versions. */
 class Bucket extends S3Scene {
   readonly named: { by: string; bucket: string; bucketId: number };
   readonly createdMs: number;
@@ -69,7 +69,7 @@ class Bucket extends S3Scene {
     return entries.map(({ head }) => head);
   }
 
-  /** Collects the kinds that a node sends to voters and the master. `answerOf` may answer in their place. */
+  /** Collects the kinds that a node sends to voters and the leader. `answerOf` may answer in their place. */
   tap(id: NodeId, answerOf: (request: Request) => Answer | null = () => null): string[] {
     const ports: S3Ports = this.cluster.nodeAt(id)!;
     const [call, ask] = [ports.call.bind(ports), ports.ask.bind(ports)];
@@ -94,7 +94,7 @@ test("an object gets the majority's date at once, whichever clock is stepped and
     }
 });
 
-test("writes do not ask for the time one by one, even while the master's clock is wrong", () => {
+test("writes do not ask for the time one by one, even while the leader's clock is wrong", () => {
   const bucket = new Bucket();
   bucket.world.skewClock(A, -YEAR_MS);
   bucket.yearsOff(B);
@@ -121,7 +121,7 @@ test("a gateway whose own node was frozen for a year does not date by the time f
   expect(bucket.yearsOff(B)).toBe(1);
 });
 
-test("writes go on under a master of an older release, and among voters that cannot tell their time", () => {
+test("writes go on under a leader of an older release, and among voters that cannot tell their time", () => {
   const bucket = new Bucket();
   bucket.tap(B, (request) =>
     request.kind === "table.command" &&

@@ -111,7 +111,7 @@ if (LOAD_MS > 0)
     expect([[...statuses], await epochs()]).toEqual([[200], before]);
   });
 
-test("kill -9 of each node, the master first, loses no acknowledged PUT and mixes no bodies; gc then leaves only live chunks", async () => {
+test("kill -9 of each node, the leader first, loses no acknowledged PUT and mixes no bodies; gc then leaves only live chunks", async () => {
   const sent = new Set<string>();
   /** By key: the newest acknowledged write. */
   const acknowledged = new Map<string, { version: number; etag: string }>();

@@ -1,4 +1,4 @@
-/** The master's commands and the listings, against a list in memory: any keys, any paging, with versions. */
+/** The leader's commands and the listings, against a list in memory: any keys, any paging, with versions. */
 
 import { expect, test } from "bun:test";
 import fc from "fast-check";

@@ -1,4 +1,4 @@
-/** What an operator does to a cluster that serves S3: a full disk, a backup, a dedicated master. */
+/** What an operator does to a cluster that serves S3: a full disk, a backup, a dedicated leader. */
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { appendFileSync, renameSync, rmSync } from "node:fs";
@@ -80,7 +80,7 @@ test("a backup of a running node has its objects and its keys", async () => {
   for (const key of bodies.map(md5)) expect(md5(await bytesAt(s3, Bucket, key))).toBe(key);
 });
 
-test("slaves-only: the master closes its port and gets no chunks, and the commands avoid it", async () => {
+test("slaves-only: the leader closes its port and gets no chunks, and the commands avoid it", async () => {
   await using bench = await UpBench.open(COMPILED);
   const first = await bench.up("--nodes", "4", "--no-merge");
   first.child.kill("SIGTERM");

@@ -42,7 +42,7 @@ const newBucket = {
   lock: null,
 } as const;
 
-/** An anonymous call on the master's rows. */
+/** An anonymous call on the leader's rows. */
 function callOf(master: Master, request: S3Request): Call {
   const ports = {
     read: (work: (rows: Rows) => unknown) => work(master.rows),

@@ -1,5 +1,5 @@
 /**
- * The demo's S3 act. An object is written through one slave and read through the other nodes. Then
+ * The demo's S3 act. An object is written through one follower and read through the other nodes. Then
  * one bit of a stored copy is flipped on disk: the download is still correct, and the copy is
  * repaired.
  */

@@ -90,7 +90,7 @@ export const auditMutants: readonly Mutant[] = [
     "false",
   ]),
   caught("hold-ignored", "legal hold", [AUDITOR, "old.lock.isHeld", "false"]),
-  caught("slow-master-accused", "slow master", [
+  caught("slow-master-accused", "slow leader", [
     TRAIL,
     "Math.max(this.timeMs, agreedMs ?? 0)",
     "this.timeMs",

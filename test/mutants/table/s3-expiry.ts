@@ -40,7 +40,7 @@ export const expiryMutants: readonly Mutant[] = [
   ]),
   tested("surprise-accepted", "expiry", "own node was frozen", [
     "s3/metadata/dated",
-    "!agree(ownMs, dating.masterMs)",
+    "!agree(ownMs, dating.leaderMs)",
     "false",
   ]),
   tested("older-than-bucket", "expiry", "before its bucket was made", [

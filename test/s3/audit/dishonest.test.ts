@@ -218,7 +218,7 @@ describe("locks", () => {
     );
   });
 
-  test("an early delete stays a finding after the date, and one on time is none under a slow master", async () => {
+  test("an early delete stays a finding after the date, and one on time is none under a slow leader", async () => {
     const ended = { mode: "GOVERNANCE", untilMs: Date.now() - DAY_MS } as const;
     const verdicts = [BYPASS, {}].map((how) => {
       const { operator, remove } = locked(ended);

@@ -1,4 +1,4 @@
-/** An audited bucket under every kind of change, while its master is killed and the log changes its primary. */
+/** An audited bucket under every kind of change, while its leader is killed and the log changes its primary. */
 import { expect, test } from "bun:test";
 import type { AuditRecord } from "../../../src/engine/s3/audit/record.ts";
 import { eventually } from "../../cluster/eventually.ts";
@@ -9,7 +9,7 @@ import { AuditedCluster } from "./cluster.ts";
 const Bucket = "busy";
 const CHANGES_A_PHASE = 100;
 
-test("every change is in the log exactly once, through kill -9 of the master and a promotion", async () => {
+test("every change is in the log exactly once, through kill -9 of the leader and a promotion", async () => {
   await using live = new AuditedCluster();
   await live.open();
   const { auditId } = await live.json("s3", "bucket", "create", Bucket, "--audit");
@@ -63,7 +63,7 @@ test("every change is in the log exactly once, through kill -9 of the master and
   try {
     await goesOn();
     await live.audit(Bucket, "--deep");
-    // The master dies alone, and then the primary, which may be the master too.
+    // The leader dies alone, and then the primary, which may be the leader too.
     const master = (await eventually(
       async () => (await statusOf(live.node(1)))?.paxos.leader,
       Boolean,

@@ -1,5 +1,5 @@
 /**
- * An operator without processes: the real master's rows, a log of up to 255 entries, and three
+ * An operator without processes: the real leader's rows, a log of up to 255 entries, and three
  * witnesses. It has every key, and a test may change any of its answers.
  */
 import type { IncomingMessage } from "node:http";

@@ -1,4 +1,4 @@
-/** The records that the master writes, and what an auditor makes of them. */
+/** The records that the leader writes, and what an auditor makes of them. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
@@ -109,7 +109,7 @@ test("a bucket refuses changes once its backlog is full", () => {
   expect(noteAt(BACKLOG_COUNT_MAX)).toThrow(expect.objectContaining({ code: "AuditBacklog" }));
 });
 
-/** The master may stop early, and is then sent the rest. */
+/** The leader may stop early, and is then sent the rest. */
 function addMarkers(master: ReturnType<typeof audited>, count: number): void {
   for (let left = count; left > 0; )
     left -= master.run({ ...DELETE, items: Array(left).fill(deletionOf("a")) }).items.length;

@@ -94,7 +94,7 @@ class Vault extends S3Scene {
   }
 }
 
-test("a master whose clock is ten years ahead frees nothing, also after a restart or an election", () => {
+test("a leader whose clock is ten years ahead frees nothing, also after a restart or an election", () => {
   const vault = new Vault(3);
   const { cluster, world } = vault;
   const before = vault.versions();

@@ -1,4 +1,4 @@
-/** What the master refuses for Object Lock, whatever a gateway sends and whatever its own clock says. */
+/** What the leader refuses for Object Lock, whatever a gateway sends and whatever its own clock says. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import fc from "fast-check";
@@ -56,7 +56,7 @@ class Locked extends Master {
   }
 }
 
-test("a retention ends at the agreed time, and the master's clock does not count", () => {
+test("a retention ends at the agreed time, and the leader's clock does not count", () => {
   const master = new Locked();
   const chunk = master.newChunk(9);
   const { versionId } = master.put("k", { chunk, retention: compliance(1_000) });

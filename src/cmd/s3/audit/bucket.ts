@@ -18,7 +18,7 @@ import { bucketPath, clientOf, nodeOption, S3_ERRORS } from "../address.ts";
 const POLL_MS = 100;
 const PROGRESS_MS = 2_000;
 
-/** Returns once every object of the bucket has a record. The master goes on if the command ends. */
+/** Returns once every object of the bucket has a record. The leader goes on if the command ends. */
 export async function beginAudit(
   ctx: Pick<Context, "note" | "timeoutMs">,
   client: S3Client,

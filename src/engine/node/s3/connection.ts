@@ -148,7 +148,7 @@ export class S3Connection {
   }
 
   /**
-   * The client sends no more. It may have given up, so a write that has not been sent to the master
+   * The client sends no more. It may have given up, so a write that has not been sent to the leader
    * is dropped. It may also be waiting, as nc and socat do, so it still gets its response.
    */
   peerEnded(): void {

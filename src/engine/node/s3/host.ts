@@ -48,7 +48,7 @@ const CONNECTIONS_MAX = 4_096;
 const PING_MS = 2_000;
 const UPGRADE_RETRY_MS = 5_000;
 const SETTLE_MS = 1_000;
-/** Requests in progress get this long when the node stops, and when a new master withdraws. */
+/** Requests in progress get this long when the node stops, and when a new leader withdraws. */
 const STOP_GRACE_MS = 2_000;
 const WITHDRAW_GRACE_MS = 30_000;
 
@@ -285,7 +285,7 @@ export class S3Host {
     else this.hooks.note(`S3: ${JSON.stringify(error instanceof Error ? error.stack : error)}`);
   }
 
-  /** The master upgrades the rows of a cluster that uses S3 as soon as every member reads them. */
+  /** The leader upgrades the rows of a cluster that uses S3 as soon as every member reads them. */
   private async upgradeRows({ ports, upgrader }: S3Node): Promise<void> {
     for (;;) {
       await sleep(UPGRADE_RETRY_MS, undefined, { ref: false });

@@ -1,6 +1,6 @@
 /**
  * One authenticated and authorised request, as the operations see it: its target, its body, the
- * metadata of this node's replica, and the way to the master and the chunk stores.
+ * metadata of this node's replica, and the way to the leader and the chunk stores.
  */
 
 import { promised } from "../../host/task.ts";
@@ -167,7 +167,7 @@ export class Call {
       throw new S3Error("RequestTimeout", "The client closed the connection.");
   }
 
-  /** Throws if the master refused the command. */
+  /** Throws if the leader refused the command. */
   checked(done: Done): Done {
     if (done.error !== "") throw refusalOf(done.error);
     this.responseHeaders["x-cairn-version"] = String(versionOf(done.stamp));

@@ -1,6 +1,6 @@
 /**
  * CopyObject and UploadPartCopy. A copy shares the chunks of its source where it can, and otherwise
- * reads them and stores a new one. Either way the master commits it only while the source is still the
+ * reads them and stores a new one. Either way the leader commits it only while the source is still the
  * version that was read, so a copy takes effect at one moment and undoes no other write.
  */
 
@@ -85,7 +85,7 @@ function openSource(call: Call): Original {
   };
 }
 
-/** Runs `copy` on the source, and again on its successor if the master finds it replaced. */
+/** Runs `copy` on the source, and again on its successor if the leader finds it replaced. */
 async function fromSource(
   call: Call,
   copy: (original: Original) => Promise<S3Response>,

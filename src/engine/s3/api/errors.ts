@@ -99,7 +99,7 @@ export class S3Error extends Error {
 /** By these words `cairn s3` tells a lock from a missing right. */
 export const LOCKED = "The version is protected by Object Lock";
 
-/** The master's codes that say more than S3's. */
+/** The leader's codes that say more than S3's. */
 const REFUSALS: ReadonlyMap<string, readonly [S3Code, string]> = new Map(
   Object.entries({
     NoObjectLock: ["InvalidRequest", "Bucket is missing Object Lock Configuration"],
@@ -112,7 +112,7 @@ const REFUSALS: ReadonlyMap<string, readonly [S3Code, string]> = new Map(
   } as const),
 );
 
-/** The error for a code that the master returned. */
+/** The error for a code that the leader returned. */
 export function refusalOf(code: string): S3Error {
   const told = REFUSALS.get(code);
   if (told !== undefined) return new S3Error(...told);

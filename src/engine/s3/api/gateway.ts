@@ -38,7 +38,7 @@ import { refuseUnsupported } from "./unsupported.ts";
 import { leaf, xmlResponse } from "./xml.ts";
 
 export type GatewayOptions = {
-  /** Whether reads wait for the master's newest version. A request may ask for the other mode. */
+  /** Whether reads wait for the leader's newest version. A request may ask for the other mode. */
   readonly reads: "linearizable" | "local";
   /** Host names below it name a bucket. */
   readonly domain: string | null;

@@ -16,7 +16,7 @@ import { countOf } from "./request.ts";
 
 const PART_BYTES_MIN = 5 * 1_024 * 1_024;
 
-/** Not of one version of the metadata. The master checks that the chosen ones are still there. */
+/** Not of one version of the metadata. The leader checks that the chosen ones are still there. */
 export async function uploadedParts({ services }: Call, upload: number): Promise<Part[]> {
   const parts: Part[] = [];
   await promised(

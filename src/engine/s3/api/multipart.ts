@@ -1,6 +1,6 @@
 /**
  * Multipart uploads. The gateway validates the list of a CompleteMultipartUpload and computes the
- * object's ETag and checksum, so that the master only has to check that no part changed since.
+ * object's ETag and checksum, so that the leader only has to check that no part changed since.
  */
 import type { CommandOf, CopySource } from "../metadata/commands.ts";
 import { parseUploadId, uploadIdOf } from "../metadata/format.ts";

@@ -1,6 +1,6 @@
 /**
  * PutObject, DeleteObject, DeleteObjects and object tagging. Conditions on a write travel
- * with its command and are evaluated by the master.
+ * with its command and are evaluated by the leader.
  */
 
 import { NO_RESULT } from "../metadata/change.ts";
@@ -29,7 +29,7 @@ import type { Payload, Source } from "./payload.ts";
 import { checkKey, countOf, type S3Response } from "./request.ts";
 import { element, leaf, xmlResponse } from "./xml.ts";
 
-/** The characters of all keys in one command, which the master evaluates in one step. */
+/** The characters of all keys in one command, which the leader evaluates in one step. */
 const COMMAND_KEYS_LENGTH_MAX = 32 * 1_024;
 
 /** The body of a PutObject or UploadPart. */
@@ -138,7 +138,7 @@ function deletionIn(permissions: Permissions, object: ListItem): Deletion | S3Er
 
 /**
  * One result for each item. A command has neighbours that all bypass governance retention, or of which
- * none does. The master may stop early, and is then sent the rest.
+ * none does. The leader may stop early, and is then sent the rest.
  */
 async function deleteAll(
   call: Call,

@@ -1,7 +1,7 @@
 /**
- * Records the versions that a bucket had before its audit began. The master reads and hashes them in
+ * Records the versions that a bucket had before its audit began. The leader reads and hashes them in
  * the order of a listing, while clients go on writing. A version that is recorded already is passed
- * over, so a new master can begin again at the top.
+ * over, so a new leader can begin again at the top.
  */
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";

@@ -1,7 +1,7 @@
 /**
- * Carries the records of audited buckets into the log. The master signs a leaf for each record after
+ * Carries the records of audited buckets into the log. The leader signs a leaf for each record after
  * a bucket's cursor, adds it, and moves the cursor once the leaf is published. Signatures are
- * deterministic and the log holds equal bytes once, so any master may send any leaf again.
+ * deterministic and the log holds equal bytes once, so any leader may send any leaf again.
  */
 
 import { EngineError } from "../../base/errors.ts";
@@ -169,7 +169,7 @@ export class Relay {
     return batch.length === 0 && isResumed ? this.nextBatch(rows, signed) : batch;
   }
 
-  /** Commits the cursors. That also lets the master remove the records of deleted buckets. */
+  /** Commits the cursors. That also lets the leader remove the records of deleted buckets. */
   private *save(): Task {
     const { ports, published, sent } = this;
     const items = ports.read((rows) => {

@@ -1,5 +1,5 @@
 /**
- * The records of an audited bucket, as the master writes them: in the commit of the change itself,
+ * The records of an audited bucket, as the leader writes them: in the commit of the change itself,
  * numbered without gaps, and each with the hash of the one before.
  */
 
@@ -66,7 +66,7 @@ export class Trail {
     return this.state;
   }
 
-  /** A retention ends by the voters' time. A master whose clock is behind must not record that as early. */
+  /** A retention ends by the voters' time. A leader whose clock is behind must not record that as early. */
   notBefore(agreedMs: number | null): void {
     this.timeMs = Math.max(this.timeMs, agreedMs ?? 0);
   }

@@ -1,5 +1,5 @@
 /**
- * The background work of audited buckets on one node. Only the master does any.
+ * The background work of audited buckets on one node. Only the leader does any.
  */
 import type { Future } from "../../host/task.ts";
 import type { S3Node } from "../chunks/node.ts";

@@ -26,7 +26,7 @@ const CLOSE_MS = 250;
 const LAGGARD_MS = 100;
 /** As much as a client's clock may differ. */
 const SPREAD_MS_MAX = 15 * 60_000;
-/** For dates, one round serves this long. The master notices if a clock moves meanwhile. */
+/** For dates, one round serves this long. The leader notices if a clock moves meanwhile. */
 const DATES_REUSE_MS = 10_000;
 const DATING_ATTEMPTS_MAX = 3;
 /** The commands that write a date from which something expires. */
@@ -87,8 +87,8 @@ export class AgreedClock {
   /** Of the newest round that a majority answered. */
   private present: Present | null = null;
   private presentAtMs = Number.NEGATIVE_INFINITY;
-  /** How far the master's clock was ahead of the majority's when it last refused a date. */
-  private masterAheadMs = 0;
+  /** How far the leader's clock was ahead of the majority's when it last refused a date. */
+  private leaderAheadMs = 0;
 
   constructor(ports: S3Ports) {
     this.ports = ports;
@@ -125,13 +125,13 @@ export class AgreedClock {
       yield* this.refresh();
       const agreedMs = this.dateMs();
       if (agreedMs === null) return yield* commit(ports, command);
-      const masterMs = Math.max(0, agreedMs + this.masterAheadMs);
-      const done = yield* commit(ports, command, { agreedMs, masterMs });
+      const leaderMs = Math.max(0, agreedMs + this.leaderAheadMs);
+      const done = yield* commit(ports, command, { agreedMs, leaderMs });
       if (done.error !== CLOCK_MOVED) return done;
       const refusedMs = ports.upMs();
       this.last = null;
       if (boundsOf(yield* this.round(), "wallMs") === null) throw tooFew();
-      this.masterAheadMs = done.timeMs - Math.floor((this.present?.offsetMs ?? 0) + refusedMs);
+      this.leaderAheadMs = done.timeMs - Math.floor((this.present?.offsetMs ?? 0) + refusedMs);
       ports.mark("table.clock-moved", "the leader's clock is not where this node expected it");
     }
     throw new EngineError("NOT_READY", "the leader's clock keeps moving; run `cairn doctor`");

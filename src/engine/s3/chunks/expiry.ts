@@ -1,6 +1,6 @@
 /**
  * The metadata half of garbage collection: lifecycle expiry, abandoned multipart uploads, and what
- * large deletes left for later. Any node may run it; the master does so periodically. Every
+ * large deletes left for later. Any node may run it; the leader does so periodically. Every
  * command is conditional on what the scan saw, so a concurrent write is never expired by mistake.
  * Every age is measured by a time that a majority of the clocks has reached.
  */
@@ -116,7 +116,7 @@ function* passedMs(ports: S3Ports, clock: AgreedClock): Task<number> {
   }
 }
 
-/** A master of an older release dates by its own clock, which may be behind. Nothing is older than its bucket. */
+/** A leader of an older release dates by its own clock, which may be behind. Nothing is older than its bucket. */
 const earliestIn = (bucket: Bucket | undefined, nowMs: number): number =>
   bucket === undefined || bucket.createdMs > nowMs ? 0 : bucket.createdMs;
 
@@ -132,7 +132,7 @@ function* sweepParts(ports: S3Ports, isClosed: (upload: number) => boolean): Tas
     if (first === null) return;
     const upload = keyParts.number(first.key);
     if (isClosed(upload)) yield* sweep(ports, upload);
-    // A master of an older release removes nothing.
+    // A leader of an older release removes nothing.
     if (ports.read((rows) => rows.has(first.key))) from = rowKeys.partsOf(upload + 1);
     if (count % PAGE_VERSIONS === 0) yield* sleep(ports, 1, "scan");
   }

@@ -65,7 +65,7 @@ export class S3Node {
   lastCollect: CollectReport | null = null;
   /** Moves small bodies, and counts the transfers of all threads. */
   readonly mover: Mover;
-  /** This node is the master of a slaves-only cluster, and has closed its S3 port. */
+  /** This node is the leader of a slaves-only cluster, and has closed its S3 port. */
   isWithdrawn = false;
   private leadsSinceMs = 0;
   readonly repairer: Repairer;
@@ -121,7 +121,7 @@ export class S3Node {
     return this.ports.isGateOpen() ? { kind: "chunk.ack" } : refused("NOT_READY", "gate shut");
   }
 
-  /** Sends a command to the master, after upgrading the rows if it needs that. */
+  /** Sends a command to the leader, after upgrading the rows if it needs that. */
   *commit(command: S3Command): Task<Done> {
     yield* this.upgrader.require(formatNeededBy(command));
     // While a new cluster has all its nodes. Later, one that is down would delay the upgrade.
@@ -131,7 +131,7 @@ export class S3Node {
 
   /**
    * The largest object that may be inline now. Every member stores such an object, so there is none
-   * while the master is to carry no data, or while a member is short of space.
+   * while the leader is to carry no data, or while a member is short of space.
    */
   inlineBytesMax(): number {
     const { ports, placement, store } = this;
@@ -202,7 +202,7 @@ export class S3Node {
     return [
       spawn(repairer.recall()),
       ...(ports.settings.gateway === "slaves-only"
-        ? [this.repeat(DEDICATE_MS, () => this.dedicateMaster())]
+        ? [this.repeat(DEDICATE_MS, () => this.dedicateLeader())]
         : []),
       this.every(PROBE_DOWN_MS, () => placement.probe(down())),
       this.every(PROBE_ALL_MS, () => placement.probe(ports.members())),
@@ -210,7 +210,7 @@ export class S3Node {
       this.every(REBALANCE_MS, () => this.rebalance()),
       this.every(FLOOR_MS, () => this.sessions.raiseFloor()),
       this.every(collectMs, () => this.collect(emptyCollect(), { graceMs, isDryRun: false })),
-      this.every(EXPIRE_MS, () => this.expireAtMaster()),
+      this.every(EXPIRE_MS, () => this.expireAtLeader()),
       this.every(SCRUB_MS, () =>
         repairer.pass(emptyRepair(), { reads: true, bytesPerMs: SCRUB_BYTES_PER_MS }),
       ),
@@ -255,12 +255,12 @@ export class S3Node {
     });
   }
 
-  /** The master closes its S3 port once it has led for a while, as long as some slave serves. */
-  private *dedicateMaster(): Task<void> {
+  /** The leader closes its S3 port once it has led for a while, as long as some follower serves. */
+  private *dedicateLeader(): Task<void> {
     const { ports } = this;
     if (ports.leader() !== ports.self) this.leadsSinceMs = ports.upMs();
     const withdraws =
-      ports.upMs() - this.leadsSinceMs >= WITHDRAW_AFTER_MS && (yield* this.slaveServes());
+      ports.upMs() - this.leadsSinceMs >= WITHDRAW_AFTER_MS && (yield* this.followerServes());
     if (withdraws === this.isWithdrawn) return;
     try {
       yield* ports.setServing(!withdraws);
@@ -273,7 +273,7 @@ export class S3Node {
     }
   }
 
-  private *slaveServes(): Task<boolean> {
+  private *followerServes(): Task<boolean> {
     const { ports, placement } = this;
     for (const node of placement.sources(ports.members())) {
       if (node === ports.self) continue;
@@ -284,7 +284,7 @@ export class S3Node {
     return false;
   }
 
-  private *expireAtMaster(): Task<void> {
+  private *expireAtLeader(): Task<void> {
     if (this.ports.leader() !== this.ports.self) return;
     yield* expire(this.ports, this.clock, this.isGone, { versions: 0, uploads: 0 });
   }

@@ -99,7 +99,7 @@ export class Placement {
   get isSettled(): boolean {
     const { ports } = this;
     return (
-      this.dedicatedMaster() !== ports.self && !ports.members().some((node) => this.isDown(node))
+      this.dedicatedLeader() !== ports.self && !ports.members().some((node) => this.isDown(node))
     );
   }
 
@@ -127,9 +127,9 @@ export class Placement {
   /** The members that stay and are not among `holders`, the best place for a further copy first. */
   order(id: ChunkId, holders: readonly NodeId[] = []): NodeId[] {
     const places = this.ports.places();
-    const master = this.dedicatedMaster();
+    const leader = this.dedicatedLeader();
     const rankOf = (node: NodeId): number =>
-      (this.isDown(node) ? 4 : this.crowded.has(node) ? 2 : 0) + (node === master ? 1 : 0);
+      (this.isDown(node) ? 4 : this.crowded.has(node) ? 2 : 0) + (node === leader ? 1 : 0);
     const others = this.staying().filter((node) => !holders.includes(node));
     const ranks = Map.groupBy(byScore(places, others, id), rankOf);
     const held = holders.filter((node) => this.counts(node));
@@ -143,7 +143,7 @@ export class Placement {
   targets(id: ChunkId): NodeId[] {
     const order = this.order(id);
     const best = order.slice(0, this.copyCount);
-    // A second zone matters more than room to spare, or a master without data.
+    // A second zone matters more than room to spare, or a leader without data.
     const [elsewhere] = this.upElsewhere(best, order);
     if (elsewhere !== undefined) best.splice(-1, 1, elsewhere);
     const up = best.filter((node) => !this.isDown(node));
@@ -166,7 +166,7 @@ export class Placement {
     return answering[0] ?? null;
   }
 
-  /** Holders in the order to read from: this node first, then slaves, then the master. */
+  /** Holders in the order to read from: this node first, then followers, then the leader. */
   sources(holders: readonly NodeId[]): NodeId[] {
     const { self } = this.ports;
     const leader = this.ports.leader();
@@ -187,7 +187,7 @@ export class Placement {
     if (!this.isDown(node) && !this.crowded.has(node)) roomy.push(node);
   }
 
-  private dedicatedMaster(): NodeId | null {
+  private dedicatedLeader(): NodeId | null {
     return this.ports.settings.gateway === "slaves-only" ? this.ports.leader() : null;
   }
 

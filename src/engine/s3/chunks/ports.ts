@@ -19,7 +19,7 @@ import type { ChunkId } from "../metadata/schema.ts";
 import type { Done } from "../metadata/service.ts";
 
 export type S3Settings = {
-  /** `slaves-only`: the master serves no S3 requests and is given no new chunks. */
+  /** `slaves-only`: the leader serves no S3 requests and is given no new chunks. */
   readonly gateway: "all" | "slaves-only";
   /** Garbage is kept this long, so that downloads in progress can finish. */
   readonly gcGraceMs: number;
@@ -80,7 +80,7 @@ export type S3Ports = Host & {
 };
 
 /**
- * Sends a command to the master, once. It returns when this node's replica holds the result.
+ * Sends a command to the leader, once. It returns when this node's replica holds the result.
  * Throws PAXOS_NO_QUORUM if nothing happened, and PAXOS_OUTCOME_UNKNOWN if nobody can tell.
  */
 export function* commit(
@@ -91,12 +91,12 @@ export function* commit(
   const answer = yield* ports.ask({ kind: "table.command", body: encodeDated(command, dating) });
   if (answer.kind === "table.done") return answer;
   if (answer.kind !== "refused" || answer.code !== "USAGE") throw unexpected(answer);
-  // A master of an older release has not evaluated the command, and dates by its own clock.
+  // A leader of an older release has not evaluated the command, and dates by its own clock.
   if (dating !== null) return yield* commit(ports, command);
   throw new EngineError("NOT_READY", "the leader runs an older release; upgrade every node");
 }
 
-/** Waits until this replica has all that the master committed, or only `minVersion` if `local`. */
+/** Waits until this replica has all that the leader committed, or only `minVersion` if `local`. */
 export function* catchUp(ports: S3Ports, local = false, minVersion = 0): Task<void> {
   const answer = yield* ports.ask({ kind: "table.read", local, minVersion });
   if (answer.kind !== "table.version") throw unexpected(answer);

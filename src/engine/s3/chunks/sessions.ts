@@ -1,7 +1,7 @@
 /**
  * Chunk IDs and the commit floor of this node. A process takes a boot number through Paxos before
  * its first chunk, and counts its chunks within that boot. It raises its floor past the IDs that it
- * is done with. The master refuses to commit an ID below the floor or of an earlier boot, so a
+ * is done with. The leader refuses to commit an ID below the floor or of an earlier boot, so a
  * chunk without a row and below the floor is garbage for ever, however late a command arrives.
  */
 import { EngineError } from "../../base/errors.ts";

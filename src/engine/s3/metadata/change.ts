@@ -1,5 +1,5 @@
 /**
- * One command under evaluation at the master: its rows, its stamp, and the bookkeeping of chunks.
+ * One command under evaluation at the leader: its rows, its stamp, and the bookkeeping of chunks.
  * A chunk is live exactly while it has a row. The commit floor decides whether it may still get one.
  * A copy adds a reference to a chunk or manifest that has its row, and the last reference takes it away.
  */
@@ -35,7 +35,7 @@ const mapRow = { decode: decodeMap, encode: () => NO_VALUE };
 export const votersIn = (rows: Rows): readonly NodeId[] =>
   rows.get(replicatedKeys.clusterMap(), mapRow)?.members.map(({ id }) => id) ?? [];
 
-/** Whether the master would still accept a first reference to this chunk. Once false, it stays so. */
+/** Whether the leader would still accept a first reference to this chunk. Once false, it stays so. */
 export function isAboveFloor(rows: Rows, id: ChunkId): boolean {
   const boot = rows.get(rowKeys.boot(bootOf(id)), bootRow);
   return boot !== null && counterOf(id) >= boot.floor;

@@ -1,6 +1,6 @@
 /**
- * The metadata changes that a gateway sends to the master (the Paxos leader). A command names
- * chunks, and carries only the data of an inline object. `by` is the access key that asked, so that the master can
+ * The metadata changes that a gateway sends to the leader. A command names
+ * chunks, and carries only the data of an inline object. `by` is the access key that asked, so that the leader can
  * refuse a key that the sending node does not yet know to be revoked; it is empty for a node's own work.
  */
 import {

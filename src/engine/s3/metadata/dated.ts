@@ -1,6 +1,6 @@
 /**
  * The date that a command gives to what it writes. Its sender puts the time of the voters' majority
- * before the command (`chunks/clock.ts`). The master dates by its own clock as long as that agrees,
+ * before the command (`chunks/clock.ts`). The leader dates by its own clock as long as that agrees,
  * so that dates follow the order of the commits.
  */
 import { concatBytes } from "../../base/bytes.ts";
@@ -10,15 +10,15 @@ import { Refusal } from "./refusal.ts";
 
 /** Two clocks that differ by no more than this agree. */
 const AGREEING_MS_MAX = 60_000;
-/** The master's refusal of a date. Nothing has changed, and the sender looks at the clocks again. */
+/** The leader's refusal of a date. Nothing has changed, and the sender looks at the clocks again. */
 export const CLOCK_MOVED = "ClockMoved";
-/** No command has this tag, so a master of an older release refuses the whole. */
+/** No command has this tag, so a leader of an older release refuses the whole. */
 const DATED_TAG = 255;
 const DATING_BYTES = 17;
 
-/** `masterMs` is what the sender expects the master's clock to show. */
-export type Dating = { readonly agreedMs: number; readonly masterMs: number };
-const datingField = struct({ agreedMs: u53, masterMs: u53 });
+/** `leaderMs` is what the sender expects the leader's clock to show. */
+export type Dating = { readonly agreedMs: number; readonly leaderMs: number };
+const datingField = struct({ agreedMs: u53, leaderMs: u53 });
 
 export const agree = (oneMs: number, otherMs: number): boolean =>
   Math.abs(oneMs - otherMs) <= AGREEING_MS_MAX;
@@ -43,6 +43,6 @@ export function decodeDated(body: Uint8Array): { command: S3Command; dating: Dat
 /** A difference that the sender did not expect may be its own fault: it was paused, or its command is late. */
 export function dateOf(dating: Dating | null, ownMs: number): number {
   if (dating === null || agree(ownMs, dating.agreedMs)) return ownMs;
-  if (!agree(ownMs, dating.masterMs)) throw new Refusal(CLOCK_MOVED);
+  if (!agree(ownMs, dating.leaderMs)) throw new Refusal(CLOCK_MOVED);
   return dating.agreedMs;
 }

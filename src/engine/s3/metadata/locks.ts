@@ -1,5 +1,5 @@
 /**
- * Object Lock: what a retention or a legal hold forbids. The master's own clock decides nothing here.
+ * Object Lock: what a retention or a legal hold forbids. The leader's own clock decides nothing here.
  * A command that needs the time brings one that the voters agree on (`data/clock.ts`).
  */
 import { DAY_MS } from "./lifecycle.ts";
@@ -11,7 +11,7 @@ export const NO_LOCKS: Locks = { retention: null, isHeld: null };
 /** What a command brings against a retention. Without a time, none has ended. */
 export type Release = { readonly agreedMs: number | null; readonly bypasses: boolean | null };
 
-/** These are the master's refusals. A client sees them as AccessDenied. */
+/** These are the leader's refusals. A client sees them as AccessDenied. */
 export type LockCode = "LegalHold" | "GovernanceRetention" | "ComplianceRetention";
 
 function retainedBy(retention: Retention | null, { agreedMs, bypasses }: Release): LockCode | null {

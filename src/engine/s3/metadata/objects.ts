@@ -1,5 +1,5 @@
 /**
- * Objects and their versions, as the master changes them. The newest version of a key is its
+ * Objects and their versions, as the leader changes them. The newest version of a key is its
  * `current` row, unless it is a delete marker. All other versions and all markers are `older` rows,
  * so that ListObjects never steps over them.
  */

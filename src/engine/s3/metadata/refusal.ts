@@ -1,5 +1,5 @@
 /**
- * How the master refuses an S3 command.
+ * How the leader refuses an S3 command.
  */
 
 /** Ends a command without any change. `code` is an S3 error code, or `SessionOver`. */

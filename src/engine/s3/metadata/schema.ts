@@ -364,7 +364,7 @@ export const rowKeys = {
   /** The newest boot number of a node. */
   node: (node: string) => concatBytes(prefixes.node, utf8(node)),
   audit: (bucket: number) => concatBytes(prefixes.audit, u64be(bucket)),
-  /** An audited bucket for which the master has work. */
+  /** An audited bucket for which the leader has work. */
   auditWork: (bucket: number) => concatBytes(prefixes.auditWork, u64be(bucket)),
   recordsOf: (bucket: number) => concatBytes(prefixes.record, u64be(bucket)),
   recordTexts: (bucket: number) => concatBytes(rowKeys.recordsOf(bucket), Uint8Array.of(0)),

@@ -1,6 +1,6 @@
 /**
  * The rows that hold something sealed with the cluster secret, and the commands that change that
- * secret. The master only compares and swaps: it opens nothing.
+ * secret. The leader only compares and swaps: it opens nothing.
  */
 import { equalBytes } from "../../base/bytes.ts";
 import type { RecordCodec } from "../../wire/record.ts";

@@ -1,5 +1,5 @@
 /**
- * The Paxos service `table`: the S3 metadata. The master evaluates commands in arrival order, and
+ * The Paxos service `table`: the S3 metadata. The leader evaluates commands in arrival order, and
  * each sees the earlier ones of its proposal, so conditional writes are linearizable. A command is
  * all or nothing. Reads do not pass through here: `table.read` only waits for a version.
  */

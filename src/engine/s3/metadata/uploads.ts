@@ -1,5 +1,5 @@
 /**
- * Multipart uploads, as the master changes them. Each part is one chunk. Completing an upload
+ * Multipart uploads, as the leader changes them. Each part is one chunk. Completing an upload
  * writes the object and removes the upload in one command, so no expiry can abort a finished object.
  * The rows of many parts outlast their upload. They then hold no reference, and later commands remove them.
  */
@@ -82,7 +82,7 @@ export function putPart(change: Change, command: CommandOf<"part">): void {
   rows.put(keyOf(command), uploadRow.encode({ ...upload, activeMs: timeMs }));
 }
 
-/** The gateway has validated the list. The master checks that no part was replaced since. */
+/** The gateway has validated the list. The leader checks that no part was replaced since. */
 export function completeUpload(
   change: Change,
   bucket: Bucket,

@@ -120,7 +120,7 @@ export class Permissions {
     return true;
   }
 
-  /** True if the request asks for that and may. Otherwise null, which an older master can read. */
+  /** True if the request asks for that and may. Otherwise null, which an older leader can read. */
   bypassesGovernance(key: string): true | null {
     const isAsked = this.bucket.lock !== null && flagIn(this.headers, BYPASS_HEADER);
     return (isAsked && this.allows({ action: "BypassGovernanceRetention", key })) || null;

@@ -101,7 +101,7 @@ export async function storeData(
 }
 
 /**
- * Refuses data that cannot fit the bucket's quota before any of it is stored. The master has the last
+ * Refuses data that cannot fit the bucket's quota before any of it is stored. The leader has the last
  * word. `freedBytes` gives the most that the write can free.
  */
 export function checkQuota(call: Call, size: number, freedBytes: (rows: Rows) => number): void {

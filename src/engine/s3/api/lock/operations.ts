@@ -1,6 +1,6 @@
 /**
  * The operations of Object Lock: a bucket's configuration, and a version's retention and legal hold.
- * The master decides what a lock forbids (`s3/metadata/locks.ts`).
+ * The leader decides what a lock forbids (`s3/metadata/locks.ts`).
  */
 
 import type { Locks, Retention, RetentionRule } from "../../metadata/schema.ts";
