@@ -71,6 +71,7 @@ export const fallocate = (...words: Parameters<typeof fallocateError>): boolean 
   fallocateError(...words) === null;
 
 const SEEK_DATA = 3;
+const SEEK_HOLE = 4;
 
 /** Where the hole at `at` ends: Infinity at the end of the file, and `at` if the system cannot tell. */
 export function nextDataIn(fd: number, at: number): number {
@@ -81,6 +82,18 @@ export function nextDataIn(fd: number, at: number): number {
   const code = read.i32(errno);
   if (next >= 0) return Number(next);
   return code === constants.errno.ENXIO ? Number.POSITIVE_INFINITY : at;
+}
+
+/** The ranges `[from, to)` of a file that are not holes. All of it, if the system cannot tell. */
+export function dataRangesIn(fd: number, size: number): [from: number, to: number][] {
+  const ranges: [number, number][] = [];
+  for (let from = nextDataIn(fd, 0); from < size; ) {
+    const hole = Number(libc?.lseek(fd, from, SEEK_HOLE) ?? size);
+    const to = hole > from ? Math.min(hole, size) : size;
+    ranges.push([from, to]);
+    from = nextDataIn(fd, to);
+  }
+  return ranges;
 }
 
 /** Bytes that this user may still write to the file system of a folder. */

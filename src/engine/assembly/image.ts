@@ -1,0 +1,64 @@
+/**
+ * An image: the state of a cluster at rest, from which the simulator builds a world
+ * (docs/design/simulator.md). It has no private key, token or address. Its rows and files never
+ * change, and are read when they are needed.
+ */
+import type { Db } from "../base/effects.ts";
+import type { NodeId } from "../base/ids.ts";
+import type { MergeConfig } from "../log/merge/config.ts";
+import type { Member } from "../paxos/cluster-map.ts";
+import type { S3Settings } from "../s3/chunks/ports.ts";
+import type { RankedRows } from "../store/ranked.ts";
+import type { VolumeLimits } from "../volume/host.ts";
+
+export type ImageFile = {
+  readonly size: number;
+  /** Fills `into` with the bytes from `at` on, which lie inside the file. A hole reads as zeros. */
+  read(at: number, into: Uint8Array): void;
+  /** The ranges `[from, to)` that are not holes, in order. */
+  dataRanges(): readonly (readonly [from: number, to: number])[];
+};
+
+/** What a node's `config.toml` says. Two nodes may differ, if one has missed a change. */
+export type ImageSettings = {
+  /** 32 bytes. */
+  readonly clusterId: Uint8Array;
+  /** Every member that the node knows, sorted by name. */
+  readonly memberIds: readonly NodeId[];
+  /** The voters before the first version. Later ones are in the store's cluster map. */
+  readonly founders: readonly Member[];
+  /** The log's roles, quorums and public keys. */
+  readonly merge: Omit<MergeConfig, "boot" | "logSeed" | "cosignerSeed" | "receiptSeed">;
+  readonly s3: S3Settings;
+  readonly volumes: Pick<
+    VolumeLimits,
+    "resyncBytesPerSecond" | "spreadBytesPerSecond" | "replaceMs"
+  >;
+  readonly syncMode: "full" | "delta";
+};
+
+export type NodeImage = {
+  readonly id: NodeId;
+  readonly settings: ImageSettings;
+  /** The image was taken while it ran. A world starts it at once. */
+  readonly wasRunning: boolean;
+  /** Its store is marked as a backup. */
+  readonly isBackup: boolean;
+  /** It holds the log's key, so it may become the primary. */
+  readonly hasLogKey: boolean;
+  /** When it stopped, or when the image was taken, in milliseconds since 1970. */
+  readonly timeMs: number;
+  readonly dbs: Readonly<Record<Db, RankedRows>>;
+  /**
+   * By their paths in the node's directory, such as `merge/sth`. Those under `volumes/` and
+   * `chunks/` are of all its disks together.
+   */
+  readonly files: ReadonlyMap<string, ImageFile>;
+  /** The lines of its event log, oldest first, if the source has them. */
+  readonly events: readonly string[];
+  /** Sentences for the user about what the image lacks, such as a disk that is not mounted. */
+  readonly notes: readonly string[];
+};
+
+/** A member that has no image here is down. Disposing closes the files that are read. */
+export type ClusterImage = Disposable & { readonly nodes: readonly NodeImage[] };

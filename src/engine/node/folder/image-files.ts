@@ -1,0 +1,138 @@
+/**
+ * The plain files of a stopped node, for its image (`assembly/image.ts`): the merge's, and the
+ * mirrors and chunks of all its disks. They are listed at once and read later. Never writes.
+ */
+import { closeSync, fstatSync, openSync, readdirSync, readSync, statSync } from "node:fs";
+import { isAbsolute, join } from "node:path";
+import type { ImageFile } from "../../assembly/image.ts";
+import { EngineError } from "../../base/errors.ts";
+import { dataRangesIn, isMissing } from "../../store/os/file-system.ts";
+import type { NodeSettings } from "../config/config.ts";
+import { DATA_FOLDERS } from "../config/data-config.ts";
+import { readKnown } from "../data/marks.ts";
+import { look, refusalOf } from "../data/sight.ts";
+
+/** Of one node. Each takes about 400 bytes of memory. */
+const FILES_MAX = 1_000_000;
+
+export const changedSince = (path: string): EngineError =>
+  new EngineError(
+    "UNAVAILABLE",
+    `${path} has changed since it was opened; stop its node, and open the directory again`,
+  );
+
+class StoppedFile implements ImageFile {
+  readonly size: number;
+  readonly changedMs: number;
+  private readonly path: string;
+
+  constructor(path: string) {
+    const { size, mtimeMs } = statSync(path);
+    this.path = path;
+    this.size = size;
+    this.changedMs = mtimeMs;
+  }
+
+  read(at: number, into: Uint8Array): void {
+    this.withFile((fd) => {
+      for (let done = 0; done < into.length; ) {
+        const count = readSync(fd, into, done, into.length - done, at + done);
+        if (count === 0) throw changedSince(this.path);
+        done += count;
+      }
+    });
+  }
+
+  dataRanges(): [number, number][] {
+    return this.withFile((fd) => dataRangesIn(fd, this.size));
+  }
+
+  private withFile<T>(work: (fd: number) => T): T {
+    let fd: number | null = null;
+    try {
+      fd = openSync(this.path, "r");
+      if (fstatSync(fd).mtimeMs !== this.changedMs) throw changedSince(this.path);
+      return work(fd);
+    } catch (cause) {
+      if (cause instanceof EngineError || !(cause instanceof Error)) throw cause;
+      if (isMissing(cause)) throw changedSince(this.path);
+      throw new EngineError("UNAVAILABLE", `cannot read ${this.path}: ${cause.message}`, { cause });
+    } finally {
+      if (fd !== null) closeSync(fd);
+    }
+  }
+}
+
+type Listed = Map<string, StoppedFile>;
+
+/** Adds the files under `base/folder`, without the hidden ones and the locks. */
+function list(files: Listed, base: string, folder: string): void {
+  const path = join(base, folder);
+  if (statSync(path, { throwIfNoEntry: false })?.isDirectory() !== true) return;
+  for (const entry of readdirSync(path, { withFileTypes: true })) {
+    if (/^(\.|lock\.|lost\+found$)/.test(entry.name)) continue;
+    const name = `${folder}/${entry.name}`;
+    if (entry.isDirectory()) list(files, base, name);
+    else if (entry.isFile()) files.set(name, new StoppedFile(`${path}/${entry.name}`));
+    if (files.size > FILES_MAX)
+      throw new EngineError(
+        "INPUT_TOO_LARGE",
+        `${base} has more than ${FILES_MAX} files, and a simulated node cannot list them all`,
+      );
+  }
+}
+
+const mirrorOf = (name: string): string | null => /^volumes\/[^/]+\//.exec(name)?.[0] ?? null;
+
+/** When each mirror was last written. */
+function mirrorTimesIn(files: Listed): Map<string | null, number> {
+  const times = new Map<string | null, number>();
+  for (const [name, { changedMs }] of files) {
+    const mirror = mirrorOf(name);
+    if (mirror !== null) times.set(mirror, Math.max(changedMs, times.get(mirror) ?? 0));
+  }
+  return times;
+}
+
+/** Of a mirror that is on two disks, the one that was written last stays. */
+function addDisk(files: Listed, disk: Listed): void {
+  const known = mirrorTimesIn(files);
+  const added = mirrorTimesIn(disk);
+  const isNewer = (name: string): boolean =>
+    (added.get(mirrorOf(name)) ?? 0) > (known.get(mirrorOf(name)) ?? 0);
+  for (const name of files.keys()) if (isNewer(name)) files.delete(name);
+  for (const [name, file] of disk)
+    if (mirrorOf(name) === null ? !files.has(name) : isNewer(name)) files.set(name, file);
+}
+
+/** `notes` name the disks that the node would not use. Throws INPUT_TOO_LARGE, or what the system does. */
+export async function listNodeFiles({
+  dir,
+  data,
+  merge,
+  clusterId,
+}: NodeSettings): Promise<{ files: ReadonlyMap<string, ImageFile>; notes: string[] }> {
+  const files: Listed = new Map();
+  const notes: string[] = [];
+  for (const folder of [merge.folder, ...DATA_FOLDERS]) list(files, dir, folder);
+  const listed = await readKnown(dir);
+  for (const base of new Set([...data.dirs, ...listed.map((each) => each.dir).filter(isAbsolute)])) {
+    const known = listed.find((each) => each.dir === base) ?? null;
+    const place = { dir: base, base, folders: DATA_FOLDERS, isOwn: false };
+    const refusal = refusalOf(await look(dir, place, known !== null), {
+      cluster: clusterId.toHex(),
+      node: merge.self,
+      isOwn: false,
+      known,
+      isAccepted: false,
+    });
+    if (refusal !== null) {
+      notes.push(`its disk ${base} is left out: ${refusal.reason}`);
+      continue;
+    }
+    const disk: Listed = new Map();
+    for (const folder of DATA_FOLDERS) list(disk, base, folder);
+    addDisk(files, disk);
+  }
+  return { files, notes };
+}

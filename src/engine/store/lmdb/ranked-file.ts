@@ -1,0 +1,130 @@
+/**
+ * Reads the databases of a data file that no process has open, without LMDB, which would write to
+ * `lock.mdb` (docs/design/storage.md). Opening checks every leaf and notes how many rows it has. A
+ * row is read when it is asked for. Never writes.
+ */
+import { utf8 } from "../../base/bytes.ts";
+import type { RankedRows } from "../ranked.ts";
+import { auditDataFile } from "./audit.ts";
+import {
+  commitOf,
+  isLarge,
+  keyOf,
+  LEAF,
+  nodeOf,
+  PageFile,
+  recordAt,
+  rootIn,
+  TABLE_AT,
+  type TreeRoot,
+  u32,
+} from "./pages.ts";
+import { type Level, TreeCursor } from "./tree.ts";
+
+/** Of each database. */
+const CACHED_LEAVES_MAX = 1_024;
+
+export type RankedFile<Name extends string> = Disposable & {
+  readonly databases: Readonly<Record<Name, RankedRows>>;
+};
+
+/**
+ * `beforeRead` may throw if the file has changed since. Throws STORE_CORRUPT or STORE_TRUNCATED.
+ */
+export function openRankedFile<Name extends string>(
+  path: string,
+  names: readonly Name[],
+  beforeRead: () => void,
+): RankedFile<Name> {
+  auditDataFile(path, names, "leaves");
+  const file = new PageFile(path);
+  const [first, second] = file.metas();
+  const meta = commitOf(second) > commitOf(first) ? second : first;
+  const table = new TreeCursor(file, path).use(rootIn(recordAt(meta, TABLE_AT)));
+  const databases = Object.fromEntries(
+    names.map((name) => {
+      table.seek(utf8(`${name}\0`));
+      return [name, new FileRows(file, rootIn(table.value()), beforeRead)];
+    }),
+  ) as Record<string, RankedRows>;
+  return { databases, [Symbol.dispose]: () => file.close() };
+}
+
+function rowBytesOf(leaf: Uint8Array, count: number): number {
+  let bytes = 0;
+  for (let index = 0; index < count; index++) {
+    const node = nodeOf(leaf, index);
+    bytes += keyOf(leaf, node).length + u32(leaf, node);
+  }
+  return bytes;
+}
+
+class FileRows implements RankedRows {
+  readonly count: number;
+  private readonly file: PageFile;
+  private readonly beforeRead: () => void;
+  /** For each leaf, and then for the end: its page, and the rows and bytes before it. */
+  private readonly pages: number[] = [];
+  private readonly ranks: number[] = [0];
+  private readonly sums: number[] = [0];
+  private readonly cached = new Map<number, Uint8Array>();
+
+  constructor(file: PageFile, root: TreeRoot, beforeRead: () => void) {
+    this.file = file;
+    this.beforeRead = beforeRead;
+    const cursor = new TreeCursor(file, file.path, { readsAhead: true }).use(root);
+    let rowCount = 0;
+    let bytes = 0;
+    for (const at of cursor.pages(() => {}, true)) {
+      if (at < root.depth - 1) continue;
+      const leaf = cursor.levels[at] as Level;
+      rowCount += leaf.count;
+      bytes += rowBytesOf(leaf.bytes, leaf.count);
+      this.pages.push(leaf.page);
+      this.ranks.push(rowCount);
+      this.sums.push(bytes);
+    }
+    this.count = rowCount;
+  }
+
+  keyAt(rank: number): Uint8Array {
+    const { leaf, index } = this.placeOf(rank);
+    return keyOf(leaf, nodeOf(leaf, index)).slice();
+  }
+
+  storedAt(rank: number): Uint8Array {
+    const { leaf, index } = this.placeOf(rank);
+    const node = nodeOf(leaf, index);
+    if (isLarge(leaf, node)) this.beforeRead();
+    return this.file.valueOf(leaf, node).slice();
+  }
+
+  bytesBefore(rank: number): number {
+    if (rank === this.count) return this.sums.at(-1) as number;
+    const { leaf, index, at } = this.placeOf(rank);
+    return (this.sums[at] as number) + rowBytesOf(leaf, index);
+  }
+
+  private placeOf(rank: number): { leaf: Uint8Array; index: number; at: number } {
+    let at = 0;
+    for (let end = this.pages.length; end - at > 1; ) {
+      const middle = (at + end) >> 1;
+      if ((this.ranks[middle] as number) <= rank) at = middle;
+      else end = middle;
+    }
+    const leaf = this.cached.get(at) ?? this.readLeaf(at);
+    return { leaf, index: rank - (this.ranks[at] as number), at };
+  }
+
+  private readLeaf(at: number): Uint8Array {
+    const { file, cached } = this;
+    const page = this.pages[at] as number;
+    const leaf = new Uint8Array(file.pageBytes);
+    this.beforeRead();
+    file.read(leaf, page);
+    file.nodeCountOf(leaf, page, LEAF);
+    if (cached.size >= CACHED_LEAVES_MAX) cached.clear();
+    cached.set(at, leaf);
+    return leaf;
+  }
+}

@@ -1,0 +1,80 @@
+/**
+ * Rows that never change and are read by their position, and a persistent tree (`tree.ts`) over
+ * them. The tree reads a row only when it is reached, and an update copies only the path to its row,
+ * so a database of any size can lie under a tree in memory.
+ */
+import { type Tree, type TreeNode, type TreeRow, treeIterate } from "./tree.ts";
+
+/** In the order of their keys. Nobody may modify what these return. */
+export type RankedRows = {
+  readonly count: number;
+  keyAt(rank: number): Uint8Array;
+  /** In stored form (`value.ts`), unchecked. */
+  storedAt(rank: number): Uint8Array;
+  /** Bytes of the keys and stored values of the rows before this one. `rank` may be `count`. */
+  bytesBefore(rank: number): number;
+};
+
+/** Smaller subtrees are made anew for each visit, so that a scan leaves few nodes in memory. */
+const KEPT_COUNT_MIN = 64;
+
+/** `rows` are sorted by key, with values in stored form. */
+export function rankedRowsOf(rows: readonly TreeRow[]): RankedRows {
+  const sums = new Float64Array(rows.length + 1);
+  for (const [at, [key, stored]] of rows.entries())
+    sums[at + 1] = (sums[at] as number) + key.length + stored.length;
+  return {
+    count: rows.length,
+    keyAt: (rank) => (rows[rank] as TreeRow)[0],
+    storedAt: (rank) => (rows[rank] as TreeRow)[1],
+    bytesBefore: (rank) => sums[rank] as number,
+  };
+}
+
+export const rankedRowsIn = (tree: Tree): RankedRows => rankedRowsOf([...treeIterate(tree)]);
+
+export const treeOver = (rows: RankedRows, from = 0, to = rows.count): Tree =>
+  from < to ? new RankedNode(rows, from, to) : null;
+
+/** The rows `[from, to)`, with the middle one at the top. */
+class RankedNode implements TreeNode {
+  readonly count: number;
+  private readonly rows: RankedRows;
+  private readonly from: number;
+  private readonly rank: number;
+  private keptKey: Uint8Array | null = null;
+  private keptLeft: Tree = null;
+  private keptRight: Tree = null;
+
+  constructor(rows: RankedRows, from: number, to: number) {
+    this.rows = rows;
+    this.from = from;
+    this.count = to - from;
+    this.rank = from + Math.floor(this.count / 2);
+  }
+
+  get key(): Uint8Array {
+    this.keptKey ??= this.rows.keyAt(this.rank);
+    return this.keptKey;
+  }
+
+  get value(): Uint8Array {
+    return this.rows.storedAt(this.rank);
+  }
+
+  get left(): Tree {
+    const left = this.keptLeft ?? treeOver(this.rows, this.from, this.rank);
+    if (this.count >= KEPT_COUNT_MIN) this.keptLeft = left;
+    return left;
+  }
+
+  get right(): Tree {
+    const right = this.keptRight ?? treeOver(this.rows, this.rank + 1, this.from + this.count);
+    if (this.count >= KEPT_COUNT_MIN) this.keptRight = right;
+    return right;
+  }
+
+  get bytes(): number {
+    return this.rows.bytesBefore(this.from + this.count) - this.rows.bytesBefore(this.from);
+  }
+}
