@@ -7,6 +7,7 @@
 
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
+import type { RecoveryPlan } from "../../engine/assembly/recovery.ts";
 import { equalBytes } from "../../engine/base/bytes.ts";
 import type { Db } from "../../engine/base/effects.ts";
 import { EngineError } from "../../engine/base/errors.ts";
@@ -14,7 +15,7 @@ import { majorityAmong } from "../../engine/base/majority.ts";
 import { shellWord } from "../../engine/base/text.ts";
 import { askStatuses, type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import { isBackup } from "../../engine/node/disk/backup-mark.ts";
-import type { Recovery, RecoveryPlan } from "../../engine/node/folder/recover.ts";
+import type { Recovery } from "../../engine/node/folder/recover.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { acceptsKeys, localKeys } from "../../engine/store/keys.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";

@@ -4,6 +4,7 @@
  * earlier backup has are not read again.
  */
 
+import { withoutCosignatures } from "../assembly/rewind-log.ts";
 import { equalBytes, fromUtf8, utf8 } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
@@ -25,7 +26,6 @@ import { TILE_WIDTH } from "../log/format/tile.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
 import { putEdge, readEdge, rows } from "../log/merge/records.ts";
 import type { Disk } from "../node/disk/disk.ts";
-import { withoutCosignatures } from "../node/folder/rewind-log.ts";
 import { registerRecord } from "../paxos/services/register.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import type { Advance } from "./progress.ts";

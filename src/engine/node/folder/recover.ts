@@ -1,88 +1,27 @@
 /**
- * Recovery after a majority of disks is lost (docs/operations.md). No quorum is left, so on the
- * operator's command one survivor's store is changed offline, in one commit. Values that it
- * accepted count as chosen, since they may have been acknowledged. The other members are then
- * removed from the cluster map, one version each, as proposals would do it. Versions that only they
- * held are lost, and their numbers are not reused (paxos/leap.ts).
- * Refuses a store that is partly synced, restored
- * from an old copy, or in use.
+ * Recovery after a majority of disks is lost (docs/operations.md): performs the plan of
+ * `assembly/recovery.ts` on the directory of a survivor that is not in use.
  */
 
 import { join } from "node:path";
-import { concatBytes, equalBytes, u64be, utf8 } from "../../base/bytes.ts";
+import { Draft, mapOf, type PlannedRecovery, planRecovery } from "../../assembly/recovery.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
-import { EngineError } from "../../base/errors.ts";
-import type { Hash, NodeId } from "../../base/ids.ts";
-import { invariant } from "../../base/invariant.ts";
-import { leapOps } from "../../kv/schema.ts";
-import {
-  anyMemberOf,
-  type ClusterMap,
-  configMap,
-  decodeMap,
-  type Member,
-  memberOf,
-  nonVotersOf,
-  putMap,
-} from "../../paxos/cluster-map.ts";
+import { configMap, putMap } from "../../paxos/cluster-map.ts";
 import { PUT_FINALIZED } from "../../paxos/finalized.ts";
-import { type Leap, leapFrom } from "../../paxos/leap.ts";
-import { entryOf, follows, isOldCopy, storedAccepted } from "../../paxos/records.ts";
-import { clusterService } from "../../paxos/services/cluster.ts";
-import { emptyLayer, lay, opsOf } from "../../paxos/services/layer.ts";
-import { evaluate, formatOps } from "../../paxos/services/services.ts";
-import { foundIn, type View } from "../../paxos/services/view.ts";
-import type { Entry } from "../../paxos/state.ts";
-import { trimVersions } from "../../paxos/trim.ts";
-import { gcHoldRow, rowKeys } from "../../s3/metadata/schema.ts";
-import { s3Service } from "../../s3/metadata/service.ts";
-import { encodeBatch } from "../../store/batch.ts";
-import { replicatedKeys } from "../../store/keys.ts";
-import {
-  type History,
-  hashAt,
-  historyIn,
-  historyOf,
-  lastOp,
-  type Reads,
-  replicatedOf,
-  versionOps,
-  ZERO_HASH,
-} from "../../store/versions.ts";
-import { isFlagged } from "../../sync/records.ts";
-import type { RequestOf } from "../../wire/messages.ts";
+import type { Leap } from "../../paxos/leap.ts";
+import { opsOf } from "../../paxos/services/layer.ts";
+import { replicatedOf } from "../../store/versions.ts";
 import { type NodeConfig, votersOf } from "../config/config.ts";
 import { isBackup, unmarkBackup } from "../disk/backup-mark.ts";
 import { birthOf } from "../disk/birth.ts";
 import { type Disk, openDisk } from "../disk/disk.ts";
 import { lockFile } from "../os/lock.ts";
-import { type LogGap, logGapOf, rewindOp } from "./rewind-log.ts";
 
-export type RecoveryPlan = {
-  readonly id: NodeId;
-  /** The newest version that is known to be chosen. */
-  readonly last: number;
-  /** Later versions that this disk accepted, which become chosen. */
-  readonly accepted: readonly number[];
-  /** Members that leave the map, as it stands after the accepted versions. */
-  readonly leaving: readonly NodeId[];
-};
-
-export type Recovery = AsyncDisposable & {
-  readonly plan: RecoveryPlan;
-  /** The other members as of `last`. If enough of their disks survive, nothing is lost. */
-  readonly voters: readonly Member[];
-  /** The entries that the plan's `accepted` lists. */
-  readonly entries: readonly Pick<Entry, "version" | "ballot" | "hash">[];
-  /** Hash of the last of those entries, or of version `last`. */
-  readonly hash: Hash;
-  /** False if the clock could not be used to choose the new version numbers. */
-  readonly isFromClock: boolean;
-  /** Set if entries were signed that this node lacks. */
-  readonly logGap: LogGap | null;
-  /** Returns the first version that this member decides alone. */
-  run(): Promise<number>;
-};
+export type Recovery = AsyncDisposable &
+  Omit<PlannedRecovery, "batch" | "version"> & {
+    /** Returns the first version that this member decides alone. */
+    run(): Promise<number>;
+  };
 
 /**
  * Opens the directory under its node's lock. Throws NODE_RUNNING, NOT_READY, PAXOS_REGRESSED or
@@ -113,7 +52,7 @@ export async function recoverLoneBackup(node: NodeConfig, disk: Disk): Promise<n
   if (!isBackup(node.dir)) return null;
   {
     using snap = disk.snapshot();
-    const { members } = mapOf(node, replicatedOf(snap));
+    const { members } = mapOf(votersOf(node), replicatedOf(snap));
     if (members.some(({ id }) => id !== node.self.name)) return null;
   }
   const { plan, run } = planned(node, disk);
@@ -126,45 +65,16 @@ function planned(
   rewindsLog = false,
 ): Omit<Recovery, keyof AsyncDisposable> {
   using snap = disk.snapshot();
-  const id = node.self.name;
-  if (isFlagged(snap))
-    throw new EngineError(
-      "NOT_READY",
-      `${node.dir} has an incomplete store: its sync has not finished`,
-    );
-  const { last } = historyIn(snap);
-  if (isOldCopy(snap, last))
-    throw new EngineError("PAXOS_REGRESSED", `${node.dir} is an old copy of its disk`);
-  const stored = mapOf(node, replicatedOf(snap));
-  const self = anyMemberOf(stored, id);
-  if (self === null)
-    throw new EngineError(
-      "UNKNOWN_NODE",
-      `${id} is no longer a member; the members are ${stored.members.map((each) => each.id).join(", ")}`,
-    );
-  const entries = acceptedAbove(snap, last);
-  const birth = birthOf(disk, node.dir);
-  const draft = new Draft(snap, `recovered by ${id}, disk ${birth.toHex()}`);
-  for (const { version, batch, ops } of entries) draft.add(version, batch, ops);
-  const { hash } = draft;
-  const map = mapOf(node, draft.rows);
-  const leaving = map.members.flatMap((each) => (each.id === id ? [] : [each.id]));
-  const logGap = logGapOf(snap, draft.rows, node.merge);
-  const { isFromClock } = draft.leap((version) => [
-    ...(rewindsLog && logGap !== null ? [rewindOp(snap, draft.rows, node.merge)] : []),
-    ...settledMap(map, { ...self, birth }, version),
-    { op: "put", key: rowKeys.gcHold(), value: gcHoldRow.encode({ version }) },
-  ]);
-  for (const other of leaving) draft.decide((version) => removal(draft.view, id, other, version));
-  const [batch, version] = [opsOf(draft.layer), historyOf(draft.rows).last];
-  const plan = { id, last, accepted: entries.map((each) => each.version), leaving };
+  const survivor = {
+    id: node.self.name,
+    label: node.dir,
+    birth: birthOf(disk, node.dir),
+    founders: votersOf(node),
+    merge: node.merge,
+  };
+  const { batch, version, ...findings } = planRecovery(survivor, snap, Date.now(), rewindsLog);
   return {
-    plan,
-    voters: stored.members.filter((each) => each !== self),
-    entries,
-    hash,
-    isFromClock,
-    logGap,
+    ...findings,
     async run() {
       await disk.write({ db: "replicated", batch });
       unmarkBackup(node.dir);
@@ -184,145 +94,10 @@ export function afterRestore(
 ): Leap & { readonly batch: readonly Op[] } {
   const draft = new Draft(snap, `restored as cluster ${node.clusterId.toHex()}`);
   const map = configMap(votersOf(node));
-  const leap = draft.leap((version) => [putMap({ ...map, version }), PUT_FINALIZED, ...changes]);
+  const leap = draft.leap(Date.now(), (version) => [
+    putMap({ ...map, version }),
+    PUT_FINALIZED,
+    ...changes,
+  ]);
   return { ...leap, batch: opsOf(draft.layer) };
-}
-
-/**
- * The accepted entries that follow the newest version without a gap. No others can have been
- * chosen.
- */
-function acceptedAbove(snap: Snapshot, last: number): Entry[] {
-  const known = new Map(
-    [...storedAccepted(snap)].map(({ version, ballot, batch }) => [
-      version,
-      entryOf(version, ballot, batch.slice()),
-    ]),
-  );
-  const entries: Entry[] = [];
-  let hash = hashAt(replicatedOf(snap), last) ?? ZERO_HASH;
-  for (
-    let next = known.get(last + 1);
-    next !== undefined && follows(next, hash);
-    next = known.get(next.version + 1)
-  ) {
-    entries.push(next);
-    hash = next.hash;
-  }
-  return entries;
-}
-
-function mapOf(node: NodeConfig, rows: Reads): ClusterMap {
-  const raw = rows.get(replicatedKeys.clusterMap());
-  return raw === undefined ? configMap(votersOf(node)) : decodeMap(raw);
-}
-
-/**
- * Makes the map name this disk, even if nothing was decided yet, another disk had its place, it had
- * no vote, or its removal was accepted.
- */
-function settledMap(map: ClusterMap, self: Member, version: number): Op[] {
-  const known = memberOf(map, self.id);
-  if (map.version > 0 && known !== null && equalBytes(known.birth, self.birth)) return [];
-  if (known !== null)
-    return [
-      putMap({
-        ...map,
-        version,
-        members: map.members.map((each) =>
-          each === known ? { ...known, birth: self.birth } : each,
-        ),
-      }),
-    ];
-  const number = map.lastNumber + 1;
-  const members = [...map.members, { ...self, number }];
-  const nonVoters = nonVotersOf(map).filter(({ id }) => id !== self.id);
-  return [putMap({ ...map, version, lastNumber: number, members, nonVoters })];
-}
-
-function removal(view: View, from: NodeId, id: NodeId, version: number): readonly Op[] {
-  const body: RequestOf<"cluster.change"> = {
-    kind: "cluster.change",
-    what: "remove",
-    id,
-    rank: 0,
-    birth: new Uint8Array(8),
-  };
-  const { operations, outcomes } = evaluate(
-    [clusterService],
-    [{ id: 0, isForwarded: false, deadlineMs: 0, from, body }],
-    view,
-    version,
-  );
-  const [outcome] = outcomes;
-  invariant(
-    outcome?.body.kind === "cluster.is",
-    `${id} leaves the map: ${JSON.stringify(outcome?.body.kind)}`,
-  );
-  return operations;
-}
-
-/** Versions overlaid on a snapshot before any of them is written. */
-class Draft {
-  readonly layer = emptyLayer();
-  readonly view: View = { get: (key) => foundIn(this.snap, [this.layer], key), range: () => [] };
-  readonly rows: Reads = { get: (key) => this.view.get(key)?.value };
-  private readonly snap: Snapshot;
-  private readonly proposer: string;
-
-  constructor(snap: Snapshot, proposer: string) {
-    this.snap = snap;
-    this.proposer = proposer;
-  }
-
-  /** Hash of the newest version. */
-  get hash(): Hash {
-    return hashAt(this.rows, historyOf(this.rows).last) ?? ZERO_HASH;
-  }
-
-  add(version: number, batch: Uint8Array, ops: readonly Op[]): void {
-    lay(this.layer, version, [...versionOps(version, batch, ops), lastOp(version)]);
-  }
-
-  /** Adds the first version after a recovery or a restore, above any that was used before. */
-  leap(changesOf: (version: number) => readonly Op[]): Leap {
-    const hasStamps = this.rows.get(replicatedKeys.serviceLast(s3Service.name)) !== undefined;
-    const leap = leapFrom(historyOf(this.rows).last, Date.now(), hasStamps);
-    this.decide(
-      (version) => [
-        ...changesOf(version),
-        ...formatOps(s3Service, this.view, version),
-        ...leapOps(this.view, leap),
-      ],
-      leap.version,
-    );
-    return leap;
-  }
-
-  /** Adds one version, numbered at least `from`, as a leader would have proposed it. */
-  decide(changesOf: (version: number) => readonly Op[], from = 0): void {
-    const history = historyOf(this.rows);
-    const version = Math.max(history.last + 1, from);
-    const changes = changesOf(version);
-    const passed = version > history.last + 1 ? passOver(this.rows, history, version) : [];
-    const ops: Op[] = [
-      ...changes,
-      ...passed,
-      { op: "put", key: replicatedKeys.proposer(), value: utf8(this.proposer) },
-    ];
-    this.add(version, encodeBatch(ops, this.hash), ops);
-  }
-}
-
-/**
- * Skips version numbers. Stored versions must be contiguous, so the earlier ones are trimmed. The
- * skipped range is recorded, to recognise the lost disks.
- */
-function passOver(rows: Reads, { first, last }: History, version: number): Op[] {
-  const before = rows.get(replicatedKeys.passedOver()) ?? new Uint8Array(0);
-  const numbers = concatBytes(before, u64be(last + 1), u64be(version));
-  return [
-    ...trimVersions(first, version),
-    { op: "put", key: replicatedKeys.passedOver(), value: numbers },
-  ];
 }

@@ -3,15 +3,15 @@
  * checkpoint whose entries only the lost disks had. No primary could ever extend it, so the operator
  * may choose to go back to the survivor's own newest checkpoint, which forks the log.
  */
-import { fromUtf8, utf8 } from "../../base/bytes.ts";
-import type { Op, Snapshot } from "../../base/effects.ts";
-import { EngineError, unlessDamaged } from "../../base/errors.ts";
-import type { Head, MergeConfig } from "../../log/merge/config.ts";
-import { needsWitnesses, withFlag } from "../../log/merge/publish/witness-policy.ts";
-import { readEdge, rows } from "../../log/merge/records.ts";
-import { type RegisterRow, registerRecord } from "../../paxos/services/register.ts";
-import { replicatedKeys } from "../../store/keys.ts";
-import type { Reads } from "../../store/versions.ts";
+import { fromUtf8, utf8 } from "../base/bytes.ts";
+import type { Op, Snapshot } from "../base/effects.ts";
+import { EngineError, unlessDamaged } from "../base/errors.ts";
+import type { Head, MergeConfig } from "../log/merge/config.ts";
+import { needsWitnesses, withFlag } from "../log/merge/publish/witness-policy.ts";
+import { readEdge, rows } from "../log/merge/records.ts";
+import { type RegisterRow, registerRecord } from "../paxos/services/register.ts";
+import { replicatedKeys } from "../store/keys.ts";
+import type { Reads } from "../store/versions.ts";
 
 export type LogGap = {
   /** The size of the newest signed checkpoint. */
