@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { faultIn, flag, list, type Read, type Shape, text } from "../../admin/shape.ts";
 import { EngineError } from "../../base/errors.ts";
 import { isMissing, syncFolder } from "../../store/os/file-system.ts";
-import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
+import { CONFIG_LIMIT, readText, readTextNow } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
 export const MARK_FILE = ".cairn-disk";
@@ -23,12 +23,25 @@ export type KnownDisk = Read<typeof knownShape>;
 
 /** Null without the file. Throws STORE_CORRUPT, or what the system does. */
 async function readJson<S extends Shape>(path: string, shape: S): Promise<Read<S> | null> {
-  let value: { readonly format?: unknown } | null;
   try {
-    value = JSON.parse(await readText(path, CONFIG_LIMIT));
+    return parseJson(path, await readText(path, CONFIG_LIMIT), shape);
   } catch (cause) {
     if (isMissing(cause)) return null;
-    if (!(cause instanceof SyntaxError || cause instanceof EngineError)) throw cause;
+    if (!(cause instanceof EngineError) || cause.code === "STORE_CORRUPT") throw cause;
+    throw new EngineError("STORE_CORRUPT", `${path} is damaged`, { cause });
+  }
+}
+
+function readJsonNow<S extends Shape>(path: string, shape: S): Read<S> | null {
+  const json = readTextNow(path, CONFIG_LIMIT);
+  return json === null ? null : parseJson(path, json, shape);
+}
+
+function parseJson<S extends Shape>(path: string, json: string, shape: S): Read<S> {
+  let value: { readonly format?: unknown } | null;
+  try {
+    value = JSON.parse(json);
+  } catch (cause) {
     throw new EngineError("STORE_CORRUPT", `${path} is damaged`, { cause });
   }
   const fault = value?.format === FORMAT ? faultIn(shape, value) : `its format is not ${FORMAT}`;
@@ -40,6 +53,9 @@ const lineOf = (value: object): string => `${JSON.stringify({ format: FORMAT, ..
 
 export const readMark = (dir: string): Promise<Mark | null> =>
   readJson(join(dir, MARK_FILE), markShape);
+
+export const readMarkNow = (dir: string): Mark | null =>
+  readJsonNow(join(dir, MARK_FILE), markShape);
 
 /** Fails with EEXIST if there is one, so two nodes cannot both take a disk. */
 export async function createMark(dir: string, mark: Mark): Promise<void> {
@@ -58,6 +74,9 @@ export async function createMark(dir: string, mark: Mark): Promise<void> {
 export async function readKnown(nodeDir: string): Promise<readonly KnownDisk[]> {
   return (await readJson(join(nodeDir, DISKS_FILE), { disks: list(knownShape) }))?.disks ?? [];
 }
+
+export const readKnownNow = (nodeDir: string): readonly KnownDisk[] =>
+  readJsonNow(join(nodeDir, DISKS_FILE), { disks: list(knownShape) })?.disks ?? [];
 
 export function writeKnown(nodeDir: string, disks: readonly KnownDisk[]): Promise<void> {
   const path = join(nodeDir, DISKS_FILE);

@@ -302,7 +302,8 @@ function clusterText({ dir, id, origin, vkey, nodes }: Cluster): string {
   return `${JSON.stringify({ format: 1, id: toHex(id), origin, vkey, nodes: rows }, null, 2)}\n`;
 }
 
-function parseCluster(dir: string, text: string): Cluster | null {
+/** Null if the text is invalid. */
+export function parseCluster(dir: string, text: string): Cluster | null {
   try {
     const { format, id, origin, vkey, nodes } = JSON.parse(text) as Record<string, unknown>;
     const clusterId = typeof id === "string" ? fromHex(id) : null;

@@ -5,12 +5,11 @@
 import { closeSync, fstatSync, openSync, readdirSync, readSync, statSync } from "node:fs";
 import { isAbsolute, join } from "node:path";
 import type { ImageFile } from "../../assembly/image.ts";
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { dataRangesIn, isMissing } from "../../store/os/file-system.ts";
 import type { NodeSettings } from "../config/config.ts";
 import { DATA_FOLDERS } from "../config/data-config.ts";
-import { readKnown } from "../data/marks.ts";
-import { look, refusalOf } from "../data/sight.ts";
+import { readKnownNow, readMarkNow } from "../data/marks.ts";
 
 /** Of one node. Each takes about 400 bytes of memory. */
 const FILES_MAX = 1_000_000;
@@ -106,28 +105,18 @@ function addDisk(files: Listed, disk: Listed): void {
 }
 
 /** `notes` name the disks that the node would not use. Throws INPUT_TOO_LARGE, or what the system does. */
-export async function listNodeFiles({
-  dir,
-  data,
-  merge,
-  clusterId,
-}: NodeSettings): Promise<{ files: ReadonlyMap<string, ImageFile>; notes: string[] }> {
+export function listNodeFiles({ dir, data, merge, clusterId }: NodeSettings): {
+  files: ReadonlyMap<string, ImageFile>;
+  notes: string[];
+} {
   const files: Listed = new Map();
   const notes: string[] = [];
   for (const folder of [merge.folder, ...DATA_FOLDERS]) list(files, dir, folder);
-  const listed = await readKnown(dir);
-  for (const base of new Set([...data.dirs, ...listed.map((each) => each.dir).filter(isAbsolute)])) {
-    const known = listed.find((each) => each.dir === base) ?? null;
-    const place = { dir: base, base, folders: DATA_FOLDERS, isOwn: false };
-    const refusal = refusalOf(await look(dir, place, known !== null), {
-      cluster: clusterId.toHex(),
-      node: merge.self,
-      isOwn: false,
-      known,
-      isAccepted: false,
-    });
-    if (refusal !== null) {
-      notes.push(`its disk ${base} is left out: ${refusal.reason}`);
+  const known = readKnownNow(dir).map((each) => each.dir);
+  for (const base of new Set([...data.dirs, ...known.filter(isAbsolute)])) {
+    const mark = unlessDamaged(() => readMarkNow(base));
+    if (mark?.cluster !== clusterId.toHex() || mark.node !== merge.self) {
+      notes.push(`its disk ${base} is missing, or lacks the node's mark`);
       continue;
     }
     const disk: Listed = new Map();

@@ -3,19 +3,20 @@
  * even a lock file, and reads no private key. It takes no lock either, so a node may start later: a
  * read then finds that its file has changed, and fails.
  */
-import { existsSync, statSync } from "node:fs";
+import { existsSync, realpathSync, statSync } from "node:fs";
 import { join } from "node:path";
 import type { ClusterImage, ImageSettings, NodeImage } from "../../assembly/image.ts";
 import { EngineError } from "../../base/errors.ts";
 import { openRankedFile } from "../../store/lmdb/ranked-file.ts";
 import { type RankedRows, rankedRowsIn, rankedRowsOf } from "../../store/ranked.ts";
-import { CONFIG_FILE, loadSettings, type NodeSettings, votersOf } from "../config/config.ts";
+import { CONFIG_FILE, type NodeSettings, readSettings, votersOf } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
 import { isBackup } from "../disk/backup-mark.ts";
 import { JOURNAL_FILE } from "../disk/journal.ts";
 import { recovered } from "../disk/journal-files.ts";
-import { isLocked } from "../os/lock.ts";
-import { readCluster } from "./cluster-folder.ts";
+import { isLockedNow } from "../os/lock.ts";
+import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readTextNow } from "../os/read-whole.ts";
+import { CLUSTER_FILE, parseCluster } from "./cluster-folder.ts";
 import { changedSince, listNodeFiles } from "./image-files.ts";
 
 const NO_ROWS = rankedRowsOf([]);
@@ -36,17 +37,20 @@ export function imageSettingsOf(node: NodeSettings): ImageSettings {
 }
 
 /** Each path is a node's directory, or the folder of `cairn up`. */
-export async function readImage(paths: readonly string[]): Promise<ClusterImage> {
+export function readImage(paths: readonly string[]): ClusterImage {
   using opened = new DisposableStack();
-  const nodes: NodeImage[] = [];
-  for (const path of paths)
-    for (const dir of await nodeDirsIn(path)) nodes.push(await readNodeImage(dir, opened));
+  const dirs = new Map(paths.flatMap(nodeDirsIn).map((dir) => [realpathSync(dir), dir]));
+  const nodes = [...dirs.values()].map((dir) => readNodeImage(dir, opened));
   const kept = opened.move();
   return { nodes, [Symbol.dispose]: () => kept.dispose() };
 }
 
-async function nodeDirsIn(path: string): Promise<string[]> {
-  const dirs = (await readCluster(path))?.nodes.map(({ dir }) => dir) ?? [path];
+function nodeDirsIn(path: string): string[] {
+  const file = join(path, CLUSTER_FILE);
+  const text = orRefused(path, () => readTextNow(file, CLUSTER_FILE_LIMIT));
+  const dirs = text === null ? [path] : parseCluster(path, text)?.nodes.map(({ dir }) => dir);
+  if (dirs === undefined)
+    throw new EngineError("BAD_CONFIG", `${file} is not a cluster file of format 1`);
   const found = dirs.filter((dir) => existsSync(join(dir, CONFIG_FILE)));
   if (found.length === 0)
     throw new EngineError(
@@ -60,43 +64,50 @@ async function nodeDirsIn(path: string): Promise<string[]> {
  * `opened` gets the files that stay open. Throws NODE_RUNNING, BAD_CONFIG, STORE_CORRUPT,
  * STORE_TRUNCATED, INPUT_TOO_LARGE, or NOT_ALLOWED if a file cannot be read.
  */
-export async function readNodeImage(dir: string, opened: DisposableStack): Promise<NodeImage> {
-  if (await isLocked(join(dir, "lock.node")))
-    throw new EngineError(
-      "NODE_RUNNING",
-      `the node in ${dir} is running; stop it, or open a file of \`cairn debug capture\``,
-    );
-  const node = await loadSettings(dir);
+export const readNodeImage = (dir: string, opened: DisposableStack): NodeImage =>
+  orRefused(dir, () => nodeImageOf(dir, opened));
+
+function orRefused<T>(dir: string, read: () => T): T {
   try {
-    const rowsIn = <Name extends string>(folder: string, ...names: Name[]) =>
-      databasesIn(join(dir, folder, "data.mdb"), names, opened);
-    const store = rowsIn("store", "replicated", "local");
-    if (store === null)
-      throw new EngineError("STORE_CORRUPT", `${join(dir, "store", "data.mdb")} is missing`);
-    const log = rowsIn("log", "log");
-    const { files, notes } = await listNodeFiles(node);
-    const times = WRITTEN_FILES.map((file) => changedMsOf(join(dir, file)));
-    return {
-      id: node.self.name,
-      settings: imageSettingsOf(node),
-      wasRunning: false,
-      isBackup: isBackup(dir),
-      hasLogKey: hasLogKey(node),
-      timeMs: Math.ceil(Math.max(...times)),
-      dbs: {
-        ...store,
-        log: log?.log ?? NO_ROWS,
-        small: rowsIn("small", "small")?.small ?? NO_ROWS,
-        accepts: rankedRowsIn(recovered(join(dir, JOURNAL_FILE)).root),
-      },
-      files,
-      events: [],
-      notes: log === null ? ["its log/ is missing", ...notes] : notes,
-    };
+    return read();
   } catch (cause) {
     if (cause instanceof EngineError || !(cause instanceof Error && "errno" in cause)) throw cause;
     throw new EngineError("NOT_ALLOWED", `cannot read ${dir}: ${cause.message}`, { cause });
   }
+}
+
+function nodeImageOf(dir: string, opened: DisposableStack): NodeImage {
+  if (isLockedNow(join(dir, "lock.node")))
+    throw new EngineError(
+      "NODE_RUNNING",
+      `the node in ${dir} is running; stop it, or open a file of \`cairn debug capture\``,
+    );
+  const node = readSettings(dir, readTextNow(join(dir, CONFIG_FILE), CONFIG_LIMIT) ?? "");
+  const rowsIn = <Name extends string>(folder: string, ...names: Name[]) =>
+    databasesIn(join(dir, folder, "data.mdb"), names, opened);
+  const store = rowsIn("store", "replicated", "local");
+  if (store === null)
+    throw new EngineError("STORE_CORRUPT", `${join(dir, "store", "data.mdb")} is missing`);
+  const log = rowsIn("log", "log");
+  const { files, notes } = listNodeFiles(node);
+  const times = WRITTEN_FILES.map((file) => changedMsOf(join(dir, file)));
+  return {
+    id: node.self.name,
+    settings: imageSettingsOf(node),
+    wasRunning: false,
+    isBackup: isBackup(dir),
+    hasLogKey: hasLogKey(node),
+    timeMs: Math.ceil(Math.max(...times)),
+    dbs: {
+      ...store,
+      log: log?.log ?? NO_ROWS,
+      small: rowsIn("small", "small")?.small ?? NO_ROWS,
+      accepts: rankedRowsIn(recovered(join(dir, JOURNAL_FILE)).root),
+    },
+    files,
+    events: [],
+    notes: log === null ? ["its log/ is missing", ...notes] : notes,
+  };
 }
 
 const changedMsOf = (path: string): number =>

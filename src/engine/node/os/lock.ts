@@ -3,7 +3,7 @@
  * pid. The kernel releases the lock however the process dies. The file is never deleted, since
  * another process may already have it open. A waiter polls, so the event loop never blocks.
  */
-import { constants, mkdirSync } from "node:fs";
+import { closeSync, constants, existsSync, mkdirSync, openSync } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
 import { dirname } from "node:path";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
@@ -62,6 +62,17 @@ export async function lockFile(path: string, options: LockOptions): Promise<Lock
 export async function isLocked(path: string): Promise<boolean> {
   await using file = await open(path, "r").catch(() => null);
   return file !== null && !flock(file.fd, "shared");
+}
+
+/** For a caller that cannot wait. Throws what the system does if the file cannot be read. */
+export function isLockedNow(path: string): boolean {
+  if (!existsSync(path)) return false;
+  const fd = openSync(path, "r");
+  try {
+    return !flock(fd, "shared");
+  } finally {
+    closeSync(fd);
+  }
 }
 
 /** The pid that the lock's holder wrote into it; null if nobody holds the lock. */

@@ -2,7 +2,7 @@
  * Reads a file or a stream into memory, up to a limit. The limits are listed in docs/limits.md.
  * Errors of the file system pass through unchanged.
  */
-import { createReadStream } from "node:fs";
+import { createReadStream, existsSync, readFileSync, statSync } from "node:fs";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { decodeText } from "../../base/text.ts";
 
@@ -44,6 +44,14 @@ export const readBytes = (path: string, limit: SizeLimit): Promise<Uint8Array> =
 /** Accepts the encodings of `decodeText`. */
 export const readText = async (path: string, limit: SizeLimit): Promise<string> =>
   decodeText(await readBytes(path, limit));
+
+/** For a caller that cannot wait. Null if there is no such regular file. */
+export function readTextNow(path: string, limit: SizeLimit): string | null {
+  const found = existsSync(path) ? statSync(path) : null;
+  if (found?.isFile() !== true) return null;
+  if (found.size > limit.bytesMax) throw tooLarge(path, limit);
+  return decodeText(readFileSync(path));
+}
 
 export function tooLarge(name: string, { of, bytesMax, code }: SizeLimit): EngineError {
   const size = bytesMax % MIB === 0 ? `${bytesMax / MIB} MiB` : `${bytesMax} bytes`;

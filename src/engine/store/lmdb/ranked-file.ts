@@ -24,6 +24,9 @@ import { type Level, TreeCursor } from "./tree.ts";
 /** Of each database. */
 const CACHED_LEAVES_MAX = 1_024;
 
+/** Closes a file that was not disposed of, once none of its rows can be read any more. */
+const unreachable = new FinalizationRegistry<PageFile>((file) => file.close());
+
 export type RankedFile<Name extends string> = Disposable & {
   readonly databases: Readonly<Record<Name, RankedRows>>;
 };
@@ -41,13 +44,14 @@ export function openRankedFile<Name extends string>(
   const [first, second] = file.metas();
   const meta = commitOf(second) > commitOf(first) ? second : first;
   const table = new TreeCursor(file, path).use(rootIn(recordAt(meta, TABLE_AT)));
-  const databases = Object.fromEntries(
-    names.map((name) => {
-      table.seek(utf8(`${name}\0`));
-      return [name, new FileRows(file, rootIn(table.value()), beforeRead)];
-    }),
-  ) as Record<string, RankedRows>;
-  return { databases, [Symbol.dispose]: () => file.close() };
+  const guard = (): void => beforeRead();
+  unreachable.register(guard, file, file);
+  const databases = {} as Record<Name, RankedRows>;
+  for (const name of names) {
+    table.seek(utf8(`${name}\0`));
+    databases[name] = new FileRows(file, rootIn(table.value()), guard);
+  }
+  return { databases, [Symbol.dispose]: () => void (unreachable.unregister(file) && file.close()) };
 }
 
 function rowBytesOf(leaf: Uint8Array, count: number): number {
