@@ -2,7 +2,7 @@
  * The interface between the REPL and what it drives: it runs the verbs of a line and completes
  * words. A simulated world implements it. The interactive loop and the pipe depend on nothing else.
  */
-import { EngineError } from "../engine/base/errors.ts";
+import { EngineError, errorCodeOf } from "../engine/base/errors.ts";
 import type { Area } from "../engine/sim/story/area.ts";
 import { type Call, parseCalls } from "../engine/sim/story/grammar.ts";
 import { type Host, Story } from "../engine/sim/story/script.ts";
@@ -32,7 +32,11 @@ export function simulatedSession(
     completions: (words) => story.completions(words),
   };
   const greeting = worldLine === null ? [] : session.answer(parseCalls(worldLine));
-  if (worldLine !== null && story.open === null)
+  if (worldLine !== null && story.open === null) {
+    const [, code = "", detail] = /^error\[(\w+)\]: (.*)$/.exec(greeting.join(" ")) ?? [];
+    if (worldLine.startsWith("world real ") && detail !== undefined)
+      throw new EngineError(errorCodeOf(code), detail);
     throw new EngineError("PARSE", `${worldLine}: ${greeting.join(" ")}`);
+  }
   return { session, greeting };
 }

@@ -2,11 +2,11 @@
  * `cairn repl [FIXTURE]`: steps a simulated cluster interactively, or prints the transcript of a
  * scenario read from a pipe.
  */
-import { errorTable } from "../../engine/base/errors.ts";
+import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import type { Area } from "../../engine/sim/story/area.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 
-export const repl = replOn(async () => (await import("../../engine/sim/areas.ts")).areas);
+export const repl = replOn(async () => (await import("../../repl/areas.ts")).areas);
 
 export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
   return command({
@@ -22,13 +22,21 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
     ],
     options: [
       {
+        name: "from",
+        form: "string",
+        value: "DIR",
+        many: true,
+        means:
+          "simulate a real cluster: the folder of `cairn up`, or the directory of a stopped node; it is only read",
+      },
+      {
         name: "timeout",
         form: "duration",
         value: "TIME",
         means: "interrupt any command that takes longer (default: no limit)",
       },
     ],
-    errors: ["PARSE", "NOT_FOUND", "TIMEOUT"],
+    errors: ["PARSE", "NOT_FOUND", "TIMEOUT", "NODE_RUNNING", "STORE_CORRUPT", "INPUT_TOO_LARGE"],
     examples: ["cairn repl merge-three", "cairn repl < story.txt | diff story.txt -"],
     async run(ctx) {
       const { simulatedSession } = await import("../../repl/session.ts");
@@ -38,7 +46,11 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
       const host = replHost(ctx.options.timeout, () => ctx.exitWith(errorTable.TIMEOUT.exit));
       const areas = await load();
       const given = ctx.args.fixture;
-      const loadLine = loadLineOf(given);
+      const { from } = ctx.options;
+      if (given !== undefined && from.length > 0)
+        throw new EngineError("USAGE", `${given} and --from both name a cluster; give one of them`);
+      const { realWorldLine } = await import("../../repl/areas.ts");
+      const loadLine = from.length > 0 ? realWorldLine(from) : loadLineOf(given);
       const fixture =
         given === undefined || loadLine !== null ? null : await readFixture(given, areas);
       const { session, greeting } = simulatedSession(areas, fixture?.worldLine ?? loadLine, host);
@@ -48,7 +60,7 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
         await lineLoop(withFixtures(session, fixtures), [
           "`help` lists the verbs, Tab completes, `exit` or Ctrl-D quits.",
           ...greeting,
-          ...(given === undefined ? menuLines(fixtures) : []),
+          ...(given === undefined && loadLine === null ? menuLines(fixtures) : []),
           ...(fixture === null ? [] : suggestionLines(fixture)),
         ]);
         return;

@@ -9,7 +9,7 @@ import { type Area, areaNamed, type SeedBounds } from "../../engine/sim/story/ar
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { unlessTold } from "../cli/until-told.ts";
 
-export const simRun = simRunOn(async () => (await import("../../engine/sim/areas.ts")).areas);
+export const simRun = simRunOn(async () => (await import("../../repl/areas.ts")).areas);
 
 export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
   return command({

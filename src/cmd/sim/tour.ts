@@ -27,7 +27,7 @@ export const tour = command({
       return;
     }
     const chosen = tourNamed(ctx.args.name);
-    const { areas } = await import("../../engine/sim/areas.ts");
+    const { areas } = await import("../../repl/areas.ts");
     const { simulatedSession } = await import("../../repl/session.ts");
     const { isOnTerminal, repl } = await import("../../repl/repl.ts");
     const { replHost } = await import("../../repl/host.ts");

@@ -10,13 +10,22 @@ import { type Files, folderOf } from "../../host/files.ts";
 import { Future, lastOf } from "../../host/task.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import type { Keep } from "../world/process.ts";
+import { type BaseFile, type BaseFiles, PAGE_BYTES } from "./base-files.ts";
 
-const PAGE_BYTES = 4_096;
 export const SECTOR_BYTES = 512;
 const CAPACITY_BYTES = 2 ** 40;
 
 /** Pages are never changed in place, so versions and copies share them. */
-type Content = { readonly pages: Map<number, Uint8Array>; size: number };
+type Content = {
+  readonly pages: Map<number, Uint8Array>;
+  size: number;
+  /** Has the pages that are not in `pages`. */
+  readonly base?: BaseFile;
+};
+/** Stands in `pages` for a hole that was punched over the base. */
+const PUNCHED = new Uint8Array(0);
+/** The files that were there before the simulation, and those of them that have an inode by now. */
+type Base = { readonly files: BaseFiles; readonly taken: Set<string> };
 /** One version of one page that is not durable yet. A null page is a hole. */
 type Change = {
   readonly order: number;
@@ -39,9 +48,16 @@ type Renaming = {
   readonly folder: string;
   readonly names: readonly (readonly [file: string, inode: Inode | null])[];
 };
-export type FilesCopy = ReadonlyMap<string, Content>;
+export type FilesCopy = ReadonlyMap<string, Content> & { readonly base?: Base | null };
 
-const copyOf = ({ pages, size }: Content): Content => ({ pages: new Map(pages), size });
+const copyOf = (content: Content): Content => ({ ...content, pages: new Map(content.pages) });
+const copyOfBase = (base: Base | null = null): Base | null =>
+  base && { files: base.files, taken: new Set(base.taken) };
+/** Undefined in a hole. */
+function pageOf({ pages, base }: Content, number: number): Uint8Array | undefined {
+  const page = pages.get(number);
+  return page === PUNCHED ? undefined : (page ?? base?.page(number));
+}
 const inodeOf = (content: Content): Inode => ({
   cached: copyOf(content),
   durable: copyOf(content),
@@ -81,21 +97,27 @@ export class SimFiles implements Files {
   private durableNames = new Map<string, Inode>();
   private renamings: Renaming[] = [];
   private order = 0;
+  private base: Base | null = null;
 
   list(folder: string): readonly string[] {
     const prefix = folder === "" ? "" : `${folder}/`;
     const inside = [...this.names.keys()].filter((file) => file.startsWith(prefix));
-    return [...new Set(inside.map((file) => file.slice(prefix.length).replace(/\/.*/, "")))].sort();
+    const own = inside.map((file) => file.slice(prefix.length).replace(/\/.*/, ""));
+    return [...new Set([...own, ...(this.base?.files.list(folder, this.base.taken) ?? [])])].sort();
   }
 
   size(file: string): number {
-    return this.names.get(file)?.cached.size ?? 0;
+    return this.contentOf(file)?.size ?? 0;
   }
 
   nextData(file: string, at: number): number {
-    let next = Number.POSITIVE_INFINITY;
-    for (const number of this.names.get(file)?.cached.pages.keys() ?? [])
-      if ((number + 1) * PAGE_BYTES > at) next = Math.min(next, Math.max(at, number * PAGE_BYTES));
+    const content = this.contentOf(file);
+    let next = content?.base?.nextData(at) ?? Number.POSITIVE_INFINITY;
+    while (content?.base && content.pages.get(Math.floor(next / PAGE_BYTES)) === PUNCHED)
+      next = content.base.nextData(next - (next % PAGE_BYTES) + PAGE_BYTES);
+    for (const [number, page] of content?.pages ?? [])
+      if (page !== PUNCHED && (number + 1) * PAGE_BYTES > at)
+        next = Math.min(next, Math.max(at, number * PAGE_BYTES));
     return next;
   }
 
@@ -131,15 +153,16 @@ export class SimFiles implements Files {
   }
 
   readNow(file: string, at: number, into: Uint8Array, offset: number, length: number): number {
-    const content = this.names.get(file)?.cached;
+    const content = this.contentOf(file);
     const end = Math.min(at + length, content?.size ?? 0);
+    if (end > at) content?.base?.read(at, into.subarray(offset, offset + end - at));
     for (let from = at; from < end; ) {
       const within = from % PAGE_BYTES;
       const bytes = Math.min(end - from, PAGE_BYTES - within);
       const page = content?.pages.get(Math.floor(from / PAGE_BYTES));
       const to = offset + from - at;
-      if (page === undefined) into.fill(0, to, to + bytes);
-      else into.set(page.subarray(within, within + bytes), to);
+      if (page === PUNCHED || (page ?? content?.base) === undefined) into.fill(0, to, to + bytes);
+      else if (page !== undefined) into.set(page.subarray(within, within + bytes), to);
       from += bytes;
     }
     return Math.max(0, end - at);
@@ -151,7 +174,7 @@ export class SimFiles implements Files {
       const number = Math.floor((at + done) / PAGE_BYTES);
       const within = (at + done) % PAGE_BYTES;
       const length = Math.min(bytes.length - done, PAGE_BYTES - within);
-      const before = inode.cached.pages.get(number);
+      const before = pageOf(inode.cached, number);
       const needsSpace = before === undefined && at + done >= inode.reservedBytes;
       if (needsSpace && this.freeBytes() < PAGE_BYTES) return false;
       const page = before?.slice() ?? new Uint8Array(PAGE_BYTES);
@@ -180,10 +203,11 @@ export class SimFiles implements Files {
 
   punch(file: string, at: number, bytes: number): Future<boolean> {
     return this.later("punch", this.transferMs, () => {
-      const inode = this.names.get(file);
+      const inode = this.take(file);
       const end = Math.floor((at + bytes) / PAGE_BYTES);
       for (let number = Math.ceil(at / PAGE_BYTES); number < end; number++)
-        if (inode?.cached.pages.has(number) === true) this.change(inode, number, null, 0);
+        if (inode !== undefined && pageOf(inode.cached, number))
+          this.change(inode, number, null, 0);
       return true;
     });
   }
@@ -230,7 +254,7 @@ export class SimFiles implements Files {
   }
 
   renameNow(from: string, to: string): void {
-    const inode = this.names.get(from);
+    const inode = this.take(from);
     if (inode === undefined) throw new EngineError("UNAVAILABLE", `${from} does not exist`);
     this.name([from, null], [to, inode]);
   }
@@ -238,7 +262,7 @@ export class SimFiles implements Files {
   release(): void {}
 
   remove(file: string): void {
-    if (!this.names.has(file)) return;
+    if (this.take(file) === undefined) return;
     this.lossCount++;
     this.name([file, null]);
   }
@@ -301,14 +325,14 @@ export class SimFiles implements Files {
 
   /** Flips the lowest bit of a byte, on the disk and in the cache. Returns false in a hole. */
   flip(file: string, at: number): boolean {
-    const inode = this.names.get(file);
+    const inode = this.take(file);
     const number = Math.floor(at / PAGE_BYTES);
-    if (inode?.cached.pages.has(number) !== true) return false;
+    if (inode === undefined || pageOf(inode.cached, number) === undefined) return false;
     const flipped = (page: Uint8Array): Uint8Array =>
       page.with(at % PAGE_BYTES, (page[at % PAGE_BYTES] ?? 0) ^ 1);
-    for (const { pages } of [inode.cached, inode.durable]) {
-      const page = pages.get(number);
-      if (page !== undefined) pages.set(number, flipped(page));
+    for (const content of [inode.cached, inode.durable]) {
+      const page = pageOf(content, number);
+      if (page !== undefined) content.pages.set(number, flipped(page));
     }
     for (const change of inode.unsynced)
       if (change.number === number && change.page !== null) change.page = flipped(change.page);
@@ -317,19 +341,50 @@ export class SimFiles implements Files {
 
   /** The files as a snapshot of the file system would keep them. */
   copy(): FilesCopy {
-    return new Map([...this.names].map(([file, { cached }]) => [file, copyOf(cached)]));
+    const copy = new Map([...this.names].map(([file, { cached }]) => [file, copyOf(cached)]));
+    return this.base === null ? copy : Object.assign(copy, { base: copyOfBase(this.base) });
+  }
+
+  /** Puts files under an empty folder. They are read when needed, and changes stay in memory. */
+  layOver(files: BaseFiles): void {
+    this.base = { files, taken: new Set() };
+  }
+
+  /** Bytes of the pages in memory. */
+  heldBytes(): number {
+    return this.names.values().reduce((sum, { cached }) => sum + cached.pages.size * PAGE_BYTES, 0);
   }
 
   /** Replaces all files. No process may be using them. */
   restore(copy: FilesCopy): void {
     this.names = new Map([...copy].map(([file, content]) => [file, inodeOf(content)]));
     this.durableNames = new Map(this.names);
+    this.base = copyOfBase(copy.base);
     this.lossCount++;
     this.renamings = [];
   }
 
+  private contentOf(file: string): Content | undefined {
+    const found = this.names.get(file)?.cached;
+    if (found !== undefined || this.base === null || this.base.taken.has(file)) return found;
+    const base = this.base.files.open(file);
+    return base && { pages: new Map(), size: base.size, base };
+  }
+
+  /** A file of the base gets its inode before its first change. */
+  private take(file: string): Inode | undefined {
+    const content = this.names.has(file) ? undefined : this.contentOf(file);
+    if (content !== undefined) {
+      const inode = inodeOf(content);
+      this.names.set(file, inode);
+      this.durableNames.set(file, inode);
+      this.base?.taken.add(file);
+    }
+    return this.names.get(file);
+  }
+
   private open(file: string): Inode {
-    const found = this.names.get(file);
+    const found = this.take(file);
     if (found !== undefined) return found;
     const inode = inodeOf({ pages: new Map(), size: 0 });
     this.name([file, inode]);
@@ -344,6 +399,7 @@ export class SimFiles implements Files {
   }
 
   private name(...names: Renaming["names"]): void {
+    for (const [file] of names) this.take(file);
     const renaming = { order: ++this.order, folder: folderOf(names.at(-1)?.[0] ?? ""), names };
     rename(this.names, renaming);
     this.renamings.push(renaming);
@@ -409,8 +465,8 @@ export class SimFiles implements Files {
 }
 
 function put(content: Content, { number, page, size }: Change): void {
-  if (page === null) content.pages.delete(number);
-  else content.pages.set(number, page);
+  if (page === null && content.base === undefined) content.pages.delete(number);
+  else content.pages.set(number, page ?? PUNCHED);
   content.size = Math.max(content.size, size);
 }
 
@@ -421,9 +477,9 @@ function rename(table: Map<string, Inode>, { names }: Renaming): void {
 }
 
 /** The change with about half of its sectors left as they were. */
-function torn({ pages }: Content, change: Change, dice: Prng): Change {
+function torn(content: Content, change: Change, dice: Prng): Change {
   if (change.page === null) return change;
-  const page = pages.get(change.number)?.slice() ?? new Uint8Array(PAGE_BYTES);
+  const page = pageOf(content, change.number)?.slice() ?? new Uint8Array(PAGE_BYTES);
   for (let at = 0; at < PAGE_BYTES; at += SECTOR_BYTES)
     if (nextChance(dice, 0.5)) page.set(change.page.subarray(at, at + SECTOR_BYTES), at);
   return { ...change, page };

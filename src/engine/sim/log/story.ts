@@ -14,7 +14,6 @@ import type { Answer, Request } from "../../wire/messages.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { EPOCH_MS } from "../world/stepper.ts";
 import { MergeAdds } from "./adds.ts";
 import { MergeCheckers } from "./checkers.ts";
 import {
@@ -95,7 +94,7 @@ export class StoryCluster extends MergeCluster {
 
   /** What the node's wall clock says. */
   timeMs(id: NodeId): number {
-    return EPOCH_MS + this.world.nowMs + this.world.node(id).clockSkewMs;
+    return this.world.epochMs + this.world.nowMs + this.world.node(id).clockSkewMs;
   }
 
   get signedSize(): number | null {

@@ -66,7 +66,17 @@ export type MergeWorldOptions = {
 };
 
 /** `checkers` know what Paxos has chosen, before any store has it. */
-export type Replicas = { readonly paxos: PaxosCluster; readonly checkers: PaxosCheckers };
+export type Replicas = {
+  readonly paxos: PaxosCluster;
+  readonly checkers: Pick<PaxosCheckers, "newest" | "valueAt">;
+  /** Of the nodes of a real cluster. They take the place of the shape. */
+  readonly settings?: ReadonlyMap<NodeId, LogSettings>;
+};
+/** A node's own config, without keys. */
+export type LogSettings = Omit<
+  MergeConfig,
+  "self" | "boot" | `${string}Seed` | `${string}Key` | `${string}Keys`
+>;
 const LOG_REQUEST = /^(storage|copy|backup|dist|log)\./;
 
 const wire: WireCodec<MergeIn, Answer, Request, MergeReply> = {
@@ -92,7 +102,7 @@ export class MergeCluster {
   protected readonly open: OpenShape;
   /** The term that each node follows, once there is one. */
   private readonly terms = new Map<NodeId, Term>();
-  private newestEpoch = 1;
+  private newestEpoch: number;
   readonly nodeIds: readonly NodeId[];
   readonly world: MergeWorld;
   readonly witnesses: Witnesses | null;
@@ -117,6 +127,7 @@ export class MergeCluster {
       ...new Set([...shape.storages, shape.primary, ...shape.secondaries, ...shape.frontends]),
     ].sort();
     this.common = this.commonConfig();
+    this.newestEpoch = Math.max(...this.nodeIds.map((id) => this.epochOf(id)));
     const seedOf = (id: NodeId): Uint8Array => this.secret(id, "witness");
     const witnesses = shape.witnesses && new Witnesses(shape.witnesses, this.common, seedOf);
     this.witnesses = witnesses ?? null;
@@ -201,7 +212,7 @@ export class MergeCluster {
   }
 
   epochOf(id: NodeId): number {
-    return this.terms.get(id)?.epoch ?? 1;
+    return this.terms.get(id)?.epoch ?? this.replicas?.settings?.get(id)?.epoch ?? 1;
   }
 
   /** Whether the node is the primary of the newest term, and knows it. */
@@ -236,9 +247,10 @@ export class MergeCluster {
   /** This node's equivalent of config.toml. Keys are derived from the seed and the name. */
   config(self: NodeId): MergeConfig {
     const term = this.terms.get(self);
-    const roles = term === undefined ? this.common : rolesUnder(this.common, term);
+    const own = { ...this.common, ...this.replicas?.settings?.get(self) };
+    const roles = term === undefined ? own : rolesUnder(own, term);
     return {
-      ...this.common,
+      ...own,
       ...roles,
       ...this.witnesses?.configOf(self),
       epoch: this.epochOf(self),
@@ -271,7 +283,7 @@ export class MergeCluster {
     };
   }
 
-  private secret(id: NodeId, purpose: string): Uint8Array {
+  protected secret(id: NodeId, purpose: string): Uint8Array {
     return sha256(`${this.seed}/${id}/${purpose}`);
   }
 

@@ -12,7 +12,14 @@ import { type MergeScene, mergeVerbs } from "../log/verbs.ts";
 import { BLOCK_BYTES, s3Conditions, s3Verbs } from "../s3/area.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Scene } from "../s3/scene.ts";
-import { type Area, type Condition, defineArea, type Scene, type Verb } from "../story/area.ts";
+import {
+  type Area,
+  type AreaSpec,
+  type Condition,
+  defineArea,
+  type Scene,
+  type Verb,
+} from "../story/area.ts";
 import { markNames } from "../story/mark-names.ts";
 import type { Words } from "../story/words.ts";
 import { profileNamed, syncConditions, syncExamples, syncTransitions } from "../sync/area.ts";
@@ -26,7 +33,7 @@ import { auditVerb } from "./audit-verb.ts";
 import { ALL_MESSAGES, logRoles } from "./cluster.ts";
 import { runNodeSeed } from "./seed.ts";
 
-type NodeScene = Scene & {
+export type NodeScene = Scene & {
   readonly store: PaxosScene;
   readonly log: MergeScene;
   readonly volumes: VolumeScene;
@@ -152,7 +159,7 @@ function status({
   ];
 }
 
-export const nodeArea: Area = defineArea<NodeScene>({
+export const nodeSpec: AreaSpec<NodeScene> = {
   name: "node",
   summary: "whole nodes: the store, the log, a volume and S3 together",
   example: "world node nodes=3 keep=10",
@@ -179,7 +186,9 @@ export const nodeArea: Area = defineArea<NodeScene>({
   show: "marks",
   runSeed: runNodeSeed,
   nodeCounts: NODE_COUNTS,
-});
+};
+
+export const nodeArea: Area = defineArea(nodeSpec);
 
 export const auditArea: Area = {
   ...nodeArea,

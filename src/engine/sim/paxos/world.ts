@@ -22,6 +22,7 @@ import { SWEEP_TIMER } from "../../paxos/clients.ts";
 import type { ClusterMap, Member } from "../../paxos/cluster-map.ts";
 import { PAXOS_TIMING, type PaxosConfig, type PaxosTiming } from "../../paxos/config.ts";
 import { LAG_COUNT } from "../../paxos/history.ts";
+import type { RegisterOwner } from "../../paxos/services/log.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import { RENEW_TIMER } from "../../paxos/standing.ts";
 import type { PaxosState } from "../../paxos/state.ts";
@@ -55,6 +56,8 @@ export type SyncProfile = Pick<
 export type PaxosWorldOptions = {
   readonly seed: number;
   readonly nodeCount: number;
+  /** In the place of the names, voters and log that derive from the seed. */
+  readonly real?: Pick<PaxosCluster, "nodeIds" | "members" | "log">;
   /** Extra nodes that are not members. They do not vote until they are added. */
   readonly spareCount?: number;
   readonly recording: boolean;
@@ -117,21 +120,25 @@ export class PaxosCluster {
       wire: ownWire = paxosWire,
       timing: _,
       sync: __,
+      real,
       ...rest
     } = options;
     this.options = options;
     this.keepCount = keepCount;
     this.clusterId = digest(`${seed}/cluster`).slice(0, 8);
-    this.log = digest(`${seed}/log`).slice(0, 8);
-    this.nodeIds = Array.from({ length: nodeCount + spareCount }, (_, at) => nameAt(at));
+    this.log = real?.log ?? digest(`${seed}/log`).slice(0, 8);
+    this.nodeIds =
+      real?.nodeIds ?? Array.from({ length: nodeCount + spareCount }, (_, at) => nameAt(at));
     for (const [at, id] of this.nodeIds.entries())
       this.births.set(id, digest(`${seed}/${at}/birth`).slice(0, 8));
-    this.members = Array.from({ length: nodeCount }, (_, at) => ({
-      id: nameAt(at),
-      number: at + 1,
-      rank: sharesRank && at === 1 ? 0 : at,
-      birth: this.birthOf(nameAt(at)),
-    }));
+    this.members =
+      real?.members ??
+      Array.from({ length: nodeCount }, (_, at) => ({
+        id: nameAt(at),
+        number: at + 1,
+        rank: sharesRank && at === 1 ? 0 : at,
+        birth: this.birthOf(nameAt(at)),
+      }));
     const periodic = (timer: string): boolean => PERIODIC.includes(timer.replace(/^0\./, ""));
     this.world = new HostWorld({
       seed,
@@ -185,7 +192,7 @@ export class PaxosCluster {
   }
 
   protected start(id: NodeId): DaemonCore {
-    const registers = [{ log: this.log, epoch: 1, primary: "a" }];
+    const registers = [this.registerOwnerOf(id)];
     const paxos = this.configOf(id);
     const { sync } = this.options;
     const core =
@@ -214,6 +221,11 @@ export class PaxosCluster {
         }) as DaemonCore,
       core as DaemonCore,
     );
+  }
+
+  /** Who may sign before the register has a row. */
+  protected registerOwnerOf(_self: NodeId): RegisterOwner {
+    return { log: this.log, epoch: 1, primary: "a" };
   }
 
   /** The replica of the daemon that the node runs, ran last, or is starting. */

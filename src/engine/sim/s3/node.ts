@@ -20,7 +20,12 @@ import {
   type LanePorts,
 } from "../../s3/chunks/lane.ts";
 import { S3Node } from "../../s3/chunks/node.ts";
-import type { S3Ports, S3Settings, SmallRows } from "../../s3/chunks/ports.ts";
+import {
+  type S3Ports,
+  type S3Settings,
+  SMALL_BYTES_MAX,
+  type SmallRows,
+} from "../../s3/chunks/ports.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import type { Space } from "../../store/os/file-system.ts";
@@ -75,16 +80,16 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
     this.settings = settings;
     this.replica = replica;
     this.small = {
-      bytesMax: settings.blockBytes,
+      bytesMax: Math.min(settings.blockBytes, SMALL_BYTES_MAX),
       get: (key) => unlessDamaged(() => this.snap.get("small", key)),
-      keys: (from, countMax) => smallKeysIn(this.snap, from).slice(0, countMax),
+      keys: (from, countMax) => smallKeysIn(this.snap, from, countMax),
       commit: (batch) => this.commit("small", batch),
       freePageBytes: () => 0,
     };
     const toLane: Pipe<ChunksOfLane> = new Pipe(this.postman(() => toMain));
     const toMain: Pipe<ChunksOfMain> = new Pipe(this.postman(() => toLane));
     this.laneDelayMs = laneDelayMs;
-    this.smallBytesMax = settings.blockBytes;
+    this.smallBytesMax = this.small.bytesMax;
     this.lane = new ChunkLane(this, toMain);
     this.table = new S3Node(this, [{ pipe: toLane, traffic: this.traffic }]);
     toLane.serve<ChunksOfMain>({
@@ -197,5 +202,8 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
   }
 }
 
-export const smallKeysIn = (snap: Snapshot, from: Uint8Array): Uint8Array[] =>
-  Array.from(snap.range("small", from, LAST_KEY), ([key]) => key);
+export const smallKeysIn = (
+  snap: Snapshot,
+  from: Uint8Array,
+  limit = Number.POSITIVE_INFINITY,
+): Uint8Array[] => Array.from(snap.range("small", from, LAST_KEY, { limit }), ([key]) => key);

@@ -62,7 +62,7 @@ export class PaxosStory extends PaxosCluster {
   }
 
   /** The timer of a real node (node/kv/host.ts): whoever believes that it leads expires leases. */
-  private tend(): null {
+  protected tend(): null {
     if (!this.hasRevisions || this.world.nowMs < this.tendMs) return null;
     this.tendMs = this.world.nowMs + TEND_MS;
     for (const id of this.nodeIds)

@@ -47,7 +47,7 @@ export class VolumeStory {
   /** What `mirror NODE save` kept. */
   readonly saved = new Map<NodeId, FilesCopy>();
 
-  constructor(options: ClusterOptions) {
+  constructor(options: ClusterOptions, { isBooted } = { isBooted: true }) {
     const cluster = new VolumeCluster(options);
     this.cluster = cluster;
     cluster.world.addCheck(() =>
@@ -56,7 +56,7 @@ export class VolumeStory {
         null,
       ),
     );
-    cluster.boot();
+    if (isBooted) cluster.boot();
   }
 
   /** Creates a volume and waits for its first owner. */

@@ -28,6 +28,7 @@ export type StepperHost<In, Ans, Send, Reply> = {
   readonly agenda: Agenda<Item<In, Ans>>;
   readonly trace: Trace;
   readonly dice: Prng;
+  readonly epochMs: number;
   readonly courier: Courier<In, Ans, Send, Reply>;
   readonly writes: {
     ask(process: Process<In, Ans, Send, Reply>, write: PendingWrite<Send, Reply>): void;
@@ -44,8 +45,6 @@ export type StepperHost<In, Ans, Send, Reply> = {
   fail(process: Process<In, Ans, Send, Reply>, error: unknown): void;
 };
 
-/** Wall clock at virtual time 0: 2025-01-01T00:00:00Z. */
-export const EPOCH_MS = 1_735_689_600_000;
 const NO_EFFECTS: readonly never[] = [];
 
 export class Stepper<In, Ans, Send, Reply> {
@@ -78,7 +77,7 @@ export class Stepper<In, Ans, Send, Reply> {
     let effects: readonly Effect<Send, Reply>[] = NO_EFFECTS;
     try {
       const clocks = {
-        timeMs: EPOCH_MS + this.host.agenda.nowMs + node.clockSkewMs,
+        timeMs: this.host.epochMs + this.host.agenda.nowMs + node.clockSkewMs,
         upMs: this.host.agenda.nowMs * node.clockRate,
       };
       effects = process.core.step(Object.assign(event, clocks), snapshot);

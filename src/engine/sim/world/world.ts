@@ -59,6 +59,8 @@ export type WorldOptions<In, Ans, Send, Reply> = {
   joins?(body: In): boolean;
 };
 
+/** 2025-01-01T00:00:00Z. */
+const EPOCH_MS = 1_735_689_600_000;
 /** Numbers for the trace hash. */
 const ITEM_CODES = { event: 1, frame: 2, timer: 3, flush: 4, lost: 5 } as const;
 
@@ -85,6 +87,10 @@ export class World<In, Ans, Send = In, Reply = Ans>
   /** Called after each event. Returns the violated invariant, or throws BrokenInvariant. */
   check: (() => string | null) | null = null;
   beforeEvent: (() => void) | null = null;
+  /** Like `beforeEvent`, but of the world itself: it throws if the world must not go on. */
+  guard: (() => void) | null = null;
+  /** The wall clock at virtual time 0. */
+  epochMs = EPOCH_MS;
 
   private readonly options: Required<Omit<WorldOptions<In, Ans, Send, Reply>, "link">>;
   /** Frames in flight, which can be inspected and moved by hand. */
@@ -275,6 +281,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   step(endMs = Number.POSITIVE_INFINITY): boolean {
     const entry = this.due();
     if (entry === undefined || entry.atMs >= endMs) return false;
+    this.guard?.();
     this.beforeEvent?.();
     const { causes } = this.trace;
     const outside = causes.current;

@@ -47,6 +47,8 @@ export type WritesHost<In, Ans, Send, Reply> = {
 };
 
 export class Writes<In, Ans, Send, Reply> {
+  /** Of the keys and values that were put, without the votes, which do not stay. */
+  committedBytes = 0;
   private readonly host: WritesHost<In, Ans, Send, Reply>;
   private readonly flushMs: readonly [min: number, max: number];
 
@@ -128,6 +130,9 @@ export class Writes<In, Ans, Send, Reply> {
       host.fail(process, error);
       return false;
     }
+    if (flush.change === "commit" && flush.db !== "accepts")
+      for (const op of flush.batch)
+        if (op.op === "put") this.committedBytes += op.key.length + op.value.length;
     if (host.trace.recording) host.trace.lead(`${labelOf(process)}: ${flushText(flush)}`);
     return !host.crashesHere(process, flush.change, target, "after");
   }

@@ -1,0 +1,39 @@
+/**
+ * The area `real`: whole nodes, as in the area `node`, with the state of a real cluster
+ * (docs/repl.md). The simulator reads no files, so the REPL says how a path becomes an image.
+ */
+import type { ClusterImage } from "../../assembly/image.ts";
+import { nodeSpec } from "../node/area.ts";
+import { type Area, defineArea, type Verb } from "../story/area.ts";
+import { paxosVerbs } from "../sync/paxos-verbs.ts";
+import { bytesOf } from "../volume/io-verbs.ts";
+import { type RealScene, realSceneOf, WRITTEN_BYTES_MAX } from "./scene.ts";
+import { realStatus } from "./status.ts";
+import { realVerbs } from "./verbs.ts";
+
+/** `audit` would sign with a real bucket's key, and `chunks` would read every chunk. */
+const LEFT_OUT = /^(audit|chunks)\b/;
+
+const diskVerbs = paxosVerbs
+  .filter(({ name }) => name === "lose-disk")
+  .map((verb): Verb<RealScene> => ({ ...verb, run: ({ store }, words) => verb.run(store, words) }));
+
+export function realArea(openImage: (paths: readonly string[]) => ClusterImage): Area {
+  const { runSeed: _, nodeCounts: __, ...shared } = nodeSpec;
+  return defineArea<RealScene>({
+    ...shared,
+    name: "real",
+    summary: "a real cluster, from the directories of its stopped nodes; they are only read",
+    example: "world real ./cluster",
+    forms: ["PATH… [seed=1] [memory=1G]"],
+    makeWorld(words) {
+      const seed = words.count("seed", 1);
+      const bytesMax = bytesOf(words, "memory", words.key("memory") ?? String(WRITTEN_BYTES_MAX));
+      const paths = [words.text("from"), ...words.rest()];
+      words.done();
+      return realSceneOf(openImage(paths).nodes, seed, bytesMax);
+    },
+    verbs: [...realVerbs, ...diskVerbs, ...shared.verbs.filter(({ name }) => !LEFT_OUT.test(name))],
+    status: realStatus,
+  });
+}

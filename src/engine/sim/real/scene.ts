@@ -1,0 +1,60 @@
+/**
+ * Builds the world of a real cluster from its image (docs/design/simulator.md). No event has happened
+ * in it yet, so each node is at the version where it stopped.
+ */
+import type { NodeImage } from "../../assembly/image.ts";
+import { EngineError } from "../../base/errors.ts";
+import { sizeText } from "../../base/text.ts";
+import type { NodeScene } from "../node/area.ts";
+import { SimulatedAudit } from "../s3/audit.ts";
+import { S3Scene } from "../s3/scene.ts";
+import { STORY_LIMITS } from "../volume/area.ts";
+import { VolumeStory } from "../volume/story.ts";
+import { RealLog } from "./log.ts";
+import { membersOf } from "./members.ts";
+import { FILE_FOLDERS, RealStore } from "./store.ts";
+
+export type RealScene = NodeScene & { readonly paxos: RealStore };
+
+/** Of the rows and pages that all nodes have written. */
+export const WRITTEN_BYTES_MAX = 1_024 ** 3;
+const EVENTS_PER_COUNT = 256;
+
+/** Throws USAGE, INPUT_TOO_LARGE or STORE_CORRUPT. */
+export function realSceneOf(
+  nodes: readonly NodeImage[],
+  seed: number,
+  bytesMax: number,
+): RealScene {
+  const paxos = new RealStore(membersOf(nodes), nodes, seed);
+  const { world, real } = paxos;
+  const s3 = new S3Scene({ paxos, settings: real.newest.s3 });
+  const limits = { ...STORY_LIMITS, ...real.newest.volumes };
+  const volumes = new VolumeStory({ paxos, limits }, { isBooted: false });
+  const log = new RealLog(paxos, seed);
+  paxos.dropCheckers();
+  world.guard = () => {
+    if (world.eventCount % EVENTS_PER_COUNT === 0) mustFit(paxos, bytesMax);
+  };
+  for (const { id, wasRunning } of nodes) if (wasRunning) world.startNode(id);
+  return {
+    world,
+    paxos,
+    s3,
+    audit: new SimulatedAudit(s3, log),
+    store: { world, story: paxos },
+    log: { world, story: log },
+    volumes: { world: volumes.cluster.world, story: volumes },
+  };
+}
+
+function mustFit({ world, nodeIds }: RealStore, bytesMax: number): void {
+  let bytes = world.writes.committedBytes;
+  for (const id of nodeIds)
+    for (const folder of FILE_FOLDERS) bytes += world.filesOf(id, folder).heldBytes();
+  if (bytes > bytesMax)
+    throw new EngineError(
+      "INPUT_TOO_LARGE",
+      `the nodes have written ${sizeText(bytes)}, and this world keeps at most ${sizeText(bytesMax)} in memory; \`undo\` goes back, and \`memory=\` in the \`world\` line allows more`,
+    );
+}

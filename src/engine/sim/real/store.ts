@@ -1,0 +1,192 @@
+/**
+ * The replicas of a real cluster: its names, disk IDs and settings, on simulated disks that lie over
+ * its image.
+ */
+import type { NodeImage } from "../../assembly/image.ts";
+import { acceptedAbove, mapOf } from "../../assembly/recovery.ts";
+import { compareBytes, utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { sizeText } from "../../base/text.ts";
+import { stateOf as revisionsIn } from "../../kv/schema.ts";
+import { ELSEWHERE_FILE, filePath } from "../../log/merge/files.ts";
+import type { ClusterMap } from "../../paxos/cluster-map.ts";
+import type { PaxosConfig } from "../../paxos/config.ts";
+import { PUT_FINALIZED } from "../../paxos/finalized.ts";
+import { emptyLayer, lay } from "../../paxos/services/layer.ts";
+import type { RegisterOwner } from "../../paxos/services/log.ts";
+import { type View, viewAt } from "../../paxos/services/view.ts";
+import { localKeys } from "../../store/keys.ts";
+import { type RankedRows, treeOver } from "../../store/ranked.ts";
+import { historyIn } from "../../store/versions.ts";
+import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
+import { baseFilesOf } from "../host/base-files.ts";
+import { ALL_MESSAGES } from "../node/cluster.ts";
+import type { SyncProfile } from "../paxos/world.ts";
+import { PaxosStory } from "../sync/story.ts";
+import type { DiskImage } from "../world/disk.ts";
+import type { RealMember, RealMembers } from "./members.ts";
+
+/** As on a real node. */
+const KEEP_COUNT = 500;
+const CLUSTER_BYTES = 8;
+/** A file of the merge is read whole, and copied by each append. */
+const MERGE_FILE_BYTES_MAX = 256 * 1_024 * 1_024;
+
+export const FILE_FOLDERS = ["volumes", "chunks"] as const;
+
+/** The newest state that any store has. */
+export type Known = { readonly id: NodeId; readonly version: number; readonly view: View };
+
+export class RealStore extends PaxosStory {
+  readonly real: RealMembers;
+  /** Nodes whose backup has been recovered, or lost. */
+  readonly unmarked = new Set<NodeId>();
+
+  constructor(real: RealMembers, nodes: readonly NodeImage[], seed: number) {
+    const { founders, merge, syncMode: mode } = real.newest;
+    super({
+      ...ALL_MESSAGES,
+      seed,
+      nodeCount: real.byId.size,
+      real: { nodeIds: [...real.byId.keys()], members: founders, log: merge.log },
+      keepCount: KEEP_COUNT,
+      sync: {
+        limits: DEFAULT_LIMITS,
+        timing: SYNC_TIMING,
+        isResuming: true,
+        holdsAll: false,
+        mode,
+      },
+    });
+    this.real = real;
+    const { world } = this;
+    world.epochMs = Math.max(...nodes.map(({ timeMs }) => timeMs));
+    for (const node of nodes) {
+      const disk = diskOver(node);
+      world.changeDisk(node.id, () => disk);
+      for (const folder of FILE_FOLDERS)
+        world.filesOf(node.id, folder).layOver(baseFilesOf(node.files, folder));
+    }
+    this.hasRevisions = revisionsIn(this.known().view) !== null;
+  }
+
+  /**
+   * The checkers of all services compare the disks with a history that they have seen from its
+   * start, so this removes them. The cores still check their own invariants.
+   */
+  dropCheckers(): void {
+    this.world.check = () => this.tend();
+  }
+
+  memberOf(id: NodeId): RealMember {
+    return this.real.byId.get(this.world.node(id).id) as RealMember;
+  }
+
+  isBackup(id: NodeId): boolean {
+    return this.memberOf(id).isBackup && !this.unmarked.has(id);
+  }
+
+  override birthOf(id: NodeId): Uint8Array {
+    return this.snapOf(id).get("local", localKeys.birth()) ?? super.birthOf(id);
+  }
+
+  override loseDisk(id: NodeId, next: Uint8Array | null = null): Uint8Array {
+    this.unmarked.add(id);
+    return super.loseDisk(id, next);
+  }
+
+  /** What a node that is down has accepted counts too, since most of it was chosen. */
+  knownAt(id: NodeId): Known {
+    const snap = this.snapOf(id);
+    const running = this.stateOf(id);
+    if (running !== null && running.last > 0)
+      return { id, version: running.last, view: viewAt({ state: running, snap }, running.last) };
+    const waiting = emptyLayer();
+    let { last } = historyIn(snap);
+    for (const { version, ops } of acceptedAbove(snap, last)) {
+      lay(waiting, version, ops);
+      last = version;
+    }
+    const state = { last, accepted: new Map(), leaving: emptyLayer(), waiting, unlaid: [] };
+    return { id, version: last, view: viewAt({ state, snap }, last) };
+  }
+
+  known(): Known {
+    const whole = this.nodeIds.filter((id) => !this.isCopying(id));
+    return (whole.length > 0 ? whole : this.nodeIds)
+      .map((id) => this.knownAt(id))
+      .reduce((best, each) => (each.version > best.version ? each : best));
+  }
+
+  mapIn({ view }: Known): ClusterMap {
+    return mapOf(this.members, { get: (key) => view.get(key)?.value });
+  }
+
+  protected override configOf(self: NodeId): PaxosConfig {
+    const { clusterId, founders } = this.memberOf(self).settings;
+    return {
+      ...super.configOf(self),
+      cluster: clusterId.slice(0, CLUSTER_BYTES),
+      members: founders,
+      isBackup: this.isBackup(self),
+      foundingOps: [PUT_FINALIZED],
+    };
+  }
+
+  protected override syncConfigOf(paxos: PaxosConfig, profile: SyncProfile): SyncConfig {
+    const { members, ...config } = super.syncConfigOf(paxos, profile);
+    const { memberIds, syncMode: mode } = this.memberOf(paxos.self).settings;
+    const founders = members.filter((id) => memberIds.includes(id));
+    return { ...config, mode, members: [...new Set([...founders, ...memberIds])] };
+  }
+
+  protected override registerOwnerOf(self: NodeId): RegisterOwner {
+    return this.memberOf(self).settings.merge;
+  }
+}
+
+/** Throws INPUT_TOO_LARGE. */
+function diskOver(node: NodeImage): DiskImage {
+  const { replicated, local, log, small, accepts } = node.dbs;
+  return {
+    dbs: {
+      replicated: treeOver(replicated),
+      local: treeOver(local),
+      log: treeOver(log),
+      small: treeOver(small),
+      accepts: treeOver(accepts),
+    },
+    files: treeOver(mergeFilesOf(node)),
+  };
+}
+
+/** `elsewhere` is left out: only a real daemon keeps it up to date. */
+function mergeFilesOf({ id, files, settings: { merge } }: NodeImage): RankedRows {
+  const rows = [...files]
+    .filter(([path]) => path.startsWith(`${merge.folder}/`))
+    .filter(([path]) => path !== filePath(merge, ELSEWHERE_FILE))
+    .map(([path, file]) => ({ path, key: utf8(path), file, bytes: null as Uint8Array | null }))
+    .sort((a, b) => compareBytes(a.key, b.key));
+  const large = rows.find(({ file }) => file.size > MERGE_FILE_BYTES_MAX);
+  if (large !== undefined)
+    throw new EngineError(
+      "INPUT_TOO_LARGE",
+      `${large.path} of node ${id} has ${sizeText(large.file.size)}, and a simulated node holds merge files of at most ${sizeText(MERGE_FILE_BYTES_MAX)}`,
+    );
+  const rowAt = (rank: number) => rows[rank] as (typeof rows)[number];
+  return {
+    count: rows.length,
+    keyAt: (rank) => rowAt(rank).key,
+    storedAt(rank) {
+      const row = rowAt(rank);
+      if (row.bytes !== null) return row.bytes;
+      const bytes = new Uint8Array(row.file.size);
+      row.file.read(0, bytes);
+      row.bytes = bytes;
+      return bytes;
+    },
+    bytesBefore: (rank) =>
+      rows.slice(0, rank).reduce((sum, { key, file }) => sum + key.length + file.size, 0),
+  };
+}

@@ -1,0 +1,176 @@
+/**
+ * The verbs that only the world of a real cluster has: starting several nodes, and the operator's
+ * repairs after disks are lost.
+ */
+import { planRecovery } from "../../assembly/recovery.ts";
+import { equalBytes } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { majorityAmong } from "../../base/majority.ts";
+import { anyMemberOf, type Member } from "../../paxos/cluster-map.ts";
+import { isOldCopy } from "../../paxos/records.ts";
+import { Rows } from "../../s3/metadata/rows.ts";
+import { chunkName, chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
+import { historyIn } from "../../store/versions.ts";
+import { traced, type Verb } from "../story/area.ts";
+import { nodeAmong, type Words } from "../story/words.ts";
+import { answerText } from "../sync/story.ts";
+import { applyFlush } from "../world/disk.ts";
+import { runFor, runNow } from "../world/steer.ts";
+import type { RealScene } from "./scene.ts";
+import type { RealStore } from "./store.ts";
+
+/** Longer than an election. */
+const LEADER_MS = 10_000;
+const CHUNKS_SHOWN_MAX = 20;
+
+function recover({ paxos, log }: RealScene, words: Words): string[] {
+  const rewindsLog = words.option("rewind-log");
+  words.option("yes");
+  const id = nodeAmong(paxos.nodeIds, words.text("node"));
+  words.done();
+  const up = paxos.nodeIds.filter((each) => paxos.isUp(each));
+  if (up.length > 0)
+    throw new EngineError(
+      "NODE_RUNNING",
+      `a recovery needs stopped nodes: \`crash ${up.join(" ")}\``,
+    );
+  const { founders } = paxos.memberOf(id).settings;
+  const survivor = {
+    id,
+    label: id,
+    birth: paxos.birthOf(id),
+    founders,
+    merge: log.story.config(id),
+  };
+  const { plan, voters, logGap, batch, version } = planRecovery(
+    survivor,
+    paxos.snapOf(id),
+    log.story.timeMs(id),
+    rewindsLog,
+  );
+  mustBeNewest(paxos, id, voters);
+  paxos.world.changeDisk(id, (disk) =>
+    applyFlush(disk, { change: "commit", db: "replicated", batch }),
+  );
+  paxos.unmarked.add(id);
+  const outcome = rewindsLog ? "goes back to its checkpoint" : "cannot be extended";
+  return [
+    `${id} is the only member from version ${version} on`,
+    ...(logGap === null
+      ? []
+      : [
+          `${id} has ${logGap.heldSize ?? 0} of ${logGap.signedSize} signed entries, so the log ${outcome}`,
+        ]),
+    `next: ${[`start ${id}`, ...plan.leaving.map((other) => `node replace ${other}`)].join("; ")}`,
+  ];
+}
+
+/** The refusals of `cairn node recover` when it can read the other directories. */
+function mustBeNewest(paxos: RealStore, id: NodeId, voters: readonly Member[]): void {
+  const present = voters.filter((each) => paxos.nodeIds.includes(each.id));
+  const reached = paxos.knownAt(id).version;
+  for (const other of present) {
+    const theirs = paxos.isCopying(other.id) ? 0 : paxos.knownAt(other.id).version;
+    if (theirs > reached)
+      throw new EngineError(
+        "SYNC_BEHIND",
+        `${other.id} has version ${theirs}, ${id} only ${reached}: recover that node instead`,
+      );
+  }
+  const votes = ({ id: other, birth }: Member): boolean => {
+    const snap = paxos.snapOf(other);
+    const isCounted = equalBytes(birth, paxos.birthOf(other)) && !paxos.isBackup(other);
+    return isCounted && !isOldCopy(snap, historyIn(snap).last);
+  };
+  const whole = present.filter(votes).map((each) => each.id);
+  const count = whole.length + (paxos.isBackup(id) ? 0 : 1);
+  if (voters.length > 0 && count >= majorityAmong(voters.length + 1))
+    throw new EngineError(
+      "PAXOS_QUORUM",
+      `the disks of ${whole.join(", ")} and ${id} are intact, ${count} of ${voters.length + 1}: start them, they form a majority`,
+    );
+}
+
+function replace({ paxos }: RealScene, words: Words): string[] {
+  words.option("yes");
+  const id = nodeAmong(paxos.nodeIds, words.text("node"));
+  words.done();
+  if (paxos.isUp(id)) throw new EngineError("NODE_RUNNING", `${id} is running: \`crash ${id}\``);
+  return paxos.told(() => {
+    runFor(paxos.world, LEADER_MS, () => paxos.nodeIds.some((each) => paxos.isSettledAt(each)));
+    const leader = paxos.leader();
+    if (leader === null)
+      throw new EngineError("PAXOS_NO_QUORUM", "no leader has a majority of the nodes behind it");
+    const map = paxos.mapIn(paxos.knownAt(leader));
+    const known = anyMemberOf(map, id);
+    const birth = paxos.freshBirth(id);
+    const what = known === null ? "add" : "replace";
+    const rank = known?.rank ?? map.lastNumber + 1;
+    const call = paxos.wait(
+      paxos.request(leader, { kind: "cluster.change", what, id, rank, birth }),
+    );
+    if (call.body?.kind !== "cluster.is") return [answerText(`node replace ${id}`, call)];
+    paxos.loseDisk(id, birth);
+    paxos.world.startNode(id);
+    runNow(paxos.world);
+    return [`${id} runs with an empty disk, and votes once it has the store`];
+  });
+}
+
+function chunkLines({ paxos }: RealScene): string[] {
+  const { view, version } = paxos.known();
+  const rows = new Rows(view, version);
+  const owed = rows.page(prefixes.owed, prefixes.owed, CHUNKS_SHOWN_MAX + 1);
+  const lines = owed.slice(0, CHUNKS_SHOWN_MAX).map(({ key }) => {
+    const id = keyParts.chunk(key);
+    const holders = rows.get(rowKeys.chunk(id), chunkRow)?.holders ?? [];
+    return `${chunkName(id)}: listed on ${holders.toSorted().join(" ") || "no node"}`;
+  });
+  if (owed.length > CHUNKS_SHOWN_MAX) lines.push("… and more");
+  return lines.length === 0 ? ["no chunk has too few copies"] : lines;
+}
+
+export const realVerbs: readonly Verb<RealScene>[] = [
+  {
+    name: "start",
+    forms: ["NODE NODE…", "all"],
+    example: "start all",
+    summary: "start several nodes, or all whose directory was opened",
+    run({ paxos }, words) {
+      const { world, nodeIds } = paxos;
+      const names = words.rest();
+      const isAll = names.join() === "all" && !nodeIds.some((id) => id === "all");
+      if (names.length < 2 && !isAll) return null;
+      const ids = isAll
+        ? nodeIds.filter((id) => paxos.memberOf(id).hasImage)
+        : names.map((name) => nodeAmong(nodeIds, name));
+      return traced(world, () => {
+        for (const id of ids) world.startNode(id);
+        runNow(world);
+      }).filter((line) => /: (starts|halts)/.test(line));
+    },
+  },
+  {
+    name: "node recover",
+    forms: ["NODE [--rewind-log]"],
+    example: "node recover a",
+    summary: "go on from one stopped survivor after most disks are lost, as the command does",
+    run: recover,
+  },
+  {
+    name: "node replace",
+    forms: ["NODE"],
+    example: "node replace c",
+    summary: "give a stopped member an empty disk, tell the cluster, and start it",
+    run: replace,
+  },
+  {
+    name: "chunks",
+    forms: [""],
+    example: "chunks",
+    summary: "show the chunks that have too few copies, and their holders",
+    isReading: true,
+    run: chunkLines,
+  },
+];
