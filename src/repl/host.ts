@@ -1,6 +1,6 @@
 /**
- * What a simulated session gets from the real world: the files of `save`, `load` and `diagram`, and
- * a watch over each command. File access is synchronous, as commands are.
+ * What a simulated session gets from the real world: the files that its commands name, and a watch
+ * over each command. File access is synchronous, as commands are.
  */
 import {
   existsSync,
@@ -30,7 +30,7 @@ export function replHost(timeoutMs?: number, onTimeout: () => void = () => {}): 
     timeoutMs: timeoutMs ?? null,
     onTimeout: isInteractive ? () => {} : onTimeout,
   };
-  return { files: { isFile, read, write }, watch: () => new CommandWatch(options) };
+  return { files: { isFile, read, readBytes, write }, watch: () => new CommandWatch(options) };
 }
 
 /** The `load` line for a scenario file. Null for anything else, such as a fixture. */
@@ -42,12 +42,14 @@ export function loadLineOf(path: string | undefined): string | null {
 
 const isFile = (path: string): boolean => existsSync(path) && statSync(path).isFile();
 
-function read(path: string): string {
+const read = (path: string): string => decodeText(readBytes(path));
+
+function readBytes(path: string): Uint8Array {
   try {
     const stat = statSync(path);
     if (!stat.isFile()) throw new Error("not a regular file");
     if (stat.size > SCENARIO_LIMIT.bytesMax) throw tooLarge(path, SCENARIO_LIMIT);
-    return decodeText(readFileSync(path));
+    return readFileSync(path);
   } catch (cause) {
     if (cause instanceof EngineError) throw cause;
     throw new EngineError("NOT_FOUND", `cannot read ${path}: ${reasonOf(cause)}`, { cause });

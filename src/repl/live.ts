@@ -90,7 +90,7 @@ export class LiveSession {
     if (first === "trace") return this.commands.run(this.traceWords(rest));
     const { names, spellings = [] } = this.commands;
     const isCommand = [...names, ...spellings].some((name) => startsWith(words, name));
-    if (!isCommand) this.mustBeGroup(words);
+    if (!isCommand && !first.startsWith("--")) this.mustBeGroup(words);
     return this.commands.run(words);
   }
 
@@ -123,7 +123,8 @@ export class LiveSession {
     const [first] = words;
     if (first === undefined) return this.overview();
     if (Object.hasOwn(OWN_HELP, first)) return OWN_HELP[first]?.split("\n") ?? [];
-    if (!this.groups.includes(first)) this.mustBeGroup(words);
+    const isKnown = this.groups.includes(first) || this.commands.spellings?.includes(first);
+    if (isKnown !== true) this.mustBeGroup(words);
     return this.commands.help(words.join(" ")).split("\n");
   }
 

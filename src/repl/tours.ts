@@ -8,7 +8,7 @@ import leaderDies from "../../fixtures/tours/leader-dies.txt";
 import lockFence from "../../fixtures/tours/lock-fence.txt";
 import merge from "../../fixtures/tours/merge.txt";
 import paxosWrite from "../../fixtures/tours/paxos-write.txt";
-import s3MasterDies from "../../fixtures/tours/s3-master-dies.txt";
+import s3LeaderDies from "../../fixtures/tours/s3-leader-dies.txt";
 import slowSecondary from "../../fixtures/tours/slow-secondary.txt";
 import snapshot from "../../fixtures/tours/snapshot.txt";
 import staleMirror from "../../fixtures/tours/stale-mirror.txt";
@@ -46,16 +46,19 @@ const TEXTS: Readonly<Record<string, string>> = {
   "volume-resend": volumeResend,
   "stale-mirror": staleMirror,
   snapshot,
-  "s3-master-dies": s3MasterDies,
+  "s3-leader-dies": s3LeaderDies,
   "audited-put": auditedPut,
 };
+
+/** The names of earlier releases. */
+const SPELLINGS = new Map([["s3-master-dies", "s3-leader-dies"]]);
 
 export const allTours = (): Tour[] =>
   Object.entries(TEXTS).map(([name, text]) => tourOf(name, text));
 
 /** Throws NOT_FOUND. */
 export function tourNamed(wanted: string): Tour {
-  const found = allTours().find(({ name }) => name === wanted);
+  const found = allTours().find(({ name }) => name === (SPELLINGS.get(wanted) ?? wanted));
   if (found !== undefined) return found;
   const names = Object.keys(TEXTS);
   const guess = nearest(wanted, names);

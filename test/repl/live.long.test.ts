@@ -23,6 +23,11 @@ test("in a pipe, it runs the commands of every service and refuses faults", asyn
     ["kv watch --timeout 1s; help kv put", "Usage: kv put"],
     ["crash a", "crash needs a simulated world"],
     ["sync spoil a motd", "sync spoil needs a simulated world"],
+    ["cairn kv cas lock held --expect-absent; kv get lock", "held"],
+    ["version", "cairn"],
+    ["cairn debug paxos status", "leader"],
+    ["repl", "this is the REPL already"],
+    ["--yes node run", "node run does not run at this prompt"],
     ["kv get absent", "error[NOT_FOUND]"],
   ];
   await using folder = await emptyFolder();

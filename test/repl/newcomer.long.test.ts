@@ -52,8 +52,14 @@ test("a bare `cairn repl` offers the fixtures, and the chosen one suggests comma
     "cairn> ",
   );
   await screen.type("tab\t", "table-four");
-  await screen.type("\r", "master a", "Try, in this order:", "put x 2500 via=b", "cairn> ");
-  await screen.type("put x 2500 via=b\r", "put x at b: 200");
+  await screen.type(
+    "\r",
+    "leader a",
+    "Try, in this order:",
+    "s3 put 2500 docs/x --node b",
+    "cairn> ",
+  );
+  await screen.type("s3 put 2500 docs/x --node b\r", "put x at b: 200");
   await screen.type("exit\r");
   expect(await screen.exited).toBe(0);
 }, 60_000);

@@ -43,7 +43,7 @@ describe("input", () => {
     ["kv put k v att=b", "error[PARSE]: kv put: expected `kv put KEY VALUE"],
     ["kv scan limt=3", "error[PARSE]: kv scan: expected `kv scan"],
     ["stauts", "error[PARSE]: unknown verb stauts; did you mean `status`?"],
-    ["kv", "error[PARSE]: kv: expected one of put, cas, get, delete, scan"],
+    ["kv", "error[PARSE]: kv: expected one of list, status, put, cas, get, delete"],
     ["flush v", "error[PARSE]: unknown verb flush in this world; `world off; world volume`"],
   ])("%j: %s", (line, answer) => {
     expect(last("world sync", line).at(-1)).toStartWith(answer);
@@ -96,7 +96,18 @@ describe("help", () => {
       expect(unexplained).toEqual([]);
       const overview = story.answer(parseCalls("help"));
       expect(overview.length).toBeLessThan(24);
-      const listed = overview.flatMap((each) => each.slice(10).split(/, ?/));
+      expect(overview.filter((each) => each.length > 80 && !each.startsWith("world"))).toEqual([]);
+      const listed = overview
+        .flatMap((each) => each.slice(10).split(/, ?/))
+        .flatMap((family) => {
+          const start = family.slice(0, family.lastIndexOf(" ") + 1);
+          return family
+            .slice(start.length)
+            .split("|")
+            .map((end) => start + end);
+        });
+      // A command stands for the verb that does its work.
+      listed.push(...story.verbs().flatMap(({ standsFor }) => standsFor ?? []));
       expect(story.verbs().filter(({ name }) => !listed.includes(name))).toEqual([]);
     },
   );

@@ -12,9 +12,12 @@ import { helpText } from "../cli/help.ts";
 import { parseWords } from "../cli/parse.ts";
 import type { AnyContext, CommandSpec } from "../cli/spec.ts";
 
-/** The commands, and groups of commands, that the prompt offers. */
-const OFFERED =
-  /^(status|doctor|scrub|explain|node list|(kv|log|merge|volume|s3|paxos|sync|store) .*)$/;
+/** The commands that make no sense at the prompt, and why. */
+const REFUSED: Readonly<Record<string, string>> = {
+  repl: "this is the REPL already",
+  up: "it runs a cluster until it is stopped",
+  "node run": "it runs a node until it is stopped",
+};
 /** Commands that run until they are interrupted. So does any with --follow or --watch. */
 const ENDLESS = ["sync trace", "kv watch"];
 const CONNECT_MS = 10_000;
@@ -27,7 +30,7 @@ export const withLive = (repl: CommandSpec, specs: () => readonly CommandSpec[])
     {
       name: "live",
       form: "flag",
-      means: "work on a running cluster instead: status, the client commands and trace",
+      means: "work on a running cluster instead, with the commands of the shell",
     },
     ...repl.options,
   ],
@@ -46,21 +49,22 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
   mustHaveAnswered(answers);
   const nodes = cluster.nodes.map(({ id }) => id);
   // At this prompt everything is for debugging, so that word is left out.
-  const specs = registry
-    .map((spec) => ({ ...spec, name: spec.name.replace(/^debug /, "") }))
-    .filter(({ name, hidden }) => hidden !== true && OFFERED.test(name));
+  const specs = registry.map((spec) => ({ ...spec, name: spec.name.replace(/^debug /, "") }));
+  const listed = specs.filter(
+    ({ name, hidden }) => hidden !== true && !Object.hasOwn(REFUSED, name),
+  );
   // The cluster is fixed now, so that a later `cairn up` does not redirect the prompt.
   const target = { ctx, specs, cluster: ctx.cluster ?? cluster.name, isOnTerminal: isOnTerminal() };
   const commands: LiveCommands = {
-    names: specs.map(({ name }) => name),
-    spellings: specs.flatMap(({ spellings }) => spellings ?? []),
+    names: listed.map(({ name }) => name),
+    spellings: specs.flatMap(({ name, spellings = [] }) => [name, ...spellings]),
     nodes: [
       ...new Set([...answers.flatMap(({ node, error }) => (error ? [] : [node.id])), ...nodes]),
     ],
     help: (topic) => helpText(topic, specs).replaceAll(/(?<=^ +|: )cairn (debug )?/gm, ""),
     completions(words) {
       const typed = words.at(-1) ?? "";
-      const { candidates, slot } = complete(words, specs);
+      const { candidates, slot } = complete(words, listed);
       if (slot?.name === "node") return nodes.filter((id) => id.startsWith(typed));
       return slot?.name === "file" ? pathsLike(typed) : candidates.map(({ value }) => value);
     },
@@ -109,6 +113,11 @@ async function runCommand(target: Target, typed: readonly string[]): Promise<Liv
     ...typed,
   ];
   const call = parseWords(words, specs);
+  if (call.kind === "run" && Object.hasOwn(REFUSED, call.spec.name))
+    throw new EngineError(
+      "USAGE",
+      `${call.spec.name} does not run at this prompt: ${REFUSED[call.spec.name]}; use a shell`,
+    );
   if (!isOnTerminal && call.kind === "run" && [call.args["file"]].flat().includes("-"))
     throw new EngineError("USAGE", `${call.spec.name}: stdin holds the commands, so name a file`);
   const output = isOnTerminal ? "inherit" : "pipe";

@@ -105,7 +105,7 @@ test("a leader whose clock is ten years ahead frees nothing, also after a restar
   vault.jump(DECADE_MS, A);
   keeps(A, B);
   vault.restart(A);
-  expect(cluster.master()).toBe(A);
+  expect(cluster.leader()).toBe(A);
   keeps(A, B);
   world.crashNode(C);
   vault.jump(0);
@@ -116,7 +116,7 @@ test("a leader whose clock is ten years ahead frees nothing, also after a restar
   vault.restart(B);
   world.crashNode(A);
   runFor(world, 10_000);
-  expect(cluster.master()).toBe(B);
+  expect(cluster.leader()).toBe(B);
   keeps(B, C);
 });
 

@@ -105,6 +105,7 @@ export const foundingArea: Area = defineArea<FoundingScene>({
   summary: "Empty nodes that found a cluster, join it and replace lost disks",
   example: "world founding nodes=3",
   forms: ["[nodes=3] [spares=0] [seed=1] [from=settings|init]"],
+  service: "kv",
   makeWorld,
   verbs: [...foundingVerbs, ...paxosVerbs.filter(({ name }) => PAXOS_VERBS.includes(name))],
   conditions: [

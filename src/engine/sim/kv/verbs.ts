@@ -24,9 +24,9 @@ export const revisionVerbs: readonly Verb<PaxosScene>[] = [
   {
     name: "kv txn",
     forms: ["--OPTION TEXT… [lease=ID] [at=NODE] [start]"],
-    example: "kv txn --expect-absent alice --put alice=7 --put bob=3",
+    example: "kv txn --if-absent alice --put alice=7 --put bob=3",
     summary:
-      "make each --put KEY=VALUE and --delete KEY in one revision, if each --expect KEY=VALUE, --expect-absent KEY and --expect-revision KEY=N holds",
+      "make each --put KEY=VALUE and --delete KEY in one revision, if each --if-value KEY=VALUE, --if-absent KEY and --expect-revision KEY=N holds",
     run: ({ story }, words) => perform(story, words, "kv txn", txnOf(words)),
   },
   {
@@ -83,8 +83,9 @@ function txnOf(words: Words): Operation {
   const lease = BigInt(words.count("lease", 0));
   const [compares, success]: [Compare[], Operation[]] = [[], []];
   for (let option = words.next(/^--/); option !== null; option = words.next(/^--/)) {
+    const isAbsence = option === "--if-absent" || option === "--expect-absent";
     const text = words.next(/./) ?? "";
-    const isPair = option !== "--delete" && option !== "--expect-absent";
+    const isPair = option !== "--delete" && !isAbsence;
     const at = isPair ? text.indexOf("=") : text.length;
     const [key, rest] = [utf8(text.slice(0, at)), text.slice(at + 1)];
     if (at < 1 || key.length > KV_KEY_BYTES_MAX)
@@ -93,8 +94,9 @@ function txnOf(words: Words): Operation {
     const plain = { wantsPrev: false, keepsValue: false, keepsLease: false };
     if (option === "--put") success.push({ kind: "put", key, value: utf8(rest), lease, ...plain });
     else if (option === "--delete") success.push({ kind: "delete", ...keySpan(key), ...plain });
-    else if (option === "--expect") compares.push({ ...equal, target: "value", value: utf8(rest) });
-    else if (option === "--expect-absent") compares.push({ ...equal, target: "version" });
+    else if (option === "--if-value" || option === "--expect")
+      compares.push({ ...equal, target: "value", value: utf8(rest) });
+    else if (isAbsence) compares.push({ ...equal, target: "version" });
     else if (option !== "--expect-revision") throw words.refuse(`unknown option ${option}`);
     else if (!NUMBER.test(rest)) throw words.refuse(`${option} ${text}: expected KEY=NUMBER`);
     else compares.push({ ...equal, target: "modRevision", number: BigInt(rest) });

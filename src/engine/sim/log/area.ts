@@ -181,6 +181,7 @@ const spec = (
   forms: [
     `[storage=${roles.storage}] [primary=${roles.primary}] [secondaries=${roles.secondaries}] [frontends=${roles.frontends}] [quorum=1] [storagequorum=2] [size=0] [seed=1] [cosign=prefer|require] [init=yes|no]${roles.isWitnessed === true ? " [witnesses=3] [needed=2]" : ""}`,
   ],
+  service: "log",
   makeWorld: makeWorld(roles),
   verbs: [...mergeVerbs, ...mergeFaultVerbs, ...logVerbs],
   conditions: mergeConditions,

@@ -32,12 +32,13 @@ const CHUNK_BYTES = 8 * 1_024 * 1_024;
 export const logVerbs: readonly Verb<MergeScene>[] = [
   {
     name: "log checkpoint",
-    forms: ["[NODE]"],
+    forms: ["[NODE] [size=N]"],
     example: "log checkpoint f",
     summary: "print the signed checkpoint of a node's head",
     isReading: true,
     run({ story }, words) {
-      const { head } = headOf(story, words.optional("node"), null);
+      const size = words.has("size") ? words.count("size") : null;
+      const { head } = headOf(story, words.optional("node"), size);
       return fromUtf8(head.note).trimEnd().split("\n");
     },
   },
@@ -68,23 +69,26 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
       "recompute everything from a node's disk: entries, tiles, root, signature and each published head (default: all nodes that keep the log)",
     isReading: true,
     run({ story }, words) {
-      const { primary, secondaries, frontends } = story.shape;
       const named = words.rest();
-      const ids = named.length > 0 ? named : [...new Set([primary, ...secondaries, ...frontends])];
+      const ids = named.length > 0 ? named : keepersOf(story);
       return ids.map((id) => `${id}: ${verdict(story, id)}`);
     },
   },
   {
     name: "log scrub",
-    forms: ["NODE [repair=yes]"],
+    forms: ["[NODE] [repair=yes]"],
     example: "log scrub f repair=yes",
     summary:
-      "check every row of a node's log; with repair=yes, mend the damage from the other nodes",
+      "check every row of a node's log, or of each that runs; with repair=yes, mend the damage from the other nodes",
     run({ story }, words) {
       const isRepairing = words.oneOf("repair", ["yes", "no"], "no") === "yes";
-      const id = member(story.nodesByRole, words.text("node"), "node");
+      const named = words.optional("node");
       words.done();
-      return told(story, () => scrub(story, id, isRepairing));
+      const ids =
+        named === null
+          ? keepersOf(story).filter((id) => story.world.running(id, DAEMON) !== null)
+          : [member(story.nodesByRole, named, "node")];
+      return told(story, () => ids.flatMap((id) => scrub(story, id, isRepairing)));
     },
   },
   {
@@ -111,6 +115,11 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
       ];
     },
   },
+];
+
+/** The nodes that keep the log. */
+const keepersOf = ({ shape }: StoryCluster): NodeId[] => [
+  ...new Set([shape.primary, ...shape.secondaries, ...shape.frontends]),
 ];
 
 function scrub(story: StoryCluster, id: NodeId, isRepairing: boolean): string[] {

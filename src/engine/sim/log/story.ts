@@ -146,14 +146,18 @@ export class StoryCluster extends MergeCluster {
   }
 
   /** Adds entries and runs until the client gets an answer or gives up. */
-  add(storage: NodeId, entries: readonly Uint8Array[]): ClientCall<MergeReply> {
+  add(
+    storage: NodeId,
+    entries: readonly Uint8Array[],
+    waitMs = ADD_WAIT_MS,
+  ): ClientCall<MergeReply> {
     const call = this.world.request(
       storage,
       { kind: "add", bundle: bundleOf(entries) },
       this.service,
     );
     this.adds.follow(call);
-    runFor(this.world, ADD_WAIT_MS, () => call.state !== "waiting");
+    runFor(this.world, waitMs, () => call.state !== "waiting");
     return call;
   }
 

@@ -4,7 +4,7 @@
  */
 
 import type { StepName } from "../../assembly/assemble.ts";
-import { toHex, utf8 } from "../../base/bytes.ts";
+import { fromHex, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { leafHash } from "../../log/format/merkle.ts";
@@ -13,10 +13,10 @@ import { rows } from "../../log/merge/records.ts";
 import type { Scene, Verb } from "../story/area.ts";
 import { errorLine } from "../story/verbs.ts";
 import type { Words } from "../story/words.ts";
-import type { ClientCall } from "../world/process.ts";
+import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import { receiptOf } from "./adds.ts";
-import { explainLines, statusLines, stepLines, told } from "./report.ts";
+import { explainLines, shortened, statusLines, stepLines, told } from "./report.ts";
 import type { StoryCluster } from "./story.ts";
 import { type MergeProcess, type MergeReply, processName, resultOf } from "./world.ts";
 
@@ -29,10 +29,16 @@ const ENTRIES_MAX = 100_000;
 export const mergeVerbs: readonly Verb<MergeScene>[] = [
   {
     name: "add",
-    forms: ["NODE TEXT…", "NODE count=N [from=N] [bytes=N]", "NODE pem=LINE|LINE|…"],
+    forms: [
+      "NODE TEXT…",
+      "NODE count=N [from=N] [bytes=N] [start=yes]",
+      "NODE pem=LINE|LINE|…",
+      "NODE text=TEXT",
+      "NODE hex=HEX,…",
+    ],
     example: "add a count=60",
     summary:
-      "add entries at a storage node: given texts, generated ones (from= repeats earlier ones), or the certificates in a PEM text",
+      "add entries at a storage node, or with * at the first that runs: given texts, generated ones (from= repeats earlier ones), or the certificates in a PEM text",
     run: ({ story }, words) => add(story, words),
   },
   {
@@ -141,26 +147,46 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
 // ------------------------------------------------------------------ entries
 
 function add(story: StoryCluster, words: Words): string[] {
-  const storage = member(story.shape.storages, words.text("node"), "storage node");
+  const { storages } = story.shape;
+  const named = words.text("node");
+  const running = storages.find((id) => story.world.running(id, DAEMON) !== null) ?? storages[0];
+  const storage = member(storages, named === "*" ? (running ?? named) : named, "storage node");
+  const isStarted = words.oneOf("start", ["yes", "no"], "no") === "yes";
+  const binary = (words.key("hex")?.split(",") ?? []).map((digits) => {
+    const entry = fromHex(digits);
+    if (entry === null) throw words.refuse("hex= expects pairs of hex digits");
+    return entry;
+  });
   const pem = words.key("pem");
   const isGenerated = words.has("count");
   const count = words.count("count", 0);
   const from = words.count("from", story.nextEntry);
   const bytes = words.count("bytes", 0);
-  const texts = words.rest().map(utf8);
+  const texts = [...words.rest(), words.key("text") ?? []].flat().map(utf8);
   if (count > ENTRIES_MAX) throw words.refuse(`count is ${count}, at most ${ENTRIES_MAX}`);
   const certificates = pem === null ? [] : [...certificatesOf(pem.replaceAll("|", "\n"))];
   const entries = [
     ...texts,
+    ...binary,
     ...certificates,
     ...(isGenerated ? story.generate(count, from, bytes) : []),
   ];
   if (entries.length === 0) throw words.refuse("no entry is given");
-  return told(story, () => addLines(story, storage, entries));
+  if (!isStarted) return told(story, () => addLines(story.add(storage, entries), entries));
+  return told(story, () => {
+    const call = story.add(storage, entries, 0);
+    story.world.trace.started.push(() =>
+      call.state === "waiting"
+        ? null
+        : `log add at ${shortened(addLines(call, entries).join("; "))}`,
+    );
+    story.world.trace.sayAnswers();
+    return [];
+  });
 }
 
-function addLines(story: StoryCluster, storage: NodeId, entries: readonly Uint8Array[]): string[] {
-  const call = story.add(storage, entries);
+function addLines(call: ClientCall<MergeReply>, entries: readonly Uint8Array[]): string[] {
+  const storage = call.node;
   const receipt = receiptOf(call);
   if (receipt === null) return [unanswered(storage, call)];
   if (entries.length > 4) return [`${storage}: ${entries.length} receipts`];
@@ -197,15 +223,10 @@ function round(story: StoryCluster, words: Words): string[] {
       ? story.roundSteps
       : names.split(",").map((name) => stepsNamed(story, name, words));
   words.done();
-  const added = batches.flatMap(({ storage, count }, i) =>
-    told(story, () =>
-      addLines(
-        story,
-        storage,
-        story.generate(count, Math.max(0, story.nextEntry - (i === 0 ? 0 : repeat))),
-      ),
-    ),
-  );
+  const added = batches.flatMap(({ storage, count }, i) => {
+    const entries = story.generate(count, Math.max(0, story.nextEntry - (i === 0 ? 0 : repeat)));
+    return told(story, () => addLines(story.add(storage, entries), entries));
+  });
   return [...added, ...groups.flatMap((group) => runGroup(story, group))];
 }
 

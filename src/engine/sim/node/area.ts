@@ -42,6 +42,7 @@ export type NodeScene = Scene & {
 };
 type PartName = Exclude<keyof NodeScene, "world" | "audit">;
 
+const SERVICE_OF = { store: "kv", log: "log", volumes: "volume", s3: "s3" } as const;
 const NODE_COUNTS = { min: 3, max: 7 };
 const VOLUME_BYTES = 64 * 1_024 * 1_024;
 /** They would change the members, a whole disk or the register behind the other services' backs. */
@@ -94,9 +95,11 @@ const verbsOf = <Name extends PartName>(
   part: Name,
   verbs: readonly Verb<NodeScene[Name]>[],
 ): Verb<NodeScene>[] =>
-  verbs
-    .filter(isTaken)
-    .map((verb) => ({ ...verb, run: (scene, words) => verb.run(scene[part], words) }));
+  verbs.filter(isTaken).map((verb) => ({
+    ...verb,
+    service: SERVICE_OF[part],
+    run: (scene, words) => verb.run(scene[part], words),
+  }));
 
 const conditionsOf = <Name extends PartName>(
   part: Name,
@@ -126,7 +129,7 @@ const conditions = [
 
 const answered: Condition<NodeScene> = {
   name: "ANSWERED",
-  summary: "ANSWERED: no client of the store, a volume or S3 waits",
+  summary: "ANSWERED: no client waits",
   holds: (scene) => conditions.every((each) => each.name !== "ANSWERED" || each.holds(scene, "")),
 };
 

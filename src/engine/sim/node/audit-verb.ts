@@ -1,10 +1,10 @@
 /**
- * The verb `audit` of whole nodes, which follows the bucket's changes into the log.
+ * The verb `audit` of whole nodes, which follows a bucket's changes into the log.
  */
 import { EngineError } from "../../base/errors.ts";
 import { hashOf, openLeaf, parseRecord } from "../../s3/audit/record.ts";
+import { bucketNamed, outcomes } from "../s3/area.ts";
 import type { SimulatedAudit } from "../s3/audit.ts";
-import { outcomeOf } from "../s3/clients.ts";
 import type { S3Scene } from "../s3/scene.ts";
 import type { Scene, Verb } from "../story/area.ts";
 
@@ -12,16 +12,19 @@ type AuditScene = Scene & { readonly s3: S3Scene; readonly audit: SimulatedAudit
 
 const short = (hash: string): string => `${hash.slice(0, 8)}…`;
 
-function recordLines({ s3: { cluster }, audit }: AuditScene): string[] {
+function recordLines({ s3: { cluster }, audit }: AuditScene, bucket: string): string[] {
   const rows = cluster.rowsAt(cluster.newest());
-  const lines = (rows === null ? [] : audit.records(rows)).flatMap((text) => {
+  const lines = (rows === null ? [] : audit.records(rows, bucket)).flatMap((text) => {
     const record = parseRecord(text);
     if (record === null) return [];
     const { seq, op, key, sha256, prev } = record;
     const what = [op, key, sha256 && `sha256=${short(sha256)}`].filter(Boolean).join(" ");
     return `record ${seq}: ${what}; after ${short(prev)}, hash ${short(hashOf(text))}`;
   });
-  return [...lines, `the relay has seen ${audit.state()?.logged} of ${lines.length} published`];
+  return [
+    ...lines,
+    `the relay has seen ${audit.state(bucket)?.logged} of ${lines.length} published`,
+  ];
 }
 
 function leafLines({ s3: { cluster }, audit }: AuditScene): string[] {
@@ -37,22 +40,28 @@ function leafLines({ s3: { cluster }, audit }: AuditScene): string[] {
 
 export const auditVerb: Verb<AuditScene> = {
   name: "audit",
-  forms: ["on|records|leaves|check"],
+  service: "s3",
+  forms: ["on|records|leaves|check [start] [bucket=docs]"],
   example: "audit on",
   summary:
-    "make the bucket audited, show its records or their leaves in the log, or check one against the other",
+    "make a bucket audited, show its records or their leaves in the log, or check one against the other",
   run(scene, words) {
     const { s3, audit } = scene;
     const step = words.text("step");
-    words.done();
+    const bucket = bucketNamed(s3, words.key("bucket"));
+    const isStarted = words.endsWithStart();
     if (!["on", "records", "leaves", "check"].includes(step))
       throw words.refuse(`${step}: expected on, records, leaves or check`);
-    if (step !== "on" && audit.state() === null)
-      throw new EngineError("NOT_FOUND", "the bucket is not audited; try `audit on`");
-    if (step === "records") return recordLines(scene);
+    if (step !== "on" && audit.state(bucket) === null)
+      throw new EngineError(
+        "NOT_FOUND",
+        `${bucket} is not audited; try \`s3 bucket audit ${bucket}\``,
+      );
+    if (step === "records") return recordLines(scene, bucket);
     if (step === "leaves") return leafLines(scene);
-    const asked = audit[step === "on" ? "begin" : "check"](s3.cluster.newest());
-    s3.wait([asked]);
-    return [`${asked.text}: ${outcomeOf(asked) ?? "waiting"}`];
+    const asked = audit[step === "on" ? "begin" : "check"](s3.cluster.newest(), bucket);
+    return outcomes(s3, [asked], isStarted).map((line) =>
+      line.replace(/ yet$/, "$&; `run 2s` sends the leaves, and `round` puts them in the log"),
+    );
   },
 };

@@ -11,7 +11,10 @@ import { kindOf } from "../world/process.ts";
 
 export const ALL_MESSAGES: Pick<PaxosWorldOptions, "wire" | "describe"> = {
   wire: volumeWire,
-  describe: (body) => (/^(table|chunk)\./.test(kindOf(body)) ? describeS3 : describeVolume)(body),
+  describe: (body) =>
+    (/^(table\.|chunk\.|paxos\.(call|result)$)/.test(kindOf(body)) ? describeS3 : describeVolume)(
+      body,
+    ),
 };
 
 /** As `cairn up` gives them: every node stores and serves, and the first is the primary. */

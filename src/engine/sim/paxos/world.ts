@@ -40,7 +40,8 @@ import type { WireCodec } from "../world/courier.ts";
 import { describeBody } from "../world/describe.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import type { LinkFaults } from "../world/network.ts";
-import { type ClientCall, DAEMON, type Keep } from "../world/process.ts";
+import { type ClientCall, DAEMON, type Keep, kindOf } from "../world/process.ts";
+import { batchText } from "./batch-text.ts";
 
 export type PaxosWorld = HostWorld<MemberRequest, Answer, Request, Answer>;
 export type PaxosCall = ClientCall<Answer>;
@@ -368,7 +369,7 @@ export class PaxosCluster {
 /** Fields that are the same in every message of a world. */
 const OMITTED = ["cluster", "birth", "hash"];
 
-/** A message in one line: ballots as `5.2`, accepted entries by version and ballot, calls by what they carry. */
+/** A message in one line: ballots as `5.2`, accepted entries by version and ballot, batches by what they change. */
 export function describePaxos(body: unknown): string {
   if (typeof body !== "object" || body === null) return describeBody(body);
   const shown: Record<string, unknown> = {};
@@ -383,6 +384,10 @@ export function describePaxos(body: unknown): string {
     shown["accepted"] = (body.accepted as readonly { version: number; ballot: Ballot }[]).map(
       (entry) => `${entry.version}:${ballotText(entry.ballot)}`,
     );
+  // A chunk of a store's copy is a batch too, but of rows rather than changes.
+  if ("batch" in body && kindOf(body).startsWith("paxos."))
+    shown["batch"] = batchText(body.batch as Uint8Array);
+  if ("batches" in body) shown["batches"] = (body.batches as Uint8Array[]).map(batchText);
   return describeBody(shown);
 }
 

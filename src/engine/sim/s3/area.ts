@@ -2,19 +2,28 @@
  * The area `table` of scenarios and seed runs: the S3 service. Its verbs are S3 requests at any
  * node, the operator's commands, and faults of chunk stores.
  */
+import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { counted } from "../../base/text.ts";
+import { isBucketName } from "../../s3/api/request.ts";
 import { DEFAULT_SETTINGS } from "../../s3/chunks/ports.ts";
 import { partsOf } from "../../s3/chunks/reader.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
-import { type ChunkId, chunkName, INLINE_BYTES_MAX } from "../../s3/metadata/schema.ts";
+import {
+  type ChunkId,
+  chunkName,
+  INLINE_BYTES_MAX,
+  OBJECT_KEY_BYTES_MAX,
+  prefixes,
+} from "../../s3/metadata/schema.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { type Area, type Condition, defineArea, type Verb } from "../story/area.ts";
 import { markNames } from "../story/mark-names.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
 import { foldMarks, isNeverHidden } from "../world/trace.ts";
-import { type Asked, outcomeOf } from "./clients.ts";
-import { bucketOf } from "./cluster.ts";
+import { type Asked, outcomeOf, type S3Clients } from "./clients.ts";
+import { BUCKET, bucketOf } from "./cluster.ts";
 import { runExpirySeed } from "./expiry-seed.ts";
 import { S3Scene } from "./scene.ts";
 import { runS3Seed } from "./seed.ts";
@@ -22,7 +31,6 @@ import { runS3Seed } from "./seed.ts";
 export const BLOCK_BYTES = 1_000;
 const OBJECT_BYTES_MAX = 1_000_000;
 const LOAD_COUNT_MAX = 1_000;
-const KEY_FORM = /^[\w./-]{1,64}$/;
 
 function makeWorld(words: Words): S3Scene {
   const nodeCount = words.count("nodes", 3, MEMBERS_COUNT_MAX);
@@ -54,7 +62,7 @@ function status({ cluster }: S3Scene): string[] {
   const groups = [...Map.groupBy(cluster.ids, stateOf)].map(
     ([text, ids]) => `${ids.join(" ")} ${text}`,
   );
-  return [`master ${cluster.master() ?? "none"}; ${groups.join("; ")}`];
+  return [`leader ${cluster.leader() ?? "none"}; ${groups.join("; ")}`];
 }
 
 const lineOf = (asked: Asked): string => `${asked.text}: ${outcomeOf(asked) ?? "waiting"}`;
@@ -68,45 +76,78 @@ function told(scene: S3Scene, act: () => readonly string[]): string[] {
   return [...(scene.tracing ? trace.since(before) : foldMarks(marks.lines)), ...lines];
 }
 
-/** Reads `via=` and `start`, then sends the request. Without `start` it waits for the answer. */
-function request(scene: S3Scene, words: Words, send: (via: NodeId) => Asked): string[] {
-  const { ids } = scene.cluster;
-  const via = nodeAmong(ids, words.key("via") ?? ids.at(1) ?? "a");
-  const isStarted = words.flag("start");
-  words.done();
-  return told(scene, () => {
-    const asked = send(via);
-    if (!isStarted) scene.wait([asked]);
-    return [lineOf(asked)];
-  });
+/** The outcomes. Requests that were only started get theirs in a later verb. */
+export function outcomes(scene: S3Scene, asked: readonly Asked[], isStarted: boolean): string[] {
+  if (!isStarted) scene.wait(asked);
+  else
+    for (const each of asked.filter((one) => outcomeOf(one) === null))
+      scene.world.trace.started.push(() => (outcomeOf(each) === null ? null : lineOf(each)));
+  return asked.map(lineOf);
 }
+
+/** Reads `via=` and `start`, then sends the request. `via=*` is a node that serves. */
+function request(scene: S3Scene, words: Words, send: (via: NodeId) => Asked): string[] {
+  const { cluster } = scene;
+  const inTurn = [...cluster.ids.slice(1), ...cluster.ids];
+  const named = words.key("via");
+  const chosen = named === "*" ? inTurn.find((id) => cluster.isGateOpen(id)) : named;
+  const via = nodeAmong(cluster.ids, chosen ?? inTurn[0] ?? "");
+  const isStarted = words.endsWithStart();
+  return told(scene, () => outcomes(scene, [send(via)], isStarted));
+}
+
+/** The bucket that the user named. By default it is `docs`, or else the first. Throws NOT_FOUND. */
+export function bucketNamed(scene: S3Scene, named: string | null): string {
+  const buckets = scene.buckets();
+  const bucket = named ?? (buckets.includes(BUCKET) ? BUCKET : (buckets[0] ?? BUCKET));
+  // While no node can tell, the request fails as it would for any bucket.
+  if (buckets.includes(bucket) || scene.cluster.rowsAt(scene.cluster.newest()) === null)
+    return bucket;
+  throw new EngineError(
+    "NOT_FOUND",
+    `no bucket ${bucket}: ${buckets.length === 0 ? "`s3 bucket create` makes one" : `there are ${buckets.join(", ")}`}`,
+  );
+}
+
+const clientsIn = (scene: S3Scene, words: Words): S3Clients =>
+  scene.clientsOf(bucketNamed(scene, words.key("bucket")));
 
 function keyIn(words: Words): string {
   const key = words.text("key");
-  if (!KEY_FORM.test(key)) throw words.refuse("a key here has 1 to 64 letters, digits or . / - _");
+  if (key === "" || key.includes("\0") || utf8(key).length > OBJECT_KEY_BYTES_MAX)
+    throw words.refuse(`a key has 1 to ${OBJECT_KEY_BYTES_MAX} bytes, and no NUL`);
   return key;
+}
+
+function bucket(scene: S3Scene, words: Words): string[] {
+  const action = words.text("action");
+  if (action === "list") return request(scene, words, (via) => scene.clients.listBuckets(via));
+  if (action !== "create" && action !== "delete")
+    throw words.refuse(`${action}: expected create, list or delete`);
+  const name = words.text("name");
+  if (!isBucketName(name))
+    throw words.refuse(`${name}: a name has 3 to 63 lower-case letters, digits, dots and hyphens`);
+  const isPublic = action === "create" && words.flag("public");
+  if (action === "delete") bucketNamed(scene, name);
+  return request(scene, words, (via) => {
+    const clients = scene.clientsOf(name);
+    return action === "create" ? clients.createBucket(via, isPublic) : clients.deleteBucket(via);
+  });
 }
 
 const sizeIn = (words: Words): number => words.count("bytes", undefined, OBJECT_BYTES_MAX);
 
 /** The named node, or all that run. */
 function nodesIn({ cluster }: S3Scene, words: Words): readonly NodeId[] {
-  const name = words.optional("node");
-  words.done();
+  const name = words.key("node") ?? words.next(/^(?!start$)/);
   return name === null
     ? cluster.ids.filter((id) => cluster.nodeAt(id))
     : [nodeAmong(cluster.ids, name)];
 }
 
-function everywhere(scene: S3Scene, ids: readonly NodeId[], send: (id: NodeId) => Asked): string[] {
-  const asked = ids.map(send);
-  scene.wait(asked);
-  return asked.map(lineOf);
-}
-
-function firstChunkOf({ cluster }: S3Scene, key: string): ChunkId {
+function firstChunkOf({ cluster }: S3Scene, bucket: string, key: string): ChunkId {
   const rows = cluster.rowsAt(cluster.newest());
-  const version = rows && findVersion(rows, bucketOf(rows), key, null)?.version;
+  const version = rows && findVersion(rows, bucketOf(rows, bucket), key, null)?.version;
   const id = version ? (version.chunk ?? partsOf(rows, version)?.at(0)?.chunk) : null;
   if (id === null || id === undefined) throw new EngineError("NOT_FOUND", `${key} has no chunk`);
   return id;
@@ -135,7 +176,7 @@ function chunkLines({ cluster, checkers }: S3Scene): string[] {
 }
 
 function upload(scene: S3Scene, words: Words): string[] {
-  const { clients } = scene;
+  const clients = clientsIn(scene, words);
   const [key, step] = [keyIn(words), words.text("step")];
   if (step === "begin" || step === "complete" || step === "abort")
     return request(scene, words, (via) => clients[step](via, key));
@@ -146,7 +187,8 @@ function upload(scene: S3Scene, words: Words): string[] {
 
 /** Each client tries the nodes in turn, from its own first choice, until one takes the connection. */
 function load(scene: S3Scene, count: number, size: number): string[] {
-  const { cluster, clients } = scene;
+  const { cluster } = scene;
+  const clients = scene.clientsOf(bucketNamed(scene, null));
   const { ids } = cluster;
   const listening = (from: number): NodeId =>
     [...ids, ...ids].slice(from % ids.length).find((id) => cluster.nodeAt(id)?.isServing) ??
@@ -164,66 +206,113 @@ function load(scene: S3Scene, count: number, size: number): string[] {
 }
 
 function traffic({ cluster, clients }: S3Scene): string[] {
-  const master = cluster.master();
+  const leader = cluster.leader();
   const line = (name: string, ids: readonly NodeId[]): string => {
     const sum = (of: (id: NodeId) => number | undefined): number =>
       ids.reduce((total, id) => total + (of(id) ?? 0), 0);
     const moved = (id: NodeId) => cluster.nodeAt(id)?.table.store.traffic;
     return `${name}: ${sum((id) => clients.served.get(id))} S3 requests, ${sum((id) => moved(id)?.writtenBytes)} chunk bytes written, ${sum((id) => moved(id)?.readBytes)} read`;
   };
-  const slaves = cluster.ids.filter((id) => id !== master);
+  const followers = cluster.ids.filter((id) => id !== leader);
   return [
-    ...(master === null ? [] : [line(`master ${master}`, [master])]),
-    line(`${slaves.length} slaves`, slaves),
+    ...(leader === null ? [] : [line(`leader ${leader}`, [leader])]),
+    line(`${followers.length} followers`, followers),
   ];
 }
 
 export const s3Verbs: readonly Verb<S3Scene>[] = [
   {
     name: "put",
-    forms: ["KEY BYTES [if-none-match] [start] [via=b] [cut=BYTES]"],
+    forms: ["KEY BYTES [if-none-match] [start] [via=b] [cut=BYTES] [bucket=docs]"],
     example: "put x 2500 via=b",
     summary:
       "PUT an object in blocks of 1,000 bytes; cut= hangs up in the middle, start does not wait",
     run(scene, words) {
       const [key, size, isOnce] = [keyIn(words), sizeIn(words), words.flag("if-none-match")];
       const cut = words.has("cut") ? words.count("cut", 0, size) : null;
-      return request(scene, words, (via) => scene.clients.put(via, key, size, { cut, isOnce }));
+      const clients = clientsIn(scene, words);
+      return request(scene, words, (via) => clients.put(via, key, size, { cut, isOnce }));
     },
   },
   {
     name: "get",
-    forms: ["KEY [local] [start] [via=b]"],
+    forms: ["KEY [local] [start] [via=b] [bucket=docs]"],
     example: "get x via=c",
-    summary: "GET an object and compare its bytes; local does not ask the master",
+    summary: "GET an object and compare its bytes; local does not ask the leader",
     run(scene, words) {
       const [key, isLocal] = [keyIn(words), words.flag("local")];
-      return request(scene, words, (via) => scene.clients.get(via, key, isLocal));
+      const clients = clientsIn(scene, words);
+      return request(scene, words, (via) => clients.get(via, key, isLocal));
     },
   },
   {
     name: "rm",
-    forms: ["KEY [start] [via=b]"],
+    forms: ["KEY [start] [via=b] [bucket=docs]"],
     example: "rm x",
     summary: "DELETE an object",
     run(scene, words) {
       const key = keyIn(words);
-      return request(scene, words, (via) => scene.clients.remove(via, key));
+      const clients = clientsIn(scene, words);
+      return request(scene, words, (via) => clients.remove(via, key));
     },
   },
   {
     name: "copy",
-    forms: ["SOURCE KEY [start] [via=b]"],
+    forms: ["SOURCE KEY [start] [via=b] [bucket=docs] [from=BUCKET]"],
     example: "copy x y",
     summary: "copy an object, which shares the chunks of its source",
     run(scene, words) {
       const [from, key] = [keyIn(words), keyIn(words)];
-      return request(scene, words, (via) => scene.clients.copy(via, from, key));
+      const clients = clientsIn(scene, words);
+      const origin = scene.clientsOf(bucketNamed(scene, words.key("from") ?? clients.bucket));
+      return request(scene, words, (via) => clients.copy(via, from, key, null, origin));
+    },
+  },
+  {
+    name: "objects",
+    forms: ["[prefix=TEXT] [delimiter=TEXT] [start] [via=b] [bucket=docs]"],
+    example: "objects prefix=x",
+    summary: "list the first 50 objects of a bucket, or of those with a prefix",
+    run(scene, words) {
+      const prefix = words.key("prefix") ?? "";
+      const delimiter = words.key("delimiter") ?? "";
+      const clients = clientsIn(scene, words);
+      return request(scene, words, (via) => clients.list(via, prefix, delimiter));
+    },
+  },
+  {
+    name: "bucket",
+    forms: [
+      "create NAME [public] [start] [via=b]",
+      "delete NAME [start] [via=b]",
+      "list [start] [via=b]",
+    ],
+    example: "bucket create photos",
+    summary: "create a bucket, delete an empty one, or list them",
+    run: bucket,
+  },
+  {
+    name: "s3 status",
+    forms: [""],
+    example: "s3 status",
+    summary: "show the leader, each node's gateway, and the chunks that lack copies",
+    isReading: true,
+    run(scene) {
+      const rows = scene.cluster.rowsAt(scene.cluster.newest());
+      if (rows === null) return status(scene);
+      const owed = counted([...rows.scan(prefixes.owed)].length, "chunk");
+      return [
+        ...status(scene),
+        `${counted(scene.buckets().length, "bucket")}; ${owed} with too few copies`,
+      ];
     },
   },
   {
     name: "upload",
-    forms: ["KEY begin|complete|abort [start] [via=b]", "KEY part NUMBER BYTES [start] [via=b]"],
+    forms: [
+      "KEY begin|complete|abort [start] [via=b] [bucket=docs]",
+      "KEY part NUMBER BYTES [start] [via=b] [bucket=docs]",
+    ],
     example: "upload x begin",
     summary: "one step of a multipart upload; complete takes all its parts",
     run: upload,
@@ -265,45 +354,58 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     name: "traffic",
     forms: [""],
     example: "traffic",
-    summary: "show the requests and object data that the master and the slaves have handled",
+    summary: "show the requests and object data that the leader and the followers have handled",
     isReading: true,
     run: traffic,
   },
   {
     name: "gc",
-    forms: ["[NODE]"],
+    forms: ["[NODE] [grace=0]"],
     example: "gc",
-    summary: "as `cairn s3 gc --grace 0`: expire uploads, raise commit floors, delete garbage",
+    summary:
+      "expire uploads, raise commit floors, and delete garbage, by default without a grace period",
     run(scene, words) {
       const ids = nodesIn(scene, words);
+      const graceMs = words.ms("grace", 0);
+      words.done();
+      const everywhere = (send: (id: NodeId) => Asked): string[] =>
+        outcomes(scene, ids.map(send), false);
       return told(scene, () => [
-        ...everywhere(scene, ids, (id) => scene.expire(id)).filter(
+        ...everywhere((id) => scene.expire(id)).filter(
           (line) => !line.endsWith(" 0 uploads expired"),
         ),
-        ...everywhere(scene, ids, (id) => scene.collect(id)),
+        ...everywhere((id) => scene.collect(id, false, graceMs)),
       ]);
     },
   },
   {
     name: "scrub",
-    forms: ["[NODE]"],
+    forms: ["[NODE] [start]"],
     example: "scrub",
-    summary: "as `cairn s3 scrub`: read every copy, and repair what is damaged or lacking",
+    summary: "read every copy of the objects, and repair what is damaged or lacking",
     run(scene, words) {
       const ids = nodesIn(scene, words);
-      return told(scene, () => everywhere(scene, ids, (id) => scene.scrub(id)));
+      const isStarted = words.endsWithStart();
+      return told(scene, () =>
+        outcomes(
+          scene,
+          ids.map((id) => scene.scrub(id)),
+          isStarted,
+        ),
+      );
     },
   },
   {
     name: "damage",
-    forms: ["KEY NODE [block=0]", "KEY NODE lose"],
+    forms: ["KEY NODE [block=0] [bucket=docs]", "KEY NODE lose [bucket=docs]"],
     example: "damage x b block=1",
     summary: "flip a bit in a node's copy of an object's first chunk, or remove the copy",
     run(scene, words) {
       const [key, node] = [keyIn(words), nodeAmong(scene.cluster.ids, words.text("node"))];
       const index = words.flag("lose") ? null : words.count("block", 0);
+      const { bucket } = clientsIn(scene, words);
       words.done();
-      const id = firstChunkOf(scene, key);
+      const id = firstChunkOf(scene, bucket, key);
       if (!scene.checkers.harm(node, id, index))
         throw new EngineError("NOT_FOUND", `${node} has no such block of ${chunkName(id)}`);
       return [
@@ -340,6 +442,12 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
   },
 ];
 
+const leads: Condition<S3Scene> = {
+  name: "LEADER",
+  summary: "LEADER(b): the node is the leader",
+  holds: ({ cluster }, node) => cluster.leader() === nodeAmong(cluster.ids, node),
+};
+
 export const s3Conditions: readonly Condition<S3Scene>[] = [
   {
     name: "ANSWERED",
@@ -351,18 +459,16 @@ export const s3Conditions: readonly Condition<S3Scene>[] = [
     summary: "OPEN(b): the node's gateway serves requests",
     holds: ({ cluster }, node) => cluster.isGateOpen(nodeAmong(cluster.ids, node)),
   },
-  {
-    name: "MASTER",
-    summary: "MASTER(b): the node is the master",
-    holds: ({ cluster }, node) => cluster.master() === nodeAmong(cluster.ids, node),
-  },
+  leads,
+  { ...leads, name: "MASTER", isHidden: true },
 ];
 
 export const s3Area: Area = defineArea<S3Scene>({
   name: "table",
-  summary: "the S3 service: gateways, master, chunk stores, garbage and repair",
+  summary: "the S3 service: gateways, leader, chunk stores, garbage and repair",
   example: "world table nodes=4",
   forms: ["[nodes=3] [seed=1] [gateway=all|slaves-only] [gone-after=600000] [inline=0]"],
+  service: "s3",
   makeWorld,
   verbs: s3Verbs,
   conditions: s3Conditions,

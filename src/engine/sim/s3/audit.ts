@@ -31,8 +31,10 @@ import type { NodeAudit } from "./node.ts";
 import type { S3Scene } from "./scene.ts";
 
 /** There is no cluster secret here, so the seed is stored as it is. */
-const SEED = new Uint8Array(32).fill(7);
-const KEY = { id: publicKeyOf(SEED).toHex(), sealedSeed: SEED, saltKey: hashOf("salt") };
+function keyOf(bucket: string): { id: string; sealedSeed: Uint8Array; saltKey: string } {
+  const seed = bucket === BUCKET ? new Uint8Array(32).fill(7) : Uint8Array.fromHex(hashOf(bucket));
+  return { id: publicKeyOf(seed).toHex(), sealedSeed: seed, saltKey: hashOf("salt") };
+}
 
 export function listedIn(rows: Rows, bucket: number): Listed[] {
   const all = {
@@ -71,14 +73,14 @@ export class SimulatedAudit implements NodeAudit {
   }
 
   /** Until the first call, no node runs a relay. */
-  begin(via: NodeId): Asked {
+  begin(via: NodeId, bucket = BUCKET): Asked {
     const { cluster, clients } = this.scene;
     cluster.runAudit(this);
     return clients.operate(via, "audit on", function* (table) {
       const { error } = yield* table.commit({
         kind: "audit-start",
-        ...inBucket(table),
-        ...KEY,
+        ...inBucket(table, bucket),
+        ...keyOf(bucket),
         replaces: null,
       });
       return error === "" ? "200" : `409 ${error}`;
@@ -114,14 +116,14 @@ export class SimulatedAudit implements NodeAudit {
   }
 
   /** At the node that knows the most. Null unless the bucket is audited. */
-  state(): Audit | null {
+  state(bucket = BUCKET): Audit | null {
     const { cluster } = this.scene;
     const rows = cluster.rowsAt(cluster.newest());
-    return rows && auditOf(rows, bucketOf(rows).id);
+    return rows && auditOf(rows, bucketOf(rows, bucket).id);
   }
 
-  records(rows: Rows): string[] {
-    return Array.from(rows.scan(rowKeys.recordTexts(bucketOf(rows).id)), ({ value }) =>
+  records(rows: Rows, bucket = BUCKET): string[] {
+    return Array.from(rows.scan(rowKeys.recordTexts(bucketOf(rows, bucket).id)), ({ value }) =>
       fromUtf8(value),
     );
   }
@@ -137,17 +139,17 @@ export class SimulatedAudit implements NodeAudit {
   }
 
   /** As `cairn s3 audit --deep`. The outcome begins with `passes` if all is well. */
-  check(via: NodeId): Asked {
+  check(via: NodeId, name = BUCKET): Asked {
     const { cluster, clients } = this.scene;
-    const auditor = new Auditor(noMemory(BUCKET, KEY.id, 0), {
+    const auditor = new Auditor(noMemory(name, this.state(name)?.id ?? keyOf(name).id, 0), {
       nowMs: () => Number.POSITIVE_INFINITY,
       allowsBypass: true,
     });
     const checkRows = (rows: Rows): Map<string, Located> => {
-      for (const text of this.records(rows)) auditor.addRecord(text);
+      for (const text of this.records(rows, name)) auditor.addRecord(text);
       for (const [index, entry] of this.entries(via, cluster.snapOf(via)).entries())
         auditor.addLeaf(openLeaf(entry, auditor.id), index);
-      const bucket = bucketOf(rows);
+      const bucket = bucketOf(rows, name);
       if (auditor.isReady) auditor.compare(listedIn(rows, bucket.id));
       return new Map(
         auditor.versions().flatMap(({ key }) => {

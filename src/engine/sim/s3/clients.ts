@@ -9,11 +9,12 @@
  *   S-once    a key that is only written with If-None-Match, and never deleted, has one winner
  */
 
-import { equalBytes, joinBytes } from "../../base/bytes.ts";
+import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBytes, prng } from "../../base/prng.ts";
-import type { Task } from "../../host/task.ts";
+import { escapeLine } from "../../base/text.ts";
+import { type Task, until } from "../../host/task.ts";
 import { hashOf } from "../../s3/audit/record.ts";
 import { auditOf } from "../../s3/audit/trail.ts";
 import type { Mover } from "../../s3/chunks/mover.ts";
@@ -22,14 +23,19 @@ import type { PendingWrite } from "../../s3/chunks/pending.ts";
 import { type Consistency, commit, freshFor } from "../../s3/chunks/ports.ts";
 import { partsOf, spansOf } from "../../s3/chunks/reader.ts";
 import { type CommandOf, deletionOf, type S3Command } from "../../s3/metadata/commands.ts";
+import { listObjects } from "../../s3/metadata/listing.ts";
 import { PartList } from "../../s3/metadata/manifest.ts";
 import { findVersion, inlineOf } from "../../s3/metadata/objects.ts";
+import type { Rows } from "../../s3/metadata/rows.ts";
 import type { Chunk } from "../../s3/metadata/schema.ts";
 import {
   type Digest,
+  decodeHead,
   isInline,
+  keyParts,
   type Part,
   partRow,
+  prefixes,
   rowKeys,
   stampText,
   versionOf,
@@ -80,30 +86,43 @@ export const NO_ATTRIBUTES = {
   isHeld: null,
   agreedMs: null,
 } as const;
+const LISTED_COUNT_MAX = 50;
 const STATUS: Readonly<Record<string, number>> = {
   ConditionalRequestConflict: 409,
   PreconditionFailed: 412,
   NoSuchUpload: 404,
   AuditBegan: 503,
+  BucketAlreadyOwnedByYou: 409,
+  BucketNotEmpty: 409,
 };
 
 const answerOf = ({ error }: Done, text: string): string =>
   error === "" ? text : `${STATUS[error] ?? 400} ${error}`;
 
+/** The clients of one bucket. */
 export class S3Clients {
-  readonly asked: Asked[] = [];
+  readonly bucket: string;
+  /** The clients of all buckets share this, `served` and `bodies`. */
+  readonly asked: Asked[];
   /** S3 requests that each node has accepted. */
-  readonly served = new Map<NodeId, number>();
+  readonly served: Map<NodeId, number>;
   readonly histories = new Map<string, History>();
   /** By key: the ID of the open upload. */
   readonly uploads = new Map<string, number>();
   violation: string | null = null;
   private readonly cluster: S3Cluster;
   /** By ETag, which is `w` and a number. Null: the client hung up. */
-  private readonly bodies = new Map<string, Uint8Array | null>();
+  private readonly bodies: Map<string, Uint8Array | null>;
+  /** The clients that hold the violation. */
+  private readonly first: S3Clients;
 
-  constructor(cluster: S3Cluster) {
+  constructor(cluster: S3Cluster, bucket = BUCKET, first?: S3Clients) {
     this.cluster = cluster;
+    this.bucket = bucket;
+    this.first = first ?? this;
+    this.asked = first?.asked ?? [];
+    this.served = first?.served ?? new Map();
+    this.bodies = first?.bodies ?? new Map();
   }
 
   put(
@@ -116,13 +135,13 @@ export class S3Clients {
     const history = this.historyOf(key);
     history.isMixed ||= !isOnce;
     const ifNoneMatch = isOnce ? "*" : null;
-    return this.request(via, `put ${key}`, (table) =>
+    return this.request(via, `put ${this.nameOf(key)}`, (table) =>
       this.store(
         table,
         size,
         cut,
         (etag, data) => {
-          const named = { ...inBucket(table), key, ...NO_ATTRIBUTES };
+          const named = { ...inBucket(table, this.bucket), key, ...NO_ATTRIBUTES };
           return { kind: "put", ...named, etag, ...data, ifMatch: null, ifNoneMatch };
         },
         (done) => this.written(key, done, isOnce),
@@ -132,9 +151,9 @@ export class S3Clients {
   }
 
   begin(via: NodeId, key: string): Asked {
-    const { uploads } = this;
-    return this.request(via, `upload ${key} begin`, function* (table) {
-      const named = { ...inBucket(table), key, ...NO_ATTRIBUTES };
+    const { bucket, uploads } = this;
+    return this.request(via, `upload ${this.nameOf(key)} begin`, function* (table) {
+      const named = { ...inBucket(table, bucket), key, ...NO_ATTRIBUTES };
       const done = yield* table.commit({
         kind: "begin",
         conditions: null,
@@ -149,7 +168,7 @@ export class S3Clients {
 
   part(via: NodeId, key: string, number: number, size: number): Asked {
     const upload = this.uploads.get(key) ?? 0;
-    return this.request(via, `upload ${key} part ${number}`, (table) =>
+    return this.request(via, `upload ${this.nameOf(key)} part ${number}`, (table) =>
       this.store(
         table,
         size,
@@ -157,7 +176,7 @@ export class S3Clients {
         (etag, { chunk, digests }) => {
           return {
             kind: "part",
-            ...inBucket(table),
+            ...inBucket(table, this.bucket),
             key,
             upload,
             number,
@@ -174,44 +193,53 @@ export class S3Clients {
   }
 
   /** Shares the source's data: all of it, or its first chunk as this part of the key's upload. */
-  copy(via: NodeId, from: string, key: string, number: number | null = null): Asked {
+  copy(
+    via: NodeId,
+    from: string,
+    key: string,
+    number: number | null = null,
+    origin: S3Clients = this,
+  ): Asked {
     this.historyOf(key).isMixed = true;
-    const text = `copy ${from} ${key}${number === null ? "" : ` part ${number}`}`;
-    return this.request(via, text, (table) => this.copying(table, from, key, number));
+    const text = `copy ${origin.nameOf(from)} ${this.nameOf(key)}${number === null ? "" : ` part ${number}`}`;
+    return this.request(via, text, (table) => this.copying(table, origin, from, key, number));
   }
 
   /** Begins the running counts of the bucket, as a quota does. */
   count(via: NodeId): Asked {
+    const { bucket } = this;
     return this.operate(via, "count", function* (table) {
-      return answerOf(yield* table.commit({ kind: "count", ...inBucket(table) }), "200");
+      return answerOf(yield* table.commit({ kind: "count", ...inBucket(table, bucket) }), "200");
     });
   }
 
   complete(via: NodeId, key: string): Asked {
     this.historyOf(key).isMixed = true;
     const upload = this.uploads.get(key) ?? 0;
-    return this.request(via, `upload ${key} complete`, (table) =>
+    return this.request(via, `upload ${this.nameOf(key)} complete`, (table) =>
       this.completing(table, key, upload),
     );
   }
 
   abort(via: NodeId, key: string): Asked {
+    const { bucket } = this;
     const upload = this.uploads.get(key) ?? 0;
-    return this.request(via, `upload ${key} abort`, function* (table) {
+    return this.request(via, `upload ${this.nameOf(key)} abort`, function* (table) {
       return answerOf(
-        yield* commit(table.ports, { kind: "abort", ...inBucket(table), key, upload }),
+        yield* commit(table.ports, { kind: "abort", ...inBucket(table, bucket), key, upload }),
         "204",
       );
     });
   }
 
   remove(via: NodeId, key: string): Asked {
+    const { bucket } = this;
     const history = this.historyOf(key);
     history.isMixed = true;
-    return this.request(via, `rm ${key}`, function* (table) {
+    return this.request(via, `rm ${this.nameOf(key)}`, function* (table) {
       history.openDeletes++;
       const items = [deletionOf(key)];
-      const command = { ...inBucket(table), items, agreedMs: null, bypasses: null };
+      const command = { ...inBucket(table, bucket), items, agreedMs: null, bypasses: null };
       const { stamp } = yield* table.commit({ kind: "delete", ...command });
       history.openDeletes--;
       history.stamps.push(stamp);
@@ -224,10 +252,44 @@ export class S3Clients {
     const before = isLocal ? null : { ...this.historyOf(key) };
     return this.request(
       via,
-      `get ${key}`,
+      `get ${this.nameOf(key)}`,
       (table) => this.getting(table, key, before),
       isLocal ? "local" : "linearizable",
     );
+  }
+
+  /** The first page of the objects. */
+  list(via: NodeId, prefix: string, delimiter: string): Asked {
+    const { bucket } = this;
+    return this.read(via, `list ${bucket}/${escapeLine(prefix)}`, (rows) => {
+      const { id } = bucketOf(rows, bucket);
+      const query = { bucket: id, prefix, delimiter, marker: "", stampMarker: null };
+      const page = listObjects(rows, { ...query, countMax: LISTED_COUNT_MAX });
+      const objects = page.entries.map(
+        ({ key, row }) => `${key} (${decodeHead(row.value).size} bytes)`,
+      );
+      return [...page.prefixes, ...objects, ...(page.next === null ? [] : ["and more"])];
+    });
+  }
+
+  listBuckets(via: NodeId): Asked {
+    return this.read(via, "bucket list", bucketsIn);
+  }
+
+  createBucket(via: NodeId, isPublic: boolean): Asked {
+    const { bucket } = this;
+    return this.request(via, `bucket create ${bucket}`, function* (table) {
+      const named = { by: "", bucket, isPublic, settings: null, lock: null };
+      return answerOf(yield* table.commit({ kind: "create-bucket", ...named }), "200");
+    });
+  }
+
+  deleteBucket(via: NodeId): Asked {
+    const { bucket } = this;
+    return this.request(via, `bucket delete ${bucket}`, function* (table) {
+      const done = yield* table.commit({ kind: "delete-bucket", ...inBucket(table, bucket) });
+      return answerOf(done, "204");
+    });
   }
 
   /** Starts any work on a node. Engine errors become the outcome. */
@@ -248,6 +310,19 @@ export class S3Clients {
       }
     });
     return asked;
+  }
+
+  /** In output, the bucket `docs` is left out. */
+  private nameOf(key: string): string {
+    return escapeLine(this.bucket === BUCKET ? key : `${this.bucket}/${key}`);
+  }
+
+  private read(via: NodeId, text: string, itemsIn: (rows: Rows) => readonly string[]): Asked {
+    const answer = ({ ports }: S3Node): Task<string> => {
+      const items = escapeLine(ports.read(itemsIn).join(", "));
+      return until((done) => done(`200 ${items || "nothing"}`));
+    };
+    return this.request(via, text, answer, "linearizable");
   }
 
   /** `mode` is null for a write. */
@@ -295,31 +370,39 @@ export class S3Clients {
     history.stamps.push(stamp);
     this.checkCopies(key);
     if (isOnce && ++history.winners > 1 && !history.isMixed)
-      this.violation ??= `S-once two conditional writers of ${key} succeeded`;
+      this.first.violation ??= `S-once two conditional writers of ${key} succeeded`;
   }
 
   private checkCopies(key: string): void {
     const { stamps, copies } = this.historyOf(key);
     if (copies.some(([read, own]) => stamps.some((stamp) => read < stamp && stamp < own)))
-      this.violation ??= `S-copy a replaced version of ${key} was copied`;
+      this.first.violation ??= `S-copy a replaced version of ${key} was copied`;
   }
 
-  private *copying(table: S3Node, from: string, key: string, number: number | null): Task<string> {
+  private *copying(
+    table: S3Node,
+    origin: S3Clients,
+    from: string,
+    key: string,
+    number: number | null,
+  ): Task<string> {
     const { ports } = table;
-    const version = ports.read((rows) => findVersion(rows, bucketOf(rows), from, null)?.version);
+    const version = ports.read(
+      (rows) => findVersion(rows, bucketOf(rows, origin.bucket), from, null)?.version,
+    );
     if (version === undefined) return "404 NoSuchKey";
     if (number !== null && isInline(version)) return "400 a part cannot share inline data";
     const [first] = ports.read((rows) => partsOf(rows, version)) ?? [];
     const { etag, size, chunk: id } = number === null ? version : (first ?? version);
     const source = {
-      bucket: BUCKET,
+      bucket: origin.bucket,
       key: from,
       versionId: null,
       stamp: version.stamp,
       isShared: true,
       keepsTags: true,
     };
-    const named = { ...inBucket(table), key, ...NO_ATTRIBUTES, etag, source };
+    const named = { ...inBucket(table, this.bucket), key, ...NO_ATTRIBUTES, etag, source };
     const upload = this.uploads.get(key) ?? 0;
     const done = yield* table.commit(
       number === null
@@ -333,8 +416,8 @@ export class S3Clients {
           },
     );
     if (done.error === "") {
-      this.historyOf(from).copies.push([version.stamp, done.stamp]);
-      this.checkCopies(from);
+      origin.historyOf(from).copies.push([version.stamp, done.stamp]);
+      origin.checkCopies(from);
       if (number === null) this.written(key, done, false);
     }
     return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
@@ -351,7 +434,7 @@ export class S3Clients {
     const etag = `w${this.bodies.size + 1}`;
     const body = nextBytes(prng(this.bodies.size), size);
     this.bodies.set(etag, cut === null ? body : null);
-    const digests = isAudited(table) ? [{ size, sha256: hashOf(body) }] : null;
+    const digests = isAudited(table, this.bucket) ? [{ size, sha256: hashOf(body) }] : null;
     const pending = table.beginWrite();
     try {
       const inline = size > 0 && size <= inlineBytesMax ? body : null;
@@ -361,7 +444,7 @@ export class S3Clients {
       const done = yield* pending.commit(chunk, () => command(etag, { chunk, inline, digests }));
       if (done.error === "") stored(done);
       if (done.error === "" && table.ports.read(({ version }) => version) < versionOf(done.stamp))
-        this.violation ??= `S-own ${table.ports.self} answered before its replica had the write`;
+        this.first.violation ??= `S-own ${table.ports.self} answered before its replica had the write`;
       return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
     } finally {
       pending.close();
@@ -382,12 +465,18 @@ export class S3Clients {
       etag,
       joinBytes(parts.map((part) => this.bodies.get(part.etag) ?? new Uint8Array())),
     );
-    const named = { ...inBucket(table), key, upload, ifMatch: null, ifNoneMatch: null };
+    const named = {
+      ...inBucket(table, this.bucket),
+      key,
+      upload,
+      ifMatch: null,
+      ifNoneMatch: null,
+    };
     const digestOf = ({ size, etag }: Part): Digest => ({
       size,
       sha256: hashOf(this.bodies.get(etag) ?? ""),
     });
-    const digests = isAudited(table) ? parts.map(digestOf) : null;
+    const digests = isAudited(table, this.bucket) ? parts.map(digestOf) : null;
     const done = yield* table.commit({
       kind: "complete",
       ...named,
@@ -404,7 +493,7 @@ export class S3Clients {
   private *getting(table: S3Node, key: string, before: History | null): Task<string> {
     const { ports } = table;
     const { version, parts, inline } = ports.read((rows) => {
-      const version = findVersion(rows, bucketOf(rows), key, null)?.version;
+      const version = findVersion(rows, bucketOf(rows, this.bucket), key, null)?.version;
       return {
         version,
         parts: version && partsOf(rows, version),
@@ -414,27 +503,34 @@ export class S3Clients {
     if (version === undefined) {
       const now = this.historyOf(key);
       const mayBeDeleted = before?.isDeleted || now.openDeletes > 0 || now.stamp !== before?.stamp;
-      if (!mayBeDeleted) this.violation ??= `S-order ${key} is missing at ${ports.self}`;
+      if (!mayBeDeleted) this.first.violation ??= `S-order ${key} is missing at ${ports.self}`;
       return "404 NoSuchKey";
     }
     const { etag, stamp, size } = version;
     if (stamp < (before?.stamp ?? 0))
-      this.violation ??= `S-order ${ports.self} returned ${key} of stamp ${stampText(stamp)}, which was replaced`;
+      this.first.violation ??= `S-order ${ports.self} returned ${key} of stamp ${stampText(stamp)}, which was replaced`;
     const body = this.bodies.get(etag);
-    if (!body) this.violation ??= `S-cut ${key} shows ${etag}, whose client hung up`;
-    const pieces: Uint8Array[] = inline ? [inline] : [];
+    if (body === null) this.first.violation ??= `S-cut ${key} shows ${etag}, whose client hung up`;
+    // An object that no simulated client wrote may be large, so only its hash is kept.
+    const hasher = new Bun.SHA256().update(inline ?? "");
+    let readBytes = inline?.length ?? 0;
     try {
       yield* withMover(table, size, function* (mover) {
         const reader = mover.openReader(spansOf(parts ?? [version], 0, size));
-        for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next())
-          pieces.push(piece);
+        for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next()) {
+          hasher.update(piece);
+          readBytes += piece.length;
+        }
       });
     } catch (error) {
-      if (pieces.length === 0 || !(error instanceof EngineError)) throw error;
-      return `connection reset after ${joinBytes(pieces).length} of ${size} bytes`;
+      if (readBytes === 0 || !(error instanceof EngineError)) throw error;
+      return `connection reset after ${readBytes} of ${size} bytes`;
     }
-    if (body && !equalBytes(joinBytes(pieces), body))
-      this.violation ??= `S-bytes ${ports.self} returned other bytes than ${etag} of ${key}`;
+    const hash = hasher.digest("hex");
+    if (body === undefined)
+      return `200 etag ${etag}, ${size} bytes with SHA-256 ${hash.slice(0, 16)}…`;
+    if (body !== null && hash !== Bun.SHA256.hash(body, "hex"))
+      this.first.violation ??= `S-bytes ${ports.self} returned other bytes than ${etag} of ${key}`;
     return `200 etag ${etag}, ${size} bytes`;
   }
 }
@@ -468,9 +564,15 @@ function* write(
   });
 }
 
-const isAudited = ({ ports }: S3Node): boolean =>
-  ports.read((rows) => auditOf(rows, bucketOf(rows).id)) !== null;
+const isAudited = ({ ports }: S3Node, bucket: string): boolean =>
+  ports.read((rows) => auditOf(rows, bucketOf(rows, bucket).id)) !== null;
 
-export function inBucket({ ports }: S3Node): { by: string; bucket: string; bucketId: number } {
-  return { by: "", bucket: BUCKET, bucketId: ports.read(bucketOf).id };
+export const bucketsIn = (rows: Rows): string[] =>
+  Array.from(rows.scan(prefixes.bucket), ({ key }) => keyParts.name(key));
+
+export function inBucket(
+  { ports }: S3Node,
+  bucket = BUCKET,
+): { by: string; bucket: string; bucketId: number } {
+  return { by: "", bucket, bucketId: ports.read((rows) => bucketOf(rows, bucket)).id };
 }

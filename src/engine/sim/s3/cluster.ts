@@ -13,6 +13,7 @@ import type { Rows } from "../../s3/metadata/rows.ts";
 import { type Bucket, bucketRow, chunkName, rowKeys, stampText } from "../../s3/metadata/schema.ts";
 import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
 import type { HostWorld } from "../host/world.ts";
+import { batchText } from "../paxos/batch-text.ts";
 import { PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
 import { describeBody } from "../world/describe.ts";
 import { DiskSnapshot } from "../world/disk.ts";
@@ -137,7 +138,7 @@ export class S3Cluster {
     return this.ids.reduce((best, id) => (this.versionAt(id) > this.versionAt(best) ? id : best));
   }
 
-  master(): NodeId | null {
+  leader(): NodeId | null {
     const leads = (id: NodeId): boolean =>
       this.nodeAt(id)?.replica.facts(this.world.nowMs).isSettledLeader === true;
     return this.ids.find(leads) ?? null;
@@ -149,9 +150,9 @@ export class S3Cluster {
   }
 }
 
-export function bucketOf(rows: Rows): Bucket {
-  const bucket = rows.get(rowKeys.bucket(BUCKET), bucketRow);
-  if (bucket === null) throw new EngineError("NOT_READY", "this replica has no bucket yet");
+export function bucketOf(rows: Rows, name = BUCKET): Bucket {
+  const bucket = rows.get(rowKeys.bucket(name), bucketRow);
+  if (bucket === null) throw new EngineError("NOT_READY", `this replica has no bucket ${name}`);
   return bucket;
 }
 
@@ -170,6 +171,8 @@ export function describeS3(unknown: unknown): string {
       return `paxos.call ${describeS3(requests.decode(body.body))}`;
     case "paxos.result":
       return `paxos.result ${describeS3(answers.decode(body.body))}`;
+    case "paxos.begin":
+      return `paxos.begin version=${body.version} batch=${JSON.stringify(batchText(body.batch))}`;
     case "chunk.log-add":
       return `chunk.log-add leaves=${bundleCount(body.bundle)}`;
     case "refused":

@@ -63,7 +63,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
   readonly smallBytesMax: number;
   readonly traffic = new Float64Array(2);
   private readonly laneDelayMs: () => number;
-  /** False while a slaves-only master has closed its S3 port. */
+  /** False while a dedicated leader has closed its S3 port. */
   isServing = true;
   /** A chunk of one block is small. */
   readonly small: SmallRows;

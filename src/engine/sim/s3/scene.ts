@@ -7,7 +7,7 @@ import { emptyCollect } from "../../s3/chunks/collector.ts";
 import { emptyRepair } from "../../s3/chunks/repair.ts";
 import { runFor } from "../world/steer.ts";
 import { S3Checkers } from "./checkers.ts";
-import { type Asked, outcomeOf, S3Clients } from "./clients.ts";
+import { type Asked, bucketsIn, outcomeOf, S3Clients } from "./clients.ts";
 import { type ClusterOptions, S3Cluster } from "./cluster.ts";
 
 /** Longer than any request stays without an answer. */
@@ -16,7 +16,9 @@ const ANSWER_MS = 30_000;
 export class S3Scene {
   readonly cluster: S3Cluster;
   readonly world: S3Cluster["world"];
+  /** Those of the bucket `docs`, and the operator. */
   readonly clients: S3Clients;
+  private readonly others = new Map<string, S3Clients>();
   readonly checkers: S3Checkers;
   /** Whether verbs print every message, or only marks and outcomes. */
   tracing = false;
@@ -33,6 +35,19 @@ export class S3Scene {
     });
   }
 
+  clientsOf(bucket: string): S3Clients {
+    if (bucket === this.clients.bucket) return this.clients;
+    const clients = this.others.get(bucket) ?? new S3Clients(this.cluster, bucket, this.clients);
+    this.others.set(bucket, clients);
+    return clients;
+  }
+
+  /** The buckets that the node with the most versions has. */
+  buckets(): string[] {
+    const rows = this.cluster.rowsAt(this.cluster.newest());
+    return rows === null ? [] : bucketsIn(rows);
+  }
+
   wait(asked: readonly Asked[]): void {
     runFor(this.world, ANSWER_MS, () => asked.every((each) => outcomeOf(each) !== null));
   }
@@ -46,10 +61,10 @@ export class S3Scene {
     });
   }
 
-  /** With `isStale`, the node does not ask the master first, and goes by what its replica has. */
-  collect(id: NodeId, isStale = false): Asked {
+  /** With `isStale`, the node does not ask the leader first, and goes by what its replica has. */
+  collect(id: NodeId, isStale = false, graceMs = 0): Asked {
     return this.clients.operate(id, "gc", function* (table) {
-      const [report, options] = [emptyCollect(), { graceMs: 0, isDryRun: false }];
+      const [report, options] = [emptyCollect(), { graceMs, isDryRun: false }];
       yield* isStale ? table.collector.pass(report, options) : table.collect(report, options);
       const { live, pending, deleted } = report;
       return `${live.chunks} live, ${pending.chunks} pending, ${deleted.chunks} deleted`;

@@ -165,7 +165,7 @@ class Actions {
       for (const to of cluster.ids) if (world.network.isCut(from, to)) world.network.heal(from, to);
   }
 
-  /** The next command of this node reaches the master after its sender has given up and collected. */
+  /** The next command of this node reaches the leader after its sender has given up and collected. */
   private delayCommand(id: NodeId, size: number): void {
     const { scene, dice } = this;
     const { world, cluster } = scene;
@@ -187,7 +187,7 @@ class Actions {
     const { scene, dice } = this;
     const { world, cluster } = scene;
     const chunk = scene.checkers.chunks.find(({ holders }) => !holders.includes(id));
-    const victim = chunk?.holders.find((each) => each !== cluster.master());
+    const victim = chunk?.holders.find((each) => each !== cluster.leader());
     if (victim === undefined || cluster.settings.goneAfterMs > 3_000) return;
     scene.wait([scene.clients.put(id, "k2", 1)]);
     const match = { kind: "paxos.call", from: id, to: "*" };
@@ -205,13 +205,13 @@ class Actions {
   private collectBehind(id: NodeId, size: number): void {
     const { scene } = this;
     const { world, cluster } = scene;
-    const master = cluster.master();
-    const writer = cluster.ids.find((each) => each !== id && each !== master);
-    if (master === null || writer === undefined) return;
+    const leader = cluster.leader();
+    const writer = cluster.ids.find((each) => each !== id && each !== leader);
+    if (leader === null || writer === undefined) return;
     world.crashNode(writer);
     world.startNode(writer);
     runFor(world, 3_000, () => cluster.isGateOpen(writer));
-    world.network.cut(master, id);
+    world.network.cut(leader, id);
     scene.wait([scene.clients.put(writer, "k3", size)]);
     scene.collect(id, true);
   }

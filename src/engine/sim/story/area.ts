@@ -6,15 +6,19 @@
 import { EngineError } from "../../base/errors.ts";
 import type { AnyWorld, Violation } from "../world/any-world.ts";
 import type { Tape } from "../world/tape.ts";
+import { withCommands } from "./commands.ts";
 import type { Call } from "./grammar.ts";
 import { didYouMean, Words, withTexts } from "./words.ts";
 
 /** What verbs act on; areas add what they know beside the world. */
 export type Scene = { readonly world: AnyWorld };
 
+export const SERVICES = ["kv", "log", "volume", "s3"] as const;
+export type Service = (typeof SERVICES)[number];
+
 /** A verb as help and completion see it. */
 export type VerbInfo = {
-  /** One word, or two: `merge queue`. */
+  /** One word, or two: `merge queue`. A command may have three. */
   readonly name: string;
   /**
    * Each form without the verb's name: `[50ms] [until=COND]`. The allowed keys are parsed from
@@ -25,6 +29,10 @@ export type VerbInfo = {
   readonly summary: string;
   /** It changes nothing, and lets no time pass: `undo` does not count it. */
   readonly isReading?: true;
+  /** Its group in `help`. By default, that of its area. */
+  readonly service?: Service | undefined;
+  /** It is a command (`commands.ts`), and this verb does its work. */
+  readonly standsFor?: string;
 };
 
 export type Verb<S extends Scene> = VerbInfo & {
@@ -39,6 +47,8 @@ export type Verb<S extends Scene> = VerbInfo & {
 export type Condition<S extends Scene> = {
   readonly name: string;
   readonly summary: string;
+  /** An earlier spelling, which help and completion leave out. */
+  readonly isHidden?: true;
   holds(scene: S, argument: string): boolean;
 };
 
@@ -71,6 +81,8 @@ export type AreaSpec<S extends Scene> = {
   readonly example: string;
   /** Its keys: `storage=a,b primary=p …`. */
   readonly forms: readonly string[];
+  /** The service of its verbs, if they have the same. */
+  readonly service?: Service;
   makeWorld(words: Words): S;
   readonly verbs: readonly Verb<S>[];
   readonly conditions: readonly Condition<S>[];
@@ -135,6 +147,8 @@ export type Area = Pick<
 export function defineArea<S extends Scene>(spec: AreaSpec<S>): Area {
   return {
     ...spec,
+    verbs: withCommands(spec.verbs.map((verb) => ({ service: spec.service, ...verb }))),
+    conditions: spec.conditions.filter(({ isHidden }) => isHidden !== true),
     open(call) {
       const words = new Words(`world ${spec.name}`, call);
       const scene = spec.makeWorld(words);
@@ -192,7 +206,7 @@ function conditionOf<S extends Scene>(
 ): () => boolean {
   const [, name = text, argument = ""] = /^([\w.-]+)(?:\((.*)\))?$/.exec(text) ?? [];
   const found = conditions.find((condition) => condition.name === name);
-  const names = conditions.map((each) => each.name);
+  const names = conditions.filter(({ isHidden }) => isHidden !== true).map((each) => each.name);
   if (found === undefined)
     throw new EngineError(
       "PARSE",

@@ -19,21 +19,27 @@ function candidates(offered: Offered, words: readonly string[], typed: string): 
   const { verbs, areas, area, nodes } = offered;
   const [first = "", second = ""] = words;
   const firstWords = verbs.map(({ name }) => name.split(" ")[0] ?? name);
-  const secondWords = (of: string): string[] =>
-    verbs.flatMap(({ name }) => (name.startsWith(`${of} `) ? [name.slice(of.length + 1)] : []));
+  const nextWords = (before: readonly string[]): string[] =>
+    verbs.flatMap(({ name }) =>
+      name.startsWith(`${before.join(" ")} `) ? (name.split(" ")[before.length] ?? []) : [],
+    );
   if (words.length <= 1) return firstWords;
-  if (first === "help") return words.length === 2 ? topicsOf(offered) : secondWords(second);
+  if (first === "cairn" || first === "debug") return candidates(offered, words.slice(1), typed);
+  if (first === "help")
+    return words.length === 2 ? topicsOf(offered) : nextWords(words.slice(1, -1));
   if (first === "world")
     return words.length === 2
       ? areas.map(({ name }) => name)
       : keyWords(areas.filter(({ name }) => name === second));
-  const named = verbs.filter(({ name }) => name === first || name === `${first} ${second}`);
+  const named = verbs.filter(({ name }) => `${words.join(" ")} `.startsWith(`${name} `));
+  if (typed.startsWith("-"))
+    return named.flatMap(({ forms }) => forms.join(" ").match(/--[a-z-]+/g) ?? []);
   const choices = named.flatMap(choicesOf);
   if (typed.includes("=")) return [...choices, ...valuesOf(first, area)];
   if (first === "break" && words.length === 2) choices.push(...conditionTexts(area));
   const kinds = typed !== "" && named.some((verb) => wantsKind(verb, words)) ? messageKinds() : [];
   return [
-    ...(words.length === 2 ? secondWords(first) : []),
+    ...nextWords(words.slice(0, -1)),
     ...choices.filter((word) => !word.includes("=")),
     ...keyWords(named),
     ...nodes,

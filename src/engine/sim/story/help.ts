@@ -4,7 +4,9 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { nearest } from "../../base/nearest.ts";
-import type { Area, VerbInfo } from "./area.ts";
+import { type Area, SERVICES, type VerbInfo } from "./area.ts";
+import { COMMAND_WORDS } from "./command-table.ts";
+import { LIVE_POINTER, startsWithName } from "./commands.ts";
 import type { Call } from "./grammar.ts";
 import { BOUNDARY_KINDS } from "./verbs.ts";
 import { messageKinds } from "./words.ts";
@@ -18,9 +20,9 @@ export type Offered = {
   readonly nodes: readonly string[];
 };
 
-/** The verbs of each group. `service` takes the other verbs of the current area. */
+/** The verbs of each group. The other verbs of an area go to their service, or else to `cluster`. */
 const GROUPS: Readonly<Record<string, string>> = {
-  service: "",
+  ...Object.fromEntries([...SERVICES, "cluster"].map((group) => [group, ""])),
   look: "status queue trace why events diagram diff ls cat",
   time: "step run continue break undo redo goto commands",
   messages: "deliver drop dup delay hold release",
@@ -29,18 +31,22 @@ const GROUPS: Readonly<Record<string, string>> = {
   session: "world story save load help",
 };
 const COLUMNS_MAX = 80;
+/** So many verbs of one family fit on a line. */
+const FAMILY_MAX = 9;
 
 const SYNTAX: readonly string[] = [
   "kv put k 'two words'   quotes and backslashes work as in a shell",
   "crash a; run 2s        `; ` separates verbs; a final `;` or `\\` continues a line",
   "run 1.5s  # a comment  a duration has a unit: ms, s, m or h",
   "drop paxos.begin a->b  a route is a→b, a->b or a -> b; * matches anything",
+  "cairn s3 list docs     commands take their options; `cairn` and `debug` are optional",
   "In the output, `a → b  kind fields` is a message, `a: text` is what node a did,",
   "and [a.name] is a mark: a trace event that `break mark` can stop at.",
 ];
 
 const GENERAL_TOPICS: Readonly<Record<string, (offered: Offered) => readonly string[]>> = {
   all: (offered) => Object.keys(GROUPS).flatMap((group) => groupHelp(offered, group)),
+  service: (offered) => SERVICES.flatMap((group) => groupHelp(offered, group)),
   syntax: () => SYNTAX,
   conditions: (offered) => forEachArea(offered, ({ conditions }) => conditions.map(summaryLine)),
   states: (offered) => forEachArea(offered, stateLines),
@@ -59,8 +65,8 @@ export function helpOn(offered: Offered, call: Call): readonly string[] {
   const words = call.map(({ key, value }) => (key === null ? value : `${key}=${value}`));
   const [first, second] = words;
   if (first === undefined) return overview(offered);
-  const topics = second === undefined ? [first] : [`${first} ${second}`];
-  if (second !== undefined) topics.push(first === "world" ? second : first);
+  const topics = words.map((_, at) => words.slice(0, words.length - at).join(" "));
+  if (first === "world" && second !== undefined) topics.splice(-1, 1, second);
   for (const topic of topics)
     for (const source of [generalHelp, nameHelp, conditionHelp, wordHelp]) {
       const lines = source(offered, topic);
@@ -80,22 +86,30 @@ export function helpOn(offered: Offered, call: Call): readonly string[] {
 export const isVerb = ({ verbs, areas }: Offered, name: string): boolean =>
   named([...verbs, ...areas.flatMap((area) => area.verbs)], name).length > 0;
 
-/** Why no verb took a call that starts with these words. */
-export function whatIsWrong(
-  { verbs, areas }: Offered,
-  name: string,
-  second: string | undefined,
-): string {
-  const known = verbs.filter((verb) => verb.name === name || verb.name === `${name} ${second}`);
+/** Why no verb took a call. */
+export function whatIsWrong({ verbs, areas }: Offered, call: Call): string {
+  const name = call[0]?.value ?? "";
+  const longest = (among: readonly VerbInfo[]): string =>
+    among
+      .map((verb) => (startsWithName(call, verb.name) ? verb.name : ""))
+      .reduce((best, each) => (each.length > best.length ? each : best), "");
+  const known = verbs.filter((verb) => verb.name === longest(verbs));
   if (known.length > 0)
     return `${known[0]?.name}: expected ${known.flatMap((verb) => usages(verb).map((usage) => `\`${usage}\``)).join(" or ")}`;
-  const family = named(verbs, name).map((verb) => verb.name.slice(name.length + 1));
-  if (family.length > 0) return `${name}: expected one of ${family.join(", ")}`;
-  if (name === "cairn" || name === "tour")
-    return "`cairn tour` and other `cairn` commands run in your shell: type `exit` first";
-  const home = areas.find((area) => named(area.verbs, name).length > 0);
-  if (home !== undefined)
-    return `unknown verb ${name} in this world; \`world off; world ${home.name}\` starts one that has it`;
+  const family = new Set(named(verbs, name).map((verb) => verb.name.slice(name.length + 1)));
+  const home =
+    areas.find((area) => longest(area.verbs) !== "") ??
+    areas.find((area) => family.size === 0 && named(area.verbs, name).length > 0);
+  const isCommand = COMMAND_WORDS.includes(name);
+  const others = isCommand ? `; for any other command, ${LIVE_POINTER}` : "";
+  if (home !== undefined) {
+    const verb = longest(home.verbs);
+    return `unknown verb ${verb || name} in this world; \`world off; world ${home.name}\` starts one that has it${verb === "" ? others : ""}`;
+  }
+  if (family.size > 0) return `${name}: expected one of ${[...family].join(", ")}${others}`;
+  if (["cairn", "tour", "repl", "up"].includes(name))
+    return `\`${name === "cairn" ? name : `cairn ${name}`}\` runs in your shell: type \`exit\` first`;
+  if (isCommand) return `${name} is not simulated: ${LIVE_POINTER}`;
   return `unknown verb ${name}${advice(name, verbs.map(firstWord), "")}`;
 }
 
@@ -104,22 +118,47 @@ function advice(word: string, known: readonly string[], prefix: string): string 
   return guess === null ? ": `help` lists the verbs" : `; did you mean \`${prefix}${guess}\`?`;
 }
 
-/** One line or two for each group, so that it fits on a screen. */
+/** `kv put|get` stands for `kv put` and `kv get`. */
+function families(names: readonly string[]): string[] {
+  const byStart = Map.groupBy(new Set(names), (name) => name.replace(/ \S+$/, " "));
+  return [...byStart].flatMap(([start, same]) => {
+    if (!start.endsWith(" ")) return start;
+    const ends = same.map((name) => name.slice(start.length));
+    return Array.from(
+      { length: Math.ceil(ends.length / FAMILY_MAX) },
+      (_, at) => start + ends.slice(at * FAMILY_MAX, (at + 1) * FAMILY_MAX).join("|"),
+    );
+  });
+}
+
+/** A few lines for each group, so that it fits on a screen. A command hides the verb behind it. */
 function overview(offered: Offered): string[] {
+  const isShown = ({ name }: VerbInfo): boolean =>
+    SHOWN_TOO.test(name) || !offered.verbs.some(({ standsFor }) => standsFor === name);
   const groups = Object.keys(GROUPS).flatMap((group) =>
-    listLines(group, [...new Set(verbsOf(offered, group).map(({ name }) => name))]),
+    listLines(
+      group,
+      families(
+        verbsOf(offered, group)
+          .filter(isShown)
+          .map(({ name }) => name),
+      ),
+    ),
   );
   const worlds = offered.areas.map(
     ({ name, summary }) => `${`world ${name}`.padEnd(15)} ${summary}`,
   );
   return [
     ...(offered.area === null ? ["Begin with a world, which adds its own verbs:", ...worlds] : []),
-    "Verbs, by group:",
+    "Verbs, by service and by purpose:",
     ...groups,
     "`help VERB` gives a verb's arguments, and `help GROUP` one line for each verb.",
     `More topics: ${Object.keys(GENERAL_TOPICS).join(", ")}.`,
   ];
 }
+
+/** These verbs do more than their commands, or are commands themselves. */
+const SHOWN_TOO = /^(audit|member|diff|trim|scrub|log scrub|volume status)$/;
 
 /** A title and a list, wrapped under the list's first item. */
 export function listLines(title: string, items: readonly string[]): string[] {
@@ -138,19 +177,25 @@ function verbsOf({ verbs, area }: Offered, group: string): VerbInfo[] {
   const groupOf = (verb: VerbInfo): string => {
     const listed = Object.keys(GROUPS).find((each) => GROUPS[each]?.split(" ").includes(verb.name));
     if (area?.verbs.includes(verb) !== true) return listed ?? "session";
-    return listed === undefined || listed === "session" ? "service" : listed;
+    return listed === undefined || listed === "session" ? (verb.service ?? "cluster") : listed;
   };
   return verbs.filter((verb) => groupOf(verb) === group);
 }
 
 function groupHelp(offered: Offered, group: string): string[] {
   const lines = verbsOf(offered, group).map((verb) => `  ${summaryLine(verb)}`);
-  return [`${group}:`, ...(lines.length > 0 ? lines : ["  a world adds these: see `help world`"])];
+  return lines.length === 0 ? [] : [`${group}:`, ...lines];
 }
 
 function generalHelp(offered: Offered, topic: string): readonly string[] {
-  if (Object.hasOwn(GROUPS, topic)) return groupHelp(offered, topic);
-  return Object.hasOwn(GENERAL_TOPICS, topic) ? (GENERAL_TOPICS[topic]?.(offered) ?? []) : [];
+  const isGroup = Object.hasOwn(GROUPS, topic);
+  if (!isGroup && !Object.hasOwn(GENERAL_TOPICS, topic)) return [];
+  const lines = isGroup ? groupHelp(offered, topic) : (GENERAL_TOPICS[topic]?.(offered) ?? []);
+  const area = offered.areas.find(({ name }) => name === topic);
+  if (lines.length > 0) return [...(area === undefined ? [] : areaHelp(area)), ...lines];
+  return SERVICES.some((service) => service === topic) && nameHelp(offered, topic).length > 0
+    ? []
+    : [`${topic}:`, "  a world adds these: see `help world`"];
 }
 
 /** The lines of the current area; without a world, those of each area under its name. */

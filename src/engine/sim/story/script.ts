@@ -5,6 +5,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Area, OpenScene, VerbInfo } from "./area.ts";
+import { withFiles, withoutProgram } from "./commands.ts";
 import { completionsOf } from "./completion.ts";
 import {
   answerLine,
@@ -37,6 +38,7 @@ export type Host = {
   readonly files?: {
     isFile(path: string): boolean;
     read(path: string): string;
+    readBytes?(path: string): Uint8Array;
     write(path: string, text: string): void;
   };
   watch?(): Watch;
@@ -184,7 +186,11 @@ export class Story {
     return watch.stop === null ? answers.flat().map(answerLine) : null;
   }
 
-  private perform(call: Call, watch: Watch): readonly string[] {
+  private perform(typed: Call, watch: Watch): readonly string[] {
+    const { files } = this.host;
+    const call = withFiles(withoutProgram(typed), this.area?.verbs ?? [], (path) =>
+      files?.isFile(path) === true ? (files.readBytes?.(path) ?? null) : null,
+    );
     const [{ value: name = "" } = { value: "" }, ...rest] = call;
     if (name === "help") return helpOn(this.offered, rest);
     if (name === "world") return this.makeWorld(call);
@@ -194,7 +200,7 @@ export class Story {
       (rest.length !== 1 || /^\d+$/.test(rest[0]?.value ?? ""));
     if (name === "load" && !isAreas) return this.load(pathOf(name, rest), watch);
     if (this.timeline === null && !isVerb(this.offered, name))
-      throw new EngineError("PARSE", whatIsWrong(this.offered, name, undefined));
+      throw new EngineError("PARSE", whatIsWrong(this.offered, call));
     if (this.timeline === null)
       throw new EngineError(
         "PARSE",
@@ -202,9 +208,9 @@ export class Story {
       );
     if (name === "save") return this.save(new Words(name, rest), this.timeline.done, watch);
     const shouldStop = (progress: () => string): boolean => watch.shouldStop(progress);
-    const answer = this.timeline.perform(call, shouldStop, this.host.files ?? null);
+    const answer = this.timeline.perform(call, shouldStop, files ?? null);
     if (answer !== null) return answer;
-    throw new EngineError("PARSE", whatIsWrong(this.offered, name, rest[0]?.value));
+    throw new EngineError("PARSE", whatIsWrong(this.offered, call));
   }
 
   /** The output comes from a new world, as it will in `cairn sim run`. */

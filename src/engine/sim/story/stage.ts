@@ -8,6 +8,7 @@ import { BrokenInvariant } from "../../base/invariant.ts";
 import { NO_CAUSE } from "../world/causes.ts";
 import { type Area, type OpenScene, runVerb, type Verb } from "./area.ts";
 import { Breaks, breakVerb } from "./breaks.ts";
+import { verbCalls } from "./commands.ts";
 import { type DiagramFiles, diagramVerb } from "./diagram.ts";
 import { type Call, printCalls } from "./grammar.ts";
 import { errorLine, type StoryScene, worldVerbs } from "./verbs.ts";
@@ -108,11 +109,22 @@ export class Stage {
     }
   }
 
+  /** A command may take several verbs. It ends with the first that does not fit its words. */
+  private dispatch(call: Call, files: DiagramFiles["files"]): readonly string[] | null {
+    const answers: (readonly string[])[] = [];
+    for (const each of verbCalls(call, this.area.verbs)) {
+      const answer = this.runVerb(each, files);
+      if (answer === null) return null;
+      answers.push(answer);
+    }
+    return answers.flat();
+  }
+
   /**
    * Two-word area verbs take precedence over one-word verbs. An area may add forms to a general
    * verb.
    */
-  private dispatch(call: Call, files: DiagramFiles["files"]): readonly string[] | null {
+  private runVerb(call: Call, files: DiagramFiles["files"]): readonly string[] | null {
     const [first, second, ...rest] = call;
     const name = first?.value ?? "";
     const { open } = this.scene;
@@ -127,7 +139,13 @@ export class Stage {
     );
   }
 
-  isReading([first, second]: Call): boolean {
+  /** Throws PARSE for a command whose words are wrong. */
+  isReading(call: Call): boolean {
+    const words = call.filter(({ key }) => key !== STOP_AFTER);
+    return verbCalls(words, this.area.verbs).every((each) => this.isReadingVerb(each));
+  }
+
+  private isReadingVerb([first, second]: Call): boolean {
     if (first?.value === "break") return second === undefined || second.value === "list";
     const named = (name: string) =>
       [...generalVerbs, ...this.area.verbs].filter((verb) => verb.name === name);

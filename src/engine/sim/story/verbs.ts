@@ -6,6 +6,7 @@
 import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { counted } from "../../base/text.ts";
 import { keyOwner } from "../../store/keys.ts";
 import { keyText } from "../../store/value.ts";
 import type { AnyWorld } from "../world/any-world.ts";
@@ -14,10 +15,11 @@ import { DB_NAMES, diffDisks } from "../world/disk.ts";
 import { type Frame, type FrameMatch, matches, matchText } from "../world/network.ts";
 import type { BoundaryKind, CrashPoint } from "../world/process.ts";
 import { type RunEnd, runFor, runNow, runUntil } from "../world/steer.ts";
-import { foldMarks, isNeverHidden } from "../world/trace.ts";
+import { ANSWER_PREFIX, foldMarks, isNeverHidden } from "../world/trace.ts";
 import { type OpenScene, type Scene, traced, type Verb } from "./area.ts";
 import type { Breaks } from "./breaks.ts";
 import { diskVerbs } from "./disk-verbs.ts";
+import { MESSAGE, messagesBefore } from "./why.ts";
 import { nodeAmong, type Words } from "./words.ts";
 
 /** What the world verbs act on: the open scene, and where runs are to stop. */
@@ -37,12 +39,12 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
   },
   {
     name: "queue",
-    forms: [""],
+    forms: ["[all]"],
     example: "queue",
     summary:
-      "show the time, numbered messages in flight or held, armed timers, and pending holds, drops and crashes",
+      "show the time, numbered messages in flight or held, armed timers, and pending holds, drops and crashes; all adds the periodic timers",
     isReading: true,
-    run: ({ world }) => queueLines(world),
+    run: ({ world }, words) => queueLines(world, words.flag("all")),
   },
   {
     name: "step",
@@ -62,7 +64,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     forms: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
     example: "run 50ms until=signed(100)",
     summary:
-      "advance time: for a duration, until a condition holds, or until only periodic timers remain; show=sync,sync.chunk,commits selects marks, messages and commits to print",
+      "advance time: for a duration, until a condition holds, or until only periodic timers remain; it prints the answer of a started request, after the messages that led to it; show=sync,sync.chunk,commits selects marks, messages and commits to print",
     run: (scene, words) => run(scene, words),
   },
   {
@@ -246,6 +248,7 @@ export const errorLine = (code: string, detail: string): string => `error[${code
 function run({ world, open, breaks }: StoryScene, words: Words): readonly string[] {
   const forMs = words.duration();
   const until = words.key("until");
+  const isChosen = words.has("show");
   const show = words.key("show") ?? open.show;
   words.done();
   const isMet = until === null ? () => false : open.condition(until);
@@ -258,14 +261,23 @@ function run({ world, open, breaks }: StoryScene, words: Words): readonly string
     return met.length > 0 || isMet();
   };
   const [beforeMs, before] = [world.nowMs, world.trace.position];
-  using shown = world.trace.follow(isShown(show));
+  const { causes } = world.trace;
+  const firstEvent = causes.last + 1;
+  const isWanted = isShown(show);
+  /** By event number. */
+  const shown = new Map<number, string>();
+  using _ = world.trace.follow((line) => {
+    if (!isWanted(line)) return false;
+    shown.set(causes.last, line);
+    if (!isChosen && line.startsWith(ANSWER_PREFIX))
+      for (const { number, text } of messagesBefore(causes, causes.last, firstEvent))
+        shown.set(number, text);
+    return false;
+  });
   const end: RunEnd = forMs === null ? runUntil(world, stops) : runFor(world, forMs, stops);
+  const lines = [...shown].sort(([left], [right]) => left - right).map(([, line]) => line);
   const said =
-    show === "all"
-      ? world.trace.since(before)
-      : show === "marks"
-        ? shown.lines
-        : foldMarks(shown.lines);
+    show === "all" ? world.trace.since(before) : show === "marks" ? lines : foldMarks(lines);
   const told = [...said, ...met.map((text) => `break: ${text}`)];
   if (met.length > 0 || (until !== null && isMet())) return told;
   const busy = `still busy after ${world.nowMs - beforeMs} ms of virtual time`;
@@ -281,9 +293,8 @@ function run({ world, open, breaks }: StoryScene, words: Words): readonly string
   return end === "bound" ? [...told, errorLine("TIMEOUT", busy)] : told;
 }
 
-const MARK = /\[([\w-]+)\.([\w-]+)\]$/;
+const MARK = / \[([\w-]+)\.([\w-]+)\]$/;
 const ORDINARY = /^(late-|unheard$)/;
-const MESSAGE = /^\S+ → \S+ +(\S+)/;
 const COMMIT = /^\S+: \w+ committed, /;
 
 /**
@@ -305,7 +316,11 @@ function isShown(show: string): (line: string) => boolean {
   };
 }
 
-export function queueLines(world: AnyWorld): string[] {
+/** Timers that a healthy node arms again and again, whatever its clients do. */
+const PERIODIC_TIMER =
+  /^((0\.)?(renew|sweep)|table\.period\.\d+|volume\.(tick|catalog)\.\d+|.*\.keep)$/;
+
+export function queueLines(world: AnyWorld, showsPeriodic = true): string[] {
   const whenText = (atMs: number): string =>
     atMs < world.nowMs ? "waits for a paused node" : `in ${atMs - world.nowMs}ms`;
   const frames = world.courier
@@ -314,9 +329,14 @@ export function queueLines(world: AnyWorld): string[] {
       ({ frame, atMs }, at) =>
         `${at + 1}  ${world.courier.lineOf(frame)}  (${atMs === null ? "held" : whenText(atMs)})`,
     );
-  const timers = world
-    .timers()
+  const armed = world.timers();
+  const timers = armed
+    .filter(({ timer }) => showsPeriodic || !PERIODIC_TIMER.test(timer))
     .map(({ owner, timer, atMs }) => `${owner}: timer ${timer} ${whenText(atMs)}`);
+  if (timers.length < armed.length)
+    timers.push(
+      `\`queue all\` also shows ${counted(armed.length - timers.length, "periodic timer")}`,
+    );
   const rules = world.network.holdList().map((rule) => `holding ${rule}`);
   const now = `at ${world.nowMs}ms${frames.length + timers.length === 0 ? ": nothing is in flight, no timer is armed" : ""}`;
   return [

@@ -10,6 +10,9 @@ import type { Scene, Verb } from "./area.ts";
 /** Begins the text of an event that is a command of the user. */
 export const COMMAND_PREFIX = "> ";
 const LINKS_SHOWN_MAX = 32;
+const STEPS_SHOWN_MAX = 8;
+/** A message, and its kind. */
+export const MESSAGE = /^\S+ → \S+ +(\S+)/;
 const EVENTS_SHOWN = 20;
 const PRINTED_SEARCHED = 100;
 /** An event may get one after its line was printed. */
@@ -74,6 +77,21 @@ const lastEvent = (causes: Causes): TracedEvent | null =>
   causes.at(causes.inFocus) ??
   causes.newestFirst().find(({ text }) => !text.startsWith(COMMAND_PREFIX)) ??
   null;
+
+/**
+ * The messages that led to an event, back to the event `first`. Of several of one kind, such as the
+ * blocks of a chunk, the last stands for all.
+ */
+export function messagesBefore(causes: Causes, number: number, first: number): TracedEvent[] {
+  const byKind = new Map<string, TracedEvent>();
+  let event = causes.at(number);
+  for (; event !== null && event.number >= first; event = causes.at(event.cause)) {
+    const kind = MESSAGE.exec(event.text)?.[1];
+    if (kind !== undefined && !byKind.has(kind)) byKind.set(kind, event);
+    if (byKind.size === STEPS_SHOWN_MAX) break;
+  }
+  return [...byKind.values()];
+}
 
 function numbered(causes: Causes, number: number): TracedEvent {
   const event = causes.at(number);

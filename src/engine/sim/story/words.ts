@@ -186,6 +186,13 @@ export class Words {
     return { kind, from, to };
   }
 
+  /** Whether the last word is `start`. Throws if any other is left. */
+  endsWithStart(): boolean {
+    const isStarted = this.flag("start");
+    this.done();
+    return isStarted;
+  }
+
   /** Throws if any word was not consumed. */
   done(): void {
     const [key] = this.keyed.keys();

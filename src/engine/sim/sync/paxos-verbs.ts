@@ -29,16 +29,19 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     name: "kv put",
     forms: [
       "KEY VALUE [at=NODE] [if=VERSION|*|absent] [start]",
-      "KEY VALUE --if-absent|--if-version VERSION [at=NODE] [start]",
+      "KEY VALUE --if-absent|--if-version VERSION|--if-value VALUE [at=NODE] [start]",
     ],
     example: "kv put k v",
     summary:
-      "write a key, at the leader or another node; with `start`, do not wait, and read the result with `answers`",
+      "write a key, at the leader or another node; with `start`, do not wait: `run` prints the answer",
     run({ story }, words) {
       const [condition = null, ...more] = [words.key("if"), ...versionOptions(words, "if")].filter(
         (each) => each !== null,
       );
-      if (more.length > 0) throw words.refuse("expected one condition at most");
+      const expected = words.optionValue("if-value");
+      if (more.length > 0 || (condition !== null && expected !== null))
+        throw words.refuse("expected one condition at most");
+      if (expected !== null) return compareAndSwap(story, words, "kv put", expected, null);
       const [key, value] = [words.text("key"), words.text("value")];
       const at = nodeOf(story, words);
       const body = put(key, utf8(value), conditionOf(words, condition));
@@ -61,7 +64,15 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     example: "kv cas lock held --expect-absent",
     summary:
       "compare and swap; an expected value is read first, and then the write requires the version that was read",
-    run: ({ story }, words) => compareAndSwap(story, words),
+    run({ story }, words) {
+      const expected = words.optionValue("expect");
+      const conditions = versionOptions(words, "expect").filter((each) => each !== null);
+      if (conditions.length !== (expected === null ? 1 : 0))
+        throw words.refuse(
+          "expected exactly one of --expect, --expect-version and --expect-absent",
+        );
+      return compareAndSwap(story, words, "kv cas", expected, conditions[0] ?? null);
+    },
   },
   {
     name: "kv get",
@@ -108,7 +119,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
   },
   {
     name: "kv scan",
-    forms: ["[PREFIX] [at=NODE] [after=KEY] [limit=N]"],
+    forms: ["[PREFIX] [at=NODE] [after=KEY] [limit=N] [local=yes|no]", "PREFIX [start]"],
     example: "kv scan k limit=10",
     summary: "list the keys with a prefix, as of one version",
     run({ story }, words) {
@@ -116,18 +127,19 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
       const after = words.key("after");
       const limit = words.count("limit", 0, U32_MAX);
       const prefix = words.optional("prefix") ?? "";
+      const local = words.oneOf("local", ["yes", "no"], "no") === "yes";
       const body: Request = {
         kind: "kv.scan",
         prefix: utf8(prefix),
         after: after === null ? null : utf8(after),
         limit,
-        local: false,
+        local,
         minVersion: 0,
       };
       return ask(
         story,
         words,
-        `kv scan${prefix === "" ? "" : ` ${prefix}`}${at.said}`,
+        `kv list${prefix === "" ? "" : ` ${prefix}`}${at.said}`,
         (id) => story.request(id, body),
         at.id,
       );
@@ -373,22 +385,24 @@ const versionOptions = (words: Words, name: string): (string | null)[] => [
   words.optionValue(`${name}-version`),
 ];
 
-function compareAndSwap(story: PaxosStory, words: Words): string[] {
-  const expected = words.optionValue("expect");
-  const conditions = versionOptions(words, "expect").filter((each) => each !== null);
-  if (conditions.length !== (expected === null ? 1 : 0))
-    throw words.refuse("expected exactly one of --expect, --expect-version and --expect-absent");
+function compareAndSwap(
+  story: PaxosStory,
+  words: Words,
+  name: string,
+  expected: string | null,
+  version: string | null,
+): string[] {
   const [key, value] = [words.text("key"), words.text("value")];
   const { id, said } = nodeOf(story, words);
   const isWaiting = !words.flag("start");
   words.done();
-  const text = `kv cas ${key}${said}`;
+  const text = `${name} ${key}${said}`;
   const write = (condition: string | null): string[] => {
     const body = put(key, utf8(value), conditionOf(words, condition));
     return outcome(story, text, story.clients.ask(id, body), isWaiting);
   };
   return story.told(() => {
-    if (expected === null) return write(conditions[0] ?? null);
+    if (expected === null) return write(version);
     const read = story.wait(
       story.clients.ask(id, { kind: "kv.read", key: utf8(key), local: false, minVersion: 0 }),
     );
@@ -421,6 +435,8 @@ export function outcome(
 ): string[] {
   if (isWaiting) return [answerText(text, story.wait(call))];
   story.asked.push({ text, call });
+  story.world.trace.started.push(() => (call.state === "waiting" ? null : answerText(text, call)));
+  story.world.trace.sayAnswers();
   runNow(story.world);
   return [];
 }

@@ -43,14 +43,16 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
   },
   {
     name: "sync explain",
-    forms: ["NODE"],
+    forms: ["[NODE]"],
     example: "sync explain c",
     summary:
       "explain why a node is or is not syncing, what it waits for, and its choice of provider",
     isReading: true,
     run({ story }, words) {
-      const id = words.node("node");
-      return explain(syncAt(story, id), historyIn(story.snapOf(id)), story.upMs(id));
+      const named = words.optionalNode("node");
+      return (named === null ? story.nodeIds.filter((id) => story.isUp(id)) : [named]).flatMap(
+        (id) => explain(syncAt(story, id), historyIn(story.snapOf(id)), story.upMs(id)),
+      );
     },
   },
   {

@@ -105,6 +105,7 @@ export const volumeArea: Area = defineArea<VolumeScene>({
   summary: "mirrored block volumes: transactions, flushes, takeover, resync",
   example: "world volume nodes=3 volume=v:64M",
   forms: [`[nodes=3] [seed=1] [volume=v:64M|none] ${DRAFT_FORM} [window=64M]`],
+  service: "volume",
   makeWorld,
   verbs: volumeVerbs,
   conditions: volumeConditions,

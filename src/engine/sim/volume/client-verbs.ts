@@ -7,30 +7,31 @@ import type { Edit } from "../../volume/edits.ts";
 import { ANSWER_MODES } from "../../volume/map.ts";
 import { editVolume } from "../../volume/operator.ts";
 import type { Verb } from "../story/area.ts";
-import { nodeAmong } from "../story/words.ts";
+import { nodeAmong, type Words } from "../story/words.ts";
 import { runFor } from "../world/steer.ts";
 import { SETTLE_MS, type StoryVolume, type VolumeScene, type VolumeStory } from "./story.ts";
 
-function edit(story: VolumeStory, volume: StoryVolume, change: Edit): string[] {
-  const { cluster } = story;
-  return story.shown(() => {
-    cluster.finish(cluster.awakeNode(), 2 * SETTLE_MS, (node) =>
-      editVolume(node, volume.map.name, change, SETTLE_MS),
-    );
-    return story.volumeLines(volume);
-  });
+function edit(story: VolumeStory, words: Words, volume: StoryVolume, change: Edit): string[] {
+  const { name } = volume.map;
+  return story.operate(
+    words.endsWithStart(),
+    "node" in change
+      ? `volume mirror ${change.kind} ${name} ${change.node}`
+      : `volume ${change.kind} ${name}`,
+    (node) => editVolume(node, name, change, SETTLE_MS),
+    () => story.volumeLines(volume),
+  );
 }
 
 const mirrorVerb = (kind: "add" | "remove", summary: string): Verb<VolumeScene> => ({
   name: `volume ${kind}-mirror`,
-  forms: ["VOLUME NODE"],
+  forms: ["VOLUME NODE [start]"],
   example: `volume ${kind}-mirror v c`,
   summary,
   run({ story }, words) {
     const volume = story.volume(words.text("volume"));
     const node = nodeAmong(story.cluster.nodeIds, words.text("node"));
-    words.done();
-    return edit(story, volume, { kind, node, keepsQuorum: false });
+    return edit(story, words, volume, { kind, node, keepsQuorum: false });
   },
 });
 
@@ -75,7 +76,7 @@ export const clientVerbs: readonly Verb<VolumeScene>[] = [
   {
     name: "volume set",
     forms: [
-      "VOLUME [answer=window|applied|durable] [write-quorum=2] [exclusive|shared] [admit=HOST]",
+      "VOLUME [answer=window|applied|durable] [write-quorum=2] [exclusive|shared] [admit=HOST] [start]",
     ],
     example: "volume set v answer=applied",
     summary: "change the answer mode or the write quorum, or who may write",
@@ -87,21 +88,22 @@ export const clientVerbs: readonly Verb<VolumeScene>[] = [
       const exclusive = words.flag("exclusive") || (words.flag("shared") ? false : undefined);
       const writeQuorum = words.has("write-quorum") ? words.count("write-quorum") : undefined;
       const admit = words.key("admit") ?? undefined;
-      words.done();
-      return edit(story, volume, { kind: "set", answer, writeQuorum, exclusive, admit });
+      return edit(story, words, volume, { kind: "set", answer, writeQuorum, exclusive, admit });
     },
   },
   {
     name: "volume detach",
-    forms: ["VOLUME"],
+    forms: ["VOLUME [start]"],
     example: "volume detach v",
     summary: "cut off the host that writes to an exclusive volume; each client is a host",
     run({ story }, words) {
       const volume = story.volume(words.text("volume"));
-      words.done();
       const host = story.ownerOf(volume).state.map.exclusive?.holder;
-      if (host === "") return [`no host writes to ${volume.map.name}`];
-      return edit(story, volume, { kind: "detach", host: host ?? "" });
+      if (host === "") {
+        words.endsWithStart();
+        return [`no host writes to ${volume.map.name}`];
+      }
+      return edit(story, words, volume, { kind: "detach", host: host ?? "" });
     },
   },
   mirrorVerb("add", "add an empty mirror, which a resync fills"),

@@ -147,8 +147,8 @@ export class VolumeCluster {
     this.world.inject(process, { kind: "timer", timer }, "a client's request");
   }
 
-  /** Runs a task on a node and lets time pass until it ends. Throws its error, or TIMEOUT. */
-  finish<T>(id: NodeId, timeoutMs: number, task: (node: VolumeNode) => Task<T>): T {
+  /** Starts a task on a node. The list gets its result or its error. */
+  begin<T>(id: NodeId, task: (node: VolumeNode) => Task<T>): ({ value: T } | EngineError)[] {
     const ends: ({ value: T } | EngineError)[] = [];
     function* attempt(node: VolumeNode): Task {
       try {
@@ -159,6 +159,12 @@ export class VolumeCluster {
       }
     }
     this.act(id, (node) => new Scope().run(attempt(node)));
+    return ends;
+  }
+
+  /** Runs a task on a node and lets time pass until it ends. Throws its error, or TIMEOUT. */
+  finish<T>(id: NodeId, timeoutMs: number, task: (node: VolumeNode) => Task<T>): T {
+    const ends = this.begin(id, task);
     runFor(this.world, timeoutMs, () => ends.length > 0);
     const [end = new EngineError("TIMEOUT", `${id} did not finish within ${timeoutMs} ms`)] = ends;
     if (end instanceof EngineError) throw end;

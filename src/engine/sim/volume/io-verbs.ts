@@ -25,10 +25,10 @@ const KIND_NAMES = ["hole", "data", "zero", "unknown"];
 
 /** `4096`, `64K`, `64M` or `1G`. */
 export function bytesOf(words: Words, name: string, text: string): number {
-  const [, digits, unit = ""] = /^(\d{1,13})([KMG]?)$/.exec(text) ?? [];
+  const [, digits, unit = ""] = /^(\d{1,13})([KMGT]?)$/.exec(text) ?? [];
   if (digits === undefined)
     throw words.refuse(`${name} is ${text}, expected bytes, such as 4096, 64K or 64M`);
-  return Number(digits) * 1_024 ** ["", "K", "M", "G"].indexOf(unit);
+  return Number(digits) * 1_024 ** ["", "K", "M", "G", "T"].indexOf(unit);
 }
 
 export const mirrorAmong = ({ mirrors }: VolumeMap, name: string): NodeId =>
@@ -67,11 +67,13 @@ function clientOf({ cluster }: VolumeStory, words: Words): Omit<Asker, "label"> 
   return { client, via: via === null ? null : nodeAmong(cluster.nodeIds, via) };
 }
 
-/** `aa x 4096, 00 x 8192` */
+/** `aa x 4096, 00 x 8192`. Data that no verb wrote is shown by its hash. */
 export function contentText(data: Uint8Array): string {
   const runs: string[] = [];
   for (let from = 0, to = 1; from < data.length; from = to++) {
     while (to < data.length && data[to] === data[from]) to++;
+    if (runs.length > data.length / SECTOR_BYTES)
+      return `${data.length} bytes with SHA-256 ${Bun.SHA256.hash(data, "hex").slice(0, 16)}…`;
     runs.push(`${data.subarray(from, from + 1).toHex()} x ${to - from}`);
   }
   return runs.join(", ");

@@ -8,7 +8,7 @@ import { commandOwner } from "../../volume/asking.ts";
 import type { CompareResult } from "../../volume/commands.ts";
 import { ANSWER_MODES, type VolumeDraft } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
-import { recoverVolume } from "../../volume/operator.ts";
+import { createVolume, recoverVolume } from "../../volume/operator.ts";
 import { blocksIn, type Range, rangeText } from "../../volume/runs.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { Verb } from "../story/area.ts";
@@ -71,13 +71,32 @@ function awaited(story: VolumeStory, volume: StoryVolume, isMet: () => boolean):
 export const operatorVerbs: readonly Verb<VolumeScene>[] = [
   {
     name: "volume create",
-    forms: [`NAME [size=64M] ${DRAFT_FORM}`],
+    forms: [`NAME [size=64M] ${DRAFT_FORM} [on=a,b,c] [exclusive] [start]`],
     example: "volume create w size=16M answer=durable",
     summary: "create a volume and wait for its first owner",
     run({ story }, words) {
-      const draft = draftOf(words, words.text("name"), words.key("size") ?? "64M");
-      words.done();
-      return story.shown(() => story.volumeLines(story.create(draft)));
+      const draft = {
+        ...draftOf(words, words.text("name"), words.key("size") ?? "64M"),
+        on: words.key("on")?.split(","),
+        exclusive: words.flag("exclusive") || undefined,
+      };
+      if (words.isEmpty) return story.shown(() => story.volumeLines(story.create(draft)));
+      return story.operate(words.endsWithStart(), `volume create ${draft.name}`, (node) =>
+        createVolume(node, draft, SETTLE_MS),
+      );
+    },
+  },
+  {
+    name: "volume status",
+    forms: ["[VOLUME]"],
+    example: "volume status v",
+    summary: "show a volume and its mirrors, as its newest owner sees them",
+    isReading: true,
+    run({ story }, words) {
+      const name = words.optional("volume");
+      const volumes = name === null ? [...story.volumes.values()] : [story.volume(name)];
+      if (volumes.length === 0) return ["no volumes"];
+      return volumes.flatMap((volume) => story.volumeLines(volume));
     },
   },
   {
@@ -98,21 +117,24 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
   },
   {
     name: "resync",
-    forms: ["[VOLUME]"],
+    forms: ["[VOLUME] [mirror=NODE]", "VOLUME [start]"],
     example: "resync v",
     summary: "retry the stale mirrors now, and wait up to 10 s until every mirror is clean",
     run({ story }, words) {
       const { cluster } = story;
       const volume = story.volume(words.optional("volume"));
-      words.done();
+      const named = words.key("mirror");
+      const mirror = named === null ? null : mirrorAmong(story.mapOf(volume), named);
       const { name, id } = volume.map;
-      const asked = story.shown(() => {
-        cluster.finish(cluster.awakeNode(), 2 * SETTLE_MS, (node) =>
-          commandOwner(node, name, { kind: "resync", mirror: null }, SETTLE_MS),
-        );
-        return [];
-      });
-      return [...asked, ...awaited(story, volume, () => cluster.isWhole(id))];
+      return story.operate(
+        words.endsWithStart(),
+        `volume resync ${name}`,
+        (node) => commandOwner(node, name, { kind: "resync", mirror }, SETTLE_MS),
+        () => {
+          runFor(cluster.world, SETTLE_MS, () => cluster.isWhole(id));
+          return story.volumeLines(volume);
+        },
+      );
     },
   },
   {
@@ -130,33 +152,37 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
   },
   {
     name: "verify",
-    forms: ["VOLUME [repair]"],
+    forms: ["VOLUME|* [repair]"],
     example: "verify v repair",
     summary: "compare the data of all clean mirrors; repair rewrites the damaged copies",
     run({ story }, words) {
-      const volume = story.volume(words.text("volume"));
-      const repairs = words.flag("repair");
+      const name = words.text("volume");
+      const how = { mirrors: null, repairs: words.flag("repair") };
       words.done();
-      return compared(story, volume, { mirrors: null, repairs });
+      if (name !== "*") return compared(story, story.volume(name), how);
+      return [...story.volumes].flatMap(([each, volume]) =>
+        story.cluster.activeOwner(volume.map.id) === undefined
+          ? `volume ${each}: left out, since it has no owner`
+          : [`volume ${each}:`, ...compared(story, volume, how)],
+      );
     },
   },
   {
     name: "recover",
-    forms: ["VOLUME"],
+    forms: ["VOLUME [start]"],
     example: "recover v",
     summary:
       "restart a suspended volume from the best mirror that answers; flushed writes may be lost",
     run({ story }, words) {
-      const { cluster } = story;
       const volume = story.volume(words.text("volume"));
-      words.done();
-      return story.shown(() => {
-        cluster.finish(cluster.awakeNode(), 2 * SETTLE_MS, (node) =>
-          recoverVolume(node, volume.map.name, SETTLE_MS),
-        );
+      const { name } = volume.map;
+      function* recover(node: VolumeNode): Task {
+        yield* recoverVolume(node, name, SETTLE_MS);
         volume.history.acceptLoss();
-        return story.volumeLines(volume);
-      });
+      }
+      return story.operate(words.endsWithStart(), `volume recover ${name}`, recover, () =>
+        story.volumeLines(volume),
+      );
     },
   },
 ];

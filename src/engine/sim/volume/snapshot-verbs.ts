@@ -1,6 +1,7 @@
 /**
- * The verbs for snapshots: take, read, roll back to and delete one, and show a volume's layers.
+ * The verbs for snapshots: take, list, read, roll back to and delete one, and show a volume's layers.
  */
+import { sizeText } from "../../base/text.ts";
 import type { Task } from "../../host/task.ts";
 import {
   type Asking,
@@ -10,7 +11,8 @@ import {
   takeSnapshot,
 } from "../../volume/layers/operator.ts";
 import { readSnapshot } from "../../volume/layers/snapshot-disk.ts";
-import { layerOf, treeOf } from "../../volume/layers/tree.ts";
+import { layerOf, readySnapshots, treeOf } from "../../volume/layers/tree.ts";
+import type { VolumeNode } from "../../volume/node.ts";
 import { blocksIn, rangeText } from "../../volume/runs.ts";
 import type { Layer } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, DATA, DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
@@ -23,17 +25,14 @@ const TRANSACTION_MARK = /\[volume\.(admitted|applied|released)\]$/;
 /** `layers` looks at the first 64 MiB. */
 const SHOWN_BLOCKS = 16_384;
 
-function named(story: VolumeStory, words: Words): { volume: StoryVolume; snapshot: string } {
-  return { volume: story.volume(words.text("volume")), snapshot: words.text("snapshot") };
-}
+type Which = { readonly volume: StoryVolume; readonly asked: Omit<Asking, "node"> };
 
-function asked(
-  { cluster }: VolumeStory,
-  { volume, snapshot }: ReturnType<typeof named>,
-  task: (asking: Asking) => Task<string>,
-): string[] {
-  const asking = { name: volume.map.name, snapshot, timeoutMs: SETTLE_MS };
-  return [cluster.finish(cluster.awakeNode(), 2 * SETTLE_MS, (node) => task({ node, ...asking }))];
+/** A new snapshot without a name is named after the time. */
+function named(story: VolumeStory, words: Words, isNew = false): Which {
+  const volume = story.volume(words.text("volume"));
+  const snapshot =
+    isNew && words.isEmpty ? `at-${story.cluster.world.nowMs}ms` : words.text("snapshot");
+  return { volume, asked: { name: volume.map.name, snapshot, timeoutMs: SETTLE_MS } };
 }
 
 function commandVerb(
@@ -43,23 +42,19 @@ function commandVerb(
 ): Verb<VolumeScene> {
   return {
     name: `snapshot ${name}`,
-    forms: ["VOLUME NAME"],
+    forms: ["VOLUME NAME [start]"],
     example: `snapshot ${name} v monday`,
     summary,
     run({ story }, words) {
-      const which = named(story, words);
-      words.done();
-      const lines = story.shown(() => {
-        if (command === rollBack) {
-          for (const client of which.volume.clients.values()) client.giveUp("closed");
-          which.volume.clients.clear();
-          which.volume.history.acceptLoss();
-        }
-        return asked(story, which, function* (asking) {
-          yield* command(asking);
-          return `snapshot ${name} ${asking.name}:${asking.snapshot}: ok`;
-        });
-      });
+      const { volume, asked } = named(story, words, command === takeSnapshot);
+      const isStarted = words.endsWithStart();
+      if (command === rollBack) {
+        for (const client of volume.clients.values()) client.giveUp("closed");
+        volume.clients.clear();
+        volume.history.acceptLoss();
+      }
+      const label = `snapshot ${name} ${asked.name}:${asked.snapshot}`;
+      const lines = story.operate(isStarted, label, (node) => command({ node, ...asked }));
       return lines.filter((line) => !TRANSACTION_MARK.test(line));
     },
   };
@@ -73,17 +68,32 @@ export const snapshotVerbs: readonly Verb<VolumeScene>[] = [
     example: "snapshot read v monday count=2",
     summary: "read blocks of a snapshot",
     run({ story }, words) {
-      const which = named(story, words);
-      const range = rangeOf(words, which.volume.map, DATA_BLOCKS_MAX);
+      const { volume: which, asked } = named(story, words);
+      const range = rangeOf(words, which.map, DATA_BLOCKS_MAX);
       words.done();
       const data = new Uint8Array(range.count * BLOCK_BYTES);
-      return story.shown(() =>
-        asked(story, which, function* (asking) {
-          const [{ id: volume }, { id: snapshot }] = yield* findSnapshot(asking);
-          const isRead = yield* readSnapshot(asking.node, { volume, snapshot, range }, data, 0);
-          return `read ${rangeText(range)} of ${asking.snapshot}: ${isRead ? contentText(data) : "EIO"}`;
-        }),
+      const label = `read ${rangeText(range)} of ${asked.snapshot}`;
+      function* read(node: VolumeNode): Task<boolean> {
+        const [{ id: volume }, { id: snapshot }] = yield* findSnapshot({ node, ...asked });
+        return yield* readSnapshot(node, { volume, snapshot, range }, data, 0);
+      }
+      return story.operate(false, label, read, (isRead) => [
+        `${label}: ${isRead ? contentText(data) : "EIO"}`,
+      ]);
+    },
+  },
+  {
+    name: "snapshot list",
+    forms: ["VOLUME"],
+    example: "snapshot list v",
+    summary: "list the snapshots of a volume, oldest first",
+    isReading: true,
+    run({ story }, words) {
+      const map = story.mapOf(story.volume(words.text("volume")));
+      const lines = readySnapshots(map).map(
+        ({ name, sizeBytes }) => `${map.name}:${name}, ${sizeText(sizeBytes)}`,
       );
+      return lines.length === 0 ? [`${map.name} has no snapshots`] : lines;
     },
   },
   commandVerb("rollback", "disconnect the clients, and put the volume back", rollBack),

@@ -5,11 +5,15 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
 import type { VolumeDraft } from "../../volume/map.ts";
+import type { VolumeNode } from "../../volume/node.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
 import { type MirrorStatus, ownerStatus } from "../../volume/status.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { FilesCopy } from "../host/files.ts";
+import { errorLine } from "../story/verbs.ts";
+import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { isNeverHidden, withMark } from "../world/trace.ts";
 import { AttachedClient } from "./attached.ts";
@@ -43,7 +47,7 @@ const VOLUME_MARK = /\[volume\.[\w-]+\]$/;
 
 export class VolumeStory {
   readonly cluster: VolumeCluster;
-  readonly volumes = new Map<string, StoryVolume>();
+  private readonly known = new Map<string, StoryVolume>();
   /** What `mirror NODE save` kept. */
   readonly saved = new Map<NodeId, FilesCopy>();
 
@@ -51,12 +55,50 @@ export class VolumeStory {
     const cluster = new VolumeCluster(options);
     this.cluster = cluster;
     cluster.world.addCheck(() =>
-      [...this.volumes.values()].reduce<string | null>(
+      [...this.known.values()].reduce<string | null>(
         (wrong, { map }) => wrong ?? checkOwners(cluster, map.id),
         null,
       ),
     );
     if (isBooted) cluster.boot();
+  }
+
+  /** Also those that only the nodes know. Nobody saw what was written to them, so no read of theirs is judged. */
+  get volumes(): ReadonlyMap<string, StoryVolume> {
+    for (const map of this.catalog())
+      if (!this.known.has(map.name))
+        this.known.set(map.name, { map, history: new ClientHistory(() => {}), clients: new Map() });
+    return this.known;
+  }
+
+  /** The maps that the running nodes have, newest first for each volume. */
+  private catalog(): VolumeMap[] {
+    const { cluster } = this;
+    const maps = cluster.nodeIds.flatMap((id) => cluster.nodeOf(id)?.maps() ?? []);
+    return maps.sort((a, b) => a.created - b.created || b.version - a.version);
+  }
+
+  /**
+   * Runs an operator's task on some node, and returns what `after` makes of its result. If it is
+   * only started, no time passes, and a later verb prints the answer.
+   */
+  operate<T>(
+    isStarted: boolean,
+    label: string,
+    task: (node: VolumeNode) => Task<T>,
+    after: (result: T) => readonly string[] = () => [`${label}: ok`],
+  ): string[] {
+    const { cluster } = this;
+    const id = cluster.awakeNode();
+    if (!isStarted) return this.shown(() => after(cluster.finish(id, 2 * SETTLE_MS, task)));
+    const process = cluster.world.running(id, DAEMON);
+    const ends = cluster.begin(id, task);
+    cluster.world.trace.started.push(() => {
+      const [end] = ends;
+      if (end === undefined) return process?.end === null ? null : `${label}: ${id} is gone`;
+      return `${label}: ${end instanceof EngineError ? errorLine(end.code, end.message) : "ok"}`;
+    });
+    return [`${label} at ${id}: waiting`];
   }
 
   /** Creates a volume and waits for its first owner. */
@@ -68,7 +110,7 @@ export class VolumeStory {
       world.violations.push({ invariant, at: world.eventCount }),
     );
     const volume = { map, history, clients: new Map() };
-    this.volumes.set(map.name, volume);
+    this.known.set(map.name, volume);
     runFor(world, SETTLE_MS, () => cluster.activeOwner(map.id) !== undefined);
     return volume;
   }
@@ -139,9 +181,10 @@ export class VolumeStory {
     return [...reconnected, ...lines];
   }
 
-  /** Whether a living connection waits for an answer. */
+  /** Whether a started request or a living connection waits for an answer. */
   get isWaiting(): boolean {
-    const clients = [...this.volumes.values()].flatMap((volume) => [...volume.clients.values()]);
+    if (this.cluster.world.trace.started.length > 0) return true;
+    const clients = [...this.known.values()].flatMap((volume) => [...volume.clients.values()]);
     return clients.some(({ isAlive, open }) => isAlive && open.size > 0);
   }
 
@@ -172,15 +215,18 @@ export class VolumeStory {
     ];
   }
 
-  /** As the newest owner has it. */
+  /** As the newest owner has it, or else the nodes. */
   mapOf({ map }: StoryVolume): VolumeMap {
-    return this.cluster.ownersOf(map.id)[0]?.state.map ?? map;
+    const owned = this.cluster.ownersOf(map.id)[0]?.state.map;
+    return owned ?? this.catalog().find(({ id }) => id === map.id) ?? map;
   }
 
   private connect(volume: StoryVolume, id: string, via: NodeId | null): AttachedClient {
     const { cluster } = this;
     const { map, history } = volume;
-    const node = via ?? this.ownerOf(volume).state.host.self;
+    // A volume gets its first owner when a client comes.
+    const isUnused = this.mapOf(volume).epoch === 0;
+    const node = via ?? (isUnused ? cluster.awakeNode() : this.ownerOf(volume).state.host.self);
     if (!cluster.isUp(node)) throw new EngineError("UNAVAILABLE", `${node} is down`);
     const keepsAnswered = (): boolean => this.mapOf(volume).answer === "durable";
     const client = new AttachedClient({ id, cluster, history, map, node, keepsAnswered });

@@ -7,12 +7,15 @@ import { Causes } from "./causes.ts";
 /** Older lines are dropped beyond this: a REPL session may run for hours. */
 const TRACE_LINES_MAX = 100_000;
 const MARK_COLUMN = 34;
+/** Begins the line that has the answer to a started request. */
+export const ANSWER_PREFIX = "client: ";
 
 /**
- * Lines that are shown regardless of filters: crashes, halts, and the notice that lines were
- * dropped.
+ * Lines that are shown regardless of filters: crashes, halts, answers to started requests, and the
+ * notice that lines were dropped.
  */
 export const isNeverHidden = (line: string): boolean =>
+  line.startsWith(ANSWER_PREFIX) ||
   /^[^→]*: (crashed$|killed$|halts, )|^… \d+ older lines are forgotten$/.test(line);
 
 /** A trace line that ends with a mark: `a: ignores it                     [hold.late-ask]`. */
@@ -51,6 +54,8 @@ export class Trace {
   /** How often each mark was hit. */
   readonly marks = new Map<string, number>();
   readonly causes: Causes;
+  /** For each request that a verb only started: its answer, or null while it waits. */
+  started: (() => string | null)[] = [];
   private lines: string[] = [];
   private readonly followers = new Set<(line: string) => void>();
   private droppedCount = 0;
@@ -76,6 +81,16 @@ export class Trace {
     for (const follow of this.followers) follow(line);
     if (this.lines.length > TRACE_LINES_MAX)
       this.droppedCount += this.lines.splice(0, TRACE_LINES_MAX / 2).length;
+  }
+
+  /** Says the answers that started requests have got. */
+  sayAnswers(): void {
+    if (this.started.length === 0) return;
+    this.started = this.started.filter((answer) => {
+      const text = answer();
+      if (text !== null) this.say(`${ANSWER_PREFIX}${text}`);
+      return text === null;
+    });
   }
 
   mark(name: string): void {

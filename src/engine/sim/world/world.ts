@@ -211,6 +211,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     for (const number of [...this.node(id).running.values()])
       this.endHard(this.alive(number), keep);
     this.trace.say(`${id}: crashed`);
+    this.trace.sayAnswers();
     if (this.node(id).paused) this.resumeNode(id);
   }
 
@@ -218,6 +219,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   kill(process: Process<In, Ans, Send, Reply>, keep: Keep = this.options.keep): void {
     this.endHard(process, keep);
     this.trace.say(`${labelOf(process)}: killed`);
+    this.trace.sayAnswers();
   }
 
   killByName(id: NodeId, name: string, keep?: Keep): void {
@@ -287,6 +289,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     const outside = causes.current;
     this.pop(entry);
     this.take(entry.what);
+    this.trace.sayAnswers();
     this.runCheck();
     causes.current = outside;
     return true;

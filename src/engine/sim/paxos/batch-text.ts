@@ -1,0 +1,56 @@
+/**
+ * Says in a few words what a batch of Paxos changes, for the line of a message that carries it.
+ */
+import { utf8 } from "../../base/bytes.ts";
+import type { Op } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import { escapeLine } from "../../base/text.ts";
+import { decodeBatch } from "../../store/batch.ts";
+import { keyOwner } from "../../store/keys.ts";
+
+const CHANGES_SHOWN_MAX = 3;
+const NAME_BYTES_MAX = 40;
+
+/** The rows that mean something to a client. The name of the thing begins `nameAt` bytes after the prefix. */
+const ROWS: readonly { prefix: string; put: string; del?: string; nameAt?: number }[] = [
+  { prefix: "kv/key/", put: "put", del: "delete", nameAt: 0 },
+  { prefix: "kv/lease/", put: "lease", del: "end of a lease" },
+  { prefix: "table/o/", put: "put object", del: "delete object", nameAt: 8 },
+  { prefix: "table/b/", put: "bucket", del: "delete bucket", nameAt: 0 },
+  { prefix: "table/m/", put: "upload", del: "end of an upload" },
+  { prefix: "table/p/", put: "part of an upload" },
+  { prefix: "table/j/", put: "audit record" },
+  { prefix: "volume/map/", put: "map of volume", del: "delete volume", nameAt: 0 },
+  { prefix: "log/register/", put: "the log's register" },
+  { prefix: "cluster/map", put: "members" },
+];
+
+function changeOf({ op, key }: Op): string[] {
+  const row = ROWS.find(({ prefix }) => utf8(prefix).every((byte, at) => key[at] === byte));
+  const what = op === "put" ? row?.put : row?.del;
+  if (row === undefined || what === undefined) return [];
+  if (row.nameAt === undefined) return [what];
+  const name = key.subarray(row.prefix.length + row.nameAt);
+  const text = new TextDecoder().decode(name.subarray(0, NAME_BYTES_MAX));
+  return [`${what} ${escapeLine(text)}${name.length > NAME_BYTES_MAX ? "…" : ""}`];
+}
+
+/** `put motd, delete k`. A batch that only keeps a service's books names that service. */
+export function batchText(bytes: Uint8Array): string {
+  let ops: readonly Op[];
+  try {
+    ops = decodeBatch(bytes).batch;
+  } catch (error) {
+    if (error instanceof EngineError) return `${bytes.length}B`;
+    throw error;
+  }
+  const changes = [...new Set(ops.flatMap(changeOf))];
+  const more = changes.length - CHANGES_SHOWN_MAX;
+  if (more > 0) return `${changes.slice(0, CHANGES_SHOWN_MAX).join(", ")} and ${more} more`;
+  if (changes.length > 0) return changes.join(", ");
+  if (ops.some(({ op, key }) => op === "delRange" && keyOwner("replicated", key).owner === "paxos"))
+    return "trim";
+  const owners = new Set(ops.map(({ key }) => keyOwner("replicated", key).owner));
+  const services = [...owners].filter((owner) => owner !== "paxos").join(" and ");
+  return services === "" ? "empty" : `bookkeeping of ${services.replace("table", "s3")}`;
+}

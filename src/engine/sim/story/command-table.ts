@@ -1,0 +1,367 @@
+/**
+ * The commands of the program that a simulated world takes, and the verb that does the work of each.
+ * `commands.ts` applies this table, and `test/repl/commands.test.ts` compares it with the registry.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Service } from "./area.ts";
+
+/** The options that were given, by name. A flag has an empty value. */
+export type Given = ReadonlyMap<string, string>;
+
+export type Command = {
+  readonly name: string;
+  readonly spellings?: readonly string[];
+  /** By default, the verb has the command's name. */
+  readonly verb?: string;
+  /** Only where two services have a verb of that name. */
+  readonly service?: Service;
+  /** The arguments as help shows them. An optional one is in brackets. */
+  readonly args?: string;
+  readonly example?: string;
+  /** By default, the verb's. */
+  readonly summary?: string;
+  /** Each option as help shows it, and the verb's words for it. `$` is its value. */
+  readonly options?: Readonly<Record<string, string>>;
+  /** The verb's words before those of the options, if they are not just the arguments. */
+  readonly words?: (args: readonly string[], given: Given) => readonly (string | Keyed)[];
+  /** Rows of one name all run, in the order of the table, unless this leaves one out. */
+  readonly applies?: (args: readonly string[], isStarted: boolean) => boolean;
+  /** Verbs that complete the command, unless it was only started. */
+  readonly after?: (given: Given) => string;
+  /** The verb's word for `start`, if it has another. */
+  readonly start?: string;
+};
+
+type Keyed = readonly [key: string, value: string];
+
+/** Every command takes these, and a world has no use for them. */
+export const IGNORED_OPTIONS = { "--yes": "", "--timeout TIME": "", "--log NAME": "" };
+
+/** The first words of the commands. A world has some of them at most. */
+export const COMMAND_WORDS: readonly string[] = `
+  up env demo status tour doctor scrub node backup log merge kv paxos sync lock token s3 store volume
+  config secret repl sim bench explain completion man version`
+  .trim()
+  .split(/\s+/);
+
+const refuse = (what: string): EngineError => new EngineError("PARSE", what);
+
+function split(text: string, separator: string, form: string): [string, string] {
+  const at = text.indexOf(separator);
+  if (at < 1 || at === text.length - 1) throw refuse(`${text}: expected ${form}`);
+  return [text.slice(0, at), text.slice(at + 1)];
+}
+
+function object(path = "", bucketKey = "bucket"): (string | Keyed)[] {
+  const [bucket, key] = split(path.replace(/^s3:\/\//, ""), "/", "BUCKET/KEY");
+  return [key, [bucketKey, bucket]];
+}
+
+const snapshot = ([name = ""]: readonly string[]): string[] => split(name, ":", "VOLUME:SNAPSHOT");
+
+/** Without --node, a command goes to a node that serves. */
+const via = (given: Given): Keyed => ["via", given.get("--node") ?? "*"];
+const NODE = { "--node NODE": "" };
+
+const passed = (...options: readonly string[]): Record<string, string> =>
+  Object.fromEntries(options.map((option) => [option, option.replace(/ .*/, " $")]));
+
+const bucket = (action: string, args: string, summary: string): Command => ({
+  name: `s3 bucket ${action}`,
+  verb: "bucket",
+  args,
+  summary,
+  example: args === "" ? "" : "photos",
+  options: { ...NODE, ...(action === "create" ? { "--public-read": "public" } : {}) },
+  words: (names, given) => [action, ...names, via(given)],
+});
+
+const audit = (name: string, step: string, summary: string): Command => ({
+  name,
+  verb: "audit",
+  args: "BUCKET",
+  example: "docs",
+  summary,
+  options: step === "check" ? { "--deep": "" } : {},
+  words: ([name = ""]) => [step, ["bucket", name]],
+});
+
+const member = (name: string, change: string): Command => ({
+  name,
+  verb: "member",
+  args: "NODE",
+  example: "c",
+  words: (args) => [change, ...args],
+});
+
+const promote: Command = {
+  name: "merge promote",
+  args: "NODE",
+  example: "b",
+  options: { "--backupquorum K": "quorum=$", "--key FILE": "" },
+};
+
+const isWhole = (args: readonly string[], isStarted: boolean): boolean =>
+  args.length === 0 && !isStarted;
+
+const STEP = { "--wait": "" };
+const SETTINGS = { "--answer MODE": "answer=$", "--write-quorum W": "write-quorum=$" };
+
+const kv: readonly Command[] = [
+  {
+    name: "kv put",
+    args: "KEY VALUE",
+    options: passed("--if-absent", "--if-version VERSION", "--if-value VALUE"),
+  },
+  {
+    name: "kv cas",
+    args: "KEY VALUE",
+    options: passed("--expect VALUE", "--expect-version VERSION", "--expect-absent"),
+  },
+  {
+    name: "kv txn",
+    options: {
+      ...passed("--put PAIR", "--delete KEY", "--if-value PAIR", "--if-absent KEY"),
+      ...passed("--expect PAIR", "--expect-absent KEY", "--expect-revision PAIR"),
+    },
+  },
+  { name: "kv get", args: "KEY", options: { "--local": "local" } },
+  { name: "kv delete", args: "KEY", options: { "--if-version VERSION": "if=$" } },
+  {
+    name: "kv list",
+    spellings: ["kv scan"],
+    verb: "kv scan",
+    args: "[PREFIX]",
+    options: {
+      ...{ "--after KEY": "after=$", "--limit N": "limit=$", "--local": "local=yes" },
+      ...{ "--keys-only": "", "--read-version": "" },
+    },
+  },
+  { name: "kv status", verb: "paxos status", args: "[NODE]" },
+  { name: "paxos trim", verb: "trim", service: "kv" },
+  { name: "node list", spellings: ["node status"], verb: "paxos status" },
+  {
+    name: "node drain",
+    verb: "drain",
+    args: "NODE",
+    example: "a",
+    words: ([node = ""]) => [["at", node]],
+  },
+  member("node add", "add"),
+  { ...member("node remove", "remove"), spellings: ["node delete"] },
+  member("node replace", "replace"),
+];
+
+const log: readonly Command[] = [
+  {
+    name: "log add",
+    verb: "add",
+    args: "[FILE…]",
+    example: "count=3",
+    summary:
+      "add each file as an entry; without files, text=TEXT adds that text, and count=N generated entries",
+    options: { "--lines": "", "--pem": "", "--wait sequenced|signed": "" },
+    words([file]) {
+      if (file === undefined) return ["*"];
+      throw new EngineError(
+        "NOT_FOUND",
+        `log add: cannot read ${file}; \`log add text=hello\` and \`log add count=3\` need no file`,
+      );
+    },
+    start: "start=yes",
+    after(given) {
+      const state = given.get("--wait");
+      if (state === undefined) return "";
+      if (state === "signed" || state === "sequenced")
+        return state === "signed" ? "round" : "round steps=fetch,queue";
+      throw refuse(`log add: --wait is ${state}, expected sequenced or signed`);
+    },
+  },
+  { name: "log status", verb: "merge status" },
+  {
+    ...promote,
+    name: "log promote",
+    verb: "merge promote",
+    summary: "make a secondary the primary, and let the running nodes follow it",
+    after: () => "run 100ms show=none; follow",
+  },
+  promote,
+  { name: "log init", options: STEP },
+  { name: "log checkpoint", options: { "--size N": "size=$" } },
+  {
+    name: "log proof",
+    args: "[INDEX]",
+    options: { "--size N": "size=$", "--against N": "against=$" },
+  },
+  { name: "log verify" },
+  { name: "log scrub", args: "[NODE]", options: { "--repair": "repair=yes" } },
+  { name: "merge fetch", options: { ...STEP, "--storage NODE": "storage=$" } },
+  { name: "merge queue", options: STEP },
+  { name: "merge backup", options: { ...STEP, "--secondary NODE": "$" } },
+  { name: "merge dist", options: STEP },
+  { name: "merge run", options: { "--rounds N": "rounds=$", "--sequential": "mode=sequence" } },
+  { name: "merge explain", options: { "--k N": "k=$" } },
+  { name: "merge unlatch", verb: "unlatch" },
+  {
+    name: "scrub",
+    verb: "log scrub",
+    summary: "read every copy of the log, and repair what is damaged",
+    words: () => [["repair", "yes"]],
+    applies: isWhole,
+  },
+];
+
+const s3: readonly Command[] = [
+  {
+    name: "s3 put",
+    verb: "put",
+    args: "FILE|BYTES BUCKET/KEY",
+    example: "2500 docs/x",
+    summary: "PUT an object of generated bytes: as many as the file has, or as the number says",
+    options: { ...NODE, "--if-none-match": "if-none-match" },
+    words([size = "", path], given) {
+      if (/^\d+$/.test(size)) return [...object(path), size, via(given)];
+      throw new EngineError(
+        "NOT_FOUND",
+        `s3 put: cannot read ${size}; a number of bytes needs no file, as in \`s3 put 2500 ${path}\``,
+      );
+    },
+  },
+  {
+    name: "s3 get",
+    verb: "get",
+    args: "BUCKET/KEY [-]",
+    example: "docs/x",
+    summary: "GET an object and check its bytes, which are neither printed nor written to a file",
+    options: NODE,
+    words([path, file = "-"], given) {
+      if (file === "-") return [...object(path), via(given)];
+      throw refuse(`s3 get: a simulated world writes no file; leave out ${file}`);
+    },
+  },
+  {
+    name: "s3 list",
+    spellings: ["s3 ls"],
+    verb: "objects",
+    args: "[BUCKET[/PREFIX]]",
+    example: "docs",
+    options: { ...NODE, "--delimiter TEXT": "delimiter=$" },
+    applies: (args) => args.length > 0,
+    words([path = ""], given) {
+      const [name = "", ...prefix] = path.replace(/^s3:\/\//, "").split("/");
+      return [["prefix", prefix.join("/")], ["bucket", name], via(given)];
+    },
+  },
+  {
+    ...bucket("list", "", "without a bucket, list the buckets"),
+    name: "s3 list",
+    spellings: ["s3 ls"],
+    applies: (args) => args.length === 0,
+  },
+  {
+    name: "s3 delete",
+    spellings: ["s3 rm"],
+    verb: "rm",
+    args: "BUCKET/KEY",
+    example: "docs/x",
+    options: NODE,
+    words: ([path], given) => [...object(path), via(given)],
+  },
+  {
+    name: "s3 cp",
+    verb: "copy",
+    args: "BUCKET/KEY BUCKET/KEY",
+    example: "docs/x docs/y",
+    options: NODE,
+    words: ([from, to], given) => [...object(from, "from"), ...object(to), via(given)],
+  },
+  bucket("create", "BUCKET", "create a bucket"),
+  bucket("list", "", "list the buckets"),
+  bucket("delete", "BUCKET", "delete an empty bucket"),
+  audit("s3 bucket audit", "on", "commit every change of a bucket to the log"),
+  audit("s3 audit", "check", "check a bucket and its bytes against the log"),
+  { name: "s3 status" },
+  { name: "s3 gc", verb: "gc", options: { "--grace TIME": "grace=$" } },
+  { name: "s3 scrub", verb: "scrub" },
+  { name: "scrub", args: "[NODE]" },
+];
+
+const named = { args: "VOLUME", example: "v" };
+const ofSnapshot = { args: "VOLUME:SNAPSHOT", example: "v:monday", words: snapshot };
+const ofMirror = { args: "VOLUME NODE", example: "v c" };
+
+const volume: readonly Command[] = [
+  {
+    name: "volume create",
+    args: "NAME",
+    options: {
+      ...{ "--size SIZE": "size=$", "--mirrors N": "mirrors=$", "--on NODES": "on=$" },
+      ...{ ...SETTINGS, "--exclusive": "exclusive" },
+    },
+  },
+  { name: "volume list", verb: "volume status", summary: "show every volume and its mirrors" },
+  { name: "volume status", spellings: ["volume mirror list"], args: "[VOLUME]" },
+  {
+    name: "volume set",
+    ...named,
+    options: {
+      ...SETTINGS,
+      "--exclusive": "exclusive",
+      "--shared": "shared",
+      "--admit HOST": "admit=$",
+    },
+  },
+  { name: "volume detach", ...named },
+  {
+    name: "volume snapshot create",
+    spellings: ["volume snapshot"],
+    verb: "snapshot take",
+    args: "VOLUME [SNAPSHOT]",
+    example: "v monday",
+  },
+  {
+    name: "volume snapshot list",
+    spellings: ["volume snapshots"],
+    verb: "snapshot list",
+    ...named,
+  },
+  { name: "volume snapshot delete", verb: "snapshot delete", ...ofSnapshot },
+  { name: "volume rollback", verb: "snapshot rollback", ...ofSnapshot },
+  { name: "volume mirror add", verb: "volume add-mirror", ...ofMirror },
+  {
+    name: "volume mirror remove",
+    spellings: ["volume mirror delete"],
+    verb: "volume remove-mirror",
+    ...ofMirror,
+  },
+  {
+    name: "volume resync",
+    verb: "resync",
+    ...named,
+    options: { "--mirror NODE": "mirror=$", "--wait": "" },
+  },
+  {
+    name: "volume verify",
+    verb: "verify",
+    ...named,
+    options: { "--deep": "", "--repair": "repair" },
+  },
+  { name: "volume recover", verb: "recover", ...named, options: { "--accept-loss": "" } },
+  {
+    name: "volume diff",
+    verb: "diff",
+    service: "volume",
+    args: "VOLUME NODE NODE",
+    example: "v a b",
+  },
+  { name: "volume txns", verb: "txns", ...named },
+  {
+    name: "scrub",
+    verb: "verify",
+    summary: "read every copy of each volume, and repair what is damaged",
+    words: () => ["*", "repair"],
+    applies: isWhole,
+  },
+];
+
+export const COMMANDS: readonly Command[] = [...kv, ...log, ...s3, ...volume];

@@ -1,0 +1,226 @@
+/**
+ * Lets a world take the program's commands as they are typed in a shell: turns their words and
+ * options into calls of its verbs, by `command-table.ts`. Runs nothing.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { certificatesOf } from "../../log/format/pem.ts";
+import type { VerbInfo } from "./area.ts";
+import { COMMANDS, type Command, type Given, IGNORED_OPTIONS } from "./command-table.ts";
+import { type Call, parseCalls, printCalls, type Word } from "./grammar.ts";
+
+export const LIVE_POINTER = "a shell or `cairn repl --live` runs it on a real cluster";
+
+const bare = (value: string): Word => ({ key: null, value });
+const textOf = ({ key, value }: Word): string => (key === null ? value : `${key}=${value}`);
+
+export const startsWithName = (call: Call, name: string): boolean =>
+  name.split(" ").every((word, at) => call[at]?.key === null && call[at].value === word);
+
+/** Without the `cairn` and the `debug` that a shell needs. A request for help becomes `help`. */
+export function withoutProgram(typed: Call): Call {
+  let call = typed;
+  for (const word of ["cairn", "debug"])
+    if (startsWithName(call, word) && call[1]?.key === null) call = call.slice(1);
+  const isHelp = (word: Word): boolean => textOf(word) === "--help";
+  return isHelp(call.at(-1) ?? bare("")) ? [bare("help"), ...call.slice(0, -1)] : call;
+}
+
+/** The rows that a world with these verbs can run, each with its verb. */
+function rowsFor(verbs: readonly VerbInfo[]): { row: Command; verb: VerbInfo }[] {
+  const own = verbs.filter(({ standsFor }) => standsFor === undefined);
+  // A world's own verb of a command's name replaces the rows that lead elsewhere.
+  const isReplaced = ({ name }: Command): boolean =>
+    own.some((verb) => verb.name === name) &&
+    !COMMANDS.some((row) => row.name === name && row.verb === undefined);
+  return COMMANDS.flatMap((row) => {
+    const verb = own.find(
+      ({ name, service }) =>
+        name === (row.verb ?? row.name) && service === (row.service ?? service),
+    );
+    return verb === undefined || isReplaced(row) ? [] : [{ row, verb }];
+  });
+}
+
+function formOf({ args, options = {} }: Command): string {
+  return [args ?? [], Object.keys(options).map((option) => `[${option}]`)].flat().join(" ");
+}
+
+/** The verbs as help and completion show them: with the commands that they serve, and their options. */
+export function withCommands(verbs: readonly VerbInfo[]): VerbInfo[] {
+  const rows = rowsFor(verbs);
+  const commands = rows
+    .filter(({ row, verb }) => row.name !== verb.name)
+    .map(({ row, verb }): VerbInfo => {
+      const canStart = verb.forms.some((form) => form.includes("[start")) && row.name !== "scrub";
+      return {
+        ...verb,
+        name: row.name,
+        standsFor: verb.name,
+        forms: [`${formOf(row)}${canStart ? " [start]" : ""}`.trim()],
+        example: `${row.name} ${row.example ?? ""}`.trim(),
+        summary: row.summary ?? verb.summary,
+      };
+    });
+  const own = verbs.map((verb) => {
+    const { row } = rows.find((each) => each.verb === verb && each.row.name === verb.name) ?? {};
+    const isShown = row?.options === undefined || verb.forms.some((form) => form.includes("--"));
+    return isShown ? verb : { ...verb, forms: [...verb.forms, formOf(row)] };
+  });
+  return [...commands, ...own];
+}
+
+/** The rows of the longest name that the call begins with, and the words after that name. */
+function match(call: Call, verbs: readonly VerbInfo[]): { rows: Command[]; rest: Call } {
+  const found = rowsFor(verbs).flatMap(({ row }) =>
+    [row.name, ...(row.spellings ?? [])]
+      .filter((name) => startsWithName(call, name))
+      .map((name) => ({ row, length: name.split(" ").length })),
+  );
+  const longest = Math.max(0, ...found.map(({ length }) => length));
+  return {
+    rows: found.filter(({ length }) => length === longest).map(({ row }) => row),
+    rest: call.slice(longest),
+  };
+}
+
+type Parsed = {
+  /** All but the options and `start`, in their order. */
+  readonly words: Call;
+  readonly args: readonly string[];
+  readonly given: Given;
+  /** The verb's words for the options. */
+  readonly options: Call;
+  readonly isStarted: boolean;
+};
+
+const slotsOf = ({ args }: Command): string[] => args?.match(/\S+/g) ?? [];
+const requiredCount = (row: Command): number =>
+  slotsOf(row).filter((slot) => !slot.startsWith("[")).length;
+
+/** `template` is as in `Command.options`. */
+const filled = (template: string, value: string): Word[] =>
+  (template === "" ? [] : (parseCalls(`_ ${template}`)[0]?.slice(1) ?? [])).map((word) =>
+    word.value === "$" ? { ...word, value } : word,
+  );
+
+function parse(row: Command, rest: Call): Parsed {
+  const known = Object.entries({ ...IGNORED_OPTIONS, ...row.options });
+  const words: Word[] = [];
+  const options: Word[] = [];
+  const given = new Map<string, string>();
+  const left = [...rest];
+  for (let word = left.shift(); word !== undefined; word = left.shift()) {
+    const [, name, inline] = /^(--[^=]*|-[or]$)(?:=(.*))?$/s.exec(textOf(word)) ?? [];
+    // Only commands with arguments of their own are strict about short options.
+    if (name === undefined || (!name.startsWith("--") && row.words === undefined)) words.push(word);
+    else if (name === "--") words.push(...left.splice(0).map(textOf).map(bare));
+    else {
+      const [form, template] = known.find(([each]) => each.split(" ")[0] === name) ?? [];
+      if (form === undefined || template === undefined) throw unknownOption(row, name);
+      const takesValue = form !== name;
+      const next = takesValue && inline === undefined ? left.shift() : undefined;
+      const value = inline ?? (next && textOf(next));
+      if (takesValue === (value === undefined))
+        throw new EngineError(
+          "PARSE",
+          `${row.name}: ${name} ${takesValue ? "needs a" : "takes no"} value`,
+        );
+      given.set(name, value ?? "");
+      options.push(...filled(template, value ?? ""));
+    }
+  }
+  const plain = words.filter(({ key }) => key === null);
+  const last = plain.at(-1);
+  const isStarted = last?.value === "start" && plain.length > requiredCount(row);
+  const args = plain.slice(0, isStarted ? -1 : undefined).map(({ value }) => value);
+  return {
+    words: words.filter((word) => !isStarted || word !== last),
+    args,
+    given,
+    options,
+    isStarted,
+  };
+}
+
+function unknownOption({ name, options = {} }: Command, option: string): EngineError {
+  const known = Object.keys(options).map((form) => form.replace(/ .*/, ""));
+  return new EngineError(
+    "PARSE",
+    `${name}: a simulated world has no option ${option}${known.length === 0 ? "" : `, only ${known.join(", ")}`}; ${LIVE_POINTER}`,
+  );
+}
+
+function callsOf(row: Command, { words, args, given, options, isStarted }: Parsed): Call[] {
+  const isRest = row.args?.includes("…") === true;
+  const isCounted =
+    row.words !== undefined || (row.verb !== undefined && row.example !== undefined);
+  if (
+    isCounted &&
+    (args.length < requiredCount(row) || (!isRest && args.length > slotsOf(row).length))
+  )
+    throw new EngineError(
+      "PARSE",
+      `${row.name}: expected \`${`${row.name} ${formOf(row)}`.trim()}\``,
+    );
+  const keyed = words.filter(({ key }) => key !== null);
+  // What the user gave by name, such as via=c, replaces the command's default.
+  const arranged = row.words?.(args, given).flatMap((word): Word[] => {
+    if (typeof word === "string") return [bare(word)];
+    return keyed.some(({ key }) => key === word[0]) ? [] : [{ key: word[0], value: word[1] }];
+  });
+  const after = row.after?.(given) ?? "";
+  return [
+    [
+      ...(row.verb ?? row.name).split(" ").map(bare),
+      ...(arranged === undefined ? words : [...arranged, ...keyed]),
+      ...options,
+      ...(isStarted ? filled(row.start ?? "start", "") : []),
+    ],
+    ...(isStarted || after === "" ? [] : parseCalls(after)),
+  ];
+}
+
+/** The calls of verbs that do what this call asks for. A call that is no command stays as it is. */
+export function verbCalls(call: Call, verbs: readonly VerbInfo[]): readonly Call[] {
+  const { rows, rest } = match(call, verbs);
+  const calls = rows.flatMap((row) => {
+    // Rows of one name share their options.
+    const options = Object.assign({}, ...rows.map((each) => each.options));
+    const parsed = parse({ ...row, options }, rest);
+    return row.applies?.(parsed.args, parsed.isStarted) === false ? [] : callsOf(row, parsed);
+  });
+  return calls.length === 0 ? [call] : calls;
+}
+
+/**
+ * Replaces the files that `s3 put` and `log add` name by what a world takes from them, so that a
+ * replay needs none. `read` returns null if there is no such file.
+ */
+export function withFiles(
+  call: Call,
+  verbs: readonly VerbInfo[],
+  read: (path: string) => Uint8Array | null,
+): Call {
+  const { rows, rest } = match(call, verbs);
+  const [row] = rows;
+  if (row?.name !== "s3 put" && row?.name !== "log add") return call;
+  const { words, given } = parse(row, rest);
+  const isFile = (word: Word): boolean => word.key === null && word.value !== "start";
+  const files = words.filter(isFile).slice(0, row.name === "s3 put" ? 1 : undefined);
+  const contents = files.flatMap(({ value }) => read(value) ?? []);
+  if (contents.length === 0 || contents.length < files.length) return call;
+  if (row.name === "s3 put")
+    return call.map((word) => (word === files[0] ? bare(String(contents[0]?.length)) : word));
+  const entries = contents.flatMap((content) => entriesOf(content, given));
+  if (entries.length === 0) throw new EngineError("PARSE", `${printCalls([call])}: no entries`);
+  const hex = { key: "hex", value: entries.map((entry) => entry.toHex()).join(",") };
+  return [...call.filter((word) => !files.includes(word)), hex];
+}
+
+function entriesOf(content: Uint8Array, given: Given): Uint8Array[] {
+  if (!given.has("--pem") && !given.has("--lines")) return [content];
+  const text = Buffer.from(content).toString("latin1");
+  if (given.has("--pem")) return [...certificatesOf(text)];
+  const lines = text === "" ? [] : text.replace(/\r?\n$/, "").split(/\r?\n/);
+  return lines.map((line) => Buffer.from(line, "latin1"));
+}
