@@ -1,7 +1,7 @@
 /**
  * `npm run campaign -- list | NAME`: runs that are too long for CI: all seeds, the full crash grid, many
  * real kills, the benchmarks. Prints the result with its date, commit and machine, and exits with 8 if the run failed.
- * Writes no file: current figures are copied into docs/performance.md.
+ * Only `compare` writes files. Other figures are copied into docs/design/measurements.md.
  */
 
 import { existsSync } from "node:fs";
@@ -10,6 +10,8 @@ import { cpus, loadavg, tmpdir, totalmem } from "node:os";
 import { join } from "node:path";
 import { LAYOUTS, type Layout } from "../src/engine/node/log/layout.ts";
 import { backupCampaigns } from "../test/backup/campaigns.ts";
+import { writeReport } from "../test/compare/report.ts";
+import { runCompare } from "../test/compare/run.ts";
 import { flipCampaign } from "../test/faults/flip-campaign.ts";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
 import { runPromotions } from "../test/faults/promotion-run.ts";
@@ -40,6 +42,7 @@ const KV_MEASURED = ["put1", "put64", "read1", "read64"];
 const KV_RATIO = 2;
 /** What a client may wait during a planned restart. */
 const PAUSE_MS_MAX = 100;
+const COMPARED_ENTRIES = 500_000;
 const KILLS = 100;
 const FLIPS = 200;
 /** Another seed is another campaign: it draws other points. */
@@ -228,7 +231,7 @@ const campaigns: readonly Campaign[] = [
     name: "merge-bench",
     means:
       "three rounds of a million entries beside Tessera, which wants Go (or: merge-bench --entries N …)",
-    run: mergeBench,
+    run: (options) => mergeBench(options),
   },
   {
     name: "sync-bench",
@@ -241,6 +244,12 @@ const campaigns: readonly Campaign[] = [
     means:
       "puts and reads of the replicated store beside etcd, which wants Go (or: kv-bench --lean --rounds N …)",
     run: kvBench,
+  },
+  {
+    name: "compare",
+    means:
+      "the main loads beside Tessera, etcd, qemu and MinIO; writes the table and chart of docs/performance.md (compare [ROUNDS])",
+    run: ([rounds = "3"]) => besideEtcd((etcd) => outcomeOf(compare(etcd, rounds))),
   },
   ...etcdCampaigns(outcomeOf, besideEtcd),
 ];
@@ -473,7 +482,10 @@ function withDefaults(
 }
 
 /** Beside Tessera; fails where its entries a second are not reached at the median. */
-async function mergeBench(options: readonly string[]): Promise<Outcome> {
+async function mergeBench(
+  options: readonly string[],
+  onRound = (_: Row): void => {},
+): Promise<Outcome> {
   const folder = await mkdtemp(join(tmpdir(), "cairn-peer-"));
   const peer = join(folder, "peer");
   const says: string[] = [];
@@ -496,6 +508,7 @@ async function mergeBench(options: readonly string[]): Promise<Outcome> {
     ];
     const status = await rowsOf([BINARY, ...words, "--json"], (row) => {
       says.push(benchLine(row));
+      if (row["event"] === "round") onRound(row);
       if (row["event"] === "total")
         ratio = (row as BenchTotal).ratios?.["entriesPerSecond"]?.median ?? 0;
     });
@@ -503,6 +516,21 @@ async function mergeBench(options: readonly string[]): Promise<Outcome> {
   } finally {
     await rm(folder, { recursive: true, force: true });
   }
+}
+
+async function compare(etcd: string, rounds: string): Promise<string[]> {
+  const options = ["--entries", String(COMPARED_ENTRIES), "--rounds", rounds];
+  const rows = await runCompare(Number(rounds), {
+    etcd,
+    mergeRounds: (take) => mergeBench(options, take),
+  });
+  if (
+    rows.some(({ ours, theirs }) => [ours, theirs].some(({ length }) => length !== Number(rounds)))
+  )
+    throw new Error("a benchmark ended before its last round");
+  const cpu = cpus();
+  const machine = `${cpu.length} ${cpu[0]?.model} cores with ${Math.round(totalmem() / 1_024 ** 3)} GiB of memory`;
+  return [`wrote ${writeReport(".", rows, machine).join(", ")}`];
 }
 
 /** Builds etcd and the program that loads it, and runs ours beside them; the folder is removed afterwards. */

@@ -33,6 +33,8 @@ type Server = AsyncDisposable & {
   /** The admin port, and the URI of a volume. Null for MinIO. */
   readonly others: { readonly admin: string; readonly volume: string } | null;
 };
+/** With `rates`, the store's latency is not measured. */
+type Scope = "all" | "rates";
 type Figures = Record<string, number>;
 
 async function startCairn(program: readonly string[]): Promise<Server> {
@@ -83,6 +85,12 @@ async function startMinio(): Promise<Server> {
     await Promise.all(children.map(({ exited }) => exited));
     await bench[Symbol.asyncDispose]();
   };
+  for (const url of urls)
+    await eventually(
+      () => fetch(`${url}/minio/health/cluster`).catch(() => null),
+      (answer) => answer?.ok === true,
+      60_000,
+    );
   const accesses = urls.map((url) => ({ ...key, url }));
   const pids = children.map(({ pid }) => pid);
   return { accesses, folder: bench.folder, pids, others: null, [Symbol.asyncDispose]: stop };
@@ -136,7 +144,7 @@ async function writeVolume(uri: string): Promise<number> {
   return JSON.parse(text.slice(text.indexOf("{"))).jobs[0].write.bw_bytes / MIB;
 }
 
-async function measure({ accesses, folder, pids, others }: Server): Promise<Figures> {
+async function measure({ accesses, folder, pids, others }: Server, scope: Scope): Promise<Figures> {
   const gateways = accesses.map((access) => [access.url, new S3Client(access, 0)] as const);
   let turn = 0;
   const send = (
@@ -169,16 +177,20 @@ async function measure({ accesses, folder, pids, others }: Server): Promise<Figu
     const [payloadHash, sum] = [Bun.SHA256.hash(body, "hex"), Bun.hash.xxHash3(body)];
     const [unit, scale] = bytes < MIB ? ["a second", 1] : ["MiB/s", bytes / MIB];
     let [written, read] = [0, 0];
+    // A MinIO cluster that has just started may not find what it has acknowledged.
+    let firstWarm = 0;
     const put = () => send("PUT", `/${bytes}/${written++}`, { body, payloadHash });
     const get = async (): Promise<void> => {
-      if (Bun.hash.xxHash3(await send("GET", `/${bytes}/${read++ % written}`)) !== sum)
+      const number = firstWarm + (read++ % (written - firstWarm));
+      if (Bun.hash.xxHash3(await send("GET", `/${bytes}/${number}`)) !== sum)
         throw new Error("an object came back with other bytes");
     };
     figures[`PUT ${name}, cold, ${unit}`] = (await repeat(clients, put)).perSecond * scale;
-    if (others !== null) {
+    if (others !== null && scope === "all") {
       const [p99Ms] = await Promise.all([kvP99Ms(), repeat(clients, put)]);
       figures[`KV p99 beside PUT ${name}, ms`] = p99Ms;
     } else await repeat(clients, put);
+    firstWarm = written;
     const [flushesBefore, cpuBefore] = [flushCountOf(folder), cpuMs()];
     const { perSecond, waits } = await repeat(clients, put);
     figures[`PUT ${name}, warm, ${unit}`] = perSecond * scale;
@@ -189,7 +201,7 @@ async function measure({ accesses, folder, pids, others }: Server): Promise<Figu
     const gets = await repeat(clients, get);
     figures[`GET ${name}, warm, ${unit}`] = gets.perSecond * scale;
     figures[`GET ${name}, CPU ms each`] = (cpuMs() - cpuBeforeGets) / gets.waits.length;
-    if (others === null) continue;
+    if (others === null || scope === "rates") continue;
     const [p99Ms, , mib] = await Promise.all([
       kvP99Ms(),
       repeat(clients, put),
@@ -198,7 +210,7 @@ async function measure({ accesses, folder, pids, others }: Server): Promise<Figu
     figures[`KV p99 beside PUT ${name} and volume writes, ms`] = p99Ms;
     figures[`Volume writes beside PUT ${name}, MiB/s`] = mib;
   }
-  if (others !== null) figures["KV p99 idle, ms"] = await kvP99Ms();
+  if (others !== null && scope === "all") figures["KV p99 idle, ms"] = await kvP99Ms();
   figures["peak MiB of a node"] = Math.max(...pids.map(peakMibOf));
   const rounded = Object.entries(figures).map(([name, value]) => [
     name,
@@ -212,6 +224,7 @@ export async function runS3Speed(
   rounds: number,
   others: readonly string[],
   print: (row: object) => void,
+  scope: Scope = "all",
 ): Promise<string[]> {
   const subjects = ["this build", ...others];
   const results = subjects.map((): Figures[] => []);
@@ -221,7 +234,7 @@ export async function runS3Speed(
         subject === "minio"
           ? await startMinio()
           : await startCairn(at === 0 ? COMPILED : [subject]);
-      const figures = await measure(server);
+      const figures = await measure(server, scope);
       results[at]!.push(figures);
       print({ round, subject, ...figures });
     }

@@ -104,7 +104,9 @@ export const etcdCampaigns = (
     means:
       "puts, reads and 1,000 watchers beside etcd, by etcd's Go client (etcd-speed [ROUNDS] [SECONDS])",
     run: ([rounds, seconds]) =>
-      besideEtcd((peer) => outcomeOf(runBesideEtcd(peer, Number(rounds ?? 3), seconds ?? "4"))),
+      besideEtcd((peer) =>
+        outcomeOf(runBesideEtcd(peer, { rounds: Number(rounds ?? 3), seconds: seconds ?? "4" })),
+      ),
   },
   {
     name: "kv-earlier",

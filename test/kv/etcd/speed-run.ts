@@ -13,12 +13,13 @@ async function compare(
   sides: Record<string, () => Promise<Rates>>,
   loads: readonly string[],
   rounds: number,
+  print = (row: object): unknown => process.stdout.write(`${JSON.stringify(row)}\n`),
 ): Promise<string[]> {
   const found = new Map(Object.keys(sides).map((name) => [name, [] as Rates[]]));
   for (let round = 1; round <= rounds; round++)
     for (const [name, run] of Object.entries(sides)) {
       const rates = await run();
-      process.stdout.write(`${JSON.stringify({ round, name, ...rates })}\n`);
+      print({ round, name, ...rates });
       found.get(name)!.push(rates);
     }
   return loads.map((load) => {
@@ -34,14 +35,18 @@ async function compare(
   });
 }
 
-export function runBesideEtcd(peer: string, rounds: number, seconds: string): Promise<string[]> {
-  const words = [peer, "-seconds", seconds, "-watchers", "1000", "-only", ETCD_LOADS.join()];
+export function runBesideEtcd(
+  peer: string,
+  { rounds, seconds, loads = ETCD_LOADS }: { rounds: number; seconds: string; loads?: string[] },
+  print?: (row: object) => void,
+): Promise<string[]> {
+  const words = [peer, "-seconds", seconds, "-watchers", "1000", "-only", loads.join()];
   async function cairn(): Promise<Rates> {
     await using live = await new Cluster().open();
     const endpoints = live.ready.nodes.map(({ etcd }) => etcd).join();
     return await Bun.$`${words} -endpoints ${endpoints}`.json();
   }
-  return compare({ etcd: () => Bun.$`${words}`.json(), cairn }, ETCD_LOADS, rounds);
+  return compare({ etcd: () => Bun.$`${words}`.json(), cairn }, loads, rounds, print);
 }
 
 export function runBesideEarlier(peer: string, earlier: string, rounds: number, seconds: string) {

@@ -1,0 +1,33 @@
+/** What the campaign `compare` makes of its rounds. */
+import { expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { chartOf, fullTable, withFigures } from "./report.ts";
+
+const PUTS = {
+  work: "Puts & gets",
+  unit: "/s",
+  product: "etcd 3",
+  ours: [1_000, 4_321, 6_000],
+  theirs: [4_000, 8_642, 3_000],
+} as const;
+
+test("a row has the medians, and the ratios within each round", () => {
+  expect(fullTable([PUTS]).split("\n").at(-1)).toBe(
+    "| Puts & gets | 4,320/s | etcd 3 | 4,000/s | 0.50 (0.25 to 2.0) |",
+  );
+});
+
+test("a bar reaches from 1 to the ratio, and its line across the rounds", () => {
+  const chart = chartOf([PUTS]);
+  expect(chart).toContain("Puts &amp; gets (etcd)");
+  expect(chart).toContain('d="M570 56H510"');
+  expect(chart).toContain('d="M450 56H630"');
+});
+
+test.each(["README.md", "docs/performance.md"])("a run replaces the figures of %s", (path) => {
+  const page = readFileSync(join(import.meta.dir, "../..", path), "utf8");
+  const next = withFigures(page, "the next figures");
+  expect(next).not.toContain("| S3, PUT of 4 KiB");
+  expect(withFigures(next, "others")).toBe(next.replace("the next figures", "others"));
+});

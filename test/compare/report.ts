@@ -1,0 +1,115 @@
+/** Writes the result of the campaign `compare`: a table in docs/performance.md, a chart, and the README's rows. */
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { median } from "../../src/cmd/bench/figures.ts";
+
+/** The rates of each round. */
+export type Comparison = {
+  readonly work: string;
+  readonly unit: "/s" | " MiB/s";
+  readonly product: string;
+  readonly ours: readonly number[];
+  readonly theirs: readonly number[];
+};
+
+const BEGIN = "<!-- figures -->";
+const END = "<!-- end of figures -->";
+/** The README leaves these out. */
+const MINOR = /1 client|1 MiB|reads from/;
+
+const ratiosOf = ({ ours, theirs }: Comparison): number[] =>
+  ours.map((rate, round) => rate / theirs[round]!);
+const ratioOf = (row: Comparison): number => median(ratiosOf(row));
+const ratioText = (ratio: number): string =>
+  ratio < 100 ? ratio.toPrecision(2) : ratio.toFixed(0);
+const rateText = (rates: readonly number[], unit: string): string =>
+  Number(median(rates).toPrecision(3)).toLocaleString("en-US") + unit;
+const tableOf = ([head = [], ...rows]: string[][]): string =>
+  [head, ...rows]
+    .map((cells) => `| ${cells.join(" | ")} |`)
+    .toSpliced(1, 0, `|${"---|".repeat(head.length)}`)
+    .join("\n");
+
+export const fullTable = (rows: readonly Comparison[]): string =>
+  tableOf([
+    ["Work", "Cairn", "Other product", "Its rate", "Ratio (range)"],
+    ...rows.map((row) => {
+      const range = [Math.min, Math.max].map((pick) => ratioText(pick(...ratiosOf(row))));
+      const ratio = `${ratioText(ratioOf(row))} (${range.join(" to ")})`;
+      const { work, unit, product, ours, theirs } = row;
+      return [work, rateText(ours, unit), product, rateText(theirs, unit), ratio];
+    }),
+  ]);
+
+const shortTable = (rows: readonly Comparison[]): string =>
+  tableOf([
+    ["Work", "Cairn", "Compared with another product"],
+    ...rows
+      .filter(({ work }) => !MINOR.test(work))
+      .map((row) => [
+        row.work,
+        rateText(row.ours, row.unit),
+        `${ratioText(ratioOf(row))} × ${row.product}`,
+      ]),
+  ]);
+
+const TICKS = [1 / 8, 1 / 4, 1 / 2, 1, 2, 4, 8, 16];
+const ROW_PX = 24;
+const TOP_PX = 44;
+const DOUBLING_PX = 60;
+const EQUAL_PX = 570;
+
+/** A bar for each ratio on a logarithmic scale, and a line for the range of its rounds. */
+export function chartOf(rows: readonly Comparison[]): string {
+  const xOf = (ratio: number): number =>
+    Math.round(EQUAL_PX + DOUBLING_PX * Math.log2(Math.min(16, Math.max(1 / 8, ratio))));
+  const text = (x: number, y: number, anchor: string, words: string): string =>
+    `<text x="${x}" y="${y}" text-anchor="${anchor}">${Bun.escapeHTML(words)}</text>`;
+  const bottom = TOP_PX + ROW_PX * rows.length;
+  const grid = TICKS.flatMap((tick) => [
+    `<path d="M${xOf(tick)} ${TOP_PX}V${bottom}" stroke="${tick === 1 ? "#444" : "#ddd"}"/>`,
+    text(xOf(tick), TOP_PX - 6, "middle", tick < 1 ? `1/${1 / tick}` : `${tick}`),
+  ]);
+  const bars = rows.flatMap((row, at) => {
+    const y = TOP_PX + ROW_PX * (at + 0.5);
+    const ratio = ratioOf(row);
+    const [least, most] = [Math.min, Math.max].map((pick) => xOf(pick(...ratiosOf(row))));
+    const colour = ratio < 1 ? "#e69f00" : "#0072b2";
+    return [
+      text(10, y + 4, "start", `${row.work} (${row.product.split(" ")[0]})`),
+      text(xOf(1 / 8) - 10, y + 4, "end", ratioText(ratio)),
+      `<path d="M${EQUAL_PX} ${y}H${xOf(ratio)}" stroke="${colour}" stroke-width="14"/>`,
+      `<path d="M${least} ${y}H${most}" stroke="#000"/>`,
+    ];
+  });
+  const size = `width="${xOf(16) + 20}" height="${bottom + 10}"`;
+  return [
+    `<svg xmlns="http://www.w3.org/2000/svg" ${size} font-family="sans-serif" font-size="13">`,
+    `<rect ${size} fill="#fff"/>`,
+    text(EQUAL_PX, 16, "middle", "Cairn's rate divided by the other product's"),
+    ...grid,
+    ...bars,
+    "</svg>\n",
+  ].join("\n");
+}
+
+/** Throws if the page lacks the two comments between which its figures stand. */
+export function withFigures(page: string, figures: string): string {
+  const from = page.indexOf(BEGIN);
+  const to = page.indexOf(END);
+  if (from < 0 || to < from) throw new Error(`the page lacks ${BEGIN} or ${END}`);
+  return `${page.slice(0, from)}${BEGIN}\n\n${figures}\n\n${page.slice(to)}`;
+}
+
+/** Returns the files that it wrote. */
+export function writeReport(root: string, rows: readonly Comparison[], machine: string): string[] {
+  const rounds = rows[0]?.ours.length;
+  const pages = {
+    "README.md": shortTable(rows),
+    "docs/performance.md": `${fullTable(rows)}\n\nThese are medians of ${rounds} rounds in one run, on ${machine}.`,
+  };
+  for (const [path, figures] of Object.entries(pages))
+    writeFileSync(join(root, path), withFigures(readFileSync(join(root, path), "utf8"), figures));
+  writeFileSync(join(root, "docs/performance.svg"), chartOf(rows));
+  return [...Object.keys(pages), "docs/performance.svg"];
+}
