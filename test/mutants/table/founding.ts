@@ -27,9 +27,9 @@ export const foundingMutants: readonly Mutant[] = [
     "founders.includes(name)",
     "true",
   ]),
-  tested("cluster-outgrows-a-list", "node/founding.long", "outgrow", [
-    "node/join/growth",
-    "short !== null",
+  tested("cluster-outgrows-a-list", "paxos/founding", "is too short", [
+    FOUNDING,
+    "isShort(list)",
     "false",
   ]),
   tested("waiting-disk-is-a-founder", "paxos/founding", "only with its prepared birth", [
