@@ -55,6 +55,17 @@ test.each([
   expect(parse(line)).toMatchObject({ spec: { name }, args });
 });
 
+test.each([
+  ["s3 put f docs/k --if-none-match", { "if-absent": true }],
+  ["s3 cp docs/a docs/b --if-none-match", { "if-absent": true }],
+  [
+    "kv txn --expect a=1 --expect-absent b --if-absent c",
+    { "if-value": ["a=1"], "if-absent": ["b", "c"] },
+  ],
+])("the released options in `cairn %s` still work", (line, options) => {
+  expect(parse(line)).toMatchObject({ options });
+});
+
 test("the help leaves out other spellings, but answers for them", () => {
   expect(helpText("s3", registry)).not.toMatch(/s3 (ls|rm) /);
   expect(helpText("s3 ls", registry)).toContain("Usage: cairn s3 list");

@@ -96,14 +96,13 @@ function readOptions(
   spec: CommandSpec,
 ): Raw {
   const config = Object.fromEntries(
-    declared.map(({ name, short, form }) => [
-      name,
-      {
-        type: form === "flag" ? ("boolean" as const) : ("string" as const),
-        multiple: true,
-        ...(short === undefined ? {} : { short }),
-      },
-    ]),
+    declared.flatMap(({ name, spelling = name, short, form }) => {
+      const type = form === "flag" ? ("boolean" as const) : ("string" as const);
+      return [
+        [spelling, { type, multiple: true }],
+        [name, { type, multiple: true, ...(short === undefined ? {} : { short }) }],
+      ];
+    }),
   );
   const { tokens } = parseArgs({
     args: [...words],
@@ -117,7 +116,7 @@ function readOptions(
   for (const token of tokens) {
     if (token.kind === "positional") positionals.push(token.value);
     if (token.kind !== "option") continue;
-    const option = declared.find(({ name }) => name === token.name);
+    const option = declared.find(({ name, spelling }) => [name, spelling].includes(token.name));
     if (option === undefined) throw unknownOption(token.rawName, declared, spec);
     const given = values.get(option.name) ?? [];
     if (given.length > 0 && option.many !== true && option.form !== "flag")

@@ -9,6 +9,8 @@ export type OptionForm = "string" | "count" | "duration" | "size" | "flag" | rea
 export type OptionSpec = {
   /** Without dashes: `no-merge`. */
   readonly name: string;
+  /** Its name in an earlier release, which still works. The help leaves it out. */
+  readonly spelling?: string;
   /** One letter, where there is one: `o` for `-o`. */
   readonly short?: string;
   /**
@@ -119,7 +121,7 @@ type Common = {
   readonly errors: readonly string[];
   /** Complete command lines; the first is shown in the README. */
   readonly examples: readonly string[];
-  /** Hidden from help and completion, because it is meant for programs. */
+  /** Hidden from help and completion, because it is meant for programs or another has replaced it. */
   readonly hidden?: true;
 };
 export type CommandSpec = Common & {

@@ -116,6 +116,7 @@ const put = command({
   options: [
     ifVersionOption,
     { name: "if-absent", form: "flag", means: "only if the key does not exist" },
+    { name: "if-value", form: "string", value: "VALUE", means: "only if the key has this value" },
     {
       name: "ttl",
       form: "duration",
@@ -126,21 +127,43 @@ const put = command({
   errors: [...errors, "KV_CONDITION", "HTTP_BODY_TOO_LARGE"],
   examples: ["cairn kv put motd 'all is well'", "cairn kv put motd --if-version 12 < motd.txt"],
   async run(ctx) {
-    const { key, value } = ctx.args;
-    const { "if-version": version, "if-absent": isAbsent, ttl } = ctx.options;
+    const { "if-version": version, "if-absent": isAbsent, "if-value": expect, ttl } = ctx.options;
     if (version !== undefined && isAbsent)
       throw new EngineError("USAGE", "--if-version and --if-absent are mutually exclusive");
-    const headers = isAbsent ? { "if-none-match": "*" } : matching(version);
-    const [path, body] = [pathOf(key), await inputOf(value)];
-    const query = ttl === undefined ? "" : await ttlQuery(ctx, Math.ceil(ttl / 1_000));
-    const reply = await ask(ctx, { method: "PUT", path: path + query, headers, body });
-    const written = reply.header("x-cairn-version");
-    await ctx.answer({ key, version: written }, String(written));
+    if (expect !== undefined && (version !== undefined || isAbsent))
+      throw new EngineError("USAGE", "--if-value excludes --if-version and --if-absent");
+    await write(ctx, { ...ctx.args, version, isAbsent, expect, ttl });
   },
 });
 
+type Write = {
+  readonly key: string;
+  readonly value: string | undefined;
+  readonly version: number | undefined;
+  readonly isAbsent: boolean;
+  readonly expect: string | undefined;
+  readonly ttl?: number | undefined;
+};
+
+async function write(ctx: Asked & Pick<Context, "answer">, wanted: Write): Promise<void> {
+  const { key, expect, ttl } = wanted;
+  const conditions = wanted.isAbsent ? { "if-none-match": "*" } : matching(wanted.version);
+  const path = pathOf(key);
+  const body = await inputOf(wanted.value);
+  const query = ttl === undefined ? "" : await ttlQuery(ctx, Math.ceil(ttl / 1_000));
+  const put = (headers: Record<string, string>, asked: Asked = ctx): Promise<KvReply> =>
+    ask(asked, { method: "PUT", path: path + query, headers, body });
+  const reply = await (expect === undefined
+    ? put(conditions)
+    : swap(ctx, { key, path, expect, put }));
+  const written = reply.header("x-cairn-version");
+  await ctx.answer({ key, version: written }, String(written));
+}
+
+/** The released form of `kv put` with a condition. */
 const cas = command({
   name: "kv cas",
+  hidden: true,
   summary: "Compare and swap: write a value only if the key is as expected",
   args: [
     keyArg,
@@ -166,23 +189,13 @@ const cas = command({
     "cairn kv cas lock free --expect-absent",
   ],
   async run(ctx) {
-    const { key, value } = ctx.args;
     const { expect, "expect-version": version, "expect-absent": isAbsent } = ctx.options;
     if ([expect !== undefined, version !== undefined, isAbsent].filter(Boolean).length !== 1)
       throw new EngineError(
         "USAGE",
         "pass exactly one of --expect, --expect-version and --expect-absent",
       );
-    const path = pathOf(key);
-    const body = await inputOf(value);
-    const put = (headers: Record<string, string>, asked: Asked = ctx): Promise<KvReply> =>
-      ask(asked, { method: "PUT", path, headers, body });
-    const reply =
-      expect === undefined
-        ? await put(isAbsent ? { "if-none-match": "*" } : matching(version))
-        : await swap(ctx, { key, path, expect, put });
-    const written = reply.header("x-cairn-version");
-    await ctx.answer({ key, version: written }, String(written));
+    await write(ctx, { ...ctx.args, version, isAbsent, expect });
   },
 });
 

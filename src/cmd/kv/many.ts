@@ -16,6 +16,7 @@ import {
   UPGRADE_TOLD,
 } from "../../engine/client/etcd.ts";
 import { bytesOf } from "../../engine/client/kv.ts";
+import { type Pair, readPlainKeys } from "../../engine/client/store-rows.ts";
 import { textOrBase64 } from "../../engine/kv/api/line.ts";
 import { prefixSpan } from "../../engine/kv/spans.ts";
 import { type Fields, parseObject } from "../../engine/node/http/http-answer.ts";
@@ -113,14 +114,16 @@ export const kvTxn = command({
   args: [],
   options: [
     {
-      name: "expect",
+      name: "if-value",
+      spelling: "expect",
       form: "string",
       many: true,
       value: "KEY=VALUE",
       means: "only if the key has this value",
     },
     {
-      name: "expect-absent",
+      name: "if-absent",
+      spelling: "expect-absent",
       form: "string",
       many: true,
       value: "KEY",
@@ -130,13 +133,13 @@ export const kvTxn = command({
     { name: "delete", form: "string", many: true, value: "KEY", means: "delete this key" },
   ],
   errors: [...ETCD_ERRORS, "KV_CONDITION", "BAD_OPTION", "INPUT_TOO_LARGE"],
-  examples: ["cairn kv txn --expect alice=10 --expect-absent bob --put alice=7 --put bob=3"],
+  examples: ["cairn kv txn --if-value alice=10 --if-absent bob --put alice=7 --put bob=3"],
   async run(ctx) {
-    const { expect, "expect-absent": absent, put, delete: deleted } = ctx.options;
+    const { "if-value": expect, "if-absent": absent, put, delete: deleted } = ctx.options;
     if (put.length + deleted.length === 0)
       throw new EngineError("USAGE", "pass at least one --put or --delete");
     const compare = [
-      ...expect.map((text) => ({ ...pairOf("expect", text), target: "VALUE" })),
+      ...expect.map((text) => ({ ...pairOf("if-value", text), target: "VALUE" })),
       ...absent.map((key) => ({ key: keyOf(key), target: "VERSION", version: 0 })),
     ];
     const success = [
@@ -154,25 +157,27 @@ export const kvTxn = command({
 
 export const kvExport = command({
   name: "kv export",
-  summary: "Print keys and values as JSON lines, all as of one revision",
-  details: `Keys that have a lease are left out, since an import would keep them for ever.\n${UPGRADE_TOLD}`,
+  summary: "Print keys and values as JSON lines, all as of one moment",
+  details: `Keys that have a lease are left out, since an import would keep them for ever.`,
   args: [{ name: "prefix", optional: true, means: "only keys with this prefix" }],
   options: [],
   errors: [...ETCD_ERRORS, "NOT_FOUND"],
   examples: ["cairn kv export users/"],
   async run(ctx) {
-    const bounds = prefixBounds(bytesOf("the prefix", ctx.args.prefix ?? ""));
+    const prefix = bytesOf("the prefix", ctx.args.prefix ?? "");
     const cluster = await resolveCluster(ctx.cluster);
+    const print = (pairs: readonly Pair[]): Promise<void> => {
+      const lines = pairs.map(({ key, value }) =>
+        JSON.stringify({ ...textOrBase64("key", key), ...textOrBase64("value", value) }),
+      );
+      return ctx.answerBytes(utf8(lines.map((line) => `${line}\n`).join("")));
+    };
+    if (await readPlainKeys(cluster, prefix, ctx.timeoutMs, print)) return;
     let leased = 0;
-    for await (const { rows } of pagesOf(cluster, bounds, ctx.timeoutMs)) {
-      const lines = rows
-        .filter(({ lease }) => lease === undefined)
-        .map(({ key, value }) => ({
-          ...textOrBase64("key", bytesIn(key)),
-          ...textOrBase64("value", bytesIn(value)),
-        }));
-      leased += rows.length - lines.length;
-      await ctx.answerBytes(utf8(lines.map((line) => `${JSON.stringify(line)}\n`).join("")));
+    for await (const { rows } of pagesOf(cluster, prefixBounds(prefix), ctx.timeoutMs)) {
+      const lasting = rows.filter(({ lease }) => lease === undefined);
+      leased += rows.length - lasting.length;
+      await print(lasting.map(({ key, value }) => ({ key: bytesIn(key), value: bytesIn(value) })));
     }
     if (leased > 0) ctx.note(`keys left out because they have a lease: ${leased}`);
   },

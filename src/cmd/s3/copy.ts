@@ -85,7 +85,7 @@ export async function copyInParts(
 
 async function copy(
   ctx: Pick<Context, "answer" | "signal"> & {
-    readonly options: { readonly "if-none-match": boolean };
+    readonly options: { readonly "if-absent": boolean };
   },
   client: S3Client,
   named: Copy,
@@ -99,7 +99,7 @@ async function copy(
   const size = Number(head["content-length"]);
   // Without it, S3 stores the copy of an encrypted object in the clear.
   const headers = head[ENCRYPTION] === undefined ? {} : { [ENCRYPTION]: String(head[ENCRYPTION]) };
-  const conditions = ctx.options["if-none-match"] ? { "if-none-match": "*" } : {};
+  const conditions = ctx.options["if-absent"] ? { "if-none-match": "*" } : {};
   const plan = { ...named, head, headers, conditions, signal: ctx.signal };
   const ask = copyAsk(plan, Math.min(size, BODY_BYTES_MAX), { ...headers, ...conditions });
   const etag = await client.xml(ask, "CopyObjectResult").then(
@@ -126,7 +126,12 @@ export const s3Cp = command({
   ],
   options: [
     recursiveOption("copy every object below the source prefix"),
-    { name: "if-none-match", form: "flag", means: "fail if the key already exists" },
+    {
+      name: "if-absent",
+      spelling: "if-none-match",
+      form: "flag",
+      means: "fail if the key already exists",
+    },
     versionOption,
     nodeOption,
   ],

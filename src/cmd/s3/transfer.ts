@@ -142,7 +142,12 @@ export const s3Put = command({
   args: [{ name: "file", means: "the file to upload, or - for stdin" }, objectArg],
   options: [
     recursiveOption("upload the regular files of a directory below BUCKET[/PREFIX]"),
-    { name: "if-none-match", form: "flag", means: "fail if the key already exists" },
+    {
+      name: "if-absent",
+      spelling: "if-none-match",
+      form: "flag",
+      means: "fail if the key already exists",
+    },
     { name: "content-type", form: "string", value: "TYPE", means: "the object's Content-Type" },
     nodeOption,
   ],
@@ -157,7 +162,7 @@ export const s3Put = command({
     const type = ctx.options["content-type"];
     const headers =
       type === undefined ? {} : { "content-type": headerValue("--content-type", type) };
-    const conditions = ctx.options["if-none-match"] ? { "if-none-match": "*" } : {};
+    const conditions = ctx.options["if-absent"] ? { "if-none-match": "*" } : {};
     if (!ctx.options.recursive) {
       const path = objectPath(object);
       if (file !== "-") await stat(file).catch((cause) => Promise.reject(fileError(file, cause)));

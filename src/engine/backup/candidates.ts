@@ -3,6 +3,7 @@
  * does not name the buckets, so they are looked up in the saved rows.
  */
 import { compareBytes } from "../base/bytes.ts";
+import type { Put } from "../client/store-rows.ts";
 import { keyParts, prefixes } from "../s3/metadata/schema.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { hasPrefix } from "./chunk-list.ts";
@@ -11,7 +12,6 @@ import { readList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import { damageIn, type Repository } from "./repository/repository.ts";
 import type { Candidate } from "./repository/retention.ts";
-import type { Put } from "./rows.ts";
 
 const unlessDamaged = (error: unknown): null => {
   damageIn(error);

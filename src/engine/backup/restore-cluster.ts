@@ -11,6 +11,7 @@ import type { ErrorCode } from "../base/errors.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { sizeText } from "../base/text.ts";
+import type { Put } from "../client/store-rows.ts";
 import { SECRET_FILE } from "../node/config/cluster-secret.ts";
 import { CONFIG_FILE, LOG_KEY_FILE, loadNode, type NodeConfig } from "../node/config/config.ts";
 import { createSeedFile } from "../node/config/identity-file.ts";
@@ -48,7 +49,7 @@ import type { Manifest } from "./repository/manifest.ts";
 import type { OpenBackup } from "./repository/repository.ts";
 import { RestoreJournal } from "./restore-journal.ts";
 import { restoreVolume } from "./restore-volume.ts";
-import { type Put, readRows } from "./rows.ts";
+import { readRows } from "./rows.ts";
 import type { CarriedSettings } from "./settings.ts";
 import { carriedSettings } from "./settings.ts";
 

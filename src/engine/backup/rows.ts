@@ -3,12 +3,8 @@
  * a change to one row leaves the other pages as they were.
  */
 
-import { concatBytes, equalBytes, readU32be, utf8 } from "../base/bytes.ts";
-import type { Op } from "../base/effects.ts";
-import { EngineError } from "../base/errors.ts";
-import type { ClientNode } from "../client/cluster.ts";
-import { streamNode } from "../node/http/ask-node.ts";
-import { parseObject, toldError } from "../node/http/http-answer.ts";
+import { equalBytes } from "../base/bytes.ts";
+import { batchesFrom, type Put } from "../client/store-rows.ts";
 import { registerRecord } from "../paxos/services/register.ts";
 import { keyParts, prefixes, secretRow } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
@@ -23,8 +19,6 @@ import { readList, writeList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import type { Source } from "./source.ts";
 
-export type Put = Extract<Op, { op: "put" }>;
-
 const PAGE_BYTES_MEAN = 4_096;
 const PAGE_BYTES_MAX = 256 * 1_024;
 /** About what it takes to decode a row, however small it is. */
@@ -32,8 +26,6 @@ const ROW_GARBAGE_BYTES = 1_024;
 /** What one commit of a restore writes. */
 const BATCH_BYTES = 2 * 1_024 * 1_024;
 const BATCH_ROWS = 8_192;
-const FRAME_BYTES_MAX = 8 * 1_024 * 1_024;
-const JSON_START = utf8("{");
 const KV = replicatedKeys.kv(new Uint8Array(0));
 const VOLUMES = replicatedKeys.volumeMap("");
 const REGISTERS = replicatedKeys.register(new Uint8Array(0));
@@ -103,33 +95,6 @@ export const saveRows = (
     const list = await writeList(blobs, pages());
     return { store: { ...store, list }, chunks, ...found };
   });
-
-/** Reads the frames of `/backup/rows`, and sets the version at their end. */
-async function* batchesFrom(
-  node: ClientNode,
-  timeoutMs: number,
-  store: { version: number },
-): AsyncGenerator<readonly Put[]> {
-  let held: Uint8Array = new Uint8Array(0);
-  for await (const part of streamNode(node, "GET /backup/rows", timeoutMs, {})) {
-    held = concatBytes(held, part);
-    while (held.length >= 4 && held.length >= 4 + readU32be(held, 0)) {
-      const frame = held.subarray(4, 4 + readU32be(held, 0));
-      held = held.subarray(4 + frame.length);
-      if (!hasPrefix(frame, JSON_START)) {
-        yield decodeBatch(frame).batch as readonly Put[];
-        continue;
-      }
-      const end = parseObject(frame);
-      const error = toldError(end, `${node.id}: `);
-      if (error !== null) throw error;
-      store.version = Number(end?.["version"]);
-      return;
-    }
-    if (held.length > FRAME_BYTES_MAX) break;
-  }
-  throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin} did not send all its rows`);
-}
 
 /** The saved rows from page `first` on, in key order and in batches that suit one commit. `next` is the page after each. */
 export async function* readRows(

@@ -1,0 +1,88 @@
+/**
+ * Reads the rows of a node's store as of one version, for backups and for `cairn kv export`.
+ */
+import { compareBytes, concatBytes, equalBytes, readU32be } from "../base/bytes.ts";
+import type { Op } from "../base/effects.ts";
+import { EngineError } from "../base/errors.ts";
+import { asFailure, streamNode } from "../node/http/ask-node.ts";
+import { parseObject, toldError } from "../node/http/http-answer.ts";
+import { decodeBatch } from "../store/batch.ts";
+import { replicatedKeys } from "../store/keys.ts";
+import { askInTurn, MAYBE_DONE } from "./ask-in-turn.ts";
+import type { ClientCluster, ClientNode } from "./cluster.ts";
+
+export type Put = Extract<Op, { op: "put" }>;
+export type Pair = Pick<Put, "key" | "value">;
+
+const FRAME_BYTES_MAX = 8 * 1_024 * 1_024;
+const JSON_START = "{".charCodeAt(0);
+const KV_FORMAT = replicatedKeys.serviceFormat("kv");
+const KV_KEYS = replicatedKeys.kv(new Uint8Array(0));
+
+/** Reads the frames of `/backup/rows`, and sets the version at their end. */
+export async function* batchesFrom(
+  node: ClientNode,
+  timeoutMs: number,
+  store: { version: number },
+): AsyncGenerator<readonly Put[]> {
+  let held: Uint8Array = new Uint8Array(0);
+  for await (const part of streamNode(node, "GET /backup/rows", timeoutMs, {})) {
+    held = concatBytes(held, part);
+    while (held.length >= 4 && held.length >= 4 + readU32be(held, 0)) {
+      const frame = held.subarray(4, 4 + readU32be(held, 0));
+      held = held.subarray(4 + frame.length);
+      if (frame[0] !== JSON_START) {
+        yield decodeBatch(frame).batch as readonly Put[];
+        continue;
+      }
+      const end = parseObject(frame);
+      const error = toldError(end, `${node.id}: `);
+      if (error !== null) throw error;
+      store.version = Number(end?.["version"]);
+      return;
+    }
+    if (held.length > FRAME_BYTES_MAX) break;
+  }
+  throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin} did not send all its rows`);
+}
+
+/**
+ * Gives `take` the keys with this prefix, if the store has no revisions. The etcd API would give it
+ * revisions for good. Returns false, before any key, if that API is needed.
+ */
+export async function readPlainKeys(
+  cluster: ClientCluster,
+  prefix: Uint8Array,
+  timeoutMs: number,
+  take: (pairs: readonly Pair[]) => Promise<void>,
+): Promise<boolean> {
+  const begun = await askInTurn(cluster, {
+    timeoutMs,
+    tryNext: MAYBE_DONE,
+    ifOlder: "UNAVAILABLE",
+    async ask(node) {
+      const batches = batchesFrom(node, timeoutMs, { version: 0 });
+      return { batches, first: await batches.next() };
+    },
+  }).catch(asFailure);
+  // Only a store with revisions has tokens for applications.
+  if (begun instanceof EngineError && begun.code === "NOT_ALLOWED") return false;
+  if (begun instanceof EngineError) throw begun;
+  const { batches } = begun;
+  const from = replicatedKeys.kv(prefix);
+  const orderOf = ({ key }: Put): number => compareBytes(key.subarray(0, from.length), from);
+  try {
+    for (let next = begun.first; next.done !== true; next = await batches.next()) {
+      const rows = next.value;
+      // The format's row comes before the keys.
+      if (rows.some(({ key, value }) => equalBytes(key, KV_FORMAT) && (value[0] ?? 1) > 1))
+        return false;
+      const wanted = rows.filter((row) => orderOf(row) === 0);
+      await take(wanted.map(({ key, value }) => ({ key: key.subarray(KV_KEYS.length), value })));
+      if (rows.some((row) => orderOf(row) > 0)) break;
+    }
+    return true;
+  } finally {
+    await batches.return(undefined);
+  }
+}
