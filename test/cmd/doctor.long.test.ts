@@ -3,7 +3,7 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { chmodSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Finding } from "../../src/cmd/doctor/survey.ts";
+import type { Finding } from "../../src/engine/health/overview.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
 import { liveCluster } from "../cluster/cluster.ts";

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Browser, chromium, type Page } from "playwright-core";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster, freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
 import { pageBundle } from "../../src/engine/node/page/bundle.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { COMPILED, UpBench } from "../node/up-bench.ts";
@@ -87,10 +87,12 @@ beforeAll(async () => {
   if (CHROMIUM === null) return;
   bench = await UpBench.open(COMPILED);
   const { nodes, origin } = await createCluster(bench.data, { nodeCount: 3, knobs: {} });
+  const s3Ports = await freePorts(nodes.length);
   for (const { id, dir, admin } of nodes) {
     const path = join(dir, "config.toml");
     const tokens = `adminToken = "${ADMIN_TOKEN}"\nreadToken = "${READ_TOKEN}"`;
-    const config = readFileSync(path, "utf8").replace("[listen]", `[listen]\n${tokens}`);
+    const s3 = `s3 = "127.0.0.1:${s3Ports.pop()}"`;
+    const config = readFileSync(path, "utf8").replace("[listen]", `[listen]\n${tokens}\n${s3}`);
     writeFileSync(path, config.replace(origin, MARKUP));
     admins[id as Id] = `http://127.0.0.1:${admin.port}`;
   }
@@ -129,7 +131,7 @@ browserTest("the page's files need no token, and its data does", async () => {
   expect(answer?.headers()["content-security-policy"]).toStartWith("default-src 'none'; ");
   expect(await (await fetch(`${admins.b}/ui/page.js`)).text()).toBe((await pageBundle()).script);
   expect((await fetch(`${admins.b}/ui/config.toml`)).status).toBe(404);
-  for (const path of ["/overview", "/events"])
+  for (const path of ["/overview", "/overview/findings", "/events"])
     expect((await fetch(admins.b + path)).status).toBe(403);
   await page.getByLabel("Token").fill("wrong");
   await page.keyboard.press("Enter");
@@ -161,6 +163,24 @@ browserTest("the page shows disk space, missing copies and the latency of reques
   await page.route("**/overview", (route) => route.fulfill({ json: overview }));
   await pageShows("#nodes [data-name=a] .badge.warn", /^3d 1\dh left$/);
   await page.unrouteAll({ behavior: "wait" });
+});
+
+browserTest("the page shows releases, the last backup and the advice of doctor", async () => {
+  await pageShows("#nodes [data-name=a] [data-column=Release]", /^\d+\.\d+\.\d+$/);
+  await pageShows("header", "last backup none");
+  const done = { method: "POST", body: '{"ageMs": 7200000}' };
+  await fetch(`${admins.a}/backup/done`, {
+    ...done,
+    headers: { authorization: `Bearer ${ADMIN_TOKEN}` },
+  });
+  await pageShows("header", "last backup 2h 0m ago");
+  await admin("volume", "set", "data", "--answer", "window");
+  const doctor = await bench.run("doctor", "--cluster", withToken(READ_TOKEN), "--json");
+  const { findings } = await (await get("b", "/overview/findings")).json();
+  expect(findings).toEqual(JSON.parse(doctor.stdout).findings);
+  await page.reload();
+  await pageShows("#advice li code", "cairn volume set data --answer applied");
+  await admin("volume", "set", "data", "--answer", "applied");
 });
 
 browserTest("markup in a name is shown as text, and the page fits a phone", async () => {
@@ -201,6 +221,7 @@ browserTest("a node is killed and returns", async () => {
   await statusShows(8, /^c +down .*^- volume data is degraded/ms);
   await pageShows("header", "degraded");
   await pageShows("#nodes [data-name=c]", "down");
+  await pageShows("#advice li", /^c: gives no report.*Fix: start it/);
   await pageShows("#volumes [data-name=data]", "c: stale");
   await pageShows("#merge .legend", /b 1.*c 0.*quorum 1/);
   await pageShows("#events li", "peer lost peer=c");
@@ -212,6 +233,15 @@ browserTest("a node is killed and returns", async () => {
   await pageShows("#merge .legend", /b 1.*c 1.*quorum 1/);
   for (const event of ["peer back peer=c", "mirror stale volume=data", "resync finished"])
     await pageShows("#events li", event);
+});
+
+browserTest("the page lists audited buckets with their records", async () => {
+  await admin("s3", "bucket", "create", "ledger", "--audit");
+  await admin("s3", "bucket", "create", "plain");
+  await admin("s3", "put", join(bench.folder, "entry"), "ledger/entry");
+  await pageShows("#audits [data-name=ledger] [data-column=Records]", /^3$/);
+  await pageShows("#audits [data-column='Not in the log yet']", /^0$/);
+  expect(await page.locator("#audits tbody tr").count()).toBe(1);
 });
 
 browserTest("a sync is logged, however quick", async () => {

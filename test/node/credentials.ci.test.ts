@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
-import { ports } from "../../src/cmd/doctor/machines.ts";
+import { ports } from "../../src/engine/health/machines.ts";
 import { faultsOf } from "../../src/engine/node/http/certificate.ts";
 import { shell } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
@@ -151,7 +151,10 @@ test("a certificate that is not valid yet, or that tls.ca did not sign, has a fa
 test("doctor warns of an open NBD port only if it requires no certificate", () => {
   const facts = { hasTls: true, openPorts: [{ name: "nbd", address: "0.0.0.0:7104" }] };
   const found = (clientCaPorts: string[]) =>
-    ports({ nodes: [{ id: "a", facts, status: { security: { clientCaPorts } } }] } as never);
+    ports({
+      nodes: [{ id: "a", facts, status: { security: { clientCaPorts } } }],
+      health: { overview: {} },
+    } as never);
   expect([found(["admin"]).length, found(["nbd"]).length]).toEqual([1, 0]);
 });
 

@@ -7,11 +7,10 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { escapeLine } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import { AWAITS_FINALIZE, type Problem } from "../../engine/health/overview.ts";
+import type { Survey } from "../../engine/health/machines.ts";
+import { AWAITS_FINALIZE, type Finding } from "../../engine/health/overview.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import type { Found } from "./machines.ts";
-import { type Finding, type Survey, survey } from "./survey.ts";
 
 const FOUND_PROBLEMS = 8;
 /** These judge what a node reports at `/doctor`. */
@@ -49,16 +48,14 @@ async function examine(
   given: string | undefined,
   timeoutMs: number,
 ): Promise<Report & { readonly unsure: readonly string[] }> {
-  const machines = await import("./machines.ts");
+  const { surveyOf } = await import("../../engine/client/health.ts");
+  const { checksOf, findingsIn } = await import("../../engine/health/findings.ts");
   const { plainQuorum } = await import("../../engine/health/assess.ts");
-  const { quorums } = await import("./quorums.ts");
-  const { answerModes } = await import("./volumes.ts");
-  const { heldGarbage } = await import("./s3.ts");
   let surveyed: Survey;
   try {
     // If the given nodes refuse to name the others, the survey finds out why.
     const cluster = await wholeCluster(given).catch(() => resolveCluster(given));
-    surveyed = await survey(cluster, timeoutMs);
+    surveyed = await surveyOf(cluster, timeoutMs);
   } catch (error) {
     // The cluster was named by a node's directory, whose config is not read without its key.
     if (!(error instanceof EngineError) || error.code !== "IDENTITY_MODE") throw error;
@@ -75,29 +72,8 @@ async function examine(
     };
   }
   const { health } = surveyed;
-  const shared = (name: Problem["check"]): Found[] =>
-    health.problems
-      .filter(({ check }) => check === name)
-      .map(({ node, text, fix }) => ({ node, problem: text, fix }));
-  // The nodes' own probes name addresses and causes. The margins include the lost quorums.
-  const unreached = machines.reachability(surveyed);
-  const checks = {
-    reachability: unreached.length > 0 ? unreached : shared("reachability"),
-    health: shared("health"),
-    clocks: machines.clocks(surveyed),
-    versions: machines.versions(surveyed),
-    disk: [...shared("disk"), ...machines.sharedDisks(surveyed)],
-    descriptors: machines.descriptors(surveyed),
-    "key-files": machines.keyFiles(surveyed),
-    quorums: quorums(surveyed),
-    log: shared("log"),
-    volumes: [...shared("volumes"), ...answerModes(surveyed)],
-    s3: [...shared("s3"), ...heldGarbage(surveyed)],
-    ports: [...machines.ports(surveyed), ...shared("ports")],
-  };
-  const findings = Object.entries(checks).flatMap(([check, all]) =>
-    all.map((found) => ({ check, ...found })),
-  );
+  const checks = checksOf(surveyed);
+  const findings = findingsIn(checks);
   const unknown = [
     ...Object.entries(health.overview.services).flatMap(([name, { state }]) =>
       state === "unknown" ? name : [],

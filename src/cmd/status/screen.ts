@@ -7,6 +7,7 @@ import type { OverviewAnswer } from "../../engine/admin/answers.ts";
 import { escapeLine, sizeText } from "../../engine/base/text.ts";
 import {
   AWAITS_FINALIZE,
+  backupAge,
   reservedText,
   roughDuration,
   ZONE_SERVICES,
@@ -72,12 +73,6 @@ function zoneLines({ zones = [], nodes }: OverviewAnswer): string[] {
     "",
   ];
 }
-
-/** An older release does not report it. */
-const backupAge = ({ lastBackup, time }: OverviewAnswer): string =>
-  lastBackup
-    ? `${roughDuration(Math.max(0, Date.parse(time) - Date.parse(lastBackup)))} ago`
-    : "none";
 
 function nodeRow(node: OverviewAnswer["nodes"][number], leader: string | null): unknown[] {
   const { id, state, sync, roles, applied, logSize, uptimeMs, admin } = node;

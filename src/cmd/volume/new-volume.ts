@@ -5,9 +5,10 @@
 import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import type { BodyOf } from "../../engine/admin/table.ts";
 import { sizeText } from "../../engine/base/text.ts";
+import { WINDOW_RISK } from "../../engine/health/findings.ts";
 import { DEFAULT_ANSWER } from "../../engine/volume/map.ts";
 import type { Context } from "../cli/spec.ts";
-import { answerOption, exclusiveOption, WINDOW_RISK } from "./settings.ts";
+import { answerOption, exclusiveOption } from "./settings.ts";
 
 export const NAME_FORM = 'up to 64 lower-case letters, digits, ".", "_" and "-"';
 

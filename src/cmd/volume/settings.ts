@@ -1,14 +1,13 @@
 /**
  * `cairn volume set` and `cairn volume detach`: when a volume answers a write, and who may write.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
+import { WINDOW_RISK } from "../../engine/health/findings.ts";
 import { ANSWER_MODES } from "../../engine/volume/map.ts";
 import { command } from "../cli/spec.ts";
 import { clientOf, nameArg } from "./arguments.ts";
 import { exclusiveText } from "./view.ts";
-
-export const WINDOW_RISK =
-  "in the mode window, unflushed writes are lost if the owner and the client's node die together, and a client that reconnects by itself is not told";
 
 export const answerOption = {
   name: "answer",

@@ -349,6 +349,7 @@ export const s3Status = {
   confined: optional(orNull(byName(count))),
   auditBacklog: optional(count),
   auditWaitsSinceMs: optional(orNull(number)),
+  audited: optional(list({ name: text, records: count, unlogged: count })),
 };
 
 export const accessKey = {

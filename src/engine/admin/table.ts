@@ -123,6 +123,10 @@ export const ROUTES = {
   "GET /peers": { ...REPORT, answer: { unreached: texts } },
   "GET /doctor": { ...REPORT, answer: machine },
   "GET /overview": { ...REPORT, answer: overview },
+  "GET /overview/findings": {
+    ...REPORT,
+    answer: { findings: list({ check: text, node: orNull(text), problem: text, fix: text }) },
+  },
   "GET /overview/metrics": REPORT,
   "POST /drain": { body: {}, answer: {} },
   "POST /disks/use": { body: { dir: text }, answer: dataDisk },

@@ -353,6 +353,7 @@ function s3Of({ nodes }: Seen, s3: S3Counts, now: Date): S3Overview {
     lostChunks: Math.max(0, ...perNode(METRICS.chunksLost)),
     auditBacklog,
     auditWaitMs: Math.max(0, now.getTime() - (auditWaitsSinceMs ?? now.getTime())),
+    audited: s3.audited,
   };
 }
 

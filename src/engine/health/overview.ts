@@ -50,6 +50,15 @@ export type Problem = {
   readonly fix: string;
 };
 
+/** What a check of `cairn doctor` has found. */
+export type Finding = {
+  readonly check: string;
+  /** Null for the cluster as a whole. */
+  readonly node: string | null;
+  readonly problem: string;
+  readonly fix: string;
+};
+
 export type Quorum = {
   readonly name: string;
   readonly members: readonly string[];
@@ -212,6 +221,15 @@ export type S3Overview = {
   /** Records of audited buckets that are not in the log yet, and the age of the oldest. */
   readonly auditBacklog: number;
   readonly auditWaitMs: number;
+  /** The first 100. Null if the node that was asked runs an earlier release. */
+  readonly audited: readonly AuditedBucket[] | null;
+};
+
+export type AuditedBucket = {
+  readonly name: string;
+  readonly records: number;
+  /** Records that are not in the log yet. */
+  readonly unlogged: number;
 };
 
 export type EventOverview = {
@@ -230,3 +248,11 @@ export function roughDuration(ms: number): string {
   if (hours > 0) return `${hours}h ${minutes % 60}m`;
   return minutes > 0 ? `${minutes}m ${seconds % 60}s` : `${seconds}s`;
 }
+
+export const backupAge = (overview: {
+  lastBackup?: string | null | undefined;
+  time: string;
+}): string =>
+  overview.lastBackup
+    ? `${roughDuration(Math.max(0, Date.parse(overview.time) - Date.parse(overview.lastBackup)))} ago`
+    : "none";

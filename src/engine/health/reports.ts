@@ -5,6 +5,7 @@
 import type { NodeStatus, VolumeAnswer } from "../admin/answers.ts";
 import type { AnswerTo } from "../admin/table.ts";
 import type { EngineError } from "../base/errors.ts";
+import type { AuditedBucket } from "./overview.ts";
 
 export type NodeReport = {
   readonly id: string;
@@ -26,6 +27,7 @@ export type S3Counts = Readonly<
 > & {
   readonly auditWaitsSinceMs: number | null;
   readonly isGcHeld: boolean;
+  readonly audited: readonly AuditedBucket[] | null;
   /** By zone, the chunks that only it has. Null if they are not counted. */
   readonly confined: Readonly<Record<string, number>> | null;
 };

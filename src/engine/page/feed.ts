@@ -23,7 +23,7 @@ type Polled = {
   readonly failure: Failure | null;
 };
 
-export type Feed = Polled & { readonly hasToken: boolean; setToken(token: string): void };
+export type Feed = Polled & { readonly token: string | null; setToken(token: string): void };
 
 export function useFeed(): Feed {
   const [token, setToken] = useState(() => tokenInAddress() ?? sessionStorage.getItem(TOKEN_KEY));
@@ -38,7 +38,7 @@ export function useFeed(): Feed {
     let timer = 0;
     let isOver = false;
     const poll = async (): Promise<void> => {
-      const answer = await ask(token);
+      const answer = await ask<Overview>("../overview", token);
       if (isOver) return;
       setPolled((before) =>
         "kind" in answer ? { ...before, failure: answer } : withOverview(before, answer),
@@ -51,7 +51,7 @@ export function useFeed(): Feed {
       clearTimeout(timer);
     };
   }, [token]);
-  return { ...polled, hasToken: token !== null, setToken };
+  return { ...polled, token, setToken };
 }
 
 /** Takes the token out of the address, so that it is neither shown nor bookmarked. */
@@ -62,11 +62,11 @@ function tokenInAddress(): string | null {
   return token;
 }
 
-async function ask(token: string | null): Promise<Overview | Failure> {
+export async function ask<T>(path: string, token: string | null): Promise<T | Failure> {
   if (token !== null && !/^[!-~]+$/.test(token))
     return { kind: "refused", message: "a token consists of printable ASCII characters" };
   try {
-    const answer = await fetch("../overview", {
+    const answer = await fetch(path, {
       headers: token === null ? {} : { authorization: `Bearer ${token}` },
       signal: AbortSignal.timeout(TIMEOUT_MS),
     });

@@ -5,9 +5,11 @@
 import { type JSX, render } from "preact";
 import "uplot/dist/uPlot.min.css";
 import "./page.css";
+import { backupAge } from "../health/overview.ts";
+import { Advice, Problems } from "./advice.tsx";
 import { MergePanel, S3Panel } from "./charts.tsx";
 import { type Feed, useFeed } from "./feed.ts";
-import { Badge, clockTime, Events, Nodes, Problems, Services, Volumes } from "./panels.tsx";
+import { Audits, Badge, clockTime, Events, Nodes, Services, Volumes } from "./panels.tsx";
 import { RequestsPanel } from "./requests.tsx";
 
 function Page(): JSX.Element {
@@ -23,7 +25,8 @@ function Page(): JSX.Element {
         {state !== undefined && <Badge state={state} />}
         {overview !== null && (
           <span class="muted">
-            cluster {overview.cluster?.slice(0, 8)}, updated {clockTime(overview.time)}
+            cluster {overview.cluster?.slice(0, 8)}, last backup {backupAge(overview)}, updated{" "}
+            {clockTime(overview.time)}
           </span>
         )}
       </header>
@@ -40,11 +43,13 @@ function Page(): JSX.Element {
         <main class={failure === null ? "" : "outdated"}>
           <Services overview={overview} />
           <Problems overview={overview} />
+          <Advice overview={overview} token={feed.token} />
           <Nodes overview={overview} />
           <MergePanel overview={overview} history={history} />
           <S3Panel overview={overview} history={history} />
           <RequestsPanel history={history} />
           <Volumes overview={overview} />
+          <Audits overview={overview} />
           <Events overview={overview} />
         </main>
       )}
@@ -68,7 +73,7 @@ function TokenForm({ feed, message }: { feed: Feed; message: string }): JSX.Elem
         <input name="token" type="password" autocomplete="off" pattern="\s*[!-~]+\s*" required />
       </label>
       <button type="submit">Show the cluster</button>
-      {feed.hasToken && <p role="alert">The token was refused: {message}</p>}
+      {feed.token !== null && <p role="alert">The token was refused: {message}</p>}
     </form>
   );
 }

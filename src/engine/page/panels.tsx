@@ -1,5 +1,5 @@
 /**
- * The page's tables and lists: services, problems, nodes, volumes and events.
+ * The page's tables and lists: services, nodes, volumes, audited buckets and events.
  */
 
 import type { ComponentChildren, JSX } from "preact";
@@ -70,19 +70,6 @@ export function Services({ overview }: Shown): JSX.Element {
   );
 }
 
-export function Problems({ overview: { problems } }: Shown): JSX.Element | null {
-  if (problems.length === 0) return null;
-  return (
-    <Panel id="problems" title="Problems">
-      <ul>
-        {problems.map((problem) => (
-          <li key={problem}>{problem}</li>
-        ))}
-      </ul>
-    </Panel>
-  );
-}
-
 /** On a phone each row becomes a card, and each cell shows its column's name. */
 function Table(props: {
   columns: readonly string[];
@@ -123,6 +110,7 @@ export function Nodes({ overview: { nodes, leader, time } }: Shown): JSX.Element
           "Node",
           "State",
           "Roles",
+          "Release",
           "KV version",
           "Log size",
           "Uptime",
@@ -135,6 +123,10 @@ export function Nodes({ overview: { nodes, leader, time } }: Shown): JSX.Element
           <NodeState key="state" node={node} />,
           <span key="roles">
             {node.id === leader && <span class="badge leader">leader</span>} {node.roles.join(", ")}
+            {node.zone !== null && <span class="muted"> in {node.zone}</span>}
+          </span>,
+          <span key="release" title={node.version ?? ""}>
+            {node.version?.match(/\d+\.\d+\.\d+/)?.[0] ?? "–"}
           </span>,
           count(node.applied),
           count(node.logSize),
@@ -218,6 +210,22 @@ function Mirror(props: {
         </span>
       )}
     </span>
+  );
+}
+
+export function Audits({ overview: { s3 } }: Shown): JSX.Element | null {
+  if (!s3?.audited?.length) return null;
+  return (
+    <Panel id="audits" title="Audited buckets">
+      <Table
+        columns={["Bucket", "Records", "Not in the log yet"]}
+        rows={s3.audited.map(({ name, records, unlogged }) => [
+          name,
+          count(records),
+          count(unlogged),
+        ])}
+      />
+    </Panel>
   );
 }
 

@@ -51,7 +51,7 @@ import type { EtcdHost } from "../kv/host.ts";
 import type { LogHost } from "../log/log-host.ts";
 import { random } from "../os/random.ts";
 import { overviewMetrics } from "../overview/metrics.ts";
-import { overviewRoute } from "../overview/route.ts";
+import { findingsRoute, overviewRoute } from "../overview/route.ts";
 import { answerPage, isPage } from "../page/files.ts";
 import type { DecidedMembers } from "../replica/decided-members.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -116,6 +116,7 @@ export function adminView(parts: AdminParts): AdminView {
   const scrubs = new ScrubRoute(parts.boot);
   const backups = new BackupRoutes(parts);
   const overview = overviewRoute(config.node, (request) => answerAdmin(request, view));
+  const findings = findingsRoute(config.node, (request) => answerAdmin(request, view));
   const open = <Part>(part: Part | null, name = "store"): Part => {
     if (part !== null && !parts.isClosing) return part;
     throw new EngineError("NOT_READY", `the node's ${name} is not open`);
@@ -196,6 +197,7 @@ export function adminView(parts: AdminParts): AdminView {
       "GET /peers": async () => ({ unreached: await s3.unreached() }),
       "GET /doctor": doctorRoute(config.node),
       "GET /overview": ({ request }) => overview(request),
+      "GET /overview/findings": ({ request }) => findings(request),
       "GET /overview/metrics": ({ request }) =>
         overview(request).then(overviewMetrics).then(metricsAnswer),
       "POST /drain": () => parts.drain().then(() => ({ id: config.node.self.name })),

@@ -14,7 +14,7 @@ import { answerIn, asFailure, type Callee, type Reply, refusalIn } from "../http
 /** A node that runs answers within milliseconds, and lists volumes within about a second. */
 export const ASK_MS = 3_000;
 
-type Report = `GET /${"status" | "events" | "peers" | "volumes" | "s3/status"}`;
+type Report = `GET /${"status" | "events" | "peers" | "volumes" | "s3/status" | "doctor"}`;
 
 export type Source = Callee & {
   /** Throws an EngineError if no response arrives. */
@@ -51,7 +51,7 @@ export async function gather(sources: readonly Source[]): Promise<Gathered> {
   return { reports, volumes, s3 };
 }
 
-const read = async <R extends Report>(source: Source, route: R): Promise<AnswerTo<R>> =>
+export const read = async <R extends Report>(source: Source, route: R): Promise<AnswerTo<R>> =>
   answerIn(source, route, await source.get(route), ROUTES[route].answer as Shape) as AnswerTo<R>;
 
 const nothing = (error: unknown): null => asFailure(error) && null;
@@ -105,5 +105,5 @@ async function s3CountsOf({ source, release }: Ready): Promise<S3Counts | null> 
   const { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs, isGcHeld } = told;
   const counts = { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs, isGcHeld };
   if (Object.values(counts).includes(undefined)) return null;
-  return { ...counts, confined: told.confined ?? null } as S3Counts;
+  return { ...counts, confined: told.confined ?? null, audited: told.audited ?? null } as S3Counts;
 }

@@ -18,7 +18,7 @@ import type { Gateway } from "../api/gateway.ts";
 import type { Credentials } from "../api/keys.ts";
 import { type Keyring, REGION } from "../api/keys.ts";
 import type { Backlog } from "../audit/backlog.ts";
-import { backlogOf } from "../audit/backlog.ts";
+import { type Audited, auditedIn, backlogOf } from "../audit/backlog.ts";
 import type { CollectReport } from "../chunks/collector.ts";
 import { emptyCollect } from "../chunks/collector.ts";
 import type { ExpiryReport } from "../chunks/expiry.ts";
@@ -68,6 +68,7 @@ type JobStatus = Omit<Job, "done"> & { readonly isDone: boolean };
 type Counts = Backlog &
   Record<"version" | "buckets" | "uploads" | "underReplicated", number> & {
     isGcHeld: boolean;
+    audited: Audited[];
     confined: Record<string, number> | null;
   };
 type S3Status = { [Name in keyof Counts]: Counts[Name] | undefined } & {
@@ -87,6 +88,7 @@ const UNCOUNTED: Record<keyof Counts, undefined> = {
   underReplicated: undefined,
   isGcHeld: undefined,
   confined: undefined,
+  audited: undefined,
   auditBacklog: undefined,
   auditWaitsSinceMs: undefined,
 };
@@ -127,6 +129,7 @@ export class S3Admin {
       isGcHeld: rows.has(rowKeys.gcHold()),
       confined: this.table.confined && Object.fromEntries(this.table.confined),
       ...backlogOf(rows),
+      audited: auditedIn(rows),
     });
     const url = this.view.url();
     return {

@@ -1,5 +1,5 @@
 /**
- * The records that are not in the log yet, for status and metrics.
+ * The audited buckets, and their records that are not in the log yet, for status and metrics.
  */
 import { fromUtf8 } from "../../base/bytes.ts";
 import { AS_STORED, type Rows } from "../metadata/rows.ts";
@@ -8,6 +8,7 @@ import { parseRecord } from "./record.ts";
 import { auditOf } from "./trail.ts";
 
 const BUCKET_COUNT_MAX = 1_000;
+const LISTED_COUNT_MAX = 100;
 
 export type Backlog = {
   readonly auditBacklog: number;
@@ -28,3 +29,17 @@ export function backlogOf(rows: Rows): Backlog {
   }
   return { auditBacklog, auditWaitsSinceMs: times.length === 0 ? null : Math.min(...times) };
 }
+
+export type Audited = {
+  readonly name: string;
+  readonly records: number;
+  readonly unlogged: number;
+};
+
+export const auditedIn = (rows: Rows): Audited[] =>
+  rows.page(prefixes.audit, prefixes.audit, LISTED_COUNT_MAX).flatMap(({ key }) => {
+    const audit = auditOf(rows, keyParts.number(key));
+    if (audit === null || audit.phase === "deleted") return [];
+    const { bucket, first, count, logged } = audit;
+    return { name: bucket, records: count - first, unlogged: count - logged };
+  });

@@ -2,10 +2,32 @@
  * The checks of `cairn doctor` that concern the nodes' machines and settings (docs/operations.md).
  */
 
-import { shellWord } from "../../engine/base/text.ts";
-import { CERTIFICATE_MS_MIN } from "../../engine/health/overview.ts";
-import { exposedFiles } from "../../engine/node/config/key-files.ts";
-import type { Finding, Survey, Surveyed } from "./survey.ts";
+import type { NodeStatus } from "../admin/answers.ts";
+import type { AnswerTo } from "../admin/table.ts";
+import type { EngineError } from "../base/errors.ts";
+import { shellWord } from "../base/text.ts";
+import type { Assessment } from "./assess.ts";
+import { CERTIFICATE_MS_MIN, type Finding } from "./overview.ts";
+import type { Gathered } from "./reports.ts";
+
+export type Surveyed = {
+  readonly id: string;
+  readonly admin: string;
+  /** Null if it did not answer, and then `error` says why. */
+  readonly status: NodeStatus | null;
+  /** Null if it did not answer, or is too old to have the route (`error` is NOT_FOUND). */
+  readonly facts: AnswerTo<"GET /doctor"> | null;
+  readonly error: EngineError | null;
+  /** How far its clock is ahead of this machine's, give or take `errorMs`. */
+  readonly clock: { readonly aheadMs: number; readonly errorMs: number } | null;
+  /** Its secret files that others can read. */
+  readonly exposed: AnswerTo<"GET /doctor">["exposedFiles"];
+};
+
+export type Survey = Gathered & {
+  readonly nodes: readonly Surveyed[];
+  readonly health: Assessment;
+};
 
 /** A check names the node, the problem and what to do. */
 export type Found = Omit<Finding, "check">;
@@ -17,7 +39,7 @@ const DESCRIPTORS_MIN = 4_096;
 const CLIENTS_SHARE_MAX = 0.8;
 const TLS_FIX = "set cert and key in [tls] on every node (docs/security.md)";
 
-export const isOlder = ({ status, error }: Surveyed): boolean =>
+const isOlder = ({ status, error }: Surveyed): boolean =>
   status !== null && error?.code === "NOT_FOUND";
 
 export function reachability({ nodes }: Survey): Found[] {
@@ -118,19 +140,16 @@ export function descriptors({ nodes }: Survey): Found[] {
   });
 }
 
-/** A node that refuses to start with such a file cannot report it, so its directory is read. */
-export function keyFiles({ nodes }: Survey): Found[] {
-  return nodes.flatMap(({ id, dir, facts }) => {
-    const files = facts?.exposedFiles ?? (dir === null ? [] : exposedFiles(dir, null));
-    return files.map(({ path, mode }) => ({
+export const keyFiles = ({ nodes }: Survey): Found[] =>
+  nodes.flatMap(({ id, exposed }) =>
+    exposed.map(({ path, mode }) => ({
       node: id,
       problem: `${path} holds a secret and has mode ${mode}`,
       fix: `run \`chmod 600 ${shellWord(path)}\` there, and replace the secret if others may have read it`,
-    }));
-  });
-}
+    })),
+  );
 
-export function ports({ nodes }: Survey): Found[] {
+export function ports({ nodes, health }: Survey): Found[] {
   return nodes.flatMap(({ id: node, facts, status }) => {
     const { certificateExpires, clientCaPorts = [], oldTokens = [] } = status?.security ?? {};
     const open = facts?.openPorts.filter(({ name }) => !clientCaPorts.includes(name)) ?? [];
@@ -145,15 +164,15 @@ export function ports({ nodes }: Survey): Found[] {
       found.push({
         node,
         problem: `it still accepts listen.${setting}`,
-        fix: "once every client has the new token, remove that setting and restart the node",
+        fix: "once every client has the new token, remove that setting",
       });
     // One that has expired is a problem of the health model.
-    const leftMs = Date.parse(String(certificateExpires)) - Date.now();
+    const leftMs = Date.parse(String(certificateExpires)) - Date.parse(health.overview.time);
     if (leftMs > 0 && leftMs < CERTIFICATE_MS_MIN)
       found.push({
         node,
         problem: `its certificate expires at ${certificateExpires}`,
-        fix: "renew it, and send the node SIGHUP",
+        fix: "renew it, and the node takes up the new files by itself",
       });
     return found;
   });

@@ -1,0 +1,74 @@
+/**
+ * What `cairn doctor` and the page advise (docs/operations.md): the problems of the health model, and
+ * what is wrong with the machines and settings, each with its fix. Pure.
+ */
+import * as machines from "./machines.ts";
+import type { Finding, Problem } from "./overview.ts";
+import { quorumFix, quorumText } from "./quorums.ts";
+
+type Survey = machines.Survey;
+type Found = machines.Found;
+
+export const WINDOW_RISK =
+  "in the mode window, unflushed writes are lost if the owner and the client's node die together, and a client that reconnects by itself is not told";
+
+/** Every check, also those that find nothing. */
+export function checksOf(survey: Survey): Readonly<Record<string, readonly Found[]>> {
+  const shared = (name: Problem["check"]): Found[] =>
+    survey.health.problems
+      .filter(({ check }) => check === name)
+      .map(({ node, text, fix }) => ({ node, problem: text, fix }));
+  // The nodes' own probes name addresses and causes. The margins include the lost quorums.
+  const unreached = machines.reachability(survey);
+  return {
+    reachability: unreached.length > 0 ? unreached : shared("reachability"),
+    health: shared("health"),
+    clocks: machines.clocks(survey),
+    versions: machines.versions(survey),
+    disk: [...shared("disk"), ...machines.sharedDisks(survey)],
+    descriptors: machines.descriptors(survey),
+    "key-files": machines.keyFiles(survey),
+    quorums: margins(survey),
+    log: shared("log"),
+    volumes: [...shared("volumes"), ...answerModes(survey)],
+    s3: [...shared("s3"), ...heldGarbage(survey)],
+    ports: [...machines.ports(survey), ...shared("ports")],
+  };
+}
+
+export const findingsIn = (checks: ReturnType<typeof checksOf>): Finding[] =>
+  Object.entries(checks).flatMap(([check, all]) => all.map((found) => ({ check, ...found })));
+
+/** A margin of 0 is a finding, unless the service has only one node and so was never meant to have any. */
+function margins({ health }: Survey): Found[] {
+  return health.quorums.flatMap((quorum) => {
+    const { members, unknown, loss } = quorum;
+    // A member whose state is unknown is a finding of its own.
+    const margin = quorum.margin + unknown.length;
+    if (margin > 0 || (margin === 0 && members.length === 1)) return [];
+    const effect = margin < 0 ? `so ${loss}` : `so after one more failure ${loss}`;
+    return { node: null, problem: `${quorumText(quorum)}, ${effect}`, fix: quorumFix(quorum) };
+  });
+}
+
+const answerModes = ({ volumes }: Survey): Found[] =>
+  (volumes ?? [])
+    .filter(({ answer }) => answer === "window")
+    .map(({ name }) => ({
+      node: null,
+      problem: `volume ${name}: ${WINDOW_RISK}`,
+      fix: `run \`cairn volume set ${name} --answer applied\``,
+    }));
+
+/** Every recovery puts the hold, also on a cluster that has no use for S3. */
+function heldGarbage({ s3 }: Survey): Found[] {
+  if (s3 === null || s3 === "none" || !s3.isGcHeld || s3.buckets === 0) return [];
+  return [
+    {
+      node: null,
+      problem:
+        "garbage collection is held since a restore, so deleting an object from before it frees no space",
+      fix: "once you are sure that no newer store will be restored, run `cairn s3 gc --release`",
+    },
+  ];
+}
