@@ -25,7 +25,7 @@ test("in a pipe, it runs the commands of every service and refuses faults", asyn
     ["sync spoil a motd", "sync spoil needs a simulated world"],
     ["cairn kv cas lock held --expect-absent; kv get lock", "held"],
     ["version", "cairn"],
-    ["cairn debug paxos status", "leader"],
+    ["cairn debug paxos status", "leading"],
     ["repl", "this is the REPL already"],
     ["--yes node run", "node run does not run at this prompt"],
     ["kv get absent", "error[NOT_FOUND]"],

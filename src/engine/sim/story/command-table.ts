@@ -3,7 +3,7 @@
  * `commands.ts` applies this table, and `test/repl/commands.test.ts` compares it with the registry.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Service } from "./area.ts";
+import type { Service } from "./verb-info.ts";
 
 /** The options that were given, by name. A flag has an empty value. */
 export type Given = ReadonlyMap<string, string>;

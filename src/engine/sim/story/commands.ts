@@ -3,12 +3,16 @@
  * options into calls of its verbs, by `command-table.ts`. Runs nothing.
  */
 import { EngineError } from "../../base/errors.ts";
+import { decodeText } from "../../base/text.ts";
 import { certificatesOf } from "../../log/format/pem.ts";
-import type { VerbInfo } from "./area.ts";
 import { COMMANDS, type Command, type Given, IGNORED_OPTIONS } from "./command-table.ts";
 import { type Call, parseCalls, printCalls, type Word } from "./grammar.ts";
+import type { VerbInfo } from "./verb-info.ts";
 
 export const LIVE_POINTER = "a shell or `cairn repl --live` runs it on a real cluster";
+
+const LF = 0x0a;
+const CR = 0x0d;
 
 const bare = (value: string): Word => ({ key: null, value });
 const textOf = ({ key, value }: Word): string => (key === null ? value : `${key}=${value}`);
@@ -219,8 +223,13 @@ export function withFiles(
 
 function entriesOf(content: Uint8Array, given: Given): Uint8Array[] {
   if (!given.has("--pem") && !given.has("--lines")) return [content];
-  const text = Buffer.from(content).toString("latin1");
-  if (given.has("--pem")) return [...certificatesOf(text)];
-  const lines = text === "" ? [] : text.replace(/\r?\n$/, "").split(/\r?\n/);
-  return lines.map((line) => Buffer.from(line, "latin1"));
+  if (given.has("--pem")) return [...certificatesOf(decodeText(content))];
+  const lines: Uint8Array[] = [];
+  for (let at = 0; at < content.length; ) {
+    const found = content.indexOf(LF, at);
+    const end = found < 0 ? content.length : found;
+    lines.push(content.subarray(at, found > at && content[end - 1] === CR ? end - 1 : end));
+    at = end + 1;
+  }
+  return lines;
 }

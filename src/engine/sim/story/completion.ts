@@ -2,8 +2,9 @@
  * Tab completion in the REPL: verbs, their arguments and keys, nodes, messages and conditions. All
  * of it comes from the tables that generate the help. Runs nothing.
  */
-import { type Area, keysOf, type VerbInfo } from "./area.ts";
+import { type Area, keysOf } from "./area.ts";
 import { type Offered, topicsOf } from "./help.ts";
+import type { VerbInfo } from "./verb-info.ts";
 import { BOUNDARY_KINDS } from "./verbs.ts";
 import { messageKinds } from "./words.ts";
 

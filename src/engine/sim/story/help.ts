@@ -4,10 +4,11 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { nearest } from "../../base/nearest.ts";
-import { type Area, SERVICES, type VerbInfo } from "./area.ts";
+import type { Area } from "./area.ts";
 import { COMMAND_WORDS } from "./command-table.ts";
 import { LIVE_POINTER, startsWithName } from "./commands.ts";
 import type { Call } from "./grammar.ts";
+import { SERVICES, type VerbInfo } from "./verb-info.ts";
 import { BOUNDARY_KINDS } from "./verbs.ts";
 import { messageKinds } from "./words.ts";
 

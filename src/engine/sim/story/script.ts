@@ -4,7 +4,7 @@
  * scenario continues; only a line that cannot be parsed stops it.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Area, OpenScene, VerbInfo } from "./area.ts";
+import type { Area, OpenScene } from "./area.ts";
 import { withFiles, withoutProgram } from "./commands.ts";
 import { completionsOf } from "./completion.ts";
 import {
@@ -20,6 +20,7 @@ import { helpOn, isVerb, type Offered, whatIsWrong } from "./help.ts";
 import { savedStanza } from "./saved.ts";
 import { failureLine, generalVerbs } from "./stage.ts";
 import { Timeline, timelineVerbs } from "./timeline.ts";
+import type { VerbInfo } from "./verb-info.ts";
 import { errorLine } from "./verbs.ts";
 import { Words } from "./words.ts";
 

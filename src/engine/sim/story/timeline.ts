@@ -4,11 +4,12 @@
  * from the nearest checkpoint if there is one. Commands that were undone stay until a new command takes their place.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Area, VerbInfo } from "./area.ts";
+import type { Area } from "./area.ts";
 import { Checkpoints } from "./checkpoints.ts";
 import type { DiagramFiles } from "./diagram.ts";
 import { type Call, printCalls } from "./grammar.ts";
 import { type ShouldStop, Stage } from "./stage.ts";
+import type { VerbInfo } from "./verb-info.ts";
 import { Words } from "./words.ts";
 
 export const timelineVerbs: readonly VerbInfo[] = [

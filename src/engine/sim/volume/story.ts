@@ -200,8 +200,11 @@ export class VolumeStory {
   }
 
   /** As the newest owner sees it. */
-  volumeLines({ map }: StoryVolume): string[] {
+  volumeLines(volume: StoryVolume): string[] {
+    const { map } = volume;
     const [newest] = this.cluster.ownersOf(map.id);
+    if (newest === undefined && this.isUnused(volume))
+      return [`${map.name}: unused, mirrors on ${map.mirrors.map(({ node }) => node).join(" ")}`];
     if (newest === undefined) return [`${map.name}: no owner`];
     const { name, state, epoch, owner, writeQuorum, answer, reason, window, mirrors } = ownerStatus(
       newest.state,
@@ -221,12 +224,19 @@ export class VolumeStory {
     return owned ?? this.catalog().find(({ id }) => id === map.id) ?? map;
   }
 
+  /** A volume gets its first owner when a client comes. */
+  private isUnused({ map }: StoryVolume): boolean {
+    return (
+      this.cluster.ownersOf(map.id).length === 0 &&
+      this.catalog().find(({ id }) => id === map.id)?.epoch === 0
+    );
+  }
+
   private connect(volume: StoryVolume, id: string, via: NodeId | null): AttachedClient {
     const { cluster } = this;
     const { map, history } = volume;
-    // A volume gets its first owner when a client comes.
-    const isUnused = this.mapOf(volume).epoch === 0;
-    const node = via ?? (isUnused ? cluster.awakeNode() : this.ownerOf(volume).state.host.self);
+    const node =
+      via ?? (this.isUnused(volume) ? cluster.awakeNode() : this.ownerOf(volume).state.host.self);
     if (!cluster.isUp(node)) throw new EngineError("UNAVAILABLE", `${node} is down`);
     const keepsAnswered = (): boolean => this.mapOf(volume).answer === "durable";
     const client = new AttachedClient({ id, cluster, history, map, node, keepsAnswered });
