@@ -12,7 +12,7 @@ import { InMemory } from "./in-memory.ts";
 const errorsIn = (lines: readonly string[]) => lines.filter((line) => line.includes("error["));
 const POINTER = /`cairn repl --live`|runs in your shell|`world off; world \w+`/;
 const commands = registry
-  .filter(({ hidden }) => hidden !== true)
+  .filter(({ name }) => name !== "complete") // shells call it
   .map((spec) => ({ ...spec, short: spec.name.replace(/^debug /, "") }));
 
 describe("the registry", () => {
@@ -62,12 +62,7 @@ describe("the registry", () => {
   });
 
   test("each row of the table is a command, and its options have the command's forms", () => {
-    const own = [
-      "kv txn --expect-revision",
-      "kv put --if-value",
-      "kv txn --if-value",
-      "kv txn --if-absent",
-    ];
+    const own = ["kv txn --expect-revision"];
     const wrong = COMMANDS.flatMap(({ name, options = {} }) => {
       const spec = commands.find(
         ({ short, spellings }) => short === name || spellings?.includes(name),
@@ -75,7 +70,9 @@ describe("the registry", () => {
       if (spec === undefined) return name;
       return Object.keys(options).flatMap((form) => {
         const [option = "", value] = form.split(" ");
-        const real = spec.options.find((each) => `--${each.name}` === option);
+        const real = spec.options.find((each) =>
+          [each.name, each.spelling].includes(option.slice(2)),
+        );
         const isSame = real !== undefined && (real.form === "flag") === (value === undefined);
         return isSame || own.includes(`${name} ${option}`) ? [] : `${name} ${form}`;
       });
