@@ -27,6 +27,7 @@ import { up } from "./node/up.ts";
 import { s3Commands } from "./s3/s3.ts";
 import { secretRotate } from "./s3/secret.ts";
 import { scrubCommand } from "./scrub.ts";
+import { capture, capturePart } from "./sim/capture.ts";
 import { simGrid } from "./sim/grid.ts";
 import { withLive } from "./sim/live.ts";
 import { repl } from "./sim/repl.ts";
@@ -40,7 +41,7 @@ import { syncCommands } from "./sync/sync.ts";
 import { volumeCommands } from "./volume/volume.ts";
 
 /** The commands for developers and for rare repairs. */
-const DEBUG = /^((paxos|sync|store|sim|bench) |volume (diff|txns)$)/;
+const DEBUG = /^((paxos|sync|store|sim|bench) |(volume (diff|txns)|capture)$)/;
 
 export const registry: readonly CommandSpec[] = [
   up,
@@ -67,6 +68,8 @@ export const registry: readonly CommandSpec[] = [
   configShow,
   secretRotate,
   withLive(repl, () => registry),
+  capture,
+  capturePart,
   simRun,
   simGrid,
   ...benchCommands,

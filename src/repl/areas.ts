@@ -2,14 +2,29 @@
  * The kinds of world that the commands offer: those of the simulator, and `real`, whose state comes
  * from files.
  */
+import { existsSync, statSync } from "node:fs";
+import broken from "../../fixtures/clusters/broken.capture" with { type: "file" };
 import type { ClusterImage } from "../engine/assembly/image.ts";
+import { EngineError } from "../engine/base/errors.ts";
+import { readCapture } from "../engine/capture/read.ts";
 import { readImage } from "../engine/node/folder/image.ts";
 import { areas as simulated } from "../engine/sim/areas.ts";
 import { realArea } from "../engine/sim/real/area.ts";
 import type { Area } from "../engine/sim/story/area.ts";
 import { printCalls } from "../engine/sim/story/grammar.ts";
 
-const openImage = (paths: readonly string[]): ClusterImage => readImage(paths);
+/** The path that stands for the capture of the tour `repair`, which is compiled in. */
+const TOUR_PATH = "@broken";
+
+/** Throws USAGE if a capture is not the only path. */
+function openImage(paths: readonly string[]): ClusterImage {
+  if (paths.join() === TOUR_PATH) return readCapture(broken);
+  const file = paths.find((path) => existsSync(path) && !statSync(path).isDirectory());
+  if (file === undefined) return readImage(paths);
+  if (paths.length > 1)
+    throw new EngineError("USAGE", `${file} is a file, and a capture can only be opened alone`);
+  return readCapture(file);
+}
 
 export const areas: readonly Area[] = [...simulated, realArea(openImage)];
 

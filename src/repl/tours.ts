@@ -8,6 +8,7 @@ import leaderDies from "../../fixtures/tours/leader-dies.txt";
 import lockFence from "../../fixtures/tours/lock-fence.txt";
 import merge from "../../fixtures/tours/merge.txt";
 import paxosWrite from "../../fixtures/tours/paxos-write.txt";
+import repair from "../../fixtures/tours/repair.txt";
 import s3LeaderDies from "../../fixtures/tours/s3-leader-dies.txt";
 import slowSecondary from "../../fixtures/tours/slow-secondary.txt";
 import snapshot from "../../fixtures/tours/snapshot.txt";
@@ -48,6 +49,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   snapshot,
   "s3-leader-dies": s3LeaderDies,
   "audited-put": auditedPut,
+  repair,
 };
 
 /** The names of earlier releases. */

@@ -2,6 +2,7 @@
 import type { Mutant } from "./mutant.ts";
 import { auditMutants } from "./table/audit.ts";
 import { backupMutants } from "./table/backup.ts";
+import { captureMutants } from "./table/capture.ts";
 import { diskMutants } from "./table/disks.ts";
 import { foundingMutants } from "./table/founding.ts";
 import { guardMutants } from "./table/guards.ts";
@@ -37,6 +38,7 @@ export const mutants: readonly Mutant[] = [
   ...volumeSyncMutants,
   ...snapshotMutants,
   ...backupMutants,
+  ...captureMutants,
   ...guardMutants,
   ...healthMutants,
   ...nodeMutants,

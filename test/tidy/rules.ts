@@ -26,7 +26,7 @@ const LAYERS: readonly (readonly string[])[] = [
   ["health"],
   ["node"],
   ["client"],
-  ["backup", "sim", "page"],
+  ["backup", "capture", "sim", "page"],
   ["repl"],
   ["cmd"],
 ];
@@ -63,7 +63,7 @@ const ENTRY_POINTS: readonly string[] = [
   "src/engine/page/main.tsx",
 ];
 const TOP = /^src\/(cmd|repl)\//;
-const WORLD = /^src\/(engine\/(node|client|backup|page)|cmd|repl)\//;
+const WORLD = /^src\/(engine\/(node|client|backup|capture|page)|cmd|repl)\//;
 const BANNED_NAMES =
   /(?<![\w.])(Date\.now|new Date\(\)|Math\.random|setTimeout|setInterval|setImmediate|fetch\(|process\.(?:env|exit|exitCode|argv|execPath|hrtime|pid|stdout|stderr|stdin|cwd|chdir|kill|uptime|nextTick|memoryUsage|cpuUsage)\b|performance\.now|Bun\.(?:sleep|nanoseconds|serve|listen|connect|spawn|spawnSync|file|write|env)|crypto\.getRandomValues|randomBytes|randomUUID|console\.\w+)/g;
 const HEADER = /^\/\*\*\n( \*.*\n)+? \*\/\n/;

@@ -24,10 +24,10 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
       {
         name: "from",
         form: "string",
-        value: "DIR",
+        value: "DIR|FILE",
         many: true,
         means:
-          "simulate a real cluster: the folder of `cairn up`, or the directory of a stopped node; it is only read",
+          "simulate a real cluster: the folder of `cairn up`, the directory of a stopped node, or a file of `debug capture`; it is only read",
       },
       {
         name: "timeout",
@@ -36,7 +36,15 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
         means: "interrupt any command that takes longer (default: no limit)",
       },
     ],
-    errors: ["PARSE", "NOT_FOUND", "TIMEOUT", "NODE_RUNNING", "STORE_CORRUPT", "INPUT_TOO_LARGE"],
+    errors: [
+      "PARSE",
+      "NOT_FOUND",
+      "TIMEOUT",
+      "NODE_RUNNING",
+      "STORE_CORRUPT",
+      "INPUT_TOO_LARGE",
+      "CAPTURE_DAMAGED",
+    ],
     examples: ["cairn repl merge-three", "cairn repl < story.txt | diff story.txt -"],
     async run(ctx) {
       const { simulatedSession } = await import("../../repl/session.ts");

@@ -128,6 +128,7 @@ export const ROUTES = {
     answer: { findings: list({ check: text, node: orNull(text), problem: text, fix: text }) },
   },
   "GET /overview/metrics": REPORT,
+  "POST /capture": { body: { key: text, part: oneOf("store", "data") } },
   "POST /drain": { body: {}, answer: {} },
   "POST /disks/use": { body: { dir: text }, answer: dataDisk },
   "POST /drain/reserve": {

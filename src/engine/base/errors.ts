@@ -676,6 +676,13 @@ export const errorTable = {
     "a file of the backups is damaged or missing",
     "`cairn backup verify` shows which backups are intact; docs/backup.md says how to go on",
   ),
+  CAPTURE_DAMAGED: row(
+    7,
+    500,
+    false,
+    "the file is cut short, damaged or not a capture",
+    "copy it again, or make a new one with `cairn debug capture`",
+  ),
   CHUNK_UNREADABLE: row(
     7,
     500,

@@ -11,7 +11,7 @@ import { record } from "../wire/record.ts";
 import { type Ballot, compareBallots } from "./ballot.ts";
 
 const fields = { birth: fixed(8), round: u53, member: u32, version: u53 };
-const row = record("paxos peer", fields);
+export const rememberedRow = record("paxos peer", fields);
 export type Remembered = Infer<typeof fields>;
 
 /** The rows by member number, and the numbers whose row on disk is out of date. */
@@ -21,7 +21,7 @@ export type Memory = { readonly rows: Map<number, Remembered>; readonly unwritte
 export function loadMemory({ rows }: Memory, numbers: readonly number[], snap: Snapshot): void {
   for (const number of numbers) {
     const raw = rows.has(number) ? undefined : snap.get("accepts", acceptsKeys.peer(number));
-    if (raw !== undefined) rows.set(number, row.decode(raw));
+    if (raw !== undefined) rows.set(number, rememberedRow.decode(raw));
   }
 }
 
@@ -64,7 +64,7 @@ export function takeUnwritten({ rows, unwritten }: Memory, ops: Op[]): void {
   for (const number of unwritten) {
     const known = rows.get(number);
     if (known !== undefined)
-      ops.push({ op: "put", key: acceptsKeys.peer(number), value: row.encode(known) });
+      ops.push({ op: "put", key: acceptsKeys.peer(number), value: rememberedRow.encode(known) });
   }
   unwritten.clear();
 }

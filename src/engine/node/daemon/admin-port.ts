@@ -59,6 +59,7 @@ import { metricsOf, type NodeView, statusOf } from "../report.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Volumes } from "../volume/volumes.ts";
 import { BackupRoutes } from "./backup-routes.ts";
+import { captureRoute } from "./capture-route.ts";
 import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
 import type { Finalizer } from "./finalize.ts";
@@ -115,6 +116,7 @@ export function adminView(parts: AdminParts): AdminView {
   const { config, clients, s3 } = parts;
   const scrubs = new ScrubRoute(parts.boot);
   const backups = new BackupRoutes(parts);
+  const capture = captureRoute(config.node.dir);
   const overview = overviewRoute(config.node, (request) => answerAdmin(request, view));
   const findings = findingsRoute(config.node, (request) => answerAdmin(request, view));
   const open = <Part>(part: Part | null, name = "store"): Part => {
@@ -200,6 +202,7 @@ export function adminView(parts: AdminParts): AdminView {
       "GET /overview/findings": ({ request }) => findings(request),
       "GET /overview/metrics": ({ request }) =>
         overview(request).then(overviewMetrics).then(metricsAnswer),
+      "POST /capture": ({ body, request }) => capture(body, request.signal),
       "POST /drain": () => parts.drain().then(() => ({ id: config.node.self.name })),
       "POST /disks/use": ({ body }) => parts.dataDisks.accept(body.dir),
       "POST /drain/reserve": ({ body }) => open(parts.reservations).reserve(body),

@@ -104,21 +104,31 @@ function addDisk(files: Listed, disk: Listed): void {
     if (mirrorOf(name) === null ? !files.has(name) : isNewer(name)) files.set(name, file);
 }
 
-/** `notes` name the disks that the node would not use. Throws INPUT_TOO_LARGE, or what the system does. */
-export function listNodeFiles({ dir, data, merge, clusterId }: NodeSettings): {
+/** The data disks outside the node's directory. `notes` name those that the node would not use. */
+export function furtherDisksOf({ dir, data, merge, clusterId }: NodeSettings): {
+  bases: string[];
+  notes: string[];
+} {
+  const bases: string[] = [];
+  const notes: string[] = [];
+  const known = readKnownNow(dir).map((each) => each.dir);
+  for (const base of new Set([...data.dirs, ...known.filter(isAbsolute)])) {
+    const mark = unlessDamaged(() => readMarkNow(base));
+    if (mark?.cluster === clusterId.toHex() && mark.node === merge.self) bases.push(base);
+    else notes.push(`its disk ${base} is missing, or lacks the node's mark`);
+  }
+  return { bases, notes };
+}
+
+/** Throws INPUT_TOO_LARGE, or what the system does. */
+export function listNodeFiles(node: NodeSettings): {
   files: ReadonlyMap<string, ImageFile>;
   notes: string[];
 } {
   const files: Listed = new Map();
-  const notes: string[] = [];
-  for (const folder of [merge.folder, ...DATA_FOLDERS]) list(files, dir, folder);
-  const known = readKnownNow(dir).map((each) => each.dir);
-  for (const base of new Set([...data.dirs, ...known.filter(isAbsolute)])) {
-    const mark = unlessDamaged(() => readMarkNow(base));
-    if (mark?.cluster !== clusterId.toHex() || mark.node !== merge.self) {
-      notes.push(`its disk ${base} is missing, or lacks the node's mark`);
-      continue;
-    }
+  for (const folder of [node.merge.folder, ...DATA_FOLDERS]) list(files, node.dir, folder);
+  const { bases, notes } = furtherDisksOf(node);
+  for (const base of bases) {
     const disk: Listed = new Map();
     for (const folder of DATA_FOLDERS) list(disk, base, folder);
     addDisk(files, disk);

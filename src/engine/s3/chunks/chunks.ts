@@ -19,7 +19,7 @@ import { SpareBlocks } from "./spare-blocks.ts";
 export const CHUNKS_FOLDER = "chunks";
 export const SEALED_FOLDER = "v1";
 export const DRAFTS_FOLDER = "tmp";
-const DAMAGED_FOLDER = "damaged";
+export const DAMAGED_FOLDER = "damaged";
 /** A long chunk is synced as it grows, so that its last fsync stays short. */
 export const SYNC_EVERY_BLOCKS = 128;
 
@@ -40,7 +40,7 @@ function* resultOf<T>(work: Task<T> | Future<T>): Task<T> {
   return yield* work;
 }
 
-const isChunkId = (name: string): boolean => /^[0-9a-f]{32}$/.test(name);
+export const isChunkId = (name: string): boolean => /^[0-9a-f]{32}$/.test(name);
 
 export class DiskChunks {
   readonly ports: ChunkPorts;

@@ -17,7 +17,7 @@ import { prefixes } from "./schema.ts";
 export type Row = { readonly key: Uint8Array; readonly value: Uint8Array };
 
 /** Longer keys are split here. A stub is one byte longer, so it is never a row's own key. */
-const SPLIT_BYTES = 960;
+export const SPLIT_BYTES = 960;
 const ZERO = Uint8Array.of(0);
 export const NO_VALUE = new Uint8Array(0);
 /** For a row that has no fields. */

@@ -23,7 +23,8 @@ export function realArea(openImage: (paths: readonly string[]) => ClusterImage):
   return defineArea<RealScene>({
     ...shared,
     name: "real",
-    summary: "a real cluster, from the directories of its stopped nodes; they are only read",
+    summary:
+      "a real cluster, from a capture or the directories of its stopped nodes; they are only read",
     example: "world real ./cluster",
     forms: ["PATH… [seed=1] [memory=1G]"],
     makeWorld(words) {

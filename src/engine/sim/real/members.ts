@@ -10,7 +10,7 @@ import { treeSnapshot } from "../../store/memory.ts";
 import { treeOver } from "../../store/ranked.ts";
 import { historyOf } from "../../store/versions.ts";
 
-export type RealMember = Pick<NodeImage, "isBackup" | "hasLogKey" | "notes"> & {
+export type RealMember = Pick<NodeImage, "isBackup" | "hasLogKey" | "notes" | "events"> & {
   readonly settings: ImageSettings;
   /** False for a member whose directory is not in the image. It has an empty disk. */
   readonly hasImage: boolean;
@@ -47,7 +47,15 @@ export function membersOf(nodes: readonly NodeImage[]): RealMembers {
     const node = nodes.find((each) => each.id === id);
     const { isBackup = false, hasLogKey = false, notes = [], settings = newest } = node ?? {};
     const hasImage = node !== undefined;
-    return { isBackup, hasLogKey, notes, hasImage, settings: withMembers(settings, newest) };
+    const events = node?.events ?? [];
+    return {
+      isBackup,
+      hasLogKey,
+      notes,
+      events,
+      hasImage,
+      settings: withMembers(settings, newest),
+    };
   };
   return { byId: new Map(ids.map((id) => [id, memberOf(id)])), newest };
 }

@@ -9,7 +9,7 @@ import { signingOf } from "../../health/signing.ts";
 import { edgeRoot } from "../../log/format/merkle.ts";
 import { readLatch } from "../../log/merge/files.ts";
 import { rows as logRows, readEdge } from "../../log/merge/records.ts";
-import { allMembers } from "../../paxos/cluster-map.ts";
+import { allMembers, type Member, majorityOf } from "../../paxos/cluster-map.ts";
 import { isOldCopy } from "../../paxos/records.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { prefixes } from "../../s3/metadata/schema.ts";
@@ -35,7 +35,22 @@ export function realStatus(scene: RealScene): string[] {
     ...parts.flatMap(({ lines }) => lines),
     ...parts.flatMap(({ problems }) => problems.map((text) => `problem: ${text}`)),
     ...(isAllDown ? ["no node runs; `start all` or `start NODE…` starts them"] : []),
+    ...(isStarting(paxos)
+      ? ["the nodes that were running are starting; `run 3s` lets them elect a leader"]
+      : []),
   ];
+}
+
+/** The nodes of a capture are up from the start, but nothing has happened to them yet. */
+const isStarting = (paxos: RealStore): boolean =>
+  paxos.world.eventCount === 0 && paxos.nodeIds.some((id) => paxos.isUp(id));
+
+function hasQuorum(paxos: RealStore, known: Known): boolean {
+  if (!isStarting(paxos)) return paxos.leader() !== null;
+  const map = paxos.mapIn(known);
+  const isVoting = ({ id }: Member): boolean =>
+    paxos.nodeIds.includes(id) && paxos.isUp(id) && troubleOf(paxos, id, known) === null;
+  return map.members.filter(isVoting).length >= majorityOf(map);
 }
 
 function storePart({ paxos }: RealScene, known: Known): Part {
@@ -49,7 +64,7 @@ function storePart({ paxos }: RealScene, known: Known): Part {
       ...paxos.memberOf(id).notes.map((note) => `node ${id}: ${note}`),
     ];
   });
-  if (isAnyUp && paxos.leader() === null)
+  if (isAnyUp && !hasQuorum(paxos, known))
     problems.push("no leader has a majority of the nodes behind it");
   return { lines: [paxos.statusLine()], problems };
 }
@@ -72,7 +87,7 @@ function troubleOf(paxos: RealStore, id: NodeId, known: Known): string | null {
   return `is behind the trimmed history: it has version ${version}, and ${known.id} keeps ${first} to ${known.version}, so it must copy a store`;
 }
 
-function logPart({ paxos, log: { story } }: RealScene): Part {
+function logPart({ paxos, log: { story } }: RealScene, known: Known): Part {
   const { primary, secondaries } = story.shape;
   const config = story.config(primary);
   const { backupquorum, log, epoch } = config;
@@ -89,7 +104,7 @@ function logPart({ paxos, log: { story } }: RealScene): Part {
     backupquorum,
     secondaries,
     down: isAllDown ? [] : down,
-    hasQuorum: isAllDown || paxos.leader() !== null,
+    hasQuorum: isAllDown || hasQuorum(paxos, known),
     needsInit: head === null,
     latch: latch.kind === "missing" ? null : latch.kind === "ok" ? latch.value.code : latch.why,
     isStalled: false,
@@ -127,7 +142,8 @@ function volumesPart({ paxos, volumes: { story } }: RealScene, known: Known): Pa
   const problems: string[] = [];
   for (const map of volumeMapsIn(known)) {
     const [owner] = cluster.ownersOf(map.id);
-    const isOrphan = isAnyUp && map.epoch > 0;
+    const isAwaited = isStarting(paxos) && hasQuorum(paxos, known);
+    const isOrphan = isAnyUp && map.epoch > 0 && !isAwaited;
     const { name, state, reason, epoch, mirrors, ...status } =
       owner === undefined
         ? mapStatus(map, cluster.limits, isOrphan ? "it has no owner now" : null)

@@ -173,4 +173,19 @@ export const realVerbs: readonly Verb<RealScene>[] = [
     isReading: true,
     run: chunkLines,
   },
+  {
+    name: "event-log",
+    forms: ["NODE"],
+    example: "event-log a",
+    summary: "show the events that the real node had logged when it was captured",
+    isReading: true,
+    run({ paxos }, words) {
+      const id = nodeAmong(paxos.nodeIds, words.text("node"));
+      words.done();
+      const { events } = paxos.memberOf(id);
+      return events.length > 0
+        ? [...events]
+        : [`only a capture of ${id} while it ran has its events`];
+    },
+  },
 ];

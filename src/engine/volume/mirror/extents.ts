@@ -21,6 +21,9 @@ const EITHER = -1;
 
 export const extentOffset = (block: number): number => (block % EXTENT_BLOCKS) * BLOCK_BYTES;
 
+export const extentFile = (folder: string, extent: number, slot: number): string =>
+  `${folder}/extent.${extent}${slot === 0 ? "" : `.${slot}`}`;
+
 export class Extents {
   /** The page in which a checkpoint is writing, to either slot. */
   busyPage: number | null = null;
@@ -43,7 +46,7 @@ export class Extents {
     const extent = Math.floor(block / EXTENT_BLOCKS);
     let name = this.names.get(2 * extent + slot);
     if (name === undefined) {
-      name = `${this.folder}/extent.${extent}${slot === 0 ? "" : `.${slot}`}`;
+      name = extentFile(this.folder, extent, slot);
       this.names.set(2 * extent + slot, name);
     }
     return name;

@@ -36,7 +36,7 @@ export const firstFileBytes = (segmentBytes: number): number => (2 * segmentByte
 export const segmentFile = (folder: string, segment: number): string =>
   `${folder}/journal.${segment}`;
 
-export function segmentsIn(files: Files, folder: string): number[] {
+export function segmentsIn(files: Pick<Files, "list">, folder: string): number[] {
   const numbers = files.list(folder).flatMap((name) => /^journal\.(\d+)$/.exec(name)?.[1] ?? []);
   return numbers.map(Number).sort((a, b) => a - b);
 }

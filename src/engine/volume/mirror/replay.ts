@@ -126,8 +126,8 @@ function* firstTorn(
   return torn;
 }
 
-function* recordsIn(
-  files: Files,
+export function* recordsIn(
+  files: Pick<Files, "read">,
   file: string,
   segment: number,
   { salt, replayFrom, volume, segmentBytes }: MirrorState,

@@ -108,7 +108,10 @@ const trailSeedOf = ({ salt, replayFrom }: Omit<MirrorState, "trail">): number =
   (salt ^ replayFrom) >>> 0;
 
 /** Null if neither copy is whole. Throws STORE_CORRUPT for a format that this build cannot read. */
-export function readState(files: Files, folder: string): MirrorState | null {
+export function readState(
+  files: Pick<Files, "size" | "readNow">,
+  folder: string,
+): MirrorState | null {
   let found: MirrorState | null = null;
   let markedFrom = -1;
   for (const file of copiesIn(folder)) {
@@ -130,6 +133,12 @@ export function readState(files: Files, folder: string): MirrorState | null {
 export const hadState = (files: Files, folder: string): boolean =>
   files.size(`${folder}/state.1`) > 0;
 
+export function stateFileOf(state: MirrorState): Uint8Array {
+  const seed = trailSeedOf(state);
+  const trail = state.trail === null ? DAMAGED_TRAIL : sealed(state.trail, seed);
+  return concatBytes(sealed(encodeState(state)), sealed(NO_BODY, seed), trail);
+}
+
 /** Returns false if the disk is full. */
 export function* writeState(
   files: Files,
@@ -137,9 +146,7 @@ export function* writeState(
   folder: string,
   state: MirrorState,
 ): Task<boolean> {
-  const seed = trailSeedOf(state);
-  const trail = state.trail === null ? DAMAGED_TRAIL : sealed(state.trail, seed);
-  const raw = concatBytes(sealed(encodeState(state)), sealed(NO_BODY, seed), trail);
+  const raw = stateFileOf(state);
   for (const file of copiesIn(folder)) {
     if (!(yield* writes.attempt(file, 0, raw))) return false;
     yield* files.sync(file);

@@ -1,0 +1,67 @@
+/**
+ * Masks a node's events for a capture (docs/design/capture.md). A message or a text field passes only if
+ * it is listed here. Of any other text, only error codes stay, since it may quote a user's key.
+ */
+import { isErrorCode } from "../base/errors.ts";
+import { formatEvent, type LoggedEvent } from "../node/events/event.ts";
+
+/** Their `detail` or `reason` names only nodes, volumes, clients' hosts, blocks, chunks and paths. */
+const EXPLAINED = [
+  ...["volume activated", "volume taken over", "volume handed over", "volume changed"],
+  ...["mirror stale", "mirror moved", "mirror not moved", "mirror failed", "blocks lost"],
+  ...["resync started", "resync finished", "resync failed", "damaged blocks repaired"],
+  ...["chunk damaged", "chunk repaired", "chunk repair failed"],
+  ...["log cannot sign", "this node has no vote", "sync finds no provider"],
+];
+
+/** A message is cut after the first of these that it begins with. */
+export const MESSAGES: readonly string[] = [
+  ...EXPLAINED,
+  ...["node started", "node stopped"],
+  ...["peer lost", "peer back", "leader elected", "no quorum", "quorum restored"],
+  ...["this node votes again", "member added", "member removed", "handshake failed"],
+  ...["new member invited", "member came back empty, and has a new disk", "cluster founded"],
+  ...["admitted to the cluster", "waiting for the other nodes", "node is in the wrong cluster"],
+  ...["restored from a backup; the log may fork", "back after a drain"],
+  ...["zone recorded", "capacities recorded", "secrets read for a backup"],
+  ...["sync started", "sync in progress", "sync finished", "sync transfer failed"],
+  ...["checking the store", "checking every row", "waiting for a node that can provide the store"],
+  ...["disk full", "disk has room again", "disk space low", "disk space recovered"],
+  ...["disk stalled", "disk answers again", "space not freed"],
+  ...["data disk has no file system of its own", "disks not reloaded", "list of disks not saved"],
+  ...["log can sign", "merge stalled", "merge resumed", "merge loop failed", "merge loop exited"],
+  ...["merge loop not started", "merge step failed", "merge step slow", "merge step recovered"],
+  ...["first checkpoint signed", "first checkpoint not signed yet"],
+  ...["log handed over", "log not handed over", "log primary changed", "log failover failed"],
+  ...["log primary is down; taking over", "cannot follow the log's primary"],
+  ...["rebuilding the log", "rebuilt the log", "damaged log entries are copied again"],
+  ...["writing host changed", "clients resumed", "client disconnected", "answered writes lost"],
+  ...["volume journal damaged", "volume checkpoint failed", "garbage collected"],
+  ...["S3 port closed on the leader", "S3 port open again"],
+  ...["certificate loaded", "certificate not reloaded", "tokens loaded", "tokens not reloaded"],
+];
+const SENTENCE = /^(the (store|log|journal) is (damaged|repaired)|data disk [a-z]+$)/;
+/** These hold the names of nodes, zones, volumes, the merge's steps or the release. */
+const NAMING_FIELDS = [
+  ...["peer", "leader", "down", "member", "members", "provider", "primary", "node", "by"],
+  ...["zone", "volume", "step", "version"],
+];
+const LEFT_OUT = "…";
+
+const codesIn = (text: string): string =>
+  [...(text.match(/\b[A-Z_]{4,}\b/g) ?? []).filter(isErrorCode), LEFT_OUT].join(" ");
+
+/** One line of text. */
+export function maskedEvent({ time, level, message, fields }: LoggedEvent): string {
+  const known = MESSAGES.find((each) => message.startsWith(each)) ?? SENTENCE.exec(message)?.[0];
+  const isExplained = EXPLAINED.includes(message);
+  const isPlain = (name: string): boolean =>
+    known !== undefined &&
+    (NAMING_FIELDS.includes(name) || (isExplained && ["detail", "reason"].includes(name)));
+  const masked = Object.entries(fields).map(([name, value]) => [
+    name,
+    typeof value !== "string" || isPlain(name) ? value : codesIn(value),
+  ]);
+  const shown = known === message ? known : `${known ?? ""} ${codesIn(message)}`.trim();
+  return formatEvent({ time, level, message: shown, fields: Object.fromEntries(masked) }, "text");
+}

@@ -1,0 +1,147 @@
+/**
+ * The format of a capture (docs/design/capture.md). The file is one gzip stream of a signature and
+ * frames. A frame is a length, the number of a node and a record. Nodes send the same frames.
+ */
+import { concatBytes, joinBytes, readU32be, utf8, writeU32be } from "../base/bytes.ts";
+import { EngineError } from "../base/errors.ts";
+import { KEY_BYTES_MAX } from "../store/limits.ts";
+import {
+  bytes,
+  type Field,
+  fixed,
+  flag,
+  list,
+  type MessageOf,
+  messages,
+  struct,
+  text,
+  u8,
+  u32,
+  u53,
+} from "../wire/codec.ts";
+import { record } from "../wire/record.ts";
+import { chunkId } from "../wire/s3-messages.ts";
+import { stampField } from "../wire/volume-layers.ts";
+import { BLOCK_BYTES } from "../wire/volume-messages.ts";
+
+/** The format's number follows it in one byte. */
+export const SIGNATURE = utf8("cairn capture\n");
+export const FORMAT = 1;
+const ITEMS_MAX = 2_048;
+/** Of the keyed hash that stands for a name or a log entry. */
+export const TOKEN_BYTES = 8;
+const FRAME_BYTES_MAX = 32 * 1_024 * 1_024;
+const HEADER_BYTES = 5;
+
+const blob = bytes(FRAME_BYTES_MAX);
+const line = text(64 * 1_024);
+const name = text(128);
+const db = text(16) as Field<string> as Field<"replicated" | "local" | "accepts" | "log">;
+
+const records = messages({
+  /** Begins a node, and takes back whatever came of it before. */
+  node: [1, { id: text(255), wasRunning: flag, events: list(line, ITEMS_MAX) }],
+  rows: [
+    2,
+    { db, rows: list(struct({ key: bytes(KEY_BYTES_MAX), version: u53, value: blob }), ITEMS_MAX) },
+  ],
+  file: [3, { path: name, content: blob }],
+  /** Ends the store. A node without it has no disk in the world. */
+  settings: [4, { json: text(FRAME_BYTES_MAX), isBackup: flag, hasLogKey: flag, timeMs: u53 }],
+  /** The tokens of the log's next entries. */
+  order: [5, { tokens: blob }],
+  /** Ends the log. Without it, the log's rows and order do not count. */
+  log: [6, { treeSize: u53, storedSize: u53 }],
+  chunks: [
+    7,
+    { chunks: list(struct({ id: chunkId, bytes: u53, isRow: flag, isDamaged: flag }), ITEMS_MAX) },
+  ],
+  /** Runs of blocks, each over those before it. `isFirst` begins a mirror, perhaps once more. */
+  pages: [8, { isFirst: flag, pages: list(struct({ number: u53, runs: blob }), ITEMS_MAX) }],
+  /** Ends a mirror. `kept` are the blocks that hold the volume's tree, and no client's data. */
+  mirror: [
+    9,
+    { name, state: blob, kept: list(struct({ block: u53, data: fixed(BLOCK_BYTES) }), 256) },
+  ],
+  /** `detail` may quote a key, so it is empty in the file. */
+  problem: [10, { what: line, code: name, detail: line }],
+  /** Ends a node's answer, or the file. */
+  end: [11, {}],
+});
+export type CaptureRecord = MessageOf<typeof records>;
+export type RecordOf<Kind> = Extract<CaptureRecord, { kind: Kind }>;
+export type CapturedRow = RecordOf<"rows">["rows"][number];
+
+/** `index` is that of the run's first block within its page. */
+export const runsRecord = record("runs of a page", {
+  runs: list(struct({ index: u8, count: u32, kind: u8, stamp: stampField }), 256),
+});
+export type PageRun = ReturnType<typeof runsRecord.decode>["runs"][number];
+
+export function frameOf(node: number, content: CaptureRecord): Uint8Array {
+  const frame = concatBytes(new Uint8Array(HEADER_BYTES), records.encode(content));
+  writeU32be(frame, 0, frame.length);
+  frame[4] = node;
+  return frame;
+}
+
+/** Cuts frames out of the pieces of a stream. */
+export class FrameReader {
+  private held: Uint8Array[] = [];
+  private heldBytes = 0;
+  private wantedBytes = HEADER_BYTES;
+
+  get isInsideFrame(): boolean {
+    return this.heldBytes > 0;
+  }
+
+  /** The records that this piece completes. Throws FRAME_CORRUPT. */
+  *take(piece: Uint8Array): Generator<{ readonly node: number; readonly content: CaptureRecord }> {
+    this.held.push(piece);
+    this.heldBytes += piece.length;
+    if (this.heldBytes < this.wantedBytes) return;
+    let rest = this.held.length === 1 ? piece : joinBytes(this.held);
+    for (;;) {
+      const bytes = rest.length < HEADER_BYTES ? HEADER_BYTES : readU32be(rest, 0);
+      if (bytes < HEADER_BYTES || bytes > FRAME_BYTES_MAX)
+        throw new EngineError("FRAME_CORRUPT", `a frame of ${bytes} bytes`);
+      this.wantedBytes = bytes;
+      if (rest.length < bytes) break;
+      yield {
+        node: rest[4] as number,
+        content: records.decode(rest.subarray(HEADER_BYTES, bytes)),
+      };
+      rest = rest.subarray(bytes);
+    }
+    this.held = [rest];
+    this.heldBytes = rest.length;
+  }
+}
+
+/** JSON in which bytes are `{"hex":…}`. */
+export const settingsText = (settings: object): string =>
+  JSON.stringify(settings, (_, value: unknown) =>
+    value instanceof Uint8Array ? { hex: value.toHex() } : value,
+  );
+
+export const parseSettings = (json: string): unknown =>
+  JSON.parse(json, (_, value) =>
+    typeof value?.hex === "string" ? Uint8Array.fromHex(value.hex) : value,
+  );
+
+/** Groups items so that a record is small, and is sent before long. `bytesOf` is what was read for one. */
+export function* grouped<T>(
+  items: Iterable<T>,
+  bytesOf: (item: T) => number = () => 0,
+): Generator<T[]> {
+  let group: T[] = [];
+  let bytes = 0;
+  for (const item of items) {
+    bytes += bytesOf(item);
+    if (group.push(item) < ITEMS_MAX && bytes < FRAME_BYTES_MAX / 16) continue;
+    yield group;
+    group = [];
+    bytes = 0;
+  }
+  if (group.length > 0) yield group;
+}

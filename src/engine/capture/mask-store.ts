@@ -1,0 +1,198 @@
+/**
+ * Masks the rows of Paxos and its services for a capture (docs/design/capture.md). A row passes only
+ * if its kind is listed here or in `mask-s3.ts`. A row and the operation that wrote it are masked
+ * alike, so replaying masked versions gives the masked store.
+ */
+import { concatBytes, u64be } from "../base/bytes.ts";
+import type { Op } from "../base/effects.ts";
+import { EngineError, unlessDamaged } from "../base/errors.ts";
+import {
+  type Event,
+  eventRow,
+  groupIn,
+  groupRow,
+  headRow,
+  leaseRow,
+  NO_BYTES,
+  partRow,
+  putState,
+  rowKeys,
+  stateOf,
+} from "../kv/schema.ts";
+import { keySpan } from "../kv/spans.ts";
+import { putAccepted, readAccepted } from "../paxos/records.ts";
+import { historyNames } from "../paxos/services/services.ts";
+import { decodeBatch, encodeBatch } from "../store/batch.ts";
+import { hashOf } from "../store/versions.ts";
+import { hiddenHashes, rehashedRegister } from "./log-rows.ts";
+import { asItIs, type Mask, type MaskedRow, VALUE_BYTES } from "./mask.ts";
+import { maskedS3Row } from "./mask-s3.ts";
+
+/** Whether the same store or batch has a row. */
+type Has = (key: Uint8Array) => boolean;
+
+export const VERSION_KEY = /^paxos\/\0.{7}$/s;
+export const ACCEPTED_KEY = /^paxos\/accepted\/.{8}$/s;
+const TRIMMED_KEY = /^(paxos|(cluster|kv|log|table|volume)\/hist)\/\0.{7}$/s;
+/** These hold only numbers, public keys, addresses, and the names of nodes, zones, volumes and snapshots. */
+const PLAIN_KEYS = {
+  replicated: new RegExp(
+    `^(${[
+      "paxos/(first|last|proposer|passed-over)",
+      "(cluster|kv|log|table|volume)/(first|last|format)",
+      "(cluster|log|table|volume)/hist/.{8}",
+      "cluster/(map|finalized|reserved|(keys|address|invited|boot)/.+)",
+      "volume/(map|deleted|retired)/.*",
+      "kv/gone/.{8}",
+    ].join("|")})$`,
+    "s",
+  ),
+  // The cursor of a sync names a key. Without it, the sync begins again.
+  local: /^(node\/(birth|life)|sync\/(synchronizing|floor))$/,
+  accepts: /^paxos\/(vote|applied|regressed|peer\/.{8})$/s,
+} as const;
+export type StoreDb = keyof typeof PLAIN_KEYS;
+const HISTORY_HEADER_BYTES = 9;
+
+/** One character for each byte. */
+export const keyChars = (key: Uint8Array): string => String.fromCharCode(...key);
+
+/** Null for a row that is left out. */
+export function maskedRow(
+  mask: Mask,
+  db: StoreDb,
+  { key, value }: { readonly key: Uint8Array; readonly value: Uint8Array },
+  has: Has,
+): { readonly key: Uint8Array; readonly value: Uint8Array } | null {
+  const row = ruleFor(mask, db, key, has);
+  const masked = row === null ? null : maskedValue(row, value);
+  return row === null || masked === null ? null : { key: row.key, value: masked };
+}
+
+function maskedValue(row: MaskedRow, value: Uint8Array): Uint8Array | null {
+  try {
+    return row.value?.(value) ?? null;
+  } catch (error) {
+    // What cannot be decoded is as good as unknown.
+    if (error instanceof EngineError) return null;
+    throw error;
+  }
+}
+
+function ruleFor(mask: Mask, db: StoreDb, key: Uint8Array, has: Has): MaskedRow | null {
+  const chars = keyChars(key);
+  if (PLAIN_KEYS[db].test(chars)) return { key, value: asItIs };
+  if (db === "accepts" && ACCEPTED_KEY.test(chars))
+    return { key, value: (value) => withBatch(key, value, (batch) => maskedBatch(mask, batch)) };
+  if (db !== "replicated") return null;
+  if (VERSION_KEY.test(chars)) return { key, value: (value) => maskedBatch(mask, value) };
+  if (chars.startsWith("log/register/"))
+    return { key, value: (value) => rehashedRegister(key, value, hiddenHashes(mask)) };
+  if (chars.startsWith("table/")) return maskedS3Row(mask, key);
+  return maskedKvRow(mask, key, /^kv\/(\w+\/|state$)/.exec(chars)?.[0] ?? "", has);
+}
+
+/** The row of an accepted entry, with another batch. */
+export function withBatch(
+  key: Uint8Array,
+  value: Uint8Array,
+  change: (batch: Uint8Array) => Uint8Array,
+): Uint8Array {
+  const accepted = readAccepted(key, value);
+  return valueIn(putAccepted({ ...accepted, batch: change(accepted.batch) }));
+}
+
+export const valueIn = (op: Op): Uint8Array => (op.op === "put" ? op.value : NO_BYTES);
+
+/** The keyed hash of the batch's own hash, and then the batch. The reader chains them again. */
+function maskedBatch(mask: Mask, encoded: Uint8Array): Uint8Array {
+  const { batch, prev } = decodeBatch(encoded);
+  const written = new Set(batch.flatMap(({ op, key }) => (op === "put" ? key.toHex() : [])));
+  const has: Has = (key) => written.has(key.toHex());
+  const ops = batch.flatMap((op): Op[] => {
+    if (op.op === "delRange")
+      return [op.key, op.end].every((key) => TRIMMED_KEY.test(keyChars(key))) ? [op] : [];
+    const row = ruleFor(mask, "replicated", op.key, has);
+    if (row === null) return [];
+    const value = op.op === "put" ? maskedValue(row, op.value) : null;
+    return [
+      value === null ? { op: "del", key: row.key } : { ...op, op: "put", key: row.key, value },
+    ];
+  });
+  return concatBytes(mask.hash(hashOf(encoded)), encodeBatch(ops, prev && mask.hash(prev)));
+}
+
+function maskedKvRow(mask: Mask, key: Uint8Array, prefix: string, has: Has): MaskedRow | null {
+  const hasNumber = ["kv/value/", "kv/old/", "kv/leased/"].includes(prefix);
+  const nameAt = prefix.length + (hasNumber ? 8 : 0);
+  const name = key.slice(nameAt);
+  const named = (value: (value: Uint8Array) => Uint8Array): MaskedRow => ({
+    key: concatBytes(key.slice(0, nameAt), mask.name(name)),
+    value,
+  });
+  switch (prefix) {
+    case "kv/key/":
+      return named((value) => {
+        // A value of an older format may look like a head, but then no row has the value for it.
+        const head = unlessDamaged(() => headRow.decode(value));
+        return head !== undefined && has(concatBytes(rowKeys.values, u64be(head.modRevision), name))
+          ? headRow.encode({ ...head, valueBytes: VALUE_BYTES })
+          : mask.value(name, value);
+      });
+    case "kv/value/":
+    case "kv/old/":
+      return named((value) => mask.value(name, value));
+    case "kv/meta/":
+    case "kv/leased/":
+      return named(asItIs);
+    case "kv/rev/":
+      return { key, value: (value) => maskedEvents(mask, value) };
+    case "kv/hist/":
+      return { key, value: (value) => maskedHistory(mask, value) };
+    case "kv/state":
+      return { key, value: (value) => maskedState(mask, value) };
+    case "kv/lease/":
+      return {
+        key,
+        value(value) {
+          const lease = leaseRow.decode(value);
+          return leaseRow.encode({ ...lease, owner: mask.text(lease.owner) });
+        },
+      };
+    default:
+      return null;
+  }
+}
+
+function maskedEvents(mask: Mask, value: Uint8Array): Uint8Array {
+  const { bytes, isLast, ...group } = groupIn(value);
+  const events = group.events.map(
+    (event): Event => event.map((change) => ({ ...change, key: mask.name(change.key) })),
+  );
+  const [changes = []] = events;
+  if (isLast !== undefined) return partRow.encode({ bytes, changes, isLast });
+  return value[0] === 1 ? eventRow.encode({ bytes, changes }) : groupRow.encode({ bytes, events });
+}
+
+function maskedHistory(mask: Mask, value: Uint8Array): Uint8Array {
+  let at = HISTORY_HEADER_BYTES;
+  const parts = historyNames(value).map((name) => {
+    const masked = mask.name(name);
+    const isDeleted = value[at] as number;
+    at += 3 + name.length;
+    return concatBytes(Uint8Array.of(isDeleted, 0, masked.length), masked);
+  });
+  return concatBytes(value.slice(0, HISTORY_HEADER_BYTES), ...parts);
+}
+
+/** Masked keys have another order, so a removal in progress keeps only the first key of each span. */
+function maskedState(mask: Mask, value: Uint8Array): Uint8Array | null {
+  const state = stateOf({ get: () => ({ value, version: 0 }) });
+  if (state === null) return null;
+  const removal = state.removal && {
+    ...state.removal,
+    spans: state.removal.spans.map(({ key }) => keySpan(mask.name(key))),
+    from: NO_BYTES,
+  };
+  return valueIn(putState({ ...state, removal }));
+}

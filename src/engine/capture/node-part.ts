@@ -1,0 +1,187 @@
+/**
+ * Reads one node's directory into the records of a capture (docs/design/capture.md), while the node may
+ * run. It works in a process of its own, and holds one record in memory at a time.
+ */
+import { statSync } from "node:fs";
+import { join } from "node:path";
+import type { Db, Snapshot } from "../base/effects.ts";
+import { EngineError, unlessDamaged } from "../base/errors.ts";
+import { LogReader } from "../log/format/reader.ts";
+import { filePath } from "../log/merge/files.ts";
+import { readEdge, rows } from "../log/merge/records.ts";
+import { readCounters } from "../log/merge/storage/state.ts";
+import type { NodeSettings } from "../node/config/config.ts";
+import { hasLogKey } from "../node/config/log-key.ts";
+import type { CapturePart } from "../node/daemon/capture-route.ts";
+import { isBackup } from "../node/disk/backup-mark.ts";
+import { fileRead } from "../node/disk/file-changes.ts";
+import { imageSettingsOf } from "../node/folder/image.ts";
+import { furtherDisksOf } from "../node/folder/image-files.ts";
+import { isOldCopy } from "../paxos/records.ts";
+import { CHUNKS_FOLDER, DAMAGED_FOLDER, isChunkId, SEALED_FOLDER } from "../s3/chunks/chunks.ts";
+import { openMemoryStore } from "../store/memory.ts";
+import type { StoreSnapshot } from "../store/types.ts";
+import { isStored, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
+import { historyOf } from "../store/versions.ts";
+import { type CaptureRecord, grouped, type RecordOf, settingsText } from "./format.ts";
+import {
+  hiddenHashes,
+  rehashedFiles,
+  rehashedRows,
+  snapshotOver,
+  withoutSeeds,
+} from "./log-rows.ts";
+import type { Mask } from "./mask.ts";
+import { maskedRow, type StoreDb, valueIn } from "./mask-store.ts";
+import { mirrorFolders, mirrorRecords, namesIn } from "./mirror-part.ts";
+
+export type NodeReading = {
+  readonly node: NodeSettings;
+  readonly mask: Mask;
+  /** Runs `work` on snapshots of those of the databases that exist. */
+  withRows(
+    wanted: readonly Db[],
+    work: (found: ReadonlyMap<Db, StoreSnapshot>) => Promise<void>,
+  ): Promise<void>;
+  send(records: Iterable<CaptureRecord> | AsyncIterable<CaptureRecord>): Promise<void>;
+};
+
+const STORE_DBS: readonly StoreDb[] = ["replicated", "local", "accepts"];
+/** A running node may write its journal between the two snapshots, which then look like an old copy. */
+const SNAPSHOT_TRIES = 50;
+const ORDER_STEP = 65_536;
+
+export const problemOf = (what: string, cause: unknown): RecordOf<"problem"> => ({
+  kind: "problem",
+  what,
+  code: cause instanceof EngineError ? cause.code : "FAILED",
+  detail: (cause instanceof Error ? cause.message : String(cause)).slice(0, 1_000),
+});
+
+/** What cannot be read becomes a record too, and the rest goes on. */
+export async function sendPart(reading: NodeReading, part: CapturePart): Promise<void> {
+  const { node, send } = reading;
+  const attempt = (what: string, work: () => Promise<void>): Promise<void> =>
+    work().catch((cause: unknown) => send([problemOf(`${what} is left out`, cause)]));
+  if (part === "store") return attempt("its store", () => sendStore(reading));
+  await attempt("its log", () => sendLog(reading));
+  await attempt("the list of its chunks and mirrors", async () => {
+    const { bases, notes } = furtherDisksOf(node);
+    await send(notes.map((note) => problemOf("a data disk is left out", new Error(note))));
+    const disks = [node.dir, ...bases];
+    await attempt("a part of its chunks", () => sendChunks(reading, disks));
+    for (const [name, folder] of mirrorFolders(disks))
+      await attempt(`its mirror of ${name}`, () => send(mirrorRecords(name, folder)));
+  });
+}
+
+function mergeFiles({ node, mask }: NodeReading): RecordOf<"file">[] {
+  using none = openMemoryStore().snapshot();
+  const snap = snapshotOver(none, (file, from, to) => fileRead(node.dir, file, from, to));
+  return [...rehashedFiles(snap, withoutSeeds(node.merge), hiddenHashes(mask))].flatMap((each) =>
+    each.change === "replace" ? { kind: "file", path: each.file, content: each.bytes } : [],
+  );
+}
+
+async function sendStore(reading: NodeReading): Promise<void> {
+  const { node, mask, send } = reading;
+  // They must not be ahead of the register, or of any log.
+  const files = mergeFiles(reading);
+  let isSent = false;
+  for (let tries = 1; !isSent; tries++)
+    await reading.withRows(STORE_DBS, async (found) => {
+      const get = (db: Db, key: Uint8Array) => unlessDamaged(() => found.get(db)?.get(key));
+      const { last } = historyOf({ get: (key) => get("replicated", key) });
+      if (tries < SNAPSHOT_TRIES && isOldCopy({ get }, last)) return;
+      for (const db of STORE_DBS) await send(storeRecords(mask, db, needed(found, db)));
+      isSent = true;
+    });
+  const settings = { ...imageSettingsOf(node), clusterId: mask.hash(node.clusterId) };
+  const facts = { isBackup: isBackup(node.dir), hasLogKey: hasLogKey(node), timeMs: Date.now() };
+  await send([...files, { kind: "settings", json: settingsText(settings), ...facts }]);
+}
+
+function needed(found: ReadonlyMap<Db, StoreSnapshot>, db: Db): StoreSnapshot {
+  const snapshot = found.get(db);
+  if (snapshot === undefined) throw new EngineError("NOT_FOUND", `there is no database ${db}`);
+  return snapshot;
+}
+
+function* storeRecords(mask: Mask, db: StoreDb, store: StoreSnapshot): Generator<CaptureRecord> {
+  const has = (key: Uint8Array): boolean => unlessDamaged(() => store.peek(key)) !== undefined;
+  const all = store.stored(undefined, undefined, { isUnchecked: true });
+  let damagedCount = 0;
+  for (const group of grouped(all, ([, stored]) => stored.length)) {
+    const masked = group.flatMap(([key, stored]) => {
+      const value = payloadOf(stored);
+      if (isStored(key, value, stored, 0)) {
+        const row = maskedRow(mask, db, { key, value }, has);
+        return row === null ? [] : { ...row, version: wroteAtOf(stored) };
+      }
+      damagedCount++;
+      return [];
+    });
+    yield { kind: "rows", db, rows: masked };
+  }
+  const what = `the damaged rows of its store are left out: ${damagedCount}`;
+  if (damagedCount > 0) yield { kind: "problem", what, code: "STORE_CORRUPT", detail: "" };
+}
+
+async function sendLog(reading: NodeReading): Promise<void> {
+  // No copy that was read before may be ahead of this file, and it may not be ahead of the log.
+  const current = filePath(reading.node.merge, "currentsize");
+  await reading.send(mergeFiles(reading).filter(({ path }) => path === current));
+  await reading.withRows(["log"], (found) =>
+    reading.send(logRecords(reading, snapshotOver(needed(found, "log")))),
+  );
+}
+
+function* logRecords({ node, mask }: NodeReading, snap: Snapshot): Generator<CaptureRecord> {
+  const config = withoutSeeds(node.merge);
+  const { forgottenSeq } = readCounters(snap, config);
+  const ops = rehashedRows(snap, config, hiddenHashes(mask), forgottenSeq);
+  for (const group of grouped(ops, (op) => valueIn(op).length)) {
+    const masked = group.map((op) => ({ key: op.key, version: 0, value: valueIn(op) }));
+    yield { kind: "rows", db: "log", rows: masked };
+  }
+  const treeSize = readEdge(snap, config.log).size;
+  const copy = rows.copy(snap, config.log);
+  const orderSize = Math.max(treeSize, copy.orderSize);
+  const reader = new LogReader(snap, config.log);
+  for (let from = 0; from < orderSize; from += ORDER_STEP) {
+    const hashes = reader.indexHashes(from, Math.min(orderSize, from + ORDER_STEP));
+    yield { kind: "order", tokens: mask.tokens(hashes) };
+  }
+  yield { kind: "log", treeSize, storedSize: Math.max(treeSize, copy.storedSize) };
+}
+
+/** No chunk is read. One counts as damaged if the node has marked it so. */
+async function sendChunks(
+  { withRows, send }: NodeReading,
+  disks: readonly string[],
+): Promise<void> {
+  type Chunk = RecordOf<"chunks">["chunks"][number];
+  const folders = disks.map((disk) => join(disk, CHUNKS_FOLDER));
+  const damaged = new Set(folders.flatMap((folder) => namesIn(join(folder, DAMAGED_FOLDER))));
+  function* inRows(small: StoreSnapshot | undefined): Generator<Chunk> {
+    for (const [key, stored] of small?.peekStored(undefined, undefined, { isUnchecked: true }) ??
+      []) {
+      const id = key.toHex();
+      const bytes = Math.max(0, stored.length - STORED_HEADER_BYTES);
+      if (isChunkId(id)) yield { id, bytes, isRow: true, isDamaged: damaged.has(id) };
+    }
+  }
+  function* inFiles(): Generator<Chunk> {
+    for (const sealed of folders.map((folder) => join(folder, SEALED_FOLDER)))
+      for (const shard of namesIn(sealed))
+        for (const id of namesIn(join(sealed, shard)).filter(isChunkId)) {
+          const bytes = statSync(join(sealed, shard, id), { throwIfNoEntry: false })?.size;
+          if (bytes !== undefined) yield { id, bytes, isRow: false, isDamaged: damaged.has(id) };
+        }
+  }
+  function* recordsOf(all: Iterable<Chunk>): Generator<CaptureRecord> {
+    for (const chunks of grouped(all)) yield { kind: "chunks", chunks };
+  }
+  await send(recordsOf(inFiles()));
+  await withRows(["small"], (found) => send(recordsOf(inRows(found.get("small")))));
+}

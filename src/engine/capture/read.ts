@@ -1,0 +1,223 @@
+/**
+ * Reads a capture into an image (docs/design/capture.md). It gives the masked rows their stand-in
+ * content, and chains the versions again.
+ */
+import { readFileSync, statSync } from "node:fs";
+import { gunzipSync } from "node:zlib";
+import type { ClusterImage, ImageSettings, NodeImage } from "../assembly/image.ts";
+import { compareBytes, equalBytes, readU64be } from "../base/bytes.ts";
+import type { Op } from "../base/effects.ts";
+import { EngineError } from "../base/errors.ts";
+import { escapeLine, sizeText } from "../base/text.ts";
+import { fileError } from "../node/os/write-file.ts";
+import { readAccepted } from "../paxos/records.ts";
+import { rememberedRow } from "../paxos/remembered.ts";
+import { inlineRow, prefixes } from "../s3/metadata/schema.ts";
+import { decodeBatch, encodeBatch } from "../store/batch.ts";
+import { localKeys } from "../store/keys.ts";
+import { codeOf } from "../store/os/file-system.ts";
+import { type RankedRows, rankedRowsIn } from "../store/ranked.ts";
+import { encodeStored, STORED_HEADER_BYTES } from "../store/value.ts";
+import { hashOf } from "../store/versions.ts";
+import {
+  type CapturedRow,
+  type CaptureRecord,
+  FORMAT,
+  FrameReader,
+  parseSettings,
+  type RecordOf,
+  SIGNATURE,
+} from "./format.ts";
+import { type Hashes, NO_ROOT, rehashedRegister } from "./log-rows.ts";
+import { ACCEPTED_KEY, keyChars, type StoreDb, VERSION_KEY, withBatch } from "./mask-store.ts";
+import { fileOf, standInChunk, standInFiles } from "./stand-in-files.ts";
+import { StandInLog, standInLeaves } from "./stand-in-log.ts";
+
+/** Of the unpacked file. A row takes several times its size in memory. */
+const CONTENT_BYTES_MAX = 1_024 ** 3;
+const HASH_BYTES = 32;
+const CUT_SHORT = "it is cut short";
+const INLINE_PREFIX = keyChars(prefixes.inline);
+
+type Captured = RecordOf<"node"> & { readonly records: CaptureRecord[] };
+/** Its value may be made only when it is read. */
+type LateRow = Omit<CapturedRow, "value"> & { readonly value: Uint8Array | LateValue };
+type LateValue = { readonly length: number; make(): Uint8Array };
+
+const allOf = <Kind extends CaptureRecord["kind"]>({ records }: Captured, kind: Kind) =>
+  records.filter((each): each is RecordOf<Kind> => each.kind === kind);
+const rowsOf = (node: Captured, db: RecordOf<"rows">["db"]): CapturedRow[] =>
+  allOf(node, "rows").flatMap((each) => (each.db === db ? each.rows : []));
+
+/** Throws CAPTURE_DAMAGED, STORE_FORMAT, INPUT_TOO_LARGE, NOT_FOUND or NOT_ALLOWED. */
+export function readCapture(path: string): ClusterImage {
+  try {
+    return { nodes: imagesOf(nodesIn(framesOf(path))), [Symbol.dispose]() {} };
+  } catch (cause) {
+    if (!(cause instanceof Error)) throw cause;
+    if ("syscall" in cause) throw fileError(path, cause);
+    const code = codeOf(cause);
+    if (code === "STORE_FORMAT" || code === "INPUT_TOO_LARGE") throw cause;
+    if (code === "ERR_BUFFER_TOO_LARGE") throw tooLarge(path);
+    const what = code === "Z_BUF_ERROR" ? CUT_SHORT : cause.message;
+    throw new EngineError("CAPTURE_DAMAGED", `${path} is not a whole capture: ${what}`, { cause });
+  }
+}
+
+const tooLarge = (path: string): EngineError =>
+  new EngineError(
+    "INPUT_TOO_LARGE",
+    `${path} holds more than ${sizeText(CONTENT_BYTES_MAX)}, which is too much for a world`,
+  );
+
+function framesOf(path: string): Uint8Array {
+  if (statSync(path).size > CONTENT_BYTES_MAX) throw tooLarge(path);
+  const content = gunzipSync(readFileSync(path), { maxOutputLength: CONTENT_BYTES_MAX });
+  const format = content[SIGNATURE.length];
+  if (format === undefined || !equalBytes(content.subarray(0, SIGNATURE.length), SIGNATURE))
+    throw new Error("it does not begin like one");
+  if (format !== FORMAT)
+    throw new EngineError(
+      "STORE_FORMAT",
+      `${path} is a capture of format ${format}, this build reads ${FORMAT}`,
+    );
+  return content.subarray(SIGNATURE.length + 1);
+}
+
+function nodesIn(frames: Uint8Array): Captured[] {
+  const nodes = new Map<number, Captured>();
+  const reader = new FrameReader();
+  let isEnded = false;
+  for (const { node, content } of reader.take(frames)) {
+    if (isEnded) throw new Error("something follows its end");
+    if (content.kind === "end") isEnded = true;
+    else if (content.kind === "node") nodes.set(node, { ...content, records: [] });
+    else nodes.get(node)?.records.push(content);
+  }
+  if (!isEnded || reader.isInsideFrame) throw new Error(CUT_SHORT);
+  return [...nodes].sort(([a], [b]) => a - b).map(([, node]) => node);
+}
+
+function imagesOf(captured: readonly Captured[]): NodeImage[] {
+  const nodes = captured.flatMap((node) =>
+    allOf(node, "settings").map(({ json, isBackup, hasLogKey, timeMs }) => {
+      const settings = parseSettings(json) as ImageSettings;
+      const [sizes] = allOf(node, "log");
+      const order = sizes === undefined ? [] : allOf(node, "order").map(({ tokens }) => tokens);
+      const log = new StandInLog(settings.merge, order, sizes ?? { treeSize: 0, storedSize: 0 });
+      const logRows = sizes === undefined ? [] : rowsOf(node, "log");
+      return { node, settings, log, logRows, facts: { isBackup, hasLogKey, timeMs } };
+    }),
+  );
+  // A root that is not a node's own is that of the longest log.
+  const [longest] = nodes.map(({ log }) => log).sort((a, b) => b.treeSize - a.treeSize);
+  const hashesOf = (log: StandInLog | undefined): Hashes => ({
+    root: (size) => log?.rootAt(size) ?? longest?.rootAt(size) ?? NO_ROOT,
+    leaves: standInLeaves,
+  });
+  const stores = new StandInStores(captured, hashesOf(longest));
+  return nodes.map(({ node, settings, log, logRows, facts }) => {
+    const { blockBytes } = settings.s3;
+    const chunks = allOf(node, "chunks").flatMap((each) => each.chunks);
+    const small = chunks.flatMap((chunk): LateRow[] => {
+      const value = { length: chunk.bytes, make: () => standInChunk(chunk, 0, blockBytes) };
+      return chunk.isRow ? [{ key: Uint8Array.fromHex(chunk.id), version: 0, value }] : [];
+    });
+    const mergeFiles = log.files(allOf(node, "file"), hashesOf(log));
+    return {
+      ...facts,
+      id: settings.merge.self,
+      settings,
+      wasRunning: node.wasRunning,
+      dbs: {
+        replicated: ranked(stores.rowsOf(node, "replicated")),
+        local: ranked(stores.rowsOf(node, "local")),
+        accepts: ranked(stores.rowsOf(node, "accepts")),
+        log: rankedRowsIn(log.withRows(logRows, hashesOf(log))),
+        small: ranked(small),
+      },
+      files: new Map([
+        ...mergeFiles.map(([path, content]) => [path, fileOf(content)] as const),
+        ...standInFiles(node.records, blockBytes),
+      ]),
+      events: node.events.map(escapeLine),
+      notes: allOf(node, "problem").map(({ what, code }) => escapeLine(`${what} (${code})`)),
+    };
+  });
+}
+
+function ranked(rows: LateRow[]): RankedRows {
+  rows.sort((a, b) => compareBytes(a.key, b.key));
+  const sums = new Float64Array(rows.length + 1);
+  for (const [at, { key, value }] of rows.entries())
+    sums[at + 1] = (sums[at] as number) + key.length + STORED_HEADER_BYTES + value.length;
+  return {
+    count: rows.length,
+    keyAt: (rank) => (rows[rank] as LateRow).key,
+    storedAt(rank) {
+      const { key, value, version } = rows[rank] as LateRow;
+      return encodeStored(key, made(value), version);
+    },
+    bytesBefore: (rank) => sums[rank] as number,
+  };
+}
+
+const made = (value: Uint8Array | LateValue): Uint8Array =>
+  value instanceof Uint8Array ? value : value.make();
+
+/** The stores of all nodes. A version that was the same on two of them stays so. */
+class StandInStores {
+  private readonly hashes: Hashes;
+  /** By the keyed hash of the real batch. */
+  private readonly batches = new Map<string, Uint8Array>();
+  /** What the others remember of these may be newer than their own snapshots. */
+  private readonly runningBirths: readonly string[];
+
+  constructor(nodes: readonly Captured[], hashes: Hashes) {
+    this.hashes = hashes;
+    const versions = nodes.flatMap((node) => [
+      ...rowsOf(node, "replicated")
+        .filter(({ key }) => key[6] === 0 && VERSION_KEY.test(keyChars(key)))
+        .map(({ key, value }) => ({ version: readU64be(key, key.length - 8) ?? 0, batch: value })),
+      ...rowsOf(node, "accepts")
+        .filter(({ key }) => ACCEPTED_KEY.test(keyChars(key)))
+        .map(({ key, value }) => readAccepted(key, value)),
+    ]);
+    for (const { batch } of versions.sort((a, b) => a.version - b.version)) this.chained(batch);
+    this.runningBirths = nodes
+      .flatMap((node) => (node.wasRunning ? rowsOf(node, "local") : []))
+      .flatMap(({ key, value }) => (equalBytes(key, localKeys.birth()) ? value.toHex() : []));
+  }
+
+  rowsOf(node: Captured, db: StoreDb): LateRow[] {
+    return rowsOf(node, db).flatMap((row) => {
+      const isOfPeer = db === "accepts" && keyChars(row.key).startsWith("paxos/peer/");
+      if (isOfPeer && this.runningBirths.includes(rememberedRow.decode(row.value).birth.toHex()))
+        return [];
+      const value = this.valueOf(row.key, row.value);
+      return value === row.value ? row : { ...row, value };
+    });
+  }
+
+  private valueOf(key: Uint8Array, value: Uint8Array): Uint8Array | LateValue {
+    const chars = keyChars(key);
+    if (VERSION_KEY.test(chars)) return this.chained(value);
+    if (ACCEPTED_KEY.test(chars)) return withBatch(key, value, (batch) => this.chained(batch));
+    if (chars.startsWith("log/register/")) return rehashedRegister(key, value, this.hashes);
+    if (!chars.startsWith(INLINE_PREFIX)) return value;
+    const length = readU64be(value) ?? 0;
+    return { length, make: () => inlineRow.encode({ data: new Uint8Array(length) }) };
+  }
+
+  /** The batch before it must have been chained, if any node has that. */
+  private chained(masked: Uint8Array): Uint8Array {
+    return this.batches.getOrInsertComputed(masked.slice(0, HASH_BYTES).toHex(), () => {
+      const { batch, prev } = decodeBatch(masked.subarray(HASH_BYTES));
+      const ops = batch.map(
+        (op): Op => (op.op === "put" ? { ...op, value: made(this.valueOf(op.key, op.value)) } : op),
+      );
+      const before = prev === null ? undefined : this.batches.get(prev.toHex());
+      return encodeBatch(ops, before === undefined ? prev : hashOf(before));
+    });
+  }
+}

@@ -1,0 +1,171 @@
+/**
+ * The chunks and mirrors of a capture as files (docs/design/capture.md). Their content is made when it
+ * is read: a chunk is zeros, and a block is its stamp and then zeros. Both have the right checksums.
+ */
+import type { ImageFile } from "../assembly/image.ts";
+import { writeU32be, writeU64be } from "../base/bytes.ts";
+import { CHECKSUM_BYTES, makeBlock } from "../s3/chunks/blocks.ts";
+import { CHUNKS_FOLDER, chunkPath, DAMAGED_FOLDER } from "../s3/chunks/chunks.ts";
+import { extentFile } from "../volume/mirror/extents.ts";
+import { firstFileBytes, segmentFile } from "../volume/mirror/journal.ts";
+import { copiesIn, readState } from "../volume/mirror/state-file.ts";
+import {
+  addChecks,
+  blankPage,
+  ENTRY_WORDS,
+  kindAt,
+  PAGE_BLOCKS,
+  PAGES_PER_EXTENT,
+  type Page,
+  setEntry,
+  stampAt,
+} from "../volume/mirror/table-page.ts";
+import { blockSum } from "../volume/runs.ts";
+import { BLOCK_BYTES, DATA } from "../wire/volume-messages.ts";
+import { type CaptureRecord, type RecordOf, runsRecord } from "./format.ts";
+
+type Chunk = RecordOf<"chunks">["chunks"][number];
+type Named = readonly [path: string, file: ImageFile];
+
+const PAGE_BYTES = PAGE_BLOCKS * BLOCK_BYTES;
+const TABLE_PAGE_BYTES = PAGE_BLOCKS * ENTRY_WORDS * 4;
+const NOTHING = new Uint8Array(0);
+
+/** A file of pieces that are `stride` bytes apart. Zeros follow a piece that is shorter. */
+function piecedFile(
+  size: number,
+  stride: number,
+  pieceAt: (index: number) => Uint8Array,
+  dataRanges: ImageFile["dataRanges"] = () => [[0, size]],
+): ImageFile {
+  return {
+    size,
+    dataRanges,
+    read(at, into) {
+      into.fill(0);
+      for (let done = 0; done < into.length; ) {
+        const from = (at + done) % stride;
+        const length = Math.min(stride - from, into.length - done);
+        into.set(pieceAt(Math.floor((at + done) / stride)).subarray(from, from + length), done);
+        done += length;
+      }
+    },
+  };
+}
+
+export const fileOf = (content: Uint8Array, size = content.length): ImageFile =>
+  piecedFile(size, size, () => content);
+
+/** One of its blocks. That of a damaged chunk fails its checksum. */
+export function standInChunk(chunk: Chunk, index: number, blockBytes: number): Uint8Array {
+  const stride = blockBytes + CHECKSUM_BYTES;
+  const length = Math.min(stride, chunk.bytes - index * stride);
+  return chunk.isDamaged || length <= CHECKSUM_BYTES
+    ? new Uint8Array(length)
+    : makeBlock(chunk.id, index, [], length - CHECKSUM_BYTES);
+}
+
+export function* standInFiles(
+  records: readonly CaptureRecord[],
+  blockBytes: number,
+): Generator<Named> {
+  let pages = new Map<number, Uint8Array[]>();
+  for (const record of records) {
+    if (record.kind === "mirror") yield* new StandInMirror(record, pages).files();
+    if (record.kind === "pages") {
+      if (record.isFirst) pages = new Map();
+      for (const { number, runs } of record.pages) pages.getOrInsert(number, []).push(runs);
+    }
+    for (const chunk of record.kind === "chunks" ? record.chunks : []) {
+      const { id, bytes, isRow, isDamaged } = chunk;
+      if (isDamaged) yield [`${CHUNKS_FOLDER}/${DAMAGED_FOLDER}/${id}`, fileOf(NOTHING, 1)];
+      if (isRow) continue;
+      const blockAt = (index: number): Uint8Array => standInChunk(chunk, index, blockBytes);
+      yield [
+        `${CHUNKS_FOLDER}/${chunkPath(id)}`,
+        piecedFile(bytes, blockBytes + CHECKSUM_BYTES, blockAt),
+      ];
+    }
+  }
+}
+
+/** A mirror after a checkpoint, with all its blocks in slot 0. */
+class StandInMirror {
+  private readonly record: RecordOf<"mirror">;
+  private readonly pages: ReadonlyMap<number, readonly Uint8Array[]>;
+  private readonly block = new Uint8Array(BLOCK_BYTES);
+  private last: { readonly number: number; readonly page: Page } | null = null;
+
+  constructor(record: RecordOf<"mirror">, pages: ReadonlyMap<number, readonly Uint8Array[]>) {
+    this.record = record;
+    this.pages = pages;
+  }
+
+  *files(): Generator<Named> {
+    const folder = `volumes/${this.record.name}`;
+    const stateFile = fileOf(this.record.state);
+    const readNow = (_: string, at: number, into: Uint8Array): number => {
+      stateFile.read(at, into);
+      return into.length;
+    };
+    const state = readState({ size: () => stateFile.size, readNow }, folder);
+    if (state === null) throw new Error(`the state of ${folder} is damaged`);
+    for (const path of copiesIn(folder)) yield [path, stateFile];
+    yield [segmentFile(folder, 1), fileOf(NOTHING, firstFileBytes(state.segmentBytes))];
+    const numbers = [...this.pages.keys()].sort((a, b) => a - b);
+    for (const [extent, own] of Map.groupBy(numbers, (n) => Math.floor(n / PAGES_PER_EXTENT))) {
+      const firstPage = extent * PAGES_PER_EXTENT;
+      const pageCount = (own.at(-1) as number) + 1 - firstPage;
+      const rangesOf = (bytes: number) => () =>
+        own.map((n) => [(n - firstPage) * bytes, (n + 1 - firstPage) * bytes] as const);
+      const tableAt = (index: number) => this.tablePage(state.volume, firstPage + index);
+      const blockAt = (index: number) => this.blockAt(firstPage * PAGE_BLOCKS + index);
+      yield [
+        `${folder}/table.${extent}`,
+        piecedFile(
+          pageCount * TABLE_PAGE_BYTES,
+          TABLE_PAGE_BYTES,
+          tableAt,
+          rangesOf(TABLE_PAGE_BYTES),
+        ),
+      ];
+      yield [
+        extentFile(folder, extent, 0),
+        piecedFile(pageCount * PAGE_BYTES, BLOCK_BYTES, blockAt, rangesOf(PAGE_BYTES)),
+      ];
+    }
+  }
+
+  /** Without checksums. */
+  private pageAt(number: number): Page {
+    if (this.last?.number === number) return this.last.page;
+    const page = blankPage();
+    for (const encoded of this.pages.get(number) ?? [])
+      for (const { index, count, kind, stamp } of runsRecord.decode(encoded).runs)
+        for (let at = index; at < Math.min(PAGE_BLOCKS, index + count); at++)
+          setEntry(page.words, at, { ...stamp, kind });
+    this.last = { number, page };
+    return page;
+  }
+
+  /** Valid until the next call. */
+  private blockAt(block: number): Uint8Array {
+    const { words } = this.pageAt(Math.floor(block / PAGE_BLOCKS));
+    if (kindAt(words, block % PAGE_BLOCKS) !== DATA) return NOTHING;
+    const { epoch, seq } = stampAt(words, block % PAGE_BLOCKS);
+    writeU32be(this.block, 0, epoch);
+    writeU64be(this.block, 4, seq);
+    return this.record.kept.find((each) => each.block === block)?.data ?? this.block;
+  }
+
+  private tablePage(volume: number, number: number): Uint8Array {
+    const page = { ...blankPage(), words: this.pageAt(number).words.slice() };
+    for (let index = 0; index < PAGE_BLOCKS; index++) {
+      const block = number * PAGE_BLOCKS + index;
+      if (kindAt(page.words, index) === DATA)
+        page.words[index * ENTRY_WORDS] = blockSum(volume, block, this.blockAt(block), 0);
+    }
+    addChecks(number, page);
+    return new Uint8Array(page.words.buffer);
+  }
+}

@@ -1,0 +1,229 @@
+/**
+ * Takes a capture of a cluster (docs/design/capture.md). It asks each running node, and reads the
+ * directory of any other if that is on this machine. All stores come first, and the log's primary last,
+ * so that nothing in the capture refers to data that it lacks.
+ */
+import { randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { existsSync } from "node:fs";
+import { open, rename, rm } from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
+import { gzipSync } from "node:zlib";
+import type { ImageSettings } from "../assembly/image.ts";
+import { concatBytes } from "../base/bytes.ts";
+import { EngineError } from "../base/errors.ts";
+import { askEach, type ClientCluster, type ClientNode } from "../client/cluster.ts";
+import { CONFIG_FILE } from "../node/config/config.ts";
+import { type CapturePart, readPart } from "../node/daemon/capture-route.ts";
+import type { LoggedEvent } from "../node/events/event.ts";
+import { asFailure, askNode, OlderRelease, streamNode } from "../node/http/ask-node.ts";
+import { fileError } from "../node/os/write-file.ts";
+import { isNoSpace, syncFolder } from "../store/os/file-system.ts";
+import { maskedEvent } from "./events.ts";
+import {
+  type CaptureRecord,
+  FORMAT,
+  FrameReader,
+  frameOf,
+  parseSettings,
+  SIGNATURE,
+} from "./format.ts";
+import { KEY_BYTES } from "./mask.ts";
+
+export type CapturedNode = {
+  readonly id: string;
+  /** `down`: its directory was read. `absent`: the capture has none of its state. */
+  state: "running" | "down" | "absent";
+  /** What is left out, and why. */
+  problems: string[];
+};
+export type Taking = {
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal;
+  note(text: string): void;
+};
+type Write = (node: number, record: CaptureRecord) => Promise<void>;
+
+const isSilence = ({ code }: EngineError): boolean => code === "UNAVAILABLE" || code === "TIMEOUT";
+
+/**
+ * Replaces the file once the capture is whole. Null if it was interrupted. Throws STORE_FULL, a node's
+ * refusal, or UNAVAILABLE if no node can be read.
+ */
+export async function takeCapture(
+  cluster: ClientCluster,
+  path: string,
+  taking: Taking,
+): Promise<{ readonly nodes: readonly CapturedNode[]; readonly bytes: number } | null> {
+  const { signal } = taking;
+  const draft = join(dirname(path), `.${basename(path)}.${randomBytes(4).toHex()}.tmp`);
+  const failed = (cause: unknown): never => {
+    if (!isNoSpace(cause)) throw fileError(path, cause);
+    throw new EngineError("STORE_FULL", `${path}: the disk has no room for the capture`, { cause });
+  };
+  await using file = await open(draft, "wx", 0o600).catch(failed);
+  let bytes = 0;
+  let written = Promise.resolve();
+  // Members of gzip may follow each other, so each frame is one.
+  const append = (content: Uint8Array): Promise<void> => {
+    const packed = gzipSync(content);
+    bytes += packed.length;
+    written = written.then(() => file.appendFile(packed).catch(failed));
+    return written;
+  };
+  try {
+    await append(concatBytes(SIGNATURE, Uint8Array.of(FORMAT)));
+    const nodes = await takeNodes(cluster, taking, (node, record) => append(frameOf(node, record)));
+    await append(frameOf(0, { kind: "end" }));
+    await file.sync().catch(failed);
+    signal.throwIfAborted();
+    await rename(draft, path).catch(failed);
+    await syncFolder(dirname(path));
+    return { nodes, bytes };
+  } catch (error) {
+    await rm(draft, { force: true });
+    if (signal.aborted) return null;
+    throw error;
+  }
+}
+
+async function takeNodes(
+  cluster: ClientCluster,
+  taking: Taking,
+  write: Write,
+): Promise<CapturedNode[]> {
+  const { timeoutMs, note } = taking;
+  const ended = new AbortController();
+  using _ = { [Symbol.dispose]: () => ended.abort() };
+  const signal = AbortSignal.any([taking.signal, ended.signal]);
+  const key = randomBytes(KEY_BYTES).toHex();
+  const asked = askEach(cluster.nodes, (node) => askNode(node, "GET /events", timeoutMs), note);
+  const answers = await Promise.race([asked, once(signal, "abort").then(() => [])]);
+  signal.throwIfAborted();
+  const sources = answers.map(({ node, value, error }, index) => {
+    // A node that has not got as far as its event log counts as down.
+    if (error !== null && !isSilence(error) && error.code !== "NOT_READY")
+      throw explained(node, error);
+    const events = value?.events.map((event) => maskedEvent(event as object as LoggedEvent));
+    return new Source(node, events ?? null, { key, timeoutMs, signal }, (record) =>
+      write(index, record),
+    );
+  });
+  await Promise.all(sources.map((source) => source.take("store")));
+  const [newest] = sources.flatMap(({ merge }) => merge ?? []).sort((a, b) => b.epoch - a.epoch);
+  const isPrimary = ({ merge }: Source): boolean => merge?.self === newest?.primary;
+  for (const isLast of [false, true])
+    await Promise.all(
+      sources.filter((each) => isPrimary(each) === isLast).map((each) => each.take("data")),
+    );
+  const nodes = sources.map(({ result }) => result);
+  if (nodes.some(({ state }) => state !== "absent")) return nodes;
+  const reasons = nodes.map(({ id, problems }) => `${id}: ${problems.join(", ")}`);
+  throw new EngineError("UNAVAILABLE", `no node can be read (${reasons.join("; ")})`);
+}
+
+const explained = ({ id }: ClientNode, error: EngineError): EngineError =>
+  error instanceof OlderRelease
+    ? new EngineError(
+        "NOT_READY",
+        `${id} runs an older release, which cannot make a capture; upgrade it, or stop it and run this command where its directory is`,
+      )
+    : error;
+
+type Asking = Pick<Taking, "timeoutMs" | "signal"> & { readonly key: string };
+
+/** One node. If it stops answering, its capture begins again from its directory. */
+class Source {
+  readonly result: CapturedNode;
+  /** Null until its store is taken. */
+  merge: ImageSettings["merge"] | null = null;
+  private readonly node: ClientNode;
+  private readonly events: readonly string[];
+  private readonly asking: Asking;
+  private readonly write: (record: CaptureRecord) => Promise<void>;
+
+  /** `events` is null if the node does not answer. */
+  constructor(
+    node: ClientNode,
+    events: readonly string[] | null,
+    asking: Asking,
+    write: Source["write"],
+  ) {
+    this.node = node;
+    this.events = events ?? [];
+    this.asking = asking;
+    this.write = write;
+    this.result = { id: node.id, state: events === null ? "down" : "running", problems: [] };
+  }
+
+  async take(part: CapturePart): Promise<void> {
+    const { result } = this;
+    if (result.state === "absent") return;
+    try {
+      if (part === "store") await this.begin();
+      await this.copy(part);
+      if (this.merge === null) result.state = "absent";
+    } catch (cause) {
+      this.asking.signal.throwIfAborted();
+      const error = asFailure(cause);
+      if (!isSilence(error)) throw explained(this.node, error);
+      if (result.state === "running") {
+        result.state = "down";
+        await this.take("store");
+        if (part === "data") await this.take("data");
+        return;
+      }
+      result.state = "absent";
+      await this.begin();
+      await this.tell("its state is left out", error.code, error.message);
+    }
+  }
+
+  private begin(): Promise<void> {
+    const { result, events } = this;
+    this.merge = null;
+    result.problems = [];
+    return this.write({
+      kind: "node",
+      id: result.id,
+      wasRunning: result.state === "running",
+      events,
+    });
+  }
+
+  private async copy(part: CapturePart): Promise<void> {
+    const reader = new FrameReader();
+    for await (const piece of this.frames(part))
+      for (const { content } of reader.take(piece)) {
+        if (content.kind === "end") return;
+        if (content.kind === "settings")
+          this.merge = (parseSettings(content.json) as ImageSettings).merge;
+        if (content.kind === "problem") await this.tell(content.what, content.code, content.detail);
+        else await this.write(content);
+      }
+    throw new EngineError("UNAVAILABLE", "the process that read its directory ended early");
+  }
+
+  private frames(part: CapturePart): AsyncIterable<Uint8Array> {
+    const { node } = this;
+    const { key, timeoutMs, signal } = this.asking;
+    const body = { key, part };
+    if (this.result.state === "running")
+      return streamNode(
+        node,
+        "POST /capture",
+        timeoutMs,
+        { body },
+        { signal, silenceMs: timeoutMs },
+      );
+    if (node.dir !== null && existsSync(join(node.dir, CONFIG_FILE)))
+      return readPart(node.dir, body, signal, timeoutMs);
+    throw new EngineError("UNAVAILABLE", "it does not answer, and its directory is not known here");
+  }
+
+  /** Only the user sees the detail. */
+  private tell(what: string, code: string, detail: string): Promise<void> {
+    this.result.problems.push(`${what} (${detail || code})`);
+    return this.write({ kind: "problem", what, code, detail: "" });
+  }
+}

@@ -1,0 +1,61 @@
+/**
+ * `POST /capture` on the admin port (docs/design/capture.md). A child process reads and masks the node's
+ * directory, and the node only passes its output on. So the route needs neither a quorum nor an open
+ * store, and a damaged file cannot end the node.
+ */
+import type { BodyOf } from "../../admin/table.ts";
+import { EngineError } from "../../base/errors.ts";
+import { bytesAnswer, type HttpAnswer } from "../../http/types.ts";
+import { selfCommand, selfEnvironment } from "../os/self.ts";
+import { Silence } from "../os/silence.ts";
+
+type Asked = BodyOf<"POST /capture">;
+export type CapturePart = Asked["part"];
+
+const CHILDREN_MAX = 2;
+const SILENCE_MS = 600_000;
+
+/** The frames of one part of a capture. They end early if the child fails, or is silent for too long. */
+export async function* readPart(
+  dir: string,
+  { key, part }: Asked,
+  signal: AbortSignal,
+  silenceMs = SILENCE_MS,
+): AsyncGenerator<Uint8Array> {
+  // Other users can see arguments, so the key goes through stdin.
+  const child = Bun.spawn(selfCommand("capture-part", dir, part), {
+    ...{ stdin: Uint8Array.fromHex(key), stdout: "pipe", stderr: "ignore" },
+    ...{ env: { ...selfEnvironment(), BUN_FEATURE_FLAG_NO_ORPHANS: "1" }, signal },
+    killSignal: "SIGKILL",
+  });
+  const silence = new Silence(silenceMs, () => child.kill("SIGKILL"));
+  try {
+    for await (const piece of child.stdout) {
+      silence.pause();
+      yield piece;
+      silence.heard();
+    }
+  } finally {
+    silence.end();
+    child.kill("SIGKILL");
+  }
+}
+
+export function captureRoute(dir: string): (asked: Asked, signal: AbortSignal) => HttpAnswer {
+  let childCount = 0;
+  async function* counted(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    childCount++;
+    try {
+      yield* pieces;
+    } finally {
+      childCount--;
+    }
+  }
+  return (asked, signal) => {
+    if (!/^[0-9a-f]{64}$/.test(asked.key))
+      throw new EngineError("USAGE", '"key" must be 64 hex digits');
+    if (childCount >= CHILDREN_MAX)
+      throw new EngineError("NOT_READY", "other captures of this node are being made");
+    return { ...bytesAnswer(new Uint8Array(0)), stream: counted(readPart(dir, asked, signal)) };
+  };
+}

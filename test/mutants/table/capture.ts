@@ -1,0 +1,38 @@
+/** Deliberate bugs in the masks and the reader of a capture. */
+import type { Mutant } from "../mutant.ts";
+
+const TESTS = "capture/capture.test.ts";
+const STORE = "capture/mask-store";
+
+export const captureMutants: readonly Mutant[] = [
+  {
+    name: "capture.any-range-passes",
+    test: [TESTS, "unknown rows"],
+    edits: [[STORE, "TRIMMED_KEY.test(keyChars(key))", "true"]],
+  },
+  {
+    name: "capture.hash-of-batch-unkeyed",
+    test: [TESTS, "unknown rows"],
+    edits: [[STORE, "mask.hash(prev)", "prev"]],
+  },
+  {
+    name: "capture.value-passes-as-head",
+    test: [TESTS, "looks like a head"],
+    edits: [[STORE, "has(concatBytes(rowKeys.values, u64be(head.modRevision), name))", "true"]],
+  },
+  {
+    name: "capture.tokens-unkeyed",
+    test: [TESTS, "differently in each capture"],
+    edits: [["capture/mask", "this.input.set(key);", ""]],
+  },
+  {
+    name: "capture.any-field-passes",
+    test: [TESTS, "of an event"],
+    edits: [["capture/events", "isPlain(name)", "true"]],
+  },
+  {
+    name: "capture.cut-unnoticed",
+    test: [TESTS, "gets a clear error"],
+    edits: [["capture/read", "!isEnded || reader.isInsideFrame", "false"]],
+  },
+];
