@@ -63,7 +63,8 @@ test("undo, why, diagram and save work, and the saved scenario plays again", () 
 test("a secondary takes over from a lost primary, and no real key signs", async () => {
   const session = open();
   session.must("start all; run 20s; lose-disk a; run 5s");
-  session.must("merge promote b quorum=1; run 1s; follow; add b x; merge run rounds=3");
+  session.must("merge promote b quorum=1; run 1s; follow; add b x");
+  session.say("merge run rounds=3"); // its steps for a fail
   expect(session.must("status")).toMatch(/log: primary b, epoch 2, signed 3,/);
   const { note } = session.scene.log.story.register()!.head!;
   const { origin, logPublicKey } = (await loadSettings(cluster.path("a"))).merge;
@@ -87,7 +88,8 @@ test("one survivor is recovered, with its volume, and the others are replaced", 
   expect(session.greeting).toContain("node b has no directory here");
   expect(session.must("node recover a")).toContain("a is the only member");
   expect(session.must("start a; run 10s; status")).toContain("volume disk is suspended");
-  session.must("node replace b; run 10s; node replace c; run 10s; recover disk; run 30s");
+  session.must("volume recover disk --accept-loss");
+  session.must("node replace b; run 10s; node replace c; run 30s");
   session.must("merge run rounds=3");
   expect(session.must("status")).not.toContain("problem");
   const repaired = open();

@@ -123,6 +123,10 @@ function logPart({ paxos, log: { story } }: RealScene, known: Known): Part {
       `the log has ${counted(unsigned, "unsigned entry", "unsigned entries")}: ${why}\`merge run\` runs a round`,
     );
   }
+  const holdsKey = (id: NodeId): boolean => paxos.memberOf(id).hasLogKey;
+  const isPrimaryGone = !isAllDown && down.includes(primary);
+  if (isPrimaryGone && secondaries.length > 0 && !secondaries.some(holdsKey))
+    problems.push("no secondary holds log.key, which a real promotion needs");
   const late = story.nodeIds.filter((id) => story.epochOf(id) < (register?.epoch ?? 0));
   if (late.length > 0)
     problems.push(`the log is in epoch ${register?.epoch}; \`follow\` tells ${late.join(" ")}`);
