@@ -62,20 +62,22 @@ test("undo, why, diagram and save work, and the saved scenario plays again", () 
 
 test("a secondary takes over from a lost primary, and no real key signs", async () => {
   const session = open();
-  session.must("start all; run 20s; lose-disk a; run 5s");
+  session.must("start all; run 3s; lose-disk a; run 3s");
   session.must("merge promote b quorum=1; run 1s; follow; add b x");
   session.say("merge run rounds=3"); // its steps for a fail
   expect(session.must("status")).toMatch(/log: primary b, epoch 2, signed 3,/);
   const { note } = session.scene.log.story.register()!.head!;
   const { origin, logPublicKey } = (await loadSettings(cluster.path("a"))).merge;
   expect(() => openCheckpoint(note, { origin, publicKey: logPublicKey })).toThrow("no signature");
-  session.must("node replace a; run 30s; follow; merge run rounds=2; run 30s");
+  session.must("node replace a; run 5s; follow; merge run rounds=2; run 10s");
   expect(session.must("status")).not.toContain("problem");
 });
 
-test("a head that the real key signed reaches a frontend that lacks it", () => {
+test("the heads that the real key signed verify, in a node's log and in the register", () => {
   const session = open();
-  session.must("start a b; run 5s; node replace c; run 5s; merge backup b; merge dist");
+  session.must("start a b; run 3s");
+  expect(session.must("log scrub a")).toContain("no damage");
+  session.must("node replace c; run 3s; merge promote c quorum=1; run 1s; follow; merge dist");
   expect(session.must("merge status")).toContain("c: serves 1");
 });
 
@@ -89,7 +91,7 @@ test("one survivor is recovered, with its volume, and the others are replaced", 
   expect(session.must("node recover a")).toContain("a is the only member");
   expect(session.must("start a; run 10s; status")).toContain("volume disk is suspended");
   session.must("volume recover disk --accept-loss");
-  session.must("node replace b; run 10s; node replace c; run 30s");
+  session.must("node replace b; run 5s; node replace c; run 10s");
   session.must("merge run rounds=3");
   expect(session.must("status")).not.toContain("problem");
   const repaired = open();

@@ -29,7 +29,7 @@ export const TROUBLES = {
 export type Trouble = keyof typeof TROUBLES;
 
 /** What the user types to repair all of them. */
-export const REPAIR = "start c; run 20s; merge run rounds=2; run 20s";
+export const REPAIR = "start c; run 5s; merge run rounds=2; run 10s";
 
 const KEYS = Array.from({ length: 10 }, (_, at) => `key${at}`);
 /** More than a trim keeps. */
@@ -94,7 +94,8 @@ export class TroubledCluster extends VolumeCluster {
     const keys: string[] = [];
     for (const key of KEYS) keys.push(await (await fetch(`${this.admin(id)}/kv/${key}`)).text());
     const [, , root = ""] = await eventually(
-      async () => (await (await fetch(`http://${this.listen(id).log}/checkpoint`)).text()).split("\n"),
+      async () =>
+        (await (await fetch(`http://${this.listen(id).log}/log/checkpoint`)).text()).split("\n"),
       ([, size]) => size === String(logSize),
     );
     const blocks = digestOf(await this.content(id, "disk", BLOCK_COUNT * BLOCK));

@@ -1,16 +1,21 @@
 /**
  * The log of a real cluster, with simulated keys, so that nothing signed here is valid outside. The
- * stored heads keep their old signatures, because they are part of Paxos's chain of hashes. Such a
- * head gets the simulated key's signature when it reaches a secondary or a frontend.
+ * heads in each node's log are signed again as they are read. The register's head is part of Paxos's
+ * chain of hashes and must stay as it is, so it is signed again when it reaches another node.
  */
-import { fromUtf8 } from "../../base/bytes.ts";
+import type { NodeImage } from "../../assembly/image.ts";
+import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
+import { unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { parseCheckpoint, signCheckpoint } from "../../log/format/checkpoint.ts";
 import { parseNote, signaturesOf } from "../../log/format/note.ts";
 import type { MergeConfig, WitnessPolicy } from "../../log/merge/config.ts";
 import { needsWitnesses } from "../../log/merge/publish/witness-policy.ts";
+import { headRecord } from "../../log/merge/records.ts";
 import { registerRecord } from "../../paxos/services/register.ts";
-import { replicatedKeys } from "../../store/keys.ts";
+import { logKeys, replicatedKeys } from "../../store/keys.ts";
+import { type RankedRows, treeOver } from "../../store/ranked.ts";
+import { encodeStored, openStored, wroteAtOf } from "../../store/value.ts";
 import { StoryCluster } from "../log/story.ts";
 import type { LogSettings, MergeIn, Replicas } from "../log/world.ts";
 import type { RealStore } from "./store.ts";
@@ -36,10 +41,37 @@ function replicasOf(paxos: RealStore): Replicas {
   };
 }
 
+/** A damaged row stays damaged. */
+function withHeadsSigned(rows: RankedRows, config: MergeConfig, seed: Uint8Array): RankedRows {
+  const { log, origin } = config;
+  const newest = [logKeys.published(log), logKeys.cosigned(log)];
+  const earlier = logKeys.head(log, 0).subarray(0, -8);
+  const signed = (key: Uint8Array, stored: Uint8Array): Uint8Array | undefined =>
+    unlessDamaged(() => {
+      const head = headRecord.decode(openStored("log", key, stored));
+      const note = signCheckpoint({ origin, size: head.size, root: head.root }, seed);
+      return encodeStored(key, headRecord.encode({ ...head, note }), wroteAtOf(stored));
+    });
+  const kept = new Map<number, Uint8Array>();
+  return {
+    count: rows.count,
+    keyAt: (rank) => rows.keyAt(rank),
+    bytesBefore: (rank) => rows.bytesBefore(rank),
+    storedAt(rank) {
+      const key = rows.keyAt(rank);
+      const isNewest = newest.some((each) => equalBytes(each, key));
+      if (!isNewest && !equalBytes(key.subarray(0, -8), earlier)) return rows.storedAt(rank);
+      const stored = kept.get(rank) ?? signed(key, rows.storedAt(rank)) ?? rows.storedAt(rank);
+      if (isNewest) kept.set(rank, stored);
+      return stored;
+    },
+  };
+}
+
 export class RealLog extends StoryCluster {
   private readonly logSeed: Uint8Array;
 
-  constructor(paxos: RealStore, seed: number) {
+  constructor(paxos: RealStore, nodes: readonly NodeImage[], seed: number) {
     const { primary, secondaries, storages, frontends, backupquorum, storagequorum, cosign } =
       paxos.real.newest.merge;
     const shape = {
@@ -54,6 +86,10 @@ export class RealLog extends StoryCluster {
     super(seed, { ...shape, isPromotable: true }, replicasOf(paxos));
     this.logSeed = this.secret(primary, "log");
     for (const id of this.nodeIds) this.acceptOldHeads(id);
+    for (const { id, dbs } of nodes) {
+      const log = treeOver(withHeadsSigned(dbs.log, this.config(id), this.logSeed));
+      this.world.changeDisk(id, (disk) => ({ ...disk, dbs: { ...disk.dbs, log } }));
+    }
   }
 
   private acceptOldHeads(id: NodeId): void {

@@ -31,7 +31,7 @@ export function realSceneOf(
   const s3 = new S3Scene({ paxos, settings: real.newest.s3 });
   const limits = { ...STORY_LIMITS, ...real.newest.volumes };
   const volumes = new VolumeStory({ paxos, limits }, { isBooted: false });
-  const log = new RealLog(paxos, seed);
+  const log = new RealLog(paxos, nodes, seed);
   paxos.dropCheckers();
   world.guard = () => {
     if (world.eventCount % EVENTS_PER_COUNT === 0) mustFit(paxos, bytesMax);
