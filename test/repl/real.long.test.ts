@@ -63,9 +63,9 @@ test("undo, why, diagram and save work, and the saved scenario plays again", () 
 test("a secondary takes over from a lost primary, and no real key signs", async () => {
   const session = open();
   session.must("start all; run 3s; lose-disk a; run 3s");
-  session.must("merge promote b quorum=1; run 1s; follow; add b x");
+  session.must("merge promote b quorum=1; run 1s; follow");
   session.say("merge run rounds=3"); // its steps for a fail
-  expect(session.must("status")).toMatch(/log: primary b, epoch 2, signed 3,/);
+  expect(session.must("status")).toMatch(/log: primary b, epoch 2, signed 2,/);
   const { note } = session.scene.log.story.register()!.head!;
   const { origin, logPublicKey } = (await loadSettings(cluster.path("a"))).merge;
   expect(() => openCheckpoint(note, { origin, publicKey: logPublicKey })).toThrow("no signature");
