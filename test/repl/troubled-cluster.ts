@@ -206,10 +206,10 @@ export class RealSession {
     const { story } = this.scene.volumes;
     const range = { first: 0, count: BLOCK_COUNT };
     const blocks = readMirror(story.cluster, story.volume("disk").map, nodeId(id), range);
-    const valueOf = (key: string): string =>
+    const valueAt = (key: string): string =>
       /: (\w+) of version/.exec(this.must(`kv get ${key} at=${id} local`))?.[1] ?? "";
     return {
-      keys: KEYS.map(valueOf),
+      keys: KEYS.map(valueAt),
       root: /root (\w+)/.exec(this.must("status"))?.[1] ?? "",
       blocks: blocks === null ? "unreadable" : digestOf(blocks),
     };
