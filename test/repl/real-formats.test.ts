@@ -1,8 +1,10 @@
-/** The REPL opens and runs the one-node clusters that earlier releases left. */
+/** The REPL opens and runs the one-node clusters that earlier releases left, and a new one. */
 import { expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { nodeId } from "../../src/engine/base/ids.ts";
+import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { unpackCluster } from "../cluster/stored.ts";
 import { RealSession } from "./troubled-cluster.ts";
 
@@ -19,3 +21,19 @@ test.each(["kv-v1-cluster", "kv-v2-cluster", "s3-v1-cluster", "s3-v3-audit", "s3
     expect(session.must("status")).not.toContain("problem");
   },
 );
+
+test("a cluster that never ran is founded in the world, under its own names", async () => {
+  const dir = mkdtempSync(join(tmpdir(), "cairn-from-"));
+  using _ = { [Symbol.dispose]: () => rmSync(dir, { recursive: true }) };
+  const names = ["db-10", "db-2"].map(nodeId);
+  const placed = names.map((name, at) => {
+    const on = (port: number) => ({ host: "127.0.0.1", port: port + 10 * at });
+    const listen = { peer: on(7_101), admin: on(7_102), log: on(7_103) };
+    return { name, ...listen, listen };
+  });
+  await createCluster(dir, { nodeCount: names.length, knobs: {}, placed });
+  const session = new RealSession(...names.map((name) => join(dir, name)));
+  expect(session.must("start all; run 3s; status")).toContain("it has no checkpoint yet");
+  session.must("log init; log add text=x; merge run; s3 bucket create pics; s3 put 70000 pics/x");
+  expect(session.must("status")).toContain("log: primary db-10, epoch 1, signed 1,");
+});

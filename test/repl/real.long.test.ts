@@ -3,11 +3,21 @@
  * directories, and the last one repairs it for real.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { cpSync, readFileSync, renameSync, rmSync, truncateSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  truncateSync,
+  utimesSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
+import { nodeId } from "../../src/engine/base/ids.ts";
 import { openCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
 import { loadSettings } from "../../src/engine/node/config/config.ts";
 import { checkScript } from "../../src/engine/sim/story/script.ts";
+import { treeIterate } from "../../src/engine/store/tree.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { unpackCluster } from "../cluster/stored.ts";
 import { REPAIR, RealSession, TROUBLES, TroubledCluster } from "./troubled-cluster.ts";
@@ -136,6 +146,9 @@ test("a file that changes after it was opened is not read", () => {
   writeFileSync(`${file}.new`, readFileSync(file));
   renameSync(`${file}.new`, file);
   expect(session.say("cat a merge/currentsize")).toContain("has changed since it was opened");
+  utimesSync(join(copy, "small", "data.mdb"), 1, 1);
+  const { small } = session.scene.paxos.world.diskOf(nodeId("a")).dbs;
+  expect(() => [...treeIterate(small)]).toThrow("has changed since it was opened");
 });
 
 test("the repair works in the REPL and for real, with the same keys, root and blocks", async () => {

@@ -3,8 +3,9 @@
  * (docs/repl.md). The simulator reads no files, so the REPL says how a path becomes an image.
  */
 import type { ClusterImage } from "../../assembly/image.ts";
+import { mergeVerbs } from "../log/verbs.ts";
 import { nodeSpec } from "../node/area.ts";
-import { type Area, defineArea, type Verb } from "../story/area.ts";
+import { type Area, defineArea, type Scene, type Verb } from "../story/area.ts";
 import { paxosVerbs } from "../sync/paxos-verbs.ts";
 import { bytesOf } from "../volume/io-verbs.ts";
 import { type RealScene, realSceneOf, WRITTEN_BYTES_MAX } from "./scene.ts";
@@ -14,9 +15,21 @@ import { realVerbs } from "./verbs.ts";
 /** `audit` would sign with a real bucket's key, and `chunks` would read every chunk. */
 const LEFT_OUT = /^(audit|chunks)\b/;
 
-const diskVerbs = paxosVerbs
-  .filter(({ name }) => name === "lose-disk")
-  .map((verb): Verb<RealScene> => ({ ...verb, run: ({ store }, words) => verb.run(store, words) }));
+/** The area `node` leaves these out, but a real cluster may need them. */
+const borrowedVerbs: readonly Verb<RealScene>[] = [
+  ...verbNamed("lose-disk", paxosVerbs, ({ store }) => store),
+  ...verbNamed("log init", mergeVerbs, ({ log }) => log),
+];
+
+function verbNamed<Part extends Scene>(
+  name: string,
+  verbs: readonly Verb<Part>[],
+  partOf: (scene: RealScene) => Part,
+): Verb<RealScene>[] {
+  return verbs
+    .filter((verb) => verb.name === name)
+    .map((verb) => ({ ...verb, run: (scene, words) => verb.run(partOf(scene), words) }));
+}
 
 export function realArea(openImage: (paths: readonly string[]) => ClusterImage): Area {
   const { runSeed: _, nodeCounts: __, ...shared } = nodeSpec;
@@ -34,7 +47,11 @@ export function realArea(openImage: (paths: readonly string[]) => ClusterImage):
       words.done();
       return realSceneOf(openImage(paths).nodes, seed, bytesMax);
     },
-    verbs: [...realVerbs, ...diskVerbs, ...shared.verbs.filter(({ name }) => !LEFT_OUT.test(name))],
+    verbs: [
+      ...realVerbs,
+      ...borrowedVerbs,
+      ...shared.verbs.filter(({ name }) => !LEFT_OUT.test(name)),
+    ],
     status: realStatus,
   });
 }
