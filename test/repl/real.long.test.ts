@@ -3,15 +3,7 @@
  * directories, and the last one repairs it for real.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import {
-  cpSync,
-  readFileSync,
-  renameSync,
-  rmSync,
-  truncateSync,
-  utimesSync,
-  writeFileSync,
-} from "node:fs";
+import { cpSync, readFileSync, rmSync, truncateSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { openCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
@@ -142,9 +134,7 @@ test("a file that changes after it was opened is not read", () => {
   const copy = scratch("changing");
   cpSync(cluster.path("a"), copy, { recursive: true });
   const session = new RealSession(copy);
-  const file = join(copy, "merge", "currentsize");
-  writeFileSync(`${file}.new`, readFileSync(file));
-  renameSync(`${file}.new`, file);
+  utimesSync(join(copy, "merge", "currentsize"), 1, 1);
   expect(session.say("cat a merge/currentsize")).toContain("has changed since it was opened");
   utimesSync(join(copy, "small", "data.mdb"), 1, 1);
   const { small } = session.scene.paxos.world.diskOf(nodeId("a")).dbs;
@@ -158,6 +148,10 @@ test("the repair works in the REPL and for real, with the same keys, root and bl
   expect(session.must("status")).not.toContain("problem");
   expect(session.must("scrub c")).toContain("4 read, 0 damaged");
   const rehearsed = session.outcome("c");
+  const line = `start a b; run 5s; ${REPAIR}; kv put x y; why; diagram; undo; status`;
+  const { stdout } = await piped(`${line}\n`, "--from", cluster.bench.data);
+  expect(stdout).not.toMatch(/error\[|problem:/);
+  expect(stdout.split("took back kv put x y")[1]).toContain(`root ${rehearsed.root}`);
   expect(cluster.fingerprint()).toEqual(before);
 
   await cluster.startAll();

@@ -9,6 +9,13 @@ import { nextBelow, prng } from "../../src/engine/base/prng.ts";
 import { baseFilesOf, PAGE_BYTES } from "../../src/engine/sim/host/base-files.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { Checkpoint } from "../../src/engine/sim/world/checkpoint.ts";
+import {
+  applyFlush,
+  type DiskImage,
+  emptyDisk,
+  fileOf,
+  setFile,
+} from "../../src/engine/sim/world/disk.ts";
 import { rankedRowsIn, treeOver } from "../../src/engine/store/ranked.ts";
 import {
   type Tree,
@@ -63,6 +70,17 @@ test("a write and a checkpoint read only one path of a billion rows", () => {
     u64be(9),
   ]);
   expect(readCount).toBeLessThan(200);
+});
+
+test("appends to a long file share its bytes, and no version sees another's", () => {
+  const at = 2 ** 20;
+  const append = (disk: DiskImage, at: number, byte: number): DiskImage =>
+    applyFlush(disk, { change: "append", file: "f", at, bytes: Uint8Array.of(byte) });
+  const first = append(setFile(emptyDisk, "f", new Uint8Array(at)), at, 1);
+  const disks = [first, append(first, at + 1, 2), append(first, at + 1, 3), append(first, at, 4)];
+  const files = disks.map((disk) => fileOf(disk, "f")!);
+  expect(files.map((file) => [...file.subarray(at)])).toEqual([[1], [1, 2], [1, 3], [4]]);
+  expect(files[1]!.buffer === files[0]!.buffer).toBe(true);
 });
 
 const NAMES = ["v/extent", "v/state", "w/deep/extent", "top"];

@@ -3,6 +3,22 @@ import type { Mutant } from "../mutant.ts";
 
 export const storeMutants: readonly Mutant[] = [
   {
+    name: "store.long-file-shared-by-branches",
+    test: ["sim/over-image.test.ts", "appends to a long file"],
+    edits: [
+      [
+        "sim/world/disk",
+        "«usedBytes.get(before.buffer) === at» &&",
+        "usedBytes.has(before.buffer)",
+      ],
+    ],
+  },
+  {
+    name: "store.image-shows-through-hole",
+    test: ["sim/over-image.test.ts", "a folder over an image"],
+    edits: [["sim/host/files", "page === null && «content.base === undefined»", "true"]],
+  },
+  {
     name: "store.checksum-without-key",
     test: ["store/memory.test.ts", "and so is a value under another key"],
     edits: [["store/value", "xxh3(payload, «lowHash(key, version)»)", "version"]],

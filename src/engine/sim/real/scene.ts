@@ -20,7 +20,7 @@ export type RealScene = NodeScene & { readonly paxos: RealStore };
 export const WRITTEN_BYTES_MAX = 1_024 ** 3;
 const EVENTS_PER_COUNT = 256;
 
-/** Throws USAGE, INPUT_TOO_LARGE or STORE_CORRUPT. */
+/** Throws USAGE or STORE_CORRUPT. */
 export function realSceneOf(
   nodes: readonly NodeImage[],
   seed: number,

@@ -30,8 +30,8 @@ import type { RealMember, RealMembers } from "./members.ts";
 /** As on a real node. */
 const KEEP_COUNT = 500;
 const CLUSTER_BYTES = 8;
-/** A file of the merge is read whole, and copied by each append. */
-const MERGE_FILE_BYTES_MAX = 256 * 1_024 * 1_024;
+/** A file of the merge is read whole. `logorder` reaches this at eleven million entries. */
+const MERGE_FILE_BYTES_MAX = 1_024 ** 3;
 
 export const FILE_FOLDERS = ["volumes", "chunks"] as const;
 
@@ -146,7 +146,6 @@ export class RealStore extends PaxosStory {
   }
 }
 
-/** Throws INPUT_TOO_LARGE. */
 function diskOver(node: NodeImage): DiskImage {
   const { replicated, local, log, small, accepts } = node.dbs;
   return {
@@ -168,12 +167,6 @@ function mergeFilesOf({ id, files, settings: { merge } }: NodeImage): RankedRows
     .filter(([path]) => path !== filePath(merge, ELSEWHERE_FILE))
     .map(([path, file]) => ({ path, key: utf8(path), file, bytes: null as Uint8Array | null }))
     .sort((a, b) => compareBytes(a.key, b.key));
-  const large = rows.find(({ file }) => file.size > MERGE_FILE_BYTES_MAX);
-  if (large !== undefined)
-    throw new EngineError(
-      "INPUT_TOO_LARGE",
-      `${large.path} of node ${id} has ${sizeText(large.file.size)}, and a simulated node holds merge files of at most ${sizeText(MERGE_FILE_BYTES_MAX)}`,
-    );
   const rowAt = (rank: number) => rows[rank] as (typeof rows)[number];
   return {
     count: rows.length,
@@ -181,6 +174,11 @@ function mergeFilesOf({ id, files, settings: { merge } }: NodeImage): RankedRows
     storedAt(rank) {
       const row = rowAt(rank);
       if (row.bytes !== null) return row.bytes;
+      if (row.file.size > MERGE_FILE_BYTES_MAX)
+        throw new EngineError(
+          "INPUT_TOO_LARGE",
+          `${row.path} of node ${id} has ${sizeText(row.file.size)}, and a simulated merge reads files of at most ${sizeText(MERGE_FILE_BYTES_MAX)}`,
+        );
       const bytes = new Uint8Array(row.file.size);
       row.file.read(0, bytes);
       row.bytes = bytes;

@@ -292,6 +292,11 @@ function checkedValue(owner: string, db: Db, key: Uint8Array, stored: Uint8Array
   return payload;
 }
 
+/** From this length on, a file gets room to grow, so that an append does not copy it. */
+const LONG_FILE_BYTES = 1_024 * 1_024;
+/** For each buffer with such room, the length of the longest version of the file in it. */
+const usedBytes = new WeakMap<ArrayBufferLike, number>();
+
 function appended(disk: DiskImage, file: string, at: number, bytes: Uint8Array): Uint8Array {
   const before = fileOf(disk, file) ?? new Uint8Array(0);
   if (at > before.length)
@@ -299,7 +304,14 @@ function appended(disk: DiskImage, file: string, at: number, bytes: Uint8Array):
       "STORE_SYNC_FAILED",
       `append to ${file} at ${at}: the file has ${before.length} bytes`,
     );
-  return concatBytes(before.subarray(0, at), bytes);
+  if (at < LONG_FILE_BYTES) return concatBytes(before.subarray(0, at), bytes);
+  const end = at + bytes.length;
+  const hasRoom = usedBytes.get(before.buffer) === at && end <= before.buffer.byteLength;
+  const after = new Uint8Array(hasRoom ? before.buffer : new ArrayBuffer(2 * end), 0, end);
+  if (!hasRoom) after.set(before.subarray(0, at));
+  after.set(bytes, at);
+  usedBytes.set(after.buffer, end);
+  return after;
 }
 
 const withFile = (disk: DiskImage, file: string, bytes: Uint8Array): DiskImage => ({

@@ -47,7 +47,7 @@ export type WritesHost<In, Ans, Send, Reply> = {
 };
 
 export class Writes<In, Ans, Send, Reply> {
-  /** Of the keys and values that were put, without the votes, which do not stay. */
+  /** Of the rows that were put and what was appended to files, without the votes, which do not stay. */
   committedBytes = 0;
   private readonly host: WritesHost<In, Ans, Send, Reply>;
   private readonly flushMs: readonly [min: number, max: number];
@@ -130,6 +130,7 @@ export class Writes<In, Ans, Send, Reply> {
       host.fail(process, error);
       return false;
     }
+    if (flush.change === "append") this.committedBytes += flush.bytes.length;
     if (flush.change === "commit" && flush.db !== "accepts")
       for (const op of flush.batch)
         if (op.op === "put") this.committedBytes += op.key.length + op.value.length;
