@@ -101,6 +101,15 @@ test("the majority's view counts, not that of a node that is cut off", async () 
   expect((await overviewOf(cutOff)).state).toBe("unavailable");
 });
 
+test("followers whose leader has just fallen silent are not cut off", async () => {
+  const bodies = { "GET /peers": { unreached: ["a"] } };
+  const overview = await overviewOf(node("b", { bodies }), node("c", { bodies }), dead("a"));
+  expect(overview.quorums[0]).toMatchObject({ name: "Paxos", available: ["b", "c"] });
+  expect(overview.problems.join()).not.toContain("cut off:");
+  expect(overview.leader).toBeNull();
+  expect((await overviewOf(node("b", { bodies }), node("c"), dead("a"))).leader).toBe("a");
+});
+
 test("nodes that a recovery removed are down until they are replaced", async () => {
   const paxos = { leader: "a", isSettledLeader: true, applied: 9, members: ["a"], silent: [] };
   const overview = await overviewOf(node("a", { status: { paxos } }), dead("b"));

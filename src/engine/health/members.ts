@@ -53,7 +53,7 @@ const FAULT_METRICS: readonly (readonly MetricName[])[] = [
 export function seenIn(reports: readonly NodeReport[]): Seen {
   const witness = witnessOf(reports);
   const paxos = witness?.paxos ?? null;
-  const leader = witness !== null && hasQuorum(witness) ? (paxos?.leader ?? null) : null;
+  const leader = witness !== null && isLed(witness, reports) ? (paxos?.leader ?? null) : null;
   const reportOf = (id: string | undefined): NodeReport | undefined =>
     reports.find((each) => each.id === id && each.status !== null) ??
     reports.find((each) => each.id === id);
@@ -131,11 +131,22 @@ const hears = (
 const hasQuorum = ({ paxos, missing }: NodeStatus): boolean =>
   paxos?.leader != null && missing.every(({ step }) => step === "secret");
 
+/** For a moment, followers still name a leader that answers nobody. They then elect another. */
+function isLed(status: NodeStatus, reports: readonly NodeReport[]): boolean {
+  const leader = status.paxos?.leader ?? "";
+  const isSilent =
+    !reports.some((each) => each.status?.id === leader) &&
+    reports.some((each) => each.status === status && each.unreached?.includes(leader) === true);
+  return hasQuorum(status) && !isSilent;
+}
+
 /** The status whose view of the cluster counts: the leader's, or else that of one of its followers. */
 function witnessOf(reports: readonly NodeReport[]): NodeStatus | null {
   const statuses = reports.flatMap(({ status }) => status ?? []);
   const leading = statuses.find(({ paxos }) => paxos?.isSettledLeader) ?? [];
-  return [leading, ...statuses].flat().find(hasQuorum) ?? statuses[0] ?? null;
+  return (
+    [leading, ...statuses].flat().find((status) => isLed(status, reports)) ?? statuses[0] ?? null
+  );
 }
 
 type NodeFacts = Omit<NodeOverview, "id" | "roles" | "zone" | "isReached">;
@@ -254,7 +265,7 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
   const voteless = status?.paxos?.voteless ?? null;
   if (voteless !== null && status?.ready) {
     const text = `node ${node} has no vote: ${voteless}; see \`cairn help node replace\``;
-    add("health", text, "see Recovery in docs/operations.md");
+    add("health", text, 'see "Recovery" in docs/operations.md');
   }
   if (isSet(seen, METRICS.diskStalled))
     add(
@@ -289,7 +300,7 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
     );
   if (Date.parse(certificateExpires ?? "") <= time.getTime()) {
     const text = `the certificate of node ${node} expired at ${certificateExpires}`;
-    add("ports", text, "renew it, and send the node SIGHUP");
+    add("ports", text, "renew it, and the node takes up the new files by itself");
   }
   return problems;
 }
