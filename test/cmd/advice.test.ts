@@ -42,3 +42,13 @@ test("every suggested command parses", () => {
   });
   expect(refused).toEqual([]);
 });
+
+test("every section that a message points to exists", () => {
+  const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
+  const pointers = [...new Bun.Glob("src/**/*.ts").scanSync(ROOT)].flatMap((path) => [
+    ...read(path).matchAll(/"([A-Z][^"]+)" in (docs\/[\w/-]+\.md)/g),
+  ]);
+  expect(pointers.length).toBeGreaterThan(3);
+  const dead = pointers.filter(([, title, page]) => !read(page!).includes(`# ${title}\n`));
+  expect(dead.map(([pointer]) => pointer)).toEqual([]);
+});

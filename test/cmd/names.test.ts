@@ -66,6 +66,10 @@ test.each([
   expect(parse(line)).toMatchObject({ options });
 });
 
+test("the option with which other tools name their servers suggests --cluster", () => {
+  expect(() => parse("kv get k --endpoints a:7102")).toThrow("did you mean --cluster?");
+});
+
 test("the help leaves out other spellings, but answers for them", () => {
   expect(helpText("s3", registry)).not.toMatch(/s3 (ls|rm) /);
   expect(helpText("s3 ls", registry)).toContain("Usage: cairn s3 list");

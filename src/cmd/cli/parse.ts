@@ -254,7 +254,7 @@ function unknownOption(
 ): EngineError {
   const name = word.replace(/=.*/s, "");
   const guess = nearest(
-    name,
+    /^--endpoint(s|-url)$/.test(name) ? "--cluster" : name,
     declared.map((option) => `--${option.name}`),
   );
   const asArgument =

@@ -180,7 +180,7 @@ export const nodeReplace = command({
     if (isNewIdentity)
       ctx.note(`${id} listens for NBD on ${nbd ?? "no port"}, and for S3 on ${s3 ?? "no port"}`);
     const where = host === undefined ? "" : `move ${dir} to ${host}, and there `;
-    const text = `${id} ${member?.votes === false ? "serves" : "votes"} with disk ${birth.toHex()} ${votes}; ${where}start it: ${startCommand(dir)}`;
+    const text = `${id} ${member?.votes === false ? "serves" : "votes"} with its new disk ${votes}; ${where}start it: ${startCommand(dir)}`;
     await ctx.answer(
       {
         id,

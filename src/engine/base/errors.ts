@@ -308,7 +308,7 @@ export const errorTable = {
     409,
     false,
     "a volume or snapshot of this name exists already",
-    "choose another name, or remove it with `cairn volume delete VOLUME`",
+    "choose another name, which a restore takes with --as, or remove it with `cairn volume delete VOLUME`",
   ),
   KV_CONDITION: row(
     5,

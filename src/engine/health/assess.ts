@@ -182,7 +182,8 @@ function assessKv(seen: Seen, quorums: readonly JudgedQuorum[]): Verdict {
   if (nodes.length === 0) return NO_QUORUM; // nothing is known
   if (leader === null) {
     const text = "no leader has a majority of the nodes behind it";
-    const fix = "start the nodes that are down, and repair the links between them";
+    const fix =
+      "if no election ends that within seconds, start the nodes that are down, and repair the links between them";
     return { ...NO_QUORUM, problems: [{ check: "health", node: null, text, fix }] };
   }
   const version = Math.max(0, ...nodes.map(({ applied }) => applied ?? 0));
@@ -252,7 +253,10 @@ function assessLog(
   }
   if (signing.state !== "ok") {
     const text = `the log cannot sign: ${signing.reason}`;
-    const fix = 'see "The log is stuck" in docs/operations.md';
+    const promotion = down.includes(primary)
+      ? `start ${primary}, or let a secondary take over with \`cairn log promote NODE\`; `
+      : "";
+    const fix = `${promotion}see "When the log is stuck" in docs/log.md`;
     return {
       state: "unavailable",
       summary: signing.state === "needs-init" ? "needs `cairn log init`" : `cannot sign; ${signed}`,
@@ -305,7 +309,7 @@ function assessVolumes(
 ): Verdict {
   if (leader === null) return NO_QUORUM;
   const problem = (text: string, name = ""): Problem => {
-    const fix = `see \`cairn volume ${name === "" ? "list" : `status ${name}`}\` and Failures in docs/volumes.md`;
+    const fix = `see \`cairn volume ${name === "" ? "list" : `status ${name}`}\` and "Failures" in docs/volumes.md`;
     return { check: "volumes", node: null, text, fix };
   };
   if (volumes === null) {

@@ -57,9 +57,11 @@ export function reachability({ nodes }: Survey): Found[] {
         ? "set CAIRN_TOKEN to the node's adminToken or readToken"
         : error.code === "TLS_UNTRUSTED"
           ? error.row.hint
-          : isDown(id)
-            ? `start it with \`cairn node run --dir DIR\`, or check the way to ${admin}; if its disk is lost, run \`cairn node replace ${id}\``
-            : `it is running: check listen.admin, the certificate, and firewalls on the way to ${admin}`;
+          : isDown(id) && error.code === "TIMEOUT"
+            ? `it may be hung: look at its process and its disk, or check the way to ${admin}`
+            : isDown(id)
+              ? `start it with \`cairn node run --dir DIR\`, or check the way to ${admin}; if its disk is lost, run \`cairn node replace ${id}\``
+              : `it is running: check listen.admin, the certificate, and firewalls on the way to ${admin}`;
     return [{ node: id, problem: `gives no report: ${error.message}`, fix }];
   });
   const broken = links
@@ -93,7 +95,7 @@ export function clocks({ nodes }: Survey): Found[] {
 }
 
 export function versions({ nodes }: Survey): Found[] {
-  const fix = "finish the upgrade, one node at a time (Upgrade in docs/operations.md)";
+  const fix = 'finish the upgrade, one node at a time ("Upgrade" in docs/operations.md)';
   const found: Found[] = nodes.filter(isOlder).map(({ id, status }) => ({
     node: id,
     problem: `runs an older release (${status?.version}) that cannot report on its machine, so most checks leave it out`,
@@ -190,7 +192,7 @@ function weaknesses(port: string, facts: Surveyed["facts"]): (readonly [string, 
       : [[open, fix]];
   }
   if (port === "log" && facts?.hasLogToken !== true)
-    return [["anyone can add entries", "set listen.logToken"]];
+    return [["anyone can add entries", "set listen.logToken, or start it with --log-token-file"]];
   const secret = port === "s3" ? "objects cross" : "its token crosses";
   return isPlain ? [[`${secret} the network in clear text`, TLS_FIX]] : [];
 }

@@ -28,7 +28,7 @@ export function signingOf(facts: SigningFacts): Signing {
   if (facts.needsInit)
     return {
       state: "needs-init",
-      reason: `it has no checkpoint yet: run \`cairn log init\` on ${facts.primary}`,
+      reason: `it has no checkpoint yet: run \`cairn log init\` on ${facts.primary}, or wait a moment if the nodes were started with --peers`,
     };
   const reason = obstacle(facts);
   return reason === null ? { state: "ok", reason } : { state: "blocked", reason };

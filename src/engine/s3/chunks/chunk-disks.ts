@@ -56,6 +56,8 @@ export class ChunkDisks {
       order.length === 1
         ? withRoom(bytes)
         : (withRoom(bytes + ROOMY_BYTES) ?? withRoom(bytes || this.ports.settings.blockBytes));
+    if (!order.some(({ disk }) => disk.takesNew))
+      throw new EngineError("CHUNK_FULL", "no data disk is in use");
     if (best === undefined) throw diskFull();
     return best.chunks.stage(id);
   }
