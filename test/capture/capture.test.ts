@@ -23,8 +23,8 @@ const folder = mkdtempSync(join(tmpdir(), "cairn-capture-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 
 const mask = new Mask(new Uint8Array(32).fill(1));
-const masked = (key: Uint8Array, value: Uint8Array, has = false, by = mask) =>
-  maskedRow(by, "replicated", { key, value }, () => has);
+const masked = (key: Uint8Array, value: Uint8Array, has = false) =>
+  maskedRow(mask, "replicated", { key, value }, () => has);
 
 function codeFor(content: Uint8Array): string {
   const path = join(folder, "changed.capture");
@@ -86,6 +86,7 @@ test("a value that looks like a head is masked as a value", () => {
 
 test("a name is masked alike in all its rows, and differently in each capture", () => {
   const name = utf8("marked-key");
+  const mask = new Mask(new Uint8Array(32).fill(1));
   const other = new Mask(new Uint8Array(32).fill(2));
   const keys = [
     replicatedKeys.kv(name),

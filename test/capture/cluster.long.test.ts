@@ -1,8 +1,9 @@
 /** `cairn debug capture` on one real cluster that has marked data, and then trouble. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
+import { readCapture } from "../../src/engine/capture/read.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually, until } from "../cluster/eventually.ts";
 import { randomBytes, sdkAt } from "../s3/cluster.ts";
@@ -121,11 +122,21 @@ beforeAll(async () => {
   await post("/volumes/vol0/snapshots", { name: "monday" });
   await admin("PUT", `/volumes/vol0/data?offset=${MIB}`, mark("large-blocks", MIB));
   markSecrets();
+  // The audit's last record is in the log, so nothing more is added there by itself.
+  await eventually(
+    () => cluster.run("s3", "proof", `${Bucket}/marked-whole-upload`, "-o", inFolder("proof")),
+    ({ status }) => status === 0,
+  );
+  await run("s3", "bucket", "create", "plain");
   await cluster.settled();
   await cluster.stop("c");
   await admin("PUT", `/kv/${mark("late-key")}`, mark("late-value"));
   await admin("PUT", "/volumes/vol0/data?offset=8192", mark("late-block", 4_096));
-  await sdkAt(cluster, 0, 5).putObject({ Bucket, Key: "large", Body: randomBytes(8 * MIB) });
+  await sdkAt(cluster, 0, 5).putObject({
+    Bucket: "plain",
+    Key: "large",
+    Body: randomBytes(8 * MIB),
+  });
   await addEntry("late-entry");
   await eventually(
     async () => (await fetch(`${cluster.admin("a")}/events`)).text(),
@@ -167,6 +178,17 @@ test("an interrupted capture leaves no file, and an existing one is not replaced
     "NEEDS_ANSWER",
   );
   expect(readFileSync(inFolder("mine"), "utf8")).toBe("mine");
+});
+
+test("a node whose store is lost still has its log and mirror in the capture, and the world says so", async () => {
+  rmSync(cluster.path("c", "store"), { recursive: true });
+  const to = inFolder("lost.capture");
+  expect(await run("debug", "capture", "--to", to)).toContain("read; its store is left out (");
+  const type = worldOf(to);
+  expect(problemsIn(type("status"))).toContain("node c: its store is left out (NOT_FOUND)");
+  const c = readCapture(to).nodes[2];
+  expect([c?.dbs.accepts.count, c?.files.has("volumes/vol0/state.0")]).toEqual([0, true]);
+  expect(c?.dbs.log.count).toBeGreaterThan(0);
 });
 
 test("one node without a quorum is captured over its address, and the others are down", async () => {

@@ -12,6 +12,8 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { readU32be } from "../../src/engine/base/bytes.ts";
+import { mirrorRecords } from "../../src/engine/capture/mirror-part.ts";
+import { standInFiles } from "../../src/engine/capture/stand-in-files.ts";
 import { promised, Scope, until } from "../../src/engine/host/task.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
@@ -31,6 +33,7 @@ import { HASH_BYTES, hashOf } from "../../src/engine/volume/mirror/trail.ts";
 import { WriteQueue } from "../../src/engine/volume/mirror/write-queue.ts";
 import type { Range } from "../../src/engine/volume/runs.ts";
 import { volumeService } from "../../src/engine/volume/service.ts";
+import { AREA_BLOCKS, END_BLOCK } from "../../src/engine/wire/volume-layers.ts";
 import { DATA, HOLE, type VolumeMap, ZERO } from "../../src/engine/wire/volume-messages.ts";
 import { BLOCK } from "./raw-nbd.ts";
 
@@ -47,7 +50,12 @@ function blockOf(store: BlockStore, block: number): Buffer {
   return bytes;
 }
 
-async function openFixture(fixture: string, undo: AsyncDisposableStack): Promise<BlockStore> {
+/** `change` gets the unpacked folder before it is opened. */
+async function openFixture(
+  fixture: string,
+  undo: AsyncDisposableStack,
+  change?: (folder: string) => Promise<void>,
+): Promise<BlockStore> {
   const dir = await mkdtemp(join(tmpdir(), "cairn-format-"));
   undo.defer(() => rm(dir, { recursive: true }));
   mkdirSync(join(dir, "volumes/disk"), { recursive: true });
@@ -56,6 +64,7 @@ async function openFixture(fixture: string, undo: AsyncDisposableStack): Promise
       join(dir, "volumes/disk", basename(name, ".gz")),
       Bun.gunzipSync(readFileSync(join(fixture, name))),
     );
+  await change?.(join(dir, "volumes/disk"));
   const opened = Promise.withResolvers<{ store: BlockStore; isDamaged: boolean }>();
   const files = new DiskFiles(dir, "volumes", opened.reject);
   undo.defer(() => files.close());
@@ -83,6 +92,41 @@ async function openFixture(fixture: string, undo: AsyncDisposableStack): Promise
   expect(isDamaged).toBe(false);
   return store;
 }
+
+/** Replaces a mirror with what a capture makes of it. */
+async function captureInPlace(folder: string): Promise<void> {
+  const records = await Array.fromAsync(mirrorRecords("disk", folder));
+  for (const name of readdirSync(folder)) await rm(join(folder, name));
+  for (const [path, file] of standInFiles(records, BLOCK)) {
+    const content = new Uint8Array(file.size);
+    file.read(0, content);
+    writeFileSync(join(folder, basename(path)), content);
+  }
+}
+
+test.each(["v1", "v2", "v3", "trail-v1"])(
+  "the capture of volume-%s has its position and stamps, and other data",
+  async (name) => {
+    await using undo = new AsyncDisposableStack();
+    const real = await openFixture(join(FIXTURE, `../volume-${name}`), undo);
+    const captured = await openFixture(join(FIXTURE, `../volume-${name}`), undo, captureInPlace);
+    expect(captured.position).toEqual(real.position);
+    const runsIn = (store: BlockStore) =>
+      [...store.table.extents.keys()].flatMap((extent) =>
+        runsOf(store, { first: extent * SECOND_EXTENT, count: 64 }),
+      );
+    const shapeOf = (store: BlockStore) =>
+      runsIn(store).map((run) => ({ ...run, body: run.body.length }));
+    expect(shapeOf(captured)).toEqual(shapeOf(real));
+    const written = runsIn(real).filter(({ kind }) => kind === DATA);
+    expect(written.length).toBeGreaterThan(0);
+    // The last area has the volume's tree, which stays.
+    for (const { first } of written)
+      expect(blockOf(captured, first).equals(blockOf(real, first))).toBe(
+        first >= END_BLOCK - AREA_BLOCKS,
+      );
+  },
+);
 
 test("a mirror of format 2 opens with the blocks of both layers and of its journal", async () => {
   await using undo = new AsyncDisposableStack();

@@ -33,6 +33,9 @@ export const TOKEN_BYTES = 8;
 const FRAME_BYTES_MAX = 32 * 1_024 * 1_024;
 const HEADER_BYTES = 5;
 
+/** After this problem, the rows of the node's store and journal do not count. */
+export const NO_STORE = "its store is left out";
+
 const blob = bytes(FRAME_BYTES_MAX);
 const line = text(64 * 1_024);
 const name = text(128);
@@ -46,7 +49,7 @@ const records = messages({
     { db, rows: list(struct({ key: bytes(KEY_BYTES_MAX), version: u53, value: blob }), ITEMS_MAX) },
   ],
   file: [3, { path: name, content: blob }],
-  /** Ends the store. A node without it has no disk in the world. */
+  /** A node without it has no disk in the world. */
   settings: [4, { json: text(FRAME_BYTES_MAX), isBackup: flag, hasLogKey: flag, timeMs: u53 }],
   /** The tokens of the log's next entries. */
   order: [5, { tokens: blob }],

@@ -157,7 +157,7 @@ export function* rehashedRows(
   }
 }
 
-/** `logorder`, the queue files and `witnesses` are left out. The merge writes them again. */
+/** `logorder`, the queue files and `witnesses` are left out, since they can be made again. */
 export function* rehashedFiles(
   snap: Snapshot,
   config: MergeConfig,

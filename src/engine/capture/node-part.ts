@@ -23,7 +23,7 @@ import { openMemoryStore } from "../store/memory.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { isStored, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
 import { historyOf } from "../store/versions.ts";
-import { type CaptureRecord, grouped, type RecordOf, settingsText } from "./format.ts";
+import { type CaptureRecord, grouped, NO_STORE, type RecordOf, settingsText } from "./format.ts";
 import {
   hiddenHashes,
   rehashedFiles,
@@ -62,16 +62,21 @@ export const problemOf = (what: string, cause: unknown): RecordOf<"problem"> => 
 export async function sendPart(reading: NodeReading, part: CapturePart): Promise<void> {
   const { node, send } = reading;
   const attempt = (what: string, work: () => Promise<void>): Promise<void> =>
-    work().catch((cause: unknown) => send([problemOf(`${what} is left out`, cause)]));
-  if (part === "store") return attempt("its store", () => sendStore(reading));
-  await attempt("its log", () => sendLog(reading));
-  await attempt("the list of its chunks and mirrors", async () => {
+    work().catch((cause: unknown) => send([problemOf(what, cause)]));
+  if (part === "store") {
+    // These must not be ahead of the register, or of any log.
+    await attempt("its hand-over files are left out", async () => send(mergeFiles(reading)));
+    await attempt(NO_STORE, () => sendStore(reading));
+    return send([settingsOf(reading)]);
+  }
+  await attempt("its log is left out", () => sendLog(reading));
+  await attempt("its chunks and mirrors are left out", async () => {
     const { bases, notes } = furtherDisksOf(node);
     await send(notes.map((note) => problemOf("a data disk is left out", new Error(note))));
     const disks = [node.dir, ...bases];
-    await attempt("a part of its chunks", () => sendChunks(reading, disks));
+    await attempt("some of its chunks are left out", () => sendChunks(reading, disks));
     for (const [name, folder] of mirrorFolders(disks))
-      await attempt(`its mirror of ${name}`, () => send(mirrorRecords(name, folder)));
+      await attempt(`its mirror of ${name} is left out`, () => send(mirrorRecords(name, folder)));
   });
 }
 
@@ -84,9 +89,7 @@ function mergeFiles({ node, mask }: NodeReading): RecordOf<"file">[] {
 }
 
 async function sendStore(reading: NodeReading): Promise<void> {
-  const { node, mask, send } = reading;
-  // They must not be ahead of the register, or of any log.
-  const files = mergeFiles(reading);
+  const { mask, send } = reading;
   let isSent = false;
   for (let tries = 1; !isSent; tries++)
     await reading.withRows(STORE_DBS, async (found) => {
@@ -96,9 +99,12 @@ async function sendStore(reading: NodeReading): Promise<void> {
       for (const db of STORE_DBS) await send(storeRecords(mask, db, needed(found, db)));
       isSent = true;
     });
+}
+
+function settingsOf({ node, mask }: NodeReading): CaptureRecord {
   const settings = { ...imageSettingsOf(node), clusterId: mask.hash(node.clusterId) };
   const facts = { isBackup: isBackup(node.dir), hasLogKey: hasLogKey(node), timeMs: Date.now() };
-  await send([...files, { kind: "settings", json: settingsText(settings), ...facts }]);
+  return { kind: "settings", json: settingsText(settings), ...facts };
 }
 
 function needed(found: ReadonlyMap<Db, StoreSnapshot>, db: Db): StoreSnapshot {

@@ -24,18 +24,21 @@ import {
   type CaptureRecord,
   FORMAT,
   FrameReader,
+  NO_STORE,
   parseSettings,
   type RecordOf,
   SIGNATURE,
 } from "./format.ts";
 import { type Hashes, NO_ROOT, rehashedRegister } from "./log-rows.ts";
 import { ACCEPTED_KEY, keyChars, type StoreDb, VERSION_KEY, withBatch } from "./mask-store.ts";
-import { fileOf, standInChunk, standInFiles } from "./stand-in-files.ts";
-import { StandInLog, standInLeaves } from "./stand-in-log.ts";
+import { standInChunk, standInFiles } from "./stand-in-files.ts";
+import { type Built, StandInLog, standInLeaves } from "./stand-in-log.ts";
 
-/** Of the unpacked file. A row takes several times its size in memory. */
-const CONTENT_BYTES_MAX = 1_024 ** 3;
+/** Of the unpacked file. Opening it takes about ten times as much memory. */
+const CONTENT_BYTES_MAX = 512 * 1_024 * 1_024;
 const HASH_BYTES = 32;
+const GZIP_START = Uint8Array.of(0x1f, 0x8b);
+const OTHER_FILE = "it does not begin like one";
 const CUT_SHORT = "it is cut short";
 const INLINE_PREFIX = keyChars(prefixes.inline);
 
@@ -46,8 +49,14 @@ type LateValue = { readonly length: number; make(): Uint8Array };
 
 const allOf = <Kind extends CaptureRecord["kind"]>({ records }: Captured, kind: Kind) =>
   records.filter((each): each is RecordOf<Kind> => each.kind === kind);
-const rowsOf = (node: Captured, db: RecordOf<"rows">["db"]): CapturedRow[] =>
-  allOf(node, "rows").flatMap((each) => (each.db === db ? each.rows : []));
+
+function rowsOf(node: Captured, db: RecordOf<"rows">["db"]): CapturedRow[] {
+  const isWhole =
+    db === "log"
+      ? allOf(node, "log").length > 0
+      : !allOf(node, "problem").some(({ what }) => what === NO_STORE);
+  return isWhole ? allOf(node, "rows").flatMap((each) => (each.db === db ? each.rows : [])) : [];
+}
 
 /** Throws CAPTURE_DAMAGED, STORE_FORMAT, INPUT_TOO_LARGE, NOT_FOUND or NOT_ALLOWED. */
 export function readCapture(path: string): ClusterImage {
@@ -72,10 +81,12 @@ const tooLarge = (path: string): EngineError =>
 
 function framesOf(path: string): Uint8Array {
   if (statSync(path).size > CONTENT_BYTES_MAX) throw tooLarge(path);
-  const content = gunzipSync(readFileSync(path), { maxOutputLength: CONTENT_BYTES_MAX });
+  const packed = readFileSync(path);
+  if (!equalBytes(packed.subarray(0, GZIP_START.length), GZIP_START)) throw new Error(OTHER_FILE);
+  const content = gunzipSync(packed, { maxOutputLength: CONTENT_BYTES_MAX });
   const format = content[SIGNATURE.length];
   if (format === undefined || !equalBytes(content.subarray(0, SIGNATURE.length), SIGNATURE))
-    throw new Error("it does not begin like one");
+    throw new Error(OTHER_FILE);
   if (format !== FORMAT)
     throw new EngineError(
       "STORE_FORMAT",
@@ -99,14 +110,19 @@ function nodesIn(frames: Uint8Array): Captured[] {
 }
 
 function imagesOf(captured: readonly Captured[]): NodeImage[] {
+  const shared: Built[] = [];
   const nodes = captured.flatMap((node) =>
     allOf(node, "settings").map(({ json, isBackup, hasLogKey, timeMs }) => {
       const settings = parseSettings(json) as ImageSettings;
       const [sizes] = allOf(node, "log");
       const order = sizes === undefined ? [] : allOf(node, "order").map(({ tokens }) => tokens);
-      const log = new StandInLog(settings.merge, order, sizes ?? { treeSize: 0, storedSize: 0 });
-      const logRows = sizes === undefined ? [] : rowsOf(node, "log");
-      return { node, settings, log, logRows, facts: { isBackup, hasLogKey, timeMs } };
+      const log = new StandInLog(
+        settings.merge,
+        order,
+        sizes ?? { treeSize: 0, storedSize: 0 },
+        shared,
+      );
+      return { node, settings, log, facts: { isBackup, hasLogKey, timeMs } };
     }),
   );
   // A root that is not a node's own is that of the longest log.
@@ -116,14 +132,13 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
     leaves: standInLeaves,
   });
   const stores = new StandInStores(captured, hashesOf(longest));
-  return nodes.map(({ node, settings, log, logRows, facts }) => {
+  return nodes.map(({ node, settings, log, facts }) => {
     const { blockBytes } = settings.s3;
     const chunks = allOf(node, "chunks").flatMap((each) => each.chunks);
     const small = chunks.flatMap((chunk): LateRow[] => {
       const value = { length: chunk.bytes, make: () => standInChunk(chunk, 0, blockBytes) };
       return chunk.isRow ? [{ key: Uint8Array.fromHex(chunk.id), version: 0, value }] : [];
     });
-    const mergeFiles = log.files(allOf(node, "file"), hashesOf(log));
     return {
       ...facts,
       id: settings.merge.self,
@@ -133,11 +148,11 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
         replicated: ranked(stores.rowsOf(node, "replicated")),
         local: ranked(stores.rowsOf(node, "local")),
         accepts: ranked(stores.rowsOf(node, "accepts")),
-        log: rankedRowsIn(log.withRows(logRows, hashesOf(log))),
+        log: rankedRowsIn(log.withRows(rowsOf(node, "log"), hashesOf(log))),
         small: ranked(small),
       },
       files: new Map([
-        ...mergeFiles.map(([path, content]) => [path, fileOf(content)] as const),
+        ...log.files(allOf(node, "file"), hashesOf(log)),
         ...standInFiles(node.records, blockBytes),
       ]),
       events: node.events.map(escapeLine),

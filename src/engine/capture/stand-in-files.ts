@@ -32,7 +32,7 @@ const TABLE_PAGE_BYTES = PAGE_BLOCKS * ENTRY_WORDS * 4;
 const NOTHING = new Uint8Array(0);
 
 /** A file of pieces that are `stride` bytes apart. Zeros follow a piece that is shorter. */
-function piecedFile(
+export function piecedFile(
   size: number,
   stride: number,
   pieceAt: (index: number) => Uint8Array,

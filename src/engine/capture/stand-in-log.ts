@@ -2,19 +2,21 @@
  * Builds a node's `log` database from a capture (docs/design/capture.md). Each token becomes a stand-in
  * entry, so copies agree and differ where the real ones did.
  */
-import type { ImageSettings } from "../assembly/image.ts";
-import { joinBytes, readU64be } from "../base/bytes.ts";
+import type { ImageFile, ImageSettings } from "../assembly/image.ts";
+import { equalBytes, joinBytes } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
 import type { Hash } from "../base/ids.ts";
 import { entryOps, orderOps, tileOps } from "../log/format/append.ts";
 import { LENGTH_BYTES } from "../log/format/entry.ts";
 import { insertOps } from "../log/format/hash-index.ts";
-import { EMPTY_EDGE, leafHashes } from "../log/format/merkle.ts";
+import { type Edge, EMPTY_EDGE, leafHashes } from "../log/format/merkle.ts";
 import { LogReader } from "../log/format/reader.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
+import { filePath } from "../log/merge/files.ts";
+import { ORDER_LINE_BYTES, orderFile, orderLines } from "../log/merge/queue/order-file.ts";
 import { putEdge } from "../log/merge/records.ts";
-import { NUMBER_END } from "../log/merge/repair/storage-rows.ts";
-import { decodeReceipts } from "../log/merge/storage/receipt.ts";
+import { receiptHashes, receiptRows } from "../log/merge/storage/receipt.ts";
+import { readCounters } from "../log/merge/storage/state.ts";
 import { logKeys } from "../store/keys.ts";
 import { applyBatch, treeSnapshot } from "../store/memory.ts";
 import { emptyTree, type Tree } from "../store/tree.ts";
@@ -28,6 +30,7 @@ import {
   snapshotOver,
   withoutSeeds,
 } from "./log-rows.ts";
+import { fileOf, piecedFile } from "./stand-in-files.ts";
 
 const STRIDE = LENGTH_BYTES + ENTRY_BYTES;
 const STEP_COUNT = 16_384;
@@ -51,42 +54,43 @@ export const standInLeaves = (hidden: Uint8Array): Uint8Array => leafHashes(bund
 const snapshotOf = (tree: Tree, fileRead?: Snapshot["fileRead"]): Snapshot =>
   snapshotOver(treeSnapshot(tree, "capture"), fileRead);
 
+/** A log's rows after some whole steps. `tokens` are those of the last step. */
+export type Built = { readonly tokens: Uint8Array; readonly tree: Tree; readonly edge: Edge };
+
 export class StandInLog {
   readonly treeSize: number;
   private readonly config: MergeConfig;
   private tree = emptyTree;
+  private edge = EMPTY_EDGE;
 
+  /** `shared` has the steps of the log that was built before, so that copies take memory only once. */
   constructor(
     merge: ImageSettings["merge"],
     order: readonly Uint8Array[],
     { treeSize, storedSize }: Omit<RecordOf<"log">, "kind">,
+    shared: Built[],
   ) {
     this.treeSize = treeSize;
     this.config = withoutSeeds(merge);
-    const { log } = merge;
-    const tokens = joinBytes(order);
-    let edge = EMPTY_EDGE;
-    for (let from = 0; from * TOKEN_BYTES < tokens.length; from += STEP_COUNT) {
-      const snap = snapshotOf(this.tree);
-      const bundle = standInBundle(
-        tokens.subarray(from * TOKEN_BYTES, (from + STEP_COUNT) * TOKEN_BYTES),
-      );
-      const hashes = leafHashes(bundle);
-      this.apply(orderOps(snap, log, from, hashes));
-      if (from < storedSize)
-        this.apply(entryOps(snap, log, from, bundle.subarray(0, (storedSize - from) * STRIDE)));
-      if (from >= treeSize) continue;
-      const folded = hashes.subarray(0, (treeSize - from) * 32);
-      const tiles = tileOps(snap, log, edge, folded);
-      edge = tiles.edge;
-      this.apply([...tiles.ops, putEdge(log, edge), ...insertOps(snap, log, "i", folded, from)]);
+    const all = joinBytes(order);
+    for (let step = 0; step * STEP_COUNT * TOKEN_BYTES < all.length; step++) {
+      const from = step * STEP_COUNT;
+      const tokens = all.slice(from * TOKEN_BYTES, (from + STEP_COUNT) * TOKEN_BYTES);
+      const isWhole = from + STEP_COUNT <= treeSize;
+      const known = isWhole ? shared[step] : undefined;
+      if (known !== undefined && equalBytes(known.tokens, tokens)) {
+        this.tree = known.tree;
+        this.edge = known.edge;
+        continue;
+      }
+      this.append(from, standInBundle(tokens), storedSize);
+      if (isWhole) shared.splice(step, shared.length, { tokens, tree: this.tree, edge: this.edge });
     }
   }
 
   /** Null beyond its tree. */
   rootAt(size: number): Hash | null {
-    if (size > this.treeSize) return null;
-    return new LogReader(snapshotOf(this.tree), this.config.log).rootAt(size);
+    return size > this.treeSize ? null : this.reader().rootAt(size);
   }
 
   /** The whole database, with these rows of the merge. */
@@ -95,25 +99,55 @@ export class StandInLog {
     const puts = rows.map(({ key, value }): Op => ({ op: "put", key, value }));
     const hidden = snapshotOf(applyBatch(emptyTree, puts, 0));
     this.apply([...rehashedRows(hidden, this.config, hashes, 0)]);
-    const receipts = hidden.range("log", logKeys.receipt(log, 0), logKeys.receipt(log, NUMBER_END));
-    for (const [receiptKey, value] of receipts) {
-      const firstSeq = readU64be(receiptKey, receiptKey.length - 8) ?? 0;
-      const bundle = bundleFor(decodeReceipts(value).hashes);
+    const { forgottenSeq, nextSeq } = readCounters(hidden, this.config);
+    for (const { firstSeq, row } of receiptRows(hidden, log, 0, nextSeq)) {
       const key = logKeys.pending(log, firstSeq);
-      if (hidden.get("log", key) !== undefined) this.apply([{ op: "put", key, value: bundle }]);
-      this.apply(insertOps(snapshotOf(this.tree), log, "j", leafHashes(bundle), firstSeq));
+      if (hidden.get("log", key) !== undefined)
+        this.apply([{ op: "put", key, value: bundleFor(row.hashes) }]);
+    }
+    for (let from = forgottenSeq; from < nextSeq; from += STEP_COUNT) {
+      const snap = snapshotOf(this.tree);
+      const leaves = receiptHashes(snap, log, from, Math.min(nextSeq, from + STEP_COUNT));
+      this.apply(insertOps(snap, log, "j", leaves, from));
     }
     return this.tree;
   }
 
   /** The hand-over files by path. A later record of a file replaces an earlier one. */
-  files(records: readonly RecordOf<"file">[], hashes: Hashes): [string, Uint8Array][] {
+  *files(records: readonly RecordOf<"file">[], hashes: Hashes): Generator<[string, ImageFile]> {
+    const { config, treeSize } = this;
     const contentOf = (file: string) =>
       records.findLast(({ path }) => path === file)?.content ?? null;
-    return [...rehashedFiles(snapshotOf(emptyTree, contentOf), this.config, hashes)].flatMap(
-      (each): [string, Uint8Array][] =>
-        each.change === "replace" ? [[each.file, each.bytes]] : [],
-    );
+    for (const each of rehashedFiles(snapshotOf(emptyTree, contentOf), config, hashes))
+      if (each.change === "replace") yield [each.file, fileOf(each.bytes)];
+    if (contentOf(filePath(config, "currentsize")) === null) return;
+    const linesAt = (step: number): Uint8Array => {
+      const from = step * STEP_COUNT;
+      return orderLines(
+        from,
+        this.reader().orderHashes(from, Math.min(treeSize, from + STEP_COUNT)),
+      );
+    };
+    const stride = STEP_COUNT * ORDER_LINE_BYTES;
+    yield [orderFile(config), piecedFile(treeSize * ORDER_LINE_BYTES, stride, linesAt)];
+  }
+
+  private append(from: number, bundle: Uint8Array, storedSize: number): void {
+    const { log } = this.config;
+    const snap = snapshotOf(this.tree);
+    const hashes = leafHashes(bundle);
+    this.apply(orderOps(snap, log, from, hashes));
+    if (from < storedSize)
+      this.apply(entryOps(snap, log, from, bundle.subarray(0, (storedSize - from) * STRIDE)));
+    if (from >= this.treeSize) return;
+    const folded = hashes.subarray(0, (this.treeSize - from) * 32);
+    const { ops, edge } = tileOps(snap, log, this.edge, folded);
+    this.edge = edge;
+    this.apply([...ops, putEdge(log, edge), ...insertOps(snap, log, "i", folded, from)]);
+  }
+
+  private reader(): LogReader {
+    return new LogReader(snapshotOf(this.tree), this.config.log);
   }
 
   private apply(ops: readonly Op[]): void {

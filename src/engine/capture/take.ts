@@ -97,6 +97,8 @@ async function takeNodes(
   using _ = { [Symbol.dispose]: () => ended.abort() };
   const signal = AbortSignal.any([taking.signal, ended.signal]);
   const key = randomBytes(KEY_BYTES).toHex();
+  // An abort from before now would send no event.
+  signal.throwIfAborted();
   const asked = askEach(cluster.nodes, (node) => askNode(node, "GET /events", timeoutMs), note);
   const answers = await Promise.race([asked, once(signal, "abort").then(() => [])]);
   signal.throwIfAborted();
