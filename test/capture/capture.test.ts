@@ -107,11 +107,13 @@ test("of an event, only listed messages, listed fields, numbers and error codes 
   expect([
     line("peer back", { peer: "c", seconds: 3, key: "marked" }),
     line("sync transfer failed", { detail: "STORE_CORRUPT: key kv/key/MARKED_KEY" }),
+    line("chunk repair failed", { detail: "store: key table/b/marked: bad checksum" }),
     line("the store is damaged: key kv/key/marked"),
     line("S3: marked", { node: "marked" }),
   ]).toEqual([
     'T WARN peer back peer=c seconds=3 key="…"',
     'T WARN sync transfer failed detail="STORE_CORRUPT …"',
+    'T WARN chunk repair failed detail="…"',
     "T WARN the store is damaged …",
     'T WARN … node="…"',
   ]);

@@ -46,6 +46,8 @@ const NAMING_FIELDS = [
   ...["peer", "leader", "down", "member", "members", "provider", "primary", "node", "by"],
   ...["zone", "volume", "step", "version"],
 ];
+/** An explanation may pass on an error of the store, which quotes a key, or one of the log, which has a hash. */
+const QUOTING = /\bkeys?\b|[0-9a-f]{40}/;
 const LEFT_OUT = "…";
 
 const codesIn = (text: string): string =>
@@ -55,12 +57,13 @@ const codesIn = (text: string): string =>
 export function maskedEvent({ time, level, message, fields }: LoggedEvent): string {
   const known = MESSAGES.find((each) => message.startsWith(each)) ?? SENTENCE.exec(message)?.[0];
   const isExplained = EXPLAINED.includes(message);
-  const isPlain = (name: string): boolean =>
+  const isPlain = (name: string, text: string): boolean =>
     known !== undefined &&
+    !QUOTING.test(text) &&
     (NAMING_FIELDS.includes(name) || (isExplained && ["detail", "reason"].includes(name)));
   const masked = Object.entries(fields).map(([name, value]) => [
     name,
-    typeof value !== "string" || isPlain(name) ? value : codesIn(value),
+    typeof value !== "string" || isPlain(name, value) ? value : codesIn(value),
   ]);
   const shown = known === message ? known : `${known ?? ""} ${codesIn(message)}`.trim();
   return formatEvent({ time, level, message: shown, fields: Object.fromEntries(masked) }, "text");

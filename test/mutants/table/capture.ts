@@ -28,7 +28,12 @@ export const captureMutants: readonly Mutant[] = [
   {
     name: "capture.any-field-passes",
     test: [TESTS, "of an event"],
-    edits: [["capture/events", "isPlain(name)", "true"]],
+    edits: [["capture/events", "isPlain(name, value)", "true"]],
+  },
+  {
+    name: "capture.quoted-key-passes",
+    test: [TESTS, "of an event"],
+    edits: [["capture/events", "QUOTING.test(text)", "false"]],
   },
   {
     name: "capture.cut-unnoticed",
