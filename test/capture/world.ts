@@ -27,8 +27,8 @@ export function expectTroubleAndRepair(path: string): void {
   expect(repair).toMatch(/position\.c [1-9]\d* -> /);
   expect(repair).not.toMatch(/error\[|sync\.(cleared|flag)|halts/);
   expect(problemsIn(type("status"))).toEqual([]);
-  expect(type("diff a c")).toContain("equal");
+  expect(type("diff a c")).toContain("replicated: equal");
   expect(type("scrub").match(/ [1-9] read, 0 damaged, 0 repaired/g)).toHaveLength(3);
   expect(type("volume verify vol0 --deep")).toContain("equal");
-  expect(type("sync force c; run 20s; diff a c")).toContain("equal");
+  expect(type("sync force c; run 20s; diff a c")).toMatch(/\[sync\.verified\].*replicated: equal/s);
 }
