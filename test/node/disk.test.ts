@@ -228,6 +228,12 @@ test("`small` is opened when first used, and read as empty before", async () => 
   await disk.close();
 });
 
+test("a read that outlasts the disk is refused, and breaks no invariant", async () => {
+  const disk = await openDisk(folder());
+  await disk.close();
+  expect(() => disk.snapshot()).toThrow(expect.objectContaining({ code: "NOT_READY" }));
+});
+
 test("a folder without a store is NOT_FOUND unless one is to be created", async () => {
   await expect(openDisk(folder(), { create: false })).rejects.toMatchObject({ code: "NOT_FOUND" });
 });

@@ -230,7 +230,8 @@ class RealDisk implements Disk {
   }
 
   snapshot(): KeyedSnapshot & Disposable {
-    this.checkOpen();
+    // A request that works in turns may go on after its node has cut the connection.
+    if (this.closed) throw new EngineError("NOT_READY", "the node is stopping");
     return new DiskSnapshot(this.dir, this.openEnvironment, this.openAccepts, this.pages);
   }
 
