@@ -163,6 +163,8 @@ test("a node that is down uses up every margin", async () => {
 });
 
 test("a low descriptor limit, and one node that cannot reach another", async () => {
+  // If b led, c would be cut off altogether.
+  expect((await fetch(`${live.node(1).admin}/drain`, { method: "POST" })).ok).toBe(true);
   const { dir } = live.node(2);
   const path = join(dir, "config.toml");
   const socket = { open: (opened: Bun.Socket) => void opened.end(), data() {} };
