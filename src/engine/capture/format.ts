@@ -88,6 +88,15 @@ export function frameOf(node: number, content: CaptureRecord): Uint8Array {
   return frame;
 }
 
+export const recordIn = (frame: Uint8Array): CaptureRecord =>
+  records.decode(frame.subarray(HEADER_BYTES));
+
+type Framed = {
+  readonly node: number;
+  readonly content: CaptureRecord;
+  readonly frame: Uint8Array;
+};
+
 /** Cuts frames out of the pieces of a stream. */
 export class FrameReader {
   private held: Uint8Array[] = [];
@@ -99,7 +108,7 @@ export class FrameReader {
   }
 
   /** The records that this piece completes. Throws FRAME_CORRUPT. */
-  *take(piece: Uint8Array): Generator<{ readonly node: number; readonly content: CaptureRecord }> {
+  *take(piece: Uint8Array): Generator<Framed> {
     this.held.push(piece);
     this.heldBytes += piece.length;
     if (this.heldBytes < this.wantedBytes) return;
@@ -110,10 +119,8 @@ export class FrameReader {
         throw new EngineError("FRAME_CORRUPT", `a frame of ${bytes} bytes`);
       this.wantedBytes = bytes;
       if (rest.length < bytes) break;
-      yield {
-        node: rest[4] as number,
-        content: records.decode(rest.subarray(HEADER_BYTES, bytes)),
-      };
+      const frame = rest.subarray(0, bytes);
+      yield { node: rest[4] as number, content: recordIn(frame), frame };
       rest = rest.subarray(bytes);
     }
     this.held = [rest];

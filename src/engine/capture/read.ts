@@ -5,7 +5,7 @@
 import { readFileSync, statSync } from "node:fs";
 import { gunzipSync } from "node:zlib";
 import type { ClusterImage, ImageSettings, NodeImage } from "../assembly/image.ts";
-import { compareBytes, equalBytes, readU64be } from "../base/bytes.ts";
+import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { escapeLine, sizeText } from "../base/text.ts";
@@ -16,8 +16,7 @@ import { inlineRow, prefixes } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { localKeys } from "../store/keys.ts";
 import { codeOf } from "../store/os/file-system.ts";
-import { type RankedRows, rankedRowsIn } from "../store/ranked.ts";
-import { encodeStored, STORED_HEADER_BYTES } from "../store/value.ts";
+import { rankedRowsIn } from "../store/ranked.ts";
 import { hashOf } from "../store/versions.ts";
 import {
   type CapturedRow,
@@ -27,14 +26,17 @@ import {
   NO_STORE,
   parseSettings,
   type RecordOf,
+  recordIn,
   SIGNATURE,
 } from "./format.ts";
+import { afterStep } from "./garbage.ts";
 import { type Hashes, NO_ROOT, rehashedRegister } from "./log-rows.ts";
 import { ACCEPTED_KEY, keyChars, type StoreDb, VERSION_KEY, withBatch } from "./mask-store.ts";
+import { type LateRow, type LateValue, made, packedRows } from "./packed-rows.ts";
 import { standInChunk, standInFiles } from "./stand-in-files.ts";
 import { type Built, StandInLog, standInLeaves } from "./stand-in-log.ts";
 
-/** Of the unpacked file. Opening it takes about ten times as much memory. */
+/** Of the unpacked file. Opening it takes about five times as much memory. */
 const CONTENT_BYTES_MAX = 512 * 1_024 * 1_024;
 const HASH_BYTES = 32;
 const GZIP_START = Uint8Array.of(0x1f, 0x8b);
@@ -42,20 +44,25 @@ const OTHER_FILE = "it does not begin like one";
 const CUT_SHORT = "it is cut short";
 const INLINE_PREFIX = keyChars(prefixes.inline);
 
-type Captured = RecordOf<"node"> & { readonly records: CaptureRecord[] };
-/** Its value may be made only when it is read. */
-type LateRow = Omit<CapturedRow, "value"> & { readonly value: Uint8Array | LateValue };
-type LateValue = { readonly length: number; make(): Uint8Array };
+/** Rows stay encoded until they are needed, because decoded ones take several times the memory. */
+type Captured = RecordOf<"node"> & {
+  readonly records: CaptureRecord[];
+  readonly rowFrames: { readonly db: Db; readonly frame: Uint8Array }[];
+};
+type Db = RecordOf<"rows">["db"];
 
 const allOf = <Kind extends CaptureRecord["kind"]>({ records }: Captured, kind: Kind) =>
   records.filter((each): each is RecordOf<Kind> => each.kind === kind);
 
-function rowsOf(node: Captured, db: RecordOf<"rows">["db"]): CapturedRow[] {
+function* rowsOf(node: Captured, db: Db): Generator<CapturedRow, undefined> {
   const isWhole =
     db === "log"
       ? allOf(node, "log").length > 0
       : !allOf(node, "problem").some(({ what }) => what === NO_STORE);
-  return isWhole ? allOf(node, "rows").flatMap((each) => (each.db === db ? each.rows : [])) : [];
+  for (const { frame } of isWhole ? node.rowFrames.filter((each) => each.db === db) : []) {
+    yield* (recordIn(frame) as RecordOf<"rows">).rows;
+    afterStep();
+  }
 }
 
 /** Throws CAPTURE_DAMAGED, STORE_FORMAT, INPUT_TOO_LARGE, NOT_FOUND or NOT_ALLOWED. */
@@ -99,11 +106,14 @@ function nodesIn(frames: Uint8Array): Captured[] {
   const nodes = new Map<number, Captured>();
   const reader = new FrameReader();
   let isEnded = false;
-  for (const { node, content } of reader.take(frames)) {
+  for (const { node, content, frame } of reader.take(frames)) {
     if (isEnded) throw new Error("something follows its end");
     if (content.kind === "end") isEnded = true;
-    else if (content.kind === "node") nodes.set(node, { ...content, records: [] });
+    else if (content.kind === "node") nodes.set(node, { ...content, records: [], rowFrames: [] });
+    else if (content.kind === "rows")
+      nodes.get(node)?.rowFrames.push({ db: content.db, frame: new Uint8Array(frame) });
     else nodes.get(node)?.records.push(content);
+    afterStep();
   }
   if (!isEnded || reader.isInsideFrame) throw new Error(CUT_SHORT);
   return [...nodes].sort(([a], [b]) => a - b).map(([, node]) => node);
@@ -139,17 +149,17 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
       const value = { length: chunk.bytes, make: () => standInChunk(chunk, 0, blockBytes) };
       return chunk.isRow ? [{ key: Uint8Array.fromHex(chunk.id), version: 0, value }] : [];
     });
-    return {
+    const image = {
       ...facts,
       id: settings.merge.self,
       settings,
       wasRunning: node.wasRunning,
       dbs: {
-        replicated: ranked(stores.rowsOf(node, "replicated")),
-        local: ranked(stores.rowsOf(node, "local")),
-        accepts: ranked(stores.rowsOf(node, "accepts")),
-        log: rankedRowsIn(log.withRows(rowsOf(node, "log"), hashesOf(log))),
-        small: ranked(small),
+        replicated: packedRows(stores.rowsOf(node, "replicated")),
+        local: packedRows(stores.rowsOf(node, "local")),
+        accepts: packedRows(stores.rowsOf(node, "accepts")),
+        log: rankedRowsIn(log.withRows([...rowsOf(node, "log")], hashesOf(log))),
+        small: packedRows(small),
       },
       files: new Map([
         ...log.files(allOf(node, "file"), hashesOf(log)),
@@ -158,27 +168,10 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
       events: node.events.map(escapeLine),
       notes: allOf(node, "problem").map(({ what, code }) => escapeLine(`${what} (${code})`)),
     };
+    node.rowFrames.length = 0;
+    return image;
   });
 }
-
-function ranked(rows: LateRow[]): RankedRows {
-  rows.sort((a, b) => compareBytes(a.key, b.key));
-  const sums = new Float64Array(rows.length + 1);
-  for (const [at, { key, value }] of rows.entries())
-    sums[at + 1] = (sums[at] as number) + key.length + STORED_HEADER_BYTES + value.length;
-  return {
-    count: rows.length,
-    keyAt: (rank) => (rows[rank] as LateRow).key,
-    storedAt(rank) {
-      const { key, value, version } = rows[rank] as LateRow;
-      return encodeStored(key, made(value), version);
-    },
-    bytesBefore: (rank) => sums[rank] as number,
-  };
-}
-
-const made = (value: Uint8Array | LateValue): Uint8Array =>
-  value instanceof Uint8Array ? value : value.make();
 
 /** The stores of all nodes. A version that was the same on two of them stays so. */
 class StandInStores {
@@ -200,17 +193,17 @@ class StandInStores {
     ]);
     for (const { batch } of versions.sort((a, b) => a.version - b.version)) this.chained(batch);
     this.runningBirths = nodes
-      .flatMap((node) => (node.wasRunning ? rowsOf(node, "local") : []))
+      .flatMap((node) => (node.wasRunning ? [...rowsOf(node, "local")] : []))
       .flatMap(({ key, value }) => (equalBytes(key, localKeys.birth()) ? value.toHex() : []));
   }
 
-  rowsOf(node: Captured, db: StoreDb): LateRow[] {
+  rowsOf(node: Captured, db: StoreDb): Iterable<LateRow> {
     return rowsOf(node, db).flatMap((row) => {
       const isOfPeer = db === "accepts" && keyChars(row.key).startsWith("paxos/peer/");
       if (isOfPeer && this.runningBirths.includes(rememberedRow.decode(row.value).birth.toHex()))
         return [];
       const value = this.valueOf(row.key, row.value);
-      return value === row.value ? row : { ...row, value };
+      return [value === row.value ? row : { ...row, value }];
     });
   }
 

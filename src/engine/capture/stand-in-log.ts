@@ -20,7 +20,8 @@ import { readCounters } from "../log/merge/storage/state.ts";
 import { logKeys } from "../store/keys.ts";
 import { applyBatch, treeSnapshot } from "../store/memory.ts";
 import { emptyTree, type Tree } from "../store/tree.ts";
-import { type CapturedRow, type RecordOf, TOKEN_BYTES } from "./format.ts";
+import { type CapturedRow, grouped, type RecordOf, TOKEN_BYTES } from "./format.ts";
+import { afterStep } from "./garbage.ts";
 import {
   ENTRY_BYTES,
   type Hashes,
@@ -50,6 +51,9 @@ function standInBundle(tokens: Uint8Array): Uint8Array {
 const bundleFor = (hidden: Uint8Array): Uint8Array =>
   standInBundle(resized(hidden, 32, TOKEN_BYTES));
 export const standInLeaves = (hidden: Uint8Array): Uint8Array => leafHashes(bundleFor(hidden));
+
+/** A row of receipts is copied several times. */
+const garbageOf = (op: Op): number => (op.op === "put" ? 8 * op.value.length : 0);
 
 const snapshotOf = (tree: Tree, fileRead?: Snapshot["fileRead"]): Snapshot =>
   snapshotOver(treeSnapshot(tree, "capture"), fileRead);
@@ -84,6 +88,7 @@ export class StandInLog {
         continue;
       }
       this.append(from, standInBundle(tokens), storedSize);
+      afterStep();
       if (isWhole) shared.splice(step, shared.length, { tokens, tree: this.tree, edge: this.edge });
     }
   }
@@ -98,7 +103,10 @@ export class StandInLog {
     const { log } = this.config;
     const puts = rows.map(({ key, value }): Op => ({ op: "put", key, value }));
     const hidden = snapshotOf(applyBatch(emptyTree, puts, 0));
-    this.apply([...rehashedRows(hidden, this.config, hashes, 0)]);
+    for (const group of grouped(rehashedRows(hidden, this.config, hashes, 0), garbageOf)) {
+      this.apply(group);
+      afterStep();
+    }
     const { forgottenSeq, nextSeq } = readCounters(hidden, this.config);
     for (const { firstSeq, row } of receiptRows(hidden, log, 0, nextSeq)) {
       const key = logKeys.pending(log, firstSeq);
@@ -109,6 +117,7 @@ export class StandInLog {
       const snap = snapshotOf(this.tree);
       const leaves = receiptHashes(snap, log, from, Math.min(nextSeq, from + STEP_COUNT));
       this.apply(insertOps(snap, log, "j", leaves, from));
+      afterStep();
     }
     return this.tree;
   }

@@ -1,0 +1,60 @@
+/**
+ * Sorts the rows of a capture for the simulator. Small rows lie end to end in one buffer, since an object
+ * for each would take several times their size.
+ */
+import type { RankedRows } from "../store/ranked.ts";
+import { encodeStored, STORED_HEADER_BYTES } from "../store/value.ts";
+import type { CapturedRow } from "./format.ts";
+
+/** Its value may be made only when it is read. */
+export type LateRow = Omit<CapturedRow, "value"> & { readonly value: Uint8Array | LateValue };
+export type LateValue = { readonly length: number; make(): Uint8Array };
+
+/** A larger value is not copied, so that nodes can share it. */
+const PACKED_VALUE_BYTES_MAX = 1_024;
+const FIRST_BYTES = 64 * 1_024;
+
+export const made = (value: Uint8Array | LateValue): Uint8Array =>
+  value instanceof Uint8Array ? value : value.make();
+
+export function packedRows(rows: Iterable<LateRow>): RankedRows {
+  let packed = Buffer.alloc(FIRST_BYTES);
+  /** Row `n` has its key in `[ends[2n], ends[2n + 1])`, and its value up to `ends[2n + 2]`. */
+  const ends = [0];
+  const versions: number[] = [];
+  const apart = new Map<number, LateRow["value"]>();
+  const append = (bytes: Uint8Array): void => {
+    const at = ends.at(-1) as number;
+    if (at + bytes.length > packed.length) packed = Buffer.concat([packed], 2 * packed.length);
+    packed.set(bytes, at);
+    ends.push(at + bytes.length);
+  };
+  for (const { key, value, version } of rows) {
+    const isSmall = value instanceof Uint8Array && value.length <= PACKED_VALUE_BYTES_MAX;
+    if (!isSmall) apart.set(versions.length, value);
+    append(key);
+    append(isSmall ? value : new Uint8Array(0));
+    versions.push(version);
+  }
+  const end = (at: number): number => ends[at] as number;
+  const part = (at: number): Uint8Array =>
+    new Uint8Array(packed.buffer, packed.byteOffset + end(at), end(at + 1) - end(at));
+  const order = Uint32Array.from(versions.keys()).sort((a, b) =>
+    packed.compare(packed, end(2 * b), end(2 * b + 1), end(2 * a), end(2 * a + 1)),
+  );
+  const sums = new Float64Array(order.length + 1);
+  for (const [rank, row] of order.entries()) {
+    const bytes = end(2 * row + 2) - end(2 * row) + (apart.get(row)?.length ?? 0);
+    sums[rank + 1] = (sums[rank] as number) + STORED_HEADER_BYTES + bytes;
+  }
+  return {
+    count: order.length,
+    keyAt: (rank) => part(2 * (order[rank] as number)),
+    storedAt(rank) {
+      const row = order[rank] as number;
+      const value = made(apart.get(row) ?? part(2 * row + 1));
+      return encodeStored(part(2 * row), value, versions[row] as number);
+    },
+    bytesBefore: (rank) => sums[rank] as number,
+  };
+}
