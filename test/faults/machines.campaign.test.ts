@@ -51,14 +51,15 @@ test.skipIf(!canUnshare)(
 );
 
 test.skipIf(!canUnshare)(
-  "names of several loopback addresses of one machine each get their own NBD port (unshare, ip)",
+  "names of several loopback addresses of one machine each get their own NBD port, also after a replacement (unshare, ip)",
   async () => {
     const { status, stdout } = await onOwnNetwork(`
-      hosts '127.0.0.11 alpha' '127.0.0.12 beta'
-      cairn node init --dir c --hosts alpha,beta > /dev/null
+      hosts '127.0.0.11 alpha' '127.0.0.12 beta' '127.0.0.13 gamma'
+      cairn node init --dir c --hosts alpha,beta,gamma > /dev/null
       run a; run b
       cairn kv put k both --cluster c/a --timeout 60s > /dev/null
-      cairn kv get k --cluster c/b`);
+      rm -r c/c; until_ok cairn node replace c --cluster c/a --dir c/c --yes > /dev/null
+      run c; CAIRN_TOKEN=$(sed -n 's/^adminToken = "\\(.*\\)"/\\1/p' c/c/config.toml) until_ok cairn kv get k --cluster gamma:7102 2> /dev/null`);
     expect([status, stdout]).toEqual([0, "both"]);
   },
   120_000,

@@ -10,6 +10,7 @@ import { CONFIG_FILE, type Member, type NodeSettings, SERVICE_PORTS } from "../c
 import { withoutData } from "../config/data-config.ts";
 import { textFor, textOf, withListen, withMember } from "../config/member-text.ts";
 import { type Endpoint, endpointText, isLoopback } from "../os/endpoint.ts";
+import { loopbackAddressesOf } from "../os/own-name.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { HOST_PORTS } from "./cluster-folder.ts";
 
@@ -56,31 +57,40 @@ export async function derivedConfig(
     const voter = voters.find(({ id }) => id === member.name) ?? null;
     text = withMember(text, textOf({ ...member, voter }));
   }
-  return configLike(sibling, text, own);
+  const loopbacks = await loopbackAddressesOf([sibling.self.peer.host, own.peer.host]);
+  return configLike(sibling, text, own, loopbacks ?? []);
 }
 
 /**
  * Turns the text of `sibling`'s config into that of `own`, which it lists. On a machine of its own,
  * the node listens as the sibling does: on all addresses, on loopback, or on its own address, and for
- * NBD, S3 and etcd on the same ports.
+ * NBD, S3 and etcd on the same ports. If the names of both stand for loopback addresses of this
+ * machine, the node takes its own wherever the sibling listens on the sibling's.
  */
 function configLike(
   { listen, self }: NodeSettings,
   text: string,
   own: Pick<Member, "name" | "peer" | "admin" | "log">,
+  [siblingLoopback, ownLoopback]: readonly string[],
 ): string {
   let edited = textFor(text, own.name);
   if (own.peer.host === self.peer.host) return edited;
   // Loopback addresses stand for one machine, where two nodes cannot share an address.
   const isShared = (host: string): boolean =>
     !isLoopback(own.peer.host) && (host === "0.0.0.0" || host === "::" || isLoopback(host));
+  const hostLike = (host: string): string =>
+    host === siblingLoopback ? (ownLoopback ?? host) : host;
   for (const port of ["peer", "admin", "log"] as const)
     if (isShared(listen[port].host))
-      edited = withListen(edited, port, { host: listen[port].host, port: own[port].port });
+      edited = withListen(edited, port, {
+        host: hostLike(listen[port].host),
+        port: own[port].port,
+      });
   for (const service of SERVICE_PORTS) {
     const at = listen[service];
     if (at === null || (isLoopback(own.peer.host) && at.host !== self.peer.host)) continue;
-    edited = withListen(edited, service, isShared(at.host) ? at : { ...at, host: own.peer.host });
+    const host = isShared(at.host) ? hostLike(at.host) : own.peer.host;
+    edited = withListen(edited, service, { ...at, host });
   }
   return edited;
 }
