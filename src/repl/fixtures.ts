@@ -28,6 +28,8 @@ export type Fixture = {
 
 type Table = Readonly<Record<string, unknown>>;
 
+const GZIP_START = "\x1f";
+
 /** In the order that the REPL offers them. */
 const builtIn: ReadonlyMap<string, Table> = new Map(
   Object.entries({
@@ -63,13 +65,15 @@ async function read(name: string): Promise<string> {
     if (cause instanceof EngineError) throw cause;
     throw new EngineError(
       "NOT_FOUND",
-      `fixture ${name}: neither a file nor one of ${fixtureNames.join(", ")}`,
+      `fixture ${name}: neither a file nor one of ${fixtureNames.join(", ")}; the directory of a real cluster needs --from`,
       { cause },
     );
   }
 }
 
 function parseToml(name: string, text: string): Table {
+  if (text.startsWith(GZIP_START))
+    throw new EngineError("PARSE", `fixture ${name}: not TOML; a capture needs --from`);
   try {
     return { ...Bun.TOML.parse(text.replaceAll(/\r\n?/g, "\n")) };
   } catch (cause) {

@@ -4,16 +4,20 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "n
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { gunzipSync, gzipSync } from "node:zlib";
+import type { NodeImage } from "../../src/engine/assembly/image.ts";
 import { concatBytes, u64be, utf8 } from "../../src/engine/base/bytes.ts";
-import { MESSAGES, maskedEvent } from "../../src/engine/capture/events.ts";
+import { diskNotes, MESSAGES, maskedEvent } from "../../src/engine/capture/events.ts";
 import { SIGNATURE } from "../../src/engine/capture/format.ts";
 import { Mask } from "../../src/engine/capture/mask.ts";
 import { maskedRow } from "../../src/engine/capture/mask-store.ts";
 import { readCapture } from "../../src/engine/capture/read.ts";
 import { headRow, rowKeys } from "../../src/engine/kv/schema.ts";
+import { realSceneOf, WRITTEN_BYTES_MAX } from "../../src/engine/sim/real/scene.ts";
+import { realStatus } from "../../src/engine/sim/real/status.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { hashOf } from "../../src/engine/store/versions.ts";
+import { readFixture } from "../../src/repl/fixtures.ts";
 import { marksIn } from "./marks.ts";
 import { expectTroubleAndRepair } from "./world.ts";
 
@@ -39,6 +43,22 @@ function codeFor(content: Uint8Array): string {
 
 test("a capture of format 1 opens, has the cluster's trouble, and can be repaired", () => {
   expectTroubleAndRepair(FIXTURE);
+});
+
+test("a running node begins at its version, and keeps a wrong clock that the others do not follow", () => {
+  const { nodes } = readCapture(FIXTURE);
+  const [a, b, c] = nodes as [NodeImage, NodeImage, NodeImage];
+  const wrong = { ...b, timeMs: b.timeMs + 400 * 24 * 3_600_000 };
+  const scene = realSceneOf([a, wrong, c], 1, WRITTEN_BYTES_MAX);
+  expect(scene.paxos.world.epochMs).toBe(Math.max(a.timeMs, c.timeMs));
+  const status = realStatus(scene).join("\n");
+  expect(status).toMatch(/^a( b)? up at [1-9]/);
+  expect(status).toMatch(/problem: the clock of node b is \d+d \d+h ahead of/);
+});
+
+test("a capture or a directory in the place of a fixture is told to use --from", async () => {
+  for (const path of [FIXTURE, folder])
+    await expect(readFixture(path, [])).rejects.toThrow("needs --from");
 });
 
 test("a file that is cut, damaged or something else gets a clear error", () => {
@@ -117,6 +137,15 @@ test("of an event, only listed messages, listed fields, numbers and error codes 
     "T WARN the store is damaged …",
     'T WARN … node="…"',
   ]);
+});
+
+test("a disk that was still full is named", () => {
+  const notesAfter = (...messages: string[]): string[] =>
+    diskNotes(
+      messages.map((message) => maskedEvent({ time: "T", level: "error", message, fields: {} })),
+    );
+  expect(notesAfter("disk has room again", "disk full", "peer lost")).toHaveLength(1);
+  expect(notesAfter("disk full", "disk has room again")).toEqual([]);
 });
 
 test("every listed message is one that a node logs", () => {

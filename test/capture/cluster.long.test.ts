@@ -6,6 +6,7 @@ import { gunzipSync } from "node:zlib";
 import { readCapture } from "../../src/engine/capture/read.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually, until } from "../cluster/eventually.ts";
+import { COMPILED } from "../node/up-bench.ts";
 import { randomBytes, sdkAt } from "../s3/cluster.ts";
 import { marksIn } from "./marks.ts";
 import { expectTroubleAndRepair, problemsIn, worldOf } from "./world.ts";
@@ -16,6 +17,7 @@ class Merging extends Cluster {
 }
 
 const cluster = new Merging();
+const canMount = Bun.spawnSync(["unshare", "-rm", "true"]).exitCode === 0;
 const marks: (string | Uint8Array)[] = [];
 const MIB = 1_024 * 1_024;
 const inFolder = (name: string): string => join(cluster.bench.folder, name);
@@ -159,6 +161,18 @@ test("a capture is small and private, and has no marked name, value, content or 
   expect(marksIn(readFileSync(cluster.path("a", "store", "data.mdb")), marks)).toEqual(
     expect.arrayContaining(["marked-late-value (plain)", "marked-long-body (md5)"]),
   );
+  expectTroubleAndRepair(to);
+});
+
+test.skipIf(!canMount)("a stopped node on a read-only disk is captured whole (unshare)", () => {
+  const to = inFolder("read-only.capture");
+  const script = 'mount --bind "$0" "$0" && mount -o remount,ro,bind "$0" && exec "$@"';
+  const words = ["debug", "capture", "--to", to, "--cluster", cluster.bench.data];
+  const { stdout } = Bun.spawnSync([
+    ...["unshare", "-rm", "sh", "-c", script, cluster.path("c"), COMPILED, ...words],
+  ]);
+  expect(stdout.toString()).toContain("c: down; its directory was read\n");
+  expect(marksIn(gunzipSync(readFileSync(to)), marks)).toEqual([]);
   expectTroubleAndRepair(to);
 });
 

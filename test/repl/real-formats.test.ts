@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { settingsOf } from "../../src/engine/paxos/cluster-map.ts";
 import { unpackCluster } from "../cluster/stored.ts";
 import { RealSession } from "./troubled-cluster.ts";
 
@@ -32,8 +33,30 @@ test("a cluster that never ran is founded in the world, under its own names", as
     return { name, ...listen, listen };
   });
   await createCluster(dir, { nodeCount: names.length, knobs: {}, placed });
-  const session = new RealSession(...names.map((name) => join(dir, name)));
+  const session = new RealSession(dir);
   expect(session.must("start all; run 3s; status")).toContain("it has no checkpoint yet");
   session.must("log init; log add text=x; merge run; s3 bucket create pics; s3 put 70000 pics/x");
   expect(session.must("status")).toContain("log: primary db-10, epoch 1, signed 1,");
+  expect(session.must("clock db-2 400d; status")).toContain("db-2 is 400d 0h ahead");
+});
+
+test("a member without a vote keeps its mirror while it is down", async () => {
+  const dir = mkdtempSync(join(tmpdir(), "cairn-from-"));
+  using _ = { [Symbol.dispose]: () => rmSync(dir, { recursive: true }) };
+  const hosts = [1, 2, 3, 4].map((number) => `192.0.2.${number}`);
+  await createCluster(dir, { nodeCount: hosts.length, knobs: {}, hosts });
+  const session = new RealSession(dir);
+  session.must("start all; run 3s");
+  const { paxos } = session.scene;
+  const id = nodeId("d");
+  const ask = (body: Parameters<typeof paxos.request>[1]) =>
+    paxos.wait(paxos.request(nodeId("a"), body));
+  const change = { kind: "cluster.change", id, rank: 9, birth: paxos.birthOf(id) } as const;
+  ask({ ...change, what: "remove" });
+  const settings = { ...settingsOf(paxos.mapIn(paxos.known()), id), votes: false };
+  ask({ kind: "cluster.amend", ...settings, ifVersion: null });
+  ask({ ...change, what: "add" });
+  session.must("run 5s; volume create disk --size 1M --on b,c,d; write disk at=0 fill=aa");
+  session.must("crash d; write disk at=0 fill=bb; run 20s");
+  expect(session.must("status")).toContain("b clean, c clean, d stale");
 });

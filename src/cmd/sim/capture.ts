@@ -2,7 +2,8 @@
  * `cairn debug capture`: writes the masked state of a cluster to a file that the REPL opens. The hidden
  * `cairn capture-part` is the process that reads one node's directory for it.
  */
-import { existsSync, lstatSync } from "node:fs";
+import { constants, existsSync, lstatSync } from "node:fs";
+import { access } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { shellWord, sizeText } from "../../engine/base/text.ts";
@@ -58,7 +59,9 @@ export const capturePart = command({
   async run({ args: { dir, part }, answerBytes }) {
     const { frameOf } = await import("../../engine/capture/format.ts");
     const { KEY_BYTES, Mask } = await import("../../engine/capture/mask.ts");
-    const { problemOf, sendPart } = await import("../../engine/capture/node-part.ts");
+    const { problemOf, sendPart, withRowsAtRest } = await import(
+      "../../engine/capture/node-part.ts"
+    );
     const { loadSettings } = await import("../../engine/node/config/config.ts");
     const key = await Bun.stdin.bytes();
     if (key.length !== KEY_BYTES || (part !== "store" && part !== "data"))
@@ -66,12 +69,16 @@ export const capturePart = command({
     const send: NodeReading["send"] = async (records) => {
       for await (const record of records) await answerBytes(frameOf(0, record));
     };
-    const withRows: NodeReading["withRows"] = (wanted, work) =>
+    const withOpenRows: NodeReading["withRows"] = (wanted, work) =>
       wanted.includes("small") && !existsSync(join(dir, "small", "data.mdb"))
         ? work(new Map())
         : withDatabases(dir, wanted, (all) =>
             work(new Map(all.map((each) => [each.db, each.snapshot]))),
           );
+    const withRows = await access(dir, constants.W_OK).then(
+      () => withOpenRows,
+      () => withRowsAtRest(dir),
+    );
     await loadSettings(dir).then(
       (node) => sendPart({ node, mask: new Mask(key), withRows, send }, part),
       (cause: unknown) => send([problemOf("its state is left out", cause)]),

@@ -27,7 +27,7 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
         value: "DIR|FILE",
         many: true,
         means:
-          "simulate a real cluster: the folder of `cairn up`, the directory of a stopped node, or a file of `debug capture`; it is only read",
+          "simulate a real cluster: the directory of a stopped node, a folder of such directories as `cairn up` makes, or a file of `debug capture`; it is only read",
       },
       {
         name: "timeout",

@@ -68,3 +68,9 @@ export function maskedEvent({ time, level, message, fields }: LoggedEvent): stri
   const shown = known === message ? known : `${known ?? ""} ${codesIn(message)}`.trim();
   return formatEvent({ time, level, message: shown, fields: Object.fromEntries(masked) }, "text");
 }
+
+/** What these masked events, oldest first, say of the real disk. No simulated disk is full by itself. */
+export function diskNotes(lines: readonly string[]): string[] {
+  const last = lines.findLast((line) => /^\S+ \w+ disk (full|has room again)\b/.test(line));
+  return last?.includes(" disk full") ? ["its real disk was full, but has room in this world"] : [];
+}

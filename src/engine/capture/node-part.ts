@@ -15,11 +15,12 @@ import { hasLogKey } from "../node/config/log-key.ts";
 import type { CapturePart } from "../node/daemon/capture-route.ts";
 import { isBackup } from "../node/disk/backup-mark.ts";
 import { fileRead } from "../node/disk/file-changes.ts";
-import { imageSettingsOf } from "../node/folder/image.ts";
+import { imageSettingsOf, rowsAtRest } from "../node/folder/image.ts";
 import { furtherDisksOf } from "../node/folder/image-files.ts";
 import { isOldCopy } from "../paxos/records.ts";
 import { CHUNKS_FOLDER, DAMAGED_FOLDER, isChunkId, SEALED_FOLDER } from "../s3/chunks/chunks.ts";
-import { openMemoryStore } from "../store/memory.ts";
+import { openMemoryStore, treeSnapshot } from "../store/memory.ts";
+import { treeOver } from "../store/ranked.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { isStored, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
 import { historyOf } from "../store/versions.ts";
@@ -58,16 +59,30 @@ export const problemOf = (what: string, cause: unknown): RecordOf<"problem"> => 
   detail: (cause instanceof Error ? cause.message : String(cause)).slice(0, 1_000),
 });
 
+/** `withRows` for a directory that LMDB cannot open, such as one on a disk that has become read-only. */
+export const withRowsAtRest =
+  (dir: string): NodeReading["withRows"] =>
+  async (wanted, work) => {
+    using opened = new DisposableStack();
+    const found = rowsAtRest(dir, wanted, opened);
+    const snapshots = wanted.flatMap((db) =>
+      found[db] === undefined ? [] : [[db, treeSnapshot(treeOver(found[db]), db)] as const],
+    );
+    await work(new Map(snapshots));
+  };
+
 /** What cannot be read becomes a record too, and the rest goes on. */
 export async function sendPart(reading: NodeReading, part: CapturePart): Promise<void> {
   const { node, send } = reading;
   const attempt = (what: string, work: () => Promise<void>): Promise<void> =>
     work().catch((cause: unknown) => send([problemOf(what, cause)]));
   if (part === "store") {
+    // All nodes begin together, so these times differ only as their clocks do.
+    const timeMs = Date.now();
     // These must not be ahead of the register, or of any log.
     await attempt("its hand-over files are left out", async () => send(mergeFiles(reading)));
     await attempt(NO_STORE, () => sendStore(reading));
-    return send([settingsOf(reading)]);
+    return send([settingsOf(reading, timeMs)]);
   }
   await attempt("its log is left out", () => sendLog(reading));
   await attempt("its chunks and mirrors are left out", async () => {
@@ -101,9 +116,9 @@ async function sendStore(reading: NodeReading): Promise<void> {
     });
 }
 
-function settingsOf({ node, mask }: NodeReading): CaptureRecord {
+function settingsOf({ node, mask }: NodeReading, timeMs: number): CaptureRecord {
   const settings = { ...imageSettingsOf(node), clusterId: mask.hash(node.clusterId) };
-  const facts = { isBackup: isBackup(node.dir), hasLogKey: hasLogKey(node), timeMs: Date.now() };
+  const facts = { isBackup: isBackup(node.dir), hasLogKey: hasLogKey(node), timeMs };
   return { kind: "settings", json: settingsText(settings), ...facts };
 }
 

@@ -18,6 +18,7 @@ import { localKeys } from "../store/keys.ts";
 import { codeOf } from "../store/os/file-system.ts";
 import { rankedRowsIn } from "../store/ranked.ts";
 import { hashOf } from "../store/versions.ts";
+import { diskNotes } from "./events.ts";
 import {
   type CapturedRow,
   type CaptureRecord,
@@ -166,7 +167,10 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
         ...standInFiles(node.records, blockBytes),
       ]),
       events: node.events.map(escapeLine),
-      notes: allOf(node, "problem").map(({ what, code }) => escapeLine(`${what} (${code})`)),
+      notes: [
+        ...allOf(node, "problem").map(({ what, code }) => escapeLine(`${what} (${code})`)),
+        ...diskNotes(node.events),
+      ],
     };
     node.rowFrames.length = 0;
     return image;

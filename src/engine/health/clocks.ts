@@ -5,10 +5,10 @@ import { type Problem, roughDuration } from "./overview.ts";
 import type { NodeReport } from "./reports.ts";
 
 /** `cairn doctor` measures more exactly, and allows less. */
-const APART_MS_MAX = 60_000;
+export const APART_MS_MAX = 60_000;
 const FIX = "set the clock, and run a time service such as chrony or systemd-timesyncd";
 
-export function clockProblems(reports: readonly NodeReport[]): Problem[] {
+export function clockProblems(reports: readonly Pick<NodeReport, "id" | "clock">[]): Problem[] {
   const clocks = reports
     .flatMap(({ id, clock }) => (clock === null ? [] : { id, ...clock }))
     .filter(({ id }, at, all) => all.findIndex((each) => each.id === id) === at);

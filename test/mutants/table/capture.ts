@@ -36,6 +36,11 @@ export const captureMutants: readonly Mutant[] = [
     edits: [["capture/events", "QUOTING.test(text)", "false"]],
   },
   {
+    name: "capture.one-clock-decides",
+    test: [TESTS, "keeps a wrong clock"],
+    edits: [["sim/real/store", "timeMs <= median + APART_MS_MAX", "true"]],
+  },
+  {
     name: "capture.cut-unnoticed",
     test: [TESTS, "gets a clear error"],
     edits: [["capture/read", "!isEnded || reader.isInsideFrame", "false"]],

@@ -3,9 +3,10 @@
  * even a lock file, and reads no private key. It takes no lock either, so a node may start later: a
  * read then finds that its file has changed, and fails.
  */
-import { existsSync, realpathSync, statSync } from "node:fs";
+import { existsSync, readdirSync, realpathSync, statSync } from "node:fs";
 import { join } from "node:path";
 import type { ClusterImage, ImageSettings, NodeImage } from "../../assembly/image.ts";
+import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { openRankedFile } from "../../store/lmdb/ranked-file.ts";
 import { type RankedRows, rankedRowsIn, rankedRowsOf } from "../../store/ranked.ts";
@@ -20,6 +21,11 @@ import { CLUSTER_FILE, parseCluster } from "./cluster-folder.ts";
 import { changedSince, listNodeFiles } from "./image-files.ts";
 
 const NO_ROWS = rankedRowsOf([]);
+const DATABASES_BY_FOLDER: Readonly<Record<string, readonly Db[]>> = {
+  store: ["replicated", "local"],
+  log: ["log"],
+  small: ["small"],
+};
 /** The newest of them tells when the node stopped. */
 const WRITTEN_FILES = ["store/data.mdb", "log/data.mdb", "accepts.0", "accepts.1"];
 
@@ -36,7 +42,7 @@ export function imageSettingsOf(node: NodeSettings): ImageSettings {
   };
 }
 
-/** Each path is a node's directory, or the folder of `cairn up`. */
+/** Each path is a node's directory, or a folder that holds some, as that of `cairn up` does. */
 export function readImage(paths: readonly string[]): ClusterImage {
   using opened = new DisposableStack();
   const dirs = new Map(paths.flatMap(nodeDirsIn).map((dir) => [realpathSync(dir), dir]));
@@ -48,17 +54,28 @@ export function readImage(paths: readonly string[]): ClusterImage {
 function nodeDirsIn(path: string): string[] {
   const file = join(path, CLUSTER_FILE);
   const text = orRefused(path, () => readTextNow(file, CLUSTER_FILE_LIMIT));
-  const dirs = text === null ? [path] : parseCluster(path, text)?.nodes.map(({ dir }) => dir);
+  const dirs =
+    text === null
+      ? orRefused(path, () => unlistedDirsIn(path))
+      : parseCluster(path, text)?.nodes.map(({ dir }) => dir);
   if (dirs === undefined)
     throw new EngineError("BAD_CONFIG", `${file} is not a cluster file of format 1`);
   const found = dirs.filter((dir) => existsSync(join(dir, CONFIG_FILE)));
   if (found.length === 0)
     throw new EngineError(
       "NOT_FOUND",
-      `${path} is neither a node's directory nor a folder of \`cairn up\` with one in it`,
+      `${path} is neither a node's directory nor a folder with one in it`,
     );
   return found;
 }
+
+/** `node init --hosts` and `backup restore --hosts` write no cluster file. */
+const unlistedDirsIn = (path: string): string[] =>
+  existsSync(path) && !existsSync(join(path, CONFIG_FILE))
+    ? readdirSync(path)
+        .sort()
+        .map((name) => join(path, name))
+    : [path];
 
 /**
  * `opened` gets the files that stay open. Throws NODE_RUNNING, BAD_CONFIG, STORE_CORRUPT,
@@ -83,12 +100,10 @@ function nodeImageOf(dir: string, opened: DisposableStack): NodeImage {
       `the node in ${dir} is running; stop it, or open a file of \`cairn debug capture\``,
     );
   const node = readSettings(dir, readTextNow(join(dir, CONFIG_FILE), CONFIG_LIMIT) ?? "");
-  const rowsIn = <Name extends string>(folder: string, ...names: Name[]) =>
-    databasesIn(join(dir, folder, "data.mdb"), names, opened);
-  const store = rowsIn("store", "replicated", "local");
-  if (store === null)
+  const { replicated, local } = rowsAtRest(dir, ["replicated", "local"], opened);
+  if (replicated === undefined || local === undefined)
     throw new EngineError("STORE_CORRUPT", `${join(dir, "store", "data.mdb")} is missing`);
-  const log = rowsIn("log", "log");
+  const { log, small, accepts } = rowsAtRest(dir, ["log", "small", "accepts"], opened);
   const { files, notes } = listNodeFiles(node);
   const times = WRITTEN_FILES.map((file) => changedMsOf(join(dir, file)));
   return {
@@ -99,30 +114,35 @@ function nodeImageOf(dir: string, opened: DisposableStack): NodeImage {
     hasLogKey: hasLogKey(node),
     timeMs: Math.ceil(Math.max(...times)),
     dbs: {
-      ...store,
-      log: log?.log ?? NO_ROWS,
-      small: rowsIn("small", "small")?.small ?? NO_ROWS,
-      accepts: rankedRowsIn(recovered(join(dir, JOURNAL_FILE)).root),
+      ...{ replicated, local },
+      ...{ log: log ?? NO_ROWS, small: small ?? NO_ROWS, accepts: accepts ?? NO_ROWS },
     },
     files,
     events: [],
-    notes: log === null ? ["its log/ is missing", ...notes] : notes,
+    notes: log === undefined ? ["its log/ is missing", ...notes] : notes,
   };
 }
 
 const changedMsOf = (path: string): number =>
   statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0;
 
-/** Null without the file. */
-function databasesIn<Name extends string>(
-  path: string,
-  names: readonly Name[],
+/** Those of the wanted databases that exist. Unlike LMDB, this needs no write access. */
+export function rowsAtRest(
+  dir: string,
+  wanted: readonly Db[],
   opened: DisposableStack,
-): Readonly<Record<Name, RankedRows>> | null {
-  if (!existsSync(path)) return null;
-  const changedMs = changedMsOf(path);
-  const mustBeUnchanged = (): void => {
-    if (changedMsOf(path) !== changedMs) throw changedSince(path);
-  };
-  return opened.use(openRankedFile(path, names, mustBeUnchanged)).databases;
+): Partial<Record<Db, RankedRows>> {
+  const found: Partial<Record<Db, RankedRows>> = {};
+  for (const [folder, names] of Object.entries(DATABASES_BY_FOLDER)) {
+    const path = join(dir, folder, "data.mdb");
+    if (!names.some((name) => wanted.includes(name)) || !existsSync(path)) continue;
+    const changedMs = changedMsOf(path);
+    const mustBeUnchanged = (): void => {
+      if (changedMsOf(path) !== changedMs) throw changedSince(path);
+    };
+    Object.assign(found, opened.use(openRankedFile(path, names, mustBeUnchanged)).databases);
+  }
+  if (wanted.includes("accepts"))
+    found.accepts = rankedRowsIn(recovered(join(dir, JOURNAL_FILE)).root);
+  return found;
 }

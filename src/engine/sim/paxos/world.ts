@@ -19,7 +19,7 @@ import { stateOf as revisionsIn } from "../../kv/schema.ts";
 import type { Source } from "../../kv/stored.ts";
 import { type Ballot, ballotText } from "../../paxos/ballot.ts";
 import { SWEEP_TIMER } from "../../paxos/clients.ts";
-import type { ClusterMap, Member } from "../../paxos/cluster-map.ts";
+import { allMembers, type ClusterMap, type Member } from "../../paxos/cluster-map.ts";
 import { PAXOS_TIMING, type PaxosConfig, type PaxosTiming } from "../../paxos/config.ts";
 import { LAG_COUNT } from "../../paxos/history.ts";
 import type { RegisterOwner } from "../../paxos/services/log.ts";
@@ -216,7 +216,7 @@ export class PaxosCluster {
           inner: inner as Core<never, Answer, never, Answer>,
           files: world.filesOf(id, folder),
           dice: world.dice,
-          members: () => core.state.map.members.map((member) => member.id),
+          members: () => allMembers(core.state.map).map((member) => member.id),
           upMs: () => world.nowMs * node.clockRate,
           isDiskPaused: () => node.faults.paused,
         }) as DaemonCore,

@@ -5,6 +5,7 @@
 import { equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { counted } from "../../base/text.ts";
+import { clockProblems } from "../../health/clocks.ts";
 import { signingOf } from "../../health/signing.ts";
 import { edgeRoot } from "../../log/format/merkle.ts";
 import { readLatch } from "../../log/merge/files.ts";
@@ -66,6 +67,10 @@ function storePart({ paxos }: RealScene, known: Known): Part {
   });
   if (isAnyUp && !hasQuorum(paxos, known))
     problems.push("no leader has a majority of the nodes behind it");
+  const clocks = nodeIds
+    .filter((id) => paxos.isUp(id))
+    .map((id) => ({ id, clock: { aheadMs: paxos.world.node(id).clockSkewMs, errorMs: 0 } }));
+  problems.push(...clockProblems(clocks).map(({ text }) => text));
   return { lines: [paxos.statusLine()], problems };
 }
 

@@ -8,6 +8,7 @@ import { compareBytes, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sizeText } from "../../base/text.ts";
+import { APART_MS_MAX } from "../../health/clocks.ts";
 import { stateOf as revisionsIn } from "../../kv/schema.ts";
 import { ELSEWHERE_FILE, filePath } from "../../log/merge/files.ts";
 import type { ClusterMap } from "../../paxos/cluster-map.ts";
@@ -61,8 +62,10 @@ export class RealStore extends PaxosStory {
     });
     this.real = real;
     const { world } = this;
-    world.epochMs = Math.max(...nodes.map(({ timeMs }) => timeMs));
+    world.epochMs = usualTimeOf(nodes);
     for (const node of nodes) {
+      const aheadMs = node.timeMs - world.epochMs;
+      if (node.wasRunning && Math.abs(aheadMs) > APART_MS_MAX) world.skewClock(node.id, aheadMs);
       const disk = diskOver(node);
       world.changeDisk(node.id, () => disk);
       for (const folder of FILE_FOLDERS)
@@ -144,6 +147,13 @@ export class RealStore extends PaxosStory {
   protected override registerOwnerOf(self: NodeId): RegisterOwner {
     return this.memberOf(self).settings.merge;
   }
+}
+
+/** The latest time, unless only a minority has reached it. One wrong clock must not expire anything. */
+function usualTimeOf(nodes: readonly NodeImage[]): number {
+  const times = nodes.map(({ timeMs }) => timeMs).sort((a, b) => a - b);
+  const median = times[times.length >> 1] as number;
+  return Math.max(...times.filter((timeMs) => timeMs <= median + APART_MS_MAX));
 }
 
 function diskOver(node: NodeImage): DiskImage {

@@ -15,8 +15,9 @@ const DURATION_UNITS_MS: Readonly<Record<string, number>> = {
   s: 1_000,
   m: 60_000,
   h: 3_600_000,
+  d: 86_400_000,
 };
-const DURATION = /^(\d*\.?\d+)(ms|s|m|h)?$/;
+const DURATION = /^(\d*\.?\d+)(ms|s|m|h|d)?$/;
 const ARROW = /^([\w*-]+)(?:→|->)([\w*-]+)$/;
 
 export type Route = { readonly from: NodeId; readonly to: NodeId };

@@ -176,7 +176,7 @@ export class PaxosStory extends PaxosCluster {
       const where =
         state === null
           ? `down at ${this.appliedOf(id)}`
-          : `${this.world.node(id).paused ? "paused" : "up"} at ${state.last}`;
+          : `${this.world.node(id).paused ? "paused" : "up"} at ${this.world.eventCount === 0 ? historyIn(this.snapOf(id)).last : state.last}`;
       groups.set(where, [...(groups.get(where) ?? []), id]);
     }
     const leader = this.leader();
