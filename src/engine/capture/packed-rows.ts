@@ -18,14 +18,15 @@ export const made = (value: Uint8Array | LateValue): Uint8Array =>
   value instanceof Uint8Array ? value : value.make();
 
 export function packedRows(rows: Iterable<LateRow>): RankedRows {
-  let packed = Buffer.alloc(FIRST_BYTES);
+  let packed = new Uint8Array(FIRST_BYTES);
   /** Row `n` has its key in `[ends[2n], ends[2n + 1])`, and its value up to `ends[2n + 2]`. */
   const ends = [0];
   const versions: number[] = [];
   const apart = new Map<number, LateRow["value"]>();
   const append = (bytes: Uint8Array): void => {
     const at = ends.at(-1) as number;
-    if (at + bytes.length > packed.length) packed = Buffer.concat([packed], 2 * packed.length);
+    if (at + bytes.length > packed.length)
+      packed = new Uint8Array(packed.buffer.transfer(2 * packed.length));
     packed.set(bytes, at);
     ends.push(at + bytes.length);
   };
@@ -37,11 +38,19 @@ export function packedRows(rows: Iterable<LateRow>): RankedRows {
     versions.push(version);
   }
   const end = (at: number): number => ends[at] as number;
-  const part = (at: number): Uint8Array =>
-    new Uint8Array(packed.buffer, packed.byteOffset + end(at), end(at + 1) - end(at));
-  const order = Uint32Array.from(versions.keys()).sort((a, b) =>
-    packed.compare(packed, end(2 * b), end(2 * b + 1), end(2 * a), end(2 * a + 1)),
-  );
+  const part = (at: number): Uint8Array => packed.subarray(end(at), end(at + 1));
+  // In place, since a view of each key would leave much garbage.
+  const byKey = (one: number, other: number): number => {
+    let left = end(2 * one);
+    let right = end(2 * other);
+    const leftEnd = end(2 * one + 1);
+    const rightEnd = end(2 * other + 1);
+    for (; left < leftEnd && right < rightEnd; left++, right++)
+      if (packed[left] !== packed[right])
+        return (packed[left] as number) - (packed[right] as number);
+    return leftEnd - left - (rightEnd - right);
+  };
+  const order = Uint32Array.from(versions.keys()).sort(byKey);
   const sums = new Float64Array(order.length + 1);
   for (const [rank, row] of order.entries()) {
     const bytes = end(2 * row + 2) - end(2 * row) + (apart.get(row)?.length ?? 0);
