@@ -1,4 +1,5 @@
 /** The settings of `node run`, tokens in files, and keys on a volume with an `fsGroup`, without a process. */
+
 import { expect, test } from "bun:test";
 import { chmodSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,7 +9,7 @@ import { loadNode } from "../../src/engine/node/config/config.ts";
 import { exposedFiles } from "../../src/engine/node/config/key-files.ts";
 import { LiveConfig } from "../../src/engine/node/config/live-config.ts";
 import { portableConfig } from "../../src/engine/node/config/portable.ts";
-import { accessOf } from "../../src/engine/node/config/security-config.ts";
+import { accessOf, ownUrlOf } from "../../src/engine/node/config/security-config.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import {
   applySettings,
@@ -107,4 +108,14 @@ test("the group may read a key only on a volume that is set up for it", async ()
   expect(exposedFiles(node.dir, await loadNode(node.dir))).toEqual([]);
   chmodSync(join(node.dir, "identity"), 0o664);
   await expect(loadNode(node.dir)).rejects.toThrow("has mode 0664");
+});
+
+test("with TLS, a node that listens on one address tells clients the name in its certificate", () => {
+  const node = { self: { peer: { host: "alpha" } }, listen: { peer: { host: "10.0.0.1" } } };
+  const urlFor = (tls: object | null, host: string) =>
+    ownUrlOf({ ...node, tls }, { host, port: 7105 });
+  expect(urlFor({}, "10.0.0.1")).toBe("https://alpha:7105");
+  expect(urlFor({}, "10.9.9.9")).toBe("https://10.9.9.9:7105");
+  expect(urlFor(null, "10.0.0.1")).toBe("http://10.0.0.1:7105");
+  expect(urlFor(null, "0.0.0.0")).toBe("http://alpha:7105");
 });

@@ -174,3 +174,16 @@ export function readTls(section: TomlSection, dir: string): TlsFiles | null {
 /** The URL of an HTTP port of any member. A cluster uses TLS on all nodes or on none. */
 export const urlOf = (node: { readonly tls: object | null }, at: Endpoint): string =>
   `${node.tls === null ? "http" : "https"}://${endpointText(at)}`;
+
+type Serving = {
+  readonly tls: object | null;
+  readonly self: { readonly peer: Endpoint };
+  readonly listen: { readonly peer: Endpoint };
+};
+
+/** The URL that clients are told for one of a node's own ports. Its certificate names the member's host. */
+export function ownUrlOf(node: Serving, { host, port }: Endpoint): string {
+  const isWildcard = host === "0.0.0.0" || host === "::";
+  const isNamed = isWildcard || (node.tls !== null && host === node.listen.peer.host);
+  return urlOf(node, { host: isNamed ? node.self.peer.host : host, port });
+}

@@ -19,7 +19,7 @@ import { KV_FORMAT } from "../../kv/schema.ts";
 import { allMembers, isNonVoter } from "../../paxos/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import type { NodeConfig } from "../config/config.ts";
-import { accessOf, urlOf } from "../config/security-config.ts";
+import { accessOf, ownUrlOf } from "../config/security-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import { HTTP_LIMITS, type HttpServer, listenHttp } from "../http/server.ts";
@@ -63,8 +63,7 @@ export function etcdUrlOf(node: NodeConfig): string | null {
   const at = node.listen.etcd;
   if (at === null) return null;
   if (node.etcdUrl !== null) return node.etcdUrl;
-  const isWildcard = at.host === "0.0.0.0" || at.host === "::";
-  return urlOf(node, { host: isWildcard ? node.self.peer.host : at.host, port: at.port });
+  return ownUrlOf(node, at);
 }
 
 export class EtcdHost {

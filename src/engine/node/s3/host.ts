@@ -25,7 +25,7 @@ import type { Span } from "../../s3/chunks/reader.ts";
 import { isUpgraded, isUsed } from "../../s3/metadata/format.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
-import { urlOf } from "../config/security-config.ts";
+import { ownUrlOf } from "../config/security-config.ts";
 import type { DataDisks } from "../data/data-disks.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { RequestTimes } from "../http/request-times.ts";
@@ -117,9 +117,7 @@ export class S3Host {
     this.port = at.port;
     this.bind();
     await loadChecksums();
-    const isWildcard = at.host === "0.0.0.0" || at.host === "::";
-    const host = isWildcard ? this.node.self.peer.host : at.host;
-    this.url = urlOf(this.node, { host, port: this.port });
+    this.url = ownUrlOf(this.node, { host: at.host, port: this.port });
   }
 
   open(disk: Disk, replica: Replica): void {
