@@ -21,7 +21,7 @@ export const capture = command({
   name: "capture",
   summary: "Save the state of a cluster without its data, for the REPL or a bug report",
   details:
-    "The file has no secret, value or content, and no name of a key, bucket or object. It has the names of nodes, volumes and snapshots, addresses, sizes, times and the newest events. It needs no quorum. A node that is down is read from its directory, if that is on this machine.",
+    "The file has no secret, value or content, and no name of a key, bucket or object. It has the names of nodes, volumes and snapshots, addresses, sizes, times and the newest events. It needs no quorum. A node that is down is read from its directory, if that is on this machine. A running node of an older release is left out.",
   args: [],
   options: [{ name: "to", form: "string", value: "FILE", means: "the file to write" }],
   errors: ["UNAVAILABLE", "NOT_READY", "NOT_ALLOWED", "NOT_FOUND", "STORE_FULL", "NEEDS_ANSWER"],
@@ -31,6 +31,8 @@ export const capture = command({
     const { takeCapture } = await import("../../engine/capture/take.ts");
     const { to } = ctx.options;
     if (!to) throw new EngineError("USAGE", "--to is required: the file for the capture");
+    if (to === "-")
+      throw new EngineError("USAGE", "--to needs a file: a capture cannot be written to stdout");
     const cluster = await wholeCluster(ctx.cluster);
     const found = existsSync(to) ? lstatSync(to) : null;
     if (found?.isFile() === false) throw new EngineError("USAGE", `--to ${to} is not a plain file`);
@@ -63,6 +65,7 @@ export const capturePart = command({
       "../../engine/capture/node-part.ts"
     );
     const { loadSettings } = await import("../../engine/node/config/config.ts");
+    const { isLockedNow } = await import("../../engine/node/os/lock.ts");
     const key = await Bun.stdin.bytes();
     if (key.length !== KEY_BYTES || (part !== "store" && part !== "data"))
       throw new EngineError("USAGE", `expected store or data, and ${KEY_BYTES} bytes on stdin`);
@@ -75,10 +78,11 @@ export const capturePart = command({
         : withDatabases(dir, wanted, (all) =>
             work(new Map(all.map((each) => [each.db, each.snapshot]))),
           );
-    const withRows = await access(dir, constants.W_OK).then(
-      () => withOpenRows,
-      () => withRowsAtRest(dir),
-    );
+    // LMDB writes to its lock files, which only the store of a running node needs.
+    const isLive = await access(dir, constants.W_OK)
+      .then(() => isLockedNow(join(dir, "lock.node")))
+      .catch(() => false);
+    const withRows = isLive ? withOpenRows : withRowsAtRest(dir);
     await loadSettings(dir).then(
       (node) => sendPart({ node, mask: new Mask(key), withRows, send }, part),
       (cause: unknown) => send([problemOf("its state is left out", cause)]),

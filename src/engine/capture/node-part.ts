@@ -59,7 +59,7 @@ export const problemOf = (what: string, cause: unknown): RecordOf<"problem"> => 
   detail: (cause instanceof Error ? cause.message : String(cause)).slice(0, 1_000),
 });
 
-/** `withRows` for a directory that LMDB cannot open, such as one on a disk that has become read-only. */
+/** `withRows` for a stopped node, or a disk that has become read-only. It writes nothing. */
 export const withRowsAtRest =
   (dir: string): NodeReading["withRows"] =>
   async (wanted, work) => {

@@ -7,7 +7,7 @@ import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { open, rename, rm } from "node:fs/promises";
-import { basename, dirname, join } from "node:path";
+import { dirname, join } from "node:path";
 import { gzipSync } from "node:zlib";
 import type { ImageSettings } from "../assembly/image.ts";
 import { concatBytes } from "../base/bytes.ts";
@@ -56,7 +56,7 @@ export async function takeCapture(
   taking: Taking,
 ): Promise<{ readonly nodes: readonly CapturedNode[]; readonly bytes: number } | null> {
   const { signal } = taking;
-  const draft = join(dirname(path), `.${basename(path)}.${randomBytes(4).toHex()}.tmp`);
+  const draft = join(dirname(path), `.capture.${randomBytes(8).toHex()}.tmp`);
   const failed = (cause: unknown): never => {
     if (!isNoSpace(cause)) throw fileError(path, cause);
     throw new EngineError("STORE_FULL", `${path}: the disk has no room for the capture`, { cause });
@@ -103,10 +103,12 @@ async function takeNodes(
   const answers = await Promise.race([asked, once(signal, "abort").then(() => [])]);
   signal.throwIfAborted();
   const sources = answers.map(({ node, value, error }, index) => {
+    const isOlder = error instanceof OlderRelease;
     // A node that has not got as far as its event log counts as down.
-    if (error !== null && !isSilence(error) && error.code !== "NOT_READY")
-      throw explained(node, error);
-    const events = value?.events.map((event) => maskedEvent(event as object as LoggedEvent));
+    if (error !== null && !isOlder && !isSilence(error) && error.code !== "NOT_READY") throw error;
+    const events = isOlder
+      ? []
+      : value?.events.map((event) => maskedEvent(event as object as LoggedEvent));
     return new Source(node, events ?? null, { key, timeoutMs, signal }, (record) =>
       write(index, record),
     );
@@ -124,13 +126,8 @@ async function takeNodes(
   throw new EngineError("UNAVAILABLE", `no node can be read (${reasons.join("; ")})`);
 }
 
-const explained = ({ id }: ClientNode, error: EngineError): EngineError =>
-  error instanceof OlderRelease
-    ? new EngineError(
-        "NOT_READY",
-        `${id} runs an older release, which cannot make a capture; upgrade it, or stop it and run this command where its directory is`,
-      )
-    : error;
+const OLDER =
+  "it runs an older release, which cannot make a capture; upgrade it, or stop it and run this command where its directory is";
 
 type Asking = Pick<Taking, "timeoutMs" | "signal"> & { readonly key: string };
 
@@ -168,8 +165,9 @@ class Source {
     } catch (cause) {
       this.asking.signal.throwIfAborted();
       const error = asFailure(cause);
-      if (!isSilence(error)) throw explained(this.node, error);
-      if (result.state === "running") {
+      const isOlder = error instanceof OlderRelease;
+      if (!isOlder && !isSilence(error)) throw error;
+      if (!isOlder && result.state === "running") {
         result.state = "down";
         await this.take("store");
         if (part === "data") await this.take("data");
@@ -177,7 +175,7 @@ class Source {
       }
       result.state = "absent";
       await this.begin();
-      await this.tell("its state is left out", error.code, error.message);
+      await this.tell("its state is left out", error.code, isOlder ? OLDER : error.message);
     }
   }
 
