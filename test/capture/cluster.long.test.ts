@@ -3,6 +3,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
+import { UNKNOWN_HEADER } from "../../src/engine/admin/table.ts";
 import { readCapture } from "../../src/engine/capture/read.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually, until } from "../cluster/eventually.ts";
@@ -20,6 +21,7 @@ const cluster = new Merging();
 const canMount = Bun.spawnSync(["unshare", "-rm", "true"]).exitCode === 0;
 const marks: (string | Uint8Array)[] = [];
 const MIB = 1_024 * 1_024;
+const ENCRYPTED_BYTES = 70_001;
 const inFolder = (name: string): string => join(cluster.bench.folder, name);
 
 function mark(name: string, bytes = 0): string {
@@ -130,6 +132,10 @@ beforeAll(async () => {
     ({ status }) => status === 0,
   );
   await run("s3", "bucket", "create", "plain");
+  await sdkAt(cluster, 0, 5).putObject({
+    ...{ Bucket: "plain", Key: "encrypted", Body: randomBytes(ENCRYPTED_BYTES) },
+    ServerSideEncryption: "AES256",
+  });
   await cluster.settled();
   await cluster.stop("c");
   await admin("PUT", `/kv/${mark("late-key")}`, mark("late-value"));
@@ -162,6 +168,31 @@ test("a capture is small and private, and has no marked name, value, content or 
     expect.arrayContaining(["marked-late-value (plain)", "marked-long-body (md5)"]),
   );
   expectTroubleAndRepair(to);
+});
+
+test("a capture leaves a stopped node's files as they are, takes a long name, and refuses -", async () => {
+  const changes = (): number[] =>
+    ["store", "log"].map((name) => statSync(cluster.path("c", name, "lock.mdb")).mtimeMs);
+  const before = changes();
+  await run("debug", "capture", "--to", inFolder("n".repeat(255)));
+  expect(changes()).toEqual(before);
+  expect((await cluster.run("debug", "capture", "--to", "-")).stderr).toContain("needs a file");
+});
+
+test("a world says that an object is encrypted, and takes no copy of it for damaged", () => {
+  const type = worldOf(inFolder("one.capture"));
+  const buckets = type("run 3s show=none; s3 list").split(": 200 ")[1]?.split(", ") ?? [];
+  const [path] = buckets.flatMap((bucket) => {
+    const [, key] = type(`s3 list ${bucket}`).match(`(\\w+) \\(${ENCRYPTED_BYTES} bytes`) ?? [];
+    return key === undefined ? [] : `${bucket}/${key}`;
+  });
+  const said = type(`s3 get ${path}; s3 head ${path}; s3 cp ${path} ${path}2`);
+  expect(said.split("\n").map((line) => line.replace(/.*: (\d+) (etag \S+ )?/, "$1 "))).toEqual([
+    "200 70001 bytes, encrypted, and a world has no key",
+    "200 70001 bytes, encrypted",
+    "400 the source is encrypted, and a world has no key",
+  ]);
+  expect(type("run 10s; status")).not.toContain("damaged");
 });
 
 test.skipIf(!canMount)("a stopped node on a read-only disk is captured whole (unshare)", () => {
@@ -224,4 +255,18 @@ test("one node without a quorum is captured over its address, and the others are
       "no leader has a majority of the nodes behind it",
     ]),
   );
+});
+
+test("a running node of an older release is left out", async () => {
+  const body = { error: { code: "NOT_FOUND", message: "no such route" } };
+  await using _ = Bun.serve({
+    hostname: "127.0.0.1",
+    port: new URL(cluster.admin("b")).port,
+    fetch: () => Response.json(body, { status: 404, headers: { [UNKNOWN_HEADER]: "route" } }),
+  });
+  const to = inFolder("older.capture");
+  expect(await run("debug", "capture", "--to", to)).toMatch(
+    /^a: running\nb: not captured; .*it runs an older release/,
+  );
+  expect(problemsIn(worldOf(to)("status"))).toContain("node b is down");
 });

@@ -3,8 +3,8 @@
  */
 
 import type { VolumeAnswer } from "../../engine/admin/answers.ts";
-import { EngineError } from "../../engine/base/errors.ts";
 import type { VolumeClient } from "../../engine/client/volume.ts";
+import { checkMove } from "../../engine/volume/edits.ts";
 import { defaultQuorum } from "../../engine/volume/map.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { clientOf, nameArg } from "./arguments.ts";
@@ -115,17 +115,7 @@ const move = command({
     const before =
       (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
     const nodes = before.mirrors.map(({ id }) => id);
-    if (!nodes.includes(from))
-      throw new EngineError(
-        "NOT_FOUND",
-        `${name} has no mirror on ${JSON.stringify(from)}; its mirrors are ${nodes.join(", ")}`,
-      );
-    // Going on would silently leave the volume with one mirror fewer.
-    if (from === to || (nodes.includes(to) && !ctx.options.resume))
-      throw new EngineError(
-        "BAD_OPTION",
-        `${name} has a mirror on ${to} already; if a move was interrupted, add --resume`,
-      );
+    checkMove({ name, from, to }, nodes, ctx.options.resume);
     await report(ctx, await moveMirror(client, { name, from, to }, ctx));
   },
 });

@@ -106,3 +106,22 @@ function withoutHost(map: VolumeMap, host: string): VolumeMap {
   const holder = exclusive.holder === host ? "" : exclusive.holder;
   return { ...map, exclusive: { holder, detached: [...exclusive.detached, host] } };
 }
+
+/** `nodes` have the volume's mirrors now. Throws NOT_FOUND, BAD_OPTION. */
+export function checkMove(
+  { name, from, to }: Readonly<Record<"name" | "from" | "to", string>>,
+  nodes: readonly string[],
+  isResumed: boolean,
+): void {
+  if (!nodes.includes(from))
+    throw new EngineError(
+      "NOT_FOUND",
+      `${name} has no mirror on ${JSON.stringify(from)}; its mirrors are ${nodes.join(", ")}`,
+    );
+  // Going on would silently leave the volume with one mirror fewer.
+  if (from === to || (nodes.includes(to) && !isResumed))
+    throw new EngineError(
+      "BAD_OPTION",
+      `${name} has a mirror on ${to} already; if a move was interrupted, add --resume`,
+    );
+}

@@ -28,7 +28,7 @@ const COUNTING_MS = 1_000;
 
 type Query<Name> = { get(name: Name): string | null };
 /** What one request has counted. `next` is the `from` of the next one, or null at the end. */
-type UsagePage = Omit<Usage, "countedTo"> & { readonly next: string | null };
+export type UsagePage = Omit<Usage, "countedTo"> & { readonly next: string | null };
 type QuotaRequest = { readonly bucket: string; readonly quotaBytes: number | null };
 type QuotaAnswer = { readonly isSet: boolean; readonly usedBytes: number };
 

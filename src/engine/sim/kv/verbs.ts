@@ -4,7 +4,7 @@
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { type Compare, type KvCommand, type Operation, requestOf } from "../../kv/commands.ts";
+import type { Compare, KvCommand, Operation } from "../../kv/commands.ts";
 import { TTL_SECONDS_MIN } from "../../kv/leases.ts";
 import { NO_BYTES, rowKeys } from "../../kv/schema.ts";
 import { ETCD_LIMITS } from "../../kv/settings.ts";
@@ -13,8 +13,8 @@ import { changesAt, entryAt, type Source } from "../../kv/stored.ts";
 import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import type { Condition, Verb } from "../story/area.ts";
 import type { Words } from "../story/words.ts";
-import { nodeOf, outcome, type PaxosScene } from "../sync/paxos-verbs.ts";
-import { answerText, type PaxosStory } from "../sync/story.ts";
+import { nodeOf, type PaxosScene, sendCommand } from "../sync/paxos-verbs.ts";
+import type { PaxosStory } from "../sync/story.ts";
 
 /** `kv events` prints the newest of so many revisions. */
 const SHOWN_MAX = 50;
@@ -111,16 +111,7 @@ function perform(story: PaxosStory, words: Words, name: string, command: KvComma
   const { id, said } = nodeOf(story, words);
   const isWaiting = !words.flag("start");
   words.done();
-  return story.told(() => {
-    if (!story.hasRevisions) {
-      const call = story.wait(
-        story.request(id, { kind: "kv.upgrade", readers: story.nodeIds, format: null }),
-      );
-      if (call.body?.kind !== "kv.done") return [answerText(`${name}${said}`, call)];
-      story.hasRevisions = true;
-    }
-    return outcome(story, `${name}${said}`, story.request(id, requestOf(command)), isWaiting);
-  });
+  return story.told(() => sendCommand(story, `${name}${said}`, id, command, isWaiting));
 }
 
 function eventLines(source: Source): string[] {

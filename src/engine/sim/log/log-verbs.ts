@@ -7,7 +7,9 @@
 import { equalBytes, fromHex, fromUtf8, readU64be, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Hash, LogId, NodeId } from "../../base/ids.ts";
+import { escapeLine } from "../../base/text.ts";
 import { openCheckpoint } from "../../log/format/checkpoint.ts";
+import { LENGTH_BYTES } from "../../log/format/entry.ts";
 import { leafHash, leafHashes, rootOf } from "../../log/format/merkle.ts";
 import { checkConsistency } from "../../log/format/proof.ts";
 import { encodeProof, openProof, parseProof } from "../../log/format/proof-file.ts";
@@ -27,6 +29,8 @@ import { shortened, told } from "./report.ts";
 import type { StoryCluster } from "./story.ts";
 import { type MergeScene, member } from "./verbs.ts";
 
+const TAIL_COUNT = 10;
+const TAIL_COUNT_MAX = 100;
 const CHUNK_BYTES = 8 * 1_024 * 1_024;
 
 export const logVerbs: readonly Verb<MergeScene>[] = [
@@ -59,6 +63,28 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
           ? inclusionLine(found, words.count("index"))
           : consistencyLine(found, against);
       return [line];
+    },
+  },
+  {
+    name: "log tail",
+    forms: ["[text] [from=N] [node=NODE]"],
+    example: "log tail",
+    summary: "prove and print the last 10 signed entries, or up to 100 from an index",
+    isReading: true,
+    run({ story }, words) {
+      const found = headOf(story, words.key("node"), null);
+      const { size } = found.head;
+      const from = words.count("from", Math.max(0, size - TAIL_COUNT));
+      const isText = words.flag("text");
+      if (from > size)
+        throw new EngineError("LOG_RANGE", `--from ${from}: the log has ${size} signed entries`);
+      if (from === size) return [`no entries from ${from} on`];
+      const to = Math.min(size, from + TAIL_COUNT_MAX);
+      const lines = Array.from({ length: to - from }, (_, at) => {
+        const { entry, leaf } = provenEntry(found, from + at);
+        return `${from + at}  ${isText ? escapeLine(new TextDecoder().decode(entry)) : shortened(`${toHex(leaf)}  ${entry.length}`)}`;
+      });
+      return to < size ? [...lines, `… and ${size - to} more`] : lines;
     },
   },
   {
@@ -169,8 +195,10 @@ const lastHead = (snap: DiskSnapshot, log: LogId): Head | null =>
 
 // ------------------------------------------------------------------ proofs
 
+type Proven = Record<"entry" | "leaf" | "path" | "root", Uint8Array> & { size: number };
+
 /** Made from the tiles, written as a file, read and checked as somebody would who has only the log's key. */
-function inclusionLine({ id, config, head, reader }: Found, index: number): string {
+function provenEntry({ config, head, reader }: Found, index: number): Proven {
   const text = encodeProof({
     index,
     path: reader.inclusion(index, head.size),
@@ -178,13 +206,19 @@ function inclusionLine({ id, config, head, reader }: Found, index: number): stri
     extra: null,
   });
   const proof = parseProof(text);
-  const leaf = leafHashes(reader.entries(index, index + 1, CHUNK_BYTES).bundle);
+  const { bundle } = reader.entries(index, index + 1, CHUNK_BYTES);
+  const leaf = leafHashes(bundle);
   const { size, root } = openProof(proof, {
     vkey: { name: config.origin, type: 1, publicKey: config.logPublicKey },
     leaf,
   });
+  return { entry: bundle.subarray(LENGTH_BYTES), leaf, path: proof.path, root, size };
+}
+
+function inclusionLine(found: Found, index: number): string {
+  const { leaf, path, root, size } = provenEntry(found, index);
   return shortened(
-    `${id}: entry ${index}, leaf ${toHex(leaf)}, ${manyHashes(proof.path)} to root ${toHex(root)} of signed size ${size}`,
+    `${found.id}: entry ${index}, leaf ${toHex(leaf)}, ${manyHashes(path)} to root ${toHex(root)} of signed size ${size}`,
   );
 }
 

@@ -246,6 +246,29 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     },
   },
   {
+    name: "head",
+    forms: ["KEY [start] [via=b] [bucket=docs]"],
+    example: "head x",
+    summary: "show an object's ETag and size, and whether it is encrypted",
+    run(scene, words) {
+      const key = keyIn(words);
+      const clients = clientsIn(scene, words);
+      return request(scene, words, (via) => clients.head(via, key));
+    },
+  },
+  {
+    name: "du",
+    forms: ["[prefix=TEXT] [start] [via=b] [bucket=NAME]"],
+    example: "du bucket=docs",
+    summary: "count the objects, old versions and parts of each bucket, or of one",
+    run(scene, words) {
+      const named = words.key("bucket");
+      const buckets = named === null ? scene.buckets() : [bucketNamed(scene, named)];
+      const prefix = words.key("prefix") ?? "";
+      return request(scene, words, (via) => scene.usage(via, buckets, prefix));
+    },
+  },
+  {
     name: "rm",
     forms: ["KEY [start] [via=b] [bucket=docs]"],
     example: "rm x",

@@ -15,6 +15,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBytes, prng } from "../../base/prng.ts";
 import { escapeLine } from "../../base/text.ts";
 import { type Task, until } from "../../host/task.ts";
+import { sealedSpanOf } from "../../s3/api/data/cipher.ts";
 import { hashOf } from "../../s3/audit/record.ts";
 import { auditOf } from "../../s3/audit/trail.ts";
 import type { Mover } from "../../s3/chunks/mover.ts";
@@ -86,6 +87,7 @@ export const NO_ATTRIBUTES = {
   isHeld: null,
   agreedMs: null,
 } as const;
+const ENCRYPTED = "encrypted, and a world has no key";
 const LISTED_COUNT_MAX = 50;
 const STATUS: Readonly<Record<string, number>> = {
   ConditionalRequestConflict: 409,
@@ -258,6 +260,15 @@ export class S3Clients {
     );
   }
 
+  head(via: NodeId, key: string): Asked {
+    return this.read(via, `head ${this.nameOf(key)}`, (rows) => {
+      const version = findVersion(rows, bucketOf(rows, this.bucket), key, null)?.version;
+      if (version === undefined || version.isMarker) return null;
+      const { etag, size, encryption } = version;
+      return [`etag ${etag}`, `${size} bytes`, ...(encryption === null ? [] : ["encrypted"])];
+    });
+  }
+
   /** The first page of the objects. */
   list(via: NodeId, prefix: string, delimiter: string): Asked {
     const { bucket } = this;
@@ -317,10 +328,12 @@ export class S3Clients {
     return escapeLine(this.bucket === BUCKET ? key : `${this.bucket}/${key}`);
   }
 
-  private read(via: NodeId, text: string, itemsIn: (rows: Rows) => readonly string[]): Asked {
+  /** `itemsIn` returns null if the key does not exist. */
+  private read(via: NodeId, text: string, itemsIn: (rows: Rows) => string[] | null): Asked {
     const answer = ({ ports }: S3Node): Task<string> => {
-      const items = escapeLine(ports.read(itemsIn).join(", "));
-      return until((done) => done(`200 ${items || "nothing"}`));
+      const items = ports.read(itemsIn)?.join(", ");
+      const said = items === undefined ? "404 NoSuchKey" : `200 ${escapeLine(items) || "nothing"}`;
+      return until((done) => done(said));
     };
     return this.request(via, text, answer, "linearizable");
   }
@@ -391,6 +404,7 @@ export class S3Clients {
       (rows) => findVersion(rows, bucketOf(rows, origin.bucket), from, null)?.version,
     );
     if (version === undefined) return "404 NoSuchKey";
+    if (version.encryption !== null) return `400 the source is ${ENCRYPTED}`;
     if (number !== null && isInline(version)) return "400 a part cannot share inline data";
     const [first] = ports.read((rows) => partsOf(rows, version)) ?? [];
     const { etag, size, chunk: id } = number === null ? version : (first ?? version);
@@ -506,7 +520,7 @@ export class S3Clients {
       if (!mayBeDeleted) this.first.violation ??= `S-order ${key} is missing at ${ports.self}`;
       return "404 NoSuchKey";
     }
-    const { etag, stamp, size } = version;
+    const { etag, stamp, size, encryption } = version;
     if (stamp < (before?.stamp ?? 0))
       this.first.violation ??= `S-order ${ports.self} returned ${key} of stamp ${stampText(stamp)}, which was replaced`;
     const body = this.bodies.get(etag);
@@ -516,7 +530,8 @@ export class S3Clients {
     let readBytes = inline?.length ?? 0;
     try {
       yield* withMover(table, size, function* (mover) {
-        const reader = mover.openReader(spansOf(parts ?? [version], 0, size));
+        const spans = spansOf(parts ?? [version], 0, size);
+        const reader = mover.openReader(encryption === null ? spans : spans.map(sealedSpanOf));
         for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next()) {
           hasher.update(piece);
           readBytes += piece.length;
@@ -526,6 +541,7 @@ export class S3Clients {
       if (readBytes === 0 || !(error instanceof EngineError)) throw error;
       return `connection reset after ${readBytes} of ${size} bytes`;
     }
+    if (encryption !== null) return `200 etag ${etag}, ${size} bytes, ${ENCRYPTED}`;
     const hash = hasher.digest("hex");
     if (body === undefined)
       return `200 etag ${etag}, ${size} bytes with SHA-256 ${hash.slice(0, 16)}…`;

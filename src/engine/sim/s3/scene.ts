@@ -3,6 +3,8 @@
  * and seed runs both begin here.
  */
 import type { NodeId } from "../../base/ids.ts";
+import { counted, escapeLine, sizeText } from "../../base/text.ts";
+import { readUsage, type UsagePage } from "../../s3/admin/usage.ts";
 import { emptyCollect } from "../../s3/chunks/collector.ts";
 import { emptyRepair } from "../../s3/chunks/repair.ts";
 import { runFor } from "../world/steer.ts";
@@ -12,6 +14,7 @@ import { type ClusterOptions, S3Cluster } from "./cluster.ts";
 
 /** Longer than any request stays without an answer. */
 const ANSWER_MS = 30_000;
+const USAGE_NOUNS = { current: "object", older: "old version", parts: "part" };
 
 export class S3Scene {
   readonly cluster: S3Cluster;
@@ -68,6 +71,25 @@ export class S3Scene {
       yield* isStale ? table.collector.pass(report, options) : table.collect(report, options);
       const { live, pending, deleted } = report;
       return `${live.chunks} live, ${pending.chunks} pending, ${deleted.chunks} deleted`;
+    });
+  }
+
+  /** Counts what these buckets hold below the prefix. */
+  usage(id: NodeId, buckets: readonly string[], prefix: string): Asked {
+    return this.clients.operate(id, "du", function* (table) {
+      const texts: string[] = [];
+      for (const bucket of buckets) {
+        const pages: UsagePage[] = [];
+        for (let from: string | null = ""; from !== null; from = pages.at(-1)?.next ?? null)
+          pages.push(yield* readUsage(table, new URLSearchParams({ bucket, prefix, from })));
+        const tallies = Object.entries(USAGE_NOUNS).map(([kind, noun]) => {
+          const sum = (of: "count" | "bytes"): number =>
+            pages.reduce((total, page) => total + page[kind as keyof typeof USAGE_NOUNS][of], 0);
+          return `${counted(sum("count"), noun)} (${sizeText(sum("bytes"))})`;
+        });
+        texts.push(`${bucket}/${escapeLine(prefix)} has ${tallies.join(", ")}`);
+      }
+      return texts.join("; ") || "no buckets";
     });
   }
 

@@ -57,6 +57,14 @@ function object(path = "", bucketKey = "bucket"): (string | Keyed)[] {
   return [key, [bucketKey, bucket]];
 }
 
+function folder(path: string): Keyed[] {
+  const [name = "", ...prefix] = path.replace(/^s3:\/\//, "").split("/");
+  return [
+    ["prefix", prefix.join("/")],
+    ["bucket", name],
+  ];
+}
+
 const snapshot = ([name = ""]: readonly string[]): string[] => split(name, ":", "VOLUME:SNAPSHOT");
 
 /** Without --node, a command goes to a node that serves. */
@@ -111,7 +119,10 @@ const kv: readonly Command[] = [
   {
     name: "kv put",
     args: "KEY VALUE",
-    options: passed("--if-absent", "--if-version VERSION", "--if-value VALUE"),
+    options: {
+      ...passed("--if-absent", "--if-version VERSION", "--if-value VALUE"),
+      "--ttl TIME": "ttl=$",
+    },
   },
   {
     name: "kv cas",
@@ -193,6 +204,7 @@ const log: readonly Command[] = [
     args: "[INDEX]",
     options: { "--size N": "size=$", "--against N": "against=$" },
   },
+  { name: "log tail", options: { "--from N": "from=$", "--text": "text" } },
   { name: "log verify" },
   { name: "log scrub", args: "[NODE]", options: { "--repair": "repair=yes" } },
   { name: "merge fetch", options: { ...STEP, "--storage NODE": "storage=$" } },
@@ -240,6 +252,21 @@ const s3: readonly Command[] = [
     },
   },
   {
+    name: "s3 head",
+    verb: "head",
+    args: "BUCKET/KEY",
+    example: "docs/x",
+    options: NODE,
+    words: ([path], given) => [...object(path), via(given)],
+  },
+  {
+    name: "s3 du",
+    verb: "du",
+    args: "[BUCKET[/PREFIX]]",
+    example: "docs",
+    words: ([path], given) => [...(path === undefined ? [] : folder(path)), via(given)],
+  },
+  {
     name: "s3 list",
     spellings: ["s3 ls"],
     verb: "objects",
@@ -247,10 +274,7 @@ const s3: readonly Command[] = [
     example: "docs",
     options: { ...NODE, "--delimiter TEXT": "delimiter=$" },
     applies: (args) => args.length > 0,
-    words([path = ""], given) {
-      const [name = "", ...prefix] = path.replace(/^s3:\/\//, "").split("/");
-      return [["prefix", prefix.join("/")], ["bucket", name], via(given)];
-    },
+    words: ([path = ""], given) => [...folder(path), via(given)],
   },
   {
     ...bucket("list", "", "without a bucket, list the buckets"),
@@ -290,14 +314,43 @@ const named = { args: "VOLUME", example: "v" };
 const ofSnapshot = { args: "VOLUME:SNAPSHOT", example: "v:monday", words: snapshot };
 const ofMirror = { args: "VOLUME NODE", example: "v c" };
 
+const PLACEMENT = {
+  ...{ "--mirrors N": "mirrors=$", "--on NODES": "on=$", ...SETTINGS },
+  ...{ "--exclusive": "exclusive", ...passed("--reuse-name") },
+};
+
 const volume: readonly Command[] = [
   {
     name: "volume create",
     args: "NAME",
-    options: {
-      ...{ "--size SIZE": "size=$", "--mirrors N": "mirrors=$", "--on NODES": "on=$" },
-      ...{ ...SETTINGS, "--exclusive": "exclusive" },
-    },
+    options: { "--size SIZE": "size=$", ...PLACEMENT },
+  },
+  {
+    name: "volume clone",
+    args: "VOLUME:SNAPSHOT NAME",
+    options: PLACEMENT,
+    words: (args) => [...snapshot(args), ...args.slice(1)],
+  },
+  { name: "volume flatten", ...named },
+  { name: "volume resize", ...named, options: { "--size SIZE": "size=$" } },
+  {
+    name: "volume delete",
+    ...named,
+    options: passed("--snapshots"),
+    applies: ([name = ""]) => !name.includes(":"),
+  },
+  {
+    name: "volume delete",
+    verb: "snapshot delete",
+    ...ofSnapshot,
+    applies: ([name = ""]) => name.includes(":"),
+  },
+  {
+    name: "volume mirror move",
+    verb: "volume move-mirror",
+    example: "v c a --resume",
+    args: "VOLUME FROM TO",
+    options: passed("--resume"),
   },
   { name: "volume list", verb: "volume status", summary: "show every volume and its mirrors" },
   { name: "volume status", spellings: ["volume mirror list"], args: "[VOLUME]" },

@@ -6,6 +6,8 @@
 import { equalBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { type KvCommand, requestOf } from "../../kv/commands.ts";
+import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../../kv/leases.ts";
 import { historyVersion } from "../../paxos/services/services.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { historyIn } from "../../store/versions.ts";
@@ -28,8 +30,8 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
   {
     name: "kv put",
     forms: [
-      "KEY VALUE [at=NODE] [if=VERSION|*|absent] [start]",
-      "KEY VALUE --if-absent|--if-version VERSION|--if-value VALUE [at=NODE] [start]",
+      "KEY VALUE [at=NODE] [if=VERSION|*|absent] [ttl=TIME] [start]",
+      "KEY VALUE --if-absent|--if-version VERSION|--if-value VALUE [--ttl TIME] [at=NODE] [start]",
     ],
     example: "kv put k v",
     summary:
@@ -41,17 +43,12 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
       const expected = words.optionValue("if-value");
       if (more.length > 0 || (condition !== null && expected !== null))
         throw words.refuse("expected one condition at most");
-      if (expected !== null) return compareAndSwap(story, words, "kv put", expected, null);
-      const [key, value] = [words.text("key"), words.text("value")];
-      const at = nodeOf(story, words);
-      const body = put(key, utf8(value), conditionOf(words, condition));
-      return ask(
-        story,
-        words,
-        `kv put ${key}${at.said}`,
-        (id) => story.clients.ask(id, body),
-        at.id,
-      );
+      const ttlSeconds = words.has("ttl") ? Math.ceil(words.ms("ttl", 0) / 1_000) : null;
+      if (ttlSeconds !== null && (ttlSeconds < TTL_SECONDS_MIN || ttlSeconds > TTL_SECONDS_MAX))
+        throw words.refuse(
+          `ttl is ${ttlSeconds}s, expected ${TTL_SECONDS_MIN}s to ${TTL_SECONDS_MAX}s`,
+        );
+      return putKey(story, words, "kv put", expected, condition, ttlSeconds);
     },
   },
   {
@@ -71,7 +68,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
         throw words.refuse(
           "expected exactly one of --expect, --expect-version and --expect-absent",
         );
-      return compareAndSwap(story, words, "kv cas", expected, conditions[0] ?? null);
+      return putKey(story, words, "kv cas", expected, conditions[0] ?? null);
     },
   },
   {
@@ -385,12 +382,13 @@ const versionOptions = (words: Words, name: string): (string | null)[] => [
   words.optionValue(`${name}-version`),
 ];
 
-function compareAndSwap(
+function putKey(
   story: PaxosStory,
   words: Words,
   name: string,
   expected: string | null,
   version: string | null,
+  ttlSeconds: number | null = null,
 ): string[] {
   const [key, value] = [words.text("key"), words.text("value")];
   const { id, said } = nodeOf(story, words);
@@ -399,7 +397,11 @@ function compareAndSwap(
   const text = `${name} ${key}${said}`;
   const write = (condition: string | null): string[] => {
     const body = put(key, utf8(value), conditionOf(words, condition));
-    return outcome(story, text, story.clients.ask(id, body), isWaiting);
+    if (ttlSeconds === null) return outcome(story, text, story.clients.ask(id, body), isWaiting);
+    // No verb can name so high a lease, and no two requests get the same one.
+    const lease = 2n ** 62n + BigInt(story.world.eventCount + story.asked.length);
+    const command = { ...body, kind: "put-for", id: lease, ttlSeconds } as const;
+    return sendCommand(story, text, id, command, isWaiting);
   };
   return story.told(() => {
     if (expected === null) return write(version);
@@ -425,6 +427,24 @@ function ask(
   const isWaiting = !words.flag("start");
   words.done();
   return story.told(() => outcome(story, text, send(id), isWaiting));
+}
+
+/** As on a real cluster, the first command gives the store revisions. */
+export function sendCommand(
+  story: PaxosStory,
+  text: string,
+  id: NodeId,
+  command: KvCommand,
+  isWaiting: boolean,
+): string[] {
+  if (!story.hasRevisions) {
+    const call = story.wait(
+      story.request(id, { kind: "kv.upgrade", readers: story.nodeIds, format: null }),
+    );
+    if (call.body?.kind !== "kv.done") return [answerText(text, call)];
+    story.hasRevisions = true;
+  }
+  return outcome(story, text, story.request(id, requestOf(command)), isWaiting);
 }
 
 export function outcome(

@@ -61,6 +61,10 @@ export class AttachedClient implements GatewayClient {
   }
 
   /** False once either side has closed the connection, or its node's process has ended. */
+  get sizeBytes(): number {
+    return this.options.map.sizeBytes;
+  }
+
   get isAlive(): boolean {
     const isRunning =
       this.process !== null && this.options.cluster.nodeOf(this.node) === this.process;

@@ -1,14 +1,20 @@
 /**
  * The verbs that change who is attached to a volume, and where it lives: giving up a connection,
- * handover, settings, detaching a host, and mirrors.
+ * handover, settings, size, detaching a host, and mirrors.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Edit } from "../../volume/edits.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { commandOwner, findMap, RETRY_MS } from "../../volume/asking.ts";
+import { checkMove, type Edit } from "../../volume/edits.ts";
 import { ANSWER_MODES } from "../../volume/map.ts";
+import type { VolumeNode } from "../../volume/node.ts";
 import { editVolume } from "../../volume/operator.ts";
+import type { VolumeStatus } from "../../volume/status.ts";
 import type { Verb } from "../story/area.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
 import { runFor } from "../world/steer.ts";
+import { bytesOf } from "./io-verbs.ts";
 import { SETTLE_MS, type StoryVolume, type VolumeScene, type VolumeStory } from "./story.ts";
 
 function edit(story: VolumeStory, words: Words, volume: StoryVolume, change: Edit): string[] {
@@ -34,6 +40,33 @@ const mirrorVerb = (kind: "add" | "remove", summary: string): Verb<VolumeScene> 
     return edit(story, words, volume, { kind, node, keepsQuorum: false });
   },
 });
+
+function moveMirror({ story }: VolumeScene, words: Words): string[] {
+  const isResumed = words.option("resume");
+  const volume = story.volume(words.text("volume"));
+  const from = nodeAmong(story.cluster.nodeIds, words.text("from"));
+  const to = nodeAmong(story.cluster.nodeIds, words.text("to"));
+  const { name } = volume.map;
+  function* move(node: VolumeNode): Task {
+    const { host } = node;
+    const nodes = (yield* findMap(node, name)).mirrors.map((row) => row.node);
+    checkMove({ name, from, to }, nodes, isResumed);
+    let status = yield* editVolume(node, name, { kind: "add", node: to }, SETTLE_MS);
+    let untilMs = host.upMs() + SETTLE_MS;
+    while (!status.mirrors.some(({ node: id, state }) => id === to && state === "clean")) {
+      if (host.upMs() >= untilMs)
+        throw new EngineError("TIMEOUT", `${name}: the mirror on ${to} makes no progress`);
+      yield* sleep(host, RETRY_MS, "command");
+      const { resyncBytes } = status.counters;
+      const resync = { kind: "resync", mirror: to } as const;
+      status = (yield* commandOwner(node, name, resync, SETTLE_MS)) as VolumeStatus;
+      if (status.counters.resyncBytes !== resyncBytes) untilMs = host.upMs() + SETTLE_MS;
+    }
+    yield* editVolume(node, name, { kind: "remove", node: from, keepsQuorum: true }, SETTLE_MS);
+  }
+  const label = `volume mirror move ${name} ${from} ${to}`;
+  return story.operate(words.endsWithStart(), label, move, () => story.volumeLines(volume));
+}
 
 export const clientVerbs: readonly Verb<VolumeScene>[] = [
   {
@@ -105,6 +138,24 @@ export const clientVerbs: readonly Verb<VolumeScene>[] = [
       }
       return edit(story, words, volume, { kind: "detach", host: host ?? "" });
     },
+  },
+  {
+    name: "volume resize",
+    forms: ["VOLUME size=SIZE [start]"],
+    example: "volume resize v size=128M",
+    summary: "make a volume larger; a client connects again with its next request",
+    run({ story }, words) {
+      const volume = story.volume(words.text("volume"));
+      const sizeBytes = bytesOf(words, "the size", words.text("size"));
+      return edit(story, words, volume, { kind: "resize", sizeBytes });
+    },
+  },
+  {
+    name: "volume move-mirror",
+    forms: ["VOLUME FROM TO [--resume] [start]"],
+    example: "volume move-mirror v c a --resume",
+    summary: "add a mirror, wait until it is clean, and remove the old one",
+    run: moveMirror,
   },
   mirrorVerb("add", "add an empty mirror, which a resync fills"),
   mirrorVerb("remove", "remove a mirror, if a write quorum of clean ones stays"),

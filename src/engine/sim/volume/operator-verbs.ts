@@ -1,14 +1,15 @@
 /**
- * The verbs of a volume's operator: create, move the owner, resync, compare and recover.
+ * The verbs of a volume's operator: create, clone, delete, move the owner, resync, compare and recover.
  * They run the code behind `cairn volume`.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { commandOwner } from "../../volume/asking.ts";
 import type { CompareResult } from "../../volume/commands.ts";
+import { cloneSnapshot, flattenVolume } from "../../volume/layers/operator.ts";
 import { ANSWER_MODES, type VolumeDraft } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
-import { createVolume, recoverVolume } from "../../volume/operator.ts";
+import { createVolume, deleteVolume, recoverVolume } from "../../volume/operator.ts";
 import { blocksIn, type Range, rangeText } from "../../volume/runs.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { Verb } from "../story/area.ts";
@@ -19,6 +20,8 @@ import { SETTLE_MS, type StoryVolume, type VolumeScene, type VolumeStory } from 
 
 export const DRAFT_FORM = "[mirrors=3] [write-quorum=2] [answer=window|applied|durable]";
 
+const PLACED_FORM = `${DRAFT_FORM} [on=a,b,c] [exclusive] [--reuse-name] [start]`;
+
 export function draftOf(words: Words, name: string, size: string): VolumeDraft {
   return {
     name,
@@ -28,6 +31,13 @@ export function draftOf(words: Words, name: string, size: string): VolumeDraft {
     answer: words.oneOf("answer", ANSWER_MODES, "window"),
   };
 }
+
+const placedDraftOf = (words: Words, size: string): VolumeDraft & { reusesName: boolean } => ({
+  reusesName: words.option("reuse-name"),
+  ...draftOf(words, words.text("name"), size),
+  on: words.key("on")?.split(","),
+  exclusive: words.flag("exclusive") || undefined,
+});
 
 type Comparing = { readonly mirrors: readonly string[] | null; readonly repairs: boolean };
 
@@ -71,19 +81,67 @@ function awaited(story: VolumeStory, volume: StoryVolume, isMet: () => boolean):
 export const operatorVerbs: readonly Verb<VolumeScene>[] = [
   {
     name: "volume create",
-    forms: [`NAME [size=64M] ${DRAFT_FORM} [on=a,b,c] [exclusive] [start]`],
+    forms: [`NAME [size=64M] ${PLACED_FORM}`],
     example: "volume create w size=16M answer=durable",
     summary: "create a volume and wait for its first owner",
     run({ story }, words) {
-      const draft = {
-        ...draftOf(words, words.text("name"), words.key("size") ?? "64M"),
-        on: words.key("on")?.split(","),
-        exclusive: words.flag("exclusive") || undefined,
-      };
+      const draft = placedDraftOf(words, words.key("size") ?? "64M");
       if (words.isEmpty) return story.shown(() => story.volumeLines(story.create(draft)));
       return story.operate(words.endsWithStart(), `volume create ${draft.name}`, (node) =>
         createVolume(node, draft, SETTLE_MS),
       );
+    },
+  },
+  {
+    name: "volume clone",
+    forms: [`VOLUME SNAPSHOT NAME ${PLACED_FORM}`],
+    example: "volume clone v:monday w",
+    summary: "create a volume that starts as a snapshot of another; its reads are not checked",
+    run({ story }, words) {
+      const { name } = story.volume(words.text("volume")).map;
+      const asked = { name, snapshot: words.text("snapshot"), timeoutMs: SETTLE_MS };
+      // The snapshot decides the size.
+      const draft = placedDraftOf(words, "0");
+      return story.operate(
+        words.endsWithStart(),
+        `volume clone ${name}:${asked.snapshot} ${draft.name}`,
+        (node) => cloneSnapshot({ node, ...asked }, draft),
+        () => story.volumeLines(story.volume(draft.name)),
+      );
+    },
+  },
+  {
+    name: "volume flatten",
+    forms: ["VOLUME [start]"],
+    example: "volume flatten v",
+    summary: "copy what a clone still reads from its snapshot",
+    run({ story }, words) {
+      const { name } = story.volume(words.text("volume")).map;
+      return story.operate(words.endsWithStart(), `volume flatten ${name}`, function* (node): Task {
+        for (let isFlat = false; !isFlat; )
+          ({ isFlat } = yield* flattenVolume({ node, name, timeoutMs: SETTLE_MS }));
+      });
+    },
+  },
+  {
+    name: "volume delete",
+    forms: ["VOLUME [--snapshots] [start]"],
+    example: "volume delete v --snapshots",
+    summary: "delete a volume and all its data",
+    run({ story }, words) {
+      const withSnapshots = words.option("snapshots");
+      const { map } = story.volume(words.text("volume"));
+      function* remove(node: VolumeNode): Task {
+        try {
+          yield* deleteVolume(node, map.name, SETTLE_MS, withSnapshots);
+        } catch (error) {
+          // An earlier request has deleted it, and its answer was lost.
+          if (error instanceof EngineError && error.code === "NOT_FOUND") story.forget(map);
+          throw error;
+        }
+        story.forget(map);
+      }
+      return story.operate(words.endsWithStart(), `volume delete ${map.name}`, remove);
     },
   },
   {

@@ -25,7 +25,7 @@ import type { IoRequest, Outcome } from "./connection.ts";
 export type VolumeScene = { readonly world: VolumeCluster["world"]; readonly story: VolumeStory };
 
 export type StoryVolume = {
-  /** As it was created. */
+  /** As it was created, but with its present size. */
   readonly map: VolumeMap;
   readonly history: ClientHistory;
   /** By client name. */
@@ -48,6 +48,8 @@ const VOLUME_MARK = /\[volume\.[\w-]+\]$/;
 export class VolumeStory {
   readonly cluster: VolumeCluster;
   private readonly known = new Map<string, StoryVolume>();
+  /** The IDs of deleted volumes, which a node that is cut off may still list. */
+  private readonly deleted = new Set<number>();
   /** What `mirror NODE save` kept. */
   readonly saved = new Map<NodeId, FilesCopy>();
 
@@ -65,17 +67,30 @@ export class VolumeStory {
 
   /** Also those that only the nodes know. Nobody saw what was written to them, so no read of theirs is judged. */
   get volumes(): ReadonlyMap<string, StoryVolume> {
-    for (const map of this.catalog())
-      if (!this.known.has(map.name))
-        this.known.set(map.name, { map, history: new ClientHistory(() => {}), clients: new Map() });
+    for (const map of this.catalog()) {
+      const { name, id, sizeBytes } = map;
+      const volume = this.known.get(name);
+      if (volume === undefined)
+        this.known.set(name, { map, history: new ClientHistory(() => {}), clients: new Map() });
+      else if (volume.map.id === id && volume.map.sizeBytes < sizeBytes)
+        this.known.set(name, { ...volume, map: { ...volume.map, sizeBytes } });
+    }
     return this.known;
+  }
+
+  /** The volume has been deleted. */
+  forget({ name, id }: VolumeMap): void {
+    this.deleted.add(id);
+    if (this.known.get(name)?.map.id === id) this.known.delete(name);
   }
 
   /** The maps that the running nodes have, newest first for each volume. */
   private catalog(): VolumeMap[] {
     const { cluster } = this;
     const maps = cluster.nodeIds.flatMap((id) => cluster.nodeOf(id)?.maps() ?? []);
-    return maps.sort((a, b) => a.created - b.created || b.version - a.version);
+    return maps
+      .filter(({ id }) => !this.deleted.has(id))
+      .sort((a, b) => a.created - b.created || b.version - a.version);
   }
 
   /**
@@ -156,7 +171,11 @@ export class VolumeStory {
     const { cluster } = this;
     const { world } = cluster;
     const before = volume.clients.get(client);
-    const stays = before?.isAlive === true && (via === null || via === before.node);
+    // A client learns of a new size only when it connects again.
+    const stays =
+      before?.isAlive === true &&
+      before.sizeBytes === volume.map.sizeBytes &&
+      (via === null || via === before.node);
     const connection = stays ? before : this.connect(volume, client, via);
     if (!stays) before?.giveUp("closed");
     const reconnected =
