@@ -194,7 +194,7 @@ export class Mirror {
     if (isDamaged) {
       host.mark(
         "volume.journal-damaged",
-        `${volume.name}: the journal or the trail is damaged; this mirror needs a full copy`,
+        `${volume.name}: the ${store.state.trail === null ? "trail" : "journal"} is damaged; this mirror needs a full copy`,
       );
       store.setPosition({ incarnation: host.random(), isJoined: false, base: NO_STAMP });
       yield* upkeep.checkpoint(); // or the next start would find the same damage
