@@ -96,7 +96,7 @@ export const demo = command({
       "\nNow the same protocol by hand, on a simulated cluster. For guided tours, run `cairn tour`.",
     );
     signal.addEventListener("abort", () => process.stdin.destroy(), { once: true });
-    await repl.run({ ...ctx, options: {}, args: { fixture: "merge-three" } });
+    await repl.run({ ...ctx, options: { from: [] }, args: { fixture: "merge-three" } });
   },
 });
 
