@@ -72,7 +72,8 @@ test.skipIf(!canMount)(
       if (status === 200) count++;
       else await Bun.sleep(200);
     }
-    expect(await client.call("delete", prefix("small/"))).toMatchObject({ code: 8 });
+    const withValues = { ...prefix("small/"), prev_kv: true };
+    expect(await client.call("delete", withValues)).toMatchObject({ code: 8 });
     expect(await client.call("revoke", { ID })).toHaveProperty("header");
     const words = ["kv", "delete", "--prefix", "large/", "--cluster", ready.nodes[0]!.admin];
     const deleted = Bun.spawn([...COMPILED, ...words]);

@@ -18,7 +18,8 @@ test("three nodes are restarted in turn, and clients of the others see no error"
   expect((await restartUnderLoad(cluster, load, leader, false)).wasLeader).toBe(true);
   expect(load.errors).toEqual([]);
   for (const id of others) expect(await marksOf(cluster, id)).not.toContain("paxos.leader-silent");
-  for (const id of others) await restartUnderLoad(cluster, load, id, true);
+  // The node that was drained first holds the reservation.
+  for (const id of others.toReversed()) await restartUnderLoad(cluster, load, id, true);
   expect(load.errors).toEqual([]);
   expect(await load.lost("a")).toEqual([]);
 });

@@ -74,7 +74,7 @@ test("a change of roles that lowers a quorum must be asked for, and reaches a no
   await must(cluster, "node", "role", "b", "add", "secondary");
   expect((await rolesAt(cluster, "c"))["b"]).toBe("secondary storage frontend");
   expect(await refusal("role", "a", "remove", "secondary")).toMatch(/^5 .*MERGE_PRIMARY_STAYS/);
-  expect(await refusal("role", "a", "add", "primary")).toMatch(/^2 .*merge promote/);
+  expect(await refusal("role", "a", "add", "primary")).toMatch(/^2 .*log promote/);
   expect(await refusal("role", "z", "add", "storage")).toMatch(/^3 .*not a member/);
 });
 
