@@ -153,3 +153,50 @@ test.skipIf(!canUnshare)(
   },
   120_000,
 );
+
+test.skipIf(!canUnshare)(
+  "a copy of the only prepared founder founds no second cluster while the later members are down (unshare, ip)",
+  async () => {
+    const { status, stdout } = await onOwnNetwork(`
+      cairn node init --dir c --hosts 127.0.0.11 > /dev/null
+      cp -a c/a seed
+      run a
+      until_ok cairn kv put k first --cluster c/a > /dev/null
+      for node in b:127.0.0.12 c:127.0.0.13; do
+        cairn node add \${node%:*} --host \${node#*:} --dir c/\${node%:*} --cluster c/a --yes > /dev/null
+        run \${node%:*}
+      done
+      has_three() { [ $(cairn paxos status --cluster c/a | grep -cw yes) = 3 ]; }
+      until_ok has_three
+      kill -9 $(jobs -p); wait || true
+      rm -r c/a; cp -a seed c/a
+      run a
+      cairn kv put k second --cluster c/a --timeout 15s > /dev/null || echo it takes no write
+      until_ok grep -q "too old to found" a.log
+      run b; run c
+      cairn kv get k --cluster c/b --timeout 60s`);
+    expect([status, stdout]).toEqual([0, "it takes no write\nfirst"]);
+  },
+  180_000,
+);
+
+test.skipIf(!canUnshare)(
+  "directories of an unknown age found once they are renewed, and a seventh voter waits for their expiry (unshare, ip)",
+  async () => {
+    const { status, stdout } = await onOwnNetwork(`
+      cairn node init --dir c --hosts 127.0.0.11,127.0.0.12,127.0.0.13 > /dev/null
+      rm c/?/store/prepared-at
+      run a; run b; run c
+      for node in a b; do until_ok grep -q "too old to found" $node.log; done
+      for node in a b; do cairn node init --dir c/$node --renew > /dev/null; done
+      cairn kv put k v --cluster c/a --timeout 60s > /dev/null
+      for node in a b; do date -u -d '1 hour ago' +%FT%TZ > c/$node/store/prepared-at; done
+      add() { cairn node add n$1 --host 127.0.0.$1 --dir c/n$1 --cluster c/c --yes $2 > /dev/null; }
+      until_ok add 14; add 15; add 16; add 17 --no-vote
+      add 18 2>&1 | grep -o "directories of a, b, c could still found"
+      rm c/[ab]/store/prepared-at
+      add 18 && echo added`);
+    expect([status, stdout]).toEqual([0, "directories of a, b, c could still found\nadded\n"]);
+  },
+  180_000,
+);

@@ -2,9 +2,12 @@
  * `cairn node`: commands for one node. `init` creates an identity, and `status` queries running nodes.
  */
 
+import { existsSync } from "node:fs";
 import { join } from "node:path";
+import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeAnswer } from "../../engine/client/cluster.ts";
 import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
+import { markAsPrepared } from "../../engine/node/disk/prepared-mark.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
@@ -28,6 +31,8 @@ import { nodeZone } from "./zone.ts";
 const nodeInit = command({
   name: "node init",
   summary: "Create a node's identity and directory, or those of a whole cluster",
+  details:
+    "Start the nodes within a day, or a single node within a minute. Later the directories found a cluster only after --renew, so that an old copy cannot found a second one.",
   args: [],
   options: [
     {
@@ -43,15 +48,23 @@ const nodeInit = command({
       value: "HOST,…",
       means: "create a cluster with one node per host; the first orders and signs the log",
     },
+    {
+      name: "renew",
+      form: "flag",
+      means:
+        "confirm that the cluster of this node's directory has never run, so that it may found it now",
+    },
   ],
-  errors: ["NODE_EXISTS", "BAD_OPTION"],
+  errors: ["NODE_EXISTS", "BAD_OPTION", "NOT_FOUND"],
   examples: [
     "cairn node init --dir ./node-a",
     "cairn node init --dir ./cluster --hosts alpha,beta,gamma",
+    "cairn node init --dir /var/lib/cairn/a --renew",
   ],
   async run(ctx) {
     const dir = namedFolder("--dir", ctx.options.dir);
     becomeOwnerOf(dir);
+    if (ctx.options.renew) return renew(ctx, dir, ctx.options.hosts);
     await makeFolder("--dir", dir);
     if (ctx.options.hosts !== undefined) return initCluster(ctx, dir, ctx.options.hosts);
     const { initNode } = await import("../../engine/node/folder/init.ts");
@@ -64,6 +77,22 @@ const nodeInit = command({
     );
   },
 });
+
+async function renew(
+  ctx: Pick<Context, "answer">,
+  dir: string,
+  hosts: string | undefined,
+): Promise<void> {
+  if (hosts !== undefined)
+    throw new EngineError("BAD_OPTION", "--renew takes one node's directory, and no --hosts");
+  if (!existsSync(join(dir, "store", "data.mdb")))
+    throw new EngineError("NOT_FOUND", `${dir} is not a node's directory: it has no store`);
+  await markAsPrepared(dir);
+  await ctx.answer(
+    { dir },
+    `${dir} counts as prepared just now; a node that waits in it needs no restart`,
+  );
+}
 
 async function initCluster(
   ctx: Pick<Context, "answer" | "note">,
@@ -80,6 +109,7 @@ async function initCluster(
     knobs: {},
     hosts,
   });
+  for (const node of nodes) await markAsPrepared(node.dir);
   const rows = nodes.map(({ id, dir, peer, admin, log }) => ({
     id,
     host: peer.host,
@@ -93,7 +123,7 @@ async function initCluster(
     formatTable([["NODE", "HOST", "FOLDER"], ...rows.map((row) => [row.id, row.host, row.dir])]),
   );
   ctx.note(
-    "move each directory to its machine and run `cairn node run --dir DIR` there; once all are running, run `cairn log init --cluster DIR` on the first",
+    `within a ${rows.length > 1 ? "day" : "minute"}, move each directory to its machine and run \`cairn node run --dir DIR\` there; once all are running, run \`cairn log init --cluster DIR\` on the first`,
   );
   ctx.note(
     `keep a copy of ${join(rows[0]?.dir ?? dir, "log.key")} in a safe place: nothing else can sign the log`,

@@ -45,7 +45,7 @@ import type { ClientPorts } from "../http/client-ports.ts";
 import type { HttpServer } from "../http/server.ts";
 import { joinRoute } from "../join/admission.ts";
 import { JOIN_PATH } from "../join/exchange.ts";
-import { mustStayListed } from "../join/growth.ts";
+import { mustNotOutgrow } from "../join/growth.ts";
 import type { WaitReport } from "../join/wait-report.ts";
 import type { EtcdHost } from "../kv/host.ts";
 import type { LogHost } from "../log/log-host.ts";
@@ -275,7 +275,7 @@ function operatorOf(parts: AdminParts, replica: Replica, disk: Disk, ask: AskRep
     },
     checkAdded: async (member) => {
       await config.checkAdded(member);
-      await mustStayListed(parts, [member.id]);
+      await mustNotOutgrow(parts, [member.id]);
     },
     checkRemoved: (id, mayLower) => {
       const members = allMembers(replica.map()).map((member) => member.id);

@@ -30,7 +30,8 @@ import type { EventLog } from "../events/event-log.ts";
 import { parseEndpoint } from "../os/endpoint.ts";
 import { random } from "../os/random.ts";
 import { answerJoin, askHello, type Entry, type Welcome } from "./exchange.ts";
-import { type GrowthParts, mustStayListed } from "./growth.ts";
+import { type GrowthParts, mustNotOutgrow } from "./growth.ts";
+import { permitOf } from "./prepared.ts";
 
 type Parts = GrowthParts & { readonly events: EventLog };
 
@@ -43,11 +44,12 @@ export function joinRoute(parts: Parts): (request: HttpRequest) => Promise<HttpA
   const admitting = new Set<Entry>();
   return (request) =>
     answerJoin(request, node, {
-      hello: () => ({
+      hello: async () => ({
         kind: "member",
         name: node.self.name,
         cluster: toHex(node.clusterId),
         listed: parts.listed,
+        permit: (await permitOf(node)) ?? undefined,
       }),
       enter: async (entry) => {
         if (!isAdmitted(admitterOf(parts), applicantOf(entry)))
@@ -104,7 +106,7 @@ async function runAdmission(
     if (call.kind === "ask") mustBe(await replicaOf(parts).ask(call.body), "cluster.is");
     if (call.kind === "make-room") {
       await config.checkAdded({ id, peer, log, admin, key, cosignerKey, receiptKey });
-      await mustStayListed(
+      await mustNotOutgrow(
         parts,
         [...admitting].map((each) => each.name),
       );
