@@ -9,7 +9,7 @@ import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT } from "../../src/engine/base/ids.ts";
 import { beginSync, endSync } from "../../src/engine/paxos/paxos.ts";
 import { entryOf } from "../../src/engine/paxos/records.ts";
-import { silentMembers } from "../../src/engine/paxos/silence.ts";
+import { isStillSilent, silentMembers } from "../../src/engine/paxos/silence.ts";
 import { applyFlush } from "../../src/engine/sim/world/disk.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { localKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
@@ -83,6 +83,17 @@ test("a member is silent if it does not answer or its link to the leader broke, 
   expect(silent()).toEqual([]);
   bench.lost(B);
   expect(silent()).toEqual([B]);
+});
+
+test("a follower does not take another for down because of a request from before the election", () => {
+  const bench = replicaOn();
+  answerTo(bench, B, lease(1));
+  bench.timeMs += 60_000;
+  bench.lost(C);
+  expect(silentMembers(bench.state, bench.timeMs)).toEqual([C]);
+  expect(isStillSilent(bench.state, C, bench.timeMs)).toBeFalse();
+  bench.lost(B);
+  expect(isStillSilent(bench.state, B, bench.timeMs)).toBeTrue();
 });
 
 test("a read on a member that cannot catch up with its leader is not reported as a client error", () => {

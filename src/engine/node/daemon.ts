@@ -527,7 +527,7 @@ class NodeDaemon implements Daemon, AdminParts {
       events: this.events,
       isWhole: () => !replica.sync().synchronizing,
       hasQuorum: () => replica.hasQuorum(),
-      isDown: (id) => replica.silent().includes(id),
+      isDown: (id) => replica.isStillSilent(id),
       halt: (error) => this.halt(error),
     });
     this.terms = terms;

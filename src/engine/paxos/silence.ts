@@ -37,6 +37,15 @@ export function silentMembers(
     .map(({ id }) => id);
 }
 
+/**
+ * Whether a member is silent although it is still being asked. A follower asks only its leader, so what it
+ * knows of a fellow follower is as old as the last election.
+ */
+export function isStillSilent(state: PaxosState, member: NodeId, upMs: number): boolean {
+  const isAsked = state.leading !== null || state.leader === null || state.leader === member;
+  return isAsked && silentMembers(state, upMs).includes(member);
+}
+
 /** The reason given to a client whose request timed out. */
 export function silenceText(state: PaxosState, upMs: number): string {
   const silent = silentMembers(state, upMs, ASKED_MS);

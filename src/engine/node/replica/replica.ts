@@ -28,7 +28,7 @@ import { factsOf, type ReplicaFacts } from "../../paxos/paxos.ts";
 import { isInSuccession } from "../../paxos/queries.ts";
 import { type RowSpan, type Unapplied, unappliedIn } from "../../paxos/services/large-read.ts";
 import { layersOf, type View, viewAt } from "../../paxos/services/view.ts";
-import { silentMembers } from "../../paxos/silence.ts";
+import { isStillSilent, silentMembers } from "../../paxos/silence.ts";
 import { voteless } from "../../paxos/standing.ts";
 import type { PaxosState } from "../../paxos/state.ts";
 import { type TrimFacts, trimFacts } from "../../paxos/trim.ts";
@@ -102,6 +102,7 @@ export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close
   stepAside(forMs: number): Promise<void>;
   /** Members from which nothing is heard. */
   silent(): readonly NodeId[];
+  isStillSilent(member: NodeId): boolean;
   /**
    * Why connecting to a member is futile: it has a different identity, or does not recognise this
    * node.
@@ -210,6 +211,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
       return phase === "leading" ? isSettledLeader : phase === "following" && leader !== null;
     },
     silent: () => silentMembers(core.state, performance.now()),
+    isStillSilent: (member) => isStillSilent(core.state, member, performance.now()),
     refusalOf: (member) => links.refusalOf(member),
     isMember: () => anyMemberOf(core.state.map, paxos.self) !== null,
     // The disk is closed once the driver has ended.
