@@ -1,6 +1,7 @@
 /** The `kv` service in formats 2 and 3: what etcd's answers cannot show, such as batches, time, limits and the rows. */
 import { describe, expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
+import { largeSize } from "../../src/engine/base/large-map.ts";
 import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
 import { type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
 import { LEASE_COUNT_MAX } from "../../src/engine/kv/leases.ts";
@@ -304,7 +305,7 @@ describe.each(FORMATS)("a lease, in format %d", (format) => {
       keysAt(bench, upMs);
       bench.run({ kind: "renew", ids: [1n] });
     }
-    const deadlines = { byId: { size: 1 }, bySecond: { size: 1 } };
+    const deadlines = { byId: [{ size: 1 }], bySecond: { size: 1 } };
     expect(bench.reign.memory.get("kv")).toMatchObject({ deadlines, doubtful: { size: 0 } });
   });
 
@@ -412,7 +413,30 @@ describe.each(FORMATS)("watches, in format %d", (format) => {
     watches.create(first.stream, ALL, 1);
     expect(first.got.slice(-2).map(({ isCanceled }) => isCanceled)).toEqual([undefined, true]);
     watches.close(first.stream);
-    expect(watching(watches, 1).stream.watches.size).toBe(1);
+    expect(largeSize(watching(watches, 1).stream.watches)).toBe(1);
+  });
+
+  test("tens of thousands are each told once, and can be canceled in any order", () => {
+    const [bench, watches] = [new Bench().upgraded(format), new Watches()];
+    const one = watching(watches, 1, span("k0"));
+    for (let at = 1; at < 40_000; at++)
+      watches.create(one.stream, { ...ALL, ...span(at % 2 === 0 ? "k0" : `k${at}`) }, 1);
+    watches.advance(bench.source, new Meter(1e9, 1e9));
+    const ended = [0n, 2n, 20_000n, 39_998n, 39_997n];
+    for (const id of ended) watches.cancel(one.stream, id, 1);
+    watches.create(one.stream, { ...ALL, id: 39_999n }, 1);
+    expect(one.got.at(-1)?.reason).toContain("duplicate");
+    one.got.length = 0;
+    for (const key of ["k0", "k39997", "k39999"]) bench.run(put(key));
+    while (watches.advance(bench.source, new Meter(1_000, 1e9)));
+    const even = Array.from({ length: 20_000 }, (_, at) => BigInt(2 * at));
+    expect(one.got.map(({ id }) => id).sort((a, b) => Number(a - b))).toEqual([
+      ...even.filter((id) => !ended.includes(id)),
+      39_999n,
+    ]);
+    watches.close(one.stream);
+    while (watches.advance(bench.source, new Meter(1_000, 1e9)));
+    expect(watches.count).toBe(0);
   });
 
   test("progress never overtakes an event", () => {

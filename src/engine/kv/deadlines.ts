@@ -2,11 +2,10 @@
  * When each lease ends, in the leader's memory (docs/design/revisions.md). Leases are filed by the
  * second of their deadline, so finding those that are due visits no others. It is plain data.
  */
-
-type Filed = { deadlineMs: number; second: number };
+import { type LargeMap, largeDelete, largeGet, largeSet } from "../base/large-map.ts";
 
 export type Deadlines = {
-  readonly byId: Map<bigint, Filed>;
+  readonly byId: LargeMap<bigint, number>;
   readonly bySecond: Map<number, Set<bigint>>;
   /** No lease is filed under an earlier second. */
   firstSecond: number;
@@ -15,32 +14,32 @@ export type Deadlines = {
 const secondOf = (ms: number): number => Math.floor(ms / 1_000);
 
 export const noDeadlines = (nowMs: number): Deadlines => ({
-  byId: new Map(),
+  byId: [],
   bySecond: new Map(),
   firstSecond: secondOf(nowMs),
 });
 
+export const deadlineOf = ({ byId }: Deadlines, id: bigint): number | undefined =>
+  largeGet(byId, id);
+
 export function setDeadline(deadlines: Deadlines, id: bigint, deadlineMs: number): void {
   const { byId, bySecond } = deadlines;
   const second = secondOf(deadlineMs);
-  const known = byId.get(id);
-  if (known === undefined) byId.set(id, { deadlineMs, second });
-  else {
-    unfile(deadlines, id, known);
-    known.deadlineMs = deadlineMs;
-    known.second = second;
-  }
+  unfile(deadlines, id);
+  largeSet(byId, id, deadlineMs);
   bySecond.set(second, (bySecond.get(second) ?? new Set<bigint>()).add(id));
   deadlines.firstSecond = Math.min(deadlines.firstSecond, second);
 }
 
 export function forget(deadlines: Deadlines, id: bigint): void {
-  const known = deadlines.byId.get(id);
-  if (known !== undefined) unfile(deadlines, id, known);
-  deadlines.byId.delete(id);
+  unfile(deadlines, id);
+  largeDelete(deadlines.byId, id);
 }
 
-function unfile({ bySecond }: Deadlines, id: bigint, { second }: Filed): void {
+function unfile({ byId, bySecond }: Deadlines, id: bigint): void {
+  const deadlineMs = largeGet(byId, id);
+  if (deadlineMs === undefined) return;
+  const second = secondOf(deadlineMs);
   const filed = bySecond.get(second);
   if (filed?.delete(id) === true && filed.size === 0) bySecond.delete(second);
 }
@@ -53,5 +52,5 @@ export function* dueAt(deadlines: Deadlines, nowMs: number): Generator<bigint> {
     deadlines.firstSecond++;
   for (let second = deadlines.firstSecond; second <= last; second++)
     for (const id of bySecond.get(second) ?? [])
-      if ((byId.get(id)?.deadlineMs ?? nowMs) <= nowMs) yield id;
+      if ((largeGet(byId, id) ?? nowMs) <= nowMs) yield id;
 }

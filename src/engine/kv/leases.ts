@@ -7,7 +7,14 @@ import { invariant } from "../base/invariant.ts";
 import type { View } from "../paxos/services/view.ts";
 import { endOf } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
-import { type Deadlines, dueAt, forget, noDeadlines, setDeadline } from "./deadlines.ts";
+import {
+  type Deadlines,
+  deadlineOf,
+  dueAt,
+  forget,
+  noDeadlines,
+  setDeadline,
+} from "./deadlines.ts";
 import { type Draft, deleteBytesOf, revise, SHARE_ROWS, WAITS } from "./draft.ts";
 import { Meter } from "./range.ts";
 import { leasedKeys } from "./removal.ts";
@@ -112,7 +119,7 @@ export function renew(draft: Draft, ids: readonly bigint[], caller: string): KvR
 export function timeToLive(draft: Draft, id: bigint, wantsKeys: boolean, caller: string): KvResult {
   const lease = liveLease(draft, id, caller);
   if (lease === null) return said(draft, null);
-  const deadlineMs = clockOf(draft).deadlines.byId.get(id)?.deadlineMs ?? restart(draft, id, lease);
+  const deadlineMs = deadlineOf(clockOf(draft).deadlines, id) ?? restart(draft, id, lease);
   const keys: Uint8Array[] = [];
   const meter = new Meter(TOUCHED_COUNT_MAX, LISTED_BYTES_MAX);
   for (const key of wantsKeys ? leasedKeys(draft, id) : []) {
@@ -239,7 +246,7 @@ function load(draft: Draft, clock: Clock): void {
       return;
     }
     const [id, lease] = [leaseIdIn(key), leaseRow.decode(value)];
-    if (!clock.deadlines.byId.has(id)) restart(draft, id, lease);
+    if (deadlineOf(clock.deadlines, id) === undefined) restart(draft, id, lease);
     if (lease.isEnding || lease.isOfKey !== null) clock.doubtful.add(id);
   }
 }

@@ -34,4 +34,10 @@ export function namesOf(span: Span): Names {
   return { from, to: isEndless(span) ? "g" : toHex(span.end) };
 }
 
+/** A span that has the same keys. */
+export const spanNamed = ({ from, to }: Names): Span => ({
+  key: Uint8Array.fromHex(from),
+  end: to === "g" ? Uint8Array.of(0) : Uint8Array.fromHex(to),
+});
+
 export const isAmong = (name: string, { from, to }: Names): boolean => name >= from && name < to;

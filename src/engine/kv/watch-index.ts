@@ -2,6 +2,8 @@
  * Finds the spans that have a key, without visiting the others. Each span is filed under what all its
  * keys begin with, which for a prefix is nearly the whole prefix.
  */
+import { type LargeMap, largeDelete, largeGet, largeSet, largeValues } from "../base/large-map.ts";
+import { Chain, type Chained } from "./chain.ts";
 import { isAmong, type Names } from "./spans.ts";
 
 function stemOf({ from, to }: Names): string {
@@ -10,40 +12,43 @@ function stemOf({ from, to }: Names): string {
   return from.slice(0, length);
 }
 
-export class SpanIndex<Item extends { readonly names: Names }> {
-  private readonly byStem = new Map<string, Set<Item>>();
+export class SpanIndex<Item extends Names & Chained<Item>> {
+  private readonly byStem: LargeMap<string, Chain<Item>> = [];
   /** How many stems have each length. */
   private readonly lengths = new Map<number, number>();
 
   get isEmpty(): boolean {
-    return this.byStem.size === 0;
+    return this.lengths.size === 0;
   }
 
   add(item: Item): void {
-    const stem = stemOf(item.names);
-    const items = this.byStem.get(stem);
-    if (items !== undefined) return void items.add(item);
-    this.byStem.set(stem, new Set([item]));
-    this.count(stem.length, 1);
+    const stem = stemOf(item);
+    const items = largeGet(this.byStem, stem) ?? new Chain<Item>();
+    if (items.isEmpty) {
+      largeSet(this.byStem, stem, items);
+      this.count(stem.length, 1);
+    }
+    items.push(item);
   }
 
   delete(item: Item): void {
-    const stem = stemOf(item.names);
-    const items = this.byStem.get(stem);
-    if (items?.delete(item) !== true || items.size > 0) return;
-    this.byStem.delete(stem);
+    const stem = stemOf(item);
+    const items = largeGet(this.byStem, stem);
+    if (items?.delete(item) !== true || !items.isEmpty) return;
+    largeDelete(this.byStem, stem);
     this.count(stem.length, -1);
   }
 
-  /** The items whose span has this key, which is in hex. They may be deleted meanwhile. */
+  /** The items whose span has this key, which is in hex. Each may be deleted when it is yielded. */
   *having(name: string): Generator<Item> {
     for (const length of this.lengths.keys())
-      for (const item of (length <= name.length && this.byStem.get(name.slice(0, length))) || [])
-        if (isAmong(name, item.names)) yield item;
+      for (const item of (length <= name.length && largeGet(this.byStem, name.slice(0, length))) ||
+        [])
+        if (isAmong(name, item)) yield item;
   }
 
   *[Symbol.iterator](): Generator<Item, undefined> {
-    for (const items of this.byStem.values()) yield* items;
+    for (const items of largeValues(this.byStem)) yield* items;
   }
 
   private count(length: number, change: number): void {

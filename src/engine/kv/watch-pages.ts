@@ -18,7 +18,7 @@ const CUT_EVENTS = 2_000;
 const EVENT_BYTES = 100;
 /** Comparing a key with a watch costs about this much of reading a row. */
 const COMPARE_COST = 1 / 64;
-const KEPT_CHANGES_MAX = 32_768;
+const KEPT_CHANGES_MAX = 4_096;
 
 export type WatchEvent = {
   readonly isDelete: boolean;
@@ -26,7 +26,7 @@ export type WatchEvent = {
   readonly prev: Entry | null;
 };
 
-export type Wanted = {
+type Wanted = {
   readonly wantsPuts: boolean;
   readonly wantsDeletes: boolean;
   readonly wantsPrev: boolean;
@@ -83,14 +83,7 @@ export class Pages {
    * The next events up to revision `last`, past which it moves `at`. They are of whole revisions, or
    * else all of one revision, in which `at` then was or is.
    */
-  read(
-    source: Source,
-    at: Position,
-    last: number,
-    span: Names,
-    wanted: Wanted,
-    meter: Meter,
-  ): WatchEvent[] {
+  read(source: Source, at: Position & Names & Wanted, last: number, meter: Meter): WatchEvent[] {
     const events: WatchEvent[] = [];
     const beganWithin = isWithin(at);
     let bytes = 0;
@@ -101,14 +94,14 @@ export class Pages {
       const isCut = goesOn(source, seen, at.next, at.part);
       const earlierCount = events.length;
       if (isCut && earlierCount > 0) break;
-      const isMet = low < span.to && high >= span.from;
+      const isMet = low < at.to && high >= at.from;
       count += changes.length + 1;
       meter.spend((isMet ? changes.length + 1 : 1) * COMPARE_COST, 0);
       for (; isMet && at.index < changes.length; at.index++) {
         const change = changes[at.index] as Change;
-        if (!isAmong(names[at.index] as string, span)) continue;
-        if (!(change.after === null ? wanted.wantsDeletes : wanted.wantsPuts)) continue;
-        const event = this.eventOf(change, at.next, wanted.wantsPrev, source);
+        if (!isAmong(names[at.index] as string, at)) continue;
+        if (!(change.after === null ? at.wantsDeletes : at.wantsPuts)) continue;
+        const event = this.eventOf(change, at.next, at.wantsPrev, source);
         const size = sizeOf(event);
         meter.spend(1, size);
         bytes += size;

@@ -3,16 +3,25 @@
  * and has no queue, so a client that does not read only falls behind. One that is up to date waits in
  * an index, where only a change of its keys finds it. Those that are behind take turns, one page each.
  */
+import {
+  type LargeMap,
+  largeDelete,
+  largeGet,
+  largeSet,
+  largeSize,
+  largeValues,
+} from "../base/large-map.ts";
+import { Chain } from "./chain.ts";
 import { Meter } from "./range.ts";
 import { mayStillRemove } from "./removal.ts";
-import { type Names, namesOf, type Span } from "./spans.ts";
+import { type Names, namesOf, type Span, spanNamed } from "./spans.ts";
 import { goesOn, type Source } from "./stored.ts";
 import { SpanIndex } from "./watch-index.ts";
 import { isWithin, Pages, type Position, type WatchEvent } from "./watch-pages.ts";
 
 export const WATCH_COUNT_MAX = 200_000;
 /** Watches of closed streams that one call removes. */
-const REMOVED_COUNT_MAX = 10_000;
+const REMOVED_COUNT_MAX = 2_000;
 const OVERTAKEN_MAX = 1_000;
 /** Sending a notice costs about as much as reading this many rows. */
 const SEND_COST = 8;
@@ -57,26 +66,30 @@ export type Listener = {
   isFull(): boolean;
 };
 
-/** `next` is the first revision that it has not been told of. In the index, that may be any later one. */
-type Watch = Position & {
-  readonly stream: WatchStream;
-  readonly id: bigint;
-  readonly asked: WatchRequest;
-  readonly names: Names;
-  /** It has had no event since the last round of progress notices. */
-  isQuiet: boolean;
-};
+/**
+ * `next` is the first revision that it has not been told of. In the index, that may be any later one.
+ * It is one flat object, because a full collection takes longer with every object of every watch.
+ */
+type Watch = Position &
+  Names &
+  Omit<WatchRequest, keyof Span> & {
+    readonly stream: WatchStream;
+    /** Its stream's late or held watches, or a list of the index. */
+    chain: Chain<Watch> | null;
+    before: Watch | null;
+    after: Watch | null;
+    /** It has had no event since the last round of progress notices. */
+    isQuiet: boolean;
+  };
 
 /** The watches of one client stream. */
 export type WatchStream = {
   readonly listener: Listener;
-  readonly watches: Map<bigint, Watch>;
-  /** Those that are not in the index. */
-  readonly late: Set<Watch>;
-  /** The late watches that have yet to have their turn in this round. */
-  round: Iterator<Watch, undefined> | null;
+  readonly watches: LargeMap<bigint, Watch>;
+  /** Those that are not in the index, in the order of their turns. */
+  readonly late: Chain<Watch>;
   /** Those that wait for the end of a removal. They are neither late nor in the index. */
-  readonly held: Set<Watch>;
+  readonly held: Chain<Watch>;
   /** Watches that a compaction ended. As in etcd, a client that cancels one still gets an answer. */
   readonly overtaken: Set<bigint>;
   nextId: bigint;
@@ -85,7 +98,9 @@ export type WatchStream = {
 };
 
 export class Watches {
-  private readonly all = new Set<Watch>();
+  count = 0;
+  /** The streams that have had a watch, until they are closed and have none. */
+  private readonly streams = new Set<WatchStream>();
   private readonly index = new SpanIndex<Watch>();
   /** The streams that have late watches, and whose client reads. */
   private readonly behind = new Set<WatchStream>();
@@ -101,23 +116,18 @@ export class Watches {
   /** The index has been searched for every change up to this revision, and for some parts of the next. */
   private revision = 0;
   private searchedParts = 0;
-  /** The watches of the index that have yet to be compared with the removal at the next revision. */
+  /** The watches that have yet to be compared with the removal at the next revision. */
   private uncompared: Iterator<Watch, undefined> | "none" | null = null;
   /** The streams with held watches, and the revision of the removal that holds them. */
   private readonly holding = new Set<WatchStream>();
   private heldAt = 0;
 
-  get count(): number {
-    return this.all.size;
-  }
-
   open(listener: Listener): WatchStream {
     return {
       listener,
-      watches: new Map(),
-      late: new Set(),
-      round: null,
-      held: new Set(),
+      watches: [],
+      late: new Chain(),
+      held: new Chain(),
       overtaken: new Set(),
       nextId: 0n,
       floor: 0,
@@ -133,34 +143,57 @@ export class Watches {
   private removeClosed(): void {
     let count = 0;
     for (const stream of this.closed) {
-      for (const watch of stream.watches.values()) {
+      for (const watch of largeValues(stream.watches)) {
         if (++count > REMOVED_COUNT_MAX) return;
         this.remove(watch);
       }
       this.closed.delete(stream);
+      this.streams.delete(stream);
     }
   }
 
+  private *all(): Generator<Watch, undefined> {
+    for (const { watches } of this.streams) yield* largeValues(watches);
+  }
+
   create(stream: WatchStream, asked: WatchRequest, revision: number): void {
-    const names = namesOf(asked);
-    if (names.from >= names.to)
-      return void refuse(stream, "mvcc: watcher range is empty", revision);
-    if (asked.id !== 0n && stream.watches.has(asked.id))
+    const { from, to } = namesOf(asked);
+    const isTaken = (id: bigint): boolean => largeGet(stream.watches, id) !== undefined;
+    if (from >= to) return void refuse(stream, "mvcc: watcher range is empty", revision);
+    if (asked.id !== 0n && isTaken(asked.id))
       return void refuse(stream, "mvcc: duplicate watch ID provided on the WatchStream", revision);
-    if (this.all.size >= WATCH_COUNT_MAX)
+    if (this.count >= WATCH_COUNT_MAX)
       return void refuse(stream, `this node already has ${WATCH_COUNT_MAX} watches`, revision);
-    while (asked.id === 0n && stream.watches.has(stream.nextId)) stream.nextId++;
+    while (asked.id === 0n && isTaken(stream.nextId)) stream.nextId++;
     const id = asked.id === 0n ? stream.nextId++ : asked.id;
-    const next = asked.fromRevision === 0 ? revision + 1 : asked.fromRevision;
-    const watch = { stream, id, asked, names, next, part: 0, index: 0, isQuiet: true };
-    stream.watches.set(id, watch);
-    this.all.add(watch);
+    const watch: Watch = {
+      stream,
+      id,
+      from,
+      to,
+      fromRevision: asked.fromRevision,
+      wantsPuts: asked.wantsPuts,
+      wantsDeletes: asked.wantsDeletes,
+      wantsPrev: asked.wantsPrev,
+      wantsProgress: asked.wantsProgress,
+      wantsFragments: asked.wantsFragments,
+      next: asked.fromRevision === 0 ? revision + 1 : asked.fromRevision,
+      part: 0,
+      index: 0,
+      isQuiet: true,
+      chain: null,
+      before: null,
+      after: null,
+    };
+    largeSet(stream.watches, id, watch);
+    this.streams.add(stream);
+    this.count++;
     this.fallBehind(watch);
     stream.listener.send({ id, revision, isCreated: true });
   }
 
   cancel(stream: WatchStream, id: bigint, revision: number): void {
-    const watch = stream.watches.get(id);
+    const watch = largeGet(stream.watches, id);
     if (!stream.overtaken.delete(id) && watch === undefined) return;
     if (watch !== undefined) this.remove(watch);
     stream.listener.send({ id, revision, isCanceled: true });
@@ -168,19 +201,20 @@ export class Watches {
 
   /** The answer follows every event up to `revision`. As in etcd, a watch of the future prevents it. */
   askProgress(stream: WatchStream, revision: number): void {
-    if (stream.watches.size === 0) return;
-    for (const { asked } of stream.watches.values()) if (asked.fromRevision > revision + 1) return;
+    if (largeSize(stream.watches) === 0) return;
+    for (const part of stream.watches)
+      for (const { fromRevision } of part.values()) if (fromRevision > revision + 1) return;
     stream.floor = Math.max(stream.floor, revision);
     this.awaitingProgress.add(stream);
   }
 
   /** Has `advance` tell the quiet watches that asked for it how far they are. */
   tellProgress(): void {
-    this.untold ??= this.all.values();
+    this.untold ??= this.all();
   }
 
   resume(stream: WatchStream): void {
-    if (stream.late.size > 0) this.behind.add(stream);
+    if (!stream.late.isEmpty) this.behind.add(stream);
   }
 
   /** Sends what is new. Returns whether the meter ran out before that was done. */
@@ -197,8 +231,10 @@ export class Watches {
       for (const stream of this.behind) {
         if (meter.isSpent) break;
         this.behind.delete(stream);
-        const watch = stream.listener.isFull() ? undefined : nextLate(stream);
-        if (watch !== undefined) this.serve(watch, source, meter);
+        const watch = stream.listener.isFull() ? null : stream.late.first;
+        if (watch === null) continue;
+        stream.late.push(watch);
+        this.serve(watch, source, meter);
       }
       this.sendProgress(meter);
     }
@@ -214,7 +250,6 @@ export class Watches {
     for (const stream of this.holding) {
       for (const watch of stream.held) {
         if (meter.isSpent) return false;
-        stream.held.delete(watch);
         this.fallBehind(watch);
         meter.spend(TAKE_COST, 0);
       }
@@ -238,12 +273,12 @@ export class Watches {
       if (meter.isSpent) return this.searchedParts === 0;
       const next = this.revision + 1;
       // A key that a removal no longer has is in a part of its event, so those are searched afterwards.
-      if (source.state.removal?.revision === next)
-        this.uncompared ??= this.index[Symbol.iterator]();
+      if (source.state.removal?.revision === next) this.uncompared ??= this.all();
       while (this.uncompared !== null && this.uncompared !== "none") {
         const watch = this.uncompared.next().value;
         if (watch === undefined) this.uncompared = "none";
-        else if (watch.next <= next && mayStillRemove(source, watch.asked)) takeOut(watch);
+        else if (isIndexed(watch) && watch.next <= next && mayStillRemove(source, spanNamed(watch)))
+          takeOut(watch);
         meter.spend(1, 0);
         if (meter.isSpent) return false;
       }
@@ -266,7 +301,7 @@ export class Watches {
   }
 
   private fallBehind(watch: Watch): void {
-    watch.stream.late.add(watch);
+    watch.stream.late.push(watch);
     this.behind.add(watch.stream);
   }
 
@@ -277,9 +312,8 @@ export class Watches {
     meter.spend(TAKE_COST, 0);
     if (watch.next <= this.revision) {
       if (watch.next < compacted) this.overtake(watch, compacted);
-      else if (watch.next === removal?.revision && mayStillRemove(source, watch.asked)) {
-        stream.late.delete(watch);
-        stream.held.add(watch);
+      else if (watch.next === removal?.revision && mayStillRemove(source, spanNamed(watch))) {
+        stream.held.push(watch);
         this.holding.add(stream);
         this.heldAt = removal.revision;
       } else this.sendPage(watch, source, meter);
@@ -290,7 +324,7 @@ export class Watches {
   }
 
   private sendPage(watch: Watch, source: Source, meter: Meter): void {
-    const { id, asked, names, stream } = watch;
+    const { id, stream } = watch;
     const { listener } = stream;
     if (isWithin(watch) && this.gatheredBytes > GATHERED_BYTES_MAX) {
       const [oldest] = this.gathered.keys();
@@ -299,7 +333,7 @@ export class Watches {
     // It enters the revision of a removal only by way of `serve`.
     const open = source.state.removal?.revision ?? 0;
     const last = watch.next < open ? Math.min(this.revision, open - 1) : this.revision;
-    const events = this.pages.read(source, watch, last, names, asked, meter);
+    const events = this.pages.read(source, watch, last, meter);
     const parts = this.gathered.get(watch) ?? (isWithin(watch) ? [] : undefined);
     if (parts !== undefined && events.length > 0) {
       const part = listener.encode(events);
@@ -313,7 +347,7 @@ export class Watches {
     watch.isQuiet = false;
     stream.floor = Math.max(stream.floor, revision);
     this.dropGathered(watch);
-    const mayFragment = asked.wantsFragments;
+    const mayFragment = watch.wantsFragments;
     listener.send(
       parts === undefined ? { id, revision, events } : { id, revision, parts, mayFragment },
     );
@@ -327,7 +361,7 @@ export class Watches {
   private sendProgress(meter: Meter): void {
     const { revision } = this;
     for (const stream of this.awaitingProgress) {
-      let reached = stream.held.size > 0 ? this.heldAt - 1 : revision;
+      let reached = stream.held.isEmpty ? revision : this.heldAt - 1;
       for (const { next } of stream.late) {
         reached = Math.min(reached, next - 1);
         if (reached < stream.floor) break;
@@ -342,13 +376,8 @@ export class Watches {
         this.untold = null;
         return;
       }
-      const { stream, id, asked, next, isQuiet } = watch;
-      const isDue =
-        asked.wantsProgress &&
-        isQuiet &&
-        next <= revision + 1 &&
-        !stream.late.has(watch) &&
-        !stream.held.has(watch);
+      const { stream, id, wantsProgress, next, isQuiet } = watch;
+      const isDue = wantsProgress && isQuiet && next <= revision + 1 && isIndexed(watch);
       watch.isQuiet = true;
       meter.spend(isDue ? SEND_COST : 1 / 64, 0);
       if (isDue && !stream.listener.isFull()) stream.listener.send({ id, revision });
@@ -364,20 +393,15 @@ export class Watches {
   }
 
   private remove(watch: Watch): void {
-    watch.stream.watches.delete(watch.id);
-    this.all.delete(watch);
+    if (largeDelete(watch.stream.watches, watch.id)) this.count--;
     const { late, held } = watch.stream;
     if (!late.delete(watch) && !held.delete(watch)) this.index.delete(watch);
     this.dropGathered(watch);
   }
 }
 
-function nextLate(stream: WatchStream): Watch | undefined {
-  const watch = stream.round?.next().value;
-  if (watch !== undefined) return watch;
-  stream.round = stream.late.values();
-  return stream.round.next().value;
-}
+const isIndexed = ({ chain, stream }: Watch): boolean =>
+  chain !== stream.late && chain !== stream.held;
 
 export function refuse({ listener }: WatchStream, reason: string, revision: number): void {
   listener.send({ id: NO_WATCH, revision, isCreated: true, isCanceled: true, reason });

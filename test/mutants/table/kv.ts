@@ -228,7 +228,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.watches-unbounded",
     test: [SERVICE, "beyond the limit are refused"],
-    edits: [["kv/watches", "this.all.size >= WATCH_COUNT_MAX", "false"]],
+    edits: [["kv/watches", "this.count >= WATCH_COUNT_MAX", "false"]],
   },
   {
     name: "kv.version-exceeds-room",

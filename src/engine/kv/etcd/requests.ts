@@ -197,9 +197,8 @@ export function watchOf(message: Message): WatchRequest {
   const filters = (message["filters"] ?? []) as number[];
   const span = spanOf(message, key.length === 0 ? Uint8Array.of(0) : key);
   return {
-    // A view would keep the socket's buffer for as long as the watch.
-    key: span.key.slice(),
-    end: span.end.slice(),
+    key: span.key,
+    end: span.end,
     id: bigOf(message["watch_id"]),
     fromRevision: numberOf(message["start_revision"]),
     wantsPuts: !filters.includes(0),

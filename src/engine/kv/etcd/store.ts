@@ -32,9 +32,12 @@ import { type Caller, proves, type StoredToken, tokenOf } from "../tokens.ts";
 import { Watches } from "../watches.ts";
 import { Encoded } from "./pieces.ts";
 
-/** What all reads together, and all watches together, may do in one turn: a few milliseconds. */
+/** What all reads together may do in one turn: a few milliseconds. */
 const TURN_ROWS = 2_048;
 const TURN_BYTES = 4 * 1_024 * 1_024;
+/** The same for all watches, which allocate more for each row. */
+const WATCH_ROWS = 1_000;
+const WATCH_BYTES = 1_024 * 1_024;
 /** A read that needs more than this leaves the main thread. */
 const SHORT_ROWS = 512;
 const SHORT_BYTES = 1_024 * 1_024;
@@ -267,7 +270,7 @@ export class RevisionStore {
     void this.ports.turn().then(() => {
       this.isAdvancing = false;
       try {
-        const meter = new Meter(TURN_ROWS, TURN_BYTES);
+        const meter = new Meter(WATCH_ROWS, WATCH_BYTES);
         if (this.atNewest((source) => this.watches.advance(source, meter))) this.wake();
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;

@@ -1,0 +1,52 @@
+/**
+ * A doubly linked list whose items hold the links, so each is in at most one. Moving an item to another
+ * list allocates nothing, and takes the same time at any length.
+ */
+
+export type Chained<Item extends Chained<Item>> = {
+  chain: Chain<Item> | null;
+  before: Item | null;
+  after: Item | null;
+};
+
+export class Chain<Item extends Chained<Item>> {
+  first: Item | null = null;
+  private last: Item | null = null;
+
+  get isEmpty(): boolean {
+    return this.first === null;
+  }
+
+  /** Takes it from wherever it is, and makes it the last. */
+  push(item: Item): void {
+    item.chain?.delete(item);
+    item.chain = this;
+    item.before = this.last;
+    if (this.last === null) this.first = item;
+    else this.last.after = item;
+    this.last = item;
+  }
+
+  /** False if it is not in this list. */
+  delete(item: Item): boolean {
+    const { chain, before, after } = item;
+    if (chain !== this) return false;
+    if (before === null) this.first = after;
+    else before.after = after;
+    if (after === null) this.last = before;
+    else after.before = before;
+    item.chain = null;
+    item.before = null;
+    item.after = null;
+    return true;
+  }
+
+  /** Only the item that was yielded last may leave meanwhile. */
+  *[Symbol.iterator](): Generator<Item, undefined> {
+    for (let item = this.first; item !== null; ) {
+      const { after } = item;
+      yield item;
+      item = after;
+    }
+  }
+}
