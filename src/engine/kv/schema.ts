@@ -50,7 +50,12 @@ export const i64: Field<bigint> = {
     if (value === 0n) to.u53(0);
     else to.raw(i64be(value));
   },
-  read: (from, what) => BigInt.asIntN(64, (BigInt(from.u32(what)) << 32n) | BigInt(from.u32(what))),
+  read(from, what) {
+    const upper = from.u32(what);
+    const lower = from.u32(what);
+    if (upper === 0 && lower === 0) return 0n;
+    return BigInt.asIntN(64, (BigInt(upper) << 32n) | BigInt(lower));
+  },
 };
 
 const under = (prefix: string): ((...rest: readonly Uint8Array[]) => Uint8Array) => {

@@ -210,7 +210,7 @@ function holds(compare: Compare, draft: Draft, meter: Meter): boolean {
     const sign =
       target === "value"
         ? compareBytes(withValue(draft, head).value, value)
-        : Number(BigInt(head[target]) - number);
+        : Number(head[target] > number) - Number(head[target] < number);
     if (relation === "=" || relation === "!=") return (sign === 0) === (relation === "=");
     return relation === ">" ? sign > 0 : sign < 0;
   });
