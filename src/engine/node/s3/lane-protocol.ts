@@ -7,6 +7,7 @@ import type {
   IntakePlan,
   LaneJobs,
   ListRoot,
+  LongList,
   ReadPlan,
   SourcePlan,
   Taken,
@@ -53,7 +54,7 @@ export type S3OfMain = {
 };
 
 export type S3OfLane = Omit<LaneJobs, "parseList"> & {
-  parseList(root: ListRoot, body: Uint8Array): Promise<Outcome<string>>;
+  parseList(root: ListRoot, body: Uint8Array): Promise<Outcome<LongList | string>>;
   /** Starts the chunk store. It comes before every job. */
   openChunks(traffic: Traffic): void;
   closeChunks(): void;

@@ -15,7 +15,7 @@ import { openSpans } from "../../s3/api/data/outflow.ts";
 import type { ReadPlan, ResponseHead } from "../../s3/api/data/plans.ts";
 import { Transfers } from "../../s3/api/data/transfers.ts";
 import { S3Error } from "../../s3/api/errors.ts";
-import { parseList } from "../../s3/api/long-lists.ts";
+import { packedList } from "../../s3/api/long-lists.ts";
 import { ChunkLane, LANE_CHUNK, type LanePorts, type Traffic } from "../../s3/chunks/lane.ts";
 import { type S3Settings, SMALL_BYTES_MAX } from "../../s3/chunks/ports.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
@@ -95,8 +95,7 @@ export class S3Lane {
       respond: (id, head, body) => this.respond(id, head, { body }),
       download: (id, head, plan) => this.contained(() => this.download(id, head, plan)),
       hash: (plan, sizes) => hashSpans(this.path, plan, sizes),
-      parseList: (root, body) =>
-        outcomeOf(this.contained(async () => JSON.stringify(parseList(root, body)))),
+      parseList: (root, body) => outcomeOf(this.contained(async () => packedList(root, body))),
       readWhole: (spans) => readWhole(this.path.mover, spans),
     });
   }

@@ -10,8 +10,9 @@ import { type Checksum, type Part, partRow, rowKeys, type Upload } from "../meta
 import { unquoted } from "./attributes.ts";
 import type { Call } from "./call.ts";
 import { ALGORITHM_NAMES, combinedCrcOf, compositeOf, isCrc, parseAlgorithm } from "./checksums.ts";
+import type { ListItem } from "./data/plans.ts";
 import { S3Error } from "./errors.ts";
-import { inSlices, type ListItem, required } from "./long-lists.ts";
+import { inSlices, required } from "./long-lists.ts";
 import { countOf } from "./request.ts";
 
 const PART_BYTES_MIN = 5 * 1_024 * 1_024;

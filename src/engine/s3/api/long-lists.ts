@@ -8,12 +8,12 @@ import { DELETE_COUNT_MAX } from "../../wire/s3-messages.ts";
 import { PART_COUNT_MAX } from "../metadata/schema.ts";
 import { type Call, LONG_XML_BYTES_MAX } from "./call.ts";
 import { ALGORITHM_NAMES } from "./checksums.ts";
-import type { ListRoot } from "./data/plans.ts";
+import type { ListItem, ListRoot, LongList } from "./data/plans.ts";
 import { malformed, parseXml } from "./xml.ts";
 
 /** The main thread parses a body of up to this size itself. */
 const SHORT_BYTES = 16 * 1_024;
-/** Parsing more than this gets a turn of its own. */
+/** Parsing more JSON than this gets a turn of its own. */
 const LONG_JSON_LENGTH = 512 * 1_024;
 const SLICE_COUNT = 500;
 /** An item whose key is this much longer counts as one more. */
@@ -34,11 +34,7 @@ const LISTS = {
   },
 } as const;
 
-/** The texts of an item's elements, by their names. */
-export type ListItem = Readonly<Record<string, string | undefined>>;
-type LongList = { readonly items: readonly ListItem[]; readonly isQuiet: boolean };
-
-export function parseList(root: ListRoot, body: Uint8Array): LongList {
+function parseList(root: ListRoot, body: Uint8Array): LongList {
   const { item, fields, countMax, rule } = LISTS[root];
   const xml = parseXml(body, root);
   const all = xml.all(item);
@@ -54,10 +50,17 @@ export function parseList(root: ListRoot, body: Uint8Array): LongList {
   return { items, isQuiet: xml.text("Quiet") === "true" };
 }
 
+/** What a lane returns. Keys may be six times as long in JSON. */
+export function packedList(root: ListRoot, body: Uint8Array): LongList | string {
+  const list = parseList(root, body);
+  return root === "Delete" ? list : JSON.stringify(list);
+}
+
 export async function listIn(call: Call, root: ListRoot): Promise<LongList> {
   const body = await call.payload(LONG_XML_BYTES_MAX, root === "Delete").bytes();
   if (body.length <= SHORT_BYTES) return parseList(root, body);
   const json = await call.services.lanes.parseList(root, body);
+  if (typeof json !== "string") return json;
   if (json.length <= LONG_JSON_LENGTH) return JSON.parse(json);
   await pause(call);
   const list = JSON.parse(json);

@@ -41,10 +41,11 @@ import {
   type Summary,
   storeData,
 } from "./data/object-data.ts";
+import type { ListItem } from "./data/plans.ts";
 import { S3Error } from "./errors.ts";
 import { chosenParts, etagOf, manifestOf, objectChecksum, uploadedParts } from "./listed-parts.ts";
 import { checkRepeatedLocks } from "./lock/headers.ts";
-import { type ListItem, listIn } from "./long-lists.ts";
+import { listIn } from "./long-lists.ts";
 import { checksumXml, partNumberOf } from "./object-read.ts";
 import { dataPayload } from "./object-write.ts";
 import type { Source } from "./payload.ts";

@@ -22,15 +22,16 @@ import { BODY_BYTES_MAX, type Call } from "./call.ts";
 import { checksumHeaders } from "./checksums.ts";
 import { encryptionOf, newDataKey, sealerFor } from "./data/encryption.ts";
 import { checkQuota, type Stored, storeData } from "./data/object-data.ts";
+import type { ListItem } from "./data/plans.ts";
 import { asS3Error, refusalOf, S3Error } from "./errors.ts";
-import { inSlices, type ListItem, listIn, pause, required } from "./long-lists.ts";
+import { inSlices, listIn, pause, required } from "./long-lists.ts";
 import { checkVersionId } from "./object-read.ts";
 import type { Payload, Source } from "./payload.ts";
 import { checkKey, countOf, type S3Response } from "./request.ts";
 import { element, leaf, xmlResponse } from "./xml.ts";
 
 /** The characters of all keys in one command, which the leader evaluates in one step. */
-const COMMAND_KEYS_LENGTH_MAX = 32 * 1_024;
+const COMMAND_KEYS_LENGTH_MAX = 8 * 1_024;
 
 /** The body of a PutObject or UploadPart. */
 export function dataPayload(call: Call): Payload {

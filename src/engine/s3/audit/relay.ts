@@ -21,7 +21,7 @@ import { auditOf } from "./trail.ts";
 /** Leaves that are added and not yet published. */
 const WINDOW_COUNT = 8_192;
 /** Leaves that are signed in one turn of the event loop. */
-const BATCH_COUNT = 256;
+const BATCH_COUNT = 64;
 /** After this long without a published leaf, all are sent again. */
 const STALL_MS = 5_000;
 const SAVE_MS = 1_000;

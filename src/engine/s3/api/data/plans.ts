@@ -100,10 +100,14 @@ export type RequestLane = {
 
 export type ListRoot = "Delete" | "CompleteMultipartUpload";
 
+/** The texts of an item's elements, by their names. */
+export type ListItem = Readonly<Record<string, string | undefined>>;
+export type LongList = { readonly items: readonly ListItem[]; readonly isQuiet: boolean };
+
 /** Jobs for any lane. */
 export type LaneJobs = {
   hash(plan: ReadPlan, sizes: readonly number[]): Promise<Digest[]>;
-  /** Gives JSON, which costs less than the runtime's copy of many objects. */
-  parseList(root: ListRoot, body: Uint8Array): Promise<string>;
+  /** A string is the list's JSON, which costs less than the runtime's copy of many objects. */
+  parseList(root: ListRoot, body: Uint8Array): Promise<LongList | string>;
   readWhole(spans: readonly Span[]): Promise<Uint8Array>;
 };
