@@ -364,3 +364,20 @@ test("a stored batch whose file finds no space is fatal, because `full` would me
   expect(outcome).toMatchObject({ code: "STORE_SYNC_FAILED" });
   await disk.close();
 });
+
+test("a batch that is copied over several turns is stored whole, and before the next", async () => {
+  const disk = await openDisk(folder());
+  const batch = Array.from({ length: 7 }, (_, at) => ({
+    op: "put" as const,
+    key: Uint8Array.of(1, at),
+    value: new Uint8Array(1_000_000).fill(at + 1),
+  }));
+  const later = { op: "put", key: Uint8Array.of(1, 6), value: utf8("later") } as const;
+  await Promise.all([disk.write({ db: "log", batch }), disk.write({ db: "log", batch: [later] })]);
+  {
+    using snap = disk.snapshot();
+    for (const { key, value } of [...batch.slice(0, 6), later])
+      expect(Buffer.compare(snap.get("log", key) ?? utf8(""), value)).toBe(0);
+  }
+  await disk.close();
+});

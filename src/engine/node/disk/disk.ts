@@ -10,6 +10,7 @@
  */
 
 import { chmodSync, existsSync, mkdirSync, statSync } from "node:fs";
+import { open } from "node:fs/promises";
 import { join } from "node:path";
 import type { Batch, CopiedRows, Db, FileChange, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -26,6 +27,7 @@ import { mirrorEnvironment } from "../../store/mirrored.ts";
 import { canCreateFiles, roomBytesOf, type Space, spaceOf } from "../../store/os/file-system.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import type { Views } from "../../sync/state.ts";
+import { atTurnsEnd } from "../os/turn.ts";
 import { type Compacted, removeCopy, replaceByCopy, untilUnread, writeCopy } from "./compact.ts";
 import { changeFile, type FileCalls, fileCalls, insidePath } from "./file-changes.ts";
 import type { Flusher } from "./flusher.ts";
@@ -43,6 +45,7 @@ import {
 
 export type DiskWrite = {
   readonly db: Db;
+  /** Except for `small`, its bytes must not change until the write has ended. */
   readonly batch: Batch;
   /** Rows to put before the batch. */
   readonly copied?: CopiedRows;
@@ -212,6 +215,7 @@ class RealDisk implements Disk {
           create: create ?? (this.create || name === "small"),
           onErased: () => this.pages.erased(),
           pause: () => Bun.sleep(OPENED_MS),
+          turn: name === "small" ? undefined : () => new Promise(atTurnsEnd),
           reserveAside: this.flusher?.reserve,
           keepsFor: this.flusher && (name === "log" ? "any" : "this"),
           trustsMisses: name === "small",
@@ -430,6 +434,8 @@ class RealDisk implements Disk {
     const old = this.environment(name);
     await Promise.all(this.writing); // those that come later wait for the compaction
     const bytesBefore = old.stat().fileBytes;
+    // The last close of a replaced file frees its pages and blocks, so a thread of the pool does it.
+    await using _last = await open(this.dataPath(name));
     try {
       const rows = await writeCopy(folder, old, DATABASES[name], () => {
         this.mustBeUsable();

@@ -10,7 +10,8 @@ export type FlushJob =
 /** Whether it worked, or the code and the message of the system's error. */
 export type FlushResult = boolean | readonly [code: unknown, message: string];
 
-export const SLOT_BYTES = 256 * 1_024;
+/** The largest vote fits. Pages that no vote has reached take no memory. */
+export const SLOT_BYTES = 5 * 1_024 * 1_024;
 const HEAD_BYTES = 32;
 /** Indexes of `words`. The length is 0 while the slot is empty. */
 const JOB_COUNT = 0;

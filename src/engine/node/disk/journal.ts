@@ -28,7 +28,7 @@ import type { Batch, Op } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { BATCH_OPS_MAX, copiedOps, encodeBatch, encodedOpBytes } from "../../store/batch.ts";
-import { encodeRecord } from "../../store/journal-record.ts";
+import { encodeRecord, recordBytes } from "../../store/journal-record.ts";
 import { JournalRows, ownOp } from "../../store/journal-rows.ts";
 import { treeSnapshot } from "../../store/memory.ts";
 import { isNoSpace, syncFolder, syncFolderNow } from "../../store/os/file-system.ts";
@@ -36,6 +36,7 @@ import { type Tree, treeBytes, treeCount, treeIterate } from "../../store/tree.t
 import type { Store, StoreSnapshot, StoreStat } from "../../store/types.ts";
 import { payloadOf, wroteAtOf } from "../../store/value.ts";
 
+import { afterNextTurn } from "../os/turn.ts";
 import {
   faultBefore,
   GROW_BYTES,
@@ -68,6 +69,9 @@ const CARRIED_COUNT = 256;
 const OVERDUE_BYTES = 2 * SEGMENT_BYTES;
 /** The rows of a full record are split into batches of this size. */
 const PART_BYTES = 2 * 1_024 * 1_024;
+
+/** A record that is longer, or has all rows, is not made in the turn that made its batches. */
+const LONG_RECORD_BYTES = 512 * 1_024;
 
 export type JournalStore = Store & {
   /** Rereads the current file. Says what a start would fail on, or null. */
@@ -299,6 +303,7 @@ class Journal {
     const rotates = mustRotate || (mayRotate && isLongEnough(this.end, this.rows.tree));
     const into = rotates ? (this.current === 0 ? 1 : 0) : this.current;
     const at = rotates ? 0 : this.end;
+    if (rotates || recordBytes(parts) > LONG_RECORD_BYTES) await new Promise<void>(afterNextTurn);
     const record = encodeRecord(
       sequence,
       rotates,

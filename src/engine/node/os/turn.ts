@@ -9,6 +9,9 @@ export function atTurnsEnd(work: () => void): void {
   if (due.push(work) === 1) setImmediate(endTurn);
 }
 
+/** Sockets and timers have had their turn by then, which the end of this one does not ensure. */
+export const afterNextTurn = (work: () => void): void => atTurnsEnd(() => atTurnsEnd(work));
+
 function endTurn(): void {
   for (const work of due.splice(0)) work();
 }

@@ -30,6 +30,8 @@ export type CommitOptions = {
    * it the whole process blocks.
    */
   readonly pause?: () => Promise<void>;
+  /** With it, a long batch is copied over several turns, and must not change until it is committed. */
+  readonly turn?: (() => Promise<void>) | undefined;
   /** Reserves space in another thread, so that a stalled disk does not block this one. */
   readonly reserveAside?: ReserveAside | undefined;
 };
@@ -62,6 +64,7 @@ export class Committer {
   private readonly room: Room;
   private readonly onErased: () => void;
   private readonly pause: CommitOptions["pause"];
+  readonly turn: CommitOptions["turn"];
   private readonly queue: Pending[] = [];
   private running: Promise<void> | null = null;
   private broken: EngineError | null = null;
@@ -74,6 +77,7 @@ export class Committer {
     this.readers = readers;
     this.onErased = options.onErased ?? (() => {});
     this.pause = options.pause;
+    this.turn = options.turn;
     this.space = new FileSpace(dataPath, options.reserveAside);
     this.room = new Room(dataPath, pageBytes, this.space, readers);
   }
@@ -101,6 +105,9 @@ export class Committer {
     await null; // batches asked for in the same turn go together
     while (this.queue.length > 0) {
       const group = this.nextGroup();
+      for (const { parts } of group)
+        for (const { encoded } of parts)
+          for (const copy of encoded.copies) await this.turn?.().then(copy);
       const failure =
         this.broken ?? (await this.lock.committing(() => this.write(group), this.pause));
       for (const pending of group) failure === null ? pending.resolve() : pending.reject(failure);

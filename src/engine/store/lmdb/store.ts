@@ -221,7 +221,13 @@ class LmdbEnvironment<Name extends string> {
       commit: (batches, wroteAt = 0, copied = undefined) =>
         this.commit(() =>
           this.names.flatMap((name) =>
-            partsOf(this.place(name).db, wroteAt, batches[name], copied?.[name]),
+            partsOf(
+              this.place(name).db,
+              wroteAt,
+              batches[name],
+              copied?.[name],
+              this.committer.turn !== undefined,
+            ),
           ),
         ),
       checkPlaces: (name, batch) => {

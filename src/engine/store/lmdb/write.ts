@@ -20,6 +20,8 @@ export type EncodedOps = {
   longest(): number;
   /** The first key of copied rows, which are in key order. Null for other operations. */
   readonly copiedFrom: Uint8Array | null;
+  /** Each copies some more of a long batch's values. All must have run before `apply`. */
+  readonly copies: (() => void)[];
   /** Inside a transaction, or inside a list of operations that becomes one. A range must be inside a transaction. */
   apply(db: Native, append: boolean, onErased: () => void): void;
 };
@@ -42,22 +44,26 @@ const APPEND = { append: true };
  */
 const RANGE_KEYS_MAX = 512;
 
-/** The encoded operations for one database, in order. */
+/** A longer batch whose values are lent is copied in steps of about this size. */
+const COPY_BYTES = 2 * 1_024 * 1_024;
+
+/** The encoded operations for one database, in order. With `isLent`, the batch must not change until it is committed. */
 export function partsOf(
   db: Native,
   wroteAt: number,
   batch: Batch = [],
   copied: CopiedRows = [],
+  isLent = false,
 ): Part[] {
   checkBatch(batch);
   const parts: Part[] = [];
   if (copied.length > 0) parts.push({ db, encoded: encodeCopied(copied) });
-  if (batch.length > 0) parts.push({ db, encoded: encodeOps(batch, wroteAt) });
+  if (batch.length > 0) parts.push({ db, encoded: encodeOps(batch, wroteAt, isLent) });
   return parts;
 }
 
-/** Copies into a private buffer, so the caller may modify what it passed. */
-function encodeOps(batch: Batch, wroteAt: number): EncodedOps {
+/** Copies into a private buffer, so the caller may modify a batch that it has not lent. */
+function encodeOps(batch: Batch, wroteAt: number, isLent: boolean): EncodedOps {
   let bytes = 0;
   for (const op of batch)
     bytes +=
@@ -74,17 +80,35 @@ function encodeOps(batch: Batch, wroteAt: number): EncodedOps {
     at += part.length;
     return at;
   };
+  const isInSteps = isLent && bytes > COPY_BYTES;
   let hasRange = false;
   let hasPut = false;
   const ops = batch.map((op): Encoded => {
     const keyAt = at;
     const keyEnd = copy(op.key);
-    if (op.op === "put") at = writeStored(buffer, at, op.key, op.value, op.wroteAt ?? wroteAt);
+    if (op.op === "put" && isInSteps) at += STORED_HEADER_BYTES + op.value.length;
+    else if (op.op === "put") at = writeStored(buffer, at, op.key, op.value, op.wroteAt ?? wroteAt);
     else if (op.op === "delRange") copy(op.end);
     hasPut ||= op.op === "put";
     hasRange ||= op.op === "delRange";
     return { op: op.op, keyAt, keyEnd, end: at };
   });
+  const copies: (() => void)[] = [];
+  if (isInSteps)
+    for (const some of Map.groupBy(batch.entries(), ([index]) =>
+      Math.floor((ops[index] as Encoded).keyEnd / COPY_BYTES),
+    ).values())
+      copies.push(() => {
+        for (const [index, op] of some)
+          if (op.op === "put")
+            writeStored(
+              buffer,
+              (ops[index] as Encoded).keyEnd,
+              op.key,
+              op.value,
+              op.wroteAt ?? wroteAt,
+            );
+      });
   const apply = (db: Native, _append: boolean, onErased: () => void): void => {
     const lent = new LentRow(buffer);
     for (const { op, keyAt, keyEnd, end } of ops) {
@@ -99,7 +123,7 @@ function encodeOps(batch: Batch, wroteAt: number): EncodedOps {
       (length, { op, keyEnd, end }) => (op === "put" ? Math.max(length, end - keyEnd) : length),
       0,
     );
-  return { count: ops.length, bytes, hasRange, hasPut, longest, copiedFrom: null, apply };
+  return { count: ops.length, bytes, hasRange, hasPut, longest, copiedFrom: null, copies, apply };
 }
 
 /** Copied rows, left in place. */
@@ -127,7 +151,16 @@ function encodeCopied(copied: CopiedRows): EncodedOps {
       }
     }
   };
-  return { count, bytes, hasRange: false, hasPut: count > 0, longest, copiedFrom, apply };
+  return {
+    count,
+    bytes,
+    hasRange: false,
+    hasPut: count > 0,
+    longest,
+    copiedFrom,
+    copies: [],
+    apply,
+  };
 }
 
 /**
