@@ -1,9 +1,11 @@
 /** The HTTP server against clients that mean no good: paths, slowness, size, framing. Raw sockets, so that nothing is tidied on the way. */
 
 import { afterEach, describe, expect, spyOn, test } from "bun:test";
+import { randomBytes } from "node:crypto";
 import { connect } from "node:net";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { type HttpHandler, textAnswer } from "../../src/engine/http/types.ts";
+import { bodyOf, type HttpHandler, textAnswer } from "../../src/engine/http/types.ts";
+import { gzipped } from "../../src/engine/node/http/gzip.ts";
 import {
   HTTP_LIMITS,
   type HttpLimits,
@@ -640,4 +642,21 @@ describe("connection limits", () => {
     expect(log.mock.calls.join()).toContain("secret path /var/lib");
     log.mockRestore();
   });
+});
+
+test("a long body in parts arrives whole, also compressed, and a HEAD gets only its length", async () => {
+  const parts = [10, 700_000, 0, 900_000].map((bytes) => randomBytes(bytes));
+  const whole = Buffer.concat(parts);
+  const port = await serve((request) =>
+    gzipped(request, { status: 200, headers: {}, ...bodyOf(parts) }),
+  );
+  for (const encoding of ["identity", "gzip"]) {
+    const answer = await fetch(`http://127.0.0.1:${port}/`, {
+      headers: { "accept-encoding": encoding },
+    });
+    expect(whole.equals(await answer.bytes())).toBeTrue();
+  }
+  const { text } = await talk(port, ["HEAD / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"]);
+  expect(text).toContain(`content-length: ${whole.length}\r\n`);
+  expect(text).toEndWith("\r\n\r\n");
 });

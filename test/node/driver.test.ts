@@ -348,3 +348,24 @@ test("after a request that came alone the next is not delayed, until several com
   expect(steppedAtOnce).toEqual([0, 1, 1, 0, 0, 1]);
   await driver.close();
 });
+
+test("with `turnMs`, the events after a long step wait for a later turn, in order", async () => {
+  const heard: number[] = [];
+  const step = (event: Event<number, never>): ToyEffect[] => {
+    if (event.kind !== "request") return [];
+    heard.push(event.body);
+    // The requests that a step causes form one round.
+    if (event.body === 0) for (const body of [1, 2, 3]) answers.push(driver.request(CLIENT, body));
+    else Bun.sleepSync(2);
+    return [{ kind: "answer", id: event.id, body: `${event.body}` }];
+  };
+  const answers: Promise<string>[] = [];
+  const { disk } = new HandDisk();
+  const driver = openDriver({ core: { name: "slow", step }, disk, connect: nowhere, turnMs: 1 });
+  void driver.request(CLIENT, 0);
+  answers.push(driver.request(CLIENT, 4));
+  expect(heard).not.toContain(2);
+  expect(await Promise.all(answers)).toEqual(["1", "2", "3", "4"]);
+  expect(heard).toEqual([0, 1, 2, 3, 4]);
+  await driver.close();
+});

@@ -83,28 +83,6 @@ export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   return joined;
 }
 
-const JOINED_PER_TURN_BYTES = 4 * 1_024 * 1_024;
-
-/** Like `joinBytes`, and other work gets a turn after every few MiB. A single part is not copied. */
-export async function joinInTurns(
-  parts: readonly Uint8Array[],
-  turn: () => Promise<void>,
-): Promise<Uint8Array> {
-  if (parts.length === 1) return parts[0] as Uint8Array;
-  const joined = new Uint8Array(parts.reduce((sum, { length }) => sum + length, 0));
-  let at = 0;
-  let turnAt = JOINED_PER_TURN_BYTES;
-  for (const part of parts) {
-    if (at >= turnAt) {
-      turnAt = at + JOINED_PER_TURN_BYTES;
-      await turn();
-    }
-    putBytes(joined, at, part);
-    at += part.length;
-  }
-  return joined;
-}
-
 /** Smaller arrays are left to the garbage collector. */
 export const LET_GO_BYTES_MIN = 64 * 1_024;
 

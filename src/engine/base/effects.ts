@@ -94,12 +94,12 @@ export interface Snapshot {
   row(db: Db, key: Uint8Array): Row | undefined;
   /** The version kept with the value of this key, or undefined where there is no such key. */
   wroteAt(db: Db, key: Uint8Array): number | undefined;
-  /** Rows with `from <= key < to` in key order, or from the high end when `reverse`. With `isKeysOnly`, and no other option, the values may be empty. */
+  /** Rows with `from <= key < to` in key order, or from the high end when `reverse`. With `isKeysOnly`, and no other option, the values may be empty. With `isBorrowed`, each is valid only until the next read. */
   range(
     db: Db,
     from: Uint8Array,
     to: Uint8Array,
-    options?: { reverse?: boolean; limit?: number; isKeysOnly?: boolean },
+    options?: { reverse?: boolean; limit?: number; isKeysOnly?: boolean; isBorrowed?: boolean },
   ): Iterable<readonly [key: Uint8Array, value: Uint8Array]>;
   /** Size in bytes, or null where there is no such file. */
   fileSize(file: string): number | null;

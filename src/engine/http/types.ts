@@ -3,7 +3,7 @@
  * one from the request line and is never normalised. All errors share one JSON shape, built from
  * the table in base/errors.ts.
  */
-import { utf8 } from "../base/bytes.ts";
+import { joinBytes, utf8 } from "../base/bytes.ts";
 import { EngineError, type ErrorCode, errorTable } from "../base/errors.ts";
 
 export type HttpRequest = {
@@ -29,6 +29,8 @@ export type HttpAnswer = {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array;
+  /** The rest of a long body. */
+  readonly more?: readonly Uint8Array[];
   /**
    * Replaces `body`: yields pieces until it ends or `signal` is aborted. The next piece is
    * requested once the client has read the previous one. It must yield more often than the
@@ -43,6 +45,22 @@ export type HttpHandler = (request: HttpRequest) => Promise<HttpAnswer> | HttpAn
 const RETRY_AFTER_S = 1;
 
 export const NO_STORE = { "cache-control": "no-store" } as const;
+
+const JOINED_BYTES_MAX = 1_024 * 1_024;
+
+const bytesIn = (parts: readonly Uint8Array[]): number =>
+  parts.reduce((sum, { length }) => sum + length, 0);
+
+/** A long body is sent in its parts, since a copy of it would make the collector stop the thread. */
+export function bodyOf(parts: readonly Uint8Array[]): Pick<HttpAnswer, "body" | "more"> {
+  const [body] = parts;
+  if (body === undefined || (parts.length > 1 && bytesIn(parts) <= JOINED_BYTES_MAX))
+    return { body: joinBytes(parts) };
+  return { body, more: parts.slice(1) };
+}
+
+export const bodyBytesOf = ({ body, more }: HttpAnswer): number =>
+  body.length + (more === undefined ? 0 : bytesIn(more));
 
 export const textAnswer = (
   status: number,

@@ -9,7 +9,7 @@ import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { BrokenInvariant, unreachable } from "../base/invariant.ts";
 import type { Disk, DiskWrite } from "./disk/disk.ts";
-import { atTurnsEnd } from "./os/turn.ts";
+import { afterNextTurn, atTurnsEnd } from "./os/turn.ts";
 
 /**
  * Maximum requests awaiting an answer. Further ones are refused with LOG_BUSY, which bounds memory
@@ -26,6 +26,9 @@ const REQUEST_MS = 90_000;
 const EXPIRY_CHECKS = 9;
 /** The longest wait that one system timer can hold. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
+
+/** Shorter steps do not count towards `turnMs`, so they cost no further turn. */
+const LONG_STEP_MS = 0.5;
 
 const AT_ONCE = Promise.resolve();
 
@@ -61,6 +64,8 @@ export type DriverOptions<Request, Answer, Send, Reply> = {
   readonly unanswered?: (body: Request, cause: EngineError) => EngineError;
   /** Longest wait for an answer, on top of the caller's timeout. Default: 90 s. */
   readonly requestMs?: number;
+  /** Once long steps have taken this time in one turn, further events wait for a later one. Not with `joins`. */
+  readonly turnMs?: number;
 };
 
 export type Driver<Request, Reply> = {
@@ -114,6 +119,9 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private readonly joins: (body: Request) => boolean;
   private readonly unanswered: (body: Request, cause: EngineError) => EngineError;
   private readonly requestMs: number;
+  private readonly turnMs: number | null;
+  /** What long steps have taken in this turn. */
+  private busyMs = 0;
   private readonly end: (ending: Ending<Reply>) => void;
   /** Queued events. Timer events carry a token, since the timer may be disarmed before delivery. */
   private queue: { event: Waiting<Request, Answer>; token?: number }[] = [];
@@ -157,6 +165,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.joins = options.joins ?? (() => false);
     this.unanswered = options.unanswered ?? ((_, cause) => cause);
     this.requestMs = options.requestMs ?? REQUEST_MS;
+    this.turnMs = options.turnMs ?? null;
     this.transport = options.connect({
       message: (from, requestId, body) =>
         this.push({ kind: "message", timeMs: Date.now(), upMs: 0, from, requestId, body }),
@@ -256,6 +265,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
 
   /** Duty 1: one event at a time. Duty 5: one snapshot serves a whole round, since `stored` never arrives within one. */
   private pump(): void {
+    if (this.isSpent) return;
     this.stepping = true;
     try {
       using snap = this.disk.snapshot();
@@ -271,6 +281,11 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
             event.more = this.joins(event.body) && this.joins(next.body); // duty 11
           event.upMs = performance.now(); // the time of delivery, not of arrival: a lease may have expired in between
           this.take(this.core.step(event, snap));
+          if (this.turnMs === null) continue;
+          this.spend(performance.now() - event.upMs);
+          if (!this.isSpent) continue;
+          this.queue = round.slice(at).concat(this.queue);
+          return;
         }
       }
     } catch (error) {
@@ -279,6 +294,21 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
       this.stepping = false;
     }
   }
+
+  private get isSpent(): boolean {
+    return this.turnMs !== null && this.busyMs >= this.turnMs;
+  }
+
+  private spend(stepMs: number): void {
+    if (stepMs < LONG_STEP_MS) return;
+    if (this.busyMs === 0) afterNextTurn(this.rested);
+    this.busyMs += stepMs;
+  }
+
+  private readonly rested = (): void => {
+    this.busyMs = 0;
+    this.goOn();
+  };
 
   /** Duty 6: a timer disarmed or replaced after its time came, but before its turn, does not fire. */
   private fired(event: Waiting<Request, Answer>, token: number): boolean {

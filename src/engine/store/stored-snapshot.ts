@@ -88,7 +88,7 @@ export abstract class StoredSnapshot implements StoreSnapshot {
         return;
       }
       for (const [key, stored] of this.rows(from, to, options)) {
-        const value = this.opened(key, stored, options?.onDamaged);
+        const value = this.opened(key, stored, options);
         if (value !== null) yield [key, value];
         this.checkOpen();
       }
@@ -177,11 +177,13 @@ export abstract class StoredSnapshot implements StoreSnapshot {
   private opened(
     key: Uint8Array,
     stored: Uint8Array,
-    onDamaged: RangeOptions["onDamaged"],
+    options: RangeOptions | undefined,
   ): Uint8Array | null {
-    if (onDamaged === undefined) return openStored(this.name, key, stored);
+    const open = options?.isBorrowed === true ? viewStored : openStored;
+    const onDamaged = options?.onDamaged;
+    if (onDamaged === undefined) return open(this.name, key, stored);
     try {
-      return openStored(this.name, key, stored);
+      return open(this.name, key, stored);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       onDamaged(error);

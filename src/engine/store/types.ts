@@ -21,6 +21,8 @@ export type RangeOptions = {
   readonly limit?: number;
   /** For `iterate`, without other options: the values may be empty. */
   readonly isKeysOnly?: boolean;
+  /** For `iterate`: a value may be a view that the next read overwrites. */
+  readonly isBorrowed?: boolean;
   /**
    * For `iterate`: called for each row with a wrong checksum, after which the scan continues.
    * Without it, the scan throws there.

@@ -134,6 +134,32 @@ test("a bundle longer than the largest value is stored in parts, and truncation 
   expect(snap.dump()).toEqual(want.dump());
 });
 
+test("any range is read from a bundle's rows, wherever in a record the first row ends", () => {
+  // With 64 entries of 65,534 bytes, the first row ends just before a record.
+  for (const shorter of [0, 1, 2, 3]) {
+    const lengthOf = (at: number): number =>
+      at < 64 ? 65_534 - (at === 0 ? shorter : 0) : 300 + at;
+    const entries = Array.from({ length: 256 }, (_, at) => new Uint8Array(lengthOf(at)).fill(at));
+    const snap = new MapSnapshot();
+    snap.apply(growOps(snap, entries));
+    for (const [from, to, bytesMax, end] of [
+      [0, 256, Number.POSITIVE_INFINITY, 256],
+      [63, 66, 100_000, 66],
+      [64, 65, 1, 65],
+      [65, 256, 1_000, 67],
+      [1, 256, 200_000, 4],
+    ] as const) {
+      const read = new LogReader(snap, LOG).entries(from, to, bytesMax);
+      expect([read.to, Buffer.compare(read.bundle, bundleOf(entries.slice(from, end)))]).toEqual([
+        end,
+        0,
+      ]);
+    }
+    snap.apply([{ op: "del", key: Uint8Array.of(...logKeys.bundle(LOG, 0), 1) }]);
+    expect(codeOf(() => new LogReader(snap, LOG).entries(0, 1, 1))).toBe("STORE_CORRUPT");
+  }
+});
+
 test("appending beyond the end is refused", () => {
   const snap = grown(10);
   const hashes = leafHashes(bundleOf(entriesOf(0, 300)));

@@ -72,21 +72,31 @@ function copyTo(bench: Bench, size: number): string | undefined {
   return last;
 }
 
-test("a bundle of several rows is joined in one step, and written in the next", () => {
+test("a long bundle is joined in several steps, and later requests wait for it", () => {
   const bench = receiver();
-  const long = bundleOf(range(0, 256).map((at) => new Uint8Array(17_000).fill(at)));
-  const hashes = leafHashes(long);
-  bench.request(P, { kind: "copy.order", ...scope, start: 0, hashes });
+  const entries = range(0, 258).map((at) => new Uint8Array(17_000 + at).fill(at));
+  const send = (from: number, to: number): number =>
+    bench.request(P, {
+      kind: "copy.entries",
+      ...scope,
+      start: from,
+      bundle: bundleOf(entries.slice(from, to)),
+    });
+  bench.request(P, {
+    kind: "copy.order",
+    ...scope,
+    start: 0,
+    hashes: leafHashes(bundleOf(entries)),
+  });
+  send(0, 255);
   bench.storeAll();
-  const id = bench.request(P, { kind: "copy.entries", ...scope, start: 0, bundle: long });
-  expect([bench.writes.length, bench.fire("commit"), said(bench, id)]).toEqual([
-    0,
-    true,
-    undefined,
-  ]);
+  const ids = [send(255, 257), send(257, 258)];
+  expect(bench.writes).toBeEmpty();
+  while (bench.fire("store"));
   bench.storeAll();
-  expect(said(bench, id)).toBe("copy.stored");
-  expect(Buffer.compare(new LogReader(bench.snap, scope.log).entryBundle(0, 256), long)).toBe(0);
+  expect(ids.map((id) => said(bench, id))).toEqual(["copy.stored", "copy.stored"]);
+  const { bundle } = new LogReader(bench.snap, scope.log).entries(0, 258, Number.POSITIVE_INFINITY);
+  expect(Buffer.compare(bundle, bundleOf(entries))).toBe(0);
 });
 
 describe("a full disk", () => {

@@ -388,6 +388,20 @@ describe("storage quorum", () => {
     expect(linesOf(bench, id).length).toBe(90);
   });
 
+  test("a put has at most 8,192 entries", () => {
+    const bench = storage(A);
+    bench.request(CLIENT, {
+      kind: "add",
+      bundle: bundleOf(range(0, 9_000).map((i) => Uint8Array.of(i >> 8, i))),
+    });
+    while (bench.fire("form"));
+    bench.storeNext();
+    const bundles = puts(bench).map(
+      ({ body }) => (body as Extract<Request, { kind: "storage.put" }>).bundle,
+    );
+    expect(bundles.map(bundleCount)).toEqual([8_192, 808]);
+  });
+
   test("a silent peer has two seconds", () => {
     const bench = storage(A);
     add(bench, 1);

@@ -5,9 +5,10 @@
  * knows only the client messages.
  */
 
-import { concatBytes, joinInTurns, utf8 } from "../../base/bytes.ts";
+import { concatBytes, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import {
+  bodyOf,
   errorAnswer,
   type HttpAnswer,
   type HttpRequest,
@@ -163,8 +164,7 @@ async function scan(
   if (limit === 0) throw new EngineError("USAGE", "limit is 0: expected at least 1");
   const prefix = keyIn(request.target, "prefix") ?? NO_KEY;
   mustBe(await ask({ kind: "table.read", ...freshnessOf(query, request) }), "table.version");
-  const store = revisions();
-  const { parts, result } = await store.list({ prefix, after, limit }, request);
+  const { parts, result } = await revisions().list({ prefix, after, limit }, request);
   const { readVersion, more } = result;
   const headers = {
     ...NO_STORE,
@@ -172,7 +172,7 @@ async function scan(
     "x-cairn-read-version": String(readVersion),
     "x-cairn-more": String(more),
   };
-  return { status: 200, headers, body: await joinInTurns(parts, store.ports.turn) };
+  return { status: 200, headers, ...bodyOf(parts) };
 }
 
 /**

@@ -2,10 +2,11 @@
  * The JSON form of the etcd API (docs/store.md): `POST /v3/kv/range` and so on, with bytes in base64
  * and numbers of 64 bits as text. A stream is one JSON object on each line.
  */
-import { fromUtf8, joinBytes, joinInTurns, utf8 } from "../../base/bytes.ts";
+import { fromUtf8, joinBytes, utf8 } from "../../base/bytes.ts";
 import { admitCaller, bearerOf, mustBeLocal } from "../../http/access.ts";
 import { metricsAnswer } from "../../http/metrics.ts";
 import {
+  bodyOf,
   type HttpAnswer,
   type HttpRequest,
   jsonAnswer,
@@ -111,13 +112,12 @@ export async function callJson(
     : request;
   const answer = await api.call(name, messages[0] ?? {}, credentials, client, "json");
   const { parts, rest } = method.encoded(answer, "json");
-  const first = await joinInTurns(parts, turn);
-  if (rest === null) return { status: 200, headers: HEADERS, body: first };
+  if (rest === null) return { status: 200, headers: HEADERS, ...bodyOf(parts) };
   return {
     status: 200,
     headers: HEADERS,
     body: NOTHING,
-    stream: piecesOf(first, rest, request.signal),
+    stream: piecesOf(joinBytes(parts), rest, request.signal),
   };
 }
 

@@ -1,9 +1,9 @@
 /**
  * The admin port's routes for applications' tokens (docs/http-api.md).
  */
-import { fromUtf8, joinInTurns, utf8 } from "../../base/bytes.ts";
+import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { type JsonAnswer, jsonAnswer } from "../../http/types.ts";
+import { bodyOf, type JsonAnswer, jsonAnswer } from "../../http/types.ts";
 import { type LargeRead, rowsUnder } from "../../paxos/services/large-read.ts";
 import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { GRANT_COUNT_MAX, rowKeys, type Token } from "../schema.ts";
@@ -86,7 +86,7 @@ export async function listTokens(
 ): Promise<JsonAnswer<{ readonly tokens: TokenRow[] }>> {
   await store.catchUp();
   const { parts } = await store.gathered(tokensRead, null, client);
-  return { ...jsonAnswer(200, { tokens: [] }), body: await joinInTurns(parts, store.ports.turn) };
+  return { ...jsonAnswer(200, { tokens: [] }), ...bodyOf(parts) };
 }
 
 /** Throws a KvFault too. */

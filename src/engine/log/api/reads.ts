@@ -9,6 +9,7 @@ import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
 import {
+  bodyOf,
   errorAnswer,
   type HttpAnswer,
   type HttpRequest,
@@ -19,6 +20,7 @@ import {
   textAnswer,
 } from "../../http/types.ts";
 import { cosignerName } from "../format/cosignature.ts";
+import { BUNDLE_COUNT } from "../format/entry.ts";
 import { leafHashesInSteps } from "../format/merkle.ts";
 import { vkeyOf } from "../format/note.ts";
 import { encodeProof } from "../format/proof-file.ts";
@@ -35,23 +37,28 @@ const IMMUTABLE = { "cache-control": "public, max-age=31536000, immutable" } as 
  * sign a new head.
  */
 const FRESH = { "cache-control": "max-age=2" } as const;
+const TILE_HEADERS = { "content-type": "application/octet-stream", ...IMMUTABLE } as const;
+/** What one step reads of a bundle, which may have 16 MiB. */
+const PART_BYTES_MAX = 2 * 1_024 * 1_024;
 const DECIMAL = /^(?:0|[1-9][0-9]{0,15})$/;
 
 export const logVkey = (config: Pick<MergeConfig, "origin" | "logPublicKey">): string =>
   vkeyOf(config.origin, 1, config.logPublicKey);
 
-/** The steps that check a bundle, and then give the answer. They need no snapshot. */
+type Snapshots = () => Snapshot & Disposable;
+/** The steps that read and check a bundle, and then give the answer. No snapshot is open between them. */
 type Proving = Generator<number, HttpAnswer>;
 
 /** `path` is relative to the log's URL: `checkpoint`, `tile/0/000`, or empty for the log itself. */
 export function answerLogRead(
   request: Pick<HttpRequest, "method" | "target">,
   path: string,
-  snap: Snapshot,
+  snapshot: Snapshots,
   config: MergeConfig,
 ): HttpAnswer | Proving {
   if (request.method !== "GET" && request.method !== "HEAD")
     return methodRefused(request.method, "GET, HEAD");
+  using snap = snapshot();
   const published = rows.published(snap, config.log);
   if (path === "") return jsonAnswer(200, logInfo(config, published));
   if (published === null)
@@ -66,7 +73,7 @@ export function answerLogRead(
   const tile = parseTilePath(path);
   return tile === null
     ? notThere(`${path} is not a path of this log`)
-    : tileAnswer(tile, path, snap, config, published);
+    : tileAnswer(tile, path, snap, config, published, snapshot);
 }
 
 function logInfo(config: MergeConfig, published: Head | null): object {
@@ -91,31 +98,49 @@ function tileAnswer(
   snap: Snapshot,
   config: MergeConfig,
   published: Head,
+  snapshot: Snapshots,
 ): HttpAnswer | Proving {
   const there = tileWidth(level, n, published.size);
   if (width > there)
     return notThere(
       `${path}: this tile has ${there} of ${width} at the published size, ${published.size}`,
     );
-  const reader = new LogReader(snap, config.log);
-  const body = level === "entries" ? reader.entryBundle(n, width) : reader.tile(level, n, width);
-  const headers = { "content-type": "application/octet-stream", ...IMMUTABLE };
-  const answer = { status: 200, headers, body };
-  return level === "entries"
-    ? proven(answer, n, reader.orderHashes(n * 256, n * 256 + width))
-    : answer;
+  if (level === "entries")
+    return bundleAnswer(n * BUNDLE_COUNT, n * BUNDLE_COUNT + width, config, snapshot);
+  return {
+    status: 200,
+    headers: TILE_HEADERS,
+    body: new LogReader(snap, config.log).tile(level, n, width),
+  };
 }
 
-/** Checks a bundle's entries against the order, so that corruption is an error and is never served. */
-function* proven(answer: HttpAnswer, n: number, order: Uint8Array): Proving {
-  const hashes = yield* leafHashesInSteps(answer.body);
-  for (let at = 0; at < order.length; at++)
-    if (hashes[at] !== order[at])
-      throw new EngineError(
-        "STORE_CORRUPT",
-        `entry ${n * 256 + Math.floor(at / HASH_BYTES)} does not match its hash in the order`,
-      );
-  return answer;
+/** Checks the entries against the order, so that corruption is an error and is never served. */
+function* bundleAnswer(
+  from: number,
+  to: number,
+  { log }: MergeConfig,
+  snapshot: Snapshots,
+): Proving {
+  const read = (at: number): { bundle: Uint8Array; order: Uint8Array; end: number } => {
+    using snap = snapshot();
+    const reader = new LogReader(snap, log);
+    const { bundle, to: end } = reader.entries(at, to, PART_BYTES_MAX);
+    return { bundle, order: reader.orderHashes(at, end), end };
+  };
+  const parts: Uint8Array[] = [];
+  for (let first = from; first < to; ) {
+    const { bundle, order, end } = read(first);
+    const hashes = yield* leafHashesInSteps(bundle);
+    for (let at = 0; at < order.length; at++)
+      if (hashes[at] !== order[at])
+        throw new EngineError(
+          "STORE_CORRUPT",
+          `entry ${first + Math.floor(at / HASH_BYTES)} does not match its hash in the order`,
+        );
+    parts.push(bundle);
+    first = end;
+  }
+  return { status: 200, headers: TILE_HEADERS, ...bodyOf(parts) };
 }
 
 function proofAnswer(

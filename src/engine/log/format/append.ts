@@ -17,9 +17,11 @@ import {
   putBundle,
   putTail,
   readBundle,
-  tailEntries,
+  readTail,
+  type Tail,
+  tailFrom,
 } from "./bundle-rows.ts";
-import { BUNDLE_COUNT, bundleOf, bundleOffsets, joinBundles, sliceBundle } from "./entry.ts";
+import { BUNDLE_COUNT, bundleOffsets, joinBundles, sliceBundle } from "./entry.ts";
 import { type Edge, edgeBytes, edgeRoot, foldEdge } from "./merkle.ts";
 import { LogReader } from "./reader.ts";
 import { hashCount, TILE_LEVELS, TILE_WIDTH } from "./tile.ts";
@@ -90,7 +92,7 @@ export function tileOps(
 
 /**
  * Writes entries from `start`, where the stored ones end: full bundles, then one row per entry
- * after the last full bundle.
+ * after the last full bundle. `tail` is what the caller has read of the bundle in which `start` lies.
  */
 export function entryOps(
   snap: Snapshot,
@@ -98,6 +100,7 @@ export function entryOps(
   start: number,
   bundle: Uint8Array,
   offsets: Uint32Array = bundleOffsets(bundle),
+  tail: Tail = tailFrom(start - (start % BUNDLE_COUNT)),
 ): Op[] {
   const end = start + offsets.length - 1;
   const foldedTo = Math.floor(end / BUNDLE_COUNT) * BUNDLE_COUNT;
@@ -113,7 +116,7 @@ export function entryOps(
       ...putBundle(
         log,
         first / BUNDLE_COUNT,
-        from > first ? afterStored(snap, log, first, from, added) : added,
+        from > first ? afterStored(snap, log, tail, from, added) : added,
       ),
     );
   }
@@ -121,16 +124,20 @@ export function entryOps(
   return ops;
 }
 
-/** The stored entries `[from, to)` and then `added`. They may have 16 MiB, so each copy counts. */
+/** The stored entries of a bundle below `to`, and then `added`. */
 function afterStored(
   snap: Snapshot,
   log: LogId,
-  from: number,
+  tail: Tail,
   to: number,
   added: Uint8Array,
 ): Uint8Array {
-  const singles = tailEntries(snap, log, from, to);
-  if (singles.length === to - from) return bundleOf(singles, added);
+  readTail(snap, log, tail, { to, bytesMax: Number.POSITIVE_INFINITY, spareBytes: added.length });
+  if (tail.next === to) {
+    tail.bytes.set(added, tail.used);
+    return tail.bytes.subarray(0, tail.used + added.length);
+  }
+  const from = to - (to % BUNDLE_COUNT);
   const stored = new LogReader(snap, log).entries(from, to, Number.POSITIVE_INFINITY);
   if (stored.to !== to)
     throw new EngineError(

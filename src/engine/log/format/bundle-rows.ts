@@ -6,44 +6,79 @@
  */
 import { concatBytes, readU64be } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
 import type { LogId } from "../../base/ids.ts";
 import { logKeys } from "../../store/keys.ts";
 import { VALUE_BYTES_MAX } from "../../store/limits.ts";
-import { BUNDLE_COUNT, bundleOf, ENTRY_BYTES_MAX, entryAt, LENGTH_BYTES } from "./entry.ts";
+import { BUNDLE_COUNT, ENTRY_BYTES_MAX, entryAt, LENGTH_BYTES, putEntry } from "./entry.ts";
 
-const PART_COUNT_MAX = Math.ceil(
-  (BUNDLE_COUNT * (LENGTH_BYTES + ENTRY_BYTES_MAX)) / VALUE_BYTES_MAX,
-);
+const RECORD_BYTES_MAX = LENGTH_BYTES + ENTRY_BYTES_MAX;
+const PART_COUNT_MAX = Math.ceil((BUNDLE_COUNT * RECORD_BYTES_MAX) / VALUE_BYTES_MAX);
+
+const NO_BYTES = new Uint8Array(0);
 
 const partKey = (log: LogId, n: number, part: number): Uint8Array =>
   part === 0 ? logKeys.bundle(log, n) : concatBytes(logKeys.bundle(log, n), Uint8Array.of(part));
 
-/**
- * Full bundle n, or undefined. The bytes are borrowed: valid until the next read, and read-only.
- */
-export function peekBundle(snap: Snapshot, log: LogId, n: number): Uint8Array | undefined {
-  const first = snap.peek("log", logKeys.bundle(log, n));
-  return first === undefined || first.length < VALUE_BYTES_MAX
-    ? first
-    : joinParts(snap, log, n, first);
-}
+/** The first row of full bundle n, or undefined. It is borrowed: valid until the next read, and read-only. */
+export const peekBundle = (snap: Snapshot, log: LogId, n: number): Uint8Array | undefined =>
+  snap.peek("log", logKeys.bundle(log, n));
+
+export const goesOn = (row: Uint8Array): boolean => row.length === VALUE_BYTES_MAX;
 
 /** A copy of full bundle n. */
-export const readBundle = (snap: Snapshot, log: LogId, n: number): Uint8Array | undefined =>
-  peekBundle(snap, log, n)?.slice();
+export function readBundle(snap: Snapshot, log: LogId, n: number): Uint8Array | undefined {
+  const first = peekBundle(snap, log, n);
+  if (first === undefined || !goesOn(first)) return first?.slice();
+  return cutRows(snap, log, n, first, {
+    from: 0,
+    to: BUNDLE_COUNT,
+    bytesMax: Number.POSITIVE_INFINITY,
+  });
+}
 
-/** Each part is copied once. The pages beyond the bundle's end are never touched, and cost nothing. */
-function joinParts(snap: Snapshot, log: LogId, n: number, first: Uint8Array): Uint8Array {
-  const bundle = new Uint8Array(PART_COUNT_MAX * VALUE_BYTES_MAX);
-  let length = 0;
-  let part: Uint8Array | undefined = first;
-  for (let count = 1; part !== undefined; count++) {
-    bundle.set(part, length);
-    length += part.length;
-    const isLast: boolean = part.length < VALUE_BYTES_MAX || count === PART_COUNT_MAX;
-    part = isLast ? undefined : snap.peek("log", partKey(log, n, count));
+/**
+ * A copy of entries `[from, to)` of a bundle that has several rows. Those beyond `bytesMax` may be
+ * left out. The copy's pages beyond its end are never touched, and cost nothing.
+ */
+export function cutRows(
+  snap: Snapshot,
+  log: LogId,
+  n: number,
+  first: Uint8Array,
+  { from, to, bytesMax }: { readonly from: number; readonly to: number; readonly bytesMax: number },
+): Uint8Array {
+  const cut = new Uint8Array(Math.min(bytesMax + RECORD_BYTES_MAX, (to - from) * RECORD_BYTES_MAX));
+  const offsets = [0];
+  let next = 0;
+  let rowAt = 0;
+  // A record's length may begin with the last byte of the row before.
+  let lastByte = 0;
+  for (let count = 1, row: Uint8Array | undefined = first; row !== undefined; count++) {
+    while (next + LENGTH_BYTES <= rowAt + row.length && offsets.length <= BUNDLE_COUNT) {
+      next +=
+        LENGTH_BYTES + (row[next - rowAt] ?? lastByte) * 256 + (row[next - rowAt + 1] as number);
+      offsets.push(next);
+    }
+    const start = offsets[from] ?? Number.POSITIVE_INFINITY;
+    const end = Math.min(offsets[to] ?? Number.POSITIVE_INFINITY, start + cut.length);
+    if (start < rowAt + row.length && end > rowAt)
+      cut.set(row.subarray(Math.max(0, start - rowAt), end - rowAt), Math.max(0, rowAt - start));
+    lastByte = row.at(-1) ?? 0;
+    rowAt += row.length;
+    row =
+      goesOn(row) && count < PART_COUNT_MAX ? snap.peek("log", partKey(log, n, count)) : undefined;
   }
-  return bundle.subarray(0, length);
+  if (offsets.length !== BUNDLE_COUNT + 1 || next !== rowAt)
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `bundle ${n}: its ${rowAt} bytes are not ${BUNDLE_COUNT} entries`,
+    );
+  const ends = offsets.slice(from, to + 1).map((at) => at - (offsets[from] as number));
+  return cut.subarray(
+    0,
+    ends.findLast((end) => end <= cut.length),
+  );
 }
 
 export function putBundle(log: LogId, n: number, bundle: Uint8Array): Op[] {
@@ -71,19 +106,46 @@ export const dropTail = (log: LogId, from: number, to: number): Op => ({
   end: logKeys.tail(log, to),
 });
 
-/** Single entries `[from, to)`, stopping at the first missing one. */
-export function tailEntries(snap: Snapshot, log: LogId, from: number, to: number): Uint8Array[] {
-  const entries: Uint8Array[] = [];
-  for (const [key, entry] of snap.range("log", logKeys.tail(log, from), logKeys.tail(log, to))) {
-    if (readU64be(key, key.length - 8) !== from + entries.length) break;
-    entries.push(entry);
-  }
-  return entries;
-}
+/** Single entries that are being joined: those below `next` fill the first `used` bytes. */
+export type Tail = { bytes: Uint8Array; used: number; next: number };
 
-/** The same as a bundle. */
-export const readTail = (snap: Snapshot, log: LogId, from: number, to: number): Uint8Array =>
-  bundleOf(tailEntries(snap, log, from, to));
+export const tailFrom = (next: number): Tail => ({ bytes: NO_BYTES, used: 0, next });
+
+/**
+ * Adds the single entries below `to`, up to the first missing one. False if it stops early, because it
+ * has added more than `bytesMax`. It leaves room for `spareBytes`, so that 16 MiB are copied only once.
+ */
+export function readTail(
+  snap: Snapshot,
+  log: LogId,
+  tail: Tail,
+  {
+    to,
+    bytesMax,
+    spareBytes = 0,
+  }: { readonly to: number; readonly bytesMax: number; readonly spareBytes?: number },
+): boolean {
+  const usedMax = tail.used + bytesMax;
+  const rows = snap.range("log", logKeys.tail(log, tail.next), logKeys.tail(log, to), {
+    isBorrowed: true,
+  });
+  for (const [key, entry] of rows) {
+    if (readU64be(key, key.length - 8) !== tail.next) break;
+    if (tail.used > usedMax) return false;
+    if (entry.length > ENTRY_BYTES_MAX)
+      throw new EngineError("STORE_CORRUPT", `entry ${tail.next} has ${entry.length} bytes`);
+    const { bytes, used } = tail;
+    if (used + LENGTH_BYTES + entry.length + spareBytes > bytes.length) {
+      // Most bundles hold entries of equal length.
+      const guess = (to - tail.next) * (LENGTH_BYTES + entry.length);
+      tail.bytes = new Uint8Array(used + Math.max(used, guess) + spareBytes);
+      if (used > 0) tail.bytes.set(bytes.subarray(0, used));
+    }
+    tail.used = putEntry(tail.bytes, used, entry);
+    tail.next++;
+  }
+  return true;
+}
 
 /** Single entries `[from, to)` of a bundle whose first entry has index `start`. */
 export function putTail(

@@ -4,7 +4,7 @@
  * concatenation. Entries are never copied: offsets point into the bundle, and results are views of
  * it.
  */
-import { concatBytes } from "../../base/bytes.ts";
+import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 
 /** The largest value of a two-byte length. */
@@ -16,9 +16,9 @@ export const LENGTH_BYTES = 2;
 /** Cap on the initial offsets array, since an empty first entry says nothing about the others. */
 const GUESS_COUNT_MAX = 16_384;
 
-/** The bundle of these entries, and then of those in the bundle `rest`. Throws LOG_ENTRY_TOO_LARGE. */
-export function bundleOf(entries: readonly Uint8Array[], rest?: Uint8Array): Uint8Array {
-  let total = rest?.length ?? 0;
+/** Throws LOG_ENTRY_TOO_LARGE. */
+export function bundleOf(entries: readonly Uint8Array[]): Uint8Array {
+  let total = 0;
   for (const entry of entries) {
     if (entry.length > ENTRY_BYTES_MAX)
       throw new EngineError(
@@ -29,14 +29,16 @@ export function bundleOf(entries: readonly Uint8Array[], rest?: Uint8Array): Uin
   }
   const bundle = new Uint8Array(total);
   let at = 0;
-  for (const entry of entries) {
-    bundle[at] = entry.length >> 8;
-    bundle[at + 1] = entry.length;
-    bundle.set(entry, at + LENGTH_BYTES);
-    at += LENGTH_BYTES + entry.length;
-  }
-  if (rest !== undefined) bundle.set(rest, at);
+  for (const entry of entries) at = putEntry(bundle, at, entry);
   return bundle;
+}
+
+/** Writes an entry's record, and returns where it ends. */
+export function putEntry(bundle: Uint8Array, at: number, entry: Uint8Array): number {
+  bundle[at] = entry.length >> 8;
+  bundle[at + 1] = entry.length;
+  bundle.set(entry, at + LENGTH_BYTES);
+  return at + LENGTH_BYTES + entry.length;
 }
 
 /** The end offset of the record at `at`. Throws LOG_ENCODING if it is truncated. */
@@ -97,8 +99,15 @@ export function sliceBundle(
   return bundle.subarray(offsets[range.from], offsets[range.to]);
 }
 
-/** Concatenates bundles. A single part is returned uncopied. */
+/** Concatenates bundles. Parts that follow each other in one buffer are not copied. */
 export function joinBundles(parts: readonly Uint8Array[]): Uint8Array {
-  const [only] = parts;
-  return parts.length === 1 && only !== undefined ? only : concatBytes(...parts);
+  const [first = new Uint8Array(0)] = parts;
+  if (parts.length <= 1) return first;
+  let bytes = 0;
+  for (const part of parts) {
+    if (part.byteOffset !== first.byteOffset + bytes || part.buffer !== first.buffer)
+      return joinBytes(parts);
+    bytes += part.length;
+  }
+  return new Uint8Array(first.buffer, first.byteOffset, bytes);
 }

@@ -5,13 +5,13 @@
  * caches only the last few tiles. A range that is not stored is LOG_RANGE. Code that serves entries
  * must check them against the order; the reader does not.
  */
-import { concatBytes } from "../../base/bytes.ts";
+import { concatBytes, piece } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { HASH_BYTES, type Hash, type LogId } from "../../base/ids.ts";
 import { logKeys } from "../../store/keys.ts";
 import { VALUE_BYTES_MAX } from "../../store/limits.ts";
-import { peekBundle, readTail } from "./bundle-rows.ts";
+import { cutRows, goesOn, peekBundle, readTail, tailFrom } from "./bundle-rows.ts";
 import { BUNDLE_COUNT, bundleOffsets, sliceBundle } from "./entry.ts";
 import { type Edge, edgeRoot, leafHashes, leafHashesAt, rootOf } from "./merkle.ts";
 import { TILE_LEVELS, TILE_WIDTH } from "./tile.ts";
@@ -154,7 +154,7 @@ export class LogReader {
     let at = from;
     for (let room = bytesMax; at < to; ) {
       const end = Math.min(to, (Math.floor(at / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
-      const { found, offsets } = this.records(at, end);
+      const { found, offsets } = this.records(at, end, room);
       let count = offsets.length - 1;
       while (count > (at === from ? 1 : 0) && (offsets[count] as number) > room) count--;
       const bytes = offsets[count] as number;
@@ -188,12 +188,22 @@ export class LogReader {
 
   /**
    * The stored entries `[from, to)` of one bundle, up to the first missing one. The bytes are
-   * borrowed.
+   * borrowed. Those beyond `bytesMax` may be left out.
    */
-  private records(from: number, to: number): { found: Uint8Array; offsets: Uint32Array } {
+  private records(
+    from: number,
+    to: number,
+    bytesMax = Number.POSITIVE_INFINITY,
+  ): { found: Uint8Array; offsets: Uint32Array } {
     const n = Math.floor(from / BUNDLE_COUNT);
     const bundle = peekBundle(this.snap, this.log, n);
-    if (bundle === undefined) return withOffsets(readTail(this.snap, this.log, from, to));
+    if (bundle === undefined) {
+      const tail = tailFrom(from);
+      readTail(this.snap, this.log, tail, { to, bytesMax });
+      return withOffsets(piece(tail.bytes, 0, tail.used));
+    }
+    const within = { from: from - n * BUNDLE_COUNT, to: to - n * BUNDLE_COUNT, bytesMax };
+    if (goesOn(bundle)) return withOffsets(cutRows(this.snap, this.log, n, bundle, within));
     const offsets = bundleOffsets(bundle);
     if (offsets.length !== BUNDLE_COUNT + 1)
       throw new EngineError(
@@ -201,9 +211,7 @@ export class LogReader {
         `bundle ${n}: ${offsets.length - 1} entries, expected ${BUNDLE_COUNT}`,
       );
     if (to - from === BUNDLE_COUNT) return { found: bundle, offsets };
-    return withOffsets(
-      sliceBundle(bundle, offsets, { from: from - n * BUNDLE_COUNT, to: to - n * BUNDLE_COUNT }),
-    );
+    return withOffsets(sliceBundle(bundle, offsets, within));
   }
 
   // ------------------------------------------------------------------ the tree

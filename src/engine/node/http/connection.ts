@@ -8,7 +8,7 @@ import { STATUS_CODES } from "node:http";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
 import type { BodyReader } from "../../http/body.ts";
 import { HEAD_BYTES_MAX, type HttpFields, type HttpHead, parseHead } from "../../http/head.ts";
-import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
+import { bodyBytesOf, type HttpAnswer, type HttpRequest } from "../../http/types.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 import { Exchange, type ExchangeHost } from "./exchange.ts";
 
@@ -221,8 +221,9 @@ export class HttpConnection {
   }
 
   private respond({ head, isLast }: Exchange, answer: HttpAnswer): void {
-    const { status, body, stream } = answer;
-    const length = status === 204 || status === 304 || stream !== undefined ? null : body.length;
+    const { status, body, more, stream } = answer;
+    const length =
+      status === 204 || status === 304 || stream !== undefined ? null : bodyBytesOf(answer);
     const bodyBytes = head.method === "HEAD" ? 0 : body.length;
     this.write(
       headWith(
@@ -231,6 +232,7 @@ export class HttpConnection {
       ),
     );
     if (bodyBytes > JOINED_BYTES_MAX) this.write(body);
+    if (more !== undefined && head.method !== "HEAD") for (const part of more) this.write(part);
   }
 
   /**

@@ -2,9 +2,9 @@
  * Compresses a response for a client that accepts gzip (RFC 9110 section 12.5.3). The work runs on
  * the thread pool, because 16 MiB would block the event loop for longer than Paxos can wait.
  */
-import { promisify } from "node:util";
-import { gzip } from "node:zlib";
-import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
+import { once } from "node:events";
+import { createGzip } from "node:zlib";
+import { bodyBytesOf, bodyOf, type HttpAnswer, type HttpRequest } from "../../http/types.ts";
 
 /** While this much waits to be compressed, further responses are sent as they are. */
 const WAITING_BYTES_MAX = 32 * 1_024 * 1_024;
@@ -14,17 +14,23 @@ let waitingBytes = 0;
 
 export async function gzipped(
   request: Pick<HttpRequest, "header">,
-  { status, headers, body }: HttpAnswer,
+  answer: HttpAnswer,
 ): Promise<HttpAnswer> {
+  const { status, headers, body, more = [] } = answer;
   const varied = { ...headers, vary: "accept-encoding" };
   if (!acceptsGzip(request.header("accept-encoding") ?? "") || waitingBytes >= WAITING_BYTES_MAX)
-    return { status, headers: varied, body };
-  waitingBytes += body.length;
+    return { ...answer, headers: varied };
+  const bytes = bodyBytesOf(answer);
+  waitingBytes += bytes;
   try {
-    const packed = await promisify(gzip)(body, FASTEST);
-    return { status, headers: { ...varied, "content-encoding": "gzip" }, body: packed };
+    const gzip = createGzip(FASTEST);
+    const packed: Uint8Array[] = [];
+    gzip.on("data", (part: Uint8Array) => packed.push(part));
+    for (const part of [body, ...more]) gzip.write(part);
+    await once(gzip.end(), "end");
+    return { status, headers: { ...varied, "content-encoding": "gzip" }, ...bodyOf(packed) };
   } finally {
-    waitingBytes -= body.length;
+    waitingBytes -= bytes;
   }
 }
 

@@ -9,6 +9,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import {
+  bodyBytesOf,
   errorAnswer,
   failureAnswer,
   type HttpAnswer,
@@ -176,8 +177,9 @@ class HttpService implements HttpServer, ConnectionHost {
   async answer(request: HttpRequest): Promise<HttpAnswer> {
     try {
       const answer = await this.handle(request);
-      this.makeRoom(answer.body.length);
-      this.mustHaveRoom(answer.body.length, request.method === "GET" ? 1 : DONE_SHARE);
+      const bytes = bodyBytesOf(answer);
+      this.makeRoom(bytes);
+      this.mustHaveRoom(bytes, request.method === "GET" ? 1 : DONE_SHARE);
       return answer;
     } catch (error) {
       if (error instanceof BrokenInvariant) throw error; // unhandled on purpose: the process ends

@@ -28,6 +28,8 @@ import { type MergeChild, startMergeChild } from "./child.ts";
 import { LogCare, type LogService } from "./log-care.ts";
 import { isRebuilding, openLog } from "./log-files.ts";
 
+/** The pieces of a large add arrive together, and each takes milliseconds. */
+const CORE_TURN_MS = 4;
 /** A step that was started by hand gets this long to end before a repair gives up for now. */
 const STEP_WAIT_MS = 30_000;
 /** Entries wait at most this long for a node that takes a new role. */
@@ -282,6 +284,7 @@ export class LogHost implements LogService {
       core: assembleDaemon(config),
       disk,
       connect: this.links.connect,
+      turnMs: CORE_TURN_MS,
       mark: (name, text) => {
         marks.mark(name);
         if (DAMAGE_MARKS.has(name)) this.care.suspect();

@@ -7,11 +7,12 @@
  */
 
 import type { DaemonAnswer, DaemonRequest } from "../../assembly/assemble.ts";
-import { fromUtf8, joinBytes, joinInTurns, toHex, utf8 } from "../../base/bytes.ts";
+import { fromUtf8, joinBytes, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
 import { bearerOf, isToken } from "../../http/access.ts";
 import {
+  bodyOf,
   failureAnswer,
   type HttpAnswer,
   type HttpHandler,
@@ -45,10 +46,11 @@ const PROVED_COUNT_MAX = 4_096;
  * Yield to other work after this many. A proof takes a quarter of a millisecond, and finding an
  * entry up to 30 µs.
  */
-const PROOFS_AT_ONCE = 32;
-const FOUND_AT_ONCE = 256;
+const PROOFS_AT_ONCE = 16;
+const FOUND_AT_ONCE = 64;
+const LINES_AT_ONCE = 256;
 /** Hashing an entry, or printing its receipt, takes about a microsecond. */
-const ENTRIES_AT_ONCE = 4_096;
+const ENTRIES_AT_ONCE = 2_048;
 const BYTES_AT_ONCE = 1_024 * 1_024;
 const RETRY_AFTER_S = 1;
 const LF = 0x0a;
@@ -105,10 +107,9 @@ async function read(port: LogPort, request: HttpRequest, path: string): Promise<
       "NOT_FOUND",
       `${port.node.self.name} is not a frontend; ask ${port.node.merge.frontends.join(", ")}`,
     );
-  const answer = guarded(port, () => {
-    using snap = port.disk.snapshot();
-    return answerLogRead(request, path, snap, port.node.merge);
-  });
+  const answer = guarded(port, () =>
+    answerLogRead(request, path, () => port.disk.snapshot(), port.node.merge),
+  );
   return "status" in answer ? answer : inTurns({ next: () => guarded(port, () => answer.next()) });
 }
 
@@ -244,11 +245,11 @@ async function waited(
   type: string,
 ): Promise<HttpAnswer> {
   const headers = { "content-type": type, ...NO_STORE };
-  const body = await soughtLines(port, request, added, wait).catch((error: unknown) => {
+  const parts = await soughtLines(port, request, added, wait).catch((error: unknown) => {
     if (error instanceof EngineError && error.code === "STORE_CORRUPT") return null;
     throw error;
   });
-  if (body !== null) return { status: 200, headers, body };
+  if (parts !== null) return { status: 200, headers, ...bodyOf(parts) };
   return {
     status: 202,
     headers: { ...headers, "retry-after": String(RETRY_AFTER_S) },
@@ -265,7 +266,7 @@ async function soughtLines(
   request: HttpRequest,
   added: AddAnswer,
   wait: Wait,
-): Promise<Uint8Array | null> {
+): Promise<Uint8Array[] | null> {
   const { merge } = port.node;
   const deadline = performance.now() + wait.timeoutMs;
   for (let seenSize = -1; !request.signal.aborted; ) {
@@ -327,9 +328,9 @@ async function foundLines(
   merge: MergeConfig,
   added: AddAnswer,
   { indexes, head }: Found,
-): Promise<Uint8Array> {
+): Promise<Uint8Array[]> {
   const parts: Uint8Array[] = [];
-  const countAtOnce = head === null ? FOUND_AT_ONCE : PROOFS_AT_ONCE;
+  const countAtOnce = head === null ? LINES_AT_ONCE : PROOFS_AT_ONCE;
   for (let at = 0, from = 0; at < indexes.length; ) {
     if (at > 0) await turn();
     using snap = disk.snapshot();
@@ -350,7 +351,7 @@ async function foundLines(
     }
     parts.push(joinBytes(pieces));
   }
-  return joinInTurns(parts, turn);
+  return parts;
 }
 
 function missingReceipt(added: AddAnswer, at: number): never {

@@ -11,7 +11,6 @@ import type { Event, Op, Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { LogId, NodeId } from "../../../base/ids.ts";
 import { unreachable } from "../../../base/invariant.ts";
-import { VALUE_BYTES_MAX } from "../../../store/limits.ts";
 import {
   type Answer,
   type AnswerOf,
@@ -20,7 +19,7 @@ import {
   refused,
 } from "../../../wire/messages.ts";
 import { entryOps, orderCutOps, orderOps } from "../../format/append.ts";
-import { dropTail } from "../../format/bundle-rows.ts";
+import { dropTail, readTail, tailFrom } from "../../format/bundle-rows.ts";
 import { BUNDLE_COUNT, bundleCount, bundleOffsets, joinBundles } from "../../format/entry.ts";
 import { EMPTY_ROOT, leafHashesAt } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
@@ -29,12 +28,14 @@ import { mendOps } from "./mend.ts";
 import { piece } from "./pieces.ts";
 import {
   answer,
+  type Chunk,
   commit,
   enter,
   type Fork,
   firstDifference,
   type ReceiverEffect,
   type ReceiverState,
+  type Storing,
   sizesOf,
   type Waiting,
 } from "./state.ts";
@@ -47,6 +48,9 @@ import { onHead, onPublish, onVerify, prove } from "./verifier.ts";
 export const WAITING_COUNT_MAX = 256;
 /** Byte limit for consecutive chunks that share one commit, which four 1 MiB chunks fit. */
 const GROUP_BYTES_MAX = 8 * 1_024 * 1_024;
+
+/** What one step reads of the entries that a full bundle replaces. */
+const READ_BYTES_MAX = 2 * 1_024 * 1_024;
 
 export const RECEIVER_KINDS = [
   "copy.where",
@@ -76,7 +80,7 @@ export function stepReceiver(
     case "full":
       return onFull(state, event.ticket, snap);
     case "timer":
-      return state.held.splice(0);
+      return pump(state, snap);
     case "start":
     case "message":
     case "lost":
@@ -170,18 +174,23 @@ function refuseTaken(state: ReceiverState, no: AnswerOf<"refused">): ReceiverEff
 export function pump(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
   const effects: ReceiverEffect[] = [];
   while (state.writing === null) {
-    const next = state.proving === null ? state.waiting.shift() : undefined;
-    if (next === undefined && state.proving === null) break;
+    const { proving, storing } = state;
+    const isBusy = proving !== null || storing !== null;
+    const next = isBusy ? undefined : state.waiting.shift();
+    if (next === undefined && !isBusy) break;
     if (next !== undefined) state.taken = [next.id];
     try {
-      if (state.proving !== null) effects.push(...prove(state, state.proving, snap));
+      if (proving !== null) effects.push(...prove(state, proving, snap));
+      else if (storing !== null) effects.push(...store(state, storing, snap));
       else if (next !== undefined) effects.push(...take(state, next, snap));
+      if (state.storing !== null) break;
     } catch (cause) {
       // Bad bytes from a peer, or a local row that fails its checksum. Nothing was written, and the
       // peer is told.
       if (!(cause instanceof EngineError)) throw cause;
       const isCopying =
         state.proving !== null ||
+        storing !== null ||
         next?.body.kind === "copy.order" ||
         next?.body.kind === "copy.entries";
       if (isCopying && cause.code === "STORE_CORRUPT") effects.push(...mended(state, cause, snap));
@@ -359,12 +368,9 @@ function onEntries(
   const bundle = joinBundles(group.map((each) => each.bytes));
   const offsets = bundleOffsets(bundle);
   const end = first.start + offsets.length - 1;
-  const answers = group.map((each) =>
-    answer(each.id, { kind: "copy.stored", from: each.start, to: each.start + each.count }),
-  );
   // Entries resent after the last full bundle are stored again, which repairs `unreadable` ones.
   const start = Math.max(first.start, sizes.storedSize - (sizes.storedSize % BUNDLE_COUNT));
-  if (end <= start) return answers; // all stored already
+  if (end <= start) return storedAnswers(group); // all stored already
   if (end > sizes.orderSize) return group.map((each) => gap(each.id, state, sizes.orderSize, end));
   const skipped = start - first.start;
   const fresh = bundle.subarray(offsets[skipped] as number);
@@ -381,34 +387,54 @@ function onEntries(
         got.slice(wrong * 32, wrong * 32 + 32),
       ),
     );
-  const added = entriesBehind(snap, config.log, start, fresh, freshOffsets);
+  const tail = tailFrom(start - (start % BUNDLE_COUNT));
+  return store(state, { group, start, bundle: fresh, offsets: freshOffsets, tail }, snap);
+}
+
+const storedAnswers = (group: readonly Chunk[]): ReceiverEffect[] =>
+  group.map(({ id, start, count }) =>
+    answer(id, { kind: "copy.stored", from: start, to: start + count }),
+  );
+
+function store(state: ReceiverState, storing: Storing, snap: Snapshot): ReceiverEffect[] {
+  const { log } = state.config;
+  const { group, start, offsets } = storing;
+  state.storing = null;
+  const added = entriesBehind(snap, log, storing);
   if (added instanceof EngineError) return unreadable(group, start - (start % BUNDLE_COUNT), added);
+  if (added === null) {
+    state.storing = storing;
+    return [{ kind: "arm", timer: "store", afterMs: 0 }];
+  }
+  const sizes = sizesOf(state, snap);
+  const end = start + offsets.length - 1;
   const storedSize = Math.max(sizes.storedSize, end);
   const replaced =
-    start < sizes.storedSize ? [dropTail(config.log, start, Math.min(sizes.storedSize, end))] : [];
-  const effects = [
-    commit(state, [...replaced, ...added, rows.putCopy(config.log, { ...sizes, storedSize })]),
-    ...answers,
+    start < sizes.storedSize ? [dropTail(log, start, Math.min(sizes.storedSize, end))] : [];
+  return [
+    commit(state, [...replaced, ...added, rows.putCopy(log, { ...sizes, storedSize })]),
+    ...storedAnswers(group),
   ];
-  // Joining a bundle that fills rows takes a while, and so does handing it to the store.
-  if (!added.some((op) => op.op === "put" && op.value.length === VALUE_BYTES_MAX)) return effects;
-  state.held = effects;
-  return [{ kind: "arm", timer: "commit", afterMs: 0 }];
 }
 
 /**
- * The operations to store entries, or the error if a bundle fills and its earlier entries are
- * damaged or missing.
+ * The operations to store entries. If a bundle fills, this is the error if its earlier entries are
+ * damaged or missing, and null while some have yet to be read.
  */
 function entriesBehind(
   snap: Snapshot,
   log: LogId,
-  start: number,
-  bundle: Uint8Array,
-  offsets: Uint32Array,
-): Op[] | EngineError {
+  { start, bundle, offsets, tail }: Storing,
+): Op[] | EngineError | null {
+  const spareBytes = offsets[BUNDLE_COUNT - (start % BUNDLE_COUNT)];
   try {
-    return entryOps(snap, log, start, bundle, offsets);
+    if (
+      spareBytes !== undefined &&
+      tail.next < start &&
+      !readTail(snap, log, tail, { to: start, bytesMax: READ_BYTES_MAX, spareBytes })
+    )
+      return null;
+    return entryOps(snap, log, start, bundle, offsets, tail);
   } catch (cause) {
     if (
       cause instanceof EngineError &&
@@ -434,13 +460,6 @@ function unreadable(group: readonly Chunk[], size: number, cause: EngineError): 
     ...group.map((each) => answer(each.id, no)),
   ];
 }
-
-type Chunk = {
-  readonly id: number;
-  readonly start: number;
-  readonly count: number;
-  readonly bytes: Uint8Array;
-};
 
 const orderChunk = (body: RequestOf<"copy.order">) => ({
   start: body.start,

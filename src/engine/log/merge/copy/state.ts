@@ -5,6 +5,7 @@
 import type { Effect, Op, Snapshot } from "../../../base/effects.ts";
 import { invariant } from "../../../base/invariant.ts";
 import type { Answer, Request } from "../../../wire/messages.ts";
+import type { Tail } from "../../format/bundle-rows.ts";
 import { wordsOf } from "../../format/hash-record.ts";
 import { edgeRoot } from "../../format/merkle.ts";
 import type { MergeConfig } from "../config.ts";
@@ -23,6 +24,20 @@ export type Proving = {
   readonly root: Uint8Array;
   readonly asked: Waiting;
 };
+export type Chunk = {
+  readonly id: number;
+  readonly start: number;
+  readonly count: number;
+  readonly bytes: Uint8Array;
+};
+/** The entries of a group's chunks from `start` on, and the stored ones of the bundle in which that lies. */
+export type Storing = {
+  readonly group: readonly Chunk[];
+  readonly start: number;
+  readonly bundle: Uint8Array;
+  readonly offsets: Uint32Array;
+  readonly tail: Tail;
+};
 export type Fork = {
   readonly index: number;
   readonly mine: Uint8Array;
@@ -37,8 +52,8 @@ export type ReceiverState = {
   waiting: Waiting[];
   /** Ticket of the commit in flight, or null. */
   writing: number | null;
-  /** That commit and its replies, while they wait for a turn of their own. */
-  held: ReceiverEffect[];
+  /** Checked entries that fill a long bundle, while its earlier entries are read step by step. */
+  storing: Storing | null;
   /**
    * The requests of the current group, which wait for that commit or for a verification to finish.
    */
@@ -63,7 +78,7 @@ export const initialReceiver = (config: MergeConfig): ReceiverState => ({
   phase: "following",
   waiting: [],
   writing: null,
-  held: [],
+  storing: null,
   taken: [],
   lastTicket: 0,
   proving: null,

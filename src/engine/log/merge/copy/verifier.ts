@@ -34,7 +34,7 @@ import {
  * Entries folded per commit: enough to amortise the fsync, few enough to serve others in between.
  */
 const PROVE_COUNT_MAX = 8_192;
-const PROVE_BYTES_MAX = 8 * 1_024 * 1_024;
+const PROVE_BYTES_MAX = 4 * 1_024 * 1_024;
 
 // ------------------------------------------------------------------ backup.verify
 

@@ -36,6 +36,9 @@ export const PUT_WAIT_MS = 2_000;
 const PRINTED_COUNT_MAX = 4_096;
 const READ_COUNT_MAX = 32;
 
+/** The receiver hashes the entries of a put in one step. */
+const PUT_COUNT_MAX = 8_192;
+
 const putTimer = (requestId: number): string => `put.${requestId}`;
 
 /**
@@ -94,7 +97,8 @@ function lotsOf(
   const firstNew = group.lots[0]?.firstSeq ?? group.endSeq;
   let end = 0;
   let first = 0;
-  for (const seq of add.seqs) {
+  for (let at = 0; at < add.seqs.length; at++) {
+    const seq = add.seqs[at] as number;
     if (seq < state.settledSeq || (seq >= first && seq < end)) continue;
     const found = seq >= firstNew ? lotAt(group.lots, seq) : oldLotAt(state, seq, snap);
     if (found === null) continue;
@@ -192,10 +196,13 @@ function others({ config: { storages, self }, failing }: StorageState): readonly
 function packed(lots: readonly Lot[]): Lot[][] {
   const parts: Lot[][] = [];
   let bytes = Number.POSITIVE_INFINITY;
+  let count = 0;
   for (const lot of lots) {
     bytes += lot.bundle.length;
-    if (bytes > BUNDLE_BYTES_MAX) {
+    count += lot.count;
+    if (bytes > BUNDLE_BYTES_MAX || count > PUT_COUNT_MAX) {
       parts.push([]);
+      count = lot.count;
       bytes = lot.bundle.length;
     }
     parts[parts.length - 1]?.push(lot);

@@ -50,10 +50,12 @@ const LOT_BYTES_MAX = 32 * 1_024 * 1_024;
 const OPEN_COUNT_MAX = 65_536;
 
 /** A step ends at this cost. Looking up, signing or indexing one new entry costs 1. */
-const STEP_COST = 8_192;
+const STEP_COST = 4_096;
 /** Finding a known entry also reads its rows. */
 const KNOWN_COST = 32;
+/** Lookups cost less in large batches, but a batch of known entries must fit a step. */
 const LOOKUP_COUNT = 256;
+const KNOWN_LOOKUP_COUNT = 64;
 export const FORM_TIMER = "form";
 
 /** Forms and starts the next write, if none is in flight and something waits. */
@@ -221,7 +223,8 @@ function forgettable(state: StorageState, snap: Snapshot, timeMs: number): numbe
 /** Assigns sequence numbers to some more new entries, and looks up those of known ones. Returns the cost. */
 function number(state: StorageState, forming: Forming, snap: Snapshot): number {
   const { seqs, fresh, numberedCount: from } = forming;
-  const hashes = forming.hashes.subarray(from * 32, (from + LOOKUP_COUNT) * 32);
+  const count = 2 * fresh.length < from ? KNOWN_LOOKUP_COUNT : LOOKUP_COUNT;
+  const hashes = forming.hashes.subarray(from * 32, (from + count) * 32);
   const known = findKept(state, snap, hashes, forming.lostSeqs);
   let cost = 0;
   for (let i = 0; i < known.length; i++) {
