@@ -41,6 +41,8 @@ const LINGER_MS = 200;
 const AHEAD_BYTES_MAX = 64 * 1_024;
 /** A response body up to this size is copied after the head and sent in the same write. */
 const JOINED_BYTES_MAX = 64 * 1_024;
+/** After this much of a body, others get a turn. The runtime would read on for as long as bytes arrive. */
+const TURN_BYTES = 1_024 * 1_024;
 const HEAD_END = Buffer.from("\r\n\r\n");
 const NOTHING = Buffer.alloc(0);
 const LINE_END = Buffer.from("\r\n");
@@ -64,6 +66,7 @@ export class HttpConnection {
    */
   private headBytes = 0;
   private isPaused = false;
+  private takenBytes = 0;
   /** The request that is being answered. */
   private exchange: Exchange | null = null;
   /** The whole response has been written or queued; the client has only to read it. */
@@ -87,13 +90,22 @@ export class HttpConnection {
     if (this.phase !== "open") return;
     const left =
       this.exchange?.isReading === true ? bytes.subarray(this.exchange.take(bytes)) : bytes;
-    if (left.length === 0) return;
+    if (left.length === 0) return void this.pace(bytes.length);
     this.inbox = this.inbox.length === 0 ? left : Buffer.concat([this.inbox, left]);
     if (this.exchange === null) this.next();
     else if (this.inbox.length - this.headBytes > AHEAD_BYTES_MAX) {
       this.isPaused = true;
       this.socket.pause();
     }
+  }
+
+  private pace(bytes: number): void {
+    this.takenBytes += bytes;
+    if (this.takenBytes < TURN_BYTES || this.exchange?.isReading !== true) return;
+    this.takenBytes = 0;
+    this.isPaused = true;
+    this.socket.pause();
+    atTurnsEnd(() => this.phase === "open" && this.read());
   }
 
   /** The client has read some of the pending output. */
