@@ -369,3 +369,19 @@ test("with `turnMs`, the events after a long step wait for a later turn, in orde
   expect(heard).toEqual([0, 1, 2, 3, 4]);
   await driver.close();
 });
+
+test("duty 11: `turnMs` does not part a request from those that it joins", async () => {
+  const heard: number[] = [];
+  const step = (event: Event<number, never>): ToyEffect[] => {
+    if (event.kind !== "request") return [];
+    if (heard.push(event.body) === 1) queueMicrotask(() => heard.push(0));
+    Bun.sleepSync(2);
+    return [{ kind: "answer", id: event.id, body: "" }];
+  };
+  const { disk } = new HandDisk();
+  const core = { name: "slow", step };
+  const driver = openDriver({ core, disk, connect: nowhere, joins: () => true, turnMs: 1 });
+  await Promise.all([1, 2, 3].map((body) => driver.request(CLIENT, body)));
+  expect(heard).toEqual([1, 2, 3, 0]);
+  await driver.close();
+});

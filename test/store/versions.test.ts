@@ -1,7 +1,8 @@
 /** Ranges of numbered keys that a trim erases one by one: the same rows as the range itself, or null. */
 import { expect, test } from "bun:test";
 import { concatBytes, u64be, utf8 } from "../../src/engine/base/bytes.ts";
-import { numberedDeletes } from "../../src/engine/store/versions.ts";
+import { encodeBatch } from "../../src/engine/store/batch.ts";
+import { numberedDeletes, recentBatches } from "../../src/engine/store/versions.ts";
 
 const key = (prefix: string, number: number): Uint8Array =>
   concatBytes(utf8(prefix), u64be(number));
@@ -22,3 +23,12 @@ test.each([
     key("a/", 9),
   ],
 ])("a range that %s stays one", (_, from, end) => expect(numberedDeletes(from, end)).toBeNull());
+
+test("recent batches have at most 8,192 operations together, but one of them may have more", () => {
+  const fetched = (opCount: number, prev: Uint8Array | null): number => {
+    const batch = encodeBatch(Array(opCount).fill({ op: "del", key: Uint8Array.of(1) }), prev);
+    return recentBatches(() => batch, 1, 100, 100).length;
+  };
+  const prev = new Uint8Array(32);
+  expect([fetched(1_024, null), fetched(1_025, prev), fetched(9_000, prev)]).toEqual([8, 7, 1]);
+});

@@ -28,7 +28,10 @@ const EXPIRY_CHECKS = 9;
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
 /** Shorter steps do not count towards `turnMs`, so they cost no further turn. */
-const LONG_STEP_MS = 0.5;
+const LONG_STEP_MS = 0.25;
+
+/** For a node's cores. The pieces of a large request arrive together, and each takes milliseconds. */
+export const CORE_TURN_MS = 4;
 
 const AT_ONCE = Promise.resolve();
 
@@ -64,7 +67,7 @@ export type DriverOptions<Request, Answer, Send, Reply> = {
   readonly unanswered?: (body: Request, cause: EngineError) => EngineError;
   /** Longest wait for an answer, on top of the caller's timeout. Default: 90 s. */
   readonly requestMs?: number;
-  /** Once long steps have taken this time in one turn, further events wait for a later one. Not with `joins`. */
+  /** Once long steps have taken this time in one turn, further events wait for a later one. */
   readonly turnMs?: number;
 };
 
@@ -283,7 +286,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
           this.take(this.core.step(event, snap));
           if (this.turnMs === null) continue;
           this.spend(performance.now() - event.upMs);
-          if (!this.isSpent) continue;
+          if (!this.isSpent || event.more === true) continue;
           this.queue = round.slice(at).concat(this.queue);
           return;
         }

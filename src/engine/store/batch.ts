@@ -118,6 +118,10 @@ export function closeBatch(bytes: Uint8Array, end: number, count: number): Uint8
   return bytes.slice(0, end + CRC_BYTES);
 }
 
+/** The number of operations that an encoded batch announces. Nothing is checked. */
+export const opCountIn = (bytes: Uint8Array): number =>
+  readU32be(bytes, bytes[5] === HAS_PREV ? 6 + HASH_BYTES : 6);
+
 /** Throws FRAME_CORRUPT. Keys and values are views of `bytes`. */
 export function decodeBatch(bytes: Uint8Array): EncodedBatch {
   const { from, prev, count } = openBatch(bytes);

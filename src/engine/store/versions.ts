@@ -7,6 +7,7 @@ import { equalBytes, readU64be, u64be, writeU64be } from "../base/bytes.ts";
 import type { Batch, Op, Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { Hash } from "../base/ids.ts";
+import { opCountIn } from "./batch.ts";
 import { replicatedKeys } from "./keys.ts";
 
 /** Rows of `replicated`, of a step's snapshot or of one that outlives it. */
@@ -18,6 +19,7 @@ export type History = { readonly first: number; readonly last: number };
 export const ZERO_HASH: Hash = new Uint8Array(32);
 /** Byte limit of one reply, unless it holds a single larger version. */
 const RECENT_BYTES_MAX = 1_024 * 1_024;
+const RECENT_OPS_MAX = 8_192;
 
 export const replicatedOf = (snap: Snapshot): Reads => ({
   get: (key) => snap.get("replicated", key),
@@ -49,8 +51,8 @@ export function hashAt(rows: Reads, version: number): Hash | null {
 }
 
 /**
- * The encoded batches from `from` up to `last` or the first missing one: at most `countMax` and 1
- * MiB, but at least one.
+ * The encoded batches from `from` up to `last` or the first missing one: at most `countMax`, 1 MiB
+ * and 8,192 operations, which the receiver decodes in one step, but at least one.
  */
 export function recentBatches(
   batchAt: (version: number) => Uint8Array | undefined,
@@ -60,11 +62,13 @@ export function recentBatches(
 ): Uint8Array[] {
   const batches: Uint8Array[] = [];
   let bytes = 0;
+  let opCount = 0;
   for (let version = from; version <= last && batches.length < countMax; version++) {
     const batch = batchAt(version);
-    if (batch === undefined || (batches.length > 0 && bytes + batch.length > RECENT_BYTES_MAX))
-      break;
+    if (batch === undefined) break;
     bytes += batch.length;
+    opCount += opCountIn(batch);
+    if (batches.length > 0 && (bytes > RECENT_BYTES_MAX || opCount > RECENT_OPS_MAX)) break;
     batches.push(batch);
   }
   return batches;

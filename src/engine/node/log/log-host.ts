@@ -18,7 +18,7 @@ import { refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { DamageRegistry } from "../damage.ts";
 import type { Disk } from "../disk/disk.ts";
-import { type Driver, openDriver } from "../driver.ts";
+import { CORE_TURN_MS, type Driver, openDriver } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { Marks } from "../events/marks.ts";
 import { MemberLinks } from "../link/member-links.ts";
@@ -28,8 +28,6 @@ import { type MergeChild, startMergeChild } from "./child.ts";
 import { LogCare, type LogService } from "./log-care.ts";
 import { isRebuilding, openLog } from "./log-files.ts";
 
-/** The pieces of a large add arrive together, and each takes milliseconds. */
-const CORE_TURN_MS = 4;
 /** A step that was started by hand gets this long to end before a repair gives up for now. */
 const STEP_WAIT_MS = 30_000;
 /** Entries wait at most this long for a node that takes a new role. */

@@ -42,7 +42,7 @@ import { type Member, type NodeConfig, votersOf } from "../config/config.ts";
 import { isBackup } from "../disk/backup-mark.ts";
 import { BIRTH_BYTES, birthOf } from "../disk/birth.ts";
 import type { Disk } from "../disk/disk.ts";
-import { type Driver, openDriver } from "../driver.ts";
+import { CORE_TURN_MS, type Driver, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
 import { random } from "../os/random.ts";
 import { withRecentRows } from "./recent-rows.ts";
@@ -164,6 +164,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     connect: links.connect,
     mark: hooks.mark,
     joins: joinsOthers,
+    turnMs: CORE_TURN_MS,
     unanswered,
   });
   driver.start();
