@@ -7,6 +7,7 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
@@ -14,6 +15,7 @@ import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { FileChange } from "../../src/engine/base/effects.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { type FileCalls, fileCalls } from "../../src/engine/node/disk/file-changes.ts";
+import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { put } from "../contract/store.ts";
 
 const folders: string[] = [];
@@ -379,5 +381,32 @@ test("a batch that is copied over several turns is stored whole, and before the 
     for (const { key, value } of [...batch.slice(0, 6), later])
       expect(Buffer.compare(snap.get("log", key) ?? utf8(""), value)).toBe(0);
   }
+  await disk.close();
+});
+
+test("a trim reads only the versions at its ends", async () => {
+  const dir = folder();
+  const keyOf = replicatedKeys.version;
+  const textOf = (version: number): string => `the batch of version ${version};`.repeat(1_000);
+  const written = await openDisk(dir);
+  const batch = [1, 2, 3, 4].map((version) => ({
+    op: "put" as const,
+    key: keyOf(version),
+    value: utf8(textOf(version)),
+  }));
+  await written.write({ db: "replicated", batch });
+  await written.close();
+  const path = join(dir, "store", "data.mdb");
+  const file = readFileSync(path);
+  file[file.indexOf(textOf(2))] = 0;
+  writeFileSync(path, file);
+  const disk = await openDisk(dir);
+  const trim = (...versions: number[]): Promise<void> =>
+    disk.write({
+      db: "replicated",
+      batch: versions.map((version) => ({ op: "del", key: keyOf(version) })),
+    });
+  await expect(trim(1, 2)).rejects.toMatchObject({ code: "STORE_CORRUPT" });
+  await trim(1, 2, 3);
   await disk.close();
 });

@@ -5,10 +5,11 @@
  * which verifies that no row is hidden. Closing the environment closes everything open here. Hot
  * path.
  */
-import { compareBytes, utf8 } from "../../base/bytes.ts";
-import type { Batch } from "../../base/effects.ts";
+import { compareBytes, comparePieces, utf8 } from "../../base/bytes.ts";
+import type { Batch, Op } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
+import { replicatedKeys } from "../keys.ts";
 import { keyText } from "../value.ts";
 import { rootIn, type TreeRoot } from "./pages.ts";
 import { TreeCursor } from "./tree.ts";
@@ -237,6 +238,14 @@ export type Place = TreePlace &
     missCursor: TreeCursor | null;
   };
 
+const VERSION_KEY = replicatedKeys.version(0);
+const VERSION_PREFIX_BYTES = VERSION_KEY.length - 8;
+
+const isTrim = (op: Op | undefined): boolean =>
+  op?.op === "del" &&
+  op.key.length === VERSION_KEY.length &&
+  comparePieces(op.key, 0, VERSION_PREFIX_BYTES, VERSION_KEY, 0, VERSION_PREFIX_BYTES) === 0;
+
 /** One database as of a read transaction. `onClose` is called once. */
 export class LmdbSnapshot extends TreeSnapshot {
   readonly db: Native;
@@ -250,16 +259,21 @@ export class LmdbSnapshot extends TreeSnapshot {
   /**
    * Throws STORE_CORRUPT unless the batch finds the rows that it replaces or erases. Otherwise it
    * could miss a row, or overwrite the damaged row that alone shows that another key is lost.
+   * A trim may erase gigabytes of versions. As in a range, only the rows at its ends are read.
    */
   checkPlaces(batch: Batch): void {
     const keys: Uint8Array[] = [];
-    for (const op of batch) {
-      keys.push(op.key);
+    const trimmed: Uint8Array[] = [];
+    for (let at = 0; at < batch.length; at++) {
+      const op = batch[at] as Op;
+      const isInner = isTrim(op) && isTrim(batch[at - 1]) && isTrim(batch[at + 1]);
+      (isInner ? trimmed : keys).push(op.key);
       if (op.op === "delRange") keys.push(op.end);
     }
     try {
       const cursor = this.takeCursor();
       for (const key of keys.sort(compareBytes)) cursor.verify(key); // in order: each page is read once
+      for (const key of trimmed) if (!cursor.find(key)) cursor.verify(key);
       this.giveBack(cursor);
     } catch (error) {
       throw this.failed(error);
