@@ -28,10 +28,12 @@ import { inSlices, listIn, pause, required } from "./long-lists.ts";
 import { checkVersionId } from "./object-read.ts";
 import type { Payload, Source } from "./payload.ts";
 import { checkKey, countOf, type S3Response } from "./request.ts";
-import { element, leaf, xmlResponse } from "./xml.ts";
+import { documentResponse, element, leaf, xmlDocument } from "./xml.ts";
 
 /** The characters of all keys in one command, which the leader evaluates in one step. */
 const COMMAND_KEYS_LENGTH_MAX = 8 * 1_024;
+/** A longer result is not copied to its lane in the turn that joined it. */
+const LONG_RESULT_LENGTH = 1_024 * 1_024;
 
 /** The body of a PutObject or UploadPart. */
 export function dataPayload(call: Call): Payload {
@@ -203,7 +205,9 @@ export async function deleteObjects(call: Call): Promise<S3Response> {
     (slice) => slice.map(lineOf),
     ({ object }) => object["Key"],
   );
-  return xmlResponse("DeleteResult", ...lines);
+  const document = xmlDocument("DeleteResult", ...lines);
+  if (document.length > LONG_RESULT_LENGTH) await pause(call);
+  return documentResponse(document);
 }
 
 async function setTags(call: Call, tags: Pairs): Promise<void> {
