@@ -410,3 +410,21 @@ test("a trim reads only the versions at its ends", async () => {
   await trim(1, 2, 3);
   await disk.close();
 });
+
+test("a trim does not pass over a version in its middle whose key is damaged", async () => {
+  const dir = folder();
+  const keys = [10, 20, 30].map(replicatedKeys.version);
+  const written = await openDisk(dir);
+  const value = utf8("a batch");
+  await written.write({ db: "replicated", batch: keys.map((key) => ({ op: "put", key, value })) });
+  await written.close();
+  const path = join(dir, "store", "data.mdb");
+  const file = readFileSync(path);
+  file.set(replicatedKeys.version(21), file.indexOf(keys[1]));
+  writeFileSync(path, file);
+  const disk = await openDisk(dir);
+  await expect(
+    disk.write({ db: "replicated", batch: keys.map((key) => ({ op: "del", key })) }),
+  ).rejects.toMatchObject({ code: "STORE_CORRUPT" });
+  await disk.close();
+});
