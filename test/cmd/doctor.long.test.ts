@@ -4,7 +4,6 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { chmodSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Finding } from "../../src/engine/health/overview.ts";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -200,9 +199,9 @@ test.skipIf(!canUnshare)(
   "a small disk, open ports and a wrong token, in a network and a file system of its own (unshare, ip)",
   async () => {
     await using folder = await emptyFolder();
-    await createCluster(join(folder.path, "c"), { nodeCount: 1, knobs: {}, hosts: ["192.0.2.1"] });
     const script = `set -e; PATH=$PATH:/usr/sbin:/sbin
       ip link set lo up; ip address add 192.0.2.1/32 dev lo
+      cairn node init --dir c --hosts 192.0.2.1 > /dev/null
       mkdir small; mount -t tmpfs -o size=200m none small; cp -a c/a/. small
       sed -i 's/^nbd = .*/nbd = "192.0.2.1:7104"\\nnbdAllowPlain = true\\nreadToken = "for-reading-only"/' small/config.toml
       chmod 644 small/config.toml
