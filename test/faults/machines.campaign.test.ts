@@ -155,7 +155,7 @@ test.skipIf(!canUnshare)(
 );
 
 test.skipIf(!canUnshare)(
-  "a copy of the only prepared founder founds no second cluster while the later members are down (unshare, ip)",
+  "a copy of the only prepared founder founds no second cluster while the later members are down, although the clock says that it is new (unshare, ip)",
   async () => {
     const { status, stdout } = await onOwnNetwork(`
       cairn node init --dir c --hosts 127.0.0.11 > /dev/null
@@ -170,6 +170,7 @@ test.skipIf(!canUnshare)(
       until_ok has_three
       kill -9 $(jobs -p); wait || true
       rm -r c/a; cp -a seed c/a
+      sed -i "1s/.*/$(date -u +%FT%TZ)/" c/a/store/prepared-at
       run a
       cairn kv put k second --cluster c/a --timeout 15s > /dev/null || echo it takes no write
       until_ok grep -q "too old to found" a.log

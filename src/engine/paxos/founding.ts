@@ -212,7 +212,7 @@ export function preparedStep(
 
 const expired = (unheard: string): Waiting =>
   waiting(
-    `by this machine's clock, the directory is too old to found a cluster, and it has reached no running one${unheard && ` (${unheard})`}. Only if the cluster has never run, confirm that with \`cairn node init --dir DIR --renew\``,
+    `the directory is too old to found a cluster, or this machine cannot tell its age, and it has reached no running one${unheard && ` (${unheard})`}. Only if the cluster has never run, confirm that with \`cairn node init --dir DIR --renew\``,
     unheard === "",
   );
 

@@ -1,21 +1,32 @@
 /**
  * The file that says when `node init` prepared a store. Every copy of the store could found the cluster,
  * so each may do that only for a while (docs/design/founding.md). The file is inside `store/`, so that it
- * goes wherever the store is copied.
+ * goes wherever the store is copied. Its lines are the time, the machine's boot ID, and the uptime in seconds.
  */
+import { uptime } from "node:os";
 import { join } from "node:path";
+import { bootId } from "../os/process-mark.ts";
 import { readText, type SizeLimit } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
-const LIMIT: SizeLimit = { of: "a time", bytesMax: 64 };
+const LIMIT: SizeLimit = { of: "a time", bytesMax: 128 };
 const pathIn = (dir: string): string => join(dir, "store", "prepared-at");
 
 export const markAsPrepared = (dir: string): Promise<void> =>
-  replaceFile(pathIn(dir), `${new Date().toISOString()}\n`, 0o644);
+  replaceFile(pathIn(dir), `${new Date().toISOString()}\n${bootId() ?? ""}\n${uptime()}\n`, 0o644);
 
-/** Infinite without a readable time, as in the directories of earlier releases. */
-export async function preparedAgeMs(dir: string): Promise<number> {
+/**
+ * Infinite without a readable time, as in the directories of earlier releases. Several voters check each
+ * other's clocks. A lone voter goes by the uptime, which cannot be set back, and so by the boot it counts from.
+ */
+export async function preparedAgeMs(dir: string, voterCount: number): Promise<number> {
   const text = await readText(pathIn(dir), LIMIT).catch(() => "");
-  const ageMs = Date.now() - Date.parse(text.trim());
+  const [time = "", boot, upSeconds = ""] = text.split("\n");
+  const thisBoot = voterCount === 1 ? bootId() : null;
+  if (thisBoot !== null && boot !== thisBoot) return Number.POSITIVE_INFINITY;
+  const ageMs =
+    thisBoot === null
+      ? Date.now() - Date.parse(time.trim())
+      : (uptime() - Number.parseFloat(upSeconds)) * 1_000;
   return Number.isNaN(ageMs) ? Number.POSITIVE_INFINITY : ageMs;
 }

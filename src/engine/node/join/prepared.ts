@@ -77,12 +77,7 @@ export async function startPrepared(start: FirstStart): Promise<boolean> {
         lifeOf(disk) === "prepared" &&
         equalBytes(node.self.voter?.birth ?? new Uint8Array(0), birthOf(disk, node.dir));
       const next = isFounder
-        ? preparedStep(
-            node.self.name,
-            firstVotersOf(node),
-            new Map(voters),
-            await preparedAgeMs(node.dir),
-          )
+        ? preparedStep(node.self.name, firstVotersOf(node), new Map(voters), await ageMsOf(node))
         : ({ kind: "renew" } as const);
       const used = others.filter((_, at) => pasts[at]?.kind === "used");
       if (next.kind === "keep" && !isOutgrown && performance.now() < keepsFromMs) continue;
@@ -108,9 +103,12 @@ const firstVotersOf = ({ members }: NodeConfig): string[] =>
     .sort((a, b) => a.number - b.number)
     .map(({ name }) => name);
 
+const ageMsOf = (node: NodeConfig): Promise<number> =>
+  preparedAgeMs(node.dir, firstVotersOf(node).length);
+
 /** What copies of the output that this node came from could still do. */
 export const permitOf = async (node: NodeConfig): Promise<Permit | null> =>
-  permitAt(firstVotersOf(node), await preparedAgeMs(node.dir));
+  permitAt(firstVotersOf(node), await ageMsOf(node));
 
 async function pastOf(node: NodeConfig, member: Member): Promise<Past> {
   const answer = await askMember(node, member, probeOf(node), PROBE_MS);

@@ -5,13 +5,22 @@
  */
 import { readFileSync } from "node:fs";
 
-export function processMark(pid: number): string | null {
+export function bootId(): string | null {
   try {
-    const bootId = readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim();
+    return readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim();
+  } catch {
+    return null;
+  }
+}
+
+export function processMark(pid: number): string | null {
+  const boot = bootId();
+  if (boot === null) return null;
+  try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
     // The command name before it may contain spaces.
     const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    return `${bootId}:${fields[19]}`; // starttime is field 22, and this list begins with field 3
+    return `${boot}:${fields[19]}`; // starttime is field 22, and this list begins with field 3
   } catch {
     return null;
   }
