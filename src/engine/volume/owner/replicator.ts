@@ -8,9 +8,8 @@ import { compareStamps, earlierStamp, stampText } from "../stamp.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 
+/** So many unsent bytes leave without waiting for more, in one message. */
 const BATCH_BYTES = 1_024 * 1_024;
-/** So many unsent bytes leave without waiting for more. */
-const PROMPT_BYTES = 256 * 1_024;
 /** An owner that is still attaching tells the mirrors for this long not to replace it. */
 const ATTACH_GRACE_MS = 5_000;
 
@@ -31,7 +30,7 @@ export class Replicator {
     if (this.isSoonPlanned) return;
     if (
       isAwaited ||
-      window.bytesUpTo(window.newest) - window.bytesUpTo(this.batched) >= PROMPT_BYTES
+      window.bytesUpTo(window.newest) - window.bytesUpTo(this.batched) >= BATCH_BYTES
     ) {
       this.isSoonPlanned = true;
       host.timer(0, "send", () => {
