@@ -3,6 +3,7 @@
  * checksum that follow from it. It may have 10,000 parts, so the work is done in slices, between
  * which the node does other things.
  */
+import { joinBytes } from "../../base/bytes.ts";
 import { promised } from "../../host/task.ts";
 import { scanPages } from "../chunks/ports.ts";
 import { encodePart, PartList } from "../metadata/manifest.ts";
@@ -12,7 +13,7 @@ import type { Call } from "./call.ts";
 import { ALGORITHM_NAMES, combinedCrcOf, compositeOf, isCrc, parseAlgorithm } from "./checksums.ts";
 import type { ListItem } from "./data/plans.ts";
 import { S3Error } from "./errors.ts";
-import { inSlices, required } from "./long-lists.ts";
+import { inSlices, pause, required } from "./long-lists.ts";
 import { countOf } from "./request.ts";
 
 const PART_BYTES_MIN = 5 * 1_024 * 1_024;
@@ -64,8 +65,13 @@ function checkedPart(wanted: ListItem, part: Part | undefined): Part {
   return part;
 }
 
-export const manifestOf = async (call: Call, parts: readonly Part[]): Promise<PartList> =>
-  PartList.joined(await inSlices(call, parts, (slice) => slice.map(encodePart)));
+export async function manifestOf(call: Call, parts: readonly Part[]): Promise<PartList> {
+  const slices = await inSlices(call, parts, (slice) => [joinBytes(slice.map(encodePart))]);
+  const manifest = PartList.joined(slices, parts.length);
+  // The leader, which may be this node, reads every part's row in the turn of the commit.
+  if (slices.length > 1) await pause(call);
+  return manifest;
+}
 
 export function etagOf(parts: readonly Part[]): string {
   const digests = Uint8Array.fromHex(parts.map(({ etag }) => etag).join(""));
