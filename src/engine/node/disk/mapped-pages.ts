@@ -25,7 +25,9 @@ const KEPT_BYTES = 8 * 1_024 * 1_024;
  * twelfth of each read.
  */
 const ASKED_KEPT_BYTES = 64 * 1_024 * 1_024;
-/** Resident memory is checked after this time … */
+/** Resident memory is checked this long after a few reads, such as those of an idle node … */
+const QUIET_LOOK_MS = 1_000;
+/** … this often during a commit … */
 const LOOK_MS = 10;
 /** … sooner during a commit of scattered rows, whose thread can map 20 MiB in that time … */
 const SCATTERED_LOOK_MS = 1;
@@ -48,6 +50,7 @@ export class MappedPages {
   private writingCount = 0;
   private scatteredCount = 0;
   private timer: NodeJS.Timeout | null = null;
+  private timerMs = 0;
 
   /** Runs `open` and tracks the mappings of `file` that it creates. */
   opening<T>(file: string, open: () => T): T {
@@ -92,7 +95,7 @@ export class MappedPages {
     this.writingCount++;
     if (isScattered) this.scatteredCount++;
     this.keptBytes = KEPT_BYTES;
-    if (isScattered) this.stopTimer();
+    if (isScattered || this.timerMs === QUIET_LOOK_MS) this.stopTimer();
     this.pollSoon();
     try {
       return await write();
@@ -114,14 +117,14 @@ export class MappedPages {
   }
 
   private pollSoon(): void {
-    this.timer ??= setTimeout(
-      () => {
-        this.timer = null;
-        this.poll();
-        if (this.writingCount > 0) this.pollSoon();
-      },
-      this.scatteredCount > 0 ? SCATTERED_LOOK_MS : LOOK_MS,
-    ).unref();
+    if (this.timer !== null) return;
+    const writingMs = this.scatteredCount > 0 ? SCATTERED_LOOK_MS : LOOK_MS;
+    this.timerMs = this.writingCount > 0 ? writingMs : QUIET_LOOK_MS;
+    this.timer = setTimeout(() => {
+      this.timer = null;
+      this.poll();
+      if (this.writingCount > 0) this.pollSoon();
+    }, this.timerMs).unref();
   }
 
   private poll(): void {
