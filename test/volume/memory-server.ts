@@ -36,6 +36,7 @@ export class MemoryServer {
   isReading = true;
   /** The client's bytes reach the server in pieces of at most this size. */
   pieceBytes = 64 * 1_024;
+  takesLongWrites = false;
   private readonly bytes = new Uint8Array(SIZE_BYTES);
   private readonly kinds = new Uint8Array(SIZE_BYTES / BLOCK).fill(HOLE);
   private readonly transport: Transport;
@@ -123,6 +124,7 @@ export class MemoryServer {
         target.set(this.bytes.subarray(first * BLOCK, (first + count) * BLOCK), at);
         this.answer(() => done(this.errorIn(first, count)));
       },
+      takesLongWrites: () => this.takesLongWrites,
       write: (write) => {
         this.calls.push("write");
         const error = this.errorIn(write.first, write.count);

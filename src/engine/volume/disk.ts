@@ -9,7 +9,7 @@ import type { Extent, Range } from "./runs.ts";
 export type IoError = "EIO" | "ENOSPC" | "EPERM" | "ESHUTDOWN";
 export type Done = (error: IoError | null) => void;
 
-/** Blocks of one write with data: 256 KiB. Longer requests become several writes. */
+/** Blocks of one write with data: 256 KiB, unless `takesLongWrites`. Longer requests become several writes. */
 export const WRITE_BLOCKS_MAX = 64;
 
 export type Write = Range & {
@@ -41,6 +41,8 @@ export type Disk = {
   readNow?(range: Range, target: Uint8Array, at: number): boolean;
   /** True only if the range is a hole and that is known without waiting. */
   isKnownHole?(range: Range): boolean;
+  /** Whether the next write may have `DATA_BLOCKS_MAX` blocks, which costs less than four of the usual size. */
+  takesLongWrites?(): boolean;
   /** A buffer for the body of a write. It may contain an earlier one. */
   newBody?(length: number): Uint8Array;
   /** Returns false if the write has to wait. The client then sends no other until `resume`. */

@@ -21,8 +21,11 @@ import {
 import { Opener, Sealer } from "../../wire/sealed.ts";
 import { releaseSocket } from "../os/move-socket.ts";
 
-/** Pieces are gathered here for one write. Every write wakes the peer, which costs more than a copy. */
-const GATHERED = new Uint8Array(512 * 1_024);
+/**
+ * Pieces are gathered here for one write. Every write wakes the peer, which costs more than a copy. There is
+ * room for a batch of a volume's writes.
+ */
+const GATHERED = new Uint8Array(1_280 * 1_024);
 /** How long a socket may take to send its goodbye before it is closed. */
 const LINGER_MS = 1_000;
 /** TCP keepalive time, so that a connection to a machine that lost power ends. */

@@ -88,6 +88,10 @@ export class Connection implements Disk {
     return this.gateway.localDisk(this)?.isKnownHole?.(range) === true;
   }
 
+  takesLongWrites(): boolean {
+    return this.gateway.localDisk(this)?.takesLongWrites?.() === true;
+  }
+
   newBody(length: number): Uint8Array {
     return this.gateway.newBody(length);
   }

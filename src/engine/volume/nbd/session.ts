@@ -231,7 +231,10 @@ export class Session implements GatewayClient {
       return dropped > 0;
     }
     if (this.arriving === null) {
-      const write = this.pieceOf(request, DATA, WRITE_BLOCKS_MAX);
+      const isLong =
+        request.length - request.started > WRITE_BLOCKS_MAX * BLOCK_BYTES &&
+        this.disk.takesLongWrites?.() === true;
+      const write = this.pieceOf(request, DATA, isLong ? DATA_BLOCKS_MAX : WRITE_BLOCKS_MAX);
       this.arriving = {
         write,
         at: write.count * SUM_BYTES + write.keepHead,

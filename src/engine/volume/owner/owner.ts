@@ -86,6 +86,7 @@ export class Owner {
         ),
       readNow: (range, target, at) => views.readNow(range, target, at) && state.hasLease(),
       isKnownHole: (range) => views.isUntouched(range) && state.hasLease(),
+      takesLongWrites: () => writes.takesLongOnes(),
       write: (write) => writes.submit(share, write),
       flush: (done) => this.flush(done),
       extents: (range, done) =>

@@ -41,7 +41,7 @@ export const leadBytesOf = ({ windowBytes, syncBytes }: VolumeLimits): number =>
   BEHIND_FACTOR * syncBytes + 2 * windowBytes;
 export const leadTxnsOf = (limits: VolumeLimits): number =>
   Math.ceil(leadBytesOf(limits) / TXN_BYTES);
-/** One write of the largest size. */
+/** One write of the usual size. A longer one is its own floor. */
 const FLOOR_BYTES = TXN_BYTES + WRITE_BLOCKS_MAX * (INDEX_BYTES + SUM_BYTES + BLOCK_BYTES);
 /** The rest of the window is kept for the floors. */
 const SHARED_PART = 3 / 4;
@@ -77,14 +77,13 @@ export class Window {
   }
 
   fits(share: Share, bytes: number): boolean {
-    const { windowBytes, nodeWindowBytes } = this.limits;
-    const free = Math.min(
-      windowBytes * SHARED_PART - this.bytes,
-      nodeWindowBytes - this.lane.total(TALLY.windowBytes, this.node.bytes),
-    );
-    return (
-      this.bytes + bytes <= windowBytes && share.bytes + bytes <= FLOOR_BYTES + Math.max(0, free)
-    );
+    const allowedBytes = Math.max(FLOOR_BYTES, bytes) + Math.max(0, this.freeBytes());
+    return this.bytes + bytes <= this.limits.windowBytes && share.bytes + bytes <= allowedBytes;
+  }
+
+  /** It stays so while only one client writes. */
+  isRoomy(): boolean {
+    return this.freeBytes() >= this.limits.windowBytes / 4;
   }
 
   /** The run's `seq` must be `newest + 1`. */
@@ -161,5 +160,13 @@ export class Window {
     if (this.head < this.txns.length / 2) return;
     this.txns = this.txns.slice(this.head);
     this.head = 0;
+  }
+
+  private freeBytes(): number {
+    const { windowBytes, nodeWindowBytes } = this.limits;
+    return Math.min(
+      windowBytes * SHARED_PART - this.bytes,
+      nodeWindowBytes - this.lane.total(TALLY.windowBytes, this.node.bytes),
+    );
   }
 }

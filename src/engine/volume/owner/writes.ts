@@ -6,6 +6,7 @@
 import type { Tree } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, DATA, HOLE, type Run, ZERO } from "../../wire/volume-messages.ts";
 import type { IoError, Write } from "../disk.ts";
+import type { VolumeLimits } from "../host.ts";
 import { recordRun } from "../layers/record.ts";
 import { startOf } from "../layers/tree.ts";
 import type { Views } from "../layers/views.ts";
@@ -37,6 +38,8 @@ type Parts = {
 };
 
 const roomOf = (peer: Peer): number => peer.roomBytes;
+const isNearlyFull = (roomBytes: number, { windowBytes }: VolumeLimits): boolean =>
+  roomBytes < 4 * windowBytes;
 
 export class Writes {
   /** Told of each transaction of a client. */
@@ -52,6 +55,15 @@ export class Writes {
   constructor(owner: OwnerState, parts: Parts) {
     this.owner = owner;
     this.parts = parts;
+  }
+
+  /** Short writes share a crowded window among more clients, and fit into the small journal of a full disk. */
+  takesLongOnes(): boolean {
+    const { window, peers, host } = this.owner;
+    return (
+      window.isRoomy() &&
+      peers.every((peer) => !peer.holds || !isNearlyFull(peer.roomBytes, host.limits))
+    );
   }
 
   /** Returns false if the write has to wait. */
@@ -160,7 +172,7 @@ export class Writes {
   private needOf({ kind }: Write, roomBytes: number): Need {
     const { map, host } = this.owner;
     if (map.answer === "durable") return "durable";
-    return map.answer === "applied" || kind === ZERO || roomBytes < 4 * host.limits.windowBytes
+    return map.answer === "applied" || kind === ZERO || isNearlyFull(roomBytes, host.limits)
       ? "applied"
       : "lease";
   }
