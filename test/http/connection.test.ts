@@ -310,3 +310,17 @@ test("a closing server ends connections after their answers, and ends streams at
   for (const { seen } of [answered, stream])
     expect([seen.text.includes("connection: close\r\n"), seen.calls]).toEqual([true, ["end"]]);
 });
+
+test("after each MiB of a body, the socket is not read until the turn has ended", async () => {
+  const mib = Buffer.alloc(2 ** 20, "x");
+  const { connection, seen, send } = open(async (request) =>
+    plain(`${(await request.body(2 * mib.length, "HTTP_BODY_TOO_LARGE")).length}`),
+  );
+  await send(head("PUT /", `Content-Length: ${2 * mib.length}`));
+  connection.take(mib);
+  expect(seen.calls).toEqual(["pause"]);
+  await new Promise(setImmediate);
+  expect(seen.calls).toEqual(["pause", "resume"]);
+  await send(mib);
+  expect(seen.text).toContain(`\r\n\r\n${2 * mib.length}`);
+});
