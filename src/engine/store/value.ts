@@ -114,7 +114,7 @@ export function checkStored(store: string, key: Uint8Array, stored: Uint8Array):
 
 /** These accessors assume that the bytes were already checked. */
 export const payloadOf = (stored: Uint8Array): Uint8Array => stored.slice(STORED_HEADER_BYTES);
-const payloadView = (stored: Uint8Array): Uint8Array => stored.subarray(STORED_HEADER_BYTES);
+export const payloadView = (stored: Uint8Array): Uint8Array => stored.subarray(STORED_HEADER_BYTES);
 export const wroteAtOf = (stored: Uint8Array, at = 0): number =>
   readU32be(stored, at + WROTE_AT) * WORD + readU32be(stored, at + WROTE_AT + 4);
 export const checksumOf = (stored: Uint8Array): Uint8Array => piece(stored, CHECKSUM_AT, WROTE_AT);

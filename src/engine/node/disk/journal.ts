@@ -34,7 +34,7 @@ import { treeSnapshot } from "../../store/memory.ts";
 import { isNoSpace, syncFolder, syncFolderNow } from "../../store/os/file-system.ts";
 import { type Tree, treeBytes, treeCount, treeIterate } from "../../store/tree.ts";
 import type { Store, StoreSnapshot, StoreStat } from "../../store/types.ts";
-import { payloadOf, wroteAtOf } from "../../store/value.ts";
+import { payloadView, wroteAtOf } from "../../store/value.ts";
 
 import { afterNextTurn } from "../os/turn.ts";
 import {
@@ -304,11 +304,9 @@ class Journal {
     const into = rotates ? (this.current === 0 ? 1 : 0) : this.current;
     const at = rotates ? 0 : this.end;
     if (rotates || recordBytes(parts) > LONG_RECORD_BYTES) await new Promise<void>(afterNextTurn);
-    const record = encodeRecord(
-      sequence,
-      rotates,
-      rotates ? [...wholeParts(this.rows.tree()), ...parts] : parts,
-    );
+    const all = rotates ? [...(await wholeParts(this.rows.tree())), ...parts] : parts;
+    const record = encodeRecord(sequence, rotates, all);
+    if (record.length > PART_BYTES) await new Promise<void>(afterNextTurn);
     try {
       // A start takes a short file that was left for a truncated one.
       if (mustRotate) await this.grow(this.segments[this.current], SEGMENT_BYTES);
@@ -434,22 +432,23 @@ async function openSegment(path: string, calls: JournalCalls): Promise<number> {
   return calls.open(path);
 }
 
-/** All rows as encoded batches. */
-function wholeParts(root: Tree): Uint8Array[] {
+/** All rows as encoded batches. Each long batch has a turn of its own. */
+async function wholeParts(root: Tree): Promise<Uint8Array[]> {
   const parts: Uint8Array[] = [];
   let batch: Op[] = [];
   let bytes = 0;
-  const cut = (): void => {
+  const cut = async (): Promise<void> => {
     if (batch.length > 0) parts.push(encodeBatch(batch, null));
+    if (bytes > LONG_RECORD_BYTES) await new Promise<void>(afterNextTurn);
     batch = [];
     bytes = 0;
   };
   for (const [key, stored] of treeIterate(root)) {
-    const op: Op = { op: "put", key, value: payloadOf(stored), wroteAt: wroteAtOf(stored) };
+    const op: Op = { op: "put", key, value: payloadView(stored), wroteAt: wroteAtOf(stored) };
     batch.push(op);
     bytes += encodedOpBytes(op);
-    if (bytes >= PART_BYTES || batch.length === BATCH_OPS_MAX) cut();
+    if (bytes >= PART_BYTES || batch.length === BATCH_OPS_MAX) await cut();
   }
-  cut();
+  await cut();
   return parts;
 }
