@@ -178,7 +178,7 @@ test("a large bucket is counted in bounded steps, exactly, while it changes on b
   let steps = 0;
   for (; usageOf(master.rows, inBucket.bucketId)?.countedTo !== null; steps++) {
     master.run({ kind: "count", ...inBucket });
-    expect(master.cost.reads).toBeLessThan(5_000);
+    expect(master.cost.reads).toBeLessThan(1_250);
     for (const at of [3 * steps, 4_096 + 3 * steps, 8_990 - 3 * steps]) {
       put(at);
       master.delete(keyOf(at + 1));
@@ -186,7 +186,7 @@ test("a large bucket is counted in bounded steps, exactly, while it changes on b
     }
   }
   const [current, older] = [9_000 - 6 * steps, 6 * steps];
-  expect(steps).toBe(3);
+  expect(steps).toBe(9);
   expect(usageOf(master.rows, inBucket.bucketId)).toMatchObject({
     current: { count: current, bytes: 10 * current },
     older: { count: older, bytes: 10 * older },

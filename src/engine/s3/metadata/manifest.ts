@@ -36,6 +36,13 @@ export function encodePart(part: Part): Uint8Array {
 /** A part's row begins with its format, and goes on as the part's entry in a manifest. */
 export const encodedPartIn = (row: Uint8Array): Uint8Array => row.slice(1, endOfPart(row, 1));
 
+/** Far quicker than decoding the row. */
+export function partSizeIn(row: Uint8Array): number {
+  const size = readU64be(row, 1 + SIZE_AT);
+  if (size === null) throw new EngineError("STORE_CORRUPT", "the size of a part is too large");
+  return size;
+}
+
 export class PartList implements Iterable<Part> {
   readonly encoded: Uint8Array;
   readonly length: number;

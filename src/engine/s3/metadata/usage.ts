@@ -4,11 +4,12 @@
  * changes behind that walk. The counts are therefore exact, however the two interleave.
  */
 import { compareBytes } from "../../base/bytes.ts";
+import { partSizeIn } from "./manifest.ts";
 import { NO_VALUE, type Row, type Rows } from "./rows.ts";
-import { decodeHead, keyParts, partRow, rowKeys, type Usage, usageRow } from "./schema.ts";
+import { decodeHead, keyParts, rowKeys, type Usage, usageRow } from "./schema.ts";
 
 /** Rows that one step of a count reads, besides the parts of its last upload. */
-const COUNT_ROWS_MAX = 4_096;
+const COUNT_ROWS_MAX = 1_024;
 /** A row that is this much longer counts as one more. */
 const ROW_BYTES = 512;
 const NONE = { count: 0, bytes: 0 };
@@ -83,12 +84,15 @@ export function countedOn(rows: Rows, bucket: number, prefix: string, before: Us
       break;
     }
     readCount += Math.floor((key.length + value.length) / ROW_BYTES);
-    if (kind === "parts")
+    if (kind === "parts") {
+      let [count, bytes] = [0, 0];
       for (const part of rows.scan(rowKeys.partsOf(keyParts.upload(key)))) {
-        usage = plus(usage, kind, 1, partRow.decode(part.value).size);
-        readCount++;
+        bytes += partSizeIn(part.value);
+        count++;
       }
-    else {
+      usage = plus(usage, kind, count, bytes);
+      readCount += count;
+    } else {
       const { isMarker, size } = decodeHead(value);
       if (!isMarker) usage = plus(usage, kind, 1, size);
     }
