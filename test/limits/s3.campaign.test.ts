@@ -141,6 +141,10 @@ test("an object of 10,000 parts", async () => {
   };
   const { line, body } = await upload();
   expect(countIn(await brief("list 1,000 parts", `GET ${line}`), "Part")).toBe(1_000);
+  await live.mustBeBrief("the size of their upload", async () => {
+    const answer = await fetch(`${live.admin(0)}/s3/usage?bucket=parts`);
+    expect(await answer.json()).toMatchObject({ parts: { count: 10_000, bytes: 50_000 * MIB } });
+  });
   expect(await brief("complete 10,000 parts", `POST ${line}`, { body })).toContain("-10000");
   await brief("complete them again", `POST ${line}`, { body });
   await brief("list the object's parts", "GET parts/key?attributes", {
@@ -151,7 +155,14 @@ test("an object of 10,000 parts", async () => {
     const client = new S3Client({ ...live.ready.s3, url }, 0);
     const { target, headers } = client.sign({ method: "GET", path: "parts/key" });
     const leaving = new AbortController();
-    expect((await fetch(url + target, { headers, signal: leaving.signal })).status).toBe(200);
+    const answer = await fetch(url + target, { headers, signal: leaving.signal });
+    let bytes = 0;
+    // The lane makes the spans after the 64th.
+    for await (const { length } of answer.body) {
+      bytes += length;
+      if (bytes > 70 * 5 * MIB) break;
+    }
+    expect([answer.status, bytes > 70 * 5 * MIB]).toEqual([200, true]);
     leaving.abort();
   });
   await brief("delete the object", "DELETE parts/key");

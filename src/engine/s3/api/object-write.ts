@@ -3,6 +3,7 @@
  * with its command and are evaluated by the leader.
  */
 
+import { utf8 } from "../../base/bytes.ts";
 import { NO_RESULT } from "../metadata/change.ts";
 import { type Deletion, deletionOf } from "../metadata/commands.ts";
 import { findVersion } from "../metadata/objects.ts";
@@ -28,7 +29,7 @@ import { inSlices, listIn, pause, required } from "./long-lists.ts";
 import { checkVersionId } from "./object-read.ts";
 import type { Payload, Source } from "./payload.ts";
 import { checkKey, countOf, type S3Response } from "./request.ts";
-import { documentResponse, element, leaf, xmlDocument } from "./xml.ts";
+import { documentResponse, element, leaf, xmlBytes } from "./xml.ts";
 
 /** The characters of all keys in one command, which the leader evaluates in one step. */
 const COMMAND_KEYS_LENGTH_MAX = 8 * 1_024;
@@ -202,10 +203,10 @@ export async function deleteObjects(call: Call): Promise<S3Response> {
   const lines = await inSlices(
     call,
     asked,
-    (slice) => slice.map(lineOf),
+    (slice) => [utf8(slice.map(lineOf).join(""))],
     ({ object }) => object["Key"],
   );
-  const document = xmlDocument("DeleteResult", ...lines);
+  const document = xmlBytes("DeleteResult", lines);
   if (document.length > LONG_RESULT_LENGTH) await pause(call);
   return documentResponse(document);
 }

@@ -3,7 +3,7 @@
  * for deep nesting, and then checked against their schema. Responses are built from strings, and all
  * text passes through `escapeXml`.
  */
-import { fromUtf8 } from "../../base/bytes.ts";
+import { fromUtf8, joinBytes, utf8 } from "../../base/bytes.ts";
 import { notImplemented, S3Error } from "./errors.ts";
 import type { S3Response } from "./request.ts";
 import { SCHEMAS, type Schema } from "./xml-schemas.ts";
@@ -50,6 +50,12 @@ export function xmlDocument(root: string, ...children: readonly string[]): strin
   return ['<?xml version="1.0" encoding="UTF-8"?>\n', `<${open}>`, ...children, `</${root}>`].join(
     "",
   );
+}
+
+/** The same from encoded children. Megabytes of text cost far more to join, and to pass to a lane. */
+export function xmlBytes(root: string, children: readonly Uint8Array[]): Uint8Array {
+  const close = `</${root}>`;
+  return joinBytes([utf8(xmlDocument(root).slice(0, -close.length)), ...children, utf8(close)]);
 }
 
 export const documentResponse = (body: string | Uint8Array): S3Response => ({

@@ -7,7 +7,7 @@ import { joinBytes } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { promised } from "../../../host/task.ts";
-import { type Located, spansOf } from "../../chunks/reader.ts";
+import type { Located } from "../../chunks/reader.ts";
 import type { NewChunk } from "../../chunks/writer.ts";
 import type { S3Command } from "../../metadata/commands.ts";
 import type { Rows } from "../../metadata/rows.ts";
@@ -23,7 +23,7 @@ import { openInline } from "./cipher.ts";
 import { announce, type DataKey, etagUnder } from "./encryption.ts";
 import { Intake } from "./intake.ts";
 import { type NextPiece, openSpans } from "./outflow.ts";
-import { isSmall, type ReadPlan, type ResponseHead, type Taken } from "./plans.ts";
+import { isSmall, planOf, type ReadPlan, type ResponseHead, type Taken } from "./plans.ts";
 import type { Release } from "./transfers.ts";
 
 /** Computed and stored when the client sends no checksum. S3's own choice costs twenty times as much. */
@@ -133,12 +133,12 @@ export function readingOf(
 /** The same for chunks that need not be an object yet. */
 export function readingOfPieces(
   services: Services,
-  pieces: Parameters<typeof spansOf>[0],
+  pieces: Parameters<typeof planOf>[0],
   { from, to }: Range,
   key: Uint8Array | null,
 ): Reading {
-  const plan = { spans: spansOf(pieces, from, to), key };
-  return { plan: isSmall(plan.spans) ? null : plan, open: () => openSpans(services, plan) };
+  const plan = planOf(pieces, from, to, key);
+  return { plan: isSmall(plan) ? null : plan, open: () => openSpans(services, plan) };
 }
 
 /** The body of a response. */

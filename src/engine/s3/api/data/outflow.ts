@@ -5,13 +5,14 @@
 import { promised } from "../../../host/task.ts";
 import { Decryptor, sealedSpanOf } from "./cipher.ts";
 import type { DataPath } from "./intake.ts";
-import type { ReadPlan } from "./plans.ts";
+import { allSpansOf, type ReadPlan } from "./plans.ts";
 
 /** Gives the next piece of data, or null after the last. */
 export type NextPiece = () => Promise<Uint8Array | null>;
 
 export function openSpans({ mover, transfers }: DataPath, plan: ReadPlan): NextPiece {
-  const { spans, key, firstSources } = plan;
+  const { key, firstSources } = plan;
+  const spans = allSpansOf(plan);
   const reader = mover.openReader(key === null ? spans : spans.map(sealedSpanOf), firstSources);
   const decryptor = key && new Decryptor(key, spans);
   return async () => {

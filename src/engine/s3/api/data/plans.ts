@@ -3,8 +3,9 @@
  */
 
 import type { NodeId } from "../../../base/ids.ts";
-import type { Span } from "../../chunks/reader.ts";
+import { type Span, spansOf } from "../../chunks/reader.ts";
 import type { NewChunk } from "../../chunks/writer.ts";
+import { PartList } from "../../metadata/manifest.ts";
 import type { Checksum, Chunk, Digest } from "../../metadata/schema.ts";
 import type { Algorithm } from "../checksums.ts";
 
@@ -14,12 +15,35 @@ export const SMALL_BODY_BYTES = 64 * 1_024;
 /** The spans are of the data as the client sees it. `key` is the data key, or null. */
 export type ReadPlan = {
   readonly spans: readonly Span[];
+  /** The rest of a range over many parts, with their encoded list. The lane makes the spans of it. */
+  readonly rest?: { readonly parts: Uint8Array; readonly from: number; readonly to: number };
   readonly key: Uint8Array | null;
   /** The nodes that have the first span. Without them, the lane asks the main thread. */
   readonly firstSources?: readonly NodeId[];
 };
 
-export const isSmall = (spans: readonly Span[]): boolean =>
+/** The main thread makes at most this many spans for a read. */
+const SPANS_MAX = 64;
+
+export function planOf(
+  pieces: Parameters<typeof spansOf>[0],
+  from: number,
+  to: number,
+  key: Uint8Array | null,
+): ReadPlan {
+  if (pieces instanceof PartList) {
+    const cut = pieces.startOf(pieces.indexOfByte(from) + SPANS_MAX);
+    const rest = { parts: pieces.encoded, from: cut, to };
+    if (cut < to) return { spans: spansOf(pieces, from, cut), rest, key };
+  }
+  return { spans: spansOf(pieces, from, to), key };
+}
+
+export const allSpansOf = ({ spans, rest }: ReadPlan): readonly Span[] =>
+  rest === undefined ? spans : spans.concat(spansOf(new PartList(rest.parts), rest.from, rest.to));
+
+export const isSmall = ({ spans, rest }: ReadPlan): boolean =>
+  rest === undefined &&
   spans.reduce((sum, { from, to }) => sum + to - from, 0) <= SMALL_BODY_BYTES &&
   spans.every(({ size }) => size <= SMALL_BODY_BYTES);
 
