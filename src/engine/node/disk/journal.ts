@@ -299,6 +299,8 @@ class Journal {
     const parts = group.map(({ encoded }) => encoded);
     const sequence = this.sequence + 1;
     const mayRotate = this.rows.unreadCount <= CARRIED_COUNT || this.end >= OVERDUE_BYTES;
+    // From this length on, `isLongEnough` copies the rows that nobody has read.
+    if (mayRotate && this.end >= SEGMENT_BYTES) await new Promise<void>(afterNextTurn);
     const { mustRotate } = this;
     const rotates = mustRotate || (mayRotate && isLongEnough(this.end, this.rows.tree));
     const into = rotates ? (this.current === 0 ? 1 : 0) : this.current;
