@@ -36,6 +36,10 @@ test("node init writes the time, a lost or damaged one has expired, and --renew 
   expect((await init("--dir", "c/a", "--renew", "--hosts", "one.test")).status).toBe(2);
   expect((await init("--dir", "none", "--renew")).status).toBe(3);
   expect([existsSync(file), existsSync(join(folder.path, "none"))]).toEqual([false, false]);
+  writeFileSync(file, `${new Date(Date.now() + 48 * 3_600_000).toISOString()}\n`);
+  expect((await init("--dir", "c/a", "--renew")).stderr).toContain("in this machine's future");
+  expect(await preparedAgeMs(dir, 2)).toBeLessThan(-24 * 3_600_000);
+  rmSync(file);
   expect((await init("--dir", "c/a", "--renew")).status).toBe(0);
   expect(await preparedMs(dir)).toBeGreaterThanOrEqual(beforeMs);
 });

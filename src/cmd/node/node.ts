@@ -7,7 +7,6 @@ import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeAnswer } from "../../engine/client/cluster.ts";
 import { askStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
-import { markAsPrepared } from "../../engine/node/disk/prepared-mark.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
@@ -87,7 +86,8 @@ async function renew(
     throw new EngineError("BAD_OPTION", "--renew takes one node's directory, and no --hosts");
   if (!existsSync(join(dir, "store", "data.mdb")))
     throw new EngineError("NOT_FOUND", `${dir} is not a node's directory: it has no store`);
-  await markAsPrepared(dir);
+  const { renewMark } = await import("../../engine/node/disk/prepared-mark.ts");
+  await renewMark(dir);
   await ctx.answer(
     { dir },
     `${dir} counts as prepared just now; a node that waits in it needs no restart`,
@@ -103,6 +103,7 @@ async function initCluster(
     "../../engine/node/folder/cluster-folder.ts"
   );
   const { endpointText } = await import("../../engine/node/os/endpoint.ts");
+  const { markAsPrepared } = await import("../../engine/node/disk/prepared-mark.ts");
   const hosts = machineNames(text, CLUSTER_NODES_MAX);
   const { nodes, origin, vkey } = await createCluster(dir, {
     nodeCount: hosts.length,

@@ -171,7 +171,7 @@ export function pastIn(answer: Answer, prepared: Uint8Array | undefined): Past {
 /** For this long, the first majority of a prepared cluster can found it. `node add` can wait as long. */
 export const FRESH_MS = 60_000;
 /** For this long, all of its voters together can. A clock may also be behind by as much. */
-const EXPIRY_MS = 24 * 60 * 60 * 1_000;
+export const EXPIRY_MS = 24 * 60 * 60 * 1_000;
 
 /** The prepared directories, or any copies of them, that can found their cluster, and for how much longer. */
 export type Permit = { readonly founders: readonly string[]; readonly forMs: number };
