@@ -167,6 +167,11 @@ const allLoads = (): Load[] => [
   ...listLoads(),
   ...kvLoads(),
   volumeLoad("sequential writes, MiB", 128, "--rw=write --bs=1M --iodepth=4 --io_size=128M"),
+  volumeLoad(
+    "sequential writes of 128 KiB, MiB",
+    128,
+    "--rw=write --bs=128k --iodepth=8 --fsync=256 --io_size=128M",
+  ),
   volumeLoad("random 4 KiB writes", 10_240, "--rw=randwrite --bs=4k --iodepth=32 --io_size=40M"),
 ];
 
