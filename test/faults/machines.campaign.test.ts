@@ -166,8 +166,8 @@ test.skipIf(!canUnshare)(
         cairn node add \${node%:*} --host \${node#*:} --dir c/\${node%:*} --cluster c/a --yes > /dev/null
         run \${node%:*}
       done
-      has_three() { [ $(cairn paxos status --cluster c/a | grep -cw yes) = 3 ]; }
-      until_ok has_three
+      until_ok grep -q "members=a,b,c" b.log
+      cairn kv put joined c --cluster c/c --timeout 60s > /dev/null
       kill -9 $(jobs -p); wait || true
       rm -r c/a; cp -a seed c/a
       sed -i "1s/.*/$(date -u +%FT%TZ)/" c/a/store/prepared-at
