@@ -665,14 +665,16 @@ test("no cluster: not found", async () => {
 describe("nodes that are gone", () => {
   test("the next storage node takes the entries; without a primary they are kept but not signed, and both facts are reported", async () => {
     process.kill(ready.nodes[0]?.pid ?? 0, "SIGKILL");
-    const kept = ok(await cairn(["log", "add", "--lines", "-"], { stdin: "after a\n" }));
+    const add = (words: string[], cluster?: string): Promise<Run> =>
+      cairn(["log", "add", "--lines", "-", ...words], { stdin: "after a\n", cluster });
+    const kept = ok(await add([]));
     expect(rowsOf(kept.stdout)).toMatchObject([{ storage: "b", bytes: 7 }]);
-    const waited = await cairn(
-      ["log", "add", "--lines", "-", "--wait", "signed", "--timeout", "1s"],
-      { stdin: "after a\n" },
-    );
+    const keptByC = ok(await add([], ready.nodes[2]?.admin));
+    expect(rowsOf(keptByC.stdout)).toMatchObject([{ storage: "c", bytes: 7 }]);
+    const waited = await add(["--wait", "signed", "--timeout", "4s"]);
     expect(failureOf(waited)).toBe("TIMEOUT 6");
-    expect(waited.stdout).toBe(kept.stdout);
+    // The command asks c if b is late with any of its answers.
+    expect(waited.stdout).toBeOneOf([kept.stdout, keptByC.stdout]);
     expect(waited.stderr).toContain("1 entry kept");
     ok(await cairn(["log", "proof", "0"]));
     ok(await cairn(["log", "tail"]));
