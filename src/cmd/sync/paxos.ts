@@ -31,6 +31,10 @@ const status = command({
         ? { id: value.id, ...value.paxos, error: null }
         : { id: node.id, error: { code: error.code, message: error.message } },
     );
+    // Until a new node has a version, it believes its config, which lists it as a voter already.
+    const [newest] = answers
+      .flatMap(({ value }) => value?.paxos ?? [])
+      .sort((a, b) => b.last - a.last);
     const table = answers.map(({ node, value, error }) => {
       if (error !== null) return [node.id, error.code];
       const { id, paxos } = value;
@@ -38,6 +42,7 @@ const status = command({
         paxos !== null &&
         (paxos.voteless !== null ||
           !paxos.isMember ||
+          newest?.members?.includes(id) === false ||
           paxos.nonVoters?.includes(id) ||
           paxos.phase === "syncing");
       // Only the leader decides trimming, so only it reports that.
