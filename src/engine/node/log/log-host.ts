@@ -288,7 +288,7 @@ export class LogHost implements LogService {
         if (DAMAGE_MARKS.has(name)) this.care.suspect();
         // The primary sends them at once, and a repair would only interrupt that.
         if (name === "copy.entries-again")
-          events.warn("damaged log entries are copied again", { detail: text ?? "" });
+          events.warn("missing or damaged log entries are copied again", { detail: text ?? "" });
       },
     });
     void core.ended.then(async (end) => {
