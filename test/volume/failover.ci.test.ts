@@ -85,7 +85,9 @@ test("SIGTERM to `cairn up` loses no answered write, flushed or not", async () =
   const running = load.run(client, { flushes: false }).catch((error: unknown) => error);
   await load.advance(1_000, running);
   child.kill("SIGTERM");
-  expect(await running).toBeInstanceOf(Closed);
+  const ended = await running;
+  // If the other nodes are gone first, b refuses the open requests with ESHUTDOWN.
+  if (!(ended instanceof Closed)) expect(String(ended)).toEndWith(": error 108");
   await child.exited;
   await cluster.startAll();
   const image = await cluster.content("c", name);
