@@ -101,7 +101,7 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
     const answer = async (request: ClientRequest) => {
       await gate.promise;
       let bytes = 0;
-      for (let piece = await request.read(); piece !== null; piece = await request.read())
+      for (let piece = await request.read(0); piece !== null; piece = await request.read(bytes))
         bytes += piece.length;
       return { status: 200, headers: {}, body: `<${bytes}>` };
     };

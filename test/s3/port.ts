@@ -2,8 +2,18 @@
 import { type Entrance, OPEN_ENTRANCE } from "../../src/engine/node/http/server.ts";
 import { LanePort } from "../../src/engine/node/lane/port.ts";
 import type { Endpoint } from "../../src/engine/node/os/endpoint.ts";
-import type { S3Handler, S3Limits } from "../../src/engine/node/s3/connection.ts";
+import type { ClientRequest, S3Handler, S3Limits } from "../../src/engine/node/s3/connection.ts";
 import { S3Server } from "../../src/engine/node/s3/server.ts";
+
+export async function readBody(request: ClientRequest): Promise<Buffer> {
+  const pieces: Uint8Array[] = [];
+  for (let offset = 0; ; ) {
+    const piece = await request.read(offset);
+    if (piece === null) return Buffer.concat(pieces);
+    pieces.push(piece);
+    offset += piece.length;
+  }
+}
 
 export async function listenS3(
   at: Endpoint,

@@ -4,7 +4,7 @@ import { connect, type Socket } from "node:net";
 import type { ClientRequest, ClientResponse } from "../../src/engine/node/s3/connection.ts";
 import { S3_LIMITS, type S3Limits } from "../../src/engine/node/s3/connection.ts";
 import { S3Error } from "../../src/engine/s3/api/errors.ts";
-import { listenS3 } from "./port.ts";
+import { listenS3, readBody } from "./port.ts";
 
 const PIECE_BYTES = 256 * 1_024;
 
@@ -37,7 +37,7 @@ function untilClosed(socket: Socket): Promise<string> {
 
 const upload = async (request: ClientRequest): Promise<ClientResponse> => {
   try {
-    while ((await request.read()) !== null);
+    await readBody(request);
     return { status: 200, headers: {} };
   } catch (error) {
     return { status: 400, headers: {}, body: error instanceof S3Error ? error.code : "other" };
@@ -128,8 +128,7 @@ const echo = async (request: ClientRequest): Promise<ClientResponse> => {
   if (request.target === "/refused") return { status: 403, headers: {}, body: "[refused]" };
   let text = "";
   try {
-    for (let piece = await request.read(); piece !== null; piece = await request.read())
-      text += Buffer.from(piece).toString("latin1");
+    text = (await readBody(request)).toString("latin1");
   } catch (error) {
     return { status: 400, headers: {}, body: `[${(error as S3Error).code}]` };
   }

@@ -2,8 +2,24 @@
 import type { Mutant } from "../mutant.ts";
 
 const READS = "node/large-reads.test.ts";
+const BODIES = "s3/body-owner.test.ts";
 
 export const laneMutants: readonly Mutant[] = [
+  {
+    name: "lanes.body-taken-away",
+    test: [BODIES, "can be read from its start"],
+    edits: [["node/s3/connection", "this.wasPeeked = true;", "$& pieces.length = 0;"]],
+  },
+  {
+    name: "lanes.body-offset-unchecked",
+    test: [BODIES, "has missed a piece"],
+    edits: [["node/s3/connection", "offset === this.givenBytes", "true"]],
+  },
+  {
+    name: "lanes.body-stored-uncounted",
+    test: [BODIES, "as many bytes were stored"],
+    edits: [["s3/api/data/intake", "storedBytes === wantedBytes", "true"]],
+  },
   {
     name: "lanes.used-link-moved",
     test: ["wire/moved-link.test.ts", "is never moved"],

@@ -6,11 +6,12 @@
  * this thread, with all that it has received of that request. Hot path.
  */
 import { STATUS_CODES } from "node:http";
+import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { BodyReader } from "../../http/body.ts";
 import { type HeadRules, type HttpHead, parseHead } from "../../http/head.ts";
-import { SMALL_BODY_BYTES } from "../../s3/api/data/plans.ts";
+import { isSmallBody } from "../../s3/api/data/plans.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import { type ClientSocket, dateText, headWith } from "../http/connection.ts";
 
@@ -33,15 +34,15 @@ export type ClientRequest = {
   readonly headers: ReadonlyMap<string, string>;
   readonly address: string;
   readonly isSecure: boolean;
-  /** Whether the head announces a body of at most `SMALL_BODY_BYTES`, or none. */
+  /** Whether the head announces a small body, or none. */
   readonly isSmall: boolean;
   /** Called when the client has left. */
   onGone: () => void;
   isGone(): boolean;
-  /** The next piece of the body, or null at its end. */
-  read(): Promise<Uint8Array | null>;
-  /** Takes the whole body, if it is small and all of it has arrived. */
-  takeArrived(): readonly Uint8Array[] | null;
+  /** The piece of the body that begins at `offset`, or null if the body ends exactly there. */
+  read(offset: number): Promise<Uint8Array | null>;
+  /** The whole body, if it is small and all of it has arrived. It can still be read afterwards. */
+  peekArrived(): Uint8Array | null;
 };
 
 export type ClientResponse = {
@@ -332,7 +333,10 @@ export class S3Connection {
   }
 }
 
-/** One request and its body. */
+/**
+ * One request, and the only owner of its body. Each reader says how much it has read, so one that
+ * missed some bytes fails instead of seeing a shorter body.
+ */
 class Exchange implements ClientRequest {
   readonly method: string;
   readonly target: string;
@@ -349,6 +353,9 @@ class Exchange implements ClientRequest {
   private readonly body: BodyReader;
   /** Null once nobody wants them. */
   private pieces: Uint8Array[] | null = [];
+  /** The bytes that `read` has given out. Invariant: `pieces` begin at this offset. */
+  private givenBytes = 0;
+  private wasPeeked = false;
   private isContinueOwed: boolean;
   private failure: "late" | "broken" | null = null;
   private hasLeft = false;
@@ -360,7 +367,7 @@ class Exchange implements ClientRequest {
     this.headers = head.fields.headers;
     this.address = address;
     this.isSecure = isSecure;
-    this.isSmall = (head.fields.bodyBytes ?? NEVER) <= SMALL_BODY_BYTES;
+    this.isSmall = isSmallBody(head.fields.bodyBytes);
     this.head = head;
     this.connection = connection;
     this.isContinueOwed = head.fields.wantsContinue;
@@ -387,22 +394,33 @@ class Exchange implements ClientRequest {
     return this.hasLeft;
   }
 
-  takeArrived(): readonly Uint8Array[] | null {
-    if (!this.isWhole || this.isContinueOwed || this.unreadBytes > SMALL_BODY_BYTES) return null;
-    this.unreadBytes = 0;
-    return this.pieces?.splice(0) ?? null;
+  peekArrived(): Uint8Array | null {
+    const { pieces, body } = this;
+    if (pieces === null || !body.isDone || this.isContinueOwed) return null;
+    if (!isSmallBody(body.bytesSoFar)) return null;
+    const whole = pieces.length === 1 ? (pieces[0] as Uint8Array) : joinBytes(pieces);
+    invariant(whole.length === body.bytesSoFar, "a body is peeked at before it is read");
+    this.wasPeeked = true;
+    return whole;
   }
 
-  async read(): Promise<Uint8Array | null> {
+  async read(offset: number): Promise<Uint8Array | null> {
+    if (this.wasPeeked && offset === this.body.bytesSoFar) return null;
+    invariant(offset === this.givenBytes, "a reader has every byte of the body before its offset");
     for (;;) {
       const piece = this.pieces?.shift() ?? null;
       const isWaiting = piece === null && !this.isWhole && this.failure === null;
       const sendsContinue = this.isContinueOwed;
       this.isContinueOwed = false;
       this.unreadBytes -= piece?.length ?? 0;
+      this.givenBytes += piece?.length ?? 0;
       if (this.pieces === null) throw new S3Error("IncompleteBody");
       this.connection.reading(isWaiting, sendsContinue);
-      if (piece !== null || this.isWhole) return piece;
+      if (piece !== null) return piece;
+      if (this.isWhole) {
+        invariant(offset === this.body.bytesSoFar, "a reader ends with all that was received");
+        return null;
+      }
       if (!isWaiting)
         throw new S3Error(this.failure === "late" ? "RequestTimeout" : "IncompleteBody");
       await new Promise<void>((resolve) => {

@@ -44,8 +44,8 @@ export type Head = readonly [
 ];
 
 export type S3OfMain = {
-  /** `body` is given if it is small and has arrived. The answer is `respond`, or a `download` that succeeds. */
-  request(request: number, head: string, body: readonly Uint8Array[] | null): Promise<void>;
+  /** `body` is a copy of a small body that has arrived. The answer is `respond`, or a `download` that succeeds. */
+  request(request: number, head: string, body: Uint8Array | null): Promise<void>;
   gone(request: number): void;
   /** A download that had begun is over. */
   ended(request: number): void;
@@ -62,7 +62,7 @@ export type S3OfLane = Omit<LaneJobs, "parseList"> & {
   serve(client: S3Client): Promise<S3Client | null>;
   /** Ends the connections that the lane has now. Requests in progress get `graceMs` to finish. */
   closeClients(graceMs: number): Promise<void>;
-  read(request: number): Promise<Outcome<Uint8Array | null>>;
+  read(request: number, offset: number): Promise<Outcome<Uint8Array | null>>;
   store(
     request: number,
     source: SourcePlan,

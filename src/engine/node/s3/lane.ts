@@ -83,7 +83,7 @@ export class S3Lane {
       closeChunks: () => this.chunks?.ports.close(),
       serve: (client) => this.servers.current.serve(client),
       closeClients: (graceMs) => this.servers.close(graceMs),
-      read: (id) => outcomeOf(this.openOf(id).request.read()),
+      read: (id, offset) => outcomeOf(this.contained(() => this.openOf(id).request.read(offset))),
       store: (id, source, plan, chunk) =>
         outcomeOf(
           this.contained(async () => {
@@ -157,7 +157,7 @@ export class S3Lane {
     const head: Head = [method, target, address, isSecure, [...headers]];
     this.open.set(id, open);
     request.onGone = () => this.open.has(id) && this.main.tell("gone", id);
-    this.main.tell("request", id, JSON.stringify(head), request.takeArrived());
+    this.main.tell("request", id, JSON.stringify(head), request.peekArrived());
     return open.response.promise;
   }
 

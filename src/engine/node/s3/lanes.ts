@@ -137,9 +137,14 @@ const withoutLane = (request: ClientRequest): S3Request => ({
   address: request.address,
   isSecure: request.isSecure,
   isGone: () => request.isGone(),
-  read: () => request.read(),
+  read: (offset) => request.read(offset),
   lane: null,
 });
+
+function pieceAt(body: Uint8Array, offset: number): Uint8Array | null {
+  invariant(offset === 0 || offset === body.length, "a copy of a body is read as one piece");
+  return offset === body.length ? null : body;
+}
 
 const textOf = ({ status, headers }: ResponseHead): string => JSON.stringify({ status, headers });
 
@@ -181,11 +186,10 @@ class JoinedLane {
   private async answer(
     id: number,
     [method, target, address, isSecure, headers]: Head,
-    arrived: readonly Uint8Array[] | null,
+    arrived: Uint8Array | null,
   ): Promise<void> {
     const { pipe } = this;
     const open: Open = { isGone: false };
-    let readCount = 0;
     this.open.set(id, open);
     const response = await this.hooks.answer({
       method,
@@ -194,10 +198,10 @@ class JoinedLane {
       address,
       isSecure,
       isGone: () => open.isGone,
-      read: async () =>
+      read: async (offset) =>
         arrived === null
-          ? resultOf(await promised(pipe.call("read", id)))
-          : (arrived[readCount++] ?? null),
+          ? resultOf(await promised(pipe.call("read", id, offset)))
+          : pieceAt(arrived, offset),
       lane: {
         store: (...job) => promised(pipe.call("store", id, ...job)).then(resultOf),
         download: (head, plan, ended) => {

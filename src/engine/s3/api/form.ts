@@ -29,6 +29,12 @@ function parameterIn(head: string, wanted: string): string | undefined {
   return undefined;
 }
 
+/** A position in a form: the bytes that were read but not used, and the offset in the body after them. */
+type FormPosition = { readonly buffered: Uint8Array; readonly offset: number };
+
+/** The first delimiter has no line break before it, so one is supplied. */
+const START: FormPosition = { buffered: CRLF, offset: 0 };
+
 export class Form {
   /** By lower-case name. */
   readonly fields = new Map<string, string>();
@@ -36,16 +42,17 @@ export class Form {
   private readonly request: BodyRequest;
   private readonly delimiter: Uint8Array;
   private buffered: Uint8Array;
+  private offset: number;
   private isAtDelimiter = false;
   private fieldBytes = 0;
 
-  /** The first delimiter has no line break before it, so one is supplied, unless `rest` gave `buffered`. */
-  constructor(request: BodyRequest, buffered: Uint8Array = CRLF) {
+  constructor(request: BodyRequest, { buffered, offset }: FormPosition = START) {
     const type = request.headers.get("content-type") ?? "";
     const [, boundary] = /^multipart\/form-data;.*?boundary="?([^";]{1,70})/i.exec(type) ?? [];
     if (boundary === undefined) throw new S3Error("MalformedPOSTRequest");
     this.request = request;
     this.buffered = buffered;
+    this.offset = offset;
     this.delimiter = utf8(`\r\n--${boundary}`);
   }
 
@@ -66,8 +73,8 @@ export class Form {
   }
 
   /** What another thread needs to read the file. */
-  rest(): { readonly headers: ReadonlyMap<string, string>; readonly buffered: Uint8Array } {
-    return { headers: this.request.headers, buffered: this.buffered };
+  rest(): FormPosition & { readonly headers: ReadonlyMap<string, string> } {
+    return { headers: this.request.headers, buffered: this.buffered, offset: this.offset };
   }
 
   /** The next piece of the file, or null at its end. */
@@ -114,8 +121,9 @@ export class Form {
   }
 
   private async fill(): Promise<void> {
-    const piece = await this.request.read();
+    const piece = await this.request.read(this.offset);
     if (piece === null) throw new S3Error("MalformedPOSTRequest");
+    this.offset += piece.length;
     this.buffered = concatBytes(this.buffered, piece);
   }
 }

@@ -7,12 +7,7 @@
 import { fromBase64, joinBytes } from "../../base/bytes.ts";
 import { type Algorithm, algorithmIn, checksumIn, hasherOf, headerOf } from "./checksums.ts";
 import { ChunkedBody } from "./chunked.ts";
-import {
-  type Digested,
-  type PayloadOptions,
-  SMALL_BODY_BYTES,
-  type SourcePlan,
-} from "./data/plans.ts";
+import { type Digested, isSmallBody, type PayloadOptions, type SourcePlan } from "./data/plans.ts";
 import { notImplemented, S3Error } from "./errors.ts";
 import { countOf, type S3Request } from "./request.ts";
 import { UNSIGNED_PAYLOAD } from "./sigv4.ts";
@@ -68,6 +63,8 @@ export class Payload implements Source {
   private readonly md5: string | null;
   private readonly expected: string | null;
   private readonly chunked: ChunkedBody | null = null;
+  /** The bytes of the body that were read, with any aws-chunked framing. */
+  private offset = 0;
 
   /** Checks the headers. Nothing is read yet. */
   constructor(request: BodyRequest, options: PayloadOptions) {
@@ -88,7 +85,7 @@ export class Payload implements Source {
       );
     if (form?.isSigned && signing === null) throw new S3Error("AccessDenied");
     if (form !== undefined)
-      this.chunked = new ChunkedBody(() => request.read(), form.isSigned ? signing : null);
+      this.chunked = new ChunkedBody(() => this.readRaw(), form.isSigned ? signing : null);
     const lengthName = form === undefined ? "content-length" : "x-amz-decoded-content-length";
     this.length = countOf(lengthName, headers.get(lengthName));
     this.md5 = md5In(headers.get("content-md5"));
@@ -103,19 +100,18 @@ export class Payload implements Source {
 
   plan(): SourcePlan | null {
     const { length, request, options } = this;
-    const isSmall = length !== null && length <= SMALL_BODY_BYTES;
-    return isSmall ? null : { kind: "body", headers: request.headers, options };
+    return isSmallBody(length) ? null : { kind: "body", headers: request.headers, options };
   }
 
   async pipe(sink: Sink, algorithm: Algorithm): Promise<Digested> {
-    const { chunked, request, length } = this;
+    const { chunked, length } = this;
     if ((length ?? 0) > this.bytesMax) throw new S3Error("EntityTooLarge");
     const sha256 = this.sha256 === null ? null : new Bun.CryptoHasher("sha256");
     // The stored checksum may be of another algorithm than the one that is verified.
     const other = this.algorithm && this.algorithm !== algorithm ? hasherOf(this.algorithm) : null;
     let readBytes = 0;
     const read = async (): Promise<Uint8Array | null> => {
-      const data = await (chunked ?? request).read();
+      const data = await (chunked === null ? this.readRaw() : chunked.read());
       if (data !== null) {
         readBytes += data.length;
         if (readBytes > (length ?? readBytes)) throw new S3Error("IncompleteBody");
@@ -144,6 +140,12 @@ export class Payload implements Source {
       throw new S3Error("MaxMessageLengthExceeded");
     }
     return joinBytes(pieces);
+  }
+
+  private async readRaw(): Promise<Uint8Array | null> {
+    const piece = await this.request.read(this.offset);
+    this.offset += piece?.length ?? 0;
+    return piece;
   }
 
   private verifyChecksum(computed: string): void {

@@ -20,8 +20,11 @@ export type S3Request = {
   readonly isSecure: boolean;
   /** Whether the client has closed the connection. */
   isGone(): boolean;
-  /** The next piece of the body, or null at its end. The first call sends `100 Continue`. */
-  read(): Promise<Uint8Array | null>;
+  /**
+   * The piece of the body that begins at `offset`, which is the reader's own count of what it has read.
+   * Null means that the connection received exactly that much. The first call sends `100 Continue`.
+   */
+  read(offset: number): Promise<Uint8Array | null>;
   /** Null if the main thread has the connection. */
   readonly lane: RequestLane | null;
 };

@@ -4,10 +4,12 @@
  */
 
 import { joinBytes } from "../../../base/bytes.ts";
+import { invariant } from "../../../base/invariant.ts";
 import { promised } from "../../../host/task.ts";
 import { PieceHasher } from "../../audit/record.ts";
 import type { Mover } from "../../chunks/mover.ts";
 import type { ChunkWriter, NewChunk } from "../../chunks/writer.ts";
+import { sealedSizeOf } from "../../metadata/segments.ts";
 import type { Source } from "../payload.ts";
 import { Encryptor, type Random, sealInline } from "./cipher.ts";
 import type { Digested, IntakePlan, Taken } from "./plans.ts";
@@ -19,6 +21,16 @@ export type DataPath = {
   readonly transfers: Transfers;
   readonly random: Random;
 };
+
+/** Counts again what an intake has stored, in the thread that commits it. */
+export function checkTaken(
+  { size, chunk, inline }: Pick<Taken, "size" | "chunk" | "inline">,
+  isSealed: boolean,
+): void {
+  const storedBytes = (chunk?.size ?? 0) + (inline?.length ?? 0);
+  const wantedBytes = isSealed ? sealedSizeOf(size) : size;
+  invariant(storedBytes === wantedBytes, "every byte that was read is stored");
+}
 
 /** Call `read`, then `finish`, and in any case `abandon`. */
 export class Intake {

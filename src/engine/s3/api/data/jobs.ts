@@ -46,10 +46,10 @@ export async function storeBody(
 function sourceOf(path: DataPath, client: Client, plan: SourcePlan): Source {
   if (plan.kind === "object")
     return copyOf(openSpans(path, plan.read), plan.bytesMax, () => client.isGone());
-  const request = { headers: plan.headers, read: () => client.read() };
+  const request = { headers: plan.headers, read: (offset: number) => client.read(offset) };
   return plan.kind === "body"
     ? new Payload(request, plan.options)
-    : fileOf(new Form(request, plan.buffered), plan.checks);
+    : fileOf(new Form(request, plan), plan.checks);
 }
 
 /** The source of a copy. It is given up once the client has left. */

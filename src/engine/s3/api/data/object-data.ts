@@ -21,7 +21,7 @@ import type { Source } from "../payload.ts";
 import { laneOf, type S3Response } from "../request.ts";
 import { openInline } from "./cipher.ts";
 import { announce, type DataKey, etagUnder } from "./encryption.ts";
-import { Intake } from "./intake.ts";
+import { checkTaken, Intake } from "./intake.ts";
 import { type NextPiece, openSpans } from "./outflow.ts";
 import { isSmall, planOf, type ReadPlan, type ResponseHead, type Taken } from "./plans.ts";
 import type { Release } from "./transfers.ts";
@@ -78,6 +78,7 @@ export async function storeData(
       taken = await laneOf(call.request).store(job, plan, await open());
       release = await transfers.takeWrite();
     }
+    checkTaken(taken, dataKey !== null);
     const { chunk, inline, size } = taken;
     // A checksum tells something about the data. Under a customer key, only the client may choose that.
     const summary = {

@@ -10,7 +10,11 @@ import type { Checksum, Chunk, Digest } from "../../metadata/schema.ts";
 import type { Algorithm } from "../checksums.ts";
 
 /** Up to this size, a body or a range is moved by the main thread, which costs less than a job. */
-export const SMALL_BODY_BYTES = 64 * 1_024;
+const SMALL_BODY_BYTES = 64 * 1_024;
+
+/** A body of unknown length is not small. Only speed depends on the answer: any thread can read any body. */
+export const isSmallBody = (bytes: number | null): boolean =>
+  bytes !== null && bytes <= SMALL_BODY_BYTES;
 
 /** The spans are of the data as the client sees it. `key` is the data key, or null. */
 export type ReadPlan = {
@@ -79,11 +83,12 @@ type Headers = ReadonlyMap<string, string>;
 
 export type SourcePlan =
   | { readonly kind: "body"; readonly headers: Headers; readonly options: PayloadOptions }
-  /** `buffered` is the start of the file, which was read with the fields. */
+  /** `buffered` is the start of the file, which was read with the fields. The body goes on at `offset`. */
   | {
       readonly kind: "form";
       readonly headers: Headers;
       readonly buffered: Uint8Array;
+      readonly offset: number;
       readonly checks: FileChecks;
     }
   | { readonly kind: "object"; readonly read: ReadPlan; readonly bytesMax: number };

@@ -1,0 +1,32 @@
+/**
+ * What a client sends to any port is what is stored, however it is framed, signed and split, and a
+ * request that is cut off changes nothing. `SEED=N` draws other requests, and `BINARY=FILE` tries
+ * another build.
+ */
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { COMPILED } from "../node/up-bench.ts";
+import { STREAMS } from "./streams.ts";
+import { isWrong, Target } from "./target.ts";
+
+const { SEED = "1", BINARY } = process.env;
+
+for (const hasTls of [false, true])
+  describe.skipIf(hasTls && Bun.which("openssl") === null)(
+    hasTls ? "one node with TLS (needs openssl)" : "three nodes without TLS",
+    () => {
+      let target: Target;
+      beforeAll(async () => {
+        target = await Target.start(BINARY === undefined ? COMPILED : [BINARY], hasTls);
+      });
+      afterAll(() => target[Symbol.asyncDispose]());
+
+      for (const { port, stream, count } of STREAMS)
+        test(`the ${port} port stores exactly what ${count} generated requests sent`, async () => {
+          const steps = await target.play(stream, 2 * Number(SEED) + Number(hasTls), count);
+          const wrong = steps
+            .filter(isWrong)
+            .map((step) => `${step.request}: expected ${step.wanted}, got ${step.stored}`);
+          expect(wrong).toEqual([]);
+        });
+    },
+  );
