@@ -3,55 +3,18 @@
  * aws CLI, and taken in that or in S3's XML.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { decodeText } from "../../engine/base/text.ts";
+import { decodeText, repeatsMember } from "../../engine/base/text.ts";
 import type { S3Ask } from "../../engine/client/s3.ts";
 import { readBytes, readStream, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { S3Error } from "../../engine/s3/api/errors.ts";
-import { element, leaf, parseXml, type XmlElement } from "../../engine/s3/api/xml.ts";
-import { SCHEMAS, type Schema } from "../../engine/s3/api/xml-schemas.ts";
+import { parseXml, type XmlElement } from "../../engine/s3/api/xml.ts";
+import { SCHEMAS } from "../../engine/s3/api/xml-schemas.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { bucketPath, clientOf, endpointOption, nodeOption, S3_ERRORS, shown } from "./address.ts";
+import { jsonOf, xmlOf } from "./setting-json.ts";
 
 const SETTING_LIMIT: SizeLimit = { of: "a bucket's setting", bytesMax: 1_024 * 1_024 };
 const bucketArg = { name: "bucket", means: "the bucket's name" } as const;
-
-/** Elements that may repeat. In JSON each is a list, whose name ends in an s. */
-const LISTS = [
-  "Rule",
-  "CORSRule",
-  "AllowedOrigin",
-  "AllowedMethod",
-  "AllowedHeader",
-  "ExposeHeader",
-];
-const isList = (parent: string, name: string): boolean =>
-  LISTS.includes(name) || (parent === "And" && name === "Tag");
-/** Elements that hold a number or a truth value. */
-const LITERAL = /Days|Versions$|Seconds$|^ObjectSize|Marker$/;
-
-function jsonOf(xml: XmlElement, name: string, schema: Schema): unknown {
-  const { content } = xml;
-  if (Object.keys(schema).length === 0)
-    return LITERAL.test(name) && /^(0|[1-9]\d*|true|false)$/.test(content)
-      ? JSON.parse(content)
-      : content;
-  const entries = Object.entries(schema).flatMap(([child, inner]): [string, unknown][] => {
-    const values = xml.all(child).map((each) => jsonOf(each, child, inner));
-    if (values.length === 0) return [];
-    return [isList(name, child) ? [`${child}s`, values] : [child, values[0]]];
-  });
-  return Object.fromEntries(entries);
-}
-
-/** It keeps every member, so that the server refuses those that it does not know. */
-function xmlOf(name: string, value: unknown): string {
-  if (!/^[A-Za-z]\w*$/.test(name)) throw new EngineError("USAGE", `unknown member ${shown(name)}`);
-  if (Array.isArray(value))
-    return value.map((each) => xmlOf(name.replace(/s$/, ""), each)).join("");
-  if (value === null) return "";
-  if (typeof value !== "object") return leaf(name, String(value));
-  return element(name, ...Object.entries(value).map(([child, each]) => xmlOf(child, each)));
-}
 
 function parsedJson(text: string, from: string): unknown {
   try {
@@ -59,6 +22,15 @@ function parsedJson(text: string, from: string): unknown {
   } catch (cause) {
     throw new EngineError("USAGE", `${from} is not valid JSON: ${(cause as Error).message}`);
   }
+}
+
+/** The XML for a file of rules. */
+export function rulesXml(root: string, text: string, from: string): string {
+  if (text.startsWith("<")) return text;
+  const rules = parsedJson(text, from);
+  if (repeatsMember(text, rules))
+    throw new EngineError("USAGE", `an object in ${from} has two members with the same name`);
+  return xmlOf(root, rules);
 }
 
 /** Another server may have settings that Cairn lacks. They are named, and not left out. */
@@ -124,9 +96,8 @@ const settingCommand = ({ name, title, root, details }: Setting): CommandSpec =>
         const text = (await textOf(file)).trim();
         const from = file === "-" ? "stdin" : shown(file);
         if (text === "") throw new EngineError("USAGE", `${from} is empty`);
-        const isReady = root === null || text.startsWith("<");
         await client.headersOf(
-          putOf(bucket, name, isReady ? text : xmlOf(root, parsedJson(text, from))),
+          putOf(bucket, name, root === null ? text : rulesXml(root, text, from)),
         );
         return ctx.answer({ bucket, set: name }, `${bucket}: ${title} set`);
       }

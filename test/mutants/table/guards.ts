@@ -3,6 +3,16 @@ import type { Mutant } from "../mutant.ts";
 
 export const guardMutants: readonly Mutant[] = [
   {
+    name: "input.comment-is-token",
+    test: ["input/settings-files.test.ts", "a comment in a token file"],
+    edits: [["node/config/security-config", "!isComment(line)", "true"]],
+  },
+  {
+    name: "input.repeated-member-dropped",
+    test: ["input/settings-files.test.ts", "two members of one name"],
+    edits: [["base/text", "nameCountIn(json) !== nameCountIn(JSON.stringify(parsed))", "false"]],
+  },
+  {
     name: "s3.presigned-lasts-a-week",
     test: ["s3/rights.test.ts", "a presigned URL expires"],
     edits: [["s3/api/auth", "timeMs + «Number(expires)»", "EXPIRES_S_MAX"]],

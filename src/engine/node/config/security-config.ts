@@ -5,6 +5,7 @@
  */
 import { readFileSync, statSync } from "node:fs";
 import { resolve } from "node:path";
+import { decodeText } from "../../base/text.ts";
 import type { AdminAccess } from "../../http/access.ts";
 import type { ClientPort } from "../os/descriptors.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
@@ -66,14 +67,14 @@ export function tokensInFile(path: string): [token: string, old: string | null] 
   try {
     const stat = statSync(path);
     if (!stat.isFile() || stat.size > TOKEN_FILE_BYTES_MAX) return "is not a small file";
-    text = readFileSync(path, "latin1");
+    text = decodeText(readFileSync(path));
   } catch (cause) {
     return `cannot be read: ${cause instanceof Error ? cause.message : String(cause)}`;
   }
-  const [token, ...older] = text
-    .trim()
-    .split(/\s*\n\s*/)
-    .map(tokenForm.parse);
+  const lines = text.trim().split(/\s*[\r\n]\s*/);
+  // A generated token may begin with any character, so a file's only line is never a comment.
+  const isComment = (line: string): boolean => lines.length > 1 && line.startsWith("#");
+  const [token, ...older] = lines.filter((line) => !isComment(line)).map(tokenForm.parse);
   return token == null || older.length > 1 || older.includes(null)
     ? `must have a line of ${tokenForm.what}, as \`openssl rand -hex 32\` prints`
     : [token, older[0] ?? null];

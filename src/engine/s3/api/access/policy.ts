@@ -2,6 +2,7 @@
  * The language of bucket policies (docs/s3-access.md). A policy is understood completely or refused:
  * an element, action, operator or condition key that is not known here is never skipped.
  */
+import { repeatsMember } from "../../../base/text.ts";
 import { isAccessKey } from "../keys.ts";
 import { BUCKET_ACTIONS, IDLE_ACTIONS, NAMED_ACTIONS, OBJECT_ACTIONS } from "./actions.ts";
 import { type Condition, malformed, parseCondition, unsupported } from "./conditions.ts";
@@ -151,9 +152,6 @@ class Parser {
   }
 }
 
-const nameCountIn = (json: string): number =>
-  json.match(/"(?:[^"\\]|\\.)*"\s*:?/g)?.filter((token) => token.endsWith(":")).length ?? 0;
-
 /** Throws MalformedPolicy. */
 export function parsePolicy(text: string, bucket: string): Policy {
   let document: unknown;
@@ -169,8 +167,7 @@ export function parsePolicy(text: string, bucket: string): Policy {
   const parser = new Parser(bucket);
   const statements = [Statement ?? []].flat().map((each) => parser.statement(each));
   if (statements.length === 0) throw malformed("The policy has no statement.");
-  // JSON.parse keeps only the last of two members with one name.
-  if (nameCountIn(text) !== nameCountIn(JSON.stringify(document)))
+  if (repeatsMember(text, document))
     throw malformed("An object of the policy has two members with the same name.");
   return ID === undefined
     ? statements

@@ -1,0 +1,61 @@
+/**
+ * Translates a bucket's rules between S3's XML and the JSON of the aws CLI. XML cannot say "null" or
+ * "an empty list", and a rule that lacks a condition covers more objects. So such members are refused.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { element, leaf, type XmlElement } from "../../engine/s3/api/xml.ts";
+import type { Schema } from "../../engine/s3/api/xml-schemas.ts";
+import { shown } from "./address.ts";
+
+/** Elements that may repeat. In JSON each is a list, whose name ends in an s. */
+const LISTS = [
+  "Rule",
+  "CORSRule",
+  "AllowedOrigin",
+  "AllowedMethod",
+  "AllowedHeader",
+  "ExposeHeader",
+];
+const isList = (parent: string, name: string): boolean =>
+  LISTS.includes(name) || (parent === "And" && name === "Tag");
+/** Elements that hold a number or a truth value. */
+const LITERAL = /Days|Versions$|Seconds$|^ObjectSize|Marker$/;
+/** The usual ways to say "none" or "the whole bucket", by the member's name. Any other empty member is a mistake. */
+const MEANT_EMPTY: Readonly<Record<string, readonly string[]>> = {
+  '""': ["Prefix", "Value", "ID"],
+  "{}": ["Filter", "Expiration", "NoncurrentVersionExpiration", "AbortIncompleteMultipartUpload"],
+  "[]": ["AllowedHeaders", "ExposeHeaders", "Transitions", "NoncurrentVersionTransitions"],
+  null: [],
+};
+
+export function jsonOf(xml: XmlElement, name: string, schema: Schema): unknown {
+  const { content } = xml;
+  if (Object.keys(schema).length === 0)
+    return LITERAL.test(name) && /^(0|[1-9]\d*|true|false)$/.test(content)
+      ? JSON.parse(content)
+      : content;
+  const entries = Object.entries(schema).flatMap(([child, inner]): [string, unknown][] => {
+    const values = xml.all(child).map((each) => jsonOf(each, child, inner));
+    if (values.length === 0) return [];
+    return [isList(name, child) ? [`${child}s`, values] : [child, values[0]]];
+  });
+  return Object.fromEntries(entries);
+}
+
+/** Keeps every member, so that the server refuses those that it does not know. `path` is for errors. */
+export function xmlOf(name: string, value: unknown, path = ""): string {
+  if (!/^[A-Za-z]\w*$/.test(name)) throw new EngineError("USAGE", `unknown member ${shown(name)}`);
+  const json = JSON.stringify(value);
+  if (MEANT_EMPTY[json]?.includes(name) === false)
+    throw new EngineError(
+      "USAGE",
+      `${path || "the setting"} is ${json}: give it a value, or leave it out`,
+    );
+  if (Array.isArray(value))
+    return value.map((each, at) => xmlOf(name.replace(/s$/, ""), each, `${path}[${at}]`)).join("");
+  if (typeof value !== "object" || value === null) return leaf(name, String(value));
+  const children = Object.entries(value).map(([child, each]) =>
+    xmlOf(child, each, `${path}.${child}`),
+  );
+  return element(name, ...children);
+}
