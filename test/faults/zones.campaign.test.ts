@@ -4,9 +4,9 @@ import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "
 import { join } from "node:path";
 import type { Overview } from "../../src/engine/health/overview.ts";
 import { withValues } from "../../src/engine/node/config/checked-edit.ts";
-import { eventually } from "../cluster/eventually.ts";
 import { SettingsCluster } from "../cluster/from-settings.ts";
 import { LOAD_VOLUME, ServiceLoad } from "../cluster/service-load.ts";
+import { isSafe, overviewOnce } from "./zone-overview.ts";
 
 setDefaultTimeout(600_000);
 const NAMES = [..."abcdef"];
@@ -26,20 +26,6 @@ async function ok(...words: string[]): Promise<string> {
   return ran.stdout;
 }
 
-const overviewOnce = (via: string, holds: (overview: Overview) => boolean): Promise<Overview> =>
-  eventually(
-    async (): Promise<Overview> => {
-      await Bun.sleep(500); // an overview asks every node
-      return JSON.parse((await live.probe(via, "/overview")).text);
-    },
-    (overview) => overview.zones !== undefined && holds(overview),
-    120_000,
-    ({ problems, zones }) => JSON.stringify({ problems, zones }),
-  );
-
-const isSafe = ({ state, zones }: Overview): boolean =>
-  state === "healthy" && zones.length === 3 && zones.every(({ survives }) => survives);
-
 test("zones come from settings and from the command, and a volume's mirrors move to them", async () => {
   for (const name of NAMES) begin(name);
   await live.formed(NAMES);
@@ -47,6 +33,7 @@ test("zones come from settings and from the command, and a volume's mirrors move
   load = await ServiceLoad.prepare(live);
   await load.start("b");
   const before = await overviewOnce(
+    live,
     "a",
     ({ zones }) => zones.flatMap(({ nodes }) => nodes).length === 4,
   );
@@ -55,6 +42,7 @@ test("zones come from settings and from the command, and a volume's mirrors move
   expect((await live.run("node", "zone", "e", "no good")).stderr).toContain("invalid zone");
   expect((await live.run("node", "zone", "q", "z")).stderr).toContain("UNKNOWN_NODE");
   const after = await overviewOnce(
+    live,
     "a",
     (each) => isSafe(each) && each.volumes?.[0]?.mirrors.length === 3,
   );
@@ -76,22 +64,26 @@ for (const [zone, names] of Object.entries(ZONES))
     // A request that was on its way to a lost leader has an unknown outcome. Later ones must succeed.
     const unsure = load.errors.splice(0);
     expect(unsure.filter((error) => !/^(kv|s3) through .*: 50[34] /.test(error))).toEqual([]);
-    await overviewOnce(via, ({ leader }) => leader !== null && !names.includes(leader));
+    await overviewOnce(live, via, ({ leader }) => leader !== null && !names.includes(leader));
     await load.start(via);
     await load.advance(30);
     await load.stop();
     expect([load.errors, await load.lost(via)]).toEqual([[], []]);
-    const during = await overviewOnce(via, ({ services }) => services.log.state === "degraded");
+    const during = await overviewOnce(
+      live,
+      via,
+      ({ services }) => services.log.state === "degraded",
+    );
     expect(during.zones.filter(({ survives }) => survives).map(({ name }) => name)).toEqual([zone]);
 
     if (zone === "y") await Promise.all(names.map((name) => live.loseDisk(name)));
     for (const name of names) begin(name);
     await live.passes("/health", ...names);
-    await overviewOnce(via, isSafe);
+    await overviewOnce(live, via, isSafe);
   });
 
 test("a drain holds up another until its node has restarted, also under a new leader", async () => {
-  const { leader } = await overviewOnce("a", isSafe);
+  const { leader } = await overviewOnce(live, "a", isSafe);
   const [first, second] = [leader!, NAMES.find((name) => name !== leader)!];
   await ok("node", "drain", first);
   await live.signal(first, "SIGTERM");
@@ -104,7 +96,7 @@ test("a drain holds up another until its node has restarted, also under a new le
 });
 
 test("a node loses one of its two disks: all four services go on, and nothing is lost", async () => {
-  const { volumes } = await overviewOnce("a", isSafe);
+  const { volumes } = await overviewOnce(live, "a", isSafe);
   const id = volumes![0]!.mirrors[0]!.node;
   const dirs = ["one", "two"].map((name) => join(live.bench.folder, name));
   for (const dir of dirs) mkdirSync(dir);
@@ -115,17 +107,17 @@ test("a node loses one of its two disks: all four services go on, and nothing is
   );
   const states = ({ nodes }: Overview) =>
     nodes.find((node) => node.id === id)!.disks.map(({ state }) => state);
-  await overviewOnce("a", (each) => isSafe(each) && states(each).includes("empty"));
+  await overviewOnce(live, "a", (each) => isSafe(each) && states(each).includes("empty"));
   const hasMirror = (dir: string): boolean => existsSync(join(dir, "volumes", LOAD_VOLUME));
   const [lost, kept] = hasMirror(dirs[0]!) ? dirs : dirs.toReversed();
   expect([hasMirror(lost!), hasMirror(kept!)]).toEqual([true, false]);
 
   await load.start(id);
   renameSync(lost!, `${lost}.gone`);
-  await overviewOnce("a", (each) => states(each).includes("missing"));
+  await overviewOnce(live, "a", (each) => states(each).includes("missing"));
   await load.advance(30);
   await load.stop();
-  await overviewOnce("a", ({ volumes }) => hasMirror(kept!) && volumes?.[0]?.state === "ok");
+  await overviewOnce(live, "a", ({ volumes }) => hasMirror(kept!) && volumes?.[0]?.state === "ok");
   expect([load.errors, await load.lost(id)]).toEqual([[], []]);
   await ok("scrub");
 });

@@ -257,3 +257,15 @@ test.each([
   expect(told).toEqual(expected!);
   expect(Object.values(told!).filter(({ length }) => length === 2_250)).not.toBeEmpty();
 });
+
+test("two wide deletes in one transaction both erase all their keys", () => {
+  const bench = filled();
+  for (let at = 0; at < 1_500; at += 125)
+    bench.run(txn(...Array.from({ length: 125 }, (_, n) => put(`m${at + n}`))));
+  const revision = bench.source.state.revision + 1;
+  bench.run(txn(remove("k", "l"), remove("m", "n")));
+  expect(bench.source.state.removal?.spans.length).toBe(2);
+  while (bench.source.state.removal !== null) bench.run({ kind: "finish", revision });
+  expect(bench.run({ kind: "finish", revision })).toMatchObject({ counts: [2_250, 1_500] });
+  expect(listed(bench).map((line) => line[0])).toEqual(["a", "z"]);
+});

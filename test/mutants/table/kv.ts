@@ -10,6 +10,11 @@ const SERVICE = "kv/service.test.ts";
 
 export const kvMutants: readonly Mutant[] = [
   {
+    name: "kv.second-wide-delete-dropped",
+    test: ["kv/removal.test.ts", "two wide deletes in one transaction"],
+    edits: [["kv/removal", "spans.length <= 1", "true"]],
+  },
+  {
     name: "kv.upgrade-without-readers",
     test: [FORMATS, "the store stays in format 1"],
     edits: [["kv/service", "=> «!readers.includes(id)»", "false"]],

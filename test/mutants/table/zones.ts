@@ -3,6 +3,11 @@ import type { Mutant } from "../mutant.ts";
 
 export const zoneMutants: readonly Mutant[] = [
   {
+    name: "zones.log-sees-none",
+    test: ["node/other-zones.test.ts", "wait for the members of other zones"],
+    edits: [["node/log/other-zones", "hasZones(places)", "false"]],
+  },
+  {
     name: "zones.slow-zone-dropped",
     test: ["s3/zones.test.ts", "a write waits for the only store"],
     edits: [["s3/chunks/writer", "node === this.vital", "false"]],
