@@ -7,12 +7,13 @@ import { nextBelow, nextChance, nextOf, prng } from "../../src/engine/base/prng.
 import { changesOfVersion } from "../../src/engine/kv/api/watch.ts";
 import { type KvCommand, requestOf } from "../../src/engine/kv/commands.ts";
 import { Meter } from "../../src/engine/kv/range.ts";
-import { headRow, leapOps, NO_BYTES, stateOf } from "../../src/engine/kv/schema.ts";
+import { headRow, leapOps, NO_BYTES, putState, stateOf } from "../../src/engine/kv/schema.ts";
 import { storeService } from "../../src/engine/kv/service.ts";
 import { tokenOf } from "../../src/engine/kv/tokens.ts";
 import { wholeRange } from "../../src/engine/kv/txn.ts";
 import type { WatchEvent } from "../../src/engine/kv/watch-pages.ts";
 import { Watches } from "../../src/engine/kv/watches.ts";
+import { leapFrom } from "../../src/engine/paxos/leap.ts";
 import { newerFormat } from "../../src/engine/paxos/services/formats.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
 import { lay, opsOf } from "../../src/engine/paxos/services/layer.ts";
@@ -86,8 +87,8 @@ test("a recovery raises the revision and compacts, also if the upgrade comes aft
   const bench = new Bench().upgraded();
   bench.run(put("a", "1"));
   for (const [isFromClock, revision] of [
-    [true, 5e14],
-    [false, 5e14 + 1e12],
+    [true, 2e13],
+    [false, 2e13 + 1e12],
   ] as const) {
     lay(bench.layer, ++bench.version, leapOps(bench.view, { version: 5e12, isFromClock }));
     expect(stateOf(bench.view)).toMatchObject({ revision, compacted: revision });
@@ -101,7 +102,7 @@ test("a recovery raises the revision and compacts, also if the upgrade comes aft
   lay(late.layer, 5e12, [
     { op: "put", key: replicatedKeys.passedOver(), value: new Uint8Array(16) },
   ]);
-  expect(late.upgraded().source.state.revision).toBe(5e14 + 100);
+  expect(late.upgraded().source.state.revision).toBe(2e13 + 4);
 });
 
 test("format 3 waits for every member, stops a release that reads format 2, and is never left", () => {
@@ -258,3 +259,30 @@ test.each([1, 2, 3, 4])(
     expect([counts, raised.source.state.historyBytes]).toEqual([[1, 1, 1, 0, 0, 0, 0], 164]);
   },
 );
+
+function recoveredRevision(revision: number, timeMs: number): number {
+  const bench = new Bench().upgraded();
+  lay(bench.layer, ++bench.version, [putState({ ...stateOf(bench.view)!, revision })]);
+  lay(bench.layer, ++bench.version, leapOps(bench.view, leapFrom(77, timeMs, true)));
+  return stateOf(bench.view)!.revision;
+}
+
+test("revisions keep to 14 digits over a yearly recovery for 30 years", () => {
+  let revision = 9;
+  for (let year = 2027; year <= 2057; year++) {
+    const next = recoveredRevision(revision, Date.UTC(year));
+    expect(next).toBeGreaterThan(revision);
+    expect(next).toBeLessThan(1e14);
+    revision = next + 1e9;
+  }
+});
+
+test("a second restore of one backup begins above the revisions of the first, however long they are", () => {
+  const [nowMs, dayMs, writesPerMs] = [Date.UTC(2027), 86_400_000, 50];
+  for (const revision of [9, 1e12, 3e13, 7e13, 5.4e14]) {
+    const first = recoveredRevision(revision, nowMs);
+    expect(first).toBeGreaterThan(revision);
+    expect(first < 1e14).toBe(revision < 1e14);
+    expect(recoveredRevision(revision, nowMs + dayMs)).toBeGreaterThan(first + writesPerMs * dayMs);
+  }
+});

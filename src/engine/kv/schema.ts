@@ -226,16 +226,23 @@ export const tokenRow = record("kv token", storedTokenFields);
 
 /**
  * After a recovery, revisions continue at this multiple of the version. That version comes from the
- * clock (paxos/leap.ts), so they stay ahead of any history of under two million writes a second.
+ * clock (paxos/leap.ts), so they stay ahead of any history that averages under 80,000 writes a second.
+ * They have 14 digits until 2058. Some JSON libraries, such as Lua's cjson, round longer numbers.
  */
-export const REVISIONS_PER_VERSION = 100;
+export const REVISIONS_PER_VERSION = 4;
+/**
+ * A store that is ahead of that, after an import or a wrong clock, takes the first multiple that
+ * passes it. Releases up to 0.4.0 always took the last, so a store that they recovered keeps to it.
+ */
+const MULTIPLES: readonly number[] = [REVISIONS_PER_VERSION, 8, 16, 100];
 const LOST_REVISIONS_MAX = 1_000_000_000_000;
 
 /** What a recovery writes: a revision above every earlier one, which is also a compaction. */
 export function leapOps(view: Pick<View, "get">, { version, isFromClock }: Leap): Op[] {
   const state = stateOf(view);
   if (state === null) return [];
-  const fromClock = isFromClock ? version * REVISIONS_PER_VERSION : 0;
-  const revision = fromClock > state.revision ? fromClock : state.revision + LOST_REVISIONS_MAX;
+  const fromClock = isFromClock ? MULTIPLES.map((multiple) => multiple * version) : [];
+  const revision =
+    fromClock.find((each) => each > state.revision) ?? state.revision + LOST_REVISIONS_MAX;
   return [putState({ ...state, revision, compacted: revision })];
 }
