@@ -155,49 +155,17 @@ test.skipIf(!canUnshare)(
 );
 
 test.skipIf(!canUnshare)(
-  "a copy of the only prepared founder founds no second cluster while the later members are down, although the clock says that it is new (unshare, ip)",
-  async () => {
-    const { status, stdout } = await onOwnNetwork(`
-      cairn node init --dir c --hosts 127.0.0.11 > /dev/null
-      cp -a c/a seed
-      run a
-      until_ok cairn kv put k first --cluster c/a > /dev/null
-      for node in b:127.0.0.12 c:127.0.0.13; do
-        cairn node add \${node%:*} --host \${node#*:} --dir c/\${node%:*} --cluster c/a --yes > /dev/null
-        run \${node%:*}
-      done
-      until_ok grep -q "members=a,b,c" b.log
-      cairn kv put joined c --cluster c/c --timeout 60s > /dev/null
-      kill -9 $(jobs -p); wait || true
-      rm -r c/a; cp -a seed c/a
-      sed -i "1s/.*/$(date -u +%FT%TZ)/" c/a/store/prepared-at
-      run a
-      cairn kv put k second --cluster c/a --timeout 15s > /dev/null || echo it takes no write
-      until_ok grep -q "too old to found" a.log
-      run b; run c
-      cairn kv get k --cluster c/b --timeout 60s`);
-    expect([status, stdout]).toEqual([0, "it takes no write\nfirst"]);
-  },
-  180_000,
-);
-
-test.skipIf(!canUnshare)(
-  "directories of an unknown age found once they are renewed, and a seventh voter waits for their expiry (unshare, ip)",
+  "directories that had expired in 0.4.0 found their cluster, which grows at once (unshare, ip)",
   async () => {
     const { status, stdout } = await onOwnNetwork(`
       cairn node init --dir c --hosts 127.0.0.11,127.0.0.12,127.0.0.13 > /dev/null
-      rm c/?/store/prepared-at
-      run a; run b; run c
-      for node in a b; do until_ok grep -q "too old to found" $node.log; done
-      for node in a b; do cairn node init --dir c/$node --renew > /dev/null; done
+      for node in a b c; do echo 2020-01-01T00:00:00Z > c/$node/store/prepared-at; done
+      run a; run b
       cairn kv put k v --cluster c/a --timeout 60s > /dev/null
-      for node in a b; do date -u -d '1 hour ago' +%FT%TZ > c/$node/store/prepared-at; done
-      add() { cairn node add n$1 --host 127.0.0.$1 --dir c/n$1 --cluster c/c --yes $2 > /dev/null; }
-      until_ok add 14; add 15; add 16; add 17 --no-vote
-      add 18 2>&1 | grep -o "directories of a, b, c could still found"
-      rm c/[ab]/store/prepared-at
-      add 18 && echo added`);
-    expect([status, stdout]).toEqual([0, "directories of a, b, c could still found\nadded\n"]);
+      run c; cairn kv get k --cluster c/c --timeout 60s > /dev/null
+      add() { cairn node add n$1 --host 127.0.0.$1 --dir c/n$1 --cluster c/a --yes > /dev/null; }
+      until_ok add 14; add 15; add 16; add 17 && echo added`);
+    expect([status, stdout]).toEqual([0, "added\n"]);
   },
   180_000,
 );

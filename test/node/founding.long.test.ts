@@ -178,29 +178,16 @@ test("a backup is restored as nodes that start from settings with their own name
   expect((await restored.run("kv", "get", "motd")).stdout).toContain("hello");
 });
 
-test("a cluster does not outgrow the list of its only founder", async () => {
+test("one node grows to three in one change, and warns of its short list", async () => {
   await using grown = await new SettingsCluster().reserve([..."abc"]);
   const quiet = { "no-merge": true };
   grown.begin("a", "a", quiet);
-  grown.begin("b", "ab", quiet);
-  await grown.passes("/health", "a", "b");
-  await grown.passes("/readyz", "b");
-  grown.begin("c", "abc", quiet);
-  await grown.says("c", "first restart a with all 3 nodes in --peers");
-  const added = await grown.run(
-    "node",
-    "add",
-    "d",
-    "--dir",
-    grown.path("d"),
-    "--yes",
-    "--timeout",
-    "3s",
-  );
-  expect(added.stderr).toContain("first restart a with all");
-  await grown.stop("a");
-  grown.begin("a", "abc", quiet);
+  await grown.passes("/health", "a");
+  for (const name of "bc") grown.begin(name, "abc", quiet);
   await grown.passes("/health", ..."abc");
+  await grown.passes("/readyz", ..."abc");
+  await grown.says("a", "--peers lacks members");
+  expect(grown.output("b")).not.toContain("--peers lacks members");
 });
 
 test("a new secret in the file becomes the admin token", async () => {

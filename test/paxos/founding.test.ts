@@ -3,14 +3,9 @@ import { expect, test } from "bun:test";
 import {
   Founder,
   firstStartAnswer,
-  outgrows,
   pastIn,
-  permitAt,
   preparedStep,
-  shortListAmong,
   strangenessOf,
-  unexpiredMsIn,
-  unexpiredText,
 } from "../../src/engine/paxos/founding.ts";
 
 const ABSENT = { kind: "absent", detail: "does not run" };
@@ -70,12 +65,11 @@ test("a directory is given up only if most of the listed nodes are another clust
   );
 });
 
-function stepOf(name: string, kinds: Record<string, string>, ageMs = 0) {
-  const round = new Map(Object.entries(kinds).map(([id, kind]) => [id, { kind, detail: "" }]));
-  return preparedStep(name, [name, ...round.keys()].sort(), round, ageMs).kind;
-}
-
 test("a prepared disk keeps its birth only in the first majority, and without a past", () => {
+  const stepOf = (name: string, kinds: Record<string, string>) => {
+    const round = new Map(Object.entries(kinds).map(([id, kind]) => [id, { kind, detail: "" }]));
+    return preparedStep(name, [name, ...round.keys()].sort(), round).kind;
+  };
   expect(stepOf("a", { b: "unused", c: "absent" })).toBe("keep");
   expect(stepOf("a", { b: "absent", c: "silent" })).toBe("wait");
   expect(stepOf("a", { b: "unused", c: "absent", d: "absent", e: "absent" })).toBe("wait");
@@ -84,57 +78,6 @@ test("a prepared disk keeps its birth only in the first majority, and without a 
   expect(stepOf("a", { b: "absent", c: "unused" })).toBe("wait");
   expect(stepOf("c", { a: "unused", b: "unused" })).toBe("wait");
   expect(stepOf("c", { a: "absent", b: "used" })).toBe("renew");
-});
-
-const MINUTE_MS = 60_000;
-const DAY_MS = 24 * 60 * MINUTE_MS;
-
-test("a majority of prepared disks founds for a minute, all of them for a day, and none later", () => {
-  const all = { b: "unused", c: "unused" };
-  const majority = { b: "unused", c: "absent" };
-  const ages = [-DAY_MS, -5 * MINUTE_MS, MINUTE_MS - 1, MINUTE_MS, DAY_MS - 1, DAY_MS, Infinity];
-  const stepsOf = (kinds) => ages.map((ageMs) => stepOf("a", kinds, ageMs)).join(" ");
-  expect(stepsOf(all)).toBe("wait keep keep keep keep wait wait");
-  expect(stepsOf(majority)).toBe("wait keep keep wait wait wait wait");
-  expect(stepsOf({})).toBe("wait keep keep wait wait wait wait");
-  expect(stepOf("a", { b: "used", c: "absent" }, Infinity)).toBe("renew");
-});
-
-test("once a cluster may grow, its founders' copies cannot found another without the rest", () => {
-  const names = [..."abcdefghi"];
-  for (const hosts of [1, 2, 3, 4].map((count) => names.slice(0, count)))
-    for (let size = hosts.length + 1; size <= names.length; size++) {
-      const grown = names.slice(0, size);
-      const ages = [0, MINUTE_MS - 1, MINUTE_MS, DAY_MS - 1, DAY_MS];
-      const grownAt = ages.findIndex((ageMs) => {
-        const permit = permitAt(hosts, ageMs);
-        return permit === null || !outgrows(grown, permit.founders);
-      });
-      // The most disks that may be lost while a majority remains.
-      const lost = grown.slice(0, Math.floor((size - 1) / 2));
-      const others = hosts.slice(1).map((id) => [id, lost.includes(id) ? "unused" : "silent"]);
-      if (lost.length > 0)
-        for (const ageMs of ages.slice(grownAt))
-          expect(stepOf("a", Object.fromEntries(others), ageMs)).toBe("wait");
-      if (hosts.length === 1 || size <= 2 * hosts.length)
-        expect(ages[grownAt]).toBeLessThanOrEqual(MINUTE_MS);
-    }
-  const text = unexpiredText({ founders: ["a"], forMs: 1_001 });
-  expect([unexpiredMsIn(text), unexpiredMsIn("the node is starting")]).toEqual([2_000, null]);
-});
-
-test("a list of peers is too short if all its nodes have it, and the others are a majority", () => {
-  const shortAmong = (names: string, lists: Record<string, string>) =>
-    shortListAmong(
-      [...names],
-      new Map(Object.entries(lists).map(([id, list]) => [id, [...list]])),
-    )?.join("");
-  expect(shortAmong("ab", { a: "a" })).toBeUndefined();
-  expect(shortAmong("abc", { a: "a", b: "ab" })).toBe("a");
-  expect(shortAmong("abc", { a: "", b: "" })).toBeUndefined();
-  expect(shortAmong("abcdef", { a: "abc", b: "abc", c: "abc" })).toBeUndefined();
-  expect(shortAmong("abcdefg", { a: "abc", b: "cba", d: "abcd" })).toBe("abc");
-  expect(shortAmong("abcdefg", { a: "abc", b: "abc", c: "abcdefg" })).toBeUndefined();
 });
 
 test("an empty member helps to found only with its prepared birth", () => {

@@ -117,10 +117,7 @@ export const nodeAdd = command({
         `${id} does not get the roles ${lacking.join(", ")}, which the cluster lacks: ${obstacle}. Use \`cairn node role ${id} add ROLE\` later`,
       );
     const body = { what: "add", rank: nextRank(members), birth: birth.toHex(), ...added } as const;
-    const invite = () => askCluster(cluster, "POST /members/change", ctx.timeoutMs, { body });
-    const { version } = await invite().catch((error: unknown) =>
-      awaitExpiry(error, ctx.note).then(invite),
-    );
+    const { version } = await askCluster(cluster, "POST /members/change", ctx.timeoutMs, { body });
     await done();
     const where = plan.host === null ? "" : `move ${dir} to ${plan.host}, and there `;
     await ctx.answer(
@@ -129,17 +126,6 @@ export const nodeAdd = command({
     );
   },
 });
-
-/** Waits if the cluster is only too young to grow, for no longer than a minute. Throws `error` otherwise. */
-async function awaitExpiry(error: unknown, note: (text: string) => void): Promise<void> {
-  const { FRESH_MS, unexpiredMsIn } = await import("../../engine/paxos/founding.ts");
-  const waitMs = error instanceof EngineError ? unexpiredMsIn(error.message) : null;
-  if (waitMs === null || waitMs > FRESH_MS) throw error;
-  note(
-    `waiting ${waitMs / 1_000} s, until no copy of the output of \`node init\` can found a second cluster`,
-  );
-  await Bun.sleep(waitMs);
-}
 
 function planText(
   { id, dir, host }: AddPlan,

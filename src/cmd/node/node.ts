@@ -31,7 +31,7 @@ const nodeInit = command({
   name: "node init",
   summary: "Create a node's identity and directory, or those of a whole cluster",
   details:
-    "Start the nodes within a day, or a single node within a minute. Later the directories found a cluster only after --renew, so that an old copy cannot found a second one.",
+    "The first majority of --hosts founds the cluster once those nodes run, and admits the others.",
   args: [],
   options: [
     {
@@ -50,15 +50,13 @@ const nodeInit = command({
     {
       name: "renew",
       form: "flag",
-      means:
-        "confirm that the cluster of this node's directory has never run, so that it may found it now",
+      means: "has no effect, since a prepared directory does not expire",
     },
   ],
   errors: ["NODE_EXISTS", "BAD_OPTION", "NOT_FOUND"],
   examples: [
     "cairn node init --dir ./node-a",
     "cairn node init --dir ./cluster --hosts alpha,beta,gamma",
-    "cairn node init --dir /var/lib/cairn/a --renew",
   ],
   async run(ctx) {
     const dir = namedFolder("--dir", ctx.options.dir);
@@ -86,12 +84,7 @@ async function renew(
     throw new EngineError("BAD_OPTION", "--renew takes one node's directory, and no --hosts");
   if (!existsSync(join(dir, "store", "data.mdb")))
     throw new EngineError("NOT_FOUND", `${dir} is not a node's directory: it has no store`);
-  const { renewMark } = await import("../../engine/node/disk/prepared-mark.ts");
-  await renewMark(dir);
-  await ctx.answer(
-    { dir },
-    `${dir} counts as prepared just now; a node that waits in it needs no restart`,
-  );
+  await ctx.answer({ dir }, `${dir} is unchanged: a prepared directory does not expire`);
 }
 
 async function initCluster(
@@ -103,14 +96,12 @@ async function initCluster(
     "../../engine/node/folder/cluster-folder.ts"
   );
   const { endpointText } = await import("../../engine/node/os/endpoint.ts");
-  const { markAsPrepared } = await import("../../engine/node/disk/prepared-mark.ts");
   const hosts = machineNames(text, CLUSTER_NODES_MAX);
   const { nodes, origin, vkey } = await createCluster(dir, {
     nodeCount: hosts.length,
     knobs: {},
     hosts,
   });
-  for (const node of nodes) await markAsPrepared(node.dir);
   const rows = nodes.map(({ id, dir, peer, admin, log }) => ({
     id,
     host: peer.host,
@@ -124,7 +115,7 @@ async function initCluster(
     formatTable([["NODE", "HOST", "FOLDER"], ...rows.map((row) => [row.id, row.host, row.dir])]),
   );
   ctx.note(
-    `within a ${rows.length > 1 ? "day" : "minute"}, move each directory to its machine and run \`cairn node run --dir DIR\` there; once all are running, run \`cairn log init --cluster DIR\` on the first`,
+    "move each directory to its machine and run `cairn node run --dir DIR` there; once all are running, run `cairn log init --cluster DIR` on the first",
   );
   ctx.note(
     `keep a copy of ${join(rows[0]?.dir ?? dir, "log.key")} in a safe place: nothing else can sign the log`,

@@ -50,6 +50,7 @@ import { recoverLoneBackup } from "./folder/recover.ts";
 import { ClientPorts } from "./http/client-ports.ts";
 import type { HttpServer } from "./http/server.ts";
 import { signFirstHead } from "./join/first-head.ts";
+import { peerListCheck } from "./join/peer-list.ts";
 import { startPrepared } from "./join/prepared.ts";
 import { WaitReport } from "./join/wait-report.ts";
 import { EtcdHost, etcdUrlOf } from "./kv/host.ts";
@@ -120,6 +121,7 @@ class NodeDaemon implements Daemon, AdminParts {
   readonly boot = toHex(random(16));
   readonly events: EventLog;
   private readonly marks: Marks;
+  private readonly checkPeerList: () => void;
   private readonly stalls: StallWatch;
   readonly dataDisks: DataDisks;
   private readonly damage = new DamageRegistry((text, level) => this.events.note(text, level));
@@ -160,6 +162,7 @@ class NodeDaemon implements Daemon, AdminParts {
     };
     this.events = options.events ?? new EventLog({ write: options.note });
     this.marks = new Marks(this.events);
+    this.checkPeerList = peerListCheck(this.node, options.listed, this.events);
     this.stalls = new StallWatch(this.events);
     this.dataDisks = new DataDisks(node, this.events, this.stalls);
     this.clients = new ClientPorts(this.node, this.events, (name) => this.mark(name));
@@ -211,6 +214,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(await watchTokens(this.config, this.events));
     await mustBeOnlyOne(node);
     await resolveOwnNames(node, this.events);
+    this.checkPeerList();
     warnOfWeakFlush(process.platform, this.events);
     const admin = this.serve(await listenAdmin(this));
     this.closers.push(await this.dataDisks.follow(node.data));
@@ -303,10 +307,6 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(() => monitor.close());
     if (options.listed !== undefined && options.merge)
       this.closers.push(signFirstHead({ node, disk, replica, events: this.events }));
-  }
-
-  get listed(): readonly string[] {
-    return this.options.listed ?? [];
   }
 
   private async startPrepared(disk: Disk): Promise<void> {
@@ -516,6 +516,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.replica?.cutLinks(changed);
     for (const lanes of this.lanes) lanes.relink(changed);
     this.s3.cutLinks(changed);
+    this.checkPeerList();
     return changed;
   }
 

@@ -168,78 +168,22 @@ export function pastIn(answer: Answer, prepared: Uint8Array | undefined): Past {
   return isFounder ? { kind: "unused" } : { kind: "silent", detail: "has a new, empty disk" };
 }
 
-/** For this long, the first majority of a prepared cluster can found it. `node add` can wait as long. */
-export const FRESH_MS = 60_000;
-/** For this long, all of its voters together can. A clock may also be behind by as much. */
-export const EXPIRY_MS = 24 * 60 * 60 * 1_000;
-
-/** The prepared directories, or any copies of them, that can found their cluster, and for how much longer. */
-export type Permit = { readonly founders: readonly string[]; readonly forMs: number };
-
 /**
- * A copy cannot tell that the cluster exists while it hears nobody else, so its permit ends by the clock.
- * A lone voter has only the short permit, since a third node would have to wait for the long one to end.
- */
-export function permitAt(voters: readonly string[], ageMs: number): Permit | null {
-  if (Math.abs(ageMs) >= EXPIRY_MS) return null;
-  if (ageMs < FRESH_MS) return { founders: firstMajorityOf(voters), forMs: FRESH_MS - ageMs };
-  return voters.length > 1 ? { founders: voters, forMs: EXPIRY_MS - ageMs } : null;
-}
-
-const firstMajorityOf = (voters: readonly string[]): readonly string[] =>
-  voters.slice(0, majorityAmong(voters.length));
-
-/**
- * For a directory that a command prepared `ageMs` ago, and that may be one of several copies. Only the
- * first majority of the `voters` keeps its prepared births, so a second founding needs all of those disks
- * to be lost. `round` has the other voters.
+ * For a directory that a command prepared, and that may be one of several copies. Only the first majority
+ * of the `voters` keeps its prepared births, so a second founding needs all of those disks to be lost.
+ * `round` has the other voters.
  */
 export function preparedStep(
   name: string,
   voters: readonly string[],
   round: Round<Past>,
-  ageMs: number,
 ): { readonly kind: "keep" | "renew" } | Waiting {
   if ([...round.values()].some(({ kind }) => kind === "used")) return { kind: "renew" };
-  const keepers = firstMajorityOf(voters);
-  const founders = keepers.includes(name) ? permitAt(voters, ageMs)?.founders : keepers;
-  if (founders === undefined) return expired(unheardIn(round));
+  const founders = voters.slice(0, majorityAmong(voters.length));
   const isThere = (each: string): boolean => each === name || round.get(each)?.kind === "unused";
-  if (keepers.includes(name) && founders.every(isThere)) return { kind: "keep" };
+  if (founders.includes(name) && founders.every(isThere)) return { kind: "keep" };
   const unheard = unheardIn(new Map([...round].filter(([each]) => founders.includes(each))));
-  return waiting(`a first start needs ${founders.join(", ")}: ${unheard || "they are starting"}`);
-}
-
-const expired = (unheard: string): Waiting =>
-  waiting(
-    `the directory is too old to found a cluster, or this machine cannot tell its age, and it has reached no running one${unheard && ` (${unheard})`}. Only if the cluster has never run, confirm that with \`cairn node init --dir DIR --renew\``,
-    unheard === "",
+  return waiting(
+    `a first start needs ${founders.join(" and ")}: ${unheard || "they are starting"}`,
   );
-
-/** Whether the nodes among `names` that are no `founders` are a majority, and so could go on without them. */
-export const outgrows = (names: readonly string[], founders: readonly string[]): boolean =>
-  names.filter((name) => !founders.includes(name)).length >= majorityAmong(names.length);
-
-/** Why a cluster may not outgrow this permit. */
-export const unexpiredText = ({ founders, forMs }: Permit): string =>
-  `copies of the prepared directories of ${founders.join(", ")} could still found a second cluster, so try again in ${Math.ceil(forMs / 1_000)} s. If no copy exists, deleting store/prepared-at in every node's directory ends this wait`;
-
-/** The time to wait that such a text names, or null. */
-export function unexpiredMsIn(text: string): number | null {
-  const seconds = /second cluster, so try again in (\d+) s/.exec(text)?.[1];
-  return seconds === undefined ? null : Number(seconds) * 1_000;
-}
-
-/**
- * A list of peers whose nodes would found a cluster of their own if they lost their disks, although the
- * others among `names` are a majority. `lists` has the members that have told theirs.
- */
-export function shortListAmong(
-  names: readonly string[],
-  lists: ReadonlyMap<string, readonly string[]>,
-): readonly string[] | null {
-  const textOf = (list: readonly string[]): string => list.toSorted().join();
-  const isShared = (list: readonly string[]): boolean =>
-    list.length > 0 && list.every((name) => textOf(lists.get(name) ?? list) === textOf(list));
-  return [...lists.values()].find((list) => isShared(list) && outgrows(names, list)) ?? null;
 }

@@ -24,24 +24,8 @@ export const foundingMutants: readonly Mutant[] = [
   seeded("copy-starts-alone", [FOUNDING, "founders.every(isThere)", "true"]),
   tested("any-majority-founds", "paxos/founding", "only in the first majority", [
     FOUNDING,
-    "if («keepers.includes(name)» &&",
+    "founders.includes(name)",
     "true",
-  ]),
-  tested("copy-never-expires", "paxos/founding", "for a day", [
-    FOUNDING,
-    "Math.abs(ageMs) >= EXPIRY_MS",
-    "false",
-  ]),
-  tested("copy-stays-fresh", "paxos/founding", "for a day", [FOUNDING, "ageMs < FRESH_MS", "true"]),
-  tested("lone-copy-founds-for-a-day", "paxos/founding", "for a day", [
-    FOUNDING,
-    "voters.length > 1",
-    "true",
-  ]),
-  tested("cluster-outgrows-a-list", "paxos/founding", "is too short", [
-    FOUNDING,
-    "outgrows(names, list)",
-    "false",
   ]),
   tested("waiting-disk-is-a-founder", "paxos/founding", "only with its prepared birth", [
     FOUNDING,

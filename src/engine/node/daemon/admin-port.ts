@@ -45,7 +45,6 @@ import type { ClientPorts } from "../http/client-ports.ts";
 import type { HttpServer } from "../http/server.ts";
 import { joinRoute } from "../join/admission.ts";
 import { JOIN_PATH } from "../join/exchange.ts";
-import { mustNotOutgrow } from "../join/growth.ts";
 import type { WaitReport } from "../join/wait-report.ts";
 import type { EtcdHost } from "../kv/host.ts";
 import type { LogHost } from "../log/log-host.ts";
@@ -75,7 +74,6 @@ export type AdminParts = {
   readonly s3: S3Host;
   readonly clients: ClientPorts;
   readonly boot: string;
-  readonly listed: readonly string[];
   readonly disk: Disk | null;
   readonly dataDisks: DataDisks;
   readonly log: LogHost | null;
@@ -273,10 +271,7 @@ function operatorOf(parts: AdminParts, replica: Replica, disk: Disk, ask: AskRep
       if (told !== null) parts.decided?.told(told.id, isDecided);
       return changed;
     },
-    checkAdded: async (member) => {
-      await config.checkAdded(member);
-      await mustNotOutgrow(parts, [member.id]);
-    },
+    checkAdded: (member) => config.checkAdded(member),
     checkRemoved: (id, mayLower) => {
       const members = allMembers(replica.map()).map((member) => member.id);
       return config.checkRemoved(id, members, mayLower);

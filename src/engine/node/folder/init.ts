@@ -14,7 +14,6 @@ import { createSeedFile } from "../config/identity-file.ts";
 import { isBackup, unmarkBackup } from "../disk/backup-mark.ts";
 import { birthOf, isUsed, keptBirth, lifeOf, setLife } from "../disk/birth.ts";
 import { openDisk } from "../disk/disk.ts";
-import { markAsPrepared } from "../disk/prepared-mark.ts";
 
 /** Public keys and the disk's birth, under their names in config.toml. */
 export type NodeKeys = PublicKeys<string> & { readonly birth: string };
@@ -25,7 +24,6 @@ export async function initNode(dir: string): Promise<NodeKeys> {
   const path = join(dir, IDENTITY_FILE);
   if (existsSync(path)) createSeedFile(path); // throws NODE_EXISTS
   const birth = await createStore(dir); // the identity is written last, so a directory that has one is complete
-  await markAsPrepared(dir);
   return { ...publicKeyTexts(publicKeysOf(createSeedFile(path))), birth: toHex(birth) };
 }
 

@@ -24,38 +24,29 @@ import { ADDED_ROLES, textOf, withMember } from "../config/member-text.ts";
 import { portableConfig } from "../config/portable.ts";
 import { CHANGEABLE_ROLES } from "../config/roles.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
-import { amend, layoutOf, replicaOf } from "../daemon/member-routes.ts";
+import { amend, layoutOf, type MemberParts, replicaOf } from "../daemon/member-routes.ts";
 import { BIRTH_BYTES } from "../disk/birth.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { parseEndpoint } from "../os/endpoint.ts";
 import { random } from "../os/random.ts";
 import { answerJoin, askHello, type Entry, type Welcome } from "./exchange.ts";
-import { type GrowthParts, mustNotOutgrow } from "./growth.ts";
-import { permitOf } from "./prepared.ts";
 
-type Parts = GrowthParts & { readonly events: EventLog };
+type Parts = MemberParts & { readonly events: EventLog };
 
 /** These belong to the machine, and a newcomer has its own. */
 const OWN_KEYS = ["peer", "admin", "log", ...SERVICE_PORTS, "etcdUrl"];
 
 export function joinRoute(parts: Parts): (request: HttpRequest) => Promise<HttpAnswer> {
   const { node } = parts.config;
-  /** The store does not know of these yet. */
-  const admitting = new Set<Entry>();
   return (request) =>
     answerJoin(request, node, {
-      hello: async () => ({
+      hello: () => ({
         kind: "member",
         name: node.self.name,
         cluster: toHex(node.clusterId),
-        listed: parts.listed,
-        permit: (await permitOf(node)) ?? undefined,
       }),
       enter: async (entry) => {
-        if (!isAdmitted(admitterOf(parts), applicantOf(entry)))
-          await runAdmission(parts, entry, admitting.add(entry)).finally(() =>
-            admitting.delete(entry),
-          );
+        if (!isAdmitted(admitterOf(parts), applicantOf(entry))) await runAdmission(parts, entry);
         return welcomeOf(parts, entry);
       },
     });
@@ -85,11 +76,7 @@ const applicantOf = (entry: Entry): Applicant => ({
   address: { peer: entry.peer, log: entry.log, admin: entry.admin },
 });
 
-async function runAdmission(
-  parts: Parts,
-  entry: Entry,
-  admitting: ReadonlySet<Entry>,
-): Promise<void> {
+async function runAdmission(parts: Parts, entry: Entry): Promise<void> {
   const { config, events } = parts;
   const { name, peer, log, admin, key, cosignerKey, receiptKey } = entry;
   const id = nodeId(name);
@@ -106,10 +93,6 @@ async function runAdmission(
     if (call.kind === "ask") mustBe(await replicaOf(parts).ask(call.body), "cluster.is");
     if (call.kind === "make-room") {
       await config.checkAdded({ id, peer, log, admin, key, cosignerKey, receiptKey });
-      await mustNotOutgrow(
-        parts,
-        [...admitting].map((each) => each.name),
-      );
       if (!call.hasRoles) await setRoles(parts, entry);
     }
     next = calls.next(call.kind === "ask-back" ? await askBack(parts, call.admin) : null);

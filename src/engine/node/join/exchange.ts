@@ -4,18 +4,7 @@
  * need no TLS. An answer is bound to its request.
  */
 import { createHmac } from "node:crypto";
-import {
-  count,
-  faultIn,
-  flag,
-  oneOf,
-  optional,
-  orNull,
-  type Read,
-  type Shape,
-  text,
-  texts,
-} from "../../admin/shape.ts";
+import { faultIn, flag, oneOf, orNull, type Read, type Shape, text } from "../../admin/shape.ts";
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import {
@@ -58,13 +47,7 @@ const empty = {
   /** Its part of the randomness in the cluster's ID and the log's key. */
   share: text,
 };
-const member = {
-  kind: oneOf("member"),
-  name: text,
-  cluster: text,
-  listed: optional(texts),
-  permit: optional({ founders: texts, forMs: count }),
-};
+const member = { kind: oneOf("member"), name: text, cluster: text };
 export type Hello = Read<typeof empty> | Read<typeof member>;
 
 const entry = { kind: oneOf("enter"), ...newcomer, votes: flag };
@@ -86,7 +69,7 @@ const keysOf = (node: Joiner): Uint8Array[] =>
 export async function answerJoin(
   request: HttpRequest,
   node: Joiner,
-  handlers: { hello(): Hello | Promise<Hello>; enter(entry: Entry): Promise<Welcome> },
+  handlers: { hello(): Hello; enter(entry: Entry): Promise<Welcome> },
 ): Promise<HttpAnswer> {
   if (request.method !== "POST") return methodRefused(request.method, "POST");
   const sealed = await request.body(REQUEST_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
@@ -96,9 +79,8 @@ export async function answerJoin(
     const asked = parseObject(opened) ?? {};
     let answer: object;
     try {
-      answer = await (faultIn(entry, asked) === null
-        ? handlers.enter(asked as Entry)
-        : handlers.hello());
+      answer =
+        faultIn(entry, asked) === null ? await handlers.enter(asked as Entry) : handlers.hello();
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       answer = { error: { code: error.code, message: error.message } };

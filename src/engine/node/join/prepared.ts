@@ -8,9 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import {
   firstStartAnswer,
   type Past,
-  type Permit,
   pastIn,
-  permitAt,
   preparedStep,
   type Waiting,
 } from "../../paxos/founding.ts";
@@ -19,7 +17,6 @@ import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import { birthOf, lifeOf, setLife } from "../disk/birth.ts";
 import type { Disk } from "../disk/disk.ts";
-import { preparedAgeMs } from "../disk/prepared-mark.ts";
 import { clusterAround } from "../folder/cluster-folder.ts";
 import { listenLinks } from "../link/listener.ts";
 import { allowedOf, identityOf } from "../link/member-links.ts";
@@ -56,6 +53,10 @@ export async function startPrepared(start: FirstStart): Promise<boolean> {
   const others = node.members.filter(({ name }) => name !== node.self.name);
   // `cairn up` runs its directories where it made them.
   if (lifeOf(disk) === "started" || (await clusterAround(node.dir)) !== null) return false;
+  const order = node.members
+    .flatMap(({ name, voter }) => (voter === null ? [] : { name, number: voter.number }))
+    .sort((a, b) => a.number - b.number)
+    .map(({ name }) => name);
   const keepsFromMs = performance.now() + LISTEN_MS;
   let isOutgrown = false;
   const listener = await listenLinks({
@@ -77,7 +78,7 @@ export async function startPrepared(start: FirstStart): Promise<boolean> {
         lifeOf(disk) === "prepared" &&
         equalBytes(node.self.voter?.birth ?? new Uint8Array(0), birthOf(disk, node.dir));
       const next = isFounder
-        ? preparedStep(node.self.name, firstVotersOf(node), new Map(voters), await ageMsOf(node))
+        ? preparedStep(node.self.name, order, new Map(voters))
         : ({ kind: "renew" } as const);
       const used = others.filter((_, at) => pasts[at]?.kind === "used");
       if (next.kind === "keep" && !isOutgrown && performance.now() < keepsFromMs) continue;
@@ -95,20 +96,6 @@ export async function startPrepared(start: FirstStart): Promise<boolean> {
   }
   throw new EngineError("NOT_READY", "the node is stopping");
 }
-
-/** A config names the voters with which the node began, and gives later members no number. */
-const firstVotersOf = ({ members }: NodeConfig): string[] =>
-  members
-    .flatMap(({ name, voter }) => (voter === null ? [] : { name, number: voter.number }))
-    .sort((a, b) => a.number - b.number)
-    .map(({ name }) => name);
-
-const ageMsOf = (node: NodeConfig): Promise<number> =>
-  preparedAgeMs(node.dir, firstVotersOf(node).length);
-
-/** What copies of the output that this node came from could still do. */
-export const permitOf = async (node: NodeConfig): Promise<Permit | null> =>
-  permitAt(firstVotersOf(node), await ageMsOf(node));
 
 async function pastOf(node: NodeConfig, member: Member): Promise<Past> {
   const answer = await askMember(node, member, probeOf(node), PROBE_MS);

@@ -5,22 +5,13 @@
  */
 import { readFileSync } from "node:fs";
 
-export function bootId(): string | null {
-  try {
-    return readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim();
-  } catch {
-    return null;
-  }
-}
-
 export function processMark(pid: number): string | null {
-  const boot = bootId();
-  if (boot === null) return null;
   try {
+    const bootId = readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim();
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
     // The command name before it may contain spaces.
     const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    return `${boot}:${fields[19]}`; // starttime is field 22, and this list begins with field 3
+    return `${bootId}:${fields[19]}`; // starttime is field 22, and this list begins with field 3
   } catch {
     return null;
   }

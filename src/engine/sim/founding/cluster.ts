@@ -30,8 +30,6 @@ export const TWIN = "x" as NodeId;
 export type FoundingOptions = Omit<PaxosWorldOptions, "recording"> & {
   /** Every disk begins as a copy of the output of `node init`. */
   readonly isPrepared: boolean;
-  /** The age of that output, which does not grow during a run. */
-  readonly preparedAgeMs?: number;
 };
 
 export class FoundingCluster extends PaxosStory {
@@ -40,16 +38,14 @@ export class FoundingCluster extends PaxosStory {
   readonly prepared: Config | null;
   /** The births of lost disks that had voted, in hex. */
   readonly spent = new Set<string>();
-  private readonly preparedAgeMs: number;
   private readonly dirs = new Map<NodeId, Directory>();
   /** The directories that a chosen map has named. */
   private readonly named = new Set<Directory>();
   private checkedMap: ClusterMap | null = null;
 
-  constructor({ isPrepared, preparedAgeMs = 0, ...options }: FoundingOptions) {
+  constructor({ isPrepared, ...options }: FoundingOptions) {
     super({ ...options, wire: joinWire, describe: describeJoin });
     const { world } = this;
-    this.preparedAgeMs = preparedAgeMs;
     const disks = this.members.map(({ id, birth }) => ({ name: id, birth: birth.toHex() }));
     this.prepared = isPrepared ? configOf(disks) : null;
     for (const id of this.nodeIds) {
@@ -197,7 +193,6 @@ export class FoundingCluster extends PaxosStory {
       name,
       peers,
       dir: this.dirOf(address),
-      preparedAgeMs: this.preparedAgeMs,
       newBirth: () => this.freshBirth(address),
       openReplica: () => {
         if (address !== TWIN && !this.isUp(name))

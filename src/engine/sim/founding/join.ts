@@ -40,7 +40,6 @@ export type Machine = {
   /** `--peers`: the addresses by name. */
   readonly peers: ReadonlyMap<NodeId, NodeId>;
   readonly dir: Directory;
-  readonly preparedAgeMs: number;
   newBirth(): Uint8Array;
   openReplica(): void;
   /** Its methods throw NOT_READY while the store cannot be read. */
@@ -224,7 +223,6 @@ export class JoinProcess extends JobProcess {
             name,
             voters.map(({ id }) => id),
             pasts,
-            this.machine.preparedAgeMs,
           )
         : ({ kind: "renew" } as const);
     if (next.kind === "wait") return yield* this.pause(next.reason);

@@ -3,11 +3,9 @@
  * they can. Faults cluster around the steps of the protocol. Most seeds keep a majority of the disks,
  * and then every node must vote in the end. The others lose any disks but the last.
  */
-
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
-import { FRESH_MS } from "../../paxos/founding.ts";
 import { put, read } from "../paxos/clients.ts";
 import { stuckWrite, takenForOldCopy } from "../paxos/liveness.ts";
 import {
@@ -68,7 +66,6 @@ export function runFoundingSeed(seed: number, how: SeedOptions = {}): SeedReport
     spareCount: isPrepared ? 0 : nextBelow(dice, 3),
     keepCount: nextChance(dice, 0.5) ? KEEP_COUNT : 2 ** 30,
     isPrepared,
-    preparedAgeMs: seed % 2 === 0 ? 0 : FRESH_MS,
   });
   const { world } = cluster;
   world.trace.recording = false;
