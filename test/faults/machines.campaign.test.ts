@@ -8,6 +8,10 @@ import { emptyFolder, shell } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { COMPILED, healthOf, UpBench } from "../node/up-bench.ts";
 
+const PREPARED_AT = join(
+  import.meta.dir,
+  "../../fixtures/formats/prepared-at-v1/store/prepared-at",
+);
 const canUnshare = Bun.spawnSync(["unshare", "-rmnpf", "true"]).exitCode === 0;
 
 /**
@@ -147,7 +151,7 @@ test.skipIf(!canUnshare)(
       kill -9 $first; wait $first || true
       rm -r c/a; cp -a seed c/a
       run a
-      until_ok grep -q "does not list is calling" a.log
+      until_ok grep -q "this directory does not list" a.log
       cairn kv put k other --cluster c/a --timeout 1s || echo it takes no write`);
     expect([status, stdout]).toEqual([0, expect.stringContaining("it takes no write")]);
   },
@@ -155,17 +159,73 @@ test.skipIf(!canUnshare)(
 );
 
 test.skipIf(!canUnshare)(
-  "directories that had expired in 0.4.0 found their cluster, which grows at once (unshare, ip)",
+  "directories with the time that 0.4.0 wrote found their cluster, which grows at once (unshare, ip)",
   async () => {
     const { status, stdout } = await onOwnNetwork(`
       cairn node init --dir c --hosts 127.0.0.11,127.0.0.12,127.0.0.13 > /dev/null
-      for node in a b c; do echo 2020-01-01T00:00:00Z > c/$node/store/prepared-at; done
+      for node in a b c; do cp ${PREPARED_AT} c/$node/store; done
       run a; run b
       cairn kv put k v --cluster c/a --timeout 60s > /dev/null
       run c; cairn kv get k --cluster c/c --timeout 60s > /dev/null
       add() { cairn node add n$1 --host 127.0.0.$1 --dir c/n$1 --cluster c/a --yes > /dev/null; }
       until_ok add 14; add 15; add 16; add 17 && echo added`);
     expect([status, stdout]).toEqual([0, "added\n"]);
+  },
+  180_000,
+);
+
+test.skipIf(!canUnshare)(
+  "ordered starts go on while later nodes have no address, and a node without names or routes is not ready (unshare, ip, curl)",
+  async () => {
+    const { status, stdout } = await onOwnNetwork(`
+      export CAIRN_SECRET=${"5e".repeat(16)} CAIRN_PEERS=a=alpha,b=beta:8101,c=gamma:9101
+      all=('192.0.2.1 alpha' '192.0.2.2 beta' '192.0.2.3 gamma') names=(a b c)
+      probe() { curl -fs --noproxy '*' http://192.0.2.$(($1 + 1)):$(($1 + 7))102/$2 > /dev/null; }
+      for round in first again; do
+        for at in 0 1 2; do
+          hosts "\${all[@]:0:at+1}"
+          CAIRN_NAME=\${names[at]} run \${names[at]}; last=$!
+          until_ok probe $at readyz
+        done
+        for at in 0 1 2; do until_ok probe $at health; done
+        echo $round
+        [ $round = again ] || { kill $(jobs -p); wait; }
+      done
+      for others in '' '198.51.100.1 alpha beta'; do
+        kill $last; wait $last
+        printf '%s\\n' "\${all[2]}" "$others" > own-hosts
+        unshare -m sh -c 'mount --bind own-hosts /etc/hosts; exec cairn node run --dir c/c --name c --no-merge' > /dev/null 2>&1 &
+        last=$!
+        until_ok probe 2 livez
+        for second in {1..10}; do sleep 1; if probe 2 readyz; then echo ready; fi; done
+      done`);
+    expect([status, stdout]).toEqual([0, "first\nagain\n"]);
+  },
+  240_000,
+);
+
+test.skipIf(!canUnshare)(
+  "a prepared node that is filled again joins with its data disk, but does not found beside it (unshare, ip)",
+  async () => {
+    const { status, stdout } = await onOwnNetwork(`
+      cairn node init --dir c --hosts 127.0.0.11,127.0.0.12,127.0.0.13 > /dev/null
+      mkdir disk; printf '\\n[data]\\ndirs = ["%s"]\\nuseOwnDir = false\\n' $PWD/disk >> c/a/config.toml
+      cp -a c seed
+      run a; first=$!; run b; run c
+      cairn s3 bucket create docs --cluster c/c --timeout 60s > /dev/null
+      kill $first; wait $first; rm -r c/a; cp -a seed/a c; run a
+      until_ok grep -q "admitted to the cluster" a.log
+      head -c 500000 /dev/urandom > object
+      until_ok cairn s3 put object docs/object --cluster c/a > /dev/null
+      has_chunk() { find disk/chunks -type f -size +400k | grep -q .; }
+      until_ok has_chunk
+      kill $(jobs -p); wait; rm -r c; cp -a seed c; run b
+      for start in 1 2; do
+        : > a.log; run a
+        until_ok grep -q "has this node's mark" a.log
+        kill $!; wait $!; echo waits
+      done`);
+    expect([status, stdout]).toEqual([0, "waits\nwaits\n"]);
   },
   180_000,
 );

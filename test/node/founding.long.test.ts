@@ -160,8 +160,8 @@ test("a copy of a prepared directory never votes as the first", async () => {
   expect(replaced.was).toBe(births.at(-1));
 });
 
-test("a backup is restored as nodes that start from settings with their own names", async () => {
-  const names = ["pod-0", "pod-1"];
+test("a backup is restored as nodes that start from settings with their own names, and a copy of one never votes as the first", async () => {
+  const names = ["pod-0", "pod-1", "pod-2"];
   await using restored = await new SettingsCluster().reserve(names);
   const target = `dir:${join(live.bench.folder, "backups")}`;
   const backup = async (...words: string[]) => {
@@ -173,9 +173,20 @@ test("a backup is restored as nodes that start from settings with their own name
   await backup("create", "--to", target, "--cluster", live.admin("b"));
   const place = ["--dir", restored.bench.data, "--peers", restored.peers(names)];
   await backup("restore", "--from", target, ...place);
-  for (const name of names) restored.begin(name, names);
-  await restored.passes("/health", ...names);
+  const seed = join(restored.bench.folder, "seed");
+  cpSync(restored.path("pod-1"), seed, { recursive: true });
+  for (const name of ["pod-0", "pod-1"]) restored.begin(name, names);
+  await restored.passes("/health", "pod-0", "pod-1");
   expect((await restored.run("kv", "get", "motd")).stdout).toContain("hello");
+  restored.begin("pod-2", names);
+  await restored.says("pod-2", "admitted to the cluster");
+  await restored.passes("/health", ...names);
+  await restored.passes("/readyz", ...names);
+  await restored.loseDisk("pod-1");
+  cpSync(seed, restored.path("pod-1"), { recursive: true });
+  restored.begin("pod-1", names);
+  await restored.says("pod-1", "admitted to the cluster");
+  await restored.passes("/readyz", "pod-1");
 });
 
 test("one node grows to three in one change, and warns of its short list", async () => {

@@ -68,7 +68,10 @@ test("a directory is given up only if most of the listed nodes are another clust
 test("a prepared disk keeps its birth only in the first majority, and without a past", () => {
   const stepOf = (name: string, kinds: Record<string, string>) => {
     const round = new Map(Object.entries(kinds).map(([id, kind]) => [id, { kind, detail: "" }]));
-    return preparedStep(name, [name, ...round.keys()].sort(), round).kind;
+    return preparedStep(name, [name, ...round.keys()].sort(), round, {
+      callers: [],
+      markedDisk: null,
+    }).kind;
   };
   expect(stepOf("a", { b: "unused", c: "absent" })).toBe("keep");
   expect(stepOf("a", { b: "absent", c: "silent" })).toBe("wait");
@@ -88,4 +91,24 @@ test("an empty member helps to found only with its prepared birth", () => {
   expect(pastIn(reply, birth).kind).toBe("unused");
   expect(pastIn(reply, Uint8Array.of(2)).kind).toBe("silent");
   expect(pastIn({ ...reply, last: 1 }, Uint8Array.of(2)).kind).toBe("used");
+});
+
+test("a founder listens first, and waits beside any sign of its cluster", () => {
+  const stepWith = (callers, markedDisk, b = "unused") =>
+    preparedStep("a", ["a", "b"], new Map([["b", { kind: b }]]), { callers, markedDisk });
+  expect(stepWith(null, null)).toMatchObject({ kind: "wait", isMistake: false });
+  expect(stepWith(["x"], null)).toMatchObject({ kind: "wait", isMistake: true });
+  expect(stepWith([], "/disk")).toMatchObject({ kind: "wait", isMistake: true });
+  expect(stepWith(["x"], "/disk", "used").kind).toBe("renew");
+});
+
+test("a restored member has a past once it has another promise or another birth", () => {
+  const [birth, promised] = [Uint8Array.of(1), { round: 3, member: 1 }];
+  const kindWith = (changes: object) =>
+    pastIn({ kind: "paxos.probe-reply", last: 5e12, promised, birth, ...changes }, birth, promised)
+      .kind;
+  expect(kindWith({})).toBe("unused");
+  expect(kindWith({ promised: { round: 3, member: 2 } })).toBe("used");
+  expect(kindWith({ birth: Uint8Array.of(2) })).toBe("used");
+  expect(kindWith({ synchronizing: true })).toBe("used");
 });

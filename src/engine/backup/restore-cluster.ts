@@ -18,6 +18,7 @@ import { createSeedFile } from "../node/config/identity-file.ts";
 import { POLICY_FILE } from "../node/config/witness-config.ts";
 import type { Disk } from "../node/disk/disk.ts";
 import { openDisk } from "../node/disk/disk.ts";
+import { markRestored } from "../node/disk/restored.ts";
 import { SYSTEM_NAMES } from "../node/folder/backup.ts";
 import {
   CLUSTER_FILE,
@@ -130,6 +131,7 @@ export async function restoreCluster(
     else note(`going on with the unfinished restore of backup ${backup.number}`);
     const restored = await build(backup, { work, journal }, options);
     await journal.withdraw();
+    await markDisks(restored);
     const isLast = (name: string): number => Number(name === CLUSTER_FILE);
     for (const name of (await built()).sort((a, b) => isLast(a) - isLast(b)))
       await rename(join(work, name), join(dir, name));
@@ -148,6 +150,18 @@ export async function restoreCluster(
     if (!isKept) await rm(work, { recursive: true, force: true });
     await syncFolder(dir);
   }
+}
+
+/** Makes each node's next start its first one, so no private run may follow. */
+async function markDisks({ nodes }: Restored): Promise<void> {
+  await using closers = new AsyncDisposableStack();
+  const disks = new Map<string, Disk>();
+  for (const { id, dir } of nodes)
+    disks.set(
+      id,
+      closers.adopt(await openDisk(dir), (disk) => disk.close()),
+    );
+  await markRestored(disks);
 }
 
 type Building = { readonly work: string; readonly journal: Journal };

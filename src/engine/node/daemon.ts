@@ -49,7 +49,9 @@ import { Marks } from "./events/marks.ts";
 import { recoverLoneBackup } from "./folder/recover.ts";
 import { ClientPorts } from "./http/client-ports.ts";
 import type { HttpServer } from "./http/server.ts";
+import { Callers } from "./join/callers.ts";
 import { signFirstHead } from "./join/first-head.ts";
+import { markedDiskOf } from "./join/marked-disk.ts";
 import { peerListCheck } from "./join/peer-list.ts";
 import { startPrepared } from "./join/prepared.ts";
 import { WaitReport } from "./join/wait-report.ts";
@@ -127,6 +129,7 @@ class NodeDaemon implements Daemon, AdminParts {
   private readonly damage = new DamageRegistry((text, level) => this.events.note(text, level));
   private ports: Record<"peer" | "admin" | "log", number>;
   firstStart: WaitReport | null = null;
+  callers: Callers | null = null;
   disk: Disk | null = null;
   private listener: Listener | null = null;
   private readonly lanes: Lanes[] = [];
@@ -217,7 +220,9 @@ class NodeDaemon implements Daemon, AdminParts {
     this.checkPeerList();
     warnOfWeakFlush(process.platform, this.events);
     const admin = this.serve(await listenAdmin(this));
-    this.closers.push(await this.dataDisks.follow(node.data));
+    // Using a disk that another directory has marked would hide that sign from the first start.
+    const hasMarkedDisk = (await markedDiskOf(node)) !== null;
+    if (!hasMarkedDisk) this.closers.push(await this.dataDisks.follow(node.data));
     const chunkLanes = this.openLanes("chunks");
     const volumeLanes = this.openLanes("volumes");
     const readLanes = this.openLanes("reads");
@@ -247,6 +252,7 @@ class NodeDaemon implements Daemon, AdminParts {
     guard.readJournal(disk);
     await recheckAtStart(node.dir, disk, this.events);
     await this.startPrepared(disk);
+    if (hasMarkedDisk) this.closers.push(await this.dataDisks.follow(node.data));
     const version = await recoverLoneBackup(node, disk);
     if (version !== null) this.events.warn("restored from a backup; the log may fork", { version });
     this.missing = this.missing.filter(({ task }) => task !== "store");
@@ -318,7 +324,8 @@ class NodeDaemon implements Daemon, AdminParts {
       this.missing = [step("cluster", "join", 0, report.reason)];
     };
     const signal = options.signal ?? new AbortController().signal;
-    if (await startPrepared({ node, disk, report, signal, onWait }))
+    this.callers = new Callers();
+    if (await startPrepared({ node, disk, report, callers: this.callers, signal, onWait }))
       events.info("admitted to the cluster", { disk: toHex(birthOf(disk, node.dir)) });
     this.firstStart = null;
     this.missing = missing;
@@ -476,11 +483,14 @@ class NodeDaemon implements Daemon, AdminParts {
 
   private async listenPeers(core: LogHost, replica: Replica): Promise<Listener> {
     const { node } = this;
+    const callers = new Callers();
+    this.callers = callers;
     const listener = await listenLinks({
       ...bindable(node.listen.peer),
       identity: identityOf(node),
       allow: () => this.config.allowed(),
       onRequest: (from, body) => {
+        if (from !== node.self.name) callers.heard(from);
         if (replica.handles(body)) return replica.request(from, body);
         if (this.s3.handles(body)) return this.s3.request(body);
         return core.request(from, body).then(wireAnswer);

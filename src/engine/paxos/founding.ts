@@ -5,9 +5,16 @@
 import { equalBytes } from "../base/bytes.ts";
 import { majorityAmong } from "../base/majority.ts";
 import { type Answer, refused } from "../wire/messages.ts";
+import { type Ballot, sameBallot } from "./ballot.ts";
 
-/** A node that gave no usable answer. It is `absent` if it is known not to run. */
-export type Unheard = { readonly kind: "absent" | "silent" | "refused"; readonly detail: string };
+/**
+ * A node that gave no usable answer. It is `absent` if its machine refuses the connection, and
+ * `unresolved` if its host name has no address.
+ */
+export type Unheard = {
+  readonly kind: "absent" | "unresolved" | "silent" | "refused";
+  readonly detail: string;
+};
 
 /** What a node says of itself. A disk is named by its birth. */
 export type Report =
@@ -47,6 +54,33 @@ const waiting = (reason: string, isMistake = false): Waiting => ({
   reason,
   isMistake,
 });
+
+/** What shows that a cluster exists although none of its members answers. */
+export type Signs = {
+  /** Who calls the peer port without being a founder. Null until the node has listened long enough. */
+  readonly callers: readonly string[] | null;
+  /** A data disk that an earlier directory of this node has marked, or may have. */
+  readonly markedDisk: string | null;
+};
+
+export const LISTENING: Waiting = waiting(
+  "every founder is there, and the cluster is being founded",
+);
+
+/** Why a disk may not found although every founder is there, or null. `advice` says how it can join instead. */
+export function objectionTo({ callers, markedDisk }: Signs, advice: string): Waiting | null {
+  if (markedDisk !== null)
+    return waiting(
+      `the data disk ${markedDisk} has this node's mark, or one that cannot be read, so the node founds no cluster. If its own directory is not mounted, mount it and restart the node. For a new cluster, give it an empty data disk`,
+      true,
+    );
+  if (callers === null) return LISTENING;
+  if (callers.length === 0) return null;
+  return waiting(
+    `a member of an existing cluster calls this node from ${callers[0]}, so it founds no other: ${advice}`,
+    true,
+  );
+}
 
 /** An empty disk that was started from settings. */
 export class Founder {
@@ -156,32 +190,41 @@ export const firstStartAnswer = (hasNewBirth: boolean): Answer =>
 
 /**
  * From a member's answer to a probe. A disk with another birth than its `prepared` one has seen that
- * the cluster exists, so it is no founder even while it is empty.
+ * the cluster exists, so it is no founder even while it is empty. A restored member has versions from
+ * the start, so its past begins with another promise than the `restored` one.
  */
-export function pastIn(answer: Answer, prepared: Uint8Array | undefined): Past {
+export function pastIn(answer: Answer, prepared: Uint8Array | undefined, restored?: Ballot): Past {
   if (answer.kind === "refused" && answer.text === FIRST_START) return { kind: "unused" };
   if (answer.kind !== "paxos.probe-reply")
     return { kind: "silent", detail: "does not tell its versions" };
   const { last, promised, synchronizing, birth } = answer;
-  if (last > 0 || promised.round > 0 || synchronizing) return { kind: "used" };
   const isFounder = prepared !== undefined && equalBytes(birth, prepared);
+  const hasPast =
+    restored === undefined
+      ? last > 0 || promised.round > 0
+      : !isFounder || !sameBallot(promised, restored);
+  if (hasPast || synchronizing) return { kind: "used" };
   return isFounder ? { kind: "unused" } : { kind: "silent", detail: "has a new, empty disk" };
 }
+
+const REPLACE_ADVICE = "prepare a new directory with `cairn node replace NODE --dir DIR`";
 
 /**
  * For a directory that a command prepared, and that may be one of several copies. Only the first majority
  * of the `voters` keeps its prepared births, so a second founding needs all of those disks to be lost.
- * `round` has the other voters.
+ * `round` has the other members.
  */
 export function preparedStep(
   name: string,
   voters: readonly string[],
   round: Round<Past>,
+  signs: Signs,
 ): { readonly kind: "keep" | "renew" } | Waiting {
   if ([...round.values()].some(({ kind }) => kind === "used")) return { kind: "renew" };
   const founders = voters.slice(0, majorityAmong(voters.length));
   const isThere = (each: string): boolean => each === name || round.get(each)?.kind === "unused";
-  if (founders.includes(name) && founders.every(isThere)) return { kind: "keep" };
+  if (founders.includes(name) && founders.every(isThere))
+    return objectionTo(signs, REPLACE_ADVICE) ?? { kind: "keep" };
   const unheard = unheardIn(new Map([...round].filter(([each]) => founders.includes(each))));
   return waiting(
     `a first start needs ${founders.join(" and ")}: ${unheard || "they are starting"}`,

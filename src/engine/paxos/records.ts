@@ -163,6 +163,14 @@ function storedMap(state: PaxosState, snap: Snapshot): ClusterMap {
   return raw === undefined ? configMap(state.config.members) : decodeMap(raw);
 }
 
+/** The highest promised ballot. An accept implies a promise, whatever the promise row says. */
+export function highestPromise(snap: Snapshot): Ballot {
+  let { promised } = storedVote(snap);
+  for (const { ballot } of storedAccepted(snap))
+    if (compareBallots(ballot, promised) > 0) promised = ballot;
+  return promised;
+}
+
 /**
  * Loads the promise and accepted entries. An accept implies a promise of its ballot, whatever the
  * promise row says.

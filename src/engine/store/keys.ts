@@ -93,6 +93,8 @@ export const localKeys = {
   birth: fixed("node/birth"),
   /** How far the first start of the disk has come. */
   life: fixed("node/life"),
+  /** The state in which a restore left the disks. The first start erases it. */
+  restored: fixed("node/restored"),
   /** Set while the store is being replaced: the node does not vote, lead, serve or provide. */
   synchronizing: fixed("sync/synchronizing"),
   /** The node never again serves a version below this. It stays when the sync flag is cleared. */

@@ -37,6 +37,66 @@ export const foundingMutants: readonly Mutant[] = [
     "equalBytes(birth, prepared)",
     "true",
   ]),
+  tested("unlisted-caller-ignored", "node/first-start", "an unlisted member calls", [
+    "node/join/prepared",
+    'code === "PEER_UNKNOWN"',
+    "false",
+  ]),
+  tested("founds-without-listening", "paxos/founding", "listens first", [
+    FOUNDING,
+    "return «LISTENING»;",
+    "null",
+  ]),
+  tested("copy-ignores-its-data-disk", "node/first-start", "does not start beside", [
+    "node/join/prepared",
+    "await «markedDiskOf(node)»",
+    "null",
+  ]),
+  tested("newcomer-ignores-its-data-disk", "node/first-start", "founds nothing beside", [
+    "node/join/newcomer",
+    "await «markedDiskOf(this.node)»",
+    "null",
+  ]),
+  tested("restored-disk-counts-as-started", "node/first-start", "a restored disk", [
+    "node/disk/birth",
+    "restoredPromises(disk) === null",
+    "true",
+  ]),
+  tested("used-disk-counts-as-restored", "node/first-start", "a restored disk", [
+    "node/disk/restored",
+    "epoch !== restored.epoch",
+    "false",
+  ]),
+  tested("restored-member-has-no-past", "paxos/founding", "a restored member", [
+    FOUNDING,
+    "sameBallot(promised, restored)",
+    "true",
+  ]),
+  tested("caller-counts-as-not-started", "node/readiness", "may be cut off", [
+    "paxos/reach",
+    "unreachedCallers(contacts).length > 0",
+    "false",
+  ]),
+  tested("ready-without-a-resolver", "node/readiness", "may be cut off", [
+    "paxos/reach",
+    'reach.get(self) === "unresolved"',
+    "false",
+  ]),
+  tested("ready-without-earlier-nodes", "node/readiness", "may be cut off", [
+    "paxos/reach",
+    "startsBefore(self, name)",
+    "true",
+  ]),
+  tested("ready-with-one-way-links", "node/readiness", "both directions", [
+    "node/daemon/readiness",
+    "reason !== null",
+    "false",
+  ]),
+  tested("stays-ready-without-links", "node/readiness", "not without all", [
+    "node/daemon/readiness",
+    "s3.isDown(id)",
+    "false",
+  ]),
   seeded("admitted-by-name", [ADMISSION, "equalBytes(known, birth)", "true"]),
   seeded("address-not-asked", [
     ADMISSION,

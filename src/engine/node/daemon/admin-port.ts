@@ -44,6 +44,7 @@ import type { EventLog } from "../events/event-log.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import type { HttpServer } from "../http/server.ts";
 import { joinRoute } from "../join/admission.ts";
+import type { Callers } from "../join/callers.ts";
 import { JOIN_PATH } from "../join/exchange.ts";
 import type { WaitReport } from "../join/wait-report.ts";
 import type { EtcdHost } from "../kv/host.ts";
@@ -62,6 +63,7 @@ import { captureRoute } from "./capture-route.ts";
 import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
 import type { Finalizer } from "./finalize.ts";
+import { MemberReach } from "./member-reach.ts";
 import { amend, formatObstacle, layoutOf } from "./member-routes.ts";
 import type { Monitor } from "./monitor.ts";
 import { Readiness } from "./readiness.ts";
@@ -74,6 +76,7 @@ export type AdminParts = {
   readonly s3: S3Host;
   readonly clients: ClientPorts;
   readonly boot: string;
+  readonly callers: Callers | null;
   readonly disk: Disk | null;
   readonly dataDisks: DataDisks;
   readonly log: LogHost | null;
@@ -131,12 +134,15 @@ export function adminView(parts: AdminParts): AdminView {
     const access = { caller: call.caller, revisions: view.revisions };
     return answerKv(call.request, askFor(call), open(parts.replica).store, access);
   };
+  const reach = new MemberReach(config.node);
   const readiness = new Readiness({
-    node: config.node,
+    self: config.node.self.name,
     s3,
     replica: () => parts.replica,
     health: () => parts.health(),
-    awaitsStart: () => parts.firstStart?.awaitsStart === true,
+    firstStart: () => parts.firstStart,
+    reach: () => reach.find(),
+    callers: () => parts.callers,
     staleMirrors: () => open(parts.volumes, "volume service").staleMirrors(),
   });
   const own: Omit<AdminView, keyof AdminAccess> = {

@@ -1,42 +1,45 @@
 /**
  * `GET /readyz`: whether whoever starts the nodes in turn may go on to the next one
- * (docs/deployment.md). That is so once this node serves, votes and has fetched the data that it missed.
- * It is also so while it waits for a node that has not been started.
+ * (docs/deployment.md). That is so once this node serves, votes, reaches the others and has fetched the
+ * data that it missed. It is also so while it waits for a node that has not been started.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Health, Missing } from "../../http/health.ts";
-import type { NodeConfig } from "../config/config.ts";
+import { awaitsStart, type Contacts, oneWayReason } from "../../paxos/reach.ts";
+import type { Callers } from "../join/callers.ts";
+import type { WaitReport } from "../join/wait-report.ts";
 import { step } from "../replica/health.ts";
-import { probeOf, type Replica } from "../replica/replica.ts";
-import { askMember } from "../replica/twin.ts";
+import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 
-/** A node that returns to a working cluster has found its leader by then. */
-const SETTLE_MS = 3_000;
 /** Anyone may ask, so the answer is looked for no more often than this. */
 const KEEP_MS = 500;
-/** Kubernetes waits a second for a probe by default. */
-const PROBE_MS = 700;
+/** In a working cluster, even idle followers call each other within this time. */
+const IDLE_CALL_MS = 20_000;
 /** These steps may need the members that are not running. */
 const SHARED_STEPS: readonly string[] = ["quorum", "secret", "copies"];
 
 export type ReadinessParts = {
-  readonly node: NodeConfig;
+  readonly self: string;
   readonly s3: S3Host;
   replica(): Replica | null;
   health(): Health;
-  /** At its first start it waits for a node that does not run. */
-  awaitsStart(): boolean;
+  /** Null unless the node waits at its first start. */
+  firstStart(): Pick<WaitReport, "isMistake"> | null;
+  reach(): Promise<Contacts["reach"]>;
+  /** Null until the peer port is open. */
+  callers(): Pick<Callers, "recent" | "wasCalled"> | null;
   /** The volumes whose mirror on this node is not clean. Throws an EngineError. */
   staleMirrors(): Promise<readonly string[]>;
 };
 
 export class Readiness {
   private readonly parts: ReadinessParts;
-  private readonly startedMs = performance.now();
   private last: { untilMs: number; readonly health: Promise<Health> } | null = null;
   /** Later, a mirror that falls behind must not take the node from its clients. */
   private hasCaughtUp = false;
+  /** Later, one member that cannot be called must not make all the others unready. */
+  private isLinkedBothWays = false;
 
   constructor(parts: ReadinessParts) {
     this.parts = parts;
@@ -54,13 +57,37 @@ export class Readiness {
   private async find(): Promise<Health> {
     const health = this.parts.health();
     const missing = health.ready ? await this.lacks(health) : health.missing;
-    if (missing.length === 0) return health;
-    const mayGoOn =
-      this.parts.awaitsStart() ||
-      (missing.every((each) => SHARED_STEPS.includes(each.step)) &&
-        performance.now() - this.startedMs >= SETTLE_MS &&
-        (await this.isAnyAbsent()));
-    return { ...health, ready: mayGoOn, missing };
+    if (missing.length > 0) return { ...health, ready: await this.mayGoOn(missing), missing };
+    if (this.isLinkedBothWays && !this.doAllPingsFail()) return health;
+    const wasCalled = this.parts.callers()?.wasCalled === true;
+    const reason = oneWayReason(await this.contacts(IDLE_CALL_MS), { wasCalled });
+    if (reason !== null)
+      return { ...health, ready: false, missing: [step("cluster", "reach", 90, reason)] };
+    this.isLinkedBothWays = true;
+    return health;
+  }
+
+  /** The chunk stores ping each other, which shows a node that has lost all its outgoing links. */
+  private doAllPingsFail(): boolean {
+    const { self, s3, replica } = this.parts;
+    const others = (replica()?.memberIds() ?? []).filter((id) => id !== self);
+    return others.length > 0 && others.every((id) => s3.isDown(id));
+  }
+
+  private async contacts(calledWithinMs?: number): Promise<Contacts> {
+    const { self, reach, callers } = this.parts;
+    return { self, reach: await reach(), callers: callers()?.recent(calledWithinMs) ?? null };
+  }
+
+  /** Whether all that is missing may be due to a node that has not been started. */
+  private async mayGoOn(missing: readonly Missing[]): Promise<boolean> {
+    const firstStart = this.parts.firstStart();
+    const needsOthers =
+      firstStart === null
+        ? missing.every((each) => SHARED_STEPS.includes(each.step))
+        : !firstStart.isMistake;
+    if (!needsOthers) return false;
+    return awaitsStart(await this.contacts(), { isFirstStart: firstStart !== null });
   }
 
   private async lacks({ damage = [] }: Health): Promise<Missing[]> {
@@ -80,15 +107,5 @@ export class Readiness {
     }
     this.hasCaughtUp = copies.length === 0;
     return copies.slice(0, 1).map((detail) => step("store", "copies", 95, detail));
-  }
-
-  /** One that is merely silent may be cut off from this node alone. */
-  private async isAnyAbsent(): Promise<boolean> {
-    const { node } = this.parts;
-    const others = node.members.filter(({ name }) => name !== node.self.name);
-    const answers = await Promise.all(
-      others.map((each) => askMember(node, each, probeOf(node), PROBE_MS)),
-    );
-    return answers.some((each) => each instanceof EngineError && each.code === "UNAVAILABLE");
   }
 }

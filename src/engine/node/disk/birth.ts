@@ -9,6 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import { acceptsKeys, localKeys, replicatedKeys } from "../../store/keys.ts";
 import { random } from "../os/random.ts";
 import type { Disk } from "./disk.ts";
+import { restoredPromises } from "./restored.ts";
 
 export const BIRTH_BYTES = 8;
 
@@ -47,7 +48,7 @@ export const isUsed = (disk: Disk): boolean => {
 };
 
 export function lifeOf(disk: Disk): Life {
-  if (isUsed(disk)) return "started";
+  if (isUsed(disk) && restoredPromises(disk) === null) return "started";
   using snap = disk.snapshot();
   return LIVES[snap.get("local", localKeys.life())?.[0] ?? 0] ?? "started";
 }
@@ -57,6 +58,7 @@ export function setLife(disk: Disk, life: Exclude<Life, "prepared">): Promise<vo
   const batch: Op[] = [{ op: "put", key: localKeys.life(), value }];
   if (life === "reborn")
     batch.push({ op: "put", key: localKeys.birth(), value: random(BIRTH_BYTES) });
+  else batch.push({ op: "del", key: localKeys.restored() });
   return disk.write({ db: "local", batch });
 }
 

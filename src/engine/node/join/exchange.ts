@@ -95,6 +95,14 @@ const unheard = (kind: Unheard["kind"], detail: string): { unheard: Unheard } =>
   unheard: { kind, detail },
 });
 
+/** What a failed `fetch` says of the node that it was for. */
+export function unheardKindOf(cause: unknown): Unheard["kind"] {
+  const { code } = cause as { code?: string };
+  if (code === "ECONNREFUSED") return "absent";
+  if (code === "ENOTFOUND" || code === "EAI_AGAIN") return "unresolved";
+  return code === "EPROTO" ? "refused" : "silent";
+}
+
 async function exchange(
   node: Joiner,
   { admin }: Pick<Peer, "admin">,
@@ -127,9 +135,9 @@ async function exchange(
   } catch (cause) {
     if (cause instanceof EngineError)
       return unheard("refused", `cannot be asked: ${cause.message}`);
-    const { name, code } = cause as { name?: string; code?: string };
+    const { name } = cause as { name?: string };
     if (name === "TimeoutError") return unheard("silent", `does not answer at ${url}`);
-    return unheard(code === "EPROTO" ? "refused" : "absent", `at ${url}: ${fetchReason(cause)}`);
+    return unheard(unheardKindOf(cause), `at ${url}: ${fetchReason(cause)}`);
   }
 }
 

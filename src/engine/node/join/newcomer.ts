@@ -13,11 +13,13 @@ import { ALIVE, type Health, healthAnswer, publicHealth } from "../../http/healt
 import { errorAnswer, type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
 import {
   Founder,
+  objectionTo,
   type Report,
   type Round,
   type Unheard,
   type Waiting,
 } from "../../paxos/founding.ts";
+import { awaitsStart, type Reach } from "../../paxos/reach.ts";
 import {
   derivedSeed,
   keyPairOf,
@@ -50,7 +52,7 @@ import { bindable } from "../os/own-name.ts";
 import { pause } from "../os/pause.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { step } from "../replica/health.ts";
-import { callerAt } from "./callers.ts";
+import { type CallWatch, watchCalls } from "./callers.ts";
 import {
   answerJoin,
   askEntry,
@@ -60,6 +62,7 @@ import {
   type Newcomer,
   type Welcome,
 } from "./exchange.ts";
+import { markedDiskOf } from "./marked-disk.ts";
 import {
   listenAddresses,
   merged,
@@ -163,10 +166,13 @@ export async function joinCluster(
   open.defer(reportToSupervisor(() => room.health()));
   const server = await clients.listen("admin", (request) => room.answer(request));
   open.defer(() => server.close(GRACE_MS));
-  const welcome = await room.wait(signal);
+  const welcome = await room.wait(signal).finally(() => room.stopListening());
   if (welcome !== null) await moveIn(listed, welcome);
   return welcome !== null;
 }
+
+const reachIn = (round: Round): Round<Reach> =>
+  new Map([...round].map(([name, said]) => [name, "detail" in said ? said.kind : "answers"]));
 
 class WaitingRoom {
   private readonly listed: Listed;
@@ -176,7 +182,10 @@ class WaitingRoom {
   private readonly founder: Founder;
   private readonly report: WaitReport;
   private node: NodeSettings;
-  private isUncalled = false;
+  private calls: CallWatch | null = null;
+  /** It has found no sign of a cluster. Later calls come from founders that were faster. */
+  private mayFound = false;
+  private isAwaitingStart = false;
 
   constructor(listed: Listed, disk: Disk, draft: () => NodeSettings, events: EventLog) {
     const origin = listed.values["cluster"]?.["origin"];
@@ -205,7 +214,7 @@ class WaitingRoom {
     const probes = new Map([
       ["/health", health],
       ["/livez", ALIVE],
-      ["/readyz", { ...health, ready: this.report.awaitsStart }],
+      ["/readyz", { ...health, ready: this.isAwaitingStart }],
     ]);
     const probed = probes.get(path);
     const who = admitCaller(request, probed ? "anyone" : "reader", accessOf(this.node, null));
@@ -223,7 +232,8 @@ class WaitingRoom {
     while (!signal.aborted) {
       this.reload();
       const round = await askRound(this.node, peers);
-      const next = (await this.objection(round, signal)) ?? this.founder.next(round);
+      const callers = this.listenDuring(round);
+      const next = (await this.objection(round, callers)) ?? this.founder.next(round);
       if (next.kind === "fail") throw new EngineError("BAD_CONFIG", next.reason);
       if (next.kind === "found") {
         this.events.info("cluster founded", { members: peersText(peers) });
@@ -232,25 +242,42 @@ class WaitingRoom {
       if (next.kind === "propose") continue;
       const outcome = next.kind === "enter" ? await this.enter(next.via, signal) : next;
       if ("config" in outcome) return outcome;
-      this.report.waits(outcome, round.values());
+      this.report.waits(outcome);
+      const contacts = { self: this.disk.name, reach: reachIn(round), callers };
+      this.isAwaitingStart = !outcome.isMistake && awaitsStart(contacts, { isFirstStart: true });
       await pause(ROUND_MS, signal);
     }
     return null;
   }
 
-  /** Before it proposes a founding, the node makes sure that no cluster is calling it. */
-  private async objection(round: Round, signal: AbortSignal): Promise<Waiting | null> {
+  stopListening(): void {
+    this.calls?.close();
+    this.calls = null;
+  }
+
+  /** Listens on the peer port while no member answers. Returns the recent callers. */
+  private listenDuring(round: Round): readonly string[] | null {
+    if ([...round.values()].some(({ kind }) => kind === "member")) {
+      this.stopListening();
+      return [];
+    }
+    this.calls ??= watchCalls(bindable(this.node.listen.peer));
+    return this.calls.callers.recent();
+  }
+
+  /** Before it proposes a founding, the node looks for signs that its cluster exists. */
+  private async objection(
+    round: Round,
+    callers: readonly string[] | null,
+  ): Promise<Waiting | null> {
     const areEmpty = [...round.values()].every(({ kind }) => kind === "empty");
     const isOwn = (said?: Report): boolean =>
       said?.kind === "empty" && said.birth === this.disk.birth;
-    if (this.isUncalled || !areEmpty || !isOwn(round.get(this.disk.name))) return null;
-    const caller = await callerAt(bindable(this.node.listen.peer), signal);
-    this.isUncalled = caller === null;
-    const reason =
-      caller === null
-        ? "every node is there, and the cluster is being founded"
-        : `a member of an existing cluster calls this node from ${caller}, so it founds no other: add that member to --peers, or stop it`;
-    return { kind: "wait", reason, isMistake: caller !== null };
+    if (this.mayFound || !areEmpty || !isOwn(round.get(this.disk.name))) return null;
+    const signs = { callers, markedDisk: await markedDiskOf(this.node) };
+    const objection = objectionTo(signs, "add that member to --peers, or stop it");
+    this.mayFound = objection === null;
+    return objection;
   }
 
   /** A secret that was wrong may have been corrected in its file. */

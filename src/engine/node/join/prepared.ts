@@ -1,12 +1,14 @@
 /**
- * The first start of a directory that `node init`, `node add` or `node replace` prepared
+ * The first start of a directory that `node init`, `node add`, `node replace` or a restore prepared
  * (docs/design/founding.md). It may be a second copy of that directory, whose first copy has voted. So
  * unless it founds the cluster, the disk takes a new birth, and waits until the members have admitted it.
  */
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import type { Ballot } from "../../paxos/ballot.ts";
 import {
   firstStartAnswer,
+  LISTENING,
   type Past,
   pastIn,
   preparedStep,
@@ -17,6 +19,7 @@ import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import { birthOf, lifeOf, setLife } from "../disk/birth.ts";
 import type { Disk } from "../disk/disk.ts";
+import { restoredPromises } from "../disk/restored.ts";
 import { clusterAround } from "../folder/cluster-folder.ts";
 import { listenLinks } from "../link/listener.ts";
 import { allowedOf, identityOf } from "../link/member-links.ts";
@@ -24,24 +27,20 @@ import { bindable } from "../os/own-name.ts";
 import { pause } from "../os/pause.ts";
 import { probeOf } from "../replica/replica.ts";
 import { askMember } from "../replica/twin.ts";
-import { LISTEN_MS } from "./callers.ts";
+import { type Callers, LISTEN_MS } from "./callers.ts";
+import { markedDiskOf } from "./marked-disk.ts";
 import type { WaitReport } from "./wait-report.ts";
 
 const ROUND_MS = 200;
 const PROBE_MS = 2_000;
 const CHANGE_MS = 10_000;
-/** The caller has proved that it knows the cluster's ID. */
-const OUTGROWN: Waiting = {
-  kind: "wait",
-  reason:
-    "a member that this directory does not list is calling, so the cluster exists: prepare a new directory with `cairn node replace NODE --dir DIR`",
-  isMistake: true,
-};
 
 export type FirstStart = {
   readonly node: NodeConfig;
   readonly disk: Disk;
   readonly report: WaitReport;
+  /** It is told of each member that calls. */
+  readonly callers: Callers;
   readonly signal: AbortSignal;
   /** Called after each round that leaves it waiting. */
   onWait(): void;
@@ -49,7 +48,7 @@ export type FirstStart = {
 
 /** Returns whether the disk has a new birth. Throws NOT_READY if `signal` ends the wait. */
 export async function startPrepared(start: FirstStart): Promise<boolean> {
-  const { node, disk, report, signal, onWait } = start;
+  const { node, disk, report, callers, signal, onWait } = start;
   const others = node.members.filter(({ name }) => name !== node.self.name);
   // `cairn up` runs its directories where it made them.
   if (lifeOf(disk) === "started" || (await clusterAround(node.dir)) !== null) return false;
@@ -57,38 +56,45 @@ export async function startPrepared(start: FirstStart): Promise<boolean> {
     .flatMap(({ name, voter }) => (voter === null ? [] : { name, number: voter.number }))
     .sort((a, b) => a.number - b.number)
     .map(({ name }) => name);
-  const keepsFromMs = performance.now() + LISTEN_MS;
-  let isOutgrown = false;
+  const restored = restoredPromises(disk);
+  const listenedMs = performance.now() + LISTEN_MS;
+  let unlisted: readonly string[] | null = null;
   const listener = await listenLinks({
     ...bindable(node.listen.peer),
     identity: identityOf(node),
     allow: () => allowedOf(node.members),
-    onRequest: async () => firstStartAnswer(lifeOf(disk) === "reborn"),
+    onRequest: async (from) => {
+      if (from !== node.self.name) callers.heard(from);
+      return firstStartAnswer(lifeOf(disk) === "reborn");
+    },
     onRefused: ({ code }) => {
-      isOutgrown ||= code === "PEER_UNKNOWN";
+      // Such a caller has proved that it knows the cluster's ID, so it is never forgotten.
+      if (code === "PEER_UNKNOWN") unlisted = ["a machine that this directory does not list"];
     },
   });
   try {
     for (; !signal.aborted; await pause(ROUND_MS, signal)) {
-      const pasts = await Promise.all(others.map((member) => pastOf(node, member)));
-      const voters = others.flatMap(({ name, voter }, at) =>
-        voter === null ? [] : [[name, pasts[at] as Past] as const],
-      );
+      const ask = async (member: Member): Promise<[string, Past]> => [
+        member.name,
+        await pastOf(node, member, restored?.get(member.name)),
+      ];
+      const markedDisk = await markedDiskOf(node);
+      const pasts = new Map(await Promise.all(others.map(ask)));
+      if (performance.now() >= listenedMs) unlisted ??= [];
       const isFounder =
         lifeOf(disk) === "prepared" &&
         equalBytes(node.self.voter?.birth ?? new Uint8Array(0), birthOf(disk, node.dir));
       const next = isFounder
-        ? preparedStep(node.self.name, order, new Map(voters))
+        ? preparedStep(node.self.name, order, pasts, { callers: unlisted, markedDisk })
         : ({ kind: "renew" } as const);
-      const used = others.filter((_, at) => pasts[at]?.kind === "used");
-      if (next.kind === "keep" && !isOutgrown && performance.now() < keepsFromMs) continue;
-      const unrenewed = isOutgrown ? OUTGROWN : next;
-      const waiting = next.kind === "renew" ? await renew(start, used) : unrenewed;
+      const used = others.filter(({ name }) => pasts.get(name)?.kind === "used");
+      const waiting = next.kind === "renew" ? await renew(start, used) : next;
       if (waiting?.kind !== "wait") {
         await setLife(disk, "started");
         return next.kind === "renew";
       }
-      report.waits(waiting, pasts);
+      if (waiting === LISTENING) continue;
+      report.waits(waiting);
       onWait();
     }
   } finally {
@@ -97,14 +103,11 @@ export async function startPrepared(start: FirstStart): Promise<boolean> {
   throw new EngineError("NOT_READY", "the node is stopping");
 }
 
-async function pastOf(node: NodeConfig, member: Member): Promise<Past> {
+async function pastOf(node: NodeConfig, member: Member, restored?: Ballot): Promise<Past> {
   const answer = await askMember(node, member, probeOf(node), PROBE_MS);
   if (answer instanceof EngineError)
-    return {
-      kind: answer.code === "UNAVAILABLE" ? "absent" : "silent",
-      detail: `is not reached: ${answer.message}`,
-    };
-  return pastIn(answer, member.voter?.birth);
+    return { kind: "silent", detail: `is not reached: ${answer.message}` };
+  return pastIn(answer, member.voter?.birth, restored);
 }
 
 const isRefusal = (answer: Answer, code: string): boolean =>

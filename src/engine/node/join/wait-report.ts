@@ -9,8 +9,8 @@ const QUIET_MS = 1_000;
 
 export class WaitReport {
   reason = "the other nodes have not been asked yet";
-  /** It only waits for a node that has not been started. */
-  awaitsStart = false;
+  /** Only an operator can end the wait. */
+  isMistake = false;
   private readonly events: EventLog;
   private readonly sinceMs = performance.now();
   private logged = "";
@@ -19,9 +19,9 @@ export class WaitReport {
     this.events = events;
   }
 
-  waits({ reason, isMistake }: Waiting, answers: Iterable<{ readonly kind: string }>): void {
+  waits({ reason, isMistake }: Waiting): void {
     this.reason = reason;
-    this.awaitsStart = !isMistake && [...answers].some(({ kind }) => kind === "absent");
+    this.isMistake = isMistake;
     if (reason === this.logged || (!isMistake && performance.now() - this.sinceMs < QUIET_MS))
       return;
     this.logged = reason;

@@ -15,6 +15,7 @@ import {
   preparedStep,
   type Report,
   type Round,
+  type Signs,
   type Unheard,
 } from "../../paxos/founding.ts";
 import { type Answer, refused } from "../../wire/messages.ts";
@@ -55,6 +56,8 @@ const CHANGE_MS = 10_000;
 /** A crash within this time loses the config. */
 const WRITE_MS = 5;
 const UNHEARD: Unheard = { kind: "silent", detail: "does not answer" };
+/** A simulated prepared cluster has no data disks, and no later members that could call. */
+const NO_SIGNS: Signs = { callers: [], markedDisk: null };
 
 const reportIn = (said: JoinAnswer | null | undefined): Report =>
   said?.kind === "join.report" ? said.report : UNHEARD;
@@ -223,6 +226,7 @@ export class JoinProcess extends JobProcess {
             name,
             voters.map(({ id }) => id),
             pasts,
+            NO_SIGNS,
           )
         : ({ kind: "renew" } as const);
     if (next.kind === "wait") return yield* this.pause(next.reason);

@@ -1,0 +1,59 @@
+/**
+ * Finds out which members this node can call, by opening a new link to each.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { EngineError } from "../../base/errors.ts";
+import type { Reach } from "../../paxos/reach.ts";
+import type { Member, NodeConfig } from "../config/config.ts";
+import { urlOf } from "../config/security-config.ts";
+import { fetchNode } from "../http/fetch-node.ts";
+import { unheardKindOf } from "../join/exchange.ts";
+import { probeOf } from "../replica/replica.ts";
+import { askMember } from "../replica/twin.ts";
+
+/** Kubernetes waits a second for a probe by default. */
+const WAIT_MS = 700;
+/** A look-up, a handshake and one answer take no longer, even for a distant member. */
+const CALL_MS = 4_000;
+
+export class MemberReach {
+  private readonly node: NodeConfig;
+  /** The calls whose results have not been reported, by member. */
+  private readonly calls = new Map<string, Promise<Reach>>();
+  private results: ReadonlyMap<string, Reach> = new Map();
+
+  constructor(node: NodeConfig) {
+    this.node = node;
+  }
+
+  /** A call that takes longer than WAIT_MS goes on, and the member's last result counts meanwhile. */
+  async find(): Promise<ReadonlyMap<string, Reach>> {
+    const late = sleep(WAIT_MS, null, { ref: false });
+    const resultOf = async (member: Member): Promise<[string, Reach]> => {
+      const { name } = member;
+      const call = this.calls.get(name) ?? reachOf(this.node, member);
+      this.calls.set(name, call);
+      const result = await Promise.race([call, late]);
+      if (result !== null) this.calls.delete(name);
+      return [name, result ?? this.results.get(name) ?? "silent"];
+    };
+    this.results = new Map(await Promise.all(this.node.members.map(resultOf)));
+    return this.results;
+  }
+}
+
+async function reachOf(node: NodeConfig, member: Member): Promise<Reach> {
+  const signal = AbortSignal.timeout(CALL_MS);
+  const answer = await askMember(node, member, probeOf(node), CALL_MS);
+  if (!(answer instanceof EngineError)) return "answers";
+  // `Bun.connect` reports a missing route as a refusal too. `fetch` tells them apart, and the admin
+  // port also shows a member that runs behind a blocked peer port.
+  const url = `${urlOf(node, member.admin)}/livez`;
+  return fetchNode(url, {
+    method: "HEAD",
+    signal,
+    keepalive: false,
+    redirect: "error",
+    proxy: false,
+  }).then(() => "silent", unheardKindOf);
+}

@@ -1,0 +1,52 @@
+/**
+ * The row by which a restored disk knows that it has not been started (docs/design/founding.md). Such a
+ * disk has versions, and has votes too if the restore ran the nodes to fill their volumes.
+ */
+import type { Snapshot } from "../../base/effects.ts";
+import type { Ballot } from "../../paxos/ballot.ts";
+import { highestPromise, storedVote } from "../../paxos/records.ts";
+import { localKeys } from "../../store/keys.ts";
+import { historyIn } from "../../store/versions.ts";
+import { list, struct, text, u32, u53 } from "../../wire/codec.ts";
+import { record } from "../../wire/record.ts";
+import type { Disk } from "./disk.ts";
+
+const MEMBER_COUNT_MAX = 256;
+const restoredRow = record("restored disk", {
+  /** This disk's newest version and its epoch. The row counts only while both are unchanged. */
+  last: u53,
+  epoch: u53,
+  promises: list(struct({ name: text(32), round: u53, member: u32 }), MEMBER_COUNT_MAX),
+});
+
+const progressIn = (snap: Snapshot): { readonly last: number; readonly epoch: number } => ({
+  last: historyIn(snap).last,
+  epoch: storedVote(snap).epoch,
+});
+
+/** Writes the row on all disks of a restored cluster, which are given by their nodes' names. */
+export async function markRestored(disks: ReadonlyMap<string, Disk>): Promise<void> {
+  const states = [...disks].map(([name, disk]) => {
+    using snap = disk.snapshot();
+    return { disk, progress: progressIn(snap), promise: { name, ...highestPromise(snap) } };
+  });
+  const promises = states.map(({ promise }) => promise);
+  for (const { disk, progress } of states) {
+    const value = restoredRow.encode({ ...progress, promises });
+    await disk.write({ db: "local", batch: [{ op: "put", key: localKeys.restored(), value }] });
+  }
+}
+
+/**
+ * What each member had promised when the restore ended. Null unless this disk is as a restore left it:
+ * `cairn up`, `node recover` and earlier releases use a disk without erasing the row.
+ */
+export function restoredPromises(disk: Disk): ReadonlyMap<string, Ballot> | null {
+  using snap = disk.snapshot();
+  const row = snap.get("local", localKeys.restored());
+  if (row === undefined) return null;
+  const restored = restoredRow.decode(row);
+  const { last, epoch } = progressIn(snap);
+  if (last !== restored.last || epoch !== restored.epoch) return null;
+  return new Map(restored.promises.map(({ name, ...ballot }) => [name, ballot]));
+}

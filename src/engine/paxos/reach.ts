@@ -1,0 +1,58 @@
+/**
+ * Tells a node that waits for others to be started from one that is cut off from them
+ * (docs/design/founding.md). The first must let an ordered start go on, and the second must stop a
+ * rolling update.
+ */
+import type { Round, Unheard } from "./founding.ts";
+
+/** The result of calling a node. */
+export type Reach = "answers" | Unheard["kind"];
+
+export type Contacts = {
+  readonly self: string;
+  /** The results for all nodes, this one too. */
+  readonly reach: Round<Reach>;
+  /** Those that have called this node lately. Null until it has listened long enough. */
+  readonly callers: readonly string[] | null;
+};
+
+/** The nodes that run, since they call, but that this node cannot call. */
+const unreachedCallers = ({ reach, callers }: Contacts): string[] =>
+  (callers ?? []).filter((name) => reach.get(name) !== "answers");
+
+/** Why a node that serves may have links in one direction only, or null. */
+export function oneWayReason(
+  contacts: Contacts,
+  { wasCalled }: { readonly wasCalled: boolean },
+): string | null {
+  const { self, reach, callers } = contacts;
+  const results = [...reach].flatMap(([name, result]) => (name === self ? [] : result));
+  const reachesAny = results.includes("answers");
+  // A caller that refuses has stopped since, unless a firewall rejects all calls of this node.
+  const hasStopped = (name: string): boolean => reachesAny && reach.get(name) === "absent";
+  const unreached = unreachedCallers(contacts).filter((name) => !hasStopped(name));
+  if (unreached.length > 0)
+    return `this node is called by ${unreached.join(", ")}, but cannot call back`;
+  if (callers === null && results.some((result) => result !== "answers"))
+    return "this node listens for the members that it cannot call";
+  return reachesAny && !wasCalled ? "no member has called this node" : null;
+}
+
+/** The order in which a StatefulSet starts its pods, with `cairn-9` before `cairn-10`. */
+const startsBefore = (a: string, b: string): boolean =>
+  a.length === b.length ? a < b : a.length < b.length;
+
+/** Whether some node has not been started, and nothing suggests that this one is cut off. */
+export function awaitsStart(
+  contacts: Contacts,
+  { isFirstStart }: { readonly isFirstStart: boolean },
+): boolean {
+  const { self, reach, callers } = contacts;
+  if (callers === null || unreachedCallers(contacts).length > 0) return false;
+  const others = [...reach.keys()].filter((name) => name !== self);
+  if (others.some((name) => reach.get(name) === "absent")) return true;
+  // A container has no address until it is started, but a broken resolver looks the same.
+  const unresolved = others.filter((name) => reach.get(name) === "unresolved");
+  if (unresolved.length === 0 || reach.get(self) === "unresolved") return false;
+  return isFirstStart || unresolved.every((name) => startsBefore(self, name));
+}

@@ -1,0 +1,133 @@
+/** The drivers of a first start, on real directories and ports, without a daemon. */
+import { expect, test } from "bun:test";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { loadNode } from "../../src/engine/node/config/config.ts";
+import { createMark, MARK_FILE, writeKnown } from "../../src/engine/node/data/marks.ts";
+import { lifeOf, setLife } from "../../src/engine/node/disk/birth.ts";
+import { openDisk } from "../../src/engine/node/disk/disk.ts";
+import { markRestored, restoredPromises } from "../../src/engine/node/disk/restored.ts";
+import { EventLog } from "../../src/engine/node/events/event-log.ts";
+import { createCluster, freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { portsOn } from "../../src/engine/node/folder/derived-config.ts";
+import { Callers } from "../../src/engine/node/join/callers.ts";
+import { markedDiskOf } from "../../src/engine/node/join/marked-disk.ts";
+import { joinCluster } from "../../src/engine/node/join/newcomer.ts";
+import { peerListCheck } from "../../src/engine/node/join/peer-list.ts";
+import { startPrepared } from "../../src/engine/node/join/prepared.ts";
+import { WaitReport } from "../../src/engine/node/join/wait-report.ts";
+import { probeMember } from "../../src/engine/node/replica/twin.ts";
+import { putAccepted, putVote } from "../../src/engine/paxos/records.ts";
+import { localKeys } from "../../src/engine/store/keys.ts";
+import { cairn, emptyFolder } from "../cli/run-cairn.ts";
+
+const RESTORED_ROW = join(import.meta.dir, "../../fixtures/formats/restored-v1/row.hex");
+
+/** The only node of a prepared cluster, with an empty data disk. */
+async function prepared() {
+  const open = new AsyncDisposableStack();
+  const { path } = open.use(await emptyFolder());
+  const self = { name: "a", ...portsOn("127.0.0.1", await freePorts(6)) };
+  const { name: _, ...listen } = self;
+  await createCluster(path, { nodeCount: 1, knobs: {}, placed: [{ ...self, listen }] });
+  const dataDir = join(path, "disk");
+  mkdirSync(dataDir);
+  const node = { ...(await loadNode(join(path, "a"))), data: { dirs: [dataDir], useOwnDir: true } };
+  const disk = open.adopt(await openDisk(node.dir), (each) => each.close());
+  const mark = (name: string) => createMark(dataDir, { cluster: "00", node: name, id: "01" });
+  return Object.assign(open, { path, node, disk, dataDir, mark });
+}
+
+/** The first reason for which the node waits, or "starts". */
+function outcomeOf({ node, disk }): Promise<string> {
+  const stop = new AbortController();
+  const report = new WaitReport(new EventLog({ write: () => {} }));
+  const start = { node, disk, report, callers: new Callers(), signal: stop.signal };
+  return startPrepared({ ...start, onWait: () => stop.abort() }).then(
+    () => "starts",
+    () => report.reason,
+  );
+}
+
+test("a prepared founder does not start while an unlisted member calls", async () => {
+  await using bench = await prepared();
+  const caller = { ...bench.node, seed: new Uint8Array(32).fill(7) };
+  const outcome = outcomeOf(bench);
+  while (Bun.peek.status(outcome) === "pending") await probeMember(caller, bench.node.self, 1_000);
+  expect(await outcome).toContain("this directory does not list");
+  expect(lifeOf(bench.disk)).toBe("prepared");
+}, 60_000);
+
+test("a prepared founder does not start beside its marked data disk", async () => {
+  await using bench = await prepared();
+  await bench.mark("a");
+  expect(await outcomeOf(bench)).toContain(`${bench.dataDir} has this node's mark`);
+}, 60_000);
+
+test("an empty directory founds nothing beside its marked data disk", async () => {
+  await using bench = await prepared();
+  await bench.mark("a");
+  const dir = join(bench.path, "empty");
+  mkdirSync(dir);
+  const { self } = bench.node;
+  const values = { listen: { adminToken: "5e".repeat(16) }, data: { dirs: [bench.dataDir] } };
+  const listed = { dir, self, peers: [self], listenHost: null, votes: true, values };
+  const stop = new AbortController();
+  const events = new EventLog({ write: (line) => line.includes("node's mark") && stop.abort() });
+  expect(await joinCluster(listed, events, stop.signal)).toBe(false);
+}, 60_000);
+
+test("a damaged mark counts, unlike another node's or one that the directory knows", async () => {
+  await using bench = await prepared();
+  const { node, dataDir } = bench;
+  expect(await markedDiskOf(node)).toBeNull();
+  await bench.mark("b");
+  expect(await markedDiskOf(node)).toBeNull();
+  writeFileSync(join(dataDir, MARK_FILE), "{");
+  expect(await markedDiskOf(node)).toBe(dataDir);
+  await writeKnown(node.dir, [{ dir: dataDir, id: "01", isMounted: false }]);
+  expect(await markedDiskOf(node)).toBeNull();
+});
+
+test("a restored disk with votes counts as prepared until it takes part in an election", async () => {
+  await using bench = await prepared();
+  const { disk } = bench;
+  const ballot = { round: 3, member: 2 };
+  const voteIn = (epoch: number) => putVote({ epoch, promised: { round: 1, member: 1 } });
+  const accepted = putAccepted({ version: 1, ballot, batch: new Uint8Array(0) });
+  await disk.write({ db: "accepts", batch: [voteIn(4), accepted] });
+  expect(lifeOf(disk)).toBe("started");
+  await markRestored(new Map([["a", disk]]));
+  {
+    using snap = disk.snapshot();
+    expect(snap.get("local", localKeys.restored())?.toHex()).toBe(
+      readFileSync(RESTORED_ROW, "utf8").trim(),
+    );
+  }
+  expect([lifeOf(disk), restoredPromises(disk)?.get("a")]).toEqual(["prepared", ballot]);
+  await setLife(disk, "reborn");
+  expect(lifeOf(disk)).toBe("reborn");
+  await disk.write({ db: "accepts", batch: [voteIn(5)] });
+  expect(lifeOf(disk)).toBe("started");
+});
+
+test("a short list of peers gets one warning for each change", () => {
+  const lines: string[] = [];
+  const members = [];
+  const check = peerListCheck({ members }, ["a"], {
+    warn: (_, { missing }) => lines.push(missing),
+  });
+  for (const name of "abc") {
+    members.push({ name });
+    check();
+    check();
+  }
+  expect(lines).toEqual(["b", "b,c"]);
+});
+
+test("node init still accepts --renew", async () => {
+  await using bench = await prepared();
+  const renew = (dir: string) =>
+    cairn(["node", "init", "--dir", dir, "--renew"], { folder: bench.path });
+  expect([(await renew("a")).status, (await renew("none")).status]).toEqual([0, 3]);
+});

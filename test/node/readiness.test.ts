@@ -1,0 +1,94 @@
+/** What `/readyz` makes of the members that a node can call, and of those that call it. */
+import { expect, test } from "bun:test";
+import { Readiness } from "../../src/engine/node/daemon/readiness.ts";
+import { unheardKindOf } from "../../src/engine/node/join/exchange.ts";
+import { step } from "../../src/engine/node/replica/health.ts";
+import { eventually } from "../cluster/eventually.ts";
+
+/** `results` are those of calling pod-8, pod-9 and pod-10. */
+async function isReady(
+  state: "first start" | "no quorum" | "serves",
+  self: string,
+  results: string,
+  callers: string[] | null = [],
+): Promise<boolean> {
+  const missing = state === "serves" ? [] : [step("cluster", "quorum", 0, "")];
+  const readiness = new Readiness({
+    self,
+    s3: { openTable: () => ({ hasRefilled: true }) },
+    replica: () => ({ isMember: () => true, voteless: () => null }),
+    health: () => ({ ready: missing.length === 0, missing }),
+    firstStart: () => (state === "first start" ? { isMistake: false } : null),
+    reach: async () => new Map(results.split(" ").map((each, at) => [`pod-${8 + at}`, each])),
+    callers: () => ({ recent: () => callers, wasCalled: callers?.length !== 0 }),
+    staleMirrors: async () => [],
+  });
+  return (await readiness.check()).ready;
+}
+
+test("a node that waits for others to be started lets an ordered start go on", async () => {
+  expect(await isReady("first start", "pod-10", "unresolved unresolved answers")).toBe(true);
+  expect(await isReady("no quorum", "pod-8", "answers unresolved unresolved")).toBe(true);
+  expect(await isReady("no quorum", "pod-9", "answers answers unresolved", ["pod-8"])).toBe(true);
+  expect(await isReady("no quorum", "pod-10", "silent absent answers")).toBe(true);
+});
+
+test("a node that may be cut off is not ready", async () => {
+  for (const state of ["first start", "no quorum"] as const) {
+    expect(await isReady(state, "pod-8", "answers silent silent")).toBe(false);
+    expect(await isReady(state, "pod-8", "unresolved unresolved unresolved")).toBe(false);
+    for (const results of ["answers unresolved unresolved", "answers absent absent"])
+      for (const callers of [null, ["pod-9"]])
+        expect(await isReady(state, "pod-8", results, callers)).toBe(false);
+  }
+  expect(await isReady("no quorum", "pod-10", "unresolved unresolved answers")).toBe(false);
+});
+
+test("a node that serves is ready only with links in both directions", async () => {
+  const servesWith = (results: string, callers: string[] | null) =>
+    isReady("serves", "pod-8", `answers ${results}`, callers);
+  const both = ["pod-9", "pod-10"];
+  expect(await isReady("serves", "pod-8", "answers")).toBe(true);
+  expect(await servesWith("answers answers", null)).toBe(true);
+  expect(await servesWith("answers unresolved", ["pod-9"])).toBe(true);
+  expect(await servesWith("answers absent", both)).toBe(true);
+  expect(await servesWith("answers unresolved", both)).toBe(false);
+  expect(await servesWith("absent absent", both)).toBe(false);
+  expect(await servesWith("silent silent", null)).toBe(false);
+  expect(await servesWith("answers answers", [])).toBe(false);
+});
+
+test("a node that was ready stays so without one outgoing link, but not without all", async () => {
+  const [names, down] = [[..."abc"], new Set<string>()];
+  let checkCount = 0;
+  const readiness = new Readiness({
+    self: "a",
+    s3: { openTable: () => ({ hasRefilled: true }), isDown: (id) => down.has(id) },
+    replica: () => ({ isMember: () => true, voteless: () => null, memberIds: () => names }),
+    health: () => {
+      checkCount++;
+      return { ready: true, missing: [] };
+    },
+    reach: async () => new Map(names.map((id) => [id, down.has(id) ? "silent" : "answers"])),
+    callers: () => ({ recent: () => ["b", "c"], wasCalled: true }),
+    staleMirrors: async () => [],
+  });
+  const answers = [await readiness.check()];
+  for (const id of "bc") {
+    down.add(id);
+    answers.push(
+      await eventually(
+        () => readiness.check(),
+        () => checkCount > answers.length,
+      ),
+    );
+  }
+  expect(answers.map(({ ready }) => ready)).toEqual([true, true, false]);
+});
+
+test("only a refused connection shows that a node does not run", () => {
+  const codes = ["ECONNREFUSED", "ENOTFOUND", "ENETUNREACH", "ECONNRESET"];
+  expect(codes.map((code) => unheardKindOf({ code })).join()).toBe(
+    "absent,unresolved,silent,silent",
+  );
+});
