@@ -192,7 +192,7 @@ test.skipIf(!canUnshare)(
         [ $round = again ] || { kill $(jobs -p); wait; }
       done
       for others in '' '198.51.100.1 alpha beta'; do
-        kill $last; wait $last
+        kill $last; wait $last || true
         printf '%s\\n' "\${all[2]}" "$others" > own-hosts
         unshare -m sh -c 'mount --bind own-hosts /etc/hosts; exec cairn node run --dir c/c --name c --no-merge' > /dev/null 2>&1 &
         last=$!
@@ -212,8 +212,8 @@ test.skipIf(!canUnshare)(
       mkdir disk; printf '\\n[data]\\ndirs = ["%s"]\\nuseOwnDir = false\\n' $PWD/disk >> c/a/config.toml
       cp -a c seed
       run a; first=$!; run b; run c
-      cairn s3 bucket create docs --cluster c/c --timeout 60s > /dev/null
-      kill $first; wait $first; rm -r c/a; cp -a seed/a c; run a
+      until_ok cairn s3 bucket create docs --cluster c/c --timeout 60s > /dev/null
+      kill $first; wait $first || true; rm -r c/a; cp -a seed/a c; run a
       until_ok grep -q "admitted to the cluster" a.log
       head -c 500000 /dev/urandom > object
       until_ok cairn s3 put object docs/object --cluster c/a > /dev/null
@@ -223,7 +223,7 @@ test.skipIf(!canUnshare)(
       for start in 1 2; do
         : > a.log; run a
         until_ok grep -q "has this node's mark" a.log
-        kill $!; wait $!; echo waits
+        kill $!; wait $! || true; echo waits
       done`);
     expect([status, stdout]).toEqual([0, "waits\nwaits\n"]);
   },
