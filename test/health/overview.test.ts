@@ -181,6 +181,19 @@ test("a leader whose release has no volumes is healthy, and another node lists t
 const obstaclesTo = async (id: string, ...sources: Source[]): Promise<string[]> =>
   obstacles(examine(await gather(sources), new Date()), id);
 
+test.each([
+  [METRICS.chunksRefilling, "degraded"],
+  [METRICS.chunksUnchecked, "healthy"],
+] as const)(
+  "a node that may lack chunks holds up the drain of any other (%s)",
+  async (name, state) => {
+    const cluster = all().with(2, node("c", { metrics: `${name} 1\n` }));
+    expect((await overviewOf(...cluster)).services.s3.state).toBe(state);
+    expect(await obstaclesTo("b", ...cluster)).toEqual(["c is checking and refilling its disks"]);
+    expect(await obstaclesTo("c", ...cluster)).toEqual([]);
+  },
+);
+
 test("a half-removed member is a problem, and S3 cannot count on it", async () => {
   const cluster = (leaving: string[]): Source[] =>
     all({ status: { paxos: { leaving }, security: { listen: { s3: "127.0.0.1:7105" } } } });

@@ -180,3 +180,26 @@ test("a node without room for the chunks of its lost disk has another node take 
   expect(scene.checkers.chunks.map(({ holders }) => holders.length)).toEqual(Array(COUNT).fill(3));
   expect(scene.world.violations).toEqual([]);
 });
+
+test("a node says that it is refilling from the loss of a disk until its last copy is back", () => {
+  const { node, attach, detach, fill, isAllOnOwn, until } = bench();
+  attach();
+  fill();
+  expect([node.table.isRefilling, isAllOnOwn()]).toEqual([false, false]);
+  detach();
+  until(() => node.disks.all.length === 1);
+  until(() => !node.table.isRefilling);
+  expect(isAllOnOwn()).toBe(true);
+});
+
+test("a node is also refilling while it fetches copies that went without a change of its disks", () => {
+  const { node, attach, detach, fill, isAllOnOwn, until } = bench();
+  attach();
+  fill();
+  const changes = node.diskChanges();
+  node.diskChanges = () => changes;
+  detach();
+  until(() => node.table.isRefilling);
+  until(() => !node.table.isRefilling);
+  expect(isAllOnOwn()).toBe(true);
+});

@@ -16,8 +16,10 @@ import {
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { gatherFrom } from "../../engine/client/health.ts";
 import { type Assessment, examine } from "../../engine/health/assess.ts";
+import { isSet } from "../../engine/health/members.ts";
 import { reservedText } from "../../engine/health/overview.ts";
 import { LOG_PRIMARY } from "../../engine/health/quorums.ts";
+import { METRICS } from "../../engine/http/metrics.ts";
 import { askNode, OlderRelease } from "../../engine/node/http/ask-node.ts";
 import { ASK_MS } from "../../engine/node/overview/gather.ts";
 import { command } from "../cli/spec.ts";
@@ -161,6 +163,10 @@ export function obstacles(health: Assessment, id: string): string[] {
       );
     if (node.id !== id && (node.uptimeMs ?? STARTING_MS) < STARTING_MS)
       reasons.push(`${node.id} has just started`);
+    const mayLackChunks =
+      isSet(node, METRICS.chunksRefilling) || isSet(node, METRICS.chunksUnchecked);
+    if (node.id !== id && mayLackChunks)
+      reasons.push(`${node.id} is checking and refilling its disks`);
   }
   for (const { from, to } of brokenLinks)
     if (from !== id && to !== id) reasons.push(`${from} cannot reach ${to}`);

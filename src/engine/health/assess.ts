@@ -422,6 +422,13 @@ function assessS3(
     add(`S3 has ${counted(underReplicated, "chunk")} with too few copies`, fix);
   if (missingCopies > 0)
     add(`S3 could not restore ${counted(missingCopies, "copy", "copies")} of its chunks`, fix);
+  for (const { id } of seen.nodes.filter((node) => isSet(node, METRICS.chunksRefilling)))
+    problems.push({
+      check: "s3",
+      node: id,
+      text: `node ${id} is checking and refilling its disks, so chunks may have too few copies`,
+      fix: "wait for that to end before you stop another node or replace another disk",
+    });
   if (auditWaitMs > AUDIT_WAIT_MS_MAX)
     add(
       `S3 has ${unlogged}, the oldest for ${counted(Math.floor(auditWaitMs / 60_000), "minute")}`,

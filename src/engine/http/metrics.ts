@@ -37,6 +37,8 @@ export const METRICS = {
   chunkStoreFull: "cairn_chunk_store_full",
   chunksLost: "cairn_chunks_lost",
   chunkCopiesMissing: "cairn_chunk_copies_missing",
+  chunksUnchecked: "cairn_chunks_unchecked",
+  chunksRefilling: "cairn_chunks_refilling",
 } as const;
 export type MetricName = (typeof METRICS)[keyof typeof METRICS];
 

@@ -259,6 +259,16 @@ export function s3Metrics(
       "Other copies that it could not restore.",
       table.repairer.failures(false).length,
     ),
+    gauge(
+      METRICS.chunksUnchecked,
+      "1 until this node has looked for its missing copies after its start.",
+      isReady && !table.hasRefilled,
+    ),
+    gauge(
+      METRICS.chunksRefilling,
+      "1 while this node looks for and fetches copies that its disks lack.",
+      table.isRefilling,
+    ),
     gauge("cairn_chunk_suspects", "Copies reported as bad and not checked yet.", suspects.size),
   ];
 }

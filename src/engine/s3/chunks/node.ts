@@ -42,6 +42,8 @@ const REBALANCE_MS = 5_000;
 /** After a survey of the zones, a node rests this long, or this multiple of the time that it took. */
 const SURVEY_MS = 5_000;
 const SURVEY_REST_FACTOR = 100;
+/** The check after a start counts as a refill once it has taken this long: it may be resuming one. */
+const CHECK_MS_MAX = 10_000;
 const FLOOR_MS = 60_000;
 const COLLECT_MS = 600_000;
 const EXPIRE_MS = 600_000;
@@ -71,6 +73,8 @@ export class S3Node {
   readonly repairer: Repairer;
   private reviewedMs = 0;
   private audited = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
+  /** The walk over all chunks that has begun and not ended. */
+  private auditing: { readonly report: RepairReport; readonly sinceMs: number } | null = null;
   private balanced = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
   /** The counts of disk changes that the repair and `settleDisks` have dealt with. */
   private readonly disksSeen = { audited: 0, settled: 0, tried: 0, triedMs: 0 };
@@ -101,6 +105,14 @@ export class S3Node {
   /** Whether it has looked for its missing copies since its start, and fetched those that it could. */
   get hasRefilled(): boolean {
     return this.audited.nodes !== "" || !this.ports.read(isUsed);
+  }
+
+  /** Whether it is fetching copies that it lacks, or has yet to find out what a change of its disks cost. */
+  get isRefilling(): boolean {
+    const { ports, auditing } = this;
+    if (auditing !== null && auditing.report.damaged + auditing.report.copied > 0) return true;
+    if (this.audited.nodes !== "") return ports.diskChanges() !== this.disksSeen.audited;
+    return auditing !== null && ports.upMs() - auditing.sinceMs > CHECK_MS_MAX;
   }
 
   /** See `ZoneSurvey`. Null until the chunks have been surveyed with the present members and zones. */
@@ -340,9 +352,12 @@ export class S3Node {
     const isSame = nodes === this.audited.nodes && !areDisksNew;
     if (isSame && ports.upMs() - this.audited.atMs < AUDIT_MS) return;
     yield* catchUp(ports);
-    yield* repairer.pass(report, { reads: false });
+    this.auditing ??= { report: emptyRepair(), sinceMs: ports.upMs() };
+    const found = this.auditing.report;
+    yield* repairer.pass(found, { reads: false });
+    this.auditing = null;
     // A chunk that a lost disk had acknowledged may get its row only after this pass.
-    const isRepeated = report.failed > 0 || areDisksNew;
+    const isRepeated = report.failed + found.failed > 0 || areDisksNew;
     this.audited = { nodes, atMs: ports.upMs() - (isRepeated ? AUDIT_MS - RETRY_MS : 0) };
     this.disksSeen.audited = changes;
   }
