@@ -238,7 +238,10 @@ test("the buckets of a backup are found in its rows, wherever its pages end", as
     const manifest = { store, objects: { buckets: 4 }, volumes: [{ name: "v" }], skipped: ["w"] };
     await repository.commit(manifest as unknown as Manifest);
     expect(await candidatesIn(await Repository.withKeys(target, keys, null), blobs)).toMatchObject([
-      { holds: ["volume:v", ...buckets.map((name) => `bucket:${name}`)], skipped: ["volume:w"] },
+      {
+        holds: ["volume:v", ...buckets.map((name) => `bucket:${name}`), "store:keys"],
+        skipped: ["volume:w"],
+      },
     ]);
   }
 });

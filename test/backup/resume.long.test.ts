@@ -1,6 +1,6 @@
 /** A restore that is stopped at any step goes on from there when it is run again. */
 
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { targetIn } from "../../src/cmd/backup/options.ts";
@@ -9,12 +9,16 @@ import { type OpenBackup, Repository } from "../../src/engine/backup/repository/
 import { restoreBucket } from "../../src/engine/backup/restore-bucket.ts";
 import { restoreCluster } from "../../src/engine/backup/restore-cluster.ts";
 import { restoreVolumeBeside } from "../../src/engine/backup/restore-volume.ts";
+import { askCluster } from "../../src/engine/client/ask-in-turn.ts";
 import { wholeCluster } from "../../src/engine/client/discover.ts";
+import { gatherFrom } from "../../src/engine/client/health.ts";
+import { assess } from "../../src/engine/health/assess.ts";
+import { cairn } from "../cli/run-cairn.ts";
 import { NodeClients } from "../cluster/service-load.ts";
 import { UpBench } from "../node/up-bench.ts";
 import { randomBytes, sdkAt } from "../s3/cluster.ts";
 import { MIB } from "../volume/raw-nbd.ts";
-import { create, PASSPHRASE, quickRepository, SigningCluster } from "./backups.ts";
+import { backupJson, create, PASSPHRASE, quickRepository, SigningCluster } from "./backups.ts";
 import { bucketContents, must } from "./contents.ts";
 
 const live = new SigningCluster();
@@ -127,21 +131,104 @@ test("a bucket goes on with the versions that it lacks, and keeps its null versi
   await expect(restore(new Run(), "used")).rejects.toThrow('another client changed "k0"');
 });
 
-test("a volume goes on from where it stopped, unless a client has written to it", async () => {
+async function restoreVolume(run: Run, name: string, changes: object = {}): Promise<void> {
   const cluster = await wholeCluster(live.bench.data);
-  const saved = backup.manifest.volumes.find(({ name }) => name === "data")!;
-  const restore = (run: Run, name: string) =>
-    restoreVolumeBeside(backup.blobs, { ...saved, name }, { ...run, cluster });
-  for (const name of ["copy", "used"])
-    await expect(restore(new Run(`volume ${name}`, 16 * MIB), name)).rejects.toThrow("stopped");
+  const saved = backup.manifest.volumes.find((each) => each.name === "data")!;
+  await restoreVolumeBeside(backup.blobs, { ...saved, name, ...changes }, { ...run, cluster });
+}
+
+const halfRestore = async (name: string): Promise<void> =>
+  await expect(restoreVolume(new Run(`volume ${name}`, 16 * MIB), name)).rejects.toThrow("stopped");
+
+test("a volume goes on from where it stopped, and is not served until then", async () => {
+  await halfRestore("copy");
+  await expect(holdsImage(live, "copy")).rejects.toThrow();
+  expect(await must(live, "volume", "list")).toMatch(/^copy .* unfinished /m);
+  expect((await live.run("volume", "snapshot", "create", "copy", "early")).stderr).toContain(
+    "has not finished",
+  );
   const last = new Run();
-  await restore(last, "copy");
+  await restoreVolume(last, "copy");
   expect(last.read.get("volume copy")).toBeLessThan(12 * MIB);
   expect(await holdsImage(live, "copy")).toBe(true);
-  await expect(restore(new Run(), "copy")).rejects.toMatchObject({ code: "VOLUME_EXISTS" });
+  await expect(restoreVolume(new Run(), "copy")).rejects.toMatchObject({ code: "VOLUME_EXISTS" });
+});
 
-  using clients = new NodeClients(live, "a");
-  using disk = await clients.attach("used");
-  await disk.write(0, randomBytes(4_096));
-  await expect(restore(new Run(), "used")).rejects.toMatchObject({ code: "VOLUME_EXISTS" });
+test("another machine finishes a volume from the same data only, and a run that is overtaken writes no more", async () => {
+  await halfRestore("moved");
+  process.env["XDG_STATE_HOME"] = join(live.bench.folder, "other-state");
+  await expect(restoreVolume(new Run(), "moved", { layers: [] })).rejects.toThrow("another backup");
+  const [paused, overtaken] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const read = backup.blobs.read.bind(backup.blobs);
+  using _ = spyOn(backup.blobs, "read").mockImplementationOnce(async function* (...args) {
+    paused.resolve();
+    await overtaken.promise;
+    yield* read(...args);
+  });
+  const slow = restoreVolume(new Run(), "moved");
+  await paused.promise;
+  await restoreVolume(new Run(), "moved");
+  overtaken.resolve();
+  await expect(slow).rejects.toThrow("another command has finished");
+  expect(await holdsImage(live, "moved")).toBe(true);
+});
+
+test("what is unfinished is reported, and is no copy to a backup or a prune", async () => {
+  const cluster = await wholeCluster(live.bench.data);
+  const problems = async (): Promise<string> =>
+    assess(await gatherFrom(cluster, 30_000), new Date()).problems.join("\n");
+  const from = `dir:${join(live.bench.folder, "backups")}`;
+  await must(live, "volume", "delete", "data", "--yes");
+  await expect(
+    restoreVolumeBeside(backup.blobs, backup.manifest.volumes[0]!, {
+      ...new Run("volume data", 16 * MIB),
+      cluster,
+      reuseName: true,
+    }),
+  ).rejects.toThrow("stopped");
+  const s3 = sdkAt(live, 0);
+  for (const { Key, VersionId } of (await s3.listObjectVersions({ Bucket: "docs" })).Versions ?? [])
+    await s3.deleteObject({ Bucket: "docs", Key, VersionId });
+  await s3.deleteBucket({ Bucket: "docs" });
+  await expect(
+    restoreBucket(backup, "docs", { ...new Run("objects", MIB), cluster, name: "docs" }),
+  ).rejects.toThrow("stopped");
+  // The token may not write the last key, so the import stops after its first transaction.
+  const file = join(live.bench.folder, "keys");
+  const keys = [...Array.from({ length: 128 }, (_, at) => `app/${at}`), "other"];
+  await Bun.write(file, keys.map((key) => JSON.stringify({ key, value: "v" })).join("\n"));
+  const importAs = async (name: string): Promise<void> => {
+    const { token } = await askCluster(cluster, "POST /tokens", 30_000, {
+      body: { name, grants: [`kv:${name}/*:rw`] },
+    });
+    const { stderr } = await cairn(["kv", "import", file, "--cluster", live.admin(0)], {
+      env: { CAIRN_TOKEN: token ?? "" },
+    });
+    expect(stderr).toContain("NOT_ALLOWED");
+  };
+  await importAs("stranger");
+  expect(await problems()).not.toContain("import");
+  await importAs("app");
+  expect(await problems()).toMatch(
+    /1 unfinished import.*volume data has not.*bucket docs has not/s,
+  );
+
+  expect(await create(live, from)).toMatchObject({ skippedVolumes: ["data"] });
+  const pruned = await backupJson(["prune", "--from", from, "--keep=1", "--drop-deleted", "--yes"]);
+  expect(pruned["lastCopies"]).toEqual(
+    ["volume:data", "bucket:docs", "store:keys"].map((of) => ({ backup: 1, of })),
+  );
+  for (const only of ["volume:data", "bucket:docs"]) {
+    const restore = ["restore", "--from", from, "--only", only, "--cluster", live.bench.data];
+    await expect(backupJson(restore)).rejects.toThrow("name an earlier one");
+    await backupJson([...restore, "--backup", "1"]);
+  }
+  await must(live, "kv", "import", file);
+  expect(await problems()).not.toMatch(/import|data|docs/);
+  expect(await holdsImage(live, "data")).toBe(true);
+
+  await using restored = await SigningCluster.restored(["--from", from, "--nodes", "1"]);
+  expect((await restored.run("doctor")).stdout).toMatch(/unfinished import.*bucket docs has not/s);
+  expect(await must(restored, "kv", "import", "--abandon")).toContain("abandoned: 1");
+  expect((await restored.run("status")).stdout).not.toContain("import");
 });

@@ -1,7 +1,7 @@
 /**
  * `cairn backup prune`: removes the backups that no rule keeps (docs/backup.md).
  */
-import type { Policy, Verdict } from "../../engine/backup/repository/retention.ts";
+import { type Policy, STORE_KEYS, type Verdict } from "../../engine/backup/repository/retention.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { shellWord, sizeText } from "../../engine/base/text.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -24,7 +24,7 @@ const options = [
     form: "string",
     value: "KIND:NAME",
     many: true,
-    means: "let the last copy of volume:NAME or bucket:NAME go",
+    means: "let the last copy of volume:NAME, bucket:NAME or store:keys go",
   },
   {
     name: "drop-deleted",
@@ -94,7 +94,7 @@ function policyIn({ options: given }: Context<typeof options>): Policy {
     );
   const zero = names.find((name) => given[name] === 0);
   if (zero !== undefined) throw new EngineError("BAD_OPTION", `--${zero} 0: expected at least 1`);
-  const wrong = given.drop.find((name) => !/^(volume|bucket):./.test(name));
+  const wrong = given.drop.find((name) => name !== STORE_KEYS && !/^(volume|bucket):./.test(name));
   if (wrong !== undefined)
     throw new EngineError(
       "BAD_OPTION",

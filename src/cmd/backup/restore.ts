@@ -214,6 +214,17 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
   };
   await using repository = await openRepository(target, "read");
   const backup = await repository.openBackup(ctx.options.backup);
+  const { savedContents } = await import("../../engine/backup/rows.ts");
+  const { damageIn } = await import("../../engine/backup/repository/repository.ts");
+  // A volume can be restored although the saved rows are damaged.
+  const contents = await savedContents(backup.blobs, backup.manifest).catch(
+    (error: unknown) => void damageIn(error),
+  );
+  if (contents?.unfinished[kind === "bucket" ? "buckets" : "volumes"].includes(name))
+    throw new EngineError(
+      "NOT_FOUND",
+      `backup ${backup.number} has no copy of the ${kind} ${name}, whose restore had not finished then; name an earlier one with --backup`,
+    );
   const done = { backup: backup.number, kind, name, as: into.name };
   const text = `restored the ${kind} ${name} of backup ${backup.number}${into.name === name ? "" : ` as ${into.name}`}`;
   if (kind === "bucket") {

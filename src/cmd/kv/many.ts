@@ -2,9 +2,11 @@
  * The `cairn kv` commands that work on many keys at once: `txn`, `export`, `import`, and the
  * deletion of a prefix (docs/store.md).
  */
+
 import { isUtf8 } from "node:buffer";
 import { concatBytes, fromBase64, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { askInTurn, NOT_DONE } from "../../engine/client/ask-in-turn.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import {
   askEtcd,
@@ -15,12 +17,15 @@ import {
   revisionOf,
   UPGRADE_TOLD,
 } from "../../engine/client/etcd.ts";
+import { markImport } from "../../engine/client/import-mark.ts";
 import { bytesOf } from "../../engine/client/kv.ts";
 import { type Pair, readPlainKeys } from "../../engine/client/store-rows.ts";
 import { textOrBase64 } from "../../engine/kv/api/line.ts";
 import { prefixSpan } from "../../engine/kv/spans.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
 import { type Fields, parseObject } from "../../engine/node/http/http-answer.ts";
 import { readBytes, readStream } from "../../engine/node/os/read-whole.ts";
+import { workIdOf } from "../../engine/volume/restoring.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
 
@@ -227,10 +232,61 @@ function rowsIn(input: Uint8Array, name: string): Map<string, string> {
   return rows;
 }
 
+function* batchesOf(rows: ReadonlyMap<string, string>): Generator<object[]> {
+  let [batch, bytes]: [object[], number] = [[], 0];
+  for (const [key, value] of rows) {
+    batch.push({ request_put: { key, value } });
+    bytes += key.length + value.length;
+    if (batch.length < TXN_COUNT && bytes < TXN_BYTES) continue;
+    yield batch;
+    [batch, bytes] = [[], 0];
+  }
+  if (batch.length > 0) yield batch;
+}
+
+/** An import of several transactions is marked as unfinished while only some of them may be written. */
+async function writeRows(
+  cluster: ClientCluster,
+  rows: ReadonlyMap<string, string>,
+  id: string,
+  timeoutMs: number,
+): Promise<void> {
+  const mark = (hasEnded: boolean): Promise<boolean | null> =>
+    markImport(cluster, timeoutMs, { id, hasEnded });
+  let wasUnfinished: boolean | null | undefined;
+  let hasWritten = false;
+  try {
+    for (const batch of batchesOf(rows))
+      await inParts(batch, async (success) => {
+        if (wasUnfinished === undefined && success.length < rows.size)
+          wasUnfinished = await mark(false);
+        await askEtcd(cluster, "kv/txn", { success }, { timeoutMs });
+        hasWritten = true;
+      });
+  } catch (error) {
+    const isRefused = error instanceof EngineError && error.code === "NOT_ALLOWED";
+    if (isRefused && !hasWritten && wasUnfinished === false) await mark(true);
+    throw error;
+  }
+  if (typeof wasUnfinished === "boolean") await mark(true);
+}
+
+async function abandonImports(
+  ctx: Pick<Context, "cluster" | "timeoutMs" | "answer">,
+): Promise<void> {
+  const done = await askInTurn(await resolveCluster(ctx.cluster), {
+    timeoutMs: ctx.timeoutMs,
+    tryNext: NOT_DONE,
+    ifOlder: "UNAVAILABLE",
+    ask: (node, leftMs) => askNode(node, "POST /unfinished/abandon-imports", leftMs),
+  });
+  await ctx.answer(done, `imports abandoned: ${done.abandoned}`);
+}
+
 export const kvImport = command({
   name: "kv import",
   summary: "Write the keys that `kv export` or `kv list --json` printed, or copy a running etcd",
-  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. If it is interrupted, run it again.\n--from-etcd copies all keys as of one revision, with their revisions and leases, into a store that has no keys.\n${UPGRADE_TOLD}`,
+  details: `It checks every line first, and then writes in batches. Keys that exist are replaced, and others stay. If it is interrupted, \`cairn status\` says so until you run it again.\n--from-etcd copies all keys as of one revision, with their revisions and leases, into a store that has no keys.\n${UPGRADE_TOLD}`,
   args: [
     { name: "file", optional: true, means: "up to 1 GiB of JSON lines (default: read stdin)" },
   ],
@@ -249,6 +305,11 @@ export const kvImport = command({
     },
     { name: "etcd-cert", form: "string", value: "FILE", means: "the client certificate for it" },
     { name: "etcd-key", form: "string", value: "FILE", means: "the key of that certificate" },
+    {
+      name: "abandon",
+      form: "flag",
+      means: "give up all unfinished imports, and keep the keys that they wrote",
+    },
   ],
   errors: [
     ...ETCD_ERRORS,
@@ -262,6 +323,10 @@ export const kvImport = command({
   examples: ["cairn kv import users.jsonl"],
   async run(ctx) {
     const { "from-etcd": url, "etcd-cacert": ca, "etcd-cert": cert, "etcd-key": key } = ctx.options;
+    if (ctx.options.abandon) {
+      if ((ctx.args.file ?? url ?? ca ?? cert ?? key) === undefined) return abandonImports(ctx);
+      throw new EngineError("USAGE", "--abandon takes no file, and no other option");
+    }
     if (url !== undefined && ctx.args.file === undefined) {
       const { importFromEtcd } = await import("./from-etcd.ts");
       return importFromEtcd(ctx, url, { ca, cert, key });
@@ -274,17 +339,7 @@ export const kvImport = command({
       ? readStream(Bun.stdin.stream(), "stdin", IMPORT_LIMIT)
       : readBytes(file, IMPORT_LIMIT));
     const rows = rowsIn(input, file === "-" ? "stdin" : file);
-    const write = (puts: readonly object[]): Promise<void> =>
-      inParts(puts, async (success) => void (await askEtcd(cluster, "kv/txn", { success }, ctx)));
-    let [batch, bytes]: [object[], number] = [[], 0];
-    for (const [key, value] of rows) {
-      batch.push({ request_put: { key, value } });
-      bytes += key.length + value.length;
-      if (batch.length < TXN_COUNT && bytes < TXN_BYTES) continue;
-      await write(batch);
-      [batch, bytes] = [[], 0];
-    }
-    if (batch.length > 0) await write(batch);
+    await writeRows(cluster, rows, workIdOf(input), ctx.timeoutMs);
     await ctx.answer({ imported: rows.size }, String(rows.size));
   },
 });

@@ -42,6 +42,9 @@ export function statusLines(overview: OverviewAnswer): string[] {
     ...zoneLines(overview),
     `last backup: ${backupAge(overview)}`,
     ...(overview.awaitsFinalize === true ? [AWAITS_FINALIZE] : []),
+    ...(overview.fewMirrors?.length
+      ? [escapeLine(`volumes with fewer than three mirrors: ${overview.fewMirrors.join(", ")}`)]
+      : []),
     ...(overview.reserved ? [escapeLine(reservedText(overview.reserved))] : []),
     ...(problems.length === 0 ? [] : ["", "PROBLEMS"]),
     ...problems.map((problem) => `- ${escapeLine(problem)}`),

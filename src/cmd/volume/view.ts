@@ -13,16 +13,18 @@ export const sizeOrDash = (bytes: number | null): string =>
   bytes === null ? "-" : sizeText(bytes);
 
 export function listText(volumes: readonly VolumeAnswer[]): string {
-  const rows = volumes.map(({ name, sizeBytes, allocatedBytes, owner, state, mirrors }) => [
-    name,
-    sizeText(sizeBytes),
-    sizeOrDash(allocatedBytes),
-    state,
-    owner,
-    mirrors
-      .map((mirror) => (mirror.state === "clean" ? mirror.id : `${mirror.id}(${mirror.state})`))
-      .join(" "),
-  ]);
+  const rows = volumes.map(
+    ({ name, sizeBytes, allocatedBytes, owner, state, mirrors, isUnfinished }) => [
+      name,
+      sizeText(sizeBytes),
+      sizeOrDash(allocatedBytes),
+      isUnfinished ? "unfinished" : state,
+      owner,
+      mirrors
+        .map((mirror) => (mirror.state === "clean" ? mirror.id : `${mirror.id}(${mirror.state})`))
+        .join(" "),
+    ],
+  );
   return formatTable([["NAME", "SIZE", "USED", "STATE", "OWNER", "MIRRORS"], ...rows]);
 }
 
@@ -46,6 +48,7 @@ export function statusText(status: VolumeAnswer): string {
   return [
     `${name}: ${state}${reason === null ? "" : `: ${reason}`}`,
     `size ${sizeText(status.sizeBytes)}, ${sizeOrDash(status.allocatedBytes)} used; owner ${status.owner}, epoch ${status.epoch}; write quorum ${status.writeQuorum}, answer mode ${status.answer}`,
+    ...(status.isUnfinished ? ["its restore has not finished, so it is not served"] : []),
     ...(status.origin == null ? [] : [`a clone of ${status.origin}`]),
     ...(status.snapshotCount ? [`snapshots: ${status.snapshotCount}`] : []),
     ...(status.exclusive == null ? [] : [exclusiveText(status.exclusive)]),

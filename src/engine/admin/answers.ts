@@ -174,6 +174,8 @@ export const nodeStatus = {
   reserved: optional(orNull(reservation)),
   /** Whether it would take over the signing of the log by itself. */
   canTakeOver: optional(flag),
+  /** Whether it knows of unfinished restores and imports. Releases up to 0.4.0 leave it out. */
+  knowsUnfinished: optional(flag),
 };
 export type NodeStatus = Read<typeof nodeStatus>;
 
@@ -213,6 +215,7 @@ export const overview = {
   }),
   lastBackup: since(3, orNull(text)),
   awaitsFinalize: optional(flag),
+  fewMirrors: optional(texts),
   reserved: optional(orNull(text)),
   zones: optional(
     list({
@@ -296,6 +299,7 @@ export const volume = {
   // Each volume's owner makes its status, so one list may hold those of several releases.
   exclusive: optional(orNull({ holder: text, detached: texts })),
   snapshotCount: optional(count),
+  isUnfinished: optional(flag),
   origin: optional(orNull(text)),
 };
 export type VolumeAnswer = Read<typeof volume>;

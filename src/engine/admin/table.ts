@@ -121,6 +121,16 @@ export const ROUTES = {
   "GET /metrics": REPORT,
   "GET /events": { ...REPORT, answer: { events: list({ time: text, level: text, text }) } },
   "GET /peers": { ...REPORT, answer: { unreached: texts } },
+  "GET /unfinished": {
+    ...REPORT,
+    answer: { volumes: texts, buckets: texts, imports: texts, outgrown: texts },
+  },
+  "POST /unfinished/import": {
+    who: "application",
+    body: { id: text, hasEnded: flag },
+    answer: { wasUnfinished: flag },
+  },
+  "POST /unfinished/abandon-imports": { body: {}, answer: { abandoned: count } },
   "GET /doctor": { ...REPORT, answer: machine },
   "GET /overview": { ...REPORT, answer: overview },
   "GET /overview/findings": {
@@ -225,8 +235,8 @@ export const ROUTES = {
 
   "GET /volumes": { who: "reader", answer: { volumes: list(volume) } },
   "POST /volumes": {
-    body: { ...newVolume, sizeBytes: someInteger, ifUnused: someFlag },
-    // With `ifUnused`, the answer is empty if nothing was created. Otherwise it is the status.
+    body: { ...newVolume, sizeBytes: someInteger, ifUnused: someFlag, restore: someText },
+    // With `ifUnused` or `restore`, the answer is empty if nothing was created. Otherwise it is the status.
     answer: {},
   },
   "GET /volumes/:name": { who: "reader", answer: volume },
@@ -249,7 +259,8 @@ export const ROUTES = {
   },
   "POST /volumes/:name/recover": { body: { acceptLoss: someFlag }, answer: volume },
   "POST /volumes/:name/resize": { body: { sizeBytes: someInteger }, answer: volume },
-  "PUT /volumes/:name/data": { query: ["offset"] },
+  "PUT /volumes/:name/data": { query: ["offset", "restore"] },
+  "POST /volumes/:name/finish-restore": { body: { restore: text }, answer: {} },
   "GET /volumes/:name/snapshots": {
     query: ["space"],
     answer: { snapshots: list(snapshot), isFreeing: flag },

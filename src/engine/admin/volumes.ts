@@ -32,6 +32,7 @@ import {
   recoverVolume,
   volumeStatus,
 } from "../volume/operator.ts";
+import { finishRestore, isUnfinished, mustBeFinished } from "../volume/restoring.ts";
 import type { TxnStatus, VolumeStatus } from "../volume/status.ts";
 import type { Below, Call, Handlers, Result } from "./admin.ts";
 import { type BodyOf, ROUTES } from "./table.ts";
@@ -103,15 +104,26 @@ function handlersOf(node: VolumeNode, data: Uint8Array): LaneHandlers {
       call,
       ({ node, name, timeoutMs }) => commandOwner(node, name, command, timeoutMs) as Task<T>,
     );
+  /** The owner makes a status, and does not know of a restore. */
+  const withRestore = async (status: VolumeStatus): Promise<VolumeStatus> => {
+    const map = node.maps().find(({ name }) => name === status.name);
+    return map && (await promised(isUnfinished(node, map)))
+      ? { ...status, isUnfinished: true }
+      : status;
+  };
   return {
-    "GET /volumes": async () => ({ volumes: await promised(listVolumes(node)) }),
+    "GET /volumes": async () => ({
+      volumes: await Promise.all((await promised(listVolumes(node))).map(withRestore)),
+    }),
     "POST /volumes": async (call) => {
-      const { sizeBytes = 0, ifUnused = false } = call.body;
-      const draft = { ...draftOf(call.body), sizeBytes, ifUnused };
+      const { sizeBytes = 0, ifUnused = false, restore } = call.body;
+      const draft = { ...draftOf(call.body), sizeBytes, ifUnused, restore };
       return (await run(call, ({ node, timeoutMs }) => createVolume(node, draft, timeoutMs))) ?? {};
     },
     "GET /volumes/:name": (call) =>
-      run(call, ({ node, name, timeoutMs }) => volumeStatus(node, name, timeoutMs)),
+      run(call, ({ node, name, timeoutMs }) => volumeStatus(node, name, timeoutMs)).then(
+        withRestore,
+      ),
     "DELETE /volumes/:name": (call) =>
       run(call, ({ node, name, timeoutMs }) =>
         deleteVolume(node, name, timeoutMs, call.query.get("snapshots") === "true"),
@@ -152,13 +164,21 @@ function handlersOf(node: VolumeNode, data: Uint8Array): LaneHandlers {
       edit(call, { kind: "resize", sizeBytes: call.body.sizeBytes ?? 0 }),
     "PUT /volumes/:name/data": async (call) => {
       const offset = bytesIn(call.query, "offset");
-      return jsonAnswer(200, await run(call, (asking) => writeBytes(asking, offset, data)));
+      const restore = call.query.get("restore");
+      return jsonAnswer(
+        200,
+        await run(call, (asking) => writeBytes(asking, offset, data, restore)),
+      );
     },
+    "POST /volumes/:name/finish-restore": (call) =>
+      run(call, (asking) => finishRestore(asking, call.body.restore)),
     "GET /volumes/:name/snapshots": (call) =>
       run(call, (asking) => listSnapshots(asking, call.query.get("space") === "true")),
     "POST /volumes/:name/flatten": (call) => run(call, flattenVolume),
-    "POST /volumes/:name/snapshots": (call) =>
-      run({ ...call, snapshot: call.body.name ?? "" }, takeSnapshot),
+    "POST /volumes/:name/snapshots": async (call) => {
+      await run(call, mustBeFinished);
+      return run({ ...call, snapshot: call.body.name ?? "" }, takeSnapshot);
+    },
     "DELETE /volumes/:name/snapshots/:snapshot": (call) => run(call, deleteSnapshot),
     "POST /volumes/:name/snapshots/:snapshot/rollback": (call) => run(call, rollBack),
     "POST /volumes/:name/snapshots/:snapshot/clone": (call) =>

@@ -6,6 +6,7 @@
 import { EngineError } from "../base/errors.ts";
 import { askCluster } from "../client/ask-in-turn.ts";
 import type { S3Ask } from "../client/s3.ts";
+import { UNFINISHED_TAG } from "../health/unfinished.ts";
 import {
   getOwnership,
   getPublicAccessBlock,
@@ -40,8 +41,6 @@ const SETTINGS: Record<
   tagging: ["tagging", getBucketTagging],
   publicAccessBlock: ["publicAccessBlock", getPublicAccessBlock],
 };
-/** The tag of a bucket that is being restored. Its value names the backup and the saved bucket. */
-const UNFINISHED_TAG = "cairn-unfinished-restore";
 const PRIVATE = element(
   "PublicAccessBlockConfiguration",
   leaf("IgnorePublicAcls", true),
@@ -83,24 +82,27 @@ export async function createLike(
 ): Promise<boolean> {
   const isPublic = bucket.isPublic && copy.keepsAccess;
   const headers = isPublic ? { "x-amz-acl": "public-read", [PUBLIC_OBJECTS_HEADER]: "true" } : {};
+  const tag = element("Tag", leaf("Key", UNFINISHED_TAG), leaf("Value", id));
   // Without a body, a request for a bucket that exists succeeds.
-  const body = element("CreateBucketConfiguration");
+  const body = element("CreateBucketConfiguration", element("Tags", tag));
+  let isResumed = false;
   try {
     await copy.gateway.run((client) =>
       client.headersOf({ method: "PUT", path: copy.name, headers, body }),
     );
   } catch (error) {
     if (!(error instanceof EngineError) || error.code !== "S3_CONFLICT") throw error;
-    if (await isUnfinished(copy, id)) return true;
-    throw new EngineError(
-      error.code,
-      `the bucket ${copy.name} exists: delete it, or name another with --as`,
-    );
+    isResumed = await isUnfinished(copy, id);
+    if (!isResumed)
+      throw new EngineError(
+        error.code,
+        `the bucket ${copy.name} exists: delete it, or name another with --as`,
+      );
   }
   await put(copy, "publicAccessBlock", { body: PRIVATE });
-  const tag = element("Tag", leaf("Key", UNFINISHED_TAG), leaf("Value", id));
+  // Releases before 0.4.0 pass over the tags of a new bucket.
   await put(copy, "tagging", { body: element("Tagging", element("TagSet", tag)) });
-  return false;
+  return isResumed;
 }
 
 async function isUnfinished({ gateway, name }: BucketCopy, id: string): Promise<boolean> {

@@ -1,17 +1,13 @@
 /**
- * Describes each backup for the rules of a prune: its time, its volumes and its buckets. A manifest
- * does not name the buckets, so they are looked up in the saved rows.
+ * Describes each backup for the rules of a prune: its time, and of what it has a complete copy.
  */
-import { compareBytes } from "../base/bytes.ts";
-import type { Put } from "../client/store-rows.ts";
-import { keyParts, prefixes } from "../s3/metadata/schema.ts";
-import { decodeBatch } from "../store/batch.ts";
-import { hasPrefix } from "./chunk-list.ts";
 import type { Blobs } from "./repository/blobs.ts";
-import { readList } from "./repository/lists.ts";
-import type { Manifest } from "./repository/manifest.ts";
 import { damageIn, type Repository } from "./repository/repository.ts";
-import type { Candidate } from "./repository/retention.ts";
+import { type Candidate, STORE_KEYS } from "./repository/retention.ts";
+import { savedContents } from "./rows.ts";
+
+const named = (kind: string, names: readonly string[] = []): string[] =>
+  names.map((name) => `${kind}:${name}`);
 
 const unlessDamaged = (error: unknown): null => {
   damageIn(error);
@@ -23,38 +19,19 @@ export async function candidatesIn(repository: Repository, blobs: Blobs): Promis
   const candidates: Candidate[] = [];
   for (const number of repository.numbers) {
     const manifest = await repository.manifest(number).catch(unlessDamaged);
-    const buckets = manifest && (await bucketsIn(blobs, manifest).catch(unlessDamaged));
-    candidates.push({
-      number,
-      timeMs: manifest && Date.parse(manifest.time),
-      holds: [
-        ...(manifest?.volumes ?? []).map(({ name }) => `volume:${name}`),
-        ...(buckets ?? []).map((name) => `bucket:${name}`),
-      ],
-      skipped: (manifest?.skipped ?? []).map((name) => `volume:${name}`),
-    });
+    const contents = manifest && (await savedContents(blobs, manifest).catch(unlessDamaged));
+    const skipped = [
+      ...named("volume", manifest?.skipped),
+      ...named("volume", contents?.unfinished.volumes),
+      ...named("bucket", contents?.unfinished.buckets),
+      ...(contents?.unfinished.imports.length ? [STORE_KEYS] : []),
+    ];
+    const holds = [
+      ...(manifest?.volumes ?? []).map(({ name }) => `volume:${name}`),
+      ...named("bucket", contents?.buckets),
+      ...(contents === null ? [] : [STORE_KEYS]),
+    ].filter((name) => !skipped.includes(name));
+    candidates.push({ number, timeMs: manifest && Date.parse(manifest.time), holds, skipped });
   }
   return candidates;
-}
-
-/** The pages are in the order of their keys, so a binary search finds the first that has a bucket. */
-async function bucketsIn(blobs: Blobs, { store, objects }: Manifest): Promise<string[]> {
-  if (objects.buckets === 0) return [];
-  const pages = await Array.fromAsync(readList(blobs, store.list));
-  const keysAt = async (at: number): Promise<Uint8Array[]> =>
-    (await Array.fromAsync(blobs.read(pages.slice(at, at + 1)))).flatMap((page) =>
-      (decodeBatch(page).batch as readonly Put[]).map(({ key }) => key),
-    );
-  let from = 0;
-  for (let to = pages.length; from < to; ) {
-    const middle = (from + to) >>> 1;
-    if ((await keysAt(middle)).every((key) => compareBytes(key, prefixes.bucket) < 0))
-      from = middle + 1;
-    else to = middle;
-  }
-  const names: string[] = [];
-  for (let at = from; at < pages.length && names.length < objects.buckets; at++)
-    for (const key of await keysAt(at))
-      if (hasPrefix(key, prefixes.bucket)) names.push(keyParts.name(key));
-  return names;
 }

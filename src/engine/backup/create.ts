@@ -5,6 +5,7 @@
 import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import { bytesFrom } from "../client/line-stream.ts";
+import { unfinishedProblems } from "../health/unfinished.ts";
 import { streamNode } from "../node/http/ask-node.ts";
 import { secretIdOf } from "../s3/api/keys.ts";
 import type { Span } from "../s3/chunks/reader.ts";
@@ -88,7 +89,7 @@ type Into = {
 async function save(
   source: Source,
   { repository, blobs, previous, recheck }: Into,
-  { skipped, allowsSameCluster, progress, note }: CreateOptions,
+  { skipped: unwanted, allowsSameCluster, progress, note }: CreateOptions,
 ): Promise<Manifest> {
   const [{ keys, target }, cluster, time] = [
     repository,
@@ -122,9 +123,12 @@ async function save(
         `${target.name} is in the cluster that is being saved, so it would be lost with it, and each backup would contain the earlier ones; choose another target, or pass --allow-same-cluster`,
       );
   });
-  const unknown = skipped.find((name) => !rows.volumes.some((map) => map.name === name));
+  const unknown = unwanted.find((name) => !rows.volumes.some((map) => map.name === name));
   if (unknown !== undefined)
     throw new EngineError("NOT_FOUND", `--skip-volume: no volume named ${JSON.stringify(unknown)}`);
+  for (const { text } of Object.values(unfinishedProblems(rows.unfinished)).flat())
+    note(`warning: ${text}; this backup does not count as a copy of that`);
+  const skipped = [...new Set([...unwanted, ...rows.unfinished.volumes])];
   const saveVolumes = await takeSnapshots(
     source,
     rows.volumes.filter(({ name }) => !skipped.includes(name)),

@@ -12,6 +12,7 @@ import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { sizeText } from "../base/text.ts";
 import type { Put } from "../client/store-rows.ts";
+import { UNFINISHED_ROWS, unfinishedProblems } from "../health/unfinished.ts";
 import { SECRET_FILE } from "../node/config/cluster-secret.ts";
 import { CONFIG_FILE, LOG_KEY_FILE, loadNode, type NodeConfig } from "../node/config/config.ts";
 import { createSeedFile } from "../node/config/identity-file.ts";
@@ -50,7 +51,7 @@ import type { Manifest } from "./repository/manifest.ts";
 import type { OpenBackup } from "./repository/repository.ts";
 import { RestoreJournal } from "./restore-journal.ts";
 import { restoreVolume } from "./restore-volume.ts";
-import { readRows } from "./rows.ts";
+import { readRows, savedContents } from "./rows.ts";
 import type { CarriedSettings } from "./settings.ts";
 import { carriedSettings } from "./settings.ts";
 
@@ -66,6 +67,11 @@ const LEFT_BEHIND = [
   prefixes.owed,
   prefixes.gcHold,
 ];
+
+/** The keys of an unfinished import are restored, so its mark is too. */
+const isCarried = (key: Uint8Array): boolean =>
+  hasPrefix(key, UNFINISHED_ROWS.importMarks) ||
+  !LEFT_BEHIND.some((prefix) => hasPrefix(key, prefix));
 
 /** After these the same command cannot succeed, or what it wrote cannot be trusted. */
 const FINAL: readonly ErrorCode[] = ["BACKUP_DAMAGED", "STORE_SYNC_FAILED", "STORE_CORRUPT"];
@@ -192,6 +198,8 @@ async function build(
   for (const text of carried.notes) options.note(text);
   for (const name of manifest.skipped)
     options.note(`the volume ${name} was left out of this backup`);
+  const { kv, s3 } = unfinishedProblems((await savedContents(backup.blobs, manifest)).unfinished);
+  for (const { text } of [...kv, ...s3]) options.note(`warning: in this backup, ${text}`);
   return { ...cluster, version };
 }
 
@@ -245,9 +253,7 @@ async function fillDisks(
   const pages = journal.step("pages");
   const advance = progress("keys and metadata", manifest.store.bytes);
   for await (const { rows, next } of readRows(blobs, manifest, advance, pages.position)) {
-    const batch = rows
-      .filter(({ key }) => !LEFT_BEHIND.some((prefix) => hasPrefix(key, prefix)))
-      .map(placed);
+    const batch = rows.filter(({ key }) => isCarried(key)).map(placed);
     if (batch.length === 0) continue;
     for (const { disk } of opened) await disk.write({ db: "replicated", batch });
     await pages.save(next);

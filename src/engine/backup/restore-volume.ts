@@ -5,16 +5,19 @@
 
 import { rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
+import { releaseOf, type VolumeAnswer } from "../admin/answers.ts";
 import { letGo } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { inOrder } from "../base/in-order.ts";
 import { askInTurn } from "../client/ask-in-turn.ts";
-import type { ClientCluster, ClientNode } from "../client/cluster.ts";
+import { askEach, type ClientCluster, type ClientNode } from "../client/cluster.ts";
 import { VolumeClient } from "../client/volume.ts";
-import { streamNode } from "../node/http/ask-node.ts";
+import { askNode, streamNode } from "../node/http/ask-node.ts";
 import { makeDurableFolder } from "../node/os/make-folder.ts";
+import { ASK_MS } from "../node/overview/gather.ts";
 import { stateFolder } from "../node/up/running-clusters.ts";
 import { defaultQuorum } from "../volume/map.ts";
+import { workIdOf } from "../volume/restoring.ts";
 import { dataOf, type Placed, START, type VolumePosition } from "./merged-layers.ts";
 import type { Progress } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
@@ -33,7 +36,11 @@ export type Destination = {
   note(text: string): void;
 };
 
-type Into = Destination & { readonly reuseName?: boolean };
+type Into = Destination & {
+  readonly reuseName?: boolean;
+  /** The ID under which the cluster knows the restore. Without one, the volume has no mark. */
+  readonly restore?: string | undefined;
+};
 
 /** For a cluster that no client can reach, so that a volume of this name is the restore's own. */
 export async function restoreVolume(
@@ -50,33 +57,66 @@ export async function restoreVolume(
     await client.ask("POST /volumes/:name/set", { name: saved.name, body: { exclusive: true } });
 }
 
+/** Leaves out the nodes of earlier releases, which know of no restore, unless it can only do without a mark. */
+async function withMark(
+  into: Into,
+  saved: SavedVolume,
+): Promise<Into & { readonly isMixed: boolean }> {
+  const answers = await askEach(into.cluster.nodes, (node) => askNode(node, "GET /status", ASK_MS));
+  const statuses = answers.flatMap(({ value }) => value ?? []);
+  const older = statuses.filter(({ knowsUnfinished }) => knowsUnfinished !== true);
+  const isMixed = older.length > 0;
+  if (isMixed)
+    into.note(`warning: nodes of an earlier release serve ${saved.name} before it is complete`);
+  // A leader of release 0.2.0 cannot store a mark.
+  if (isMixed && (older.length === statuses.length || older.some((each) => releaseOf(each) < 3)))
+    return { ...into, isMixed };
+  const nodes = answers
+    .filter(({ value }) => value === null || value.knowsUnfinished)
+    .map(({ node }) => node);
+  const restore = workIdOf(JSON.stringify([saved.sizeBytes, saved.layers]));
+  return { ...into, cluster: { ...into.cluster, nodes }, restore, isMixed };
+}
+
 /**
- * For a cluster in use. A restore that stops leaves the volume, with a journal on this machine. The
- * next run goes on only if nothing has written to the volume since. Otherwise it throws VOLUME_EXISTS.
+ * For a cluster in use. A restore that stops leaves the volume marked as unfinished, and its position in
+ * a journal on this machine. Without a journal that fits, the next run writes every block again. It throws
+ * VOLUME_EXISTS instead if a client may have written to the volume, or if that holds other data.
  */
 export async function restoreVolumeBeside(
   blobs: Blobs,
   saved: SavedVolume,
-  into: Into,
+  given: Into,
 ): Promise<void> {
   const { name } = saved;
+  let into = await withMark(given, saved);
   const client = new VolumeClient(into.cluster, into.timeoutMs);
   const { cluster } = await client.ask("GET /status", {});
   const path = join(stateFolder(), "restores", Bun.SHA256.hash(`${cluster} ${name}`, "hex"));
   type Entries = { stopped: VolumePosition & { readonly state: string } };
   const step = (await RestoreJournal.open<Entries>(path, saved)).step("stopped");
-  const stateNow = async (): Promise<string | null> => {
-    const found = (await client.list()).find((each) => each.name === name);
+  const find = async (): Promise<VolumeAnswer | undefined> =>
+    (await client.list()).find((each) => each.name === name);
+  const stateOf = (found: VolumeAnswer | undefined): string | null => {
     if (found === undefined || found.allocatedBytes === null) return null;
     const stamps = found.mirrors.map(({ prefix }) => prefix);
     const newest = stamps.sort(new Intl.Collator("en", { numeric: true }).compare).at(-1);
-    return `${found.allocatedBytes} bytes at ${newest}`;
+    return `${found.allocatedBytes} bytes at ${newest}${found.isUnfinished ? ", marked" : ""}`;
   };
+  const before = await find();
   let position: VolumePosition = START;
-  if (step.position !== undefined && step.position.state === (await stateNow())) {
+  if (step.position !== undefined && step.position.state === stateOf(before)) {
     position = step.position;
-    into.note(`going on with the unfinished restore of ${name}`);
-  } else await create(client, saved, into);
+    // An earlier release began it without a mark.
+    if (!before?.isUnfinished) into = { ...into, restore: undefined };
+  } else if (before?.isUnfinished && into.isMixed)
+    throw new EngineError(
+      "VOLUME_EXISTS",
+      `a client may have written to the unfinished volume ${name}: delete it`,
+    );
+  else await create(client, saved, into);
+  if (before !== undefined) into.note(`going on with the unfinished restore of ${name}`);
+  const { restore } = into;
   await rm(path, { force: true }).catch(() => {});
   try {
     await fill(blobs, saved, into, {
@@ -88,8 +128,12 @@ export async function restoreVolumeBeside(
     if (saved.exclusive)
       await client.ask("POST /volumes/:name/set", { name, body: { exclusive: true } });
   } catch (error) {
+    const found = await find().catch(() => undefined);
+    // Another run may have finished the volume, or the operator replaced it.
+    const isTaken = error instanceof EngineError && error.code === "VOLUME_EXISTS";
+    if (restore !== undefined && (isTaken || !found?.isUnfinished)) throw error;
     const keep = async (): Promise<boolean> => {
-      const state = await stateNow();
+      const state = stateOf(found);
       const isDamage = error instanceof EngineError && error.code === "BACKUP_DAMAGED";
       if (state === null || position.offset === 0 || isDamage) return false;
       await makeDurableFolder(dirname(path), 0o700);
@@ -106,6 +150,13 @@ export async function restoreVolumeBeside(
         .catch(() => into.note(`the volume ${name} is incomplete: delete it`));
     throw error;
   }
+  if (restore === undefined) return;
+  await askInTurn(into.cluster, {
+    timeoutMs: into.timeoutMs,
+    tryNext: PASSING,
+    ask: (node, leftMs) =>
+      askNode(node, "POST /volumes/:name/finish-restore", leftMs, { name, body: { restore } }),
+  });
 }
 
 async function create(client: VolumeClient, saved: SavedVolume, into: Into): Promise<void> {
@@ -115,7 +166,15 @@ async function create(client: VolumeClient, saved: SavedVolume, into: Into): Pro
   const isDefault = saved.writeQuorum === defaultQuorum(saved.mirrors);
   const writeQuorum = isDefault ? defaultQuorum(mirrors) : Math.min(saved.writeQuorum, mirrors);
   await client.ask("POST /volumes", {
-    body: { name, sizeBytes, mirrors, writeQuorum, answer, reuseName: into.reuseName },
+    body: {
+      name,
+      sizeBytes,
+      mirrors,
+      writeQuorum,
+      answer,
+      reuseName: into.reuseName,
+      restore: into.restore,
+    },
   });
   if (mirrors < saved.mirrors)
     into.note(
@@ -126,13 +185,13 @@ async function create(client: VolumeClient, saved: SavedVolume, into: Into): Pro
 async function fill(
   blobs: Blobs,
   saved: SavedVolume,
-  { cluster, timeoutMs, progress }: Destination,
+  { cluster, timeoutMs, progress, restore }: Into,
   step: Step<VolumePosition>,
 ): Promise<void> {
   const advance = progress(`volume ${saved.name}`);
   let usual: ClientNode | null = null;
   const write = async ({ offset, data, position }: Placed): Promise<VolumePosition> => {
-    const asked = { name: saved.name, query: { offset }, body: data };
+    const asked = { name: saved.name, query: { offset, restore }, body: data };
     const ask = async (node: ClientNode): Promise<void> => {
       for await (const _ of streamNode(node, "PUT /volumes/:name/data", timeoutMs, asked));
       usual = node;

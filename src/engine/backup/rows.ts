@@ -3,8 +3,9 @@
  * a change to one row leaves the other pages as they were.
  */
 
-import { equalBytes } from "../base/bytes.ts";
+import { compareBytes, equalBytes } from "../base/bytes.ts";
 import { batchesFrom, type Put } from "../client/store-rows.ts";
+import { UNFINISHED_ROWS, type Unfinished, unfinishedIn } from "../health/unfinished.ts";
 import { registerRecord } from "../paxos/services/register.ts";
 import { keyParts, prefixes, secretRow } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
@@ -32,6 +33,11 @@ const REGISTERS = replicatedKeys.register(new Uint8Array(0));
 /** A longer key is that of a term. */
 const REGISTER = replicatedKeys.register(new Uint8Array(8));
 
+const TELLING = Object.values(UNFINISHED_ROWS);
+
+const unfinishedAmong = (rows: readonly Put[]): Unfinished =>
+  unfinishedIn((prefix) => rows.filter(({ key }) => hasPrefix(key, prefix)));
+
 /** What the rest of a backup needs to know of the rows. */
 export type SavedRows = {
   readonly store: Manifest["store"];
@@ -39,6 +45,7 @@ export type SavedRows = {
   readonly objectCount: number;
   readonly chunks: ChunkList;
   readonly volumes: readonly VolumeMap[];
+  readonly unfinished: Unfinished;
   /** Whether the log has a checkpoint. */
   readonly hasLog: boolean;
   /** The cluster secret that they are sealed with, if they name one. */
@@ -62,9 +69,12 @@ export const saveRows = (
       secretId: null as string | null,
     };
     const chunks = new ChunkList();
+    const telling: Put[] = [];
     const note = ({ key, value }: Put): void => {
       if (hasPrefix(key, KV)) return void store.keys++;
       chunks.note(key, value);
+      if (TELLING.some((prefix) => hasPrefix(key, prefix)))
+        telling.push({ op: "put", key: new Uint8Array(key), value: new Uint8Array(value) });
       if (hasPrefix(key, prefixes.current)) {
         found.objectCount++;
         onObject(keyParts.currentKey(key));
@@ -93,7 +103,7 @@ export const saveRows = (
       if (page.length > 0) yield blobs.putContent(encodeBatch(page, null));
     }
     const list = await writeList(blobs, pages());
-    return { store: { ...store, list }, chunks, ...found };
+    return { store: { ...store, list }, chunks, unfinished: unfinishedAmong(telling), ...found };
   });
 
 /** The saved rows from page `first` on, in key order and in batches that suit one commit. `next` is the page after each. */
@@ -117,4 +127,40 @@ export async function* readRows(
     bytes = 0;
   }
   yield { rows, next };
+}
+
+/** The buckets of a backup, and what was unfinished when it was made. A manifest names neither. */
+export async function savedContents(
+  blobs: Blobs,
+  { store }: Manifest,
+): Promise<{ readonly buckets: string[]; readonly unfinished: Unfinished }> {
+  const pages = await Array.fromAsync(readList(blobs, store.list));
+  const read = new Map<number, Promise<Put[]>>();
+  const rowsAt = (at: number): Promise<Put[]> =>
+    read.getOrInsertComputed(at, async () =>
+      (await Array.fromAsync(blobs.read(pages.slice(at, at + 1)))).flatMap(
+        (page) => decodeBatch(page).batch as readonly Put[],
+      ),
+    );
+  const found: Put[] = [];
+  for (const prefix of TELLING) {
+    // The pages are in the order of their keys, so a binary search finds the first with the prefix.
+    let from = 0;
+    for (let to = pages.length; from < to; ) {
+      const middle = (from + to) >>> 1;
+      if ((await rowsAt(middle)).every(({ key }) => compareBytes(key, prefix) < 0))
+        from = middle + 1;
+      else to = middle;
+    }
+    for (let at = from; at < pages.length; at++) {
+      const rows = await rowsAt(at);
+      found.push(...rows.filter(({ key }) => hasPrefix(key, prefix)));
+      if (found.at(-1) !== rows.at(-1)) break;
+    }
+  }
+  const buckets = found.filter(({ key }) => hasPrefix(key, prefixes.bucket));
+  return {
+    buckets: buckets.map(({ key }) => keyParts.name(key)),
+    unfinished: unfinishedAmong(found),
+  };
 }

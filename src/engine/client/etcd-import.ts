@@ -1,6 +1,7 @@
 /**
  * Copies a running etcd into the store, as of one revision (docs/store.md).
  */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { concatBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
@@ -9,11 +10,13 @@ import { commands, type Entry, IMPORT_COUNT_MAX, type KvCommand } from "../kv/co
 import { int64, type Message } from "../kv/etcd/proto.ts";
 import { bigOf, bytesOf, numberOf } from "../kv/etcd/requests.ts";
 import { askNode } from "../node/http/ask-node.ts";
+import { workIdOf } from "../volume/restoring.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../wire/paxos-messages.ts";
 import { askInTurn, MAYBE_DONE } from "./ask-in-turn.ts";
 import type { ClientCluster } from "./cluster.ts";
 import { inParts } from "./etcd.ts";
 import type { EtcdSource } from "./etcd-source.ts";
+import { markImport } from "./import-mark.ts";
 
 const ZERO = Uint8Array.of(0);
 /** A page this long stays below a gigabyte, even if all its values fill a request of the default size. */
@@ -122,6 +125,9 @@ export async function importEtcd(
   };
   const { pages, revision: sourceRevision } = await pagesOf(source);
   const since = await send({ kind: "begin-import", revision: sourceRevision });
+  // Each import from etcd begins with an empty store, so it replaces any earlier one.
+  const id = workIdOf("etcd");
+  const isMarked = (await markImport(cluster, timeoutMs, { id, hasEnded: false })) !== null;
   const ttls = new Map<bigint, number>();
   const leasesOf = (ids: readonly bigint[]): { id: bigint; ttlSeconds: number }[] =>
     [...new Set(ids)].flatMap((id) =>
@@ -171,6 +177,7 @@ export async function importEtcd(
     await inParts(leasesOf(others.slice(at, at + IMPORT_COUNT_MAX)), async (leases) => {
       revision = await send({ kind: "import", since, leases, entries: [] });
     });
+  if (isMarked) await markImport(cluster, timeoutMs, { id, hasEnded: true });
   const leases = [...ttls.values()].filter((ttl) => ttl > 0).length;
   return { imported, leases, expired, sourceRevision, revision };
 }

@@ -18,6 +18,7 @@ import {
   type SeenNode,
   seenIn,
 } from "./members.ts";
+import { hasFewMirrors } from "./mirror-count.ts";
 import type {
   EventOverview,
   LogOverview,
@@ -41,6 +42,7 @@ import {
 } from "./quorums.ts";
 import type { Gathered, S3Counts } from "./reports.ts";
 import { signingOf } from "./signing.ts";
+import { unfinishedProblems } from "./unfinished.ts";
 import { zonesOf } from "./zones.ts";
 
 const VOLUMES_MAX = 100;
@@ -78,17 +80,19 @@ export function examine(gathered: Gathered, time: Date): Assessment {
   const of = (service: Service): JudgedQuorum[] =>
     quorums.filter((each) => each.service === service);
   const log = assessLog(seen, logStatus, of("log"));
+  const unfinished = gathered.unfinished && unfinishedProblems(gathered.unfinished);
   const verdicts = {
-    kv: assessKv(seen, of("kv")),
+    kv: degradedBy(assessKv(seen, of("kv")), unfinished?.kv),
     log,
-    volumes: assessVolumes(seen, volumes, of("volumes")),
-    s3: assessS3(seen, s3, isS3Unknown, of("s3")),
+    volumes: degradedBy(assessVolumes(seen, volumes, of("volumes")), unfinished?.volumes),
+    s3: degradedBy(assessS3(seen, s3, isS3Unknown, of("s3")), unfinished?.s3),
   };
   const problems = [
     ...nodeProblems(seen, time),
     ...clockProblems(gathered.reports),
     ...Object.values(verdicts).flatMap((verdict) => verdict.problems),
   ];
+  if (leader !== null && unfinished === null) problems.push(UNFINISHED_UNKNOWN);
   if (leader !== null && problems.length === 0) problems.push(...unexplained(verdicts));
   const zones = zonesOf({ seen, quorums, log: logStatus, s3: gathered.s3, volumes });
   const reserved = reservationSeenBy(nodes);
@@ -118,6 +122,9 @@ export function examine(gathered: Gathered, time: Date): Assessment {
           .map(({ name }) => name),
       })) ?? null,
     volumeCount: volumes?.length ?? 0,
+    fewMirrors: (volumes ?? [])
+      .filter(({ mirrors }) => hasFewMirrors(mirrors.length, nodes.length))
+      .map(({ name }) => name),
     s3,
     lastBackup:
       nodes
@@ -130,6 +137,19 @@ export function examine(gathered: Gathered, time: Date): Assessment {
     events: eventsOf(nodes),
   };
   return { overview, problems, quorums, brokenLinks, nodes, isS3Unknown };
+}
+
+const UNFINISHED_UNKNOWN: Problem = {
+  check: "health",
+  node: null,
+  text: "no node could say whether a restore or an import is unfinished",
+  fix: "if that lasts, read the nodes' event logs",
+};
+
+function degradedBy(verdict: Verdict, problems: readonly Problem[] = []): Verdict {
+  if (problems.length === 0) return verdict;
+  const state = verdict.state === "unavailable" ? verdict.state : "degraded";
+  return { ...verdict, state, problems: [...verdict.problems, ...problems] };
 }
 
 /** Reports that contradict each other can fail a service without naming a cause. */

@@ -88,6 +88,8 @@ export type Overview = {
   /** Unhealthy ones first, and cut off after a limit. Null if no node could list them. */
   readonly volumes: readonly VolumeOverview[] | null;
   readonly volumeCount: number;
+  /** The volumes with fewer than three mirrors, in a cluster that has room for three. That is no problem. */
+  readonly fewMirrors: readonly string[];
   readonly s3: S3Overview | null;
   /** When the newest finished backup began, in ISO 8601. Null if no node that answered knows of one. */
   readonly lastBackup: string | null;

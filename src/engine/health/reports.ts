@@ -37,6 +37,8 @@ export type Gathered = {
   /** These two come from one ready node. Release 0.1.0 has no volumes, and no S3. */
   readonly volumes: readonly VolumeAnswer[] | null;
   readonly s3: S3Counts | "none" | null;
+  /** Left out if no ready node runs a release that tells. */
+  readonly unfinished?: AnswerTo<"GET /unfinished"> | null | undefined;
 };
 
 /** The node runs, but the caller's token or trusted certificates do not fit it. */

@@ -71,7 +71,15 @@ export function statusOf({
 }: NodeView): Sent<
   Omit<
     typeof nodeStatus,
-    "security" | "descriptors" | "secret" | "backup" | "disks" | "isFinalized" | "run" | "reserved"
+    | "security"
+    | "descriptors"
+    | "secret"
+    | "backup"
+    | "disks"
+    | "isFinalized"
+    | "run"
+    | "reserved"
+    | "knowsUnfinished"
   >
 > {
   return {

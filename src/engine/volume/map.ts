@@ -20,7 +20,7 @@ export const ANSWER_MODES = ["window", "applied", "durable"] as const;
 export const VOLUME_NAME = /^[a-z0-9][a-z0-9._-]{0,63}$/;
 /** 8 TiB: block numbers fit in 31 bits. */
 const SIZE_BYTES_MAX = 2 ** 43;
-const DEFAULT_MIRRORS = 3;
+export const DEFAULT_MIRRORS = 3;
 export const DEFAULT_ANSWER = "applied";
 export const NO_HOLDER: Access = { holder: "", detached: [] };
 

@@ -21,13 +21,15 @@ function* ask({ host }: Asker, request: Request): Task<boolean | null> {
   return answer.kind === "volume.name" ? answer.isRetired : null;
 }
 
-/** Without a Paxos quorum it goes by this node's replica. True if even that cannot be read. */
+/** Whether a name is retired. Without a Paxos quorum it goes by this node's replica, and is null if that cannot be read. */
+export function* lookUpName(node: Asker, name: string, local: boolean): Task<boolean | null> {
+  const found = yield* ask(node, { kind: "volume.name-req", local, name });
+  return found ?? (local ? null : yield* lookUpName(node, name, true));
+}
+
+/** A name that cannot be looked up counts as retired. */
 export function* isRetired(node: Asker, name: string): Task<boolean> {
-  return (
-    (yield* ask(node, { kind: "volume.name-req", local: false, name })) ??
-    (yield* ask(node, { kind: "volume.name-req", local: true, name })) ??
-    true
-  );
+  return (yield* lookUpName(node, name, false)) ?? true;
 }
 
 /** Whether some member has a client of the volume, or had one that did not close its connection. */

@@ -2,6 +2,7 @@
  * What an operator can ask any node about volumes. Maps are created and deleted through Paxos,
  * and changed there until their first use. Everything else is sent to the volume's owner, waiting through a takeover if there is one.
  */
+
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { sleep } from "../host/host.ts";
@@ -25,6 +26,7 @@ import { clearAttachments, hasAttachments, isRetired } from "./names.ts";
 import type { VolumeNode } from "./node.ts";
 import { byMirrors, byOwners, obstacleTo, type Presences } from "./placement.ts";
 import { isUp } from "./releases.ts";
+import { beginRestore, isRestoring, isUnfinished } from "./restoring.ts";
 import { mapStatus, unusedStatus, type VolumeStatus } from "./status.ts";
 
 /** Longer than a takeover: a volume that is suspended only for that is not reported as such. */
@@ -32,10 +34,18 @@ const STATUS_MS = 4_000;
 /** For the record of a client that has just left to be cleared. */
 const LEAVE_MS = 500;
 
-/** Throws VOLUME_EXISTS, VOLUME_NAME_RETIRED, UNAVAILABLE. With `ifUnused`, returns null instead if any volume was ever created. */
+/**
+ * Throws VOLUME_EXISTS, VOLUME_NAME_RETIRED, UNAVAILABLE. Returns null and creates nothing with `ifUnused`
+ * if any volume was ever created, and with `restore` if that restore has left the volume unfinished.
+ */
 export function* createVolume(
   node: VolumeNode,
-  draft: VolumeDraft & { ifUnused?: boolean; reusesName?: boolean; tree?: Tree },
+  draft: VolumeDraft & {
+    ifUnused?: boolean;
+    reusesName?: boolean;
+    tree?: Tree;
+    restore?: string | undefined;
+  },
   timeoutMs: number,
 ): Task<VolumeStatus | null> {
   const { host } = node;
@@ -46,6 +56,10 @@ export function* createVolume(
     timeoutMs,
   );
   if (draft.ifUnused === true && isUsed) return null;
+  const { restore } = draft;
+  const before = maps.find(({ name }) => name === draft.name);
+  if (restore !== undefined && before && (yield* isRestoring({ node, timeoutMs }, before, restore)))
+    return null;
   const presences = yield* node.releases.survey();
   const { places } = host.layout();
   const map = placed(
@@ -56,7 +70,12 @@ export function* createVolume(
   );
   const { name } = map;
   const exists = new EngineError("VOLUME_EXISTS", `a volume named ${name} exists already`);
-  if (maps.some((each) => each.name === name)) throw exists;
+  if (restore !== undefined && before && (yield* isUnfinished(node, before)))
+    throw new EngineError(
+      "VOLUME_EXISTS",
+      `${name} is an unfinished restore of another backup: name that one with --backup, or delete the volume`,
+    );
+  if (before !== undefined) throw exists;
   const obstacle = obstacleTo(map, presences);
   if (obstacle !== null)
     throw new EngineError("UNAVAILABLE", `${name} could not be opened: ${obstacle}`);
@@ -74,6 +93,7 @@ export function* createVolume(
       timeoutMs,
     );
   }
+  if (restore !== undefined) yield* beginRestore({ node, timeoutMs }, map, restore);
   const { map: found } = yield* askPaxos(
     node,
     { kind: "volume.create", map },

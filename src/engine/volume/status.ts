@@ -45,6 +45,8 @@ export type VolumeStatus = {
   readonly snapshotCount: number;
   /** For a clone: `VOLUME:SNAPSHOT`. */
   readonly origin: string | null;
+  /** Its restore has not ended, so no client can open it. Only a list or a status of the admin port tells. */
+  readonly isUnfinished: true | undefined;
   /** Why it is suspended. */
   readonly reason: string | null;
   readonly window: { bytes: number; bytesMax: number; count: number; notDurableBytes: number };
@@ -87,6 +89,7 @@ export function mapStatus(
     exclusive: map.exclusive ?? null,
     snapshotCount: snapshots.filter((each) => !isOfBackup(each)).length,
     origin: origin && `${origin.volumeName}:${origin.snapshotName}`,
+    isUnfinished: undefined,
     reason,
     window: { bytes: 0, bytesMax: limits.windowBytes, count: 0, notDurableBytes: 0 },
     mirrors: map.mirrors.map((row) => ({

@@ -6,6 +6,16 @@ const MISSING = [FILE, "a missing report is no good news"] as const;
 
 export const healthMutants: readonly Mutant[] = [
   {
+    name: "health.lost-disk-is-no-refill",
+    test: ["s3/chunk-disks.test.ts", "says that it is refilling"],
+    edits: [["s3/chunks/node", "return «ports.diskChanges() !== this.disksSeen.audited»", "false"]],
+  },
+  {
+    name: "health.unfinished-unknown-is-none",
+    test: [FILE, "tells what is unfinished"],
+    edits: [["health/assess", "&& «unfinished === null»", "false"]],
+  },
+  {
     name: "health.stale-mirror-counted",
     test: [FILE, "a mirror that is stale"],
     edits: [["health/quorums", '&& «each.state === "clean" && !each.reason»', "true"]],

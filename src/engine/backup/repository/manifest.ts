@@ -57,7 +57,7 @@ export type Manifest = {
     readonly list: BlobList;
   };
   readonly volumes: readonly SavedVolume[];
-  /** The volumes that were left out on request. */
+  /** The volumes that were left out, on request or because their restore had not finished. */
   readonly skipped: readonly string[];
 };
 

@@ -13,6 +13,9 @@ const PERIODS = {
   monthly: (ms: number): number => 12 * new Date(ms).getUTCFullYear() + new Date(ms).getUTCMonth(),
 } as const;
 
+/** The name under which the keys of the store count as one copy. */
+export const STORE_KEYS = "store:keys";
+
 export type Policy = Readonly<Record<"last" | keyof typeof PERIODS, number>> & {
   /** The volumes and buckets whose last copy may go, as `KIND:NAME`. */
   readonly dropped: readonly string[];
@@ -24,7 +27,7 @@ export type Candidate = {
   readonly number: number;
   /** Null if its manifest is damaged. */
   readonly timeMs: number | null;
-  /** Its volumes and buckets, and those that it left out on purpose, as `KIND:NAME`. */
+  /** Its complete copies, and what it left out on purpose or found unfinished, as `KIND:NAME`. */
   readonly holds: readonly string[];
   readonly skipped: readonly string[];
 };

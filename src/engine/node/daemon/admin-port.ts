@@ -68,6 +68,7 @@ import { amend, formatObstacle, layoutOf } from "./member-routes.ts";
 import type { Monitor } from "./monitor.ts";
 import { Readiness } from "./readiness.ts";
 import type { Reservations } from "./reservations.ts";
+import { unfinishedHandlers } from "./unfinished-routes.ts";
 import type { Zones } from "./zones.ts";
 
 /** What the admin port needs of the daemon. Null parts are not open yet. */
@@ -157,6 +158,7 @@ export function adminView(parts: AdminParts): AdminView {
       disks: parts.dataDisks.status(),
       isFinalized: parts.finalizer?.status() ?? null,
       run: parts.boot,
+      knowsUnfinished: true,
       reserved: parts.isClosing ? null : (parts.reservations?.status() ?? null),
     }),
     revisions: () => open(parts.etcd).store,
@@ -241,6 +243,7 @@ export function adminView(parts: AdminParts): AdminView {
       ...volumeHandlers((call) => open(parts.volumes, "volume service").answer(call)),
       ...s3Handlers(s3),
       ...backups.handlers,
+      ...unfinishedHandlers(() => open(parts.replica)),
     },
   };
   const view: AdminView = Object.assign(accessOf(config.node, config.node.listen.admin), own);

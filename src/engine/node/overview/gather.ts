@@ -14,13 +14,18 @@ import { answerIn, asFailure, type Callee, type Reply, refusalIn } from "../http
 /** A node that runs answers within milliseconds, and lists volumes within about a second. */
 export const ASK_MS = 3_000;
 
-type Report = `GET /${"status" | "events" | "peers" | "volumes" | "s3/status" | "doctor"}`;
+type Report =
+  `GET /${"status" | "events" | "peers" | "volumes" | "s3/status" | "doctor" | "unfinished"}`;
 
 export type Source = Callee & {
   /** Throws an EngineError if no response arrives. */
   get(route: Report | "GET /metrics"): Promise<Reply>;
 };
-type Ready = { readonly source: Source; readonly release: number };
+type Ready = {
+  readonly source: Source;
+  readonly release: number;
+  readonly knowsUnfinished: boolean;
+};
 
 export async function gather(sources: readonly Source[]): Promise<Gathered> {
   const answers = await Promise.all(
@@ -40,15 +45,21 @@ export async function gather(sources: readonly Source[]): Promise<Gathered> {
   const ready = own
     .toSorted((a, b) => isLeader(b) - isLeader(a))
     .flatMap(({ source, report: { status } }) =>
-      status?.ready ? { source, release: releaseOf(status) } : [],
+      status?.ready
+        ? { source, release: releaseOf(status), knowsUnfinished: status.knowsUnfinished === true }
+        : [],
     );
   const able = ready.filter(({ release }) => release >= 2);
   if (able.length === 0 && ready.length > 0) return { reports, volumes: [], s3: "none" };
-  const [volumes, s3] = await Promise.all([
+  const knowing = ready.filter(({ knowsUnfinished }) => knowsUnfinished);
+  const [volumes, s3, unfinished] = await Promise.all([
     fromAny(able, async ({ source }) => (await read(source, "GET /volumes")).volumes),
     fromAny(able, s3CountsOf),
+    knowing.length === 0
+      ? undefined
+      : fromAny(knowing, ({ source }) => read(source, "GET /unfinished")),
   ]);
-  return { reports, volumes, s3 };
+  return { reports, volumes, s3, unfinished };
 }
 
 export const read = async <R extends Report>(source: Source, route: R): Promise<AnswerTo<R>> =>

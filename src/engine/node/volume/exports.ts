@@ -4,9 +4,10 @@
  * Opening a volume waits for its owner, through a takeover if there is one. This node's gateway then
  * serves the client, unless the owner runs a release that needs a relay.
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
-import { Scope, type Task, until } from "../../host/task.ts";
+import { allOf, Scope, type Task, until } from "../../host/task.ts";
 import type { Connection } from "../../volume/attach/connection.ts";
 import { askExtents, snapshotDisk } from "../../volume/layers/snapshot-disk.ts";
 import { readySnapshots } from "../../volume/layers/tree.ts";
@@ -17,6 +18,7 @@ import type { Export, Refusal, Terms } from "../../volume/nbd/handshake.ts";
 import type { Transport } from "../../volume/nbd/output.ts";
 import { Session, type SessionOptions } from "../../volume/nbd/session.ts";
 import type { VolumeNode } from "../../volume/node.ts";
+import { isUnfinished, unfinishedText } from "../../volume/restoring.ts";
 import type { Request, RequestOf } from "../../wire/messages.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { Channel } from "../link/channel.ts";
@@ -61,6 +63,8 @@ export class Exports {
   /** By the id of their volume. */
   private readonly relays = new Map<Relay, number>();
   private readonly relayed = new Set<Session>();
+  /** The ids of volumes that are known to be complete. They stay so, also while the store cannot be read. */
+  private readonly complete = new Set<number>();
 
   constructor(node: VolumeNode, dial: Dial, addressOf: (node: NodeId) => string) {
     this.node = node;
@@ -79,7 +83,9 @@ export class Exports {
 
   *list(): Task<VolumeExport[]> {
     yield* until((done) => this.node.refresh(done));
-    return this.node.maps().map((map) => exportOf(map, null));
+    const maps = this.node.maps();
+    const refusals = yield* allOf(maps.map((map) => this.refusalOfUnfinished(map)));
+    return maps.filter((_, at) => refusals[at] === null).map((map) => exportOf(map, null));
   }
 
   /** The empty name is the oldest volume, until a volume that it has meant is deleted. */
@@ -95,6 +101,8 @@ export class Exports {
         // The name is retired before the volume is deleted, so it is looked up after the maps.
         if (volume === "" && (yield* isRetired(this.node, "")))
           return unknown("the default volume was deleted; name the volume that you want");
+        const refusal = yield* this.refusalOfUnfinished(map);
+        if (refusal !== null) return refusal;
         if (snapshot !== undefined)
           return mirror === null
             ? snapshotExport(map, snapshot)
@@ -196,6 +204,16 @@ export class Exports {
       if (this.node.watches.get(id)?.map.epoch !== relay.epoch) relay.close();
       if (relay.state === "closed") this.relays.delete(relay);
     }
+  }
+
+  private *refusalOfUnfinished(map: VolumeMap): Task<Refusal | null> {
+    if (this.complete.has(map.id)) return null;
+    const found = yield* isUnfinished(this.node, map);
+    if (found === null) return notNow("this node cannot read its store now");
+    if (found) return notNow(`${unfinishedText(map.name)}; see \`cairn doctor\``);
+    for (const id of this.complete) if (this.node.mapOf(id) === undefined) this.complete.delete(id);
+    this.complete.add(map.id);
+    return null;
   }
 
   /** A loopback address names a different host on each machine. */

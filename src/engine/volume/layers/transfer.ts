@@ -2,6 +2,7 @@
  * Blocks for a backup, which has no NBD port: those of a snapshot to save, which of them have
  * changed, and writes to put them back.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import { allOf, type Task, until } from "../../host/task.ts";
@@ -16,6 +17,7 @@ import {
 } from "../../wire/volume-messages.ts";
 import { findMap } from "../asking.ts";
 import { type IoError, WRITE_BLOCKS_MAX } from "../disk.ts";
+import { isRestoring, notRestoring } from "../restoring.ts";
 import { dataOffset, type Range } from "../runs.ts";
 import { momentOf } from "./descent.ts";
 import { type Asking, findSnapshot } from "./operator.ts";
@@ -112,11 +114,17 @@ export function* changedRanges(
   return { ranges, isFull: since === null, next };
 }
 
-/** Writes as a client of its own, and flushes. */
-export function* writeBytes(asking: Asking, offset: number, data: Uint8Array): Task<object> {
+/** Writes as a client of its own, and flushes. With `restore`, it writes only while that is unfinished. */
+export function* writeBytes(
+  asking: Asking,
+  offset: number,
+  data: Uint8Array,
+  restore: string | null = null,
+): Task<object> {
   const { node, name, timeoutMs } = asking;
   const { host } = node;
   const map = yield* findMap(node, name);
+  if (restore !== null && !(yield* isRestoring(asking, map, restore))) throw notRestoring(name);
   const pieces = piecesOf(offset, data.length, map.sizeBytes, WRITE_BLOCKS_MAX);
   const gateway = node.gatewayOf(map);
   const connection = gateway.join("admin port", "admin");

@@ -1,0 +1,33 @@
+/**
+ * Tells the cluster that an import has begun, and that it has ended (docs/design/backup.md).
+ */
+import { EngineError } from "../base/errors.ts";
+import { asFailure, askNode, OlderRelease } from "../node/http/ask-node.ts";
+import { askInTurn, MAYBE_DONE } from "./ask-in-turn.ts";
+import type { ClientCluster } from "./cluster.ts";
+
+type Import = { readonly id: string; readonly hasEnded: boolean };
+
+/** Returns whether the import was unfinished before, or null if no node that answers can mark it. */
+export function markImport(
+  cluster: ClientCluster,
+  timeoutMs: number,
+  body: Import,
+): Promise<boolean | null> {
+  const unable = new Set<string>();
+  return askInTurn(cluster, {
+    timeoutMs,
+    tryNext: MAYBE_DONE,
+    async ask(node, leftMs) {
+      const said = await askNode(node, "POST /unfinished/import", leftMs, { body }).catch(
+        asFailure,
+      );
+      if (!(said instanceof EngineError)) return said.wasUnfinished;
+      // An earlier release refuses an application's token for a route that it does not know.
+      if (!(said instanceof OlderRelease) && said.code !== "NOT_ALLOWED") throw said;
+      const wereAllAsked = unable.has(node.id) || unable.add(node.id).size === cluster.nodes.length;
+      if (wereAllAsked && !body.hasEnded) return null;
+      throw new EngineError("UNAVAILABLE", said.message);
+    },
+  });
+}

@@ -1,0 +1,101 @@
+/**
+ * The restores and imports that have not ended (docs/design/backup.md), as the rows of a store or of a
+ * backup tell them, and the problems that they are to the health model. Pure.
+ */
+import { equalBytes, fromUtf8 } from "../base/bytes.ts";
+import { counted } from "../base/text.ts";
+import type { Row } from "../s3/metadata/rows.ts";
+import {
+  bucketRow,
+  keyParts,
+  type Pairs,
+  prefixes,
+  rowKeys,
+  settingRow,
+} from "../s3/metadata/schema.ts";
+import { replicatedKeys } from "../store/keys.ts";
+import { unfinishedText, VOLUME_MARK } from "../volume/restoring.ts";
+import { mapRow } from "../volume/stored-map.ts";
+import type { Problem, Service } from "./overview.ts";
+
+/** The tag of a bucket that is being restored. Its value names the backup and the saved bucket. */
+export const UNFINISHED_TAG = "cairn-unfinished-restore";
+/** This and an import's ID make its mark, which is stored as those of volumes are. */
+export const IMPORT_MARK = "!import:";
+
+/** The prefixes of all rows that `unfinishedIn` reads. */
+export const UNFINISHED_ROWS = {
+  buckets: prefixes.bucket,
+  settings: prefixes.setting,
+  maps: replicatedKeys.volumeMap(""),
+  volumeMarks: replicatedKeys.volumeRetired(VOLUME_MARK),
+  importMarks: replicatedKeys.volumeRetired(IMPORT_MARK),
+};
+const SETTING_NAME_AT = prefixes.setting.length + 8;
+const TAGGING = rowKeys.setting(0, "tagging").subarray(SETTING_NAME_AT);
+
+/** Volumes and buckets by name, and imports by ID. */
+export type Unfinished = Readonly<Record<"volumes" | "buckets" | "imports", readonly string[]>>;
+export type RowsUnder = (prefix: Uint8Array) => Iterable<Row>;
+
+export function unfinishedIn(rowsUnder: RowsUnder): Unfinished {
+  const marks = (prefix: Uint8Array): string[] =>
+    Array.from(rowsUnder(prefix), ({ key }) => fromUtf8(key.subarray(prefix.length)));
+  const marked = marks(UNFINISHED_ROWS.volumeMarks);
+  const volumes = Array.from(
+    rowsUnder(UNFINISHED_ROWS.maps),
+    ({ value }) => mapRow.decode(value).map,
+  )
+    .filter(({ id }) => marked.includes(String(id)))
+    .map(({ name }) => name);
+  return {
+    volumes,
+    buckets: taggedBuckets(rowsUnder),
+    imports: marks(UNFINISHED_ROWS.importMarks),
+  };
+}
+
+function taggedBuckets(rowsUnder: RowsUnder): string[] {
+  const tagged = new Set<string>();
+  for (const { key, value } of rowsUnder(UNFINISHED_ROWS.settings)) {
+    if (!equalBytes(key.subarray(SETTING_NAME_AT), TAGGING)) continue;
+    const tags: Pairs = JSON.parse(settingRow.decode(value).json);
+    if (tags.some(({ name }) => name === UNFINISHED_TAG)) tagged.add(key.toHex());
+  }
+  if (tagged.size === 0) return [];
+  return [...rowsUnder(UNFINISHED_ROWS.buckets)]
+    .filter(({ value }) =>
+      tagged.has(rowKeys.setting(bucketRow.decode(value).id, "tagging").toHex()),
+    )
+    .map(({ key }) => keyParts.name(key));
+}
+
+const RESUME = "if it has stopped, run `cairn backup restore` again with the same backup, or";
+
+export function unfinishedProblems({
+  volumes,
+  buckets,
+  imports,
+}: Unfinished): Record<Exclude<Service, "log">, Problem[]> {
+  const ofImports: Problem = {
+    check: "health",
+    node: null,
+    text: `the store has ${counted(imports.length, "unfinished import")}, so keys may be missing`,
+    fix: "if it has stopped, run the same `cairn kv import` again, from etcd after `cairn kv delete --prefix ''`; or accept the keys as they are with `cairn kv import --abandon`",
+  };
+  return {
+    kv: imports.length === 0 ? [] : [ofImports],
+    volumes: volumes.map((name) => ({
+      check: "volumes",
+      node: null,
+      text: unfinishedText(name),
+      fix: `${RESUME} \`cairn volume delete ${name}\``,
+    })),
+    s3: buckets.map((name) => ({
+      check: "s3",
+      node: null,
+      text: `the restore of the bucket ${name} has not finished`,
+      fix: `${RESUME} delete the bucket; to keep it as it is, remove its tag ${UNFINISHED_TAG}`,
+    })),
+  };
+}

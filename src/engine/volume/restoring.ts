@@ -1,0 +1,79 @@
+/**
+ * The marks of a volume that is being restored (docs/design/backup.md). They are retired names that no
+ * volume can have (names.ts), so earlier releases store them too. They are written before the volume's
+ * map and name its id, so a later volume of the same name never inherits them.
+ */
+import { EngineError } from "../base/errors.ts";
+import type { Task } from "../host/task.ts";
+import type { VolumeMap } from "../wire/volume-messages.ts";
+import { askPaxos, findMap } from "./asking.ts";
+import { lookUpName } from "./names.ts";
+import type { VolumeNode } from "./node.ts";
+
+type Asking = { readonly node: VolumeNode; readonly timeoutMs: number };
+type Named = Asking & { readonly name: string };
+
+/** The ID of a restore or an import is a hash of what it writes. */
+export const workIdOf = (content: string | Uint8Array): string =>
+  Bun.SHA256.hash(content, "hex").slice(0, 32);
+
+/** Throws USAGE. */
+export function checkedWorkId(id: string): string {
+  if (/^[0-9a-f]{32}$/.test(id)) return id;
+  throw new EngineError("USAGE", `the ID ${JSON.stringify(id)} must be 32 hex digits`);
+}
+
+/** This and the volume's id make the mark that stays until the restore ends. */
+export const VOLUME_MARK = "!volume:";
+/** This mark says which restore created the volume, and is never removed. */
+const sourceMark = ({ id }: VolumeMap, restore: string): string =>
+  `${id}=${checkedWorkId(restore)}`;
+
+export const unfinishedText = (name: string): string =>
+  `the restore of the volume ${name} has not finished`;
+
+function* setMark({ node, timeoutMs }: Asking, name: string, isRetired: boolean): Task {
+  yield* askPaxos(node, { kind: "volume.retire", name, isRetired }, "volume.name", timeoutMs);
+}
+
+function* hasMark({ node, timeoutMs }: Asking, name: string): Task<boolean> {
+  const request = { kind: "volume.name-req", local: false, name } as const;
+  return (yield* askPaxos(node, request, "volume.name", timeoutMs)).isRetired;
+}
+
+export function* beginRestore(asking: Asking, map: VolumeMap, restore: string): Task {
+  yield* setMark(asking, sourceMark(map, restore), true);
+  yield* setMark(asking, VOLUME_MARK + map.id, true);
+}
+
+/** Without a Paxos quorum it goes by this node's replica, as the maps do. Null if that cannot be read. */
+export const isUnfinished = (node: VolumeNode, { id }: VolumeMap): Task<boolean | null> =>
+  lookUpName(node, VOLUME_MARK + id, !node.isCurrent);
+
+/** Whether this restore created the volume, and has not ended. */
+export function* isRestoring(asking: Asking, map: VolumeMap, restore: string): Task<boolean> {
+  return (
+    (yield* hasMark(asking, sourceMark(map, restore))) &&
+    (yield* hasMark(asking, VOLUME_MARK + map.id))
+  );
+}
+
+export const notRestoring = (name: string): EngineError =>
+  new EngineError("VOLUME_EXISTS", `another command has finished or replaced the volume ${name}`);
+
+/** It may be repeated. Throws VOLUME_EXISTS for a volume that this restore did not create. */
+export function* finishRestore(asking: Named, restore: string): Task<object> {
+  const { node, name } = asking;
+  const map = yield* findMap(node, name);
+  if (!(yield* hasMark(asking, sourceMark(map, restore)))) throw notRestoring(name);
+  yield* setMark(asking, VOLUME_MARK + map.id, false);
+  return { name };
+}
+
+/** Throws VOLUME_CONFLICT. */
+export function* mustBeFinished(asking: Named): Task {
+  const { node, name } = asking;
+  const { id } = yield* findMap(node, name);
+  if (yield* hasMark(asking, VOLUME_MARK + id))
+    throw new EngineError("VOLUME_CONFLICT", unfinishedText(name));
+}
