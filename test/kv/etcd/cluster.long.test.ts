@@ -278,7 +278,7 @@ test("a node without a leader ends the watches that ask for one, and still reads
   expect((await live.run("node", "recover", "a", "--yes")).status).toBe(0);
   await live.start("a");
   const { kvs, header } = await at("a").call("range", prefix("leased/"));
-  expect(Number(header.revision)).toBeGreaterThan(1e14);
+  expect(Number(header.revision)).toBeWithin(1e13, 1e14);
   expect(await at("a").call("timeToLive", { ID: kvs[0].lease })).toMatchObject({
     grantedTTL: "600",
   });
