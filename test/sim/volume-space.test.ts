@@ -58,6 +58,25 @@ test("a merge does not make a mirror stale that is full", () => {
   expect(map().mirrors.map(({ isClean }) => isClean)).toEqual([true, true, true]);
 });
 
+test("a mirror that runs full during its resync is clean again after a trim", () => {
+  const { disk, cluster, world, owner, hold } = served();
+  for (let first = 0; first < 512; first += 128) disk.write(first, 128, 0xaa);
+  runFor(world, 40_000);
+  cluster.kill(c);
+  disk.write(0, 1, 0xbb);
+  runFor(world, 3_000);
+  const peer = owner().state.peerOf(c)!;
+  hold(owner()["reads"], "fetchRuns");
+  world.startNode(c);
+  expect(runFor(world, 10_000, () => peer.resync?.phase === "streaming")).toBe("met");
+  world.filesOf(c).leaveFree(STORY_LIMITS.reserveBytes);
+  disk.write(512, 128, 0xcc);
+  runFor(world, 2_000);
+  expect([peer.isClean, peer.reason]).toEqual([false, "no space left"]);
+  disk.trim(0, 1_024);
+  expect(runFor(world, 30_000, () => cluster.isWhole(disk.id))).toBe("met");
+});
+
 /** The volume has data in the areas 0 to 2, and `deleteAll` leaves it one layer in area 0. */
 function layered() {
   const all = served();
