@@ -103,9 +103,10 @@ abstract class BareHost implements Omit<Host, "files"> {
 export class NodeHost extends BareHost implements Host {
   readonly files: DiskFiles;
 
-  constructor(options: HostOptions & { readonly folder: string }) {
+  constructor(options: HostOptions & { readonly folder: string; readonly openFilesMax?: number }) {
     super(options);
-    this.files = new DiskFiles(options.config.dir, options.folder, (error) => this.halt(error));
+    const { config, folder, openFilesMax } = options;
+    this.files = new DiskFiles(config.dir, folder, (error) => this.halt(error), openFilesMax);
   }
 
   override close(): void {
