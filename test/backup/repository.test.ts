@@ -208,10 +208,11 @@ test("verify tells a backup that was pruned from between two others from one tha
   expect(await mustHold(target, contents)).toEqual([1, 4, 5, 6]);
   expect(target.paths("pruned/")).toEqual(["pruned/3.fb6a89b6d3bfc9f7405f55fbfb526353"]);
   target.files.delete("backups/5");
+  await target.write("pruned/notes", []);
   await target.write(`pruned/5.${"0".repeat(32)}`, []);
   expect((await verified(target)).faults).toEqual(["memory: backups/5 is missing"]);
   await pruneTo(target, 1);
-  expect(target.paths("pruned/")).toEqual([]);
+  expect(target.paths("pruned/")).toEqual(["pruned/notes"]);
 });
 
 test("the buckets of a backup are found in its rows, wherever its pages end", async () => {

@@ -53,6 +53,15 @@ describe("a directory", () => {
     expect(await publish(target, filesOf(600))).toMatchObject({ previousSize: 600, files: 0 });
   });
 
+  test("a foreign file among the partial tiles stays", async () => {
+    await using folder = await emptyFolder();
+    const target = dirTarget(folder.path);
+    await publish(target, filesOf(1));
+    writeFileSync(join(folder.path, "tile/0/000.p/notes"), "");
+    await publish(target, filesOf(256));
+    expect(filesIn(folder.path).has("tile/0/000.p/notes")).toBe(true);
+  });
+
   test("a lost tile is written again, and a changed one stops publishing", async () => {
     await using folder = await emptyFolder();
     const target = dirTarget(folder.path);

@@ -88,6 +88,7 @@ export const nodeBackup = command({
           `${node.dir}: its log is being rebuilt, so it is incomplete`,
         );
       const mark = await beginBackup(
+        node,
         to,
         databases.reduce((bytes, each) => bytes + each.liveBytes(), 0),
       );

@@ -22,6 +22,7 @@ const ROUND_PACKS = 32;
 const REMOVALS_MAX = 8;
 /** What a killed command leaves in a directory. */
 const DRAFT_PATH = /\/[0-9a-f]{32}\.tmp$/;
+const PRUNED_PATH = /^pruned\/\d+\.[0-9a-f]{32}(?:\.tmp)?$/;
 
 export type PrunePlan = {
   readonly repository: Repository;
@@ -180,7 +181,7 @@ async function carryOut(
       );
     else if (!doomed.includes(number))
       note(`warning: backup ${number} was missing, and now counts as pruned`);
-  for (const path of marks) await remove(path);
+  for (const path of marks) if (PRUNED_PATH.test(path)) await remove(path);
 
   try {
     for (const left = [...sparse]; left.length > 0; ) {

@@ -106,11 +106,19 @@ async function copyOnce(target: Target, options: CopyOptions): Promise<Copied | 
   const isNew = old?.size !== checkpoint.size || (stored !== null && supersedes(note, stored));
   if (isNew && !(await target.replace("checkpoint", note, stored))) return null;
   for (const folder of completedPartials(old?.size ?? 0, checkpoint.size))
-    await target.removeFolder(folder).catch((cause: unknown) => {
+    await removePartials(target, folder).catch((cause: unknown) => {
       if (!(cause instanceof EngineError)) throw cause;
       options.note(`old partial tiles were not removed: ${cause.message}`);
     });
   return { checkpoint, previousSize: old?.size ?? null, files };
+}
+
+/** A folder that has anything but partial tiles and their drafts stays. */
+async function removePartials(target: Target, folder: string): Promise<void> {
+  const paths = await Array.fromAsync(target.list(`${folder}/`), ({ path }) => path);
+  const isTile = (path: string): boolean =>
+    /^\/(?:\d+|\.\d+\.tmp)$/.test(path.slice(folder.length));
+  if (paths.length > 0 && paths.every(isTile)) await target.removeFolder(folder);
 }
 
 /**

@@ -21,10 +21,11 @@ import { mapRow, mayHoldData } from "../../volume/stored-map.ts";
 import { SECRET_FILE, writeSecret } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
 import { withoutData } from "../config/data-config.ts";
-import { copyWitnessPolicy } from "../config/witness-config.ts";
+import { copyWitnessPolicy, POLICY_FILE } from "../config/witness-config.ts";
 import { markAsBackup } from "../disk/backup-mark.ts";
 import { copyChunks } from "../disk/compact.ts";
 import type { Disk } from "../disk/disk.ts";
+import { JOURNAL_FILE, removeJournal } from "../disk/journal.ts";
 import { type Lock, lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readStream } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
@@ -45,12 +46,18 @@ export const SYSTEM_NAMES = [
   "System Volume Information",
 ];
 const SECRETS = [IDENTITY_FILE, LOG_KEY_FILE, SECRET_FILE];
+/** What an interrupted backup may have left, apart from its journal and the merge's latch. */
+const WRITTEN_NAMES = ["store", "log", "small", "chunks", POLICY_FILE, ...SECRETS];
 
 /**
- * Accepts an empty directory, or empties one that holds an interrupted backup. Throws NODE_EXISTS
- * or STORE_FULL.
+ * Accepts an empty directory, or one with an interrupted backup, whose files it removes. Throws
+ * NODE_EXISTS or STORE_FULL.
  */
-export async function beginBackup(to: string, wantBytes: number): Promise<Lock> {
+export async function beginBackup(
+  { merge }: NodeConfig,
+  to: string,
+  wantBytes: number,
+): Promise<Lock> {
   const mark = join(to, MARK_FILE);
   const found = (await readdir(to)).filter((name) => !SYSTEM_NAMES.includes(name));
   if (found.length > 0 && !existsSync(mark))
@@ -64,7 +71,9 @@ export async function beginBackup(to: string, wantBytes: number): Promise<Lock> 
   try {
     if (existsSync(join(to, CONFIG_FILE)))
       throw new EngineError("NODE_EXISTS", `${to} already contains a complete backup`); // it finished since we looked, or only the marker was left to remove
-    for (const name of found) if (name !== MARK_FILE) await rm(join(to, name), { recursive: true });
+    for (const name of [...WRITTEN_NAMES, filePath(merge, "latch")])
+      await rm(join(to, name), { recursive: true, force: true });
+    await removeJournal(join(to, JOURNAL_FILE));
     const [freeBytes, needed] = [roomBytesOf(to), wantBytes + SPARE_BYTES];
     if (freeBytes < needed)
       throw new EngineError(

@@ -1,0 +1,25 @@
+/** Cleaning up after an interruption takes only what Cairn has written. */
+import { expect, test } from "bun:test";
+import { existsSync, mkdirSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { beginBackup } from "../../src/engine/node/folder/backup.ts";
+import { emptyFolder } from "../cli/run-cairn.ts";
+
+test("a node's backup that starts over leaves the files that were put beside it", async () => {
+  await using folder = await emptyFolder();
+  const ours = [
+    "store/data.mdb",
+    "log/data.mdb",
+    "chunks/v1/00/x",
+    "accepts.0",
+    "log.key",
+    "merge/latch",
+  ];
+  const kept = ["unfinished-backup", "notes", "monday/config.toml"];
+  for (const file of [...ours, ...kept].map((each) => join(folder.path, each))) {
+    mkdirSync(dirname(file), { recursive: true });
+    writeFileSync(file, "");
+  }
+  await using _mark = await beginBackup({ merge: { folder: "merge" } } as never, folder.path, 0);
+  expect([...ours, ...kept].filter((file) => existsSync(join(folder.path, file)))).toEqual(kept);
+});
