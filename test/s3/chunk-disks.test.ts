@@ -133,6 +133,31 @@ test("a disk that is being emptied takes no chunk, and gives up its own only for
   expect([idsOn(more), isAllOnOwn(), scene.world.violations]).toEqual([[], true, []]);
 });
 
+test("a chunk is no duplicate of one on a lost disk, of one that is gone, or of itself", () => {
+  const { scene, node, own, more, attach, detach, act, fill, settle } = bench();
+  attach();
+  fill();
+  const { chunks } = node.lane;
+  const before = idsOn(own);
+  const [id] = before as [string];
+  const copy = () => more.writeNow(chunkPath(id), 0, Uint8Array.of(1));
+  copy();
+  const kept = chunks.holdersOf(id).find(({ disk }) => disk.files === more)!.chunks;
+  const expectSpared = (): void => {
+    act(() => spawn(chunks.removeDuplicates(id, kept)));
+    runFor(scene.world, 5);
+    expect(idsOn(own)).toContain(id);
+  };
+  more.remove(chunkPath(id));
+  expectSpared();
+  copy();
+  detach();
+  expectSpared();
+  act(() => node.disks.set([...node.disks.all, { ...ownDisk(own, () => {}), name: "link" }]));
+  settle();
+  expect(idsOn(own)).toEqual(expect.arrayContaining(before));
+});
+
 test("an upload that began before its disk was to be emptied is moved when it has ended", () => {
   const { scene, node, own, more, attach, act, settle } = bench();
   attach();

@@ -188,6 +188,39 @@ test("the copy of a mirror is durable when the original is removed", () => {
   expect(found[1].sort()).toEqual(found[0].sort());
 });
 
+test.each([[[]], [["notes"]]])(
+  "a moved mirror is opened only when its original cannot come back, and leaves the foreign files %j",
+  (foreign: string[]) => {
+    const { one, two, use, world, mirror } = bench();
+    for (const name of foreign) one.writeNow(`v/${name}`, 0, Uint8Array.of(1));
+    use([one, two], one);
+    expect(runFor(world, 10_000, () => mirror()?.home.disk.files === two)).toBe("met");
+    expect([one.list("v"), two.size("v/notes")]).toEqual([foreign, 0]);
+    one.cutPower("none", prng(1));
+    expect([one.size("v/state.0"), one.size("v/state.1")]).toEqual([0, 0]);
+  },
+);
+
+test("a mirror that is reached by two paths is no extra of itself", () => {
+  const { one, cluster, world, expectWholeOn, incarnation } = bench();
+  const before = incarnation();
+  const again = { ...ownDisk(one, () => {}), slot: 2, name: "link" };
+  cluster.act(c, ({ host }) => host.disks.set([...host.disks.all, again]));
+  runFor(world, 10_000);
+  expect([one.size("v/state.1") > 0, incarnation()]).toEqual([true, before]);
+  expectWholeOn(one);
+});
+
+test("a folder that is no known mirror stays, also where a move would go", () => {
+  const { one, two, use, world, expectWholeOn } = bench();
+  const files = ["queue/journal.1", "v/state.1"];
+  for (const file of files) two.writeNow(file, 0, Uint8Array.of(1));
+  use([one, two], one);
+  runFor(world, 10_000);
+  expect(files.map((file) => two.size(file))).toEqual([1, 1]);
+  expectWholeOn(one);
+});
+
 test("a mirror leaves a full disk for one with room, and stays if the move fails", () => {
   const { one, two, use, write, expectWholeOn, expectEmpty, world } = bench();
   use([one, two]);

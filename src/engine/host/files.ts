@@ -24,6 +24,8 @@ export type Files = {
   list(folder: string): readonly string[];
   /** 0 without a file. */
   size(file: string): number;
+  /** Equal for two paths to one file, also those of two disks. Null without a file. */
+  identity(file: string): string | object | null;
   /** Up to this offset, from `at` on, the file has only a hole. Infinity if no data follows. */
   nextData(file: string, at: number): number;
   /** Gives the bytes read: fewer at the end of the file, 0 without a file, -1 on a media error. */
@@ -74,6 +76,7 @@ export type Files = {
   remove(file: string): void;
   /** Like `remove`. The name must not be used again until it is done. */
   removeLater(file: string): Future<void>;
+  /** Removes all that the folder holds. The caller must know that to be its own. */
   removeFolder(folder: string): void;
   /** Says that the file is not needed soon. Its descriptor is given back once it is synced. */
   release(file: string): void;

@@ -10,6 +10,7 @@ import { BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
 import { type Calls, failed } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 import { VOLUME_NAME, wasActivated } from "./map.ts";
+import { isMirrorFile, isSecondCopy, removeMirrorFiles } from "./mirror/folder.ts";
 import { type Home, Homes, unlessLost } from "./mirror/homes.ts";
 import { Mirror, type MirrorMessage } from "./mirror/mirror.ts";
 import { moveMirror } from "./mirror/move.ts";
@@ -184,10 +185,13 @@ export class LocalMirrors {
     const { value } = JSON.parse(reply.json) as { value?: VolumeStatus }; // made by a member
     if (value?.state !== "ok") return;
     if (this.mirrors.get(name) !== mirror || mirror.attachment !== attachment) return;
+    const isSpare = ({ volume, home }: Stored): boolean =>
+      volume.id === id &&
+      this.onDisk(home, name, () => isSecondCopy(home.disk.files, mirror.home.disk.files, name)) ===
+        true;
     if (!value.mirrors.some(({ node }) => node === host.self))
       this.remove(mirror, "its mirrors are on other nodes now");
-    else if (wasAttached)
-      this.removeExtras(name, "another disk has its mirror", ({ volume }) => volume.id === id);
+    else if (wasAttached) this.removeExtras(name, "another disk has its mirror", isSpare);
   }
 
   private remove(mirror: Mirror, why: string): void {
@@ -211,7 +215,7 @@ export class LocalMirrors {
 
   private removeFolder(home: Home, name: string, why: string): void {
     this.onDisk(home, name, () => {
-      home.disk.files.removeFolder(name);
+      removeMirrorFiles(home.disk.files, name);
       this.node.host.mark("volume.removed", `${name}: ${why}; removed its mirror`);
     });
   }
@@ -300,15 +304,29 @@ export class LocalMirrors {
     if (best !== undefined) this.open(best.home, best.volume);
     if (found.length > 0) this.extras.set(name, found);
     else this.extras.delete(name);
+    this.removeUnfinished(name);
+  }
+
+  /**
+   * Removes what an interrupted move or creation has left. The lack of a state file proves nothing
+   * alone: another disk must have the mirror of that name.
+   */
+  private removeUnfinished(name: string): void {
+    const kept = this.mirrors.get(name)?.home.disk;
+    if (kept === undefined) return;
+    for (const home of this.homes.all.filter(({ disk }) => disk !== kept))
+      this.onDisk(home, name, () => {
+        const { files } = home.disk;
+        if (!files.list(name).some(isMirrorFile) || hadState(files, name)) return;
+        if (this.storedOn(home, name) === undefined && isSecondCopy(files, kept.files, name))
+          this.removeFolder(home, name, `the copy on ${home.disk.name} was never finished`);
+      });
   }
 
   private storedOn(home: Home, name: string): Stored | undefined {
     const { files } = home.disk;
     return this.onDisk(home, name, () => {
       const state = readState(files, name);
-      // An interrupted move has left it, and no later creation may come to this disk.
-      const isLeftOver = state === null && this.homes.all.length > 1 && !hadState(files, name);
-      if (isLeftOver && files.list(name).length > 0) files.removeFolder(name);
       files.releaseFolder(name);
       if (state === null) return undefined;
       const { volume: id, sizeBytes, position, replayFrom } = state;

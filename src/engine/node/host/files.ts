@@ -33,6 +33,7 @@ import { Future, lastOf } from "../../host/task.ts";
 import {
   codeOf,
   fallocateError,
+  identityOf,
   isMissing,
   isNoSpace,
   nextDataIn,
@@ -134,6 +135,10 @@ export class DiskFiles implements Files {
 
   size(file: string): number {
     return this.orMissing(file, 0, (path) => statSync(path, { throwIfNoEntry: false })?.size ?? 0);
+  }
+
+  identity(file: string): string | null {
+    return this.orMissing(file, null, (path) => identityOf(statSync(path, { bigint: true })));
   }
 
   nextData(file: string, at: number): number {
@@ -369,6 +374,7 @@ export class DiskFiles implements Files {
     for (const file of this.open.names()) if (folderOf(file) === folder) this.open.drop(file);
     const trash = newTrashName();
     this.orMissing(folder, undefined, (path) => {
+      if (!statSync(path).isDirectory()) return;
       renameSync(path, join(this.root, trash));
       this.names.removed(folder);
       emptyTrash(this.root, [trash]);

@@ -5,12 +5,13 @@ import { rm } from "node:fs/promises";
 import { join } from "node:path";
 
 const PREFIX = ".deleted-";
+const TRASH_NAME = /^\.deleted-[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
 export const newTrashName = (): string => `${PREFIX}${crypto.randomUUID()}`;
 
 /** Passes over the names that are no trash. After a failure, the next start tries again. */
 export function emptyTrash(root: string, names: readonly string[]): void {
   for (const name of names)
-    if (name.startsWith(PREFIX))
+    if (TRASH_NAME.test(name))
       rm(join(root, name), { recursive: true, force: true }).catch(() => {});
 }

@@ -8,7 +8,7 @@ import type { DataDisk, Disks } from "../../host/disks.ts";
 import type { Task } from "../../host/task.ts";
 import type { ChunkId } from "../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "./blocks.ts";
-import { type ChunkPorts, DiskChunks, type Draft } from "./chunks.ts";
+import { type ChunkPorts, chunkPath, DiskChunks, type Draft } from "./chunks.ts";
 import { diskFull, ROOMY_BYTES } from "./room.ts";
 import { SpareBlocks } from "./spare-blocks.ts";
 
@@ -108,12 +108,17 @@ export class ChunkDisks {
     for (const { chunks } of holders) yield* chunks.adopt(id);
   }
 
-  /** With `kept`, the copies on that disk stay. It must be in use, or nothing is removed. */
-  *remove(ids: readonly ChunkId[], kept: DiskChunks | null = null): Task {
-    for (const { disk, chunks } of this.all) {
-      if (chunks === kept || kept?.isLost === true) continue;
-      if (disk.isApart) yield* chunks.removeLater(ids);
-      else chunks.remove(ids);
+  *remove(ids: readonly ChunkId[]): Task {
+    for (const each of this.all) yield* removeFrom(each, ids);
+  }
+
+  /** Removes the chunk from the other disks, but only while `kept` is in use and has another file of it. */
+  *removeDuplicates(id: ChunkId, kept: DiskChunks): Task {
+    for (const each of this.all) {
+      if (each.chunks === kept || kept.isLost) continue;
+      const original = kept.ports.files.identity(chunkPath(id));
+      const copy = attempt(each, null, ({ ports }) => ports.files.identity(chunkPath(id)));
+      if (original !== null && copy !== null && copy !== original) yield* removeFrom(each, [id]);
     }
   }
 
@@ -151,6 +156,11 @@ export class ChunkDisks {
     this.all = ports.disks.all.map((disk) => before.find((old) => old.disk === disk) ?? open(disk));
     for (const each of before) if (!this.all.includes(each)) each.chunks.abandon();
   }
+}
+
+function* removeFrom({ disk, chunks }: ChunkDisk, ids: readonly ChunkId[]): Task {
+  if (disk.isApart) yield* chunks.removeLater(ids);
+  else chunks.remove(ids);
 }
 
 const bytesOn = (each: ChunkDisk, id: ChunkId): number =>

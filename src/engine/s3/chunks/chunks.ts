@@ -41,6 +41,8 @@ function* resultOf<T>(work: Task<T> | Future<T>): Task<T> {
 }
 
 export const isChunkId = (name: string): boolean => /^[0-9a-f]{32}$/.test(name);
+export const isDraftName = (name: string): boolean => /^[0-9a-f]{32}(?:\.\d+){1,2}$/.test(name);
+export const isShardName = (name: string): boolean => /^[0-9a-f]{2}$/.test(name);
 
 export class DiskChunks {
   readonly ports: ChunkPorts;
@@ -88,7 +90,8 @@ export class DiskChunks {
   /** Removes what the last process left unsealed. */
   removeDrafts(): void {
     const { files } = this.ports;
-    for (const name of files.list(DRAFTS_FOLDER)) files.remove(`${DRAFTS_FOLDER}/${name}`);
+    for (const name of files.list(DRAFTS_FOLDER).filter(isDraftName))
+      files.remove(`${DRAFTS_FOLDER}/${name}`);
   }
 
   /** The chunks that `markDamaged` has named, in any process. */
@@ -143,7 +146,7 @@ export class DiskChunks {
 
   /** The folders that have chunks. */
   shards(): string[] {
-    return this.ports.files.list(SEALED_FOLDER).filter((name) => /^[0-9a-f]{2}$/.test(name));
+    return this.ports.files.list(SEALED_FOLDER).filter(isShardName);
   }
 
   list(shard: string): ChunkId[] {

@@ -179,7 +179,7 @@ export class ChunkLane {
     if (kept === undefined || !(yield* this.isWhole(chunk, { reads: true }, kept)))
       return yield* this.copy(chunk, sources);
     yield* kept.adopt(id);
-    yield* chunks.remove([id], kept);
+    yield* chunks.removeDuplicates(id, kept);
   }
 
   private *isWhole(
@@ -214,7 +214,7 @@ export class ChunkLane {
       staged.discard();
       throw error;
     }
-    yield* chunks.remove([chunk.id], staged.chunks);
+    yield* chunks.removeDuplicates(chunk.id, staged.chunks);
   }
 }
 

@@ -110,6 +110,10 @@ export class SimFiles implements Files {
     return this.contentOf(file)?.size ?? 0;
   }
 
+  identity(file: string): object | null {
+    return this.contentOf(file) ?? null;
+  }
+
   nextData(file: string, at: number): number {
     const content = this.contentOf(file);
     let next = content?.base?.nextData(at) ?? Number.POSITIVE_INFINITY;

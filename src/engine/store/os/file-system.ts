@@ -120,3 +120,6 @@ export function spaceIn(found: {
   const unitBytes = found.frsize || found.bsize;
   return { freeBytes: found.bavail * unitBytes, totalBytes: found.blocks * unitBytes };
 }
+
+/** Two paths lead to one file or folder exactly if this is equal. An inode may need all 64 bits. */
+export const identityOf = ({ dev, ino }: { dev: bigint; ino: bigint }): string => `${dev}:${ino}`;

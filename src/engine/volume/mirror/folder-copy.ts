@@ -10,6 +10,7 @@ import { type Host, sleep } from "../../host/host.ts";
 import { Future, lastOf, type Task } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { addBlock } from "../runs.ts";
+import { isMirrorFile } from "./folder.ts";
 import type { Home } from "./homes.ts";
 import { copiesIn } from "./state-file.ts";
 import { WriteQueue } from "./write-queue.ts";
@@ -43,7 +44,7 @@ export class FolderCopy {
     this.folder = folder;
     this.writes = new WriteQueue(target.disk.files, () => {});
     this.watched = this.watch(source);
-    for (const name of source.list(folder)) this.note(`${folder}/${name}`);
+    for (const name of source.list(folder).filter(isMirrorFile)) this.note(`${folder}/${name}`);
   }
 
   /** Ends when little is left to copy. Throws an EngineError. */
@@ -166,7 +167,7 @@ export class FolderCopy {
       removeLater: removed,
       // Only a mirror without a state removes its folder.
       removeFolder: null,
-      ...{ list: null, size: null, nextData: null, space: null },
+      ...{ list: null, size: null, identity: null, nextData: null, space: null },
       ...{ read: null, readNow: null, readCached: null, release: null, releaseFolder: null },
       ...{ sync: null, syncAll: null, syncData: null, syncNames: null },
       ...{ syncAtOnce: null, canSyncAtOnce: null },

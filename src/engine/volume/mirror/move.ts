@@ -4,9 +4,11 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { Scope, spawn, type Task } from "../../host/task.ts";
+import { hasForeignFiles, removeMirrorFiles, removeState } from "./folder.ts";
 import { FolderCopy } from "./folder-copy.ts";
 import { type Home, hostOn, unlessLost } from "./homes.ts";
 import type { Mirror } from "./mirror.ts";
+import { hadState } from "./state-file.ts";
 
 export type Moving = {
   /** Returns false if the mirror had been closed by somebody else. */
@@ -34,7 +36,10 @@ export function* moveMirror(mirror: Mirror, to: Home, moving: Moving): Task {
     done.result();
   }
   if (!(yield* moving.shut(mirror)) || isAnyLost()) throw interrupted;
-  to.disk.files.removeFolder(name);
+  // That folder is a damaged mirror, or a second path to this one.
+  if (hadState(to.disk.files, name))
+    throw new EngineError("NOT_ALLOWED", `${to.disk.name} has a mirror of that name already`);
+  removeMirrorFiles(to.disk.files, name);
   const copy = new FolderCopy(from.disk.files, to, name);
   try {
     const watched = moving.open({ ...from, host: hostOn(from.host, copy.watched) });
@@ -53,7 +58,12 @@ export function* moveMirror(mirror: Mirror, to: Home, moving: Moving): Task {
 
 function* removeDurably(home: Home, name: string): Task {
   const { files } = home.disk;
+  // A folder that stays is not removed in one step, and no power cut may leave a part of a mirror.
+  if (!home.lost.isDone && hasForeignFiles(files, name)) {
+    removeState(files, name);
+    yield* unlessLost(files.syncNames(name), home);
+  }
   if (home.lost.isDone) return;
-  files.removeFolder(name);
+  removeMirrorFiles(files, name);
   yield* unlessLost(files.syncNames(""), home);
 }

@@ -7,6 +7,7 @@ import { NO_BODY } from "../../wire/volume-messages.ts";
 import { compareStamps, NO_STAMP } from "../stamp.ts";
 import { BlockTable } from "./block-table.ts";
 import { Extents } from "./extents.ts";
+import { removeMirrorFiles } from "./folder.ts";
 import { firstFileBytes, segmentFile } from "./journal.ts";
 import { HASH, PLACED, POSITION, RESYNCED, RUN } from "./journal-record.ts";
 import { type Replayed, replay } from "./replay.ts";
@@ -82,7 +83,7 @@ function* createState(
       "STORE_CORRUPT",
       `both state files of volumes/${name} on ${host.self} are damaged; move the folder away to get a full copy`,
     );
-  files.removeFolder(name); // left by a creation that was interrupted
+  removeMirrorFiles(files, name); // left by a creation that was interrupted
   const state: MirrorState = {
     volume: id,
     sizeBytes,
@@ -109,6 +110,6 @@ function* createState(
     yield* files.sync(segment);
     if (yield* writeState(files, writes, name, state)) return state;
   }
-  files.removeFolder(name);
+  removeMirrorFiles(files, name);
   throw new EngineError("STORE_FULL", `no space left on ${host.self} for a mirror of ${name}`);
 }
