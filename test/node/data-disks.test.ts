@@ -21,6 +21,7 @@ import { until } from "../cluster/eventually.ts";
 
 afterEach(() => void mock.restore());
 
+const ID = "0".repeat(32);
 const FIXTURE = join(import.meta.dir, "../../fixtures/formats/disks-v1");
 
 async function machine() {
@@ -119,10 +120,10 @@ test("a disk that has failed stays out until it is accepted, and one that has st
   const first = keyNow()!;
   disks.failed(first, "EIO");
   expect([await checked(disks, 2), keyNow()]).toEqual([["failed: EIO"], undefined]);
-  here.put("one/chunks/tmp/draft");
+  here.put(`one/chunks/tmp/${ID}.1`);
   await disks.accept(here.at("one"));
   disks.failed(first, "a late report");
-  expect([await checked(disks), existsSync(here.at("one/chunks/tmp/draft"))]).toEqual([
+  expect([await checked(disks), existsSync(here.at(`one/chunks/tmp/${ID}.1`))]).toEqual([
     ["ok"],
     false,
   ]);
@@ -135,18 +136,110 @@ test("a disk that has failed stays out until it is accepted, and one that has st
 
 test("a disk that leaves the list is used until it is empty, also across a start, and then forgotten", async () => {
   await using here = await machine();
-  await here.start(["one", "two"]);
-  here.put("one/chunks/v1/00/chunk");
+  await here.start(["one"]);
+  for (const file of ["volumes/pg/rows", "chunks/tmp/notes"]) here.put(`one/${file}`);
+  here.put(`one/chunks/v1/00/${ID}`);
   here.put("one/volumes/v/state.0");
-  rmSync(here.at("two"), { recursive: true });
   const disks = await here.start([]);
   expect(disks.usesOf("chunks", 0)[1]).toMatchObject({ isEmptying: true, takesNew: false });
-  for (const name of ["one/chunks/v1/00/chunk", "one/volumes/v"]) {
+  for (const name of [`one/chunks/v1/00/${ID}`, "one/volumes/v"]) {
     expect(await checked(disks, 5)).toEqual(["emptying"]);
     rmSync(here.at(name), { recursive: true });
   }
   expect(await checked(disks, 5)).toEqual([]);
   expect([here.at("one", MARK_FILE), here.at("node", DISKS_FILE)].filter(existsSync)).toEqual([]);
+  expect(existsSync(here.at("one/chunks/tmp/notes"))).toBe(true);
+});
+
+test.each(["runs", "is stopped"])(
+  "a lost disk that leaves the list while the node %s is given up, and is still emptied if it returns",
+  async (when) => {
+    await using here = await machine();
+    const first = await here.start(["one"]);
+    here.put("one/volumes/v/state.0");
+    renameSync(here.at("one"), here.at("away"));
+    if (when === "runs") {
+      await first.check();
+      first.list(here.dataOf([]));
+      expect(await checked(first)).toEqual([]);
+    } else expect(statesOf(await here.start([]))).toEqual([]);
+    const disks = await here.start([]);
+    expect(await checked(disks)).toEqual([]);
+    renameSync(here.at("away"), here.at("one"));
+    expect(await checked(disks)).toEqual(["emptying"]);
+  },
+);
+
+test("a disk that is lost while it is being emptied is reported, also after a start, until the operator acts", async () => {
+  await using here = await machine();
+  await here.start(["one"]);
+  const first = await here.start([]);
+  first.failed(first.usesOf("chunks", 0)[1]!.key, "EIO");
+  expect(await checked(first)).toEqual(["failed: EIO"]);
+  expect(await first.accept(here.at("one"))).toMatchObject({ state: "emptying" });
+  renameSync(here.at("one"), here.at("away"));
+  const disks = await here.start([]);
+  expect(await checked(disks, 4)).toEqual(["missing: there is no such directory"]);
+  expect(diskProblems("a", disks.status())[0]?.text).toEndWith("it is not empty yet");
+  for (const names of [["one"], []]) disks.list(here.dataOf(names));
+  expect(await checked(disks)).toEqual([]);
+});
+
+test("a stalled disk is given up only when it leaves the list for the second time", async () => {
+  await using here = await machine();
+  const disks = await here.start(["one"]);
+  spyOn(here.stalls, "isStalled").mockReturnValue(true);
+  await disks.check();
+  disks.list(here.dataOf([]));
+  expect(await checked(disks, 4)).toEqual(["stalled: calls on its files do not finish"]);
+  for (const names of [["one"], []]) disks.list(here.dataOf(names));
+  expect(await checked(disks)).toEqual([]);
+});
+
+test("a disk that is mounted at another path is no longer looked for at the old one", async () => {
+  await using here = await machine();
+  await here.start(["one"]);
+  await here.start([]);
+  renameSync(here.at("one"), here.at("two"));
+  expect(await checked(await here.start(["two"]))).toEqual(["ok"]);
+});
+
+test("a directory that the node's own folder leads to is used only once the link is gone", async () => {
+  await using here = await machine();
+  here.put(`one/chunks/v1/00/${ID}`);
+  fs.symlinkSync(here.at("one/chunks"), here.at("node/chunks"));
+  const disks = await here.start(["one"]);
+  await expect(disks.accept(here.at("one"))).rejects.toThrow("shares a folder");
+  expect(diskProblems("a", disks.status())[0]?.fix).toStartWith("do not erase it");
+  rmSync(here.at("node/chunks"));
+  expect(await (await here.start(["one"])).accept(here.at("one"))).toMatchObject({ state: "ok" });
+});
+
+test("a link to a disk does not fill its mount point", async () => {
+  await using here = await machine();
+  await here.start(["one"]);
+  fs.symlinkSync(here.at("one"), here.at("link"));
+  renameSync(here.at("one"), here.at("away"));
+  mkdirSync(here.at("one"));
+  await checked(await here.start(["link", "one"]));
+  expect(readdirSync(here.at("one"))).toEqual([]);
+});
+
+test("a disk whose folder is a link to nothing does not count as empty", async () => {
+  await using here = await machine();
+  await here.start(["one"]);
+  await here.start([]);
+  fs.symlinkSync(here.at("unmounted"), here.at("one/chunks"));
+  expect(await checked(await here.start([]), 5)).toEqual([
+    expect.stringContaining("leads nowhere"),
+  ]);
+});
+
+test("a directory whose folder has the mark of another node is not taken", async () => {
+  await using here = await machine();
+  mkdirSync(here.at("one/chunks"));
+  await here.start(["one/chunks"], { dir: "other", name: "b" });
+  expect(statesOf(await here.start(["one"]))).toEqual(["foreign: it belongs to node b"]);
 });
 
 test("the files of format 1 say whose a disk is, and that chunks/ was a mount", async () => {
@@ -169,7 +262,7 @@ test("the files of format 1 say whose a disk is, and that chunks/ was a mount", 
 
 test("a mark below a mount point does not stand in for the disk", () => {
   const mark = { cluster: "c", node: "a", id: "1" };
-  const sight = { exists: true, isMounted: false, mark, content: null } as Sight;
+  const sight = { exists: true, isMounted: false, mark, content: null, brokenLink: null } as Sight;
   const expected = { ...mark, known: { isMounted: true }, isOwn: false, isAccepted: false };
   expect(refusalOf(sight, expected)?.reason).toBe("its disk is not mounted");
   expect(refusalOf({ ...sight, isMounted: true }, expected)).toBeNull();

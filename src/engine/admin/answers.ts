@@ -127,6 +127,8 @@ export const dataDisk = {
   freeBytes: orNull(number),
   totalBytes: orNull(number),
   sharesWith: orNull(text),
+  sameAs: optional(text),
+  isStranded: optional(flag),
 };
 
 export const reservation = { id: text, run: text };

@@ -4,12 +4,19 @@
 import { shellWord, sizeText } from "../base/text.ts";
 import type { DiskOverview, Problem } from "./overview.ts";
 
+const GIVE_UP =
+  "to give up its data instead, put it back in [data] dirs, and take it off again ten seconds later";
+
 export function diskProblems(node: string, disks: readonly DiskOverview[]): Problem[] {
   const hasRoom = disks.some(({ state }) => state === "ok");
-  return disks.flatMap(({ dir, state, reason, isSeparate, freeBytes, totalBytes }): Problem[] => {
-    const problem = (what: string, fix: string): Problem[] => [
-      { check: "disk", node, text: `the disk ${dir} of node ${node} ${what}`, fix },
-    ];
+  return disks.flatMap((disk): Problem[] => {
+    const { dir, state, reason, isSeparate, freeBytes, totalBytes, sameAs, isStranded } = disk;
+    const problem = (what: string, fix: string): Problem[] => {
+      const text = `the disk ${dir} of node ${node} ${what}`;
+      return isStranded === true
+        ? [{ check: "disk", node, text: `${text}; it is not empty yet`, fix: `${fix}; ${GIVE_UP}` }]
+        : [{ check: "disk", node, text, fix }];
+    };
     const use = `\`cairn node use-disk ${shellWord(node)} ${shellWord(dir)}\``;
     const addDisk = "add a disk to [data] dirs";
     switch (state) {
@@ -18,7 +25,9 @@ export function diskProblems(node: string, disks: readonly DiskOverview[]): Prob
       case "foreign":
         return problem(
           `is not used: ${reason}`,
-          "mount the right disk, or correct [data] dirs; if nobody needs its data, erase it",
+          sameAs === undefined
+            ? "mount the right disk, or correct [data] dirs; if nobody needs its data, erase it"
+            : `do not erase it, since its files may be those of ${sameAs}; correct [data] dirs, or stop the node and remove the link or the second mount`,
         );
       case "failed":
         return problem(

@@ -169,6 +169,10 @@ export type DiskOverview = {
   readonly totalBytes: number | null;
   /** For one of `[data] dirs`: another directory of the node on the same file system. */
   readonly sharesWith: string | null;
+  /** For a foreign disk: the directory under which the node has its files already. */
+  readonly sameAs?: string;
+  /** Set while a disk that is to be emptied is out of use. */
+  readonly isStranded?: boolean;
 };
 
 export type LogOverview = {

@@ -14,12 +14,12 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.another-nodes-disk-taken",
     test: [MARKS, "another node or cluster"],
-    edits: [["node/data/sight", "mark.node !== node", "false"]],
+    edits: [["node/data/sight", "owner.node !== node", "false"]],
   },
   {
     name: "disks.failed-disk-used-again",
     test: [MARKS, "has failed stays out"],
-    edits: [["node/data/data-disk", "this.failure !== null", "false"]],
+    edits: [["node/data/data-disk", "this.trouble?.isLasting === true", "false"]],
   },
   {
     name: "disks.written-below-mount-point",
@@ -76,5 +76,100 @@ export const diskMutants: readonly Mutant[] = [
         "true",
       ],
     ],
+  },
+  {
+    name: "disks.original-not-removed-durably",
+    test: [MIRRORS, "original cannot come back"],
+    edits: [["volume/mirror/move", 'yield* unlessLost(files.syncNames(""), home);', ";"]],
+  },
+  {
+    name: "disks.state-not-removed-durably",
+    test: [MIRRORS, "original cannot come back"],
+    edits: [["volume/mirror/move", "yield* unlessLost(files.syncNames(name), home);", ";"]],
+  },
+  {
+    name: "disks.foreign-files-removed",
+    test: [MIRRORS, "original cannot come back"],
+    edits: [["volume/mirror/folder", "!files.list(folder).every(isMirrorFile)", "false"]],
+  },
+  {
+    name: "disks.mirror-is-its-own-extra",
+    test: [MIRRORS, "reached by two paths"],
+    edits: [["volume/mirror/folder", "identity !== spare.identity(file)", "true"]],
+  },
+  {
+    name: "disks.move-replaces-a-mirror",
+    test: [MIRRORS, "no known mirror"],
+    edits: [["volume/mirror/move", "hadState(to.disk.files, name)", "false"]],
+  },
+  {
+    name: "disks.kept-disk-is-lost",
+    test: [CHUNKS, "is no duplicate"],
+    edits: [["s3/chunks/chunk-disks", "kept.isLost", "false"]],
+  },
+  {
+    name: "disks.kept-chunk-is-gone",
+    test: [CHUNKS, "is no duplicate"],
+    edits: [["s3/chunks/chunk-disks", "original !== null", "true"]],
+  },
+  {
+    name: "disks.chunk-is-its-own-duplicate",
+    test: [CHUNKS, "is no duplicate"],
+    edits: [["s3/chunks/chunk-disks", "copy !== original", "true"]],
+  },
+  {
+    name: "disks.folder-used-twice",
+    test: [MARKS, "once the link is gone"],
+    edits: [["node/data/data-disks", "other.sight?.folderIds.includes(id)", "false"]],
+  },
+  {
+    name: "disks.broken-link-is-empty",
+    test: [MARKS, "a link to nothing"],
+    edits: [["node/data/sight", "sight.brokenLink !== null", "false"]],
+  },
+  {
+    name: "disks.inner-mark-ignored",
+    test: [MARKS, "whose folder has the mark"],
+    edits: [["node/data/sight", "sight.innerMarks", "[]"]],
+  },
+  {
+    name: "disks.foreign-draft-removed",
+    test: [MARKS, "used until it is empty"],
+    edits: [["node/data/sight", "names.filter(isDraftName)", "names"]],
+  },
+  {
+    name: "disks.emptying-disk-given-up",
+    test: [MARKS, "until the operator acts"],
+    edits: [["node/data/phase", 'phase.name === "emptying"', "false"]],
+  },
+  {
+    name: "disks.emptying-forgotten-at-start",
+    test: [MARKS, "until the operator acts"],
+    edits: [["node/data/data-disk", "known?.leaving !== undefined", "false"]],
+  },
+  {
+    name: "disks.stall-taken-for-loss",
+    test: [MARKS, "for the second time"],
+    edits: [["node/data/phase", 'state !== "stalled"', "true"]],
+  },
+  {
+    name: "disks.full-mirror-never-returns",
+    test: ["sim/volume-space.test.ts", "runs full during its resync"],
+    edits: [["volume/owner/resync", "peer.isFull = false;", ";"]],
+  },
+  {
+    name: "disks.foreign-file-among-tiles-removed",
+    test: ["client/publish.test.ts", "a foreign file among"],
+    edits: [["client/publish/copy", "paths.every(isTile)", "true"]],
+  },
+  {
+    name: "disks.foreign-file-pruned",
+    test: ["backup/repository.test.ts", "pruned from between two others"],
+    edits: [["backup/repository/prune", "PRUNED_PATH.test(path)", "true"]],
+  },
+  {
+    name: "disks.mount-point-filled-through-link",
+    test: [MARKS, "does not fill its mount point"],
+    edits: [["node/data/data-disks", "disk.sight?.realDir === other.sight?.realDir", "false"]],
   },
 ];

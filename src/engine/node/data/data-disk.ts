@@ -1,22 +1,37 @@
 /**
  * One of a node's data disks, on the main thread (docs/design/disks.md). Each check looks at the disk,
- * and takes it into use or out of it.
+ * and reports what it found to `nextPhase`.
  */
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { DiskState } from "../../health/overview.ts";
-import { DRAFTS_FOLDER } from "../../s3/chunks/chunks.ts";
+import type { DiskOverview } from "../../health/overview.ts";
 import { reserveOf } from "../../s3/chunks/room.ts";
 import { codeOf, isNoSpace } from "../../store/os/file-system.ts";
 import { VOLUME_LIMITS } from "../../volume/host.ts";
 import { type Activity, FLUSH } from "../disk/activity.ts";
 import { createMark, type KnownDisk, MARK_FILE } from "./marks.ts";
-import { holdsData, look, type Place, PROBE_FILE, probe, refusalOf, type Sight } from "./sight.ts";
+import {
+  type DiskEvent,
+  type DiskPhase,
+  isListedIn,
+  nextPhase,
+  type Trouble,
+  UNANSWERED,
+  type Use,
+} from "./phase.ts";
+import {
+  draftsIn,
+  holdsData,
+  look,
+  type Place,
+  PROBE_FILE,
+  probe,
+  refusalOf,
+  type Sight,
+} from "./sight.ts";
 
 /** In checks. */
 const PROBE_EVERY = 10;
-/** The disk must be found empty so many times in a row, so that every lane has stopped filling it. */
-const EMPTY_CHECKS = 3;
 /** With less room for chunks, a disk counts as full. */
 const FULL_BYTES = 1_024 * 1_024;
 
@@ -24,36 +39,27 @@ export type DiskOwner = {
   readonly nodeDir: string;
   readonly cluster: string;
   readonly node: string;
-  /** Another disk of the node with this mark, which comes before this one. */
-  twinOf(disk: NodeDisk, id: string): NodeDisk | undefined;
+  /** Another disk of the node that has the same mark or folder, and comes before this one. */
+  twinOf(disk: NodeDisk): NodeDisk | undefined;
+  isStalled(place: Place): boolean;
   newKey(): number;
 };
 
-type Trouble = { readonly state: DiskState; readonly reason: string | null };
-
-const UNANSWERED: Trouble = { state: "stalled", reason: "it has not answered yet" };
+const STALLED: Trouble = { state: "stalled", reason: "calls on its files do not finish" };
 
 export class NodeDisk {
   readonly place: Place;
   readonly slot: number;
+  /** Only `apply` changes it. */
+  phase: DiskPhase = { name: "unchecked", isListed: true };
   /** Null until it has been marked. */
   known: KnownDisk | null;
-  /** False if the config no longer has it. */
-  isListed = true;
-  /** Null while it is out of use. */
-  use: { readonly key: number; readonly isApart: boolean } | null = null;
   /** As of the last check. */
   sight: Sight | null = null;
-  private trouble: Trouble | null = UNANSWERED;
   private readonly owner: DiskOwner;
   private readonly activity: Activity;
-  /** What has failed while it was in use. That is not tried again by itself. */
-  private failure: string | null = null;
-  private isAccepted = false;
-  private isStalled = false;
   private checking: Promise<void> | null = null;
   private checkCount = 0;
-  private emptyCount = 0;
 
   constructor(
     owner: DiskOwner,
@@ -65,6 +71,31 @@ export class NodeDisk {
     this.slot = slot;
     this.known = known;
     this.activity = activity;
+    if (known?.leaving !== undefined) {
+      const name = known.leaving === "given-up" ? "given-up" : "stranded";
+      this.phase = { name, trouble: UNANSWERED };
+    }
+  }
+
+  get isListed(): boolean {
+    return isListedIn(this.phase);
+  }
+
+  get use(): Use | null {
+    return "use" in this.phase ? this.phase.use : null;
+  }
+
+  get trouble(): Trouble | null {
+    return "trouble" in this.phase ? this.phase.trouble : null;
+  }
+
+  /** Its entry in `disks.json`. */
+  get record(): KnownDisk | null {
+    const { known, phase } = this;
+    if (known === null) return null;
+    const { leaving: _, ...record } = known;
+    if (this.isListed || phase.name === "unchecked") return record;
+    return { ...record, leaving: phase.name === "given-up" ? "given-up" : "emptying" };
   }
 
   /** The ID in its mark, as of the last check. */
@@ -82,13 +113,18 @@ export class NodeDisk {
   }
 
   get takesNew(): boolean {
-    return this.use !== null && this.isListed && this.sight?.hasInodes === true;
+    return this.phase.name === "serving" && this.sight?.hasInodes === true;
   }
 
-  /** The config no longer has it, and there is nothing to fetch from it. */
+  /** The node can forget it: it has been emptied, or it has left the list without ever being used. */
   get isOver(): boolean {
-    const { place, isListed, use, isChecking, isStalled } = this;
-    return !place.isOwn && !isListed && use === null && (isStalled || !isChecking);
+    if (this.place.isOwn || this.isListed) return false;
+    if (this.phase.name === "emptied") return !this.isChecking;
+    return this.known === null && this.trouble !== null;
+  }
+
+  get isGivenUp(): boolean {
+    return !this.place.isOwn && this.phase.name === "given-up";
   }
 
   /** False for a plain folder in the node's directory. */
@@ -96,8 +132,12 @@ export class NodeDisk {
     return !this.place.isOwn || this.known !== null || this.sight?.isMounted === true;
   }
 
-  get status(): Trouble {
-    if (this.trouble !== null || this.sight === null) return this.trouble ?? UNANSWERED;
+  get status(): Pick<DiskOverview, "state" | "reason"> {
+    if (this.phase.name === "emptied") return { state: "empty", reason: null };
+    if (this.use === null || this.sight === null) {
+      const { state, reason } = this.trouble ?? UNANSWERED;
+      return { state, reason };
+    }
     if (!this.isListed) return { state: "emptying", reason: null };
     const { space, hasInodes } = this.sight;
     const keptBytes = this.place.folders.includes("chunks")
@@ -107,9 +147,13 @@ export class NodeDisk {
     return { state: space.freeBytes < keptBytes ? "full" : "ok", reason: null };
   }
 
+  apply(event: DiskEvent): void {
+    this.phase = nextPhase(this.phase, event);
+  }
+
   /** Joins the check that is running. Never rejects. */
-  check(): Promise<void> {
-    this.checking ??= this.examine()
+  check({ isAccepted = false } = {}): Promise<void> {
+    this.checking ??= this.examine(isAccepted)
       .catch((error: unknown) => this.failedCheck(error))
       .finally(() => {
         this.checking = null;
@@ -118,28 +162,27 @@ export class NodeDisk {
   }
 
   fail(reason: string): void {
-    this.failure = reason;
-    this.leave("failed", reason);
+    this.leave({ state: "failed", reason, isLasting: true });
   }
 
-  /** The store's disk is never taken out of use. */
-  setStalled(isStalled: boolean): void {
-    this.isStalled = isStalled && this.isSeparate;
-    if (this.isStalled) this.leave("stalled", "calls on its files do not finish");
+  leaveIfStalled(): void {
+    if (this.isStalled) this.leave(STALLED);
   }
 
   /** Uses what is there, although it has failed or lacks the mark. A foreign disk stays out. */
   async accept(): Promise<void> {
     await this.checking;
-    this.failure = null;
-    this.isAccepted = true;
-    await this.check();
-    this.isAccepted = false;
+    this.apply({ kind: "accepted" });
+    await this.check({ isAccepted: true });
   }
 
-  private leave(state: DiskState, reason: string | null): void {
-    this.use = null;
-    this.trouble = { state, reason };
+  /** The store's disk is never taken out of use. */
+  private get isStalled(): boolean {
+    return this.isSeparate && this.owner.isStalled(this.place);
+  }
+
+  private leave(trouble: Trouble): void {
+    this.apply({ kind: "troubled", trouble });
   }
 
   private failedCheck(error: unknown): void {
@@ -147,7 +190,7 @@ export class NodeDisk {
     const code = codeOf(error);
     // The store's disk is not judged here, and a disk may be unmounted in the middle of a check.
     const mayPass = code === "EMFILE" || code === "ENFILE" || code === "ENOENT";
-    if (this.use === null) this.leave("failed", reason);
+    if (this.use === null) this.leave({ state: "failed", reason });
     else if (this.use.isApart && !mayPass) this.fail(reason);
   }
 
@@ -155,43 +198,46 @@ export class NodeDisk {
     return this.isSeparate ? this.activity.during(FLUSH, call) : call;
   }
 
-  private async examine(): Promise<void> {
-    const { owner, place, isAccepted } = this;
-    if (this.trouble?.state === "empty" && !this.isListed) return;
+  private async examine(isAccepted: boolean): Promise<void> {
+    const { owner, place } = this;
+    if (this.phase.name === "emptied") return;
     const before = { id: this.seenId, device: this.sight?.device };
     const sight = await this.counted(look(owner.nodeDir, place, this.known !== null));
     this.sight = sight;
-    const refusal = refusalOf(sight, { ...owner, ...place, known: this.known, isAccepted });
-    if (refusal !== null) {
-      this.failure = null; // whatever is mounted next gets its chance
-      return this.leave(refusal.state, refusal.reason);
-    }
-    const twin = this.seenId === null ? undefined : owner.twinOf(this, this.seenId);
-    if (twin !== undefined)
-      return this.leave("foreign", `it is the same disk as ${twin.place.dir}, or a copy of it`);
+    const expected = { ...owner, ...place, known: this.known, isAccepted };
+    const refusal = this.twinTrouble() ?? refusalOf(sight, expected);
+    if (refusal !== null) return this.leave(refusal);
     const isApart = !place.isOwn || sight.isMounted;
     const isSame = before.id === this.seenId && before.device === sight.device;
     if (this.use !== null && (!isSame || isApart !== this.use.isApart))
-      return this.leave("missing", "another disk has taken its place");
-    if (this.failure !== null) return this.leave("failed", this.failure);
+      return this.leave({ state: "missing", reason: "another disk has taken its place" });
+    if (this.trouble?.isLasting === true) return;
     const wasInUse = this.use !== null;
     await this.counted(isApart ? this.keepMarked(sight) : this.unmark());
     if (isApart && (!wasInUse || ++this.checkCount % PROBE_EVERY === 0))
       await this.counted(probe(place)).catch(unlessFull);
     if (!wasInUse) await this.enter(isApart);
-    else await this.checkEmpty();
+    else if (!this.isListed) await this.checkEmpty();
+  }
+
+  private twinTrouble(): Trouble | null {
+    const twin = this.owner.twinOf(this);
+    if (twin === undefined) return null;
+    const sameAs = twin.place.dir;
+    const reason =
+      this.seenId !== null && this.seenId === (twin.seenId ?? twin.known?.id)
+        ? `it is the same disk as ${sameAs}, or a copy of it`
+        : `it shares a folder with ${sameAs}, through a link or a mount`;
+    return { state: "foreign", reason, sameAs };
   }
 
   private async enter(isApart: boolean): Promise<void> {
-    const { base, folders } = this.place;
-    const drafts = join(base, "chunks", DRAFTS_FOLDER);
-    if (isApart && folders.includes("chunks"))
-      await this.counted(rm(drafts, { recursive: true, force: true }));
+    for (const draft of isApart ? await this.counted(draftsIn(this.place)) : [])
+      await this.counted(rm(draft, { force: true }));
     // A second name for the same disk may have been checked side by side with this one.
-    if (this.isStalled || this.owner.twinOf(this, this.seenId ?? "") !== undefined) return;
-    this.use = { key: this.owner.newKey(), isApart };
-    this.trouble = null;
-    this.emptyCount = 0;
+    const trouble = this.isStalled ? STALLED : this.twinTrouble();
+    if (trouble !== null) this.leave(trouble);
+    else this.apply({ kind: "usable", use: { key: this.owner.newKey(), isApart } });
   }
 
   /** A full `chunks/` or `volumes/` is used without a mark until it has room for one. */
@@ -223,11 +269,8 @@ export class NodeDisk {
   }
 
   private async checkEmpty(): Promise<void> {
-    const isEmpty = !this.isListed && !(await this.counted(holdsData(this.place)));
-    this.emptyCount = isEmpty ? this.emptyCount + 1 : 0;
-    if (this.emptyCount < EMPTY_CHECKS || this.isListed || this.use === null) return;
-    this.leave("empty", null);
-    await this.counted(this.unmark());
+    this.apply({ kind: "searched", hasData: await this.counted(holdsData(this.place)) });
+    if (this.phase.name === "emptied") await this.counted(this.unmark());
   }
 }
 

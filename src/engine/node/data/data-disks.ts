@@ -24,6 +24,8 @@ import type { Place } from "./sight.ts";
 const CHECK_MS = 1_000;
 /** A start, and an operator's request, wait this long for a disk to answer. */
 const ANSWER_MS = 10_000;
+/** The node looks for the return of this many disks that were given up, and forgets older ones. */
+const GIVEN_UP_MAX = 8;
 
 type Node = Pick<NodeSettings, "dir" | "clusterId"> & {
   readonly self: { readonly name: string };
@@ -65,7 +67,8 @@ export class DataDisks {
       cluster: node.clusterId.toHex(),
       node: node.self.name,
       newKey: () => ++lastKey,
-      twinOf: (disk, id) => this.disks.find((other) => comesBefore(other, disk, id)),
+      twinOf: (disk) => this.disks.find((other) => comesBefore(other, disk)),
+      isStalled: (place) => stalls.isStalled(labelOf(place)),
     };
   }
 
@@ -79,7 +82,11 @@ export class DataDisks {
     for (const folder of DATA_FOLDERS) this.add(ownPlace(nodeDir, folder), knownAs(folder));
     for (const each of known) if (isAbsolute(each.dir)) this.add(dataPlace(each.dir), each);
     this.list(data);
-    await this.inTime(Promise.all(this.disks.map((disk) => disk.check())));
+    // A new directory comes last, since it may be a second path to one of the others.
+    const added = this.shown().filter(({ place, known }) => !place.isOwn && known === null);
+    const others = this.shown().filter((disk) => !added.includes(disk));
+    for (const disks of [others, added])
+      await this.inTime(Promise.all(disks.map((disk) => disk.check())));
     await this.review();
   }
 
@@ -100,17 +107,19 @@ export class DataDisks {
     };
   }
 
-  /** A disk that the config no longer has is emptied. */
+  /** A disk that the config no longer has is emptied, or given up if it is lost. */
   list({ dirs, useOwnDir }: DataConfig): void {
     for (const dir of dirs)
       if (!this.disks.some(({ place }) => place.dir === dir)) this.add(dataPlace(dir), null);
-    for (const disk of this.disks)
-      disk.isListed = disk.place.isOwn ? useOwnDir : dirs.includes(disk.place.dir);
+    for (const disk of this.disks) {
+      const isListed = disk.place.isOwn ? useOwnDir : dirs.includes(disk.place.dir);
+      disk.apply({ kind: isListed ? "listed" : "unlisted" });
+    }
   }
 
   /** A disk that does not answer holds up no other. */
   async check(): Promise<void> {
-    for (const disk of this.disks) disk.setStalled(this.stalls.isStalled(labelOf(disk.place)));
+    for (const disk of this.disks) disk.leaveIfStalled();
     const checked = this.disks.flatMap((disk) =>
       disk.isChecking ? [] : disk.check().then(() => this.review()),
     );
@@ -148,12 +157,12 @@ export class DataDisks {
   /** See `NodeDisk.accept`. Throws NOT_FOUND, and NOT_ALLOWED if the disk stays out of use. */
   async accept(dir: string): Promise<DiskOverview> {
     const { nodeDir, node } = this.owner;
-    const listed = this.disks.filter(({ isListed }) => isListed);
-    const disk = listed.find(({ place }) => place.dir === resolve(nodeDir, dir));
+    const disks = this.shown().filter(({ phase }) => phase.name !== "emptied");
+    const disk = disks.find(({ place }) => place.dir === resolve(nodeDir, dir));
     if (disk === undefined)
       throw new EngineError(
         "NOT_FOUND",
-        `${node} has no disk ${dir}; its disks are ${listed.map(({ place }) => place.dir).join(", ")}`,
+        `${node} has no disk ${dir}; its disks are ${disks.map(({ place }) => place.dir).join(", ")}`,
       );
     await this.inTime(disk.accept());
     await this.review();
@@ -164,8 +173,9 @@ export class DataDisks {
 
   /** Empty if the node keeps everything on the disk of its directory. */
   status(): DiskOverview[] {
-    const isShown = this.disks.some(({ isSeparate }) => isSeparate);
-    return isShown ? this.disks.map((disk) => this.overviewOf(disk)) : [];
+    const disks = this.shown();
+    const isPlain = disks.every(({ isSeparate, trouble }) => !isSeparate && trouble === null);
+    return isPlain ? [] : disks.map((disk) => this.overviewOf(disk));
   }
 
   metrics(): Metric[] {
@@ -188,6 +198,10 @@ export class DataDisks {
     ];
   }
 
+  private shown(): NodeDisk[] {
+    return this.disks.filter(({ isGivenUp }) => !isGivenUp);
+  }
+
   private inUse(folder: DataFolder): (Omit<DiskUse, "counts"> & { place: Place })[] {
     return this.disks.flatMap(({ place, use, slot, sight, isListed, takesNew, markPath }) => {
       if (use === null || sight === null || !place.folders.includes(folder)) return [];
@@ -204,7 +218,17 @@ export class DataDisks {
       .find((other) => other.use !== null && other.sight?.device === sight?.device);
     const shared = sight?.isMounted === false ? this.owner.nodeDir : (sharer?.place.dir ?? null);
     const sharesWith = use === null || place.isOwn ? null : shared;
-    return { dir: place.dir, ...disk.status, isSeparate, freeBytes, totalBytes, sharesWith };
+    const sameAs = disk.trouble?.sameAs;
+    return {
+      dir: place.dir,
+      ...disk.status,
+      isSeparate,
+      freeBytes,
+      totalBytes,
+      sharesWith,
+      ...(sameAs !== undefined && { sameAs }),
+      ...(disk.phase.name === "stranded" && !place.isOwn && { isStranded: true }),
+    };
   }
 
   private add(place: Place, known: KnownDisk | null): void {
@@ -243,7 +267,7 @@ export class DataDisks {
     const { told } = this;
     if (this.stop.signal.aborted) return this.saving;
     for (const disk of this.disks) this.log(disk);
-    this.disks = this.disks.filter(({ isOver }) => !isOver);
+    this.forget();
     const [chunks = "", volumes = ""] = DATA_FOLDERS.map((each) =>
       JSON.stringify(this.inUse(each)),
     );
@@ -252,7 +276,7 @@ export class DataDisks {
     if (isFirst ? this.inUse("chunks").length > 1 : chunks !== told.chunks) this.chunkChanges++;
     Object.assign(told, { chunks, volumes });
     if (hasChanged) for (const changed of this.listeners) changed();
-    const known = this.disks.flatMap((disk) => disk.known ?? []);
+    const known = this.disks.flatMap((disk) => disk.record ?? []);
     if (JSON.stringify(known) === told.known) return this.saving;
     told.known = JSON.stringify(known);
     this.saving = this.saving
@@ -264,12 +288,21 @@ export class DataDisks {
     return this.saving;
   }
 
+  private forget(): void {
+    const idsInUse = this.disks.flatMap(({ use, seenId }) => (use === null ? [] : (seenId ?? [])));
+    for (const disk of this.disks)
+      if (disk.known !== null && idsInUse.includes(disk.known.id)) disk.apply({ kind: "moved" });
+    const oldest = this.disks.filter(({ isGivenUp }) => isGivenUp).slice(0, -GIVEN_UP_MAX);
+    this.disks = this.disks.filter((disk) => !disk.isOver && !oldest.includes(disk));
+  }
+
   private log(disk: NodeDisk): void {
-    const { dir, state, reason, sharesWith } = this.overviewOf(disk);
+    const { dir, reason, sharesWith, ...overview } = this.overviewOf(disk);
+    const state = disk.isGivenUp ? "given up" : overview.state;
     const isQuiet = !disk.isSeparate || (disk.isChecking && !this.logged.has(disk));
     if (isQuiet || this.logged.get(disk) === state) return;
     this.logged.set(disk, state);
-    const isFine = state === "ok" || state === "emptying" || state === "empty";
+    const isFine = ["ok", "emptying", "empty", "given up"].includes(state);
     const fields = { dir, detail: reason ?? undefined };
     this.events.log(isFine ? "info" : "error", `data disk ${state}`, fields);
     if (state === "ok" && sharesWith !== null)
@@ -277,9 +310,22 @@ export class DataDisks {
   }
 }
 
-/** Of two directories with one mark, the one in use counts, or else the one that had it before. */
-const comesBefore = (other: NodeDisk, disk: NodeDisk, id: string): boolean => {
-  if (other === disk || disk.use !== null) return false;
+/**
+ * Of two directories with one mark or one folder, the one in use counts. If neither is, the node's own
+ * folder does, or the directory that had the mark before.
+ */
+const comesBefore = (other: NodeDisk, disk: NodeDisk): boolean => {
+  if (other === disk) return false;
+  if (disk.sight?.folderIds.some((id) => other.sight?.folderIds.includes(id)) === true) {
+    // A link can also join two disks that are both in use.
+    if (other.use !== null) return disk.use === null || other.slot < disk.slot;
+    if (other.place.isOwn) return disk.use === null;
+  }
+  // A link to a known disk must not take the bare mount point for a new one.
+  const isAlias = disk.known === null && disk.sight?.realDir === other.sight?.realDir;
+  if (isAlias && other.known !== null && !other.isGivenUp) return true;
+  const id = disk.seenId;
+  if (id === null || disk.use !== null) return false;
   const hadIt = other.known?.id === id && disk.known?.id !== id;
   if (other.sight === null) return hadIt && other.isChecking;
   return other.seenId === id && (other.use !== null || hadIt);

@@ -4,7 +4,7 @@
  */
 import { open, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { faultIn, flag, list, type Read, type Shape, text } from "../../admin/shape.ts";
+import { faultIn, flag, list, optional, type Read, type Shape, text } from "../../admin/shape.ts";
 import { EngineError } from "../../base/errors.ts";
 import { isMissing, syncFolder } from "../../store/os/file-system.ts";
 import { CONFIG_LIMIT, readText, readTextNow } from "../os/read-whole.ts";
@@ -17,8 +17,11 @@ const FORMAT = 1;
 const markShape = { cluster: text, node: text, id: text };
 export type Mark = Read<typeof markShape>;
 
-/** `dir` is absolute, or the name of a folder in the node's directory. */
-const knownShape = { dir: text, id: text, isMounted: flag };
+/**
+ * `dir` is absolute, or the name of a folder in the node's directory. `leaving` is `emptying` or
+ * `given-up` once the disk is off the list.
+ */
+const knownShape = { dir: text, id: text, isMounted: flag, leaving: optional(text) };
 export type KnownDisk = Read<typeof knownShape>;
 
 /** Null without the file. Throws STORE_CORRUPT, or what the system does. */

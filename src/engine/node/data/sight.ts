@@ -3,12 +3,19 @@
  * (docs/design/disks.md).
  */
 import { constants } from "node:fs";
-import { open, readdir, stat, statfs } from "node:fs/promises";
+import { lstat, open, readdir, realpath, stat, statfs } from "node:fs/promises";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { DRAFTS_FOLDER, SEALED_FOLDER } from "../../s3/chunks/chunks.ts";
-import { isMissing, type Space, spaceIn } from "../../store/os/file-system.ts";
+import {
+  DRAFTS_FOLDER,
+  isChunkId,
+  isDraftName,
+  isShardName,
+  SEALED_FOLDER,
+} from "../../s3/chunks/chunks.ts";
+import { codeOf, identityOf, isMissing, type Space, spaceIn } from "../../store/os/file-system.ts";
 import { VOLUME_NAME } from "../../volume/map.ts";
+import { isMirrorFile } from "../../volume/mirror/folder.ts";
 import { CONFIG_FILE } from "../config/config.ts";
 import type { DataFolder } from "../config/data-config.ts";
 import { type KnownDisk, type Mark, readMark } from "./marks.ts";
@@ -26,6 +33,8 @@ export type Place = {
 
 export type Sight = {
   readonly exists: boolean;
+  /** Its path without links, which stays the same when its disk is unmounted. */
+  readonly realDir: string;
   readonly device: number;
   /** Whether it is on another file system than the node's directory. */
   readonly isMounted: boolean;
@@ -34,6 +43,12 @@ export type Sight = {
   readonly mark: Mark | "damaged" | null;
   /** What a further directory without a mark holds. */
   readonly content: "node" | "data" | null;
+  /** The marks in its folders. A node whose own `chunks/` or `volumes/` leads there has left them. */
+  readonly innerMarks: readonly Mark[];
+  /** The name, device and inode of each of its folders that exists. */
+  readonly folderIds: readonly string[];
+  /** One of its folders that is a link to nothing, as when the link's target is not mounted. */
+  readonly brokenLink: string | null;
 };
 
 export type Refusal = { readonly state: "missing" | "foreign"; readonly reason: string };
@@ -55,7 +70,36 @@ export async function look(nodeDir: string, place: Place, isKnown: boolean): Pro
   const mark = mayHaveMark ? await readMark(dir).catch(damaged) : null;
   const content = exists && !isOwn && mark === null ? await contentOf(place) : null;
   const hasInodes = system.files === 0 || system.ffree > 0;
-  return { exists, device, isMounted, space: spaceIn(system), hasInodes, mark, content };
+  const folders = await lookAtFolders(place, !isOwn && mark === null);
+  return {
+    exists,
+    realDir: exists && !isOwn ? await realpath(dir) : dir,
+    device,
+    isMounted,
+    space: spaceIn(system),
+    hasInodes,
+    mark,
+    content,
+    ...folders,
+  };
+}
+
+async function lookAtFolders(
+  { base, folders }: Place,
+  readsMarks: boolean,
+): Promise<Pick<Sight, "innerMarks" | "folderIds" | "brokenLink">> {
+  const innerMarks: Mark[] = [];
+  const folderIds: string[] = [];
+  let brokenLink: string | null = null;
+  for (const folder of folders) {
+    const path = join(base, folder);
+    const found = await stat(path, { bigint: true }).catch(unlessMissing);
+    if (found !== null) folderIds.push(`${folder} ${identityOf(found)}`);
+    else if ((await lstat(path).catch(unlessMissing))?.isSymbolicLink()) brokenLink = path;
+    const mark = readsMarks && found !== null ? await readMark(path).catch(damaged) : null;
+    if (mark !== null && mark !== "damaged") innerMarks.push(mark);
+  }
+  return { innerMarks, folderIds, brokenLink };
 }
 
 const damaged = (error: unknown): "damaged" | Promise<never> =>
@@ -66,17 +110,36 @@ async function contentOf(place: Place): Promise<Sight["content"]> {
   return (await holdsData(place)) ? "data" : null;
 }
 
-/** Whether it has a mirror, a chunk, or the draft of one. */
-export async function holdsData({ base, folders }: Place): Promise<boolean> {
+/** Whether it has a mirror, a chunk, or the draft of one. Other programs' files do not count. */
+export async function holdsData(place: Place): Promise<boolean> {
+  const { base, folders } = place;
   const mirrors = folders.includes("volumes") ? await namesIn(join(base, "volumes")) : [];
-  if (mirrors.some((name) => VOLUME_NAME.test(name))) return true;
+  for (const name of mirrors.filter((each) => VOLUME_NAME.test(each)))
+    if (await mayBeMirror(join(base, "volumes", name))) return true;
   if (!folders.includes("chunks")) return false;
   // A chunk is a draft first, so one that is sealed meanwhile is not missed.
-  if ((await namesIn(join(base, "chunks", DRAFTS_FOLDER))).length > 0) return true;
+  if ((await draftsIn(place)).length > 0) return true;
   const sealed = join(base, "chunks", SEALED_FOLDER);
-  for (const shard of await namesIn(sealed))
-    if ((await namesIn(join(sealed, shard))).length > 0) return true;
+  for (const shard of (await namesIn(sealed)).filter(isShardName))
+    if ((await namesIn(join(sealed, shard))).some(isChunkId)) return true;
   return false;
+}
+
+/** A folder that the node may not read is not known to be empty. */
+async function mayBeMirror(path: string): Promise<boolean> {
+  try {
+    return (await namesIn(path)).some(isMirrorFile);
+  } catch (error) {
+    if (codeOf(error) !== "EACCES") throw error;
+    return true;
+  }
+}
+
+/** The paths of the chunks that are not sealed. */
+export async function draftsIn({ base, folders }: Place): Promise<string[]> {
+  const drafts = join(base, "chunks", DRAFTS_FOLDER);
+  const names = folders.includes("chunks") ? await namesIn(drafts) : [];
+  return names.filter(isDraftName).map((name) => join(drafts, name));
 }
 
 /** Shows a disk that fails or stalls while nothing else writes to it. Throws what the system does. */
@@ -103,11 +166,12 @@ export function refusalOf(sight: Sight, expected: Expected): Refusal | null {
   const foreign = (reason: string): Refusal => ({ state: "foreign", reason });
   if (!exists && (!isOwn || (known !== null && !isAccepted)))
     return missing("there is no such directory");
+  if (sight.brokenLink !== null) return missing(`the link ${sight.brokenLink} leads nowhere`);
   if (content === "node") return foreign("it is the directory of a node");
-  if (mark !== null && mark !== "damaged") {
-    if (mark.cluster !== cluster)
-      return foreign(`it belongs to another cluster, ${mark.cluster.slice(0, 8)}`);
-    if (mark.node !== node) return foreign(`it belongs to node ${mark.node}`);
+  for (const owner of mark === null || mark === "damaged" ? sight.innerMarks : [mark]) {
+    if (owner.cluster !== cluster)
+      return foreign(`it belongs to another cluster, ${owner.cluster.slice(0, 8)}`);
+    if (owner.node !== node) return foreign(`it belongs to node ${owner.node}`);
   }
   if (isAccepted) return null;
   if (mark === "damaged") return missing("its mark is damaged");

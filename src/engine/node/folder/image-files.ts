@@ -111,7 +111,9 @@ export function furtherDisksOf({ dir, data, merge, clusterId }: NodeSettings): {
 } {
   const bases: string[] = [];
   const notes: string[] = [];
-  const known = readKnownNow(dir).map((each) => each.dir);
+  const known = readKnownNow(dir)
+    .filter(({ leaving }) => leaving !== "given-up")
+    .map((each) => each.dir);
   for (const base of new Set([...data.dirs, ...known.filter(isAbsolute)])) {
     const mark = unlessDamaged(() => readMarkNow(base));
     if (mark?.cluster === clusterId.toHex() && mark.node === merge.self) bases.push(base);

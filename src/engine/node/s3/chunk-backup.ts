@@ -24,7 +24,8 @@ export async function copyChunkFiles(
   for (const known of await readKnown(dir)) {
     const mark = await readMark(resolve(dir, known.dir)).catch(() => null);
     if (mark?.id === known.id && isAbsolute(known.dir)) bases.push(known.dir);
-    if (mark?.id !== known.id && known.dir !== "volumes") absent.push(resolve(dir, known.dir));
+    const isWanted = known.dir !== "volumes" && known.leaving !== "given-up";
+    if (mark?.id !== known.id && isWanted) absent.push(resolve(dir, known.dir));
   }
   // Chunks move from the disks that are being emptied to the others, so those come first.
   const stays = (base: string): number =>

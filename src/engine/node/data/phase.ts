@@ -1,0 +1,105 @@
+/**
+ * The phases of a data disk, and the events that change them (docs/design/disks.md). Pure.
+ * Invariant: a disk becomes `emptied` only on evidence, and `given-up` only by the operator's act.
+ */
+import { invariant } from "../../base/invariant.ts";
+
+/** One period in which the lanes use a disk. The next one has another key. */
+export type Use = { readonly key: number; readonly isApart: boolean };
+
+/** Why a disk is out of use. */
+export type Trouble = {
+  readonly state: "missing" | "foreign" | "failed" | "stalled";
+  readonly reason: string;
+  /** The disk failed while it was in use, so no check tries it again. */
+  readonly isLasting?: boolean;
+  /** The directory under which the node has these files already. */
+  readonly sameAs?: string;
+};
+
+export type DiskPhase =
+  /** Its first check has not ended. */
+  | { readonly name: "unchecked"; readonly isListed: boolean }
+  | { readonly name: "serving"; readonly use: Use }
+  /** It is listed, and out of use. `wasLeaving`: it has been off the list since its last use. */
+  | { readonly name: "out"; readonly trouble: Trouble; readonly wasLeaving: boolean }
+  /** It is off the list, and in use. The last `emptyCount` checks found no data on it. */
+  | { readonly name: "emptying"; readonly use: Use; readonly emptyCount: number }
+  /** It is to be emptied, but out of use. The node reports it and waits. */
+  | { readonly name: "stranded"; readonly trouble: Trouble }
+  /** The operator took it off the list while it was lost. If it returns, it is still emptied. */
+  | { readonly name: "given-up"; readonly trouble: Trouble }
+  | { readonly name: "emptied" };
+
+export type DiskEvent =
+  | { readonly kind: "listed" | "unlisted" }
+  /** The operator has run `use-disk`. */
+  | { readonly kind: "accepted" }
+  /** The disk's mark is in use under another path. */
+  | { readonly kind: "moved" }
+  | { readonly kind: "usable"; readonly use: Use }
+  | { readonly kind: "troubled"; readonly trouble: Trouble }
+  | { readonly kind: "searched"; readonly hasData: boolean };
+
+export const UNANSWERED: Trouble = { state: "stalled", reason: "it has not answered yet" };
+/** A disk must be found empty this many times in a row, so that every lane has stopped filling it. */
+const EMPTY_CHECKS = 3;
+
+export const isListedIn = (phase: DiskPhase): boolean =>
+  phase.name === "unchecked" ? phase.isListed : phase.name === "serving" || phase.name === "out";
+
+/** A disk that only does not answer is not known to be lost. */
+const isLost = ({ state }: Trouble): boolean => state !== "stalled";
+
+export function nextPhase(phase: DiskPhase, event: DiskEvent): DiskPhase {
+  switch (event.kind) {
+    case "listed":
+      return isListedIn(phase) ? phase : listed(phase);
+    case "unlisted":
+      return unlisted(phase);
+    case "troubled":
+      return troubled(phase, event.trouble);
+    case "accepted":
+      if (!("trouble" in phase)) return phase;
+      return { ...phase, trouble: { ...phase.trouble, isLasting: false } };
+    case "moved":
+      if (isListedIn(phase) || !("trouble" in phase)) return phase;
+      return isLost(phase.trouble) ? { name: "emptied" } : phase;
+    case "usable":
+      invariant(!("use" in phase), "a disk has one use at a time");
+      if (isListedIn(phase)) return { name: "serving", use: event.use };
+      return phase.name === "emptied" ? phase : { name: "emptying", use: event.use, emptyCount: 0 };
+    case "searched": {
+      if (phase.name !== "emptying") return phase;
+      const emptyCount = event.hasData ? 0 : phase.emptyCount + 1;
+      return emptyCount < EMPTY_CHECKS ? { ...phase, emptyCount } : { name: "emptied" };
+    }
+  }
+}
+
+function listed(phase: DiskPhase): DiskPhase {
+  if ("use" in phase) return { name: "serving", use: phase.use };
+  if ("trouble" in phase) return { name: "out", trouble: phase.trouble, wasLeaving: true };
+  return { name: "unchecked", isListed: true };
+}
+
+function unlisted(phase: DiskPhase): DiskPhase {
+  if (phase.name === "unchecked") return { ...phase, isListed: false };
+  if (phase.name === "serving") return { name: "emptying", use: phase.use, emptyCount: 0 };
+  if (phase.name !== "out") return phase;
+  const { trouble, wasLeaving } = phase;
+  return { name: isLost(trouble) || wasLeaving ? "given-up" : "stranded", trouble };
+}
+
+function troubled(phase: DiskPhase, trouble: Trouble): DiskPhase {
+  if (phase.name === "emptied") return phase;
+  if (phase.name === "emptying") return { name: "stranded", trouble };
+  if ("trouble" in phase) {
+    // A failure ends when the disk is taken away, so whatever is mounted next gets its chance.
+    const isGone = trouble.state === "missing" || trouble.state === "foreign";
+    return phase.trouble.isLasting === true && !isGone ? phase : { ...phase, trouble };
+  }
+  const out: DiskPhase = { name: "out", trouble, wasLeaving: false };
+  // The operator may have changed the list while the node was stopped.
+  return isListedIn(phase) ? out : unlisted(out);
+}
