@@ -1,9 +1,27 @@
 /** Cleaning up after an interruption takes only what Cairn has written. */
 import { expect, test } from "bun:test";
-import { existsSync, mkdirSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import {
+  createSeedFile,
+  readSeedFile,
+  setSeedAside,
+} from "../../src/engine/node/config/identity-file.ts";
 import { beginBackup } from "../../src/engine/node/folder/backup.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
+
+test("a key that makes way for another is kept", async () => {
+  await using folder = await emptyFolder();
+  const path = join(folder.path, "log.key");
+  const old = createSeedFile(path);
+  setSeedAside(path);
+  const seeds = [createSeedFile(path), old];
+  expect(
+    readdirSync(folder.path)
+      .sort()
+      .map((name) => readSeedFile(join(folder.path, name))),
+  ).toEqual(seeds);
+});
 
 test("a node's backup that starts over leaves the files that were put beside it", async () => {
   await using folder = await emptyFolder();

@@ -8,12 +8,14 @@
 import {
   closeSync,
   constants,
+  existsSync,
   fchmodSync,
   fstatSync,
   fsyncSync,
   linkSync,
   openSync,
   readSync,
+  renameSync,
   statSync,
   unlinkSync,
   writeSync,
@@ -62,6 +64,11 @@ export function readSeedFile(path: string): Uint8Array {
   } finally {
     closeSync(file);
   }
+}
+
+/** Frees the name for another seed. A file that has it may be the only copy of a key, so it is kept. */
+export function setSeedAside(path: string): void {
+  if (existsSync(path)) renameSync(path, `${path}.replaced-${toHex(random(4))}`);
 }
 
 /** A new random seed in a new file of mode 0600, whole and durable once it has its name. Throws NODE_EXISTS where there is a file. */

@@ -5,7 +5,7 @@
  */
 import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";
-import { mkdir, rm } from "node:fs/promises";
+import { mkdir } from "node:fs/promises";
 import { dirname, join, relative } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { admitCaller } from "../../http/access.ts";
@@ -37,7 +37,7 @@ import {
   type NodeSettings,
   readSettings,
 } from "../config/config.ts";
-import { createSeedFile } from "../config/identity-file.ts";
+import { createSeedFile, setSeedAside } from "../config/identity-file.ts";
 import { memberLines } from "../config/member-text.ts";
 import { accessOf } from "../config/security-config.ts";
 import { reportToSupervisor } from "../daemon/supervisor.ts";
@@ -324,7 +324,7 @@ class WaitingRoom {
 async function moveIn(listed: Listed, { config, logSeed, witnessPolicy }: Welcome): Promise<void> {
   const { dir } = listed;
   const text = withValues(config, await ownValues(listed));
-  await rm(join(dir, LOG_KEY_FILE), { force: true });
+  setSeedAside(join(dir, LOG_KEY_FILE));
   if (logSeed !== null) createSeedFile(join(dir, LOG_KEY_FILE), Uint8Array.fromHex(logSeed));
   const policy = (await loadNode(dir, text)).witnessPolicy;
   if (policy !== null && witnessPolicy !== null && !relative(dir, policy).startsWith("..")) {
