@@ -71,8 +71,10 @@ test("a mirror that runs full during its resync is clean again after a trim", ()
   expect(runFor(world, 10_000, () => peer.resync?.phase === "streaming")).toBe("met");
   world.filesOf(c).leaveFree(STORY_LIMITS.reserveBytes);
   disk.write(512, 128, 0xcc);
-  runFor(world, 2_000);
-  expect([peer.isClean, peer.reason]).toEqual([false, "no space left"]);
+  runFor(world, 2_000, () => peer.resync === null);
+  expect(peer).toMatchObject({ isClean: false, isFull: true, resync: null });
+  // The owner looks for trouble in each tick, so the next resync must take longer than one.
+  world.filesOf(c).transferMs = [2 * STORY_LIMITS.tickMs, 2 * STORY_LIMITS.tickMs];
   disk.trim(0, 1_024);
   expect(runFor(world, 30_000, () => cluster.isWhole(disk.id))).toBe("met");
 });
