@@ -1,6 +1,6 @@
-/** The disks of a real node fail and stall under the load of all four services. */
+/** A real node with several disks gains, empties and loses them under the load of all four services. */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { eventually } from "../cluster/eventually.ts";
 import { SettingsCluster } from "../cluster/from-settings.ts";
@@ -10,27 +10,52 @@ import {
   becomes,
   breakDisk,
   byMirror,
+  chunksIn,
   closeCluster,
   disk,
   diskOf,
   hasMirror,
   LONG_MS,
+  list,
   live,
   mount,
+  newDisk,
   openCluster,
+  release,
   underLoad,
 } from "./several-disks.ts";
 
 setDefaultTimeout(5 * LONG_MS);
 const drill = test.skipIf(!canFreeze);
 
-beforeAll(() => openCluster("one", "two"));
+beforeAll(() => openCluster());
 afterAll(closeCluster);
+
+drill("two disks are added, and the node's own directory is emptied (root)", async () => {
+  await underLoad(
+    async () => {
+      list("one", "two");
+      await eventually(
+        () => [...chunksIn(live.path("c")), ...readdirSync(live.path("c", "volumes"))],
+        (left) => left.length === 0,
+        LONG_MS,
+      );
+    },
+    "one",
+    "two",
+  );
+  expect(Math.min(chunksIn(disk("one")).length, chunksIn(disk("two")).length)).toBeGreaterThan(0);
+  const status = await eventually(
+    () => live.run("status"),
+    ({ status }) => status === 0,
+    LONG_MS,
+  );
+  expect(status.stdout).toMatch(/^c +\S+\/two +ok /m);
+});
 
 drill(
   "one of two disks fails, and comes back with what it had synced (root, python3)",
   async () => {
-    await underLoad(() => becomes("one", "ok"), "one", "two");
     const [broken, other] = byMirror();
     await underLoad(() => breakDisk(disk(broken)).then(() => becomes(broken, "failed")), other);
     expect((await live.run("status")).stdout).toContain(`${disk(broken)} of node c has failed`);
@@ -59,8 +84,30 @@ drill("a disk stalls, and answers again (root, fsfreeze)", async () => {
     frozen,
     other,
   );
-  await live.stop(...live.ids);
 });
+
+drill(
+  "a disk is pulled, nothing fills its mount point, and a new one takes its place (root)",
+  async () => {
+    const [pulled, other] = byMirror();
+    await underLoad(() => release(disk(pulled)).then(() => becomes(pulled, "missing")), other);
+    expect(readdirSync(disk(pulled))).toEqual([]);
+    await newDisk(disk(pulled));
+    expect(await live.run("node", "use-disk", "c", disk(pulled))).toMatchObject({ status: 0 });
+    await underLoad(async () => {
+      list(pulled);
+      await becomes(other, undefined);
+    }, pulled);
+    expect([chunksIn(disk(other)), hasMirror(other)]).toEqual([[], false]);
+    await eventually(
+      () => live.run("status"),
+      ({ status }) => status === 0,
+      LONG_MS,
+    );
+    expect(await live.run("s3", "scrub")).toMatchObject({ status: 0 });
+    await live.stop(...live.ids);
+  },
+);
 
 test("a node that has lost its directory starts by itself on its old disk, and resyncs the mirror there", async () => {
   await using cluster = await new SettingsCluster().reserve([..."abc"]);

@@ -84,12 +84,18 @@ export async function underLoad(change: () => Promise<unknown>, ...names: string
     await load.stop();
   }
   expect([load.errors, await live.pidOf("c")]).toEqual([[], pid]);
+  await expectOneCopyOn(...names);
+}
+
+export async function expectOneCopyOn(...names: string[]): Promise<void> {
   const state = async () => {
     const held = names.flatMap((name) => chunksIn(disk(name)));
-    const volume = JSON.parse((await live.run("volume", "status", LOAD_VOLUME, "--json")).stdout);
     const lacking = chunksIn(live.path("a")).filter((id) => !held.includes(id)).length;
     const twice = held.length - new Set(held).size;
-    return [lacking, twice, names.filter(hasMirror).length, volume.state].join();
+    const files = [lacking, twice, names.filter(hasMirror).length].join();
+    if (files !== "0,0,1") return files;
+    const volume = JSON.parse((await live.run("volume", "status", LOAD_VOLUME, "--json")).stdout);
+    return `${files},${volume.state}`;
   };
   await eventually(
     state,
