@@ -195,7 +195,11 @@ function answeringNode({ admin, metrics }: NodeReport, status: NodeStatus): Node
             freeInodes: sum(METRICS.diskFreeInodes),
             totalInodes: sum(METRICS.diskInodes),
           },
-    disks: status.disks ?? [],
+    disks: (status.disks ?? []).map((disk) => ({
+      sameAs: undefined,
+      isStranded: undefined,
+      ...disk,
+    })),
     certificateExpires: status.security?.certificateExpires ?? null,
     requests: Object.fromEntries(requests),
     s3: {

@@ -170,9 +170,9 @@ export type DiskOverview = {
   /** For one of `[data] dirs`: another directory of the node on the same file system. */
   readonly sharesWith: string | null;
   /** For a foreign disk: the directory under which the node has its files already. */
-  readonly sameAs?: string;
-  /** Set while a disk that is to be emptied is out of use. */
-  readonly isStranded?: boolean;
+  readonly sameAs: string | undefined;
+  /** Whether it is to be emptied, but out of use. */
+  readonly isStranded: boolean | undefined;
 };
 
 export type LogOverview = {

@@ -218,7 +218,6 @@ export class DataDisks {
       .find((other) => other.use !== null && other.sight?.device === sight?.device);
     const shared = sight?.isMounted === false ? this.owner.nodeDir : (sharer?.place.dir ?? null);
     const sharesWith = use === null || place.isOwn ? null : shared;
-    const sameAs = disk.trouble?.sameAs;
     return {
       dir: place.dir,
       ...disk.status,
@@ -226,8 +225,8 @@ export class DataDisks {
       freeBytes,
       totalBytes,
       sharesWith,
-      ...(sameAs !== undefined && { sameAs }),
-      ...(disk.phase.name === "stranded" && !place.isOwn && { isStranded: true }),
+      sameAs: disk.trouble?.sameAs,
+      isStranded: disk.phase.name === "stranded" && !place.isOwn,
     };
   }
 
