@@ -6,7 +6,7 @@ import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { DIAGRAM_PATH, readmeDiagram } from "../scripts/docs/diagram.ts";
-import { fencedBlocks, ROOT, readPages, scenariosIn } from "../scripts/docs/pages.ts";
+import { commandsIn, ROOT, readPages, scenariosIn, wordsOf } from "../scripts/docs/pages.ts";
 import { referencePages } from "../scripts/docs/reference.ts";
 import { parseWords } from "../src/cmd/cli/parse.ts";
 import { registry } from "../src/cmd/registry.ts";
@@ -41,11 +41,10 @@ test("the README's diagram is current (`npm run docs` draws it)", () => {
 
 describe("commands in `sh` blocks parse", () => {
   for (const { path, text } of pages.filter(({ path }) => !generated.has(path)))
-    for (const block of fencedBlocks(text, "sh"))
-      for (const [, line = ""] of block.matchAll(/^cairn ((?:.*\\\n)*.*)$/gm))
-        test(`${path}: cairn ${line}`, () => {
-          expect(parseWords(wordsOf(line.replaceAll("\\\n", " ")), registry).kind).toBe("run");
-        });
+    for (const line of commandsIn(text))
+      test(`${path}: cairn ${line}`, () => {
+        expect(parseWords(wordsOf(line), registry).kind).toBe("run");
+      });
 });
 
 describe("every command", () => {
@@ -65,15 +64,6 @@ describe("every command", () => {
       expect(new Set(spec.options.map(({ name }) => name)).size).toBe(spec.options.length);
     });
 });
-
-/** Splits a command as a shell would, up to its first redirection, pipe or comment. */
-function wordsOf(line: string): string[] {
-  const words = [...line.matchAll(/'([^']*)'|"([^"]*)"|(\S+)/g)];
-  const end = words.findIndex(([word]) => /^(?:2?>|[<|#&])/.test(word));
-  return words
-    .slice(0, end === -1 ? undefined : end)
-    .map(([, single, double, bare]) => single ?? double ?? bare ?? "");
-}
 
 test("the manual has at most 25,000 words, and each release at most 6 kB of the changelog", () => {
   const manual = pages.filter(({ path }) => /^docs\/[^/]+$/.test(path) && !generated.has(path));

@@ -6,12 +6,15 @@ import { join } from "node:path";
 
 export const ROOT = join(import.meta.dir, "..", "..");
 
+/** The tree whose recipes the tests follow. `npm run release-check` names that of the last release. */
+export const MANUAL_ROOT = process.env["MANUAL_ROOT"] ?? ROOT;
+
 export type Page = { readonly path: string; readonly text: string };
 
-export function readPages(): Page[] {
+export function readPages(root = ROOT): Page[] {
   return ["*.md", "docs/**/*.md"]
-    .flatMap((pattern) => [...new Bun.Glob(pattern).scanSync(ROOT)].sort())
-    .map((path) => ({ path, text: readFileSync(join(ROOT, path), "utf8") }));
+    .flatMap((pattern) => [...new Bun.Glob(pattern).scanSync(root)].sort())
+    .map((path) => ({ path, text: readFileSync(join(root, path), "utf8") }));
 }
 
 /** The contents of the blocks fenced as `language`, without the indentation of a list item. */
@@ -25,3 +28,18 @@ export function fencedBlocks(text: string, language: string): string[] {
 /** The REPL scenarios of a page. */
 export const scenariosIn = (text: string): string[] =>
   fencedBlocks(text, "text").filter((block) => /^----$/m.test(block));
+
+/** What follows `cairn` on each line of a page's `sh` blocks. */
+export const commandsIn = (text: string): string[] =>
+  fencedBlocks(text, "sh").flatMap(
+    (block) => block.replaceAll("\\\n", " ").match(/(?<=^cairn ).*/gm) ?? [],
+  );
+
+/** Splits a command as a shell would, up to its first redirection, pipe or comment. */
+export function wordsOf(line: string): string[] {
+  const words = [...line.matchAll(/'([^']*)'|"([^"]*)"|(\S+)/g)];
+  const end = words.findIndex(([word]) => /^(?:2?>|[<|#&])/.test(word));
+  return words
+    .slice(0, end === -1 ? undefined : end)
+    .map(([, single, double, bare]) => single ?? double ?? bare ?? "");
+}

@@ -6,7 +6,7 @@
 import { expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { fencedBlocks, readPages } from "../../scripts/docs/pages.ts";
+import { fencedBlocks, MANUAL_ROOT, ROOT, readPages } from "../../scripts/docs/pages.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
 import { keepFitting } from "../cli/transcript.ts";
 
@@ -51,13 +51,25 @@ async function play(steps: readonly Step[], needsCluster: boolean): Promise<Step
   });
 }
 
-for (const { path, text } of readPages()) {
+/** Wording may change between releases. Success, error codes, JSON and lines of one word may not. */
+function promised(step: Step): Step {
+  if (MANUAL_ROOT === ROOT) return step;
+  const output = step.output.flatMap(
+    (line) => /^(error\[\w+\]|\{.*|[^\s…]+$)/.exec(line)?.[0] ?? [],
+  );
+  return { ...step, output };
+}
+
+for (const { path, text } of readPages(MANUAL_ROOT)) {
   const steps = fencedBlocks(text, "console").flatMap(stepsOf);
   if (steps.length === 0) continue;
   const needsCurl = steps.some(({ command }) => command.includes("curl "));
   test.skipIf(needsCurl && Bun.which("curl") === null)(
     `the examples of ${path} work as shown${needsCurl ? " (needs curl)" : ""}`,
-    async () => expect(await play(steps, text.includes(UP))).toEqual(steps),
+    async () => {
+      const played = await play(steps, text.includes(UP));
+      expect(played.map(promised)).toEqual(steps.map(promised));
+    },
     (PAGE_SECONDS_MAX + 30) * 1_000,
   );
 }

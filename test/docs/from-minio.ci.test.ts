@@ -5,13 +5,13 @@ import { expect, test } from "bun:test";
 import { copyFileSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import * as sdk from "@aws-sdk/client-s3";
-import { fencedBlocks, ROOT } from "../../scripts/docs/pages.ts";
+import { fencedBlocks, MANUAL_ROOT } from "../../scripts/docs/pages.ts";
 import { shell } from "../cli/run-cairn.ts";
 import { PASSWORD, startMinio, USER } from "../interop/minio.ts";
 import { UpBench } from "../node/up-bench.ts";
 import { PYTHON } from "../s3/python.ts";
 
-const BLOCKS = fencedBlocks(readFileSync(join(ROOT, "docs/s3-from-minio.md"), "utf8"), "sh");
+const BLOCKS = fencedBlocks(readFileSync(join(MANUAL_ROOT, "docs/s3-from-minio.md"), "utf8"), "sh");
 const SWITCH_AT = BLOCKS.findIndex((block) => block.startsWith("mc mirror"));
 const ODD_KEY = "a b+c/é&.txt";
 const WIDE_HEADERS = "by=Müller\u3000€;Content-Disposition=1.00\u202fPM.png";
@@ -59,7 +59,10 @@ test.skipIf(
     const endpoint = ready.nodes[0]!.s3;
     const old = clientOf(minio.endpoint, USER, PASSWORD);
     const root = clientOf(endpoint, ready.s3.accessKey, ready.s3.secretKey);
-    copyFileSync(join(ROOT, "docs/copy-versions.py"), join(bench.folder, "copy-versions.py"));
+    copyFileSync(
+      join(MANUAL_ROOT, "docs/copy-versions.py"),
+      join(bench.folder, "copy-versions.py"),
+    );
     const run = async (...blocks: string[]): Promise<string> => {
       const preamble = `set -e -o pipefail
         export OLD_ENDPOINT=${minio.endpoint} OLD_ACCESS_KEY=${USER} OLD_SECRET_KEY=${PASSWORD}

@@ -4,7 +4,7 @@
 import { expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { fencedBlocks, ROOT } from "../../scripts/docs/pages.ts";
+import { fencedBlocks, MANUAL_ROOT } from "../../scripts/docs/pages.ts";
 import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { UpBench } from "../node/up-bench.ts";
@@ -16,7 +16,10 @@ test.skipIf(!Bun.which("nginx") || !Bun.which("curl"))(
     const { ready } = await bench.up("--nodes", "1", "--no-merge");
     const node = ready.nodes[0]!;
     const [admin, s3] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
-    const [servers] = fencedBlocks(readFileSync(join(ROOT, "docs/deployment.md"), "utf8"), "nginx");
+    const [servers] = fencedBlocks(
+      readFileSync(join(MANUAL_ROOT, "docs/deployment.md"), "utf8"),
+      "nginx",
+    );
     const temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     writeFileSync(
       join(bench.folder, "nginx.conf"),

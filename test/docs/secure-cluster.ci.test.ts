@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { fencedBlocks, ROOT } from "../../scripts/docs/pages.ts";
+import { fencedBlocks, MANUAL_ROOT } from "../../scripts/docs/pages.ts";
 import { BINARY, emptyFolder, shell } from "../cli/run-cairn.ts";
 
 const UNSHARE = "unshare --net --mount --pid --fork --kill-child --mount-proc";
@@ -97,7 +97,7 @@ const quoted = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`;
 test.skipIf(!canRun)(
   "a cluster set up from the manual serves over TLS, and refuses wrong tokens and certificates (needs root, unshare, ip, openssl, curl, aws, nbdinfo)",
   async () => {
-    const page = readFileSync(join(ROOT, "docs/deployment.md"), "utf8");
+    const page = readFileSync(join(MANUAL_ROOT, "docs/deployment.md"), "utf8");
     const section = page.split(/^## /m).find((each) => each.startsWith("Deploy with TLS")) ?? "";
     await using folder = await emptyFolder();
     const script = [

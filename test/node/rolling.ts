@@ -92,7 +92,7 @@ const awaitHealthy = (cluster: Cluster): Promise<unknown> =>
 
 /**
  * Upgrades from the binary `earlier` under load, with the lines of the manual. The cluster's children
- * stand in for systemd. If `earlier` is 0.3.0, it then goes back and upgrades again. At last it finalizes.
+ * stand in for systemd. Unless `earlier` is older than 0.3.0, it then goes back and upgrades again. At last it finalizes.
  */
 export async function runUpgrade(earlier: string): Promise<string[]> {
   const manual = readFileSync(join(import.meta.dir, "../../docs/operations.md"), "utf8");
@@ -121,7 +121,7 @@ export async function runUpgrade(earlier: string): Promise<string[]> {
     await load.stop();
     report.push(`${what}; errors of clients: ${load.errors.splice(0).join("; ") || "none"}`);
   };
-  const canGoBack = (await Bun.$`${earlier} --version`.text()).includes(" 0.3.0");
+  const canGoBack = !/ 0\.[12]\.0/.test(await Bun.$`${earlier} --version`.text());
   for (const program of [COMPILED, ...(canGoBack ? [[earlier], COMPILED] : [])]) {
     for (const id of cluster.ids) {
       const what = `${id} ${program === COMPILED ? "upgraded" : "downgraded"}`;

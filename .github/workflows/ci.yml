@@ -1,0 +1,33 @@
+# Runs `.ci/run` on Debian, whose packages it installs.
+name: CI
+on:
+  push:
+    branches: [main]
+  pull_request:
+permissions:
+  contents: read
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: true
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: node:20-bookworm
+      # The tests make mounts and network namespaces, trace system calls, and need their orphans reaped.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4.2.2
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v5.5.0
+        with:
+          go-version: "1.26"
+          cache-dependency-path: test/interop/**/go.sum
+      - uses: mamba-org/setup-micromamba@v2.0.5
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run

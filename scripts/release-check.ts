@@ -1,0 +1,69 @@
+/**
+ * `npm run release-check [-- STEP…]`: what must pass before a release (CONTRIBUTING.md). It builds the
+ * last release from git, compares this tree with it, and runs both tiers of tests. Every step runs,
+ * even after another has failed. The exit status is 0 only if all passed.
+ */
+import { existsSync, mkdirSync } from "node:fs";
+import { homedir } from "node:os";
+import { join } from "node:path";
+import { runUpgrade } from "../test/node/rolling.ts";
+import { compareRequests } from "../test/release/requests.ts";
+import { checkVerbs } from "../test/release/verbs.ts";
+
+/** The commit of 0.4.0. */
+const LAST_RELEASE = "f1a14b896418d803db12741c5a27cbda6cb6b379";
+const CACHE = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
+const TREE = join(CACHE, "cairn-ci", `release-${LAST_RELEASE}`);
+const BINARY = join(TREE, "dist", "cairn");
+
+/** Each step returns the lines of its report, or throws. */
+const STEPS: Readonly<Record<string, () => Promise<string[]> | string[]>> = {
+  requests: () => compareRequests(BINARY),
+  upgrade: () => runUpgrade(BINARY),
+  verbs: () => checkVerbs(TREE),
+  manual: () => runTier(["ci", "test/docs/"], { MANUAL_ROOT: TREE }),
+  ci: () => runTier(["ci"]),
+  campaign: () => runTier(["campaign"]),
+};
+
+const asked = process.argv.slice(2);
+if (!asked.every((name) => Object.hasOwn(STEPS, name))) {
+  process.stderr.write(`usage: npm run release-check [-- ${Object.keys(STEPS).join("|")} …]\n`);
+  process.exit(2);
+}
+if (!existsSync(BINARY)) await buildLastRelease();
+
+const verdicts: string[] = [];
+for (const [name, run] of Object.entries(STEPS)) {
+  if (asked.length > 0 && !asked.includes(name)) continue;
+  process.stdout.write(`\n## ${name}\n`);
+  const startMs = performance.now();
+  let verdict = "passed";
+  try {
+    for (const line of await run()) process.stdout.write(`${line}\n`);
+  } catch (error) {
+    process.stdout.write(`${error instanceof Error ? error.message : String(error)}\n`);
+    verdict = "FAILED";
+    process.exitCode = 1;
+  }
+  verdicts.push(`${name}: ${verdict} in ${Math.round((performance.now() - startMs) / 1_000)} s\n`);
+}
+process.stdout.write(`\n${verdicts.join("")}`);
+
+async function buildLastRelease(): Promise<void> {
+  mkdirSync(TREE, { recursive: true });
+  await Bun.$`git archive ${LAST_RELEASE} | tar -x -C ${TREE}`;
+  await Bun.$`npm run build`.cwd(TREE);
+}
+
+async function runTier(
+  words: readonly string[],
+  env: Record<string, string> = {},
+): Promise<string[]> {
+  const child = Bun.spawn([".ci/run", ...words], {
+    env: { ...process.env, ...env },
+    stdio: ["ignore", "inherit", "inherit"],
+  });
+  if ((await child.exited) !== 0) throw new Error(`.ci/run ${words.join(" ")} failed`);
+  return [];
+}
