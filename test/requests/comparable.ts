@@ -11,9 +11,9 @@ const OWN_HEADERS =
 /** Whether a connection ends after a refusal depends on how much of the body had arrived. */
 const CONNECTION_HEADERS = /^(connection|keep-alive)$/;
 const OWN_ELEMENTS =
-  /<(LastModified|Location|Message|RequestId|UploadId|\w*VersionId|ID|DisplayName)>[^<]*/g;
+  /<(LastModified|Location|Message|RequestId|HostId|UploadId|\w*VersionId|ID|DisplayName)>[^<]*/g;
 const OWN_KEYS =
-  /^(message|hint|proof|cluster_id|member_id|raft_term|version|\w*revision|receipts?)$/;
+  /^(message|hint|proof|cluster_id|member_id|raft_term|version|\w*revision|log|timeMs|note)$/;
 
 export const comparableJson = (value: unknown): string =>
   JSON.stringify(value, (key, each) => {
