@@ -73,6 +73,14 @@ describe("in a pipe", () => {
     ]);
   });
 
+  test("nothing after exit is read", async () => {
+    const { stdout, status } = await run(["repl"], 'world toy\n\nask b; exit; crash a\nask "a\n');
+    expect([stdout.split("\n\n").slice(1), status]).toEqual([
+      ["ask b; exit; crash a\n----\na=1\n"],
+      0,
+    ]);
+  });
+
   test("a fixture creates the world before the first verb, and --json prints one object per step", async () => {
     const folder = await mkdtemp(join(tmpdir(), "cairn-test-"));
     try {
@@ -140,12 +148,13 @@ describe("on a terminal", () => {
       );
       const second = await session(async (type, shown) => {
         type("\x1b[A\x1b[A"); // up: the last lines of the session before
-        await shown("cairn> status is no verb here");
+        await shown("cairn> status");
         type("\x15world toy\r");
         await shown("b up: a=1");
         type("exit\rask b\r");
       }, state);
       expect(second.status).toBe(0);
+      expect(second.text).not.toContain("is no verb here");
     } finally {
       await rm(state, { recursive: true });
     }

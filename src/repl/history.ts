@@ -1,34 +1,41 @@
 /**
- * REPL history: one line per entry, newest last, in the user's state directory. Read and write
- * errors are ignored, since they must never keep the REPL from starting or exiting.
+ * REPL history: one line per entry, newest last, in the user's state directory. A line is appended
+ * before it runs, so a hang-up loses none, and several prompts can share the file. Read and write
+ * errors are ignored, since they must never keep the REPL from working.
  */
-import { mkdir, writeFile } from "node:fs/promises";
+import { appendFileSync, mkdirSync } from "node:fs";
 import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { readText, SCENARIO_LIMIT } from "../engine/node/os/read-whole.ts";
+import { replaceFile } from "../engine/node/os/replace-file.ts";
 
 /** Older lines are forgotten. */
 export const HISTORY_COUNT_MAX = 1_000;
+/** A longer line is not saved, which keeps the file small enough to read. */
+const LINE_LENGTH_MAX = 4_096;
 
-/** `$XDG_STATE_HOME/cairn/repl-history`, by default below `~/.local/state`. */
-export function historyFile(env: Readonly<Record<string, string | undefined>>): string {
-  return join(env["XDG_STATE_HOME"] || join(homedir(), ".local", "state"), "cairn", "repl-history");
+/** The live prompt has a file of its own, so that the up arrow never brings an experiment to real data. */
+export function historyFile(isLive: boolean): string {
+  const state = process.env["XDG_STATE_HOME"] || join(homedir(), ".local", "state");
+  return join(state, "cairn", isLive ? "live-history" : "repl-history");
 }
 
-/** Newest first, as readline wants it. */
-export async function readHistory(file: string): Promise<string[]> {
+/** Gives the newest line first, as readline wants it, and shortens a file that has grown long. */
+export async function openHistory(file: string): Promise<string[]> {
   const text = await readText(file, SCENARIO_LIMIT).catch(() => "");
   const lines = text.split("\n").filter((line) => line !== "");
-  return lines.slice(-HISTORY_COUNT_MAX).reverse();
+  const kept = [...new Set(lines.toReversed())].slice(0, HISTORY_COUNT_MAX);
+  if (lines.length > 2 * HISTORY_COUNT_MAX)
+    await replaceFile(file, `${kept.toReversed().join("\n")}\n`, 0o600).catch(() => {});
+  return kept;
 }
 
-export async function writeHistory(file: string, newestFirst: readonly string[]): Promise<void> {
-  const text = newestFirst
-    .slice(0, HISTORY_COUNT_MAX)
-    .reverse()
-    .map((line) => `${line}\n`)
-    .join("");
-  await mkdir(dirname(file), { recursive: true, mode: 0o700 })
-    .then(() => writeFile(file, text, { mode: 0o600 }))
-    .catch(() => {});
+export function appendHistory(file: string, line: string): void {
+  if (line.length > LINE_LENGTH_MAX) return;
+  try {
+    mkdirSync(dirname(file), { recursive: true, mode: 0o700 });
+    appendFileSync(file, `${line}\n`, { mode: 0o600 });
+  } catch {
+    // The home directory may be read-only or full.
+  }
 }

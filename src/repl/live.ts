@@ -9,6 +9,8 @@ import { answerLine, type Call } from "../engine/sim/story/grammar.ts";
 import { listLines } from "../engine/sim/story/help.ts";
 import { Story } from "../engine/sim/story/script.ts";
 import { errorLine } from "../engine/sim/story/verbs.ts";
+import type { TypedLine } from "./pipe.ts";
+import { shellSyntaxIn } from "./shell-syntax.ts";
 
 export type LiveOutcome = {
   /** The command's output, unless it went straight to the terminal. */
@@ -26,6 +28,8 @@ export type LiveCommands = {
   /** The help of a command, or of a group of them. */
   help(topic: string): string;
   completions(words: readonly string[]): readonly string[];
+  /** Tells the user something that is not part of a command's output. */
+  note(text: string): void;
   /** Throws an EngineError if the words are not a valid command. */
   run(words: readonly string[]): Promise<LiveOutcome>;
 };
@@ -54,7 +58,18 @@ export class LiveSession {
   }
 
   /** Runs the calls in order, and hands over the output of each. Ctrl-C skips the rest. */
-  async play(calls: readonly Call[], show: (lines: readonly string[]) => void): Promise<void> {
+  async play({ text, calls }: TypedLine, show: (lines: readonly string[]) => void): Promise<void> {
+    const syntax = shellSyntaxIn(text);
+    if (syntax?.isCertain) {
+      const advice = "run the command in a shell, or put text in single quotes";
+      show([
+        errorLine("USAGE", `${syntax.text} needs a shell, so this line was not run: ${advice}`),
+      ]);
+      this.status = errorTable.USAGE.exit;
+      return;
+    }
+    if (syntax !== null)
+      this.commands.note(`${syntax.text} is taken as text: this prompt is not a shell`);
     for (const call of calls) {
       const words = call.map(({ key, value }) => (key === null ? value : `${key}=${value}`));
       const { lines, status } = await this.run(words).catch(failure);
@@ -65,9 +80,9 @@ export class LiveSession {
   }
 
   /** The output of all the calls, for a transcript. */
-  async answer(calls: readonly Call[]): Promise<string[]> {
+  async answer(_calls: readonly Call[], typed: readonly TypedLine[]): Promise<string[]> {
     const parts: (readonly string[])[] = [];
-    await this.play(calls, (lines) => parts.push(lines));
+    for (const line of typed) await this.play(line, (lines) => parts.push(lines));
     return parts.flat().map(answerLine);
   }
 

@@ -3,9 +3,14 @@
  * verbs unchanged, `----`, the actual output, and an empty line between stanzas. There is no
  * prompt, banner or colour, and expected output in the input is skipped. An invalid line, such as
  * one with an open quote, ends the run with PARSE after all earlier lines have been answered.
+ * Nothing after `exit` is read.
  */
 import { SCENARIO_LIMIT, tooLarge } from "../engine/node/os/read-whole.ts";
 import { type Call, printStanza, type Stanza, StanzaReader } from "../engine/sim/story/grammar.ts";
+import { beforeExit } from "./session.ts";
+
+/** A line of verbs as it was written, with those of its calls that are to run. */
+export type TypedLine = { readonly text: string; readonly calls: readonly Call[] };
 
 export type Answered = Stanza & {
   readonly text: string;
@@ -16,13 +21,21 @@ export type Answered = Stanza & {
 /** Stanzas with their answers, and the text of each as it is printed. */
 export async function* answerPipe(
   input: AsyncIterable<Uint8Array>,
-  session: { answer(calls: readonly Call[]): readonly string[] | Promise<readonly string[]> },
+  session: {
+    answer(
+      calls: readonly Call[],
+      lines: readonly TypedLine[],
+    ): readonly string[] | Promise<readonly string[]>;
+  },
 ): AsyncIterable<Answered> {
   const reader = new StanzaReader();
   let isFirst = true;
   const answered = async (stanza: Stanza): Promise<Answered> => {
-    const calls = stanza.lines.flatMap((line) => (line.kind === "verbs" ? line.calls : []));
-    const told = { ...stanza, answer: await session.answer(calls) };
+    const lines = stanza.lines.flatMap((line) =>
+      line.kind === "verbs" ? { text: line.text, calls: beforeExit(line.calls) } : [],
+    );
+    const calls = lines.flatMap((line) => line.calls);
+    const told = { ...stanza, answer: await session.answer(calls, lines) };
     const text = `${isFirst ? "" : "\n"}${printStanza(told)}`;
     isFirst = false;
     return {
@@ -41,6 +54,7 @@ export async function* answerPipe(
   };
   for await (const line of linesOf(input, count)) {
     const stanza = reader.take(line);
+    if (beforeExit(reader.lastCalls).length < reader.lastCalls.length) break;
     if (stanza === null) continue;
     stanzaBytes = 0;
     yield answered(stanza);

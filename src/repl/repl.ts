@@ -1,10 +1,11 @@
 /**
  * The interactive REPL loop: history, completion, continuation lines, Ctrl-C to clear, and Ctrl-D
  * or `exit` to quit. A pasted scenario is read as in a file: after `----`, lines are skipped until
- * an empty one. Pipes use pipe.ts instead.
+ * an empty one, or the end of the paste. Pipes use pipe.ts instead.
  */
 import { readdirSync } from "node:fs";
-import { createInterface, type Interface } from "node:readline";
+import { createInterface, emitKeypressEvents, type Interface } from "node:readline";
+import { PassThrough } from "node:stream";
 import { EngineError } from "../engine/base/errors.ts";
 import { escapeText } from "../engine/base/text.ts";
 import {
@@ -15,7 +16,10 @@ import {
   withoutComment,
 } from "../engine/sim/story/grammar.ts";
 import { errorLine } from "../engine/sim/story/verbs.ts";
-import { HISTORY_COUNT_MAX, historyFile, readHistory, writeHistory } from "./history.ts";
+import { appendHistory, HISTORY_COUNT_MAX, historyFile, openHistory } from "./history.ts";
+import { HistorySearch } from "./history-search.ts";
+import { isControl, Keyboard, type Keystroke } from "./keyboard.ts";
+import { beforeExit } from "./session.ts";
 
 /** A line of output. Its text is escaped, so it cannot style itself. */
 export type Line = string | { readonly bold: string };
@@ -27,125 +31,162 @@ type Job = () => Promise<void>;
 export type Dialogue = {
   /** The name shown in the prompt. */
   readonly name: string;
+  /** Whether its commands change real data. */
+  readonly isLive?: boolean;
   /** The lines to print, or a job that needs the terminal for itself. */
-  answer(calls: readonly Call[]): readonly Line[] | Job;
+  answer(calls: readonly Call[], typed: string): readonly Line[] | Job;
   completions(words: readonly string[]): readonly string[];
   /** The answer to an empty line. */
   enter?(): readonly Line[];
 };
 
-const EXIT_WORDS = ["exit", "quit", "q"];
+const SKIPPING_PROMPT = "(skipped until an empty line) ";
 
 export const isOnTerminal = (): boolean =>
   process.stdin.isTTY === true && process.stdout.isTTY === true;
 
 /** Talks on the process's terminal, and resolves when the input ends. */
 export async function repl(session: Dialogue, greeting: readonly Line[]): Promise<void> {
-  const { stdin: input, stdout: output } = process;
-  const file = historyFile(process.env);
-  const history = await readHistory(file);
-  let remembered: readonly string[] = history;
-  const lines = createInterface({
-    input,
-    output,
-    terminal: true,
-    history,
-    historySize: HISTORY_COUNT_MAX,
-    removeHistoryDuplicates: true,
-    completer: (typed: string) => complete(session, typed),
-  });
-  lines.on("history", (all: string[]) => {
-    remembered = [...all];
-  });
+  const file = historyFile(session.isLive === true);
+  const history = await openHistory(file);
   print(greeting);
-  await new LineLoop(lines, session).done;
-  await writeHistory(file, remembered);
+  using loop = new LineLoop(session, history, (line) => appendHistory(file, line));
+  await loop.ended.promise;
 }
 
-class LineLoop {
-  /** Resolves with the end of the input. */
-  readonly done: Promise<void>;
-  private readonly ended = Promise.withResolvers<void>();
-  private readonly lines: Interface;
+class LineLoop implements Disposable {
+  readonly ended = Promise.withResolvers<void>();
   private readonly session: Dialogue;
+  private readonly keyboard: Keyboard;
+  /** The line editor has no input of its own, and gets the keys that this loop leaves to it. */
+  private readonly editor: Interface;
+  private history: readonly string[];
+  private search: HistorySearch | null = null;
   /** The lines so far of an unfinished call. */
   private begun = "";
-  /** True between `----` and an empty line, where pasted text is an earlier answer. */
+  /** True after `----`, where pasted text is an earlier answer. */
   private isSkipping = false;
-  /** Lines that were typed ahead of a command that has the terminal. Null if none has it. */
-  private waiting: string[] | null = null;
-  private isClosed = false;
-  private hasExited = false;
+  private isOver = false;
 
-  constructor(lines: Interface, session: Dialogue) {
-    this.lines = lines;
+  constructor(session: Dialogue, history: string[], save: (line: string) => void) {
     this.session = session;
-    this.done = this.ended.promise;
-    lines.on("close", () => {
-      this.isClosed = true;
-      this.prompt();
+    this.history = history;
+    this.editor = createInterface({
+      input: new PassThrough(),
+      output: process.stdout,
+      terminal: true,
+      history,
+      historySize: HISTORY_COUNT_MAX,
+      removeHistoryDuplicates: true,
+      completer: (typed: string) => complete(session, typed),
     });
-    lines.on("line", (line) => this.take(line));
-    lines.on("SIGINT", () => this.clear());
+    this.editor.on("history", (all: string[]) => {
+      const [newest = ""] = all;
+      if (this.isSkipping || newest.trim() === ANSWER_MARK) all.shift();
+      else save(newest);
+      this.history = all;
+    });
+    this.editor.on("close", () => {
+      if (!this.isOver) print([""]);
+      this.end();
+    });
+    this.editor.on("line", (line) => this.takeLine(line));
+    this.editor.on("SIGINT", () => this.clear());
+    emitKeypressEvents(process.stdin, this.editor);
+    this.keyboard = new Keyboard({
+      take: (stroke) => this.takeKey(stroke),
+      redraw: () => this.prompt(),
+      end: () => this.end(),
+    });
     this.prompt();
   }
 
-  /** Asks for the next line, or ends the loop if none will come. */
+  [Symbol.dispose](): void {
+    this.keyboard[Symbol.dispose]();
+    this.editor.close();
+  }
+
+  private end(): void {
+    this.isOver = true;
+    this.ended.resolve();
+  }
+
   private prompt(): void {
-    if (this.waiting !== null) return;
-    if (this.isClosed) {
-      if (!this.hasExited) print([""]);
-      this.ended.resolve();
-      return;
-    }
+    if (this.isOver) return;
     const { name } = this.session;
-    this.lines.setPrompt(this.begun === "" ? `${name}> ` : `${" ".repeat(name.length)}… `);
-    this.lines.prompt(true);
+    const usual = this.begun === "" ? `${name}> ` : `${" ".repeat(name.length)}… `;
+    this.editor.setPrompt(this.search?.prompt ?? (this.isSkipping ? SKIPPING_PROMPT : usual));
+    this.editor.prompt(true);
+  }
+
+  private replaceTyped(line: string): void {
+    this.editor.write(null, { ctrl: true, name: "e" });
+    this.editor.write(null, { ctrl: true, name: "u" });
+    this.editor.write(line);
+    this.prompt();
   }
 
   /** Ctrl-C: discards what was typed. */
   private clear(): void {
-    const isEmpty = this.begun === "" && this.lines.line === "";
+    const isEmpty = this.begun === "" && this.editor.line === "";
     this.begun = "";
     this.isSkipping = false;
-    this.waiting &&= [];
     print([isEmpty ? "^C (`exit` or Ctrl-D quits)" : "^C"]);
-    this.lines.write(null, { ctrl: true, name: "e" });
-    this.lines.write(null, { ctrl: true, name: "u" });
-    this.prompt();
+    this.replaceTyped("");
   }
 
-  private take(line: string): void {
-    if (this.hasExited) return;
-    if (this.waiting !== null) {
-      this.waiting.push(line);
+  private takeKey(stroke: Keystroke): void {
+    const { search } = this;
+    const { text, key } = stroke;
+    if (this.isOver || key.name === "paste-start") return;
+    if (key.name === "paste-end") {
+      this.endPaste();
       return;
     }
-    const isEnter = line.trim() === "" && this.begun === "" && !this.isSkipping;
-    const call = this.callOf(line);
-    if (call !== null && EXIT_WORDS.includes(call)) {
-      this.hasExited = true;
-      this.lines.close();
-    } else {
-      const answer = call !== null ? this.answer(call) : isEnter ? this.session.enter?.() : [];
-      if (typeof answer === "function") this.lend(answer).catch(this.ended.reject);
-      else print(answer ?? []);
+    if (search !== null) {
+      if (!search.take(stroke)) this.search = null;
+      this.replaceTyped(search.line);
+    } else if (isControl(stroke, "r")) {
+      this.search = new HistorySearch(this.history, this.editor.line);
+      this.prompt();
     }
-    this.prompt();
+    if (this.search === null) this.editor.write(text ?? "", key);
   }
 
-  /** Leaves the terminal to a command, as a shell does. */
-  private async lend(job: Job): Promise<void> {
-    this.waiting = [];
-    this.lines.pause();
-    process.stdin.setRawMode(false);
-    await job();
-    // If the output did not end its line, this wraps, so that the prompt does not erase it.
-    process.stdout.write(`${" ".repeat(process.stdout.columns)}\r`);
-    const typed = this.waiting;
-    this.waiting = null;
-    if (!this.isClosed) process.stdin.setRawMode(true);
-    for (const line of typed) this.take(line);
+  /** A pasted answer ends with the paste, even in the middle of a line. */
+  private endPaste(): void {
+    if (!this.isSkipping) return;
+    this.isSkipping = false;
+    this.replaceTyped("");
+  }
+
+  private takeLine(line: string): void {
+    const isEnter = line.trim() === "" && this.begun === "" && !this.isSkipping;
+    const text = this.callOf(line);
+    try {
+      if (text !== null) this.run(text);
+      else this.show(isEnter ? (this.session.enter?.() ?? []) : []);
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      this.show([errorLine(error.code, error.message.replace(/^line 1: /, ""))]);
+    }
+  }
+
+  private run(text: string): void {
+    const typed = parseCalls(text === "?" ? "help" : text);
+    const calls = beforeExit(typed);
+    const answer = calls.length === 0 ? [] : this.session.answer(calls, text);
+    this.isOver = calls.length < typed.length;
+    const endIfOver = this.isOver ? () => this.end() : () => {};
+    if (typeof answer === "function") this.keyboard.lend(answer).then(endIfOver, this.ended.reject);
+    else {
+      this.show(answer);
+      endIfOver();
+    }
+  }
+
+  private show(lines: readonly Line[]): void {
+    print(lines);
     this.prompt();
   }
 
@@ -159,25 +200,25 @@ class LineLoop {
     this.begun = goesOn(text) ? `${text.replace(/\\$/, "")} ` : "";
     return this.begun === "" ? text : null;
   }
-
-  private answer(text: string): ReturnType<Dialogue["answer"]> {
-    try {
-      return this.session.answer(parseCalls(text === "?" ? "help" : text));
-    } catch (error) {
-      if (!(error instanceof EngineError)) throw error;
-      return [errorLine(error.code, error.message.replace(/^line 1: /, ""))];
-    }
-  }
 }
 
 export function print(lines: readonly Line[]): void {
   const isStyled = !process.env["NO_COLOR"] && process.env["TERM"] !== "dumb";
   for (const line of lines) {
-    const text = escapeText(typeof line === "string" ? line : line.bold);
+    const text = wrapped(
+      escapeText(typeof line === "string" ? line : line.bold),
+      process.stdout.columns,
+    );
     const isBold = isStyled && typeof line !== "string";
     process.stdout.write(isBold ? `\u001b[1m${text}\u001b[0m\n` : `${text}\n`);
   }
 }
+
+/** Breaks a line between its words. A terminal that does not know its width reports 0 columns. */
+const wrapped = (line: string, columns: number): string =>
+  columns > 0 && Bun.stringWidth(line) > columns
+    ? Bun.wrapAnsi(line, columns, { trim: false }).replaceAll(/ *\n\s*/g, "\n")
+    : line;
 
 /** Verbs whose argument is a file. */
 const FILE_VERBS = ["save", "load"];

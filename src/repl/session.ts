@@ -16,6 +16,14 @@ export type Session = {
   completions(words: readonly string[]): readonly string[];
 };
 
+const EXIT_WORDS = ["exit", "quit", "q"];
+
+/** The calls before the first `exit`, or all of them. */
+export function beforeExit(calls: readonly Call[]): readonly Call[] {
+  const at = calls.findIndex(([verb]) => EXIT_WORDS.includes(verb?.value ?? ""));
+  return at < 0 ? calls : calls.slice(0, at);
+}
+
 /**
  * A session on a simulated world. `worldLine` creates or loads the world before the first verb, and
  * its answer is the greeting.

@@ -14,6 +14,8 @@ test("in a pipe, it runs the commands of every service and refuses faults", asyn
   const steps: [string, string][] = [
     ["status", "SERVICE"],
     ["kv put motd 'a=b c'; kv get motd # a comment", "a=b c"],
+    ["kv put motd <script.txt", "< needs a shell"],
+    ["kv get motd", "a=b c"],
     ["log add script.txt", '"receipt"'],
     ["merge status", "primary a"],
     ["volume list", "MIRRORS"],

@@ -7,20 +7,26 @@ export type Screen = AsyncDisposable & {
   readonly folder: string;
   /** Types the keys and waits for each text in turn, after all that was awaited before. Returns what was shown. */
   type(keys: string, ...wanted: readonly string[]): Promise<string>;
+  kill(signal: NodeJS.Signals): void;
   readonly exited: Promise<number>;
 };
 
-export async function openScreen(words: readonly string[]): Promise<Screen> {
+type Options = { readonly program?: string; readonly home?: string; readonly columns?: number };
+
+export async function openScreen(
+  words: readonly string[],
+  { program = BINARY, home, columns = 120 }: Options = {},
+): Promise<Screen> {
   const folder = await emptyFolder();
   const decoder = new TextDecoder();
   let raw = "";
   let seen = 0;
   const text = (): string => Bun.stripANSI(raw).replaceAll("\r", "");
-  const child = Bun.spawn([BINARY, ...words], {
+  const child = Bun.spawn([program, ...words], {
     cwd: folder.path,
-    env: { HOME: folder.path, TERM: "xterm" },
+    env: { HOME: home ?? folder.path, TERM: "xterm" },
     terminal: {
-      cols: 120,
+      cols: columns,
       rows: 30,
       data: (_terminal, bytes) => {
         raw += decoder.decode(bytes, { stream: true });
@@ -29,6 +35,7 @@ export async function openScreen(words: readonly string[]): Promise<Screen> {
   });
   return {
     folder: folder.path,
+    kill: (signal) => child.kill(signal),
     exited: child.exited,
     async type(keys, ...wanted) {
       const from = seen;
@@ -43,7 +50,7 @@ export async function openScreen(words: readonly string[]): Promise<Screen> {
       return text().slice(from, seen);
     },
     async [Symbol.asyncDispose]() {
-      child.kill();
+      child.kill(program === BINARY ? "SIGTERM" : "SIGHUP"); // a shell ignores SIGTERM
       await child.exited;
       child.terminal?.close();
       await folder[Symbol.asyncDispose]();

@@ -19,6 +19,8 @@ export async function confirmPlan(plan: string, yes: boolean): Promise<number> {
       "cannot prompt: stdin or stderr is not a terminal; review the plan above, then pass --yes",
     );
   const { confirm, isCancel } = await import("@clack/prompts");
+  // The library wraps its text at this width, which is 0 on a terminal that does not know it.
+  process.stderr.columns ||= 80;
   const answer = await confirm({
     message: "Continue?",
     initialValue: false,

@@ -2,6 +2,7 @@
  * `cairn kv`: the replicated key-value store, whose writes a majority commits (docs/store.md).
  * Values are bytes: `get` prints them exactly, and `put` takes them from an argument or stdin.
  */
+import { isatty } from "node:tty";
 import { concatBytes, equalBytes, fromUtf8, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
@@ -149,7 +150,7 @@ async function write(ctx: Asked & Pick<Context, "answer">, wanted: Write): Promi
   const { key, expect, ttl } = wanted;
   const conditions = wanted.isAbsent ? { "if-none-match": "*" } : matching(wanted.version);
   const path = pathOf(key);
-  const body = await inputOf(wanted.value);
+  const body = await inputOf(wanted.value, ctx.note);
   const query = ttl === undefined ? "" : await ttlQuery(ctx, Math.ceil(ttl / 1_000));
   const put = (headers: Record<string, string>, asked: Asked = ctx): Promise<KvReply> =>
     ask(asked, { method: "PUT", path: path + query, headers, body });
@@ -240,8 +241,12 @@ async function swap(
   }
 }
 
-async function inputOf(given: string | undefined): Promise<Uint8Array<ArrayBuffer>> {
+async function inputOf(
+  given: string | undefined,
+  note: (text: string) => void,
+): Promise<Uint8Array<ArrayBuffer>> {
   if (given !== undefined) return bytesOf("the value", given);
+  if (isatty(0)) note("type the value, and end it with Ctrl-D");
   const parts: Uint8Array[] = [];
   let bytes = 0;
   for await (const part of Bun.stdin.stream()) {

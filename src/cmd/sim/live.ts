@@ -68,6 +68,7 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
       if (slot?.name === "node") return nodes.filter((id) => id.startsWith(typed));
       return slot?.name === "file" ? pathsLike(typed) : candidates.map(({ value }) => value);
     },
+    note: ctx.note,
     run: (words) => runCommand(target, words),
   };
   const session = new LiveSession(commands);
@@ -79,7 +80,8 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
     await repl(
       {
         name: session.name,
-        answer: (calls) => () => session.play(calls, print),
+        isLive: true,
+        answer: (calls, text) => () => session.play({ text, calls }, print),
         completions: (words) => session.completions(words),
       },
       [

@@ -59,6 +59,12 @@ export class StanzaReader {
   private begunLine = 0;
   private answer: string[] | null = null;
 
+  /** The calls of the last complete line of the stanza that is being read. */
+  get lastCalls(): readonly Call[] {
+    const last = this.lines.at(-1);
+    return last?.kind === "verbs" ? last.calls : [];
+  }
+
   take(raw: string): Stanza | null {
     this.lineNumber++;
     const line = raw.replace(/^\uFEFF|\r$/g, "");
