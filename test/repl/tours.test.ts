@@ -98,7 +98,7 @@ describe("fixtures", () => {
     }
   }
 
-  const manual = readFileSync(join(root, "docs/design/repl.md"), "utf8");
+  const manual = readFileSync(join(root, "docs/reference/repl.md"), "utf8");
 
   test.each([
     [

@@ -265,7 +265,7 @@ function assessLog(
   };
   const signed = `${counted(signedSize ?? publishedSize ?? 0, "entry", "entries")} signed`;
   const problems = lostQuorums(quorums.filter(({ name }) => name === LOG_STORAGE));
-  const fix = 'see "When a witness fails" in docs/design/log-clients.md';
+  const fix = 'see "When a witness fails" in docs/reference/log-clients.md';
   const failing = merge?.witnesses?.filter(({ error }) => error !== null) ?? [];
   for (const each of failing) {
     const text = `the witness ${each.name} does not cosign: ${each.error}`;

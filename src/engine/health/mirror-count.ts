@@ -1,5 +1,5 @@
 /**
- * Volumes that have fewer mirrors than a new one would get (docs/design/health.md). Pure.
+ * Volumes that have fewer mirrors than a new one would get (docs/reference/health.md). Pure.
  */
 import { DEFAULT_MIRRORS } from "../volume/map.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
