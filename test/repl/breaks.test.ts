@@ -5,7 +5,7 @@ import { markNames } from "../../src/engine/sim/story/mark-names.ts";
 import { marksInSources } from "../sim/marks-in-sources.ts";
 import { InMemory } from "./in-memory.ts";
 
-test("the list in mark-names.ts has exactly the marks of the sources, and each is in some world", () => {
+test("the table in topics/marks.ts has exactly the marks of the sources, and each is in some world", () => {
   expect(markNames().sort()).toEqual(marksInSources());
   expect([...new Set(areas.flatMap(({ marks }) => marks ?? []))].sort()).toEqual(marksInSources());
 });

@@ -4,6 +4,7 @@
  */
 import { type Area, keysOf } from "./area.ts";
 import { type Offered, topicsOf } from "./help.ts";
+import { explainedWords } from "./topics/explain.ts";
 import type { VerbInfo } from "./verb-info.ts";
 import { BOUNDARY_KINDS } from "./verbs.ts";
 import { messageKinds } from "./words.ts";
@@ -26,8 +27,8 @@ function candidates(offered: Offered, words: readonly string[], typed: string): 
     );
   if (words.length <= 1) return firstWords;
   if (first === "cairn" || first === "debug") return candidates(offered, words.slice(1), typed);
-  if (first === "help")
-    return words.length === 2 ? topicsOf(offered) : nextWords(words.slice(1, -1));
+  if (first === "help" && words.length > 2) return nextWords(words.slice(1, -1));
+  if (first === "help") return [...topicsOf(offered), ...(typed === "" ? [] : explainedWords())];
   if (first === "world")
     return words.length === 2
       ? areas.map(({ name }) => name)

@@ -8,9 +8,9 @@ import type { Area } from "./area.ts";
 import { COMMAND_WORDS } from "./command-table.ts";
 import { LIVE_POINTER, startsWithName } from "./commands.ts";
 import type { Call } from "./grammar.ts";
+import { explain, explainedWords } from "./topics/explain.ts";
 import { SERVICES, type VerbInfo } from "./verb-info.ts";
 import { BOUNDARY_KINDS } from "./verbs.ts";
-import { messageKinds } from "./words.ts";
 
 /** What help and completion know of a session. */
 export type Offered = {
@@ -76,6 +76,7 @@ export function helpOn(offered: Offered, call: Call): readonly string[] {
   const known = [
     ...topicsOf(offered),
     ...offered.areas.flatMap(({ verbs }) => verbs.map(firstWord)),
+    ...explainedWords(),
   ];
   throw new EngineError(
     "NOT_FOUND",
@@ -256,18 +257,14 @@ function conditionHelp({ area, areas }: Offered, topic: string): string[] {
   const found = [...(area === null ? [] : [area]), ...areas]
     .flatMap(({ conditions }) => conditions)
     .find(({ name }) => name === wanted);
-  return found === undefined ? [] : [found.summary, "a condition, for `run until=` and `break`"];
+  if (found === undefined) return [];
+  return [...explain(topic), found.summary, "a condition, for `run until=` and `break`"];
 }
 
-/** A node, a kind of message, or a key or fixed word of some verbs' forms. */
+/** A node, a word of `topics/`, or a key or fixed word of some verbs' forms. */
 function wordHelp({ verbs, areas, nodes }: Offered, topic: string): string[] {
   if (nodes.includes(topic))
     return [`${topic} is a node of this world; \`status\` shows it, \`ls ${topic}\` its files`];
-  if (messageKinds().includes(topic))
-    return [
-      `${topic} is a kind of message; \`break message ${topic}\` stops a run before one arrives`,
-      "`help messages` lists the verbs that act on one",
-    ];
   const kind = BOUNDARY_KINDS.find((each) => topic === `at=${each}`);
   if (kind !== undefined)
     return [`\`crash NODE ${topic}\` cuts the power at the node's next ${kind}`];
@@ -278,7 +275,8 @@ function wordHelp({ verbs, areas, nodes }: Offered, topic: string): string[] {
     const lines = usages({ ...verb, forms }).map((usage) => `  ${usage}`);
     return forms.length === 0 ? [] : [`${verb.name}: ${verb.summary}`, ...lines];
   });
-  return uses.length === 0 || word === "" ? [] : [`${word} is an argument of:`, ...uses];
+  const isArgument = uses.length > 0 && word !== "";
+  return [...explain(topic), ...(isArgument ? [`${word} is an argument of:`, ...uses] : [])];
 }
 
 const named = (verbs: readonly VerbInfo[], topic: string): VerbInfo[] =>
