@@ -1,4 +1,6 @@
-/** The marks that a simulated world can reach, so that a breakpoint on a misspelt one is refused. */
+/**
+ * The marks that a simulated world can reach, so that a breakpoint on a misspelt one is refused.
+ */
 import { MARKS } from "./topics/marks.ts";
 
 /** The marks with these prefixes, or else all of them. */

@@ -1,4 +1,6 @@
-/** The settings of `config.toml` that docs/configuration.md explains, by their section. */
+/**
+ * The settings of `config.toml` that docs/configuration.md explains, by their section.
+ */
 
 export const CONFIG_KEYS: Readonly<Record<string, readonly string[]>> = {
   node: ["zone", "lanes"],

@@ -1,4 +1,6 @@
-/** Looks a word up among the messages, marks, terms and settings. It may be several of these. */
+/**
+ * Looks a word up among the messages, marks, terms and settings. It may be several of these.
+ */
 import { CONFIG_KEYS } from "./config-keys.ts";
 import { MARKS } from "./marks.ts";
 import { MESSAGES } from "./messages.ts";

@@ -1,4 +1,6 @@
-/** What each kind of message is for. */
+/**
+ * What each kind of message is for.
+ */
 
 export const MESSAGES: Readonly<Record<string, string>> = {
   refused: "A node refuses a request, with an error code and the reason.",

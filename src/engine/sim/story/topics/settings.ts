@@ -1,4 +1,6 @@
-/** What each key of a `world` line or of `knob` sets. */
+/**
+ * What each key of a `world` line or of `knob` sets.
+ */
 
 export const SETTINGS: Readonly<Record<string, string>> = {
   nodes: "`nodes` is the number of a world's nodes, which are named a, b, c and so on.",

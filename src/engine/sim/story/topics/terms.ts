@@ -1,4 +1,6 @@
-/** The terms and file names that the output of a world uses, apart from those that are verbs. */
+/**
+ * The terms and file names that the output of a world uses, apart from those that are verbs.
+ */
 
 export const TERMS: Readonly<Record<string, string>> = {
   ballot:
