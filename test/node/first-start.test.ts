@@ -1,6 +1,6 @@
 /** The drivers of a first start, on real directories and ports, without a daemon. */
 import { expect, test } from "bun:test";
-import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { createMark, MARK_FILE, writeKnown } from "../../src/engine/node/data/marks.ts";
@@ -15,6 +15,7 @@ import { markedDiskOf } from "../../src/engine/node/join/marked-disk.ts";
 import { joinCluster } from "../../src/engine/node/join/newcomer.ts";
 import { peerListCheck } from "../../src/engine/node/join/peer-list.ts";
 import { startPrepared } from "../../src/engine/node/join/prepared.ts";
+import { prepareNode } from "../../src/engine/node/join/start.ts";
 import { WaitReport } from "../../src/engine/node/join/wait-report.ts";
 import { probeMember } from "../../src/engine/node/replica/twin.ts";
 import { putAccepted, putVote } from "../../src/engine/paxos/records.ts";
@@ -63,6 +64,18 @@ test("a prepared founder does not start beside its marked data disk", async () =
   await bench.mark("a");
   expect(await outcomeOf(bench)).toContain(`${bench.dataDir} has this node's mark`);
 }, 60_000);
+
+test.each([".", "a"])("no node is made at %j of an unfinished restore", async (below) => {
+  await using folder = await emptyFolder();
+  mkdirSync(join(folder.path, "unfinished-restore"));
+  const peers = [{ name: "a", ...portsOn("127.0.0.1", await freePorts(6)) }];
+  const dir = join(folder.path, below);
+  const values = { listen: { adminToken: "5e".repeat(16) } };
+  const settings = { dir, name: "a", peers, listenHost: null, votes: true, values };
+  const started = prepareNode(settings, new EventLog({ write: () => {} }), AbortSignal.abort());
+  await expect(started).rejects.toThrow("a restore that has not finished");
+  expect(readdirSync(folder.path)).toEqual(["unfinished-restore"]);
+});
 
 test("an empty directory founds nothing beside its marked data disk", async () => {
   await using bench = await prepared();

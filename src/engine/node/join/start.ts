@@ -7,6 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { strangenessOf } from "../../paxos/founding.ts";
 import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";
 import type { EventLog } from "../events/event-log.ts";
+import { RESTORE_FOLDER } from "../folder/cluster-folder.ts";
 import { trustCluster } from "../http/fetch-node.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { makeFolder } from "../os/make-folder.ts";
@@ -38,10 +39,21 @@ export async function prepareNode(
   const listed = { ...settings, self, peers };
   if (existsSync(join(dir, CONFIG_FILE))) await mustBelong(listed, events);
   else {
+    mustAwaitNoRestore(dir);
     await makeFolder("--dir", dir);
     if (!(await joinCluster(listed, events, signal))) return null;
   }
   return applySettings(settings);
+}
+
+/** An empty cluster would serve in the place of the restored one, and keep its restore from going on. */
+function mustAwaitNoRestore(dir: string): void {
+  const work = [join(dir, RESTORE_FOLDER), join(dir, "..", RESTORE_FOLDER)].find(existsSync);
+  if (work !== undefined)
+    throw new EngineError(
+      "NODE_EXISTS",
+      `${work} holds a restore that has not finished: run \`cairn backup restore\` again, or delete that folder`,
+    );
 }
 
 /** Before the settings are written into a directory that may be the wrong one. */
