@@ -3,9 +3,7 @@ import { avoidedStores, obstacles } from "../../src/cmd/node/drain.ts";
 import { statusLines } from "../../src/cmd/status/screen.ts";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import type { NodeId } from "../../src/engine/base/ids.ts";
 import { assess, examine } from "../../src/engine/health/assess.ts";
-import { outgrownAmong } from "../../src/engine/health/mirror-count.ts";
 import { type Overview, ZONE_SERVICES } from "../../src/engine/health/overview.ts";
 import { METRICS, metricsText } from "../../src/engine/http/metrics.ts";
 import { Monitor, type MonitorOptions } from "../../src/engine/node/daemon/monitor.ts";
@@ -13,7 +11,6 @@ import { StallWatch } from "../../src/engine/node/daemon/stall-watch.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { gather, type Source } from "../../src/engine/node/overview/gather.ts";
 import { overviewMetrics } from "../../src/engine/node/overview/metrics.ts";
-import { newMap } from "../../src/engine/volume/map.ts";
 import { QUIET_METRICS, s3StatusOf, statusOf, volumeOf } from "../admin/made-up.ts";
 
 const IDS = ["a", "b", "c"];
@@ -205,7 +202,7 @@ test("one upgraded node tells what is unfinished, and its silence is no good new
         node("c", { status: { knowsUnfinished: true }, bodies: { "GET /unfinished": answer } }),
       ),
     );
-  const nothing = { volumes: [], buckets: [], imports: [], outgrown: [] };
+  const nothing = { volumes: [], buckets: [], imports: [] };
   expect((await withAnswer(nothing)).state).toBe("healthy");
   expect((await withAnswer(new EngineError("TIMEOUT", "late"))).state).toBe("degraded");
   for (const [kind, service] of Object.entries({
@@ -219,19 +216,12 @@ test("one upgraded node tells what is unfinished, and its silence is no good new
     });
 });
 
-test("a volume with few mirrors is shown, and is outgrown if it is older than the cluster map", async () => {
+test("a volume with few mirrors is shown, and is no problem", async () => {
   const mirrors = (volumeOf("")["mirrors"] as object[]).slice(0, 1);
   const volumes = [volumeOf("one", { mirrors, writeQuorum: 1 }), volumeOf("three")];
   const overview = await overviewOf(...all({ volumes }));
   expect(overview.state).toBe("healthy");
   expect(statusLines(overview)).toContain("volumes with fewer than three mirrors: one");
-  const mapOf = (name: string, mirrors: number, created: number) => ({
-    ...newMap(1, { name, sizeBytes: 4_096, mirrors }, IDS as NodeId[]),
-    created,
-  });
-  const maps = [mapOf("early", 1, 5), mapOf("chosen", 1, 15), mapOf("whole", 3, 5)];
-  expect(outgrownAmong(maps, { version: 10, memberCount: 3 })).toEqual(["early"]);
-  expect(outgrownAmong(maps, { version: 10, memberCount: 1 })).toEqual([]);
 });
 
 test("a half-removed member is a problem, and S3 cannot count on it", async () => {

@@ -43,7 +43,10 @@ export function statusLines(overview: OverviewAnswer): string[] {
     `last backup: ${backupAge(overview)}`,
     ...(overview.awaitsFinalize === true ? [AWAITS_FINALIZE] : []),
     ...(overview.fewMirrors?.length
-      ? [escapeLine(`volumes with fewer than three mirrors: ${overview.fewMirrors.join(", ")}`)]
+      ? [
+          escapeLine(`volumes with fewer than three mirrors: ${overview.fewMirrors.join(", ")}`),
+          "  to give one more, run `cairn volume mirror add VOLUME NODE`",
+        ]
       : []),
     ...(overview.reserved ? [escapeLine(reservedText(overview.reserved))] : []),
     ...(problems.length === 0 ? [] : ["", "PROBLEMS"]),

@@ -123,7 +123,7 @@ export const ROUTES = {
   "GET /peers": { ...REPORT, answer: { unreached: texts } },
   "GET /unfinished": {
     ...REPORT,
-    answer: { volumes: texts, buckets: texts, imports: texts, outgrown: texts },
+    answer: { volumes: texts, buckets: texts, imports: texts },
   },
   "POST /unfinished/import": {
     who: "application",

@@ -8,6 +8,7 @@
 import type { NodeStatus, VolumeAnswer } from "../admin/answers.ts";
 import { counted } from "../base/text.ts";
 import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
+import { DEFAULT_MIRRORS } from "../volume/map.ts";
 import { clockProblems } from "./clocks.ts";
 import {
   isBack,
@@ -18,7 +19,6 @@ import {
   type SeenNode,
   seenIn,
 } from "./members.ts";
-import { hasFewMirrors } from "./mirror-count.ts";
 import type {
   EventOverview,
   LogOverview,
@@ -123,7 +123,7 @@ export function examine(gathered: Gathered, time: Date): Assessment {
       })) ?? null,
     volumeCount: volumes?.length ?? 0,
     fewMirrors: (volumes ?? [])
-      .filter(({ mirrors }) => hasFewMirrors(mirrors.length, nodes.length))
+      .filter(({ mirrors }) => mirrors.length < DEFAULT_MIRRORS && nodes.length >= DEFAULT_MIRRORS)
       .map(({ name }) => name),
     s3,
     lastBackup:

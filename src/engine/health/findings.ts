@@ -30,7 +30,7 @@ export function checksOf(survey: Survey): Readonly<Record<string, readonly Found
     "key-files": machines.keyFiles(survey),
     quorums: margins(survey),
     log: shared("log"),
-    volumes: [...shared("volumes"), ...answerModes(survey), ...outgrownVolumes(survey)],
+    volumes: [...shared("volumes"), ...answerModes(survey)],
     s3: [...shared("s3"), ...heldGarbage(survey)],
     ports: [...machines.ports(survey), ...shared("ports")],
   };
@@ -59,13 +59,6 @@ const answerModes = ({ volumes }: Survey): Found[] =>
       problem: `volume ${name}: ${WINDOW_RISK}`,
       fix: `run \`cairn volume set ${name} --answer applied\``,
     }));
-
-const outgrownVolumes = ({ unfinished }: Survey): Found[] =>
-  (unfinished?.outgrown ?? []).map((name) => ({
-    node: null,
-    problem: `volume ${name} has fewer than three mirrors, although the cluster now has the nodes for them`,
-    fix: `run \`cairn volume mirror add ${name} NODE\` until it has three`,
-  }));
 
 /** Every recovery puts the hold, also on a cluster that has no use for S3. */
 function heldGarbage({ s3 }: Survey): Found[] {

@@ -4,10 +4,8 @@
 import type { Below, Call, Handlers } from "../../admin/admin.ts";
 import type { AnswerTo } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
-import { outgrownAmong } from "../../health/mirror-count.ts";
 import { IMPORT_MARK, unfinishedIn } from "../../health/unfinished.ts";
 import { mustBe } from "../../kv/api/routes.ts";
-import { allMembers } from "../../paxos/cluster-map.ts";
 import { endOf } from "../../store/keys.ts";
 import { checkedWorkId } from "../../volume/restoring.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -19,17 +17,13 @@ type Patience = Pick<Call, "patienceMs">;
 
 export function unfinishedHandlers(replica: () => Replica): Handlers<Below<"/unfinished">> {
   const list = async ({ patienceMs }: Patience): Promise<AnswerTo<"GET /unfinished">> => {
-    // This read also waits until the replica has every acknowledged write.
+    // This read waits until the replica has every acknowledged write.
     const listed = await replica().ask(
       { kind: "volume.list", local: false, stored: [] },
       patienceMs,
     );
-    const { maps } = mustBe(listed, "volume.maps");
-    const map = replica().map();
-    return {
-      ...replica().chosen((view) => unfinishedIn((prefix) => view.range(prefix, endOf(prefix)))),
-      outgrown: outgrownAmong(maps, { version: map.version, memberCount: allMembers(map).length }),
-    };
+    mustBe(listed, "volume.maps");
+    return replica().chosen((view) => unfinishedIn((prefix) => view.range(prefix, endOf(prefix))));
   };
   const mark = async ({ patienceMs }: Patience, id: string, isRetired: boolean): Promise<void> => {
     const name = IMPORT_MARK + checkedWorkId(id);
