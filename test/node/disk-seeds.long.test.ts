@@ -75,7 +75,7 @@ class Run {
       const mirror = this.machine.mirrors.named(nextOf(this.dice, VOLUMES));
       if (mirror === undefined) return;
       this.volumes.delete(mirror.volume.name);
-      this.machine.mirrors.removeDeleted([mirror.volume.id]);
+      this.machine.mirrors.removeVolume(mirror.volume);
       await this.machine.rest();
     },
     foreign: (disk) => {

@@ -16,6 +16,7 @@ import { Mirror, type MirrorMessage } from "./mirror/mirror.ts";
 import { moveMirror } from "./mirror/move.ts";
 import { hadState, readState } from "./mirror/state-file.ts";
 import type { VolumeIdentity } from "./mirror/store.ts";
+import { hadOtherName } from "./names.ts";
 import type { Releases } from "./releases.ts";
 import type { VolumeStatus } from "./status.ts";
 
@@ -83,8 +84,7 @@ export class LocalMirrors {
 
   /** The IDs of the volumes that have a folder here. */
   stored(): number[] {
-    const folders = [...this.all(), ...[...this.extras.values()].flat()];
-    return [...new Set(folders.map(({ volume }) => volume.id))];
+    return [...new Set(this.folders().map(({ id }) => id))];
   }
 
   named(name: string): Mirror | undefined {
@@ -96,7 +96,9 @@ export class LocalMirrors {
     const { volume } = message;
     const isAttach = message.kind === "volume.attach";
     if (isAttach && this.isUndecided(message)) return; // the owner asks again
-    const mirror = this.find(volume) ?? (isAttach ? this.create(message) : null);
+    const mirror = isAttach
+      ? (this.find(volume, message.name) ?? this.create(message))
+      : (this.find(volume) ?? null);
     if (mirror !== null) {
       mirror.receive(from, message);
       return;
@@ -120,12 +122,17 @@ export class LocalMirrors {
     for (const { budget } of this.homes.all) budget.showTallies();
   }
 
-  removeDeleted(deleted: readonly number[]): void {
+  /** A folder under another name than its volume's is the operator's copy, and stays. */
+  *removeDeleted(deleted: readonly number[]): Task {
+    for (const volume of this.folders().filter(({ id }) => deleted.includes(id)))
+      if ((yield* hadOtherName(this.node, volume)) === false) this.removeVolume(volume);
+  }
+
+  removeVolume({ id, name }: VolumeIdentity): void {
     const why = "the volume was deleted";
-    for (const name of [...this.extras.keys()])
-      this.removeExtras(name, why, ({ volume }) => deleted.includes(volume.id));
-    for (const mirror of this.all())
-      if (deleted.includes(mirror.volume.id)) this.remove(mirror, why);
+    this.removeExtras(name, why, ({ volume }) => volume.id === id);
+    const mirror = this.mirrors.get(name);
+    if (mirror?.volume.id === id) this.remove(mirror, why);
   }
 
   /** Shows each mirror its volume's map, and looks for those that it no longer lists. */
@@ -134,7 +141,8 @@ export class LocalMirrors {
     this.checkFormat();
     for (const mirror of this.all()) {
       const map = this.node.mapOf(mirror.volume.id);
-      if (map === undefined || !wasActivated(map) || this.doubted.has(mirror)) continue;
+      if (map?.name !== mirror.volume.name || !wasActivated(map) || this.doubted.has(mirror))
+        continue;
       mirror.open?.upkeep.dead.learn(map);
       const isListed = map.mirrors.some(({ node }) => node === host.self);
       if (isListed && (!this.extras.has(map.name) || this.exchange(mirror))) continue;
@@ -149,6 +157,10 @@ export class LocalMirrors {
     const mirrors = this.all();
     this.mirrors.clear();
     yield* this.tasks.all(mirrors.map((mirror) => mirror.drain()));
+  }
+
+  private folders(): VolumeIdentity[] {
+    return [...this.all(), ...[...this.extras.values()].flat()].map(({ volume }) => volume);
   }
 
   /** Format 2 is written once every member can read it. A mirror in that format shows that they could. */
@@ -220,11 +232,15 @@ export class LocalMirrors {
     });
   }
 
-  private find(id: number): Mirror | undefined {
-    const named = this.mirrors.get(this.node.mapOf(id)?.name ?? "");
-    return named?.volume.id === id
-      ? named
-      : this.mirrors.values().find(({ volume }) => volume.id === id);
+  /** An operator's copy has the mirror's id too. Without a map, the attachment tells them apart. */
+  private find(id: number, name = this.node.mapOf(id)?.name): Mirror | undefined {
+    const found =
+      name === undefined
+        ? this.mirrors
+            .values()
+            .find(({ volume, attachment }) => volume.id === id && attachment !== null)
+        : this.mirrors.get(name);
+    return found?.volume.id === id ? found : undefined;
   }
 
   private create({

@@ -11,6 +11,7 @@ import type { Request } from "../wire/messages.ts";
 import type { VolumeHost } from "./host.ts";
 
 type Asker = { readonly host: VolumeHost };
+type Named = { readonly id: number; readonly name: string };
 
 const ASK_MS = 500;
 const recordOf = (volume: number, node: string): string => `${volume}@${node}`;
@@ -30,6 +31,24 @@ export function* lookUpName(node: Asker, name: string, local: boolean): Task<boo
 /** A name that cannot be looked up counts as retired. */
 export function* isRetired(node: Asker, name: string): Task<boolean> {
   return (yield* lookUpName(node, name, false)) ?? true;
+}
+
+/**
+ * The retired names that go with a tombstone. The first says that the volume's name is on record, and
+ * the second is that record. A leader before release 0.5.0 writes neither.
+ */
+export const tombstoneNames = ({ id, name }: Named): [string, string] => [
+  `${id}/`,
+  `${id}/${Bun.SHA256.hash(name, "hex").slice(0, 32)}`,
+];
+
+/** Whether a deleted volume is known to have had another name. Null if this node's replica cannot be read. */
+export function* hadOtherName(node: Asker, volume: Named): Task<boolean | null> {
+  const [anyName, thisName] = tombstoneNames(volume);
+  const isOnRecord = yield* lookUpName(node, anyName, true);
+  if (isOnRecord !== true) return isOnRecord;
+  const isSame = yield* lookUpName(node, thisName, true);
+  return isSame === null ? null : !isSame;
 }
 
 /** Whether some member has a client of the volume, or had one that did not close its connection. */

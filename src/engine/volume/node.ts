@@ -45,6 +45,8 @@ export class VolumeNode {
   readonly mirrors: LocalMirrors;
   readonly attachments: Attachments;
   isStopping = false;
+  /** It is called after each read of the maps. */
+  onMaps: (maps: readonly VolumeMap[]) => void = () => {};
   private readonly unused: UnusedVolumes;
   /** The volumes that are being handed over at an operator's request. */
   private readonly leaving = new Set<number>();
@@ -336,7 +338,8 @@ export class VolumeNode {
     for (const [id, { map }] of [...this.watches])
       if (map.created <= readVersion && !maps.some((each) => each.id === id)) this.learn(id, null);
     for (const map of maps) this.learn(map.id, map);
-    this.mirrors.removeDeleted(deleted);
+    this.tasks.run(this.mirrors.removeDeleted(deleted));
+    this.onMaps(maps);
   }
 
   private hasPartIn({ owner, mirrors }: VolumeMap): boolean {

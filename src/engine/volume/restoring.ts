@@ -4,7 +4,7 @@
  * map and name its id, so a later volume of the same name never inherits them.
  */
 import { EngineError } from "../base/errors.ts";
-import type { Task } from "../host/task.ts";
+import { Scope, type Task } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { askPaxos, findMap } from "./asking.ts";
 import { lookUpName } from "./names.ts";
@@ -49,6 +49,34 @@ export function* beginRestore(asking: Asking, map: VolumeMap, restore: string): 
 /** Without a Paxos quorum it goes by this node's replica, as the maps do. Null if that cannot be read. */
 export const isUnfinished = (node: VolumeNode, { id }: VolumeMap): Task<boolean | null> =>
   lookUpName(node, VOLUME_MARK + id, !node.isCurrent);
+
+/**
+ * The volumes that are known to be complete. Each is looked up when its map is read, so that a node
+ * still serves it while the store is being synchronised and cannot be read.
+ */
+export class CompleteVolumes {
+  private readonly node: VolumeNode;
+  private readonly ids = new Set<number>();
+  private readonly tasks = new Scope();
+
+  constructor(node: VolumeNode) {
+    this.node = node;
+    node.onMaps = (maps) => this.tasks.run(this.learn(maps));
+  }
+
+  /** Null if the volume is not known, and the store cannot be read. */
+  *has(map: VolumeMap): Task<boolean | null> {
+    if (this.ids.has(map.id)) return true;
+    const found = yield* isUnfinished(this.node, map);
+    if (found === false) this.ids.add(map.id);
+    return found === null ? null : !found;
+  }
+
+  private *learn(maps: readonly VolumeMap[]): Task {
+    for (const id of this.ids) if (this.node.mapOf(id) === undefined) this.ids.delete(id);
+    for (const map of maps) if (!this.node.isStopping) yield* this.has(map);
+  }
+}
 
 /** Whether this restore created the volume, and has not ended. */
 export function* isRestoring(asking: Asking, map: VolumeMap, restore: string): Task<boolean> {

@@ -12,6 +12,7 @@ import { replicatedKeys } from "../store/keys.ts";
 import { type Request, type RequestOf, refused } from "../wire/messages.ts";
 import { formatOf, VOLUMES_MAX, type VolumeMap } from "../wire/volume-messages.ts";
 import { clonesOf, snapshotOf, treeOf } from "./layers/tree.ts";
+import { tombstoneNames } from "./names.ts";
 import { mapRow } from "./stored-map.ts";
 
 /** A store has a format from the first map on that needs it. */
@@ -133,6 +134,9 @@ function change(body: Change, view: View, version: number): Effected {
         ops: [
           { op: "del", key },
           { op: "put", key: replicatedKeys.volumeDeleted(body.id), value: Uint8Array.of(1) },
+          ...tombstoneNames(body).flatMap(
+            (name) => retire({ kind: "volume.retire", name, isRetired: true }).ops,
+          ),
         ],
         outcome: { kind: "volume.map", map: null },
       };

@@ -18,7 +18,7 @@ import type { Export, Refusal, Terms } from "../../volume/nbd/handshake.ts";
 import type { Transport } from "../../volume/nbd/output.ts";
 import { Session, type SessionOptions } from "../../volume/nbd/session.ts";
 import type { VolumeNode } from "../../volume/node.ts";
-import { isUnfinished, unfinishedText } from "../../volume/restoring.ts";
+import { CompleteVolumes, unfinishedText } from "../../volume/restoring.ts";
 import type { Request, RequestOf } from "../../wire/messages.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { Channel } from "../link/channel.ts";
@@ -63,11 +63,11 @@ export class Exports {
   /** By the id of their volume. */
   private readonly relays = new Map<Relay, number>();
   private readonly relayed = new Set<Session>();
-  /** The ids of volumes that are known to be complete. They stay so, also while the store cannot be read. */
-  private readonly complete = new Set<number>();
+  private readonly complete: CompleteVolumes;
 
   constructor(node: VolumeNode, dial: Dial, addressOf: (node: NodeId) => string) {
     this.node = node;
+    this.complete = new CompleteVolumes(node);
     this.dial = dial;
     this.addressOf = addressOf;
   }
@@ -207,13 +207,9 @@ export class Exports {
   }
 
   private *refusalOfUnfinished(map: VolumeMap): Task<Refusal | null> {
-    if (this.complete.has(map.id)) return null;
-    const found = yield* isUnfinished(this.node, map);
-    if (found === null) return notNow("this node cannot read its store now");
-    if (found) return notNow(`${unfinishedText(map.name)}; see \`cairn doctor\``);
-    for (const id of this.complete) if (this.node.mapOf(id) === undefined) this.complete.delete(id);
-    this.complete.add(map.id);
-    return null;
+    const isComplete = yield* this.complete.has(map);
+    if (isComplete === null) return notNow("this node cannot read its store now");
+    return isComplete ? null : notNow(`${unfinishedText(map.name)}; see \`cairn doctor\``);
   }
 
   /** A loopback address names a different host on each machine. */
