@@ -21,7 +21,10 @@ const WORKER_COUNT = Math.max(2, availableParallelism());
 const ONLY_COMPUTES = /^onlyComputes\(\);$/m;
 /** At the lowest priority, a job would hardly move beside other busy programs. */
 const LOW_PRIORITY = ["nice", "-n", "10"];
-/** The compiler's top tier costs a simulation a sixth of its CPU time, and gains nothing in so short a run. */
+/**
+ * The compiler's top tier costs a simulation or a node a sixth of its CPU time, and gains nothing in so
+ * short a run. The campaign tier runs its nodes with it, as users do.
+ */
 const WITHOUT_TOP_TIER = ["env", "BUN_JSC_useFTLJIT=0"];
 /** These lie below the ports of outgoing connections. */
 const PORTS = { first: 10_100, end: 32_000 };
@@ -79,10 +82,11 @@ await checkJob(["build", process.execPath, "scripts/build-binary/build.ts"])({
   env: {},
 });
 const lowPrefix = [...(waiting.length > 0 ? LOW_PRIORITY : []), ...WITHOUT_TOP_TIER];
+const waitingPrefix = values.tier === "campaign" ? [] : WITHOUT_TOP_TIER;
 await Promise.all(
   Array.from({ length: WORKER_COUNT }, (_, at) => [
     work(lowJobs, WORKER_COUNT + at, lowPrefix),
-    work(waitingJobs, at, []).then(() => work(lowJobs, at, WITHOUT_TOP_TIER)),
+    work(waitingJobs, at, waitingPrefix).then(() => work(lowJobs, at, WITHOUT_TOP_TIER)),
   ]).flat(),
 );
 if (files.length === 0 && positionals.length > 0) {
