@@ -97,3 +97,13 @@ test("a comment in a token file is no token, however the file was saved", async 
   for (const text of [`#${token}\n#${old}\n`, "# Put the token here.\n", `${token} # new\n`])
     expect(read(text)).toStartWith("must have a line");
 });
+
+test.each([
+  ['{\n "Rules": [\n  {"ID": "a"\n   "Status": "Enabled"}\n ]\n}', 4],
+  ['\r\n{"Rules": [\r\n  {"ID": "a},\r\n {}]}', 3],
+  ['{"Rules": [\n  {"ID": "a"},\n ]\n}', 3],
+  ['{"Rules":\n []\n', 2],
+])("the error in %j is in line %d", (text, line) => {
+  expect(() => rulesXml("LifecycleConfiguration", text, "stdin")).toThrow(`in line ${line}:`);
+  expect(() => parsePolicy(text, "docs")).toThrow(`in line ${line}.`);
+});

@@ -146,7 +146,7 @@ type Write = {
   readonly ttl?: number | undefined;
 };
 
-async function write(ctx: Asked & Pick<Context, "answer">, wanted: Write): Promise<void> {
+async function write(ctx: Asked & Pick<Context, "answer" | "note">, wanted: Write): Promise<void> {
   const { key, expect, ttl } = wanted;
   const conditions = wanted.isAbsent ? { "if-none-match": "*" } : matching(wanted.version);
   const path = pathOf(key);

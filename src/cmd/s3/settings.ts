@@ -3,7 +3,8 @@
  * aws CLI, and taken in that or in S3's XML.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { decodeText, repeatsMember } from "../../engine/base/text.ts";
+import { jsonErrorLine, repeatsMember } from "../../engine/base/json-text.ts";
+import { decodeText } from "../../engine/base/text.ts";
 import type { S3Ask } from "../../engine/client/s3.ts";
 import { readBytes, readStream, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { S3Error } from "../../engine/s3/api/errors.ts";
@@ -20,16 +21,22 @@ function parsedJson(text: string, from: string): unknown {
   try {
     return JSON.parse(text);
   } catch (cause) {
-    throw new EngineError("USAGE", `${from} is not valid JSON: ${(cause as Error).message}`);
+    throw new EngineError(
+      "USAGE",
+      `${from} is not valid JSON in line ${jsonErrorLine(text)}: ${(cause as Error).message}`,
+    );
   }
 }
 
 /** The XML for a file of rules. */
 export function rulesXml(root: string, text: string, from: string): string {
-  if (text.startsWith("<")) return text;
+  if (text.trimStart().startsWith("<")) return text.trim();
   const rules = parsedJson(text, from);
   if (repeatsMember(text, rules))
     throw new EngineError("USAGE", `an object in ${from} has two members with the same name`);
+  // The console of AWS shows CORS rules as a bare list.
+  if (Array.isArray(rules) && root === "CORSConfiguration")
+    return xmlOf(root, { CORSRules: rules });
   return xmlOf(root, rules);
 }
 
@@ -93,7 +100,7 @@ const settingCommand = ({ name, title, root, details }: Setting): CommandSpec =>
         return ctx.answer({ bucket, deleted: name }, `${bucket}: ${title} deleted`);
       }
       if (file !== undefined) {
-        const text = (await textOf(file)).trim();
+        const text = (await textOf(file)).trimEnd();
         const from = file === "-" ? "stdin" : shown(file);
         if (text === "") throw new EngineError("USAGE", `${from} is empty`);
         await client.headersOf(

@@ -46,13 +46,6 @@ export function withLf(text: string): string {
   return `${text.slice(0, end).replaceAll(/\r\n?/g, "\n")}\n`;
 }
 
-const nameCountIn = (json: string): number =>
-  json.match(/"(?:[^"\\]|\\.)*"\s*:?/g)?.filter((token) => token.endsWith(":")).length ?? 0;
-
-/** Whether an object has two members with one name, of which `JSON.parse` has kept only the last. */
-export const repeatsMember = (json: string, parsed: unknown): boolean =>
-  nameCountIn(json) !== nameCountIn(JSON.stringify(parsed));
-
 /** Characters that move the cursor, start an escape sequence, or reorder the text around them. */
 const UNSAFE = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu;
 const UNSAFE_IN_TEXT = new RegExp(`(?![\\t\\n]|\\r\\n)${UNSAFE.source}`, "gu");

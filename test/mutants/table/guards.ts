@@ -10,7 +10,9 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "input.repeated-member-dropped",
     test: ["input/settings-files.test.ts", "two members of one name"],
-    edits: [["base/text", "nameCountIn(json) !== nameCountIn(JSON.stringify(parsed))", "false"]],
+    edits: [
+      ["base/json-text", "nameCountIn(json) !== nameCountIn(JSON.stringify(parsed))", "false"],
+    ],
   },
   {
     name: "s3.presigned-lasts-a-week",

@@ -123,7 +123,12 @@ export class XmlElement {
     for (const name of typeof value === "string" ? [] : Object.keys(value)) {
       if (/^[@#]/.test(name)) continue;
       const inner = Object.hasOwn(schema, name) ? schema[name] : undefined;
-      if (inner === undefined) throw notImplemented(`${name} in ${this.name}`);
+      if (inner === undefined) {
+        const meant = Object.keys(schema).find((each) => each.toLowerCase() === name.toLowerCase());
+        throw notImplemented(
+          `${name} in ${this.name}${meant === undefined ? "" : ` (did you mean ${meant}?)`}`,
+        );
+      }
       for (const child of this.all(name)) child.check(inner);
     }
   }

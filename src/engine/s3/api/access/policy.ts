@@ -2,7 +2,7 @@
  * The language of bucket policies (docs/s3-access.md). A policy is understood completely or refused:
  * an element, action, operator or condition key that is not known here is never skipped.
  */
-import { repeatsMember } from "../../../base/text.ts";
+import { jsonErrorLine, repeatsMember } from "../../../base/json-text.ts";
 import { isAccessKey } from "../keys.ts";
 import { BUCKET_ACTIONS, IDLE_ACTIONS, NAMED_ACTIONS, OBJECT_ACTIONS } from "./actions.ts";
 import { type Condition, malformed, parseCondition, unsupported } from "./conditions.ts";
@@ -158,7 +158,7 @@ export function parsePolicy(text: string, bucket: string): Policy {
   try {
     document = JSON.parse(text);
   } catch {
-    throw malformed("The policy is not valid JSON.");
+    throw malformed(`The policy is not valid JSON in line ${jsonErrorLine(text)}.`);
   }
   // MinIO writes ID for Id.
   const { Version, ID, Statement } = fieldsOf("The policy", document, "Version Id ID Statement");

@@ -1,0 +1,25 @@
+/**
+ * What `JSON.parse` does not tell about a file that a person wrote.
+ */
+
+/**
+ * The line of the first error in invalid JSON, which the runtime's parser does not report. Its parser
+ * of streams tells a wrong beginning from an unfinished one, and takes a tab as it would a line break.
+ */
+export function jsonErrorLine(json: string): number {
+  const lines = json.trimEnd().split(/\r\n?|\n/);
+  let [right, wrong] = [0, lines.length];
+  while (wrong - right > 1) {
+    const count = (right + wrong) >> 1;
+    if (Bun.JSONL.parseChunk(`${lines.slice(0, count).join("\t")}\t`).error) wrong = count;
+    else right = count;
+  }
+  return wrong;
+}
+
+const nameCountIn = (json: string): number =>
+  json.match(/"(?:[^"\\]|\\.)*"\s*:?/g)?.filter((token) => token.endsWith(":")).length ?? 0;
+
+/** Whether an object has two members with one name, of which `JSON.parse` has kept only the last. */
+export const repeatsMember = (json: string, parsed: unknown): boolean =>
+  nameCountIn(json) !== nameCountIn(JSON.stringify(parsed));
