@@ -14,9 +14,10 @@ import tableFour from "../../fixtures/clusters/table-four.toml";
 import volumeThree from "../../fixtures/clusters/volume-three.toml";
 import { EngineError } from "../engine/base/errors.ts";
 import { nearest } from "../engine/base/nearest.ts";
+import { badLine, keyIn } from "../engine/node/config/toml-section.ts";
 import { FIXTURE_LIMIT, readText } from "../engine/node/os/read-whole.ts";
 import { type Area, keysOf } from "../engine/sim/story/area.ts";
-import { printCalls } from "../engine/sim/story/grammar.ts";
+import { type Call, printCalls } from "../engine/sim/story/grammar.ts";
 
 export type Fixture = {
   readonly name: string;
@@ -55,7 +56,10 @@ export const builtInFixtures = (areas: readonly Area[]): Fixture[] =>
 
 /** A fixture, by name or path. */
 export async function readFixture(name: string, areas: readonly Area[]): Promise<Fixture> {
-  return fixtureOf(name, builtIn.get(name) ?? parseToml(name, await read(name)), areas);
+  const known = builtIn.get(name);
+  if (known !== undefined) return fixtureOf(name, known, areas);
+  const text = (await read(name)).replaceAll(/\r\n?/g, "\n");
+  return fixtureOf(name, parseToml(name, text), areas, text);
 }
 
 async function read(name: string): Promise<string> {
@@ -75,25 +79,40 @@ function parseToml(name: string, text: string): Table {
   if (text.startsWith(GZIP_START))
     throw new EngineError("PARSE", `fixture ${name}: not TOML; a capture needs --from`);
   try {
-    return { ...Bun.TOML.parse(text.replaceAll(/\r\n?/g, "\n")) };
+    return { ...Bun.TOML.parse(text) };
   } catch (cause) {
     const what = cause instanceof Error ? cause.message : "not TOML";
-    throw new EngineError("PARSE", `fixture ${name}: ${what}`, { cause });
+    throw new EngineError("PARSE", `fixture ${name}:${badLine(text)}: ${what}`, { cause });
   }
 }
 
-function fixtureOf(name: string, table: Table, areas: readonly Area[]): Fixture {
-  const refuse = (what: string): EngineError =>
-    new EngineError("PARSE", `fixture ${name}: ${what}`);
+/** Why no world can be made of these words, or null. */
+function refusalOf(area: Area, words: Call): string | null {
+  try {
+    area.open(words);
+    return null;
+  } catch (error) {
+    if (error instanceof EngineError) return error.message;
+    throw error;
+  }
+}
+
+/** `source` is the text of a user's file. */
+function fixtureOf(name: string, table: Table, areas: readonly Area[], source = ""): Fixture {
+  const refuse = (key: string | undefined, what: string): EngineError => {
+    const line = source.split("\n").findIndex((each) => keyIn(each) === key) + 1;
+    return new EngineError("PARSE", `fixture ${name}${line === 0 ? "" : `:${line}`}: ${what}`);
+  };
   const { area: wanted, about = "", try: suggestions = [], ...settings } = table;
   const area = areas.find((each) => each.name === wanted);
   if (area === undefined)
     throw refuse(
+      "area",
       `area is ${JSON.stringify(wanted) ?? "missing"}, expected one of ${areas.map((each) => each.name).join(", ")}`,
     );
-  if (!isLine(about)) throw refuse("about: expected one line of text");
+  if (!isLine(about)) throw refuse("about", "about: expected one line of text");
   if (!Array.isArray(suggestions) || !suggestions.every(isLine))
-    throw refuse("try: expected an array of commands");
+    throw refuse("try", "try: expected an array of commands");
   // As in config.toml, the settings may stand in a table such as [merge].
   const entries = Object.entries(settings).flatMap(([key, value]): [string, unknown][] =>
     key === area.name && isTable(value) ? Object.entries(value) : [[key, value]],
@@ -104,13 +123,22 @@ function fixtureOf(name: string, table: Table, areas: readonly Area[]): Fixture 
     if (!keys.includes(key)) {
       const guess = nearest(key, keys.includes("quorum") ? [...keys, "backupquorum"] : keys);
       const advice = guess === null ? `the keys are ${keys.join(", ")}` : `did you mean ${guess}?`;
-      throw refuse(`unknown key ${JSON.stringify(given)}; ${advice}`);
+      throw refuse(given, `unknown key ${JSON.stringify(given)}; ${advice}`);
     }
     const text = valueText(key === "nodes" && isAlphabet(value) ? value.length : value);
     if (text === null)
-      throw refuse(`${given}: expected a string, a number, a boolean or an array of names`);
+      throw refuse(given, `${given}: expected a string, a number, a boolean or an array of names`);
     return { key, value: text };
   });
+  for (const [key, value] of Object.entries(area.fixtureDefaults ?? {}))
+    if (!words.some((word) => word.key === key)) words.push({ key, value });
+  // The errors of a real cluster are about its directories, and have codes of their own.
+  const refusal = source === "" || area.name === "real" ? null : refusalOf(area, words);
+  if (refusal !== null) {
+    // The line to blame is the last one without which this error does not occur.
+    const blamed = entries.findLast((_, at) => refusalOf(area, words.toSpliced(at, 1)) !== refusal);
+    throw refuse(blamed?.[0], refusal);
+  }
   const head = ["world", area.name].map((value) => ({ key: null, value }));
   return { name, about, worldLine: printCalls([[...head, ...words]]), suggestions };
 }

@@ -1,4 +1,6 @@
-/** Ctrl-R: searches the history backwards while the user types, as a shell does. */
+/**
+ * Ctrl-R: searches the history backwards while the user types, as a shell does.
+ */
 import { isControl, type Keystroke } from "./keyboard.ts";
 
 export class HistorySearch {

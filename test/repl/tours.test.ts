@@ -107,7 +107,10 @@ describe("fixtures", () => {
     ],
     ['area = "merge"\ninit = false\nsecondaries = []', 'world merge init=no secondaries=""'],
     ['\uFEFFarea = "merge" \r\n[merge]\r\nbackupquorum = 2', "world merge quorum=2"],
-    ['area = "sync"\nnodes = ["a", "b"]\ntrim_wait = "1.5s"', "world sync nodes=2 trim-wait=1.5s"],
+    [
+      'area = "sync"\nnodes = ["a", "b"]\ntrim_wait = "1.5s"',
+      "world sync nodes=2 trim-wait=1.5s profile=default",
+    ],
   ])("%j is a world", async (text, line) => {
     expect(await lineOf(text)).toBe(line);
     expect(errorsIn(simulatedSession(areas, line).greeting)).toEqual([]);
@@ -119,6 +122,9 @@ describe("fixtures", () => {
       "area is missing, expected one of merge, log, promotion, witness, sync, table, volume, snapshot, node",
     ],
     ['area = "merge"\nbackupqorum = 2', 'unknown key "backupqorum"; did you mean backupquorum?'],
+    ['area = "merge"\n\nsize = \nseed = 2', "f.toml:3: "],
+    ['area = "merge"\nsizes = 3', "f.toml:2: unknown key"],
+    ['area = "node"\nnodes = 99\nseed = 2', "f.toml:2: world node: nodes is 99"],
     ['area = "merge"\nstorage = [["a"]]', "storage: expected a string, a number, a boolean or"],
     ['area = "merge"\ntry = ["\\u001b[2J"]', "try: expected an array of commands"],
   ])("%j is refused", async (text, message) => {

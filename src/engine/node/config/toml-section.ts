@@ -205,7 +205,7 @@ export function parseToml(file: string, text: string): object {
 }
 
 /** The parser does not report a position, so take the line after the longest prefix that parses. */
-function badLine(text: string): number {
+export function badLine(text: string): number {
   const lines = text.split("\n");
   for (let count = Math.min(lines.length, LINES_TRIED_MAX); count > 0; count--) {
     try {

@@ -30,7 +30,7 @@ import { type MergeScene, mergeVerbs } from "./verbs.ts";
 import { runWitnessSeed } from "./witness-seed.ts";
 import { witnessVerbs } from "./witness-verbs.ts";
 import type { WitnessShape } from "./witnesses.ts";
-import { REGISTER_NODE } from "./world.ts";
+import { type MergeShape, REGISTER_NODE } from "./world.ts";
 
 /** Larger logs are built by a story's own rounds, or by a campaign. */
 const SIZE_MAX = 100_000;
@@ -64,51 +64,56 @@ function witnessShape(words: Words): WitnessShape {
   return { count, needed };
 }
 
+/** Reads the roles and quorums of a `world` line. */
+export function shapeOf(words: Words, absent: Roles): MergeShape {
+  const storages = words.nodes("storage", absent.storage).sort();
+  const [primary, ...others] = words.nodes("primary", absent.primary);
+  const secondaries = words.nodes("secondaries", absent.secondaries).sort();
+  const frontends = words.nodes("frontends", absent.frontends).sort();
+  const backupquorum = words.count(
+    words.has("backupquorum") ? "backupquorum" : "quorum",
+    Math.min(1, secondaries.length),
+  );
+  const storagequorum = words.count("storagequorum", Math.min(2, storages.length));
+  const cosign = words.oneOf("cosign", ["prefer", "require"], "prefer");
+  const witnesses = absent.isWitnessed === true ? witnessShape(words) : null;
+  if (primary === undefined || others.length > 0) throw words.refuse("primary: expected one node");
+  // `Words` accepts `register`, which is not a valid node name here.
+  const ids = [...storages, primary, ...secondaries, ...frontends].map(nodeId);
+  const { isPromotable = false } = absent;
+  if (isPromotable && ids.includes(REGISTER_NODE))
+    throw words.refuse(`${REGISTER_NODE} is the name of the register's node`);
+  if (witnesses !== null && ids.some((id) => /^w\d$/.test(id)))
+    throw words.refuse("w1, w2 and so on are the names of the witnesses");
+  if (storages.length === 0) throw words.refuse("storage: expected one node or more");
+  if (backupquorum > secondaries.length)
+    throw new EngineError(
+      "MERGE_QUORUM_IMPOSSIBLE",
+      `backupquorum ${backupquorum}, secondaries ${secondaries.length}`,
+    );
+  return {
+    storages,
+    primary,
+    secondaries,
+    frontends,
+    backupquorum,
+    storagequorum,
+    cosign,
+    isPromotable,
+    ...(witnesses && { witnesses }),
+  };
+}
+
 const makeWorld =
   (absent: Roles) =>
   (words: Words): MergeScene => {
-    const storages = words.nodes("storage", absent.storage).sort();
-    const [primary, ...others] = words.nodes("primary", absent.primary);
-    const secondaries = words.nodes("secondaries", absent.secondaries).sort();
-    const frontends = words.nodes("frontends", absent.frontends).sort();
-    const backupquorum = words.count(
-      words.has("backupquorum") ? "backupquorum" : "quorum",
-      Math.min(1, secondaries.length),
-    );
-    const storagequorum = words.count("storagequorum", Math.min(2, storages.length));
+    const shape = shapeOf(words, absent);
     const size = words.count("size", 0);
     const seed = words.count("seed", 1);
-    const cosign = words.oneOf("cosign", ["prefer", "require"], "prefer");
     const isBare = words.oneOf("init", ["yes", "no"], "yes") === "no";
-    const witnesses = absent.isWitnessed === true ? witnessShape(words) : null;
     words.oneOf("register", ["local"], "local"); // has no effect, but released scenarios may set it
-    if (primary === undefined || others.length > 0)
-      throw words.refuse("primary: expected one node");
-    // `Words` accepts `register`, which is not a valid node name here.
-    const ids = [...storages, primary, ...secondaries, ...frontends].map(nodeId);
-    const { isPromotable = false } = absent;
-    if (isPromotable && ids.includes(REGISTER_NODE))
-      throw words.refuse(`${REGISTER_NODE} is the name of the register's node`);
-    if (witnesses !== null && ids.some((id) => /^w\d$/.test(id)))
-      throw words.refuse("w1, w2 and so on are the names of the witnesses");
-    if (storages.length === 0) throw words.refuse("storage: expected one node or more");
     if (size > SIZE_MAX) throw words.refuse(`size is ${size}, at most ${SIZE_MAX}`);
-    if (backupquorum > secondaries.length)
-      throw new EngineError(
-        "MERGE_QUORUM_IMPOSSIBLE",
-        `backupquorum ${backupquorum}, secondaries ${secondaries.length}`,
-      );
-    const story = new StoryCluster(seed, {
-      storages,
-      primary,
-      secondaries,
-      frontends,
-      backupquorum,
-      storagequorum,
-      cosign,
-      isPromotable,
-      ...(witnesses && { witnesses }),
-    });
+    const story = new StoryCluster(seed, shape);
     if (isBare && size > 0) throw words.refuse("size= needs a first head");
     if (isBare) story.beginBare();
     else story.begin(size);

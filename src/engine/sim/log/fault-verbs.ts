@@ -28,7 +28,9 @@ const BIT = 24;
 export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
   {
     name: "knob",
-    forms: ["[NODE…] [quorum=N] [storagequorum=N] [cosign=prefer|require] [promise=MS] [epoch=N]"],
+    forms: [
+      "[NODE…] [backupquorum=N] [quorum=N] [storagequorum=N] [cosign=prefer|require] [promise=MS] [epoch=N]",
+    ],
     example: "knob quorum=2",
     summary: "change settings on some or all nodes, which then restart",
     run: (scene, words) => knob(scene, words),
@@ -159,7 +161,8 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
 
 function knob({ story }: MergeScene, words: Words): string[] {
   const knobs: Knobs = {};
-  if (words.has("quorum")) knobs.backupquorum = words.count("quorum", 0);
+  for (const key of ["quorum", "backupquorum"])
+    if (words.has(key)) knobs.backupquorum = words.count(key, 0);
   if (words.has("storagequorum")) knobs.storagequorum = words.count("storagequorum", 1);
   if (words.has("promise")) knobs.promiseMs = words.count("promise", 0);
   if (words.has("epoch")) knobs.epoch = words.count("epoch", 1);

@@ -3,12 +3,14 @@
  * scenes of the other areas, and it takes their verbs and conditions.
  */
 
+import type { NodeId } from "../../base/ids.ts";
 import { revisionVerbs } from "../kv/verbs.ts";
-import { mergeConditions, mergeTransitions } from "../log/area.ts";
+import { mergeConditions, mergeTransitions, shapeOf } from "../log/area.ts";
 import { logVerbs } from "../log/log-verbs.ts";
 import { promotionVerbs } from "../log/promotion-verbs.ts";
 import { StoryCluster } from "../log/story.ts";
 import { type MergeScene, mergeVerbs } from "../log/verbs.ts";
+import type { MergeShape } from "../log/world.ts";
 import { BLOCK_BYTES, s3Conditions, s3Verbs } from "../s3/area.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Scene } from "../s3/scene.ts";
@@ -21,16 +23,24 @@ import {
   type Verb,
 } from "../story/area.ts";
 import { markNames } from "../story/mark-names.ts";
-import type { Words } from "../story/words.ts";
-import { profileNamed, syncConditions, syncExamples, syncTransitions } from "../sync/area.ts";
+import { nodeAmong, type Words } from "../story/words.ts";
+import { placeInZones, ZONES_FORM, zonesOf } from "../story/zones.ts";
+import {
+  historyOf,
+  profileNamed,
+  syncConditions,
+  syncExamples,
+  syncTransitions,
+} from "../sync/area.ts";
 import { type PaxosScene, paxosVerbs } from "../sync/paxos-verbs.ts";
 import { PaxosStory } from "../sync/story.ts";
 import { syncVerbs } from "../sync/verbs.ts";
 import { STORY_LIMITS, volumeConditions, volumeVerbs } from "../volume/area.ts";
+import { DRAFT_FORM, draftOf } from "../volume/operator-verbs.ts";
 import { type VolumeScene, VolumeStory } from "../volume/story.ts";
 import { runAuditSeed } from "./audit-seed.ts";
 import { auditVerb } from "./audit-verb.ts";
-import { ALL_MESSAGES, logRoles } from "./cluster.ts";
+import { ALL_MESSAGES } from "./cluster.ts";
 import { runNodeSeed } from "./seed.ts";
 
 export type NodeScene = Scene & {
@@ -44,7 +54,6 @@ type PartName = Exclude<keyof NodeScene, "world" | "audit">;
 
 const SERVICE_OF = { store: "kv", log: "log", volumes: "volume", s3: "s3" } as const;
 const NODE_COUNTS = { min: 3, max: 7 };
-const VOLUME_BYTES = 64 * 1_024 * 1_024;
 /** They would change the members, a whole disk or the register behind the other services' backs. */
 const LEFT_OUT = ["member", "lose-disk", "folder", "register", "log init"];
 /** `trace` and `ANSWERED` are for all parts at once. */
@@ -54,11 +63,12 @@ function makeWorld(words: Words): NodeScene {
   const { min, max } = NODE_COUNTS;
   const nodeCount = words.count("nodes", min);
   const seed = words.count("seed", 1);
-  const keepCount = words.count("keep", 500);
   if (nodeCount < min || nodeCount > max)
     throw words.refuse(`nodes is ${nodeCount}, expected ${min} to ${max}`);
-  if (keepCount < 1) throw words.refuse("keep is 0, expected 1 or more");
-  words.done();
+  const { laggards, last, keepCount } = historyOf(words, nodeCount);
+  const zones = zonesOf(words, nodeCount);
+  const volume = draftOf(words, "v", "64M", "applied");
+  const primary = words.key("primary") ?? "a";
   const sync = profileNamed("default", 2_000, "full");
   const paxos = new PaxosStory({
     ...ALL_MESSAGES,
@@ -66,18 +76,23 @@ function makeWorld(words: Words): NodeScene {
     nodeCount,
     keepCount,
     sync,
+    primary,
   });
   const { world, nodeIds } = paxos;
+  const shape = logShapeOf(words, nodeIds, primary);
+  words.done();
   world.trace.recording = false;
   const s3 = new S3Scene({ paxos, settings: { blockBytes: BLOCK_BYTES } });
   const volumes = new VolumeStory({ paxos, limits: STORY_LIMITS });
   s3.cluster.begin();
-  volumes.create({ name: "v", sizeBytes: VOLUME_BYTES });
-  const log = new StoryCluster(seed, logRoles(nodeIds), {
+  placeInZones(world, nodeIds, zones);
+  volumes.create(volume);
+  const log = new StoryCluster(seed, shape, {
     paxos,
     checkers: paxos.clients.checkers,
   });
   log.begin(0);
+  if (last > 1) paxos.extend(last, laggards);
   return {
     world,
     s3,
@@ -86,6 +101,21 @@ function makeWorld(words: Words): NodeScene {
     log: { world, story: log },
     volumes: { world: volumes.cluster.world, story: volumes },
   };
+}
+
+/** By default the roles are those of `cairn up`: every node stores and serves, and all but the primary verify. */
+function logShapeOf(words: Words, ids: readonly NodeId[], primary: string): MergeShape {
+  const [all, secondaries] = [ids.join(), ids.filter((id) => id !== primary).join()];
+  const shape = shapeOf(words, {
+    storage: all,
+    primary,
+    secondaries,
+    frontends: all,
+    isPromotable: true,
+  });
+  for (const id of [primary, ...shape.storages, ...shape.secondaries, ...shape.frontends])
+    nodeAmong(ids, id);
+  return shape;
 }
 
 const isTaken = ({ name }: { name: string }): boolean =>
@@ -166,7 +196,9 @@ export const nodeSpec: AreaSpec<NodeScene> = {
   name: "node",
   summary: "whole nodes: the store, the log, a volume and S3 together",
   example: "world node nodes=3 keep=10",
-  forms: ["[nodes=3] [seed=1] [keep=500]"],
+  forms: [
+    `[nodes=3] [seed=1] [last=1] [keep=500] [laggard=c] ${ZONES_FORM} [primary=a] [secondaries=b,c] [storage=a,b,c] [frontends=a,b,c] [quorum=1] [storagequorum=2] [cosign=prefer|require] ${DRAFT_FORM}`,
+  ],
   makeWorld,
   verbs: [
     ...verbsOf("volumes", volumeVerbs),
@@ -185,6 +217,7 @@ export const nodeSpec: AreaSpec<NodeScene> = {
     story.cluster.isAtRest &&
     !story.isWaiting &&
     cluster.ids.every((id) => cluster.nodeAt(id)?.isAtRest ?? true),
+  isWaiting: ({ volumes }) => volumes.story.isWaiting,
   isRestless: true,
   show: "marks",
   runSeed: runNodeSeed,

@@ -59,6 +59,8 @@ export type PaxosWorldOptions = {
   readonly nodeCount: number;
   /** In the place of the names, voters and log that derive from the seed. */
   readonly real?: Pick<PaxosCluster, "nodeIds" | "members" | "log">;
+  /** The log's primary, which alone may change the register. By default it is `a`. */
+  readonly primary?: string;
   /** Extra nodes that are not members. They do not vote until they are added. */
   readonly spareCount?: number;
   readonly recording: boolean;
@@ -226,7 +228,7 @@ export class PaxosCluster {
 
   /** Who may sign before the register has a row. */
   protected registerOwnerOf(_self: NodeId): RegisterOwner {
-    return { log: this.log, epoch: 1, primary: "a" };
+    return { log: this.log, epoch: 1, primary: this.options.primary ?? "a" };
   }
 
   /** The replica of the daemon that the node runs, ran last, or is starting. */

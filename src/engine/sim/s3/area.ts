@@ -2,6 +2,7 @@
  * The area `table` of scenarios and seed runs: the S3 service. Its verbs are S3 requests at any
  * node, the operator's commands, and faults of chunk stores.
  */
+
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -21,6 +22,7 @@ import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { type Area, type Condition, defineArea, type Verb } from "../story/area.ts";
 import { markNames } from "../story/mark-names.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
+import { placeInZones, ZONES_FORM, zonesOf } from "../story/zones.ts";
 import { foldMarks, isNeverHidden } from "../world/trace.ts";
 import { type Asked, outcomeOf, type S3Clients } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
@@ -46,6 +48,7 @@ function makeWorld(words: Words): S3Scene {
     },
   });
   scene.cluster.begin();
+  placeInZones(scene.world, scene.cluster.ids, zonesOf(words, nodeCount));
   scene.world.trace.recording = true;
   return scene;
 }
@@ -226,7 +229,7 @@ export const s3Verbs: readonly Verb<S3Scene>[] = [
     forms: ["KEY BYTES [if-none-match] [start] [via=b] [cut=BYTES] [bucket=docs]"],
     example: "put x 2500 via=b",
     summary:
-      "PUT an object in blocks of 1,000 bytes; cut= hangs up in the middle, start does not wait",
+      "PUT an object in blocks of 1,000 bytes; cut= hangs up after so many bytes, which leaves garbage if they were all; start does not wait",
     run(scene, words) {
       const [key, size, isOnce] = [keyIn(words), sizeIn(words), words.flag("if-none-match")];
       const cut = words.has("cut") ? words.count("cut", 0, size) : null;
@@ -490,7 +493,9 @@ export const s3Area: Area = defineArea<S3Scene>({
   name: "table",
   summary: "the S3 service: gateways, leader, chunk stores, garbage and repair",
   example: "world table nodes=4",
-  forms: ["[nodes=3] [seed=1] [gateway=all|slaves-only] [gone-after=600000] [inline=0]"],
+  forms: [
+    `[nodes=3] [seed=1] [gateway=all|slaves-only] [gone-after=600000] [inline=0] ${ZONES_FORM}`,
+  ],
   service: "s3",
   makeWorld,
   verbs: s3Verbs,
@@ -513,6 +518,7 @@ export const s3Area: Area = defineArea<S3Scene>({
   marks: markNames(["table", "paxos"]),
   isPlain: ({ cluster }) => cluster.ids.every((id) => cluster.nodeAt(id)?.isAtRest ?? true),
   isRestless: true,
+  show: "table",
   runSeed: runS3Seed,
   nodeCounts: { min: 3, max: 7 },
 });

@@ -453,7 +453,8 @@ export class S3Clients {
     try {
       const inline = size > 0 && size <= inlineBytesMax ? body : null;
       const sent = body.subarray(0, inline === null ? (cut ?? size) : 0);
-      const chunk = sent.length === 0 ? null : yield* write(table, pending, sent, cut === null);
+      const chunk =
+        sent.length === 0 ? null : yield* write(table, pending, sent, sent.length === size);
       if (cut !== null) return `hung up after ${cut} of ${size} bytes`;
       const done = yield* pending.commit(chunk, () => command(etag, { chunk, inline, digests }));
       if (done.error === "") stored(done);

@@ -4,13 +4,13 @@
 import type { NodeId } from "../../base/ids.ts";
 import type { Request } from "../../wire/messages.ts";
 
-/** Each letter of `zones` is the zone of one node. */
-export const placing = (ids: readonly NodeId[], zones: string): Request => ({
+/** Each item or letter of `zones` is the zone of one node. */
+export const placing = (ids: readonly NodeId[], zones: ArrayLike<string>): Request => ({
   kind: "cluster.place",
   readers: ids,
   changes: ids.map((id, at) => ({
     id,
-    zone: zones.charAt(at),
+    zone: zones[at] ?? "",
     configured: null,
     capacityBytes: null,
   })),

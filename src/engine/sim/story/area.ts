@@ -81,6 +81,10 @@ export type AreaSpec<S extends Scene> = {
    * with none in a closure or a generator. Only then is a checkpoint taken. Never, by default.
    */
   isPlain?(scene: S): boolean;
+  /** Whether a request waits for its answer. By default, only those that were sent with `start` count. */
+  isWaiting?(scene: S): boolean;
+  /** The keys for which a fixture file has the default of a real cluster, while a `world` line has a simpler one. */
+  readonly fixtureDefaults?: Readonly<Record<string, string>>;
   /** Its nodes always have something in flight, so a run needs an explicit end. */
   readonly isRestless?: boolean;
   /** What `run` prints without `show=`. Everything by default. */
@@ -99,6 +103,7 @@ export type OpenScene = Scene & {
   /** The area's own scene, for checkpoints. */
   readonly memory: object;
   isPlain(): boolean;
+  isWaiting(): boolean;
   status(): readonly string[];
   /** Runs the area's verb of this name; null where there is none, or not of this form. */
   run(name: string, call: Call): readonly string[] | null;
@@ -113,6 +118,7 @@ export type Area = Pick<
   | "example"
   | "examples"
   | "forms"
+  | "fixtureDefaults"
   | "transitions"
   | "marks"
   | "runSeed"
@@ -140,6 +146,7 @@ export function defineArea<S extends Scene>(spec: AreaSpec<S>): Area {
         conditionNames: spec.conditions.map(({ name }) => name),
         memory: scene,
         isPlain: () => spec.isPlain?.(scene) ?? false,
+        isWaiting: () => spec.isWaiting?.(scene) ?? scene.world.trace.started.length > 0,
         status: () => spec.status(scene),
         run: (name, words) => runVerb(spec.verbs, scene, name, words),
         condition: (text) => conditionOf(spec.conditions, scene, text),

@@ -407,6 +407,21 @@ const volume: readonly Command[] = [
     args: "VOLUME NODE NODE",
     example: "v a b",
   },
+  {
+    name: "store list",
+    spellings: ["store ls"],
+    args: "[DB]",
+    options: { "--node NODE": "at=$", "--prefix KEY": "prefix=$", "--limit N": "limit=$" },
+  },
+  {
+    name: "store diff",
+    verb: "diff",
+    service: "kv",
+    args: "NODE NODE",
+    example: "a b",
+    summary: "list the keys whose values differ between two nodes' disks",
+    options: { "--db NAME": "db=$" },
+  },
   { name: "volume txns", verb: "txns", ...named },
   {
     name: "scrub",

@@ -33,6 +33,13 @@ function candidates(offered: Offered, words: readonly string[], typed: string): 
     return words.length === 2
       ? areas.map(({ name }) => name)
       : keyWords(areas.filter(({ name }) => name === second));
+  if ((first === "cat" || first === "ls") && words.length === 3) {
+    const paths = offered.filesOf(second);
+    return paths.some((path) => path.startsWith(typed))
+      ? [...paths]
+      : paths.map((path) => path.replace(/.*\//, ""));
+  }
+  if (first === "break" && second === "mark" && words.length === 3) return [...(area?.marks ?? [])];
   const named = verbs.filter(({ name }) => `${words.join(" ")} `.startsWith(`${name} `));
   if (typed.startsWith("-"))
     return named.flatMap(({ forms }) => forms.join(" ").match(/--[a-z-]+/g) ?? []);

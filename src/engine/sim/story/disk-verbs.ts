@@ -1,17 +1,15 @@
 /**
- * Disk verbs, shared by every area: inspect a simulated disk, inject faults, save and restore a
+ * Disk verbs, shared by every area: inject faults into a simulated disk, save and restore a
  * node's directory, and change a node's clock.
  */
 import { fromHex } from "../../base/bytes.ts";
 import type { Db } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { AnyWorld } from "../world/any-world.ts";
-import { DB_NAMES, DiskSnapshot, fileOf, flipBit, flipFileBit } from "../world/disk.ts";
+import { DB_NAMES, flipBit, flipFileBit } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
 import { type Scene, traced, type Verb } from "./area.ts";
 import type { Words } from "./words.ts";
-
-const LINES_SHOWN_MAX = 20;
 
 export const diskVerbs: readonly Verb<Scene>[] = [
   {
@@ -49,41 +47,6 @@ export const diskVerbs: readonly Verb<Scene>[] = [
       words.done();
       if (ms === null) throw words.refuse("a duration is missing, such as 5s");
       return [`${node}: its clock is ${world.skewClock(node, isBack ? -ms : ms)}ms off`];
-    },
-  },
-  {
-    name: "ls",
-    forms: ["NODE FOLDER"],
-    example: "ls a merge",
-    summary: "list the files in a node's directory, with their sizes",
-    isReading: true,
-    run({ world }, words) {
-      const node = words.node("node");
-      const path = words.text("folder");
-      words.done();
-      const snap = new DiskSnapshot(world.diskOf(node), node);
-      const names = snap
-        .fileList(path)
-        .map((name) => `${name}  ${snap.fileSize(`${path}/${name}`)} bytes`);
-      return names.length === 0 ? [`no files in ${path}`] : names;
-    },
-  },
-  {
-    name: "cat",
-    forms: ["NODE FILE"],
-    example: "cat a merge/currentsize",
-    summary: "print a file, at most 20 lines",
-    isReading: true,
-    run({ world }, words) {
-      const node = words.node("node");
-      const file = words.text("file");
-      words.done();
-      const bytes = fileOf(world.diskOf(node), file);
-      if (bytes === undefined) return [`${node} has no ${file}`];
-      const lines = new TextDecoder().decode(bytes).replace(/\n$/, "").split("\n");
-      return lines.length > LINES_SHOWN_MAX
-        ? [...lines.slice(0, LINES_SHOWN_MAX), `… ${lines.length - LINES_SHOWN_MAX} lines more`]
-        : lines;
     },
   },
 ];

@@ -11,6 +11,7 @@ import type { Call } from "./grammar.ts";
 import { explain, explainedWords } from "./topics/explain.ts";
 import { SERVICES, type VerbInfo } from "./verb-info.ts";
 import { BOUNDARY_KINDS } from "./verbs.ts";
+import { didYouMean } from "./words.ts";
 
 /** What help and completion know of a session. */
 export type Offered = {
@@ -19,6 +20,8 @@ export type Offered = {
   /** The area of the current world. */
   readonly area: Area | null;
   readonly nodes: readonly string[];
+  /** The paths that `cat` can print on a node. */
+  filesOf(node: string): readonly string[];
 };
 
 /** The verbs of each group. The other verbs of an area go to their service, or else to `cluster`. */
@@ -108,7 +111,8 @@ export function whatIsWrong({ verbs, areas }: Offered, call: Call): string {
     const verb = longest(home.verbs);
     return `unknown verb ${verb || name} in this world; \`world off; world ${home.name}\` starts one that has it${verb === "" ? others : ""}`;
   }
-  if (family.size > 0) return `${name}: expected one of ${[...family].join(", ")}${others}`;
+  const guess = didYouMean(call[1]?.value ?? "", [...family]);
+  if (family.size > 0) return `${name}: expected one of ${[...family].join(", ")}${others}${guess}`;
   if (["cairn", "tour", "repl", "up"].includes(name))
     return `\`${name === "cairn" ? name : `cairn ${name}`}\` runs in your shell: type \`exit\` first`;
   if (isCommand) return `${name} is not simulated: ${LIVE_POINTER}`;

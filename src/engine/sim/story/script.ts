@@ -7,6 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { Area, OpenScene } from "./area.ts";
 import { withFiles, withoutProgram } from "./commands.ts";
 import { completionsOf } from "./completion.ts";
+import { filePaths } from "./file-verbs.ts";
 import {
   answerLine,
   type Call,
@@ -166,7 +167,11 @@ export class Story {
 
   private get offered(): Offered {
     const nodes = this.open?.world.nodeIds() ?? [];
-    return { verbs: this.verbs(), areas: this.areas, area: this.area, nodes };
+    const filesOf = (name: string): string[] =>
+      nodes.flatMap((id) =>
+        id === name && this.open ? filePaths(this.open.world.diskOf(id)) : [],
+      );
+    return { verbs: this.verbs(), areas: this.areas, area: this.area, nodes, filesOf };
   }
 
   private answerOne(call: Call, watch: Watch): readonly string[] {

@@ -18,7 +18,9 @@ import { type RunEnd, runFor, runNow, runUntil } from "../world/steer.ts";
 import { ANSWER_PREFIX, foldMarks, isNeverHidden } from "../world/trace.ts";
 import { type OpenScene, type Scene, traced, type Verb } from "./area.ts";
 import type { Breaks } from "./breaks.ts";
+import { PERIODIC_TIMER } from "./cause-of.ts";
 import { diskVerbs } from "./disk-verbs.ts";
+import { fileVerbs } from "./file-verbs.ts";
 import { MESSAGE, messagesBefore } from "./why.ts";
 import { nodeAmong, type Words } from "./words.ts";
 
@@ -27,6 +29,8 @@ export type StoryScene = Scene & { readonly open: OpenScene; readonly breaks: Br
 
 const KEEPS = ["none", "torn", "all", "random"] as const;
 const DIFFERENCES_SHOWN_MAX = 8;
+/** A bare `run` waits this long for an answer, which is longer than any timeout of a request. */
+const ANSWER_MS_MAX = 60_000;
 
 export const worldVerbs: readonly Verb<StoryScene>[] = [
   {
@@ -64,7 +68,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     forms: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
     example: "run 50ms until=signed(100)",
     summary:
-      "advance time: for a duration, until a condition holds, or until only periodic timers remain; it prints the answer of a started request, after the messages that led to it; show=sync,sync.chunk,commits selects marks, messages and commits to print",
+      "advance time: for a duration, until a condition holds, or else until a breakpoint, until the started requests are answered, or until only periodic timers remain; it prints the answer of a started request, after the messages that led to it; show=sync,sync.chunk,commits selects marks, messages and commits to print",
     run: (scene, words) => run(scene, words),
   },
   {
@@ -240,6 +244,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     run: ({ world }, words) => diff(world, words),
   },
   ...diskVerbs,
+  ...fileVerbs,
 ];
 
 /** An error as a story shows it. */
@@ -249,10 +254,12 @@ function run({ world, open, breaks }: StoryScene, words: Words): readonly string
   const forMs = words.duration();
   const until = words.key("until");
   const isChosen = words.has("show");
-  const show = words.key("show") ?? open.show;
+  const isBare = forMs === null && until === null && breaks.byNumber.size === 0;
+  const awaitsAnswer = isBare && open.isWaiting();
+  const show = words.key("show") ?? (awaitsAnswer && open.show === "all" ? "marks" : open.show);
   words.done();
-  const isMet = until === null ? () => false : open.condition(until);
-  if (forMs === null && until === null && breaks.byNumber.size === 0 && open.isRestless)
+  const isMet = until === null ? () => awaitsAnswer && !open.isWaiting() : open.condition(until);
+  if (isBare && !awaitsAnswer && open.isRestless)
     throw words.refuse("the cluster never goes idle: give a duration, as in `run 5s`, or until=");
   const watched = breaks.watch();
   let met: readonly string[] = [];
@@ -274,12 +281,15 @@ function run({ world, open, breaks }: StoryScene, words: Words): readonly string
         shown.set(number, text);
     return false;
   });
-  const end: RunEnd = forMs === null ? runUntil(world, stops) : runFor(world, forMs, stops);
+  const limitMs = awaitsAnswer && open.isRestless ? ANSWER_MS_MAX : forMs;
+  const end: RunEnd = limitMs === null ? runUntil(world, stops) : runFor(world, limitMs, stops);
   const lines = [...shown].sort(([left], [right]) => left - right).map(([, line]) => line);
   const said =
     show === "all" ? world.trace.since(before) : show === "marks" ? lines : foldMarks(lines);
   const told = [...said, ...met.map((text) => `break: ${text}`)];
   if (met.length > 0 || (until !== null && isMet())) return told;
+  if (awaitsAnswer && end === "time")
+    return [...told, errorLine("TIMEOUT", `no answer in ${ANSWER_MS_MAX} ms`)];
   const busy = `still busy after ${world.nowMs - beforeMs} ms of virtual time`;
   if (until !== null) {
     const why =
@@ -315,10 +325,6 @@ function isShown(show: string): (line: string) => boolean {
     );
   };
 }
-
-/** Timers that a healthy node arms again and again, whatever its clients do. */
-const PERIODIC_TIMER =
-  /^((0\.)?(renew|sweep)|table\.period\.\d+|volume\.(tick|catalog)\.\d+|.*\.keep)$/;
 
 export function queueLines(world: AnyWorld, showsPeriodic = true): string[] {
   const whenText = (atMs: number): string =>

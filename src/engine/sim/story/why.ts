@@ -6,6 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 import type { Scene, Verb } from "./area.ts";
+import { causeOf, isPeriodic, tokensOf } from "./cause-of.ts";
 
 /** Begins the text of an event that is a command of the user. */
 export const COMMAND_PREFIX = "> ";
@@ -13,13 +14,15 @@ const LINKS_SHOWN_MAX = 32;
 const STEPS_SHOWN_MAX = 8;
 /** A message, and its kind. */
 export const MESSAGE = /^\S+ → \S+ +(\S+)/;
+/** A gateway asks for the others' clocks and, with the reserved chunk 0, their releases. */
+const ASIDE = / chunk\.(clock|read id=0\.0\/)/;
 const EVENTS_SHOWN = 20;
 const PRINTED_SEARCHED = 100;
 /** An event may get one after its line was printed. */
 const REMARK = / {2}\([^()]+\)$/;
 
 /** One event of a chain, which stands for `count` equal ones in a row. */
-type Link = { readonly event: TracedEvent; count: number };
+type Link = { readonly event: TracedEvent; count: number; readonly isDirect: boolean };
 
 export const whyVerbs: readonly Verb<Scene>[] = [
   {
@@ -34,7 +37,9 @@ export const whyVerbs: readonly Verb<Scene>[] = [
       words.done();
       const { causes } = world.trace;
       const event = number === null ? lastEvent(causes) : numbered(causes, Number(number));
-      return event === null ? ["nothing has happened yet"] : chainLines(causes, event);
+      return event === null
+        ? ["nothing has happened yet"]
+        : chainLines(causes, event, world.nodeIds());
     },
   },
   {
@@ -87,7 +92,10 @@ export function messagesBefore(causes: Causes, number: number, first: number): T
   let event = causes.at(number);
   for (; event !== null && event.number >= first; event = causes.at(event.cause)) {
     const kind = MESSAGE.exec(event.text)?.[1];
-    if (kind !== undefined && !byKind.has(kind)) byKind.set(kind, event);
+    const isAside = ASIDE.test(
+      kind === "chunk.block" ? (causes.at(event.cause)?.text ?? "") : event.text,
+    );
+    if (kind !== undefined && !isAside && !byKind.has(kind)) byKind.set(kind, event);
     if (byKind.size === STEPS_SHOWN_MAX) break;
   }
   return [...byKind.values()];
@@ -100,26 +108,33 @@ function numbered(causes: Causes, number: number): TracedEvent {
   throw new EngineError("NOT_FOUND", `no event ${number}: there are ${kept}`);
 }
 
-/** Oldest first. A periodic timer, which each firing arms again, takes one line. */
-function chainLines(causes: Causes, last: TracedEvent): string[] {
+/** Oldest first. A timer that arms itself again takes one line, and a periodic one ends the chain. */
+function chainLines(causes: Causes, last: TracedEvent, nodes: readonly string[]): string[] {
   const links: Link[] = [];
   let number = last.number;
   for (let event = causes.at(number); event !== null; event = causes.at(number)) {
+    const cause = causeOf(causes, event, nodes);
     const later = links.at(-1);
     if (later?.event.text === event.text) later.count++;
     else if (links.length === LINKS_SHOWN_MAX) break;
-    else links.push({ event, count: 1 });
-    number = event.cause;
+    else links.push({ event, count: 1, isDirect: cause.isDirect });
+    number = isPeriodic(event) ? NO_CAUSE : cause.number;
   }
-  const events = links.reverse().map(({ event, count }, at) => ({
+  const events = links.reverse().map(({ event, count, isDirect }, at) => ({
     ...event,
-    text: `${at === 0 ? "" : "so "}${event.text}${count === 1 ? "" : `  (${count} times)`}`,
+    text: `${at === 0 ? "" : isDirect ? "so " : "later "}${event.text}${count === 1 ? "" : `  (${count} times)`}`,
   }));
   const before =
     number < causes.first
       ? "… earlier causes are forgotten"
       : `… \`why ${number}\` goes further back`;
   return [...(number === NO_CAUSE ? [] : [before]), ...eventLines(events)];
+}
+
+/** The last events that name a transaction or a chunk. */
+export function eventsAbout(causes: Causes, id: string): string[] {
+  const events = causes.newestFirst().filter((event) => tokensOf(event).includes(id));
+  return eventLines(events.take(EVENTS_SHOWN).toArray().reverse());
 }
 
 function eventLines(events: readonly TracedEvent[]): string[] {

@@ -29,18 +29,18 @@ const STORY_LIMITS: Limits = { ...DEFAULT_LIMITS, windowChunks: 8 };
 
 /** Longer histories are built by a story's own writes. */
 const LAST_MAX = 10_000;
+const KEEP_COUNT = 500;
+/** With a laggard, a trim keeps this little by default, so that a short history leaves it behind. */
+const SHORT_KEEP_COUNT = 10;
 
 function makeWorld(words: Words): PaxosScene {
   const nodeCount = words.count("nodes", 3);
   const seed = words.count("seed", 1);
-  const last = words.count("last", 1);
-  const keepCount = words.count("keep", 500);
+  const { laggards, last, keepCount } = historyOf(words, nodeCount);
   const trimWaitMs = words.ms("trim-wait", 60_000);
   const collectMs = words.ms("collect-wait", PAXOS_TIMING.collectMs);
   if (nodeCount < 1 || nodeCount > NODES_MAX)
     throw words.refuse(`nodes is ${nodeCount}, expected 1 to ${NODES_MAX}`);
-  if (last < 1 || last > LAST_MAX) throw words.refuse(`last is ${last}, expected 1 to ${LAST_MAX}`);
-  if (keepCount < 1) throw words.refuse("keep is 0, expected 1 or more");
   const spareCount = words.count("spares", 0);
   if (nodeCount + spareCount > NODES_MAX)
     throw words.refuse(`${nodeCount + spareCount} nodes, at most ${NODES_MAX}`);
@@ -55,21 +55,44 @@ function makeWorld(words: Words): PaxosScene {
     timing: { trimWaitMs, collectMs },
     ...(profile === "none" ? {} : { sync: profileNamed(profile, chunkKeys, mode) }),
   });
-  story.begin(last, laggardsOf(words));
+  story.begin(last, laggards);
   return { world: story.world, story };
+}
+
+type History = {
+  readonly laggards: Laggards | null;
+  readonly last: number;
+  readonly keepCount: number;
+};
+
+/** Reads `laggard=`, `last=` and `keep=`. The defaults of the last two make a laggard need a sync. */
+export function historyOf(words: Words, nodeCount: number): History {
+  const laggards = laggardsOf(words, nodeCount);
+  const givenLast = words.has("last") ? words.count("last", 1) : null;
+  const isShort = laggards !== null && (givenLast ?? 0) <= laggards.at + KEEP_COUNT;
+  const keepCount = words.count("keep", isShort ? SHORT_KEEP_COUNT : KEEP_COUNT);
+  const last = givenLast ?? (laggards === null ? 1 : laggards.at + 2 * keepCount + 2);
+  if (last < 1 || last > LAST_MAX) throw words.refuse(`last is ${last}, expected 1 to ${LAST_MAX}`);
+  if (keepCount < 1) throw words.refuse("keep is 0, expected 1 or more");
+  return { laggards, last, keepCount };
 }
 
 /**
  * `laggard=c(12)`: nodes that stopped at that version, after which the following versions were
  * trimmed.
  */
-function laggardsOf(words: Words): Laggards | null {
+function laggardsOf(words: Words, nodeCount: number): Laggards | null {
   const text = words.key("laggard");
   if (text === null) return null;
-  const [, names = "", at = "0"] = /^([a-z](?:,[a-z])*)\((\d{1,6})\)$/.exec(text) ?? [];
+  const [, names = "", at = "12"] = /^([a-z](?:,[a-z])*)(?:\((\d{1,6})\))?$/.exec(text) ?? [];
   if (names === "")
-    throw words.refuse(`laggard=${text}: expected nodes and a version, as in c(12)`);
-  return { ids: names.split(",") as NodeId[], at: Number(at) };
+    throw words.refuse(
+      `laggard=${text}: expected nodes, as in c,d, or also their version, as in c(12)`,
+    );
+  const ids = names.split(",") as NodeId[];
+  if (2 * ids.length >= nodeCount)
+    throw words.refuse(`laggard=${text}: a majority of the ${nodeCount} nodes must go on`);
+  return { ids, at: Number(at) };
 }
 
 /** The profile `seed` is the basic protocol: all versions held, one chunk at a time, no resume. */
@@ -213,6 +236,7 @@ export const syncArea: Area = defineArea<PaxosScene>({
   examples: syncExamples,
   marks: markNames(["paxos", "sync", "hold"]),
   isPlain: () => true,
+  fixtureDefaults: { profile: "default" },
   isRestless: true,
   runSeed,
   nodeCounts: { min: 3, max: 7 },

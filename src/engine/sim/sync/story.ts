@@ -86,6 +86,16 @@ export class PaxosStory extends PaxosCluster {
     world.trace.recording = true;
   }
 
+  /** Makes the history of a world whose other services have written their first versions already. */
+  extend(last: number, laggards: Laggards | null): void {
+    const { trace } = this.world;
+    const at = Math.max(laggards?.at ?? last, this.clients.checkers.newest);
+    trace.recording = false;
+    this.grow(at);
+    if (laggards !== null) this.leaveBehind({ ...laggards, at }, last + at - laggards.at);
+    trace.recording = true;
+  }
+
   private grow(last: number): void {
     while (this.clients.checkers.newest < last) this.wait(this.put(this.leader() as NodeId));
     runFor(this.world, READY_MS, () => this.isReady(last));

@@ -20,6 +20,7 @@ import { keyName } from "../paxos/world.ts";
 import type { Verb } from "../story/area.ts";
 import { runNow } from "../world/steer.ts";
 import type { PaxosScene } from "./paxos-verbs.ts";
+import { storeRows } from "./store-rows.ts";
 import type { PaxosStory } from "./story.ts";
 
 function syncAt(story: PaxosStory, id: NodeId): SyncState {
@@ -71,6 +72,15 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
         );
       return [diskLine(id, story.snapOf(id))];
     },
+  },
+  {
+    name: "store list",
+    forms: ["[DB] [at=NODE] [prefix=KEY] [limit=100]"],
+    example: "store list local",
+    summary:
+      "list the rows on a node's disk, also in the middle of a sync or after a crash; the flag is in the database local",
+    isReading: true,
+    run: ({ story }, words) => storeRows(story, words),
   },
   {
     name: "sync force",

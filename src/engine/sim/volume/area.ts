@@ -1,12 +1,14 @@
 /**
  * The area `volume` for scenarios and seed runs: mirrored block volumes on a simulated cluster.
  */
+
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
 import { isUntidy, treeOf } from "../../volume/layers/tree.ts";
 import { NODES_MAX } from "../paxos/world.ts";
 import { type Area, type Condition, defineArea } from "../story/area.ts";
 import { markNames } from "../story/mark-names.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
+import { placeInZones, ZONES_FORM, zonesOf } from "../story/zones.ts";
 import { clientVerbs } from "./client-verbs.ts";
 import { bytesOf, ioVerbs } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
@@ -40,9 +42,12 @@ function makeWorld(words: Words): VolumeScene {
   if (name === undefined && volume !== "none")
     throw words.refuse(`volume is ${volume}, expected NAME:SIZE or none`);
   const draft = name === undefined ? null : draftOf(words, name, size);
+  if (draft === null) words.key("answer"); // a fixture always has it
+  const zones = zonesOf(words, nodeCount);
   words.done();
   const limits = { ...STORY_LIMITS, windowBytes };
   const story = new VolumeStory({ seed, nodeCount, recording: true, limits });
+  placeInZones(story.cluster.world, story.cluster.nodeIds, zones);
   if (draft !== null) story.create(draft);
   return { world: story.cluster.world, story };
 }
@@ -104,7 +109,7 @@ export const volumeArea: Area = defineArea<VolumeScene>({
   name: "volume",
   summary: "mirrored block volumes: transactions, flushes, takeover, resync",
   example: "world volume nodes=3 volume=v:64M",
-  forms: [`[nodes=3] [seed=1] [volume=v:64M|none] ${DRAFT_FORM} [window=64M]`],
+  forms: [`[nodes=3] [seed=1] [volume=v:64M|none] ${DRAFT_FORM} [window=64M] ${ZONES_FORM}`],
   service: "volume",
   makeWorld,
   verbs: volumeVerbs,
@@ -124,6 +129,8 @@ export const volumeArea: Area = defineArea<VolumeScene>({
   },
   marks: markNames(["volume", "paxos"]),
   isPlain: ({ story }) => story.cluster.isAtRest && !story.isWaiting,
+  isWaiting: ({ story }) => story.isWaiting,
+  fixtureDefaults: { answer: "applied" },
   isRestless: true,
   show: "volume",
   runSeed: runVolumeSeed,

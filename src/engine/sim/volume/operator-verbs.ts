@@ -22,13 +22,18 @@ export const DRAFT_FORM = "[mirrors=3] [write-quorum=2] [answer=window|applied|d
 
 const PLACED_FORM = `${DRAFT_FORM} [on=a,b,c] [exclusive] [--reuse-name] [start]`;
 
-export function draftOf(words: Words, name: string, size: string): VolumeDraft {
+export function draftOf(
+  words: Words,
+  name: string,
+  size: string,
+  usualAnswer: (typeof ANSWER_MODES)[number] = "window",
+): VolumeDraft {
   return {
     name,
     sizeBytes: bytesOf(words, "the size", size),
     mirrors: words.has("mirrors") ? words.count("mirrors") : undefined,
     writeQuorum: words.has("write-quorum") ? words.count("write-quorum") : undefined,
-    answer: words.oneOf("answer", ANSWER_MODES, "window"),
+    answer: words.oneOf("answer", ANSWER_MODES, usualAnswer),
   };
 }
 

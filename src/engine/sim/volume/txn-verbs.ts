@@ -2,6 +2,7 @@
  * The verbs that show and steer single transactions, named by their id: `1.2` is the second one of
  * epoch 1. `hold`, `release` and `drop` without such an id are the general verbs for messages.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
@@ -9,9 +10,10 @@ import type { Peer } from "../../volume/owner/peer.ts";
 import type { OwnerState } from "../../volume/owner/state.ts";
 import type { Txn } from "../../volume/owner/window.ts";
 import { rangeText } from "../../volume/runs.ts";
-import { type Stamp, stampText } from "../../volume/stamp.ts";
+import { compareStamps, type Stamp, stampText } from "../../volume/stamp.ts";
 import { txnStatus } from "../../volume/status.ts";
 import type { Verb } from "../story/area.ts";
+import { eventsAbout } from "../story/why.ts";
 import type { Words } from "../story/words.ts";
 import { runFor } from "../world/steer.ts";
 import type { Copies } from "./gate.ts";
@@ -123,12 +125,18 @@ export const txnVerbs: readonly Verb<VolumeScene>[] = [
     name: "why",
     forms: ["ID [volume=NAME]"],
     example: "why 1.1",
-    summary: "explain what a transaction in the window waits for",
+    summary:
+      "explain what a transaction in the window waits for, or list what happened to an earlier one",
     isReading: true,
     run({ story }, words) {
       const txn = named(story, words, false);
       if (txn === null) return null;
       const owner = story.ownerOf(txn.volume);
+      const { epoch, window } = owner.state;
+      const hasLeft = compareStamps(txn.stamp, { epoch, seq: window.released }) <= 0;
+      const past = hasLeft ? eventsAbout(story.cluster.world.trace.causes, txn.id) : [];
+      if (past.length > 0)
+        return [`${txn.id}: it has left the window, after these events`, ...past];
       return reasons(owner.state, inWindow(owner, txn.stamp)).map((line) => `${txn.id}: ${line}`);
     },
   },

@@ -1,0 +1,66 @@
+/**
+ * Chooses the event that explains another, for `why`. That is usually its recorded cause. A periodic
+ * timer explains nothing, since it fires whatever happens: the chain then goes on with the last event
+ * that concerns the same data and nodes.
+ */
+import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
+
+/** Timers that a healthy node arms again and again, whatever its clients do. */
+export const PERIODIC_TIMER =
+  /^((0\.)?(renew|sweep)|table\.period\.\d+|volume\.(tick|catalog)\.\d+|.*\.keep)$/;
+/** With these timers a simulated host hands a call over within one node. */
+const HANDOVER_TIMER = /^\w+\.(ask|answer|local)\.\d+$/;
+/** The ID of a volume's transaction, such as 1.2, or of a chunk, such as 3.0/1. */
+const DATA_ID = /^\d+\.\d+(\/\d+)?$/;
+/** The network adds its remark to a message that did not arrive. */
+const UNDELIVERED = /^\S+ → \S+ +(\w+)\..* {2}\([^()]+\)$/;
+const SEARCHED_MAX = 5_000;
+
+const timerOf = ({ text }: TracedEvent): string => /^\S+: timer (\S+)$/.exec(text)?.[1] ?? "";
+/** A ballot looks like a transaction's ID, so it stays joined to its field's name. */
+export const tokensOf = ({ text }: TracedEvent): string[] => text.split(/[\s,:[\]()"]+|\bid=/);
+
+export const isPeriodic = (event: TracedEvent): boolean => PERIODIC_TIMER.test(timerOf(event));
+
+/** `isDirect` is false if a periodic timer lies between the two events. */
+export type Cause = { readonly number: number; readonly isDirect: boolean };
+
+export function causeOf(causes: Causes, event: TracedEvent, nodes: readonly string[]): Cause {
+  let cause = causes.at(event.cause);
+  let number = event.cause;
+  for (; cause !== null && HANDOVER_TIMER.test(timerOf(cause)); cause = causes.at(number))
+    number = cause.cause;
+  const related =
+    cause !== null && isPeriodic(cause) ? lastRelated(causes, event, cause, nodes) : null;
+  return { number: related?.number ?? number, isDirect: related === null };
+}
+
+/**
+ * The last event between the same nodes that names the same data, or that is a lost message of the
+ * timer's service. A message that is still held has no event, and then the data's first event will do.
+ */
+function lastRelated(
+  causes: Causes,
+  event: TracedEvent,
+  timer: TracedEvent,
+  nodes: readonly string[],
+): TracedEvent | null {
+  const own = tokensOf(event);
+  const id = own.find((token) => DATA_ID.test(token));
+  const parties = nodes.filter((node) => own.includes(node));
+  const [service] = timerOf(timer).split(".");
+  let first: TracedEvent | null = null;
+  let lost: TracedEvent | null = null;
+  for (let back = 1; back <= SEARCHED_MAX; back++) {
+    const earlier = causes.at(event.number - back);
+    if (earlier === null) break;
+    const tokens = tokensOf(earlier);
+    const isBetween = parties.every((node) => tokens.includes(node));
+    const isLost = UNDELIVERED.exec(earlier.text)?.[1] === service;
+    if (isBetween && isLost && parties.length > 1) lost ??= earlier;
+    if (id === undefined || !tokens.includes(id) || earlier.cause === NO_CAUSE) continue;
+    if (isBetween) return isLost ? earlier : (lost ?? earlier);
+    first = earlier;
+  }
+  return first;
+}

@@ -1,0 +1,34 @@
+/**
+ * The answer of `store list`: the rows of one database on a simulated disk, as the command prints them.
+ */
+import { concatBytes, utf8 } from "../../base/bytes.ts";
+import { keyOwner } from "../../store/keys.ts";
+import { keyText } from "../../store/value.ts";
+import { nodeAmong, type Words } from "../story/words.ts";
+import { DB_NAMES } from "../world/disk.ts";
+import type { PaxosStory } from "./story.ts";
+
+const ROWS_SHOWN = 100;
+const ROWS_MAX = 10_000;
+/** After a prefix, these bytes lie above every key that has it. */
+const HIGHEST = new Uint8Array(2_048).fill(0xff);
+
+export function storeRows(story: PaxosStory, words: Words): string[] {
+  const name = words.next(/./) ?? "replicated";
+  const db = DB_NAMES.find((each) => each === name);
+  if (db === undefined)
+    throw words.refuse(`${name}: expected one of ${DB_NAMES.join(", ")}; --node names the node`);
+  const node = nodeAmong(story.nodeIds, words.key("at") ?? story.nodeIds[0] ?? "");
+  const prefix = utf8(words.key("prefix") ?? "");
+  const limit = words.count("limit", ROWS_SHOWN, ROWS_MAX);
+  words.done();
+  const rows = story
+    .snapOf(node)
+    .range(db, prefix, concatBytes(prefix, HIGHEST), { limit: limit + 1 });
+  const lines = Array.from(
+    rows,
+    ([key, value]) => `${keyText(key)}  ${value.length} bytes  ${keyOwner(db, key).what}`,
+  );
+  if (lines.length === 0) return [`${node} has no such rows in ${db}`];
+  return lines.length > limit ? [...lines.slice(0, limit), "… --limit shows more"] : lines;
+}
