@@ -6,13 +6,12 @@ import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { DIAGRAM_PATH, readmeDiagram } from "../scripts/docs/diagram.ts";
+import { checkExample } from "../scripts/docs/example.ts";
 import { commandsIn, ROOT, readPages, scenariosIn, wordsOf } from "../scripts/docs/pages.ts";
 import { referencePages } from "../scripts/docs/reference.ts";
 import { parseWords } from "../src/cmd/cli/parse.ts";
 import { registry } from "../src/cmd/registry.ts";
 import { isErrorCode } from "../src/engine/base/errors.ts";
-import { areas } from "../src/engine/sim/areas.ts";
-import { checkScript } from "../src/engine/sim/story/script.ts";
 
 const pages = readPages();
 const generated = referencePages(registry);
@@ -28,10 +27,19 @@ test("the generated pages are current (`npm run docs` writes them)", () => {
 
 test("REPL examples give the output shown (`npm run docs` records it)", () => {
   const results = pages.flatMap(({ path, text }) =>
-    scenariosIn(text).map((scenario) => checkScript(path, scenario, areas)),
+    scenariosIn(text).map((scenario) => checkExample(path, scenario)),
   );
   expect(results.length).toBeGreaterThan(0);
   expect(results.flatMap(({ differences }) => differences)).toEqual([]);
+});
+
+test("each of the README's four lines runs on its fixture without an error", () => {
+  const rows = [
+    ...readFileSync(join(ROOT, "README.md"), "utf8").matchAll(/\| `(cairn repl .*)` \| `(.*)` \|/g),
+  ];
+  expect(rows.length).toBe(4);
+  for (const [, opening, line] of rows)
+    expect(checkExample("README.md", `# ${opening}\n${line}`).transcript).not.toContain("error[");
 });
 
 test("the README's diagram is current (`npm run docs` draws it)", () => {

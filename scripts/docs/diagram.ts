@@ -8,8 +8,8 @@ import { parseCalls, parseStory } from "../../src/engine/sim/story/grammar.ts";
 import { Story } from "../../src/engine/sim/story/script.ts";
 import { ROOT, scenariosIn } from "./pages.ts";
 
-export const DIAGRAM_PATH = "docs/leader-dies.svg";
-const SHOWN = ["begin", "accept", "elect", "ack", "won", "collect", "last"];
+export const DIAGRAM_PATH = "docs/lost-write.svg";
+const SHOWN = ["write", "ack", "resend", "released"];
 
 export function readmeDiagram(): string {
   let picture = "";
@@ -19,7 +19,7 @@ export function readmeDiagram(): string {
   const story = new Story(areas, { files: { isFile: () => false, read: () => "", write } });
   const [example = ""] = scenariosIn(readFileSync(join(ROOT, "README.md"), "utf8"));
   for (const stanza of parseStory(example)) story.answerStanza(stanza);
-  const show = SHOWN.map((name) => `paxos.${name}`).join();
+  const show = SHOWN.map((name) => `volume.${name}`).join();
   const answer = story.answer(parseCalls(`diagram ${DIAGRAM_PATH} 30 show=${show}`));
   if (picture === "") throw new Error(`the README's example draws nothing: ${answer.join(" ")}`);
   return picture;

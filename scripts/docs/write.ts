@@ -4,9 +4,8 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { registry } from "../../src/cmd/registry.ts";
-import { areas } from "../../src/engine/sim/areas.ts";
-import { checkScript } from "../../src/engine/sim/story/script.ts";
 import { DIAGRAM_PATH, readmeDiagram } from "./diagram.ts";
+import { checkExample } from "./example.ts";
 import { ROOT, readPages, scenariosIn } from "./pages.ts";
 import { referencePages } from "./reference.ts";
 
@@ -17,6 +16,6 @@ await Bun.write(join(ROOT, DIAGRAM_PATH), readmeDiagram());
 for (const { path, text } of readPages()) {
   let recorded = text;
   for (const scenario of scenariosIn(text))
-    recorded = recorded.replace(scenario, () => checkScript(path, scenario, areas).transcript);
+    recorded = recorded.replace(scenario, () => checkExample(path, scenario).transcript);
   if (recorded !== text) await Bun.write(join(ROOT, path), recorded);
 }

@@ -14,8 +14,8 @@ export type Comparison = {
 
 const BEGIN = "<!-- figures -->";
 const END = "<!-- end of figures -->";
-/** The README leaves these out. */
-const MINOR = /1 client|1 MiB|reads from/;
+/** The README leaves these out, and keeps a fast and a slow load of each service at most. */
+const MINOR = /1 client|1 MiB|reads from|random writes|sequential reads|PUT of 4|GET of 64/;
 
 const ratiosOf = ({ ours, theirs }: Comparison): number[] =>
   ours.map((rate, round) => rate / theirs[round]!);

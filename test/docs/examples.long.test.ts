@@ -12,7 +12,8 @@ import { keepFitting } from "../cli/transcript.ts";
 
 type Step = { readonly command: string; readonly output: readonly string[]; readonly ok: boolean };
 
-const UP = "cairn up --data cluster";
+const UP = /cairn up --data cluster( --no-merge)?/;
+const TOOLS = ["curl", "qemu-io"];
 const PAGE_SECONDS_MAX = 100;
 /** ASCII record separator: no example prints it. */
 const SEPARATOR = "\x1e";
@@ -30,14 +31,14 @@ function stepsOf(block: string): Step[] {
     });
 }
 
-async function play(steps: readonly Step[], needsCluster: boolean): Promise<Step[]> {
+async function play(steps: readonly Step[], up: string | undefined): Promise<Step[]> {
   await using folder = await emptyFolder();
   const lines = steps.map(({ command }) => `${command}\nprintf '${SEPARATOR}%s${SEPARATOR}' $?`);
   const unset = steps.some(({ command }) => command.includes("cairn env")) ? [UNSET] : [];
   const script = ["exec 2>&1", "unset CAIRN_CLUSTER", STOP_JOBS, ...unset, ...lines].join("\n");
   writeFileSync(join(folder.path, "page.sh"), script);
   const run = `timeout ${PAGE_SECONDS_MAX} bash page.sh`;
-  const { stdout } = await shell(needsCluster ? `${UP} --run '${run}'` : run, {
+  const { stdout } = await shell(up !== undefined ? `${up} --run '${run}'` : run, {
     folder: folder.path,
   });
   const parts = stdout.split(SEPARATOR);
@@ -63,11 +64,11 @@ function promised(step: Step): Step {
 for (const { path, text } of readPages(MANUAL_ROOT)) {
   const steps = fencedBlocks(text, "console").flatMap(stepsOf);
   if (steps.length === 0) continue;
-  const needsCurl = steps.some(({ command }) => command.includes("curl "));
-  test.skipIf(needsCurl && Bun.which("curl") === null)(
-    `the examples of ${path} work as shown${needsCurl ? " (needs curl)" : ""}`,
+  const tools = TOOLS.filter((tool) => steps.some(({ command }) => command.includes(`${tool} `)));
+  test.skipIf(tools.some((tool) => Bun.which(tool) === null))(
+    `the examples of ${path} work as shown${tools.map((tool) => ` (needs ${tool})`).join("")}`,
     async () => {
-      const played = await play(steps, text.includes(UP));
+      const played = await play(steps, UP.exec(text)?.[0]);
       expect(played.map(promised)).toEqual(steps.map(promised));
     },
     (PAGE_SECONDS_MAX + 30) * 1_000,

@@ -1,12 +1,11 @@
 /** The commands and REPL scenarios of an earlier release's tree are still understood. Their output may differ. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { checkExample } from "../../scripts/docs/example.ts";
 import { commandsIn, readPages, scenariosIn, wordsOf } from "../../scripts/docs/pages.ts";
 import { parseWords } from "../../src/cmd/cli/parse.ts";
 import { registry } from "../../src/cmd/registry.ts";
-import { areas } from "../../src/engine/sim/areas.ts";
 import { parseStory } from "../../src/engine/sim/story/grammar.ts";
-import { checkScript } from "../../src/engine/sim/story/script.ts";
 
 function refusalOf(line: string): string[] {
   try {
@@ -19,7 +18,7 @@ function refusalOf(line: string): string[] {
 
 function newErrorsOf(path: string, text: string): string[] {
   const codeOf = (line: string) => /^error\[\w+\]/.exec(line)?.[0];
-  const now = parseStory(checkScript(path, text, areas).transcript);
+  const now = parseStory(checkExample(path, text).transcript);
   return parseStory(text).flatMap(({ answer, lineNumber }, at) =>
     now[at]!.answer.filter(
       (line) => codeOf(line) !== undefined && !answer.map(codeOf).includes(codeOf(line)),
