@@ -6,6 +6,7 @@
 import { closeSync, constants, openSync, readSync, writeSync } from "node:fs";
 import { concatBytes } from "../engine/base/bytes.ts";
 import type { Watch } from "../engine/sim/story/script.ts";
+import { setModes, suspend } from "./keyboard.ts";
 
 /** Shorter commands never touch the terminal. */
 const POLL_MS = 50;
@@ -14,8 +15,9 @@ const PROGRESS_EVERY_MS = 200;
 /** Further keys are dropped, but still searched for Ctrl-C. */
 const TYPED_BYTES_MAX = 1_024 * 1_024;
 const CTRL_C = 3;
+const CTRL_Z = 26;
 const ERASE_LINE = "\r\x1b[K";
-const SIGNALS = ["SIGINT", "SIGTERM"] as const;
+const SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"] as const;
 
 export type ControlOptions = {
   /** Whether stdin is a terminal that the REPL reads keys from. */
@@ -89,6 +91,11 @@ export class CommandWatch implements Watch {
       keys = buffer.subarray(0, readSync(this.keyboard, buffer));
     } catch {
       return false; // no key is waiting
+    }
+    if (keys.includes(CTRL_Z)) {
+      keys = keys.filter((key) => key !== CTRL_Z);
+      suspend();
+      setModes(true);
     }
     const at = keys.lastIndexOf(CTRL_C);
     if (at >= 0) this.typed = keys.subarray(at + 1);

@@ -5,6 +5,13 @@
 import type { Key } from "node:readline";
 
 const BRACKETED_PASTE = { on: "\x1b[?2004h", off: "\x1b[?2004l" };
+/**
+ * Taking the terminal stops a job that is in the background. A shell's `kill` continues the job after
+ * its signal, which therefore gets this long to end the process first.
+ */
+const RETAKE_AFTER_MS = 100;
+/** These would end the process with the terminal still in raw mode. */
+const FATAL_SIGNALS = ["SIGHUP", "SIGQUIT"] as const;
 
 export type Keystroke = { readonly text: string | undefined; readonly key: Key };
 
@@ -22,11 +29,13 @@ export class Keyboard implements Disposable {
   private readonly hooks: Hooks;
   /** The keys that were typed ahead of a command that has the terminal. Null if none has it. */
   private typedAhead: Keystroke[] | null = null;
+  private retaking: Timer | undefined;
 
   constructor(hooks: Hooks) {
     this.hooks = hooks;
     process.stdin.on("keypress", this.onKey).on("end", hooks.end).on("error", hooks.end);
     process.on("SIGCONT", this.onContinue).on("exit", releaseTerminal);
+    for (const signal of FATAL_SIGNALS) process.on(signal, dieOf);
     takeTerminal();
   }
 
@@ -45,6 +54,8 @@ export class Keyboard implements Disposable {
   }
 
   [Symbol.dispose](): void {
+    clearTimeout(this.retaking);
+    for (const signal of FATAL_SIGNALS) process.off(signal, dieOf);
     process.stdin.off("keypress", this.onKey);
     process.off("SIGCONT", this.onContinue).off("exit", releaseTerminal);
     releaseTerminal();
@@ -53,24 +64,38 @@ export class Keyboard implements Disposable {
   private readonly onKey = (text: string | undefined, key: Key): void => {
     const stroke = { text, key };
     if (this.typedAhead !== null) this.typedAhead.push(stroke);
-    else if (isControl(stroke, "z")) suspend();
-    else this.hooks.take(stroke);
+    else if (isControl(stroke, "z")) {
+      suspend();
+      this.onContinue();
+    } else this.hooks.take(stroke);
   };
 
   /** A shell resets the terminal's modes while this process is stopped. */
   private readonly onContinue = (): void => {
-    if (this.typedAhead !== null) return;
-    setModes(false);
-    setModes(true);
-    this.hooks.redraw();
+    clearTimeout(this.retaking);
+    this.retaking = setTimeout(() => {
+      if (this.typedAhead !== null) return;
+      setModes(false);
+      setModes(true);
+      this.hooks.redraw();
+    }, RETAKE_AFTER_MS);
   };
 }
 
 /** Stops the whole job, as the terminal would. Without a shell that could continue it, the kernel ignores the signal. */
-function suspend(): void {
+export function suspend(): void {
   setModes(false);
+  // An orderly exit resets the terminal, which would stop a job that the shell kills in the background.
+  const handlers = process.listeners("SIGTERM");
+  process.removeAllListeners("SIGTERM");
   process.kill(0, "SIGTSTP");
-  setModes(true);
+  for (const handler of handlers) process.on("SIGTERM", handler);
+}
+
+function dieOf(signal: NodeJS.Signals): void {
+  releaseTerminal();
+  process.removeAllListeners(signal);
+  process.kill(process.pid, signal);
 }
 
 function takeTerminal(): void {
@@ -83,7 +108,8 @@ function releaseTerminal(): void {
   setModes(false);
 }
 
-function setModes(isOn: boolean): void {
+export function setModes(isOn: boolean): void {
+  if (process.stdin.isRaw === isOn) return;
   process.stdin.setRawMode(isOn);
   if (process.env["TERM"] !== "dumb") process.stdout.write(BRACKETED_PASTE[isOn ? "on" : "off"]);
 }

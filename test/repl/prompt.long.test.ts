@@ -13,6 +13,10 @@ test("after Ctrl-Z and fg, the world and the half-typed line are still there", a
   await screen.type(`sta${CTRL_Z}`, "Stopped");
   await screen.type("fg\r", "cairn> sta");
   expect(await screen.type("tus\r", "up at", "cairn> ")).toContain("b down");
+  await screen.type("run 100h show=none\r", "Ctrl-C stops");
+  await screen.type(CTRL_Z, "Stopped");
+  await screen.type("fg\r", "Ctrl-C stops");
+  await screen.type("\x03", "interrupted", "cairn> ");
 });
 
 test("the history has the lines of two open prompts, of which one was hung up, and Ctrl-R finds them", async () => {
@@ -48,7 +52,8 @@ test("a narrow terminal shows the same words as a wide one, and Ctrl-Z without a
   const helpAt = async (columns: number): Promise<string> => {
     await using screen = await openScreen(REPL, { columns });
     await screen.type("", "cairn> ");
-    await screen.type(`${CTRL_Z}help run\r`, "help run\n");
+    await screen.type(CTRL_Z, "cairn> ");
+    await screen.type("help run\r", "help run\n");
     return await screen.type("", "cairn> ");
   };
   const [narrow, wide] = [await helpAt(40), await helpAt(400)];

@@ -28,7 +28,7 @@ test.each([
   ]);
   expect(causes.join()).not.toContain("tick");
   expect(session.say("release; break off; run 1s show=none; why 1.1").join()).toMatch(
-    /has left the window.*resends 1\.1/,
+    /has left the window(?!.*ballot).*resends 1\.1/,
   );
 });
 

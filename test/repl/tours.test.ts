@@ -123,6 +123,8 @@ describe("fixtures", () => {
     ],
     ['area = "merge"\nbackupqorum = 2', 'unknown key "backupqorum"; did you mean backupquorum?'],
     ['area = "merge"\n\nsize = \nseed = 2', "f.toml:3: "],
+    ['area = "merge"\nsecondaries = ["x", "x"]', "named twice"],
+    ['area = "merge"\nsecondaries = ["p", "x"]', "p is the primary"],
     ['area = "merge"\nsizes = 3', "f.toml:2: unknown key"],
     ['area = "node"\nnodes = 99\nseed = 2', "f.toml:2: world node: nodes is 99"],
     ['area = "merge"\nstorage = [["a"]]', "storage: expected a string, a number, a boolean or"],

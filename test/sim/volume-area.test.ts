@@ -83,7 +83,7 @@ describe("verbs", () => {
   test("the fixture volume-three has a volume with three clean mirrors", async () => {
     expect(storyAfter((await readFixture("volume-three", areas)).worldLine)("status")).toEqual([
       "a b c up",
-      "v: ok, epoch 1, owner a, write quorum 2, answer window, 0 in the window",
+      "v: ok, epoch 1, owner a, write quorum 2, answer applied, 0 in the window",
       "  a: clean, prefix 0.0",
       "  b: clean, prefix 0.0",
       "  c: clean, prefix 0.0",

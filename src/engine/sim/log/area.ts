@@ -85,6 +85,10 @@ export function shapeOf(words: Words, absent: Roles): MergeShape {
     throw words.refuse(`${REGISTER_NODE} is the name of the register's node`);
   if (witnesses !== null && ids.some((id) => /^w\d$/.test(id)))
     throw words.refuse("w1, w2 and so on are the names of the witnesses");
+  for (const [role, nodes] of Object.entries({ storage: storages, secondaries, frontends }))
+    if (new Set(nodes).size < nodes.length) throw words.refuse(`${role}: a node is named twice`);
+  if (secondaries.includes(primary))
+    throw words.refuse(`secondaries: ${primary} is the primary, which cannot verify its own copy`);
   if (storages.length === 0) throw words.refuse("storage: expected one node or more");
   if (backupquorum > secondaries.length)
     throw new EngineError(

@@ -17,8 +17,9 @@ const UNDELIVERED = /^\S+ → \S+ +(\w+)\..* {2}\([^()]+\)$/;
 const SEARCHED_MAX = 5_000;
 
 const timerOf = ({ text }: TracedEvent): string => /^\S+: timer (\S+)$/.exec(text)?.[1] ?? "";
-/** A ballot looks like a transaction's ID, so it stays joined to its field's name. */
-export const tokensOf = ({ text }: TracedEvent): string[] => text.split(/[\s,:[\]()"]+|\bid=/);
+/** A ballot looks like a transaction's ID, so it stays joined to its name. */
+export const tokensOf = ({ text }: TracedEvent): string[] =>
+  text.split(/(?<!ballot)[\s,:[\]()"]+|\bid=/);
 
 export const isPeriodic = (event: TracedEvent): boolean => PERIODIC_TIMER.test(timerOf(event));
 

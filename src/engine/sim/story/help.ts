@@ -116,6 +116,8 @@ export function whatIsWrong({ verbs, areas }: Offered, call: Call): string {
   if (["cairn", "tour", "repl", "up"].includes(name))
     return `\`${name === "cairn" ? name : `cairn ${name}`}\` runs in your shell: type \`exit\` first`;
   if (isCommand) return `${name} is not simulated: ${LIVE_POINTER}`;
+  if (name.includes(";"))
+    return `unknown verb ${name}: a space must follow the \`;\` between two verbs`;
   return `unknown verb ${name}${advice(name, verbs.map(firstWord), "")}`;
 }
 

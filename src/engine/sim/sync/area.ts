@@ -36,6 +36,8 @@ const SHORT_KEEP_COUNT = 10;
 function makeWorld(words: Words): PaxosScene {
   const nodeCount = words.count("nodes", 3);
   const seed = words.count("seed", 1);
+  // With its own `keep=`, a scenario may be about a laggard that cannot sync.
+  const usualProfile = words.has("laggard") && !words.has("keep") ? "default" : "none";
   const { laggards, last, keepCount } = historyOf(words, nodeCount);
   const trimWaitMs = words.ms("trim-wait", 60_000);
   const collectMs = words.ms("collect-wait", PAXOS_TIMING.collectMs);
@@ -44,7 +46,7 @@ function makeWorld(words: Words): PaxosScene {
   const spareCount = words.count("spares", 0);
   if (nodeCount + spareCount > NODES_MAX)
     throw words.refuse(`${nodeCount + spareCount} nodes, at most ${NODES_MAX}`);
-  const profile = words.oneOf("profile", ["none", "seed", "default"], "none");
+  const profile = words.oneOf("profile", ["none", "seed", "default"], usualProfile);
   const chunkKeys = words.count("chunk-keys", 2_000);
   const mode = words.oneOf("mode", ["full", "delta"], "full");
   const story = new PaxosStory({
@@ -74,6 +76,8 @@ export function historyOf(words: Words, nodeCount: number): History {
   const last = givenLast ?? (laggards === null ? 1 : laggards.at + 2 * keepCount + 2);
   if (last < 1 || last > LAST_MAX) throw words.refuse(`last is ${last}, expected 1 to ${LAST_MAX}`);
   if (keepCount < 1) throw words.refuse("keep is 0, expected 1 or more");
+  if (laggards !== null && last <= laggards.at)
+    throw words.refuse(`last is ${last}, expected more than the laggard's version ${laggards.at}`);
   return { laggards, last, keepCount };
 }
 
@@ -87,7 +91,7 @@ function laggardsOf(words: Words, nodeCount: number): Laggards | null {
   const [, names = "", at = "12"] = /^([a-z](?:,[a-z])*)(?:\((\d{1,6})\))?$/.exec(text) ?? [];
   if (names === "")
     throw words.refuse(
-      `laggard=${text}: expected nodes, as in c,d, or also their version, as in c(12)`,
+      `laggard=${text}: expected nodes, as in c,d, or with one version for all, as in c,d(12)`,
     );
   const ids = names.split(",") as NodeId[];
   if (2 * ids.length >= nodeCount)
