@@ -6,9 +6,9 @@ const BLOBS = "backup/repository/blobs";
 const PRUNE = "backup/repository/prune";
 const REPOSITORY = "backup/repository/repository";
 const CHUNKS = "backup/chunks.test.ts";
-const CUT_BACKUP = ["backup/power-cut.test.ts", "any step of a backup"] as const;
-const CUT_PRUNE = ["backup/power-cut.test.ts", "any step of a prune"] as const;
-const AFTER_KILL = ["backup/power-cut.test.ts", "files of a killed one"] as const;
+const CUT_BACKUP = ["backup/power-cut.long.test.ts", "any step of a backup"] as const;
+const CUT_PRUNE = ["backup/power-cut.long.test.ts", "any step of a prune"] as const;
+const AFTER_KILL = ["backup/power-cut.long.test.ts", "files of a killed one"] as const;
 
 export const backupMutants: readonly Mutant[] = [
   { name: "backup.file-not-synced", test: CUT_BACKUP, edits: [[DIR, "await file.sync();", ""]] },

@@ -129,7 +129,7 @@ export const guardMutants: readonly Mutant[] = [
   },
   {
     name: "volume.source-before-flush",
-    test: ["scenarios.test.ts", "volume/rolled-back-source.txt"],
+    test: ["scenarios.long.test.ts", "volume/rolled-back-source.txt"],
     edits: [["volume/owner/takeover", "compareStamps(report.prefix, map.flushed) >= 0", "true"]],
   },
   {

@@ -6,7 +6,7 @@ const FORMATS = "kv/formats.test.ts";
 const PORT = "kv/etcd/port.test.ts";
 const SERVICES = "kv/etcd/services.test.ts";
 const REMOVAL = "kv/removal.test.ts";
-const SERVICE = "kv/service.test.ts";
+const SERVICE = "kv/service.long.test.ts";
 
 export const kvMutants: readonly Mutant[] = [
   {

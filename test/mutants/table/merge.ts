@@ -117,7 +117,7 @@ export const mergeMutants: readonly Mutant[] = [
   },
   {
     name: "merge.gate-by-size",
-    test: ["scenarios.test.ts", "merge/gate-unsigned.txt"],
+    test: ["scenarios.long.test.ts", "merge/gate-unsigned.txt"],
     edits: [
       [
         "log/merge/publish/signer",
@@ -128,7 +128,7 @@ export const mergeMutants: readonly Mutant[] = [
   },
   {
     name: "merge.gate-without-floor",
-    test: ["scenarios.test.ts", "merge/gate-floor.txt"],
+    test: ["scenarios.long.test.ts", "merge/gate-floor.txt"],
     edits: [
       ["log/merge/publish/signer", "state.floor = Math.max(state.floor, at.verifiedSize);", ";"],
     ],

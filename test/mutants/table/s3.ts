@@ -32,17 +32,17 @@ export const s3Mutants: readonly Mutant[] = [
   },
   {
     name: "table.chunk-data-not-synced",
-    test: ["s3/power-cut.test.ts", "after a power cut at any step"],
+    test: ["s3/power-cut.long.test.ts", "after a power cut at any step"],
     edits: [["s3/chunks/chunks", "!(yield* this.chunks.ports.files.syncData(this.path))", "false"]],
   },
   {
     name: "table.chunk-name-not-synced",
-    test: ["s3/power-cut.test.ts", "after a power cut at any step"],
+    test: ["s3/power-cut.long.test.ts", "after a power cut at any step"],
     edits: [["s3/chunks/seal-groups", "yield* seal.rename(); «yield* seal.syncName();»", ";"]],
   },
   {
     name: "table.chunk-renamed-before-sync",
-    test: ["s3/power-cut.test.ts", "after a power cut at any step"],
+    test: ["s3/power-cut.long.test.ts", "after a power cut at any step"],
     edits: [
       [
         "s3/chunks/seal-groups",
@@ -83,12 +83,12 @@ export const s3Mutants: readonly Mutant[] = [
   },
   {
     name: "table.chunk-not-synced-while-growing",
-    test: ["s3/power-cut.test.ts", "is synced as it grows"],
+    test: ["s3/power-cut.long.test.ts", "is synced as it grows"],
     edits: [["s3/chunks/chunks", "!(yield* files.syncData(path))", "false"]],
   },
   {
     name: "table.chunk-found-not-synced",
-    test: ["s3/power-cut.test.ts", "a killed process left behind"],
+    test: ["s3/power-cut.long.test.ts", "a killed process left behind"],
     edits: [["s3/chunks/repair", "yield* this.store.adopt(chunk);", ";"]],
   },
   {
@@ -108,7 +108,7 @@ export const s3Mutants: readonly Mutant[] = [
   },
   {
     name: "table.chunk-row-not-awaited",
-    test: ["s3/power-cut.test.ts", "whose disk hangs"],
+    test: ["s3/power-cut.long.test.ts", "whose disk hangs"],
     edits: [["s3/chunks/small", "!(yield* this.rows.commit([put]))", "!this.rows.commit([put])"]],
   },
   {

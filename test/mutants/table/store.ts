@@ -46,12 +46,12 @@ export const storeMutants: readonly Mutant[] = [
   },
   {
     name: "store.kept-transaction-misses-commit",
-    test: ["store/lmdb.test.ts", "databases of one environment are apart"],
+    test: ["store/lmdb.long.test.ts", "databases of one environment are apart"],
     edits: [["store/lmdb/committer", "this.readers.follow();", ";"]],
   },
   {
     name: "store.kept-transaction-misses-process",
-    test: ["store/lmdb.test.ts", "a second snapshot in one turn"],
+    test: ["store/lmdb.long.test.ts", "a second snapshot in one turn"],
     edits: [["store/lmdb/readers", 'this.keepsFor !== "this"', "false"]],
   },
 ];

@@ -3,13 +3,13 @@ import type { Edit, Mutant } from "../mutant.ts";
 
 const byRevertTest = (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
   name: `volume.revert-${name}`,
-  test: ["sim/volume-reverts.test.ts", title],
+  test: ["sim/volume-reverts.long.test.ts", title],
   edits: [[`volume/owner/${file}`, ...edit]],
 });
 
 const byTrailTest = (name: string, title: string, [file, ...edit]: Edit): Mutant => ({
   name: `volume.revert-${name}`,
-  test: ["sim/volume-trails.test.ts", title],
+  test: ["sim/volume-trails.long.test.ts", title],
   edits: [[`volume/${file}`, ...edit]],
 });
 
