@@ -110,17 +110,17 @@ export const foundingMutants: readonly Mutant[] = [
     "0 && «admitter.isFounder»",
     "true",
   ]),
-  tested("own-invitation-cancelled", "scenarios", "founding/two-members-invite", [
+  tested("own-invitation-cancelled", "scenarios.long", "founding/two-members-invite", [
     ADMISSION,
     'if (isAdmitted(admitter, applicant)) return "known";',
     "",
   ]),
-  tested("invitation-removed", "scenarios", "founding/late-cancel", [
+  tested("invitation-removed", "scenarios.long", "founding/late-cancel", [
     ADMISSION,
     'what: «"cancel"»',
     '"remove"',
   ]),
-  tested("map-read-after-asking", "scenarios", "founding/late-renewal", [
+  tested("map-read-after-asking", "scenarios.long", "founding/late-renewal", [
     ADMISSION,
     "was = «member»?.birth",
     "anyMemberOf(admitter.map(), id)",

@@ -15,7 +15,7 @@ const byTestIn =
     edits: [[`volume/${file}`, ...edit]],
   });
 const byTest = byTestIn("volume-snapshots");
-const byChangesTest = byTestIn("volume-changes");
+const byChangesTest = byTestIn("volume-changes.long");
 const bySpaceTest = byTestIn("volume-space");
 
 export const snapshotMutants: readonly Mutant[] = [
