@@ -1,6 +1,6 @@
 /** Plays a REPL example of the manual. One that begins with `# cairn repl NAME` runs on that fixture. */
-import { areas } from "../../src/engine/sim/areas.ts";
 import { checkScript, type ScriptResult } from "../../src/engine/sim/story/script.ts";
+import { areas } from "../../src/repl/areas.ts";
 import { builtInFixtures } from "../../src/repl/fixtures.ts";
 
 export function checkExample(path: string, text: string): ScriptResult {
