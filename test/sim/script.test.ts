@@ -349,6 +349,12 @@ describe("help and completion come from the tables", () => {
     expect(story.completions(["break", "me"])).toEqual(["message"]);
     expect(story.completions(["break", "message", "storage.r"])).toEqual(["storage.ready"]);
     expect(story.completions(["drop", "storage.r"])).toEqual(["storage.ready"]);
-    expect(story.completions(["help", "sta"])).toEqual(["start", "states", "status"]);
+    expect(story.completions(["help", "sta"])).toEqual([
+      "stale",
+      "stamp",
+      "start",
+      "states",
+      "status",
+    ]);
   });
 });
