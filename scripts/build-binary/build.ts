@@ -39,7 +39,7 @@ async function build(target: Target, outfile: string): Promise<void> {
     entrypoints: [
       "src/cmd/main.ts",
       "src/engine/node/lane/thread.ts",
-      "src/engine/node/disk/flush-thread.ts",
+      "src/engine/node/store/flush-thread.ts",
       "src/engine/node/host/allocate-thread.ts",
     ],
     compile: {

@@ -7,7 +7,7 @@ import broken from "../../fixtures/clusters/broken.capture" with { type: "file" 
 import type { ClusterImage } from "../engine/assembly/image.ts";
 import { EngineError } from "../engine/base/errors.ts";
 import { readCapture } from "../engine/capture/read.ts";
-import { readImage } from "../engine/node/folder/image.ts";
+import { readImage } from "../engine/node/directory/image.ts";
 import { areas as simulated } from "../engine/sim/areas.ts";
 import { realArea } from "../engine/sim/real/area.ts";
 import type { Area } from "../engine/sim/story/area.ts";

@@ -6,7 +6,7 @@
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import {
   bucketRow,

@@ -19,7 +19,7 @@ import {
 } from "../../src/engine/base/prng.ts";
 import { resolveCluster } from "../../src/engine/client/cluster.ts";
 import { VolumeClient } from "../../src/engine/client/volume.ts";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { PASSPHRASE, quickRepository } from "./backups.ts";
 import {

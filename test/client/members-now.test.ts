@@ -5,7 +5,7 @@ import { join } from "node:path";
 import type { AnyContext, CommandSpec } from "../../src/cmd/cli/spec.ts";
 import { nodeRemove } from "../../src/cmd/node/remove.ts";
 import { nodeReplace } from "../../src/cmd/node/replace.ts";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { statusOf } from "../admin/made-up.ts";
 import { FakeNode, type Reply, routed } from "../cmd/fake-node.ts";
 import { UpBench } from "../node/up-bench.ts";

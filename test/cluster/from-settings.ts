@@ -1,7 +1,7 @@
 /** Nodes on loopback that are started from settings, each on six ports of its own. */
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { type Ran, type Ready, UpBench } from "../node/up-bench.ts";
 import { Cluster } from "./cluster.ts";
 import { eventually } from "./eventually.ts";

@@ -1,7 +1,7 @@
 /** Whole one-node clusters under `fixtures/formats`, as a release left them. Their keys protect nothing. */
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 
 /** Unpacks one into `data`, with free ports in place of its own. */
 export async function unpackCluster(name: string, data: string): Promise<void> {

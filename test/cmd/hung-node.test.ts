@@ -4,7 +4,7 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { COMPILED } from "../node/up-bench.ts";
 import { foreignVkey } from "./crafted-log.ts";

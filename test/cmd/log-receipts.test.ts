@@ -16,7 +16,7 @@ import {
   signReceipts,
 } from "../../src/engine/log/merge/storage/receipt.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { UpBench } from "../node/up-bench.ts";
 import { foreignVkey } from "./crafted-log.ts";
 import { failureOf, type Run, rowsOf, runnerOf } from "./words-runner.ts";

@@ -11,7 +11,7 @@ import { storeCommands } from "../../src/cmd/store/store.ts";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import { bundleOf } from "../../src/engine/log/format/entry.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
 import { keyText } from "../../src/engine/store/value.ts";

@@ -5,7 +5,7 @@ import { expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fencedBlocks, MANUAL_ROOT } from "../../scripts/docs/pages.ts";
-import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { UpBench } from "../node/up-bench.ts";
 

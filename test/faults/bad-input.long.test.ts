@@ -9,7 +9,7 @@ import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { fromHex, toHex } from "../../src/engine/base/bytes.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { HandCluster, type Said } from "./hand-cluster.ts";

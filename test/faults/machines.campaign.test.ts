@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { COMPILED, healthOf, UpBench } from "../node/up-bench.ts";

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Browser, chromium, type Page } from "playwright-core";
-import { createCluster, freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster, freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { pageBundle } from "../../src/engine/node/page/bundle.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { COMPILED, UpBench } from "../node/up-bench.ts";

@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { vkeyOf } from "../../src/engine/log/format/note.ts";
-import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually, until } from "../cluster/eventually.ts";
 
 export const lacksLitewitness = ["litewitness", "witnessctl", "ssh-agent", "go"].some(

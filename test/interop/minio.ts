@@ -1,6 +1,6 @@
 /** A MinIO of a test's own, on loopback. Needs `minio` on the PATH. */
 import { join } from "node:path";
-import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
 
 export const [USER, PASSWORD] = ["campaign", "campaign-secret"];

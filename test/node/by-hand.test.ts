@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { loadNode } from "../../src/engine/node/config/config.ts";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { endpointText } from "../../src/engine/node/os/endpoint.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { healthOf, UpBench } from "./up-bench.ts";

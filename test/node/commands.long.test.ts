@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { cp, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { loadNode } from "../../src/engine/node/config/config.ts";
-import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { endpointText } from "../../src/engine/node/os/endpoint.ts";
 import { cairn } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";

@@ -21,8 +21,8 @@ import {
   listForm,
   TomlFile,
 } from "../../src/engine/node/config/toml-section.ts";
-import { createCluster, readCluster } from "../../src/engine/node/folder/cluster-folder.ts";
-import { putKeys } from "../../src/engine/node/folder/replace.ts";
+import { createCluster, readCluster } from "../../src/engine/node/directory/cluster-folder.ts";
+import { putKeys } from "../../src/engine/node/directory/replace.ts";
 import { parseEndpoint } from "../../src/engine/node/os/endpoint.ts";
 import { lockFile } from "../../src/engine/node/os/lock.ts";
 import { publicKeyText } from "../../src/engine/wire/identity.ts";

@@ -10,9 +10,9 @@ import { nodeId } from "../../src/engine/base/ids.ts";
 import { loadNode, votersOf } from "../../src/engine/node/config/config.ts";
 import { LiveConfig } from "../../src/engine/node/config/live-config.ts";
 import { type MemberText, withMember } from "../../src/engine/node/config/member-text.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { watchDecidedMembers } from "../../src/engine/node/replica/decided-members.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
 import {
   invitationRow,
   memberAddressRow,

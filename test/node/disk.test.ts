@@ -13,8 +13,8 @@ import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { FileChange } from "../../src/engine/base/effects.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
-import { type FileCalls, fileCalls } from "../../src/engine/node/disk/file-changes.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
+import { type FileCalls, fileCalls } from "../../src/engine/node/store/file-changes.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { put } from "../contract/store.ts";
 

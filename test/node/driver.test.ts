@@ -3,9 +3,9 @@ import { expect, test } from "bun:test";
 import type { Core, Effect, Event, Snapshot } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { CLIENT, type NodeId, nodeId } from "../../src/engine/base/ids.ts";
-import type { Disk, DiskWrite } from "../../src/engine/node/disk/disk.ts";
 import { openDriver } from "../../src/engine/node/driver.ts";
 import { openPeers, type PeerLink } from "../../src/engine/node/link/peers.ts";
+import type { Disk, DiskWrite } from "../../src/engine/node/store/disk.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 
 type Write = { readonly write: DiskWrite; end(error?: EngineError): void };

@@ -3,9 +3,9 @@ import { expect, test } from "bun:test";
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Activity } from "../../src/engine/node/disk/activity.ts";
-import { SLOT_BYTES } from "../../src/engine/node/disk/flush-jobs.ts";
-import { Flusher } from "../../src/engine/node/disk/flusher.ts";
+import { Activity } from "../../src/engine/node/store/activity.ts";
+import { SLOT_BYTES } from "../../src/engine/node/store/flush-jobs.ts";
+import { Flusher } from "../../src/engine/node/store/flusher.ts";
 
 function openFlusher(flags: string) {
   const stack = new AsyncDisposableStack();

@@ -7,7 +7,7 @@ import {
   readSeedFile,
   setSeedAside,
 } from "../../src/engine/node/config/identity-file.ts";
-import { beginBackup } from "../../src/engine/node/folder/backup.ts";
+import { beginBackup } from "../../src/engine/node/directory/backup.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 
 test("a key that makes way for another is kept", async () => {

@@ -7,7 +7,7 @@ import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import { leafHash } from "../../src/engine/log/format/merkle.ts";
 import { readCounters } from "../../src/engine/log/merge/storage/state.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { UpBench } from "./up-bench.ts";

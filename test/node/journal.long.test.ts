@@ -19,8 +19,8 @@ import {
   journalCalls,
   makeJournal,
   openJournal,
-} from "../../src/engine/node/disk/journal.ts";
-import { journalExists } from "../../src/engine/node/disk/journal-files.ts";
+} from "../../src/engine/node/store/journal.ts";
+import { journalExists } from "../../src/engine/node/store/journal-files.ts";
 import { BATCH_OPS_MAX, encodeBatch } from "../../src/engine/store/batch.ts";
 import {
   decodeRecord,

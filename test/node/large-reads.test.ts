@@ -9,10 +9,10 @@ import type { Op } from "../../src/engine/base/effects.ts";
 import { type Functions, Pipe } from "../../src/engine/host/pipe.ts";
 import { listRead } from "../../src/engine/kv/api/list.ts";
 import { FORMAT_KEY } from "../../src/engine/kv/schema.ts";
-import { type Disk, openDisk } from "../../src/engine/node/disk/disk.ts";
 import type { Lane } from "../../src/engine/node/lane/lanes.ts";
 import { serveReads } from "../../src/engine/node/lane/reader.ts";
 import { LaneReads } from "../../src/engine/node/lane/reads.ts";
+import { type Disk, openDisk } from "../../src/engine/node/store/disk.ts";
 import {
   gather,
   laidRows,

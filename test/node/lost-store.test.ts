@@ -7,9 +7,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { loadNode, type NodeConfig } from "../../src/engine/node/config/config.ts";
 import { startDaemon } from "../../src/engine/node/daemon.ts";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
-import { initNode } from "../../src/engine/node/folder/init.ts";
-import { replaceNode } from "../../src/engine/node/folder/replace.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
+import { initNode } from "../../src/engine/node/directory/init.ts";
+import { replaceNode } from "../../src/engine/node/directory/replace.ts";
 import { runStep } from "../../src/engine/node/log/steps.ts";
 import { eventually } from "../cluster/eventually.ts";
 

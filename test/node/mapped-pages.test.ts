@@ -5,8 +5,8 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { u64be } from "../../src/engine/base/bytes.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
-import { MappedPages, mappingsOf, releasePages } from "../../src/engine/node/disk/mapped-pages.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
+import { MappedPages, mappingsOf, releasePages } from "../../src/engine/node/store/mapped-pages.ts";
 import { openEnvironment, openEnvironmentSync } from "../../src/engine/store/lmdb/store.ts";
 
 const ROWS = 256;

@@ -5,7 +5,7 @@
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
 import { publicKeysOf, publicKeyTexts } from "../../src/engine/wire/identity.ts";
 import { liveCluster } from "../cluster/cluster.ts";

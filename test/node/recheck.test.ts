@@ -5,8 +5,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
-import { markForRecheck, recheck, scrub } from "../../src/engine/node/disk/recheck.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
+import { markForRecheck, recheck, scrub } from "../../src/engine/node/store/recheck.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
 
 const ROWS = 10_000; // more than one page

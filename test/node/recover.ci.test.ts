@@ -5,7 +5,7 @@
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { renameSync, rmSync } from "node:fs";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { type ReadyNode, statusOf, UpBench } from "./up-bench.ts";

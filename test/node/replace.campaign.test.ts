@@ -8,8 +8,8 @@ import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs
 import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
-import { checkReplaceable, replaceNode } from "../../src/engine/node/folder/replace.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
+import { checkReplaceable, replaceNode } from "../../src/engine/node/directory/replace.ts";
 import { publicKeyText } from "../../src/engine/wire/identity.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";

@@ -1,8 +1,8 @@
 /** Which disk is called stalled, from the counts of the threads. */
 import { afterEach, beforeEach, expect, jest, test } from "bun:test";
 import { StallWatch } from "../../src/engine/node/daemon/stall-watch.ts";
-import { Activity, FLUSH, TRANSFER } from "../../src/engine/node/disk/activity.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
+import { Activity, FLUSH, TRANSFER } from "../../src/engine/node/store/activity.ts";
 
 beforeEach(() => void jest.useFakeTimers());
 afterEach(() => void jest.useRealTimers());

@@ -10,7 +10,7 @@ import { exposedFiles } from "../../src/engine/node/config/key-files.ts";
 import { LiveConfig } from "../../src/engine/node/config/live-config.ts";
 import { portableConfig } from "../../src/engine/node/config/portable.ts";
 import { accessOf, ownUrlOf } from "../../src/engine/node/config/security-config.ts";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import {
   applySettings,
   parsePeers,

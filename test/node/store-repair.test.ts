@@ -4,15 +4,15 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
-import { birthOf, keptBirth } from "../../src/engine/node/disk/birth.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
+import { birthOf, keptBirth } from "../../src/engine/node/store/birth.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
 import {
   damagedFile,
   hasDamage,
   remainsOf,
   startAfresh,
   storeFile,
-} from "../../src/engine/node/disk/store-repair.ts";
+} from "../../src/engine/node/store/store-repair.ts";
 import { acceptsKeys } from "../../src/engine/store/keys.ts";
 import { lastOp } from "../../src/engine/store/versions.ts";
 import { isFlagged, syncRows } from "../../src/engine/sync/records.ts";

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { settingsOf } from "../../src/engine/paxos/cluster-map.ts";
 import { unpackCluster } from "../cluster/stored.ts";
 import { RealSession } from "./troubled-cluster.ts";

@@ -7,7 +7,7 @@ import { appendFileSync, mkdirSync, readdirSync, readFileSync, statSync } from "
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import type { RealScene } from "../../src/engine/sim/real/scene.ts";
 import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
 import { Story } from "../../src/engine/sim/story/script.ts";

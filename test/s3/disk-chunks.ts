@@ -1,9 +1,9 @@
 /** The chunks in a real directory, without a node around them. */
 
 import type { EngineError } from "../../src/engine/base/errors.ts";
-import { type Disk, openDisk } from "../../src/engine/node/disk/disk.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
 import { smallChunksOn } from "../../src/engine/node/s3/ports.ts";
+import { type Disk, openDisk } from "../../src/engine/node/store/disk.ts";
 import { CHUNKS_FOLDER, DiskChunks } from "../../src/engine/s3/chunks/chunks.ts";
 import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/ports.ts";
 import { SmallChunks } from "../../src/engine/s3/chunks/small.ts";

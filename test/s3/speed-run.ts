@@ -7,7 +7,7 @@ import { readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { median, waitsOf } from "../../src/cmd/bench/figures.ts";
 import { type S3Access, S3Client } from "../../src/engine/client/s3.ts";
-import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { COMPILED, UpBench } from "../node/up-bench.ts";

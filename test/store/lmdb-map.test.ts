@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { mappingsOf } from "../../src/engine/node/disk/mapped-pages.ts";
+import { mappingsOf } from "../../src/engine/node/store/mapped-pages.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
 import { put } from "../contract/store.ts";
 import { GROWTH, lines, startChild } from "./children.ts";

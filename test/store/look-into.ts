@@ -7,7 +7,7 @@ import { LogReader } from "../../src/engine/log/format/reader.ts";
 import { readerSource } from "../../src/engine/log/format/reader-source.ts";
 import { verifyLog } from "../../src/engine/log/format/verify.ts";
 import { readEdge, rows } from "../../src/engine/log/merge/records.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { storedAccepted, storedVote } from "../../src/engine/paxos/records.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { batchOf, historyIn, replicatedOf } from "../../src/engine/store/versions.ts";

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { BrokenInvariant } from "../../src/engine/base/invariant.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { type Environment, openEnvironment } from "../../src/engine/store/lmdb/store.ts";
 import { mirrorEnvironment } from "../../src/engine/store/mirrored.ts";
 import { del, delRange, put, storeContract } from "../contract/store.ts";

@@ -58,7 +58,7 @@ const PACKAGES: Readonly<Record<string, RegExp>> = {
 const ENTRY_POINTS: readonly string[] = [
   "src/cmd/main.ts",
   "src/engine/node/lane/thread.ts",
-  "src/engine/node/disk/flush-thread.ts",
+  "src/engine/node/store/flush-thread.ts",
   "src/engine/node/host/allocate-thread.ts",
   "src/engine/page/main.tsx",
 ];

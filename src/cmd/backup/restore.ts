@@ -7,7 +7,7 @@ import type { Manifest } from "../../engine/backup/repository/manifest.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { counted, shellWord } from "../../engine/base/text.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import type { PlacedNode } from "../../engine/node/folder/cluster-folder.ts";
+import type { PlacedNode } from "../../engine/node/directory/cluster-folder.ts";
 import { namedFolder } from "../../engine/node/os/make-folder.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
@@ -119,7 +119,7 @@ export const backupRestore = command({
 });
 
 async function restoreAll(ctx: Restoring): Promise<void> {
-  const { CLUSTER_NODES_MAX } = await import("../../engine/node/folder/cluster-folder.ts");
+  const { CLUSTER_NODES_MAX } = await import("../../engine/node/directory/cluster-folder.ts");
   const { mustBeFree, OLD_CONFIG_FILE, restoreCluster } = await import(
     "../../engine/backup/restore-cluster.ts"
   );

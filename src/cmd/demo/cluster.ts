@@ -44,13 +44,13 @@ export async function startDemoCluster(
   note: (text: string) => void,
   signal: AbortSignal,
 ): Promise<DemoCluster | null> {
-  const { createCluster } = await import("../../engine/node/folder/cluster-folder.ts");
+  const { createCluster } = await import("../../engine/node/directory/cluster-folder.ts");
   const { ClusterProcesses } = await import("../../engine/node/up/cluster-processes.ts");
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const dir = await mkdtemp(join(tmpdir(), "cairn-demo-"));
   closers.defer(() => rm(dir, { recursive: true, force: true }));
   const cluster = await createCluster(dir, { nodeCount: NODES, knobs: { processes: "separate" } });
-  const { addServicePorts } = await import("../../engine/node/folder/service-ports.ts");
+  const { addServicePorts } = await import("../../engine/node/directory/service-ports.ts");
   await addServicePorts(cluster, note);
   const start = (): Promise<readonly ReadyLine[]> => {
     const processes = new ClusterProcesses(cluster, {

@@ -426,7 +426,7 @@ async function folderTarget(dir: string): Promise<Target> {
 /** Reads one snapshot of a node's own rows, whether or not it is running. */
 async function nodeTarget(dir: string): Promise<Target> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
-  const { openDisk } = await import("../../engine/node/disk/disk.ts");
+  const { openDisk } = await import("../../engine/node/store/disk.ts");
   const { logVkey } = await import("../../engine/log/api/reads.ts");
   const { nodeSource } = await import("../../engine/client/node-source.ts");
   const { merge } = await loadNode(dir);

@@ -380,7 +380,7 @@ const unlatch = command({
   examples: ["cairn merge unlatch --yes"],
   async run(ctx) {
     const node = await openNode(ctx); // a former primary keeps its latch
-    const { openDisk } = await import("../../engine/node/disk/disk.ts");
+    const { openDisk } = await import("../../engine/node/store/disk.ts");
     const { readLatch } = await import("../../engine/log/merge/files.ts");
     const disk = await openDisk(node.dir, { create: false });
     try {
@@ -412,7 +412,7 @@ type Lost = { readonly storage: string; readonly seq: number; readonly hash: str
 
 /** Entries that storage nodes listed but no node could serve when the queue handler last ran. */
 async function lostEntries({ dir, merge }: NodeConfig): Promise<Lost[]> {
-  const { openDisk } = await import("../../engine/node/disk/disk.ts");
+  const { openDisk } = await import("../../engine/node/store/disk.ts");
   const { readCursor } = await import("../../engine/log/merge/cursor.ts");
   const disk = await openDisk(dir, { create: false });
   try {

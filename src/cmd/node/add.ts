@@ -19,7 +19,7 @@ import {
   votersIn,
 } from "../../engine/client/members-now.ts";
 import { lackingRoles } from "../../engine/node/config/roles.ts";
-import type { AddPlan } from "../../engine/node/folder/add.ts";
+import type { AddPlan } from "../../engine/node/directory/add.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { becomeOwnerFor } from "../../engine/store/os/owner.ts";
@@ -71,8 +71,8 @@ export const nodeAdd = command({
     "cairn node add d --host delta --cluster /var/lib/cairn/a --dir ./d --yes",
   ],
   async run(ctx) {
-    const { makeAdded, planAdded } = await import("../../engine/node/folder/add.ts");
-    const { hasConfig } = await import("../../engine/node/folder/replace.ts");
+    const { makeAdded, planAdded } = await import("../../engine/node/directory/add.ts");
+    const { hasConfig } = await import("../../engine/node/directory/replace.ts");
     const { nodeId } = await import("../../engine/base/ids.ts");
     const cluster = await resolveCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
@@ -95,7 +95,7 @@ export const nodeAdd = command({
         : namedFolder("--dir", ctx.options.dir ?? id);
     const host =
       ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
-    const { clusterAround } = await import("../../engine/node/folder/cluster-folder.ts");
+    const { clusterAround } = await import("../../engine/node/directory/cluster-folder.ts");
     const listedIn = host === undefined ? await clusterAround(sibling) : null;
     becomeOwnerFor(dir, remote === null ? sibling : dir, ...(listedIn === null ? [] : [listedIn]));
     const plan = await planAdded(id, dir, sibling, host);

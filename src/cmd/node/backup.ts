@@ -12,7 +12,7 @@ import { sizeText } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { askKv } from "../../engine/client/kv.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
-import type { LeftOut } from "../../engine/node/folder/backup.ts";
+import type { LeftOut } from "../../engine/node/directory/backup.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { localKeys } from "../../engine/store/keys.ts";
 import { asOwnerOf, becomeOwnerFor } from "../../engine/store/os/owner.ts";
@@ -70,7 +70,7 @@ export const nodeBackup = command({
   ],
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
-    const { beginBackup, finishBackup } = await import("../../engine/node/folder/backup.ts");
+    const { beginBackup, finishBackup } = await import("../../engine/node/directory/backup.ts");
     const { readSecret } = await import("../../engine/node/config/cluster-secret.ts");
     const { isRebuilding } = await import("../../engine/node/log/log-files.ts");
     if (ctx.options.to === undefined)
@@ -218,8 +218,8 @@ async function copyAll(
   databases: readonly OpenDatabase[],
   note: (text: string) => void,
 ): Promise<Copied> {
-  const { copyRows, leftOutOf } = await import("../../engine/node/folder/backup.ts");
-  const { openDisk } = await import("../../engine/node/disk/disk.ts");
+  const { copyRows, leftOutOf } = await import("../../engine/node/directory/backup.ts");
+  const { openDisk } = await import("../../engine/node/store/disk.ts");
   const { readEdge } = await import("../../engine/log/merge/records.ts");
   const { historyIn } = await import("../../engine/store/versions.ts");
   const tell = longWork(note);

@@ -46,7 +46,7 @@ export const configShow = command({
 /** --cluster may name something other than a node's directory, which does not identify a node. */
 async function folderOf(cluster: string | undefined): Promise<string> {
   if (cluster === undefined) return ".";
-  const { hasConfig } = await import("../../engine/node/folder/replace.ts");
+  const { hasConfig } = await import("../../engine/node/directory/replace.ts");
   const dir = [cluster, "."].find(hasConfig);
   if (dir === undefined)
     throw new EngineError(

@@ -64,7 +64,7 @@ const nodeInit = command({
     if (ctx.options.renew) return renew(ctx, dir, ctx.options.hosts);
     await makeFolder("--dir", dir);
     if (ctx.options.hosts !== undefined) return initCluster(ctx, dir, ctx.options.hosts);
-    const { initNode } = await import("../../engine/node/folder/init.ts");
+    const { initNode } = await import("../../engine/node/directory/init.ts");
     const keys = await initNode(dir);
     await ctx.answer(
       keys,
@@ -93,7 +93,7 @@ async function initCluster(
   text: string,
 ): Promise<void> {
   const { CLUSTER_NODES_MAX, createCluster } = await import(
-    "../../engine/node/folder/cluster-folder.ts"
+    "../../engine/node/directory/cluster-folder.ts"
   );
   const { endpointText } = await import("../../engine/node/os/endpoint.ts");
   const hosts = machineNames(text, CLUSTER_NODES_MAX);

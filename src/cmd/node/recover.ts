@@ -14,9 +14,9 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
 import { shellWord } from "../../engine/base/text.ts";
 import { askStatuses, type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
-import { isBackup } from "../../engine/node/disk/backup-mark.ts";
-import type { Recovery } from "../../engine/node/folder/recover.ts";
+import type { Recovery } from "../../engine/node/directory/recover.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
+import { isBackup } from "../../engine/node/store/backup-mark.ts";
 import { acceptsKeys, localKeys } from "../../engine/store/keys.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import type { StoreSnapshot } from "../../engine/store/types.ts";
@@ -53,7 +53,7 @@ export const nodeRecover = command({
   examples: ["cairn node recover ./cluster/a", "cairn node recover a --cluster ./cluster --yes"],
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
-    const { openRecovery } = await import("../../engine/node/folder/recover.ts");
+    const { openRecovery } = await import("../../engine/node/directory/recover.ts");
     const dir = await nodeFolder(ctx.args.node, ctx.cluster);
     const node = await loadNode(dir);
     const cluster = await clusterOf(dir, ctx.cluster);

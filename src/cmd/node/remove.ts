@@ -99,7 +99,7 @@ export const nodeRemove = command({
         );
       if (!isGone || !cluster.nodes.some((node) => node.id === id)) throw error;
     }
-    const { putClusterNode } = await import("../../engine/node/folder/cluster-folder.ts");
+    const { putClusterNode } = await import("../../engine/node/directory/cluster-folder.ts");
     for (const { dir } of cluster.nodes) if (dir !== null) await putClusterNode(dir, id, null); // the next `cairn up` does not start it
     const isChecked = isMarked || removal.census?.chunks === 0;
     await ctx.answer(

@@ -84,10 +84,10 @@ export const nodeReplace = command({
   ],
   async run(ctx) {
     const { checkReplaceable, hasConfig, replaceNode } = await import(
-      "../../engine/node/folder/replace.ts"
+      "../../engine/node/directory/replace.ts"
     );
     const { clusterAround, putClusterNode } = await import(
-      "../../engine/node/folder/cluster-folder.ts"
+      "../../engine/node/directory/cluster-folder.ts"
     );
     const { nodeId } = await import("../../engine/base/ids.ts");
     const cluster = await wholeCluster(ctx.cluster);

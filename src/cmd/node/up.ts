@@ -9,7 +9,7 @@ import { existsSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { ReadyLine } from "../../engine/node/daemon/start.ts";
-import type { Cluster, ClusterDraft } from "../../engine/node/folder/cluster-folder.ts";
+import type { Cluster, ClusterDraft } from "../../engine/node/directory/cluster-folder.ts";
 import { LAYOUTS, type Layout } from "../../engine/node/log/layout.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
@@ -138,7 +138,7 @@ export const up = command({
     const lock = await lockFile(join(dir, "lock.up"), { busy: "NODE_RUNNING" });
     closers.defer(() => lock.release());
     const cluster = await openCluster(dir, ctx.options);
-    const { addServicePorts } = await import("../../engine/node/folder/service-ports.ts");
+    const { addServicePorts } = await import("../../engine/node/directory/service-ports.ts");
     await addServicePorts(cluster, note);
     const s3 = await rootKeyOf(cluster);
     const processes = new ClusterProcesses(cluster, {
@@ -254,7 +254,7 @@ async function dataFolder({
     given === undefined ? join(stateFolder(), "clusters", fresh) : namedFolder("--data", given);
   await mustBeNoNode(dir);
   const { RESTORE_FOLDER, readCluster } = await import(
-    "../../engine/node/folder/cluster-folder.ts"
+    "../../engine/node/directory/cluster-folder.ts"
   );
   if (existsSync(join(dir, RESTORE_FOLDER)) && (await readCluster(dir)) === null)
     throw new EngineError(
@@ -269,7 +269,9 @@ async function dataFolder({
 
 /** A path that is one level too deep would create a second cluster inside a node of the first. */
 async function mustBeNoNode(dir: string): Promise<void> {
-  const { CLUSTER_FILE, readCluster } = await import("../../engine/node/folder/cluster-folder.ts");
+  const { CLUSTER_FILE, readCluster } = await import(
+    "../../engine/node/directory/cluster-folder.ts"
+  );
   const { IDENTITY_FILE } = await import("../../engine/node/config/config.ts");
   // For example, its store.
   if (existsSync(join(dirname(dir), IDENTITY_FILE))) return mustBeNoNode(dirname(dir));
@@ -291,7 +293,9 @@ type Settings = Readonly<Record<"backupquorum" | "storagequorum", number | undef
 type ClusterOptions = Settings & { readonly nodes: number | undefined };
 
 async function openCluster(dir: string, options: ClusterOptions): Promise<Cluster> {
-  const { createCluster, readCluster } = await import("../../engine/node/folder/cluster-folder.ts");
+  const { createCluster, readCluster } = await import(
+    "../../engine/node/directory/cluster-folder.ts"
+  );
   const { nodes } = options;
   const found = await readCluster(dir);
   if (found !== null) {
@@ -314,7 +318,7 @@ async function draftOf({
   storagequorum,
   processes,
 }: ClusterOptions): Promise<ClusterDraft> {
-  const { CLUSTER_NODES_MAX } = await import("../../engine/node/folder/cluster-folder.ts");
+  const { CLUSTER_NODES_MAX } = await import("../../engine/node/directory/cluster-folder.ts");
   if (nodeCount < 1 || nodeCount > CLUSTER_NODES_MAX)
     throw new EngineError("BAD_OPTION", `--nodes ${nodeCount}: expected 1 to ${CLUSTER_NODES_MAX}`);
   if (backupquorum !== undefined && backupquorum > nodeCount - 1)
@@ -337,7 +341,7 @@ async function draftOf({
 
 /** A lost disk is not recreated automatically. The other members must decide on its replacement. */
 async function mustBeWhole({ nodes }: Cluster): Promise<void> {
-  const { hasConfig } = await import("../../engine/node/folder/replace.ts");
+  const { hasConfig } = await import("../../engine/node/directory/replace.ts");
   const lost = nodes.filter(({ dir }) => !hasConfig(dir));
   if (lost.length === 0) return;
   const start = nodes.filter(({ dir }) => hasConfig(dir)).map(({ dir }) => startCommand(dir));

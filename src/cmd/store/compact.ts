@@ -8,9 +8,9 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { type ClientNode, namedNode, resolveCluster } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import type { Compacted } from "../../engine/node/disk/compact.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { countdown } from "../../engine/node/os/pause.ts";
+import type { Compacted } from "../../engine/node/store/compact.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -79,7 +79,7 @@ async function nodeNamed(given: string, cluster: string | undefined): Promise<Cl
 /** Null if the node is running. */
 async function compactStopped(dir: string): Promise<readonly Compacted[] | null> {
   const { lockFile } = await import("../../engine/node/os/lock.ts");
-  const { openDisk } = await import("../../engine/node/disk/disk.ts");
+  const { openDisk } = await import("../../engine/node/store/disk.ts");
   becomeOwnerOf(dir);
   await using lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" }).catch(
     (error: unknown) => {

@@ -93,8 +93,8 @@ export async function withDatabases<T>(
 }
 
 async function acceptsIn(dir: string): Promise<OpenDatabase[]> {
-  const { JOURNAL_FILE, readJournal } = await import("../../engine/node/disk/journal.ts");
-  const { journalExists } = await import("../../engine/node/disk/journal-files.ts");
+  const { JOURNAL_FILE, readJournal } = await import("../../engine/node/store/journal.ts");
+  const { journalExists } = await import("../../engine/node/store/journal-files.ts");
   const file = join(dir, JOURNAL_FILE);
   if (!journalExists(file)) {
     if (!existsSync(join(dir, "store", "data.mdb"))) return [];

@@ -42,7 +42,7 @@ export const syncOffline = command({
   ],
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
-    const { openOfflineSync } = await import("../../engine/node/folder/offline-sync.ts");
+    const { openOfflineSync } = await import("../../engine/node/directory/offline-sync.ts");
     const [fromDir, toDir] = await Promise.all([
       nodeFolder(ctx.args.from, ctx.cluster),
       nodeFolder(ctx.args.to, ctx.cluster),

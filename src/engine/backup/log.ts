@@ -25,7 +25,7 @@ import { LogReader } from "../log/format/reader.ts";
 import { TILE_WIDTH } from "../log/format/tile.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
 import { putEdge, readEdge, rows } from "../log/merge/records.ts";
-import type { Disk } from "../node/disk/disk.ts";
+import type { Disk } from "../node/store/disk.ts";
 import { registerRecord } from "../paxos/services/register.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import type { Advance } from "./progress.ts";

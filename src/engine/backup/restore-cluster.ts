@@ -17,23 +17,23 @@ import { SECRET_FILE } from "../node/config/cluster-secret.ts";
 import { CONFIG_FILE, LOG_KEY_FILE, loadNode, type NodeConfig } from "../node/config/config.ts";
 import { createSeedFile } from "../node/config/identity-file.ts";
 import { POLICY_FILE } from "../node/config/witness-config.ts";
-import type { Disk } from "../node/disk/disk.ts";
-import { openDisk } from "../node/disk/disk.ts";
-import { markRestored } from "../node/disk/restored.ts";
-import { SYSTEM_NAMES } from "../node/folder/backup.ts";
+import { SYSTEM_NAMES } from "../node/directory/backup.ts";
 import {
   CLUSTER_FILE,
   type Cluster,
   createCluster,
   type PlacedNode,
   RESTORE_FOLDER,
-} from "../node/folder/cluster-folder.ts";
-import { afterRestore } from "../node/folder/recover.ts";
+} from "../node/directory/cluster-folder.ts";
+import { afterRestore } from "../node/directory/recover.ts";
 import { lockFile } from "../node/os/lock.ts";
 import { makeDurableFolder } from "../node/os/make-folder.ts";
 import { CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
 import { replaceFile } from "../node/os/replace-file.ts";
 import { fileError } from "../node/os/write-file.ts";
+import type { Disk } from "../node/store/disk.ts";
+import { openDisk } from "../node/store/disk.ts";
+import { markRestored } from "../node/store/restored.ts";
 import { homesAmong } from "../s3/chunks/placement.ts";
 import { reserveOf } from "../s3/chunks/room.ts";
 import { after } from "../s3/metadata/rows.ts";

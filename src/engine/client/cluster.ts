@@ -206,7 +206,7 @@ async function fromPath(path: string): Promise<ClientCluster> {
 }
 
 async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
-  const { readCluster } = await import("../node/folder/cluster-folder.ts");
+  const { readCluster } = await import("../node/directory/cluster-folder.ts");
   const cluster = await readCluster(dir);
   if (cluster === null) return null;
   const secured = await Promise.all(
@@ -293,7 +293,7 @@ async function fromFile(path: string): Promise<ClientCluster> {
   const text = await readText(path, CLUSTER_FILE_LIMIT);
   const ready = parseReady(text);
   if (ready !== null) return { name: path, ...ready, logToken: environmentToken() };
-  const { CLUSTER_FILE } = await import("../node/folder/cluster-folder.ts");
+  const { CLUSTER_FILE } = await import("../node/directory/cluster-folder.ts");
   const cluster =
     path === join(dirname(path), CLUSTER_FILE) ? await fromDataFolder(dirname(path)) : null;
   if (cluster === null)

@@ -8,8 +8,8 @@ import type { Clocks, Core, Db, Effect, Happening } from "../base/effects.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { BrokenInvariant, unreachable } from "../base/invariant.ts";
-import type { Disk, DiskWrite } from "./disk/disk.ts";
 import { afterNextTurn, atTurnsEnd } from "./os/turn.ts";
+import type { Disk, DiskWrite } from "./store/disk.ts";
 
 /**
  * Maximum requests awaiting an answer. Further ones are refused with LOG_BUSY, which bounds memory

@@ -1,7 +1,7 @@
 /**
  * The rows of an open journal: a tree, plus a list of later operations that no read has needed yet.
  * Nearly all journal rows are erased before they are read, and those never enter the tree. Hot
- * path. Writing to disk is in `node/disk/journal.ts`.
+ * path. Writing to disk is in `node/store/journal.ts`.
  */
 import { compareBytes, copyOf, toHex } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";

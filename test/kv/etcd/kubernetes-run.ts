@@ -4,7 +4,7 @@
  */
 import { generateKeyPairSync, randomBytes } from "node:crypto";
 import { join } from "node:path";
-import { freePorts } from "../../../src/engine/node/folder/cluster-folder.ts";
+import { freePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { Cluster } from "../../cluster/cluster.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { times } from "../../cluster/times.ts";

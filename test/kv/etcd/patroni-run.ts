@@ -6,7 +6,7 @@
 import { deepStrictEqual } from "node:assert";
 import { chmodSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePorts } from "../../../src/engine/node/folder/cluster-folder.ts";
+import { freePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { emptyFolder } from "../../cli/run-cairn.ts";
 import { Cluster, killProcesses } from "../../cluster/cluster.ts";
 import { eventually } from "../../cluster/eventually.ts";

@@ -1,6 +1,6 @@
 /** Members of etcd on loopback, for the campaigns that compare with it or move from it. */
 import { join } from "node:path";
-import { freePorts } from "../../../src/engine/node/folder/cluster-folder.ts";
+import { freePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../../cluster/eventually.ts";
 
 export type RealEtcd = AsyncDisposable & { readonly urls: string[]; readonly pids: number[] };

@@ -1,6 +1,6 @@
 /** The campaign `etcd-vault`: Vault is started again on three nodes that have many of its leases, and restores them all. */
 import { join } from "node:path";
-import { freePorts } from "../../../src/engine/node/folder/cluster-folder.ts";
+import { freePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { Cluster } from "../../cluster/cluster.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { times } from "../../cluster/times.ts";

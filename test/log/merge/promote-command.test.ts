@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { primaryDir } from "../../../src/engine/client/cluster.ts";
 import { loadNode } from "../../../src/engine/node/config/config.ts";
 import { withTerm } from "../../../src/engine/node/config/term-text.ts";
-import { createCluster } from "../../../src/engine/node/folder/cluster-folder.ts";
+import { createCluster } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { statusOf } from "../../admin/made-up.ts";
 import { answer, FakeNode } from "../../cmd/fake-node.ts";
 import { UpBench } from "../../node/up-bench.ts";

@@ -9,17 +9,17 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.unmarked-directory-filled",
     test: [MARKS, "has lost its mark"],
-    edits: [["node/data/sight", "mark === null && known !== null", "false"]],
+    edits: [["node/data-disks/sight", "mark === null && known !== null", "false"]],
   },
   {
     name: "disks.another-nodes-disk-taken",
     test: [MARKS, "another node or cluster"],
-    edits: [["node/data/sight", "owner.node !== node", "false"]],
+    edits: [["node/data-disks/sight", "owner.node !== node", "false"]],
   },
   {
     name: "disks.failed-disk-used-again",
     test: [MARKS, "has failed stays out"],
-    edits: [["node/data/data-disk", "this.trouble?.isLasting === true", "false"]],
+    edits: [["node/data-disks/data-disk", "this.trouble?.isLasting === true", "false"]],
   },
   {
     name: "disks.written-below-mount-point",
@@ -120,37 +120,37 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.folder-used-twice",
     test: [MARKS, "once the link is gone"],
-    edits: [["node/data/data-disks", "other.sight?.folderIds.includes(id)", "false"]],
+    edits: [["node/data-disks/data-disks", "other.sight?.folderIds.includes(id)", "false"]],
   },
   {
     name: "disks.broken-link-is-empty",
     test: [MARKS, "a link to nothing"],
-    edits: [["node/data/sight", "sight.brokenLink !== null", "false"]],
+    edits: [["node/data-disks/sight", "sight.brokenLink !== null", "false"]],
   },
   {
     name: "disks.inner-mark-ignored",
     test: [MARKS, "whose folder has the mark"],
-    edits: [["node/data/sight", "sight.innerMarks", "[]"]],
+    edits: [["node/data-disks/sight", "sight.innerMarks", "[]"]],
   },
   {
     name: "disks.foreign-draft-removed",
     test: [MARKS, "used until it is empty"],
-    edits: [["node/data/sight", "names.filter(isDraftName)", "names"]],
+    edits: [["node/data-disks/sight", "names.filter(isDraftName)", "names"]],
   },
   {
     name: "disks.emptying-disk-given-up",
     test: [MARKS, "until the operator acts"],
-    edits: [["node/data/phase", 'phase.name === "emptying"', "false"]],
+    edits: [["node/data-disks/phase", 'phase.name === "emptying"', "false"]],
   },
   {
     name: "disks.emptying-forgotten-at-start",
     test: [MARKS, "until the operator acts"],
-    edits: [["node/data/data-disk", "known?.leaving !== undefined", "false"]],
+    edits: [["node/data-disks/data-disk", "known?.leaving !== undefined", "false"]],
   },
   {
     name: "disks.stall-taken-for-loss",
     test: [MARKS, "for the second time"],
-    edits: [["node/data/phase", 'state !== "stalled"', "true"]],
+    edits: [["node/data-disks/phase", 'state !== "stalled"', "true"]],
   },
   {
     name: "disks.full-mirror-never-returns",
@@ -170,6 +170,8 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.mount-point-filled-through-link",
     test: [MARKS, "does not fill its mount point"],
-    edits: [["node/data/data-disks", "disk.sight?.realDir === other.sight?.realDir", "false"]],
+    edits: [
+      ["node/data-disks/data-disks", "disk.sight?.realDir === other.sight?.realDir", "false"],
+    ],
   },
 ];

@@ -58,12 +58,12 @@ export const foundingMutants: readonly Mutant[] = [
     "null",
   ]),
   tested("restored-disk-counts-as-started", "node/first-start", "a restored disk", [
-    "node/disk/birth",
+    "node/store/birth",
     "restoredPromises(disk) === null",
     "true",
   ]),
   tested("used-disk-counts-as-restored", "node/first-start", "a restored disk", [
-    "node/disk/restored",
+    "node/store/restored",
     "epoch !== restored.epoch",
     "false",
   ]),

@@ -102,6 +102,6 @@ export const laneMutants: readonly Mutant[] = [
   {
     name: "lanes.flusher-overwrites-open-job",
     test: ["node/flusher.test.ts", "writes of any size"],
-    edits: [["node/disk/flusher", "this.waiting.length > 0", "false"]],
+    edits: [["node/store/flusher", "this.waiting.length > 0", "false"]],
   },
 ];

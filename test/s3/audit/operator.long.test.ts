@@ -8,7 +8,7 @@ import { auditBucket } from "../../../src/engine/client/audit/run.ts";
 import { trustIn } from "../../../src/engine/client/audit/trust.ts";
 import { urlSource } from "../../../src/engine/client/log.ts";
 import { type S3Ask, S3Client } from "../../../src/engine/client/s3.ts";
-import { openDisk } from "../../../src/engine/node/disk/disk.ts";
+import { openDisk } from "../../../src/engine/node/store/disk.ts";
 import { emptyLayer } from "../../../src/engine/paxos/services/layer.ts";
 import { viewAt } from "../../../src/engine/paxos/services/view.ts";
 import { hashOf, parseRecord, recordText } from "../../../src/engine/s3/audit/record.ts";

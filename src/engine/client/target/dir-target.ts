@@ -4,7 +4,7 @@
 import { lstat, mkdir, open, readdir, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { SYSTEM_NAMES } from "../../node/folder/backup.ts";
+import { SYSTEM_NAMES } from "../../node/directory/backup.ts";
 import { lockFile } from "../../node/os/lock.ts";
 import { fileError } from "../../node/os/write-file.ts";
 import { codeOf, isMissing, isNoSpace } from "../../store/os/file-system.ts";

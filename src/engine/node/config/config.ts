@@ -14,10 +14,10 @@ import { ETCD_LIMITS, ETCD_LIMITS_MAX, type EtcdLimits } from "../../kv/settings
 import type { MergeConfig } from "../../log/merge/config.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { derivedSeed, keyPairOf, parsePublicKey, publicKeyText } from "../../wire/identity.ts";
-import { BIRTH_BYTES } from "../disk/birth.ts";
 import { DEFAULT_LAYOUT, LAYOUTS, type Layout } from "../log/layout.ts";
 import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "../os/endpoint.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
+import { BIRTH_BYTES } from "../store/birth.ts";
 import { type DataConfig, readData } from "./data-config.ts";
 import { readSeedFile } from "./identity-file.ts";
 import { defaultLanes, LANES_MAX } from "./lanes-config.ts";

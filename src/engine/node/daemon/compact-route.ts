@@ -8,9 +8,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Result } from "../../admin/admin.ts";
 import { EngineError } from "../../base/errors.ts";
 import { jsonAnswer } from "../../http/types.ts";
-import type { Compacted } from "../disk/compact.ts";
-import type { Disk } from "../disk/disk.ts";
 import type { Replica } from "../replica/replica.ts";
+import type { Compacted } from "../store/compact.ts";
+import type { Disk } from "../store/disk.ts";
 
 /** Null parts are not open yet. */
 type Parts = {

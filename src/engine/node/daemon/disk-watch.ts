@@ -5,10 +5,10 @@
 import { statfsSync } from "node:fs";
 import { join } from "node:path";
 import { type Space, spaceIn } from "../../store/os/file-system.ts";
-import type { Disk } from "../disk/disk.ts";
-import { JOURNAL_FILE } from "../disk/journal.ts";
-import { reserveJournal } from "../disk/room.ts";
 import type { EventLog } from "../events/event-log.ts";
+import type { Disk } from "../store/disk.ts";
+import { JOURNAL_FILE } from "../store/journal.ts";
+import { reserveJournal } from "../store/room.ts";
 
 /** How often free disk space is checked. */
 export const SPACE_EVERY_MS = 1_000;

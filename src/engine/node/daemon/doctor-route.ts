@@ -9,9 +9,9 @@ import { spaceOf } from "../../store/os/file-system.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { exposedFiles } from "../config/key-files.ts";
 import { CLIENT_PORTS } from "../config/security-config.ts";
-import { isNearlyFull } from "../disk/disk.ts";
 import { endpointText, isLoopback } from "../os/endpoint.ts";
 import { probeMember } from "../replica/twin.ts";
+import { isNearlyFull } from "../store/disk.ts";
 
 /** A connection, a handshake and one answer, on a busy machine. */
 const PROBE_MS = 4_000;

@@ -23,10 +23,10 @@ import type { NodeConfig } from "../config/config.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { ADDED_ROLES } from "../config/member-text.ts";
 import { checkRoleChange, decidedRoles } from "../config/roles.ts";
-import type { Disk } from "../disk/disk.ts";
 import type { LogHost } from "../log/log-host.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
+import type { Disk } from "../store/disk.ts";
 
 /** Null parts are not open yet. */
 export type MemberParts = {

@@ -10,12 +10,12 @@ import { gauge, METRICS } from "../../http/metrics.ts";
 import { logStatus } from "../../log/api/status.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
 import type { NodeConfig } from "../config/config.ts";
-import type { Disk } from "../disk/disk.ts";
 import { Changes } from "../events/changes.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { missingOf } from "../replica/health.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
+import type { Disk } from "../store/disk.ts";
 import type { StallWatch } from "./stall-watch.ts";
 
 const SAMPLE_EVERY_MS = 500;

@@ -4,9 +4,9 @@
  */
 import type { Missing } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../../http/metrics.ts";
-import { Activity, type Counts, KINDS, type Kind, newCounts } from "../disk/activity.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { step } from "../replica/health.ts";
+import { Activity, type Counts, KINDS, type Kind, newCounts } from "../store/activity.ts";
 
 const CHECK_MS = 100;
 const STALLED_MS = 10_000;

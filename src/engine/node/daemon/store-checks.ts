@@ -2,9 +2,10 @@
  * The daemon's checks of its store: a full check at the start after a failed write, and the scrub
  * that runs in the background.
  */
-import type { Disk } from "../disk/disk.ts";
-import { recheck, scrub } from "../disk/recheck.ts";
+
 import type { EventLog } from "../events/event-log.ts";
+import type { Disk } from "../store/disk.ts";
+import { recheck, scrub } from "../store/recheck.ts";
 
 /**
  * How often a slow start reports progress: well within the time that `cairn up` waits for output.

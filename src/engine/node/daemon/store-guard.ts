@@ -15,19 +15,19 @@ import { isFlagged } from "../../sync/records.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { DamageRegistry } from "../damage.ts";
-import type { Disk } from "../disk/disk.ts";
-import { mustRecheck } from "../disk/recheck.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { pause } from "../os/pause.ts";
+import type { Replica } from "../replica/replica.ts";
+import { probeMember } from "../replica/twin.ts";
+import type { Disk } from "../store/disk.ts";
+import { mustRecheck } from "../store/recheck.ts";
 import {
   damagedFile,
   remainsOf,
   startAfresh,
   storeFault,
   storeFile,
-} from "../disk/store-repair.ts";
-import type { EventLog } from "../events/event-log.ts";
-import { pause } from "../os/pause.ts";
-import type { Replica } from "../replica/replica.ts";
-import { probeMember } from "../replica/twin.ts";
+} from "../store/store-repair.ts";
 
 /**
  * A store of up to this size is read whole at every start, in a fraction of a second. Of a larger

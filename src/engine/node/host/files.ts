@@ -41,8 +41,8 @@ import {
   spaceOf,
   syncFolder,
 } from "../../store/os/file-system.ts";
-import { Activity, FLUSH, TRANSFER } from "../disk/activity.ts";
 import { descriptorShare } from "../os/descriptors.ts";
+import { Activity, FLUSH, TRANSFER } from "../store/activity.ts";
 import { Allocator } from "./allocator.ts";
 import { readWithoutWaiting } from "./cached-read.ts";
 import { FolderNames } from "./folder-names.ts";

@@ -7,8 +7,8 @@ import { EngineError } from "../../base/errors.ts";
 import { type DataDisk, Disks } from "../../host/disks.ts";
 import type { Future } from "../../host/task.ts";
 import { codeOf, type Space } from "../../store/os/file-system.ts";
-import { Activity, type Counts, KINDS } from "../disk/activity.ts";
 import { descriptorShare } from "../os/descriptors.ts";
+import { Activity, type Counts, KINDS } from "../store/activity.ts";
 import { DiskFiles, OPEN_FILES_MAX } from "./files.ts";
 
 /** One disk, from the moment that it is taken into use until it leaves. */

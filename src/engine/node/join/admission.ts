@@ -25,10 +25,10 @@ import { portableConfig } from "../config/portable.ts";
 import { CHANGEABLE_ROLES } from "../config/roles.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
 import { amend, layoutOf, type MemberParts, replicaOf } from "../daemon/member-routes.ts";
-import { BIRTH_BYTES } from "../disk/birth.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { parseEndpoint } from "../os/endpoint.ts";
 import { random } from "../os/random.ts";
+import { BIRTH_BYTES } from "../store/birth.ts";
 import { answerJoin, askHello, type Entry, type Welcome } from "./exchange.ts";
 
 type Parts = MemberParts & { readonly events: EventLog };

@@ -5,11 +5,11 @@
 import { EngineError } from "../../base/errors.ts";
 import { rows } from "../../log/merge/records.ts";
 import type { NodeConfig } from "../config/config.ts";
-import type { Disk } from "../disk/disk.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { pause } from "../os/pause.ts";
 import { mergeEnvironment, selfCommand } from "../os/self.ts";
 import type { Replica } from "../replica/replica.ts";
+import type { Disk } from "../store/disk.ts";
 
 const LOOK_MS = 200;
 const RETRY_MS = 2_000;

@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeSettings } from "../config/config.ts";
-import { readKnown, readMark } from "../data/marks.ts";
+import { readKnown, readMark } from "../data-disks/marks.ts";
 
 const READ_MS = 5_000;
 

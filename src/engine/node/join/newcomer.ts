@@ -41,10 +41,9 @@ import { createSeedFile, setSeedAside } from "../config/identity-file.ts";
 import { memberLines } from "../config/member-text.ts";
 import { accessOf } from "../config/security-config.ts";
 import { reportToSupervisor } from "../daemon/supervisor.ts";
-import { BIRTH_BYTES } from "../disk/birth.ts";
+import { keptSeed } from "../directory/cluster-folder.ts";
+import { createStartedStore } from "../directory/init.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { keptSeed } from "../folder/cluster-folder.ts";
-import { createStartedStore } from "../folder/init.ts";
 import { ClientPorts } from "../http/client-ports.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
@@ -52,6 +51,7 @@ import { bindable } from "../os/own-name.ts";
 import { pause } from "../os/pause.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { step } from "../replica/health.ts";
+import { BIRTH_BYTES } from "../store/birth.ts";
 import { type CallWatch, watchCalls } from "./callers.ts";
 import {
   answerJoin,

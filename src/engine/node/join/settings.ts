@@ -16,7 +16,7 @@ import {
   readConfig,
 } from "../config/config.ts";
 import { parseToml } from "../config/toml-section.ts";
-import { HOST_PORTS } from "../folder/cluster-folder.ts";
+import { HOST_PORTS } from "../directory/cluster-folder.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { loopbackAddressesOf } from "../os/own-name.ts";

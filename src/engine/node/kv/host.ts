@@ -20,7 +20,6 @@ import { allMembers, isNonVoter } from "../../paxos/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { accessOf, ownUrlOf } from "../config/security-config.ts";
-import type { Disk } from "../disk/disk.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import { HTTP_LIMITS, type HttpServer, listenHttp } from "../http/server.ts";
 import { endpointText } from "../os/endpoint.ts";
@@ -28,6 +27,7 @@ import { bindable } from "../os/own-name.ts";
 import { random } from "../os/random.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 import type { Replica } from "../replica/replica.ts";
+import type { Disk } from "../store/disk.ts";
 import { kvMetrics, metricsAsEtcd } from "./metrics.ts";
 
 /** A lease ends at most this much after its time. */

@@ -9,7 +9,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { promised } from "../../host/task.ts";
 import type { NodeConfig } from "../config/config.ts";
-import type { DataDisks } from "../data/data-disks.ts";
+import type { DataDisks } from "../data-disks/data-disks.ts";
 import { describeFailure } from "../driver.ts";
 import type { DiskUse } from "../host/lane-disks.ts";
 import type { MovedChannel } from "../link/channel.ts";

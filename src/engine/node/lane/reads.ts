@@ -13,9 +13,9 @@ import {
   type Unapplied,
 } from "../../paxos/services/large-read.ts";
 import type { SnapshotLocation } from "../../store/types.ts";
-import type { Disk } from "../disk/disk.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 import type { Replica } from "../replica/replica.ts";
+import type { Disk } from "../store/disk.ts";
 import type { Lanes } from "./lanes.ts";
 import type { ReadStep, ReadsOfLane, ReadsOfMain } from "./protocol.ts";
 

@@ -20,11 +20,11 @@ import { isTreeRow, type Scrubbed, scrubLog, tagOf } from "../../log/merge/repai
 import { refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { DamageRegistry } from "../damage.ts";
-import type { Disk } from "../disk/disk.ts";
 import { describeFailure } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { NodeHost } from "../host/host.ts";
 import { pause } from "../os/pause.ts";
+import type { Disk } from "../store/disk.ts";
 import { auditLog, SET_ASIDE, takeSuspect } from "./log-files.ts";
 import { planRebuild, rebuildLog } from "./log-rebuild.ts";
 

@@ -15,8 +15,8 @@ import { intactRows } from "../../store/lmdb/salvage.ts";
 import { syncFolderNow } from "../../store/os/file-system.ts";
 import { payloadOf } from "../../store/value.ts";
 import type { NodeConfig } from "../config/config.ts";
-import type { Disk } from "../disk/disk.ts";
 import { replaceFile } from "../os/replace-file.ts";
+import type { Disk } from "../store/disk.ts";
 
 /** The previous `log/`, kept until the next rebuild. */
 export const SET_ASIDE = "log.damaged";

@@ -13,7 +13,7 @@ import type { RepairRun } from "../../log/merge/repair/run.ts";
 import { salvagePending, salvageTree } from "../../log/merge/repair/salvage.ts";
 import { logKeys } from "../../store/keys.ts";
 import type { NodeConfig } from "../config/config.ts";
-import type { Disk } from "../disk/disk.ts";
+import type { Disk } from "../store/disk.ts";
 import { beginRebuild, endRebuild, isRebuilding, setAsideRows } from "./log-files.ts";
 
 /** `always` is forced by an operator. So is `or-salvage`, which falls back on the damaged file. */

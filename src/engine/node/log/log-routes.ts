@@ -33,9 +33,9 @@ import { printReceipts, storedBatchAt } from "../../log/merge/storage/print.ts";
 import { ADD_COUNT_MAX } from "../../log/merge/storage/storage.ts";
 import { refusalError } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
-import type { Disk } from "../disk/disk.ts";
 import { gzipped } from "../http/gzip.ts";
 import { atTurnsEnd } from "../os/turn.ts";
+import type { Disk } from "../store/disk.ts";
 
 /** Maximum body size of one `add-many`. */
 const BUNDLE_BODY_BYTES_MAX = 8 * 1_024 * 1_024;

@@ -31,11 +31,11 @@ import {
 } from "../config/member-text.ts";
 import { areSameRoles, decidedRoles } from "../config/roles.ts";
 import { withReachableQuorums } from "../config/term-text.ts";
-import type { Disk } from "../disk/disk.ts";
+import { putClusterNode } from "../directory/cluster-folder.ts";
 import { describeFailure } from "../driver.ts";
 import type { Note } from "../events/event-log.ts";
-import { putClusterNode } from "../folder/cluster-folder.ts";
 import { endpointText } from "../os/endpoint.ts";
+import type { Disk } from "../store/disk.ts";
 
 /**
  * How often the decided members are checked. Until then, a new member or one with a new identity is

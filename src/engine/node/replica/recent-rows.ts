@@ -5,7 +5,7 @@
  */
 import { comparePieces, toHex } from "../../base/bytes.ts";
 import type { Db, Row, Snapshot } from "../../base/effects.ts";
-import type { Disk } from "../disk/disk.ts";
+import type { Disk } from "../store/disk.ts";
 
 const ROWS_MAX = 2_048;
 const VALUE_BYTES_MAX = 1_024;

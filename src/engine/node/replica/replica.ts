@@ -39,12 +39,12 @@ import { explain, type SyncStatus, statusOf } from "../../sync/status.ts";
 import { mustAbstain } from "../../sync/sync.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import { type Member, type NodeConfig, votersOf } from "../config/config.ts";
-import { isBackup } from "../disk/backup-mark.ts";
-import { BIRTH_BYTES, birthOf } from "../disk/birth.ts";
-import type { Disk } from "../disk/disk.ts";
 import { CORE_TURN_MS, type Driver, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
 import { random } from "../os/random.ts";
+import { isBackup } from "../store/backup-mark.ts";
+import { BIRTH_BYTES, birthOf } from "../store/birth.ts";
+import type { Disk } from "../store/disk.ts";
 import { withRecentRows } from "./recent-rows.ts";
 import { ReplicaTrace } from "./trace.ts";
 

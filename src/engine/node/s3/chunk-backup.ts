@@ -11,7 +11,7 @@ import { CHUNKS_FOLDER, SEALED_FOLDER } from "../../s3/chunks/chunks.ts";
 import { isMissing, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
 import { openAsOwner } from "../../store/os/owner.ts";
 import type { NodeSettings } from "../config/config.ts";
-import { readKnown, readMark } from "../data/marks.ts";
+import { readKnown, readMark } from "../data-disks/marks.ts";
 
 /** Returns the disks that are not there, whose chunks the copy lacks. Throws STORE_FULL. */
 export async function copyChunkFiles(

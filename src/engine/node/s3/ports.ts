@@ -14,10 +14,10 @@ import { LAST_KEY } from "../../store/keys.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
-import type { DataDisks } from "../data/data-disks.ts";
-import type { Disk } from "../disk/disk.ts";
+import type { DataDisks } from "../data-disks/data-disks.ts";
 import { type HostOptions, NodeHost } from "../host/host.ts";
 import type { Replica } from "../replica/replica.ts";
+import type { Disk } from "../store/disk.ts";
 
 type Options = Pick<HostOptions, "mark" | "halt"> &
   Pick<S3Ports, "isGateOpen" | "setServing"> & {

@@ -13,7 +13,7 @@ import { loadNode, type NodeConfig } from "../config/config.ts";
 import { readRunning } from "../config/running.ts";
 import { urlOf } from "../config/security-config.ts";
 import type { ReadyLine } from "../daemon/start.ts";
-import type { Cluster, ClusterNode } from "../folder/cluster-folder.ts";
+import type { Cluster, ClusterNode } from "../directory/cluster-folder.ts";
 import { fetchNode, trustCluster } from "../http/fetch-node.ts";
 import { makeFirstHead, runStep } from "../log/steps.ts";
 import { fetchReason } from "../os/endpoint.ts";

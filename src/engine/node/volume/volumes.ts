@@ -19,13 +19,13 @@ import type { MemberLayout } from "../../volume/host.ts";
 import { laneOfName, newTallies } from "../../volume/lanes.ts";
 import type { Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
-import type { Disk } from "../disk/disk.ts";
 import type { Entrance } from "../http/server.ts";
 import type { Lane, Lanes } from "../lane/lanes.ts";
 import { LanePort, type MovedClient } from "../lane/port.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { bindable } from "../os/own-name.ts";
+import type { Disk } from "../store/disk.ts";
 import type { VolumesOfLane, VolumesOfMain } from "./lane.ts";
 
 const CONNECTIONS_MAX = 256;

@@ -38,13 +38,13 @@ import {
 import { isSyncRequest } from "../../sync/sync.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
-import { birthOf } from "../disk/birth.ts";
-import { type Disk, openDisk } from "../disk/disk.ts";
-import { mustBeClearable } from "../disk/recheck.ts";
 import { type Driver, openDriver } from "../driver.ts";
 import { lockFile } from "../os/lock.ts";
 import { random } from "../os/random.ts";
 import { Silence } from "../os/silence.ts";
+import { birthOf } from "../store/birth.ts";
+import { type Disk, openDisk } from "../store/disk.ts";
+import { mustBeClearable } from "../store/recheck.ts";
 
 export type OfflineMode = "full" | "resume" | "delta";
 export type OfflinePlan = {

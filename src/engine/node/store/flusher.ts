@@ -14,7 +14,7 @@ export class Flusher implements JournalCalls {
   readonly open = journalCalls.open;
   private readonly activity: Activity;
   private readonly slot = new JobSlot();
-  private readonly worker: Worker = startThread("disk/flush-thread", "flusher", this.slot.memory);
+  private readonly worker: Worker = startThread("store/flush-thread", "flusher", this.slot.memory);
   /** By descriptor: the writes that go with its next flush. */
   private readonly writes = new Map<number, Write[]>();
   private readonly waiting: ((result: FlushResult) => void)[] = [];

@@ -11,9 +11,9 @@ import { EngineError } from "../../base/errors.ts";
 import { type PublicKeys, publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
 import { IDENTITY_FILE } from "../config/config.ts";
 import { createSeedFile } from "../config/identity-file.ts";
-import { isBackup, unmarkBackup } from "../disk/backup-mark.ts";
-import { birthOf, isUsed, keptBirth, lifeOf, setLife } from "../disk/birth.ts";
-import { openDisk } from "../disk/disk.ts";
+import { isBackup, unmarkBackup } from "../store/backup-mark.ts";
+import { birthOf, isUsed, keptBirth, lifeOf, setLife } from "../store/birth.ts";
+import { openDisk } from "../store/disk.ts";
 
 /** Public keys and the disk's birth, under their names in config.toml. */
 export type NodeKeys = PublicKeys<string> & { readonly birth: string };

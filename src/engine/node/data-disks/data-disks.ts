@@ -13,10 +13,10 @@ import { CONFIG_FILE, loadSettings, type NodeSettings } from "../config/config.t
 import { DATA_FOLDERS, type DataConfig, type DataFolder } from "../config/data-config.ts";
 import { watchFiles } from "../config/file-watch.ts";
 import type { StallWatch } from "../daemon/stall-watch.ts";
-import { Activity, type Counts } from "../disk/activity.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { DiskUse } from "../host/lane-disks.ts";
 import { pause } from "../os/pause.ts";
+import { Activity, type Counts } from "../store/activity.ts";
 import { type DiskOwner, NodeDisk } from "./data-disk.ts";
 import { type KnownDisk, readKnown, writeKnown } from "./marks.ts";
 import type { Place } from "./sight.ts";

@@ -8,7 +8,7 @@ import type { DiskOverview } from "../../health/overview.ts";
 import { reserveOf } from "../../s3/chunks/room.ts";
 import { codeOf, isNoSpace } from "../../store/os/file-system.ts";
 import { VOLUME_LIMITS } from "../../volume/host.ts";
-import { type Activity, FLUSH } from "../disk/activity.ts";
+import { type Activity, FLUSH } from "../store/activity.ts";
 import { createMark, type KnownDisk, MARK_FILE } from "./marks.ts";
 import {
   type DiskEvent,

@@ -22,13 +22,13 @@ import { SECRET_FILE, writeSecret } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
 import { withoutData } from "../config/data-config.ts";
 import { copyWitnessPolicy, POLICY_FILE } from "../config/witness-config.ts";
-import { markAsBackup } from "../disk/backup-mark.ts";
-import { copyChunks } from "../disk/compact.ts";
-import type { Disk } from "../disk/disk.ts";
-import { JOURNAL_FILE, removeJournal } from "../disk/journal.ts";
 import { type Lock, lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readStream } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
+import { markAsBackup } from "../store/backup-mark.ts";
+import { copyChunks } from "../store/compact.ts";
+import type { Disk } from "../store/disk.ts";
+import { JOURNAL_FILE, removeJournal } from "../store/journal.ts";
 
 const MARK_FILE = "unfinished-backup";
 /** What the databases reserve ahead of what they write. */

@@ -9,7 +9,7 @@ import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { dataRangesIn, isMissing } from "../../store/os/file-system.ts";
 import type { NodeSettings } from "../config/config.ts";
 import { DATA_FOLDERS } from "../config/data-config.ts";
-import { readKnownNow, readMarkNow } from "../data/marks.ts";
+import { readKnownNow, readMarkNow } from "../data-disks/marks.ts";
 
 /** Of one node. Each takes about 400 bytes of memory. */
 const FILES_MAX = 1_000_000;

@@ -29,12 +29,12 @@ import {
 import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
 import { withKeys } from "../config/member-text.ts";
 import { copyWitnessPolicy } from "../config/witness-config.ts";
-import { openDisk } from "../disk/disk.ts";
-import { JOURNAL_FILE, removeJournal } from "../disk/journal.ts";
-import { hasDamage, retireStore, storeFile } from "../disk/store-repair.ts";
 import { lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile, rewriteFile } from "../os/replace-file.ts";
+import { openDisk } from "../store/disk.ts";
+import { JOURNAL_FILE, removeJournal } from "../store/journal.ts";
+import { hasDamage, retireStore, storeFile } from "../store/store-repair.ts";
 import { HOST_PORTS } from "./cluster-folder.ts";
 import { derivedConfig, mustBeFreeFor, portsOn } from "./derived-config.ts";
 import { createStore, type NodeKeys } from "./init.ts";

@@ -12,10 +12,10 @@ import type { Leap } from "../../paxos/leap.ts";
 import { opsOf } from "../../paxos/services/layer.ts";
 import { replicatedOf } from "../../store/versions.ts";
 import { type NodeConfig, votersOf } from "../config/config.ts";
-import { isBackup, unmarkBackup } from "../disk/backup-mark.ts";
-import { birthOf } from "../disk/birth.ts";
-import { type Disk, openDisk } from "../disk/disk.ts";
 import { lockFile } from "../os/lock.ts";
+import { isBackup, unmarkBackup } from "../store/backup-mark.ts";
+import { birthOf } from "../store/birth.ts";
+import { type Disk, openDisk } from "../store/disk.ts";
 
 export type Recovery = AsyncDisposable &
   Omit<PlannedRecovery, "batch" | "version"> & {

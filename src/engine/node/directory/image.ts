@@ -12,11 +12,11 @@ import { openRankedFile } from "../../store/lmdb/ranked-file.ts";
 import { type RankedRows, rankedRowsIn, rankedRowsOf } from "../../store/ranked.ts";
 import { CONFIG_FILE, type NodeSettings, readSettings, votersOf } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
-import { isBackup } from "../disk/backup-mark.ts";
-import { JOURNAL_FILE } from "../disk/journal.ts";
-import { recovered } from "../disk/journal-files.ts";
 import { isLockedNow } from "../os/lock.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readTextNow } from "../os/read-whole.ts";
+import { isBackup } from "../store/backup-mark.ts";
+import { JOURNAL_FILE } from "../store/journal.ts";
+import { recovered } from "../store/journal-files.ts";
 import { CLUSTER_FILE, parseCluster } from "./cluster-folder.ts";
 import { changedSince, listNodeFiles } from "./image-files.ts";
 
