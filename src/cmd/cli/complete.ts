@@ -106,7 +106,7 @@ function splitAtCursor(words: readonly string[]): { before: readonly string[]; c
   };
 }
 
-type Place = {
+type Cursor = {
   readonly before: readonly string[];
   readonly current: string;
   readonly spec: CommandSpec | undefined;
@@ -114,7 +114,7 @@ type Place = {
   readonly shown: readonly CommandSpec[];
 };
 
-function candidatesFor({ before, current, spec, declared, shown }: Place): Completion {
+function candidatesFor({ before, current, spec, declared, shown }: Cursor): Completion {
   if (before.includes("--")) return { candidates: [], files: true };
   const command = spec?.name ?? "";
   const open = optionAwaitingValue(before.at(-1), declared);

@@ -115,7 +115,7 @@ export function planRecovery(
       `${id} is no longer a member; the members are ${stored.members.map((each) => each.id).join(", ")}`,
     );
   const entries = acceptedAbove(snap, last);
-  const draft = new Draft(snap, `recovered by ${id}, disk ${birth.toHex()}`);
+  const draft = new PlannedVersions(snap, `recovered by ${id}, disk ${birth.toHex()}`);
   for (const { version, batch, ops } of entries) draft.add(version, batch, ops);
   const { hash } = draft;
   const map = mapOf(node.founders, draft.rows);
@@ -216,7 +216,7 @@ function removal(view: View, from: NodeId, id: NodeId, version: number): readonl
 }
 
 /** Versions overlaid on a snapshot before any of them is written. */
-export class Draft {
+export class PlannedVersions {
   readonly layer = emptyLayer();
   readonly view: View = { get: (key) => foundIn(this.snap, [this.layer], key), range: () => [] };
   readonly rows: Reads = { get: (key) => this.view.get(key)?.value };

@@ -49,7 +49,12 @@ import { type CaptureRecord, grouped, type PageRun, type RecordOf, runsRecord } 
 
 type PageRuns = RecordOf<"pages">["pages"][number];
 /** Where the data of a block is. */
-type Place = { readonly file: string; readonly at: number; readonly sum: number; stamp: Stamp };
+type BlockLocation = {
+  readonly file: string;
+  readonly at: number;
+  readonly sum: number;
+  stamp: Stamp;
+};
 
 const TRIES = 5;
 /** The page that has the volume's tree (`volume/layers/record.ts`). */
@@ -127,7 +132,7 @@ class MirrorReading {
   private readonly state: MirrorState;
   private position: MirrorState["position"];
   private readonly extents: Map<number, MirrorState["extents"][number]>;
-  private readonly treePlaces = new Map<number, Place>();
+  private readonly treePlaces = new Map<number, BlockLocation>();
 
   constructor(folder: string, state: MirrorState) {
     this.folder = folder;
@@ -243,7 +248,7 @@ class MirrorReading {
     }
   }
 
-  private placeIn(record: Replayed, block: number): Place {
+  private placeIn(record: Replayed, block: number): BlockLocation {
     const { folder, state } = this;
     const { first, count, epoch, seq, offset, slot, body } = record;
     const known = { sum: readU32be(body, (block - first) * SUM_BYTES), stamp: { epoch, seq } };

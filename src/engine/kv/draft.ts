@@ -31,7 +31,7 @@ import {
   valueKey,
 } from "./schema.ts";
 import { covers, type Span } from "./spans.ts";
-import { type Head, isRemoved, newestHead, type Source } from "./stored.ts";
+import { isRemoved, type KeyState, newestHead, type Source } from "./stored.ts";
 
 /** Bytes that one request may read and write. Its batch is stored as one value, of at most 4 MiB. */
 const TOUCHED_BYTES_MAX = 3.5 * 1_024 * 1_024;
@@ -51,7 +51,7 @@ const CHANGE_BYTES = 200;
 const HISTORY_BYTES = 160;
 
 /** What deleting a key adds to a batch, at most. */
-export const deleteBytesOf = ({ key, value }: Head): number =>
+export const deleteBytesOf = ({ key, value }: KeyState): number =>
   KEY_COPY_COUNT * key.length + CHANGE_BYTES + (value?.length ?? 0);
 
 /** The command waits for the next proposal: this one already writes its key, or has no room. */
@@ -121,7 +121,7 @@ export class Draft extends Overlay implements Source {
   }
 
   /** A key that this proposal has not changed. */
-  headBefore(key: Uint8Array): Head | null {
+  headBefore(key: Uint8Array): KeyState | null {
     return newestHead({ view: this.before, state: this.state }, key);
   }
 
@@ -254,7 +254,7 @@ export class Revision {
     return spans.length - 1;
   }
 
-  put(key: Uint8Array, value: Uint8Array, lease: bigint, before: Head | null): void {
+  put(key: Uint8Array, value: Uint8Array, lease: bigint, before: KeyState | null): void {
     const { state } = this.draft;
     const after = {
       createRevision: before?.createRevision ?? this.number,
@@ -286,7 +286,7 @@ export class Revision {
   }
 
   /** The meter has already been charged for a value that `before` holds. */
-  delete(before: Head): void {
+  delete(before: KeyState): void {
     const { key, modRevision } = before;
     this.record({ key, before, after: null }, before);
     this.ops.push({ op: "del", key: replicatedKeys.kv(key) });
@@ -295,7 +295,7 @@ export class Revision {
   }
 
   /** On a nearly full disk no old value is kept, so that a delete frees space. */
-  private record(change: Change, before: Head | null): void {
+  private record(change: Change, before: KeyState | null): void {
     const { key } = change;
     const { state, reign } = this.draft;
     this.changes.set(this.nameOf(key), change);

@@ -20,7 +20,7 @@ import { Meter } from "./range.ts";
 import { leasedKeys } from "./removal.ts";
 import { type Lease, leaseIdIn, leaseRow, rowKeys, TOUCHED_COUNT_MAX } from "./schema.ts";
 import { covers, endOfSpan, isEndless } from "./spans.ts";
-import type { Head, Source } from "./stored.ts";
+import type { KeyState, Source } from "./stored.ts";
 import { tokenOf } from "./tokens.ts";
 
 /** Longer than an election, during which no lease can be renewed. */
@@ -164,7 +164,7 @@ function end(draft: Draft, id: bigint, lease: Lease): boolean {
   const isWhole = revise(draft, (revision) => {
     const meter = mayRemove ? revision.share : revision.meter;
     const countMax = Math.min(revision.deletableCount, lease.isEnding ? SHARE_ROWS : meter.rows);
-    const heads: Head[] = [];
+    const heads: KeyState[] = [];
     let isAll = true;
     let bytes = 0;
     for (const key of leasedKeys(draft, id)) {

@@ -9,7 +9,7 @@ import { KvFault, type Range, type RangeResult } from "./commands.ts";
 import { firstChanges, missing } from "./past.ts";
 import { type Change, NO_BYTES, valueKey } from "./schema.ts";
 import { namesOf, type Span } from "./spans.ts";
-import { type Head, headOf, isRemoved, rowsOf, type Source, withValue } from "./stored.ts";
+import { headOf, isRemoved, type KeyState, rowsOf, type Source, withValue } from "./stored.ts";
 
 /** Limits of an answer that has to be sorted. Values count only if it is sorted by them. */
 const SORTED_COUNT_MAX = 1_000_000;
@@ -55,7 +55,7 @@ export function* inParts<T>(
 export type Reading<T> = Generator<undefined, T, undefined>;
 
 /** The result of a range, before the values are read. */
-export type FoundRange = Omit<RangeResult, "entries"> & { readonly heads: readonly Head[] };
+export type FoundRange = Omit<RangeResult, "entries"> & { readonly heads: readonly KeyState[] };
 
 export const withValues = (source: Source, found: FoundRange): RangeResult => ({
   kind: "range",
@@ -66,7 +66,7 @@ export const withValues = (source: Source, found: FoundRange): RangeResult => ({
 });
 
 /** Charges for the values that have rows of their own, before they are read. */
-export function canAfford(heads: readonly Head[], meter: Meter): boolean {
+export function canAfford(heads: readonly KeyState[], meter: Meter): boolean {
   let bytes = 0;
   for (const { value, valueBytes } of heads) bytes += value === null ? valueBytes : 0;
   if (bytes > 0 && bytes > meter.bytes) return false;
@@ -95,7 +95,7 @@ export function* findRange(
   const at = ask.revision === 0 ? revision : ask.revision;
   if (at > revision) throw new KvFault("future-revision");
   if (at < state.compacted) throw new KvFault("compacted");
-  const add = (head: Head): void => {
+  const add = (head: KeyState): void => {
     const needsValue = ask.target === "value" && head.value === null && !ask.countOnly;
     if (needsValue) meter.spend(0, head.valueBytes);
     found.add(needsValue ? { ...head, value: withValue(source, head).value } : head);
@@ -103,7 +103,7 @@ export function* findRange(
   // Before the revision of a removal, the rows that it has not yet erased are still keys.
   const hidesRemoved = state.removal !== null && (at === revision || at >= state.removal.revision);
   const isSingle = ask.end.length === 0;
-  let current: Head | null = null;
+  let current: KeyState | null = null;
   if (isSingle) {
     const row = view.get(replicatedKeys.kv(ask.key));
     meter.spend(1, row?.value.length ?? 0);
@@ -166,10 +166,10 @@ function* metered<T>(work: Generator<number, T>, meter: Meter): Reading<T> {
   }
 }
 
-const byKey = (a: Head, b: Head): number => compareBytes(a.key, b.key);
-export const bytesOf = ({ key, valueBytes }: Head): number => key.length + valueBytes;
-export const heldBytesOf = ({ key, value }: Head): number => key.length + (value?.length ?? 0);
-const withoutValue = (head: Head, lease = head.lease): Head => ({
+const byKey = (a: KeyState, b: KeyState): number => compareBytes(a.key, b.key);
+export const bytesOf = ({ key, valueBytes }: KeyState): number => key.length + valueBytes;
+export const heldBytesOf = ({ key, value }: KeyState): number => key.length + (value?.length ?? 0);
+const withoutValue = (head: KeyState, lease = head.lease): KeyState => ({
   key: head.key,
   value: NO_BYTES,
   valueBytes: 0,
@@ -187,7 +187,7 @@ export class Matches {
   private readonly isInOrder: boolean;
   /** The limit picks the first keys. As in etcd, it also does if a sort has a target but no order. */
   private readonly isFirstKeys: boolean;
-  private heads: Head[] = [];
+  private heads: KeyState[] = [];
   private listedCount = 0;
   private bytes = 0;
 
@@ -206,7 +206,7 @@ export class Matches {
     return this.ask.limit > 0 && this.listedCount > this.ask.limit;
   }
 
-  add(head: Head): void {
+  add(head: KeyState): void {
     const { filter, limit, countOnly, keysOnly, target } = this.ask;
     const { modRevision: mod, createRevision: create } = head;
     this.count++;
@@ -225,7 +225,7 @@ export class Matches {
   }
 
   /** Removes the heads whose place in the answer is known. */
-  take(): Head[] {
+  take(): KeyState[] {
     return this.isInOrder ? this.heads.splice(0) : [];
   }
 
@@ -240,7 +240,7 @@ export class Matches {
   private sort(): void {
     const { limit, order, target } = this.ask;
     const sign = order === "descend" ? -1 : 1;
-    const byTarget = (a: Head, b: Head): number =>
+    const byTarget = (a: KeyState, b: KeyState): number =>
       target === "key" || target === "value"
         ? compareBytes(a[target] ?? NO_BYTES, b[target] ?? NO_BYTES)
         : a[target] - b[target];

@@ -12,7 +12,7 @@ import { type Draft, deleteBytesOf, KEY_OPS, Revision } from "./draft.ts";
 import { hold, holdOf } from "./history.ts";
 import { NO_BYTES, partRow, type Removal, rowKeys } from "./schema.ts";
 import { covers, type Span } from "./spans.ts";
-import { type Head, headOf, rowsOf, type Source } from "./stored.ts";
+import { headOf, type KeyState, rowsOf, type Source } from "./stored.ts";
 
 /** One step ends at either of these. */
 const STEP_KEYS = 500;
@@ -52,7 +52,7 @@ export function mayStillRemove(source: Source, span: Span): boolean {
 }
 
 /** The keys that are left of the lease, or of the first span. */
-function* headsLeft(source: Source, { lease, spans: [span], from }: Removal): Generator<Head> {
+function* headsLeft(source: Source, { lease, spans: [span], from }: Removal): Generator<KeyState> {
   const { view } = source;
   if (span !== undefined) {
     const rows = rowsOf(span);

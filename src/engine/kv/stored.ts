@@ -33,7 +33,7 @@ export type Source = {
 };
 
 /** The newest state of a key. `value` is null if it has a row of its own, and was not read. */
-export type Head = Meta & {
+export type KeyState = Meta & {
   readonly key: Uint8Array;
   readonly value: Uint8Array | null;
   readonly valueBytes: number;
@@ -61,7 +61,7 @@ function metaOf(view: View, key: Uint8Array, row: Found): Meta {
 }
 
 /** `row` is the key's row under `kv/key/`. */
-export function headOf({ view, state }: Source, key: Uint8Array, row: Found): Head {
+export function headOf({ view, state }: Source, key: Uint8Array, row: Found): KeyState {
   const head = isHead(state, row) ? headRow.decode(row.value) : null;
   const { createRevision, modRevision, version, lease } = head ?? metaOf(view, key, row);
   const value = head === null ? row.value : null;
@@ -77,7 +77,7 @@ export function isRemoved(source: Source, key: Uint8Array, row: Found): boolean 
   return removal.spans.some((span) => covers(span, key));
 }
 
-export function newestHead(source: Source, key: Uint8Array): Head | null {
+export function newestHead(source: Source, key: Uint8Array): KeyState | null {
   const row = source.view.get(replicatedKeys.kv(key));
   return row === null || isRemoved(source, key, row) ? null : headOf(source, key, row);
 }
@@ -91,7 +91,7 @@ export const entryOf = (key: Uint8Array, value: Uint8Array, meta: Meta): Entry =
   lease: meta.lease,
 });
 
-export const withValue = (source: Source, head: Head): Entry =>
+export const withValue = (source: Source, head: KeyState): Entry =>
   head.value === null ? entryAt(source, head.key, head) : entryOf(head.key, head.value, head);
 
 /** A key as `meta` describes it, which must be the newest state or in the retained history. */

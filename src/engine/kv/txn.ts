@@ -21,7 +21,7 @@ import { liveLease } from "./leases.ts";
 import { canAfford, type FoundRange, findRange, Meter, withValues } from "./range.ts";
 import { NO_BYTES, TOUCHED_COUNT_MAX } from "./schema.ts";
 import { keySpan, type Span } from "./spans.ts";
-import { type Head, type Source, withValue } from "./stored.ts";
+import { type KeyState, type Source, withValue } from "./stored.ts";
 
 /** Comparisons may read more than other operations, because their reads are neither stored nor returned. */
 const COMPARED_BYTES_MAX = 16 * 1_024 * 1_024;
@@ -184,13 +184,13 @@ export const wholeRange = ({ key, end }: Span): Range => ({
   filter: null,
 });
 
-function headsIn(span: Span, draft: Draft, meter: Meter): readonly Head[] {
+function headsIn(span: Span, draft: Draft, meter: Meter): readonly KeyState[] {
   const found = findAtOnce(wholeRange(span), draft, meter);
   if (found === null || meter.isSpent) throw tooWide(draft);
   return found.heads;
 }
 
-const ABSENT: Head = {
+const ABSENT: KeyState = {
   key: NO_BYTES,
   value: NO_BYTES,
   valueBytes: 0,

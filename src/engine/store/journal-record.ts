@@ -53,7 +53,11 @@ export function encodeRecord(
   return bytes;
 }
 
-type Head = { readonly sequence: number; readonly isWhole: boolean; readonly body: Uint8Array };
+type FramedRecord = {
+  readonly sequence: number;
+  readonly isWhole: boolean;
+  readonly body: Uint8Array;
+};
 
 /**
  * The record at `at`, or null if there is no complete one or its sequence number is not `wanted`.
@@ -78,7 +82,7 @@ export function decodeRecord(bytes: Uint8Array, at: number, wanted?: number): Jo
  * The sequence number must be in `[from, to)`. It is checked before the CRC, because client data
  * could look like a long record at every offset.
  */
-function headAt(bytes: Uint8Array, at: number, from: number, to: number): Head | null {
+function headAt(bytes: Uint8Array, at: number, from: number, to: number): FramedRecord | null {
   if (at + HEADER_BYTES > bytes.length) return null;
   const head = viewOf(bytes.subarray(at, at + HEADER_BYTES));
   if (head.getUint32(0) !== MAGIC || head.getUint32(4) > WHOLE) return null;

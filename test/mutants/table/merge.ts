@@ -59,7 +59,7 @@ export const mergeMutants: readonly Mutant[] = [
     edits: [
       [
         "log/merge/queue/read",
-        "else if («isSequenced(state, state.lanes[lane] as Lane, lines.hashes, i * 32, reader)»)",
+        "else if («isSequenced(state, state.sources[source] as QueueSource, lines.hashes, i * 32, reader)»)",
         "false",
       ],
       [

@@ -19,7 +19,7 @@ export type Pack = {
   /** Of its blobs. */
   size: number;
 };
-export type Place = { readonly pack: Pack; readonly from: number; readonly to: number };
+export type BlobLocation = { readonly pack: Pack; readonly from: number; readonly to: number };
 
 const asked = new Uint32Array(ID_WORDS);
 const askedBytes = new Uint8Array(asked.buffer);
@@ -64,7 +64,7 @@ export class BlobIndex {
     return new Uint8Array(buffer, byteOffset, ID_BYTES).toHex();
   }
 
-  placeAt(entry: number): Place {
+  placeAt(entry: number): BlobLocation {
     const [number = 0, from = 0, length = 0] = this.entry(entry).subarray(ID_WORDS);
     const pack = this.packs[number];
     invariant(pack !== undefined && entry < this.count, "an entry of the index has its pack");

@@ -227,8 +227,12 @@ function piecesOf(lines: readonly Line[], upTo: number): Uint8Array[] {
 }
 
 /** One watcher's position. Pieces are released once sent, since a watcher may wait for days. */
-type Place = Reach & { readonly unsent: Uint8Array[] };
-const placeAt = ({ upTo, more, pieces }: Told): Place => ({ upTo, more, unsent: [...pieces] });
+type WatchPosition = Reach & { readonly unsent: Uint8Array[] };
+const placeAt = ({ upTo, more, pieces }: Told): WatchPosition => ({
+  upTo,
+  more,
+  unsent: [...pieces],
+});
 
 /**
  * The first page is read before the response starts, so an error there becomes the HTTP status. A
@@ -262,7 +266,7 @@ async function* counted(
 async function* linesFrom(
   store: AppliedStore,
   prefix: Uint8Array,
-  first: Place,
+  first: WatchPosition,
   signal: AbortSignal,
   admit: () => void,
 ): AsyncGenerator<Uint8Array> {

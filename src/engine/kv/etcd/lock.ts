@@ -17,7 +17,7 @@ const NO_PUT = 0;
 const NEWEST = { sort_order: 2, sort_target: 2, limit: 1 };
 
 /** The first place in a queue. `created` is the revision that created its key. */
-export type Place = {
+export type QueueFront = {
   readonly header: unknown;
   readonly key: Uint8Array;
   readonly lease: bigint;
@@ -32,7 +32,7 @@ const read = (range: Message): Message => ({
 });
 
 /** Joins the queue with the request's `name`, `lease` and `value`, and waits to be its first. */
-export async function awaitTurn(request: Message, delegate: Delegate): Promise<Place> {
+export async function awaitTurn(request: Message, delegate: Delegate): Promise<QueueFront> {
   const txn = async (...success: Message[]) => {
     const answer = await delegate.call("txn", { success });
     const responses = answer["responses"] as { response_range?: { kvs: Message[] } }[];
@@ -48,7 +48,7 @@ export async function awaitTurn(request: Message, delegate: Delegate): Promise<P
   const modified = numberOf(own["mod_revision"]);
   const older = { range_end: queue.end, max_create_revision: created - 1, ...NEWEST };
   let isWaiting = created === modified;
-  const awaitFirstPlace = async (): Promise<Place> => {
+  const awaitFirstPlace = async (): Promise<QueueFront> => {
     for (;;) {
       const { answer, rows } = await txn(read({ key }), read({ key: queue.key, ...older }));
       if (numberOf(rows[0]?.["create_revision"]) !== created)

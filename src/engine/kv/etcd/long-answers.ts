@@ -37,7 +37,7 @@ import {
 import { leasedKeys } from "../removal.ts";
 import { NO_BYTES, rowKeys, stateOf } from "../schema.ts";
 import { covers, keySpan, type Span } from "../spans.ts";
-import { type Head, rowsOf, type Source, valueAt } from "../stored.ts";
+import { type KeyState, rowsOf, type Source, valueAt } from "../stored.ts";
 import { type Caller, mayUse } from "../tokens.ts";
 import { wholeRange } from "../txn.ts";
 import { asField, COMMA, type Form, fieldBytes, framed, varintBytes } from "./pieces.ts";
@@ -114,7 +114,7 @@ function* measure<Item, Result>(
 const numberBytes = (value: number | bigint): number =>
   value === 0 || value === 0n ? 0 : 1 + varintBytes(value);
 
-const keyValueBytes = (head: Head): number =>
+const keyValueBytes = (head: KeyState): number =>
   fieldBytes(
     fieldBytes(head.key.length) +
       (head.valueBytes === 0 ? 0 : fieldBytes(head.valueBytes)) +
@@ -125,14 +125,14 @@ const keyValueBytes = (head: Head): number =>
   );
 
 /** Values are stored in the order of their revisions. Read in that order, they share pages. */
-function* keyValuesOf(source: Source, heads: readonly Head[]): Steps<KeyValue[]> {
+function* keyValuesOf(source: Source, heads: readonly KeyState[]): Steps<KeyValue[]> {
   const kvs: KeyValue[] = new Array(heads.length);
   const revisions = heads.map(({ modRevision }) => modRevision);
   const places = revisions.map((_, at) => at);
   places.sort((a, b) => (revisions[a] as number) - (revisions[b] as number));
   for (let count = 0; count < places.length; ) {
     const at = places[count] as number;
-    const head = heads[at] as Head;
+    const head = heads[at] as KeyState;
     kvs[at] = keyValueOf(head, head.value ?? valueAt(source, head.key, head.modRevision));
     if (++count % STEP_ROWS === 0) yield;
   }
@@ -151,7 +151,7 @@ function keysOf(
   finding: Finding,
   method: Method,
   list: string,
-): Lister<Head, Page> {
+): Lister<KeyState, Page> {
   return {
     *find() {
       const found = new Matches(range);

@@ -58,7 +58,7 @@ export type PolicyVerdict = {
   readonly times: ReadonlyMap<Vkey, number>;
 };
 
-type Draft = {
+type ParsedSoFar = {
   logs: PolicyLog[];
   named: Map<string, PolicyMember>;
   used: Set<string>;
@@ -93,7 +93,7 @@ export const policyText = (bytes: Uint8Array): string =>
 
 /** Throws LOG_ENCODING with the line. */
 export function parsePolicy(text: string): Policy {
-  const draft: Draft = {
+  const draft: ParsedSoFar = {
     logs: [],
     named: new Map(),
     used: new Set(),
@@ -131,7 +131,7 @@ export function parsePolicy(text: string): Policy {
   return { logs: draft.logs, witnesses, named, quorum: draft.quorum, skipped: draft.skipped };
 }
 
-function readLine(draft: Draft, keyword: string, words: readonly string[]): void {
+function readLine(draft: ParsedSoFar, keyword: string, words: readonly string[]): void {
   switch (keyword) {
     case "log":
       readLog(draft, words);
@@ -150,13 +150,13 @@ function readLine(draft: Draft, keyword: string, words: readonly string[]): void
   }
 }
 
-function readLog(draft: Draft, [vkeyText, url, ...more]: readonly string[]): void {
+function readLog(draft: ParsedSoFar, [vkeyText, url, ...more]: readonly string[]): void {
   if (vkeyText === undefined || more.length > 0) throw wrong("expected log VKEY [URL]");
   const vkey = takeKey(draft, "log", vkeyText);
   if (vkey !== null) draft.logs.push({ vkey, url: url ?? null });
 }
 
-function readWitness(draft: Draft, [name, vkeyText, url, ...more]: readonly string[]): void {
+function readWitness(draft: ParsedSoFar, [name, vkeyText, url, ...more]: readonly string[]): void {
   if (name === undefined || vkeyText === undefined || more.length > 0)
     throw wrong("expected witness NAME VKEY [URL]");
   define(draft, {
@@ -167,7 +167,7 @@ function readWitness(draft: Draft, [name, vkeyText, url, ...more]: readonly stri
   });
 }
 
-function readGroup(draft: Draft, [name, rule, ...names]: readonly string[]): void {
+function readGroup(draft: ParsedSoFar, [name, rule, ...names]: readonly string[]): void {
   if (name === undefined || rule === undefined || names.length === 0)
     throw wrong("expected group NAME all|any|K MEMBER…");
   const threshold =
@@ -183,14 +183,14 @@ function readGroup(draft: Draft, [name, rule, ...names]: readonly string[]): voi
   define(draft, { kind: "group", name, threshold, members });
 }
 
-function readQuorum(draft: Draft, [name, ...more]: readonly string[]): void {
+function readQuorum(draft: ParsedSoFar, [name, ...more]: readonly string[]): void {
   if (name === undefined || more.length > 0) throw wrong("expected quorum NAME or quorum none");
   if (draft.quorum !== undefined) throw wrong("a second quorum line");
   draft.quorum = name === NONE ? null : defined(draft, name);
 }
 
 /** Parses a key, which must be new among lines of this kind. Null if its type is unknown. */
-function takeKey(draft: Draft, kind: "log" | "witness", text: string): Vkey | null {
+function takeKey(draft: ParsedSoFar, kind: "log" | "witness", text: string): Vkey | null {
   const { name, type, publicKey } = splitVkey(text);
   const slot = `${kind} ${toHex(publicKey)}`;
   if (draft.keys.has(slot)) throw wrong(`the public key of ${name} is listed a second time`);
@@ -204,14 +204,14 @@ function takeKey(draft: Draft, kind: "log" | "witness", text: string): Vkey | nu
   return parseVkey(text);
 }
 
-function define(draft: Draft, member: PolicyMember): void {
+function define(draft: ParsedSoFar, member: PolicyMember): void {
   if (member.name === NONE || draft.named.has(member.name))
     throw wrong(`the name ${member.name} is taken`);
   if (draft.named.size >= NAMES_MAX) throw wrong(`more than ${NAMES_MAX} witnesses and groups`);
   draft.named.set(member.name, member);
 }
 
-function defined(draft: Draft, name: string): PolicyMember {
+function defined(draft: ParsedSoFar, name: string): PolicyMember {
   const member = draft.named.get(name);
   if (member === undefined) throw wrong(`${name} is not defined above this line`);
   return member;

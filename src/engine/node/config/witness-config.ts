@@ -21,8 +21,8 @@ import type { NodeConfig } from "./config.ts";
 /** For a copy whose original has no place in the node's directory. */
 export const POLICY_FILE = "witness.policy";
 
-type Place = Pick<NodeConfig, "dir" | "witnessPolicy">;
-type Holder = Place & Pick<NodeConfig, "merge">;
+type PolicyOwner = Pick<NodeConfig, "dir" | "witnessPolicy">;
+type Holder = PolicyOwner & Pick<NodeConfig, "merge">;
 
 function policyBytes(dir: string, path: string): Uint8Array {
   using file = openAsOwner(dir, path);
@@ -55,7 +55,7 @@ export function mustBeAbleToAsk(node: Holder, needsWitnesses: boolean): void {
 }
 
 /** The file's bytes. Null if there is none, or it cannot be read. */
-export function witnessPolicyBytes({ dir, witnessPolicy: path }: Place): Uint8Array | null {
+export function witnessPolicyBytes({ dir, witnessPolicy: path }: PolicyOwner): Uint8Array | null {
   try {
     return path === null ? null : policyBytes(dir, path);
   } catch {
@@ -64,7 +64,7 @@ export function witnessPolicyBytes({ dir, witnessPolicy: path }: Place): Uint8Ar
 }
 
 /** Copies the file into another node's directory or a backup, to where the same setting finds it. */
-export async function copyWitnessPolicy(from: Place, to: string): Promise<void> {
+export async function copyWitnessPolicy(from: PolicyOwner, to: string): Promise<void> {
   const bytes = witnessPolicyBytes(from);
   if (bytes === null || from.witnessPolicy === null) return;
   const within = relative(from.dir, from.witnessPolicy);

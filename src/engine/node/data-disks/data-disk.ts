@@ -20,10 +20,10 @@ import {
   type Use,
 } from "./phase.ts";
 import {
+  type DiskLocation,
   draftsIn,
   holdsData,
   look,
-  type Place,
   PROBE_FILE,
   probe,
   refusalOf,
@@ -41,14 +41,14 @@ export type DiskOwner = {
   readonly node: string;
   /** Another disk of the node that has the same mark or folder, and comes before this one. */
   twinOf(disk: NodeDisk): NodeDisk | undefined;
-  isStalled(place: Place): boolean;
+  isStalled(place: DiskLocation): boolean;
   newKey(): number;
 };
 
 const STALLED: Trouble = { state: "stalled", reason: "calls on its files do not finish" };
 
 export class NodeDisk {
-  readonly place: Place;
+  readonly place: DiskLocation;
   readonly slot: number;
   /** Only `apply` changes it. */
   phase: DiskPhase = { name: "unchecked", isListed: true };
@@ -63,7 +63,7 @@ export class NodeDisk {
 
   constructor(
     owner: DiskOwner,
-    place: Place,
+    place: DiskLocation,
     { slot, known, activity }: Pick<NodeDisk, "slot" | "known"> & { activity: Activity },
   ) {
     this.owner = owner;

@@ -19,7 +19,7 @@ import { pause } from "../os/pause.ts";
 import { Activity, type Counts } from "../store/activity.ts";
 import { type DiskOwner, NodeDisk } from "./data-disk.ts";
 import { type KnownDisk, readKnown, writeKnown } from "./marks.ts";
-import type { Place } from "./sight.ts";
+import type { DiskLocation } from "./sight.ts";
 
 const CHECK_MS = 1_000;
 /** A start, and an operator's request, wait this long for a disk to answer. */
@@ -31,16 +31,22 @@ type Node = Pick<NodeSettings, "dir" | "clusterId"> & {
   readonly self: { readonly name: string };
 };
 
-const ownPlace = (nodeDir: string, folder: DataFolder): Place => ({
+const ownPlace = (nodeDir: string, folder: DataFolder): DiskLocation => ({
   dir: join(nodeDir, folder),
   base: nodeDir,
   folders: [folder],
   isOwn: true,
 });
-const dataPlace = (dir: string): Place => ({ dir, base: dir, folders: DATA_FOLDERS, isOwn: false });
+const dataPlace = (dir: string): DiskLocation => ({
+  dir,
+  base: dir,
+  folders: DATA_FOLDERS,
+  isOwn: false,
+});
 
 /** What `StallWatch` calls it. */
-const labelOf = ({ isOwn, folders, dir }: Place): string => (isOwn ? (folders[0] as string) : dir);
+const labelOf = ({ isOwn, folders, dir }: DiskLocation): string =>
+  isOwn ? (folders[0] as string) : dir;
 
 export class DataDisks {
   /** As `S3Ports.diskChanges`. */
@@ -202,7 +208,7 @@ export class DataDisks {
     return this.disks.filter(({ isGivenUp }) => !isGivenUp);
   }
 
-  private inUse(folder: DataFolder): (Omit<DiskUse, "counts"> & { place: Place })[] {
+  private inUse(folder: DataFolder): (Omit<DiskUse, "counts"> & { place: DiskLocation })[] {
     return this.disks.flatMap(({ place, use, slot, sight, isListed, takesNew, markPath }) => {
       if (use === null || sight === null || !place.folders.includes(folder)) return [];
       const where = { place, name: place.dir, base: place.base, slot, device: sight.device };
@@ -230,7 +236,7 @@ export class DataDisks {
     };
   }
 
-  private add(place: Place, known: KnownDisk | null): void {
+  private add(place: DiskLocation, known: KnownDisk | null): void {
     let slot = place.isOwn ? 0 : 1;
     while (slot > 0 && slot < DISK_SLOTS - 1 && this.disks.some((disk) => disk.slot === slot))
       slot++;
@@ -238,7 +244,7 @@ export class DataDisks {
     this.disks = [...this.disks, new NodeDisk(this.owner, place, { slot, known, activity })];
   }
 
-  private countsOf(thread: string, place: Place): Counts {
+  private countsOf(thread: string, place: DiskLocation): Counts {
     const label = labelOf(place);
     return this.counts.getOrInsertComputed(`${thread} ${label}`, () =>
       this.stalls.countsFor(label),

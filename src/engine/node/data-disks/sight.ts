@@ -23,7 +23,7 @@ import { type KnownDisk, type Mark, readMark } from "./marks.ts";
 export const PROBE_FILE = ".cairn-probe";
 
 /** A directory of `[data] dirs`, or the node's own `chunks/` or `volumes/`. */
-export type Place = {
+export type DiskLocation = {
   readonly dir: string;
   /** The directory that has `folders`. */
   readonly base: string;
@@ -59,7 +59,7 @@ const namesIn = async (path: string): Promise<string[]> =>
   (await readdir(path).catch(unlessMissing)) ?? [];
 
 /** Throws what the system does. */
-export async function look(nodeDir: string, place: Place, isKnown: boolean): Promise<Sight> {
+export async function look(nodeDir: string, place: DiskLocation, isKnown: boolean): Promise<Sight> {
   const { dir, isOwn } = place;
   const [node, found] = await Promise.all([stat(nodeDir), stat(dir).catch(unlessMissing)]);
   const exists = found?.isDirectory() === true;
@@ -85,7 +85,7 @@ export async function look(nodeDir: string, place: Place, isKnown: boolean): Pro
 }
 
 async function lookAtFolders(
-  { base, folders }: Place,
+  { base, folders }: DiskLocation,
   readsMarks: boolean,
 ): Promise<Pick<Sight, "innerMarks" | "folderIds" | "brokenLink">> {
   const innerMarks: Mark[] = [];
@@ -105,13 +105,13 @@ async function lookAtFolders(
 const damaged = (error: unknown): "damaged" | Promise<never> =>
   error instanceof EngineError ? "damaged" : Promise.reject(error);
 
-async function contentOf(place: Place): Promise<Sight["content"]> {
+async function contentOf(place: DiskLocation): Promise<Sight["content"]> {
   if ((await namesIn(place.dir)).includes(CONFIG_FILE)) return "node";
   return (await holdsData(place)) ? "data" : null;
 }
 
 /** Whether it has a mirror, a chunk, or the draft of one. Other programs' files do not count. */
-export async function holdsData(place: Place): Promise<boolean> {
+export async function holdsData(place: DiskLocation): Promise<boolean> {
   const { base, folders } = place;
   const mirrors = folders.includes("volumes") ? await namesIn(join(base, "volumes")) : [];
   for (const name of mirrors.filter((each) => VOLUME_NAME.test(each)))
@@ -136,14 +136,14 @@ async function mayBeMirror(path: string): Promise<boolean> {
 }
 
 /** The paths of the chunks that are not sealed. */
-export async function draftsIn({ base, folders }: Place): Promise<string[]> {
+export async function draftsIn({ base, folders }: DiskLocation): Promise<string[]> {
   const drafts = join(base, "chunks", DRAFTS_FOLDER);
   const names = folders.includes("chunks") ? await namesIn(drafts) : [];
   return names.filter(isDraftName).map((name) => join(drafts, name));
 }
 
 /** Shows a disk that fails or stalls while nothing else writes to it. Throws what the system does. */
-export async function probe({ dir }: Place): Promise<void> {
+export async function probe({ dir }: DiskLocation): Promise<void> {
   const { O_WRONLY, O_CREAT, O_NOFOLLOW } = constants;
   await using file = await open(join(dir, PROBE_FILE), O_WRONLY | O_CREAT | O_NOFOLLOW, 0o600);
   await file.write("\n", 0);

@@ -4,7 +4,12 @@
  */
 
 import { join } from "node:path";
-import { Draft, mapOf, type PlannedRecovery, planRecovery } from "../../assembly/recovery.ts";
+import {
+  mapOf,
+  type PlannedRecovery,
+  PlannedVersions,
+  planRecovery,
+} from "../../assembly/recovery.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { configMap, putMap } from "../../paxos/cluster-map.ts";
 import { PUT_FINALIZED } from "../../paxos/finalized.ts";
@@ -92,7 +97,7 @@ export function afterRestore(
   snap: Snapshot,
   changes: readonly Op[],
 ): Leap & { readonly batch: readonly Op[] } {
-  const draft = new Draft(snap, `restored as cluster ${node.clusterId.toHex()}`);
+  const draft = new PlannedVersions(snap, `restored as cluster ${node.clusterId.toHex()}`);
   const map = configMap(votersOf(node));
   const leap = draft.leap(Date.now(), (version) => [
     putMap({ ...map, version }),

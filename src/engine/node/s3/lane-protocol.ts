@@ -35,7 +35,7 @@ export function resultOf<T>(outcome: Outcome<T>): T {
 }
 
 /** As JSON, which costs a third of what the runtime's copy of an object does. */
-export type Head = readonly [
+export type PackedRequestHead = readonly [
   method: string,
   target: string,
   address: string,

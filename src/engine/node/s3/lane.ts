@@ -24,7 +24,12 @@ import type { Mail } from "../lane/mail.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
 import { random } from "../os/random.ts";
 import type { ClientRequest, ClientResponse, S3Handler } from "./connection.ts";
-import { type Head, outcomeOf, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
+import {
+  outcomeOf,
+  type PackedRequestHead,
+  type S3OfLane,
+  type S3OfMain,
+} from "./lane-protocol.ts";
 import { S3Servers } from "./server.ts";
 
 /** After this many small requests in a row, a plain connection returns to the main thread. */
@@ -154,7 +159,7 @@ export class S3Lane {
     const { request } = open;
     const { method, target, address, isSecure, headers } = request;
     const id = ++this.lastRequest;
-    const head: Head = [method, target, address, isSecure, [...headers]];
+    const head: PackedRequestHead = [method, target, address, isSecure, [...headers]];
     this.open.set(id, open);
     request.onGone = () => this.open.has(id) && this.main.tell("gone", id);
     this.main.tell("request", id, JSON.stringify(head), request.peekArrived());

@@ -16,7 +16,7 @@ import type { Lane, Lanes } from "../lane/lanes.ts";
 import type { MovedClient } from "../lane/port.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import type { ClientRequest, S3Handler } from "./connection.ts";
-import { type Head, resultOf, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
+import { type PackedRequestHead, resultOf, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
 import { type S3Client, S3Servers } from "./server.ts";
 
 /** A lane that waits for a stalled disk closes no client. */
@@ -162,7 +162,7 @@ class JoinedLane {
     this.hooks = hooks;
     this.pipe = lane.mail.pipe("s3");
     this.pipe.serve<S3OfMain>({
-      request: (id, head, body) => this.answer(id, JSON.parse(head) as Head, body),
+      request: (id, head, body) => this.answer(id, JSON.parse(head) as PackedRequestHead, body),
       gone: (id) => {
         const open = this.open.get(id);
         if (open !== undefined) open.isGone = true;
@@ -185,7 +185,7 @@ class JoinedLane {
 
   private async answer(
     id: number,
-    [method, target, address, isSecure, headers]: Head,
+    [method, target, address, isSecure, headers]: PackedRequestHead,
     arrived: Uint8Array | null,
   ): Promise<void> {
     const { pipe } = this;

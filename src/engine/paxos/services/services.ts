@@ -23,7 +23,7 @@ import { overlaid, type View } from "./view.ts";
 export type Effected = { readonly ops: readonly Op[]; readonly outcome: Answer };
 
 /** A command's position in its proposal, and the leader's wall clock when it was evaluated. */
-export type Place = {
+export type CommandPosition = {
   readonly index: number;
   readonly timeMs: number;
   /** No command before it has written anything, so the version may never exist. */
@@ -65,7 +65,7 @@ export type Service = {
   /** Whether a command must be proposed alone, with nothing else in flight. */
   isAlone(body: Request): boolean;
   /** Evaluates a command on the state before `version`. None of its rows has been written since. */
-  evaluate(command: Command, view: View, version: number, place: Place): Effected;
+  evaluate(command: Command, view: View, version: number, place: CommandPosition): Effected;
   /**
    * Its commands see the writes of its earlier commands in the same proposal. They never wait for
    * a row, and `keysOf` only has to tell writes from reads.

@@ -8,7 +8,7 @@ import type { DataDisk, Disks } from "../../host/disks.ts";
 import type { Task } from "../../host/task.ts";
 import type { ChunkId } from "../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "./blocks.ts";
-import { type ChunkPorts, chunkPath, DiskChunks, type Draft } from "./chunks.ts";
+import { type ChunkDraft, type ChunkPorts, chunkPath, DiskChunks } from "./chunks.ts";
 import { diskFull, ROOMY_BYTES } from "./room.ts";
 import { SpareBlocks } from "./spare-blocks.ts";
 
@@ -48,7 +48,7 @@ export class ChunkDisks {
   }
 
   /** `bytes` is the chunk's size on disk, if that is known. Throws CHUNK_FULL. */
-  stage(id: ChunkId, bytes = 0): Draft {
+  stage(id: ChunkId, bytes = 0): ChunkDraft {
     const order = this.orderOf(id);
     const withRoom = (wanted: number): ChunkDisk | undefined =>
       order.find(({ disk, chunks }) => disk.takesNew && (wanted === 0 || chunks.room.has(wanted)));

@@ -116,8 +116,8 @@ export class DiskChunks {
     this.ports.files.remove(`${DAMAGED_FOLDER}/${id}`);
   }
 
-  stage(id: ChunkId): Draft {
-    return new Draft(this, id, `${DRAFTS_FOLDER}/${id}.${++this.draftCount}${this.suffix}`);
+  stage(id: ChunkId): ChunkDraft {
+    return new ChunkDraft(this, id, `${DRAFTS_FOLDER}/${id}.${++this.draftCount}${this.suffix}`);
   }
 
   /** Null if this node has no such block, or cannot read it. Throws UNAVAILABLE if that may pass. */
@@ -171,7 +171,7 @@ export class DiskChunks {
 }
 
 /** A chunk that is being written. Nobody can read it before it is sealed. */
-export class Draft implements Seal {
+export class ChunkDraft implements Seal {
   readonly chunks: DiskChunks;
   private readonly id: ChunkId;
   private readonly path: string;

@@ -22,7 +22,7 @@ import {
   storedBytesOf,
 } from "./blocks.ts";
 import { ChunkDisks } from "./chunk-disks.ts";
-import type { DiskChunks, Draft } from "./chunks.ts";
+import type { ChunkDraft, DiskChunks } from "./chunks.ts";
 import { Mover } from "./mover.ts";
 import type { Router, S3Settings } from "./ports.ts";
 import { readBlock } from "./reader.ts";
@@ -59,7 +59,7 @@ export type ChunksOfMain = Router & {
 
 export type ChunksOfLane = ReturnType<ChunkLane["functions"]>;
 
-type Staging = { readonly file: Draft; readonly written: Set<number> };
+type Staging = { readonly file: ChunkDraft; readonly written: Set<number> };
 
 export class ChunkLane {
   readonly chunks: ChunkDisks;

@@ -33,7 +33,7 @@ export type Item<In, Ans> =
       readonly armed: number;
       readonly cause: number;
     }
-  | { readonly kind: "flush"; readonly process: number; readonly lane: Lane }
+  | { readonly kind: "flush"; readonly process: number; readonly queue: WriteQueue }
   | {
       readonly kind: "lost";
       readonly process: number;
@@ -41,9 +41,9 @@ export type Item<In, Ans> =
       readonly cause: number;
     };
 
-/** Writes of one lane wait for each other (duty 3): those of `accepts`, and all others. */
-export type Lane = "accepts" | "store";
-export const LANES: readonly Lane[] = ["accepts", "store"];
+/** Writes of one queue wait for each other (duty 3): those of `accepts`, and all others. */
+export type WriteQueue = "accepts" | "store";
+export const WRITE_QUEUES: readonly WriteQueue[] = ["accepts", "store"];
 
 /** A write on its way to disk, and the effects of its step that wait for it (duty 2). */
 export type PendingWrite<Send, Reply> = {
@@ -51,7 +51,7 @@ export type PendingWrite<Send, Reply> = {
   /** Number of the step that asked for it, within its process. */
   readonly step: number;
   readonly cause: number;
-  readonly lane: Lane;
+  readonly queue: WriteQueue;
   readonly flushes: readonly Flush[];
   /** Flushes `[0, next)` are on disk. */
   next: number;
@@ -97,10 +97,10 @@ export type Process<In, Ans, Send, Reply> = {
   readonly core: Core<In, Ans, Send, Reply>;
   /** Armed timers by name. `armed` distinguishes a timer from the one that it replaced. */
   readonly timers: Map<string, { readonly armed: number; readonly atMs: number }>;
-  /** In request order. The first of each lane is in progress. */
+  /** In request order. The first of each queue is in progress. */
   readonly writes: PendingWrite<Send, Reply>[];
-  /** Lanes that have a flush on the agenda. */
-  readonly flushing: Set<Lane>;
+  /** Queues that have a flush on the agenda. */
+  readonly flushing: Set<WriteQueue>;
   /** Requests that were not answered yet, by id. */
   readonly requests: Map<number, Caller<Reply>>;
   lastRequestId: number;

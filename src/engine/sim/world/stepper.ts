@@ -105,7 +105,7 @@ export class Stepper<In, Ans, Send, Reply> {
           ticket: effect.ticket,
           step: process.stepCount,
           cause: this.host.trace.causes.current,
-          lane: effect.db === "accepts" ? "accepts" : "store",
+          queue: effect.db === "accepts" ? "accepts" : "store",
           flushes: flushesOf(effect),
           next: 0,
           waiting: [],

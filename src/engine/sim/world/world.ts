@@ -27,10 +27,10 @@ import {
   type Item,
   type Keep,
   kindOf,
-  type Lane,
   labelOf,
   type Process,
   type ProcessEnd,
+  type WriteQueue,
 } from "./process.ts";
 import { asked, Stepper } from "./stepper.ts";
 import { Trace } from "./trace.ts";
@@ -152,7 +152,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     const collections = {
       timers: new Map(),
       writes: [],
-      flushing: new Set<Lane>(),
+      flushing: new Set<WriteQueue>(),
       requests: new Map(),
       links: new Set<NodeId>(),
     };
@@ -391,7 +391,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
         this.stepper.deliver(process, { kind: "timer", timer: item.timer });
         return;
       case "flush":
-        this.writes.flush(process, item.lane);
+        this.writes.flush(process, item.queue);
         return;
       case "lost":
         this.trace.lead(`${labelOf(process)}: lost the link to ${item.peer}`);

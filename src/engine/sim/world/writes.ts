@@ -1,6 +1,6 @@
 /**
  * Performs the writes of simulated processes on their node's shared disk (duties 2, 3, 4 and 9).
- * Within a lane, writes run in the order requested, one flush at a time. Each flush is a crash
+ * Within a queue, writes run in the order requested, one flush at a time. Each flush is a crash
  * boundary.
  */
 import type { Effect, Happening } from "../../base/effects.ts";
@@ -14,12 +14,12 @@ import {
   type BoundaryKind,
   type Item,
   type Keep,
-  LANES,
-  type Lane,
   labelOf,
   type PendingWrite,
   type Process,
   type SimNode,
+  WRITE_QUEUES,
+  type WriteQueue,
 } from "./process.ts";
 import type { Trace } from "./trace.ts";
 
@@ -65,33 +65,33 @@ export class Writes<In, Ans, Send, Reply> {
     this.schedule(process);
   }
 
-  /** Puts the next flush of each lane on the agenda, where there is one and none is there yet. */
+  /** Puts the next flush of each queue on the agenda, where there is one and none is there yet. */
   schedule(process: Process<In, Ans, Send, Reply>): void {
     if (process.writes.length === 0 || this.host.node(process.node).faults.paused) return;
     const [min, max] = this.flushMs;
-    for (const lane of LANES) {
-      if (process.flushing.has(lane) || underWay(process, lane) === undefined) continue;
-      process.flushing.add(lane);
+    for (const queue of WRITE_QUEUES) {
+      if (process.flushing.has(queue) || underWay(process, queue) === undefined) continue;
+      process.flushing.add(queue);
       this.host.agenda.push(min === max ? min : min + nextBelow(this.host.dice, max - min + 1), {
         kind: "flush",
         process: process.id,
-        lane,
+        queue,
       });
     }
   }
 
   /**
-   * Performs one flush of a lane's first write. After its last flush, runs the waiting effects and
+   * Performs one flush of a queue's first write. After its last flush, runs the waiting effects and
    * then delivers `stored`.
    */
-  flush(process: Process<In, Ans, Send, Reply>, lane: Lane): void {
-    process.flushing.delete(lane);
+  flush(process: Process<In, Ans, Send, Reply>, queue: WriteQueue): void {
+    process.flushing.delete(queue);
     const { faults } = this.host.node(process.node);
-    const write = underWay(process, lane);
+    const write = underWay(process, queue);
     invariant(write !== undefined, "a flush is scheduled for a write");
     if (faults.paused) return;
     this.host.trace.causes.current = write.cause;
-    const isFull = faults.full === true || (faults.full === "store" && lane === "store");
+    const isFull = faults.full === true || (faults.full === "store" && queue === "store");
     if (write.next === 0 && (isFull || faults.fullNext > 0)) {
       if (!isFull) faults.fullNext--;
       this.refuseForSpace(process, write);
@@ -105,8 +105,8 @@ export class Writes<In, Ans, Send, Reply> {
 
   /** On a crash, keeps as much of the flushes in progress as `keep` says. */
   abandon(process: Process<In, Ans, Send, Reply>, keep: Keep): void {
-    for (const lane of LANES) {
-      const write = underWay(process, lane);
+    for (const queue of WRITE_QUEUES) {
+      const write = underWay(process, queue);
       const flush = write?.flushes[write.next];
       if (flush !== undefined) this.keepPart(this.host.node(process.node), flush, keep);
     }
@@ -175,12 +175,12 @@ export class Writes<In, Ans, Send, Reply> {
   }
 }
 
-/** A lane's first write, unless an earlier one of the same step is still on its way in the other lane. */
+/** A queue's first write, unless an earlier one of the same step is still on its way in the other queue. */
 function underWay<In, Ans, Send, Reply>(
   { writes }: Process<In, Ans, Send, Reply>,
-  lane: Lane,
+  queue: WriteQueue,
 ): PendingWrite<Send, Reply> | undefined {
-  const first = writes.find((write) => write.lane === lane);
+  const first = writes.find((write) => write.queue === queue);
   return first === undefined || writes.find(({ step }) => step === first.step) !== first
     ? undefined
     : first;

@@ -232,7 +232,7 @@ const startOf = (from?: Uint8Array): Uint8Array =>
   from === undefined || from.length === 0 ? LEAST_KEY : from;
 
 /** Where the rows of one database are found. */
-export type Place = TreePlace &
+export type Database = TreePlace &
   Named & {
     /** It keeps its pages from one snapshot to the next, if they share a transaction. */
     missCursor: TreeCursor | null;
@@ -249,9 +249,9 @@ const isTrim = (op: Op | undefined): boolean =>
 /** One database as of a read transaction. `onClose` is called once. */
 export class LmdbSnapshot extends TreeSnapshot {
   readonly db: Native;
-  declare protected readonly place: Place;
+  declare protected readonly place: Database;
   private readonly transaction: ReadTransaction;
-  constructor(place: Place, transaction: ReadTransaction, onClose: () => void) {
+  constructor(place: Database, transaction: ReadTransaction, onClose: () => void) {
     super(place, onClose);
     this.db = place.db;
     this.transaction = transaction;

@@ -21,10 +21,10 @@ import { OpenLock } from "./lock.ts";
 import { mustBeOpenable } from "./open.ts";
 import { PageFile } from "./pages.ts";
 import {
+  type Database,
   LmdbSnapshot,
   type Native,
   type NativeRoot,
-  type Place,
   pageFailure,
   type ReadTransaction,
   rawBytes,
@@ -165,7 +165,7 @@ class LmdbEnvironment<Name extends string> {
   private readonly lock: OpenLock;
   private readonly root: NativeRoot;
   private readonly names: readonly Name[];
-  private readonly places = new Map<Name, Place>();
+  private readonly places = new Map<Name, Database>();
   private readonly pageFile: PageFile;
   private readonly readers: Readers;
   private readonly committer: Committer;
@@ -287,7 +287,7 @@ class LmdbEnvironment<Name extends string> {
     });
   }
 
-  private place(name: Name): Place {
+  private place(name: Name): Database {
     const place = this.places.get(name);
     invariant(place !== undefined, `${this.dir} has a database ${name}`);
     return place;

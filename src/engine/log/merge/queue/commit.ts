@@ -26,7 +26,7 @@ import { emptyTable, type HashTable, pickHashes, tableAdd, tableHashes } from ".
 import { putEdge, readEdge } from "../records.ts";
 import { readQueueLines } from "./file.ts";
 import { ORDER_LINE_BYTES, orderFile, orderLines } from "./order-file.ts";
-import type { Batch, HeldLine, Lane, QueueEffect, QueueState, Slice } from "./state.ts";
+import type { Batch, HeldLine, QueueEffect, QueueSource, QueueState, Slice } from "./state.ts";
 
 /**
  * The write for a batch whose entries have all arrived or been left out. Empty if it adds nothing
@@ -132,7 +132,7 @@ function tableOf(hashes: Uint8Array): HashTable {
 }
 
 /**
- * Advances each lane's cursor over its lines in this batch that are sequenced, duplicate or held.
+ * Advances each source's cursor over its lines in this batch that are sequenced, duplicate or held.
  * If every entry arrived, that is all of them.
  */
 function moveCursors(
@@ -143,38 +143,38 @@ function moveCursors(
   effects: QueueEffect[],
 ): Op[] {
   const ops: Op[] = [];
-  state.lanes.forEach((lane, at) => {
-    const slices = batch.slices.filter((slice) => slice.lane === at);
+  state.sources.forEach((source, at) => {
+    const slices = batch.slices.filter((slice) => slice.source === at);
     const held =
       slices.length === 0
-        ? stillHeld(state, batch, lane, at, effects)
-        : heldOfDisk(state, batch, lane, at, effects);
-    const isChanged = held.seqs.length !== (lane.cursor?.held.seqs.length ?? 0);
-    if (lane.blocked || (slices.length === 0 && !isChanged)) return;
-    let { born, generation, offset, seq } = lane.cursor ?? {
-      born: lane.born,
-      generation: lane.generation,
+        ? stillHeld(state, batch, source, at, effects)
+        : heldOfDisk(state, batch, source, at, effects);
+    const isChanged = held.seqs.length !== (source.cursor?.held.seqs.length ?? 0);
+    if (source.blocked || (slices.length === 0 && !isChanged)) return;
+    let { born, generation, offset, seq } = source.cursor ?? {
+      born: source.born,
+      generation: source.generation,
       offset: slices[0]?.offset ?? 0,
       seq: 0,
     };
     for (const slice of slices) {
       const stop = isWhole ? slice.seqs.length : firstOpen(batch, slice, at, held);
       const toEnd = stop === slice.seqs.length;
-      ({ born, generation } = lane);
+      ({ born, generation } = source);
       offset = toEnd
         ? slice.end
-        : readQueueLines(snap, state.config, lane.storage, {
+        : readQueueLines(snap, state.config, source.storage, {
             offset: slice.offset,
             limit: slice.end,
             countMax: stop,
           }).end;
       if (slice.seqs.length > 0)
         seq = toEnd ? (slice.seqs[stop - 1] as number) + 1 : (slice.seqs[stop] as number);
-      lane.blocked = !toEnd;
-      if (lane.blocked) break;
+      source.blocked = !toEnd;
+      if (source.blocked) break;
     }
-    const heldBefore = lane.cursor?.held.seqs.length ?? 0;
-    lane.cursor = {
+    const heldBefore = source.cursor?.held.seqs.length ?? 0;
+    source.cursor = {
       born,
       generation,
       offset,
@@ -185,10 +185,10 @@ function moveCursors(
       effects.push(
         markOf(
           "queue.held",
-          `${lane.storage}: ${held.seqs.length - heldBefore} more entries that nobody can serve`,
+          `${source.storage}: ${held.seqs.length - heldBefore} more entries that nobody can serve`,
         ),
       );
-    ops.push(putCursor(state.config.log, lane.storage, lane.cursor));
+    ops.push(putCursor(state.config.log, source.storage, source.cursor));
   });
   return ops;
 }
@@ -202,14 +202,14 @@ type Holding = { readonly seqs: number[]; readonly hashes: Uint8Array[] };
 function stillHeld(
   state: QueueState,
   batch: Batch,
-  lane: Lane,
+  source: QueueSource,
   at: number,
   effects: QueueEffect[],
 ): Holding {
-  const old = lane.cursor?.held ?? NO_HELD;
+  const old = source.cursor?.held ?? NO_HELD;
   const holding: Holding = { seqs: [], hashes: [] };
   if (old.seqs.length === 0) return holding;
-  const asked = batch.held.filter((line) => line.lane === at);
+  const asked = batch.held.filter((line) => line.source === at);
   const isGone = (line: HeldLine): boolean =>
     line.candidate === -1 ||
     batch.chunk[line.candidate] !== -1 ||
@@ -225,13 +225,13 @@ function stillHeld(
 function isGivenUp(
   state: QueueState,
   batch: Batch,
-  { lane, seq, candidate }: HeldLine,
+  { source, seq, candidate }: HeldLine,
   effects: QueueEffect[],
 ): boolean {
   const hash = toHex(pickHashes(tableHashes(batch.table), [candidate]));
-  if (((batch.absent[candidate] as number) & (1 << lane)) === 0 || !state.givenUp.has(hash))
+  if (((batch.absent[candidate] as number) & (1 << source)) === 0 || !state.givenUp.has(hash))
     return false;
-  const text = `${state.lanes[lane]?.storage}: seq ${seq} is given up: ${hash}`;
+  const text = `${state.sources[source]?.storage}: seq ${seq} is given up: ${hash}`;
   state.notes.push(text);
   effects.push(markOf("queue.given-up", text));
   return true;
@@ -244,13 +244,14 @@ function isGivenUp(
 function heldOfDisk(
   state: QueueState,
   batch: Batch,
-  lane: Lane,
+  source: QueueSource,
   at: number,
   effects: QueueEffect[],
 ): Holding {
-  const held = stillHeld(state, batch, lane, at, effects);
-  if (lane.cursor === null || lane.cursor.born === lane.born || held.seqs.length === 0) return held;
-  const text = `${lane.storage}: ${held.seqs.length} entries went with the disk it lost, the first ${toHex(held.hashes[0] as Uint8Array)}`;
+  const held = stillHeld(state, batch, source, at, effects);
+  if (source.cursor === null || source.cursor.born === source.born || held.seqs.length === 0)
+    return held;
+  const text = `${source.storage}: ${held.seqs.length} entries went with the disk it lost, the first ${toHex(held.hashes[0] as Uint8Array)}`;
   state.notes.push(text);
   effects.push(markOf("queue.given-up", text));
   return { seqs: [], hashes: [] };
@@ -264,11 +265,11 @@ function hold(holding: Holding, seq: number, hashes: Uint8Array, i: number): voi
 /**
  * How many lines the cursor may pass. Entries that this node listed but lacks are added to `held`.
  */
-function firstOpen(batch: Batch, slice: Slice, lane: number, held: Holding): number {
+function firstOpen(batch: Batch, slice: Slice, source: number, held: Holding): number {
   for (let i = 0; i < slice.seqs.length; i++) {
     const candidate = slice.candidates[i] as number;
     if (candidate === -1 || batch.chunk[candidate] !== -1) continue;
-    const isAbsent = ((batch.absent[candidate] as number) & (1 << lane)) !== 0;
+    const isAbsent = ((batch.absent[candidate] as number) & (1 << source)) !== 0;
     const seq = slice.seqs[i] as number;
     if (held.seqs.includes(seq)) continue;
     if (!isAbsent || held.seqs.length >= HELD_COUNT_MAX) return i;
@@ -284,7 +285,7 @@ function firstOpen(batch: Batch, slice: Slice, lane: number, held: Holding): num
 function coveredBy(state: QueueState): Covered[] {
   const coveredSeq = ({ seq, held }: Cursor): number =>
     held.seqs.reduce((low, each) => Math.min(low, each), seq);
-  return state.lanes.flatMap(({ storage, cursor }) =>
+  return state.sources.flatMap(({ storage, cursor }) =>
     cursor === null ? [] : [{ storage, born: cursor.born, seq: coveredSeq(cursor) }],
   );
 }

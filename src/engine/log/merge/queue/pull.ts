@@ -16,7 +16,7 @@ import {
 import { bundleOffsets, LENGTH_BYTES } from "../../format/entry.ts";
 import { leafHashesAt } from "../../format/merkle.ts";
 import { equalAt, pickHashes, tableHashes } from "../hash-table.ts";
-import type { Batch, Lane, QueueEffect, QueueState } from "./state.ts";
+import type { Batch, QueueEffect, QueueSource, QueueState } from "./state.ts";
 
 /** The usual timeout for a peer's reply. After it, the storage node is left out of this run. */
 export const PULL_WAIT_MS = 10_000;
@@ -27,52 +27,53 @@ const IN_FLIGHT_MAX = 4;
  */
 const RUN_COUNT = 512;
 
-const pullTimer = (lane: Lane): string => `pull.${lane.storage}`;
+const pullTimer = (source: QueueSource): string => `pull.${source.storage}`;
 
 /** Distributes the batch in runs among the nodes that listed it, each run to the least loaded. */
 export function startPull(state: QueueState, batch: Batch): QueueEffect[] {
-  let lane = -1;
+  let source = -1;
   for (let candidate = 0; candidate < batch.table.count; candidate++) {
-    const isListed = lane >= 0 && ((batch.listers[candidate] as number) & (1 << lane)) !== 0;
-    if (isListed && candidate % RUN_COUNT !== 0) (state.lanes[lane] as Lane).wanted.push(candidate);
-    else lane = assign(state, batch, candidate);
+    const isListed = source >= 0 && ((batch.listers[candidate] as number) & (1 << source)) !== 0;
+    if (isListed && candidate % RUN_COUNT !== 0)
+      (state.sources[source] as QueueSource).wanted.push(candidate);
+    else source = assign(state, batch, candidate);
   }
-  return state.lanes.flatMap((_, lane) => sendGets(state, batch, lane));
+  return state.sources.flatMap((_, source) => sendGets(state, batch, source));
 }
 
 /**
- * Assigns the candidate to a node that listed it and returns that lane. Returns -1 if there is
+ * Assigns the candidate to a node that listed it and returns that source. Returns -1 if there is
  * none, which leaves it out of this batch.
  */
 function assign(state: QueueState, batch: Batch, candidate: number): number {
   const left = (batch.listers[candidate] as number) & ~(batch.absent[candidate] as number);
   let best = -1;
-  for (let at = 0; at < state.lanes.length; at++) {
-    const lane = state.lanes[at] as Lane;
+  for (let at = 0; at < state.sources.length; at++) {
+    const source = state.sources[at] as QueueSource;
     if (
       (left & (1 << at)) !== 0 &&
-      lane.gone === null &&
-      (best < 0 || lane.wanted.length < (state.lanes[best] as Lane).wanted.length)
+      source.gone === null &&
+      (best < 0 || source.wanted.length < (state.sources[best] as QueueSource).wanted.length)
     )
       best = at;
   }
   if (best < 0) batch.openCount--;
-  else (state.lanes[best] as Lane).wanted.push(candidate);
+  else (state.sources[best] as QueueSource).wanted.push(candidate);
   return best;
 }
 
 function sendGets(state: QueueState, batch: Batch, at: number): QueueEffect[] {
-  const lane = state.lanes[at] as Lane;
+  const source = state.sources[at] as QueueSource;
   const effects: QueueEffect[] = [];
-  while (lane.gone === null && lane.wanted.length > 0 && lane.askedCount < IN_FLIGHT_MAX) {
-    const candidates = lane.wanted.splice(0, chunkCount(batch, lane.wanted));
+  while (source.gone === null && source.wanted.length > 0 && source.askedCount < IN_FLIGHT_MAX) {
+    const candidates = source.wanted.splice(0, chunkCount(batch, source.wanted));
     const requestId = ++state.lastRequestId;
     const { log, epoch } = state.config;
-    state.gets.set(requestId, { lane: at, candidates });
-    lane.askedCount++;
+    state.gets.set(requestId, { source: at, candidates });
+    source.askedCount++;
     effects.push({
       kind: "send",
-      to: lane.storage,
+      to: source.storage,
       requestId,
       body: {
         kind: "storage.get",
@@ -83,7 +84,7 @@ function sendGets(state: QueueState, batch: Batch, at: number): QueueEffect[] {
     });
   }
   if (effects.length > 0)
-    effects.push({ kind: "arm", timer: pullTimer(lane), afterMs: PULL_WAIT_MS });
+    effects.push({ kind: "arm", timer: pullTimer(source), afterMs: PULL_WAIT_MS });
   return effects;
 }
 
@@ -105,30 +106,30 @@ export function onEntries(
 ): QueueEffect[] {
   const get = state.gets.get(requestId);
   const batch = state.pulling;
-  const lane = get === undefined ? undefined : state.lanes[get.lane];
-  if (get === undefined || batch === null || lane === undefined || lane.storage !== from)
+  const source = get === undefined ? undefined : state.sources[get.source];
+  if (get === undefined || batch === null || source === undefined || source.storage !== from)
     return [markOf("queue.late-answer", `${from}: answer ${requestId} is over`)];
   state.gets.delete(requestId);
-  lane.askedCount--;
+  source.askedCount--;
   if (body.kind !== "storage.entries") {
     get.candidates.forEach((candidate) => {
-      lane.wanted.push(candidate);
+      source.wanted.push(candidate);
     });
     return leaveOut(
       state,
-      get.lane,
+      get.source,
       body.kind === "refused" ? `${body.code}: ${body.text}` : `answered ${body.kind}`,
     );
   }
   const effects = takeEntries(state, batch, get, body);
   const timer: QueueEffect =
-    lane.askedCount > 0
-      ? { kind: "arm", timer: pullTimer(lane), afterMs: PULL_WAIT_MS }
-      : { kind: "disarm", timer: pullTimer(lane) };
-  return [timer, ...effects, ...state.lanes.flatMap((_, at) => sendGets(state, batch, at))];
+    source.askedCount > 0
+      ? { kind: "arm", timer: pullTimer(source), afterMs: PULL_WAIT_MS }
+      : { kind: "disarm", timer: pullTimer(source) };
+  return [timer, ...effects, ...state.sources.flatMap((_, at) => sendGets(state, batch, at))];
 }
 
-type Get = { readonly lane: number; readonly candidates: readonly number[] };
+type Get = { readonly source: number; readonly candidates: readonly number[] };
 
 function takeEntries(
   state: QueueState,
@@ -141,10 +142,10 @@ function takeEntries(
   // entry.
   const isLonger = answer.bundle.length > listedBytes(batch, get.candidates, answer.served);
   if (came === null || isLonger) {
-    (state.lanes[get.lane] as Lane).wanted.push(...get.candidates);
+    (state.sources[get.source] as QueueSource).wanted.push(...get.candidates);
     return leaveOut(
       state,
-      get.lane,
+      get.source,
       came === null
         ? "an answer that does not decode"
         : "it listed entries as shorter than they are",
@@ -169,8 +170,8 @@ function takeEntries(
       batch.openCount--;
     }
   }
-  (state.lanes[get.lane] as Lane).wanted.unshift(...get.candidates.slice(answer.served));
-  return passOn(state, batch, get.lane, lost);
+  (state.sources[get.source] as QueueSource).wanted.unshift(...get.candidates.slice(answer.served));
+  return passOn(state, batch, get.source, lost);
 }
 
 /** The bundle size of the first `count` candidates, by their listed lengths. */
@@ -197,7 +198,7 @@ function passOn(
     : [
         markOf(
           "queue.absent",
-          `${state.lanes[at]?.storage}: ${candidates.length} entries it listed are not there`,
+          `${state.sources[at]?.storage}: ${candidates.length} entries it listed are not there`,
         ),
       ];
 }
@@ -226,27 +227,27 @@ function openBundle(
  * listed them.
  */
 export function leaveOut(state: QueueState, at: number, why: string): QueueEffect[] {
-  const lane = state.lanes[at] as Lane;
-  if (lane.gone !== null) return [];
-  lane.gone = why;
-  const orphans = lane.wanted.splice(0);
+  const source = state.sources[at] as QueueSource;
+  if (source.gone !== null) return [];
+  source.gone = why;
+  const orphans = source.wanted.splice(0);
   for (const [requestId, get] of state.gets) {
-    if (get.lane !== at) continue;
+    if (get.source !== at) continue;
     orphans.push(...get.candidates);
     state.gets.delete(requestId);
   }
-  lane.askedCount = 0;
+  source.askedCount = 0;
   const batch = state.pulling;
   if (batch !== null) for (const candidate of orphans) assign(state, batch, candidate);
-  state.notes.push(`${lane.storage}: ${why}; what only it listed waits for the next run`);
+  state.notes.push(`${source.storage}: ${why}; what only it listed waits for the next run`);
   const effects: QueueEffect[] = [
-    { kind: "disarm", timer: pullTimer(lane) },
-    markOf("queue.left-out", `${lane.storage}: ${why}`),
+    { kind: "disarm", timer: pullTimer(source) },
+    markOf("queue.left-out", `${source.storage}: ${why}`),
   ];
   return batch === null
     ? effects
-    : [...effects, ...state.lanes.flatMap((_, each) => sendGets(state, batch, each))];
+    : [...effects, ...state.sources.flatMap((_, each) => sendGets(state, batch, each))];
 }
 
-export const laneOfTimer = (state: QueueState, timer: string): number =>
-  state.lanes.findIndex((lane) => pullTimer(lane) === timer);
+export const sourceOfTimer = (state: QueueState, timer: string): number =>
+  state.sources.findIndex((source) => pullTimer(source) === timer);

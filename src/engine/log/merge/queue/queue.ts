@@ -15,8 +15,8 @@ import type { MergeConfig, StepResult } from "../config.ts";
 import { readLatch, readSth } from "../files.ts";
 import { readEdge, unverifiedCutOps } from "../records.ts";
 import { commitBatch } from "./commit.ts";
-import { laneOfTimer, leaveOut, onEntries, PULL_WAIT_MS, startPull } from "./pull.ts";
-import { openLanes, readBatch } from "./read.ts";
+import { leaveOut, onEntries, PULL_WAIT_MS, sourceOfTimer, startPull } from "./pull.ts";
+import { openSources, readBatch } from "./read.ts";
 import { recoverFiles } from "./recover.ts";
 import { enter, type QueueEffect, type QueueFailure, type QueueState } from "./state.ts";
 
@@ -27,7 +27,7 @@ export const initialQueue = (
   config,
   givenUp,
   phase: "handing",
-  lanes: [],
+  sources: [],
   pulling: null,
   writing: null,
   gets: new Map(),
@@ -70,7 +70,7 @@ function take(state: QueueState, event: Event<never, Answer>, snap: Snapshot): Q
       return onMessage(state, event, snap);
     case "timer":
       return [
-        ...leaveOut(state, laneOfTimer(state, event.timer), `no answer in ${PULL_WAIT_MS} ms`),
+        ...leaveOut(state, sourceOfTimer(state, event.timer), `no answer in ${PULL_WAIT_MS} ms`),
         ...advance(state, snap, event.timeMs),
       ];
     case "lost":
@@ -141,7 +141,7 @@ function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
     ];
   }
   enter(state, "reading");
-  state.lanes.push(...openLanes(snap, state.config, state.notes));
+  state.sources.push(...openSources(snap, state.config, state.notes));
   return advance(state, snap, timeMs);
 }
 
@@ -158,7 +158,7 @@ function onMessage(
 }
 
 function onLost(state: QueueState, peer: string, snap: Snapshot, timeMs: number): QueueEffect[] {
-  const at = state.lanes.findIndex((lane) => lane.storage === peer && lane.askedCount > 0);
+  const at = state.sources.findIndex((source) => source.storage === peer && source.askedCount > 0);
   return at < 0 ? [] : [...leaveOut(state, at, "link lost"), ...advance(state, snap, timeMs)];
 }
 
@@ -211,7 +211,7 @@ function advance(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
 function end(state: QueueState, error: QueueFailure | null): QueueEffect {
   const isLatched = error !== null && error.code !== "STORE_FULL";
   enter(state, isLatched ? "latched" : "done");
-  const held = state.lanes.flatMap(({ storage, cursor }) =>
+  const held = state.sources.flatMap(({ storage, cursor }) =>
     cursor === null || cursor.held.seqs.length === 0 ? [] : [{ storage, ...cursor.held }],
   );
   for (const { storage, seqs, hashes } of held)

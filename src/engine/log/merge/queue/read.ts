@@ -22,7 +22,7 @@ import {
   readQueueLines,
   readQueueStart,
 } from "./file.ts";
-import type { Batch, Lane, QueueEffect, QueueState } from "./state.ts";
+import type { Batch, QueueEffect, QueueSource, QueueState } from "./state.ts";
 
 /**
  * Compared with 4,096, this size saves a quarter of the CPU per entry here, and each later stage
@@ -34,19 +34,19 @@ export const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
 const BATCH_LINES_MAX = 65_536;
 /** Lines taken from one storage node before the next one's turn. */
 const SLICE_COUNT = 2_048;
-/** Lanes are bits in a 32-bit integer. */
-const LANE_COUNT_MAX = 31;
+/** Sources are bits in a 32-bit integer. */
+const SOURCE_COUNT_MAX = 31;
 
 /** The queue files as they are now, each from its cursor. */
-export function openLanes(snap: Snapshot, config: MergeConfig, notes: string[]): Lane[] {
+export function openSources(snap: Snapshot, config: MergeConfig, notes: string[]): QueueSource[] {
   invariant(
-    config.storages.length <= LANE_COUNT_MAX,
-    `${config.storages.length} storage nodes, at most ${LANE_COUNT_MAX}`,
+    config.storages.length <= SOURCE_COUNT_MAX,
+    `${config.storages.length} storage nodes, at most ${SOURCE_COUNT_MAX}`,
   );
   return config.storages.map((storage) => {
     const cursor = readCursor(snap, config.log, storage);
     const start = readQueueStart(snap, config, storage);
-    const lane = {
+    const source = {
       storage,
       cursor,
       nextIndex: -1,
@@ -64,7 +64,7 @@ export function openLanes(snap: Snapshot, config: MergeConfig, notes: string[]):
     if (why !== null) notes.push(`${why}; its fetcher has to replace it`);
     if (start.kind !== "ok" || why !== null) {
       return {
-        ...lane,
+        ...source,
         born: cursor?.born ?? "",
         generation: cursor?.generation ?? 0,
         offset: cursor?.offset ?? 0,
@@ -76,7 +76,7 @@ export function openLanes(snap: Snapshot, config: MergeConfig, notes: string[]):
     const limit = snap.fileSize(queueFile(config, storage)) ?? 0;
     const { born, generation, firstSeq } = header;
     const { offset, seq } = cursorIn(cursor, header) ?? { offset: end, seq: firstSeq };
-    return { ...lane, born, generation, offset, seq, limit };
+    return { ...source, born, generation, offset, seq, limit };
   });
 }
 
@@ -105,8 +105,8 @@ const emptyBatch = (countHint: number): Batch => ({
 
 /** The next batch, or null where the run has nothing more to read. */
 export function readBatch(state: QueueState, snap: Snapshot, effects: QueueEffect[]): Batch | null {
-  const unread = state.lanes.reduce(
-    (total, lane) => total + lineCountMax(lane.limit - lane.offset),
+  const unread = state.sources.reduce(
+    (total, source) => total + lineCountMax(source.limit - source.offset),
     0,
   );
   const batch = emptyBatch(Math.min(BATCH_COUNT_MAX, unread));
@@ -114,20 +114,20 @@ export function readBatch(state: QueueState, snap: Snapshot, effects: QueueEffec
   if (!state.heldAsked) askHeld(state, batch, snap, reader);
   for (let progress = true; progress; ) {
     progress = false;
-    for (let lane = 0; lane < state.lanes.length; lane++) {
+    for (let source = 0; source < state.sources.length; source++) {
       const room = Math.min(
         SLICE_COUNT,
         BATCH_COUNT_MAX - batch.table.count,
         BATCH_LINES_MAX - batch.lineCount,
       );
       if (room <= 0 || batch.bytesTotal >= BATCH_BYTES_MAX) return batch;
-      if (readSlice(state, batch, lane, room, snap, reader, effects)) progress = true;
+      if (readSlice(state, batch, source, room, snap, reader, effects)) progress = true;
     }
   }
   return batch.slices.length === 0 && batch.held.length === 0 ? null : batch;
 }
 
-/** One slice of a lane into the batch; false where the lane has nothing more. */
+/** One slice of a source into the batch; false where the source has nothing more. */
 function readSlice(
   state: QueueState,
   batch: Batch,
@@ -137,52 +137,52 @@ function readSlice(
   reader: LogReader,
   effects: QueueEffect[],
 ): boolean {
-  const lane = state.lanes[at] as Lane;
-  // A lane blocked by too many lost entries is still read if its node answers. Those lines become
+  const source = state.sources[at] as QueueSource;
+  // A source blocked by too many lost entries is still read if its node answers. Those lines become
   // duplicates for the next run.
-  if (lane.offset >= lane.limit || (lane.blocked && lane.gone !== null)) return false;
+  if (source.offset >= source.limit || (source.blocked && source.gone !== null)) return false;
   const lines = fitting(
     state,
-    lane,
+    source,
     snap,
     countMax,
     BATCH_BYTES_MAX - batch.bytesTotal,
     batch.table.count === 0,
   );
   if (lines === null) return false; // for the next batch
-  const now = readQueueStart(snap, state.config, lane.storage);
-  if (now.kind !== "ok" || now.value.header.generation !== lane.generation) {
-    lane.limit = lane.offset; // replaced while we read: the next run begins with the new generation
-    effects.push(markOf("queue.replaced", `queue.${lane.storage} was replaced during the run`));
+  const now = readQueueStart(snap, state.config, source.storage);
+  if (now.kind !== "ok" || now.value.header.generation !== source.generation) {
+    source.limit = source.offset; // replaced while we read: the next run begins with the new generation
+    effects.push(markOf("queue.replaced", `queue.${source.storage} was replaced during the run`));
     return false;
   }
   if (lines.badAt !== null && lines.end === lines.badAt) {
-    lane.limit = lines.badAt;
+    source.limit = lines.badAt;
     state.notes.push(
-      `queue.${lane.storage}: bad line at byte ${lines.badAt}; its fetcher has to replace the file`,
+      `queue.${source.storage}: bad line at byte ${lines.badAt}; its fetcher has to replace the file`,
     );
-    effects.push(markOf("queue.bad-line", `queue.${lane.storage} at byte ${lines.badAt}`));
+    effects.push(markOf("queue.bad-line", `queue.${source.storage} at byte ${lines.badAt}`));
   }
-  if (lines.end === lane.offset) {
-    lane.limit = lane.offset; // a torn tail, which the fetcher drops
+  if (lines.end === source.offset) {
+    source.limit = source.offset; // a torn tail, which the fetcher drops
     return false;
   }
   const repeats = state.repeatCount;
   const candidates = takeLines(state, batch, at, lines, snap, reader);
   if (state.repeatCount > repeats)
     effects.push(
-      markOf("queue.repeat", `queue.${lane.storage}: ${state.repeatCount - repeats} repeats`),
+      markOf("queue.repeat", `queue.${source.storage}: ${state.repeatCount - repeats} repeats`),
     );
   batch.slices.push({
-    lane: at,
-    offset: lane.offset,
+    source: at,
+    offset: source.offset,
     end: lines.end,
     seqs: lines.seqs,
     candidates,
   });
   batch.lineCount += lines.count;
-  lane.offset = lines.end;
-  if (lines.count > 0) lane.seq = (lines.seqs[lines.count - 1] as number) + 1;
+  source.offset = lines.end;
+  if (lines.count > 0) source.seq = (lines.seqs[lines.count - 1] as number) + 1;
   return lines.count > 0;
 }
 
@@ -192,14 +192,14 @@ function readSlice(
  */
 function fitting(
   state: QueueState,
-  lane: Lane,
+  source: QueueSource,
   snap: Snapshot,
   countMax: number,
   bytesMax: number,
   isFirst: boolean,
 ): QueueLines | null {
-  const range = { offset: lane.offset, limit: lane.limit, countMax };
-  const lines = readQueueLines(snap, state.config, lane.storage, range);
+  const range = { offset: source.offset, limit: source.limit, countMax };
+  const lines = readQueueLines(snap, state.config, source.storage, range);
   let fit = 0;
   for (let bytes = 0; fit < lines.count; fit++) {
     bytes += lines.bytes[fit] as number;
@@ -208,14 +208,14 @@ function fitting(
   if (fit === 0 && lines.count > 0) return null;
   return fit === lines.count
     ? lines
-    : readQueueLines(snap, state.config, lane.storage, { ...range, countMax: fit });
+    : readQueueLines(snap, state.config, source.storage, { ...range, countMax: fit });
 }
 
 /** Candidate of each line, or -1 for a repeat of the order. */
 function takeLines(
   state: QueueState,
   batch: Batch,
-  lane: number,
+  source: number,
   lines: QueueLines,
   snap: Snapshot,
   reader: LogReader,
@@ -225,8 +225,10 @@ function takeLines(
   for (let i = 0; i < lines.count; i++) {
     const known = tableFind(batch.table, lines.hashes, i * 32);
     if (known >= 0) {
-      candidates[i] = relist(state, batch, known, lane, lines.bytes[i] as number);
-    } else if (isSequenced(state, state.lanes[lane] as Lane, lines.hashes, i * 32, reader))
+      candidates[i] = relist(state, batch, known, source, lines.bytes[i] as number);
+    } else if (
+      isSequenced(state, state.sources[source] as QueueSource, lines.hashes, i * 32, reader)
+    )
       state.repeatCount++;
     else unknown.push(i);
   }
@@ -236,7 +238,7 @@ function takeLines(
     const index = found[k] as number;
     if (index >= 0) {
       state.repeatCount++;
-      (state.lanes[lane] as Lane).nextIndex = index + 1;
+      (state.sources[source] as QueueSource).nextIndex = index + 1;
     } else
       candidates[i] = addCandidate(
         state,
@@ -244,7 +246,7 @@ function takeLines(
         lines.hashes,
         i * 32,
         lines.bytes[i] as number,
-        lane,
+        source,
       );
   }
   return candidates;
@@ -254,13 +256,13 @@ function relist(
   state: QueueState,
   batch: Batch,
   candidate: number,
-  lane: number,
+  source: number,
   bytes: number,
 ): number {
   const more = Math.max(0, bytes - (batch.bytes[candidate] as number));
   batch.bytes[candidate] = (batch.bytes[candidate] as number) + more;
   batch.bytesTotal += more;
-  batch.listers[candidate] = (batch.listers[candidate] as number) | (1 << lane);
+  batch.listers[candidate] = (batch.listers[candidate] as number) | (1 << source);
   state.repeatCount++;
   return candidate;
 }
@@ -271,13 +273,13 @@ function addCandidate(
   hashes: Uint8Array,
   at: number,
   bytes: number,
-  lane: number,
+  source: number,
 ): number {
   const before = batch.table.count;
   const candidate = tableAdd(batch.table, hashes, at);
-  if (candidate < before) return relist(state, batch, candidate, lane, bytes);
+  if (candidate < before) return relist(state, batch, candidate, source, bytes);
   batch.bytes.push(bytes);
-  batch.listers.push(1 << lane);
+  batch.listers.push(1 << source);
   batch.absent.push(0);
   batch.chunk.push(-1);
   batch.from.push(0);
@@ -288,22 +290,22 @@ function addCandidate(
 }
 
 /**
- * Whether the entry is in the batch being written, or follows the lane's last duplicate in the
+ * Whether the entry is in the batch being written, or follows the source's last duplicate in the
  * order.
  */
 function isSequenced(
   state: QueueState,
-  lane: Lane,
+  source: QueueSource,
   hashes: Uint8Array,
   at: number,
   reader: LogReader,
 ): boolean {
   const table = state.writing?.table ?? null;
   if (table !== null && tableFind(table, hashes, at) >= 0) return true;
-  if (lane.nextIndex < 0) return false;
-  const next = reader.hashAt(lane.nextIndex);
-  lane.nextIndex = next !== null && equalAt(next, 0, hashes, at) ? lane.nextIndex + 1 : -1;
-  return lane.nextIndex >= 0;
+  if (source.nextIndex < 0) return false;
+  const next = reader.hashAt(source.nextIndex);
+  source.nextIndex = next !== null && equalAt(next, 0, hashes, at) ? source.nextIndex + 1 : -1;
+  return source.nextIndex >= 0;
 }
 
 function findOrdered(
@@ -321,16 +323,16 @@ function findOrdered(
  */
 function askHeld(state: QueueState, batch: Batch, snap: Snapshot, reader: LogReader): void {
   state.heldAsked = true;
-  for (let lane = 0; lane < state.lanes.length; lane++) {
-    const held = state.lanes[lane]?.cursor?.held;
+  for (let source = 0; source < state.sources.length; source++) {
+    const held = state.sources[source]?.cursor?.held;
     if (held === undefined || held.seqs.length === 0) continue;
     const found = findOrdered(state, snap, held.hashes, reader);
     for (let i = 0; i < held.seqs.length; i++) {
       const candidate =
         (found[i] as number) >= 0
           ? -1
-          : addCandidate(state, batch, held.hashes, i * 32, ENTRY_BYTES_MAX, lane); // a cursor keeps no lengths
-      batch.held.push({ lane, seq: held.seqs[i] as number, candidate });
+          : addCandidate(state, batch, held.hashes, i * 32, ENTRY_BYTES_MAX, source); // a cursor keeps no lengths
+      batch.held.push({ source, seq: held.seqs[i] as number, candidate });
     }
   }
 }

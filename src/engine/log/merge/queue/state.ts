@@ -24,7 +24,7 @@ export const queueTransitions: Record<QueuePhase, readonly QueuePhase[]> = {
 };
 
 /** One storage node's queue file in this run. */
-export type Lane = {
+export type QueueSource = {
   readonly storage: NodeId;
   /** As committed. Invariant: every line before it is sequenced, a repeat, or held. Null before the first commit. */
   cursor: Cursor | null;
@@ -49,9 +49,9 @@ export type Lane = {
   blocked: boolean;
 };
 
-/** Lines of one lane in a batch, in file order. */
+/** Lines of one source in a batch, in file order. */
 export type Slice = {
-  readonly lane: number;
+  readonly source: number;
   readonly offset: number;
   readonly end: number;
   readonly seqs: Float64Array;
@@ -60,14 +60,18 @@ export type Slice = {
 };
 
 /** Held entries that are asked for again, from an earlier run. */
-export type HeldLine = { readonly lane: number; readonly seq: number; readonly candidate: number };
+export type HeldLine = {
+  readonly source: number;
+  readonly seq: number;
+  readonly candidate: number;
+};
 
 /** Entries to be sequenced, in the order they will have. Per candidate: one slot in each of the arrays. */
 export type Batch = {
   readonly table: HashTable;
   /** The largest length that any node listed for it. */
   readonly bytes: number[];
-  /** Bit i of `listers`: lane i listed it. Bit i of `absent`: lane i does not have it. */
+  /** Bit i of `listers`: source i listed it. Bit i of `absent`: source i does not have it. */
   readonly listers: number[];
   readonly absent: number[];
   /**
@@ -90,7 +94,7 @@ export type QueueState = {
   readonly config: MergeConfig;
   phase: QueuePhase;
   /** Sorted by name: their number is their bit. */
-  readonly lanes: Lane[];
+  readonly sources: QueueSource[];
   /** Being pulled, or waiting for the write in flight. */
   pulling: Batch | null;
   /** Being written: its hashes count as sequenced. */
@@ -100,7 +104,7 @@ export type QueueState = {
     readonly size: number;
   } | null;
   /** By request id. */
-  readonly gets: Map<number, { readonly lane: number; readonly candidates: readonly number[] }>;
+  readonly gets: Map<number, { readonly source: number; readonly candidates: readonly number[] }>;
   /**
    * Hex hashes that an operator gave up. They stop being held once their storage node confirms
    * again that it lacks them.
