@@ -24,6 +24,7 @@ const LAYERS: readonly (readonly string[])[] = [
   ["kv", "volume", "s3"],
   ["assembly", "admin"],
   ["health"],
+  ["operations"],
   ["node"],
   ["client"],
   ["backup", "capture", "sim", "page"],
