@@ -12,7 +12,13 @@ import type { Answer, AnswerOf, Request, RequestOf } from "../../../wire/message
 import { EMPTY_ROOT } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
-import { type Position, positionFile, readCurrentSize, readPosition } from "../files.ts";
+import {
+  type CurrentSize,
+  type Position,
+  positionFile,
+  readCurrentSize,
+  readPosition,
+} from "../files.ts";
 import { readEdge } from "../records.ts";
 import {
   ask,
@@ -30,6 +36,8 @@ import {
 export type BackupState = {
   readonly config: MergeConfig;
   readonly secondary: NodeId;
+  /** A `currentsize` that was ahead of the rows at the start, until it is compared with newer ones. */
+  ahead: CurrentSize | null;
   /** Root of `sender.size`, from our own tiles. */
   root: Uint8Array | null;
   sender: Sender | null;
@@ -49,6 +57,7 @@ export type BackupEffect = Effect<Request, StepResult>;
 export const initialBackup = (config: MergeConfig, secondary: NodeId): BackupState => ({
   config,
   secondary,
+  ahead: null,
   root: null,
   sender: null,
   position: 0,
@@ -75,6 +84,7 @@ export function stepBackup(
         event.timeMs,
       );
     case "timer":
+      if (state.ahead !== null) return begin(state, state.ahead, snap);
       return copying(state, snap, (sender, ctx) => onSilence(sender, ctx, "timer"), event.timeMs);
     case "lost":
       return copying(state, snap, (sender, ctx) => onSilence(sender, ctx, "lost"), event.timeMs);
@@ -102,28 +112,37 @@ function onStart(state: BackupState, snap: Snapshot): BackupEffect[] {
     state.notes.push(current.why);
     return [done(state, null)];
   }
+  if (current.value.size <= readEdge(snap, state.config.log).size)
+    return begin(state, current.value, snap);
+  // The queue step may have committed and written the file since this snapshot of the rows began.
+  state.ahead = current.value;
+  return [{ kind: "arm", timer: "newer-rows", afterMs: 0 }];
+}
+
+function begin(state: BackupState, current: CurrentSize, snap: Snapshot): BackupEffect[] {
+  state.ahead = null;
   const edge = readEdge(snap, state.config.log);
-  if (current.value.size > edge.size) {
+  if (current.size > edge.size) {
     return [
       done(state, {
         code: "MERGE_FILE_FOREIGN",
-        detail: `currentsize says ${current.value.size}, the order ends at ${edge.size}`,
+        detail: `currentsize says ${current.size}, the order ends at ${edge.size}`,
       }),
     ];
   }
   const reader = new LogReader(snap, state.config.log);
-  const root = reader.rootAt(current.value.size);
-  if (!equalBytes(root, current.value.root)) {
+  const root = reader.rootAt(current.size);
+  if (!equalBytes(root, current.root)) {
     return [
       done(state, {
         code: "MERGE_FILE_FOREIGN",
-        detail: `currentsize ${current.value.size} names root ${toHex(current.value.root)}, the order's is ${toHex(root)}`,
+        detail: `currentsize ${current.size} names root ${toHex(current.root)}, the order's is ${toHex(root)}`,
       }),
     ];
   }
   state.position = knownPosition(state, reader, snap);
   state.root = root;
-  state.sender = newSender(state.secondary, current.value.size);
+  state.sender = newSender(state.secondary, current.size);
   return ask(state.sender, context(state, snap));
 }
 
