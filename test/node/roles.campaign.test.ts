@@ -136,6 +136,12 @@ test("a non-voter is replaced on another host, and stays one", async () => {
   await must(cluster, "node", "replace", "z", "--host", "127.0.0.77", "--yes");
   await cluster.start("z");
   expect(cluster.admin("z")).toBe("http://127.0.0.77:7102");
+  // Each member reads the new keys from its own store, and refuses the links of z until then.
+  for (const id of ["a", "b", "c", "x", "y"])
+    await eventually(
+      () => cluster.output(id),
+      (output) => output.includes("z has a new identity"),
+    );
   await expectObjects("z");
   const { members } = await layoutAt(cluster, "z");
   expect(members.filter(({ votes }) => !votes).map(({ id }) => id)).toEqual(["x", "y", "z"]);
