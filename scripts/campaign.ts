@@ -42,6 +42,8 @@ const KV_MEASURED = ["put1", "put64", "read1", "read64"];
 const KV_RATIO = 2;
 /** What a client may wait during a planned restart. */
 const PAUSE_MS_MAX = 100;
+/** The CPU time of one turn of a main thread's event loop. */
+const TURN_MS_MAX = 50;
 const COMPARED_ENTRIES = 500_000;
 const KILLS = 100;
 const FLIPS = 200;
@@ -66,6 +68,17 @@ const campaigns: readonly Campaign[] = [
     means: "the tests that are too slow for CI, with the tools that CI installs",
     async run() {
       const child = Bun.spawn([".ci/run", "campaign"], { stdio: ["ignore", "inherit", "inherit"] });
+      return { isOk: (await child.exited) === 0, says: [] };
+    },
+  },
+  {
+    name: "turns",
+    means: `requests at their limits hold no main thread for more than ${TURN_MS_MAX} ms`,
+    async run() {
+      const child = Bun.spawn(["bun", "scripts/run-tests.ts", "--tier", "campaign", "limits/"], {
+        env: { ...process.env, TURN_MS_MAX: String(TURN_MS_MAX) },
+        stdio: ["ignore", "inherit", "inherit"],
+      });
       return { isOk: (await child.exited) === 0, says: [] };
     },
   },

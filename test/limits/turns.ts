@@ -6,10 +6,17 @@ import { afterAll, beforeAll, expect, setDefaultTimeout } from "bun:test";
 import { readFileSync, truncateSync } from "node:fs";
 import { join } from "node:path";
 import { DAEMON_HEAP_HINT_BYTES, HEAP_HINT } from "../../src/engine/node/os/self.ts";
+import { PAXOS_TIMING } from "../../src/engine/paxos/config.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { COMPILED } from "../node/up-bench.ts";
 
-const TURN_MS_MAX = 50;
+/**
+ * A leader that is busy for longer may renew its lease too late, which costs an election. The length of
+ * a turn depends on the machine, so only the campaign `turns` asks for the far lower figure of the design.
+ */
+const TURN_MS_MAX = Number(
+  process.env["TURN_MS_MAX"] ?? (PAXOS_TIMING.leaseMs - PAXOS_TIMING.renewMs) / 2,
+);
 const TEST_MS = 600_000;
 
 export class ProbedCluster extends Cluster {
