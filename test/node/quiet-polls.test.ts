@@ -1,14 +1,11 @@
 /** Which of the merge loop's polls are skipped, so that idle steps can exit. */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { type LoopStep, queueStep } from "../../src/engine/node/log/loop.ts";
+import type { LoopStep } from "../../src/engine/node/log/loop.ts";
 import { skipQuietPolls } from "../../src/engine/node/log/quiet-polls.ts";
 
-const BACKUP: LoopStep = {
-  key: "backup.b",
-  name: { step: "backup", secondary: nodeId("b") },
-  words: [],
-};
+const BACKUP: LoopStep = { key: "backup.b", name: { step: "backup", secondary: nodeId("b") } };
+const QUEUE: LoopStep = { key: "queue", name: { step: "queue" } };
 
 /** A backup whose run brings the peer to `full`. `polls` says which of its polls ran the step. */
 function bench() {
@@ -37,7 +34,7 @@ function bench() {
 test("polls of an unchanged peer are skipped until some step is asked to run", async () => {
   const { run, polls } = bench();
   expect(await polls(3)).toEqual([true, false, false]);
-  for (const step of [BACKUP, queueStep]) {
+  for (const step of [BACKUP, QUEUE]) {
     await run(step);
     expect(await polls(2)).toEqual([true, false]);
   }

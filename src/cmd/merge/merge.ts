@@ -381,26 +381,18 @@ const unlatch = command({
   async run(ctx) {
     const node = await openNode(ctx); // a former primary keeps its latch
     const { openDisk } = await import("../../engine/node/store/disk.ts");
-    const { readLatch } = await import("../../engine/log/merge/files.ts");
+    const { unlatching } = await import("../../engine/operations/log/unlatch.ts");
     const disk = await openDisk(node.dir, { create: false });
     try {
       using snap = disk.snapshot();
-      const latch = readLatch(snap, node.merge);
-      if (latch.kind === "missing")
-        throw new EngineError("NOT_FOUND", `${node.merge.folder}/latch: the merge is not halted`);
-      const why = latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why;
+      const { why, file } = unlatching(snap, node.merge);
       if (
         !(await ctx.confirm(
           `The signer halted with: ${why}\nResume it? Run \`cairn log verify\` first.`,
         ))
       )
         return;
-      const old = `${node.merge.folder}/latch`;
-      await disk.write({
-        db: "log",
-        batch: [],
-        files: [{ change: "rename", file: old, to: `${node.merge.folder}/latch.cleared` }],
-      });
+      await disk.write({ db: "log", batch: [], files: [file] });
       await ctx.answer({ cleared: why }, `cleared: ${why}`);
     } finally {
       await disk.close();

@@ -9,15 +9,17 @@
  */
 import type { NodeConfig } from "../config/config.ts";
 import type { Layout } from "./layout.ts";
-import { type LoopOptions, type LoopStep, queueStep } from "./loop.ts";
+import type { LoopOptions, LoopStep } from "./loop.ts";
 import { openPeerProbe, skipQuietPolls } from "./quiet-polls.ts";
 import { FINISH_MS, runInProcess, WarmProcess } from "./step-process.ts";
 import { openSteps } from "./steps.ts";
 
 export type StepRunner = AsyncDisposable & Pick<LoopOptions, "run">;
 
-const wordsOf = ({ words }: LoopStep, { dir, merge }: NodeConfig): string[] => [
-  ...words,
+const wordsOf = ({ name }: LoopStep, { dir, merge }: NodeConfig): string[] => [
+  name.step,
+  ...(name.step === "fetch" ? ["--storage", name.storage] : []),
+  ...(name.step === "backup" ? ["--secondary", name.secondary] : []),
   "--dir",
   dir,
   "--log",
@@ -49,7 +51,7 @@ export async function openRunner(
     const interrupt = new AbortController();
     signal.addEventListener("abort", () => setTimeout(() => interrupt.abort(), FINISH_MS).unref());
     run = (step) =>
-      step === queueStep
+      step.name.step === "queue"
         ? inOwnProcess(step)
         : host.run(step.name, { wait: true, signal: interrupt.signal });
   }

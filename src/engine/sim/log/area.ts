@@ -20,6 +20,7 @@ import { type Area, type AreaSpec, type Condition, defineArea } from "../story/a
 import { markNames } from "../story/mark-names.ts";
 import type { Words } from "../story/words.ts";
 import { mergeFaultVerbs } from "./fault-verbs.ts";
+import { latchVerbs } from "./latch-verbs.ts";
 import { logVerbs } from "./log-verbs.ts";
 import { runPromotionSeed } from "./promotion-seed.ts";
 import { promotionVerbs } from "./promotion-verbs.ts";
@@ -192,7 +193,7 @@ const spec = (
   ],
   service: "log",
   makeWorld: makeWorld(roles),
-  verbs: [...mergeVerbs, ...mergeFaultVerbs, ...logVerbs],
+  verbs: [...mergeVerbs, ...mergeFaultVerbs, ...latchVerbs, ...logVerbs],
   conditions: mergeConditions,
   status: ({ story }) => [statusLine(story)],
   marks: markNames(MARK_PREFIXES),

@@ -1,5 +1,5 @@
 /**
- * Merge verbs for faults and operator responses: settings, lying secondaries, latches, and damaged
+ * Merge verbs for faults and operator responses: settings, lying secondaries, and damaged
  * rows and files. They change the world without telling the cores, and the scenario shows how the
  * cores react.
  */
@@ -7,13 +7,12 @@ import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { LogId, NodeId } from "../../base/ids.ts";
 import { BUNDLE_COUNT } from "../../log/format/entry.ts";
-import { latchFile, readLatch } from "../../log/merge/files.ts";
 import { logKeys } from "../../store/keys.ts";
 import { treeGet, treePut } from "../../store/tree.ts";
 import { encodeStored, payloadOf } from "../../store/value.ts";
 import type { Verb } from "../story/area.ts";
 import type { Words } from "../story/words.ts";
-import { applyFlush, type DiskImage, fileOf, flipBit, setFile } from "../world/disk.ts";
+import { type DiskImage, fileOf, flipBit, setFile } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
 import { statusLine, told } from "./report.ts";
 import type { Knobs } from "./story.ts";
@@ -47,50 +46,6 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
       if (isOn) story.liars.add(id);
       else story.liars.delete(id);
       return [`${id}: ${isOn ? "answers roots that it makes up" : "answers what it computes"}`];
-    },
-  },
-  {
-    name: "latch",
-    forms: ["[WHY]"],
-    example: 'latch "disk replaced, to be looked at"',
-    summary: "show why the signer halted; with a reason, halt it by hand",
-    run({ story }, words) {
-      const why = words.rest().join(" ");
-      const config = story.config(story.primary);
-      if (why !== "") {
-        story.checkers.doubtful = true;
-        const file = latchFile(config, {
-          code: "FAILED",
-          detail: why,
-          timeMs: story.timeMs(story.primary),
-        });
-        story.world.changeDisk(story.primary, (disk) => applyFlush(disk, file));
-      }
-      const latch = readLatch(story.snapOf(story.primary), config);
-      if (latch.kind === "missing") return [`${story.primary}: nothing is latched`];
-      return [
-        `${story.primary}: latched, ${latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why}`,
-      ];
-    },
-  },
-  {
-    name: "unlatch",
-    forms: [""],
-    example: "unlatch",
-    summary: "clear the halt so that queue and dist run again, like `merge unlatch --yes`",
-    run({ story }, words) {
-      words.done();
-      const { folder } = story.config(story.primary);
-      if (fileOf(story.world.diskOf(story.primary), `${folder}/latch`) === undefined)
-        throw new EngineError("NOT_FOUND", `${folder}/latch: nothing is latched`);
-      story.world.changeDisk(story.primary, (disk) =>
-        applyFlush(disk, {
-          change: "rename",
-          file: `${folder}/latch`,
-          to: `${folder}/latch.cleared`,
-        }),
-      );
-      return [`${story.primary}: the latch is lifted`];
     },
   },
   {

@@ -3,14 +3,16 @@
  * node learns of it at a moment of its own, so deposed primaries keep working. The merge's
  * invariants are checked after every event. At the end, every receipt must be signed.
  */
+
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import { endOneFault, replayOne, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { DAEMON } from "../world/process.ts";
 import { MergeRun } from "./run.ts";
-import { type MergeCluster, type MergeShape, namesOf, processName, roundOf } from "./world.ts";
+import { type MergeCluster, type MergeShape, namesOf } from "./world.ts";
 
 const SEED_EVENTS = 3_000;
 const DRIFT_MS_MAX = 5_000;
@@ -91,7 +93,7 @@ function step(cluster: MergeCluster, dice: Prng): void {
   if (primaries.length === 0) return;
   const id = nextOf(dice, primaries);
   const name = nextOf(dice, nextOf(dice, roundOf(cluster.config(id))));
-  if (cluster.world.running(id, processName(name)) === null) cluster.startStep(name, id);
+  if (cluster.world.running(id, stepKey(name)) === null) cluster.startStep(name, id);
 }
 
 function promote(cluster: MergeCluster, dice: Prng, count: number): void {

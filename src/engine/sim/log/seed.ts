@@ -9,10 +9,11 @@ import type { StepName } from "../../assembly/assemble.ts";
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { stepKey } from "../../operations/log/merge-loop.ts";
 import { endOneFault, replayOne, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { MergeRun } from "./run.ts";
-import { type MergeCluster, type MergeShape, processName } from "./world.ts";
+import type { MergeCluster, MergeShape } from "./world.ts";
 
 /** Default length of the safety phase: enough events for a dozen rounds with faults. */
 export const SEED_EVENTS = 3_000;
@@ -184,7 +185,7 @@ class MergePart implements SeedPart {
 
     if (
       this.cluster.world.running(primary, "daemon") === null ||
-      this.cluster.world.running(primary, processName(step)) !== null
+      this.cluster.world.running(primary, stepKey(step)) !== null
     )
       return;
     this.cluster.startStep(step);

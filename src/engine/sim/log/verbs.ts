@@ -10,6 +10,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { leafHash } from "../../log/format/merkle.ts";
 import { certificatesOf } from "../../log/format/pem.ts";
 import { rows } from "../../log/merge/records.ts";
+import { stepKey } from "../../operations/log/merge-loop.ts";
 import type { Scene, Verb } from "../story/area.ts";
 import { errorLine } from "../story/verbs.ts";
 import type { Words } from "../story/words.ts";
@@ -18,7 +19,7 @@ import { runFor, runNow } from "../world/steer.ts";
 import { receiptOf } from "./adds.ts";
 import { explainLines, shortened, statusLines, stepLines, told } from "./report.ts";
 import type { StoryCluster } from "./story.ts";
-import { type MergeProcess, type MergeReply, processName, resultOf } from "./world.ts";
+import { type MergeProcess, type MergeReply, resultOf } from "./world.ts";
 
 export type MergeScene = Scene & { readonly story: StoryCluster };
 
@@ -336,7 +337,7 @@ function sideBySide(story: StoryCluster): string[] {
   const { world, primary } = story;
   return told(story, () => {
     for (const step of story.roundSteps.flat())
-      if (world.running(primary, processName(step)) === null) story.startStep(step);
+      if (world.running(primary, stepKey(step)) === null) story.startStep(step);
     const running = story.steps().filter(({ node }) => node === primary);
     runFor(world, story.config(primary).intervalMs);
     return changes(running);

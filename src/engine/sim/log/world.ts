@@ -18,6 +18,7 @@ import type {
   StepResult,
 } from "../../log/merge/config.ts";
 import { rows } from "../../log/merge/records.ts";
+import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import { type RegisterRow, registerRecord, type Term } from "../../paxos/services/register.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
@@ -27,6 +28,7 @@ import type { WireCodec } from "../world/courier.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import type { LinkFaults } from "../world/network.ts";
 import { DAEMON, type Keep, LOG, type Process } from "../world/process.ts";
+import { runFor } from "../world/steer.ts";
 import { World } from "../world/world.ts";
 import { simulatedRegister } from "./register.ts";
 import { type Followed, followedDisk, rolesUnder } from "./terms.ts";
@@ -77,6 +79,7 @@ export type LogSettings = Omit<
   MergeConfig,
   "self" | "boot" | `${string}Seed` | `${string}Key` | `${string}Keys`
 >;
+const STEP_PROCESS = /^(fetch\.|backup\.|(queue|dist|init|promote|repair)$)/;
 const LOG_REQUEST = /^(storage|copy|backup|dist|log)\./;
 
 const wire: WireCodec<MergeIn, Answer, Request, MergeReply> = {
@@ -99,6 +102,10 @@ class ReplicatedWorld extends World<MergeIn, Answer, Request, MergeReply> {
 export class MergeCluster {
   /** Called when a node has followed a term, with the disk and the epoch that it had before. */
   onFollow: ((id: NodeId, before: DiskImage, epoch: number) => void) | null = null;
+  /** Called when a node's log gets a request, before its core does. */
+  onRequest: ((id: NodeId, from: NodeId, body: MergeIn) => void) | null = null;
+  /** The processes of the steps that a merge loop runs now. A step that is run by hand waits for them. */
+  readonly loopSteps = new Map<number, () => void>();
   protected readonly open: OpenShape;
   /** The term that each node follows, once there is one. */
   private readonly terms = new Map<NodeId, Term>();
@@ -143,7 +150,7 @@ export class MergeCluster {
     for (const id of this.nodeIds)
       this.world.setService(id, this.service, () => {
         this.boots.set(id, (this.boots.get(id) ?? 0) + 1);
-        return assembleDaemon(this.config(id)) as MergeCore;
+        return this.daemonOf(id);
       });
     for (const id of witnesses?.ids ?? []) {
       this.world.addNode(id, {});
@@ -157,6 +164,15 @@ export class MergeCluster {
       () => simulatedRegister(this.config(registerNode)) as MergeCore,
     );
     if (shape.isPromotable === true) this.world.courier.registerNode = REGISTER_NODE;
+  }
+
+  private daemonOf(id: NodeId): MergeCore {
+    const core = assembleDaemon(this.config(id)) as MergeCore;
+    const step: MergeCore["step"] = (event, snap) => {
+      if (event.kind === "request") this.onRequest?.(id, event.from, event.body);
+      return core.step(event, snap);
+    };
+    return { name: core.name, memory: core, step };
   }
 
   /** The roles in the newest term that any node follows. */
@@ -228,9 +244,10 @@ export class MergeCluster {
     const config = this.config(id);
     const register = { id: registerNode, disk: world.diskOf(registerNode) };
     if (followedDisk(world.diskOf(id), config, register) === null) return null;
+    const isPartOfLog = ({ name }: MergeProcess): boolean =>
+      replicas === undefined || name === LOG || STEP_PROCESS.test(name);
     for (const process of [...world.live()])
-      if (process.node === id && (replicas === undefined || process.name !== DAEMON))
-        world.kill(process);
+      if (process.node === id && isPartOfLog(process)) world.kill(process);
     const before = world.diskOf(id);
     const followed = followedDisk(before, config, register);
     if (followed === null) return null;
@@ -296,10 +313,7 @@ export class MergeCluster {
   }
 
   /** Starts a step; refused with MERGE_STEP_BUSY while another instance of it runs. */
-  startStep(
-    name: StepName,
-    id = name.step === "promote" ? name.node : this.shape.primary,
-  ): MergeProcess {
+  startStep(name: StepName, id = this.nodeOf(name)): MergeProcess {
     if (this.world.running(id, DAEMON) === null)
       throw new EngineError("UNAVAILABLE", `${id} is down`);
     const config = this.config(id);
@@ -309,12 +323,20 @@ export class MergeCluster {
     return this.world.startProcess(id, core.name, core);
   }
 
+  private nodeOf(name: StepName): NodeId {
+    return name.step === "promote" ? name.node : this.shape.primary;
+  }
+
   get roundSteps(): readonly (readonly StepName[])[] {
     return roundOf(this.shape);
   }
 
   /** Runs the world until these steps have ended, at most `limitMs` of virtual time. */
   runSteps(steps: readonly StepName[], limitMs = 60_000): MergeProcess[] {
+    const { world, loopSteps } = this;
+    const isLooping = (name: StepName): boolean =>
+      loopSteps.has(world.running(this.nodeOf(name), stepKey(name))?.id ?? 0);
+    if (steps.some(isLooping)) runFor(world, limitMs, () => !steps.some(isLooping));
     const started = steps.map((step) => this.startStep(step));
     const endMs = this.world.nowMs + limitMs;
     while (
@@ -349,23 +371,3 @@ export function resultOf(process: MergeProcess): StepResult | null {
 
 /** Names of a comma-separated list, checked. */
 export const namesOf = (text: string): NodeId[] => (text === "" ? [] : text.split(",").map(nodeId));
-
-/** Every step of one round, in order: each group may run side by side. */
-export function roundOf({
-  storages,
-  secondaries,
-}: Pick<MergeShape, "storages" | "secondaries">): readonly (readonly StepName[])[] {
-  return [
-    storages.map((storage) => ({ step: "fetch", storage }) as const),
-    [{ step: "queue" }],
-    secondaries.map((secondary) => ({ step: "backup", secondary }) as const),
-    [{ step: "dist" }],
-  ];
-}
-
-export const processName = (step: StepName): string =>
-  step.step === "fetch"
-    ? `fetch.${step.storage}`
-    : step.step === "backup"
-      ? `backup.${step.secondary}`
-      : step.step;

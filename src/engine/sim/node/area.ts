@@ -6,6 +6,8 @@
 import type { NodeId } from "../../base/ids.ts";
 import { revisionVerbs } from "../kv/verbs.ts";
 import { mergeConditions, mergeTransitions, shapeOf } from "../log/area.ts";
+import { LogAutomation } from "../log/automation.ts";
+import { latchVerbs } from "../log/latch-verbs.ts";
 import { logVerbs } from "../log/log-verbs.ts";
 import { promotionVerbs } from "../log/promotion-verbs.ts";
 import { StoryCluster } from "../log/story.ts";
@@ -41,6 +43,7 @@ import { type VolumeScene, VolumeStory } from "../volume/story.ts";
 import { runAuditSeed } from "./audit-seed.ts";
 import { auditVerb } from "./audit-verb.ts";
 import { ALL_MESSAGES } from "./cluster.ts";
+import { autoVerb } from "./log-verbs.ts";
 import { runNodeSeed } from "./seed.ts";
 
 export type NodeScene = Scene & {
@@ -49,8 +52,9 @@ export type NodeScene = Scene & {
   readonly volumes: VolumeScene;
   readonly s3: S3Scene;
   readonly audit: SimulatedAudit;
+  readonly auto: LogAutomation;
 };
-type PartName = Exclude<keyof NodeScene, "world" | "audit">;
+type PartName = Exclude<keyof NodeScene, "world" | "audit" | "auto">;
 
 const SERVICE_OF = { store: "kv", log: "log", volumes: "volume", s3: "s3" } as const;
 const NODE_COUNTS = { min: 3, max: 7 };
@@ -97,6 +101,7 @@ function makeWorld(words: Words): NodeScene {
     world,
     s3,
     audit: new SimulatedAudit(s3, log),
+    auto: new LogAutomation(log, paxos),
     store: { world, story: paxos },
     log: { world, story: log },
     volumes: { world: volumes.cluster.world, story: volumes },
@@ -145,7 +150,7 @@ const storeVerbs = paxosVerbs.map((verb) =>
 );
 
 /** Their examples name the nodes of `world merge`. */
-const allLogVerbs = [...mergeVerbs, ...promotionVerbs, ...logVerbs].map((verb) => ({
+const allLogVerbs = [...mergeVerbs, ...promotionVerbs, ...latchVerbs, ...logVerbs].map((verb) => ({
   ...verb,
   example: verb.example.replace(/\bp\b/, "a").replace("s1", "b").replace(/\bf\b/, "c"),
 }));
@@ -206,6 +211,7 @@ export const nodeSpec: AreaSpec<NodeScene> = {
     ...verbsOf("log", allLogVerbs),
     ...verbsOf("s3", s3Verbs),
     auditVerb,
+    autoVerb,
     trace,
   ],
   conditions: [...conditions.filter(isTaken), answered],
@@ -213,7 +219,8 @@ export const nodeSpec: AreaSpec<NodeScene> = {
   transitions: { ...syncTransitions, ...mergeTransitions },
   examples: syncExamples,
   marks: markNames(),
-  isPlain: ({ volumes: { story }, s3: { cluster } }) =>
+  isPlain: ({ volumes: { story }, s3: { cluster }, auto }) =>
+    auto.isAtRest &&
     story.cluster.isAtRest &&
     !story.isWaiting &&
     cluster.ids.every((id) => cluster.nodeAt(id)?.isAtRest ?? true),

@@ -2,9 +2,11 @@
  * Builds the world of a real cluster from its image (docs/design/simulator.md). No event has happened
  * in it yet, so each node is at the version where it stopped.
  */
+
 import type { NodeImage } from "../../assembly/image.ts";
 import { EngineError } from "../../base/errors.ts";
 import { sizeText } from "../../base/text.ts";
+import { LogAutomation } from "../log/automation.ts";
 import type { NodeScene } from "../node/area.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Scene } from "../s3/scene.ts";
@@ -42,6 +44,7 @@ export function realSceneOf(
     paxos,
     s3,
     audit: new SimulatedAudit(s3, log),
+    auto: new LogAutomation(log, paxos),
     store: { world, story: paxos },
     log: { world, story: log },
     volumes: { world: volumes.cluster.world, story: volumes },

@@ -213,7 +213,7 @@ const log: readonly Command[] = [
   { name: "merge dist", options: STEP },
   { name: "merge run", options: { "--rounds N": "rounds=$", "--sequential": "mode=sequence" } },
   { name: "merge explain", options: { "--k N": "k=$" } },
-  { name: "merge unlatch", verb: "unlatch" },
+  { name: "merge unlatch", verb: "unlatch", options: { "--dir DIR": "$" } },
   {
     name: "scrub",
     verb: "log scrub",

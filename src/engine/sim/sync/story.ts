@@ -29,7 +29,8 @@ const TRIM_WAIT_MS = 61_000;
 const QUIET_MS = 5;
 const TEND_MS = 200;
 const MARKED = / \[[a-z]+\.[a-z-]+\]$/;
-const ENDINGS = /: (starts|no space)/;
+/** The steps of a merge loop start all the time. */
+const ENDINGS = /(?<! (?:fetch\.\S+|backup\.\S+|queue|dist)): starts|: no space/;
 /** Marks of routine traffic, shown only with `trace on`. */
 const ORDINARY = /\[(paxos|sync|hold)\.(late-[a-z-]+|unheard)\]$/;
 

@@ -84,6 +84,8 @@ export class World<In, Ans, Send = In, Reply = Ans>
   boundaryCount = 0;
   /** Called at every boundary, so that they can be listed. */
   onBoundary: ((boundary: Boundary) => void) | null = null;
+  /** Called when a process has ended, in whatever way. */
+  onEnd: ((process: Process<In, Ans, Send, Reply>) => void) | null = null;
   /** Called after each event. Returns the violated invariant, or throws BrokenInvariant. */
   check: (() => string | null) | null = null;
   beforeEvent: (() => void) | null = null;
@@ -535,5 +537,6 @@ export class World<In, Ans, Send = In, Reply = Ans>
       if (caller.kind === "client") caller.call.state = "lost";
     process.requests.clear();
     this.courier.loseLinksTo(process, this.live());
+    this.onEnd?.(process);
   }
 }

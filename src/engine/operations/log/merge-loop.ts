@@ -1,0 +1,174 @@
+/**
+ * The merge loop. Each step runs once, and this loop repeats it (docs/design/log.md). It holds no
+ * merge state: it knows only which step reads another's output, and when to poll. Its driver decides
+ * where a step runs, and reports how the run ended.
+ */
+import type { StepName } from "../../assembly/assemble.ts";
+import { invariant } from "../../base/invariant.ts";
+import type { Host } from "../../host/host.ts";
+import type { MergeConfig, StepResult } from "../../log/merge/config.ts";
+
+/** Delay before a failed step is retried. It doubles up to `RETRY_MS_MAX`. */
+const RETRY_MS = 200;
+const RETRY_MS_MAX = 2_000;
+/**
+ * An idle storage node is polled after the interval, then twice that, up to this limit. It sends a
+ * hint when it has new entries.
+ */
+const IDLE_MS_MAX = 1_000;
+/** How often to retry frontends and witnesses that lack the newest head. */
+const OWED_MS = 1_000;
+/** An idle log with witnesses looks this often for an edited policy, and for cosignatures that are old. */
+const WITNESSED_MS = 15_000;
+/** Secondaries are polled even when nothing is new, since one may have lost its log. */
+const ASKED_AGAIN_MS = 10_000;
+
+/** Every step of one round, in order. The steps of a group may run side by side. */
+export function roundOf({
+  storages,
+  secondaries,
+}: Pick<MergeConfig, "storages" | "secondaries">): readonly (readonly StepName[])[] {
+  return [
+    storages.map((storage) => ({ step: "fetch", storage }) as const),
+    [{ step: "queue" }],
+    secondaries.map((secondary) => ({ step: "backup", secondary }) as const),
+    [{ step: "dist" }],
+  ];
+}
+
+/** The name of a step's process and of its lock, such as `fetch.a`. */
+export function stepKey(name: StepName): string {
+  if (name.step === "fetch") return `fetch.${name.storage}`;
+  return name.step === "backup" ? `backup.${name.secondary}` : name.step;
+}
+
+export type LoopPorts = Pick<Host, "upMs" | "timer"> & {
+  /** Starts one run, whose end goes to `ended`. `isPoll` means that only a timer asked for it. */
+  start(name: StepName, isPoll: boolean): void;
+};
+
+type ScheduledStep = {
+  readonly name: StepName;
+  /** A step that rests waits out its batching interval or its retry delay, even if it is wanted. */
+  phase: "idle" | "resting" | "running";
+  /** Something that it reads has changed since its last run began. */
+  isWanted: boolean;
+  startedMs: number;
+  retryMs: number;
+  /** The delay before a fetcher's next poll. */
+  idleMs: number;
+  cancelTimer: (() => void) | null;
+};
+
+export class MergeLoop {
+  private readonly config: MergeConfig;
+  private readonly ports: LoopPorts;
+  /** By key. It is empty once the loop has stopped. */
+  private readonly steps = new Map<string, ScheduledStep>();
+
+  constructor(config: MergeConfig, ports: LoopPorts) {
+    this.config = config;
+    this.ports = ports;
+    for (const name of roundOf(config).flat())
+      this.steps.set(stepKey(name), {
+        name,
+        phase: "idle",
+        isWanted: false,
+        startedMs: Number.NEGATIVE_INFINITY,
+        retryMs: RETRY_MS,
+        idleMs: config.intervalMs / 2,
+        cancelTimer: null,
+      });
+  }
+
+  /** The first run of each step finishes what an earlier loop has left. */
+  start(): void {
+    for (const key of this.steps.keys()) this.want(key);
+  }
+
+  /** No further run starts. */
+  stop(): void {
+    for (const step of this.steps.values()) step.cancelTimer?.();
+    this.steps.clear();
+  }
+
+  /** A storage node has new entries. A lost hint only causes a delay. */
+  hint(storage: string): void {
+    this.want(`fetch.${storage}`);
+  }
+
+  /** The result is null if the step's process ended without one. */
+  ended(name: StepName, result: StepResult | null): void {
+    const step = this.steps.get(stepKey(name));
+    if (step === undefined) return;
+    invariant(step.phase === "running", `only a running step ends, and ${stepKey(name)} is not`);
+    const pollMs = result === null ? null : this.pollAfter(step, result);
+    const hasFailed = result === null || result.error !== undefined;
+    // A step that failed or died may have written first, and will find nothing new when it reruns.
+    if (hasFailed || result.changed) this.wantReadersOf(name);
+    const { retryMs } = step;
+    step.retryMs = hasFailed ? Math.min(2 * retryMs, RETRY_MS_MAX) : RETRY_MS;
+    step.isWanted ||= hasFailed;
+    if (hasFailed) this.wait(step, "resting", retryMs);
+    else if (step.isWanted) this.begin(step);
+    else this.wait(step, "idle", pollMs);
+  }
+
+  private want(key: string): void {
+    const step = this.steps.get(key);
+    if (step === undefined) return;
+    step.isWanted = true;
+    if (step.phase === "idle") this.begin(step);
+  }
+
+  private wantReadersOf({ step }: StepName): void {
+    const { secondaries, backupquorum } = this.config;
+    if (step === "fetch") this.want("queue");
+    if (step === "queue") for (const secondary of secondaries) this.want(`backup.${secondary}`);
+    if (step === "backup" || (step === "queue" && backupquorum === 0)) this.want("dist");
+  }
+
+  private begin(step: ScheduledStep): void {
+    step.cancelTimer?.();
+    step.cancelTimer = null;
+    // A fetcher batches the entries that arrive close together.
+    const earlyMs = step.startedMs + this.config.intervalMs - this.ports.upMs();
+    if (step.name.step === "fetch" && earlyMs > 0) {
+      this.wait(step, "resting", earlyMs);
+      return;
+    }
+    const isPoll = !step.isWanted;
+    step.isWanted = false;
+    step.phase = "running";
+    step.startedMs = this.ports.upMs();
+    this.ports.start(step.name, isPoll);
+  }
+
+  /** With null, the step runs only when it is wanted. */
+  private wait(step: ScheduledStep, phase: "idle" | "resting", forMs: number | null): void {
+    step.phase = phase;
+    if (forMs === null) return;
+    step.cancelTimer = this.ports.timer(forMs, stepKey(step.name), () => this.begin(step));
+  }
+
+  /** The delay until this step runs again unprompted, or null for never. */
+  private pollAfter(step: ScheduledStep, { changed, counts, notes }: StepResult): number | null {
+    const { intervalMs, frontends } = this.config;
+    if (step.name.step === "fetch") {
+      step.idleMs = changed ? intervalMs : Math.min(2 * step.idleMs, IDLE_MS_MAX);
+      return step.idleMs;
+    }
+    if (step.name.step === "backup") return ASKED_AGAIN_MS;
+    if (step.name.step === "queue") {
+      // There is no new head, but the node that listed the repeats must get the old one.
+      if (!changed && (counts["repeats"] ?? 0) > 0) this.want("dist");
+      return notes.length > 0 ? OWED_MS : null;
+    }
+    // Nothing else may prompt the signing of what was verified beyond the resumed head.
+    if ((counts["resumed"] ?? 0) > 0) this.want("dist");
+    const { published = 0, owed = 0, witnessed = 0, witnesses, awaitsZone } = counts;
+    if (awaitsZone !== undefined) return OWED_MS; // the daemon may give that zone up
+    if (published < frontends.length || owed > 0 || witnessed < (witnesses ?? 0)) return OWED_MS;
+    return witnesses === undefined ? null : WITNESSED_MS;
+  }
+}
