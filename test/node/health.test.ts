@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { missingOf } from "../../src/engine/node/replica/health.ts";
 import type { Replica } from "../../src/engine/node/replica/replica.ts";
+import { missingOf } from "../../src/engine/operations/missing.ts";
 
 type Seen = Parameters<typeof missingOf>[0];
 const facts = {

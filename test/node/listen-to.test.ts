@@ -1,8 +1,8 @@
 /** What `up` hears of a node that starts: it waits while the node says something, and no longer. The clock is the test's. */
 import { afterEach, beforeEach, expect, jest, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { step } from "../../src/engine/node/replica/health.ts";
 import { listenTo, readyDeadline } from "../../src/engine/node/up/cluster-processes.ts";
+import { step } from "../../src/engine/operations/missing.ts";
 
 beforeEach(() => void jest.useFakeTimers());
 afterEach(() => void jest.useRealTimers());

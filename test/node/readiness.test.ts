@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { Readiness } from "../../src/engine/node/daemon/readiness.ts";
 import { unheardKindOf } from "../../src/engine/node/join/exchange.ts";
-import { step } from "../../src/engine/node/replica/health.ts";
+import { step } from "../../src/engine/operations/missing.ts";
 import { eventually } from "../cluster/eventually.ts";
 
 /** `results` are those of calling pod-8, pod-9 and pod-10. */

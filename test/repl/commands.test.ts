@@ -70,7 +70,7 @@ describe("the registry", () => {
       if (spec === undefined) return name;
       return Object.keys(options).flatMap((form) => {
         const [option = "", value] = form.split(" ");
-        const real = spec.options.find((each) =>
+        const real = [...spec.options, ...commonOptions].find((each) =>
           [each.name, each.spelling].includes(option.slice(2)),
         );
         const isSame = real !== undefined && (real.form === "flag") === (value === undefined);

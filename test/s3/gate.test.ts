@@ -1,6 +1,6 @@
 /** The gateway's gate while the node has no leader, on a clock that only its timers move. */
 import { expect, test } from "bun:test";
-import { step } from "../../src/engine/node/replica/health.ts";
+import { step } from "../../src/engine/operations/missing.ts";
 import { Gateway, type GatewayOptions } from "../../src/engine/s3/api/gateway.ts";
 
 /** `shutBy` names the missing step at a time. */

@@ -5,11 +5,12 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { concatBytes, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askInTurn, MAYBE_DONE } from "../../engine/client/ask-in-turn.ts";
+import { askInTurn } from "../../engine/client/ask-in-turn.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import { askEtcd, ETCD_ERRORS, listIn, postEtcd, UPGRADE_TOLD } from "../../engine/client/etcd.ts";
 import { bytesOf } from "../../engine/client/kv.ts";
 import { type Fields, fieldsOf } from "../../engine/node/http/http-answer.ts";
+import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
 import { command } from "../cli/spec.ts";
 import { UserCommand } from "../cli/user-command.ts";
 import { prefixBounds } from "./many.ts";

@@ -6,7 +6,7 @@
 import { isUtf8 } from "node:buffer";
 import { concatBytes, fromBase64, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askInTurn, NOT_DONE } from "../../engine/client/ask-in-turn.ts";
+import { askInTurn } from "../../engine/client/ask-in-turn.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import {
   askEtcd,
@@ -25,6 +25,7 @@ import { prefixSpan } from "../../engine/kv/spans.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { type Fields, parseObject } from "../../engine/node/http/http-answer.ts";
 import { readBytes, readStream } from "../../engine/node/os/read-whole.ts";
+import { NOT_DONE } from "../../engine/operations/ask-in-turn.ts";
 import { workIdOf } from "../../engine/volume/restoring.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
 import { type Context, command } from "../cli/spec.ts";

@@ -4,12 +4,14 @@
 
 import type { AnswerTo, JsonRoute } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askInTurn, passingFor } from "../../engine/client/ask-in-turn.ts";
+import { askInTurn } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { ETCD_ERRORS, UPGRADE_TOLD } from "../../engine/client/etcd.ts";
 import { cellOf } from "../../engine/client/kv.ts";
-import { type Asked, askNode } from "../../engine/node/http/ask-node.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
 import { random } from "../../engine/node/os/random.ts";
+import type { Asked } from "../../engine/operations/admin-calls.ts";
+import { passingFor } from "../../engine/operations/ask-in-turn.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 

@@ -4,11 +4,11 @@
  * are trimmed before they are read, it ends with an error; nothing is skipped silently.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { MAYBE_DONE } from "../../engine/client/ask-in-turn.ts";
 import { type ClientCluster, resolveCluster } from "../../engine/client/cluster.ts";
 import { askKv, bytesOf, CELLS_TOLD, cellOf, encodeKey } from "../../engine/client/kv.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
 import type { Fields } from "../../engine/node/http/http-answer.ts";
+import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
 import { command } from "../cli/spec.ts";
 
 /** Pause before reconnecting. */

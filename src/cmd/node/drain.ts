@@ -6,7 +6,6 @@
 import type { AnswerTo } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { escapeLine } from "../../engine/base/text.ts";
-import { MAYBE_DONE } from "../../engine/client/ask-in-turn.ts";
 import {
   askEach,
   type ClientNode,
@@ -20,8 +19,10 @@ import { isSet } from "../../engine/health/members.ts";
 import { reservedText } from "../../engine/health/overview.ts";
 import { LOG_PRIMARY } from "../../engine/health/quorums.ts";
 import { METRICS } from "../../engine/http/metrics.ts";
-import { askNode, OlderRelease } from "../../engine/node/http/ask-node.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
 import { ASK_MS } from "../../engine/node/overview/gather.ts";
+import { OlderRelease } from "../../engine/operations/admin-calls.ts";
+import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
 import { command } from "../cli/spec.ts";
 import { Reserver } from "./reserve.ts";
 

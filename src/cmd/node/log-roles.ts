@@ -12,7 +12,7 @@ import { askStatuses } from "../../engine/client/cluster.ts";
 import type { Role } from "../../engine/node/config/config.ts";
 import type { ChangeableRole } from "../../engine/node/config/roles.ts";
 import { areSameRoles, decidedRoles, withRole } from "../../engine/node/config/roles.ts";
-import { OlderRelease } from "../../engine/node/http/ask-node.ts";
+import { OlderRelease } from "../../engine/operations/admin-calls.ts";
 import { longWork } from "../cli/long-work.ts";
 import type { Context } from "../cli/spec.ts";
 

@@ -8,7 +8,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import type { ClientCluster } from "../../engine/client/cluster.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
-import { OlderRelease } from "../../engine/node/http/ask-node.ts";
+import { OlderRelease } from "../../engine/operations/admin-calls.ts";
 import { ADDED_REASON } from "../../engine/volume/edits.ts";
 import { runJob } from "../s3/jobs.ts";
 import { mayHoldLastCopy } from "../volume/held-volumes.ts";

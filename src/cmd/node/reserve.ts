@@ -4,12 +4,14 @@
  */
 import { runOf } from "../../engine/admin/answers.ts";
 import type { AnswerTo, BodyOf } from "../../engine/admin/table.ts";
-import { askInTurn, MAYBE_DONE } from "../../engine/client/ask-in-turn.ts";
+import { askInTurn } from "../../engine/client/ask-in-turn.ts";
 import type { ClientCluster } from "../../engine/client/cluster.ts";
 import type { Assessment } from "../../engine/health/assess.ts";
 import { isBack, reservationSeenBy } from "../../engine/health/members.ts";
 import { reservedText } from "../../engine/health/overview.ts";
-import { type AskedIf, askNode } from "../../engine/node/http/ask-node.ts";
+import { askNode } from "../../engine/node/http/ask-node.ts";
+import type { AskedIf } from "../../engine/operations/admin-calls.ts";
+import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
 import type { Reservation } from "../../engine/paxos/reservation.ts";
 
 /** Long enough for an election. */

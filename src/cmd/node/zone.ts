@@ -4,7 +4,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { askCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { OlderRelease } from "../../engine/node/http/ask-node.ts";
+import { OlderRelease } from "../../engine/operations/admin-calls.ts";
 import { command } from "../cli/spec.ts";
 
 export const nodeZone = command({

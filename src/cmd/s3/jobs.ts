@@ -7,7 +7,8 @@ import { JOB_REPORTS, type JobName, type JobReport } from "../../engine/admin/an
 import type { BodyOf } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { ClientCluster, ClientNode } from "../../engine/client/cluster.ts";
-import { asFailure, askNode, mustFit } from "../../engine/node/http/ask-node.ts";
+import { asFailure, askNode } from "../../engine/node/http/ask-node.ts";
+import { mustFit } from "../../engine/operations/admin-calls.ts";
 import { longWork } from "../cli/long-work.ts";
 import type { Context } from "../cli/spec.ts";
 

@@ -2,9 +2,10 @@
  * `cairn secret rotate`: one node commits a new cluster secret, and then seals the stored keys with it.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { askInTurn, NOT_DONE } from "../../engine/client/ask-in-turn.ts";
+import { askInTurn } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
+import { NOT_DONE } from "../../engine/operations/ask-in-turn.ts";
 import type { ResealReport } from "../../engine/s3/api/data/reseal.ts";
 import { command } from "../cli/spec.ts";
 import { runJob } from "./jobs.ts";

@@ -154,27 +154,44 @@ async function asJson(result: object): Promise<HttpAnswer> {
     : jsonAnswer(200, value);
 }
 
-/**
- * A field of the wrong type is refused, and so is one that the route does not have: a misspelt
- * `isDryRun` must not run the real thing. An empty body has no fields, and a field that is null
- * counts as absent unless null has a meaning there.
- */
 async function withBody(
   request: HttpRequest,
-  { body: shape = {}, bodyLimit = DEFAULT_BODY_LIMIT }: RouteSpec,
+  spec: RouteSpec,
   handle: (body: object) => HttpAnswer | Promise<HttpAnswer>,
 ): Promise<HttpAnswer> {
+  const { bytesMax, tooLarge } = spec.bodyLimit ?? DEFAULT_BODY_LIMIT;
+  const bytes = await request.body(bytesMax, tooLarge);
+  let body: object;
+  try {
+    body = checkedBody(spec, bytes.length === 0 ? [] : fieldsIn(bytes));
+  } catch (error) {
+    if (!(error instanceof UnknownField)) throw error;
+    return unknown("field", errorAnswer(error.code, error.message));
+  }
+  return handle(body);
+}
+
+class UnknownField extends EngineError {}
+
+/**
+ * A field of the wrong type is refused, and so is one that the route does not have: a misspelt
+ * `isDryRun` must not run the real thing. A field that is null counts as absent unless null has a
+ * meaning there. Throws USAGE.
+ */
+export function checkedBody(
+  { body: shape = {} }: RouteSpec,
+  fields: readonly (readonly [string, unknown])[],
+): object {
   const body: Record<string, unknown> = {};
-  const bytes = await request.body(bodyLimit.bytesMax, bodyLimit.tooLarge);
-  for (const [name, value] of bytes.length === 0 ? [] : fieldsIn(bytes)) {
+  for (const [name, value] of fields) {
     const field = Object.hasOwn(shape, name) ? shape[name] : undefined;
     if (field === undefined)
-      return unknown("field", errorAnswer("USAGE", `unknown field ${JSON.stringify(name)}`));
+      throw new UnknownField("USAGE", `unknown field ${JSON.stringify(name)}`);
     if (value !== null || faultIn(field, null) === null) body[name] = value;
   }
   const fault = faultIn(shape, body);
   if (fault !== null) throw new EngineError("USAGE", fault);
-  return handle(body);
+  return body;
 }
 
 function fieldsIn(bytes: Uint8Array): [string, unknown][] {

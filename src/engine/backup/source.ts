@@ -6,13 +6,14 @@
 import type { AnswerTo } from "../admin/table.ts";
 import { fromHex } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
-import { MAYBE_DONE, told } from "../client/ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "../client/cluster.ts";
 import { askEach, type NodeAnswer } from "../client/cluster.ts";
 import { wholeCluster } from "../client/discover.ts";
 import { HOLD_MS } from "../node/daemon/backup-routes.ts";
-import { type Asked, askNode } from "../node/http/ask-node.ts";
+import { askNode } from "../node/http/ask-node.ts";
 import { random } from "../node/os/random.ts";
+import type { Asked } from "../operations/admin-calls.ts";
+import { MAYBE_DONE, told } from "../operations/ask-in-turn.ts";
 
 const RENEW_MS = HOLD_MS / 6;
 /** A node that runs answers within milliseconds. */

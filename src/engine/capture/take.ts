@@ -16,8 +16,9 @@ import { askEach, type ClientCluster, type ClientNode } from "../client/cluster.
 import { CONFIG_FILE } from "../node/config/config.ts";
 import { type CapturePart, readPart } from "../node/daemon/capture-route.ts";
 import type { LoggedEvent } from "../node/events/event.ts";
-import { asFailure, askNode, OlderRelease, streamNode } from "../node/http/ask-node.ts";
+import { asFailure, askNode, streamNode } from "../node/http/ask-node.ts";
 import { fileError } from "../node/os/write-file.ts";
+import { OlderRelease } from "../operations/admin-calls.ts";
 import { isNoSpace, syncFolder } from "../store/os/file-system.ts";
 import { maskedEvent } from "./events.ts";
 import {

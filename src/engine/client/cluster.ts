@@ -11,14 +11,15 @@ import type { Read } from "../admin/shape.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeConfig } from "../node/config/config.ts";
 import { tokenChanges, tokensInFile, urlOf } from "../node/config/security-config.ts";
-import { answerIn, asFailure, askNode, type Callee, exchange } from "../node/http/ask-node.ts";
+import { answerIn, asFailure, askNode, exchange } from "../node/http/ask-node.ts";
 import { type ClusterAccess, headersOf, trustCluster } from "../node/http/fetch-node.ts";
 import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
+import type { AdminNode } from "../operations/admin-calls.ts";
 import { environmentToken, fromAddresses, isAddressList } from "./addresses.ts";
 
 /** A node as a client sees it. Unknown fields are null. */
-export type ClientNode = Callee & {
+export type ClientNode = AdminNode & {
   /** `http://host:port/log` */
   readonly log: string | null;
   readonly dir: string | null;

@@ -10,9 +10,10 @@ import { commands, type Entry, IMPORT_COUNT_MAX, type KvCommand } from "../kv/co
 import { int64, type Message } from "../kv/etcd/proto.ts";
 import { bigOf, bytesOf, numberOf } from "../kv/etcd/requests.ts";
 import { askNode } from "../node/http/ask-node.ts";
+import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
 import { workIdOf } from "../volume/restoring.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../wire/paxos-messages.ts";
-import { askInTurn, MAYBE_DONE } from "./ask-in-turn.ts";
+import { askInTurn } from "./ask-in-turn.ts";
 import type { ClientCluster } from "./cluster.ts";
 import { inParts } from "./etcd.ts";
 import type { EtcdSource } from "./etcd-source.ts";

@@ -5,7 +5,8 @@
 import { EngineError } from "../base/errors.ts";
 import { answerIn, exchange } from "../node/http/ask-node.ts";
 import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
-import { askInTurn, MAYBE_DONE, NOT_DONE } from "./ask-in-turn.ts";
+import { MAYBE_DONE, NOT_DONE } from "../operations/ask-in-turn.ts";
+import { askInTurn } from "./ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
 
 /** The largest answer to a range, in base64. */

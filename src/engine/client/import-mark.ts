@@ -2,8 +2,10 @@
  * Tells the cluster that an import has begun, and that it has ended (docs/design/backup.md).
  */
 import { EngineError } from "../base/errors.ts";
-import { asFailure, askNode, OlderRelease } from "../node/http/ask-node.ts";
-import { askInTurn, MAYBE_DONE } from "./ask-in-turn.ts";
+import { asFailure, askNode } from "../node/http/ask-node.ts";
+import { OlderRelease } from "../operations/admin-calls.ts";
+import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
+import { askInTurn } from "./ask-in-turn.ts";
 import type { ClientCluster } from "./cluster.ts";
 
 type Import = { readonly id: string; readonly hasEnded: boolean };

@@ -7,7 +7,8 @@
 import { fromBase64 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { brokenOff, exchange, refusalIn } from "../node/http/ask-node.ts";
-import { askInTurn, NOT_DONE } from "./ask-in-turn.ts";
+import { NOT_DONE } from "../operations/ask-in-turn.ts";
+import { askInTurn } from "./ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
 
 export type KvReply = {

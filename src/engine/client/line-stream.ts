@@ -10,8 +10,9 @@ import type { Route } from "../admin/table.ts";
 import { type LineOf, ROUTES, type RouteSpec } from "../admin/table.ts";
 import { concatBytes, letGo } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { type Asked, brokenOff, streamNode } from "../node/http/ask-node.ts";
+import { brokenOff, streamNode } from "../node/http/ask-node.ts";
 import { parseObject, toldError } from "../node/http/http-answer.ts";
+import type { Asked } from "../operations/admin-calls.ts";
 import type { ClientNode } from "./cluster.ts";
 
 /** A value of 1 MiB as escaped text, and its key. */

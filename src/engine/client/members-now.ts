@@ -9,8 +9,8 @@ import { fromHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { asFailure, askNode } from "../node/http/ask-node.ts";
+import { MAYBE_DONE, told } from "../operations/ask-in-turn.ts";
 import type { Member } from "../paxos/cluster-map.ts";
-import { MAYBE_DONE, told } from "./ask-in-turn.ts";
 import type { ClientCluster } from "./cluster.ts";
 
 export type MapMember = Read<typeof mapMember> & { readonly votes?: false };

@@ -6,9 +6,10 @@ import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { asFailure, streamNode } from "../node/http/ask-node.ts";
 import { parseObject, toldError } from "../node/http/http-answer.ts";
+import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { askInTurn, MAYBE_DONE } from "./ask-in-turn.ts";
+import { askInTurn } from "./ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
 
 export type Put = Extract<Op, { op: "put" }>;

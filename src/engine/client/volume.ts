@@ -5,9 +5,11 @@
 import type { VolumeAnswer } from "../admin/answers.ts";
 import type { AnswerTo, JsonRoute } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
-import { type Asked, askNode } from "../node/http/ask-node.ts";
+import { askNode } from "../node/http/ask-node.ts";
+import type { Asked } from "../operations/admin-calls.ts";
+import { passingFor } from "../operations/ask-in-turn.ts";
 import { VOLUME_NAME } from "../volume/map.ts";
-import { askInTurn, passingFor } from "./ask-in-turn.ts";
+import { askInTurn } from "./ask-in-turn.ts";
 import type { ClientCluster } from "./cluster.ts";
 
 export class VolumeClient {

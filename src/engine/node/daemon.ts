@@ -13,7 +13,12 @@ import { toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
+import { promised } from "../host/task.ts";
 import type { Health, Missing } from "../http/health.ts";
+import { Finalizer, FOLLOW_FORMATS_MS } from "../operations/finalize.ts";
+import { missingOf, step } from "../operations/missing.ts";
+import type { NodeParts } from "../operations/ports.ts";
+import { attempt } from "../operations/tasks.ts";
 import { settingsOf } from "../paxos/cluster-map.ts";
 import type { LargeReads } from "../paxos/services/large-read.ts";
 import type { Answer } from "../wire/messages.ts";
@@ -23,9 +28,10 @@ import { removeRunning } from "./config/running.ts";
 import { urlOf } from "./config/security-config.ts";
 import { type AdminParts, listenAdmin } from "./daemon/admin-port.ts";
 import { announce } from "./daemon/announce.ts";
+import { Chores } from "./daemon/chores.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
-import { Finalizer } from "./daemon/finalize.ts";
 import { Monitor } from "./daemon/monitor.ts";
+import { nodePartsOf } from "./daemon/node-parts.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
 import { Reservations } from "./daemon/reservations.ts";
 import { StallWatch } from "./daemon/stall-watch.ts";
@@ -65,7 +71,6 @@ import { lockFile } from "./os/lock.ts";
 import { bindable } from "./os/own-name.ts";
 import { random } from "./os/random.ts";
 import { type DecidedMembers, watchDecidedMembers } from "./replica/decided-members.ts";
-import { missingOf, step } from "./replica/health.ts";
 import { openReplica, type Replica } from "./replica/replica.ts";
 import { mustBeOnlyOne } from "./replica/twin.ts";
 import type { NodeView } from "./report.ts";
@@ -263,10 +268,11 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(() => guard.close());
     this.laneReads = new LaneReads({ lanes: readLanes, disk, replica, onDamage: guard.onDamage });
     this.s3.open(disk, replica);
+    const parts = nodePartsOf({ node, run: this.boot, events: this.events, replica, s3: this.s3 });
     const listener = await this.listenPeers(core, replica);
     // After the volumes, which need a leader to stop, and while the peer port still answers votes.
     this.closers.push(() => this.isPlanned && replica.stepAside(ASIDE_MS));
-    await this.openEtcd(disk, replica);
+    await this.openEtcd(disk, replica, parts);
     this.openVolumes(disk, volumeLanes);
     this.followCluster(replica, core);
     const log = await this.listenLog(disk, core);
@@ -387,8 +393,8 @@ class NodeDaemon implements Daemon, AdminParts {
     return log;
   }
 
-  private openEtcd(disk: Disk, replica: Replica): Promise<void> {
-    const finalizer = new Finalizer(replica, this.s3);
+  private openEtcd(disk: Disk, replica: Replica, parts: NodeParts): Promise<void> {
+    const finalizer = new Finalizer(parts);
     const etcd = new EtcdHost({
       node: this.node,
       disk,
@@ -397,13 +403,17 @@ class NodeDaemon implements Daemon, AdminParts {
       clients: this.clients,
       isReady: () => this.health().ready,
       doubtAbout: (members) => this.s3.doubtAbout(members, null),
-      mayUseNewest: (members) => finalizer.mayUseNewest(members),
+      mayUseNewest: (members) => promised(finalizer.mayUseNewest(members)),
     });
     this.etcd = etcd;
     this.closers.push(() => etcd.close());
     this.finalizer = finalizer;
-    this.closers.push(async () => finalizer.close());
-    void finalizer.follow();
+    const chores = new Chores(this.events);
+    this.closers.push(() => chores.close());
+    // A node that is down can delay this for long, which is no cause for a warning.
+    chores.repeat(FOLLOW_FORMATS_MS, "formats not raised", () =>
+      promised(attempt(finalizer.follow())),
+    );
     return etcd.open();
   }
 

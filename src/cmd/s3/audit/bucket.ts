@@ -11,7 +11,7 @@ import {
 } from "../../../engine/client/audit/records.ts";
 import { resolveCluster } from "../../../engine/client/cluster.ts";
 import type { S3Client } from "../../../engine/client/s3.ts";
-import { OlderRelease } from "../../../engine/node/http/ask-node.ts";
+import { OlderRelease } from "../../../engine/operations/admin-calls.ts";
 import { type Context, command } from "../../cli/spec.ts";
 import { bucketPath, clientOf, nodeOption, S3_ERRORS } from "../address.ts";
 

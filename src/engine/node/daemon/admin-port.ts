@@ -27,6 +27,7 @@ import { createToken, listTokens, revokeToken, rotateToken } from "../../kv/etcd
 import type { Promoter } from "../../log/api/promote.ts";
 import { seedOf } from "../../log/api/promote.ts";
 import { ScrubRoute } from "../../log/api/scrub.ts";
+import type { Finalizer } from "../../operations/finalize.ts";
 import { allMembers, nonVotersOf } from "../../paxos/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import { createKey, listKeys, revokeKey, updateKey } from "../../s3/admin/keys.ts";
@@ -62,7 +63,6 @@ import { BackupRoutes } from "./backup-routes.ts";
 import { captureRoute } from "./capture-route.ts";
 import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
-import type { Finalizer } from "./finalize.ts";
 import { MemberReach } from "./member-reach.ts";
 import { amend, formatObstacle, layoutOf } from "./member-routes.ts";
 import type { Monitor } from "./monitor.ts";
@@ -156,7 +156,7 @@ export function adminView(parts: AdminParts): AdminView {
       secret: s3.secret.status(),
       backup: backups.status(),
       disks: parts.dataDisks.status(),
-      isFinalized: parts.finalizer?.status() ?? null,
+      isFinalized: parts.isClosing ? null : (parts.finalizer?.status() ?? null),
       run: parts.boot,
       knowsUnfinished: true,
       reserved: parts.isClosing ? null : (parts.reservations?.status() ?? null),
@@ -213,8 +213,8 @@ export function adminView(parts: AdminParts): AdminView {
       "POST /disks/use": ({ body }) => parts.dataDisks.accept(body.dir),
       "POST /drain/reserve": ({ body }) => open(parts.reservations).reserve(body),
       "POST /drain/cancel": ({ body }) => open(parts.reservations).cancel(body),
-      "GET /finalize": () => open(parts.finalizer).check(),
-      "POST /finalize": () => open(parts.finalizer).finalize(),
+      "GET /finalize": () => promised(open(parts.finalizer).check()),
+      "POST /finalize": () => promised(open(parts.finalizer).finalize()),
       "GET /members/config": async () => ({
         config: await portableConfig(config.node),
         witnessPolicy: witnessPolicyBytes(config.node)?.toBase64() ?? null,

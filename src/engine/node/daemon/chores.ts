@@ -16,7 +16,7 @@ export class Chores {
   }
 
   /** A failure is logged as `warning` if it has happened twice in a row, and then not again. */
-  repeat(everyMs: number, warning: string, work: () => Promise<void>): void {
+  repeat(everyMs: number, warning: string, work: () => Promise<unknown>): void {
     void this.run(everyMs, warning, work);
   }
 
@@ -24,7 +24,7 @@ export class Chores {
     this.closed.abort();
   }
 
-  private async run(everyMs: number, warning: string, work: () => Promise<void>): Promise<void> {
+  private async run(everyMs: number, warning: string, work: () => Promise<unknown>): Promise<void> {
     const { signal } = this.closed;
     for (let failures = 0; ; ) {
       await pause(failures > 0 ? Math.max(everyMs, RETRY_MS) : everyMs, signal);

@@ -42,7 +42,7 @@ export class MemberReach {
   }
 }
 
-async function reachOf(node: NodeConfig, member: Member): Promise<Reach> {
+export async function reachOf(node: NodeConfig, member: Member): Promise<Reach> {
   const signal = AbortSignal.timeout(CALL_MS);
   const answer = await askMember(node, member, probeOf(node), CALL_MS);
   if (!(answer instanceof EngineError)) return "answers";

@@ -4,8 +4,8 @@
  */
 import type { Missing } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../../http/metrics.ts";
+import { step } from "../../operations/missing.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { step } from "../replica/health.ts";
 import { Activity, type Counts, KINDS, type Kind, newCounts } from "../store/activity.ts";
 
 const CHECK_MS = 100;

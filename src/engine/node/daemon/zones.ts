@@ -8,6 +8,7 @@ import { nodeId } from "../../base/ids.ts";
 import { isMisweighted, placeOf, ZONE_FORM, ZONE_PATTERN } from "../../base/zones.ts";
 import { promised } from "../../host/task.ts";
 import { mustBe } from "../../kv/api/routes.ts";
+import type { Finalizer } from "../../operations/finalize.ts";
 import { allMembers, type ClusterMap, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
 import { isFinalized } from "../../paxos/finalized.ts";
 import type { RequestOf } from "../../wire/messages.ts";
@@ -19,7 +20,6 @@ import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Volumes } from "../volume/volumes.ts";
 import { Chores } from "./chores.ts";
-import type { Finalizer } from "./finalize.ts";
 
 const LOOK_MS = 250;
 const WEIGH_MS = 15_000;
@@ -125,7 +125,7 @@ export class Zones {
   private async place(changes: readonly Change[]): Promise<void> {
     const { replica, finalizer } = this.parts;
     const readers = allMembers(replica.map()).map(({ id }) => id);
-    const doubt = await finalizer.doubtAboutAll(readers);
+    const doubt = await promised(finalizer.doubtAboutAll(readers));
     if (doubt !== null)
       throw new EngineError(
         "NOT_READY",

@@ -4,8 +4,8 @@
  * log. The caller supplies the samples and the time.
  */
 
+import type { EventFields } from "../../operations/ports.ts";
 import type { CollectReport } from "../../s3/chunks/collector.ts";
-import type { EventFields } from "./event.ts";
 import type { EventLog } from "./event-log.ts";
 
 /** A condition that ends sooner is part of a normal election. */

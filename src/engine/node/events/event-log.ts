@@ -3,14 +3,8 @@
  * each event, and keeps the newest for `/events`. A message is a fixed phrase. What varies goes in
  * the fields, and the first field names the subject (a peer, a volume).
  */
-import {
-  type EventFields,
-  formatEvent,
-  isAtLeast,
-  type Level,
-  type LogFormat,
-  type LoggedEvent,
-} from "./event.ts";
+import type { EventFields } from "../../operations/ports.ts";
+import { formatEvent, isAtLeast, type Level, type LogFormat, type LoggedEvent } from "./event.ts";
 
 /** An event with the same message and subject is written this often in one window. */
 export const REPEATS_MAX = 5;

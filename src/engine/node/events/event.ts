@@ -2,6 +2,7 @@
  * An event and its two line formats (docs/operations.md). Fields may hold users' text, so a line
  * never contains a raw control character, and text cannot pass for another field.
  */
+import type { EventFields } from "../../operations/ports.ts";
 
 export const LEVELS = ["debug", "info", "warn", "error"] as const;
 export type Level = (typeof LEVELS)[number];
@@ -11,7 +12,6 @@ export const isAtLeast = (level: Level, lowest: Level): boolean =>
   LEVELS.indexOf(level) >= LEVELS.indexOf(lowest);
 
 /** Undefined fields are left out. */
-export type EventFields = Readonly<Record<string, string | number | boolean | null | undefined>>;
 
 export type LoggedEvent = {
   /** ISO 8601, in UTC. */

@@ -3,73 +3,46 @@
  * size and checked against the table of routes. A write that may have arrived, and whose answer did
  * not, is PAXOS_OUTCOME_UNKNOWN and is never sent again from here.
  */
-import { faultIn, type Read, type Shape } from "../../admin/shape.ts";
+
+import type { Read, Shape } from "../../admin/shape.ts";
 import {
   type AnswerTo,
-  type BodyOf,
   type JsonRoute,
   PATIENCE_HEADER,
   PATIENCE_MS_MAX,
-  type QueryOf,
   ROUTES,
   type Route,
   type RouteSpec,
   UNKNOWN_HEADER,
 } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
+import {
+  type AdminAnswer,
+  type AdminNode,
+  type AdminRoute,
+  type Asked,
+  type AskedIf,
+  isWrite,
+  mustFit,
+  OlderRelease,
+  type Parts,
+  patienceWithin,
+  unanswered,
+  where,
+} from "../../operations/admin-calls.ts";
 import { fetchReason } from "../os/endpoint.ts";
 import { Silence } from "../os/silence.ts";
-import { type Credentials, fetchNode, headersOf } from "./fetch-node.ts";
+import { fetchNode, headersOf } from "./fetch-node.ts";
 import { boundedBody, parseObject, toldError } from "./http-answer.ts";
 
 /** Room for the status or the metrics of a few thousand volumes. */
 const ANSWER_BYTES_MAX = 16 * 1_024 * 1_024;
 const ERROR_BYTES_MAX = 64 * 1_024;
-/** A node checks its deadlines four times per second. This margin lets it report who is not answering. */
-const MARGIN_MS = 400;
 /** Error codes of a connection that was never made, so the request was not received. */
 const UNHEARD = ["ConnectionRefused", "ECONNREFUSED", "FailedToOpenSocket"];
 /** How the releases up to 0.3.0 refuse a route or a field that they lack. Later ones send a header. */
 const OLD_REFUSAL =
   /^(?:unknown (?:path|field) |\S+: (?:there are (?:GET )?\/|the volume routes are ))/;
-
-export type Callee = Credentials & {
-  /** Its name, or its address if the name is unknown. */
-  readonly id: string;
-  /** `http://host:port` */
-  readonly admin: string;
-};
-
-/** The node's release lacks the route, or a field of the request. It did nothing. */
-export class OlderRelease extends EngineError {}
-
-/** The parts of a request besides its route. */
-type Parts = {
-  readonly name?: string;
-  readonly snapshot?: string;
-  /** What stands for `*` in the path. It is sent as it is, and may end in a query. */
-  readonly rest?: string;
-  readonly query?: object;
-  readonly headers?: Readonly<Record<string, string>>;
-  readonly body?: object | undefined;
-  readonly bytesMax?: number;
-};
-type Segment<R, Name extends string> = R extends `${string}:${Name}${string}`
-  ? Readonly<Record<Name, string>>
-  : unknown;
-
-export type Asked<R extends Route> = Segment<R, "name"> &
-  Segment<R, "snapshot"> & {
-    readonly query?: { readonly [Name in QueryOf<R>]?: string | number | undefined };
-  } & ([BodyOf<R>] extends [never]
-    ? Pick<Parts, "rest" | "headers" | "body" | "bytesMax">
-    : Record<never, never> extends BodyOf<R>
-      ? { readonly body?: BodyOf<R> }
-      : { readonly body: BodyOf<R> });
-
-/** The last argument of a call, which may be left out if the route needs nothing. */
-export type AskedIf<R extends Route> =
-  Record<never, never> extends Asked<R> ? [Asked<R>?] : [Asked<R>];
 
 export type Reply = {
   readonly status: number;
@@ -77,12 +50,9 @@ export type Reply = {
   readonly body: Uint8Array;
 };
 
-export const isWrite = (route: Route): boolean => !route.startsWith("GET ");
-const where = ({ id, admin }: Callee): string => `${id} at ${admin}`;
-
 /** Throws the node's error, UNAVAILABLE, TIMEOUT, or for a write PAXOS_OUTCOME_UNKNOWN. */
 export async function askNode<R extends JsonRoute>(
-  node: Callee,
+  node: AdminNode,
   route: R,
   timeoutMs: number,
   ...asked: AskedIf<R>
@@ -93,7 +63,7 @@ export async function askNode<R extends JsonRoute>(
 
 /** The whole response, whatever its status. */
 export async function exchange<R extends Route>(
-  node: Callee,
+  node: AdminNode,
   route: R,
   timeoutMs: number,
   ...[asked]: AskedIf<R>
@@ -110,11 +80,10 @@ export async function exchange<R extends Route>(
     const { status, headers } = response;
     return { status, headers, body: await boundedBody(response, "the node", bytesMax) };
   } catch (cause) {
-    if (isWrite(route) || !(cause instanceof Error && cause.name === "TimeoutError"))
+    if (!(cause instanceof Error && cause.name === "TimeoutError"))
       throw brokenOff(node, isWrite(route), cause);
-    throw new EngineError("TIMEOUT", `${where(node)} did not answer within ${timeoutMs} ms`, {
-      cause,
-    });
+    const detail = isWrite(route) ? fetchReason(cause) : `did not answer within ${timeoutMs} ms`;
+    throw unanswered(node, isWrite(route), { kind: "late", detail, cause });
   }
 }
 
@@ -126,7 +95,7 @@ export type Following = { readonly signal: AbortSignal; readonly silenceMs: numb
  * or TIMEOUT if the node is silent for too long.
  */
 export async function* streamNode<R extends Route>(
-  node: Callee,
+  node: AdminNode,
   route: R,
   timeoutMs: number,
   asked: Asked<R>,
@@ -162,7 +131,7 @@ export async function* streamNode<R extends Route>(
 
 /** With `leftMs`, the node gets a deadline early enough for its response to arrive in time. */
 function send(
-  node: Callee,
+  node: AdminNode,
   route: Route,
   { name = "", snapshot = "", rest = "", query = {}, headers, body }: Parts,
   leftMs: number | null,
@@ -176,7 +145,7 @@ function send(
   const given = new URLSearchParams(
     Object.entries(query).filter(([, value]) => value !== undefined),
   );
-  const patienceMs = leftMs && Math.floor(Math.max(leftMs - MARGIN_MS, leftMs / 2, 1));
+  const patienceMs = leftMs && patienceWithin(leftMs);
   const isJson = method === "POST";
   return fetchNode(`${node.admin}${path}${given.size === 0 ? "" : `?${given}`}`, {
     ...init,
@@ -194,7 +163,7 @@ function send(
 
 /** The JSON object in a reply, also in a 503 that says what is missing. Throws like `askNode`. */
 export function answerIn<S extends Shape>(
-  node: Callee,
+  node: AdminNode,
   route: Route,
   reply: Reply,
   shape: S,
@@ -206,23 +175,20 @@ export function answerIn<S extends Shape>(
   return mustFit(where(node), route, shape, fields);
 }
 
-/** Throws UNAVAILABLE, or for a write PAXOS_OUTCOME_UNKNOWN, unless the value has the shape. */
-export function mustFit<S extends Shape>(
-  from: string,
-  route: Route,
-  shape: S,
-  value: object,
-): Read<S> {
-  const fault = faultIn(shape, value);
-  if (fault === null) return value as Read<S>;
-  throw new EngineError(
-    isWrite(route) ? "PAXOS_OUTCOME_UNKNOWN" : "UNAVAILABLE",
-    `${from}: in the answer to ${route}, ${fault}`,
-  );
+/** The answer in a reply, as a task gets it. Throws like `askNode`. */
+export function adminAnswerIn<R extends AdminRoute>(
+  node: AdminNode,
+  route: R,
+  reply: Reply,
+): AdminAnswer<R> {
+  const { answer }: RouteSpec = ROUTES[route];
+  if (answer !== undefined) return answerIn(node, route, reply, answer) as AdminAnswer<R>;
+  if (reply.status !== 200) throw refusalIn(node, false, reply);
+  return new TextDecoder().decode(reply.body) as AdminAnswer<R>;
 }
 
 /** The error that a reply stands for. A proxy sends 502 to 504 when it has lost its node. */
-export function refusalIn(node: Callee, mayHaveActed: boolean, reply: Reply): EngineError {
+export function refusalIn(node: AdminNode, mayHaveActed: boolean, reply: Reply): EngineError {
   const { status, headers, body } = reply;
   const told = toldError(parseObject(body));
   if (told === null)
@@ -234,13 +200,13 @@ export function refusalIn(node: Callee, mayHaveActed: boolean, reply: Reply): En
     : told;
 }
 
-/** A request that was never received had no effect. For any other write, the outcome is unknown. */
-export function brokenOff(node: Callee, mayHaveActed: boolean, cause: unknown): EngineError {
+/** The error for a connection that was refused or has broken. */
+export function brokenOff(node: AdminNode, mayHaveActed: boolean, cause: unknown): EngineError {
   if (cause instanceof EngineError && cause.code === "TLS_UNTRUSTED") return cause;
   const error = cause instanceof Error ? cause : new Error(String(cause));
   const isUnheard = "code" in error && UNHEARD.includes(String(error.code));
-  const code = mayHaveActed && !isUnheard ? "PAXOS_OUTCOME_UNKNOWN" : "UNAVAILABLE";
-  return new EngineError(code, `${where(node)}: ${fetchReason(error)}`, { cause });
+  const kind = isUnheard ? "refused" : "broken";
+  return unanswered(node, mayHaveActed, { kind, detail: fetchReason(error), cause });
 }
 
 /** For `catch`: makes a value of an EngineError, and passes a bug on. */

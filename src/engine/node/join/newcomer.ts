@@ -11,6 +11,7 @@ import { EngineError } from "../../base/errors.ts";
 import { admitCaller } from "../../http/access.ts";
 import { ALIVE, type Health, healthAnswer, publicHealth } from "../../http/health.ts";
 import { errorAnswer, type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
+import { step } from "../../operations/missing.ts";
 import {
   Founder,
   objectionTo,
@@ -50,7 +51,6 @@ import { lockFile } from "../os/lock.ts";
 import { bindable } from "../os/own-name.ts";
 import { pause } from "../os/pause.ts";
 import { replaceFile } from "../os/replace-file.ts";
-import { step } from "../replica/health.ts";
 import { BIRTH_BYTES } from "../store/birth.ts";
 import { type CallWatch, watchCalls } from "./callers.ts";
 import {

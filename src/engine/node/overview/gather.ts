@@ -9,7 +9,8 @@ import type { Shape } from "../../admin/shape.ts";
 import { type AnswerTo, ROUTES } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Gathered, NodeReport, S3Counts } from "../../health/reports.ts";
-import { answerIn, asFailure, type Callee, type Reply, refusalIn } from "../http/ask-node.ts";
+import type { AdminNode } from "../../operations/admin-calls.ts";
+import { answerIn, asFailure, type Reply, refusalIn } from "../http/ask-node.ts";
 
 /** A node that runs answers within milliseconds, and lists volumes within about a second. */
 export const ASK_MS = 3_000;
@@ -17,7 +18,7 @@ export const ASK_MS = 3_000;
 type Report =
   `GET /${"status" | "events" | "peers" | "volumes" | "s3/status" | "doctor" | "unfinished"}`;
 
-export type Source = Callee & {
+export type Source = AdminNode & {
   /** Throws an EngineError if no response arrives. */
   get(route: Report | "GET /metrics"): Promise<Reply>;
 };

@@ -14,29 +14,22 @@ import {
   type MemberCore,
   type MemberRequest,
 } from "../../assembly/member.ts";
-import { equalBytes, utf8 } from "../../base/bytes.ts";
+import { utf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import type { AskReplica } from "../../kv/api/routes.ts";
 import type { AppliedStore } from "../../kv/api/watch.ts";
-import { anyMemberOf, type ClusterMap, invitationRow } from "../../paxos/cluster-map.ts";
+import { mustBeWhole, type ReplicaView, replicaView } from "../../operations/replica-view.ts";
 import { PAXOS_TIMING, type PaxosConfig } from "../../paxos/config.ts";
 import { PUT_FINALIZED } from "../../paxos/finalized.ts";
 import { LAG_COUNT, REST_FACTOR } from "../../paxos/history.ts";
-import { factsOf, type ReplicaFacts } from "../../paxos/paxos.ts";
-import { isInSuccession } from "../../paxos/queries.ts";
 import { type RowSpan, type Unapplied, unappliedIn } from "../../paxos/services/large-read.ts";
-import { layersOf, type View, viewAt } from "../../paxos/services/view.ts";
-import { isStillSilent, silentMembers } from "../../paxos/silence.ts";
-import { voteless } from "../../paxos/standing.ts";
+import { layersOf } from "../../paxos/services/view.ts";
 import type { PaxosState } from "../../paxos/state.ts";
-import { type TrimFacts, trimFacts } from "../../paxos/trim.ts";
-import { acceptsKeys, replicatedKeys } from "../../store/keys.ts";
+import { acceptsKeys } from "../../store/keys.ts";
 import { hasGrown } from "../../sync/provider.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
-import { explain, type SyncStatus, statusOf } from "../../sync/status.ts";
-import { mustAbstain } from "../../sync/sync.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import { type Member, type NodeConfig, votersOf } from "../config/config.ts";
 import { CORE_TURN_MS, type Driver, openDriver } from "../driver.ts";
@@ -69,61 +62,34 @@ const LAST_COMMIT_MS = 2_000;
 /** The core answers sooner, unless its answer waits behind a write to a hung or full disk. */
 const STEP_ASIDE_MS = 2_500;
 
-export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close"> & {
-  /** For this node's own clients. */
-  readonly ask: AskReplica;
-  readonly birth: Uint8Array;
-  /** Whether a peer's request is the replica's. */
-  handles(body: Request): boolean;
-  facts(): ReplicaFacts;
-  /** Reads the newest chosen state, which may be ahead of the store. Throws NOT_READY during a sync. */
-  chosen<T>(work: (view: View, version: number) => T): T;
-  /** What the newest chosen state has beyond the store, within these spans. Throws like `chosen`. */
-  unapplied(spans: readonly RowSpan[]): Unapplied;
-  /** Like `store.pin`, for a caller that limits its own snapshots. */
-  hold(): Pinned;
-  /** Sets the one listener that is called, within the core's step, when a version is chosen. */
-  onChosen(listener: () => void): void;
-  /** The newest cluster map that is known to be chosen. */
-  map(): ClusterMap;
-  /** The voters in that map. */
-  memberIds(): readonly NodeId[];
-  /** How far trimming could go, where this node leads; else null. */
-  trim(): TrimFacts | null;
-  sync(): SyncStatus;
-  /** Lines that explain why it is or is not syncing. */
-  explainSync(): readonly string[];
-  /** This node leads, follows a leader it heard of within a lease, or expects a resigned one's successor. */
-  hasQuorum(): boolean;
-  /**
-   * Hands the leadership over if it has it, lets its clients' requests finish, and ranks itself last
-   * for `forMs`. Never throws.
-   */
-  stepAside(forMs: number): Promise<void>;
-  /** Members from which nothing is heard. */
-  silent(): readonly NodeId[];
-  isStillSilent(member: NodeId): boolean;
-  /**
-   * Why connecting to a member is futile: it has a different identity, or does not recognise this
-   * node.
-   */
-  refusalOf(member: NodeId): EngineError | undefined;
-  /**
-   * Whether it is in the newest map that it knows. An added node is not, until it has the store.
-   */
-  isMember(): boolean;
-  /** Why this node's disk has no vote; null if it has one, as far as it knows. */
-  voteless(): string | null;
-  /** Reopens the links to these members, whose old disks are lost. */
-  cutLinks(members: readonly NodeId[]): void;
-  /** Requests a forced sync of this store. The sync rules decide whether it happens. */
-  force(): Promise<Answer>;
-  /** The applied state, for watchers. */
-  readonly store: AppliedStore & PinnedStore;
-  /** Digests of the store, for remote comparisons. */
-  readonly trees: StoreTrees;
-  readonly trace: Tracer;
-};
+export type Replica = ReplicaView &
+  Pick<Driver<Request, Answer>, "request" | "ended" | "close"> & {
+    /** For this node's own clients. */
+    readonly ask: AskReplica;
+    readonly birth: Uint8Array;
+    /** Whether a peer's request is the replica's. */
+    handles(body: Request): boolean;
+    /** What the newest chosen state has beyond the store, within these spans. Throws like `chosen`. */
+    unapplied(spans: readonly RowSpan[]): Unapplied;
+    /** Like `store.pin`, for a caller that limits its own snapshots. */
+    hold(): Pinned;
+    /** Sets the one listener that is called, within the core's step, when a version is chosen. */
+    onChosen(listener: () => void): void;
+    /**
+     * Hands the leadership over if it has it, lets its clients' requests finish, and ranks itself last
+     * for `forMs`. Never throws.
+     */
+    stepAside(forMs: number): Promise<void>;
+    /** Reopens the links to these members, whose old disks are lost. */
+    cutLinks(members: readonly NodeId[]): void;
+    /** Requests a forced sync of this store. The sync rules decide whether it happens. */
+    force(): Promise<Answer>;
+    /** The applied state, for watchers. */
+    readonly store: AppliedStore & PinnedStore;
+    /** Digests of the store, for remote comparisons. */
+    readonly trees: StoreTrees;
+    readonly trace: Tracer;
+  };
 
 export type ReplicaHooks = {
   readonly mark: (name: string, text?: string) => void;
@@ -174,19 +140,26 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
   });
   const request: Replica["request"] = (from, body, patienceMs) =>
     driver.request(from, body, patienceMs);
-  const facts = (): ReplicaFacts => factsOf(core.state, performance.now());
+  const view = replicaView({
+    core,
+    upMs: () => performance.now(),
+    read(work) {
+      using snap = stepDisk.snapshot();
+      return work(snap);
+    },
+    refusalOf: (member) => links.refusalOf(member),
+  });
   return {
+    ...view,
     request,
     ask: (body, patienceMs) => request(CLIENT, body, patienceMs),
     birth: paxos.birth,
     ended: driver.ended,
     handles: core.handles,
-    facts,
-    chosen: (work) =>
-      applied.read((snap) => {
-        const { state } = core;
-        return work(viewAt({ state, snap }, state.last), state.last);
-      }),
+    chosen: (work) => {
+      applied.mustBeOpen();
+      return view.chosen(work);
+    },
     unapplied: (spans) =>
       applied.read((snap) => {
         const { state } = core;
@@ -196,27 +169,13 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     onChosen: (listener) => {
       applied.onChosen = listener;
     },
-    map: () => core.state.map,
-    memberIds: () => core.state.map.members.map(({ id }) => id),
-    trim: () => trimFacts(core.state, performance.now()),
-    sync: () => statusOf(core.sync, performance.now()),
-    explainSync: () => explain(core.sync, facts(), performance.now()),
     stepAside: async (forMs) => {
       // It fails only if the core has halted, and then there is nothing to hand over.
       const answer = request(CLIENT, { kind: "paxos.step-aside", forMs }).catch(() => {});
       await Promise.race([answer, sleep(STEP_ASIDE_MS, undefined, { ref: false })]);
     },
-    hasQuorum: () => {
-      if (isInSuccession(core.state, performance.now())) return true;
-      const { phase, leader, isSettledLeader } = facts();
-      return phase === "leading" ? isSettledLeader : phase === "following" && leader !== null;
-    },
-    silent: () => silentMembers(core.state, performance.now()),
-    isStillSilent: (member) => isStillSilent(core.state, member, performance.now()),
-    refusalOf: (member) => links.refusalOf(member),
-    isMember: () => anyMemberOf(core.state.map, paxos.self) !== null,
     // The disk is closed once the driver has ended.
-    voteless: () => (isRunning ? voteless(core.state, () => isInvited(disk, paxos)) : null),
+    voteless: () => (isRunning ? view.voteless() : null),
     cutLinks: (members) => links.cut(members),
     force: () => driver.request(CLIENT, { kind: "sync.force" }),
     store: applied,
@@ -307,14 +266,13 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     return { rows: views.read(view), stepped, close: () => views.close(view) };
   }
 
-  private mustBeOpen(): void {
+  mustBeOpen(): void {
     if (this.isClosed) throw new EngineError("NOT_READY", "this node is stopping");
   }
 
   private mustBeWhole(): void {
     this.mustBeOpen();
-    if (mustAbstain(this.core.sync))
-      throw new EngineError("NOT_READY", "this node is copying another node's store");
+    mustBeWhole(this.core);
   }
 
   async pause(ms: number, signal: AbortSignal): Promise<void> {
@@ -385,13 +343,6 @@ function hindranceOf({ phase, refusedUpTo }: PaxosState): string | null {
 function readAccepts(disk: Disk): void {
   using snap = disk.snapshot();
   snap.get("accepts", acceptsKeys.vote());
-}
-
-/** Whether this disk has been invited to join, according to its own store. */
-function isInvited(disk: Disk, { self, birth }: PaxosConfig): boolean {
-  using snap = disk.snapshot();
-  const row = snap.get("replicated", replicatedKeys.invitation(self));
-  return row !== undefined && equalBytes(invitationRow.decode(row).birth, birth);
 }
 
 /** A request that any member answers in any state. */

@@ -19,14 +19,14 @@ export class LogAutomation {
     cluster.onRequest = (id, from, body) => {
       if (body.kind === "storage.ready") this.choresOf(id)?.hint(from);
     };
-    cluster.world.onEnd = (process) => {
+    cluster.world.onEnd.push((process) => {
       const tellLoop = cluster.loopSteps.get(process.id);
       if (tellLoop === undefined) return;
       cluster.loopSteps.delete(process.id);
       // A world would otherwise keep, and copy into each checkpoint, every run of an idle loop.
       cluster.world.processes.delete(process.id);
       tellLoop();
-    };
+    });
   }
 
   /** Whether a checkpoint can hold the state of the chores now. */

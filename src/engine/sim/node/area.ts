@@ -13,6 +13,8 @@ import { promotionVerbs } from "../log/promotion-verbs.ts";
 import { StoryCluster } from "../log/story.ts";
 import { type MergeScene, mergeVerbs } from "../log/verbs.ts";
 import type { MergeShape } from "../log/world.ts";
+import { Operations } from "../operations/operations.ts";
+import { operatorVerbs } from "../operations/verbs.ts";
 import { BLOCK_BYTES, s3Conditions, s3Verbs } from "../s3/area.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Scene } from "../s3/scene.ts";
@@ -53,8 +55,9 @@ export type NodeScene = Scene & {
   readonly s3: S3Scene;
   readonly audit: SimulatedAudit;
   readonly auto: LogAutomation;
+  readonly operations: Operations;
 };
-type PartName = Exclude<keyof NodeScene, "world" | "audit" | "auto">;
+type PartName = Exclude<keyof NodeScene, "world" | "audit" | "auto" | "operations">;
 
 const SERVICE_OF = { store: "kv", log: "log", volumes: "volume", s3: "s3" } as const;
 const NODE_COUNTS = { min: 3, max: 7 };
@@ -102,6 +105,7 @@ function makeWorld(words: Words): NodeScene {
     s3,
     audit: new SimulatedAudit(s3, log),
     auto: new LogAutomation(log, paxos),
+    operations: new Operations({ paxos, s3: s3.cluster, volumes: volumes.cluster, log }),
     store: { world, story: paxos },
     log: { world, story: log },
     volumes: { world: volumes.cluster.world, story: volumes },
@@ -210,6 +214,7 @@ export const nodeSpec: AreaSpec<NodeScene> = {
     ...verbsOf("store", [...storeVerbs, ...revisionVerbs, ...syncVerbs]),
     ...verbsOf("log", allLogVerbs),
     ...verbsOf("s3", s3Verbs),
+    ...operatorVerbs,
     auditVerb,
     autoVerb,
     trace,
@@ -219,8 +224,9 @@ export const nodeSpec: AreaSpec<NodeScene> = {
   transitions: { ...syncTransitions, ...mergeTransitions },
   examples: syncExamples,
   marks: markNames(),
-  isPlain: ({ volumes: { story }, s3: { cluster }, auto }) =>
+  isPlain: ({ volumes: { story }, s3: { cluster }, auto, operations }) =>
     auto.isAtRest &&
+    operations.isAtRest &&
     story.cluster.isAtRest &&
     !story.isWaiting &&
     cluster.ids.every((id) => cluster.nodeAt(id)?.isAtRest ?? true),

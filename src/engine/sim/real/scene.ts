@@ -8,6 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import { sizeText } from "../../base/text.ts";
 import { LogAutomation } from "../log/automation.ts";
 import type { NodeScene } from "../node/area.ts";
+import { Operations } from "../operations/operations.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Scene } from "../s3/scene.ts";
 import { STORY_LIMITS } from "../volume/area.ts";
@@ -45,6 +46,7 @@ export function realSceneOf(
     s3,
     audit: new SimulatedAudit(s3, log),
     auto: new LogAutomation(log, paxos),
+    operations: new Operations({ paxos, s3: s3.cluster, volumes: volumes.cluster, log }),
     store: { world, story: paxos },
     log: { world, story: log },
     volumes: { world: volumes.cluster.world, story: volumes },

@@ -37,6 +37,9 @@ type Keyed = readonly [key: string, value: string];
 /** Every command takes these, and a world has no use for them. */
 export const IGNORED_OPTIONS = { "--yes": "", "--timeout TIME": "", "--log NAME": "" };
 
+/** The commands that run as tasks of `operations` do wait that long. */
+const TIMEOUT = { "--timeout TIME": "timeout=$" };
+
 /** The first words of the commands. A world has some of them at most. */
 export const COMMAND_WORDS: readonly string[] = `
   up env demo status tour doctor scrub node backup log merge kv paxos sync lock token s3 store volume
@@ -158,6 +161,7 @@ const kv: readonly Command[] = [
     example: "a",
     words: ([node = ""]) => [["at", node]],
   },
+  { name: "node finalize", options: TIMEOUT },
   member("node add", "add"),
   { ...member("node remove", "remove"), spellings: ["node delete"] },
   member("node replace", "replace"),

@@ -23,7 +23,7 @@ const ARROW = /^([\w*-]+)(?:→|->)([\w*-]+)$/;
 export type Route = { readonly from: NodeId; readonly to: NodeId };
 
 export class Words {
-  private readonly verb: string;
+  readonly verb: string;
   private readonly bare: string[] = [];
   private readonly keyed = new Map<string, string>();
 

@@ -14,9 +14,12 @@ export type Entry<T> = {
 const before = (a: Entry<unknown>, b: Entry<unknown>): boolean =>
   a.atMs < b.atMs || (a.atMs === b.atMs && a.seq < b.seq);
 
+const isWork = ({ kind }: { readonly kind: string }): boolean =>
+  kind !== "timer" && kind !== "task";
+
 export class Agenda<T extends { readonly kind: string }> {
   nowMs = 0;
-  /** Entries other than timers. The world is not settled while there are any. */
+  /** Entries other than timers and steps of tasks. The world is not settled while there are any. */
   workCount = 0;
   lastSeq = 0;
   private readonly heap: Entry<T>[] = [];
@@ -27,7 +30,7 @@ export class Agenda<T extends { readonly kind: string }> {
 
   pushAt(atMs: number, what: T): Entry<T> {
     const entry = { atMs, seq: ++this.lastSeq, what, cancelled: false };
-    if (what.kind !== "timer") this.workCount++;
+    if (isWork(what)) this.workCount++;
     this.sift(entry);
     return entry;
   }
@@ -35,7 +38,7 @@ export class Agenda<T extends { readonly kind: string }> {
   cancel(entry: Entry<T>): void {
     if (entry.cancelled) return;
     entry.cancelled = true;
-    if (entry.what.kind !== "timer") this.workCount--;
+    if (isWork(entry.what)) this.workCount--;
   }
 
   /** The earliest entry that is not cancelled, without removing it. */
@@ -47,7 +50,7 @@ export class Agenda<T extends { readonly kind: string }> {
   /** Takes the earliest entry that is not cancelled; the clock moves when it is performed, not here. */
   pop(): Entry<T> | undefined {
     const entry = this.peek() === undefined ? undefined : this.take();
-    if (entry !== undefined && entry.what.kind !== "timer") this.workCount--;
+    if (entry !== undefined && isWork(entry.what)) this.workCount--;
     return entry;
   }
 

@@ -185,6 +185,6 @@ export class Network {
   }
 }
 
-function drawDelayMs({ delayMs: [min, max] }: LinkFaults, dice: Prng): number {
+export function drawDelayMs({ delayMs: [min, max] }: LinkFaults, dice: Prng): number {
   return min === max ? min : min + nextBelow(dice, max - min + 1);
 }

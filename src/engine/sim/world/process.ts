@@ -33,6 +33,14 @@ export type Item<In, Ans> =
       readonly armed: number;
       readonly cause: number;
     }
+  | {
+      /** A step of a task that runs beside the cores. Without a process, it runs outside the cluster. */
+      readonly kind: "task";
+      readonly process: number | null;
+      readonly line: string;
+      readonly work: () => void;
+      readonly cause: number;
+    }
   | { readonly kind: "flush"; readonly process: number; readonly queue: WriteQueue }
   | {
       readonly kind: "lost";
@@ -77,6 +85,7 @@ export type ClientCall<Reply> = {
   readonly service: string;
   state: "waiting" | "answered" | "lost";
   body: Reply | null;
+  onAnswer?(body: Reply): void;
 };
 
 export type ProcessEnd<Reply> =
@@ -95,6 +104,8 @@ export type Process<In, Ans, Send, Reply> = {
   /** `daemon`, `register`, or a step's name: `fetch:a`. */
   readonly name: string;
   readonly core: Core<In, Ans, Send, Reply>;
+  /** In virtual time. */
+  readonly startedMs: number;
   /** Armed timers by name. `armed` distinguishes a timer from the one that it replaced. */
   readonly timers: Map<string, { readonly armed: number; readonly atMs: number }>;
   /** In request order. The first of each queue is in progress. */

@@ -185,6 +185,7 @@ export class Stepper<In, Ans, Send, Reply> {
     caller.call.body = body;
     if (this.host.trace.recording)
       this.host.trace.say(`${labelOf(process)}: answers ${this.describe(body)}`);
+    caller.call.onAnswer?.(body);
   }
 }
 
@@ -194,10 +195,11 @@ export function asked<In, Ans, Send, Reply>(
   caller: Caller<Reply>,
   from: NodeId,
   body: In,
+  patienceMs?: number,
 ): Happening<In, Ans> {
   const id = ++process.lastRequestId;
   process.requests.set(id, caller);
-  return { kind: "request", id, from, body };
+  return { kind: "request", id, from, body, ...(patienceMs !== undefined && { patienceMs }) };
 }
 
 /** Duty 6: an arm that still waits for its write is replaced or disarmed like one that does not. */

@@ -62,7 +62,7 @@ export type WorldOptions<In, Ans, Send, Reply> = {
 /** 2025-01-01T00:00:00Z. */
 const EPOCH_MS = 1_735_689_600_000;
 /** Numbers for the trace hash. */
-const ITEM_CODES = { event: 1, frame: 2, timer: 3, flush: 4, lost: 5 } as const;
+const ITEM_CODES = { event: 1, frame: 2, timer: 3, flush: 4, lost: 5, task: 6 } as const;
 
 export class World<In, Ans, Send = In, Reply = Ans>
   extends NodeTable<In, Ans, Send, Reply>
@@ -84,13 +84,14 @@ export class World<In, Ans, Send = In, Reply = Ans>
   boundaryCount = 0;
   /** Called at every boundary, so that they can be listed. */
   onBoundary: ((boundary: Boundary) => void) | null = null;
-  /** Called when a process has ended, in whatever way. */
-  onEnd: ((process: Process<In, Ans, Send, Reply>) => void) | null = null;
   /** Called after each event. Returns the violated invariant, or throws BrokenInvariant. */
   check: (() => string | null) | null = null;
   beforeEvent: (() => void) | null = null;
   /** Like `beforeEvent`, but of the world itself: it throws if the world must not go on. */
   guard: (() => void) | null = null;
+  /** These are called when a process has started, and when one has ended. */
+  readonly onStart: ((process: Process<In, Ans, Send, Reply>) => void)[] = [];
+  readonly onEnd: ((process: Process<In, Ans, Send, Reply>) => void)[] = [];
   /** The wall clock at virtual time 0. */
   epochMs = EPOCH_MS;
 
@@ -163,6 +164,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
       node: id,
       name,
       core,
+      startedMs: this.nowMs,
       ...collections,
       ...counts,
     };
@@ -172,6 +174,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.trace.say(`${labelOf(process)}: starts`);
     const cause = this.trace.recording ? this.trace.causes.last : NO_CAUSE;
     this.agenda.push(0, { kind: "event", process: process.id, event: { kind: "start" }, cause });
+    for (const listener of this.onStart) listener(process);
     return process;
   }
 
@@ -191,7 +194,13 @@ export class World<In, Ans, Send = In, Reply = Ans>
   }
 
   /** A local client's request to a node; the answer appears in the call that is returned. */
-  request(id: NodeId, body: In, service = DAEMON, from: NodeId = CLIENT): ClientCall<Reply> {
+  request(
+    id: NodeId,
+    body: In,
+    service = DAEMON,
+    from: NodeId = CLIENT,
+    patienceMs?: number,
+  ): ClientCall<Reply> {
     const process = this.running(id, service);
     const call: ClientCall<Reply> = {
       node: this.node(id).id,
@@ -202,7 +211,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     if (process !== null)
       this.inject(
         process,
-        asked(process, { kind: "client", call }, from, body),
+        asked(process, { kind: "client", call }, from, body, patienceMs),
         `a client's ${kindOf(body)}`,
       );
     return call;
@@ -379,6 +388,12 @@ export class World<In, Ans, Send = In, Reply = Ans>
       this.arrive(item.frame);
       return;
     }
+    if (item.kind === "task") {
+      this.trace.causes.current = item.cause;
+      this.trace.lead(item.line);
+      item.work();
+      return;
+    }
     const process = this.alive(item.process);
     invariant(process !== null, "stale items were passed over");
     this.trace.fold(process.id);
@@ -440,7 +455,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
 
   /** An item of a process that ended, or a timer that was disarmed or replaced. */
   private isStale(item: Item<In, Ans>): boolean {
-    if (item.kind === "frame") return false;
+    if (item.kind === "frame" || item.process === null) return false;
     const process = this.alive(item.process);
     return (
       process === null ||
@@ -451,7 +466,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   /** Puts an item of a paused node aside. */
   private park(atMs: number, item: Item<In, Ans>): boolean {
     const process =
-      item.kind === "frame" ? this.courier.targetOf(item.frame) : this.alive(item.process);
+      item.kind === "frame" ? this.courier.targetOf(item.frame) : this.alive(item.process ?? 0);
     if (process === null || !this.node(process.node).paused) return false;
     this.parked.push({ atMs, item });
     return true;
@@ -537,6 +552,6 @@ export class World<In, Ans, Send = In, Reply = Ans>
       if (caller.kind === "client") caller.call.state = "lost";
     process.requests.clear();
     this.courier.loseLinksTo(process, this.live());
-    this.onEnd?.(process);
+    for (const listener of this.onEnd) listener(process);
   }
 }

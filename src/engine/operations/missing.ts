@@ -3,9 +3,9 @@
  * disk space, a leader, or an operator if there is no leader and this disk may not vote. It only
  * formats the state that the replica reports.
  */
-import type { Missing } from "../../http/health.ts";
-import type { SyncStatus } from "../../sync/status.ts";
-import type { Replica } from "./replica.ts";
+import type { Missing } from "../http/health.ts";
+import type { SyncStatus } from "../sync/status.ts";
+import type { ReplicaView } from "./replica-view.ts";
 
 /** Sync progress by phase. While copying, it is interpolated from the rows received. */
 const SYNC_PERCENT: Readonly<Record<SyncStatus["phase"], number>> = {
@@ -21,7 +21,7 @@ const QUORUM_PERCENT = 75;
 
 /** The next step towards readiness; none if the replica is serving. */
 export function missingOf(
-  replica: Pick<Replica, "sync" | "facts" | "hasQuorum" | "silent" | "refusalOf" | "voteless">,
+  replica: Pick<ReplicaView, "sync" | "facts" | "hasQuorum" | "silent" | "refusalOf" | "voteless">,
 ): Missing[] {
   const sync = replica.sync();
   const { isFull, mustSync } = replica.facts();

@@ -1,0 +1,34 @@
+/**
+ * A running daemon as the tasks in `operations` see it (docs/design/operations.md).
+ */
+import { futureOf } from "../../host/task.ts";
+import type { NodeParts } from "../../operations/ports.ts";
+import type { NodeConfig } from "../config/config.ts";
+import type { Replica } from "../replica/replica.ts";
+import type { S3Host } from "../s3/host.ts";
+import { REAL_CLOCK } from "../task-ports.ts";
+import { reachOf } from "./member-reach.ts";
+
+export type OpenDaemon = Pick<NodeParts, "run" | "events"> & {
+  readonly node: NodeConfig;
+  readonly replica: Replica;
+  readonly s3: S3Host;
+};
+
+export const nodePartsOf = ({ node, run, events, replica, s3 }: OpenDaemon): NodeParts => ({
+  ...REAL_CLOCK,
+  self: node.self.name,
+  run,
+  replica,
+  events,
+  *ask(request, patienceMs) {
+    return yield* futureOf(replica.ask(request, patienceMs));
+  },
+  *inS3(work) {
+    return yield* work(s3.openTable());
+  },
+  *probe(id) {
+    const member = node.members.find(({ name }) => name === id);
+    return member === undefined ? "unresolved" : yield* futureOf(reachOf(node, member));
+  },
+});

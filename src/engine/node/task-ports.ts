@@ -1,0 +1,20 @@
+import { futureOf } from "../host/task.ts";
+import type { AdminPorts, Clock } from "../operations/ports.ts";
+import { adminAnswerIn, exchange } from "./http/ask-node.ts";
+
+export const REAL_CLOCK: Clock = {
+  upMs: () => performance.now(),
+  timeMs: () => Date.now(),
+  timer(ms, _name, work) {
+    const timer = setTimeout(work, ms);
+    return () => clearTimeout(timer);
+  },
+};
+
+export const ADMIN_PORTS: AdminPorts = {
+  ...REAL_CLOCK,
+  *admin(node, route, timeoutMs, ...asked) {
+    const reply = yield* futureOf(exchange(node, route, timeoutMs, ...asked));
+    return adminAnswerIn(node, route, reply);
+  },
+};

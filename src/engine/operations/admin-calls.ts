@@ -1,0 +1,98 @@
+/**
+ * A call to an admin port, whichever driver carries it: its types, which come from the table of routes,
+ * and what the caller concludes from a missing or malformed answer.
+ */
+import { faultIn, type Read, type Shape } from "../admin/shape.ts";
+import type { AnswerTo, BodyOf, JsonRoute, QueryOf, Route } from "../admin/table.ts";
+import { EngineError } from "../base/errors.ts";
+
+/** A node checks its deadlines four times per second. This margin lets it report who is not answering. */
+const MARGIN_MS = 400;
+
+/** A node, and how a request identifies itself there. A node of another cluster refuses it. */
+export type AdminNode = {
+  /** Its name, or its address if the name is unknown. */
+  readonly id: string;
+  /** `http://host:port` */
+  readonly admin: string;
+  readonly token: string | null;
+  readonly clusterId?: Uint8Array;
+};
+
+/** The routes that a task may call. The answer is a JSON object, or the text of the metrics. */
+export type AdminRoute = JsonRoute | "GET /metrics";
+export type AdminAnswer<R extends AdminRoute> = R extends "GET /metrics" ? string : AnswerTo<R>;
+
+/** The node's release lacks the route, or a field of the request. It did nothing. */
+export class OlderRelease extends EngineError {}
+
+/** The parts of a request besides its route. */
+export type Parts = {
+  readonly name?: string;
+  readonly snapshot?: string;
+  /** What stands for `*` in the path. It is sent as it is, and may end in a query. */
+  readonly rest?: string;
+  readonly query?: object;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: object | undefined;
+  readonly bytesMax?: number;
+};
+type Segment<R, Name extends string> = R extends `${string}:${Name}${string}`
+  ? Readonly<Record<Name, string>>
+  : unknown;
+
+export type Asked<R extends Route> = Segment<R, "name"> &
+  Segment<R, "snapshot"> & {
+    readonly query?: { readonly [Name in QueryOf<R>]?: string | number | undefined };
+  } & ([BodyOf<R>] extends [never]
+    ? Pick<Parts, "rest" | "headers" | "body" | "bytesMax">
+    : Record<never, never> extends BodyOf<R>
+      ? { readonly body?: BodyOf<R> }
+      : { readonly body: BodyOf<R> });
+
+/** The last argument of a call, which may be left out if the route needs nothing. */
+export type AskedIf<R extends Route> =
+  Record<never, never> extends Asked<R> ? [Asked<R>?] : [Asked<R>];
+
+export const isWrite = (route: Route): boolean => !route.startsWith("GET ");
+export const where = ({ id, admin }: Pick<AdminNode, "id" | "admin">): string =>
+  `${id} at ${admin}`;
+
+/** The node gets a deadline early enough for its answer to arrive in time. */
+export const patienceWithin = (timeoutMs: number): number =>
+  Math.floor(Math.max(timeoutMs - MARGIN_MS, timeoutMs / 2, 1));
+
+/** How a call ended without an answer. A `refused` connection was never made. */
+export type CallFailure = {
+  readonly kind: "refused" | "broken" | "late";
+  readonly detail: string;
+  readonly cause?: unknown;
+};
+
+/** A request that was never received had no effect. For any other write, the outcome is unknown. */
+export function unanswered(
+  node: AdminNode,
+  mayHaveActed: boolean,
+  { kind, detail, cause }: CallFailure,
+): EngineError {
+  if (mayHaveActed && kind !== "refused")
+    return new EngineError("PAXOS_OUTCOME_UNKNOWN", `${where(node)}: ${detail}`, { cause });
+  return kind === "late"
+    ? new EngineError("TIMEOUT", `${where(node)} ${detail}`, { cause })
+    : new EngineError("UNAVAILABLE", `${where(node)}: ${detail}`, { cause });
+}
+
+/** Throws UNAVAILABLE, or for a write PAXOS_OUTCOME_UNKNOWN, unless the value has the shape. */
+export function mustFit<S extends Shape>(
+  from: string,
+  route: Route,
+  shape: S,
+  value: object,
+): Read<S> {
+  const fault = faultIn(shape, value);
+  if (fault === null) return value as Read<S>;
+  throw new EngineError(
+    isWrite(route) ? "PAXOS_OUTCOME_UNKNOWN" : "UNAVAILABLE",
+    `${from}: in the answer to ${route}, ${fault}`,
+  );
+}

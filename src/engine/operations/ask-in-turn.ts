@@ -1,0 +1,116 @@
+/**
+ * Sends a request that any node may answer, trying the nodes round-robin until one succeeds or the
+ * timeout passes. The next node is tried only if the last one certainly did nothing. A write
+ * interrupted midway is PAXOS_OUTCOME_UNKNOWN, never a silent retry. A request is therefore sent
+ * only to a node that is responding: a hung one would leave its outcome unknown.
+ */
+
+import type { AnswerTo, JsonRoute, Route } from "../admin/table.ts";
+import { EngineError, type ErrorCode } from "../base/errors.ts";
+import { sleep } from "../host/host.ts";
+import type { Future, Task } from "../host/task.ts";
+import { type AdminNode, type AskedIf, isWrite, OlderRelease } from "./admin-calls.ts";
+import type { AdminCluster, AdminPorts, CommandPorts } from "./ports.ts";
+import { attempt, deadline } from "./tasks.ts";
+
+/** Pause between rounds over all nodes. Electing a new leader takes about a second. */
+const AGAIN_MS = 200;
+/** A running node answers in a few milliseconds, on a busy machine too. */
+const SIGN_MS = 1_000;
+/** With less time left, another round would only time out. */
+const ROUND_MS_MIN = 500;
+
+/** After these errors the node certainly did nothing, and another may do it. */
+export const NOT_DONE: readonly ErrorCode[] = [
+  "PAXOS_NO_QUORUM",
+  "NOT_READY",
+  "UNAVAILABLE",
+  "LOG_BUSY",
+];
+/** After these, a request that does no harm if it is done twice may go to another node. */
+export const MAYBE_DONE: readonly ErrorCode[] = [...NOT_DONE, "PAXOS_OUTCOME_UNKNOWN", "TIMEOUT"];
+export const passingFor = (route: Route): readonly ErrorCode[] =>
+  isWrite(route) ? NOT_DONE : MAYBE_DONE;
+
+export type InTurn<Node, T> = {
+  readonly timeoutMs: number;
+  /** Codes which mean that the node did nothing, so another may be tried. */
+  readonly tryNext: readonly ErrorCode[];
+  /** With this, a node whose release lacks the request is passed over, and fails with this code. */
+  readonly ifOlder?: ErrorCode;
+  ask(node: Node, leftMs: number): Task<T> | Future<T>;
+};
+
+/** Asks each node in turn until one answers. */
+export const askAny = <R extends JsonRoute>(
+  ports: Omit<CommandPorts, "terminal">,
+  route: R,
+  ...asked: AskedIf<R>
+): Task<AnswerTo<R>> =>
+  tryInTurn(ports, ports.cluster, {
+    timeoutMs: ports.timeoutMs,
+    tryNext: passingFor(route),
+    ask: (node, leftMs) => ports.admin(node, route, leftMs, ...asked) as Task<AnswerTo<R>>,
+  });
+
+/** Returns the first answer from any node. When time runs out, throws the last round's error. */
+export function* tryInTurn<Node extends AdminNode, T>(
+  ports: AdminPorts,
+  { nodes, name }: AdminCluster<Node>,
+  { timeoutMs, tryNext, ifOlder, ask }: InTurn<Node, T>,
+): Task<T> {
+  const leftMs = deadline(ports, timeoutMs);
+  for (;;) {
+    const failed: EngineError[] = [];
+    let isAdmitted = false;
+    for (const [at, node] of nodes.entries()) {
+      const silence = yield* givesSign(
+        ports,
+        node,
+        Math.min(SIGN_MS, Math.ceil(leftMs() / (nodes.length - at))),
+      );
+      isAdmitted ||= silence === null;
+      if (silence !== null) failed.push(silence);
+      else
+        try {
+          return yield* ask(node, leftMs());
+        } catch (error) {
+          if (error instanceof OlderRelease && ifOlder !== undefined)
+            failed.push(new OlderRelease(ifOlder, error.message));
+          else if (error instanceof EngineError && tryNext.includes(error.code)) failed.push(error);
+          else throw error;
+        }
+    }
+    const isHopeless =
+      failed.every(({ code }) => code === "TLS_UNTRUSTED") ||
+      (!isAdmitted && failed.some(({ code }) => code === "NOT_ALLOWED"));
+    if (isHopeless || leftMs() < AGAIN_MS + ROUND_MS_MIN) throw told(failed, name);
+    yield* sleep(ports, AGAIN_MS, "again");
+  }
+}
+
+/** Null if the node responds and knows the token, even if it is not ready. */
+function* givesSign(
+  ports: AdminPorts,
+  node: AdminNode,
+  withinMs: number,
+): Task<EngineError | null> {
+  const said = yield* attempt(ports.admin(node, "GET /health", withinMs));
+  const silent = ["UNAVAILABLE", "TIMEOUT", "TLS_UNTRUSTED", "NOT_ALLOWED"];
+  return said instanceof EngineError && silent.includes(said.code) ? said : null;
+}
+
+/**
+ * Prefers the error of a node that responded, which says more than a failed connection. Otherwise
+ * lists all the errors.
+ */
+export function told(failed: readonly EngineError[], name: string): EngineError {
+  const knows = failed.findLast(({ code }) => code !== "UNAVAILABLE" && code !== "TIMEOUT");
+  const last = failed.at(-1);
+  if (knows !== undefined || last === undefined)
+    return knows ?? new EngineError("UNAVAILABLE", `${name}: the cluster has no nodes`);
+  const Kind = failed.some((each) => each instanceof OlderRelease) ? OlderRelease : EngineError;
+  return new Kind(last.code, failed.map(({ message }) => message).join("; "), {
+    cause: last,
+  });
+}

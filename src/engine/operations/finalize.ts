@@ -1,0 +1,128 @@
+/**
+ * Finalizes an upgrade (docs/design/paxos.md): the cluster gives up its earlier releases, and each
+ * service that is in use raises its rows to its newest format.
+ */
+import type { AnswerTo } from "../admin/table.ts";
+import { EngineError } from "../base/errors.ts";
+import type { NodeId } from "../base/ids.ts";
+import type { Task } from "../host/task.ts";
+import { mustBe } from "../kv/api/routes.ts";
+import { KV_FORMAT, stateOf } from "../kv/schema.ts";
+import { allMembers } from "../paxos/cluster-map.ts";
+import { clusterFormatOf, isFinalized, RELEASE_FORMAT } from "../paxos/finalized.ts";
+import { invitedIn } from "../paxos/services/cluster.ts";
+import { isUsed, S3_FORMAT } from "../s3/metadata/format.ts";
+import { OlderRelease } from "./admin-calls.ts";
+import { askAny } from "./ask-in-turn.ts";
+import type { CommandPorts, NodeParts } from "./ports.ts";
+import { attempt } from "./tasks.ts";
+
+/** How often a node runs `Finalizer.follow`. */
+export const FOLLOW_FORMATS_MS = 5_000;
+const PLAN =
+  "Raise the cluster's data to the formats of this release. No node can go back to an earlier release afterwards.";
+
+const obstacleOf = (doubt: string): string =>
+  `finalizing needs every node to run this release, but ${doubt}`;
+
+/** `cairn node finalize`. Null if the operator declines. */
+export function* finalizeCluster(ports: CommandPorts): Task<AnswerTo<"POST /finalize"> | null> {
+  const found = yield* attempt(askAny(ports, "GET /finalize"));
+  if (found instanceof OlderRelease) {
+    const text = `finalizing needs every node to run this release: ${found.message}`;
+    throw new EngineError("NOT_READY", text, { cause: found });
+  }
+  if (found instanceof EngineError) throw found;
+  if (found.obstacle !== null) throw new EngineError("NOT_READY", found.obstacle);
+  if (!found.isFinalized && !(yield* ports.terminal.confirm(PLAN))) return null;
+  yield* askAny(ports, "POST /finalize");
+  return { wasFinalized: found.isFinalized };
+}
+
+/** A node's part. */
+export class Finalizer {
+  private readonly parts: Pick<NodeParts, "replica" | "ask" | "inS3">;
+  private isKnownFinalized = false;
+
+  constructor(parts: Finalizer["parts"]) {
+    this.parts = parts;
+  }
+
+  /** Whether this node's store is finalized. Null while it is empty or cannot be read. */
+  status(): boolean | null {
+    try {
+      this.isKnownFinalized ||= this.parts.replica.chosen(isFinalized);
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      return null;
+    }
+    return this.parts.replica.facts().last === 0 ? null : this.isKnownFinalized;
+  }
+
+  /** It changes nothing. */
+  *check(): Task<AnswerTo<"GET /finalize">> {
+    const { isFinalized, obstacle } = yield* this.survey();
+    return { isFinalized, obstacle };
+  }
+
+  /** Throws NOT_READY. */
+  *finalize(): Task<AnswerTo<"POST /finalize">> {
+    const { isFinalized, obstacle, readers } = yield* this.survey();
+    if (obstacle !== null) throw new EngineError("NOT_READY", obstacle);
+    if (!isFinalized)
+      mustBe(yield* this.parts.ask({ kind: "cluster.finalize", readers }), "cluster.is");
+    yield* this.raiseFormats();
+    return { wasFinalized: isFinalized };
+  }
+
+  *mayUseNewest(members: readonly NodeId[]): Task<boolean> {
+    return this.parts.replica.chosen(isFinalized) && (yield* this.doubtAbout(members)) === null;
+  }
+
+  /** Why the members and the invited nodes are not all known to read this release's cluster map, or null. */
+  *doubtAboutAll(members: readonly NodeId[]): Task<string | null> {
+    if (this.parts.replica.chosen(clusterFormatOf) >= RELEASE_FORMAT) return null;
+    return this.invitedDoubt() ?? (yield* this.doubtAbout(members));
+  }
+
+  /** The leader raises the formats that are left behind after a restore or an interruption. */
+  *follow(): Task {
+    const { replica } = this.parts;
+    if (replica.facts().isSettledLeader && replica.chosen(isFinalized)) yield* this.raiseFormats();
+  }
+
+  /** Why these members are not all known to read every format of this release, or null. */
+  private *doubtAbout(members: readonly NodeId[]): Task<string | null> {
+    if (this.parts.replica.chosen(clusterFormatOf) >= RELEASE_FORMAT) return null;
+    return yield* this.parts.inS3(({ upgrader }) => upgrader.doubtAboutRelease(members));
+  }
+
+  private invitedDoubt(): string | null {
+    const [invited] = this.parts.replica.chosen(invitedIn);
+    if (invited === undefined) return null;
+    return `${invited} is invited and has not joined: start it, or run \`cairn node remove ${invited}\``;
+  }
+
+  private *survey(): Task<AnswerTo<"GET /finalize"> & { readonly readers: NodeId[] }> {
+    const { replica } = this.parts;
+    mustBe(yield* this.parts.ask({ kind: "cluster.read" }), "cluster.is");
+    const readers = allMembers(replica.map()).map(({ id }) => id);
+    if (replica.chosen(isFinalized)) return { isFinalized: true, obstacle: null, readers };
+    const doubt = this.invitedDoubt() ?? (yield* this.doubtAbout(readers));
+    return { isFinalized: false, obstacle: doubt && obstacleOf(doubt), readers };
+  }
+
+  /** A service that is not in use yet starts with its newest format. */
+  private *raiseFormats(): Task {
+    const { replica } = this.parts;
+    if (replica.chosen(stateOf)?.headsAfter === null) {
+      const readers = allMembers(replica.map()).map(({ id }) => id);
+      const doubt = yield* this.doubtAbout(readers);
+      if (doubt !== null) throw new EngineError("NOT_READY", obstacleOf(doubt));
+      mustBe(yield* this.parts.ask({ kind: "kv.upgrade", readers, format: KV_FORMAT }), "kv.done");
+    }
+    yield* this.parts.inS3(function* ({ ports, upgrader }) {
+      if (ports.read(isUsed)) yield* upgrader.require(S3_FORMAT, "finalizing");
+    });
+  }
+}

@@ -1,0 +1,73 @@
+/**
+ * What the tasks of this folder need from a driver (docs/design/operations.md). `node/task-ports.ts`
+ * has the real ports, and `sim/operations` the simulated ones.
+ */
+import type { NodeId } from "../base/ids.ts";
+import type { Host } from "../host/host.ts";
+import type { Task } from "../host/task.ts";
+import type { Reach } from "../paxos/reach.ts";
+import type { S3Node } from "../s3/chunks/node.ts";
+import type { Answer, Request } from "../wire/messages.ts";
+import type { AdminAnswer, AdminNode, AdminRoute, AskedIf } from "./admin-calls.ts";
+import type { ReplicaView } from "./replica-view.ts";
+
+export type Clock = Pick<Host, "timer" | "upMs" | "timeMs">;
+
+export type AdminPorts = Clock & {
+  /**
+   * Sends one request to a node's admin port. Throws the node's error, UNAVAILABLE, TIMEOUT, or for a
+   * write that may have arrived PAXOS_OUTCOME_UNKNOWN.
+   */
+  admin<R extends AdminRoute>(
+    node: AdminNode,
+    route: R,
+    timeoutMs: number,
+    ...asked: AskedIf<R>
+  ): Task<AdminAnswer<R>>;
+};
+
+/** The nodes that a command knows. `name` says how they were specified, for messages. */
+export type AdminCluster<Node extends AdminNode = AdminNode> = {
+  readonly name: string;
+  readonly nodes: readonly Node[];
+};
+
+export type Terminal = {
+  /** Prints anything other than the result. */
+  note(text: string): void;
+  /** Shows the plan, and returns whether the operator agrees. Throws NEEDS_ANSWER. */
+  confirm(plan: string): Task<boolean>;
+  /**
+   * Whether the operator has interrupted the command. A task asks before each wait, and throws, so
+   * that its `catch` and `finally` run. A real command that has never asked is ended at once.
+   */
+  isCancelled(): boolean;
+};
+
+/** The ports of a command, which runs on the operator's machine. */
+export type CommandPorts = AdminPorts & {
+  readonly terminal: Terminal;
+  readonly cluster: AdminCluster;
+  /** The command's `--timeout`. */
+  readonly timeoutMs: number;
+};
+
+export type EventFields = Readonly<Record<string, string | number | boolean | null | undefined>>;
+export type Events = Readonly<
+  Record<"info" | "warn" | "error", (message: string, fields?: EventFields) => void>
+>;
+
+/** The ports of a running node whose store is open. A task takes the part of them that it needs. */
+export type NodeParts = Clock & {
+  readonly self: NodeId;
+  /** The name of this process, in hex. */
+  readonly run: string;
+  readonly replica: ReplicaView;
+  readonly events: Events;
+  /** Asks this node's replica. A failure or an unknown outcome is a `refused` answer, or an EngineError. */
+  ask(request: Request, patienceMs?: number): Task<Answer>;
+  /** Runs a task of this node's S3 service. Throws NOT_READY while that is not open. */
+  inS3<T>(work: (table: S3Node) => Task<T>): Task<T>;
+  /** Calls a member on a new link. It tells a refused connection, `absent`, from silence. */
+  probe(member: NodeId): Task<Reach>;
+};

@@ -1,0 +1,94 @@
+/**
+ * What a node's other parts may know of its replica. Every function only reads the core's state.
+ */
+import type { MemberCore } from "../assembly/member.ts";
+import { equalBytes } from "../base/bytes.ts";
+import type { Snapshot } from "../base/effects.ts";
+import { EngineError } from "../base/errors.ts";
+import type { NodeId } from "../base/ids.ts";
+import { anyMemberOf, type ClusterMap, invitationRow } from "../paxos/cluster-map.ts";
+import type { PaxosConfig } from "../paxos/config.ts";
+import { factsOf, type ReplicaFacts } from "../paxos/paxos.ts";
+import { isInSuccession } from "../paxos/queries.ts";
+import { type View, viewAt } from "../paxos/services/view.ts";
+import { isStillSilent, silentMembers } from "../paxos/silence.ts";
+import { voteless } from "../paxos/standing.ts";
+import { type TrimFacts, trimFacts } from "../paxos/trim.ts";
+import { replicatedKeys } from "../store/keys.ts";
+import { explain, type SyncStatus, statusOf } from "../sync/status.ts";
+import { mustAbstain } from "../sync/sync.ts";
+
+export type ReplicaView = {
+  facts(): ReplicaFacts;
+  /** Reads the newest chosen state, which may be ahead of the store. Throws NOT_READY during a sync. */
+  chosen<T>(work: (view: View, version: number) => T): T;
+  /** The newest cluster map that is known to be chosen. */
+  map(): ClusterMap;
+  /** The voters in that map. */
+  memberIds(): readonly NodeId[];
+  /** How far trimming could go, where this node leads; else null. */
+  trim(): TrimFacts | null;
+  sync(): SyncStatus;
+  /** Lines that explain why it is or is not syncing. */
+  explainSync(): readonly string[];
+  /** This node leads, follows a leader it heard of within a lease, or expects a resigned one's successor. */
+  hasQuorum(): boolean;
+  /** Members from which nothing is heard. */
+  silent(): readonly NodeId[];
+  isStillSilent(member: NodeId): boolean;
+  /**
+   * Why connecting to a member is futile: it has a different identity, or does not recognise this
+   * node.
+   */
+  refusalOf(member: NodeId): EngineError | undefined;
+  /** Whether it is in the newest map that it knows. An added node is not, until it has the store. */
+  isMember(): boolean;
+  /** Why this node's disk has no vote; null if it has one, as far as it knows. */
+  voteless(): string | null;
+};
+
+export type ReplicaSource = Pick<ReplicaView, "refusalOf"> & {
+  readonly core: Pick<MemberCore, "state" | "sync">;
+  upMs(): number;
+  /** Reads the store, also while it is incomplete. */
+  read<T>(work: (snap: Snapshot) => T): T;
+};
+
+export function replicaView({ core, upMs, read, refusalOf }: ReplicaSource): ReplicaView {
+  const facts = (): ReplicaFacts => factsOf(core.state, upMs());
+  return {
+    facts,
+    chosen(work) {
+      const { state } = core;
+      mustBeWhole(core);
+      return read((snap) => work(viewAt({ state, snap }, state.last), state.last));
+    },
+    map: () => core.state.map,
+    memberIds: () => core.state.map.members.map(({ id }) => id),
+    trim: () => trimFacts(core.state, upMs()),
+    sync: () => statusOf(core.sync, upMs()),
+    explainSync: () => explain(core.sync, facts(), upMs()),
+    hasQuorum() {
+      if (isInSuccession(core.state, upMs())) return true;
+      const { phase, leader, isSettledLeader } = facts();
+      return phase === "leading" ? isSettledLeader : phase === "following" && leader !== null;
+    },
+    silent: () => silentMembers(core.state, upMs()),
+    isStillSilent: (member) => isStillSilent(core.state, member, upMs()),
+    refusalOf,
+    isMember: () => anyMemberOf(core.state.map, core.state.config.self) !== null,
+    voteless: () => voteless(core.state, () => read((snap) => isInvited(snap, core.state.config))),
+  };
+}
+
+/** Throws NOT_READY during a sync. */
+export function mustBeWhole({ sync }: ReplicaSource["core"]): void {
+  if (mustAbstain(sync))
+    throw new EngineError("NOT_READY", "this node is copying another node's store");
+}
+
+/** Whether this disk has been invited to join, according to its own store. */
+function isInvited(snap: Snapshot, { self, birth }: PaxosConfig): boolean {
+  const row = snap.get("replicated", replicatedKeys.invitation(self));
+  return row !== undefined && equalBytes(invitationRow.decode(row).birth, birth);
+}

@@ -1,0 +1,127 @@
+/**
+ * The tasks of `operations` in a world of whole nodes (docs/design/operations.md): each daemon's admin
+ * port and chores, and the operator's machine, which runs the commands.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { Future, type Task } from "../../host/task.ts";
+import type { AdminCluster, CommandPorts, Terminal } from "../../operations/ports.ts";
+import { attempt } from "../../operations/tasks.ts";
+import { DAEMON } from "../world/process.ts";
+import { runFor } from "../world/steer.ts";
+import { AdminTransport, adminNodeOf } from "./admin-transport.ts";
+import { Machine } from "./machine.ts";
+import { NODE_ROUTES } from "./routes.ts";
+import { RunningNode, type Services } from "./running-node.ts";
+
+/** The default of a real command's `--timeout`. */
+export const COMMAND_MS = 10_000;
+/** A command may overrun its timeout by its last calls, but never by this much. */
+const OVERRUN_MS = 600_000;
+
+/** A command that has started. Its operator agrees to every plan. */
+export class Command<T> implements Terminal {
+  readonly notes: string[] = [];
+  readonly ended: Future<T>;
+  /** As by Ctrl-C. */
+  isInterrupted = false;
+
+  constructor(start: (terminal: Terminal) => Future<T>) {
+    this.ended = start(this);
+  }
+
+  note(text: string): void {
+    this.notes.push(text);
+  }
+
+  *confirm(plan: string): Task<boolean> {
+    this.note(plan);
+    return yield* new Future<boolean>().resolve(true);
+  }
+
+  isCancelled(): boolean {
+    return this.isInterrupted;
+  }
+}
+
+type Chore = { readonly everyMs: number; readonly work: (node: RunningNode) => Task };
+
+export class Operations {
+  readonly services: Services;
+  readonly transport: AdminTransport<RunningNode>;
+  readonly operator: Machine;
+  /** The daemon that each node runs, or ran when it was last asked for. */
+  private readonly nodes = new Map<NodeId, RunningNode>();
+  private readonly chores = new Map<string, Chore>();
+
+  constructor(services: Services) {
+    const { world } = services.paxos;
+    this.services = services;
+    this.operator = new Machine(world, null);
+    this.transport = new AdminTransport(world, (id) => this.nodeAt(id));
+    this.transport.serve(NODE_ROUTES);
+    world.onStart.push(({ name, node }) => {
+      if (name === DAEMON) for (const chore of this.chores.keys()) this.arm(node, chore);
+    });
+  }
+
+  get cluster(): AdminCluster {
+    return { name: "the world", nodes: this.services.paxos.nodeIds.map(adminNodeOf) };
+  }
+
+  /** Whether no task waits, so that a checkpoint can be taken. */
+  get isAtRest(): boolean {
+    const machines = [this.operator, ...this.nodes.values()];
+    return machines.every(({ isAlive, taskCount }) => !isAlive || taskCount === 0);
+  }
+
+  /** Null while the node is down. */
+  nodeAt(id: NodeId): RunningNode | null {
+    const daemon = this.services.paxos.world.running(id, DAEMON);
+    if (daemon === null) return null;
+    if (this.nodes.get(id)?.process !== daemon.id)
+      this.nodes.set(id, new RunningNode(this.services, daemon));
+    return this.nodes.get(id) ?? null;
+  }
+
+  /**
+   * From now on, every daemon runs the work again and again, `everyMs` after its last run ended. An
+   * EngineError only ends that run. A chore that is repeated already stays as it is.
+   */
+  repeat(name: string, everyMs: number, work: Chore["work"]): void {
+    if (this.chores.has(name)) return;
+    this.chores.set(name, { everyMs, work });
+    for (const id of this.services.paxos.nodeIds) this.arm(id, name);
+  }
+
+  /** Starts a command on the operator's machine. */
+  start<T>(
+    name: string,
+    task: (ports: CommandPorts) => Task<T>,
+    timeoutMs = COMMAND_MS,
+  ): Command<T> {
+    const { operator, transport, cluster } = this;
+    return new Command((terminal) =>
+      operator.start(name, task({ ...transport.portsOf(operator), terminal, cluster, timeoutMs })),
+    );
+  }
+
+  /** Lets time pass until the command has ended. Returns its result, or throws its error. */
+  finish<T>({ ended }: Command<T>, timeoutMs = COMMAND_MS): T {
+    runFor(this.operator.world, timeoutMs + OVERRUN_MS, () => ended.isDone);
+    if (!ended.isDone) throw new EngineError("TIMEOUT", "the command does not end");
+    return ended.result();
+  }
+
+  private arm(id: NodeId, name: string): void {
+    const [node, chore] = [this.nodeAt(id), this.chores.get(name)];
+    if (node === null || chore === undefined) return;
+    node.timer(chore.everyMs, name, () => {
+      const ended = node.start(name, attempt(chore.work(node)));
+      ended.onDone(() => {
+        ended.result();
+        this.arm(id, name);
+      });
+    });
+  }
+}

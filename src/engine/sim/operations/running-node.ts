@@ -1,0 +1,124 @@
+/**
+ * One run of a simulated daemon, as the tasks of `operations` see it. Its replica, its volumes and S3
+ * work only within their own steps, so a task reaches them by local requests.
+ */
+
+import type { MemberCore } from "../../assembly/member.ts";
+import { EngineError } from "../../base/errors.ts";
+import { CLIENT, type NodeId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
+import { CALL_MS, sleep } from "../../host/host.ts";
+import { Future, Scope, type Task } from "../../host/task.ts";
+import { Finalizer } from "../../operations/finalize.ts";
+import type { EventFields, Events, NodeParts } from "../../operations/ports.ts";
+import { type ReplicaView, replicaView } from "../../operations/replica-view.ts";
+import { attempt } from "../../operations/tasks.ts";
+import type { Reach } from "../../paxos/reach.ts";
+import type { S3Node } from "../../s3/chunks/node.ts";
+import type { VolumeNode } from "../../volume/node.ts";
+import type { Answer, Request } from "../../wire/messages.ts";
+import type { MergeCluster } from "../log/world.ts";
+import type { PaxosCluster } from "../paxos/world.ts";
+import type { S3Cluster } from "../s3/cluster.ts";
+import type { VolumeCluster } from "../volume/cluster.ts";
+import { DAEMON } from "../world/process.ts";
+import { Machine } from "./machine.ts";
+
+/** The services of a world of whole nodes. */
+export type Services = {
+  readonly paxos: PaxosCluster;
+  readonly s3: S3Cluster;
+  readonly volumes: VolumeCluster;
+  readonly log: MergeCluster;
+};
+
+/** As long as a real node waits for a member that it probes. */
+const PROBE_MS = 4_000;
+
+export class RunningNode extends Machine implements NodeParts {
+  readonly services: Services;
+  readonly run: string;
+  readonly replica: ReplicaView;
+  /** An event is a line of the trace. */
+  readonly events: Events;
+  readonly finalizer: Finalizer = new Finalizer(this);
+  private readonly startedMs: number;
+
+  constructor(services: Services, daemon: { id: number; node: NodeId; startedMs: number }) {
+    const { paxos } = services;
+    super(paxos.world, daemon);
+    const core = paxos.coreOf(this.self);
+    invariant("sync" in core, "a whole node has store sync");
+    this.services = services;
+    this.startedMs = daemon.startedMs;
+    this.run = daemon.id.toString(16);
+    this.replica = replicaView({
+      core: core as MemberCore,
+      upMs: this.upMs,
+      read: (work) => work(paxos.snapOf(this.self)),
+      refusalOf: () => undefined,
+    });
+    const log = (message: string, fields: EventFields = {}): void => {
+      const texts = Object.entries(fields).map(([name, value]) => `${name}=${value}`);
+      this.world.trace.say(`${this.self}: ${[message, ...texts].join(" ")}`);
+    };
+    this.events = { info: log, warn: log, error: log };
+  }
+
+  get uptimeMs(): number {
+    return this.world.nowMs - this.startedMs;
+  }
+
+  readonly ask = (request: Request, patienceMs = CALL_MS): Task<Answer> =>
+    this.awaited<Answer>(request.kind, (done) => {
+      const call = this.world.request(this.self, request, DAEMON, CLIENT, patienceMs);
+      call.onAnswer = done;
+    });
+
+  readonly inS3 = <T>(work: (table: S3Node) => Task<T>): Task<T> =>
+    this.awaited<T>("S3", (done) =>
+      this.services.s3.run(this.self, function* (table) {
+        done(yield* attempt(work(table)));
+      }),
+    );
+
+  /** Runs a task in the lane of the volume with this name, or in the first one. */
+  inVolumes<T>(work: (lane: VolumeNode) => Task<T>, name = ""): Task<T> {
+    return this.awaited<T>("volumes", (done) =>
+      this.services.volumes.act(
+        this.self,
+        (lane) => new Scope().run(attempt(work(lane)), done),
+        name,
+      ),
+    );
+  }
+
+  readonly probe = (member: NodeId): Task<Reach> => this.probing(member);
+
+  /** What a probe would find now. */
+  reachOf(member: NodeId): Reach {
+    const { world, self } = this;
+    if (!world.nodes.has(member)) return "unresolved";
+    if (world.network.isCut(self, member) || world.network.isCut(member, self)) return "silent";
+    if (world.running(member, DAEMON) === null) return "absent";
+    return world.node(member).paused ? "silent" : "answers";
+  }
+
+  private *probing(member: NodeId): Task<Reach> {
+    const reach = this.reachOf(member);
+    yield* sleep(this, reach === "silent" ? PROBE_MS : 1, "probe");
+    return reach;
+  }
+
+  /** The task goes on in an event of its own, and not within the step of the service that answers. */
+  private *awaited<T>(
+    name: string,
+    begin: (done: (end: T | EngineError) => void) => void,
+  ): Task<T> {
+    const ended = new Future<T | EngineError>();
+    begin((end) => this.after(0, `${this.self}: goes on after ${name}`, () => ended.resolve(end)));
+    const end = yield* ended;
+    if (end instanceof EngineError) throw end;
+    return end;
+  }
+}
