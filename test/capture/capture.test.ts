@@ -149,7 +149,7 @@ test("a disk that was still full is named", () => {
 });
 
 test("every listed message is one that a node logs", () => {
-  const sources = ["src/engine/node", "src/cmd/node"].flatMap((base) =>
+  const sources = ["src/engine/node", "src/engine/operations", "src/cmd/node"].flatMap((base) =>
     readdirSync(join(ROOT, base), { recursive: true, encoding: "utf8" })
       .filter((path) => path.endsWith(".ts"))
       .map((path) => readFileSync(join(ROOT, base, path), "utf8")),

@@ -7,17 +7,17 @@ import { createMark, MARK_FILE, writeKnown } from "../../src/engine/node/data-di
 import { createCluster, freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { portsOn } from "../../src/engine/node/directory/derived-config.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
-import { Callers } from "../../src/engine/node/join/callers.ts";
-import { markedDiskOf } from "../../src/engine/node/join/marked-disk.ts";
 import { joinCluster } from "../../src/engine/node/join/newcomer.ts";
 import { peerListCheck } from "../../src/engine/node/join/peer-list.ts";
+import { markedDiskOf } from "../../src/engine/node/join/ports.ts";
 import { startPrepared } from "../../src/engine/node/join/prepared.ts";
 import { prepareNode } from "../../src/engine/node/join/start.ts";
-import { WaitReport } from "../../src/engine/node/join/wait-report.ts";
 import { probeMember } from "../../src/engine/node/replica/twin.ts";
 import { lifeOf, setLife } from "../../src/engine/node/store/birth.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { markRestored, restoredPromises } from "../../src/engine/node/store/restored.ts";
+import { REAL_CLOCK } from "../../src/engine/node/task-ports.ts";
+import { Callers } from "../../src/engine/operations/join/callers.ts";
 import { putAccepted, putVote } from "../../src/engine/paxos/records.ts";
 import { localKeys } from "../../src/engine/store/keys.ts";
 import { cairn, emptyFolder } from "../cli/run-cairn.ts";
@@ -42,11 +42,11 @@ async function prepared() {
 /** The first reason for which the node waits, or "starts". */
 function outcomeOf({ node, disk }): Promise<string> {
   const stop = new AbortController();
-  const report = new WaitReport(new EventLog({ write: () => {} }));
-  const start = { node, disk, report, callers: new Callers(), signal: stop.signal };
-  return startPrepared({ ...start, onWait: () => stop.abort() }).then(
+  const events = new EventLog({ write: () => {} });
+  const start = { node, disk, events, callers: new Callers(REAL_CLOCK), signal: stop.signal };
+  return startPrepared({ ...start, onWait: ({ reason }) => stop.abort(reason) }).then(
     () => "starts",
-    () => report.reason,
+    () => stop.signal.reason,
   );
 }
 

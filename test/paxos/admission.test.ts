@@ -1,6 +1,6 @@
 /** What a member writes into the config of a disk that it has admitted. */
 import { expect, test } from "bun:test";
-import { votersFor } from "../../src/engine/paxos/admission.ts";
+import { votersFor } from "../../src/engine/operations/join/admission.ts";
 
 const members = [..."abc"].map((id, at) => ({ id, number: at + 1, birth: Uint8Array.of(at + 1) }));
 const birthsFrom = (version: number, isFounder: boolean) =>

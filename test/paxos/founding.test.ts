@@ -7,6 +7,7 @@ import {
   preparedStep,
   strangenessOf,
 } from "../../src/engine/paxos/founding.ts";
+import { refused } from "../../src/engine/wire/messages.ts";
 
 const ABSENT = { kind: "absent", detail: "does not run" };
 const member = (name: string, cluster = "x") => ({ kind: "member", name, cluster });
@@ -42,12 +43,12 @@ test("a proposal for a disk that has since been lost founds nothing", () => {
 test("a mistake is named, and ends the node that differs from a majority", () => {
   const [a, b] = founders();
   const [otherA, , otherC] = founders("abcd");
-  const refused = { kind: "refused", detail: "has another secret" };
+  const stranger = { kind: "refused", detail: "has another secret" };
   for (const [round, kind, reason] of [
     [roundOf(a, b, otherC), "wait", "c was started with abcd, and this node with abc"],
     [roundOf(a, b, b), "wait", "the node at the address of c is called b"],
-    [roundOf(a, ABSENT, refused), "wait", "c has another secret"],
-    [roundOf(a, refused, refused), "fail", "b has another secret; c has another secret"],
+    [roundOf(a, ABSENT, stranger), "wait", "c has another secret"],
+    [roundOf(a, stranger, stranger), "fail", "b has another secret; c has another secret"],
     [roundOf(new Founder("a", "a2", "abc"), b, ABSENT), "fail", "another node, called a, runs"],
     [roundOf(member("a"), member("b"), member("c")), "fail", "another node, called a, runs"],
     [roundOf(a, member("b"), member("c", "y")), "wait", "b and c belong to different clusters"],
@@ -86,11 +87,19 @@ test("a prepared disk keeps its birth only in the first majority, and without a 
 test("an empty member helps to found only with its prepared birth", () => {
   const birth = Uint8Array.of(1);
   const reply = { kind: "paxos.probe-reply", last: 0, promised: { round: 0 }, birth };
-  expect(pastIn(firstStartAnswer(false), birth).kind).toBe("unused");
-  expect(pastIn(firstStartAnswer(true), birth).kind).toBe("silent");
+  expect(pastIn({ ...firstStartAnswer(birth), text: "" }, birth).kind).toBe("unused");
+  expect(pastIn(firstStartAnswer(Uint8Array.of(2)), birth).kind).toBe("silent");
+  expect(pastIn(firstStartAnswer(null), birth).kind).toBe("silent");
   expect(pastIn(reply, birth).kind).toBe("unused");
   expect(pastIn(reply, Uint8Array.of(2)).kind).toBe("silent");
   expect(pastIn({ ...reply, last: 1 }, Uint8Array.of(2)).kind).toBe("used");
+});
+
+test("release 0.4.0 and this one understand each other's first start", () => {
+  const birth = Uint8Array.of(1);
+  const released = refused("NOT_READY", "this is its first start", { retry: true });
+  expect(pastIn(released, birth).kind).toBe("unused");
+  expect(firstStartAnswer(birth)).toEqual({ ...released, mine: birth });
 });
 
 test("a founder listens first, and waits beside any sign of its cluster", () => {

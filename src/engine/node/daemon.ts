@@ -16,6 +16,8 @@ import { invariant } from "../base/invariant.ts";
 import { promised } from "../host/task.ts";
 import type { Health, Missing } from "../http/health.ts";
 import { Finalizer, FOLLOW_FORMATS_MS } from "../operations/finalize.ts";
+import { Callers } from "../operations/join/callers.ts";
+import type { WaitReport } from "../operations/join/wait-report.ts";
 import { missingOf, step } from "../operations/missing.ts";
 import type { NodeParts } from "../operations/ports.ts";
 import { attempt } from "../operations/tasks.ts";
@@ -50,12 +52,10 @@ import { EventLog } from "./events/event-log.ts";
 import { Marks } from "./events/marks.ts";
 import { ClientPorts } from "./http/client-ports.ts";
 import type { HttpServer } from "./http/server.ts";
-import { Callers } from "./join/callers.ts";
 import { signFirstHead } from "./join/first-head.ts";
-import { markedDiskOf } from "./join/marked-disk.ts";
 import { peerListCheck } from "./join/peer-list.ts";
+import { markedDiskOf } from "./join/ports.ts";
 import { startPrepared } from "./join/prepared.ts";
-import { WaitReport } from "./join/wait-report.ts";
 import { EtcdHost, etcdUrlOf } from "./kv/host.ts";
 import { Lanes } from "./lane/lanes.ts";
 import type { Duty } from "./lane/protocol.ts";
@@ -80,6 +80,7 @@ import { birthOf } from "./store/birth.ts";
 import { type Disk, openDisk } from "./store/disk.ts";
 import { Flusher } from "./store/flusher.ts";
 import { markForRecheck } from "./store/recheck.ts";
+import { REAL_CLOCK } from "./task-ports.ts";
 import { Volumes } from "./volume/volumes.ts";
 
 /** Requests that are open when the node is told to stop get this long to finish. */
@@ -323,15 +324,14 @@ class NodeDaemon implements Daemon, AdminParts {
 
   private async startPrepared(disk: Disk): Promise<void> {
     const { node, events, options, missing } = this;
-    const report = new WaitReport(events);
-    const onWait = (): void => {
+    const onWait = (report: WaitReport): void => {
       if (this.firstStart === null) options.onWait?.(this.ready);
       this.firstStart = report;
       this.missing = [step("cluster", "join", 0, report.reason)];
     };
     const signal = options.signal ?? new AbortController().signal;
-    this.callers = new Callers();
-    if (await startPrepared({ node, disk, report, callers: this.callers, signal, onWait }))
+    this.callers = new Callers(REAL_CLOCK);
+    if (await startPrepared({ node, disk, events, callers: this.callers, signal, onWait }))
       events.info("admitted to the cluster", { disk: toHex(birthOf(disk, node.dir)) });
     this.firstStart = null;
     this.missing = missing;
@@ -493,7 +493,7 @@ class NodeDaemon implements Daemon, AdminParts {
 
   private async listenPeers(core: LogHost, replica: Replica): Promise<Listener> {
     const { node } = this;
-    const callers = new Callers();
+    const callers = new Callers(REAL_CLOCK);
     this.callers = callers;
     const listener = await listenLinks({
       ...bindable(node.listen.peer),

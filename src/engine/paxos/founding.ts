@@ -5,6 +5,7 @@
 import { equalBytes } from "../base/bytes.ts";
 import { majorityAmong } from "../base/majority.ts";
 import { type Answer, refused } from "../wire/messages.ts";
+import { FIRST_START, firstStartBirthIn } from "../wire/released-sentences.ts";
 import { type Ballot, sameBallot } from "./ballot.ts";
 
 /**
@@ -182,11 +183,11 @@ export function strangenessOf(cluster: string, round: Round): Waiting | Failing 
 /** Whether a member has promised a ballot or knows a version. */
 export type Past = { readonly kind: "used" | "unused" } | Unheard;
 
-const FIRST_START = "this is its first start";
-
-/** What a prepared directory answers until its replica is open. */
-export const firstStartAnswer = (hasNewBirth: boolean): Answer =>
-  refused("NOT_READY", hasNewBirth ? "it waits to be admitted" : FIRST_START, { retry: true });
+/** What a prepared directory answers until its replica is open. `birth` is null once it is reborn. */
+export const firstStartAnswer = (birth: Uint8Array | null): Answer =>
+  birth === null
+    ? refused("NOT_READY", "it waits to be admitted", { retry: true })
+    : refused("NOT_READY", FIRST_START, { retry: true, mine: birth });
 
 /**
  * From a member's answer to a probe. A disk with another birth than its `prepared` one has seen that
@@ -194,11 +195,14 @@ export const firstStartAnswer = (hasNewBirth: boolean): Answer =>
  * the start, so its past begins with another promise than the `restored` one.
  */
 export function pastIn(answer: Answer, prepared: Uint8Array | undefined, restored?: Ballot): Past {
-  if (answer.kind === "refused" && answer.text === FIRST_START) return { kind: "unused" };
+  const isPrepared = (birth: Uint8Array): boolean =>
+    prepared !== undefined && equalBytes(birth, prepared);
+  const starting = answer.kind === "refused" ? firstStartBirthIn(answer, prepared) : null;
+  if (starting !== null && isPrepared(starting)) return { kind: "unused" };
   if (answer.kind !== "paxos.probe-reply")
     return { kind: "silent", detail: "does not tell its versions" };
   const { last, promised, synchronizing, birth } = answer;
-  const isFounder = prepared !== undefined && equalBytes(birth, prepared);
+  const isFounder = isPrepared(birth);
   const hasPast =
     restored === undefined
       ? last > 0 || promised.round > 0

@@ -2,8 +2,10 @@
  * Rules of the volume map, which Paxos stores: what a valid volume is, how many mirrors a new
  * owner must hear from, and how much of a returning mirror's history still counts.
  */
+
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
+import { displacedBy } from "../wire/released-sentences.ts";
 import {
   type Access,
   BLOCK_BYTES,
@@ -87,15 +89,6 @@ export function newMirror(
   const isClean = !wasActivated(map);
   return { node, isClean, incarnation: 0, prefix: NO_STAMP, reason: isClean ? "" : reason };
 }
-
-const SPREAD_REASON = "it spreads the zones, in the place of the mirror on ";
-
-/** The reason of a mirror that is to replace the one on `from`. It stays in the map until that is gone. */
-export const spreadReason = (from: string): string => SPREAD_REASON + from;
-
-/** The node whose mirror this one is to replace, or null. */
-export const displacedBy = ({ reason }: MirrorRow): string | null =>
-  reason.startsWith(SPREAD_REASON) ? reason.slice(SPREAD_REASON.length) : null;
 
 /** The reason that a mirror keeps when it becomes clean. */
 export const cleanReason = (row: MirrorRow): string =>

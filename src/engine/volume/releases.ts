@@ -3,8 +3,10 @@
  * volumes. That release closes a link at an unknown message, so the question is an operator command
  * for volume 0, which it refuses without harm.
  */
+
 import type { NodeId } from "../base/ids.ts";
 import { Scope, type Task } from "../host/task.ts";
+import { isFromFirstVolumeRelease } from "../wire/released-sentences.ts";
 import type { Message, VolumeMessage } from "../wire/volume-messages.ts";
 import type { Calls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
@@ -18,7 +20,6 @@ export const PROBED_VOLUME = 0;
 export const TRAIL_LEVEL = 1;
 const LANES_LEVEL = 2;
 const LEVEL = LANES_LEVEL;
-const OLD_REFUSAL = "does not own the volume now";
 
 export const isUp = (presence: Presence | undefined): boolean =>
   presence === "current" || presence === "old";
@@ -91,7 +92,7 @@ export class Releases {
   *probe(node: NodeId): Task<Presence> {
     const question = { kind: "volume.command", volume: PROBED_VOLUME, json: "{}" } as const;
     const reply = yield* this.calls.reply(node, question, this.host.limits.leaseMs / 2);
-    const isOld = reply.kind === "volume.failed" && reply.reason.endsWith(OLD_REFUSAL);
+    const isOld = reply.kind === "volume.failed" && isFromFirstVolumeRelease(reply.reason);
     if (node !== this.host.self && (isOld || reply.kind === "volume.result"))
       this.heardMs = this.host.upMs();
     if (reply.kind === "volume.result") {

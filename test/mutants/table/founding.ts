@@ -15,7 +15,9 @@ const tested = (name: string, file: string, title: string, edit: Edit): Mutant =
 });
 
 const FOUNDING = "paxos/founding";
-const ADMISSION = "paxos/admission";
+const ADMISSION = "operations/join/admission";
+const NEWCOMER = "operations/join/newcomer";
+const PREPARED = "operations/join/prepared";
 
 export const foundingMutants: readonly Mutant[] = [
   seeded("without-agreement", [FOUNDING, "others.length === 0", "true"]),
@@ -29,8 +31,8 @@ export const foundingMutants: readonly Mutant[] = [
   ]),
   tested("waiting-disk-is-a-founder", "paxos/founding", "only with its prepared birth", [
     FOUNDING,
-    '"NOT_READY", «hasNewBirth» ?',
-    "false",
+    "starting !== null && isPrepared(starting)",
+    'answer.kind === "refused"',
   ]),
   tested("new-disk-is-a-founder", "paxos/founding", "only with its prepared birth", [
     FOUNDING,
@@ -47,15 +49,15 @@ export const foundingMutants: readonly Mutant[] = [
     "return «LISTENING»;",
     "null",
   ]),
-  tested("copy-ignores-its-data-disk", "node/first-start", "does not start beside", [
-    "node/join/prepared",
-    "await «markedDiskOf(node)»",
-    "null",
-  ]),
-  tested("newcomer-ignores-its-data-disk", "node/first-start", "founds nothing beside", [
-    "node/join/newcomer",
-    "await «markedDiskOf(this.node)»",
-    "null",
+  seeded("newcomer-ignores-callers", [NEWCOMER, "this.listener.callers.recent()", "[]"]),
+  seeded("copy-ignores-callers", [PREPARED, "callers: «this.unlisted»", "[]"]),
+  seeded("copy-does-not-listen", [PREPARED, "ports.upMs() >= listenedMs", "true"]),
+  seeded("newcomer-ignores-its-data-disk", [NEWCOMER, "yield* findMarkedDisk(this.ports)", "null"]),
+  seeded("copy-ignores-its-data-disk", [PREPARED, "yield* findMarkedDisk(ports)", "null"]),
+  tested("own-mark-stops-the-founding", "node/first-start", "a damaged mark counts", [
+    "operations/join/marked-disk",
+    "yield* ports.knowsDataDisks()",
+    "false",
   ]),
   tested("restored-disk-counts-as-started", "node/first-start", "a restored disk", [
     "node/store/birth",
@@ -98,11 +100,7 @@ export const foundingMutants: readonly Mutant[] = [
     "false",
   ]),
   seeded("admitted-by-name", [ADMISSION, "equalBytes(known, birth)", "true"]),
-  seeded("address-not-asked", [
-    ADMISSION,
-    "mustBeApplicant(admitter, applicant, found as Report);",
-    "",
-  ]),
+  seeded("address-not-asked", [ADMISSION, "mustBeApplicant(admitter, applicant, found);", ""]),
   seeded("address-from-config-only", [ADMISSION, "admitter.listed(id) ?? «decided»", "null"]),
   seeded("votes-without-a-store", [ADMISSION, "map.version === 0 && admitter.isFounder", "true"]),
   tested("welcome-from-any-config", "paxos/admission", "founders' own map", [

@@ -5,10 +5,10 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Health, Missing } from "../../http/health.ts";
+import type { Callers } from "../../operations/join/callers.ts";
+import type { WaitReport } from "../../operations/join/wait-report.ts";
 import { step } from "../../operations/missing.ts";
 import { awaitsStart, type Contacts, oneWayReason } from "../../paxos/reach.ts";
-import type { Callers } from "../join/callers.ts";
-import type { WaitReport } from "../join/wait-report.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 

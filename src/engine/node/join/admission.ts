@@ -5,16 +5,15 @@
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
+import { futureOf, promised } from "../../host/task.ts";
 import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
-import { mustBe } from "../../kv/api/routes.ts";
 import {
   type Admitter,
   type Applicant,
   admit,
-  isAdmitted,
+  getsLogKey,
   votersFor,
-} from "../../paxos/admission.ts";
-import { settingsOf } from "../../paxos/cluster-map.ts";
+} from "../../operations/join/admission.ts";
 import type { Report } from "../../paxos/founding.ts";
 import { parsePublicKey } from "../../wire/identity.ts";
 import { withValues } from "../config/checked-edit.ts";
@@ -46,13 +45,20 @@ export function joinRoute(parts: Parts): (request: HttpRequest) => Promise<HttpA
         cluster: toHex(node.clusterId),
       }),
       enter: async (entry) => {
-        if (!isAdmitted(admitterOf(parts), applicantOf(entry))) await runAdmission(parts, entry);
+        const { name, peer, birth } = entry;
+        const admission = await promised(admit(admitterOf(parts, entry), applicantOf(entry)));
+        if (admission === "invited") parts.events.info("new member invited", { node: name, peer });
+        if (admission === "renewed")
+          parts.events.warn("member came back empty, and has a new disk", {
+            node: name,
+            disk: birth,
+          });
         return welcomeOf(parts, entry);
       },
     });
 }
 
-function admitterOf(parts: Parts): Admitter {
+function admitterOf(parts: Parts, entry: Entry): Admitter {
   const { node } = parts.config;
   const { map, chosen, birth } = replicaOf(parts);
   return {
@@ -64,6 +70,19 @@ function admitterOf(parts: Parts): Admitter {
       return member === undefined ? null : textOf(member);
     },
     isFounder: node.self.voter !== null && equalBytes(node.self.voter.birth, birth),
+    isPrimary: (id) =>
+      node.members.some(({ name, roles }) => name === id && roles.includes("primary")),
+    hasLogKey: () => hasLogKey(node),
+    mark: (name, detail) => parts.events.debug("mark", { name, detail }),
+    *ask(body) {
+      return yield* futureOf(replicaOf(parts).ask(body));
+    },
+    *askBack(admin) {
+      return yield* futureOf(askBack(parts, admin));
+    },
+    *makeRoom(hasRoles) {
+      yield* futureOf(makeRoom(parts, entry, hasRoles));
+    },
   };
 }
 
@@ -76,30 +95,11 @@ const applicantOf = (entry: Entry): Applicant => ({
   address: { peer: entry.peer, log: entry.log, admin: entry.admin },
 });
 
-async function runAdmission(parts: Parts, entry: Entry): Promise<void> {
-  const { config, events } = parts;
+async function makeRoom(parts: Parts, entry: Entry, hasRoles: boolean): Promise<void> {
   const { name, peer, log, admin, key, cosignerKey, receiptKey } = entry;
   const id = nodeId(name);
-  const listed = config.node.members.find((each) => each.name === id);
-  if (listed?.roles.includes("primary") === true && !hasLogKey(config.node))
-    throw new EngineError(
-      "NOT_READY",
-      `${id} signs the log, and ${config.node.self.name} does not have its key: promote a secondary`,
-    );
-  const calls = admit(admitterOf(parts), applicantOf(entry));
-  let next = calls.next();
-  while (next.done !== true) {
-    const call = next.value;
-    if (call.kind === "ask") mustBe(await replicaOf(parts).ask(call.body), "cluster.is");
-    if (call.kind === "make-room") {
-      await config.checkAdded({ id, peer, log, admin, key, cosignerKey, receiptKey });
-      if (!call.hasRoles) await setRoles(parts, entry);
-    }
-    next = calls.next(call.kind === "ask-back" ? await askBack(parts, call.admin) : null);
-  }
-  if (next.value === "invited") events.info("new member invited", { node: id, peer });
-  if (next.value === "renewed")
-    events.warn("member came back empty, and has a new disk", { node: id, disk: entry.birth });
+  await parts.config.checkAdded({ id, peer, log, admin, key, cosignerKey, receiptKey });
+  if (!hasRoles) await setRoles(parts, entry);
 }
 
 function birthIn({ birth }: Entry): Uint8Array {
@@ -124,8 +124,8 @@ async function setRoles(parts: Parts, { name: id, votes }: Entry): Promise<void>
 async function welcomeOf(parts: Parts, entry: Entry): Promise<Welcome> {
   const { node } = parts.config;
   const { name, peer, log, admin, key, cosignerKey, receiptKey } = entry;
-  const map = replicaOf(parts).map();
-  const voters = votersFor(admitterOf(parts), name, random(BIRTH_BYTES));
+  const admitter = admitterOf(parts, entry);
+  const voters = votersFor(admitter, name, random(BIRTH_BYTES));
   let text = await portableConfig(node);
   const voterOf = (id: string) => voters.find((each) => each.id === id) ?? null;
   for (const member of node.members)
@@ -152,11 +152,9 @@ async function welcomeOf(parts: Parts, entry: Entry): Promise<Welcome> {
     tls: without(Object.keys(tls)),
     listen: without(OWN_KEYS),
   });
-  const maySign =
-    roles.includes("primary") ||
-    (node.merge.failover === "auto" && settingsOf(map, name).votes && entry.votes);
-  const logSeed =
-    maySign && hasLogKey(node) ? readLogSeed(node.dir, node.merge.logPublicKey) : null;
+  const logSeed = getsLogKey(admitter, entry, node.merge.failover)
+    ? readLogSeed(node.dir, node.merge.logPublicKey)
+    : null;
   return {
     config,
     logSeed: logSeed?.toHex() ?? null,

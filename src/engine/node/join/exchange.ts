@@ -37,7 +37,7 @@ const newcomer = {
   ...{ name: text, birth: text, peer: text, admin: text, log: text },
   ...{ key: text, cosignerKey: text, receiptKey: text },
 };
-export type Newcomer = Read<typeof newcomer>;
+export type NewDisk = Read<typeof newcomer>;
 
 const empty = {
   kind: oneOf("empty"),

@@ -8,19 +8,14 @@ import { existsSync } from "node:fs";
 import { mkdir } from "node:fs/promises";
 import { dirname, join, relative } from "node:path";
 import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
+import { futureOf, promised, type Task } from "../../host/task.ts";
 import { admitCaller } from "../../http/access.ts";
 import { ALIVE, type Health, healthAnswer, publicHealth } from "../../http/health.ts";
 import { errorAnswer, type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
+import { Newcomer } from "../../operations/join/newcomer.ts";
 import { step } from "../../operations/missing.ts";
-import {
-  Founder,
-  objectionTo,
-  type Report,
-  type Round,
-  type Unheard,
-  type Waiting,
-} from "../../paxos/founding.ts";
-import { awaitsStart, type Reach } from "../../paxos/reach.ts";
+import type { Round, Unheard } from "../../paxos/founding.ts";
 import {
   derivedSeed,
   keyPairOf,
@@ -49,20 +44,18 @@ import { ClientPorts } from "../http/client-ports.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { bindable } from "../os/own-name.ts";
-import { pause } from "../os/pause.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { BIRTH_BYTES } from "../store/birth.ts";
-import { type CallWatch, watchCalls } from "./callers.ts";
 import {
   answerJoin,
   askEntry,
   askRound,
   type Hello,
   JOIN_PATH,
-  type Newcomer,
+  type NewDisk,
   type Welcome,
 } from "./exchange.ts";
-import { markedDiskOf } from "./marked-disk.ts";
+import { firstStartPorts, watchCalls } from "./ports.ts";
 import {
   listenAddresses,
   merged,
@@ -71,15 +64,11 @@ import {
   type StartSettings,
   type Values,
 } from "./settings.ts";
-import { WaitReport } from "./wait-report.ts";
 
-const ROUND_MS = 250;
 const GRACE_MS = 500;
-/** Asking again does not help against these. */
-const FINAL_CODES: readonly string[] = ["BAD_CONFIG", "NODE_RUNNING", "USAGE"];
 
 export type Listed = StartSettings & { readonly self: Peer; readonly peers: readonly Peer[] };
-type Disk = Newcomer & { readonly share: string };
+type Disk = NewDisk & { readonly share: string };
 
 const addressesOf = ({ peer, admin, log }: Peer) => ({
   peer: endpointText(peer),
@@ -159,48 +148,58 @@ export async function joinCluster(
     birth,
     share: derivedSeed(seed, "founding").toHex(),
   };
-  const room = new WaitingRoom(listed, disk, draft, events);
+  const room = new WaitingRoom(listed, disk, draft, events, signal);
   await using open = new AsyncDisposableStack();
   const clients = new ClientPorts(draft(), events, () => {});
   open.defer(await clients.open());
   open.defer(reportToSupervisor(() => room.health()));
   const server = await clients.listen("admin", (request) => room.answer(request));
   open.defer(() => server.close(GRACE_MS));
-  const welcome = await room.wait(signal).finally(() => room.stopListening());
+  const welcome = await promised(room.newcomer.join());
   if (welcome !== null) await moveIn(listed, welcome);
   return welcome !== null;
 }
 
-const reachIn = (round: Round): Round<Reach> =>
-  new Map([...round].map(([name, said]) => [name, "detail" in said ? said.kind : "answers"]));
-
+/** Serves the admin port of an empty node, and carries its requests to the others. */
 class WaitingRoom {
+  readonly newcomer: Newcomer<Hello | Unheard, Welcome>;
   private readonly listed: Listed;
   private readonly disk: Disk;
   private readonly draft: () => NodeSettings;
-  private readonly events: EventLog;
-  private readonly founder: Founder;
-  private readonly report: WaitReport;
   private node: NodeSettings;
-  private calls: CallWatch | null = null;
-  /** It has found no sign of a cluster. Later calls come from founders that were faster. */
-  private mayFound = false;
-  private isAwaitingStart = false;
 
-  constructor(listed: Listed, disk: Disk, draft: () => NodeSettings, events: EventLog) {
+  constructor(
+    listed: Listed,
+    disk: Disk,
+    draft: () => NodeSettings,
+    events: EventLog,
+    signal: AbortSignal,
+  ) {
     const origin = listed.values["cluster"]?.["origin"];
-    const terms = `--peers ${peersText(listed.peers)}${origin === undefined ? "" : ` and the origin ${origin}`}`;
+    const members = peersText(listed.peers);
+    const terms = `--peers ${members}${origin === undefined ? "" : ` and the origin ${origin}`}`;
     this.listed = listed;
     this.disk = disk;
     this.draft = draft;
-    this.events = events;
     this.node = draft();
-    this.founder = new Founder(disk.name, disk.birth, terms);
-    this.report = new WaitReport(events);
+    this.newcomer = new Newcomer<Hello | Unheard, Welcome>(
+      {
+        ...firstStartPorts(this.node, events, signal),
+        askRound: () => this.askRound(),
+        askEntry: (member) => this.askEntry(member, signal),
+        listen: (callers) => watchCalls(bindable(this.node.listen.peer), callers),
+        foundingConfig: (round) => {
+          events.info("cluster founded", { members });
+          return foundingConfig(this.disksIn(round), origin);
+        },
+      },
+      disk.birth,
+      terms,
+    );
   }
 
   health(): Health {
-    return { ready: false, missing: [step("cluster", "join", 0, this.report.reason)] };
+    return { ready: false, missing: [step("cluster", "join", 0, this.newcomer.report.reason)] };
   }
 
   answer(request: HttpRequest): HttpAnswer | Promise<HttpAnswer> {
@@ -214,70 +213,29 @@ class WaitingRoom {
     const probes = new Map([
       ["/health", health],
       ["/livez", ALIVE],
-      ["/readyz", { ...health, ready: this.isAwaitingStart }],
+      ["/readyz", { ...health, ready: this.newcomer.isAwaitingStart }],
     ]);
     const probed = probes.get(path);
     const who = admitCaller(request, probed ? "anyone" : "reader", accessOf(this.node, null));
     if (probed === undefined)
       return errorAnswer(
         "NOT_READY",
-        `${this.disk.name} is not a member yet: ${this.report.reason}`,
+        `${this.disk.name} is not a member yet: ${this.newcomer.report.reason}`,
       );
     return healthAnswer(who === "admin" || who === "reader" ? probed : publicHealth(probed));
   }
 
-  /** Null if `signal` ends the wait. */
-  async wait(signal: AbortSignal): Promise<Welcome | null> {
-    const { peers, values } = this.listed;
-    while (!signal.aborted) {
-      this.reload();
-      const round = await askRound(this.node, peers);
-      const callers = this.listenDuring(round);
-      const next = (await this.objection(round, callers)) ?? this.founder.next(round);
-      if (next.kind === "fail") throw new EngineError("BAD_CONFIG", next.reason);
-      if (next.kind === "found") {
-        this.events.info("cluster founded", { members: peersText(peers) });
-        return foundingConfig(this.disksIn(round), values["cluster"]?.["origin"]);
-      }
-      if (next.kind === "propose") continue;
-      const outcome = next.kind === "enter" ? await this.enter(next.via, signal) : next;
-      if ("config" in outcome) return outcome;
-      this.report.waits(outcome);
-      const contacts = { self: this.disk.name, reach: reachIn(round), callers };
-      this.isAwaitingStart = !outcome.isMistake && awaitsStart(contacts, { isFirstStart: true });
-      await pause(ROUND_MS, signal);
-    }
-    return null;
+  private *askRound(): Task<Round<Hello | Unheard>> {
+    this.reload();
+    return yield* futureOf(askRound(this.node, this.listed.peers));
   }
 
-  stopListening(): void {
-    this.calls?.close();
-    this.calls = null;
-  }
-
-  /** Listens on the peer port while no member answers. Returns the recent callers. */
-  private listenDuring(round: Round): readonly string[] | null {
-    if ([...round.values()].some(({ kind }) => kind === "member")) {
-      this.stopListening();
-      return [];
-    }
-    this.calls ??= watchCalls(bindable(this.node.listen.peer));
-    return this.calls.callers.recent();
-  }
-
-  /** Before it proposes a founding, the node looks for signs that its cluster exists. */
-  private async objection(
-    round: Round,
-    callers: readonly string[] | null,
-  ): Promise<Waiting | null> {
-    const areEmpty = [...round.values()].every(({ kind }) => kind === "empty");
-    const isOwn = (said?: Report): boolean =>
-      said?.kind === "empty" && said.birth === this.disk.birth;
-    if (this.mayFound || !areEmpty || !isOwn(round.get(this.disk.name))) return null;
-    const signs = { callers, markedDisk: await markedDiskOf(this.node) };
-    const objection = objectionTo(signs, "add that member to --peers, or stop it");
-    this.mayFound = objection === null;
-    return objection;
+  private *askEntry(member: string, signal: AbortSignal): Task<Welcome | EngineError> {
+    const { share: _, ...disk } = this.disk;
+    const entry = { kind: "enter", ...disk, votes: this.listed.votes } as const;
+    const peer = this.listed.peers.find(({ name }) => name === member);
+    invariant(peer !== undefined, "only a listed node is asked");
+    return yield* futureOf(askEntry(this.node, peer, entry, signal));
   }
 
   /** A secret that was wrong may have been corrected in its file. */
@@ -290,33 +248,13 @@ class WaitingRoom {
   }
 
   private hello(): Hello & Disk {
-    return { ...this.disk, ...this.founder.report() };
+    return { ...this.disk, ...this.newcomer.founder.report() };
   }
 
   private disksIn(round: Round<Hello | Unheard>): Disk[] {
     return [...new Map(round).set(this.disk.name, this.hello()).values()].filter(
       (each) => each.kind === "empty",
     );
-  }
-
-  private async enter(via: readonly string[], signal: AbortSignal): Promise<Welcome | Waiting> {
-    const { share: _, ...newcomer } = this.disk;
-    const entry = { kind: "enter", ...newcomer, votes: this.listed.votes } as const;
-    const refusals: EngineError[] = [];
-    for (const peer of this.listed.peers.filter(({ name }) => via.includes(name))) {
-      if (signal.aborted) break;
-      const answer = await askEntry(this.node, peer, entry, signal);
-      if (!(answer instanceof EngineError)) {
-        this.events.info("admitted to the cluster", { by: peer.name, disk: newcomer.birth });
-        return answer;
-      }
-      refusals.push(answer);
-    }
-    const [first] = refusals;
-    if (first !== undefined && refusals.every(({ code }) => FINAL_CODES.includes(code)))
-      throw first;
-    const said = [...new Set(refusals.map(({ message }) => message))].join("; ");
-    return { kind: "wait", reason: `the members have not admitted it: ${said}`, isMistake: false };
   }
 }
 

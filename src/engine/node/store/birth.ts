@@ -6,6 +6,7 @@
 
 import type { Op } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
+import type { Life } from "../../operations/join/prepared.ts";
 import { acceptsKeys, localKeys, replicatedKeys } from "../../store/keys.ts";
 import { random } from "../os/random.ts";
 import type { Disk } from "./disk.ts";
@@ -29,11 +30,6 @@ export function birthOf(disk: Disk, dir: string): Uint8Array {
   return birth;
 }
 
-/**
- * A command prepares a disk with a birth that every copy of it shares. It is `reborn` once it has its
- * own, and `started` once the cluster counts on it.
- */
-export type Life = "prepared" | "reborn" | "started";
 const LIVES: readonly Life[] = ["prepared", "reborn", "started"];
 
 /** Earlier releases do not write the row, but their disks have a vote or a version. */

@@ -340,6 +340,7 @@ function clashOf(body: Invite | Renew, map: ClusterMap, view: View): Answer | nu
       return refused(
         "NODE_EXISTS",
         `${other} is already invited, ${how}: to cancel that, run \`cairn node remove ${other}\``,
+        other === body.id && !equalBytes(birth, body.birth) ? { mine: birth } : {},
       );
   }
   const owner = allMembers(map).find(
@@ -359,7 +360,7 @@ function hasKey({ id, birth }: Disk, key: Uint8Array, view: View): boolean {
 
 /**
  * An invitation may be repeated, since its reply may have been lost, but not changed: members that
- * have read it would not read it again.
+ * have read it would not read it again. Earlier releases read the invited disk from this text.
  */
 function differenceOf(body: Invite | Renew, invited: Uint8Array, view: View): string | null {
   const { id, birth } = body;
@@ -374,12 +375,6 @@ function differenceOf(body: Invite | Renew, invited: Uint8Array, view: View): st
   return keys !== null && equalBytes(keys.value, memberKeysRow.encode(body))
     ? null
     : "with other keys";
-}
-
-/** The invited disk that a refusal by `differenceOf` names. Every release words that part alike. */
-export function invitedDiskIn(refusal: string): Uint8Array | null {
-  const hex = /invited, with disk ([0-9a-f]{16}),/.exec(refusal)?.[1];
-  return hex === undefined ? null : Uint8Array.fromHex(hex);
 }
 
 function likenessOf(body: Invite | Renew, other: Disk, view: View): string | null {

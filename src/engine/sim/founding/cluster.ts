@@ -1,6 +1,6 @@
 /**
  * A simulated cluster that does not exist yet. Each node runs the process `join`, which opens the
- * replica once the directory may have one. The invariants F1 to F4 of docs/design/founding.md are
+ * replica once the directory may have one. The invariants F1 to F5 of docs/design/founding.md are
  * checked after every event, beside those of Paxos and store sync.
  */
 
@@ -8,7 +8,6 @@ import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
-import type { Admitter } from "../../paxos/admission.ts";
 import { type ClusterMap, memberOf } from "../../paxos/cluster-map.ts";
 import type { PaxosConfig } from "../../paxos/config.ts";
 import { canVote } from "../../paxos/queries.ts";
@@ -17,11 +16,19 @@ import { viewAt } from "../../paxos/services/view.ts";
 import type { PaxosState } from "../../paxos/state.ts";
 import { historyIn } from "../../store/versions.ts";
 import type { SyncConfig } from "../../sync/state.ts";
+import { SimFiles } from "../host/files.ts";
 import type { PaxosWorldOptions, SyncProfile } from "../paxos/world.ts";
 import { JOIN_KINDS } from "../story/words.ts";
 import { PaxosStory } from "../sync/story.ts";
 import { DAEMON } from "../world/process.ts";
-import { configOf, type Directory, JOIN, JoinProcess, type Machine } from "./join.ts";
+import {
+  configOf,
+  type DataDisk,
+  type Directory,
+  JOIN,
+  JoinProcess,
+  type Machine,
+} from "./join.ts";
 import { type Config, describeJoin, joinWire, shortened } from "./messages.ts";
 
 /** The address of a second node with a member's name. */
@@ -30,6 +37,8 @@ export const TWIN = "x" as NodeId;
 export type FoundingOptions = Omit<PaxosWorldOptions, "recording"> & {
   /** Every disk begins as a copy of the output of `node init`. */
   readonly isPrepared: boolean;
+  /** How long a founder listens for the members of an existing cluster. */
+  readonly listenMs: number;
 };
 
 export class FoundingCluster extends PaxosStory {
@@ -38,14 +47,21 @@ export class FoundingCluster extends PaxosStory {
   readonly prepared: Config | null;
   /** The births of lost disks that had voted, in hex. */
   readonly spent = new Set<string>();
+  /** Whether the founders start with their first `--peers`, which lack the later members. */
+  hasStalePeers = false;
+  private readonly listenMs: number;
+  /** The ID of the cluster in which a lost disk had voted. */
+  private pastCluster: string | null = null;
+  private readonly dataDisks = new Map<NodeId, DataDisk>();
   private readonly dirs = new Map<NodeId, Directory>();
   /** The directories that a chosen map has named. */
   private readonly named = new Set<Directory>();
   private checkedMap: ClusterMap | null = null;
 
-  constructor({ isPrepared, ...options }: FoundingOptions) {
+  constructor({ isPrepared, listenMs, ...options }: FoundingOptions) {
     super({ ...options, wire: joinWire, describe: describeJoin });
     const { world } = this;
+    this.listenMs = listenMs;
     const disks = this.members.map(({ id, birth }) => ({ name: id, birth: birth.toHex() }));
     this.prepared = isPrepared ? configOf(disks) : null;
     for (const id of this.nodeIds) {
@@ -54,7 +70,7 @@ export class FoundingCluster extends PaxosStory {
       this.setJoin(id, () => this.machineOf(id, id, this.peersOf(id)));
     }
     world.courier.serviceOf = ({ kind, server }) =>
-      JOIN_KINDS.includes(kind) || this.dirOf(server).life !== "started" ? JOIN : DAEMON;
+      JOIN_KINDS.includes(kind) || this.joinOf(server)?.isListening === true ? JOIN : DAEMON;
     world.addCheck(() => this.checkDirectories() ?? this.checkMap());
   }
 
@@ -92,9 +108,19 @@ export class FoundingCluster extends PaxosStory {
     return hasPast && first.includes(id) && !first.some((each) => each !== id && this.isUsed(each));
   }
 
+  /** Replaces all disks of the machine. */
   override loseDisk(id: NodeId): Uint8Array {
+    this.dataDisks.delete(id);
+    return this.loseDirectory(id);
+  }
+
+  /** Replaces the disk with the node's directory, and keeps its data disk. Returns the lost birth. */
+  loseDirectory(id: NodeId): Uint8Array {
     if (this.joinOf(id) !== null) this.world.crashNode(id, "none");
-    if (this.isUsed(id)) this.spent.add(this.birthOf(id).toHex());
+    if (this.isUsed(id)) {
+      this.spent.add(this.birthOf(id).toHex());
+      this.pastCluster = this.dirOf(id).config?.cluster ?? null;
+    }
     const was = super.loseDisk(id);
     this.putDirectory(id, this.freshBirth(id));
     return was;
@@ -127,7 +153,7 @@ export class FoundingCluster extends PaxosStory {
   diskLine(id: NodeId): string {
     const { birth, config } = this.dirOf(id);
     const member = this.clients.checkers.map && memberOf(this.clients.checkers.map, id);
-    const proposal = config === null && this.joinOf(id)?.founder.report().proposal;
+    const proposal = config === null && this.joinOf(id)?.newcomer?.founder.report().proposal;
     const parts = [
       `disk ${birth.toHex()}`,
       this.standingOf(id),
@@ -172,38 +198,58 @@ export class FoundingCluster extends PaxosStory {
     this.dirs.set(
       id,
       voter === undefined
-        ? { birth, life: "started", config: null }
-        : { birth: Uint8Array.fromHex(voter.birth), life: "prepared", config: this.prepared },
+        ? { birth, life: "started", config: null, knowsDataDisk: false }
+        : {
+            birth: Uint8Array.fromHex(voter.birth),
+            life: "prepared",
+            config: this.prepared,
+            knowsDataDisk: false,
+          },
     );
   }
 
   /** A spare lists the nodes before it. Once it is a member, every node that starts lists it. */
   private peersOf(id: NodeId): Map<NodeId, NodeId> {
-    const members = this.clients.checkers.map?.members.map((each) => each.id) ?? this.founders;
+    const map = this.hasStalePeers ? null : this.clients.checkers.map;
+    const members = map?.members.map((each) => each.id) ?? this.founders;
     const listed = this.nodeIds.filter((each) => each <= id || members.includes(each));
     return new Map(listed.map((each) => [each, each]));
   }
 
   private setJoin(address: NodeId, machine: () => Machine): void {
-    this.world.setService(address, JOIN, () => new JoinProcess(machine()) as never);
+    const { world } = this;
+    const start = (): JoinProcess =>
+      new JoinProcess(machine(), {
+        self: address,
+        files: new SimFiles(),
+        dice: world.dice,
+        members: () => this.nodeIds,
+        upMs: () => this.upMs(address),
+        isDiskPaused: () => false,
+      });
+    world.setService(address, JOIN, start as never);
   }
 
   private machineOf(address: NodeId, name: NodeId, peers: Machine["peers"]): Machine {
+    const dataDisk = this.dataDisks.get(address) ?? { markedBy: null };
+    this.dataDisks.set(address, dataDisk);
     return {
       name,
       peers,
       dir: this.dirOf(address),
+      dataDisk,
+      listenMs: this.listenMs,
       newBirth: () => this.freshBirth(address),
       openReplica: () => {
         if (address !== TWIN && !this.isUp(name))
           this.world.startProcess(name, DAEMON, this.start(name));
       },
-      admitter: (config) => this.admitterOf(name, config),
+      store: (config) => this.storeOf(name, config),
     };
   }
 
   /** Its config never learns of a new node, which is the most that a real one can lag. */
-  private admitterOf(name: NodeId, config: Config): Admitter {
+  private storeOf(name: NodeId, config: Config): ReturnType<Machine["store"]> {
     const open = (): PaxosState => {
       const state = this.stateOf(name);
       if (state !== null && this.world.running(name, DAEMON)?.stepCount && !this.isCopying(name))
@@ -211,7 +257,6 @@ export class FoundingCluster extends PaxosStory {
       throw new EngineError("NOT_READY", "its store is not open");
     };
     return {
-      name,
       map: () => open().map,
       row: (key) => {
         const state = open();
@@ -229,6 +274,8 @@ export class FoundingCluster extends PaxosStory {
       first ??= id;
       if (config.cluster !== this.dirOf(first).config?.cluster)
         return `F1 ${first} and ${id} have the configs of different clusters`;
+      if (this.pastCluster !== null && config.cluster !== this.pastCluster)
+        return `F5 ${id} has founded a second cluster, after the disks of the first were lost`;
       if (id === TWIN) return "F3 a second node with a member's name was admitted";
       if (!this.isUp(id) || this.world.running(id, DAEMON)?.stepCount !== 0) continue;
       if (this.spent.has(birth.toHex())) return `F2 ${id} runs with the birth of a lost disk`;

@@ -1,26 +1,24 @@
 /**
- * The simulated driver of `src/engine/node/join`: a node's first start, and its side of the others'.
- * It makes the same calls in the same order, and leaves every decision to `paxos/founding.ts` and
- * `paxos/admission.ts`.
+ * The simulated driver of `operations/join`: the process that runs a node's first start, and answers
+ * the first starts of the others.
  */
 import { utf8 } from "../../base/bytes.ts";
-import { answer, halt, mark } from "../../base/effect-list.ts";
-import { EngineError, type ErrorCode } from "../../base/errors.ts";
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { type Admitter, admit, isAdmitted, votersFor } from "../../paxos/admission.ts";
-import {
-  Founder,
-  firstStartAnswer,
-  pastIn,
-  preparedStep,
-  type Report,
-  type Round,
-  type Signs,
-  type Unheard,
-} from "../../paxos/founding.ts";
-import { type Answer, refused } from "../../wire/messages.ts";
+import { invariant } from "../../base/invariant.ts";
+import { sleep, within } from "../../host/host.ts";
+import { allOf, Scope, type Task, until } from "../../host/task.ts";
+import { type Admitter, admit, votersFor } from "../../operations/join/admission.ts";
+import type { Callers } from "../../operations/join/callers.ts";
+import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
+import { Newcomer } from "../../operations/join/newcomer.ts";
+import type { FirstStartPorts } from "../../operations/join/ports.ts";
+import { type Life, PreparedStart } from "../../operations/join/prepared.ts";
+import type { Events } from "../../operations/ports.ts";
+import type { Report, Round } from "../../paxos/founding.ts";
+import { type Answer, type Request, refusalError, refused } from "../../wire/messages.ts";
+import { type Asked, SimHost, type SimHostOptions } from "../host/host.ts";
 import { digest } from "../paxos/world.ts";
-import { askOne, type Job, JobProcess } from "./jobs.ts";
 import {
   type Config,
   type Entry,
@@ -32,39 +30,41 @@ import {
 /** What a node's disk holds beside its store. */
 export type Directory = {
   birth: Uint8Array;
-  life: "prepared" | "reborn" | "started";
+  life: Life;
   config: Config | null;
+  /** Whether it lists the machine's data disk. */
+  knowsDataDisk: boolean;
 };
+
+/** A second disk of a machine, which may outlive its directory. It holds only its mark. */
+export type DataDisk = { markedBy: NodeId | null };
 
 export type Machine = {
   readonly name: NodeId;
   /** `--peers`: the addresses by name. */
   readonly peers: ReadonlyMap<NodeId, NodeId>;
   readonly dir: Directory;
+  readonly dataDisk: DataDisk;
+  readonly listenMs: number;
   newBirth(): Uint8Array;
   openReplica(): void;
   /** Its methods throw NOT_READY while the store cannot be read. */
-  admitter(config: Config): Admitter;
+  store(config: Config): Pick<Admitter, "map" | "row" | "listed" | "isFounder">;
 };
 
 export const JOIN = "join";
-const ROUND_MS = 250;
 const HELLO_MS = 2_000;
 /** A third of the real time, so that two members more often work on one request. */
 const ENTER_MS = 5_000;
-const CHANGE_MS = 10_000;
-/** A crash within this time loses the config. */
+/** A crash within this time loses the write. */
 const WRITE_MS = 5;
-const UNHEARD: Unheard = { kind: "silent", detail: "does not answer" };
-/** A simulated prepared cluster has no data disks, and no later members that could call. */
-const NO_SIGNS: Signs = { callers: [], markedDisk: null };
-
-const reportIn = (said: JoinAnswer | null | undefined): Report =>
-  said?.kind === "join.report" ? said.report : UNHEARD;
+const DATA_DIR = "/data";
+/** The marks say the same as the event log. */
+const NO_EVENTS: Events = { info() {}, warn() {}, error() {} };
 
 function keysOf(birth: Uint8Array) {
   const key = digest(birth.toHex());
-  return { birth, key, cosignerKey: key, receiptKey: key };
+  return { key, cosignerKey: key, receiptKey: key };
 }
 
 export function configOf(disks: readonly { name: string; birth: string }[]): Config {
@@ -77,182 +77,240 @@ export function configOf(disks: readonly { name: string; birth: string }[]): Con
   return { cluster, voters, listed: voters.map(({ id }) => id) };
 }
 
-export class JoinProcess extends JobProcess {
-  readonly name = JOIN;
-  readonly founder: Founder;
+export class JoinProcess extends SimHost<JoinRequest> {
+  override readonly name = JOIN;
+  /** Null unless the directory was empty when the process started. */
+  newcomer: Newcomer<Report, Config> | null = null;
   private readonly machine: Machine;
-  private reason = "";
+  private readonly tasks = new Scope();
+  private prepared: PreparedStart | null = null;
+  /** Null unless an empty node listens on its peer port. */
+  private callers: Callers | null = null;
 
-  constructor(machine: Machine) {
-    super();
-    const { name, dir, peers } = machine;
-    const terms = `--peers ${[...peers].map(([each, at]) => (each === at ? at : `${each}=${at}`))}`;
+  constructor(machine: Machine, options: Omit<SimHostOptions<JoinRequest>, "inner">) {
+    super(JOIN, { ...options, inner: { name: JOIN, step: () => [] } });
     this.machine = machine;
-    this.founder = new Founder(name, dir.birth.toHex(), terms);
   }
 
-  protected *run(): Job {
+  /** Whether it has the peer port, which the daemon takes over afterwards. */
+  get isListening(): boolean {
+    return this.callers !== null || this.prepared !== null;
+  }
+
+  override mark(name: string, text = name): void {
+    super.mark(name, shortened(text));
+  }
+
+  protected start(): void {
+    this.tasks.run(this.run());
+  }
+
+  protected serve(asked: Asked<JoinRequest>): boolean {
+    this.tasks.run(this.answerTo(asked), (body) =>
+      this.emit({ kind: "answer", id: asked.id, body: body as Answer }),
+    );
+    return true;
+  }
+
+  private *run(): Task {
     const { dir } = this.machine;
-    if (dir.config === null) {
-      const config = yield* this.waitForConfig();
-      if (config === null) return;
-      yield { forMs: WRITE_MS };
-      dir.config = config;
-      mark(this, "founding.moves-in", shortened(`has the config of cluster ${config.cluster}`));
+    try {
+      const config = dir.config ?? (yield* this.joinCluster());
+      // The daemon leaves a marked disk alone until the first start has seen the mark.
+      if ((yield* findMarkedDisk(this.firstStartPorts())) === null) this.useDataDisk();
+      if (dir.life !== "started") yield* this.startPrepared(config);
+      this.useDataDisk();
+      this.machine.openReplica();
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      this.halt(error);
     }
-    while (dir.life !== "started") yield* this.startPrepared(dir.config);
-    this.machine.openReplica();
   }
 
-  protected *serve(id: number, body: JoinRequest): Job {
+  private *answerTo({ from, body }: Asked<JoinRequest>): Task<JoinAnswer> {
     const { name, dir } = this.machine;
-    if (body.kind === "join.enter") return answer(this, id, yield* this.welcome(body));
-    if (body.kind !== "join.hello")
-      return answer(this, id, firstStartAnswer(dir.life === "reborn"));
-    const report: Report =
-      dir.config === null
-        ? this.founder.report()
-        : { kind: "member", name, cluster: dir.config.cluster };
-    answer(this, id, { kind: "join.report", report });
-  }
-
-  private *pause(reason: string): Job {
-    if (reason !== this.reason) mark(this, "founding.waits", shortened(`waits: ${reason}`));
-    this.reason = reason;
-    yield { forMs: ROUND_MS };
-  }
-
-  /** Null if the node gives up. */
-  private *waitForConfig(): Job<Config | null> {
-    const { name, peers, dir } = this.machine;
-    const address = peers.get(name) as NodeId;
-    const entry: Entry = { kind: "join.enter", name, address, birth: dir.birth.toHex() };
-    for (;;) {
-      const asking = { to: [...peers.values()], body: { kind: "join.hello" } } as const;
-      const answers = yield { forMs: HELLO_MS, asking };
-      const round = new Map([...peers].map(([each, at]) => [each, reportIn(answers.get(at))]));
-      const next = this.founder.next(round);
-      if (next.kind === "found") return this.found(round);
-      if (next.kind === "fail") {
-        halt(this, "BAD_CONFIG", next.reason);
-        return null;
-      }
-      if (next.kind === "propose")
-        mark(this, "founding.proposes", shortened(`proposes ${this.founder.report().proposal}`));
-      if (next.kind === "wait") yield* this.pause(next.reason);
-      if (next.kind !== "enter") continue;
-      for (const member of next.via) {
-        const said = yield* askOne(member as NodeId, entry, ENTER_MS);
-        if (said?.kind !== "join.welcome") continue;
-        mark(this, "founding.admitted", `is admitted by ${member}`);
-        return said.config;
-      }
-      yield* this.pause("the members have not admitted it");
+    if (body.kind === "join.enter") return yield* this.welcome(body);
+    if (body.kind === "join.hello") {
+      const report: Report | undefined =
+        dir.config === null
+          ? this.newcomer?.founder.report()
+          : { kind: "member", name, cluster: dir.config.cluster };
+      return report === undefined
+        ? refused("NOT_READY", "it is starting")
+        : { kind: "join.report", report };
     }
+    this.callers?.heard(from);
+    if (this.prepared === null) return refused("NOT_READY", "it is not a member yet");
+    if (dir.config?.listed.includes(from) === true) return this.prepared.answer();
+    this.prepared.heardUnlisted();
+    return refused("PEER_UNKNOWN", `${name} does not list ${from}`);
   }
 
-  private found(round: Round): Config {
-    const reports = new Map(round).set(this.machine.name, this.founder.report()).values();
-    const config = configOf([...reports].filter((each) => each.kind === "empty"));
-    mark(this, "founding.founds", shortened(`founds cluster ${config.cluster}`));
+  /** A lost link and a late answer are errors. */
+  private *askNode(
+    to: NodeId,
+    body: JoinRequest,
+    timeoutMs: number,
+  ): Task<JoinAnswer | EngineError> {
+    const call = this.call(to, body as Request);
+    const answer = (yield* within(this, timeoutMs, call)) ? call.result() : null;
+    if (answer === null) return new EngineError("TIMEOUT", `${to} does not answer`);
+    const isLost = answer.kind === "refused" && answer.code === "UNAVAILABLE";
+    return isLost ? refusalError(answer) : answer;
+  }
+
+  private *askHello(address: NodeId): Task<Report> {
+    const said = yield* this.askNode(address, { kind: "join.hello" }, HELLO_MS);
+    if (said instanceof EngineError || said.kind !== "join.report")
+      return { kind: "silent", detail: "does not answer" };
+    return said.report;
+  }
+
+  private firstStartPorts(): FirstStartPorts {
+    const { name, dir, dataDisk, listenMs } = this.machine;
+    return {
+      name,
+      listenMs,
+      upMs: () => this.upMs(),
+      mark: (mark, text) => this.mark(mark, text),
+      events: NO_EVENTS,
+      pause: (ms) => sleep(this, ms, "round"),
+      isStopping: () => false,
+      dataDirs: () => [DATA_DIR],
+      knowsDataDisks: () => atOnce(dir.knowsDataDisk),
+      readMark: () => atOnce(dataDisk.markedBy && { node: dataDisk.markedBy }),
+    };
+  }
+
+  private useDataDisk(): void {
+    const { name, dir, dataDisk } = this.machine;
+    dir.knowsDataDisk = true;
+    dataDisk.markedBy = name;
+  }
+
+  private *joinCluster(): Task<Config> {
+    const { peers, dir } = this.machine;
+    const terms = `--peers ${[...peers].map(([each, at]) => (each === at ? at : `${each}=${at}`))}`;
+    const newcomer: Newcomer<Report, Config> = new Newcomer(
+      {
+        ...this.firstStartPorts(),
+        askRound: () => this.askRound(),
+        askEntry: (member) => this.askEntry(member as NodeId),
+        listen: (callers) => {
+          this.callers = callers;
+          return () => {
+            this.callers = null;
+          };
+        },
+        foundingConfig: (round) => this.found(round, newcomer.founder.report()),
+      },
+      dir.birth.toHex(),
+      terms,
+    );
+    this.newcomer = newcomer;
+    const config = yield* newcomer.join();
+    invariant(config !== null, "a simulated node is never told to stop");
+    yield* sleep(this, WRITE_MS, "write");
+    dir.config = config;
+    this.mark("founding.moves-in", `has the config of cluster ${config.cluster}`);
     return config;
   }
 
-  private *welcome(entry: Entry): Job<JoinAnswer> {
+  private *askRound(): Task<Round> {
+    const peers = [...this.machine.peers];
+    const reports = yield* allOf(peers.map(([, address]) => this.askHello(address)));
+    return new Map(peers.map(([name], at) => [name, reports[at] as Report]));
+  }
+
+  private *askEntry(member: NodeId): Task<Config | EngineError> {
+    const { name, peers, dir } = this.machine;
+    const address = peers.get(name) as NodeId;
+    const entry: Entry = { kind: "join.enter", name, address, birth: dir.birth.toHex() };
+    const said = yield* this.askNode(member, entry, ENTER_MS);
+    if (said instanceof EngineError) return said;
+    if (said.kind === "refused") return refusalError(said);
+    invariant(said.kind === "join.welcome", "a member welcomes or refuses");
+    return said.config;
+  }
+
+  private found(round: Round, own: Report): Config {
+    const reports = new Map(round).set(this.machine.name, own).values();
+    const config = configOf([...reports].filter((each) => each.kind === "empty"));
+    this.mark("founding.founds", `founds cluster ${config.cluster}`);
+    return config;
+  }
+
+  private *welcome({ name: id, birth, address: at }: Entry): Task<JoinAnswer> {
     const { config } = this.machine.dir;
     if (config === null) return refused("NOT_READY", "it is not a member yet");
     try {
-      const admitter = this.machine.admitter(config);
-      yield* this.runAdmission(admitter, entry);
-      const unused = digest(`unused ${entry.birth}`).slice(0, 8);
-      const voters = votersFor(admitter, entry.name, unused).map(({ id, number, birth }) => ({
-        id,
-        number,
-        birth: birth.toHex(),
+      const admitter = this.admitterOf(config);
+      const address = { peer: at, log: at, admin: at };
+      const disk = Uint8Array.fromHex(birth);
+      yield* admit(admitter, { id, birth: disk, ...keysOf(disk), address });
+      const unused = digest(`unused ${birth}`).slice(0, 8);
+      const voters = votersFor(admitter, id, unused).map((each) => ({
+        id: each.id,
+        number: each.number,
+        birth: each.birth.toHex(),
       }));
-      const listed = [...new Set([...config.listed, entry.name])];
+      const listed = [...new Set([...config.listed, id])];
       return { kind: "join.welcome", config: { cluster: config.cluster, voters, listed } };
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
-      mark(this, "founding.refuses", shortened(`refuses ${entry.name}: ${error.message}`));
       return refused(error.code, error.message);
     }
   }
 
-  /** Its calls to the replica cross the network, which delays and repeats them. */
-  private *runAdmission(admitter: Admitter, { name: id, birth, address: at }: Entry): Job {
-    const address = { peer: at, log: at, admin: at };
-    const applicant = { id, ...keysOf(Uint8Array.fromHex(birth)), address };
-    const disk = shortened(`disk ${birth} of ${id}`);
-    if (isAdmitted(admitter, applicant)) return mark(this, "founding.known", `knows ${disk}`);
-    const calls = admit(admitter, applicant);
-    let next = calls.next();
-    while (next.done !== true) {
-      const call = next.value;
-      let report: Report | null = null;
-      if (call.kind === "ask") {
-        const said = yield* askOne(admitter.name, call.body, CHANGE_MS);
-        if (said?.kind === "refused") throw new EngineError(said.code as ErrorCode, said.text);
-        if (said === null) throw new EngineError("TIMEOUT", "its replica does not answer");
-      } else if (call.kind === "ask-back") {
-        mark(this, "founding.asks-back", `asks whether ${disk} is at its address`);
-        report = reportIn(yield* askOne(call.admin as NodeId, { kind: "join.hello" }, HELLO_MS));
-      }
-      next = calls.next(report);
-    }
-    if (next.value === "renewed") mark(this, "founding.renews", `had ${disk} decided`);
-    if (next.value === "invited") mark(this, "founding.invites", `has invited ${disk}`);
-  }
-
-  /** One round of a directory from `node init`. */
-  private *startPrepared({ cluster, voters }: Config): Job {
-    const { name, dir } = this.machine;
-    const others = voters.filter(({ id }) => id !== name);
-    const scope = { cluster: Uint8Array.fromHex(cluster), epoch: 0, birth: utf8("no birth") };
-    const asking = {
-      to: others.map(({ id }) => id),
-      body: { kind: "paxos.probe", ...scope } as const,
+  /** This world has no log and no roles. */
+  private admitterOf(config: Config): Admitter {
+    const { name } = this.machine;
+    return {
+      ...this.machine.store(config),
+      name,
+      isPrimary: () => false,
+      hasLogKey: () => false,
+      mark: (mark, text) => this.mark(mark, text),
+      ask: (body) => this.askReplica(body),
+      askBack: (admin) => this.askHello(admin as NodeId),
+      makeRoom: () => atOnce(undefined),
     };
-    const answers = yield { forMs: HELLO_MS, asking };
-    const pasts = new Map(
-      others.map(({ id, birth }) => {
-        const said = answers.get(id) as Answer | null | undefined;
-        return [id, said ? pastIn(said, Uint8Array.fromHex(birth)) : UNHEARD];
-      }),
-    );
-    const next =
-      dir.life === "prepared"
-        ? preparedStep(
-            name,
-            voters.map(({ id }) => id),
-            pasts,
-            NO_SIGNS,
-          )
-        : ({ kind: "renew" } as const);
-    if (next.kind === "wait") return yield* this.pause(next.reason);
-    if (next.kind === "keep") mark(this, "founding.keeps", "keeps the prepared birth");
-    else if (!(yield* this.renew(asking.to.filter((id) => pasts.get(id)?.kind === "used"))))
-      return yield* this.pause("a majority of the other members must admit this disk");
-    yield { forMs: WRITE_MS };
-    dir.life = "started";
   }
 
-  private *renew(members: readonly NodeId[]): Job<boolean> {
-    const { name: id, dir } = this.machine;
-    if (dir.life === "prepared") {
-      Object.assign(dir, { life: "reborn", birth: this.machine.newBirth() });
-      mark(this, "founding.reborn", shortened(`takes the new birth ${dir.birth.toHex()}`));
-    }
-    for (const member of members) {
-      const map = yield* askOne(member, { kind: "cluster.read" }, CHANGE_MS);
-      const own = map?.kind === "cluster.is" && map.members.find((each) => each.id === id);
-      if (!own) continue;
-      const renewal = { id, rank: own.rank, was: own.birth, ...keysOf(dir.birth) };
-      const said = yield* askOne(member, { kind: "cluster.renew", ...renewal }, CHANGE_MS);
-      if (said?.kind !== "cluster.is") continue;
-      mark(this, "founding.admitted", `is admitted by ${member}`);
-      return true;
-    }
-    return false;
+  /** The request crosses the network, which delays and repeats it. */
+  private *askReplica(body: Request): Task<Answer> {
+    return yield* this.call(this.machine.name, body);
+  }
+
+  private *startPrepared({ cluster, voters }: Config): Task {
+    const { name, dir } = this.machine;
+    const scope = { cluster: Uint8Array.fromHex(cluster), epoch: 0, birth: utf8("no birth") };
+    this.prepared = new PreparedStart({
+      ...this.firstStartPorts(),
+      name,
+      members: voters.map(({ id, number, birth }) => ({
+        name: id,
+        voter: { number, birth: Uint8Array.fromHex(birth) },
+      })),
+      restored: null,
+      probe: { kind: "paxos.probe", ...scope },
+      keys: () => keysOf(dir.birth),
+      birth: () => dir.birth,
+      life: () => dir.life,
+      setLife: (life) => this.setLife(life),
+      ask: (to, body, timeoutMs) => this.askNode(to, body, timeoutMs) as Task<Answer | EngineError>,
+      onWait: () => {},
+    });
+    yield* this.prepared.run();
+    this.prepared = null;
+  }
+
+  private *setLife(life: Life): Task {
+    const { dir } = this.machine;
+    yield* sleep(this, WRITE_MS, "write");
+    if (life === "reborn") dir.birth = this.machine.newBirth();
+    dir.life = life;
   }
 }
+
+const atOnce = <T>(value: T): Task<T> => until((done) => done(value));

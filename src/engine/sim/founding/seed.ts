@@ -1,11 +1,13 @@
 /**
  * One seed run of founding and replacing. Nodes start empty in any order, and clients write as soon as
  * they can. Faults cluster around the steps of the protocol. Most seeds keep a majority of the disks,
- * and then every node must vote in the end. The others lose any disks but the last.
+ * and then every node must vote in the end. The others lose any disks but the last. Some
+ * end with the loss of every founder, which must not lead to a second cluster.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { LISTEN_MS } from "../../operations/join/callers.ts";
 import { put, read } from "../paxos/clients.ts";
 import { stuckWrite, takenForOldCopy } from "../paxos/liveness.ts";
 import {
@@ -60,12 +62,15 @@ export function runFoundingSeed(seed: number, how: SeedOptions = {}): SeedReport
   const dice = prng(seed ^ 0xf0d1);
   const isPrepared = nextChance(dice, 0.25);
   const drawnCount = nextChance(dice, 0.65) ? 3 : 5;
+  const losesFounders = nextChance(dice, 0.25);
   const cluster = new FoundingCluster({
     ...drawMembers(seed, dice, false),
     nodeCount: how.nodeCount ?? drawnCount,
-    spareCount: isPrepared ? 0 : nextBelow(dice, 3),
+    spareCount: nextBelow(dice, 3),
     keepCount: nextChance(dice, 0.5) ? KEEP_COUNT : 2 ** 30,
     isPrepared,
+    // Listening uses up the events of a run, and matters only when every founder is lost.
+    listenMs: losesFounders ? LISTEN_MS : 0,
   });
   const { world } = cluster;
   world.trace.recording = false;
@@ -77,7 +82,7 @@ export function runFoundingSeed(seed: number, how: SeedOptions = {}): SeedReport
     repeat: lossy ? 0.04 : 0,
     corrupt: 0,
   };
-  const begin = (): SeedPart => new FoundingPart(cluster, dice);
+  const begin = (): SeedPart => new FoundingPart(cluster, dice, losesFounders);
   return runSeed(world, how, { seed, dice, events: SEED_EVENTS, driftMax: 16, begin });
 }
 
@@ -86,13 +91,15 @@ class FoundingPart implements SeedPart {
   private readonly dice: Prng;
   private readonly faultShare: number;
   private readonly mayLoseMajority: boolean;
+  private readonly losesFounders: boolean;
   private hasLostMajority = false;
   /** The nodes that have run. Each may be a voter by now. */
   private readonly started: Set<NodeId>;
   private stepCount = 0;
 
-  constructor(cluster: FoundingCluster, dice: Prng) {
+  constructor(cluster: FoundingCluster, dice: Prng, losesFounders: boolean) {
     this.cluster = cluster;
+    this.losesFounders = losesFounders;
     this.dice = dice;
     this.faultShare = nextOf(dice, [2, 4, 8]);
     this.mayLoseMajority = nextChance(dice, 0.25);
@@ -142,7 +149,33 @@ class FoundingPart implements SeedPart {
     if (stuck !== null) return stuck;
     runFor(world, WHOLE_MS, () => isBroken() || storesEqual(world, nodeIds));
     if (isBroken()) return null;
-    return storesEqual(world, nodeIds) ? takenForOldCopy(cluster) : "L1 the stores stay different";
+    if (!storesEqual(world, nodeIds)) return "L1 the stores stay different";
+    const wrong = takenForOldCopy(cluster);
+    if (wrong === null && this.losesFounders) this.loseFounders();
+    return wrong;
+  }
+
+  /** Leaves one sign of the cluster: a later member that calls, or a marked data disk. */
+  private loseFounders(): void {
+    const { cluster, dice } = this;
+    const { world, founders, nodeIds } = cluster;
+    const later = nodeIds.filter((id) => !founders.includes(id));
+    const hasCaller = later.length > 0 && nextChance(dice, 0.6);
+    if (!hasCaller) for (const id of later) world.crashNode(id);
+    for (const id of founders) {
+      cluster.diskReplaced(id);
+      // An empty founder waits for the proposals of all, but a prepared one sees only its own signs.
+      const keepsDataDisk = !hasCaller && (id === founders[0] || cluster.prepared !== null);
+      if (keepsDataDisk) cluster.loseDirectory(id);
+      else cluster.loseDisk(id);
+    }
+    cluster.hasStalePeers = true;
+    const isBroken = (): boolean => world.violations.length > 0;
+    for (const id of founders) {
+      world.startNode(id);
+      runFor(world, nextBelow(dice, RESTART_MS), isBroken);
+    }
+    runFor(world, LISTEN_MS + 2 * RESTART_MS, isBroken);
   }
 
   private revive(id: NodeId): void {
@@ -209,7 +242,10 @@ class FoundingPart implements SeedPart {
       this.hasLostMajority = true;
     }
     cluster.diskReplaced(id);
-    cluster.loseDisk(id);
+    // Before the cluster exists, a marked data disk would make the node wait for an operator.
+    if (cluster.clients.checkers.map !== null && nextChance(this.dice, 0.5))
+      cluster.loseDirectory(id);
+    else cluster.loseDisk(id);
     return true;
   }
 
@@ -235,7 +271,7 @@ class FoundingPart implements SeedPart {
       const { config, life } = cluster.dirOf(each);
       const births =
         config?.voters.map(({ birth }) => birth).join() ??
-        cluster.joinOf(each)?.founder.report().proposal;
+        cluster.joinOf(each)?.newcomer?.founder.report().proposal;
       return (
         !births ||
         (life === "prepared" && cluster.joinOf(each) === null) ||

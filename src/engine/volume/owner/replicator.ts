@@ -3,6 +3,7 @@
  * takes their acks and resends what stays unacked, with backoff. A resend is the same bytes, and
  * the mirror's fence makes it harmless. Hot path.
  */
+import { isForLackOfSpace } from "../../wire/released-sentences.ts";
 import type { Message, Run } from "../../wire/volume-messages.ts";
 import { compareStamps, earlierStamp, stampText } from "../stamp.ts";
 import type { Peer } from "./peer.ts";
@@ -128,7 +129,7 @@ export class Replicator {
     const { owner } = this;
     const { host, window, map, syncTo } = owner;
     peer.silentMs += elapsedMs;
-    const isFull = !peer.isClean && peer.reason.startsWith("no space left");
+    const isFull = !peer.isClean && isForLackOfSpace(peer.reason);
     peer.fullMs = isFull ? peer.fullMs + elapsedMs : 0;
     const hasWork = peer.holds && peer.applied < this.batched;
     if (hasWork) peer.lagMs += elapsedMs;

@@ -9,6 +9,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import { Scope, type Task } from "../../host/task.ts";
+import { displacedBy } from "../../wire/released-sentences.ts";
 import { AREA_BLOCKS, END_BLOCK } from "../../wire/volume-layers.ts";
 import {
   BLOCK_BYTES,
@@ -21,7 +22,7 @@ import {
 import { type Call, type Reply, reasonOf } from "../calls.ts";
 import { TALLY } from "../lanes.ts";
 import { deadUpTo, endOf } from "../layers/tree.ts";
-import { displacedBy, validPrefix } from "../map.ts";
+import { validPrefix } from "../map.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
 import { TRAIL_LEVEL } from "../releases.ts";
 import { addBlock, blocksIn, intersection, type Range } from "../runs.ts";

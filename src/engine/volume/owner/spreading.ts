@@ -3,12 +3,14 @@
  * removes the old one once all others are clean. The new mirror's row names the old one, so any later
  * owner finishes the move.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
+import { displacedBy, spreadReason } from "../../wire/released-sentences.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { MIRRORS_MAX } from "../../wire/volume-messages.ts";
 import { ADDED_REASON } from "../edits.ts";
-import { displacedBy, type MirrorRow, newMirror, spreadReason } from "../map.ts";
+import { type MirrorRow, newMirror } from "../map.ts";
 import { nodesOf, sparesFor, spreadingMove } from "../placement.ts";
 import { commitEdit, type Editable } from "./editing.ts";
 import { idleMap, swapMap } from "./swap.ts";

@@ -1,12 +1,13 @@
 /**
  * How a member has an empty disk admitted, in the place of a lost one or as a new member
- * (docs/design/founding.md). The real driver and the simulator make the calls that `admit` yields.
+ * (docs/design/founding.md).
  */
-import { equalBytes } from "../base/bytes.ts";
-import { EngineError } from "../base/errors.ts";
-import type { NodeId } from "../base/ids.ts";
-import { replicatedKeys } from "../store/keys.ts";
-import type { Request, RequestOf } from "../wire/messages.ts";
+import { equalBytes } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { Host } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { mustBe } from "../../kv/api/routes.ts";
 import {
   allMembers,
   anyMemberOf,
@@ -15,14 +16,17 @@ import {
   type Member,
   memberAddressRow,
   memberOf,
-} from "./cluster-map.ts";
-import type { Report } from "./founding.ts";
+  settingsOf,
+} from "../../paxos/cluster-map.ts";
+import type { Report } from "../../paxos/founding.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import type { Answer, Request, RequestOf } from "../../wire/messages.ts";
 
 export type Applicant = Omit<RequestOf<"cluster.invite">, "kind" | "rank">;
 type Address = Pick<Applicant["address"], "peer" | "admin">;
 
 /** The member that is asked. */
-export type Admitter = {
+export type Admitter = Pick<Host, "mark"> & {
   readonly name: NodeId;
   /** The newest map that it knows to be chosen. */
   map(): ClusterMap;
@@ -32,17 +36,18 @@ export type Admitter = {
   listed(id: string): Address | null;
   /** Whether the voters in its config have its own disk. */
   readonly isFounder: boolean;
+  /** Whether its config has this node as the log's primary. */
+  isPrimary(id: string): boolean;
+  hasLogKey(): boolean;
+  /** Asks its own replica. */
+  ask(body: Request): Task<Answer>;
+  /** What the node at this admin address says of itself. */
+  askBack(admin: string): Task<Report>;
+  /** Checks that the config can take the applicant, and gives it roles unless it has them. */
+  makeRoom(hasRoles: boolean): Task;
 };
 
-/** A call that fails ends the admission. */
-export type AdmissionCall =
-  /** To the member's own replica, which must answer `cluster.is`. */
-  | { readonly kind: "ask"; readonly body: Request }
-  /** Only this call has a result: what the node at this address says of itself. */
-  | { readonly kind: "ask-back"; readonly admin: string }
-  /** Checks that the config can take the node, and gives it roles unless it has them. */
-  | { readonly kind: "make-room"; readonly hasRoles: boolean };
-export type Admission = "known" | "renewed" | "invited";
+type Admission = "known" | "renewed" | "invited";
 
 function invitedDisk(admitter: Admitter, id: string): Uint8Array | null {
   const row = admitter.row(replicatedKeys.invitation(id));
@@ -50,7 +55,7 @@ function invitedDisk(admitter: Admitter, id: string): Uint8Array | null {
 }
 
 /** A disk that has no config has never voted, so this needs no majority. Its first answer was lost, or it is a founder. */
-export function isAdmitted(admitter: Admitter, { id, birth }: Applicant): boolean {
+function isAdmitted(admitter: Admitter, { id, birth }: Applicant): boolean {
   const known = anyMemberOf(admitter.map(), id)?.birth ?? invitedDisk(admitter, id);
   return known !== null && equalBytes(known, birth);
 }
@@ -67,38 +72,62 @@ function knownAddress(admitter: Admitter, { id, address }: Applicant): Address |
   );
 }
 
+function* decide(admitter: Admitter, body: Request): Task {
+  mustBe(yield* admitter.ask(body), "cluster.is");
+}
+
+const diskText = ({ id, birth }: Applicant): string => `disk ${birth.toHex()} of ${id}`;
+
+/** Returns once the applicant may have a config. Throws the EngineError with which it is refused. */
+export function* admit(admitter: Admitter, applicant: Applicant): Task<Admission> {
+  const { id } = applicant;
+  try {
+    if (isAdmitted(admitter, applicant)) {
+      admitter.mark("founding.known", `knows ${diskText(applicant)}`);
+      return "known";
+    }
+    if (admitter.isPrimary(id) && !admitter.hasLogKey())
+      throw new EngineError(
+        "NOT_READY",
+        `${id} signs the log, and ${admitter.name} does not have its key: promote a secondary`,
+      );
+    return yield* changeMembers(admitter, applicant);
+  } catch (error) {
+    if (error instanceof EngineError)
+      admitter.mark("founding.refuses", `refuses ${id}: ${error.message}`);
+    throw error;
+  }
+}
+
 /**
  * Each change names the disk that it deposes, and that disk was read before the address answered with
  * another. So it is lost, however long a request or a change is delayed.
  */
-export function* admit(
-  admitter: Admitter,
-  applicant: Applicant,
-): Generator<AdmissionCall, Admission, Report | null> {
+function* changeMembers(admitter: Admitter, applicant: Applicant): Task<Admission> {
   const { address, ...disk } = applicant;
   const { id } = disk;
   knownAddress(admitter, applicant); // This mistake is named without a majority too.
-  yield { kind: "ask", body: { kind: "cluster.read" } };
+  yield* decide(admitter, { kind: "cluster.read" });
   if (isAdmitted(admitter, applicant)) return "known";
   const map = admitter.map();
   const member = anyMemberOf(map, id);
   const invited = invitedDisk(admitter, id);
   const known = knownAddress(admitter, applicant);
-  const found = yield { kind: "ask-back", admin: (known ?? address).admin };
-  mustBeApplicant(admitter, applicant, found as Report);
+  admitter.mark("founding.asks-back", `asks whether ${diskText(applicant)} is at its address`);
+  const found = yield* admitter.askBack((known ?? address).admin);
+  mustBeApplicant(admitter, applicant, found);
   const rank = member?.rank ?? Math.max(...allMembers(map).map((each) => each.rank)) + 1;
   if (member !== null || (known !== null && invited === null)) {
     const was = member?.birth ?? null;
-    yield { kind: "ask", body: { kind: "cluster.renew", ...disk, rank, was } };
+    yield* decide(admitter, { kind: "cluster.renew", ...disk, rank, was });
+    admitter.mark("founding.renews", `had ${diskText(applicant)} decided`);
     return "renewed";
   }
-  yield { kind: "make-room", hasRoles: invited !== null };
+  yield* admitter.makeRoom(invited !== null);
   if (invited !== null)
-    yield {
-      kind: "ask",
-      body: { kind: "cluster.change", what: "cancel", id, rank, birth: invited },
-    };
-  yield { kind: "ask", body: { kind: "cluster.invite", ...disk, rank, address } };
+    yield* decide(admitter, { kind: "cluster.change", what: "cancel", id, rank, birth: invited });
+  yield* decide(admitter, { kind: "cluster.invite", ...disk, rank, address });
+  admitter.mark("founding.invites", `has invited ${diskText(applicant)}`);
   return "invited";
 }
 
@@ -122,4 +151,14 @@ export function votersFor(admitter: Admitter, id: string, unusedBirth: Uint8Arra
   const isFirstMap = map.version === 0 && admitter.isFounder;
   const own = isFirstMap ? null : memberOf(map, id);
   return map.members.map((each) => (each === own ? { ...each, birth: unusedBirth } : each));
+}
+
+/** Whether an admitted node gets the log's key: it is the primary, or a failover may make it that. */
+export function getsLogKey(
+  admitter: Admitter,
+  { name, votes }: { readonly name: string; readonly votes: boolean },
+  failover: string | undefined,
+): boolean {
+  const mayTakeOver = failover === "auto" && votes && settingsOf(admitter.map(), name).votes;
+  return (admitter.isPrimary(name) || mayTakeOver) && admitter.hasLogKey();
 }

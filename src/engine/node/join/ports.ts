@@ -1,0 +1,75 @@
+/**
+ * The real clock, data disks and peer port of a node at its first start (`operations/join`).
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { EngineError } from "../../base/errors.ts";
+import { futureOf, promised } from "../../host/task.ts";
+import { type Callers, LISTEN_MS } from "../../operations/join/callers.ts";
+import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
+import type { DataDiskPorts, DiskMark, FirstStartPorts } from "../../operations/join/ports.ts";
+import { HELLO_BYTES } from "../../wire/handshake.ts";
+import type { NodeSettings } from "../config/config.ts";
+import { readKnown, readMark } from "../data-disks/marks.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { type Endpoint, listenError } from "../os/endpoint.ts";
+import { pause } from "../os/pause.ts";
+import { REAL_CLOCK } from "../task-ports.ts";
+
+const READ_MS = 5_000;
+
+type DiskSettings = Pick<NodeSettings, "dir" | "data" | "self">;
+
+function markWithinTime(dir: string): Promise<DiskMark> {
+  const mark = readMark(dir).catch((error: unknown) =>
+    error instanceof EngineError ? ("unreadable" as const) : null,
+  );
+  return Promise.race([mark, sleep(READ_MS, "unreadable" as const, { ref: false })]);
+}
+
+const dataDiskPorts = (node: DiskSettings): DataDiskPorts => ({
+  name: node.self.name,
+  dataDirs: () => node.data.dirs,
+  *knowsDataDisks() {
+    return (yield* futureOf(readKnown(node.dir))).length > 0;
+  },
+  *readMark(dir) {
+    return yield* futureOf(markWithinTime(dir));
+  },
+});
+
+/** A data disk that an earlier directory of this node has marked, or null. */
+export const markedDiskOf = (node: DiskSettings): Promise<string | null> =>
+  promised(findMarkedDisk(dataDiskPorts(node)));
+
+export const firstStartPorts = (
+  node: DiskSettings,
+  events: EventLog,
+  signal: AbortSignal,
+): FirstStartPorts => ({
+  ...dataDiskPorts(node),
+  upMs: REAL_CLOCK.upMs,
+  listenMs: LISTEN_MS,
+  mark: (name, detail) => events.debug("mark", { name, detail }),
+  events,
+  isStopping: () => signal.aborted,
+  *pause(ms) {
+    yield* futureOf(pause(ms, signal));
+  },
+});
+
+/**
+ * For a node without links: notes the address of whoever begins a handshake. Returns what closes the
+ * port. Throws CANNOT_LISTEN.
+ */
+export function watchCalls(peer: Endpoint, callers: Callers): () => void {
+  const data = (socket: Bun.Socket, bytes: Uint8Array): void => {
+    if (bytes.length === HELLO_BYTES) callers.heard(socket.remoteAddress);
+    socket.terminate();
+  };
+  try {
+    const listener = Bun.listen({ hostname: peer.host, port: peer.port, socket: { data } });
+    return () => listener.stop(true);
+  } catch (cause) {
+    throw listenError(peer, cause);
+  }
+}

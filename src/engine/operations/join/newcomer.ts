@@ -1,0 +1,144 @@
+/**
+ * The first start of an empty directory from settings (docs/design/founding.md). The node asks the
+ * listed nodes in rounds, until it has founded the cluster or a member has admitted it.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
+import type { Task } from "../../host/task.ts";
+import {
+  Founder,
+  objectionTo,
+  type Report,
+  type Round,
+  type Waiting,
+} from "../../paxos/founding.ts";
+import { awaitsStart, type Reach } from "../../paxos/reach.ts";
+import { Callers } from "./callers.ts";
+import { findMarkedDisk } from "./marked-disk.ts";
+import type { FirstStartPorts } from "./ports.ts";
+import { WaitReport } from "./wait-report.ts";
+
+const ROUND_MS = 250;
+/** Asking again does not help against these. */
+const FINAL_CODES: readonly string[] = ["BAD_CONFIG", "NODE_RUNNING", "USAGE"];
+
+/** `Said` is a report with whatever else the driver sends along, and `Welcome` holds a config. */
+export type NewcomerPorts<Said extends Report, Welcome> = FirstStartPorts & {
+  /** Asks every listed node, this one too, what it is. */
+  askRound(): Task<Round<Said>>;
+  askEntry(member: string): Task<Welcome | EngineError>;
+  /** Opens the peer port, and tells `callers` of each call. Returns what closes it. */
+  listen(callers: Callers): () => void;
+  /** The config of the cluster that the disks of this round found. */
+  foundingConfig(round: Round<Said>): Welcome;
+};
+
+const reachIn = (round: Round): Round<Reach> =>
+  new Map([...round].map(([name, said]) => [name, "detail" in said ? said.kind : "answers"]));
+
+export class Newcomer<Said extends Report, Welcome> {
+  readonly founder: Founder;
+  readonly report: WaitReport;
+  /** Whether it waits only for nodes that have not been started. */
+  isAwaitingStart = false;
+  private readonly ports: NewcomerPorts<Said, Welcome>;
+  private listener: { readonly callers: Callers; close(): void } | null = null;
+  /** It has found no sign of a cluster. Later calls come from founders that were faster. */
+  private mayFound = false;
+
+  /** `terms` are the settings on which founders must agree. */
+  constructor(ports: NewcomerPorts<Said, Welcome>, birth: string, terms: string) {
+    this.ports = ports;
+    this.founder = new Founder(ports.name, birth, terms);
+    this.report = new WaitReport(ports);
+  }
+
+  /** Null if the node is told to stop. Throws BAD_CONFIG, or a refusal that is final. */
+  *join(): Task<Welcome | null> {
+    try {
+      while (!this.ports.isStopping()) {
+        const joined = yield* this.runRound();
+        if (joined !== null) return joined;
+      }
+      return null;
+    } finally {
+      this.stopListening();
+    }
+  }
+
+  private *runRound(): Task<Welcome | null> {
+    const { ports, founder } = this;
+    const round = yield* ports.askRound();
+    const callers = this.listenDuring(round);
+    const next = (yield* this.objection(round, callers)) ?? founder.next(round);
+    if (next.kind === "fail") throw new EngineError("BAD_CONFIG", next.reason);
+    if (next.kind === "found") {
+      invariant(this.mayFound, "a node looks for signs of a cluster before it founds one");
+      return ports.foundingConfig(round);
+    }
+    if (next.kind === "propose") {
+      ports.mark("founding.proposes", `proposes ${founder.report().proposal}`);
+      return null;
+    }
+    const outcome = next.kind === "enter" ? yield* this.enter(next.via) : next;
+    if (outcome.kind === "admitted") return outcome.welcome;
+    this.report.waits(outcome);
+    const contacts = { self: ports.name, reach: reachIn(round), callers };
+    this.isAwaitingStart = !outcome.isMistake && awaitsStart(contacts, { isFirstStart: true });
+    yield* ports.pause(ROUND_MS);
+    return null;
+  }
+
+  private stopListening(): void {
+    this.listener?.close();
+    this.listener = null;
+  }
+
+  /** Listens on the peer port while no member answers. Returns the recent callers. */
+  private listenDuring(round: Round): readonly string[] | null {
+    if ([...round.values()].some(({ kind }) => kind === "member")) {
+      this.stopListening();
+      return [];
+    }
+    if (this.listener === null) {
+      const callers = new Callers(this.ports, this.ports.listenMs);
+      this.listener = { callers, close: this.ports.listen(callers) };
+    }
+    return this.listener.callers.recent();
+  }
+
+  /** Before it proposes a founding, the node looks for signs that its cluster exists. */
+  private *objection(round: Round, callers: readonly string[] | null): Task<Waiting | null> {
+    const { name, birth } = this.founder.report();
+    const areEmpty = [...round.values()].every(({ kind }) => kind === "empty");
+    const own = round.get(name);
+    if (this.mayFound || !areEmpty || own?.kind !== "empty" || own.birth !== birth) return null;
+    const signs = { callers, markedDisk: yield* findMarkedDisk(this.ports) };
+    const objection = objectionTo(signs, "add that member to --peers, or stop it");
+    this.mayFound = objection === null;
+    return objection;
+  }
+
+  private *enter(
+    members: readonly string[],
+  ): Task<{ kind: "admitted"; welcome: Welcome } | Waiting> {
+    const { ports } = this;
+    const refusals: EngineError[] = [];
+    for (const member of members) {
+      if (ports.isStopping()) break;
+      const answer = yield* ports.askEntry(member);
+      if (!(answer instanceof EngineError)) {
+        const disk = this.founder.report().birth;
+        ports.mark("founding.admitted", `is admitted by ${member}`);
+        ports.events.info("admitted to the cluster", { by: member, disk });
+        return { kind: "admitted", welcome: answer };
+      }
+      refusals.push(answer);
+    }
+    const [first] = refusals;
+    if (first !== undefined && refusals.every(({ code }) => FINAL_CODES.includes(code)))
+      throw first;
+    const said = [...new Set(refusals.map(({ message }) => message))].join("; ");
+    return { kind: "wait", reason: `the members have not admitted it: ${said}`, isMistake: false };
+  }
+}

@@ -1,0 +1,30 @@
+/**
+ * What a node needs from its driver at its first start, before it has a replica
+ * (docs/design/founding.md).
+ */
+import type { Host } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import type { Events } from "../ports.ts";
+
+/** What lies at the top of a data disk: the name in its mark, or null if it has none. */
+export type DiskMark = { readonly node: string } | "unreadable" | null;
+
+export type DataDiskPorts = {
+  readonly name: string;
+  /** The directories of `[data] dirs`. */
+  dataDirs(): readonly string[];
+  /** Whether the node's own directory lists any data disk. */
+  knowsDataDisks(): Task<boolean>;
+  /** A damaged mark and a disk that does not answer are both `unreadable`. */
+  readMark(dir: string): Task<DiskMark>;
+};
+
+export type FirstStartPorts = DataDiskPorts &
+  Pick<Host, "upMs" | "mark"> & {
+    /** How long the node listens for members before it may found a cluster. */
+    readonly listenMs: number;
+    /** Ends early when the node is told to stop. */
+    pause(ms: number): Task;
+    isStopping(): boolean;
+    readonly events: Events;
+  };

@@ -1,0 +1,182 @@
+/**
+ * The first start of a directory that `node init`, `node add`, `node replace` or a restore prepared
+ * (docs/design/founding.md). It may be a second copy of that directory, whose first copy has voted. So
+ * unless it founds the cluster, the disk takes a new birth, and waits until the members have admitted it.
+ */
+import { equalBytes } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
+import type { Task } from "../../host/task.ts";
+import type { Ballot } from "../../paxos/ballot.ts";
+import {
+  firstStartAnswer,
+  LISTENING,
+  type Past,
+  pastIn,
+  preparedStep,
+  type Waiting,
+} from "../../paxos/founding.ts";
+import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
+import { invitedDiskIn } from "../../wire/released-sentences.ts";
+import { together } from "../tasks.ts";
+import { findMarkedDisk } from "./marked-disk.ts";
+import type { FirstStartPorts } from "./ports.ts";
+import { WaitReport } from "./wait-report.ts";
+
+const ROUND_MS = 200;
+const PROBE_MS = 2_000;
+const CHANGE_MS = 10_000;
+
+/**
+ * A command prepares a disk with a birth that every copy of it shares. It is `reborn` once it has its
+ * own, and `started` once the cluster counts on it.
+ */
+export type Life = "prepared" | "reborn" | "started";
+
+type ListedMember = {
+  readonly name: NodeId;
+  readonly voter: { readonly number: number; readonly birth: Uint8Array } | null;
+};
+
+export type PreparedPorts = FirstStartPorts & {
+  readonly name: NodeId;
+  /** The members in the directory's config, this node too. */
+  readonly members: readonly ListedMember[];
+  /** In a restored directory, the ballot that each member had promised. */
+  readonly restored: ReadonlyMap<string, Ballot> | null;
+  /** A probe that changes nothing in the member that answers it. */
+  readonly probe: Request;
+  keys(): Pick<RequestOf<"cluster.renew">, "key" | "cosignerKey" | "receiptKey">;
+  birth(): Uint8Array;
+  life(): Life;
+  /** Stores it durably. `reborn` comes with a new birth. */
+  setLife(life: Exclude<Life, "prepared">): Task;
+  ask(member: NodeId, body: Request, timeoutMs: number): Task<Answer | EngineError>;
+  /** Called after each round that leaves the node waiting. */
+  onWait(report: WaitReport): void;
+};
+
+const isRefusal = (answer: Answer, code: string): boolean =>
+  answer.kind === "refused" && answer.code === code;
+
+export class PreparedStart {
+  private readonly ports: PreparedPorts;
+  private readonly report: WaitReport;
+  /** The callers that the config lacks. Null until the node has listened long enough. */
+  private unlisted: readonly string[] | null = null;
+
+  constructor(ports: PreparedPorts) {
+    this.ports = ports;
+    this.report = new WaitReport(ports);
+  }
+
+  /** The answer to any request of a member. */
+  answer(): Answer {
+    return firstStartAnswer(this.ports.life() === "reborn" ? null : this.ports.birth());
+  }
+
+  /** Such a caller has proved that it knows the cluster's ID, so it is never forgotten. */
+  heardUnlisted(): void {
+    this.unlisted = ["a machine that this directory does not list"];
+  }
+
+  /**
+   * The peer port must be open. Returns whether the disk has a new birth. Throws NOT_READY if the
+   * node is told to stop.
+   */
+  *run(): Task<boolean> {
+    const { ports } = this;
+    const { name, members } = ports;
+    invariant(ports.life() !== "started", "a disk has one first start");
+    const others = members.filter((each) => each.name !== name);
+    const voters = members
+      .flatMap((each) => (each.voter === null ? [] : { ...each.voter, name: each.name }))
+      .sort((a, b) => a.number - b.number);
+    const order = voters.map((each) => each.name);
+    const listedBirth = voters.find((each) => each.name === name)?.birth ?? new Uint8Array(0);
+    const listenedMs = ports.upMs() + ports.listenMs;
+    for (; !ports.isStopping(); yield* ports.pause(ROUND_MS)) {
+      const markedDisk = yield* findMarkedDisk(ports);
+      const pasts = new Map(yield* together(others.map((each) => this.pastOf(each))));
+      if (ports.upMs() >= listenedMs) this.unlisted ??= [];
+      const isFounder = ports.life() === "prepared" && equalBytes(listedBirth, ports.birth());
+      const next = isFounder
+        ? preparedStep(name, order, pasts, { callers: this.unlisted, markedDisk })
+        : ({ kind: "renew" } as const);
+      if (next.kind === "keep") ports.mark("founding.keeps", "keeps the prepared birth");
+      const used = [...pasts].flatMap(([each, { kind }]) => (kind === "used" ? each : []));
+      const waiting = next.kind === "renew" ? yield* this.renew(used) : next;
+      if (waiting?.kind !== "wait") {
+        yield* ports.setLife("started");
+        return next.kind === "renew";
+      }
+      if (waiting === LISTENING) continue;
+      this.report.waits(waiting);
+      ports.onWait(this.report);
+    }
+    throw new EngineError("NOT_READY", "the node is stopping");
+  }
+
+  private *pastOf({ name, voter }: ListedMember): Task<[NodeId, Past]> {
+    const { ports } = this;
+    const answer = yield* ports.ask(name, ports.probe, PROBE_MS);
+    if (answer instanceof EngineError)
+      return [name, { kind: "silent", detail: `is not reached: ${answer.message}` }];
+    return [name, pastIn(answer, voter?.birth, ports.restored?.get(name))];
+  }
+
+  /** Null once a member has had the new birth decided. */
+  private *renew(members: readonly NodeId[]): Task<Waiting | null> {
+    const { ports } = this;
+    if (ports.life() === "prepared") {
+      yield* ports.setLife("reborn");
+      ports.mark("founding.reborn", `takes the new birth ${ports.birth().toHex()}`);
+    }
+    const said: string[] = [];
+    for (const member of members) {
+      const answer = yield* this.renewThrough(member);
+      if (answer.kind === "cluster.is") {
+        ports.mark("founding.admitted", `is admitted by ${member}`);
+        return null;
+      }
+      said.push(`${member}: ${answer.kind === "refused" ? answer.text : answer.kind}`);
+    }
+    const why = said.length === 0 ? "none of them is reached" : said.join("; ");
+    return {
+      kind: "wait",
+      reason: `a majority of the other members must admit this disk: ${why}`,
+      isMistake: false,
+    };
+  }
+
+  /** Returns the member's last answer, which is `cluster.is` if the new birth is decided. */
+  private *renewThrough(member: NodeId): Task<Answer> {
+    const { ports } = this;
+    function* ask(body: Request): Task<Answer> {
+      const answer = yield* ports.ask(member, body, CHANGE_MS);
+      return answer instanceof EngineError ? refused(answer.code, answer.message) : answer;
+    }
+    invariant(ports.life() === "reborn", "only a birth that no copy shares is admitted");
+    const map = yield* ask({ kind: "cluster.read" });
+    if (map.kind !== "cluster.is") return map;
+    const own = map.members.find(({ id }) => id === ports.name);
+    const rank = own?.rank ?? Math.max(...map.members.map((each) => each.rank)) + 1;
+    const disk = { id: ports.name, rank, birth: ports.birth() };
+    const renewal = { kind: "cluster.renew", ...disk, ...ports.keys() } as const;
+    const first = yield* ask({ ...renewal, was: own?.birth ?? null });
+    if (own !== undefined || first.kind !== "refused" || first.code !== "NODE_EXISTS") return first;
+
+    // The node is a member without a vote, or else it is invited with the prepared birth.
+    const invited = invitedDiskIn(first);
+    const change = { kind: "cluster.change", ...disk } as const;
+    let answer = yield* ask({ ...change, what: "replace" });
+    const was = answer.kind === "cluster.is" ? disk.birth : null;
+    if (invited !== null && isRefusal(answer, "UNKNOWN_NODE"))
+      answer = yield* ask({ ...change, what: "cancel", birth: invited });
+    // A leader of an earlier release knows only the removal, which does not spare another disk.
+    if (invited !== null && isRefusal(answer, "USAGE"))
+      answer = yield* ask({ ...change, what: "remove" });
+    return answer.kind === "cluster.is" ? yield* ask({ ...renewal, was }) : answer;
+  }
+}

@@ -1,0 +1,42 @@
+/**
+ * The sentences that carry a fact in the messages and rows of earlier releases. Those releases also
+ * read them, so their wording is a format (docs/design/releases.md). No other file interprets them.
+ */
+import type { AnswerOf } from "./messages.ts";
+
+type Refusal = Pick<AnswerOf<"refused">, "text" | "mine">;
+
+/** The refusal of a prepared directory that still has its prepared birth. */
+export const FIRST_START = "this is its first start";
+
+/** The birth of the disk that gave this refusal at its first start, or null. Up to 0.4.0 it is `prepared`. */
+export function firstStartBirthIn(
+  { text, mine }: Refusal,
+  prepared: Uint8Array | undefined,
+): Uint8Array | null {
+  if (mine.length > 0) return mine;
+  return text === FIRST_START ? (prepared ?? null) : null;
+}
+
+/** The disk that is already invited, from the refusal of another one, or null. */
+export function invitedDiskIn({ text, mine }: Refusal): Uint8Array | null {
+  if (mine.length > 0) return mine;
+  const hex = /invited, with disk ([0-9a-f]{16}),/.exec(text)?.[1];
+  return hex === undefined ? null : Uint8Array.fromHex(hex);
+}
+
+const SPREAD_REASON = "it spreads the zones, in the place of the mirror on ";
+
+/** The reason of a mirror that is to replace the one on `from`. It stays in the map until that is gone. */
+export const spreadReason = (from: string): string => SPREAD_REASON + from;
+
+/** The node whose mirror this one is to replace, or null. */
+export const displacedBy = ({ reason }: { readonly reason: string }): string | null =>
+  reason.startsWith(SPREAD_REASON) ? reason.slice(SPREAD_REASON.length) : null;
+
+/** Whether a mirror is stale because its disk is full. */
+export const isForLackOfSpace = (reason: string): boolean => reason.startsWith("no space left");
+
+/** Whether a volume's probe was refused as only release 0.2.0 refuses it. */
+export const isFromFirstVolumeRelease = (reason: string): boolean =>
+  reason.endsWith("does not own the volume now");
