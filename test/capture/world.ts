@@ -16,7 +16,7 @@ export function expectTroubleAndRepair(path: string): void {
   const problems = problemsIn(type("status"));
   expect(problemsIn(type("run 3s; status"))).toEqual(problems);
   expect(problems).toEqual([
-    "node c is down",
+    "node c is down: it does not run",
     "volume vol0 is degraded: the mirror on c is stale",
     "S3 has 1 chunk with too few copies",
   ]);

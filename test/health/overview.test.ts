@@ -5,13 +5,26 @@ import { utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { assess, examine } from "../../src/engine/health/assess.ts";
 import { type Overview, ZONE_SERVICES } from "../../src/engine/health/overview.ts";
+import { promised } from "../../src/engine/host/task.ts";
 import { METRICS, metricsText } from "../../src/engine/http/metrics.ts";
-import { Monitor, type MonitorOptions } from "../../src/engine/node/daemon/monitor.ts";
+import { Sampler, type SamplerOptions } from "../../src/engine/node/daemon/sampler.ts";
 import { StallWatch } from "../../src/engine/node/daemon/stall-watch.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
-import { gather, type Source } from "../../src/engine/node/overview/gather.ts";
 import { overviewMetrics } from "../../src/engine/node/overview/metrics.ts";
+import { sourceOver } from "../../src/engine/node/overview/route.ts";
+import { REAL_CLOCK } from "../../src/engine/node/task-ports.ts";
+import type { AdminNode } from "../../src/engine/operations/admin-calls.ts";
+import { gather as gatherReports } from "../../src/engine/operations/gather.ts";
 import { QUIET_METRICS, s3StatusOf, statusOf, volumeOf } from "../admin/made-up.ts";
+
+type Source = AdminNode & { get: Parameters<typeof sourceOver>[1] };
+const gather = (sources: Source[]) =>
+  promised(
+    gatherReports(
+      REAL_CLOCK,
+      sources.map((each) => sourceOver(each, each.get)),
+    ),
+  );
 
 const IDS = ["a", "b", "c"];
 
@@ -251,14 +264,14 @@ test("a node whose disk is stalled counts towards no quorum", async () => {
     throw new EngineError("STORE_CORRUPT", "no log");
   };
   const events = new EventLog({ write: () => {} });
-  const monitor = new Monitor({
+  const monitor = new Sampler({
     node: { members: [], self: { name: "c" }, merge: {} },
     disk: { snapshot },
     replica,
     s3: { lastCollect: null },
     events,
     stalls: new StallWatch(events),
-  } as unknown as MonitorOptions);
+  } as unknown as SamplerOptions);
   const clusterAt = (nowMs: number, change: Partial<typeof facts> = {}): Source[] => {
     clock.mockReturnValue(nowMs);
     Object.assign(facts, change);

@@ -1,4 +1,5 @@
 /** The REPL opens and runs the one-node clusters that earlier releases left, and a new one. */
+
 import { expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -6,6 +7,7 @@ import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { settingsOf } from "../../src/engine/paxos/cluster-map.ts";
+import { problemsIn } from "../capture/world.ts";
 import { unpackCluster } from "../cluster/stored.ts";
 import { RealSession } from "./troubled-cluster.ts";
 
@@ -19,7 +21,12 @@ test.each(["kv-v1-cluster", "kv-v2-cluster", "s3-v1-cluster", "s3-v3-audit", "s3
     expect(session.greeting).toMatch(/^a down at [1-9]/);
     session.must("start a; run 2s; kv put motd hello; merge run; log add text=x; merge run; scrub");
     expect(session.must("kv get motd")).toContain("hello");
-    expect(session.must("status")).not.toContain("problem");
+    const status = session.must("status");
+    const hasBacklog = name === "s3-v3-audit";
+    expect(problemsIn(status)).toEqual(
+      hasBacklog ? [expect.stringContaining("S3 has 2 changes to audited buckets")] : [],
+    );
+    expect(status.includes("does not carry the changes of audited buckets")).toBe(hasBacklog);
   },
 );
 

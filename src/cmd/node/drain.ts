@@ -20,9 +20,9 @@ import { reservedText } from "../../engine/health/overview.ts";
 import { LOG_PRIMARY } from "../../engine/health/quorums.ts";
 import { METRICS } from "../../engine/http/metrics.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
-import { ASK_MS } from "../../engine/node/overview/gather.ts";
 import { OlderRelease } from "../../engine/operations/admin-calls.ts";
 import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
+import { ASK_MS } from "../../engine/operations/gather.ts";
 import { command } from "../cli/spec.ts";
 import { Reserver } from "./reserve.ts";
 

@@ -3,7 +3,7 @@
  */
 
 import { EngineError } from "../base/errors.ts";
-import { promised, type Task } from "../host/task.ts";
+import { lastOf, promised, spawn, type Task } from "../host/task.ts";
 import { bytesAnswer, jsonAnswer, splitTarget } from "../http/types.ts";
 import { commandOwner } from "../volume/asking.ts";
 import type { CompareResult, OwnerCommand } from "../volume/commands.ts";
@@ -91,6 +91,19 @@ type LaneHandlers = {
   ) => Result<R> | Promise<Result<R>>;
 };
 
+/** The owner makes a status, and does not know of a restore. */
+function* addRestore(node: VolumeNode, status: VolumeStatus): Task<VolumeStatus> {
+  const map = node.maps().find(({ name }) => name === status.name);
+  return map && (yield* isUnfinished(node, map)) ? { ...status, isUnfinished: true } : status;
+}
+
+/** `GET /volumes`. */
+export function* answerVolumes(node: VolumeNode): Task<{ volumes: VolumeStatus[] }> {
+  const statuses = (yield* listVolumes(node)).map((status) => spawn(addRestore(node, status)));
+  yield* lastOf(statuses);
+  return { volumes: statuses.map((each) => each.result()) };
+}
+
 function handlersOf(node: VolumeNode, data: Uint8Array): LaneHandlers {
   const run = <T>(call: Named, task: (asking: Asking) => Task<T>): Promise<T> => {
     const timeoutMs = volumeCallMs(call);
@@ -104,17 +117,10 @@ function handlersOf(node: VolumeNode, data: Uint8Array): LaneHandlers {
       call,
       ({ node, name, timeoutMs }) => commandOwner(node, name, command, timeoutMs) as Task<T>,
     );
-  /** The owner makes a status, and does not know of a restore. */
-  const withRestore = async (status: VolumeStatus): Promise<VolumeStatus> => {
-    const map = node.maps().find(({ name }) => name === status.name);
-    return map && (await promised(isUnfinished(node, map)))
-      ? { ...status, isUnfinished: true }
-      : status;
-  };
+  const withRestore = (status: VolumeStatus): Promise<VolumeStatus> =>
+    promised(addRestore(node, status));
   return {
-    "GET /volumes": async () => ({
-      volumes: await Promise.all((await promised(listVolumes(node))).map(withRestore)),
-    }),
+    "GET /volumes": () => promised(answerVolumes(node)),
     "POST /volumes": async (call) => {
       const { sizeBytes = 0, ifUnused = false, restore } = call.body;
       const draft = { ...draftOf(call.body), sizeBytes, ifUnused, restore };

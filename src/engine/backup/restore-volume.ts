@@ -14,8 +14,8 @@ import { askEach, type ClientCluster, type ClientNode } from "../client/cluster.
 import { VolumeClient } from "../client/volume.ts";
 import { askNode, streamNode } from "../node/http/ask-node.ts";
 import { makeDurableFolder } from "../node/os/make-folder.ts";
-import { ASK_MS } from "../node/overview/gather.ts";
 import { stateFolder } from "../node/up/running-clusters.ts";
+import { ASK_MS } from "../operations/gather.ts";
 import { defaultQuorum } from "../volume/map.ts";
 import { workIdOf } from "../volume/restoring.ts";
 import { dataOf, type Placed, START, type VolumePosition } from "./merged-layers.ts";

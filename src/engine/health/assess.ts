@@ -168,6 +168,7 @@ export function plainQuorum(quorum: JudgedQuorum): Overview["quorums"][number] {
   return { name, members, available, needed, margin };
 }
 
+export const NO_LEADER = "no leader has a majority of the nodes behind it";
 const NO_QUORUM: Verdict = { state: "unavailable", summary: "no quorum", problems: [] };
 
 const isShort = (quorum: JudgedQuorum): boolean => faultyIn(quorum).length > 0;
@@ -201,10 +202,9 @@ function assessKv(seen: Seen, quorums: readonly JudgedQuorum[]): Verdict {
   const { nodes, leader, voters } = seen;
   if (nodes.length === 0) return NO_QUORUM; // nothing is known
   if (leader === null) {
-    const text = "no leader has a majority of the nodes behind it";
     const fix =
       "if no election ends that within seconds, start the nodes that are down, and repair the links between them";
-    return { ...NO_QUORUM, problems: [{ check: "health", node: null, text, fix }] };
+    return { ...NO_QUORUM, problems: [{ check: "health", node: null, text: NO_LEADER, fix }] };
   }
   const version = Math.max(0, ...nodes.map(({ applied }) => applied ?? 0));
   return {
@@ -322,30 +322,40 @@ function volumesOf(volumes: readonly VolumeAnswer[]): SeenVolume[] {
     .sort((a, b) => rank(a) - rank(b));
 }
 
-function assessVolumes(
-  { leader }: Seen,
-  volumes: readonly SeenVolume[] | null,
-  quorums: readonly JudgedQuorum[],
-): Verdict {
-  if (leader === null) return NO_QUORUM;
-  const problem = (text: string, name = ""): Problem => {
-    const fix = `see \`cairn volume ${name === "" ? "list" : `status ${name}`}\` and "Failures" in docs/volumes.md`;
-    return { check: "volumes", node: null, text, fix };
-  };
-  if (volumes === null) {
-    const problems = [problem("no node could list the volumes")];
-    return { state: "unknown", summary: "unknown", problems };
-  }
+function volumeProblem(text: string, name = ""): Problem {
+  const fix = `see \`cairn volume ${name === "" ? "list" : `status ${name}`}\` and "Failures" in docs/volumes.md`;
+  return { check: "volumes", node: null, text, fix };
+}
+
+export function volumeProblems(
+  volumes: readonly Pick<SeenVolume, "name" | "state" | "reason" | "mirrors">[],
+): Problem[] {
   const unhealthy = volumes.filter(({ state }) => state !== "ok");
   const problems = unhealthy.slice(0, VOLUME_PROBLEMS_MAX).map((volume) => {
     const mirrors = volume.mirrors
       .filter(({ state }) => state !== "clean")
       .map(({ node, state }) => `the mirror on ${node} is ${state}`);
     const why = volume.reason ?? (mirrors.join(", ") || "a mirror does not answer");
-    return problem(`volume ${volume.name} is ${volume.state}: ${why}`, volume.name);
+    return volumeProblem(`volume ${volume.name} is ${volume.state}: ${why}`, volume.name);
   });
   const moreCount = unhealthy.length - problems.length;
-  if (moreCount > 0) problems.push(problem(`${counted(moreCount, "more volume")} with problems`));
+  if (moreCount > 0)
+    problems.push(volumeProblem(`${counted(moreCount, "more volume")} with problems`));
+  return problems;
+}
+
+function assessVolumes(
+  { leader }: Seen,
+  volumes: readonly SeenVolume[] | null,
+  quorums: readonly JudgedQuorum[],
+): Verdict {
+  if (leader === null) return NO_QUORUM;
+  if (volumes === null) {
+    const problems = [volumeProblem("no node could list the volumes")];
+    return { state: "unknown", summary: "unknown", problems };
+  }
+  const unhealthy = volumes.filter(({ state }) => state !== "ok");
+  const problems = volumeProblems(volumes);
   const states = [...Map.groupBy(volumes, ({ state }) => state)];
   // A volume that is not in use may not know yet.
   const unnoticed = quorums.filter(
@@ -417,6 +427,9 @@ function secretProblems({ nodes }: Seen): Problem[] {
   return problems;
 }
 
+export const fewCopiesText = (chunkCount: number): string =>
+  `S3 has ${counted(chunkCount, "chunk")} with too few copies`;
+
 const AUDIT_WAIT_MS_MAX = 60_000;
 
 function assessS3(
@@ -438,8 +451,7 @@ function assessS3(
       "upload the objects that `cairn s3 scrub` names again, or delete them",
     );
   const fix = "bring back the nodes that are down or full, then run `cairn s3 scrub`";
-  if (underReplicated > 0)
-    add(`S3 has ${counted(underReplicated, "chunk")} with too few copies`, fix);
+  if (underReplicated > 0) add(fewCopiesText(underReplicated), fix);
   if (missingCopies > 0)
     add(`S3 could not restore ${counted(missingCopies, "copy", "copies")} of its chunks`, fix);
   for (const { id } of seen.nodes.filter((node) => isSet(node, METRICS.chunksRefilling)))

@@ -20,6 +20,7 @@ import { Callers } from "../operations/join/callers.ts";
 import type { WaitReport } from "../operations/join/wait-report.ts";
 import { missingOf, step } from "../operations/missing.ts";
 import type { NodeParts } from "../operations/ports.ts";
+import type { NodeView } from "../operations/report.ts";
 import { attempt } from "../operations/tasks.ts";
 import { settingsOf } from "../paxos/cluster-map.ts";
 import type { LargeReads } from "../paxos/services/large-read.ts";
@@ -32,10 +33,10 @@ import { type AdminParts, listenAdmin } from "./daemon/admin-port.ts";
 import { announce } from "./daemon/announce.ts";
 import { Chores } from "./daemon/chores.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
-import { Monitor } from "./daemon/monitor.ts";
 import { nodePartsOf } from "./daemon/node-parts.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
 import { Reservations } from "./daemon/reservations.ts";
+import { Sampler } from "./daemon/sampler.ts";
 import { StallWatch } from "./daemon/stall-watch.ts";
 import type { DaemonOptions, ReadyLine } from "./daemon/start.ts";
 import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
@@ -73,7 +74,6 @@ import { random } from "./os/random.ts";
 import { type DecidedMembers, watchDecidedMembers } from "./replica/decided-members.ts";
 import { openReplica, type Replica } from "./replica/replica.ts";
 import { mustBeOnlyOne } from "./replica/twin.ts";
-import type { NodeView } from "./report.ts";
 import { S3Host } from "./s3/host.ts";
 import { Activity } from "./store/activity.ts";
 import { birthOf } from "./store/birth.ts";
@@ -123,21 +123,22 @@ class NodeDaemon implements Daemon, AdminParts {
     step("cluster", "listen", 50, "the peer port is not open yet"),
   ];
   replica: Replica | null = null;
+  nodeParts: NodeParts | null = null;
   readonly s3: S3Host;
   readonly clients: ClientPorts;
   private readonly startedMs = performance.now();
   readonly boot = toHex(random(16));
   readonly events: EventLog;
-  private readonly marks: Marks;
+  readonly marks: Marks;
   private readonly checkPeerList: () => void;
   private readonly stalls: StallWatch;
   readonly dataDisks: DataDisks;
-  private readonly damage = new DamageRegistry((text, level) => this.events.note(text, level));
+  readonly damage = new DamageRegistry((text, level) => this.events.note(text, level));
   private ports: Record<"peer" | "admin" | "log", number>;
   firstStart: WaitReport | null = null;
   callers: Callers | null = null;
   disk: Disk | null = null;
-  private listener: Listener | null = null;
+  listener: Listener | null = null;
   private readonly lanes: Lanes[] = [];
   private laneReads: LaneReads | null = null;
   readonly reads: LargeReads = (read, ask) => {
@@ -153,7 +154,7 @@ class NodeDaemon implements Daemon, AdminParts {
   private logPort: LogPort | null = null;
   terms: TermWatch | null = null;
   decided: DecidedMembers | null = null;
-  monitor: Monitor | null = null;
+  sampler: Sampler | null = null;
   private diskWatch: DiskWatch | null = null;
 
   constructor(node: NodeConfig, options: DaemonOptions) {
@@ -270,6 +271,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.laneReads = new LaneReads({ lanes: readLanes, disk, replica, onDamage: guard.onDamage });
     this.s3.open(disk, replica);
     const parts = nodePartsOf({ node, run: this.boot, events: this.events, replica, s3: this.s3 });
+    this.nodeParts = parts;
     const listener = await this.listenPeers(core, replica);
     // After the volumes, which need a leader to stop, and while the peer port still answers votes.
     this.closers.push(() => this.isPlanned && replica.stepAside(ASIDE_MS));
@@ -308,7 +310,7 @@ class NodeDaemon implements Daemon, AdminParts {
     if (this.closing !== null) return this.endEarly(this.closing);
     this.missing = [];
     this.isPlanned = true;
-    const monitor = new Monitor({
+    const sampler = new Sampler({
       node,
       disk,
       replica,
@@ -316,8 +318,8 @@ class NodeDaemon implements Daemon, AdminParts {
       events: this.events,
       stalls: this.stalls,
     });
-    this.monitor = monitor;
-    this.closers.push(() => monitor.close());
+    this.sampler = sampler;
+    this.closers.push(() => sampler.close());
     if (options.listed !== undefined && options.merge)
       this.closers.push(signFirstHead({ node, disk, replica, events: this.events }));
   }
@@ -572,7 +574,7 @@ class NodeDaemon implements Daemon, AdminParts {
 
   private mark(name: string, text?: string): void {
     this.marks.mark(name, text);
-    this.monitor?.marked(name);
+    this.sampler?.marked(name);
   }
 
   health(): Health {
@@ -587,19 +589,22 @@ class NodeDaemon implements Daemon, AdminParts {
   }
 
   view(): NodeView {
-    const { node, options, replica, listener } = this;
-    const { admin, peer, log, nbd, etcd } = this.ready;
+    const { node, options, replica } = this;
     return {
-      node,
+      id: node.self.name,
+      cluster: toHex(node.clusterId),
       version: options.version,
       uptimeMs: Math.round(performance.now() - this.startedMs),
-      addresses: { admin, peer, log, nbd, etcd },
+      timeMs: Date.now(),
+      roles: node.self.roles,
+      members: node.members.map(({ name, roles, admin }) => ({
+        id: name,
+        roles,
+        admin: urlOf(node, admin),
+      })),
       health: this.health(),
       log: this.closing === null ? (this.log?.status() ?? null) : null,
       replica,
-      listener,
-      marks: this.marks.counts,
-      damage: this.damage,
       isSpaceLow: this.diskWatch?.isSpaceLow === true,
       space: this.diskWatch?.space ?? null,
     };

@@ -6,13 +6,11 @@
 
 import type { Damage } from "../http/health.ts";
 import type { Metric } from "../http/metrics.ts";
-import { METRICS } from "../http/metrics.ts";
+import { DAMAGE_PARTS, damagedMetric } from "../operations/report.ts";
 import type { Note } from "./events/event-log.ts";
 
 export type DamagePart = Damage["part"];
 export type DamageReport = Omit<Damage, "foundAt">;
-
-const PARTS: readonly DamagePart[] = ["store", "journal", "log"];
 
 export class DamageRegistry {
   private readonly note: Note;
@@ -53,20 +51,16 @@ export class DamageRegistry {
   }
 
   metrics(): readonly Metric[] {
-    const samples = (countOf: (part: DamagePart) => number): Metric["samples"] =>
-      PARTS.map((part) => ({ labels: { part }, value: countOf(part) }));
     return [
-      {
-        name: METRICS.damaged,
-        type: "gauge",
-        help: "1 while this part of the node's disk has damage that is not repaired yet.",
-        samples: samples((part) => Number(this.has(part))),
-      },
+      damagedMetric(this.list()),
       {
         name: "cairn_damage_found_total",
         type: "counter",
         help: "How often damage was found in this part of the node's disk.",
-        samples: samples((part) => this.foundCounts.get(part) ?? 0),
+        samples: DAMAGE_PARTS.map((part) => ({
+          labels: { part },
+          value: this.foundCounts.get(part) ?? 0,
+        })),
       },
     ];
   }

@@ -91,6 +91,10 @@ function syncStep({ phase, provider, copy }: SyncStatus): Missing {
   };
 }
 
+/** A node cannot serve without its store. Any other disk holds up only its own service. */
+export const stalledStoreSteps = (isStalled: boolean): Missing[] =>
+  isStalled ? [step("store", "disk", 0, "the disk that has store/ does not answer")] : [];
+
 export const step = (
   task: Missing["task"],
   name: string,

@@ -71,14 +71,16 @@ export function* askOwner(
 ): Task<object | string> {
   const call = { kind: "volume.command", volume: map.id, json: JSON.stringify(command) } as const;
   const reply = yield* calls.reply(map.owner as NodeId, call, timeoutMs);
-  if (reply.kind !== "volume.result")
-    return `it has no owner (${reasonOf(reply)}); a takeover needs a Paxos quorum and the clean mirrors (${cleanNodes(map).join(", ")})`;
+  if (reply.kind !== "volume.result") return noOwnerReason(map, reasonOf(reply));
   const said = JSON.parse(reply.json) as { value?: object; code?: string; message?: string }; // made by a member
   if (said.code === "VOLUME_SUSPENDED") return said.message ?? "";
   if (said.value === undefined)
     throw new EngineError(errorCodeOf(said.code ?? ""), said.message ?? "");
   return said.value;
 }
+
+export const noOwnerReason = (map: VolumeMap, why: string): string =>
+  `it has no owner (${why}); a takeover needs a Paxos quorum and the clean mirrors (${cleanNodes(map).join(", ")})`;
 
 export function* askPaxos<Kind extends Answer["kind"]>(
   { host }: VolumeNode,

@@ -72,7 +72,7 @@ export const volumeService: Service = {
 const nameIn = (body: Change): string =>
   body.kind === "volume.delete" ? body.name : body.map.name;
 
-const allMaps = (view: View): VolumeMap[] =>
+export const allMaps = (view: View): VolumeMap[] =>
   Array.from(view.range(ALL_MAPS, AFTER_ALL_MAPS), ({ value }) => mapRow.decode(value).map);
 
 function retire({ name, isRetired }: RequestOf<"volume.retire">): Effected {

@@ -28,7 +28,7 @@ export const healthMutants: readonly Mutant[] = [
   {
     name: "health.only-leader-asked",
     test: [FILE, "another node is asked"],
-    edits: [["node/overview/gather", "if («answer !== null») return answer", "true"]],
+    edits: [["operations/gather", "if («answer !== null») return answer", "true"]],
   },
   {
     name: "health.stopping-node-counted",

@@ -5,8 +5,10 @@
 
 import type { Below, Call, Handlers } from "../../admin/admin.ts";
 import { type AdminView, answerAdmin } from "../../admin/admin.ts";
+import type { nodeStatus } from "../../admin/answers.ts";
 import { digestLines } from "../../admin/dumps.ts";
 import { type Operator, operateHandlers } from "../../admin/operate.ts";
+import type { Sent } from "../../admin/shape.ts";
 import { answerTouched } from "../../admin/store-rows.ts";
 import { lines } from "../../admin/store-trees.ts";
 import { answerTrace } from "../../admin/trace.ts";
@@ -18,7 +20,7 @@ import { promised } from "../../host/task.ts";
 import type { AdminAccess } from "../../http/access.ts";
 import type { Health } from "../../http/health.ts";
 import { ALIVE, healthAnswer } from "../../http/health.ts";
-import { metricsAnswer } from "../../http/metrics.ts";
+import { gauge, METRICS, type Metric, metric, metricsAnswer } from "../../http/metrics.ts";
 import type { HttpAnswer } from "../../http/types.ts";
 import { jsonAnswer } from "../../http/types.ts";
 import { type AskReplica, answerKv, KV_PATH } from "../../kv/api/routes.ts";
@@ -30,23 +32,29 @@ import { ScrubRoute } from "../../log/api/scrub.ts";
 import type { Finalizer } from "../../operations/finalize.ts";
 import type { Callers } from "../../operations/join/callers.ts";
 import type { WaitReport } from "../../operations/join/wait-report.ts";
+import type { NodeParts } from "../../operations/ports.ts";
+import { metricsOf, type NodeView, statusOf } from "../../operations/report.ts";
 import { allMembers, nonVotersOf } from "../../paxos/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import { createKey, listKeys, revokeKey, updateKey } from "../../s3/admin/keys.ts";
 import { bucketNames, readUsage, setQuota } from "../../s3/admin/usage.ts";
 import { commit } from "../../s3/chunks/ports.ts";
 import type { LiveConfig } from "../config/live-config.ts";
+import { hasLogKey } from "../config/log-key.ts";
 import { portableConfig } from "../config/portable.ts";
 import { accessOf } from "../config/security-config.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
+import type { DamageRegistry } from "../damage.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import { describeEvent } from "../events/event.ts";
 import type { EventLog } from "../events/event-log.ts";
+import type { Marks } from "../events/marks.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import type { HttpServer } from "../http/server.ts";
 import { joinRoute } from "../join/admission.ts";
 import { JOIN_PATH } from "../join/exchange.ts";
 import type { EtcdHost } from "../kv/host.ts";
+import type { Listener } from "../link/listener.ts";
 import type { LogHost } from "../log/log-host.ts";
 import { random } from "../os/random.ts";
 import { overviewMetrics } from "../overview/metrics.ts";
@@ -54,7 +62,6 @@ import { findingsRoute, overviewRoute } from "../overview/route.ts";
 import { answerPage, isPage } from "../page/files.ts";
 import type { DecidedMembers } from "../replica/decided-members.ts";
 import type { Replica } from "../replica/replica.ts";
-import { metricsOf, type NodeView, statusOf } from "../report.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Disk } from "../store/disk.ts";
 import { mustBeClearable } from "../store/recheck.ts";
@@ -65,9 +72,10 @@ import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
 import { MemberReach } from "./member-reach.ts";
 import { amend, formatObstacle, layoutOf } from "./member-routes.ts";
-import type { Monitor } from "./monitor.ts";
 import { Readiness } from "./readiness.ts";
 import type { Reservations } from "./reservations.ts";
+import type { Sampler } from "./sampler.ts";
+import type { ReadyLine } from "./start.ts";
 import { unfinishedHandlers } from "./unfinished-routes.ts";
 import type { Zones } from "./zones.ts";
 
@@ -91,7 +99,12 @@ export type AdminParts = {
   readonly reservations: Reservations | null;
   readonly decided: DecidedMembers | null;
   readonly events: EventLog;
-  readonly monitor: Monitor | null;
+  readonly sampler: Sampler | null;
+  readonly nodeParts: NodeParts | null;
+  readonly listener: Listener | null;
+  readonly marks: Marks;
+  readonly damage: DamageRegistry;
+  readonly ready: ReadyLine;
   /** While a prepared directory waits for the other nodes. */
   readonly firstStart: WaitReport | null;
   readonly isClosing: boolean;
@@ -101,6 +114,7 @@ export type AdminParts = {
   relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]>;
 };
 
+type ProcessStatus = Sent<Pick<typeof nodeStatus, "pid" | "addresses" | "canTakeOver">>;
 type Patience = Pick<Call, "patienceMs">;
 
 export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
@@ -152,6 +166,7 @@ export function adminView(parts: AdminParts): AdminView {
     readiness: () => readiness.check(),
     status: () => ({
       ...statusOf(parts.view()),
+      ...processStatus(parts),
       ...clients.status(),
       secret: s3.secret.status(),
       backup: backups.status(),
@@ -190,13 +205,14 @@ export function adminView(parts: AdminParts): AdminView {
         const ofVolumes = (await parts.volumes?.metrics()) ?? [];
         return metricsAnswer([
           ...metricsOf(parts.view()),
+          ...processMetrics(parts),
           ...ofVolumes,
           ...s3.metrics(),
           ...(parts.isClosing ? [] : (parts.etcd?.metrics() ?? [])),
           ...clients.metrics(),
           ...backups.metrics(),
           ...parts.dataDisks.metrics(),
-          ...(parts.isClosing ? [] : (parts.monitor?.metrics() ?? [])),
+          ...(parts.isClosing ? [] : (parts.sampler?.metrics() ?? [])),
         ]);
       },
       "GET /events": () => ({
@@ -243,12 +259,34 @@ export function adminView(parts: AdminParts): AdminView {
       ...volumeHandlers((call) => open(parts.volumes, "volume service").answer(call)),
       ...s3Handlers(s3),
       ...backups.handlers,
-      ...unfinishedHandlers(() => open(parts.replica)),
+      ...unfinishedHandlers(() => open(parts.nodeParts)),
     },
   };
   const view: AdminView = Object.assign(accessOf(config.node, config.node.listen.admin), own);
   return view;
 }
+
+function processStatus({ config: { node }, ready, listener }: AdminParts): ProcessStatus {
+  const { admin, peer, log, nbd, etcd, pid, dir } = ready;
+  return {
+    pid,
+    dir,
+    addresses: { admin, peer, log, nbd, etcd },
+    canTakeOver: node.merge.failover === "auto" && hasLogKey(node),
+    links: listener?.stats() ?? null,
+  };
+}
+
+const processMetrics = ({ marks, damage }: AdminParts): Metric[] => [
+  gauge(METRICS.memoryBytes, "Resident memory of the node's process.", process.memoryUsage.rss()),
+  ...damage.metrics(),
+  metric(
+    "counter",
+    "cairn_marks_total",
+    "How often each named trace event (mark) occurred.",
+    [...marks.counts].map(([mark, value]) => ({ labels: { mark }, value })),
+  ),
+];
 
 const s3Handlers = ({ admin, secret }: S3Host): Handlers<Below<"/s3/">> => ({
   "GET /s3/status": () => admin.status(),

@@ -2,9 +2,11 @@
  * Watches a running node's disk: notices when it becomes too full to accept entries and when it has
  * room again, and releases the store snapshots of dead processes.
  */
+
 import { statfsSync } from "node:fs";
 import { join } from "node:path";
-import { type Space, spaceIn } from "../../store/os/file-system.ts";
+import type { DiskSpace } from "../../operations/report.ts";
+import { spaceIn } from "../../store/os/file-system.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { Disk } from "../store/disk.ts";
 import { JOURNAL_FILE } from "../store/journal.ts";
@@ -23,13 +25,6 @@ export type DiskWatchOptions = {
   readonly events: EventLog;
   /** Called at the start, and whenever `isSpaceLow` changes. */
   readonly onSpace: (isLow: boolean) => void;
-};
-
-export type DiskSpace = Space & {
-  readonly freeInodes: number;
-  readonly totalInodes: number;
-  /** The store refuses puts. */
-  readonly isFull: boolean;
 };
 
 export class DiskWatch {

@@ -4,7 +4,7 @@
  */
 import type { Missing } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../../http/metrics.ts";
-import { step } from "../../operations/missing.ts";
+import { stalledStoreSteps } from "../../operations/missing.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { Activity, type Counts, KINDS, type Kind, newCounts } from "../store/activity.ts";
 
@@ -52,10 +52,8 @@ export class StallWatch {
     return this.stalled.some((each) => each.folder === folder);
   }
 
-  /** A node cannot serve without its store. Any other disk holds up only its own service. */
   missing(): Missing[] {
-    if (!this.isStalled("store")) return [];
-    return [step("store", "disk", 0, "the disk that has store/ does not answer")];
+    return stalledStoreSteps(this.isStalled("store"));
   }
 
   metrics(): Metric[] {

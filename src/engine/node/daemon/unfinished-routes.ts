@@ -1,34 +1,29 @@
 /**
  * The admin routes that list what is unfinished, and that mark an import (docs/design/backup.md).
  */
+
 import type { Below, Call, Handlers } from "../../admin/admin.ts";
 import type { AnswerTo } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
-import { IMPORT_MARK, unfinishedIn } from "../../health/unfinished.ts";
+import { IMPORT_MARK } from "../../health/unfinished.ts";
+import { promised } from "../../host/task.ts";
 import { mustBe } from "../../kv/api/routes.ts";
-import { endOf } from "../../store/keys.ts";
+import type { NodeParts } from "../../operations/ports.ts";
+import { listUnfinished } from "../../operations/report.ts";
 import { checkedWorkId } from "../../volume/restoring.ts";
-import type { Replica } from "../replica/replica.ts";
 
 /** A further import gets no mark of its own. The store is then reported as unfinished already. */
 const IMPORTS_MAX = 100;
 
 type Patience = Pick<Call, "patienceMs">;
 
-export function unfinishedHandlers(replica: () => Replica): Handlers<Below<"/unfinished">> {
-  const list = async ({ patienceMs }: Patience): Promise<AnswerTo<"GET /unfinished">> => {
-    // This read waits until the replica has every acknowledged write.
-    const listed = await replica().ask(
-      { kind: "volume.list", local: false, stored: [] },
-      patienceMs,
-    );
-    mustBe(listed, "volume.maps");
-    return replica().chosen((view) => unfinishedIn((prefix) => view.range(prefix, endOf(prefix))));
-  };
+export function unfinishedHandlers(parts: () => NodeParts): Handlers<Below<"/unfinished">> {
+  const list = ({ patienceMs }: Patience): Promise<AnswerTo<"GET /unfinished">> =>
+    promised(listUnfinished(parts(), patienceMs));
   const mark = async ({ patienceMs }: Patience, id: string, isRetired: boolean): Promise<void> => {
     const name = IMPORT_MARK + checkedWorkId(id);
     mustBe(
-      await replica().ask({ kind: "volume.retire", name, isRetired }, patienceMs),
+      await promised(parts().ask({ kind: "volume.retire", name, isRetired }, patienceMs)),
       "volume.name",
     );
   };

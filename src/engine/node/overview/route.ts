@@ -2,15 +2,18 @@
  * Answers `GET /overview` and `GET /overview/findings`: asks every member's admin port and assesses the
  * answers. Callers share one round of requests, so the load on the cluster does not grow with their number.
  */
+
 import { assess } from "../../health/assess.ts";
 import { checksOf, findingsIn } from "../../health/findings.ts";
 import type { Finding, Overview } from "../../health/overview.ts";
+import { futureOf, promised } from "../../host/task.ts";
 import type { HttpHandler, HttpRequest } from "../../http/types.ts";
+import type { AdminNode } from "../../operations/admin-calls.ts";
+import { ASK_MS, gather, type ReportRoute, type Source, survey } from "../../operations/gather.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
-import { exchange, type Reply } from "../http/ask-node.ts";
-import { ASK_MS, gather, type Source } from "./gather.ts";
-import { survey } from "./survey.ts";
+import { adminAnswerIn, exchange, type Reply } from "../http/ask-node.ts";
+import { REAL_CLOCK } from "../task-ports.ts";
 
 /** The least time between the end of one round and the start of the next. */
 const PAUSE_MS = 200;
@@ -23,7 +26,7 @@ type Route<T> = (request: HttpRequest) => Promise<T>;
 /** `local` answers this node's own admin routes. It gets the credentials of the caller. */
 export const overviewRoute = (node: NodeConfig, local: HttpHandler): Route<Overview> =>
   inRounds(PAUSE_MS, async (request) =>
-    assess(await gather(sourcesOf(node, local, request)), new Date()),
+    assess(await promised(gather(REAL_CLOCK, sourcesOf(node, local, request))), new Date()),
   );
 
 export const findingsRoute = (
@@ -31,7 +34,9 @@ export const findingsRoute = (
   local: HttpHandler,
 ): Route<{ findings: Finding[] }> =>
   inRounds(FINDINGS_PAUSE_MS, async (request) => ({
-    findings: findingsIn(checksOf(await survey(sourcesOf(node, local, request)))),
+    findings: findingsIn(
+      checksOf(await promised(survey(REAL_CLOCK, sourcesOf(node, local, request)))),
+    ),
   }));
 
 function inRounds<T>(pauseMs: number, round: Route<T>): Route<T> {
@@ -48,12 +53,24 @@ function inRounds<T>(pauseMs: number, round: Route<T>): Route<T> {
   };
 }
 
+/** `get` throws an EngineError if no response arrives. */
+export const sourceOver = (
+  node: AdminNode,
+  get: (route: ReportRoute) => Promise<Reply>,
+): Source => ({
+  id: node.id,
+  admin: node.admin,
+  *read(route) {
+    return adminAnswerIn(node, route, yield* futureOf(get(route)));
+  },
+});
+
 function sourcesOf(node: NodeConfig, local: HttpHandler, request: HttpRequest): Source[] {
   const { clusterId, adminToken, readToken } = node;
   const sourceOf = (member: Member): Source => {
     const admin = urlOf(node, member.admin);
     const callee = { id: member.name, admin, clusterId, token: adminToken };
-    const get: Source["get"] = async (route): Promise<Reply> => {
+    const get = async (route: ReportRoute): Promise<Reply> => {
       const askMs = route === "GET /doctor" ? DOCTOR_MS : ASK_MS;
       if (member.name === node.self.name) {
         const answer = await local(getRequest(request, route.slice("GET ".length), askMs));
@@ -63,7 +80,7 @@ function sourcesOf(node: NodeConfig, local: HttpHandler, request: HttpRequest): 
       const reply = await exchange({ ...callee, token: readToken ?? adminToken }, route, askMs);
       return readToken !== null && reply.status === 403 ? exchange(callee, route, askMs) : reply;
     };
-    return { ...callee, get };
+    return sourceOver(callee, get);
   };
   // This node comes first, so that its view counts when no other is better.
   return node.members

@@ -12,6 +12,7 @@ import { futureOf, promised, spawn } from "../../host/task.ts";
 import type { Health, Missing } from "../../http/health.ts";
 import type { Metric } from "../../http/metrics.ts";
 import { step } from "../../operations/missing.ts";
+import { unreachedOf } from "../../operations/report.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
 import { startAudits } from "../../s3/api/audit/work.ts";
@@ -38,14 +39,13 @@ import { bindable } from "../os/own-name.ts";
 import { random } from "../os/random.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Disk } from "../store/disk.ts";
+import { REAL_CLOCK } from "../task-ports.ts";
 import { S3Lanes } from "./lanes.ts";
 import { answerForLog, isForLog } from "./log-requests.ts";
 import { NodeS3Ports } from "./ports.ts";
 import { ClusterSecret } from "./secret.ts";
 
 const CONNECTIONS_MAX = 4_096;
-/** Less than an overview waits for a node. */
-const PING_MS = 2_000;
 const UPGRADE_RETRY_MS = 5_000;
 const SETTLE_MS = 1_000;
 /** Requests in progress get this long when the node stops, and when a new leader withdraws. */
@@ -212,14 +212,10 @@ export class S3Host {
   async unreached(): Promise<NodeId[]> {
     const { ports, node } = this;
     if (ports === null || this.table === null) return [];
-    const others = node.members.map(({ name }) => name).filter((name) => name !== node.self.name);
-    const late = sleep(PING_MS, null, { ref: false });
-    const answers = await Promise.all(
-      others.map((to) => Promise.race([promised(ports.call(to, { kind: "chunk.ping" })), late])),
-    );
-    const isSilent = (answer?: Answer | null): boolean =>
-      answer == null || (answer.kind === "refused" && answer.code === "UNAVAILABLE");
-    return others.filter((_, at) => isSilent(answers[at]));
+    const members = node.members.map(({ name }) => name);
+    // The timer of the ports would never fire once they are closed.
+    const host = { ...REAL_CLOCK, self: ports.self, call: ports.call.bind(ports) };
+    return promised(unreachedOf(host, members));
   }
 
   /** Why these members are not all known to run this release, or null. */

@@ -31,7 +31,7 @@ import type { Rows } from "../metadata/rows.ts";
 import { prefixes, rowKeys } from "../metadata/schema.ts";
 
 /** `/s3/status` counts rows of each kind up to this many. */
-const COUNTED_MAX = 10_000;
+export const COUNTED_MAX = 10_000;
 
 export type Rotated = {
   readonly secretId: string;
@@ -117,40 +117,12 @@ export class S3Admin {
   }
 
   status(): S3Status {
-    const { ports, placement, isWithdrawn, mover, store } = this.table;
-    const { ready, missing } = this.view.health();
-    const count = (rows: Rows, prefix: Uint8Array): number =>
-      rows.page(prefix, prefix, COUNTED_MAX).length;
-    const counts = (rows: Rows): Counts => ({
-      version: rows.version,
-      buckets: count(rows, prefixes.bucket),
-      uploads: count(rows, prefixes.upload),
-      underReplicated: count(rows, prefixes.owed),
-      isGcHeld: rows.has(rowKeys.gcHold()),
-      confined: this.table.confined && Object.fromEntries(this.table.confined),
-      ...backlogOf(rows),
-      audited: auditedIn(rows),
+    const { url, health, secret } = this.view;
+    return s3StatusOf(this.table, {
+      url: url(),
+      health: health(),
+      isSecretWrong: secret.isWrong(),
     });
-    const url = this.view.url();
-    return {
-      id: ports.self,
-      url,
-      gate:
-        url === null
-          ? "off"
-          : isWithdrawn
-            ? "withdrawn"
-            : ready && !this.view.secret.isWrong()
-              ? "open"
-              : "shut",
-      missing,
-      isMaster: ports.leader() === ports.self,
-      ...(ready ? ports.read(counts) : UNCOUNTED),
-      transfers: mover.transferCount,
-      heldChunks: this.table.lastCollect?.held.chunks ?? 0,
-      suspects: store.suspects.size,
-      down: ports.members().filter((node) => placement.isDown(node)),
-    };
   }
 
   access(): Credentials & Readonly<{ url: string | null; region: string; timeMs: number }> {
@@ -212,9 +184,45 @@ export class S3Admin {
   }
 }
 
+type GatewayState = {
+  readonly url: string | null;
+  readonly health: Health;
+  readonly isSecretWrong: boolean;
+};
+
+export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: GatewayState): S3Status {
+  const { ports, placement, isWithdrawn, mover, store } = table;
+  const { ready, missing } = health;
+  const count = (rows: Rows, prefix: Uint8Array): number =>
+    rows.page(prefix, prefix, COUNTED_MAX).length;
+  const counts = (rows: Rows): Counts => ({
+    version: rows.version,
+    buckets: count(rows, prefixes.bucket),
+    uploads: count(rows, prefixes.upload),
+    underReplicated: count(rows, prefixes.owed),
+    isGcHeld: rows.has(rowKeys.gcHold()),
+    confined: table.confined && Object.fromEntries(table.confined),
+    ...backlogOf(rows),
+    audited: auditedIn(rows),
+  });
+  return {
+    id: ports.self,
+    url,
+    gate:
+      url === null ? "off" : isWithdrawn ? "withdrawn" : ready && !isSecretWrong ? "open" : "shut",
+    missing,
+    isMaster: ports.leader() === ports.self,
+    ...(ready ? ports.read(counts) : UNCOUNTED),
+    transfers: mover.transferCount,
+    heldChunks: table.lastCollect?.held.chunks ?? 0,
+    suspects: store.suspects.size,
+    down: ports.members().filter((node) => placement.isDown(node)),
+  };
+}
+
 export function s3Metrics(
   table: S3Node,
-  gateway: Gateway,
+  gateway: Pick<Gateway, "counts">,
   isListening: boolean,
   isReady: boolean,
 ): Metric[] {

@@ -158,6 +158,10 @@ export abstract class SimHost<Extra = never>
     this.emit({ kind: "halt", code, detail: message });
   }
 
+  protected get isInStep(): boolean {
+    return this.turn !== null;
+  }
+
   /** The databases as of this step. */
   protected get snap(): Snapshot {
     return this.now.snap;

@@ -13,6 +13,7 @@ import { promotionVerbs } from "../log/promotion-verbs.ts";
 import { StoryCluster } from "../log/story.ts";
 import { type MergeScene, mergeVerbs } from "../log/verbs.ts";
 import type { MergeShape } from "../log/world.ts";
+import { doctorVerb, healthLines } from "../operations/health-verbs.ts";
 import { Operations } from "../operations/operations.ts";
 import { operatorVerbs } from "../operations/verbs.ts";
 import { BLOCK_BYTES, s3Conditions, s3Verbs } from "../s3/area.ts";
@@ -191,6 +192,7 @@ function status({
   log: { story: log },
   volumes: { story: volumes },
   s3,
+  operations,
 }: NodeScene): string[] {
   const open = s3.cluster.ids.filter((id) => s3.cluster.isGateOpen(id));
   return [
@@ -198,6 +200,7 @@ function status({
     `log: primary ${log.primary}, epoch ${log.epochOf(log.primary)}, signed ${log.signedSize}`,
     `s3: ${open.join(" ") || "no node"} serving`,
     ...[...volumes.volumes.values()].flatMap((volume) => volumes.volumeLines(volume)),
+    ...healthLines(operations),
   ];
 }
 
@@ -215,6 +218,7 @@ export const nodeSpec: AreaSpec<NodeScene> = {
     ...verbsOf("log", allLogVerbs),
     ...verbsOf("s3", s3Verbs),
     ...operatorVerbs,
+    doctorVerb,
     auditVerb,
     autoVerb,
     trace,

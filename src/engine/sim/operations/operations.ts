@@ -2,9 +2,11 @@
  * The tasks of `operations` in a world of whole nodes (docs/design/operations.md): each daemon's admin
  * port and chores, and the operator's machine, which runs the commands.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { Future, type Task } from "../../host/task.ts";
+import { SAMPLE_EVERY_MS } from "../../operations/monitor.ts";
 import type { AdminCluster, CommandPorts, Terminal } from "../../operations/ports.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { DAEMON } from "../world/process.ts";
@@ -53,6 +55,7 @@ export class Operations {
   /** The daemon that each node runs, or ran when it was last asked for. */
   private readonly nodes = new Map<NodeId, RunningNode>();
   private readonly chores = new Map<string, Chore>();
+  private sampleDueMs = 0;
 
   constructor(services: Services) {
     const { world } = services.paxos;
@@ -60,6 +63,7 @@ export class Operations {
     this.operator = new Machine(world, null);
     this.transport = new AdminTransport(world, (id) => this.nodeAt(id));
     this.transport.serve(NODE_ROUTES);
+    world.afterEvent.push(() => this.sampleNodes());
     world.onStart.push(({ name, node }) => {
       if (name === DAEMON) for (const chore of this.chores.keys()) this.arm(node, chore);
     });
@@ -111,6 +115,14 @@ export class Operations {
     runFor(this.operator.world, timeoutMs + OVERRUN_MS, () => ended.isDone);
     if (!ended.isDone) throw new EngineError("TIMEOUT", "the command does not end");
     return ended.result();
+  }
+
+  /** Sampling only reads the nodes, so it needs no events of its own. */
+  private sampleNodes(): void {
+    const { world, nodeIds } = this.services.paxos;
+    if (world.nowMs < this.sampleDueMs) return;
+    this.sampleDueMs = world.nowMs + SAMPLE_EVERY_MS;
+    for (const id of nodeIds) if (!world.node(id).paused) this.nodeAt(id)?.sample();
   }
 
   private arm(id: NodeId, name: string): void {

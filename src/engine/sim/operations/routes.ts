@@ -1,12 +1,24 @@
 /**
  * The admin routes of a simulated node. Each calls what the real route calls.
  */
-import { missingOf } from "../../operations/missing.ts";
+
+import { answerVolumes } from "../../admin/volumes.ts";
+import { listUnfinished, unreachedOf } from "../../operations/report.ts";
 import type { Handlers } from "./admin-transport.ts";
+import { simulatedMetrics, simulatedS3Status, simulatedStatus } from "./reports.ts";
 import type { RunningNode } from "./running-node.ts";
 
 export const NODE_ROUTES: Handlers<RunningNode> = {
-  "GET /health": ({ replica }) => ({ ready: missingOf(replica).length === 0 }),
+  "GET /health": (node) => node.health(),
+  "GET /status": simulatedStatus,
+  "GET /metrics": simulatedMetrics,
+  "GET /s3/status": simulatedS3Status,
+  "GET /events": () => ({ events: [] }),
+  *"GET /peers"(node) {
+    return { unreached: yield* node.inS3(({ ports }) => unreachedOf(ports, node.configured())) };
+  },
+  "GET /volumes": (node) => node.inVolumes(answerVolumes),
+  "GET /unfinished": (node, { patienceMs }) => listUnfinished(node, patienceMs),
   "GET /finalize": ({ finalizer }) => finalizer.check(),
   "POST /finalize": ({ finalizer }) => finalizer.finalize(),
 };

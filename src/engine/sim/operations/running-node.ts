@@ -9,10 +9,14 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { CALL_MS, sleep } from "../../host/host.ts";
 import { Future, Scope, type Task } from "../../host/task.ts";
+import type { Health } from "../../http/health.ts";
 import { Finalizer } from "../../operations/finalize.ts";
+import { missingOf, stalledStoreSteps } from "../../operations/missing.ts";
+import { DISK_STALLED_MS, Monitor, Stall } from "../../operations/monitor.ts";
 import type { EventFields, Events, NodeParts } from "../../operations/ports.ts";
 import { type ReplicaView, replicaView } from "../../operations/replica-view.ts";
 import { attempt } from "../../operations/tasks.ts";
+import { allMembers } from "../../paxos/cluster-map.ts";
 import type { Reach } from "../../paxos/reach.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
 import type { VolumeNode } from "../../volume/node.ts";
@@ -20,6 +24,7 @@ import type { Answer, Request } from "../../wire/messages.ts";
 import type { MergeCluster } from "../log/world.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 import type { S3Cluster } from "../s3/cluster.ts";
+import type { SimulatedNode } from "../s3/node.ts";
 import type { VolumeCluster } from "../volume/cluster.ts";
 import { DAEMON } from "../world/process.ts";
 import { Machine } from "./machine.ts";
@@ -42,6 +47,9 @@ export class RunningNode extends Machine implements NodeParts {
   /** An event is a line of the trace. */
   readonly events: Events;
   readonly finalizer: Finalizer = new Finalizer(this);
+  readonly s3: SimulatedNode;
+  readonly monitor: Monitor;
+  private readonly storeStall = new Stall(DISK_STALLED_MS);
   private readonly startedMs: number;
 
   constructor(services: Services, daemon: { id: number; node: NodeId; startedMs: number }) {
@@ -58,6 +66,17 @@ export class RunningNode extends Machine implements NodeParts {
       read: (work) => work(paxos.snapOf(this.self)),
       refusalOf: () => undefined,
     });
+    const s3 = services.s3.nodeAt(this.self);
+    invariant(s3 !== null, "a whole node has S3");
+    this.s3 = s3;
+    this.monitor = new Monitor({
+      replica: this.replica,
+      merge: () => services.log.config(this.self),
+      configured: () => this.configured(),
+      read: (work) => work(paxos.snapOf(this.self)),
+      isDown: (id) => s3.table.placement.isDown(id),
+      isStoreStalled: () => this.isStoreStalled,
+    });
     const log = (message: string, fields: EventFields = {}): void => {
       const texts = Object.entries(fields).map(([name, value]) => `${name}=${value}`);
       this.world.trace.say(`${this.self}: ${[message, ...texts].join(" ")}`);
@@ -67,6 +86,32 @@ export class RunningNode extends Machine implements NodeParts {
 
   get uptimeMs(): number {
     return this.world.nowMs - this.startedMs;
+  }
+
+  /** The members that its settings would list: those of its cluster map, and those with a role in the log. */
+  configured(): NodeId[] {
+    const { primary, secondaries, storages, frontends } = this.services.log.config(this.self);
+    const mapped = allMembers(this.replica.map()).map(({ id }) => id);
+    return [...new Set([...mapped, primary, ...secondaries, ...storages, ...frontends])].sort();
+  }
+
+  health(): Health {
+    const missing = [...stalledStoreSteps(this.isStoreStalled), ...missingOf(this.replica)];
+    return { ready: missing.length === 0, missing };
+  }
+
+  sample(): void {
+    this.storeStall.sample(this.waitingWrite, this.upMs());
+    this.monitor.sample(this.upMs());
+  }
+
+  private get isStoreStalled(): boolean {
+    return this.storeStall.isStalledAt(this.waitingWrite, this.upMs());
+  }
+
+  /** Names the oldest write of the daemon that is not durable yet. */
+  private get waitingWrite(): string | null {
+    return this.world.running(this.self, DAEMON)?.writes[0]?.ticket.toString() ?? null;
   }
 
   readonly ask = (request: Request, patienceMs = CALL_MS): Task<Answer> =>

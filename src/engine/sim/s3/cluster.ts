@@ -56,6 +56,7 @@ export class S3Cluster {
         settings: this.settings,
         replica,
         laneDelayMs: () => this.laneDelayMs(),
+        snapBetweenSteps: () => this.snapOf(host.self),
       });
       node.audit = this.audit;
       this.nodes.set(host.self, node);

@@ -51,6 +51,8 @@ type NodeOptions = SimHostOptions<NodeRequest> & {
   readonly replica: Replica;
   /** How long the next letter between the main thread and the lane takes. */
   laneDelayMs(): number;
+  /** The disk between two steps, for the node's reports. */
+  snapBetweenSteps(): Snapshot;
 };
 
 export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
@@ -63,6 +65,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
   readonly smallBytesMax: number;
   readonly traffic = new Float64Array(2);
   private readonly laneDelayMs: () => number;
+  private readonly snapBetweenSteps: () => Snapshot;
   /** False while a dedicated leader has closed its S3 port. */
   isServing = true;
   /** A chunk of one block is small. */
@@ -72,7 +75,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
   hasStarted = false;
   private readonly tasks = new Scope();
 
-  constructor({ settings, replica, laneDelayMs, ...options }: NodeOptions) {
+  constructor({ settings, replica, laneDelayMs, snapBetweenSteps, ...options }: NodeOptions) {
     super("table", {
       ...options,
       members: () => allMembers(replica.state.map).map(({ id }) => id),
@@ -89,6 +92,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
     const toLane: Pipe<ChunksOfLane> = new Pipe(this.postman(() => toMain));
     const toMain: Pipe<ChunksOfMain> = new Pipe(this.postman(() => toLane));
     this.laneDelayMs = laneDelayMs;
+    this.snapBetweenSteps = snapBetweenSteps;
     this.smallBytesMax = this.small.bytesMax;
     this.lane = new ChunkLane(this, toMain);
     this.table = new S3Node(this, [{ pipe: toLane, traffic: this.traffic }]);
@@ -116,7 +120,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
   }
 
   read<T>(work: (rows: Rows) => T): T {
-    return work(this.rows(this.snap));
+    return work(this.rows(this.isInStep ? this.snap : this.snapBetweenSteps()));
   }
 
   leader(): NodeId | null {

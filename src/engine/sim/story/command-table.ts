@@ -161,6 +161,7 @@ const kv: readonly Command[] = [
     example: "a",
     words: ([node = ""]) => [["at", node]],
   },
+  { name: "doctor" },
   { name: "node finalize", options: TIMEOUT },
   member("node add", "add"),
   { ...member("node remove", "remove"), spellings: ["node delete"] },

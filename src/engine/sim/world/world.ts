@@ -92,6 +92,8 @@ export class World<In, Ans, Send = In, Reply = Ans>
   /** These are called when a process has started, and when one has ended. */
   readonly onStart: ((process: Process<In, Ans, Send, Reply>) => void)[] = [];
   readonly onEnd: ((process: Process<In, Ans, Send, Reply>) => void)[] = [];
+  /** These are called after each event, and must add none. */
+  readonly afterEvent: (() => void)[] = [];
   /** The wall clock at virtual time 0. */
   epochMs = EPOCH_MS;
 
@@ -301,6 +303,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.pop(entry);
     this.take(entry.what);
     this.trace.sayAnswers();
+    for (const listener of this.afterEvent) listener();
     this.runCheck();
     causes.current = outside;
     return true;

@@ -1,55 +1,64 @@
 /**
  * A node's report on itself: `/status` as one object and `/metrics` as time-series values
- * (docs/http-api.md). It only formats what the node's parts report. Never contacts another node or
- * changes anything.
+ * (docs/http-api.md). Each driver adds the facts of its machine. Nothing here changes the cluster.
  */
 
 import type { nodeStatus } from "../admin/answers.ts";
 import type { Sent } from "../admin/shape.ts";
-import { toHex } from "../base/bytes.ts";
-import type { Health } from "../http/health.ts";
+import type { NodeId } from "../base/ids.ts";
+import { type Unfinished, unfinishedIn } from "../health/unfinished.ts";
+import { type Host, within } from "../host/host.ts";
+import { lastOf, type Task } from "../host/task.ts";
+import type { Damage, Health } from "../http/health.ts";
 import type { Metric } from "../http/metrics.ts";
 import { gauge, METRICS } from "../http/metrics.ts";
+import { mustBe } from "../kv/api/routes.ts";
 import type { LogStatus, MergeStatus } from "../log/api/status.ts";
 import { isNonVoter, leavingOf, nonVotersOf, placesOf } from "../paxos/cluster-map.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
-import type { NodeConfig } from "./config/config.ts";
-import { hasLogKey } from "./config/log-key.ts";
-import { urlOf } from "./config/security-config.ts";
-import type { DiskSpace } from "./daemon/disk-watch.ts";
-import type { DamageRegistry } from "./damage.ts";
-import type { Listener } from "./link/listener.ts";
-import type { Replica } from "./replica/replica.ts";
+import { endOf } from "../store/keys.ts";
+import type { Space } from "../store/os/file-system.ts";
+import type { Answer } from "../wire/messages.ts";
+import type { NodeParts } from "./ports.ts";
+import type { ReplicaView } from "./replica-view.ts";
+
+type Status = Sent<typeof nodeStatus>;
+
+export type DiskSpace = Space & {
+  readonly freeInodes: number;
+  readonly totalInodes: number;
+  /** The store refuses puts. */
+  readonly isFull: boolean;
+};
 
 /** A node's current state. Null parts are not open yet, or no longer. */
-export type NodeView = {
-  readonly node: NodeConfig;
-  readonly version: string;
-  readonly uptimeMs: number;
-  /** Where it answers. */
-  readonly addresses: {
-    readonly etcd: string | null;
-    readonly admin: string;
-    readonly peer: string;
-    readonly log: string;
-    readonly nbd: string | null;
-  };
+export type NodeView = Pick<Status, "id" | "cluster" | "version" | "uptimeMs" | "roles"> & {
+  readonly timeMs: number;
+  /** As its settings list them. */
+  readonly members: readonly (Pick<Status, "id" | "roles"> & { readonly admin: string })[];
   readonly health: Health;
   readonly log: LogStatus | null;
-  readonly replica: Replica | null;
-  readonly listener: Listener | null;
-  /** How often each mark occurred. */
-  readonly marks: ReadonlyMap<string, number>;
+  readonly replica: ReplicaView | null;
   readonly isSpaceLow: boolean;
   readonly space: DiskSpace | null;
-  readonly damage: DamageRegistry;
 };
+
+/** The fields of `/status` that do not depend on the driver. */
+type SharedStatus = Pick<
+  Status,
+  | Extract<keyof NodeView, keyof typeof nodeStatus>
+  | ("ready" | "missing" | "damage" | "paxos" | "sync")
+>;
+
+export const DAMAGE_PARTS: readonly Damage["part"][] = ["store", "journal", "log"];
+/** Less than an overview waits for a node. */
+const PING_MS = 2_000;
 
 /**
  * The replica's facts. A store that is being replaced is a mixture of two, so it reports no
  * versions until it is complete.
  */
-function factsOf(replica: Replica): ReplicaFacts {
+function factsOf(replica: ReplicaView): ReplicaFacts {
   const facts = replica.facts();
   return facts.phase === "syncing" ? { ...facts, first: 0, last: 0, applied: 0 } : facts;
 }
@@ -59,56 +68,57 @@ const SIZES = ["order", "stored", "verified", "published", "cosigned"] as const;
 /** The stages of the replica's versions. */
 const VERSIONS = ["first", "last", "applied"] as const;
 
-export function statusOf({
-  node,
-  version,
-  uptimeMs,
-  addresses,
-  health,
-  log,
-  replica,
-  listener,
-}: NodeView): Sent<
-  Omit<
-    typeof nodeStatus,
-    | "security"
-    | "descriptors"
-    | "secret"
-    | "backup"
-    | "disks"
-    | "isFinalized"
-    | "run"
-    | "reserved"
-    | "knowsUnfinished"
-  >
-> {
+export function statusOf(view: NodeView): SharedStatus {
+  const { id, cluster, version, uptimeMs, timeMs, roles, members, health, log, replica } = view;
   return {
-    id: node.self.name,
-    cluster: toHex(node.clusterId),
+    id,
+    cluster,
     version,
-    pid: process.pid,
-    dir: node.dir,
     uptimeMs,
-    timeMs: Date.now(),
-    roles: node.self.roles,
+    timeMs,
+    roles,
     ...health,
     damage: health.damage ?? [],
-    addresses,
-    members: node.members.map(({ name, roles, admin }) => ({
-      id: name,
+    members: members.map(({ id, roles, admin }) => ({
+      id,
       roles,
-      admin: urlOf(node, admin),
-      ...(replica !== null && isNonVoter(replica.map(), name) ? { votes: false } : {}),
+      admin,
+      ...(replica !== null && isNonVoter(replica.map(), id) ? { votes: false } : {}),
     })),
     log,
     paxos: replica === null ? null : paxosOf(replica),
     sync: replica === null ? null : { ...replica.sync(), explain: replica.explainSync() },
-    canTakeOver: node.merge.failover === "auto" && hasLogKey(node),
-    links: listener?.stats() ?? null,
   };
 }
 
-function paxosOf(replica: Replica): Sent<typeof nodeStatus.paxos> {
+/** The members that do not answer a ping now. A chunk store without room answers too. */
+export function* unreachedOf(
+  host: Pick<Host, "self" | "timer" | "call">,
+  members: readonly NodeId[],
+): Task<NodeId[]> {
+  const pings = members
+    .filter((id) => id !== host.self)
+    .map((id) => ({ id, answer: host.call(id, { kind: "chunk.ping" }) }));
+  yield* within(host, PING_MS, lastOf(pings.map(({ answer }) => answer)));
+  const isSilent = (answer: Answer): boolean =>
+    answer.kind === "refused" && answer.code === "UNAVAILABLE";
+  return pings.flatMap(({ id, answer }) => (!answer.isDone || isSilent(answer.result()) ? id : []));
+}
+
+/** As far as the replica knows. Throws NOT_READY during a sync. */
+export const unfinishedOn = (replica: ReplicaView): Unfinished =>
+  replica.chosen((view) => unfinishedIn((prefix) => view.range(prefix, endOf(prefix))));
+
+export function* listUnfinished(
+  { ask, replica }: Pick<NodeParts, "ask" | "replica">,
+  patienceMs: number | undefined,
+): Task<Unfinished> {
+  // This read waits until the replica has every acknowledged write.
+  mustBe(yield* ask({ kind: "volume.list", local: false, stored: [] }, patienceMs), "volume.maps");
+  return unfinishedOn(replica);
+}
+
+function paxosOf(replica: ReplicaView): Sent<typeof nodeStatus.paxos> {
   return {
     ...factsOf(replica),
     members: replica.memberIds(),
@@ -129,10 +139,8 @@ export function metricsOf({
   health,
   log,
   replica,
-  marks,
   isSpaceLow,
   space,
-  damage,
 }: NodeView): readonly Metric[] {
   const sizes =
     log === null
@@ -142,10 +150,8 @@ export function metricsOf({
   return [
     gauge("cairn_ready", "1 when the node is ready.", health.ready),
     gauge("cairn_uptime_seconds", "Seconds since the node started.", uptimeMs / 1_000),
-    gauge(METRICS.memoryBytes, "Resident memory of the node's process.", process.memoryUsage.rss()),
     gauge(METRICS.diskLow, "1 while new entries are refused for lack of space.", isSpaceLow),
     ...(space === null ? [] : spaceMetrics(space)),
-    ...damage.metrics(),
     {
       name: "cairn_log_size_entries",
       type: "gauge",
@@ -160,14 +166,18 @@ export function metricsOf({
     },
     ...(log?.merge === undefined ? [] : witnessMetrics(log.merge)),
     ...(replica === null ? [] : paxosMetrics(replica)),
-    {
-      name: "cairn_marks_total",
-      type: "counter",
-      help: "How often each named trace event (mark) occurred.",
-      samples: [...marks].map(([mark, value]) => ({ labels: { mark }, value })),
-    },
   ];
 }
+
+export const damagedMetric = (damage: readonly Pick<Damage, "part">[]): Metric => ({
+  name: METRICS.damaged,
+  type: "gauge",
+  help: "1 while this part of the node's disk has damage that is not repaired yet.",
+  samples: DAMAGE_PARTS.map((part) => ({
+    labels: { part },
+    value: Number(damage.some((each) => each.part === part)),
+  })),
+});
 
 const witnessMetrics = ({ witnesses, withheld }: MergeStatus): readonly Metric[] => [
   gauge(
@@ -194,7 +204,7 @@ const spaceMetrics = (space: DiskSpace): readonly Metric[] => [
   gauge(METRICS.diskInodes, "All its inodes; 0 if it has no fixed number.", space.totalInodes),
 ];
 
-function paxosMetrics(replica: Replica): readonly Metric[] {
+function paxosMetrics(replica: ReplicaView): readonly Metric[] {
   const facts = factsOf(replica);
   return [
     gauge("cairn_paxos_leading", "1 while this node leads and may decide.", facts.isSettledLeader),

@@ -1,0 +1,90 @@
+/**
+ * Samples a running node's state twice a second, for its metrics and its event log.
+ */
+import type { Metric } from "../../http/metrics.ts";
+import { missingOf } from "../../operations/missing.ts";
+import { Monitor, SAMPLE_EVERY_MS } from "../../operations/monitor.ts";
+import type { NodeConfig } from "../config/config.ts";
+import { Changes } from "../events/changes.ts";
+import type { EventLog } from "../events/event-log.ts";
+import type { Replica } from "../replica/replica.ts";
+import type { S3Host } from "../s3/host.ts";
+import type { Disk } from "../store/disk.ts";
+import type { StallWatch } from "./stall-watch.ts";
+
+/** A small store is copied between two samples, so these marks cause an extra one. */
+const SYNC_MARKS = new Set(["sync.cleared", "sync.kept", "sync.verified"]);
+
+export type SamplerOptions = {
+  readonly node: NodeConfig;
+  readonly disk: Disk;
+  readonly replica: Replica;
+  readonly s3: S3Host;
+  readonly events: EventLog;
+  readonly stalls: StallWatch;
+};
+
+export class Sampler {
+  private readonly options: SamplerOptions;
+  private readonly monitor: Monitor;
+  private readonly changes: Changes;
+  private readonly timer: Timer;
+  private readonly startedMs = performance.now();
+  private isClosed = false;
+
+  constructor(options: SamplerOptions) {
+    const { node, disk, replica, s3, events, stalls } = options;
+    this.options = options;
+    this.monitor = new Monitor({
+      replica,
+      merge: () => node.merge,
+      configured: () => node.members.map(({ name }) => name),
+      read(work) {
+        using snap = disk.snapshot();
+        return work(snap);
+      },
+      isDown: (id) => s3.isDown(id),
+      isStoreStalled: () => stalls.isStalled("store"),
+    });
+    this.changes = new Changes(events);
+    this.timer = setInterval(() => this.sample(), SAMPLE_EVERY_MS);
+  }
+
+  marked(name: string): void {
+    if (SYNC_MARKS.has(name)) queueMicrotask(() => this.sample());
+  }
+
+  close(): void {
+    this.isClosed = true;
+    clearInterval(this.timer);
+  }
+
+  metrics(): readonly Metric[] {
+    this.sample();
+    return [...this.monitor.metrics(this.uptimeMs), ...this.options.stalls.metrics()];
+  }
+
+  private get uptimeMs(): number {
+    return performance.now() - this.startedMs;
+  }
+
+  private sample(): void {
+    if (this.isClosed) return;
+    const { replica, s3 } = this.options;
+    const upMs = this.uptimeMs;
+    const { round, applied } = replica.facts();
+    const { synchronizing, provider } = replica.sync();
+    this.changes.take(
+      {
+        ...this.monitor.sample(upMs),
+        members: replica.memberIds(),
+        round,
+        sync: synchronizing ? { provider, percent: missingOf(replica)[0]?.percent ?? 0 } : null,
+        applied,
+        voteless: replica.voteless(),
+        collected: s3.lastCollect,
+      },
+      upMs,
+    );
+  }
+}

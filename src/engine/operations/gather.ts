@@ -1,0 +1,166 @@
+/**
+ * Asks the nodes' admin ports for everything that the health model judges. It uses only routes that a
+ * read-only token may read. `cairn status` and `doctor` run it for the nodes that they know, a node
+ * runs it for `/overview`, and a simulated world for its `status`.
+ */
+import { releaseOf } from "../admin/answers.ts";
+import { EngineError } from "../base/errors.ts";
+import { type Assessment, examine } from "../health/assess.ts";
+import type { Survey, Surveyed } from "../health/machines.ts";
+import type { Gathered, NodeReport, S3Counts } from "../health/reports.ts";
+import type { Task } from "../host/task.ts";
+import type { AdminAnswer, AdminNode } from "./admin-calls.ts";
+import type { AdminPorts, Clock } from "./ports.ts";
+import { attempt, together } from "./tasks.ts";
+
+/** A node that runs answers within milliseconds, and lists volumes within about a second. */
+export const ASK_MS = 3_000;
+
+export type ReportRoute =
+  `GET /${"status" | "metrics" | "events" | "peers" | "volumes" | "s3/status" | "doctor" | "unfinished"}`;
+
+export type Source = Pick<AdminNode, "id" | "admin"> & {
+  /** Throws an EngineError if no usable answer arrives. */
+  read<R extends ReportRoute>(route: R): Task<AdminAnswer<R>>;
+  /** Its secret files that others can read, if its directory is on this machine. */
+  exposedFiles?(): Surveyed["exposed"];
+};
+type WallClock = Pick<Clock, "timeMs">;
+type Ready = {
+  readonly source: Source;
+  readonly release: number;
+  readonly knowsUnfinished: boolean;
+};
+
+/** Only `/doctor` gets more than ASK_MS, since it probes the node's links. */
+export const sourceOf = (ports: AdminPorts, node: AdminNode, timeoutMs: number): Source => ({
+  id: node.id,
+  admin: node.admin,
+  read: <R extends ReportRoute>(route: R) =>
+    ports.admin<ReportRoute>(
+      node,
+      route,
+      route === "GET /doctor" ? timeoutMs : Math.min(ASK_MS, timeoutMs),
+    ) as Task<AdminAnswer<R>>,
+});
+
+export function* assessmentOf(clock: WallClock, sources: readonly Source[]): Task<Assessment> {
+  const gathered = yield* gather(clock, sources);
+  return examine(gathered, new Date(clock.timeMs()));
+}
+
+/** Adds what `cairn doctor` judges beside the health model: each node's `/doctor`. */
+export function* survey(clock: WallClock, sources: readonly Source[]): Task<Survey> {
+  const [nodes, gathered] = yield* together([
+    together(sources.map((source) => surveyNode(clock, source))),
+    gather(clock, sources),
+  ]);
+  return { ...gathered, nodes, health: examine(gathered, new Date(clock.timeMs())) };
+}
+
+export function* gather(clock: WallClock, sources: readonly Source[]): Task<Gathered> {
+  const answers = yield* together(
+    sources.map(function* (source) {
+      const report = yield* attempt(reportOf(clock, source));
+      return { source, report: report instanceof EngineError ? failed(source, report) : report };
+    }),
+  );
+  // Nodes that are given by address may be of several clusters. The one with the most counts.
+  const answering = answers.filter(({ report }) => report.error === null);
+  const groups = Map.groupBy(answering, ({ report }) => report.status?.cluster);
+  const [own = []] = [...groups.values()].sort((a, b) => b.length - a.length);
+  const reports = answers.map((each) => {
+    if (each.report.error !== null || own.includes(each)) return each.report;
+    const text = `${each.source.admin} belongs to another cluster`;
+    return failed(each.source, new EngineError("UNAVAILABLE", text));
+  });
+  const isLeader = ({ report }: { report: NodeReport }): number =>
+    Number(report.status?.paxos?.isSettledLeader === true);
+  const ready = own
+    .toSorted((a, b) => isLeader(b) - isLeader(a))
+    .flatMap(({ source, report: { status } }) =>
+      status?.ready
+        ? { source, release: releaseOf(status), knowsUnfinished: status.knowsUnfinished === true }
+        : [],
+    );
+  const able = ready.filter(({ release }) => release >= 2);
+  if (able.length === 0 && ready.length > 0) return { reports, volumes: [], s3: "none" };
+  const knowing = ready.filter(({ knowsUnfinished }) => knowsUnfinished);
+  const [listed, s3, unfinished] = yield* together([
+    fromAny(able, ({ source }) => source.read("GET /volumes")),
+    fromAny(able, s3CountsOf),
+    fromAny(knowing, ({ source }) => source.read("GET /unfinished")),
+  ]);
+  const volumes = listed?.volumes ?? null;
+  return { reports, volumes, s3, unfinished: knowing.length === 0 ? undefined : unfinished };
+}
+
+function* orNull<T>(task: Task<T>): Task<T | null> {
+  const result = yield* attempt(task);
+  return result instanceof EngineError ? null : result;
+}
+
+function failed({ id, admin }: Source, error: EngineError): NodeReport {
+  return { id, admin, error, status: null, metrics: "", events: [], unreached: null, clock: null };
+}
+
+function* reportOf(clock: WallClock, source: Source): Task<NodeReport> {
+  const sentMs = clock.timeMs();
+  const [status, metrics, events, peers] = yield* together([
+    source.read("GET /status"),
+    source.read("GET /metrics"),
+    orNull(source.read("GET /events")),
+    orNull(source.read("GET /peers")),
+  ]);
+  const errorMs = Math.abs(clock.timeMs() - sentMs) / 2;
+  const { timeMs } = status;
+  return {
+    id: status.id,
+    admin: source.admin,
+    error: null,
+    status,
+    metrics,
+    events: events?.events ?? [],
+    unreached: peers?.unreached ?? null,
+    clock: timeMs === undefined ? null : { aheadMs: timeMs - sentMs - errorMs, errorMs },
+  };
+}
+
+/** Asks the first node. If that gives nothing, asks all others at once, since more of them may hang. */
+function* fromAny<T>(
+  [first, ...others]: readonly Ready[],
+  ask: (node: Ready) => Task<T | null>,
+): Task<T | null> {
+  const answer = first === undefined ? null : yield* orNull(ask(first));
+  if (answer !== null) return answer;
+  const answers = yield* together(others.map((node) => orNull(ask(node))));
+  return answers.find((each) => each !== null) ?? null;
+}
+
+/** Null if a count is missing, as when the node has just stopped being ready. */
+function* s3CountsOf({ source, release }: Ready): Task<S3Counts | null> {
+  const before = { auditBacklog: 0, auditWaitsSinceMs: null, isGcHeld: false };
+  const told = { ...(release < 3 && before), ...(yield* source.read("GET /s3/status")) };
+  const { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs, isGcHeld } = told;
+  const counts = { buckets, uploads, underReplicated, auditBacklog, auditWaitsSinceMs, isGcHeld };
+  if (Object.values(counts).includes(undefined)) return null;
+  return { ...counts, confined: told.confined ?? null, audited: told.audited ?? null } as S3Counts;
+}
+
+function* surveyNode(clock: WallClock, source: Source): Task<Surveyed> {
+  const { id, admin } = source;
+  // A node that refuses to start with such a file cannot report it, so its directory is read.
+  const unknown = (status: Surveyed["status"], error: EngineError): Surveyed => {
+    const exposed = source.exposedFiles?.() ?? [];
+    return { id, admin, status, facts: null, error, clock: null, exposed };
+  };
+  const status = yield* attempt(source.read("GET /status"));
+  if (status instanceof EngineError) return unknown(null, status);
+  const sentMs = clock.timeMs();
+  const facts = yield* attempt(source.read("GET /doctor"));
+  if (facts instanceof EngineError) return unknown(status, facts);
+  const thereMs = facts.receivedMs - sentMs;
+  const backMs = clock.timeMs() - facts.answeredMs;
+  const skew = { aheadMs: (thereMs - backMs) / 2, errorMs: Math.abs(thereMs + backMs) / 2 };
+  return { id, admin, status, facts, error: null, clock: skew, exposed: facts.exposedFiles };
+}

@@ -1,0 +1,165 @@
+/**
+ * The facts about a node that need a clock: whether entries have waited too long for the merge, or
+ * versions for the disk. A driver calls `sample` twice a second.
+ */
+import type { Snapshot } from "../base/effects.ts";
+import { EngineError } from "../base/errors.ts";
+import type { NodeId } from "../base/ids.ts";
+import { type Signing, STALLED_MS, signingOf } from "../health/signing.ts";
+import { gauge, METRICS, type Metric } from "../http/metrics.ts";
+import { logStatus } from "../log/api/status.ts";
+import type { MergeConfig } from "../log/merge/config.ts";
+import { readCounters } from "../log/merge/storage/state.ts";
+import type { ReplicaView } from "./replica-view.ts";
+
+export const SAMPLE_EVERY_MS = 500;
+/** A chosen version reaches the store within two seconds. */
+export const DISK_STALLED_MS = 10_000;
+
+/** Tells whether work has stood at one point for too long. */
+export class Stall {
+  private readonly limitMs: number;
+  private point: string | null = null;
+  private sinceMs = 0;
+
+  constructor(limitMs: number) {
+    this.limitMs = limitMs;
+  }
+
+  /** A null point means that no work waits. */
+  sample(point: string | null, upMs: number): void {
+    if (point !== this.point) this.sinceMs = upMs;
+    this.point = point;
+  }
+
+  isStalledAt(point: string | null, upMs: number): boolean {
+    return point !== null && point === this.point && upMs - this.sinceMs >= this.limitMs;
+  }
+}
+
+export type MonitorParts = {
+  readonly replica: ReplicaView;
+  merge(): MergeConfig;
+  /** The members in the node's settings. */
+  configured(): readonly NodeId[];
+  read<T>(work: (snap: Snapshot) => T): T;
+  /** Whether the member's chunk store failed to answer when it was last asked. */
+  isDown(member: NodeId): boolean;
+  /** Whether calls on the store's files do not finish. */
+  isStoreStalled(): boolean;
+};
+
+export type Sampled = {
+  readonly down: readonly NodeId[];
+  /** Null without a quorum. */
+  readonly leader: string | null;
+  readonly isFull: boolean;
+  /** On the primary: why the log cannot sign. */
+  readonly cannotSign: string | null;
+  readonly isStalled: boolean;
+};
+
+/** A point says where the waiting work stands, and is null if there is none. */
+type LogLook = {
+  readonly point: string | null;
+  readonly isStalled: boolean;
+  readonly signing: Signing;
+};
+type Look = Pick<Sampled, "down" | "leader" | "isFull"> & {
+  readonly diskPoint: string | null;
+  readonly log: LogLook | null;
+};
+
+export class Monitor {
+  private readonly parts: MonitorParts;
+  private readonly mergeStall = new Stall(STALLED_MS);
+  private readonly diskStall = new Stall(DISK_STALLED_MS);
+
+  constructor(parts: MonitorParts) {
+    this.parts = parts;
+  }
+
+  sample(upMs: number): Sampled {
+    const { diskPoint, log, ...seen } = this.look(upMs);
+    this.diskStall.sample(diskPoint, upMs);
+    if (log !== null) this.mergeStall.sample(log.point, upMs);
+    const { self, primary } = this.parts.merge();
+    const cannotSign = self === primary ? (log?.signing.reason ?? null) : null;
+    return { ...seen, cannotSign, isStalled: log?.isStalled === true };
+  }
+
+  /** It takes no sample, and so changes nothing. */
+  metrics(upMs: number): Metric[] {
+    const { diskPoint, log } = this.look(upMs);
+    const signing = log?.signing;
+    const { self, primary } = this.parts.merge();
+    const initialised = gauge(
+      "cairn_log_initialised",
+      "On the primary: 0 until `cairn log init` has made the first checkpoint.",
+      signing?.state !== "needs-init",
+    );
+    return [
+      gauge(
+        METRICS.diskStalled,
+        "1 while a write to the store has not finished for 10 seconds.",
+        this.diskStall.isStalledAt(diskPoint, upMs) || this.parts.isStoreStalled(),
+      ),
+      gauge(
+        METRICS.logStalled,
+        "1 while entries have waited for 15 seconds without any being signed.",
+        log?.isStalled === true,
+      ),
+      gauge(
+        "cairn_log_can_sign",
+        "1 while this node knows of nothing that keeps the log from signing.",
+        signing?.state === "ok",
+      ),
+      ...(self === primary ? [initialised] : []),
+    ];
+  }
+
+  private look(upMs: number): Look {
+    const { replica, configured, isDown } = this.parts;
+    const facts = replica.facts();
+    const sync = replica.sync();
+    const isFull = facts.isFull || sync.isFull;
+    const isWriting = facts.applied < facts.last && !isFull && !sync.synchronizing;
+    const members = replica.memberIds();
+    const silent = replica.silent();
+    // Followers exchange no Paxos messages, but their chunk stores ping each other.
+    const down = members.filter((id) => silent.includes(id) || isDown(id));
+    const leader = replica.hasQuorum() ? facts.leader : null;
+    // After a recovery, the lost nodes keep their roles in the log until they are replaced.
+    const lost = configured().filter((id) => !members.includes(id));
+    const log = this.lookAtLog([...down, ...lost], leader !== null, upMs);
+    return { down, leader, isFull, diskPoint: isWriting ? `${facts.applied}` : null, log };
+  }
+
+  /** Null if the log's rows cannot be read. Other checks report that damage. */
+  private lookAtLog(down: readonly string[], hasQuorum: boolean, upMs: number): LogLook | null {
+    const config = this.parts.merge();
+    try {
+      const { merge, orderSize, publishedSize, nextSeq, settledSeq } = this.parts.read((snap) => ({
+        ...logStatus(snap, config),
+        ...readCounters(snap, config),
+      }));
+      const signedSize = merge?.signedSize ?? publishedSize;
+      const isWaiting =
+        nextSeq > settledSeq || (merge !== undefined && orderSize > (signedSize ?? 0));
+      const point = isWaiting ? `${settledSeq} ${signedSize}` : null;
+      const isStalled = this.mergeStall.isStalledAt(point, upMs);
+      const signing = signingOf({
+        ...config,
+        down,
+        hasQuorum,
+        needsInit: merge !== undefined && signedSize === null,
+        latch: merge?.latch?.code ?? null,
+        isStalled,
+      });
+      return { point, isStalled, signing };
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      return null;
+    }
+  }
+}

@@ -1,0 +1,95 @@
+/**
+ * What `cairn status` and `cairn doctor` would say of a world now. They are the real gathering and the
+ * real assessment, but no event runs: where a real node would ask a peer, the peer's state is read, if
+ * the node can reach it.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
+import type { Assessment } from "../../health/assess.ts";
+import { checksOf, findingsIn } from "../../health/findings.ts";
+import type { Finding } from "../../health/overview.ts";
+import { spawn, type Task } from "../../host/task.ts";
+import type { AdminAnswer } from "../../operations/admin-calls.ts";
+import { assessmentOf, type ReportRoute, type Source, survey } from "../../operations/gather.ts";
+import { unfinishedOn } from "../../operations/report.ts";
+import { noOwnerReason } from "../../volume/asking.ts";
+import { allMaps } from "../../volume/service.ts";
+import { mapStatus, ownerStatus, unusedStatus, type VolumeStatus } from "../../volume/status.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
+import { adminNodeOf } from "./admin-transport.ts";
+import type { Operations } from "./operations.ts";
+import type { RunningNode } from "./running-node.ts";
+
+/** The checks of `cairn doctor` that judge a real machine or binary. */
+export const NOT_SIMULATED: readonly string[] = ["versions", "descriptors", "key-files", "ports"];
+export const NOT_RUNNING = "it does not run";
+
+/** The assessment behind `cairn status`. */
+export const assessWorld = (operations: Operations): Assessment =>
+  atOnce(assessmentOf(operations.operator, sourcesOf(operations)));
+
+/** The findings of `cairn doctor`, without those of NOT_SIMULATED. */
+export function findingsOfWorld(operations: Operations): Finding[] {
+  const surveyed = atOnce(survey(operations.operator, sourcesOf(operations)));
+  return findingsIn(checksOf(surveyed)).filter(({ check }) => !NOT_SIMULATED.includes(check));
+}
+
+function atOnce<T>(task: Task<T>): T {
+  const ended = spawn(task);
+  invariant(ended.isDone, "a world's assessment waits for nothing");
+  return ended.result();
+}
+
+const sourcesOf = (operations: Operations): Source[] =>
+  operations.services.paxos.nodeIds.map((id) => ({
+    ...adminNodeOf(id),
+    *read<R extends ReportRoute>(route: R): Task<AdminAnswer<R>> {
+      const node = operations.nodeAt(id);
+      if (node === null) throw new EngineError("UNAVAILABLE", NOT_RUNNING);
+      if (node.world.node(id).paused) throw new EngineError("TIMEOUT", "it is paused");
+      const answerNow = ANSWERS_NOW[route as ReportRoute];
+      if (answerNow !== undefined) return answerNow(node) as AdminAnswer<R>;
+      return yield* operations.transport.handle(node, route);
+    },
+  }));
+
+/** The routes whose handlers would wait for a peer or for Paxos. */
+const ANSWERS_NOW: { readonly [R in ReportRoute]?: (node: RunningNode) => AdminAnswer<R> } = {
+  "GET /peers": (node) => ({
+    unreached: node.configured().filter((id) => node.reachOf(id) !== "answers"),
+  }),
+  "GET /volumes": (node) => ({
+    volumes: node.replica.chosen(allMaps).map((map) => volumeSeenBy(node, map)),
+  }),
+  "GET /unfinished": ({ replica }) => unfinishedOn(replica),
+  "GET /doctor": (node) => ({
+    receivedMs: node.timeMs(),
+    answeredMs: node.timeMs(),
+    peers: node.configured().map((id) => ({
+      id,
+      address: adminNodeOf(id).admin,
+      error: node.reachOf(id) === "answers" ? null : "it does not answer",
+    })),
+    exposedFiles: [],
+    openPorts: [],
+    hasTls: false,
+    hasLogToken: false,
+    allowsPlainNbd: false,
+  }),
+};
+
+function volumeSeenBy(node: RunningNode, map: VolumeMap): VolumeStatus {
+  const { volumes } = node.services;
+  const answers = (id: string): boolean => node.reachOf(id as NodeId) === "answers";
+  if (map.epoch === 0) {
+    const presences = new Map(
+      map.mirrors.map(({ node: id }) => [id, answers(id) ? "current" : "down"] as const),
+    );
+    return unusedStatus(map, volumes.limits, { presences, hasQuorum: node.replica.hasQuorum() });
+  }
+  const owner = answers(map.owner) ? volumes.ownerOn(map.owner as NodeId, map.id) : undefined;
+  if (owner !== undefined) return ownerStatus(owner.state);
+  const why = `${map.owner} ${answers(map.owner) ? "does not own it now" : "does not answer"}`;
+  return mapStatus(map, volumes.limits, noOwnerReason(map, why));
+}

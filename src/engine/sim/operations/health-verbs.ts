@@ -1,0 +1,41 @@
+/**
+ * How a world of whole nodes shows its real assessment: the end of `status`, and `doctor`.
+ */
+import { reservedText } from "../../health/overview.ts";
+import type { Verb } from "../story/area.ts";
+import { assessWorld, findingsOfWorld, NOT_SIMULATED } from "./assessment.ts";
+import type { Operations } from "./operations.ts";
+import type { OperatedScene } from "./verbs.ts";
+
+export const problemLine = (text: string): string => `problem: ${text}`;
+
+/** A healthy cluster without a drain has none. */
+export function healthLines(operations: Operations): string[] {
+  const { state, services, problems, reserved, nodes } = assessWorld(operations).overview;
+  if (nodes.length === 0) return ["the cluster is unavailable: no node answers"];
+  const states = Object.entries(services).map(([name, each]) => `${name} ${each.state}`);
+  return [
+    ...(state === "healthy" ? [] : [`the cluster is ${state}: ${states.join(", ")}`]),
+    ...(reserved === null ? [] : [reservedText(reserved)]),
+    ...problems.map(problemLine),
+  ];
+}
+
+export const doctorVerb: Verb<OperatedScene> = {
+  name: "doctor",
+  forms: [""],
+  example: "doctor",
+  summary: "check the nodes, links, clocks and quorum margins, and say what to fix",
+  isReading: true,
+  run({ operations }, words) {
+    words.done();
+    const lines = findingsOfWorld(operations).flatMap(({ check, node, problem, fix }) => [
+      `${check}: ${node === null ? "" : `${node}: `}${problem}`,
+      `  fix: ${fix}`,
+    ]);
+    return [
+      ...(lines.length === 0 ? ["no findings"] : lines),
+      `not simulated: ${NOT_SIMULATED.join(", ")}`,
+    ];
+  },
+};

@@ -1,0 +1,83 @@
+/**
+ * What a simulated node reports on itself. The functions of `operations/report.ts` build it, as on a
+ * real node. Only the facts of the machine are made up here. Nothing here changes the world.
+ */
+import type { nodeStatus } from "../../admin/answers.ts";
+import type { Sent } from "../../admin/shape.ts";
+import { unlessDamaged } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { metricsText } from "../../http/metrics.ts";
+import { logStatus } from "../../log/api/status.ts";
+import type { MergeConfig } from "../../log/merge/config.ts";
+import { damagedMetric, metricsOf, type NodeView, statusOf } from "../../operations/report.ts";
+import { s3Metrics, s3StatusOf } from "../../s3/admin/routes.ts";
+import { adminNodeOf } from "./admin-transport.ts";
+import type { RunningNode } from "./running-node.ts";
+
+const SIMULATED = "simulated";
+
+function rolesOf(id: NodeId, config: MergeConfig): NodeView["members"][number]["roles"] {
+  const holders = [
+    ["primary", [config.primary]],
+    ["secondary", config.secondaries],
+    ["storage", config.storages],
+    ["frontend", config.frontends],
+  ] as const;
+  return holders.flatMap(([role, ids]) => (ids.includes(id) ? [role] : []));
+}
+
+function viewOf(node: RunningNode): NodeView {
+  const { self, world, services } = node;
+  const config = services.log.config(self);
+  const isFull = world.node(self).faults.full !== false;
+  const { freeBytes, totalBytes } = world.filesOf(self).space();
+  return {
+    id: self,
+    cluster: services.paxos.log.toHex(),
+    version: SIMULATED,
+    uptimeMs: node.uptimeMs,
+    timeMs: node.timeMs(),
+    roles: rolesOf(self, config),
+    members: node.configured().map((id) => ({ ...adminNodeOf(id), roles: rolesOf(id, config) })),
+    health: node.health(),
+    log: unlessDamaged(() => logStatus(services.paxos.snapOf(self), config)) ?? null,
+    replica: node.replica,
+    isSpaceLow: isFull,
+    space: { isFull, freeBytes: isFull ? 0 : freeBytes, totalBytes, freeInodes: 0, totalInodes: 0 },
+  };
+}
+
+export const simulatedStatus = (node: RunningNode): Sent<typeof nodeStatus> => ({
+  ...statusOf(viewOf(node)),
+  pid: node.process ?? 0,
+  addresses: { log: SIMULATED, nbd: SIMULATED, etcd: null },
+  security: {
+    certificateExpires: null,
+    listen: { s3: SIMULATED },
+    oldTokens: [],
+    clientCaPorts: [],
+  },
+  descriptors: { limit: 0, clients: 0, clientsMax: 0 },
+  secret: { id: null, isAgreed: true, isWrong: false, unreadableKeys: 0 },
+  backup: null,
+  disks: [],
+  isFinalized: node.finalizer.status(),
+  run: node.run,
+  reserved: null,
+  canTakeOver: false,
+  knowsUnfinished: true,
+});
+
+export function simulatedMetrics(node: RunningNode): string {
+  const view = viewOf(node);
+  const { table, isServing } = node.s3;
+  return metricsText([
+    ...metricsOf(view),
+    damagedMetric(view.health.damage ?? []),
+    ...s3Metrics(table, { counts: new Map() }, isServing, view.health.ready),
+    ...node.monitor.metrics(node.upMs()),
+  ]);
+}
+
+export const simulatedS3Status = (node: RunningNode): ReturnType<typeof s3StatusOf> =>
+  s3StatusOf(node.s3.table, { url: SIMULATED, health: node.health(), isSecretWrong: false });
