@@ -175,6 +175,14 @@ export function futureOf<T>(promise: Promise<T>): Future<T> {
   return future;
 }
 
+/** Waits for a promise, for a port that must return a task. */
+export const taskOf = <T>(promise: Promise<T>): Task<T> => futureOf(promise)[Symbol.iterator]();
+
+/** A task that never waits. The work runs when the task does. */
+export function* atOnce<T>(work: () => T): Task<T> {
+  return yield* new Future<T>().resolve(work());
+}
+
 /** Done as soon as one of the futures is. */
 export function firstOf(futures: readonly Pick<Future<unknown>, "onDone">[]): Future<void> {
   const first = new Future<void>();

@@ -103,7 +103,7 @@ export function readAccepted(key: Uint8Array, value: Uint8Array): StoredAccepted
 }
 
 /** Accepted entries by version, those of applied versions included. */
-export function* storedAccepted(snap: Snapshot): Generator<StoredAccepted> {
+export function* storedAccepted(snap: Pick<Snapshot, "range">): Generator<StoredAccepted> {
   for (const [key, value] of snap.range(
     "accepts",
     acceptsKeys.accepted(0),
