@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { ELSEWHERE_FILE, elsewhereLine } from "../../src/engine/log/merge/files.ts";
-import { OtherZones } from "../../src/engine/node/log/other-zones.ts";
+import { ZoneFile } from "../../src/engine/node/log/zone-file.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { configOf, names, P } from "../log/merge/fixture.ts";
 
@@ -13,18 +13,19 @@ test("the storage role and the signer wait for the members of other zones, and w
   const file = join(folder.path, merge.folder, ELSEWHERE_FILE);
   mkdirSync(join(folder.path, merge.folder));
   const log = { elsewhere: [], connect: () => ({ send() {} }), status: () => null };
-  const zones = new OtherZones({ dir: folder.path, merge } as never, log as never);
+  const zones = new ZoneFile({ dir: folder.path, merge } as never, log as never);
   const places = members.map((id, at) => ({
     id,
     zone: "xxy"[at]!,
     configured: "",
     capacityBytes: 0,
   }));
-  zones.look(places, members);
+  const map = { members: members.map((id) => ({ id })) };
+  zones.look({ ...map, places } as never);
   await zones.record();
   expect(log.elsewhere).toEqual(names("s2"));
   expect(readFileSync(file, "utf8")).toBe(elsewhereLine(names("s2")));
-  zones.look([], members);
+  zones.look(map as never);
   await zones.record();
   expect([log.elsewhere, existsSync(file)]).toEqual([[], false]);
 });

@@ -150,7 +150,7 @@ describe("commands", () => {
     session.say("damage x b; mirror c rot 0");
     const said = session.say("scrub; log promote b; status").join("\n");
     for (const part of [
-      "a: 0 entries, no damage",
+      "a: intact, 0 entries",
       "1 damaged, 1 repaired",
       "4096 repaired",
       "log: primary b, epoch 2",

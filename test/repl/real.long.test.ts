@@ -78,7 +78,7 @@ test("a secondary takes over from a lost primary, and no real key signs", async 
 test("the heads that the real key signed verify, in a node's log and in the register", () => {
   const session = open();
   session.must("start a b; run 3s");
-  expect(session.must("log scrub a")).toContain("no damage");
+  expect(session.must("log scrub a")).toContain("a: intact");
   session.must("node replace c; run 3s; merge promote c quorum=1; run 1s; follow; merge dist");
   expect(session.must("merge status")).toContain("c: serves 1");
 });

@@ -66,7 +66,7 @@ import { identityOf } from "./link/member-links.ts";
 import { latchAfterSyncFailure } from "./log/latch.ts";
 import { LogHost } from "./log/log-host.ts";
 import { answerLog, type LogPort } from "./log/log-routes.ts";
-import { TermWatch } from "./log/term-watch.ts";
+import { TermDriver } from "./log/term-driver.ts";
 import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
 import { bindable } from "./os/own-name.ts";
@@ -152,7 +152,7 @@ class NodeDaemon implements Daemon, AdminParts {
   reservations: Reservations | null = null;
   log: LogHost | null = null;
   private logPort: LogPort | null = null;
-  terms: TermWatch | null = null;
+  terms: TermDriver | null = null;
   decided: DecidedMembers | null = null;
   sampler: Sampler | null = null;
   private diskWatch: DiskWatch | null = null;
@@ -297,7 +297,7 @@ class NodeDaemon implements Daemon, AdminParts {
     });
     this.decided = decided;
     this.closers.push(() => decided.close());
-    core.care.start();
+    core.care.start("periodic");
     this.watchTerms(disk, core, replica);
     const running = { pid: process.pid, boot: this.boot, ports: this.ports };
     await announce(node.dir, running, {
@@ -543,14 +543,12 @@ class NodeDaemon implements Daemon, AdminParts {
   }
 
   private watchTerms(disk: Disk, log: LogHost, replica: Replica): void {
-    const terms = new TermWatch({
+    const terms = new TermDriver({
       config: this.config,
       disk,
       log,
       events: this.events,
-      isWhole: () => !replica.sync().synchronizing,
-      hasQuorum: () => replica.hasQuorum(),
-      isDown: (id) => replica.isStillSilent(id),
+      replica,
       halt: (error) => this.halt(error),
     });
     this.terms = terms;

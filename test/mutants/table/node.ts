@@ -14,7 +14,7 @@ const NAMES = [
   "volume.read-skips-window",
 ];
 
-export const nodeMutants: readonly Mutant[] = [
+const repeated: readonly Mutant[] = [
   mergeMutants,
   paxosMutants,
   syncMutants,
@@ -24,3 +24,31 @@ export const nodeMutants: readonly Mutant[] = [
   .flat()
   .filter(({ name }) => NAMES.includes(name))
   .map(({ name, edits }) => ({ name: `node.${name}`, area: "node", edits }));
+
+/** Of the log that runs by itself. */
+const automatic: readonly Mutant[] = [
+  {
+    name: "node.log.answer-ends-no-silence",
+    area: "node",
+    edits: [
+      [
+        "operations/log/member-probe",
+        "isInFlight: false, unansweredMs: null })",
+        "isInFlight: false })",
+      ],
+    ],
+  },
+  {
+    name: "node.log.new-term-not-followed",
+    area: "node",
+    edits: [
+      [
+        "operations/log/term-watch",
+        "if (term !== null) return",
+        "if (term?.primary === config.self) return",
+      ],
+    ],
+  },
+];
+
+export const nodeMutants: readonly Mutant[] = [...repeated, ...automatic];

@@ -5,7 +5,7 @@ export const zoneMutants: readonly Mutant[] = [
   {
     name: "zones.log-sees-none",
     test: ["node/other-zones.test.ts", "wait for the members of other zones"],
-    edits: [["node/log/other-zones", "hasZones(places)", "false"]],
+    edits: [["operations/log/other-zones", "hasZones(places)", "false"]],
   },
   {
     name: "zones.slow-zone-dropped",

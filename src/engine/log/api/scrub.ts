@@ -5,6 +5,7 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
+import type { Future } from "../../host/task.ts";
 
 /** Results are kept for this many scrubs, and no more may wait. */
 const TICKET_COUNT_MAX = 64;
@@ -25,7 +26,7 @@ export type ScrubResult = {
   readonly repair: string | null;
 };
 
-export type Scrubs = { scrub(mode: ScrubMode): Promise<ScrubResult> };
+export type Scrubs = { scrub(mode: ScrubMode): Future<ScrubResult> };
 
 export class ScrubRoute {
   /** Null until the scrub has ended. Oldest first. */
@@ -48,7 +49,8 @@ export class ScrubRoute {
     }
     const ticket = `${this.boot}-${++this.lastTicket}`;
     this.results.set(ticket, null);
-    void scrubs.scrub(mode).then((result) => this.results.set(ticket, result));
+    const scrub = scrubs.scrub(mode);
+    scrub.onDone(() => this.results.set(ticket, scrub.result()));
     return ticket;
   }
 

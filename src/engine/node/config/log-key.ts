@@ -1,10 +1,12 @@
 /**
  * The log's signing key in a node's directory. The primary needs it, and a secondary may have it.
  */
+
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import type { LogKey } from "../../operations/log/term-watch.ts";
 import { keyPairOf, publicKeyText } from "../../wire/identity.ts";
 import { LOG_KEY_FILE, type NodeConfig, readLogSeed } from "./config.ts";
 import { createSeedFile } from "./identity-file.ts";
@@ -14,12 +16,11 @@ type Holder = Pick<NodeConfig, "dir" | "merge">;
 export const hasLogKey = ({ dir }: Pick<Holder, "dir">): boolean =>
   existsSync(join(dir, LOG_KEY_FILE));
 
-/** Throws NOT_FOUND if the node lacks the key, and what a start would throw if its file is unusable. */
-export function mustHoldLogKey({ dir, merge }: Holder): void {
-  if (!hasLogKey({ dir }))
-    throw new EngineError("NOT_FOUND", `${merge.self} has no ${LOG_KEY_FILE}, which signs the log`);
-  readLogSeed(dir, merge.logPublicKey);
-}
+export const logKeyOf = (holder: Holder): LogKey => ({
+  isHeld: () => hasLogKey(holder),
+  check: () => void readLogSeed(holder.dir, holder.merge.logPublicKey),
+  give: (seed) => void giveLogKey(holder, seed),
+});
 
 /** Stores the key unless the node has one. Returns whether it did. Throws BAD_OPTION for another log's. */
 export function giveLogKey({ dir, merge }: Holder, seed: Uint8Array): boolean {

@@ -15,7 +15,7 @@ import type { RequestOf } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { LogHost } from "../log/log-host.ts";
-import { OtherZones } from "../log/other-zones.ts";
+import { ZoneFile } from "../log/zone-file.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Volumes } from "../volume/volumes.ts";
@@ -41,14 +41,14 @@ export type ZoneParts = {
 
 export class Zones {
   private readonly parts: ZoneParts;
-  private readonly others: OtherZones;
+  private readonly others: ZoneFile;
   private readonly chores: Chores;
   private passedOn: ClusterMap | null = null;
   private misweightedSinceMs: number | null = null;
 
   constructor(parts: ZoneParts) {
     this.parts = parts;
-    this.others = new OtherZones(parts.node, parts.log);
+    this.others = new ZoneFile(parts.node, parts.log);
     this.chores = new Chores(parts.events);
     this.passOn();
     this.chores.repeat(LOOK_MS, "zones not followed", async () => this.passOn());
@@ -79,10 +79,7 @@ export class Zones {
     const places = placesOf(map);
     if (map !== this.passedOn) this.parts.volumes.setLayout({ places, leaving: leavingOf(map) });
     this.passedOn = map;
-    this.others.look(
-      places,
-      allMembers(map).map(({ id }) => id),
-    );
+    this.others.look(map);
   }
 
   private async tellOwn(): Promise<void> {

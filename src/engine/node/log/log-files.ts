@@ -4,11 +4,12 @@
  * other about damage.
  */
 
-import { existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { ORDER_FILE } from "../../log/merge/promotion/follow.ts";
 import type { IntactRows } from "../../log/merge/repair/salvage.ts";
+import { REBUILD_FILE, SET_ASIDE } from "../../operations/log/rebuild.ts";
 import { auditDataFile, auditInSteps, isDamage } from "../../store/lmdb/audit.ts";
 import { fileBytesOf } from "../../store/lmdb/file.ts";
 import { intactRows } from "../../store/lmdb/salvage.ts";
@@ -18,10 +19,6 @@ import type { NodeConfig } from "../config/config.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import type { Disk } from "../store/disk.ts";
 
-/** The previous `log/`, kept until the next rebuild. */
-export const SET_ASIDE = "log.damaged";
-/** While it exists, `log/` is incomplete and nothing may use it. */
-const REBUILD_FILE = "log.rebuild";
 /** A merge step has failed to read a row. */
 const SUSPECT_FILE = "log.suspect";
 
@@ -67,10 +64,6 @@ export const isRebuilding = (dir: string): boolean => existsSync(join(dir, REBUI
 export const logFileId = (dir: string): number | undefined =>
   statSync(dataFile(dir), { throwIfNoEntry: false })?.ino;
 
-/**
- * Opens an empty log in place of the old one. After a crash at any point it may be called again:
- * only the first `log/` is kept.
- */
 export async function beginRebuild({ dir, merge }: NodeConfig, disk: Disk): Promise<void> {
   const [log, aside] = [join(dir, "log"), join(dir, SET_ASIDE)];
   await disk.closeLog();
@@ -84,7 +77,6 @@ export async function beginRebuild({ dir, merge }: NodeConfig, disk: Disk): Prom
   disk.openLog({ create: true });
 }
 
-/** The rows that are intact in the log that was set aside, from this key on. */
 export function* setAsideRows(dir: string, from?: Uint8Array): IntactRows {
   const file = join(dir, SET_ASIDE, "data.mdb");
   if (!existsSync(file)) return;
@@ -113,10 +105,10 @@ export function markSuspect(dir: string, detail: string): void {
 }
 
 /** What a step has reported since the last call, or null. */
-export async function takeSuspect(dir: string): Promise<string | null> {
+export function takeSuspect(dir: string): string | null {
   const path = join(dir, SUSPECT_FILE);
   if (!existsSync(path)) return null;
   const detail = readFileSync(path, "utf8");
-  await rm(path, { force: true });
+  rmSync(path, { force: true });
   return detail === "" ? "a merge step could not read a row" : detail;
 }

@@ -9,31 +9,32 @@ import { assembleDaemon, type DaemonAnswer, type DaemonRequest } from "../../ass
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
+import { promised, type Task, taskOf } from "../../host/task.ts";
 import { type LogStatus, logStatus } from "../../log/api/status.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
-import { PIECE } from "../../log/merge/copy/pieces.ts";
 import { isUnreadable } from "../../log/merge/repair/findings.ts";
+import { type CarePorts, LogCare } from "../../operations/log/care.ts";
+import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import { isDamage } from "../../store/lmdb/audit.ts";
 import { refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { DamageRegistry } from "../damage.ts";
-import { CORE_TURN_MS, type Driver, openDriver } from "../driver.ts";
+import { CORE_TURN_MS, type Driver, describeFailure, openDriver } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { Marks } from "../events/marks.ts";
 import { MemberLinks } from "../link/member-links.ts";
 import { type Lock, lockFile } from "../os/lock.ts";
 import { random } from "../os/random.ts";
 import type { Disk } from "../store/disk.ts";
+import { REAL_CLOCK } from "../task-ports.ts";
+import { logFilesOf, withRepairRun } from "./care-ports.ts";
 import { type MergeChild, startMergeChild } from "./child.ts";
-import { LogCare, type LogService } from "./log-care.ts";
 import { isRebuilding, openLog } from "./log-files.ts";
 
 /** A step that was started by hand gets this long to end before a repair gives up for now. */
 const STEP_WAIT_MS = 30_000;
 /** Entries wait at most this long for a node that takes a new role. */
 const HOLD_MS = 5_000;
-/** The core has worked around an unreadable row. */
-const DAMAGE_MARKS = new Set(["copy.index-anew", "copy.mended", "storage.unreadable"]);
 
 export type LogHostOptions = {
   readonly node: NodeConfig;
@@ -47,7 +48,7 @@ export type LogHostOptions = {
   halt(error: EngineError): void;
 };
 
-export class LogHost implements LogService {
+export class LogHost {
   readonly care: LogCare;
   readonly connect: MemberLinks["connect"];
   /** The members that answer in other zones. */
@@ -59,6 +60,8 @@ export class LogHost implements LogService {
   private loop: MergeChild | null = null;
   /** Resolves when the previous loop has ended. */
   private loopEnded: Promise<void> = Promise.resolve();
+  /** Resolves when the latest round of the care has ended. */
+  private roundEnded: Promise<void> = Promise.resolve();
   private roleTaken: Promise<void> | null = null;
   /** The roles that the loop was started with. */
   private loopRoles = "";
@@ -68,12 +71,11 @@ export class LogHost implements LogService {
 
   /** Throws if `log/` cannot be opened, for any reason but damage. */
   constructor(options: LogHostOptions) {
-    const { node, disk, damage, events, marks, halt } = options;
+    const { node, disk, marks } = options;
     this.options = options;
     this.links = new MemberLinks(node, marks.linkLost);
     this.connect = this.links.connect;
-    const { signal } = this.stop;
-    this.care = new LogCare({ node, disk, damage, events, halt, signal, service: this });
+    this.care = new LogCare(this.carePorts());
     try {
       if (isRebuilding(node.dir))
         throw new EngineError("STORE_CORRUPT", "its rebuild is unfinished");
@@ -81,6 +83,7 @@ export class LogHost implements LogService {
       this.resume();
     } catch (error) {
       if (!isDamage(error)) throw error;
+      void disk.closeLog();
       this.care.closedBy(error.message);
     }
   }
@@ -114,15 +117,13 @@ export class LogHost implements LogService {
   }
 
   private async answer(from: NodeId, body: DaemonRequest): Promise<DaemonAnswer> {
-    const { self } = this.options.node.merge;
     const { core, care } = this;
     if (body.kind === "storage.ready") this.loop?.ready(from);
-    if (care.copyDamage !== null && from !== self && this.vouchesFor(body))
-      return refused("STORE_CORRUPT", `its log is damaged: ${care.copyDamage}`);
+    const refusal = care.refusalOf(from, body);
+    if (refusal !== null) return refusal;
     if (core === null) return refused("NOT_READY", this.whyStopped(), { retry: true });
     const answer = await core.request(from, body);
-    if (answer.kind === "refused" && answer.code === "STORE_CORRUPT") care.found(answer.text);
-    if (answer.kind === "storage.entries" && answer.absent.length > 0) care.suspect();
+    care.answered(answer);
     return answer;
   }
 
@@ -183,7 +184,14 @@ export class LogHost implements LogService {
     return this.endLoop();
   }
 
-  async suspend(): Promise<void> {
+  /** Runs the work while nothing else writes `log/`. The core and the loop stay stopped until `resume`. */
+  async exclusively<T>(work: Task<T>): Promise<T> {
+    await this.suspend();
+    await using _ = await this.lockSteps();
+    return await promised(work);
+  }
+
+  private async suspend(): Promise<void> {
     this.isStopped = true;
     await this.endLoop();
     const { core } = this;
@@ -191,6 +199,7 @@ export class LogHost implements LogService {
     await core?.close();
   }
 
+  /** Starts whichever of the core and the merge loop is not running. */
   resume(): void {
     if (this.stop.signal.aborted) return;
     this.isStopped = false;
@@ -199,18 +208,14 @@ export class LogHost implements LogService {
     if (this.isLoopWanted) this.startLoop();
   }
 
-  async lockSteps(): Promise<AsyncDisposable> {
+  /** Keeps away merge steps that were started by hand. */
+  private async lockSteps(): Promise<AsyncDisposable> {
     const { dir, merge } = this.options.node;
     const locks: Lock[] = [];
     const release = async (): Promise<void> => {
       for (const lock of locks) await lock.release();
     };
-    const names = [
-      ...merge.storages.map((name) => `fetch.${name}`),
-      "queue",
-      ...merge.secondaries.map((name) => `backup.${name}`),
-      "dist",
-    ];
+    const names = roundOf(merge).flat().map(stepKey);
     const wait = { wait: true, waitMs: STEP_WAIT_MS, signal: this.stop.signal };
     try {
       for (const name of merge.self === merge.primary ? names : [])
@@ -229,7 +234,8 @@ export class LogHost implements LogService {
 
   async close(): Promise<void> {
     this.stop.abort();
-    await this.care.ended;
+    this.care.stop();
+    await this.roundEnded;
     this.links.close();
     await this.suspend();
   }
@@ -246,12 +252,25 @@ export class LogHost implements LogService {
     return this.loopEnded;
   }
 
-  /** Whether the answer would let another node rely on this copy. */
-  private vouchesFor(body: DaemonRequest): boolean {
-    const { self, secondaries } = this.options.node.merge;
-    if (body.kind === "copy.read") return body.what === PIECE.summary;
-    const isBackup = ["copy.where", "backup.verify", "backup.head"].includes(body.kind);
-    return isBackup && secondaries.includes(self);
+  private carePorts(): CarePorts {
+    const { node, disk, damage, events, halt } = this.options;
+    const { signal } = this.stop;
+    const run = { node, disk, signal, halt, isHurried: () => this.care.isHurried };
+    return {
+      ...REAL_CLOCK,
+      config: () => node.merge,
+      files: logFilesOf(node, disk),
+      damage,
+      events,
+      exclusively: (work) => taskOf(this.exclusively(work)),
+      resume: () => this.resume(),
+      startRound: (round) => {
+        this.roundEnded = promised(withRepairRun(run, round)).catch((error: unknown) => {
+          const { code, detail } = describeFailure(error);
+          if (!signal.aborted) halt(new EngineError(code, detail));
+        });
+      },
+    };
   }
 
   private whyStopped(): string {
@@ -285,7 +304,7 @@ export class LogHost implements LogService {
       turnMs: CORE_TURN_MS,
       mark: (name, text) => {
         marks.mark(name);
-        if (DAMAGE_MARKS.has(name)) this.care.suspect();
+        this.care.marked(name);
         // The primary sends them at once, and a repair would only interrupt that.
         if (name === "copy.entries-again")
           events.warn("missing or damaged log entries are copied again", { detail: text ?? "" });

@@ -2,12 +2,11 @@
  * A sleep that an abort signal cuts short, for use between the rounds of a loop. It never rejects:
  * the loop checks the signal itself.
  */
-import { setTimeout as sleep } from "node:timers/promises";
-import type { Host } from "../../host/host.ts";
+import { setTimeout } from "node:timers/promises";
 
 export const pause = (forMs: number, signal: AbortSignal): Promise<void> =>
   forMs > 0 && !signal.aborted
-    ? sleep(forMs, undefined, { signal }).catch(() => {})
+    ? setTimeout(forMs, undefined, { signal }).catch(() => {})
     : Promise.resolve();
 
 /** Starts a deadline. The result gives the time that is left, and at least 1 ms, for use as a timeout. */
@@ -15,12 +14,3 @@ export function countdown(withinMs: number): () => number {
   const untilMs = performance.now() + withinMs;
   return () => Math.max(1, Math.ceil(untilMs - performance.now()));
 }
-
-/** The clock and the timers of this process, for code that the simulator runs too. */
-export const REAL_CLOCK: Pick<Host, "upMs" | "timer"> = {
-  upMs: () => performance.now(),
-  timer(ms, _name, work) {
-    const timer = setTimeout(work, ms);
-    return () => clearTimeout(timer);
-  },
-};

@@ -16,7 +16,7 @@ import { pause } from "../os/pause.ts";
 import type { Disk } from "./disk.ts";
 
 const MARK_FILE = "recheck";
-/** The log is scrubbed at every start, and repaired (`merge/log-care.ts`). */
+/** The log is scrubbed at every start, and repaired (`operations/log/care.ts`). */
 const DATABASES: readonly Db[] = ["replicated", "local", "accepts", "small"];
 /** Limits for one turn of the event loop, so that `/health` is still answered. */
 const PAGE: PageLimits = { count: 4_096, bytes: 16 * 1_024 * 1_024 };

@@ -16,7 +16,7 @@ import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { SimFiles } from "./files.ts";
 
 /** Each service numbers its requests and writes in a range of its own, far above the inner core's. */
-const FIRST_IDS = { volume: 2 ** 30, table: 2 ** 31, repair: 2 ** 32, log: 2 ** 34, join: 2 ** 35 };
+const FIRST_IDS = { volume: 2 ** 30, table: 2 ** 31, repair: 2 ** 32, join: 2 ** 35 };
 const ID_COUNT = 2 ** 30;
 const PAUSED_POLL_MS = 50;
 

@@ -1,57 +1,146 @@
 /**
- * What the log of whole simulated nodes does by itself once it is turned on
- * (docs/design/simulator.md). Each node then runs one more process, which has the log's chores.
+ * What the log of whole simulated nodes does by itself (docs/design/simulator.md). While it is on, every
+ * daemon runs the chores of a real one. While it is off, a node only finishes what a command has begun.
  */
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { PaxosCluster } from "../paxos/world.ts";
-import { DAEMON } from "../world/process.ts";
-import { CHORES, LogChores } from "./chores.ts";
+import { seedOf } from "../../log/api/promote.ts";
+import { rows } from "../../log/merge/records.ts";
+import { lacksWholeLog } from "../../log/merge/repair/scrub.ts";
+import { refused } from "../../wire/messages.ts";
+import type { Operations } from "../operations/operations.ts";
+import type { RunningNode } from "../operations/running-node.ts";
+import { DAEMON, LOG } from "../world/process.ts";
+import { isRebuilding } from "./log-files.ts";
+import { REPAIR } from "./repair.ts";
+import { type Chores, RunningLog } from "./running-log.ts";
 import type { MergeCluster, MergeProcess } from "./world.ts";
+
+/** About as long as a real daemon takes to start the process of its merge loop. */
+const START_MS = 200;
+/** Longer than a promotion and the wait for the other nodes take. */
+const PROMOTION_MS = 60_000;
 
 export class LogAutomation {
   isOn = false;
+  /** Primaries on a new disk. They fetch their log even while this is off. */
+  readonly replacedPrimaries = new Set<NodeId>();
+  private readonly operations: Operations;
   private readonly cluster: MergeCluster;
-  private readonly paxos: PaxosCluster;
+  /** Of the daemon that each node runs, or ran when it was last asked for. */
+  private readonly logs = new Map<NodeId, RunningLog>();
+  /** A promotion that a command has asked for. The nodes that ran then follow it even while this is off. */
+  private promotion = { epoch: 0, untilMs: 0, daemons: [] as readonly RunningNode[] };
 
-  constructor(cluster: MergeCluster, paxos: PaxosCluster) {
+  constructor(operations: Operations) {
+    const cluster = operations.services.log;
+    this.operations = operations;
     this.cluster = cluster;
-    this.paxos = paxos;
-    cluster.onRequest = (id, from, body) => {
-      if (body.kind === "storage.ready") this.choresOf(id)?.hint(from);
-    };
-    cluster.world.onEnd.push((process) => {
-      const tellLoop = cluster.loopSteps.get(process.id);
-      if (tellLoop === undefined) return;
-      cluster.loopSteps.delete(process.id);
-      // A world would otherwise keep, and copy into each checkpoint, every run of an idle loop.
-      cluster.world.processes.delete(process.id);
-      tellLoop();
+    operations.transport.serve({
+      "POST /log/promote": (node, { body: { epoch, backupquorum, key } }) => {
+        this.followPromotionFrom(epoch);
+        return this.logOf(node).terms.promote({ epoch, backupquorum, key: seedOf(key) });
+      },
+      "POST /log/scrub": (node, { body }) => {
+        const { scrubs, care } = this.logOf(node);
+        return { ticket: scrubs.start(care, body.mode) };
+      },
+      "GET /log/scrub": (node, { query }) =>
+        this.logOf(node).scrubs.result(query.get("ticket") ?? ""),
     });
+    cluster.daemonHooks = {
+      refusalOf: (id, from, body) => {
+        const log = this.startedAt(id);
+        if (body.kind === "storage.ready") log?.hint(from);
+        const refusal = log?.care.refusalOf(from, body) ?? null;
+        if (refusal !== null || log?.care.isClosed !== true) return refusal;
+        return refused("NOT_READY", `${id} is repairing its log`, { retry: true });
+      },
+      observe: (id, effect) => {
+        const care = this.isOn ? this.startedAt(id)?.care : undefined;
+        if (effect.kind === "mark") care?.marked(effect.name);
+        if (effect.kind === "answer" && "kind" in effect.body) care?.answered(effect.body);
+      },
+    };
+    cluster.world.onStart.push(({ name, node }) => name === DAEMON && this.wake(node, START_MS));
+    cluster.world.onEnd.push((process) => this.ended(process));
   }
 
-  /** Whether a checkpoint can hold the state of the chores now. */
+  /** Whether no repair runs, so that a checkpoint can be taken. */
   get isAtRest(): boolean {
-    return this.cluster.nodeIds.every((id) => this.choresOf(id)?.isAtRest ?? true);
+    const { world, nodeIds } = this.cluster;
+    return nodeIds.every((id) => world.running(id, REPAIR) === null);
   }
 
-  /** A step that runs when the chores are turned off still finishes. */
+  /** A step that runs when this is turned off still finishes. */
   turn(isOn: boolean): void {
-    if (isOn === this.isOn) return;
     this.isOn = isOn;
-    const { world, nodeIds } = this.cluster;
-    for (const id of nodeIds) {
-      const make = (): MergeProcess["core"] =>
-        new LogChores(this.cluster, this.paxos, id) as unknown as MergeProcess["core"];
-      if (isOn) world.setService(id, CHORES, make);
-      else world.node(id).services.delete(CHORES);
-      if (world.running(id, DAEMON) === null) continue;
-      if (isOn) world.startProcess(id, CHORES, make());
-      else if (this.choresOf(id) !== null) world.killByName(id, CHORES);
+    for (const id of this.cluster.nodeIds) {
+      this.wake(id);
+      if (!isOn) this.startedAt(id)?.adjust();
     }
   }
 
-  private choresOf(id: NodeId): LogChores | null {
-    const core: unknown = this.cluster.world.running(id, CHORES)?.core;
-    return core instanceof LogChores ? core : null;
+  logOf(node: RunningNode): RunningLog {
+    const admin = this.operations.transport.portsOf(node);
+    const log = this.startedAt(node.self) ?? new RunningLog(node, admin, () => this.choresOf(node));
+    this.logs.set(node.self, log);
+    return log;
+  }
+
+  /** Null if the node is down, or its log has done nothing by itself since it started. */
+  startedAt(id: NodeId): RunningLog | null {
+    const log = this.logs.get(id);
+    return log?.node.isAlive === true ? log : null;
+  }
+
+  private wake(id: NodeId, afterMs = 0): void {
+    const node = this.operations.nodeAt(id);
+    if (node === null) return;
+    const hasWork = this.choresOf(node) !== "none" || isRebuilding(node.world.diskOf(id));
+    if (hasWork) this.logOf(node).wake(afterMs);
+  }
+
+  private followPromotionFrom(epoch: number): void {
+    const { nodeIds, world } = this.cluster;
+    const daemons = nodeIds.flatMap((id) => this.operations.nodeAt(id) ?? []);
+    this.promotion = { epoch, untilMs: world.nowMs + PROMOTION_MS, daemons };
+    for (const id of nodeIds) this.wake(id);
+  }
+
+  private choresOf(node: RunningNode): Chores {
+    if (this.isOn) return "all";
+    const { self, world } = node;
+    const { epoch, untilMs, daemons } = this.promotion;
+    const isAsked = world.nowMs < untilMs && daemons.includes(node);
+    if (isAsked && this.cluster.epochOf(self) <= epoch) return "terms";
+    if (this.replacedPrimaries.has(self) && this.hasFetchedLog(node))
+      this.replacedPrimaries.delete(self);
+    return this.replacedPrimaries.has(self) ? "terms" : "none";
+  }
+
+  private hasFetchedLog({ self, services: { paxos } }: RunningNode): boolean {
+    const [snap, config] = [paxos.snapOf(self), this.cluster.config(self)];
+    const isKnown = !paxos.isCopying(self) && rows.register(snap, config.log) !== null;
+    return isKnown && !lacksWholeLog(snap, config);
+  }
+
+  private ended({ id, node, name, end }: MergeProcess): void {
+    const { ownSteps, stoppedLogs, world } = this.cluster;
+    const tellNode = ownSteps.get(id);
+    if (tellNode !== undefined) {
+      ownSteps.delete(id);
+      // A world would otherwise keep, and copy into each checkpoint, every run of an idle loop.
+      world.processes.delete(id);
+      tellNode();
+    }
+    if (name === DAEMON) stoppedLogs.delete(node);
+    // On a real node, the log's core and its repairs are parts of the daemon.
+    const log = this.startedAt(node);
+    if (name === REPAIR && end?.kind !== "done")
+      log?.fail(new EngineError("FAILED", "the repair of its log was stopped"));
+    if (name !== LOG || !this.isOn || end?.kind !== "halted") return;
+    if (end.code === "STORE_CORRUPT") log?.care.found(end.detail);
+    else if (end.code !== "BROKEN_INVARIANT") log?.fail(new EngineError(end.code, end.detail));
   }
 }

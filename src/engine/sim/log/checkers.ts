@@ -70,6 +70,7 @@ export class MergeCheckers {
   constructor(cluster: MergeCluster) {
     this.cluster = cluster;
     cluster.onFollow = (id, before, epoch) => this.followed(id, before, epoch);
+    cluster.onRebuild = (id) => this.diskReplaced(id);
     this.log = cluster.config(cluster.shape.primary).log;
   }
 

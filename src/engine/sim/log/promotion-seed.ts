@@ -38,21 +38,25 @@ export function runPromotionSeed(seed: number, how: SeedOptions = {}): SeedRepor
   return runSeed(world, how, { ...plan, begin: () => promotionPart(run, dice) });
 }
 
+type Fault = (typeof FAULTS)[number];
+
+export const drawFaults = (dice: Prng): Fault[] => FAULTS.filter(() => nextChance(dice, 0.5));
+
 export function promotionPart(run: MergeRun, dice: Prng): SeedPart {
   const { cluster } = run;
-  const allowed = FAULTS.filter(() => nextChance(dice, 0.5));
+  const allowed = drawFaults(dice);
   // It learns of no promotion until the end, and so misses several terms.
   const sleeper =
     cluster.nodeIds.length > 2 && nextChance(dice, 0.3) ? nextOf(dice, cluster.nodeIds) : null;
   const act = (): void => {
     const roll = nextBelow(dice, 100);
     const id = nextOf(dice, cluster.nodeIds);
-    if (roll < 15) add(run, dice);
+    if (roll < 15) addSome(run, dice);
     else if (roll < 72) step(cluster, dice);
     else if (roll < 73) promote(cluster, dice, nextChance(dice, 0.3) ? 2 : 1);
     else if (roll < 86) void (id !== sleeper && isUp(cluster, id) && cluster.follow(id));
     else if (roll < 96) revive(cluster, dice);
-    else if (allowed.length > 0) fault(cluster, dice, nextOf(dice, allowed));
+    else if (allowed.length > 0) makeFault(cluster, dice, nextOf(dice, allowed));
   };
   return { act, recover: () => run.heal() };
 }
@@ -78,7 +82,7 @@ export function drawShape(dice: Prng): MergeShape {
 
 const isUp = ({ world }: MergeCluster, id: NodeId): boolean => world.running(id, DAEMON) !== null;
 
-function add(run: MergeRun, dice: Prng): void {
+export function addSome(run: MergeRun, dice: Prng): void {
   const entries = Array.from({ length: 1 + nextBelow(dice, 8) }, () =>
     utf8(`entry ${nextBelow(dice, ENTRY_COUNT)}`),
   );
@@ -96,7 +100,7 @@ function step(cluster: MergeCluster, dice: Prng): void {
   if (cluster.world.running(id, stepKey(name)) === null) cluster.startStep(name, id);
 }
 
-function promote(cluster: MergeCluster, dice: Prng, count: number): void {
+export function promote(cluster: MergeCluster, dice: Prng, count: number): void {
   // The old primary goes on signing while the request is on its way.
   if (nextChance(dice, 0.3))
     cluster.world.network.hold({ kind: "register.promote", from: "*", to: "*" });
@@ -109,7 +113,7 @@ function promote(cluster: MergeCluster, dice: Prng, count: number): void {
   }
 }
 
-function revive(cluster: MergeCluster, dice: Prng): void {
+export function revive(cluster: MergeCluster, dice: Prng): void {
   const { world } = cluster;
   const id = nextOf(dice, cluster.nodeIds);
   const { registerNode } = cluster;
@@ -124,7 +128,7 @@ function revive(cluster: MergeCluster, dice: Prng): void {
   else endOneFault(world, id);
 }
 
-function fault(cluster: MergeCluster, dice: Prng, kind: (typeof FAULTS)[number]): void {
+export function makeFault(cluster: MergeCluster, dice: Prng, kind: Fault): void {
   const { world, nodeIds, shape } = cluster;
   const id = nextOf(dice, nodeIds);
   const steps = cluster.steps();

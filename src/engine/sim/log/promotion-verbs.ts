@@ -33,11 +33,11 @@ export const promotionVerbs: readonly Verb<MergeScene>[] = [
         if (!isUp(id)) return [`${id} is down`];
         const followed = story.follow(id);
         if (followed === null) return [`${id}: stays at epoch ${story.config(id).epoch}`];
-        const { term, keptCount, droppedCount } = followed;
+        const { term, following } = followed;
         const role = term.primary === id ? "is the primary" : `follows ${term.primary}`;
-        return [
-          `${id}: ${role} in epoch ${term.epoch}, keeps ${keptCount} entries, drops ${droppedCount}`,
-        ];
+        const entries =
+          following && `, keeps ${following.keptCount} entries, drops ${following.droppedCount}`;
+        return [`${id}: ${role} in epoch ${term.epoch}${entries ?? ""}`];
       });
     },
   },

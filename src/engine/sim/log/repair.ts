@@ -18,17 +18,20 @@ import type { MergeCluster, MergeProcess } from "./world.ts";
 /** Far longer than a repair takes, even if every other member is silent. */
 const LIMIT_MS = 600_000;
 
+export const REPAIR = "repair";
+
 export type RepairWork<T> = (run: RepairRun, exclusively: Exclusively) => Task<T>;
 
 class RepairHost<T> extends SimHost {
-  override readonly name = "repair";
+  override readonly name = REPAIR;
   result: Future<T> | null = null;
   /** The work waits until the node's other processes are stopped. Only the world can stop them. */
   others: "running" | "unwanted" | "stopped" = "running";
   private readonly cluster: MergeCluster;
   private readonly work: RepairWork<T>;
+  private readonly isHurried: () => boolean;
 
-  constructor(cluster: MergeCluster, self: NodeId, work: RepairWork<T>) {
+  constructor(cluster: MergeCluster, self: NodeId, work: RepairWork<T>, isHurried: () => boolean) {
     const { world, nodeIds } = cluster;
     super("repair", {
       self,
@@ -41,6 +44,7 @@ class RepairHost<T> extends SimHost {
     });
     this.cluster = cluster;
     this.work = work;
+    this.isHurried = isHurried;
   }
 
   protected override start(): void {
@@ -48,7 +52,7 @@ class RepairHost<T> extends SimHost {
       config: () => this.cluster.config(this.self),
       read: (work) => work(this.keyedSnapshot()),
       write: (batch) => this.write(batch),
-      isHurried: () => true,
+      isHurried: this.isHurried,
     });
     this.result = spawn(this.work(run, (work) => this.exclusively(work)));
     this.result.onDone(() => this.emit({ kind: "done", body: { kind: "storage.noted" } }));
@@ -79,14 +83,25 @@ class RepairHost<T> extends SimHost {
   }
 }
 
+/** Starts the work as a process of the node, which ends with it. */
+export function startRepair<T>(
+  cluster: MergeCluster,
+  id: NodeId,
+  work: RepairWork<T>,
+  isHurried: () => boolean,
+): { readonly host: RepairHost<T>; readonly process: MergeProcess } {
+  const host = new RepairHost(cluster, id, work, isHurried);
+  const core = host as unknown as MergeProcess["core"];
+  return { host, process: cluster.world.startProcess(id, REPAIR, core) };
+}
+
 /**
  * Runs the world until the work has ended, and returns its result. Throws what the work throws, or
  * UNAVAILABLE if the node fails first.
  */
 export function runRepair<T>(cluster: MergeCluster, id: NodeId, work: RepairWork<T>): T {
   const { world } = cluster;
-  const host = new RepairHost(cluster, id, work);
-  const process = world.startProcess(id, host.name, host as unknown as MergeProcess["core"]);
+  const { host, process } = startRepair(cluster, id, work, () => true);
   for (const endMs = world.nowMs + LIMIT_MS; process.end === null; world.step()) {
     if (host.others === "unwanted") {
       for (const each of [...world.live()])

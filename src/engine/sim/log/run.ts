@@ -66,16 +66,22 @@ export class MergeRun {
     world.startNode(id);
   }
 
-  /** Ends every fault, restarts every node, and runs rounds until nothing is outstanding. Returns what still is. */
-  heal(): string | null {
+  /** Heals the links and then each node, for which it calls `healed`. It starts no node. */
+  endFaults(healed: (id: NodeId) => void = () => {}): void {
     const { world, nodeIds } = this.cluster;
     healLinks(world);
     for (const frame of world.network.release({ kind: "*", from: "*", to: "*" }))
       world.courier.launch(frame, 0);
     for (const id of nodeIds) {
       healNode(world, id);
-      world.crashNode(id, "none");
+      healed(id);
     }
+  }
+
+  /** Ends every fault, restarts every node, and runs rounds until nothing is outstanding. Returns what still is. */
+  heal(): string | null {
+    const { world, nodeIds } = this.cluster;
+    this.endFaults((id) => world.crashNode(id, "none"));
     this.cluster.startNodes();
     // A promotion may still be on its way to the register.
     if (this.cluster.shape.isPromotable === true) {
@@ -100,7 +106,7 @@ export class MergeRun {
   }
 
   /** What a healed cluster has yet to do, or null. */
-  private unfinished(): string | null {
+  unfinished(): string | null {
     const { shape, world } = this.cluster;
     const { log } = this.cluster.config(shape.primary);
     const snapOf = (id: NodeId): DiskSnapshot => new DiskSnapshot(world.node(id).disk, id);

@@ -7,9 +7,10 @@
 import { assembleDaemon, assembleStep, type StepName } from "../../assembly/assemble.ts";
 import { utf8 } from "../../base/bytes.ts";
 import { publicKeyOf } from "../../base/ed25519.ts";
-import type { Core } from "../../base/effects.ts";
+import type { Core, Effect } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";
+import { atOnce, spawn, type Task } from "../../host/task.ts";
 import type {
   AddAnswer,
   AddRequest,
@@ -17,21 +18,24 @@ import type {
   SpaceRequest,
   StepResult,
 } from "../../log/merge/config.ts";
+import type { Following } from "../../log/merge/promotion/follow.ts";
 import { rows } from "../../log/merge/records.ts";
+import { type FollowPorts, followTerm, termToFollow } from "../../operations/log/follow.ts";
 import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import { type RegisterRow, registerRecord, type Term } from "../../paxos/services/register.ts";
 import { replicatedKeys } from "../../store/keys.ts";
+import type { Tree } from "../../store/tree.ts";
 import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
 import type { PaxosCheckers } from "../paxos/checkers.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 import type { WireCodec } from "../world/courier.ts";
-import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
+import { applyFlush, type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import type { LinkFaults } from "../world/network.ts";
 import { DAEMON, type Keep, LOG, type Process } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { World } from "../world/world.ts";
+import { isRebuilding, withoutOrderFiles } from "./log-files.ts";
 import { simulatedRegister } from "./register.ts";
-import { type Followed, followedDisk, rolesUnder } from "./terms.ts";
 import { Witnesses, type WitnessShape } from "./witnesses.ts";
 
 export type MergeIn = Request | AddRequest | SpaceRequest;
@@ -51,6 +55,8 @@ export type MergeShape = {
   /** The register is served by a node of its own instead of the primary, and so outlives it. */
   readonly isPromotable?: boolean;
   readonly witnesses?: WitnessShape;
+  /** Only whole nodes fail over. */
+  readonly failover?: "off" | "auto";
 };
 type OpenShape = { -readonly [Name in keyof MergeShape]: MergeShape[Name] };
 
@@ -79,7 +85,8 @@ export type LogSettings = Omit<
   MergeConfig,
   "self" | "boot" | `${string}Seed` | `${string}Key` | `${string}Keys`
 >;
-const STEP_PROCESS = /^(fetch\.|backup\.|(queue|dist|init|promote|repair)$)/;
+/** The processes that write a node's log. As on a real node, a promote step outlasts them. */
+const LOG_WRITER = /^(fetch\.|backup\.|(log|queue|dist|init)$)/;
 const LOG_REQUEST = /^(storage|copy|backup|dist|log)\./;
 
 const wire: WireCodec<MergeIn, Answer, Request, MergeReply> = {
@@ -88,6 +95,24 @@ const wire: WireCodec<MergeIn, Answer, Request, MergeReply> = {
   encodeAnswer: (body) => answers.encode(body as Answer),
   decodeAnswer: (raw) => answers.decode(raw),
 };
+
+/** What the daemon of a whole node does around the log's core. */
+export type DaemonHooks = {
+  /** The answer to a request that must not reach the core, or null. */
+  refusalOf(id: NodeId, from: NodeId, body: MergeIn): Answer | null;
+  observe(id: NodeId, effect: Effect<Request, MergeReply>): void;
+};
+
+type Roles = Pick<MergeConfig, "primary" | "secondaries" | "backupquorum">;
+
+/** The new primary leaves the secondaries, and the previous one joins them. */
+function rolesUnder({ primary, secondaries }: Roles, term: Term): Roles {
+  return {
+    primary: nodeId(term.primary),
+    secondaries: [...secondaries, primary].filter((id) => id !== term.primary).sort(),
+    backupquorum: term.backupquorum,
+  };
+}
 
 /** A node that gets an old or empty directory catches up with the replicated store. */
 class ReplicatedWorld extends World<MergeIn, Answer, Request, MergeReply> {
@@ -102,10 +127,19 @@ class ReplicatedWorld extends World<MergeIn, Answer, Request, MergeReply> {
 export class MergeCluster {
   /** Called when a node has followed a term, with the disk and the epoch that it had before. */
   onFollow: ((id: NodeId, before: DiskImage, epoch: number) => void) | null = null;
-  /** Called when a node's log gets a request, before its core does. */
-  onRequest: ((id: NodeId, from: NodeId, body: MergeIn) => void) | null = null;
-  /** The processes of the steps that a merge loop runs now. A step that is run by hand waits for them. */
-  readonly loopSteps = new Map<number, () => void>();
+  /** Called before a node's log is emptied for a rebuild. */
+  onRebuild: ((id: NodeId) => void) | null = null;
+  daemonHooks: DaemonHooks | null = null;
+  /** By process, the steps that a node has started by itself, and what tells it of their end. */
+  readonly ownSteps = new Map<number, () => void>();
+  /** The nodes that have `log.key`. */
+  readonly keyHolders: Set<NodeId>;
+  /** For each node, the members that answer in other zones. */
+  readonly elsewhere = new Map<NodeId, readonly NodeId[]>();
+  /** The nodes whose daemon has stopped the writers of its log. */
+  readonly stoppedLogs = new Set<NodeId>();
+  /** What each node's `log.damaged/` holds. */
+  readonly setAsideLogs = new Map<NodeId, Tree>();
   protected readonly open: OpenShape;
   /** The term that each node follows, once there is one. */
   private readonly terms = new Map<NodeId, Term>();
@@ -120,10 +154,7 @@ export class MergeCluster {
   /** How often each node's daemon has started, which names its runs. */
   private readonly boots = new Map<NodeId, number>();
   /** The config shared by all nodes. Cached, since deriving keys is slow. */
-  private readonly common: Omit<
-    MergeConfig,
-    "self" | "boot" | "logSeed" | "cosignerSeed" | "receiptSeed"
-  >;
+  readonly common: Omit<MergeConfig, "self" | "boot" | "logSeed" | "cosignerSeed" | "receiptSeed">;
 
   constructor({ seed, shape, replicas, ...rest }: MergeWorldOptions) {
     this.replicas = replicas;
@@ -133,6 +164,7 @@ export class MergeCluster {
     this.nodeIds = [
       ...new Set([...shape.storages, shape.primary, ...shape.secondaries, ...shape.frontends]),
     ].sort();
+    this.keyHolders = new Set(this.nodeIds);
     this.common = this.commonConfig();
     this.newestEpoch = Math.max(...this.nodeIds.map((id) => this.epochOf(id)));
     const seedOf = (id: NodeId): Uint8Array => this.secret(id, "witness");
@@ -167,10 +199,20 @@ export class MergeCluster {
   }
 
   private daemonOf(id: NodeId): MergeCore {
-    const core = assembleDaemon(this.config(id)) as MergeCore;
+    const { elsewhere } = this;
+    const core = assembleDaemon({
+      ...this.config(id),
+      get elsewhere() {
+        return elsewhere.get(id) ?? [];
+      },
+    }) as MergeCore;
     const step: MergeCore["step"] = (event, snap) => {
-      if (event.kind === "request") this.onRequest?.(id, event.from, event.body);
-      return core.step(event, snap);
+      const hooks = this.daemonHooks;
+      const refusal = event.kind === "request" && hooks?.refusalOf(id, event.from, event.body);
+      if (refusal) return [{ kind: "answer", id: event.id, body: refusal }];
+      const effects = core.step(event, snap);
+      for (const effect of effects) hooks?.observe(id, effect);
+      return effects;
     };
     return { name: core.name, memory: core, step };
   }
@@ -236,29 +278,64 @@ export class MergeCluster {
     return id === this.shape.primary && this.epochOf(id) === this.newestEpoch;
   }
 
-  /** Restarts a node's merge under the register's newest term. Null if there is no newer one. */
-  follow(id: NodeId): Followed | null {
-    const { world, replicas } = this;
-    if (replicas?.paxos.isCopying(id) === true) return null;
-    const registerNode = replicas === undefined ? this.registerNode : id;
-    const config = this.config(id);
-    const register = { id: registerNode, disk: world.diskOf(registerNode) };
-    if (followedDisk(world.diskOf(id), config, register) === null) return null;
-    const isPartOfLog = ({ name }: MergeProcess): boolean =>
-      replicas === undefined || name === LOG || STEP_PROCESS.test(name);
-    for (const process of [...world.live()])
-      if (process.node === id && isPartOfLog(process)) world.kill(process);
-    const before = world.diskOf(id);
-    const followed = followedDisk(before, config, register);
-    if (followed === null) return null;
-    const { term, disk } = followed;
-    world.changeDisk(id, () => disk);
+  /** Restarts a node's merge under the register's newest term. Null if it can follow no newer one. */
+  follow(id: NodeId): { readonly term: Term; readonly following: Following | null } | null {
+    if (this.replicas?.paxos.isCopying(id) === true || this.stoppedLogs.has(id)) return null;
+    const ports = this.followPortsOf(id);
+    const term = ports.read((snap) => termToFollow(snap, ports.config()));
+    return term && { term, following: spawn(followTerm(ports, term)).result() };
+  }
+
+  /** None of these waits. Without replicas, the register's disk stands for the node's own store. */
+  followPortsOf(id: NodeId): FollowPorts {
+    const { world } = this;
+    return {
+      config: () => this.config(id),
+      read: (work) => {
+        const { dbs, files } = world.diskOf(id);
+        const { replicated } = this.replicas ? dbs : world.diskOf(this.registerNode).dbs;
+        return work(new DiskSnapshot({ dbs: { ...dbs, replicated }, files }, id));
+      },
+      checkTerm: () => atOnce(() => {}),
+      whileStopped: (work) => this.changingRole(id, work),
+      cutLog: (batch) =>
+        atOnce(() => {
+          const bare = withoutOrderFiles(world.diskOf(id), this.common.folder);
+          world.changeDisk(id, () => applyFlush(bare, { change: "commit", db: "log", batch }));
+        }),
+      recordTerm: (term) => atOnce(() => this.recordTerm(id, term)),
+    };
+  }
+
+  /** Kills what writes the node's log, until `resumeLog`. Without replicas, that is every process. */
+  stopLog(id: NodeId): void {
+    this.stoppedLogs.add(id);
+    for (const process of [...this.world.live()])
+      if (process.node === id && (this.replicas === undefined || LOG_WRITER.test(process.name)))
+        this.world.kill(process);
+  }
+
+  resumeLog(id: NodeId): void {
+    this.stoppedLogs.delete(id);
+    this.world.startNode(id);
+  }
+
+  private *changingRole<T>(id: NodeId, work: Task<T>): Task<T> {
+    this.stopLog(id);
+    const [before, epoch] = [this.world.diskOf(id), this.config(id).epoch];
+    try {
+      const result = yield* work;
+      this.onFollow?.(id, before, epoch);
+      return result;
+    } finally {
+      this.resumeLog(id);
+    }
+  }
+
+  private recordTerm(id: NodeId, term: Term): void {
     this.terms.set(id, term);
     if (term.epoch > this.newestEpoch) Object.assign(this.open, rolesUnder(this.common, term));
     this.newestEpoch = Math.max(this.newestEpoch, term.epoch);
-    this.onFollow?.(id, before, config.epoch);
-    world.startNode(id);
-    return followed;
   }
 
   /** This node's equivalent of config.toml. Keys are derived from the seed and the name. */
@@ -316,6 +393,8 @@ export class MergeCluster {
   startStep(name: StepName, id = this.nodeOf(name)): MergeProcess {
     if (this.world.running(id, DAEMON) === null)
       throw new EngineError("UNAVAILABLE", `${id} is down`);
+    if (this.stoppedLogs.has(id) || isRebuilding(this.world.diskOf(id)))
+      throw new EngineError("NOT_READY", `the log of ${id} is being rebuilt`);
     const config = this.config(id);
     if (name.step !== "promote" && config.primary !== id)
       throw new EngineError("NOT_READY", `${id} does not know yet that it is the primary`);
@@ -333,10 +412,10 @@ export class MergeCluster {
 
   /** Runs the world until these steps have ended, at most `limitMs` of virtual time. */
   runSteps(steps: readonly StepName[], limitMs = 60_000): MergeProcess[] {
-    const { world, loopSteps } = this;
-    const isLooping = (name: StepName): boolean =>
-      loopSteps.has(world.running(this.nodeOf(name), stepKey(name))?.id ?? 0);
-    if (steps.some(isLooping)) runFor(world, limitMs, () => !steps.some(isLooping));
+    const { world, ownSteps } = this;
+    const isRunByNode = (name: StepName): boolean =>
+      ownSteps.has(world.running(this.nodeOf(name), stepKey(name))?.id ?? 0);
+    if (steps.some(isRunByNode)) runFor(world, limitMs, () => !steps.some(isRunByNode));
     const started = steps.map((step) => this.startStep(step));
     const endMs = this.world.nowMs + limitMs;
     while (

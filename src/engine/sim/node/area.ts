@@ -7,6 +7,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { revisionVerbs } from "../kv/verbs.ts";
 import { mergeConditions, mergeTransitions, shapeOf } from "../log/area.ts";
 import { LogAutomation } from "../log/automation.ts";
+import { mergeFaultVerbs } from "../log/fault-verbs.ts";
 import { latchVerbs } from "../log/latch-verbs.ts";
 import { logVerbs } from "../log/log-verbs.ts";
 import { promotionVerbs } from "../log/promotion-verbs.ts";
@@ -46,7 +47,7 @@ import { type VolumeScene, VolumeStory } from "../volume/story.ts";
 import { runAuditSeed } from "./audit-seed.ts";
 import { auditVerb } from "./audit-verb.ts";
 import { ALL_MESSAGES } from "./cluster.ts";
-import { autoVerb } from "./log-verbs.ts";
+import { wholeNodeLogVerbs } from "./log-verbs.ts";
 import { runNodeSeed } from "./seed.ts";
 
 export type NodeScene = Scene & {
@@ -64,8 +65,8 @@ const SERVICE_OF = { store: "kv", log: "log", volumes: "volume", s3: "s3" } as c
 const NODE_COUNTS = { min: 3, max: 7 };
 /** They would change the members, a whole disk or the register behind the other services' backs. */
 const LEFT_OUT = ["member", "lose-disk", "folder", "register", "log init"];
-/** `trace` and `ANSWERED` are for all parts at once. */
-const REPLACED = ["trace", "ANSWERED"];
+/** `trace` and `ANSWERED` are for all parts at once, and whole nodes run the real commands. */
+const REPLACED = ["trace", "ANSWERED", "log scrub"];
 
 function makeWorld(words: Words): NodeScene {
   const { min, max } = NODE_COUNTS;
@@ -101,12 +102,13 @@ function makeWorld(words: Words): NodeScene {
   });
   log.begin(0);
   if (last > 1) paxos.extend(last, laggards);
+  const operations = new Operations({ paxos, s3: s3.cluster, volumes: volumes.cluster, log });
   return {
     world,
     s3,
     audit: new SimulatedAudit(s3, log),
-    auto: new LogAutomation(log, paxos),
-    operations: new Operations({ paxos, s3: s3.cluster, volumes: volumes.cluster, log }),
+    auto: new LogAutomation(operations),
+    operations,
     store: { world, story: paxos },
     log: { world, story: log },
     volumes: { world: volumes.cluster.world, story: volumes },
@@ -125,7 +127,7 @@ function logShapeOf(words: Words, ids: readonly NodeId[], primary: string): Merg
   });
   for (const id of [primary, ...shape.storages, ...shape.secondaries, ...shape.frontends])
     nodeAmong(ids, id);
-  return shape;
+  return { ...shape, failover: words.oneOf("failover", ["off", "auto"], "off") };
 }
 
 const isTaken = ({ name }: { name: string }): boolean =>
@@ -154,8 +156,16 @@ const storeVerbs = paxosVerbs.map((verb) =>
     : verb,
 );
 
+const flipVerbs = mergeFaultVerbs.filter(({ name }) => name === "flip");
+
 /** Their examples name the nodes of `world merge`. */
-const allLogVerbs = [...mergeVerbs, ...promotionVerbs, ...latchVerbs, ...logVerbs].map((verb) => ({
+const allLogVerbs = [
+  ...mergeVerbs,
+  ...promotionVerbs,
+  ...latchVerbs,
+  ...logVerbs,
+  ...flipVerbs,
+].map((verb) => ({
   ...verb,
   example: verb.example.replace(/\bp\b/, "a").replace("s1", "b").replace(/\bf\b/, "c"),
 }));
@@ -209,7 +219,7 @@ export const nodeSpec: AreaSpec<NodeScene> = {
   summary: "whole nodes: the store, the log, a volume and S3 together",
   example: "world node nodes=3 keep=10",
   forms: [
-    `[nodes=3] [seed=1] [last=1] [keep=500] [laggard=c] ${ZONES_FORM} [primary=a] [secondaries=b,c] [storage=a,b,c] [frontends=a,b,c] [quorum=1] [storagequorum=2] [cosign=prefer|require] ${DRAFT_FORM}`,
+    `[nodes=3] [seed=1] [last=1] [keep=500] [laggard=c] ${ZONES_FORM} [primary=a] [secondaries=b,c] [storage=a,b,c] [frontends=a,b,c] [quorum=1] [storagequorum=2] [cosign=prefer|require] [failover=off|auto] ${DRAFT_FORM}`,
   ],
   makeWorld,
   verbs: [
@@ -220,7 +230,7 @@ export const nodeSpec: AreaSpec<NodeScene> = {
     ...operatorVerbs,
     doctorVerb,
     auditVerb,
-    autoVerb,
+    ...wholeNodeLogVerbs,
     trace,
   ],
   conditions: [...conditions.filter(isTaken), answered],

@@ -3,9 +3,13 @@
  * turns on one cluster, so each meets the faults of the others, and all their checkers run. Paxos
  * trims early: a node that was down copies a store while its volumes, chunks and log go on.
  */
+
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { LogAutomation } from "../log/automation.ts";
+import { failoverPart } from "../log/failover-seed.ts";
 import { promotionPart } from "../log/promotion-seed.ts";
 import { MergeRun } from "../log/run.ts";
+import { Operations } from "../operations/operations.ts";
 import { PaxosCluster } from "../paxos/world.ts";
 import { S3Scene } from "../s3/scene.ts";
 import { drawSettings, s3Part } from "../s3/seed.ts";
@@ -18,10 +22,15 @@ import { runFor } from "../world/steer.ts";
 import { ALL_MESSAGES, logRoles } from "./cluster.ts";
 
 const SEED_EVENTS = 15_000;
+/** A log that runs by itself takes more events to recover, so its faults stop earlier. */
+const AUTOMATIC_SEED_EVENTS = 12_000;
 /** Of all actions. The parts fail the syncs of their own files. */
 const STORE_FSYNC_CHANCE = 0.002;
 const BURST_COUNT = 6;
 const BURST_PAUSE_MS = 30;
+
+/** In the other seeds, the seed itself starts each step of the log. */
+const isLogAutomatic = (seed: number): boolean => seed % 3 === 0;
 
 export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const dice = prng(seed ^ 0x40de);
@@ -35,7 +44,8 @@ export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
   });
   drawClockRates(paxos.world, dice);
   const begin = (): SeedPart => allParts(seed, dice, paxos);
-  return runSeed(paxos.world, how, { seed, dice, events: SEED_EVENTS, driftMax: 60, begin });
+  const events = isLogAutomatic(seed) ? AUTOMATIC_SEED_EVENTS : SEED_EVENTS;
+  return runSeed(paxos.world, how, { seed, dice, events, driftMax: 60, begin });
 }
 
 function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
@@ -50,12 +60,20 @@ function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
   for (const id of nodeIds) world.filesOf(id, "chunks").syncMs = [0, nextOf(dice, [1, 8, 40])];
   const table = s3Part(s3, dice);
   const replicas = { paxos, checkers: store.checkers };
-  const log = new MergeRun({ seed, shape: logRoles(nodeIds), recording: false, replicas });
+  const shape = { ...logRoles(nodeIds), failover: "auto" } as const;
+  const log = new MergeRun({ seed, shape, recording: false, replicas });
+  const operations = new Operations({ paxos, s3: s3.cluster, volumes, log: log.cluster });
   // The volume recovers first, because it ends with a power cut that the others must survive too.
   const parts = [
     volumePart(volumes, dice, { isAlone: false }),
     store,
-    inBursts(promotionPart(log, dice), paxos, dice),
+    inBursts(
+      isLogAutomatic(seed)
+        ? failoverPart(log, new LogAutomation(operations), dice)
+        : promotionPart(log, dice),
+      paxos,
+      dice,
+    ),
     table,
   ];
   const turns = parts.flatMap((part) => Array<SeedPart>(1 + nextBelow(dice, 4)).fill(part));

@@ -86,6 +86,7 @@ export class RealLog extends StoryCluster {
     super(seed, { ...shape, isPromotable: true }, replicasOf(paxos));
     this.logSeed = this.secret(primary, "log");
     for (const id of this.nodeIds) this.acceptOldHeads(id);
+    for (const id of this.nodeIds) if (!paxos.memberOf(id).hasLogKey) this.keyHolders.delete(id);
     for (const { id, dbs } of nodes) {
       const log = treeOver(withHeadsSigned(dbs.log, this.config(id), this.logSeed));
       this.world.changeDisk(id, (disk) => ({ ...disk, dbs: { ...disk.dbs, log } }));

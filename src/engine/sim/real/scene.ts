@@ -35,6 +35,7 @@ export function realSceneOf(
   const limits = { ...STORY_LIMITS, ...real.newest.volumes };
   const volumes = new VolumeStory({ paxos, limits }, { isBooted: false });
   const log = new RealLog(paxos, nodes, seed);
+  const operations = new Operations({ paxos, s3: s3.cluster, volumes: volumes.cluster, log });
   paxos.dropCheckers();
   world.guard = () => {
     if (world.eventCount % EVENTS_PER_COUNT === 0) mustFit(paxos, bytesMax);
@@ -45,8 +46,8 @@ export function realSceneOf(
     paxos,
     s3,
     audit: new SimulatedAudit(s3, log),
-    auto: new LogAutomation(log, paxos),
-    operations: new Operations({ paxos, s3: s3.cluster, volumes: volumes.cluster, log }),
+    auto: new LogAutomation(operations),
+    operations,
     store: { world, story: paxos },
     log: { world, story: log },
     volumes: { world: volumes.cluster.world, story: volumes },

@@ -2,39 +2,32 @@
  * The verbs that only the world of a real cluster has: starting several nodes, and the operator's
  * repairs after disks are lost.
  */
-import { planRecovery } from "../../assembly/recovery.ts";
-import { equalBytes } from "../../base/bytes.ts";
+
+import { type PlannedRecovery, planRecovery } from "../../assembly/recovery.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { NodeId } from "../../base/ids.ts";
-import { majorityAmong } from "../../base/majority.ts";
-import { anyMemberOf, type Member } from "../../paxos/cluster-map.ts";
-import { isOldCopy } from "../../paxos/records.ts";
+import { atOnce, spawn } from "../../host/task.ts";
+import { concerns, mustBeNewest, type Surroundings } from "../../operations/recover.ts";
+import { anyMemberOf } from "../../paxos/cluster-map.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { chunkName, chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
-import { historyIn } from "../../store/versions.ts";
 import { traced, type Verb } from "../story/area.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
 import { answerText } from "../sync/story.ts";
 import { applyFlush } from "../world/disk.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import type { RealScene } from "./scene.ts";
-import type { RealStore } from "./store.ts";
 
 /** Longer than an election. */
 const LEADER_MS = 10_000;
 const CHUNKS_SHOWN_MAX = 20;
 
-function recover({ paxos, log }: RealScene, words: Words): string[] {
+function recover(scene: RealScene, words: Words): string[] {
+  const { paxos, log } = scene;
   const rewindsLog = words.option("rewind-log");
   words.option("yes");
   const id = nodeAmong(paxos.nodeIds, words.text("node"));
   words.done();
-  const up = paxos.nodeIds.filter((each) => paxos.isUp(each));
-  if (up.length > 0)
-    throw new EngineError(
-      "NODE_RUNNING",
-      `a recovery needs stopped nodes: \`crash ${up.join(" ")}\``,
-    );
+  if (paxos.isUp(id)) throw new EngineError("NODE_RUNNING", `${id} is running: \`crash ${id}\``);
   const { founders } = paxos.memberOf(id).settings;
   const survivor = {
     id,
@@ -43,13 +36,9 @@ function recover({ paxos, log }: RealScene, words: Words): string[] {
     founders,
     merge: log.story.config(id),
   };
-  const { plan, voters, logGap, batch, version } = planRecovery(
-    survivor,
-    paxos.snapOf(id),
-    log.story.timeMs(id),
-    rewindsLog,
-  );
-  mustBeNewest(paxos, id, voters);
+  const recovery = planRecovery(survivor, paxos.snapOf(id), log.story.timeMs(id), rewindsLog);
+  const { plan, logGap, batch, version } = recovery;
+  spawn(mustBeNewest(recovery, surroundingsOf(scene, recovery))).result();
   paxos.world.changeDisk(id, (disk) =>
     applyFlush(disk, { change: "commit", db: "replicated", batch }),
   );
@@ -66,33 +55,25 @@ function recover({ paxos, log }: RealScene, words: Words): string[] {
   ];
 }
 
-/** The refusals of `cairn node recover` when it can read the other directories. */
-function mustBeNewest(paxos: RealStore, id: NodeId, voters: readonly Member[]): void {
-  const present = voters.filter((each) => paxos.nodeIds.includes(each.id));
-  const reached = paxos.knownAt(id).version;
-  for (const other of present) {
-    const theirs = paxos.isCopying(other.id) ? 0 : paxos.knownAt(other.id).version;
-    if (theirs > reached)
-      throw new EngineError(
-        "SYNC_BEHIND",
-        `${other.id} has version ${theirs}, ${id} only ${reached}: recover that node instead`,
-      );
-  }
-  const votes = ({ id: other, birth }: Member): boolean => {
-    const snap = paxos.snapOf(other);
-    const isCounted = equalBytes(birth, paxos.birthOf(other)) && !paxos.isBackup(other);
-    return isCounted && !isOldCopy(snap, historyIn(snap).last);
+/** The operator of a world reaches every directory, and every daemon that is not paused. */
+function surroundingsOf({ paxos, operations }: RealScene, recovery: PlannedRecovery): Surroundings {
+  const others = paxos.nodeIds.filter((id) => concerns(recovery, id));
+  return {
+    isBackup: paxos.isBackup(recovery.plan.id),
+    running: others.flatMap((id) => {
+      const node = paxos.world.node(id).paused ? null : operations.nodeAt(id);
+      return node === null ? [] : { id, hasVote: node.replica.voteless() === null };
+    }),
+    disks: others.map((id) => ({
+      id,
+      label: `the disk of ${id}`,
+      isBackup: paxos.isBackup(id),
+      read: (_, work) => atOnce(() => work(paxos.snapOf(id))),
+    })),
   };
-  const whole = present.filter(votes).map((each) => each.id);
-  const count = whole.length + (paxos.isBackup(id) ? 0 : 1);
-  if (voters.length > 0 && count >= majorityAmong(voters.length + 1))
-    throw new EngineError(
-      "PAXOS_QUORUM",
-      `the disks of ${whole.join(", ")} and ${id} are intact, ${count} of ${voters.length + 1}: start them, they form a majority`,
-    );
 }
 
-function replace({ paxos }: RealScene, words: Words): string[] {
+function replace({ paxos, log, auto }: RealScene, words: Words): string[] {
   words.option("yes");
   const id = nodeAmong(paxos.nodeIds, words.text("node"));
   words.done();
@@ -112,6 +93,7 @@ function replace({ paxos }: RealScene, words: Words): string[] {
     );
     if (call.body?.kind !== "cluster.is") return [answerText(`node replace ${id}`, call)];
     paxos.loseDisk(id, birth);
+    if (log.story.config(id).primary === id) auto.replacedPrimaries.add(id);
     paxos.world.startNode(id);
     runNow(paxos.world);
     return [`${id} runs with an empty disk, and votes once it has the store`];

@@ -211,7 +211,11 @@ const log: readonly Command[] = [
   },
   { name: "log tail", options: { "--from N": "from=$", "--text": "text" } },
   { name: "log verify" },
-  { name: "log scrub", args: "[NODE]", options: { "--repair": "repair=yes" } },
+  {
+    name: "log scrub",
+    args: "[NODE]",
+    options: { "--repair": "repair=yes", "--rebuild": "rebuild=yes" },
+  },
   { name: "merge fetch", options: { ...STEP, "--storage NODE": "storage=$" } },
   { name: "merge queue", options: STEP },
   { name: "merge backup", options: { ...STEP, "--secondary NODE": "$" } },

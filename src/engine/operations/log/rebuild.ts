@@ -4,17 +4,37 @@
  * nodes hold every entry that has a receipt.
  */
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
-import { promised } from "../../host/task.ts";
+import type { Task } from "../../host/task.ts";
 import type { Head } from "../../log/merge/config.ts";
 import { readSth } from "../../log/merge/files.ts";
 import { rows } from "../../log/merge/records.ts";
 import { chooseTarget, fetchCopy, survey, type Target } from "../../log/merge/repair/fetch-copy.ts";
 import type { RepairRun } from "../../log/merge/repair/run.ts";
-import { salvagePending, salvageTree } from "../../log/merge/repair/salvage.ts";
+import { type IntactRows, salvagePending, salvageTree } from "../../log/merge/repair/salvage.ts";
 import { logKeys } from "../../store/keys.ts";
-import type { NodeConfig } from "../config/config.ts";
-import type { Disk } from "../store/disk.ts";
-import { beginRebuild, endRebuild, isRebuilding, setAsideRows } from "./log-files.ts";
+
+/** The previous `log/`, kept until the next rebuild. */
+export const SET_ASIDE = "log.damaged";
+/** While this file exists, `log/` is incomplete and nothing may use it. */
+export const REBUILD_FILE = "log.rebuild";
+
+/** A node's `log/` as a whole. */
+export type LogFiles = {
+  /** What is wrong with the database's own pages, or null. */
+  auditPages(): Task<string | null>;
+  /** The read that a merge step has failed since the last call, or null. */
+  takeSuspect(): string | null;
+  close(): Task;
+  isRebuilding(): boolean;
+  /**
+   * Opens an empty log in place of the old one, and removes the hand-over files of its order. After a
+   * crash it may be called again: only the first `log/` is set aside.
+   */
+  beginRebuild(): Task;
+  /** The rows that are intact in the log that was set aside, from this key on. */
+  setAsideRows(from?: Uint8Array): IntactRows;
+  endRebuild(): Task;
+};
 
 /** `always` is forced by an operator. So is `or-salvage`, which falls back on the damaged file. */
 export type RebuildWhen = "if-safe" | "always" | "or-salvage";
@@ -23,14 +43,14 @@ export type RebuildWhen = "if-safe" | "always" | "or-salvage";
  * The tree to fetch, or null to keep what is intact in the damaged file. Throws NOT_ALLOWED if only
  * a forced rebuild can go ahead, and UNAVAILABLE if no other node has every signed entry.
  */
-export async function planRebuild(
-  { dir }: NodeConfig,
+export function* planRebuild(
+  files: LogFiles,
   run: RepairRun,
   when: RebuildWhen,
-): Promise<Target | null> {
+): Task<Target | null> {
   const { config } = run;
   const signed = newestSigned(run);
-  const others = await promised(survey(run));
+  const others = yield* survey(run);
   const refuse = (why: string): never => {
     throw new EngineError("NOT_ALLOWED", why);
   };
@@ -43,24 +63,18 @@ export async function planRebuild(
     return when === "or-salvage" ? null : refuse(`${why}, so a rebuild keeps only what is intact`);
   }
   const isOnlyStorage = config.storagequorum < 2 && config.storages.includes(config.self);
-  if (when === "if-safe" && isOnlyStorage && !isRebuilding(dir))
+  if (when === "if-safe" && isOnlyStorage && !files.isRebuilding())
     refuse("with storagequorum 1, a rebuild may lose unsigned entries that only this node stores");
   return target;
 }
 
 /** Nothing else may use `log/` meanwhile, nor after a failure, until a later call has succeeded. */
-export async function rebuildLog(
-  node: NodeConfig,
-  disk: Disk,
-  run: RepairRun,
-  target: Target | null,
-): Promise<void> {
-  const { dir, merge } = node;
-  await beginRebuild(node, disk);
-  if (target !== null) await promised(fetchCopy(run, target));
-  else await promised(salvageTree(run, setAsideRows(dir), newestSigned(run)?.size ?? 0));
-  await promised(salvagePending(run, setAsideRows(dir, logKeys.storage(merge.log))));
-  await endRebuild(dir);
+export function* rebuildLog(files: LogFiles, run: RepairRun, target: Target | null): Task {
+  yield* files.beginRebuild();
+  if (target !== null) yield* fetchCopy(run, target);
+  else yield* salvageTree(run, files.setAsideRows(), newestSigned(run)?.size ?? 0);
+  yield* salvagePending(run, files.setAsideRows(logKeys.storage(run.config.log)));
+  yield* files.endRebuild();
 }
 
 /** The newest signed head that this node knows of outside `log/`. */

@@ -1,15 +1,21 @@
 /**
- * Asks a member of the log once a second whether it is there, for automatic failover. Paxos cannot
- * tell: two followers never talk to each other. Any answer counts, also a refusal.
+ * Asks a member of the log once a second whether it is there, for automatic failover and zones. Paxos
+ * cannot tell: two followers never talk to each other. Any answer counts, also a refusal.
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { PIECE } from "../../log/merge/copy/pieces.ts";
 import { scope } from "../../log/merge/copy/sender.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
-import type { Connect } from "../driver.ts";
+import type { Request } from "../../wire/messages.ts";
 
 const EVERY_MS = 1_000;
+
+/** Links of the probe's own. Any message from a member is an answer. */
+export type ProbeLinks = {
+  send(to: NodeId, requestId: number, body: Request): void;
+  close(): void;
+};
+export type ProbeHooks = { message(from: NodeId): void; lost(peer: NodeId): void };
 
 type Probed = {
   askedMs: number;
@@ -19,11 +25,11 @@ type Probed = {
 };
 
 export class MemberProbe {
-  private readonly transport: ReturnType<Connect<Answer, Request>>;
+  private readonly transport: ProbeLinks;
   private readonly members = new Map<NodeId, Probed>();
   private requestId = 0;
 
-  constructor(connect: Connect<Answer, Request>) {
+  constructor(connect: (hooks: ProbeHooks) => ProbeLinks) {
     this.transport = connect({
       message: (from) =>
         Object.assign(this.probed(from), { isInFlight: false, unansweredMs: null }),

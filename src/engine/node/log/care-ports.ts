@@ -1,0 +1,63 @@
+/**
+ * The real ports of a log's care (`operations/log/care.ts`): the files of `log/`, and the links of a
+ * repair.
+ */
+import type { EngineError } from "../../base/errors.ts";
+import { futureOf, type Task, taskOf } from "../../host/task.ts";
+import { RepairRun } from "../../log/merge/repair/run.ts";
+import type { LogFiles } from "../../operations/log/rebuild.ts";
+import { refused } from "../../wire/messages.ts";
+import type { NodeConfig } from "../config/config.ts";
+import { NodeHost } from "../host/host.ts";
+import type { Disk } from "../store/disk.ts";
+import {
+  auditLog,
+  beginRebuild,
+  endRebuild,
+  isRebuilding,
+  setAsideRows,
+  takeSuspect,
+} from "./log-files.ts";
+
+export const logFilesOf = (node: NodeConfig, disk: Disk): LogFiles => ({
+  auditPages: () => taskOf(auditLog(node.dir, disk, () => Bun.sleep(1))),
+  takeSuspect: () => takeSuspect(node.dir),
+  close: () => taskOf(disk.closeLog()),
+  isRebuilding: () => isRebuilding(node.dir),
+  beginRebuild: () => taskOf(beginRebuild(node, disk)),
+  setAsideRows: (from) => setAsideRows(node.dir, from),
+  endRebuild: () => taskOf(endRebuild(node.dir)),
+});
+
+export type RunOptions = {
+  readonly node: NodeConfig;
+  readonly disk: Disk;
+  /** Ends the run. */
+  readonly signal: AbortSignal;
+  isHurried(): boolean;
+  halt(error: EngineError): void;
+};
+
+/** Each run has a host and links of its own, so an idle node keeps no link for repairs. */
+export function* withRepairRun<T>(options: RunOptions, work: (run: RepairRun) => Task<T>): Task<T> {
+  const { node, disk, signal, isHurried, halt } = options;
+  const request = async () => refused("NOT_ALLOWED", "a log repair does not ask the replica");
+  const host = new NodeHost({ config: node, folder: "log", request, mark() {}, halt });
+  const run = new RepairRun(host, {
+    config: () => node.merge,
+    read: (look) => {
+      using snap = disk.keyedSnapshot();
+      return look(snap);
+    },
+    write: (batch) => futureOf(disk.write({ db: "log", batch })),
+    isHurried,
+  });
+  const stop = (): void => run.stop();
+  signal.addEventListener("abort", stop);
+  try {
+    return yield* work(run);
+  } finally {
+    signal.removeEventListener("abort", stop);
+    host.close();
+  }
+}

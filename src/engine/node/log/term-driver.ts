@@ -1,0 +1,175 @@
+/**
+ * Drives promotion on a real node (`operations/log/term-watch.ts`): its `config.toml`, its key file,
+ * the locks of the steps, and the promote step's links.
+ */
+import { assembleStep } from "../../assembly/assemble.ts";
+import type { Snapshot } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import { promised, type Task, taskOf } from "../../host/task.ts";
+import type { Promoted, PromoteRequest, Promoter } from "../../log/api/promote.ts";
+import type { StepResult } from "../../log/merge/config.ts";
+import { needsWitnesses } from "../../log/merge/publish/witness-policy.ts";
+import { rows } from "../../log/merge/records.ts";
+import { MemberProbe } from "../../operations/log/member-probe.ts";
+import {
+  mustHoldKey,
+  TERM_LOOK_MS,
+  TERM_RETRY_MS,
+  type TermPorts,
+  TermWatch,
+} from "../../operations/log/term-watch.ts";
+import type { LiveConfig } from "../config/live-config.ts";
+import { logKeyOf } from "../config/log-key.ts";
+import { urlOf } from "../config/security-config.ts";
+import { mustBeAbleToAsk } from "../config/witness-config.ts";
+import { describeFailure, openDriver } from "../driver.ts";
+import { pause } from "../os/pause.ts";
+import type { Disk } from "../store/disk.ts";
+import { ADMIN_PORTS } from "../task-ports.ts";
+import { removeOrderFiles } from "./log-files.ts";
+import type { LogHost } from "./log-host.ts";
+
+export type TermDriverOptions = Pick<TermPorts, "replica" | "events" | "halt"> & {
+  readonly config: LiveConfig;
+  readonly disk: Disk;
+  readonly log: LogHost;
+};
+
+/** Warns if the key or the witness policy that a failover needs is missing or unusable. */
+function checkKey({ config: { node }, events }: TermDriverOptions): void {
+  try {
+    mustHoldKey(logKeyOf(node), node.merge.self);
+    mustBeAbleToAsk(node, false);
+  } catch (error) {
+    events.warn("log failover is set, but this node cannot take over", {
+      detail: describeFailure(error).detail,
+    });
+  }
+}
+
+export class TermDriver implements Promoter {
+  private readonly options: TermDriverOptions;
+  private readonly stop = new AbortController();
+  private readonly watch: TermWatch;
+  /** Null without `failover = "auto"`. */
+  private readonly probe: MemberProbe | null;
+  private readonly ended: Promise<void>;
+  private lastStep: Promise<StepResult> | null = null;
+
+  constructor(options: TermDriverOptions) {
+    this.options = options;
+    const isAuto = options.config.node.merge.failover === "auto";
+    if (isAuto) checkKey(options);
+    this.probe = isAuto ? new MemberProbe(options.log.connect) : null;
+    this.watch = new TermWatch(this.ports());
+    this.ended = this.run();
+  }
+
+  async close(): Promise<void> {
+    this.stop.abort();
+    await this.ended;
+    this.probe?.close();
+    await this.lastStep?.catch(() => {});
+  }
+
+  promote(request: PromoteRequest): Promise<Promoted> {
+    return promised(this.watch.promote(request));
+  }
+
+  handOver(): Promise<void> {
+    return promised(this.watch.handOver());
+  }
+
+  private async run(): Promise<void> {
+    const { signal } = this.stop;
+    while (!signal.aborted) {
+      try {
+        await promised(this.watch.look(this.probe));
+      } catch (error) {
+        const { code, detail } = describeFailure(error);
+        this.watch.failed(new EngineError(code, detail));
+        await pause(TERM_RETRY_MS, signal);
+      }
+      await pause(TERM_LOOK_MS, signal);
+    }
+  }
+
+  private ports(): TermPorts {
+    const { config, disk, log, replica, events, halt } = this.options;
+    const { node } = config;
+    return {
+      ...ADMIN_PORTS,
+      replica,
+      events,
+      halt,
+      care: log.care,
+      key: logKeyOf(node),
+      dir: node.dir,
+      config: () => node.merge,
+      read: (work) => this.read(work),
+      members: () =>
+        node.members.map(({ name, admin }) => ({
+          id: name,
+          admin: urlOf(node, admin),
+          token: node.adminToken,
+        })),
+      checkTerm: (term) => taskOf(config.checkTerm(term).then(() => {})),
+      whileStopped: (work) => taskOf(this.whileStopped(work)),
+      cutLog: (batch) =>
+        taskOf(removeOrderFiles(node).then(() => disk.write({ db: "log", batch }))),
+      recordTerm: (term) => taskOf(config.takeTerm(term)),
+      runPromoteStep: (backupquorum) => {
+        this.lastStep = this.runStep(backupquorum);
+        return taskOf(this.lastStep);
+      },
+      background: (name, task) =>
+        void promised(task).catch((error: unknown) =>
+          events.warn(`log ${name} failed`, { detail: describeFailure(error).detail }),
+        ),
+      isStopping: () => this.stop.signal.aborted,
+    };
+  }
+
+  private async whileStopped<T>(work: Task<T>): Promise<T> {
+    const { log } = this.options;
+    using _held = log.holdEntries();
+    try {
+      return await log.exclusively(work);
+    } finally {
+      log.resume();
+    }
+  }
+
+  private async runStep(backupquorum: number): Promise<StepResult> {
+    const { config, disk, log } = this.options;
+    const { merge } = config.node;
+    // Once the register has changed, nobody signs until this node has taken its role.
+    const next = await config.tryTerm({
+      epoch: merge.epoch + 1,
+      primary: merge.self,
+      backupquorum,
+    });
+    // This node's replica may be behind. Then dist publishes nothing, and says why.
+    const head = this.read((snap) => rows.register(snap, merge.log))?.head ?? null;
+    mustBeAbleToAsk(next, needsWitnesses(head));
+    const core = assembleStep(merge, { step: "promote", node: merge.self, backupquorum });
+    const driver = openDriver({ core, disk, connect: log.connect });
+    const { signal } = this.stop;
+    const stop = (): void => driver.halt("NOT_READY", "this node is stopping");
+    signal.addEventListener("abort", stop);
+    driver.start();
+    if (signal.aborted) stop();
+    const end = await driver.ended;
+    signal.removeEventListener("abort", stop);
+    await driver.close();
+    if (end.kind === "done") return end.body;
+    throw end.kind === "halt"
+      ? new EngineError(end.code, end.detail)
+      : new EngineError("NOT_READY", "this node is stopping");
+  }
+
+  private read<T>(work: (snap: Snapshot) => T): T {
+    using snap = this.options.disk.snapshot();
+    return work(snap);
+  }
+}

@@ -1,0 +1,413 @@
+/**
+ * Keeps a node's log intact (docs/design/log.md). It scrubs at the start, every ten minutes, after a
+ * failed read and on request. What it finds is reported and mended in place, or else the log is
+ * rebuilt from the other members. A repair that cannot finish is tried again. One round runs at a
+ * time, and a request is answered by the next round that begins.
+ */
+import type { DaemonAnswer, DaemonRequest } from "../../assembly/assemble.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
+import { Future, type Task } from "../../host/task.ts";
+import type { Damage } from "../../http/health.ts";
+import type { ScrubMode, ScrubResult } from "../../log/api/scrub.ts";
+import type { MergeConfig } from "../../log/merge/config.ts";
+import { PIECE } from "../../log/merge/copy/pieces.ts";
+import {
+  type Finding,
+  isPiece,
+  isUnreadable,
+  otherCopies,
+} from "../../log/merge/repair/findings.ts";
+import { type Exclusively, mendLog } from "../../log/merge/repair/mend.ts";
+import type { RepairRun } from "../../log/merge/repair/run.ts";
+import { isTreeRow, type Scrubbed, scrubLog, tagOf } from "../../log/merge/repair/scrub.ts";
+import { type Answer, refused } from "../../wire/messages.ts";
+import type { Clock, Events } from "../ports.ts";
+import { type LogFiles, planRebuild, type RebuildWhen, rebuildLog, SET_ASIDE } from "./rebuild.ts";
+
+const SCRUB_REST_MS = 600_000;
+/** How often the merge steps are asked whether a read has failed. */
+const LOOK_MS = 1_000;
+/** A repair that must wait is tried again after this time, which doubles up to the limit. */
+const RETRY_MS = 500;
+const RETRY_MS_MAX = 10_000;
+/** On a large log, it also waits this many times as long as the round took. */
+const RETRY_SHARE = 4;
+/** A mere suspicion starts at most one round in this time. */
+const SUSPECT_EVERY_MS = 60_000;
+/** Damage that is still there after this many repairs in place is not what it seems. */
+const MEND_COUNT_MAX = 3;
+const DETAIL_COUNT_MAX = 32;
+/** Errors of a repair that a later one may not meet. Any other ends the node. */
+const PASSING = [
+  "UNAVAILABLE",
+  "NOT_ALLOWED",
+  "MERGE_STEP_BUSY",
+  "STORE_FULL",
+  "LOG_ROOT_MISMATCH",
+];
+
+/** The log's core has worked around an unreadable row. */
+const DAMAGE_MARKS = ["copy.index-anew", "copy.mended", "storage.unreadable"];
+
+export type CarePorts = Pick<Clock, "timer" | "upMs"> & {
+  config(): MergeConfig;
+  readonly files: LogFiles;
+  /** The node's list of damage. */
+  readonly damage: {
+    report(damage: Omit<Damage, "foundAt">): void;
+    clear(part: "log"): void;
+    has(part: "log"): boolean;
+  };
+  readonly events: Events;
+  /** Stops the log's core and the merge steps, and runs the work. They stay stopped until `resume`. */
+  readonly exclusively: Exclusively;
+  /** Starts whichever of the core and the merge loop is not running. */
+  resume(): void;
+  /** Starts a round, whose run lasts until it ends. What the round throws ends the node. */
+  startRound(round: (run: RepairRun) => Task): void;
+};
+
+type Job = { readonly mode: ScrubMode; readonly result: Future<ScrubResult> };
+/** Why a repair cannot finish now, and the command that an operator can run. */
+type Stuck = { readonly why: string; readonly repair: string };
+
+export class LogCare {
+  /** Whether the round under way works without rests. */
+  isHurried = false;
+  /** What is wrong with the copy of the log, while it must not count as verified. */
+  copyDamage: string | null = null;
+  private readonly ports: CarePorts;
+  /** A care that rests starts no round, even if one is wanted. */
+  private phase: "stopped" | "waiting" | "working" | "resting" = "stopped";
+  /** Whether it also scrubs without a reason. */
+  private isPeriodic = false;
+  /** When the next round begins at the latest. */
+  private dueMs = Number.POSITIVE_INFINITY;
+  private retryMs = RETRY_MS;
+  private cancelTimer: (() => void) | null = null;
+  /** Why `log/` may not be used until it is rebuilt. */
+  private closedWhy: string | null = null;
+  private stuck: Stuck | null = null;
+  private jobs: Job[] = [];
+  /** There is a reason to scrub that the last scrub may not have seen. */
+  private isWanted = false;
+  private suspectedMs = Number.NEGATIVE_INFINITY;
+  private isRepairing = false;
+  /** The latest work that changed the log beside the scrubs. */
+  private change = new Future<void>().resolve();
+
+  constructor(ports: CarePorts) {
+    this.ports = ports;
+  }
+
+  get isClosed(): boolean {
+    return this.closedWhy !== null;
+  }
+
+  /** Call it once the node's links can be answered. A `periodic` care begins with a scrub. */
+  start(scrubs: "periodic" | "on-demand"): void {
+    invariant(this.phase === "stopped", "the care of a log starts once");
+    this.isPeriodic = scrubs === "periodic";
+    if (this.isPeriodic) this.begin();
+    else this.wait();
+  }
+
+  /** No further round begins. */
+  stop(): void {
+    this.phase = "stopped";
+    this.cancelTimer?.();
+  }
+
+  /** `log/` could not be opened. */
+  closedBy(detail: string): void {
+    this.closedWhy = detail;
+    this.found(detail);
+  }
+
+  /** Refuses a request whose answer would let another node rely on a damaged copy. Otherwise null. */
+  refusalOf(from: NodeId, body: DaemonRequest): Answer | null {
+    if (this.copyDamage === null) return null;
+    const config = this.ports.config();
+    if (from === config.self || !vouchesFor(config, body)) return null;
+    return refused("STORE_CORRUPT", `its log is damaged: ${this.copyDamage}`);
+  }
+
+  /** The log's core has given this answer. */
+  answered(answer: DaemonAnswer): void {
+    if (answer.kind === "refused" && answer.code === "STORE_CORRUPT") this.found(answer.text);
+    if (answer.kind === "storage.entries" && answer.absent.length > 0) this.suspect();
+  }
+
+  /** The log's core has reached this mark. */
+  marked(name: string): void {
+    if (DAMAGE_MARKS.includes(name)) this.suspect();
+  }
+
+  /** A read has failed. */
+  found(detail: string): void {
+    if (!this.ports.damage.has("log")) this.report(detail, true);
+    if (this.stuck === null) this.want();
+  }
+
+  /** Something happened that damage would explain. */
+  suspect(): void {
+    const upMs = this.ports.upMs();
+    if (this.stuck !== null || upMs < this.suspectedMs + SUSPECT_EVERY_MS) return;
+    this.suspectedMs = upMs;
+    this.want();
+  }
+
+  scrub(mode: ScrubMode): Future<ScrubResult> {
+    const result = new Future<ScrubResult>();
+    this.jobs.push({ mode, result });
+    this.want();
+    return result;
+  }
+
+  /**
+   * Runs work that shortens the log, unless a repair is under way. A scrub that it overlaps is
+   * repeated, since it would take the change for damage.
+   */
+  *alone(work: Task): Task {
+    if (this.isRepairing) return;
+    const change = new Future<void>();
+    this.change = change;
+    try {
+      yield* work;
+    } finally {
+      change.resolve();
+    }
+  }
+
+  private want(): void {
+    this.isWanted = true;
+    this.isHurried = true;
+    if (this.phase === "waiting") this.wait();
+  }
+
+  /** Plans the next look at the reasons for a round. */
+  private wait(): void {
+    const { timer, upMs } = this.ports;
+    this.phase = "waiting";
+    this.cancelTimer?.();
+    const dueInMs = this.isWanted || this.jobs.length > 0 ? 0 : Math.max(0, this.dueMs - upMs());
+    const isPlanned = dueInMs < Number.POSITIVE_INFINITY;
+    this.cancelTimer = isPlanned
+      ? timer(Math.min(LOOK_MS, dueInMs), "care", () => this.look())
+      : null;
+  }
+
+  private look(): void {
+    const { files, upMs } = this.ports;
+    const detail = files.takeSuspect();
+    if (detail !== null) this.found(detail);
+    if (this.isWanted || this.jobs.length > 0 || upMs() >= this.dueMs) this.begin();
+    else this.wait();
+  }
+
+  private begin(): void {
+    this.cancelTimer?.();
+    this.phase = "working";
+    this.ports.startRound((run) => this.roundAndRest(run));
+  }
+
+  private *roundAndRest(run: RepairRun): Task {
+    const { timer, upMs } = this.ports;
+    const beganMs = upMs();
+    const wasDamaged = yield* this.round(run);
+    if (this.phase === "stopped") return;
+    const isStuck = this.stuck !== null;
+    const restMs = this.isPeriodic ? SCRUB_REST_MS : Number.POSITIVE_INFINITY;
+    // A read that keeps failing though no scrub finds a reason must not keep the node busy.
+    const pauseMs = wasDamaged && this.jobs.length === 0 ? RETRY_MS : 0;
+    const waitMs = isStuck ? Math.max(this.retryMs, RETRY_SHARE * (upMs() - beganMs)) : restMs;
+    this.dueMs = upMs() + pauseMs + waitMs;
+    this.retryMs = isStuck ? Math.min(2 * this.retryMs, RETRY_MS_MAX) : RETRY_MS;
+    this.phase = "resting";
+    this.cancelTimer = timer(pauseMs, "care", () => this.wait());
+  }
+
+  /** Scrubs, repairs, and answers the waiting requests. Returns whether damage was reported. */
+  private *round(run: RepairRun): Task<boolean> {
+    const { damage, resume } = this.ports;
+    const jobs = this.jobs.splice(0);
+    this.isHurried = this.isWanted || this.stuck !== null;
+    const first = yield* this.scrubUndisturbed(run);
+    this.isRepairing = true;
+    if (first.findings.length > 0) this.reportFindings(first.findings);
+    const answer = (modes: readonly ScrubMode[], outcome: Partial<ScrubResult>): void => {
+      const found = shown(first.findings);
+      const { size, rowCount } = first;
+      const result = { size, rowCount, damageCount: found.length, ...UNTOUCHED, ...outcome };
+      for (const job of jobs)
+        if (modes.includes(job.mode))
+          job.result.resolve({ ...result, damage: found.slice(0, DETAIL_COUNT_MAX) });
+    };
+    answer(["check"], {});
+    const isForced = jobs.some(({ mode }) => mode === "rebuild");
+    const outcome = yield* this.repair(run, first, isForced);
+    const wasDamaged = damage.has("log");
+    if (this.stuck === null && !this.isWanted) {
+      this.copyDamage = null;
+      damage.clear("log");
+    }
+    if (!this.isClosed) resume();
+    this.isRepairing = false;
+    answer(["repair", "rebuild"], outcome);
+    return wasDamaged;
+  }
+
+  private *scrubUndisturbed(run: RepairRun): Task<Scrubbed> {
+    for (;;) {
+      const { change } = this;
+      yield* change;
+      const scrubbed = yield* this.scrubOnce(run);
+      if (change === this.change) return scrubbed;
+    }
+  }
+
+  private *scrubOnce(run: RepairRun): Task<Scrubbed> {
+    const { files } = this.ports;
+    files.takeSuspect();
+    this.isWanted = false;
+    // LMDB may crash on a damaged page, so the pages come first. That pins them, so it is hurried.
+    const detail = this.closedWhy ?? (yield* files.auditPages());
+    if (detail === null) return yield* scrubLog(run);
+    return { size: 0, rowCount: 0, findings: [{ kind: "structure", detail }] };
+  }
+
+  /** Sets `stuck`, and returns what a request is told. */
+  private *repair(run: RepairRun, first: Scrubbed, isForced: boolean): Task<Partial<ScrubResult>> {
+    const name = run.config.self;
+    let { findings, size, rowCount } = first;
+    let isRebuilt = false;
+    try {
+      for (let count = 0; findings.length > 0 || (isForced && !isRebuilt); count++) {
+        this.isHurried = true;
+        const mayMend: boolean =
+          (isRebuilt || !isForced) && count < MEND_COUNT_MAX && !findings.some(isStructure);
+        const left: Finding[] | null = mayMend ? yield* this.mend(run, findings) : null;
+        if (left !== null && left.length > 0) return this.waitWith(left, waitOf(run.config, left));
+        if (left === null && isRebuilt)
+          throw new EngineError("UNAVAILABLE", "the rebuilt log is damaged too");
+        if (left === null) yield* this.rebuild(run, findings, isForced);
+        isRebuilt ||= left === null;
+        ({ findings, size, rowCount } = yield* this.scrubOnce(run));
+        if (findings.length > 0) this.reportFindings(findings);
+      }
+    } catch (error) {
+      if (!(error instanceof EngineError) || !PASSING.includes(error.code)) throw error;
+      const option = error.code === "NOT_ALLOWED" ? "--rebuild" : "--repair";
+      const stuck = { why: error.message, repair: `cairn log scrub ${name} ${option}` };
+      if (findings.length === 0 && !this.isClosed) return stuck; // a forced rebuild was refused
+      return this.waitWith(findings, stuck);
+    }
+    this.stuck = null;
+    return { size, rowCount, isRepaired: first.findings.length > 0, isRebuilt };
+  }
+
+  /** The findings that must wait, or null if they cannot be mended in place. */
+  private *mend(run: RepairRun, findings: readonly Finding[]): Task<Finding[] | null> {
+    try {
+      return yield* mendLog(run, findings, (work) => this.suspended(work));
+    } catch (error) {
+      if (isUnreadable(error)) return null;
+      throw error;
+    }
+  }
+
+  private *suspended<T>(work: Task<T>): Task<T> {
+    try {
+      return yield* this.ports.exclusively(work);
+    } finally {
+      this.ports.resume();
+    }
+  }
+
+  private *rebuild(run: RepairRun, findings: readonly Finding[], isForced: boolean): Task {
+    const { files, exclusively } = this.ports;
+    const [broken] = findings.filter(isStructure);
+    const forced = findings.length > 0 ? "or-salvage" : "always";
+    const when = isForced ? forced : "if-safe";
+    // Until a rebuild is possible, a log keeps serving if its other rows can be trusted.
+    if (broken === undefined) yield* planRebuild(files, run, when);
+    this.closedWhy ??= broken?.detail ?? "its rebuild is unfinished";
+    this.copyDamage ??= this.closedWhy;
+    yield* exclusively(this.replaceLog(run, when));
+  }
+
+  private *replaceLog(run: RepairRun, when: RebuildWhen): Task {
+    const { files, events } = this.ports;
+    yield* files.close();
+    const target = yield* planRebuild(files, run, when);
+    const from = target?.holder ?? SET_ASIDE;
+    events.warn("rebuilding the log", { from, old: SET_ASIDE });
+    yield* rebuildLog(files, run, target);
+    events.info("rebuilt the log", { from });
+    this.closedWhy = null;
+  }
+
+  private waitWith(left: readonly Finding[], stuck: Stuck): Partial<ScrubResult> {
+    this.stuck = stuck;
+    this.isWanted = false;
+    this.reportFindings(left);
+    return stuck;
+  }
+
+  private reportFindings(findings: readonly Finding[]): void {
+    const [first = this.closedWhy, ...more] = shown(findings);
+    const detail = more.length === 0 ? `${first}` : `${first}, and ${more.length} more`;
+    this.report(detail, findings.length === 0 || findings.some(isInCopy));
+  }
+
+  private report(detail: string, isCopyDamaged: boolean): void {
+    const { stuck } = this;
+    this.copyDamage = isCopyDamaged ? detail : null;
+    this.ports.damage.report({
+      part: "log",
+      detail: stuck === null ? detail : `${detail}; ${stuck.why}`,
+      repair: stuck?.repair ?? `cairn log scrub ${this.ports.config().self} --repair`,
+      isRepairing: stuck === null,
+    });
+  }
+}
+
+const UNTOUCHED = { isRepaired: false, isRebuilt: false, why: null, repair: null } as const;
+
+/** Whether the answer would let another node rely on this copy. */
+function vouchesFor({ self, secondaries }: MergeConfig, body: DaemonRequest): boolean {
+  if (body.kind === "copy.read") return body.what === PIECE.summary;
+  const isBackup = ["copy.where", "backup.verify", "backup.head"].includes(body.kind);
+  return isBackup && secondaries.includes(self);
+}
+
+const isStructure = ({ kind }: Finding): boolean => kind === "structure";
+
+/**
+ * Entries that wait to be signed are no part of the copy. Their damage must not keep the copy from
+ * counting, or they might never be signed.
+ */
+const isInCopy = (finding: Finding): boolean =>
+  finding.kind !== "row" || tagOf(finding.key) !== "q";
+
+/** A damaged tile or bundle is found twice: as a row, and as a piece of the tree. */
+function shown(findings: readonly Finding[]): string[] {
+  const hasPiece = findings.some(isPiece);
+  return findings.filter((each) => !(hasPiece && isTreeRow(each))).map(({ detail }) => detail);
+}
+
+function waitOf(config: MergeConfig, left: readonly Finding[]): Stuck {
+  if (!left.some(isInCopy))
+    return {
+      why: "unless another node stores them, they must be added again or given up",
+      repair: "cairn merge give-up",
+    };
+  return otherCopies(config).length === 0
+    ? { why: "only a backup has another copy", repair: "cairn node run --dir BACKUP" }
+    : {
+        why: "no other node supplies an intact copy",
+        repair: `cairn log scrub ${config.self} --repair`,
+      };
+}

@@ -1,0 +1,58 @@
+/**
+ * How a node takes its role under a new primary (docs/design/promotion.md): which term it follows, and
+ * in what order its log and its config change.
+ */
+import type { Op, Snapshot } from "../../base/effects.ts";
+import { invariant } from "../../base/invariant.ts";
+import type { Task } from "../../host/task.ts";
+import type { MergeConfig } from "../../log/merge/config.ts";
+import {
+  type Following,
+  follow,
+  promisedBy,
+  termsAfter,
+} from "../../log/merge/promotion/follow.ts";
+import type { Term } from "../../paxos/services/register.ts";
+
+export type FollowPorts = {
+  /** The current one. `recordTerm` changes it. */
+  config(): MergeConfig;
+  /** Reads the node's log and its replica of the register. */
+  read<T>(work: (snap: Snapshot) => T): T;
+  /** Throws if the config could not record the term. */
+  checkTerm(term: Term): Task;
+  /** Runs the work while nothing else writes the log, and then starts the log's part of the node again. */
+  whileStopped<T>(work: Task<T>): Task<T>;
+  /** Removes the hand-over files that describe an order, and then commits the batch to the log. */
+  cutLog(batch: readonly Op[]): Task;
+  recordTerm(term: Term): Task;
+};
+
+/** The newest term in the register, unless both the log and the config follow it already. */
+export function termToFollow(snap: Snapshot, config: MergeConfig): Term | null {
+  const epoch = Math.min(config.epoch, promisedBy(snap, config).epoch);
+  return termsAfter(snap, config.log, epoch)?.last ?? null;
+}
+
+/**
+ * The log changes before the config does. After a crash in between, only the config is left to do, and
+ * the result is null.
+ */
+export function* followTerm(ports: FollowPorts, term: Term): Task<Following | null> {
+  yield* ports.checkTerm(term);
+  return yield* ports.whileStopped(changeRole(ports, term));
+}
+
+function* changeRole(ports: FollowPorts, term: Term): Task<Following | null> {
+  const config = ports.config();
+  const following = ports.read((snap) => {
+    const first = termsAfter(snap, config.log, promisedBy(snap, config).epoch)?.first;
+    if (first === undefined || first.epoch > term.epoch) return null;
+    return follow(snap, config, { first, last: term });
+  });
+  if (following !== null) yield* ports.cutLog(following.batch);
+  const { epoch } = ports.read((snap) => promisedBy(snap, config));
+  invariant(epoch >= term.epoch, `the log of ${config.self} follows a term before its config does`);
+  yield* ports.recordTerm(term);
+  return following;
+}

@@ -1,0 +1,55 @@
+/**
+ * Which members of other zones the log waits for (docs/design/log.md). The storage role waits for those
+ * that answer. The signer also leaves out those that verify nothing. Without zones, nothing is sent.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { hasZones, zoneOf } from "../../base/zones.ts";
+import type { LogStatus } from "../../log/api/status.ts";
+import type { MergeConfig } from "../../log/merge/config.ts";
+import { Laggards } from "../../log/merge/publish/laggards.ts";
+import { allMembers, type ClusterMap, placesOf } from "../../paxos/cluster-map.ts";
+import type { MemberProbe } from "./member-probe.ts";
+
+export type ZonePorts = {
+  config(): MergeConfig;
+  upMs(): number;
+  readonly probe: MemberProbe;
+  /** Null while the log cannot be read. */
+  status(): LogStatus | null;
+};
+
+export class OtherZones {
+  /** The members that answered in other zones at the last look. */
+  answering: readonly NodeId[] = [];
+  private readonly ports: ZonePorts;
+  private readonly laggards = new Laggards();
+  private wereSilent: readonly NodeId[] = [];
+
+  constructor(ports: ZonePorts) {
+    this.ports = ports;
+  }
+
+  /** A node calls this several times a second. */
+  look(map: ClusterMap): void {
+    const { probe, upMs } = this.ports;
+    const config = this.ports.config();
+    const places = placesOf(map);
+    const own = zoneOf(places, config.self);
+    const members = hasZones(places) ? allMembers(map).map(({ id }) => id) : [];
+    const far = members.filter((id) => zoneOf(places, id) !== own);
+    const silent = far.filter((id) => probe.isSilent(config, id, upMs()));
+    // After a pause of this process, the answers have not been read at the first look.
+    this.answering = far.filter((id) => !silent.includes(id) || !this.wereSilent.includes(id));
+    this.wereSilent = silent;
+  }
+
+  /** The signer chooses no size above the highest position among these. */
+  awaitedBySigner(): readonly NodeId[] {
+    const { answering, ports } = this;
+    const { self, primary } = ports.config();
+    const status = answering.length > 0 && self === primary ? ports.status()?.merge : undefined;
+    const positions = status?.positions ?? {};
+    const lagging = this.laggards.among(positions, status?.currentSize ?? 0, ports.upMs());
+    return answering.filter((id) => !lagging.includes(id));
+  }
+}

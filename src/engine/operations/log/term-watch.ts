@@ -1,0 +1,204 @@
+/**
+ * Promotion on a running node (docs/design/promotion.md). It watches its replica of the register and
+ * follows each new term, runs the promote step on request, and with `failover = "auto"` starts that
+ * step itself. Only the log's part of the daemon restarts; the other services do not notice.
+ */
+import { EngineError, errorCodeOf } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { shellWord } from "../../base/text.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import type { Promoted, PromoteRequest } from "../../log/api/promote.ts";
+import type { StepResult } from "../../log/merge/config.ts";
+import { readLatch } from "../../log/merge/files.ts";
+import { Failover } from "../../log/merge/promotion/failover.ts";
+import { objectionTo } from "../../log/merge/promotion/promote.ts";
+import { rows } from "../../log/merge/records.ts";
+import { lacksWholeLog } from "../../log/merge/repair/scrub.ts";
+import type { Term } from "../../paxos/services/register.ts";
+import type { AdminNode } from "../admin-calls.ts";
+import type { AdminPorts, Events } from "../ports.ts";
+import type { ReplicaView } from "../replica-view.ts";
+import { attempt, deadline } from "../tasks.ts";
+import type { LogCare } from "./care.ts";
+import { type FollowPorts, followTerm, termToFollow } from "./follow.ts";
+import type { MemberProbe } from "./member-probe.ts";
+
+/** How often a node runs `TermWatch.look`. */
+export const TERM_LOOK_MS = 200;
+/** A term that could not be followed is tried again after this time. */
+export const TERM_RETRY_MS = 2_000;
+/** A promoted node gets this long to take its role before the request is answered. */
+const FOLLOW_WAIT_MS = 30_000;
+/** For all secondaries together, when the primary hands the log over. */
+const HAND_OVER_MS = 3_000;
+
+/** The log's signing key on one node. */
+export type LogKey = {
+  isHeld(): boolean;
+  /** Throws if the node holds a key that it cannot sign with. */
+  check(): void;
+  /** Keeps the key unless the node has one. Throws BAD_OPTION for another log's. */
+  give(seed: Uint8Array): void;
+};
+
+export type TermPorts = FollowPorts &
+  AdminPorts & {
+    readonly replica: Pick<ReplicaView, "sync" | "hasQuorum" | "isStillSilent">;
+    readonly care: LogCare;
+    readonly events: Events;
+    readonly key: LogKey;
+    /** The node's directory, as a command names it. */
+    readonly dir: string;
+    /** The members' admin ports, in the order in which they are asked to take over. */
+    members(): readonly AdminNode[];
+    /** Runs the promote step, unless the node could not take the role afterwards. */
+    runPromoteStep(backupquorum: number): Task<StepResult>;
+    /** Starts a task that nobody waits for. */
+    background(name: string, task: Task): void;
+    isStopping(): boolean;
+    halt(error: EngineError): void;
+  };
+
+export function mustHoldKey(key: LogKey, self: NodeId): void {
+  if (!key.isHeld())
+    throw new EngineError("NOT_FOUND", `${self} has no log.key, which signs the log`);
+  key.check();
+}
+
+export class TermWatch {
+  private readonly ports: TermPorts;
+  private readonly failover = new Failover();
+  private isPromoting = false;
+
+  constructor(ports: TermPorts) {
+    this.ports = ports;
+  }
+
+  /** Follows a new term. With a probe, it also considers a failover. Its errors go to `failed`. */
+  *look(probe: MemberProbe | null): Task {
+    const { replica, care, read } = this.ports;
+    if (replica.sync().synchronizing || care.isClosed) return;
+    const config = this.ports.config();
+    const { term, signedSize, isEmpty } = read((snap) => ({
+      term: termToFollow(snap, config),
+      signedSize: rows.register(snap, config.log)?.head?.size ?? 0,
+      isEmpty: lacksWholeLog(snap, config),
+    }));
+    if (term !== null) return yield* care.alone(this.take(term));
+    if (isEmpty && care.copyDamage === null) care.found("it has none of the signed entries");
+    if (probe !== null && config.failover === "auto" && config.secondaries.includes(config.self))
+      this.considerFailover(probe, signedSize);
+  }
+
+  /** A look has thrown this error. The next one is due after `TERM_RETRY_MS`. */
+  failed(error: EngineError): void {
+    const { care, events, isStopping, halt } = this.ports;
+    const { code, message: detail } = error;
+    if (code === "STORE_CORRUPT" || code === "LOG_RANGE") care.suspect();
+    if (code === "STORE_SYNC_FAILED") halt(error);
+    else if (!isStopping()) events.warn("cannot follow the log's primary", { code, detail });
+  }
+
+  /** `POST /log/promote`. */
+  *promote({ epoch, backupquorum, key }: PromoteRequest): Task<Promoted> {
+    const { ports } = this;
+    const config = ports.config();
+    const { self, primary } = config;
+    if (epoch !== config.epoch)
+      throw new EngineError(
+        "MERGE_FENCED",
+        `${self} is in epoch ${config.epoch} of ${primary}, not in epoch ${epoch}`,
+      );
+    const no = objectionTo(config, backupquorum);
+    if (no !== null) throw new EngineError(errorCodeOf(no.code), no.detail);
+    if (key !== null) ports.key.give(key);
+    const size = yield* this.stand(backupquorum);
+    for (const untilMs = ports.upMs() + FOLLOW_WAIT_MS; ports.config().epoch === epoch; ) {
+      if (ports.isStopping() || ports.upMs() > untilMs)
+        throw new EngineError(
+          "TIMEOUT",
+          `${self} is promoted, but has not taken its role yet: see its output`,
+        );
+      yield* sleep(ports, TERM_LOOK_MS / 4, "role");
+    }
+    return { primary: self, epoch: epoch + 1, backupquorum, size };
+  }
+
+  /**
+   * With automatic failover, the primary asks one secondary after the other to take over. If none
+   * does, the usual failover follows once this node is down.
+   */
+  *handOver(): Task {
+    const { ports } = this;
+    const { replica, events } = ports;
+    const { self, primary, epoch, backupquorum, secondaries, failover } = ports.config();
+    if (failover !== "auto" || self !== primary || !replica.hasQuorum()) return;
+    const running: readonly string[] = secondaries.filter((id) => !replica.isStillSilent(id));
+    const up = ports.members().filter(({ id }) => running.includes(id));
+    if (up.length <= backupquorum) return; // the successor could not sign without this node
+    const leftMs = deadline(ports, HAND_OVER_MS);
+    for (const node of up) {
+      const body = { epoch, backupquorum };
+      const done = yield* attempt(ports.admin(node, "POST /log/promote", leftMs(), { body }));
+      if (!(done instanceof EngineError)) return events.info("log handed over", { to: node.id });
+      events.info("log not handed over", { to: node.id, detail: done.message });
+    }
+  }
+
+  /** Runs the promote step, and returns the signed size. */
+  private *stand(backupquorum: number): Task<number> {
+    const { care, key, dir, read } = this.ports;
+    const config = this.ports.config();
+    const { self } = config;
+    if (this.isPromoting)
+      throw new EngineError("MERGE_STEP_BUSY", `${self} is being promoted already`);
+    if (care.copyDamage !== null)
+      throw new EngineError("NOT_READY", `the log of ${self} is damaged: ${care.copyDamage}`);
+    if (read((snap) => readLatch(snap, config)).kind !== "missing")
+      throw new EngineError(
+        "MERGE_LATCHED",
+        `${self} halted while it was the primary, and would not sign: see its merge/latch, then run \`cairn merge unlatch --dir ${shellWord(dir)}\``,
+      );
+    mustHoldKey(key, self);
+    this.isPromoting = true;
+    try {
+      const { error, counts } = yield* this.ports.runPromoteStep(backupquorum);
+      if (error !== undefined) throw new EngineError(errorCodeOf(error.code), error.detail);
+      return counts["signed"] ?? 0;
+    } finally {
+      this.isPromoting = false;
+    }
+  }
+
+  private *take(term: Term): Task {
+    const { ports } = this;
+    const { self, primary: was } = ports.config();
+    const following = yield* followTerm(ports, term);
+    if (was === self) this.failover.deposed(ports.upMs());
+    const { primary, epoch } = term;
+    const unsigned = following?.droppedCount ?? 0;
+    ports.events.info("log primary changed", { primary, epoch, was, unsigned });
+  }
+
+  private considerFailover(probe: MemberProbe, signedSize: number): void {
+    const { replica, key, background } = this.ports;
+    const config = this.ports.config();
+    const upMs = this.ports.upMs();
+    // The other secondaries are probed only while the primary is down.
+    const isDown = (id: NodeId): boolean =>
+      probe.isSilent(config, id, upMs) || replica.isStillSilent(id);
+    const sample = { signedSize, hasQuorum: replica.hasQuorum(), isDown, upMs };
+    if (this.failover.isDue(config, sample) && !this.isPromoting && key.isHeld())
+      background("failover", this.takeOver());
+  }
+
+  private *takeOver(): Task {
+    const { events } = this.ports;
+    const { primary, backupquorum } = this.ports.config();
+    events.warn("log primary is down; taking over", { primary });
+    const size = yield* attempt(this.stand(backupquorum));
+    if (size instanceof EngineError)
+      events.warn("log failover failed", { primary, detail: size.message });
+  }
+}

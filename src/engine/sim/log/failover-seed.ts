@@ -1,0 +1,85 @@
+/**
+ * The log's part of a seed of whole nodes that merge, follow and fail over by themselves. Once the faults
+ * have ended, nobody runs a step by hand:
+ *   I9   every receipt is signed and published
+ *   I11  a primary that answers keeps its role, and a secondary takes over from one that does not
+ */
+import { utf8 } from "../../base/bytes.ts";
+import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { DEPOSED_MS, DOWN_MS, TURN_MS } from "../../log/merge/promotion/failover.ts";
+import type { SeedPart } from "../seeds/seed-run.ts";
+import { runFor } from "../world/steer.ts";
+import type { LogAutomation } from "./automation.ts";
+import { addSome, drawFaults, makeFault, promote, revive } from "./promotion-seed.ts";
+import type { MergeRun } from "./run.ts";
+
+/** Long enough for the second of two secondaries to take over. */
+const OUTAGE_MS_MAX = 2_000 + DOWN_MS + TURN_MS;
+/** Longer than a step waits for a lost message, and than its retries after that. */
+const HEALED_MS = 120_000;
+/** A failover that began before the faults ended is over after this time. */
+const LATE_MS = 2_000;
+
+export function failoverPart(run: MergeRun, auto: LogAutomation, dice: Prng): SeedPart {
+  const { cluster } = run;
+  const allowed = drawFaults(dice);
+  auto.turn(true);
+  const act = (): void => {
+    const roll = nextBelow(dice, 100);
+    if (roll < 25) addSome(run, dice);
+    else if (roll < 26) promote(cluster, dice, 1);
+    else if (roll < 27) silencePrimary(run, dice);
+    else if (roll < 40) revive(cluster, dice);
+    else if (roll < 44 && allowed.length > 0) makeFault(cluster, dice, nextOf(dice, allowed));
+  };
+  const recover = (): string | null => {
+    run.endFaults();
+    cluster.startNodes();
+    return finishes(run) ?? keepsPrimary(run) ?? failsOver(run);
+  };
+  return { act, recover };
+}
+
+function silencePrimary({ cluster }: MergeRun, dice: Prng): void {
+  const { world, shape } = cluster;
+  if (nextChance(dice, 0.5)) world.crashNode(shape.primary);
+  else world.pauseNode(shape.primary);
+  runFor(world, nextBelow(dice, OUTAGE_MS_MAX), () => world.violations.length > 0);
+}
+
+/** Lets time pass until the condition holds, and looks at it ten times a second. */
+function waitFor({ cluster: { world } }: MergeRun, limitMs: number, holds: () => boolean): boolean {
+  const endMs = world.nowMs + limitMs;
+  while (!holds() && world.nowMs < endMs && world.violations.length === 0) runFor(world, 100);
+  return holds();
+}
+
+function finishes(run: MergeRun): string | null {
+  runFor(run.cluster.world, LATE_MS);
+  return waitFor(run, HEALED_MS, () => run.unfinished() === null) ? null : `I9 ${run.unfinished()}`;
+}
+
+function keepsPrimary(run: MergeRun): string | null {
+  const { cluster } = run;
+  const before = cluster.register();
+  const hasChanged = (): boolean => cluster.register()?.epoch !== before?.epoch;
+  if (!waitFor(run, DOWN_MS + 500, hasChanged)) return null;
+  return `I11 ${cluster.register()?.primary} took over from ${before?.primary}, which answers`;
+}
+
+function failsOver(run: MergeRun): string | null {
+  const { cluster } = run;
+  const { world, shape } = cluster;
+  const { primary, secondaries, backupquorum } = shape;
+  const [next] = secondaries;
+  // A promotion may have raised the quorum so far that no successor could sign.
+  if (next === undefined || backupquorum >= secondaries.length) return null;
+  const size = cluster.register()?.head?.size ?? 0;
+  run.add(next, [utf8("the last entry of this primary")]);
+  world.crashNode(primary);
+  const hasSigned = (): boolean => (cluster.register()?.head?.size ?? 0) > size;
+  if (!waitFor(run, DEPOSED_MS + HEALED_MS, hasSigned))
+    return `I11 nothing is signed while ${primary} is down`;
+  world.startNode(primary);
+  return finishes(run);
+}

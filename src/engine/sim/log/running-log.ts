@@ -1,0 +1,280 @@
+/**
+ * The log's part of one run of a simulated daemon. It drives what `operations/log` decides: the merge
+ * loop, promotion, the zones and repairs. Its chores run from one timer, and only while `LogAutomation`
+ * wants them to.
+ */
+import type { StepName } from "../../assembly/assemble.ts";
+import { equalBytes, utf8 } from "../../base/bytes.ts";
+import { EngineError, unlessDamaged } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { atOnce, Future, spawn, type Task } from "../../host/task.ts";
+import type { Damage } from "../../http/health.ts";
+import { ScrubRoute } from "../../log/api/scrub.ts";
+import { logStatus } from "../../log/api/status.ts";
+import type { MergeConfig, StepResult } from "../../log/merge/config.ts";
+import { ELSEWHERE_FILE, elsewhereLine, filePath } from "../../log/merge/files.ts";
+import { type CarePorts, LogCare } from "../../operations/log/care.ts";
+import {
+  MemberProbe,
+  type ProbeHooks,
+  type ProbeLinks,
+} from "../../operations/log/member-probe.ts";
+import { MergeLoop, stepKey } from "../../operations/log/merge-loop.ts";
+import { OtherZones } from "../../operations/log/other-zones.ts";
+import { type LogFiles, REBUILD_FILE } from "../../operations/log/rebuild.ts";
+import {
+  TERM_LOOK_MS,
+  TERM_RETRY_MS,
+  type TermPorts,
+  TermWatch,
+} from "../../operations/log/term-watch.ts";
+import type { AdminPorts } from "../../operations/ports.ts";
+import { attempt } from "../../operations/tasks.ts";
+import { adminNodeOf } from "../operations/admin-transport.ts";
+import type { RunningNode } from "../operations/running-node.ts";
+import { DiskSnapshot, fileOf, setFile } from "../world/disk.ts";
+import { intactRowsOf, isRebuilding, withEmptyLog } from "./log-files.ts";
+import { startRepair } from "./repair.ts";
+import { type MergeCluster, type MergeProcess, resultOf } from "./world.ts";
+
+/** `all` is what a real node does. `terms` only follows a new primary, and notices a missing log. */
+export type Chores = "all" | "terms" | "none";
+
+export class RunningLog {
+  readonly node: RunningNode;
+  readonly care: LogCare;
+  readonly terms: TermWatch;
+  readonly scrubs: ScrubRoute;
+  /** What the care has found and not yet repaired. */
+  damage: Damage | null = null;
+  private readonly cluster: MergeCluster;
+  private readonly chores: () => Chores;
+  private readonly probe: MemberProbe;
+  private readonly zones: OtherZones;
+  private loop: { readonly epoch: number; readonly schedule: MergeLoop } | null = null;
+  private isLookPlanned = false;
+
+  constructor(node: RunningNode, admin: AdminPorts, chores: () => Chores) {
+    this.node = node;
+    this.cluster = node.services.log;
+    this.chores = chores;
+    this.probe = new MemberProbe((hooks) => probeLinksOf(node, hooks));
+    this.care = new LogCare(this.carePorts());
+    this.terms = new TermWatch(this.termPorts(admin));
+    this.scrubs = new ScrubRoute(node.run);
+    this.zones = new OtherZones({
+      config: () => this.config,
+      upMs: node.upMs,
+      probe: this.probe,
+      status: () => unlessDamaged(() => logStatus(this.snap, this.config)) ?? null,
+    });
+    if (isRebuilding(node.world.diskOf(node.self))) this.care.closedBy("its rebuild is unfinished");
+    this.care.start("on-demand");
+  }
+
+  /** Starts the chores, unless they run already. They stop once none is wanted. */
+  wake(afterMs: number): void {
+    if (this.isLookPlanned) return;
+    this.isLookPlanned = true;
+    this.node.timer(afterMs, "log", () => this.look());
+  }
+
+  /** A storage node has told this node that it has new entries. */
+  hint(storage: NodeId): void {
+    if (this.loop !== null) this.node.timer(0, "hint", () => this.loop?.schedule.hint(storage));
+  }
+
+  /** Starts or stops the merge loop and the wait for other zones, as the chores and the role require. */
+  adjust(): void {
+    const { node, cluster, care } = this;
+    const isAll = this.chores() === "all";
+    const mayMerge = isAll && !care.isClosed && !cluster.stoppedLogs.has(node.self);
+    if (!mayMerge || this.loop?.epoch !== cluster.epochOf(node.self)) this.endLoop();
+    if (mayMerge && this.loop === null && this.config.primary === node.self) this.startLoop();
+    if (isAll) this.zones.look(node.replica.map());
+    cluster.elsewhere.set(node.self, isAll ? this.zones.answering : []);
+    this.tellSigner(isAll ? this.zones.awaitedBySigner() : []);
+  }
+
+  private get config(): MergeConfig {
+    return this.cluster.config(this.node.self);
+  }
+
+  private get snap(): DiskSnapshot {
+    return new DiskSnapshot(this.node.world.diskOf(this.node.self), this.node.self);
+  }
+
+  private look(): void {
+    const chores = this.chores();
+    this.isLookPlanned = false;
+    if (chores === "none") return;
+    const looking = this.terms.look(chores === "all" ? this.probe : null);
+    const failure = spawn(attempt(looking)).result();
+    if (failure instanceof EngineError) this.terms.failed(failure);
+    this.adjust();
+    this.wake(failure instanceof EngineError ? TERM_RETRY_MS : TERM_LOOK_MS);
+  }
+
+  private tellSigner(awaited: readonly NodeId[]): void {
+    const { world, self } = this.node;
+    const path = filePath(this.cluster.common, ELSEWHERE_FILE);
+    const line = awaited.length === 0 ? null : utf8(elsewhereLine(awaited));
+    const old = fileOf(world.diskOf(self), path) ?? null;
+    const isSame = line === null || old === null ? line === old : equalBytes(line, old);
+    if (!isSame) world.changeDisk(self, (disk) => setFile(disk, path, line));
+  }
+
+  private startLoop(): void {
+    const { config } = this;
+    const { timer, upMs } = this.node;
+    const schedule: MergeLoop = new MergeLoop(config, {
+      timer,
+      upMs,
+      start: (name) => this.startLoopStep(schedule, name),
+    });
+    this.loop = { epoch: config.epoch, schedule };
+    schedule.start();
+  }
+
+  private endLoop(): void {
+    this.loop?.schedule.stop();
+    this.loop = null;
+  }
+
+  private startLoopStep(schedule: MergeLoop, name: StepName): void {
+    const { node, cluster, care } = this;
+    // A verb may run the same step, or may have made the node follow a new term.
+    const isBusy = node.world.running(node.self, stepKey(name)) !== null;
+    if (isBusy || this.loop?.epoch !== cluster.epochOf(node.self))
+      node.timer(0, "busy", () => schedule.ended(name, null));
+    else
+      this.startStep(name, (process) => {
+        const { end } = process;
+        if (end?.kind === "halted" && end.code === "STORE_CORRUPT") care.found(end.detail);
+        schedule.ended(name, resultOf(process));
+      });
+  }
+
+  private *runPromoteStep(backupquorum: number): Task<StepResult> {
+    const ended = new Future<MergeProcess>();
+    const name = { step: "promote", node: this.node.self, backupquorum } as const;
+    this.startStep(name, (process) => ended.resolve(process));
+    const result = resultOf(yield* ended);
+    if (result === null) throw new EngineError("NOT_READY", "the promote step was stopped");
+    return result;
+  }
+
+  private startStep(name: StepName, onEnd: (process: MergeProcess) => void): void {
+    const { node, cluster } = this;
+    const process = cluster.startStep(name, node.self);
+    cluster.ownSteps.set(process.id, () =>
+      node.after(0, `${node.self}: ${process.name} has ended`, () => onEnd(process)),
+    );
+  }
+
+  private termPorts(admin: AdminPorts): TermPorts {
+    const { node, cluster } = this;
+    const { self } = node;
+    return {
+      ...admin,
+      ...cluster.followPortsOf(self),
+      replica: node.replica,
+      events: node.events,
+      care: this.care,
+      dir: self,
+      // A world reads no key file, so any key that it is given is the log's.
+      key: {
+        isHeld: () => cluster.keyHolders.has(self),
+        check: () => {},
+        give: () => cluster.keyHolders.add(self),
+      },
+      members: () => cluster.nodeIds.map(adminNodeOf),
+      runPromoteStep: (backupquorum) => this.runPromoteStep(backupquorum),
+      background: (name, task) => node.start(name, this.haltingOnError(task)),
+      isStopping: () => !node.isAlive,
+      halt: (error) => this.fail(error),
+    };
+  }
+
+  private carePorts(): CarePorts {
+    const { node, cluster } = this;
+    const { self, timer, upMs, events } = node;
+    return {
+      timer,
+      upMs,
+      events,
+      config: () => this.config,
+      files: this.logFiles(),
+      damage: {
+        report: (found) => {
+          const foundAt = this.damage?.foundAt ?? new Date(node.timeMs()).toISOString();
+          this.damage = { ...found, foundAt };
+        },
+        clear: () => {
+          this.damage = null;
+        },
+        has: () => this.damage !== null,
+      },
+      exclusively: (work) => {
+        this.endLoop();
+        cluster.stopLog(self);
+        return work;
+      },
+      resume: () => cluster.resumeLog(self),
+      startRound: (round) => {
+        const isHurried = (): boolean => this.care.isHurried;
+        startRepair(cluster, self, (run) => this.haltingOnError(round(run)), isHurried);
+      },
+    };
+  }
+
+  /** A simulated database has no pages that could be damaged, and a step reports its failure as it ends. */
+  private logFiles(): LogFiles {
+    const { cluster } = this;
+    const { world, self } = this.node;
+    return {
+      auditPages: () => atOnce(() => null),
+      takeSuspect: () => null,
+      close: () => atOnce(() => {}),
+      isRebuilding: () => isRebuilding(world.diskOf(self)),
+      beginRebuild: () =>
+        atOnce(() => {
+          const disk = world.diskOf(self);
+          if (!isRebuilding(disk)) cluster.setAsideLogs.set(self, disk.dbs.log);
+          cluster.onRebuild?.(self);
+          world.changeDisk(self, () => withEmptyLog(disk, cluster.common.folder));
+        }),
+      setAsideRows: (from) => intactRowsOf(cluster.setAsideLogs.get(self) ?? null, from),
+      endRebuild: () =>
+        atOnce(() => world.changeDisk(self, (disk) => setFile(disk, REBUILD_FILE, null))),
+    };
+  }
+
+  private *haltingOnError(task: Task): Task {
+    try {
+      yield* task;
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
+  /** Ends the daemon. Anything but an EngineError also counts as a violation. */
+  fail(error: unknown): void {
+    const { world, process } = this.node;
+    const daemon = world.alive(process ?? 0);
+    if (daemon !== null) world.fail(daemon, error);
+  }
+}
+
+/** A daemon answers a probe whatever state its log is in, so only the machines and their links count. */
+function probeLinksOf(node: RunningNode, hooks: ProbeHooks): ProbeLinks {
+  return {
+    send(to) {
+      const reach = node.reachOf(to);
+      node.timer(reach === "silent" ? TERM_LOOK_MS : 1, "probe", () =>
+        reach === "answers" ? hooks.message(to) : hooks.lost(to),
+      );
+    },
+    close: () => {},
+  };
+}
