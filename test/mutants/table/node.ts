@@ -33,8 +33,8 @@ const automatic: readonly Mutant[] = [
     edits: [
       [
         "operations/log/member-probe",
-        "isInFlight: false, unansweredMs: null })",
-        "isInFlight: false })",
+        "{ isInFlight: false, unansweredMs: null }",
+        "{ isInFlight: false }",
       ],
     ],
   },
@@ -44,8 +44,8 @@ const automatic: readonly Mutant[] = [
     edits: [
       [
         "operations/log/term-watch",
-        "if (term !== null) return",
-        "if (term?.primary === config.self) return",
+        "term !== null",
+        "term?.primary === config.self",
       ],
     ],
   },
