@@ -41,13 +41,7 @@ const automatic: readonly Mutant[] = [
   {
     name: "node.log.new-term-not-followed",
     area: "node",
-    edits: [
-      [
-        "operations/log/term-watch",
-        "term !== null",
-        "term?.primary === config.self",
-      ],
-    ],
+    edits: [["operations/log/term-watch", "term !== null", "term?.primary === config.self"]],
   },
 ];
 

@@ -5,12 +5,10 @@
  */
 import type { StepName } from "../../assembly/assemble.ts";
 import { equalBytes, utf8 } from "../../base/bytes.ts";
-import { EngineError, unlessDamaged } from "../../base/errors.ts";
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { atOnce, Future, spawn, type Task } from "../../host/task.ts";
-import type { Damage } from "../../http/health.ts";
 import { ScrubRoute } from "../../log/api/scrub.ts";
-import { logStatus } from "../../log/api/status.ts";
 import type { MergeConfig, StepResult } from "../../log/merge/config.ts";
 import { ELSEWHERE_FILE, elsewhereLine, filePath } from "../../log/merge/files.ts";
 import { type CarePorts, LogCare } from "../../operations/log/care.ts";
@@ -32,7 +30,7 @@ import type { AdminPorts } from "../../operations/ports.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { adminNodeOf } from "../operations/admin-transport.ts";
 import type { RunningNode } from "../operations/running-node.ts";
-import { DiskSnapshot, fileOf, setFile } from "../world/disk.ts";
+import { fileOf, setFile } from "../world/disk.ts";
 import { intactRowsOf, isRebuilding, withEmptyLog } from "./log-files.ts";
 import { startRepair } from "./repair.ts";
 import { type MergeCluster, type MergeProcess, resultOf } from "./world.ts";
@@ -45,8 +43,6 @@ export class RunningLog {
   readonly care: LogCare;
   readonly terms: TermWatch;
   readonly scrubs: ScrubRoute;
-  /** What the care has found and not yet repaired. */
-  damage: Damage | null = null;
   private readonly cluster: MergeCluster;
   private readonly chores: () => Chores;
   private readonly probe: MemberProbe;
@@ -66,7 +62,7 @@ export class RunningLog {
       config: () => this.config,
       upMs: node.upMs,
       probe: this.probe,
-      status: () => unlessDamaged(() => logStatus(this.snap, this.config)) ?? null,
+      status: () => this.cluster.statusOf(node.self),
     });
     if (isRebuilding(node.world.diskOf(node.self))) this.care.closedBy("its rebuild is unfinished");
     this.care.start("on-demand");
@@ -98,10 +94,6 @@ export class RunningLog {
 
   private get config(): MergeConfig {
     return this.cluster.config(this.node.self);
-  }
-
-  private get snap(): DiskSnapshot {
-    return new DiskSnapshot(this.node.world.diskOf(this.node.self), this.node.self);
   }
 
   private look(): void {
@@ -207,13 +199,13 @@ export class RunningLog {
       files: this.logFiles(),
       damage: {
         report: (found) => {
-          const foundAt = this.damage?.foundAt ?? new Date(node.timeMs()).toISOString();
-          this.damage = { ...found, foundAt };
+          const foundAt = node.logDamage?.foundAt ?? new Date(node.timeMs()).toISOString();
+          node.logDamage = { ...found, foundAt };
         },
         clear: () => {
-          this.damage = null;
+          node.logDamage = null;
         },
-        has: () => this.damage !== null,
+        has: () => node.logDamage !== null,
       },
       exclusively: (work) => {
         this.endLoop();

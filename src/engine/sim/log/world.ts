@@ -8,9 +8,10 @@ import { assembleDaemon, assembleStep, type StepName } from "../../assembly/asse
 import { utf8 } from "../../base/bytes.ts";
 import { publicKeyOf } from "../../base/ed25519.ts";
 import type { Core, Effect } from "../../base/effects.ts";
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";
 import { atOnce, spawn, type Task } from "../../host/task.ts";
+import { type LogStatus, logStatus } from "../../log/api/status.ts";
 import type {
   AddAnswer,
   AddRequest,
@@ -271,6 +272,17 @@ export class MergeCluster {
 
   epochOf(id: NodeId): number {
     return this.terms.get(id)?.epoch ?? this.replicas?.settings?.get(id)?.epoch ?? 1;
+  }
+
+  /** Null while the node's log is being rebuilt, or its rows cannot be read. */
+  statusOf(id: NodeId): LogStatus | null {
+    const disk = this.world.diskOf(id);
+    if (isRebuilding(disk)) return null;
+    return unlessDamaged(() => logStatus(new DiskSnapshot(disk, id), this.config(id))) ?? null;
+  }
+
+  canTakeOver(id: NodeId): boolean {
+    return this.config(id).failover === "auto" && this.keyHolders.has(id);
   }
 
   /** Whether the node is the primary of the newest term, and knows it. */

@@ -4,10 +4,8 @@
  */
 import type { nodeStatus } from "../../admin/answers.ts";
 import type { Sent } from "../../admin/shape.ts";
-import { unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { metricsText } from "../../http/metrics.ts";
-import { logStatus } from "../../log/api/status.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { damagedMetric, metricsOf, type NodeView, statusOf } from "../../operations/report.ts";
 import { s3Metrics, s3StatusOf } from "../../s3/admin/routes.ts";
@@ -40,7 +38,7 @@ function viewOf(node: RunningNode): NodeView {
     roles: rolesOf(self, config),
     members: node.configured().map((id) => ({ ...adminNodeOf(id), roles: rolesOf(id, config) })),
     health: node.health(),
-    log: unlessDamaged(() => logStatus(services.paxos.snapOf(self), config)) ?? null,
+    log: services.log.statusOf(self),
     replica: node.replica,
     isSpaceLow: isFull,
     space: { isFull, freeBytes: isFull ? 0 : freeBytes, totalBytes, freeInodes: 0, totalInodes: 0 },
@@ -64,7 +62,7 @@ export const simulatedStatus = (node: RunningNode): Sent<typeof nodeStatus> => (
   isFinalized: node.finalizer.status(),
   run: node.run,
   reserved: null,
-  canTakeOver: false,
+  canTakeOver: node.services.log.canTakeOver(node.self),
   knowsUnfinished: true,
 });
 

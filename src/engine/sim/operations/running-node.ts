@@ -9,7 +9,7 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { CALL_MS, sleep } from "../../host/host.ts";
 import { Future, Scope, type Task } from "../../host/task.ts";
-import type { Health } from "../../http/health.ts";
+import type { Damage, Health } from "../../http/health.ts";
 import { Finalizer } from "../../operations/finalize.ts";
 import { missingOf, stalledStoreSteps } from "../../operations/missing.ts";
 import { DISK_STALLED_MS, Monitor, Stall } from "../../operations/monitor.ts";
@@ -49,6 +49,8 @@ export class RunningNode extends Machine implements NodeParts {
   readonly finalizer: Finalizer = new Finalizer(this);
   readonly s3: SimulatedNode;
   readonly monitor: Monitor;
+  /** What the care of its log has found and not yet repaired. */
+  logDamage: Damage | null = null;
   private readonly storeStall = new Stall(DISK_STALLED_MS);
   private readonly startedMs: number;
 
@@ -97,7 +99,8 @@ export class RunningNode extends Machine implements NodeParts {
 
   health(): Health {
     const missing = [...stalledStoreSteps(this.isStoreStalled), ...missingOf(this.replica)];
-    return { ready: missing.length === 0, missing };
+    const damage = this.logDamage === null ? {} : { damage: [this.logDamage] };
+    return { ready: missing.length === 0, missing, ...damage };
   }
 
   sample(): void {

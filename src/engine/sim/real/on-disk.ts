@@ -127,7 +127,7 @@ export function logChores(scene: RealScene): string[] {
       `the log has ${counted(unsigned, "unsigned entry", "unsigned entries")}: ${why}\`merge run\` runs a round`,
     );
   }
-  const holdsKey = (id: NodeId): boolean => paxos.memberOf(id).hasLogKey;
+  const holdsKey = (id: NodeId): boolean => story.keyHolders.has(id);
   if (down.includes(primary) && secondaries.length > 0 && !secondaries.some(holdsKey))
     chores.push("no secondary holds log.key, which a real promotion needs");
   const late = story.nodeIds.filter((id) => story.epochOf(id) < (register?.epoch ?? 0));
