@@ -49,7 +49,7 @@ async function backUpFive(target: string, env: Environment) {
   const load = await ServiceLoad.prepare(cluster);
   await load.start("b");
   const countBefore =
-    (await sdkAt(cluster, 0).listObjectsV2({ Bucket: LOAD_BUCKET })).KeyCount ?? 0;
+    (await sdkAt(cluster, 0, 10).listObjectsV2({ Bucket: LOAD_BUCKET })).KeyCount ?? 0;
   const busy = await create(cluster, target, env);
   await load.advance();
   await load.stop();

@@ -17,7 +17,7 @@ import { join } from "node:path";
 import { eventually } from "../cluster/eventually.ts";
 import { healthOf, isAlive, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
 
-setDefaultTimeout(120_000);
+setDefaultTimeout(400_000);
 
 type Writes = { readonly acknowledged: string[]; stop(): Promise<void> };
 
@@ -74,7 +74,7 @@ test("every disk is lost: a cluster is rebuilt from one backup, with all that wa
     () =>
       Math.min(adds.acknowledged.length, ...puts.map(({ acknowledged }) => acknowledged.length)),
     (count) => count >= 20,
-    60_000,
+    240_000,
   );
 
   // of each node, be it leader, asked or a bystander

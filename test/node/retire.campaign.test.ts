@@ -61,4 +61,4 @@ test("three nodes are replaced by three others under load; nothing is lost, and 
   const reports = scrubs.flatMap((line) => JSON.parse(line));
   expect(reports.map(({ damaged, failed }) => damaged + failed)).toEqual([0, 0, 0]);
   expect(new Set(reports.map(({ chunks, copied }) => chunks + copied)).size).toBe(1);
-}, 180_000);
+}, 600_000);
