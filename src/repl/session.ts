@@ -6,6 +6,7 @@ import { EngineError, errorCodeOf } from "../engine/base/errors.ts";
 import type { Area } from "../engine/sim/story/area.ts";
 import { type Call, parseCalls } from "../engine/sim/story/grammar.ts";
 import { type Host, Story } from "../engine/sim/story/script.ts";
+import { errorIn } from "../engine/sim/story/verbs.ts";
 
 export type Session = {
   /** The name shown in the prompt. */
@@ -41,9 +42,9 @@ export function simulatedSession(
   };
   const greeting = worldLine === null ? [] : session.answer(parseCalls(worldLine));
   if (worldLine !== null && story.open === null) {
-    const [, code = "", detail] = /^error\[(\w+)\]: (.*)$/.exec(greeting.join(" ")) ?? [];
-    if (worldLine.startsWith("world real ") && detail !== undefined)
-      throw new EngineError(errorCodeOf(code), detail);
+    const error = errorIn(greeting.join(" "));
+    if (worldLine.startsWith("world real ") && error !== null)
+      throw new EngineError(errorCodeOf(error.code), error.detail);
     throw new EngineError("PARSE", `${worldLine}: ${greeting.join(" ")}`);
   }
   return { session, greeting };

@@ -17,6 +17,7 @@ import type { MergeShape } from "../log/world.ts";
 import { doctorVerb, healthLines } from "../operations/health-verbs.ts";
 import { Operations } from "../operations/operations.ts";
 import { operatorVerbs } from "../operations/verbs.ts";
+import { Trial, trialVerbs } from "../rehearse/verbs.ts";
 import { BLOCK_BYTES, s3Conditions, s3Verbs } from "../s3/area.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Scene } from "../s3/scene.ts";
@@ -58,8 +59,9 @@ export type NodeScene = Scene & {
   readonly audit: SimulatedAudit;
   readonly auto: LogAutomation;
   readonly operations: Operations;
+  readonly trial: Trial;
 };
-type PartName = Exclude<keyof NodeScene, "world" | "audit" | "auto" | "operations">;
+type PartName = "store" | "log" | "volumes" | "s3";
 
 const SERVICE_OF = { store: "kv", log: "log", volumes: "volume", s3: "s3" } as const;
 const NODE_COUNTS = { min: 3, max: 7 };
@@ -109,6 +111,7 @@ function makeWorld(words: Words): NodeScene {
     audit: new SimulatedAudit(s3, log),
     auto: new LogAutomation(operations),
     operations,
+    trial: new Trial(),
     store: { world, story: paxos },
     log: { world, story: log },
     volumes: { world: volumes.cluster.world, story: volumes },
@@ -229,6 +232,7 @@ export const nodeSpec: AreaSpec<NodeScene> = {
     ...verbsOf("s3", s3Verbs),
     ...operatorVerbs,
     doctorVerb,
+    ...trialVerbs,
     auditVerb,
     ...wholeNodeLogVerbs,
     trace,
@@ -238,13 +242,15 @@ export const nodeSpec: AreaSpec<NodeScene> = {
   transitions: { ...syncTransitions, ...mergeTransitions },
   examples: syncExamples,
   marks: markNames(),
-  isPlain: ({ volumes: { story }, s3: { cluster }, auto, operations }) =>
+  isPlain: ({ volumes: { story }, s3: { cluster }, auto, operations, trial }) =>
+    trial.isAtRest &&
     auto.isAtRest &&
     operations.isAtRest &&
     story.cluster.isAtRest &&
     !story.isWaiting &&
     cluster.ids.every((id) => cluster.nodeAt(id)?.isAtRest ?? true),
   isWaiting: ({ volumes }) => volumes.story.isWaiting,
+  verdict: ({ trial }) => trial.verdict,
   isRestless: true,
   show: "marks",
   runSeed: runNodeSeed,

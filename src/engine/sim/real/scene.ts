@@ -9,6 +9,7 @@ import { sizeText } from "../../base/text.ts";
 import { LogAutomation } from "../log/automation.ts";
 import type { NodeScene } from "../node/area.ts";
 import { Operations } from "../operations/operations.ts";
+import { Trial } from "../rehearse/verbs.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Scene } from "../s3/scene.ts";
 import { STORY_LIMITS } from "../volume/area.ts";
@@ -48,6 +49,7 @@ export function realSceneOf(
     audit: new SimulatedAudit(s3, log),
     auto: new LogAutomation(operations),
     operations,
+    trial: new Trial(),
     store: { world, story: paxos },
     log: { world, story: log },
     volumes: { world: volumes.cluster.world, story: volumes },

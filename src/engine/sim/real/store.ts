@@ -3,7 +3,7 @@
  * its image.
  */
 import type { NodeImage } from "../../assembly/image.ts";
-import { acceptedAbove, mapOf } from "../../assembly/recovery.ts";
+import { mapOf } from "../../assembly/recovery.ts";
 import { compareBytes, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -14,15 +14,14 @@ import { ELSEWHERE_FILE, filePath } from "../../log/merge/files.ts";
 import type { ClusterMap } from "../../paxos/cluster-map.ts";
 import type { PaxosConfig } from "../../paxos/config.ts";
 import { PUT_FINALIZED } from "../../paxos/finalized.ts";
-import { emptyLayer, lay } from "../../paxos/services/layer.ts";
 import type { RegisterOwner } from "../../paxos/services/log.ts";
 import { type View, viewAt } from "../../paxos/services/view.ts";
 import { localKeys } from "../../store/keys.ts";
 import { type RankedRows, treeOver } from "../../store/ranked.ts";
-import { historyIn } from "../../store/versions.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
 import { baseFilesOf } from "../host/base-files.ts";
 import { ALL_MESSAGES } from "../node/cluster.ts";
+import { storeAtRest } from "../paxos/store-at-rest.ts";
 import type { SyncProfile } from "../paxos/world.ts";
 import { PaxosStory } from "../sync/story.ts";
 import type { DiskImage } from "../world/disk.ts";
@@ -99,20 +98,12 @@ export class RealStore extends PaxosStory {
     return super.loseDisk(id, next);
   }
 
-  /** What a node that is down has accepted counts too, since most of it was chosen. */
   knownAt(id: NodeId): Known {
     const snap = this.snapOf(id);
     const running = this.stateOf(id);
     if (running !== null && running.last > 0)
       return { id, version: running.last, view: viewAt({ state: running, snap }, running.last) };
-    const waiting = emptyLayer();
-    let { last } = historyIn(snap);
-    for (const { version, ops } of acceptedAbove(snap, last)) {
-      lay(waiting, version, ops);
-      last = version;
-    }
-    const state = { last, accepted: new Map(), leaving: emptyLayer(), waiting, unlaid: [] };
-    return { id, version: last, view: viewAt({ state, snap }, last) };
+    return { id, ...storeAtRest(snap) };
   }
 
   known(): Known {

@@ -40,6 +40,11 @@ export class StoredChunks {
     return this.files.list(DRAFTS_FOLDER);
   }
 
+  has(id: ChunkId): boolean {
+    const isSmall = this.snap.get("small", Uint8Array.fromHex(id)) !== undefined;
+    return isSmall || this.files.size(chunkPath(id)) > 0;
+  }
+
   /** Empty without a copy. */
   contentOf(id: ChunkId): Uint8Array {
     const row = this.snap.get("small", Uint8Array.fromHex(id));

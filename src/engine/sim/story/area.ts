@@ -4,6 +4,7 @@
  * type, so that one list can hold every area.
  */
 import { EngineError } from "../../base/errors.ts";
+import type { Verdict } from "../rehearse/verdict.ts";
 import type { AnyWorld, Violation } from "../world/any-world.ts";
 import type { Tape } from "../world/tape.ts";
 import { withCommands } from "./commands.ts";
@@ -83,6 +84,8 @@ export type AreaSpec<S extends Scene> = {
   isPlain?(scene: S): boolean;
   /** Whether a request waits for its answer. By default, only those that were sent with `start` count. */
   isWaiting?(scene: S): boolean;
+  /** What the last `verdict` found, in an area that has this verb. */
+  verdict?(scene: S): Verdict | null;
   /** The keys for which a fixture file has the default of a real cluster, while a `world` line has a simpler one. */
   readonly fixtureDefaults?: Readonly<Record<string, string>>;
   /** Its nodes always have something in flight, so a run needs an explicit end. */
@@ -104,6 +107,7 @@ export type OpenScene = Scene & {
   readonly memory: object;
   isPlain(): boolean;
   isWaiting(): boolean;
+  verdict(): Verdict | null;
   status(): readonly string[];
   /** Runs the area's verb of this name; null where there is none, or not of this form. */
   run(name: string, call: Call): readonly string[] | null;
@@ -147,6 +151,7 @@ export function defineArea<S extends Scene>(spec: AreaSpec<S>): Area {
         memory: scene,
         isPlain: () => spec.isPlain?.(scene) ?? false,
         isWaiting: () => spec.isWaiting?.(scene) ?? scene.world.trace.started.length > 0,
+        verdict: () => spec.verdict?.(scene) ?? null,
         status: () => spec.status(scene),
         run: (name, words) => runVerb(spec.verbs, scene, name, words),
         condition: (text) => conditionOf(spec.conditions, scene, text),

@@ -43,7 +43,7 @@ const TIMEOUT = { "--timeout TIME": "timeout=$" };
 /** The first words of the commands. A world has some of them at most. */
 export const COMMAND_WORDS: readonly string[] = `
   up env demo status tour doctor scrub node backup log merge kv paxos sync lock token s3 store volume
-  config secret repl sim bench capture capture-part explain completion man version`
+  config secret repl rehearse sim bench capture capture-part explain completion man version`
   .trim()
   .split(/\s+/);
 

@@ -32,6 +32,7 @@ const GROUPS: Readonly<Record<string, string>> = {
   messages: "deliver drop dup delay hold release",
   faults:
     "crash start pause resume partition heal clock disk flip folder file forge liar lose-disk mirror corrupt damage space",
+  rehearsal: "rehearse schedule workload fault verdict",
   session: "world story save load help",
 };
 const COLUMNS_MAX = 80;

@@ -4,6 +4,8 @@
  * scenario continues; only a line that cannot be parsed stops it.
  */
 import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
+import { Director, rehearseVerb } from "../rehearse/director.ts";
 import type { Area, OpenScene } from "./area.ts";
 import { withFiles, withoutProgram } from "./commands.ts";
 import { completionsOf } from "./completion.ts";
@@ -22,7 +24,7 @@ import { savedStanza } from "./saved.ts";
 import { failureLine, generalVerbs } from "./stage.ts";
 import { Timeline, timelineVerbs } from "./timeline.ts";
 import type { VerbInfo } from "./verb-info.ts";
-import { errorLine } from "./verbs.ts";
+import { errorIn, errorLine } from "./verbs.ts";
 import { Words } from "./words.ts";
 
 /** Watches one command, and may end it between two events. */
@@ -59,6 +61,7 @@ const storyVerbs: readonly VerbInfo[] = [
     summary: "create the world (must be the first verb); `world off` discards it",
   },
   ...timelineVerbs,
+  rehearseVerb,
   {
     name: "save",
     forms: ["FILE [force]"],
@@ -89,6 +92,7 @@ export class Story {
   private readonly areas: readonly Area[];
   private readonly host: Host;
   private timeline: Timeline | null = null;
+  private director: Director | null = null;
   /** A hash of what `save` last wrote to each path. */
   private readonly saved = new Map<string, number | bigint>();
 
@@ -137,6 +141,26 @@ export class Story {
       ...(differing.length === 0 ? [] : [warning]),
       ...timeline.stage.open.status(),
     ];
+  }
+
+  /** Runs one verb, and throws its error in the place of printing it. */
+  mustPerform(call: Call): readonly string[] {
+    return this.perform(call, UNWATCHED);
+  }
+
+  /** It rehearses plans in the present world, and remembers the last rehearsal. */
+  directorOfWorld(): Director {
+    const { timeline } = this;
+    invariant(timeline !== null, "a rehearsal has a world");
+    if (this.director?.timeline !== timeline)
+      this.director = new Director(timeline, {
+        prepared: (call) => this.prepared(call),
+        whatIsWrong: (call) =>
+          storyVerbs.some(({ name }) => name === call[0]?.value)
+            ? `${call[0]?.value} acts on the session, and cannot be a step of a plan`
+            : whatIsWrong(this.offered, call),
+      });
+    return this.director;
   }
 
   answerStanza(stanza: Stanza): string[] {
@@ -192,11 +216,16 @@ export class Story {
     return watch.stop === null ? answers.flat().map(answerLine) : null;
   }
 
-  private perform(typed: Call, watch: Watch): readonly string[] {
+  /** The call as a replay needs it: without the program's name, and with its files read. */
+  private prepared(typed: Call): Call {
     const { files } = this.host;
-    const call = withFiles(withoutProgram(typed), this.area?.verbs ?? [], (path) =>
+    return withFiles(withoutProgram(typed), this.area?.verbs ?? [], (path) =>
       files?.isFile(path) === true ? (files.readBytes?.(path) ?? null) : null,
     );
+  }
+
+  private perform(typed: Call, watch: Watch): readonly string[] {
+    const call = this.prepared(typed);
     const [{ value: name = "" } = { value: "" }, ...rest] = call;
     if (name === "help") return helpOn(this.offered, rest);
     if (name === "world") return this.makeWorld(call);
@@ -214,7 +243,8 @@ export class Story {
       );
     if (name === "save") return this.save(new Words(name, rest), this.timeline.done, watch);
     const shouldStop = (progress: () => string): boolean => watch.shouldStop(progress);
-    const answer = this.timeline.perform(call, shouldStop, files ?? null);
+    if (name === "rehearse") return this.directorOfWorld().answer(rest, shouldStop);
+    const answer = this.timeline.perform(call, shouldStop, this.host.files ?? null);
     if (answer !== null) return answer;
     throw new EngineError("PARSE", whatIsWrong(this.offered, call));
   }
@@ -263,8 +293,9 @@ export class Story {
 
   /** An example `world` line for an area that has this verb. */
   private exampleFor(name: string): string {
+    const wanted = name === "rehearse" ? "verdict" : name;
     const knows = ({ verbs }: Area): boolean =>
-      verbs.some((verb) => verb.name.split(" ", 1)[0] === name);
+      verbs.some((verb) => verb.name.split(" ", 1)[0] === wanted);
     return (this.areas.find(knows) ?? this.areas[0])?.example ?? "world AREA";
   }
 
@@ -358,7 +389,7 @@ const callsOf = (stanzas: readonly Stanza[]): readonly Call[] =>
 
 /** Rejects an invalid breakpoint, which would never be hit. */
 function mustBeSet(what: string, [said = ""]: readonly string[]): void {
-  const [, detail] = /^error\[\w+\]: (?:break: )?(.*)$/.exec(said) ?? [];
+  const detail = errorIn(said)?.detail.replace(/^break: /, "");
   if (detail !== undefined)
     throw new EngineError("BAD_OPTION", `--break ${JSON.stringify(what)}: ${detail}`);
 }

@@ -8,7 +8,7 @@ import { BrokenInvariant } from "../../base/invariant.ts";
 import { NO_CAUSE } from "../world/causes.ts";
 import { type Area, type OpenScene, runVerb, type Verb } from "./area.ts";
 import { Breaks, breakVerb } from "./breaks.ts";
-import { verbCalls } from "./commands.ts";
+import { startsWithName, verbCalls } from "./commands.ts";
 import { type DiagramFiles, diagramVerb } from "./diagram.ts";
 import { type Call, printCalls } from "./grammar.ts";
 import { errorLine, type StoryScene, worldVerbs } from "./verbs.ts";
@@ -136,6 +136,14 @@ export class Stage {
       long ??
       open.run(name, call.slice(1)) ??
       runVerb(generalVerbs, { ...this.scene, files }, name, call.slice(1))
+    );
+  }
+
+  /** Whether the call begins with the name of a verb. Throws PARSE for a command whose words are wrong. */
+  knows(call: Call): boolean {
+    const verbs = [...generalVerbs, ...this.area.verbs];
+    return verbCalls(call, this.area.verbs).every((each) =>
+      verbs.some(({ name }) => startsWithName(each, name)),
     );
   }
 

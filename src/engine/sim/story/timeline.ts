@@ -4,6 +4,8 @@
  * from the nearest checkpoint if there is one. Commands that were undone stay until a new command takes their place.
  */
 import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
+import { Checkpoint } from "../world/checkpoint.ts";
 import type { Area } from "./area.ts";
 import { Checkpoints } from "./checkpoints.ts";
 import type { DiagramFiles } from "./diagram.ts";
@@ -83,6 +85,34 @@ export class Timeline {
     const { answer, kept } = this.stage.perform(call, shouldStop, files);
     if (kept !== null) this.append(kept);
     return answer;
+  }
+
+  /**
+   * Lets `work` act on a world in the present state, and leaves this one as it is. That world is a
+   * replay, unless a checkpoint can be taken. Null if the replay was interrupted.
+   */
+  aside<T>(work: (stage: Stage) => T, shouldStop: ShouldStop): T | null {
+    const { stage } = this;
+    if (this.checkpoints !== null && stage.open.isPlain()) {
+      const checkpoint = new Checkpoint(stage.scene);
+      using _ = { [Symbol.dispose]: () => checkpoint.restore() };
+      return work(stage);
+    }
+    const [worldLine = [], ...calls] = this.done;
+    const replayed = new Stage(stage.area, worldLine.slice(2));
+    for (const call of calls) if (replayed.perform(call, shouldStop).isInterrupted) return null;
+    return work(replayed);
+  }
+
+  /** Goes to the state after `calls`, which replace the commands so far. False if that was interrupted. */
+  become(calls: readonly Call[], shouldStop: ShouldStop): boolean {
+    const differing = calls.findIndex((call, at) => call !== this.calls[at]);
+    const shared = differing < 0 ? calls.length : differing;
+    invariant(shared > 0, "the commands begin with this world's line");
+    if (!this.travel(shared, shouldStop)) return false;
+    this.checkpoints?.forgetAfter(shared);
+    this.calls.splice(0, this.calls.length, ...calls);
+    return this.travel(calls.length, shouldStop);
   }
 
   private append(call: Call): void {

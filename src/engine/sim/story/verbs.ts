@@ -250,6 +250,12 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
 /** An error as a story shows it. */
 export const errorLine = (code: string, detail: string): string => `error[${code}]: ${detail}`;
 
+/** The parts of a line that `errorLine` made. Null for any other line. */
+export function errorIn(line: string): { readonly code: string; readonly detail: string } | null {
+  const [, code, detail = ""] = /^error\[(\w+)\]: (.*)$/s.exec(line) ?? [];
+  return code === undefined ? null : { code, detail };
+}
+
 function run({ world, open, breaks }: StoryScene, words: Words): readonly string[] {
   const forMs = words.duration();
   const until = words.key("until");

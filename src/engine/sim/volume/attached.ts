@@ -13,6 +13,8 @@ import { type Io, type IoRequest, type Outcome, sectorsOf, writeOf } from "./con
 
 export type AttachedOptions = {
   readonly id: string;
+  /** By default each client is a host of its own. */
+  readonly host?: string | undefined;
   readonly cluster: VolumeCluster;
   readonly history: ClientHistory;
   readonly map: VolumeMap;
@@ -52,7 +54,9 @@ export class AttachedClient implements GatewayClient {
     options.cluster.act(
       this.node,
       (node) => {
-        this.connection = node.gatewayOf(options.map).join(this.id, `host-${this.id}`);
+        this.connection = node
+          .gatewayOf(options.map)
+          .join(this.id, options.host ?? `host-${this.id}`);
         this.connection.client = this;
         this.pump();
       },

@@ -223,6 +223,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   crashNode(id: NodeId, keep: Keep = this.options.keep): void {
     for (const number of [...this.node(id).running.values()])
       this.endHard(this.alive(number), keep);
+    this.node(id).crashCount++;
     this.trace.say(`${id}: crashed`);
     this.trace.sayAnswers();
     if (this.node(id).paused) this.resumeNode(id);

@@ -1,0 +1,22 @@
+/**
+ * The replicated store as a node's disk has it, whether or not the node runs.
+ */
+import { acceptedAbove } from "../../assembly/recovery.ts";
+import type { Snapshot } from "../../base/effects.ts";
+import { emptyLayer, lay } from "../../paxos/services/layer.ts";
+import { type View, viewAt } from "../../paxos/services/view.ts";
+import { historyIn } from "../../store/versions.ts";
+
+export type StoreAtRest = { readonly version: number; readonly view: View };
+
+/** What the node has only accepted counts too, since most of it was chosen. */
+export function storeAtRest(snap: Snapshot): StoreAtRest {
+  const waiting = emptyLayer();
+  let { last } = historyIn(snap);
+  for (const { version, ops } of acceptedAbove(snap, last)) {
+    lay(waiting, version, ops);
+    last = version;
+  }
+  const state = { last, accepted: new Map(), leaving: emptyLayer(), waiting, unlaid: [] };
+  return { version: last, view: viewAt({ state, snap }, last) };
+}

@@ -1,0 +1,92 @@
+/**
+ * A client of one service during a rehearsal. It writes at a steady pace through one node, turns to the
+ * next node when a write fails or is slow, and measures how long it waits.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { Trace } from "../world/trace.ts";
+import type { Loss } from "./verdict.ts";
+
+/** Tells how a write stands. It notes an acknowledged write in its service's ledger. */
+export type Attempt = () => "waiting" | "acknowledged" | "failed";
+
+export type Findings = { readonly losses: readonly Loss[]; readonly unchecked: readonly string[] };
+
+/** One service as a rehearsal uses it. */
+export type Probe = {
+  readonly service: string;
+  /** The nodes that take its writes. */
+  nodes(): readonly NodeId[];
+  write(via: NodeId): Attempt;
+  /** Whether the running nodes hold all its data. By default, that goes with taking writes. */
+  isReadable?(): boolean;
+  /** Compares what was acknowledged with what is there. It may let time pass. */
+  check(): Findings;
+};
+
+/** Clients look at their answers this often, so a shorter wait counts as no outage. */
+export const TICK_MS = 100;
+/** The pause after an acknowledged write. */
+const PACE_MS = 500;
+/** A write that waits for longer is sent to the next node too. */
+const PATIENCE_MS = 1_500;
+/** The answer to a write is no longer expected after this time. */
+const GIVE_UP_MS = 15_000;
+
+type Open = { readonly attempt: Attempt; readonly via: NodeId; readonly sentMs: number };
+
+export class Client {
+  readonly probe: Probe;
+  /** When the newest of the acknowledged writes was sent. */
+  servedMs = Number.NEGATIVE_INFINITY;
+  private readonly trace: Trace;
+  private open: Open[] = [];
+  /** The position of its node among those of the probe. */
+  private turn: number;
+  private dueMs = 0;
+  /** Null between an acknowledgement and the next write. */
+  private waitsSinceMs: number | null = null;
+  private longestMs = 0;
+
+  constructor(probe: Probe, trace: Trace, turn: number) {
+    this.probe = probe;
+    this.trace = trace;
+    this.turn = turn;
+  }
+
+  tick(nowMs: number): void {
+    this.open = this.open.filter((each) => this.isWaiting(each, nowMs));
+    if (nowMs < this.dueMs) return;
+    if (this.waitsSinceMs !== null) this.turn++;
+    this.waitsSinceMs ??= nowMs;
+    this.dueMs = nowMs + PATIENCE_MS;
+    const nodes = this.probe.nodes();
+    const via = nodes[this.turn % nodes.length];
+    if (via !== undefined) this.open.push({ attempt: this.probe.write(via), via, sentMs: nowMs });
+  }
+
+  /** The longest wait so far, with the present one. */
+  longestWaitMs(nowMs: number): number {
+    return Math.max(this.longestMs, nowMs - (this.waitsSinceMs ?? nowMs) - TICK_MS);
+  }
+
+  /** Forgets the waits until now. */
+  beginMeasuring(nowMs: number): void {
+    this.longestMs = 0;
+    if (this.waitsSinceMs !== null) this.waitsSinceMs = nowMs;
+  }
+
+  private isWaiting(write: Open, nowMs: number): boolean {
+    const { attempt, via, sentMs } = write;
+    const state = attempt();
+    if (state === "waiting") return nowMs - sentMs < GIVE_UP_MS;
+    const how = state === "failed" ? "fails" : "is acknowledged";
+    this.trace.say(`workload: a write to ${this.probe.service} through ${via} ${how}`);
+    if (state === "acknowledged") {
+      this.longestMs = this.longestWaitMs(nowMs);
+      this.waitsSinceMs = null;
+      this.servedMs = Math.max(this.servedMs, sentMs);
+      this.dueMs = nowMs + PACE_MS;
+    } else if (this.waitsSinceMs !== null && write === this.open.at(-1)) this.dueMs = nowMs;
+    return false;
+  }
+}

@@ -1,0 +1,116 @@
+/**
+ * The verb `rehearse` of a session. It reads the plan, prints the report, and remembers the runs, so that
+ * one of them can be opened.
+ */
+import { EngineError } from "../../base/errors.ts";
+import {
+  type Call,
+  isComment,
+  linesIn,
+  parseCalls,
+  printCalls,
+  type Word,
+  withoutComment,
+} from "../story/grammar.ts";
+import type { ShouldStop } from "../story/stage.ts";
+import type { Timeline } from "../story/timeline.ts";
+import type { VerbInfo } from "../story/verb-info.ts";
+import { Words } from "../story/words.ts";
+import { type Rehearsal, type Request, RUNS, rehearse } from "./rehearsal.ts";
+import { type Report, reportLines, reportOf } from "./report.ts";
+import { verdictLines } from "./verdict.ts";
+
+export const rehearseVerb: VerbInfo = {
+  name: "rehearse",
+  forms: [`"PLAN" [runs=${RUNS}] [faults=0|1]`, "open RUN"],
+  example: 'rehearse "node drain b; crash b" runs=1',
+  summary:
+    "run a plan from the present state under many schedules, with clients on all services, and report refusals, outages and lost writes; faults=1 adds a crash, a cut or a stalled disk to each run; open replays one run here",
+};
+
+/** What a session knows of a step of a plan. */
+export type Reader = Pick<Request, "whatIsWrong"> & { prepared(typed: Call): Call };
+
+export class Director {
+  readonly timeline: Timeline;
+  private readonly reader: Reader;
+  private last: Rehearsal | null = null;
+
+  constructor(timeline: Timeline, reader: Reader) {
+    this.timeline = timeline;
+    this.reader = reader;
+  }
+
+  /** Null if it is interrupted before the end of its first run. */
+  rehearse(
+    text: string,
+    options: Pick<Request, "runCount" | "hasFault">,
+    shouldStop: ShouldStop,
+  ): Report | null {
+    const { prepared, whatIsWrong } = this.reader;
+    const plan = planIn(text).map(prepared);
+    const rehearsal = rehearse(this.timeline, { plan, whatIsWrong, ...options }, shouldStop);
+    if (rehearsal === null) return null;
+    this.last = rehearsal;
+    return reportOf(rehearsal);
+  }
+
+  answer(call: Call, shouldStop: ShouldStop): readonly string[] {
+    const words = new Words(rehearseVerb.name, withKeys(call));
+    if (words.flag("open")) return this.open(words, shouldStop);
+    const [text, ...more] = words.rest();
+    if (text === undefined || more.length > 0)
+      throw words.refuse('the plan goes in quotes, as in `rehearse "node drain b; crash b"`');
+    const runCount = words.count("runs", RUNS);
+    const hasFault = words.count("faults", 0, 1) === 1;
+    words.done();
+    const report = this.rehearse(text, { runCount, hasFault }, shouldStop);
+    if (report === null) return ["interrupted before the end of the first run"];
+    const { number } = report.worstRun;
+    return [
+      ...(report.runs < runCount ? [`interrupted after ${report.runs} of ${runCount} runs`] : []),
+      ...reportLines(report),
+      ...(report.outcome === "ok" ? [] : [`\`rehearse open ${number}\` replays that run here`]),
+    ];
+  }
+
+  private open(words: Words, shouldStop: ShouldStop): readonly string[] {
+    const number = words.count("run");
+    words.done();
+    const { last } = this;
+    if (last === null) throw new EngineError("NOT_FOUND", "nothing was rehearsed in this world");
+    const run = last.runs[number - 1];
+    if (run === undefined)
+      throw new EngineError("NOT_FOUND", `no run ${number}: expected 1 to ${last.runs.length}`);
+    // Without its verdict, the world stands as the plan left it, with the clients still at work.
+    const calls = [...last.base, ...run.calls.slice(0, -1)];
+    if (!this.timeline.become(calls, shouldStop))
+      return [`interrupted; \`rehearse open ${number}\` continues`];
+    return [
+      `run ${number} is open after its last step; \`goto ${last.base.length}\` leaves it`,
+      `its commands: ${printCalls(run.calls.slice(0, -1))}`,
+      "`verdict` goes on to its end:",
+      ...verdictLines(run.verdict).map((line) => `  ${line}`),
+    ];
+  }
+}
+
+/** A plan has its steps on one line, between `; `, or on several lines. */
+function planIn(text: string): Call[] {
+  const lines = linesIn(text).filter((line) => !isComment(line));
+  const steps = lines.map((line) => withoutComment(line).replace(/;$/, "")).filter(Boolean);
+  if (steps.length === 0)
+    throw new EngineError("PARSE", "the plan is empty; `run 5s` rehearses doing nothing");
+  return steps.flatMap((line, at) => parseCalls(line, at + 1));
+}
+
+/** Takes the options of `cairn rehearse` too: `--runs 5` and `--runs=5` are `runs=5`. */
+function withKeys(call: Call): Call {
+  const left = [...call];
+  const words: Word[] = [];
+  for (let word = left.shift(); word !== undefined; word = left.shift()) {
+    const [, key, value] = /^--(runs|faults)(?:=(.*))?$/.exec(word.value) ?? [];
+    words.push(key === undefined ? word : { key, value: value ?? left.shift()?.value ?? "" });
+  }
+  return words;
+}

@@ -1,0 +1,46 @@
+/**
+ * A fault that begins and ends by itself, while other verbs run. Its end undoes only its own work, so a
+ * node that a verb has stopped meanwhile stays down.
+ */
+import { equalBytes } from "../../base/bytes.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { PaxosCluster } from "../paxos/world.ts";
+
+/** Each begins the fault, and returns what ends it. */
+export const FAULTS = { crash, cut, stall } as const;
+export type FaultKind = keyof typeof FAULTS;
+export const FAULT_KINDS = Object.keys(FAULTS) as readonly FaultKind[];
+
+function crash(paxos: PaxosCluster, id: NodeId): () => void {
+  const { world } = paxos;
+  if (!paxos.isUp(id)) return () => {};
+  world.crashNode(id, "random");
+  const [{ crashCount }, birth] = [world.node(id), paxos.birthOf(id)];
+  return () => {
+    const isUntouched =
+      world.node(id).crashCount === crashCount && equalBytes(paxos.birthOf(id), birth);
+    if (isUntouched) world.startNode(id);
+  };
+}
+
+/** The links lose every frame, which leaves the cuts of `partition` alone. */
+function cut({ world: { network }, nodeIds }: PaxosCluster, id: NodeId): () => void {
+  const routes = nodeIds
+    .filter((other) => other !== id)
+    .flatMap((other): [NodeId, NodeId][] => [
+      [id, other],
+      [other, id],
+    ])
+    .map(([from, to]) => ({ from, to, before: network.linkOf(from, to) }));
+  for (const { from, to, before } of routes) network.setLink(from, to, { ...before, loss: 1 });
+  return () => {
+    for (const { from, to, before } of routes)
+      network.setLink(from, to, before === network.faults ? null : before);
+  };
+}
+
+function stall({ world }: PaxosCluster, id: NodeId): () => void {
+  if (world.node(id).faults.paused) return () => {};
+  world.pauseDisk(id);
+  return () => world.resumeDisk(id);
+}

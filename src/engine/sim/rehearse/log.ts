@@ -1,0 +1,116 @@
+/**
+ * The log in a rehearsal, as two services: one gives receipts, and the other signs and publishes.
+ */
+import { equalBytes, utf8 } from "../../base/bytes.ts";
+import { unlessDamaged } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { bundleOf } from "../../log/format/entry.ts";
+import { leafHashes } from "../../log/format/merkle.ts";
+import { LogReader } from "../../log/format/reader.ts";
+import type { Head } from "../../log/merge/config.ts";
+import { findEntries, publishedCount } from "../../log/merge/find.ts";
+import { readEdge } from "../../log/merge/records.ts";
+import { logKeys } from "../../store/keys.ts";
+import { receiptOf } from "../log/adds.ts";
+import type { StoryCluster } from "../log/story.ts";
+import type { Attempt, Findings, Probe } from "./client.ts";
+
+const HASH_BYTES = 32;
+
+export class ReceiptProbe implements Probe {
+  readonly service: string = "log receipts";
+  protected readonly log: StoryCluster;
+  private readonly acknowledged: Uint8Array[] = [];
+
+  constructor(log: StoryCluster) {
+    this.log = log;
+  }
+
+  nodes(): readonly NodeId[] {
+    return this.log.shape.storages;
+  }
+
+  write(via: NodeId): Attempt {
+    return this.add(via).attempt;
+  }
+
+  check(): Findings {
+    const { log, service, acknowledged } = this;
+    const pending = new Set(log.nodeIds.flatMap((id) => this.pendingAt(id)));
+    const isOrderedAt = (id: NodeId, hash: Uint8Array): boolean =>
+      typeof unlessDamaged(() => findEntries(log.snapOf(id), log.config(id), hash).indexes[0]) ===
+      "number";
+    const count = acknowledged.filter(
+      (hash) => !pending.has(hash.toHex()) && !log.nodeIds.some((id) => isOrderedAt(id, hash)),
+    ).length;
+    const why = "no node has their entries";
+    return { losses: [{ service, noun: "receipt", count, why }], unchecked: [] };
+  }
+
+  protected add(via: NodeId): { hash: Uint8Array; attempt: Attempt } {
+    const { world, service } = this.log;
+    const bundle = bundleOf([utf8(`${this.service} at ${world.nowMs}`)]);
+    const hash = leafHashes(bundle);
+    const call = world.request(via, { kind: "add", bundle }, service);
+    const attempt: Attempt = () => {
+      if (call.state === "waiting") return "waiting";
+      if (receiptOf(call) === null) return "failed";
+      if (!this.acknowledged.includes(hash)) this.acknowledged.push(hash);
+      return "acknowledged";
+    };
+    return { hash, attempt };
+  }
+
+  /** The hashes of the entries that wait in the node's storage role. */
+  private pendingAt(id: NodeId): string[] {
+    const { log } = this.log.config(id);
+    const [from, to] = [logKeys.pending(log, 0), logKeys.pending(log, Number.MAX_SAFE_INTEGER)];
+    const rows = unlessDamaged(() => [...this.log.snapOf(id).range("log", from, to)]) ?? [];
+    return rows.flatMap(([, bundle]) => {
+      const hashes = leafHashes(bundle);
+      return Array.from({ length: hashes.length / HASH_BYTES }, (_, at) =>
+        hashes.subarray(at * HASH_BYTES, (at + 1) * HASH_BYTES).toHex(),
+      );
+    });
+  }
+}
+
+/** Its write ends when a running frontend serves a checkpoint with the entry. */
+export class SigningProbe extends ReceiptProbe {
+  override readonly service = "log signing";
+  /** The largest head that was ever signed. */
+  private signed: Head | null = null;
+
+  override write(via: NodeId): Attempt {
+    const { log } = this;
+    const { hash, attempt } = this.add(via);
+    const isServedAt = (id: NodeId): boolean =>
+      log.world.running(id, log.service) !== null &&
+      unlessDamaged(() => publishedCount(log.snapOf(id), log.config(id), hash).count) === 1;
+    return () => {
+      const state = attempt();
+      return state === "acknowledged" && !log.shape.frontends.some(isServedAt) ? "waiting" : state;
+    };
+  }
+
+  watchHead(): void {
+    const head = this.log.register()?.head ?? null;
+    if (head !== null && head.size > (this.signed?.size ?? 0)) this.signed = head;
+  }
+
+  override check(): Findings {
+    const { log, service, signed } = this;
+    const { losses, unchecked } = super.check();
+    if (signed === null) return { losses, unchecked };
+    const holds = (id: NodeId): boolean => {
+      const [snap, config] = [log.snapOf(id), log.config(id)];
+      return (
+        readEdge(snap, config.log).size >= signed.size &&
+        equalBytes(new LogReader(snap, config.log).rootAt(signed.size), signed.root)
+      );
+    };
+    const count = log.nodeIds.some((id) => unlessDamaged(() => holds(id)) === true) ? 0 : 1;
+    const why = "no node has the whole tree of the newest one";
+    return { losses: [...losses, { service, noun: "signed checkpoint", count, why }], unchecked };
+  }
+}

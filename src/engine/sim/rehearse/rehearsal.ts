@@ -1,0 +1,143 @@
+/**
+ * `rehearse`: runs a plan from the present state of a world, under many schedules
+ * (docs/design/simulator.md). Each run is a list of ordinary verbs. It leaves the world as it was.
+ */
+import { EngineError, type ErrorCode, errorCodeOf } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
+import { nextBelow, nextOf, prng } from "../../base/prng.ts";
+import { type Call, parseCalls, printCalls } from "../story/grammar.ts";
+import type { ShouldStop, Stage } from "../story/stage.ts";
+import type { Timeline } from "../story/timeline.ts";
+import { errorIn } from "../story/verbs.ts";
+import { FAULT_KINDS } from "./fault.ts";
+import type { Verdict } from "./verdict.ts";
+
+export const RUNS = 20;
+export const RUNS_MAX = 1_000;
+
+export type Request = {
+  readonly plan: readonly Call[];
+  readonly runCount: number;
+  /** Whether each run has one more fault, at a drawn moment. */
+  readonly hasFault: boolean;
+  /** Why no verb takes a step. */
+  whatIsWrong(step: Call): string;
+};
+
+export type Refusal = { readonly step: string; readonly code: ErrorCode; readonly message: string };
+
+export type Run = {
+  /** From 1. */
+  readonly number: number;
+  /** Its verbs, without the steps after a refusal. */
+  readonly calls: readonly Call[];
+  /** The verb of its extra fault, or null. */
+  readonly fault: string | null;
+  readonly refusal: Refusal | null;
+  readonly verdict: Verdict;
+};
+
+export type Rehearsal = {
+  readonly plan: readonly Call[];
+  /** The commands that lead to the state from which every run begins. */
+  readonly base: readonly Call[];
+  /** Of a run with no step. What goes wrong there is not the plan's doing. */
+  readonly baseline: Verdict;
+  /** Fewer than were asked for, after an interruption. */
+  readonly runs: readonly Run[];
+};
+
+/** A step of the plan, or a verb that the rehearsal adds. */
+type Step = { readonly call: Call; readonly isOfPlan: boolean };
+
+/** These mean that the plan is wrong in any run. */
+const BAD_INPUT: readonly ErrorCode[] = ["PARSE", "UNKNOWN_NODE", "BAD_NODE_NAME", "BAD_OPTION"];
+const OWN_VERBS = ["workload", "verdict", "schedule"];
+/** An operator pauses between two steps. The least is the time in which clients look once. */
+const PAUSE_MS = { min: 100, max: 1_000 };
+const FAULT_MS = { min: 1_000, max: 8_000 };
+
+const added = (line: string): Step[] => parseCalls(line).map((call) => ({ call, isOfPlan: false }));
+
+/** Null if it is interrupted before the end of its first run. Throws if the plan is not understood. */
+export function rehearse(
+  timeline: Timeline,
+  request: Request,
+  shouldStop: ShouldStop,
+): Rehearsal | null {
+  const { plan, runCount } = request;
+  mustBeRehearsable(timeline.stage, request);
+  const play = (number: number, asked: Request, name: string): Run | null => {
+    const stops: ShouldStop = (progress) => shouldStop(() => `${name}: ${progress()}`);
+    return timeline.aside((stage) => playRun(stage, number, asked, stops), stops);
+  };
+  const runs: Run[] = [];
+  let baseline: Run | null = null;
+  for (let number = 1; number <= runCount; number++) {
+    const run = play(number, request, `run ${number} of ${runCount}`);
+    // The first run comes before this one, so that a misspelt step is refused at once.
+    baseline ??= run && play(1, { ...request, plan: [], hasFault: false }, "without the plan");
+    if (run === null || baseline === null) break;
+    runs.push(run);
+  }
+  return baseline && { plan, base: timeline.done, baseline: baseline.verdict, runs };
+}
+
+function mustBeRehearsable(stage: Stage, { plan, runCount, whatIsWrong }: Request): void {
+  if (!stage.area.verbs.some(({ name }) => name === "verdict"))
+    throw new EngineError(
+      "NOT_ALLOWED",
+      `a rehearsal needs whole nodes, and \`world ${stage.area.name}\` has only a part of them; use the fixture node-three, or a real cluster`,
+    );
+  if (runCount < 1 || runCount > RUNS_MAX)
+    throw new EngineError("BAD_OPTION", `${runCount} runs: expected 1 to ${RUNS_MAX}`);
+  for (const step of plan) {
+    const name = step[0]?.value ?? "";
+    if (OWN_VERBS.includes(name))
+      throw new EngineError("PARSE", `${name} cannot be a step: each run does that itself`);
+    // A step behind a refusal never runs, and would hide its typing error until the real day.
+    if (!stage.knows(step)) throw new EngineError("PARSE", whatIsWrong(step));
+  }
+}
+
+function playRun(stage: Stage, number: number, request: Request, stops: ShouldStop): Run | null {
+  const { steps, fault } = stepsOf(stage, number, request);
+  const calls: Call[] = [];
+  let refusal: Refusal | null = null;
+  for (const { call, isOfPlan } of steps) {
+    if (isOfPlan && refusal !== null) continue;
+    if (stops(() => printCalls([call]))) return null;
+    const { answer, kept, isInterrupted } = stage.perform(call, stops);
+    if (isInterrupted) return null;
+    if (answer === null) throw new EngineError("PARSE", request.whatIsWrong(call));
+    calls.push(kept ?? call);
+    const error = answer.flatMap((line) => errorIn(line) ?? []).find(isNoViolation);
+    if (error === undefined) continue;
+    const code = errorCodeOf(error.code);
+    if (!isOfPlan || BAD_INPUT.includes(code)) throw new EngineError(code, error.detail);
+    refusal = { step: printCalls([call]), code, message: error.detail };
+  }
+  const verdict = stage.open.verdict();
+  invariant(verdict !== null, "a run ends with its verdict");
+  return { number, calls, fault, refusal, verdict };
+}
+
+/** The verdict lists the violations. */
+const isNoViolation = ({ code }: { readonly code: string }): boolean => code !== "VIOLATION";
+
+function stepsOf(
+  { scene }: Stage,
+  number: number,
+  { plan, hasFault }: Request,
+): { steps: Step[]; fault: string | null } {
+  const dice = prng(number);
+  const drawMs = ({ min, max }: typeof PAUSE_MS): number => min + nextBelow(dice, max - min + 1);
+  const pause = (): Step[] => added(`run ${drawMs(PAUSE_MS)}ms show=none`);
+  const groups = plan.map((call) => [...pause(), { call, isOfPlan: true }]);
+  const fault = hasFault
+    ? `fault ${nextOf(dice, FAULT_KINDS)} ${nextOf(dice, scene.world.nodeIds())} after=${drawMs(PAUSE_MS)}ms for=${drawMs(FAULT_MS)}ms`
+    : null;
+  if (fault !== null) groups.splice(nextBelow(dice, groups.length + 1), 0, added(fault));
+  const opening = added(`break off; schedule ${number}; auto on; workload on`);
+  return { steps: [...opening, ...groups.flat(), ...added("verdict")], fault };
+}

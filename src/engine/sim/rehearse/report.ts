@@ -1,0 +1,154 @@
+/**
+ * Sums up the runs of a rehearsal, for scripts and for people. It says what happened in these runs, and
+ * never that a plan is safe.
+ */
+import { counted } from "../../base/text.ts";
+import { printCalls } from "../story/grammar.ts";
+import { errorLine } from "../story/verbs.ts";
+import type { Refusal, Rehearsal, Run } from "./rehearsal.ts";
+import { type Loss, lossText, outageText, secondsText, type Verdict } from "./verdict.ts";
+
+/** From the best to the worst. */
+const OUTCOMES = ["ok", "refused", "outage", "loss"] as const;
+export type Outcome = (typeof OUTCOMES)[number];
+
+/** One finding of several runs. Its text is that of the first. */
+type Found<T> = T & { readonly firstRun: number; readonly runs: number };
+
+export type Report = {
+  readonly outcome: Outcome;
+  readonly plan: string;
+  readonly runs: number;
+  /** How many runs had each outcome. */
+  readonly outcomes: Readonly<Record<Outcome, number>>;
+  /** The first run with the worst outcome, and the verb of its extra fault. */
+  readonly worstRun: { readonly number: number; readonly fault: string | null };
+  readonly services: readonly ServiceReport[];
+  readonly refusals: readonly Found<Refusal>[];
+  readonly losses: readonly Found<{ readonly service: string; readonly text: string }>[];
+  /** What is lost without the plan, too. */
+  readonly earlierLosses: readonly string[];
+  readonly unchecked: readonly string[];
+};
+
+type ServiceReport = {
+  readonly service: string;
+  /** Of the runs in which the service returned. */
+  readonly longestOutageMs: number;
+  /** The runs in which it stayed down. */
+  readonly downRuns: number;
+  readonly withoutPlan: { readonly longestOutageMs: number; readonly staysDown: boolean } | null;
+};
+
+export function reportOf({ plan, baseline, runs }: Rehearsal): Report {
+  const outcomeOf = (run: Run): Outcome => {
+    if (lossesOf(run, baseline).length > 0) return "loss";
+    if (run.verdict.outages.some(({ staysDown }) => staysDown)) return "outage";
+    return run.refusal === null ? "ok" : "refused";
+  };
+  const rankOf = (run: Run): number => OUTCOMES.indexOf(outcomeOf(run));
+  const worst = runs.reduce((first, run) => (rankOf(run) > rankOf(first) ? run : first));
+  const countOf = (outcome: Outcome): number =>
+    runs.filter((run) => outcomeOf(run) === outcome).length;
+  const [ok = 0, refused = 0, outage = 0, loss = 0] = OUTCOMES.map(countOf);
+  return {
+    outcome: outcomeOf(worst),
+    plan: printCalls(plan),
+    runs: runs.length,
+    outcomes: { ok, refused, outage, loss },
+    worstRun: { number: worst.number, fault: worst.fault },
+    services: servicesOf(runs, baseline),
+    refusals: found(
+      runs,
+      ({ refusal }) => (refusal === null ? [] : [refusal]),
+      ({ step, code }) => `${step} ${code}`,
+    ),
+    losses: found(
+      runs,
+      (run) => lossesOf(run, baseline),
+      ({ service }) => service,
+    ),
+    earlierLosses: baseline.losses.map(lossText),
+    unchecked: [...new Set(runs.flatMap(({ verdict }) => verdict.unchecked))],
+  };
+}
+
+/** What a run lost beyond the baseline, in one text for each service. */
+function lossesOf({ verdict }: Run, baseline: Verdict): { service: string; text: string }[] {
+  const isNew = ({ service, noun, count }: Loss): boolean =>
+    !baseline.losses.some(
+      (old) => old.service === service && old.noun === noun && old.count >= count,
+    );
+  const byService = Map.groupBy(verdict.losses.filter(isNew), ({ service }) => service);
+  return [
+    ...[...byService].map(([service, same]) => ({ service, text: same.map(lossText).join("; ") })),
+    ...verdict.violations
+      .slice(0, 1)
+      .map((invariant) => ({ service: "invariants", text: `an invariant broke: ${invariant}` })),
+  ];
+}
+
+function found<T>(
+  runs: readonly Run[],
+  itemsOf: (run: Run) => readonly T[],
+  keyOf: (item: T) => string,
+): Found<T>[] {
+  const all = runs.flatMap((run) => itemsOf(run).map((item) => ({ item, number: run.number })));
+  return [...Map.groupBy(all, ({ item }) => keyOf(item)).values()].flatMap((same) =>
+    same.slice(0, 1).map(({ item, number }) => ({ ...item, firstRun: number, runs: same.length })),
+  );
+}
+
+function servicesOf(runs: readonly Run[], baseline: Verdict): ServiceReport[] {
+  const all = runs.flatMap(({ verdict }) => verdict.outages);
+  return [...Map.groupBy(all, ({ service }) => service)].map(([service, outages]) => {
+    const ended = outages.filter(({ staysDown }) => !staysDown);
+    const usual = baseline.outages.find((each) => each.service === service);
+    return {
+      service,
+      longestOutageMs: Math.max(0, ...ended.map(({ longestMs }) => longestMs)),
+      downRuns: outages.length - ended.length,
+      withoutPlan:
+        usual === undefined
+          ? null
+          : { longestOutageMs: usual.longestMs, staysDown: usual.staysDown },
+    };
+  });
+}
+
+export function reportLines(report: Report): string[] {
+  const { runs, refusals, losses, earlierLosses, unchecked, outcome } = report;
+  const where = ({ runs: count, firstRun }: Found<object>): string =>
+    `in ${count} of ${counted(runs, "run")}, first in run ${firstRun}`;
+  const stopped = refusals.length === 0 ? "" : ", up to the refusals";
+  return [
+    ...tableLines(report),
+    ...refusals.flatMap((each) => [
+      `\`${each.step}\` was refused ${where(each)}:`,
+      `  ${errorLine(each.code, each.message)}`,
+    ]),
+    ...losses.flatMap((each) => [`data was lost ${where(each)}:`, `  ${each.text}`]),
+    ...earlierLosses.map((text) => `without the plan, too: ${text}`),
+    ...unchecked.map((text) => `not checked: ${text}`),
+    `${outcome}: ${losses.length === 0 ? `no loss in ${counted(runs, "run")}${stopped}` : "acknowledged data is gone"}`,
+  ];
+}
+
+function tableLines({ services }: Report): string[] {
+  const rows = services.map(({ service, longestOutageMs, downRuns, withoutPlan }) => [
+    service,
+    downRuns > 0 ? `stays down in ${counted(downRuns, "run")}` : secondsText(longestOutageMs),
+    withoutPlan === null
+      ? "-"
+      : outageText({ service, longestMs: withoutPlan.longestOutageMs, ...withoutPlan }),
+  ]);
+  const all = [["SERVICE", "LONGEST OUTAGE", "WITHOUT THE PLAN"], ...rows];
+  const widthOf = (column: number): number =>
+    Math.max(...all.map((row) => row[column]?.length ?? 0));
+  return all.map((row) =>
+    row
+      .map((cell, column) => cell.padEnd(widthOf(column)))
+      .join("  ")
+      .trimEnd(),
+  );
+}

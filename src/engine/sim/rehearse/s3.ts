@@ -1,0 +1,119 @@
+/**
+ * S3 in a rehearsal: a new object for each write, in a bucket of its own, and the chunks of all buckets.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { findVersion } from "../../s3/metadata/objects.ts";
+import { Rows } from "../../s3/metadata/rows.ts";
+import {
+  bucketRow,
+  type Chunk,
+  type ChunkId,
+  chunkRow,
+  keyParts,
+  prefixes,
+  rowKeys,
+} from "../../s3/metadata/schema.ts";
+import { outcomeOf } from "../s3/clients.ts";
+import type { S3Scene } from "../s3/scene.ts";
+import type { PaxosStory } from "../sync/story.ts";
+import type { Attempt, Findings, Probe } from "./client.ts";
+import { decidingStores } from "./kv.ts";
+
+const BUCKET = "rehearsal";
+/** An object is this much larger than an inline one, so that it has a chunk. */
+const EXTRA_BYTES = 500;
+/** The limit applies to the oldest chunks, and again to those that lack a copy. */
+const CHECKED_CHUNKS_MAX = 10_000;
+
+export class S3Probe implements Probe {
+  readonly service = "s3";
+  private readonly s3: S3Scene;
+  private readonly paxos: PaxosStory;
+  private readonly acknowledged: string[] = [];
+
+  constructor(s3: S3Scene, paxos: PaxosStory) {
+    this.s3 = s3;
+    this.paxos = paxos;
+  }
+
+  nodes(): readonly NodeId[] {
+    return this.s3.cluster.ids;
+  }
+
+  write(via: NodeId): Attempt {
+    const { cluster, world } = this.s3;
+    const clients = this.s3.clientsOf(BUCKET);
+    if (cluster.rowsAt(via)?.has(rowKeys.bucket(BUCKET)) === false) {
+      const created = clients.createBucket(via, false);
+      // The bucket is no write of the ledger, so the client goes on to its first object at once.
+      return () => (outcomeOf(created) === null ? "waiting" : "failed");
+    }
+    const key = String(world.nowMs);
+    const asked = clients.put(via, key, cluster.settings.inlineBytes + EXTRA_BYTES);
+    return () => {
+      if (outcomeOf(asked) === null) return "waiting";
+      if ((clients.histories.get(key)?.stamp ?? 0) === 0) return "failed";
+      this.acknowledged.push(key);
+      return "acknowledged";
+    };
+  }
+
+  isReadable(): boolean {
+    const { cluster, world } = this.s3;
+    const isAwake = (id: NodeId): boolean => cluster.nodeAt(id) !== null && !world.node(id).paused;
+    return this.checkedChunks().chunks.every((chunk) => {
+      const holders = this.holdersOf(chunk);
+      return holders.length === 0 || holders.some(isAwake);
+    });
+  }
+
+  check(): Findings {
+    const { service, acknowledged } = this;
+    const stores = this.stores();
+    const lostObjects = acknowledged.filter((key) => !stores.some((rows) => this.has(rows, key)));
+    const { chunks, isAll } = this.checkedChunks();
+    const lostChunks = chunks.filter((chunk) => this.holdersOf(chunk).length === 0);
+    const losses = [
+      { noun: "acknowledged object", count: lostObjects.length, why: "no node has them intact" },
+      { noun: "chunk", count: lostChunks.length, why: "no disk has a copy" },
+    ];
+    return {
+      losses: losses.map((loss) => ({ service, ...loss })),
+      unchecked: isAll ? [] : [`the copies of S3's chunks after the first ${CHECKED_CHUNKS_MAX}`],
+    };
+  }
+
+  private stores(): Rows[] {
+    return decidingStores(this.paxos).map(({ view, version }) => new Rows(view, version));
+  }
+
+  private has(rows: Rows, key: string): boolean {
+    const bucket = rows.get(rowKeys.bucket(BUCKET), bucketRow);
+    const id = bucket && findVersion(rows, bucket, key, null)?.version.chunk;
+    const chunk = id ? chunkIn(rows, id) : null;
+    if (chunk === null) return false;
+    return this.holdersOf(chunk).some((node) => this.s3.cluster.chunksAt(node).isIntact(chunk));
+  }
+
+  /** The nodes that have a copy, whether or not the row lists them. */
+  private holdersOf({ id }: Chunk): NodeId[] {
+    const { cluster } = this.s3;
+    return cluster.ids.filter((node) => cluster.chunksAt(node).has(id));
+  }
+
+  private checkedChunks(): { chunks: Chunk[]; isAll: boolean } {
+    const [rows] = this.stores();
+    if (rows === undefined) return { chunks: [], isAll: true };
+    const idsIn = (prefix: Uint8Array): ChunkId[] =>
+      rows.page(prefix, prefix, CHECKED_CHUNKS_MAX).map(({ key }) => keyParts.chunk(key));
+    const oldest = idsIn(prefixes.chunk);
+    const ids = [...new Set([...oldest, ...idsIn(prefixes.owed)])];
+    const chunks = ids.flatMap((id) => chunkIn(rows, id) ?? []);
+    return { chunks, isAll: oldest.length < CHECKED_CHUNKS_MAX };
+  }
+}
+
+function chunkIn(rows: Rows, id: ChunkId): Chunk | null {
+  const row = rows.get(rowKeys.chunk(id), chunkRow);
+  return row && { id, ...row };
+}

@@ -1,0 +1,110 @@
+/**
+ * The verbs of which a run of `rehearse` is made. They are ordinary verbs, so a run can be opened,
+ * undone and saved like any session.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { nextOf, prng } from "../../base/prng.ts";
+import type { Scene, Verb } from "../story/area.ts";
+import { nodeAmong, type Words } from "../story/words.ts";
+import { runFor } from "../world/steer.ts";
+import { FAULT_KINDS, FAULTS } from "./fault.ts";
+import { type Verdict, verdictLines } from "./verdict.ts";
+import { RETURN_MS, type Services, Workload } from "./workload.ts";
+
+/** What these verbs keep in a world. */
+export class Trial {
+  workload: Workload | null = null;
+  /** Of the last `verdict`. */
+  verdict: Verdict | null = null;
+  /** The faults that have not ended yet. */
+  faultCount = 0;
+
+  get isAtRest(): boolean {
+    return this.workload === null && this.faultCount === 0;
+  }
+}
+
+type TrialScene = Scene & Services & { readonly trial: Trial };
+
+/** The longest delay of a link, from one rack to a busy network. */
+const DELAYS_MS = [1, 2, 3, 8];
+const FAULT_MS = 5_000;
+
+function fault({ store, operations, trial }: TrialScene, words: Words): string[] {
+  const name = words.text("kind");
+  const kind = FAULT_KINDS.find((each) => each === name);
+  if (kind === undefined) throw words.refuse(`${name}: expected ${FAULT_KINDS.join(", ")}`);
+  const id = nodeAmong(store.story.nodeIds, words.text("node"));
+  const [afterMs, forMs] = [words.ms("after", 0), words.ms("for", FAULT_MS)];
+  words.done();
+  const { operator } = operations;
+  trial.faultCount++;
+  operator.after(afterMs, `fault: the ${kind} of ${id} begins`, () => {
+    const end = FAULTS[kind](store.story, id);
+    operator.after(forMs, `fault: the ${kind} of ${id} ends`, () => {
+      trial.faultCount--;
+      end();
+    });
+  });
+  return [`${id}: a ${kind} begins in ${afterMs} ms, and lasts ${forMs} ms`];
+}
+
+export const trialVerbs: readonly Verb<TrialScene>[] = [
+  {
+    name: "schedule",
+    forms: ["NUMBER"],
+    example: "schedule 7",
+    summary: "go on with other random choices, and with delays that vary from message to message",
+    run({ store: { story } }, words) {
+      const number = words.count("number", undefined, 2 ** 32 - 1);
+      words.done();
+      const { dice, network } = story.world;
+      Object.assign(dice, prng(number));
+      const delayMs = nextOf(dice, DELAYS_MS);
+      network.faults = { ...network.faults, delayMs: [1, delayMs] };
+      return [`schedule ${number}: a message takes up to ${delayMs} ms`];
+    },
+  },
+  {
+    name: "workload",
+    forms: ["on|off"],
+    example: "workload on",
+    summary: "start or stop clients that write to every service while time passes",
+    run(scene, words) {
+      const isOn = words.either("on", "off");
+      words.done();
+      const { trial } = scene;
+      trial.workload?.stop();
+      trial.workload = isOn ? new Workload(scene) : null;
+      const services = trial.workload?.begin();
+      return [
+        services === undefined ? "no client writes" : `clients write to ${services.join(", ")}`,
+      ];
+    },
+  },
+  {
+    name: "fault",
+    forms: ["crash|cut|stall NODE [after=0ms] [for=5s]"],
+    example: "fault cut c after=1s",
+    summary:
+      "crash a node, cut its links or stall its disk for a while; the fault begins and ends as time passes",
+    run: fault,
+  },
+  {
+    name: "verdict",
+    forms: [""],
+    example: "workload on; verdict",
+    summary:
+      "end the workload, show each service's longest outage, and look for every acknowledged write; it starts all nodes if a volume cannot be read otherwise",
+    run({ world, trial }, words) {
+      words.done();
+      const { workload } = trial;
+      if (workload === null)
+        throw new EngineError("NOT_READY", "verdict: no client writes; begin with `workload on`");
+      runFor(world, RETURN_MS, () => trial.faultCount === 0);
+      trial.verdict = workload.end();
+      trial.workload = null;
+      return verdictLines(trial.verdict);
+    },
+  },
+];

@@ -1,0 +1,47 @@
+/**
+ * What one run of a rehearsal found, as data and as lines (docs/design/simulator.md).
+ */
+import { counted } from "../../base/text.ts";
+
+export type Outage = {
+  readonly service: string;
+  /** The longest time that its client waited for an acknowledged write. */
+  readonly longestMs: number;
+  readonly staysDown: boolean;
+};
+
+/** Acknowledged data that no disk holds any more. */
+export type Loss = {
+  readonly service: string;
+  /** In the singular, such as `acknowledged key`. */
+  readonly noun: string;
+  readonly count: number;
+  readonly why: string;
+};
+
+export type Verdict = {
+  readonly outages: readonly Outage[];
+  readonly losses: readonly Loss[];
+  /** The invariants that the cores or the checkers found broken. */
+  readonly violations: readonly string[];
+  /** What the run could not judge. */
+  readonly unchecked: readonly string[];
+};
+
+export const secondsText = (ms: number): string =>
+  ms === 0 ? "none" : `${(ms / 1_000).toFixed(1)} s`;
+
+export const outageText = ({ longestMs, staysDown }: Outage): string =>
+  staysDown ? "stays down" : secondsText(longestMs);
+
+export const lossText = ({ service, noun, count, why }: Loss): string =>
+  `${service} lost ${counted(count, noun)}: ${why}`;
+
+export function verdictLines({ outages, losses, violations, unchecked }: Verdict): string[] {
+  return [
+    `longest outages: ${outages.map((each) => `${each.service} ${outageText(each)}`).join(", ")}`,
+    ...losses.map(lossText),
+    ...unchecked.map((text) => `not checked: ${text}`),
+    ...(losses.length + violations.length === 0 ? ["no loss in this run"] : []),
+  ];
+}

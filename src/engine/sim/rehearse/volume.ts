@@ -1,0 +1,151 @@
+/**
+ * One volume in a rehearsal. Each write fills another block at the volume's end, and is flushed.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { cleanNodes, wasActivated } from "../../volume/map.ts";
+import { BLOCK_BYTES, DATA, DATA_BLOCKS_MAX, type VolumeMap } from "../../wire/volume-messages.ts";
+import { AttachedClient } from "../volume/attached.ts";
+import { ClientHistory } from "../volume/client-history.ts";
+import { type Io, type IoRequest, sectorsOf } from "../volume/connection.ts";
+import { valuesIn } from "../volume/history.ts";
+import { SETTLE_MS, type StoryVolume, type VolumeStory } from "../volume/story.ts";
+import { runFor } from "../world/steer.ts";
+import type { Attempt, Findings, Probe } from "./client.ts";
+
+/** The value of the first write. It differs from any byte that a verb repeats. */
+const FIRST_VALUE = 0x5200_0001;
+
+export class VolumeProbe implements Probe {
+  readonly service: string;
+  private readonly volume: StoryVolume;
+  private readonly story: VolumeStory;
+  /** The ledger judges the reads, so this history reports nothing. */
+  private readonly history = new ClientHistory(() => {});
+  private connection: AttachedClient | null = null;
+  /** The newest that it has seen. The nodes that are left at the end may know only an older one. */
+  private map: VolumeMap;
+  private writeCount = 0;
+  /** By block: the number of the newest acknowledged write to it. */
+  private readonly acknowledged = new Map<number, number>();
+
+  constructor(story: VolumeStory, volume: StoryVolume) {
+    this.service = `volume ${volume.map.name}`;
+    this.story = story;
+    this.volume = volume;
+    this.map = volume.map;
+  }
+
+  nodes(): readonly NodeId[] {
+    return this.story.cluster.nodeIds;
+  }
+
+  write(via: NodeId): Attempt {
+    this.followMap();
+    if (!this.story.cluster.isUp(via)) return () => "failed";
+    const number = this.writeCount++;
+    const blockCount = this.volume.map.sizeBytes / BLOCK_BYTES;
+    const block = blockCount - 1 - (number % blockCount);
+    const sectors = sectorsOf({ first: block, count: 1 });
+    const value = FIRST_VALUE + number;
+    const io = this.submit(via, { kind: "write", content: DATA, sectors, value, isFua: true });
+    const connection = this.connection;
+    return () => {
+      if (io.outcome === null) return connection?.isAlive === true ? "waiting" : "failed";
+      if (io.outcome.error !== null) return "failed";
+      this.acknowledged.set(block, number);
+      return "acknowledged";
+    };
+  }
+
+  check(): Findings {
+    const { service } = this;
+    const lostCount = this.isServed ? this.lostWriteCount() : null;
+    if (lostCount !== null) {
+      const why = "their blocks read as older data";
+      return { losses: [{ service, noun: "flushed write", count: lostCount, why }], unchecked: [] };
+    }
+    this.followMap();
+    const { map } = this;
+    if (!wasActivated(map) || this.hasCleanCopy(map))
+      return { losses: [], unchecked: [`${service}, which cannot be read`] };
+    const [count, why] = [cleanNodes(map).length, "no other has all its data"];
+    return { losses: [{ service, noun: "clean mirror", count, why }], unchecked: [] };
+  }
+
+  get isServed(): boolean {
+    return this.story.cluster.activeOwner(this.map.id)?.state.isServing() === true;
+  }
+
+  close(): void {
+    this.connection?.giveUp("closed");
+    this.connection = null;
+  }
+
+  private followMap(): void {
+    const map = this.story.mapOf(this.volume);
+    if (map.version > this.map.version) this.map = map;
+  }
+
+  /** Null if the volume does not answer. */
+  private lostWriteCount(): number | null {
+    const blocks = [...this.acknowledged.keys()];
+    const [from, to] = [Math.min(...blocks), Math.max(...blocks) + 1];
+    let count = 0;
+    for (let first = from; first < to; first += DATA_BLOCKS_MAX) {
+      const data = this.read(first, Math.min(DATA_BLOCKS_MAX, to - first));
+      if (data === null) return null;
+      for (let at = 0; at < data.length; at += BLOCK_BYTES)
+        if (!this.isKept(first + at / BLOCK_BYTES, data.subarray(at, at + BLOCK_BYTES))) count++;
+    }
+    return count;
+  }
+
+  /** A mirror that was made anew has files, but another incarnation. */
+  private hasCleanCopy({ name, mirrors }: VolumeMap): boolean {
+    const { cluster } = this.story;
+    return mirrors.some(({ node, isClean, incarnation }) => {
+      const id = cluster.nodeIds.find((each) => each === node);
+      if (!isClean || id === undefined) return false;
+      const position = cluster.nodeOf(id, name)?.localMirror(name)?.open?.store.position;
+      if (position !== undefined) return position.incarnation === incarnation;
+      return cluster.world.filesOf(id).list(name).length > 0;
+    });
+  }
+
+  /** A write that was sent later, and never answered, may have replaced the block. */
+  private isKept(block: number, data: Uint8Array): boolean {
+    const number = this.acknowledged.get(block);
+    if (number === undefined) return true;
+    const [least, end] = [FIRST_VALUE + number, FIRST_VALUE + this.writeCount];
+    return valuesIn(data).every((value) => value !== null && value >= least && value < end);
+  }
+
+  /** Through the owner's node. Null if the volume does not answer. */
+  private read(first: number, count: number): Uint8Array | null {
+    const { cluster } = this.story;
+    const via = cluster.activeOwner(this.volume.map.id)?.state.host.self;
+    if (via === undefined) return null;
+    const io = this.submit(via, { kind: "read", range: { first, count } });
+    runFor(cluster.world, SETTLE_MS, () => io.outcome !== null);
+    return io.outcome?.data ?? null;
+  }
+
+  private submit(via: NodeId, request: IoRequest): Io {
+    const { connection, story, history } = this;
+    if (connection?.isAlive === true && connection.node === via && !connection.hasFailed)
+      return connection.submit(request);
+    this.close();
+    const map = story.mapOf(this.volume);
+    this.connection = new AttachedClient({
+      id: "workload",
+      // An exclusive volume takes writes only from the host that holds it.
+      host: map.exclusive?.holder || undefined,
+      cluster: story.cluster,
+      history,
+      map,
+      node: via,
+      keepsAnswered: () => false,
+    });
+    return this.connection.submit(request);
+  }
+}

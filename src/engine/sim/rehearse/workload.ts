@@ -1,0 +1,167 @@
+/**
+ * The clients of a rehearsal, one for each service and volume, and the verdict on what they were told.
+ * They run from a timer on the operator's machine, so they go on during any verb that lets time pass.
+ */
+import { nextBelow } from "../../base/prng.ts";
+import { counted } from "../../base/text.ts";
+import type { MergeScene } from "../log/verbs.ts";
+import type { Operations } from "../operations/operations.ts";
+import type { S3Scene } from "../s3/scene.ts";
+import type { PaxosScene } from "../sync/paxos-verbs.ts";
+import type { StoryVolume, VolumeScene } from "../volume/story.ts";
+import { runFor } from "../world/steer.ts";
+import { Client, type Probe, TICK_MS } from "./client.ts";
+import { KvProbe } from "./kv.ts";
+import { ReceiptProbe, SigningProbe } from "./log.ts";
+import { S3Probe } from "./s3.ts";
+import type { Verdict } from "./verdict.ts";
+import { VolumeProbe } from "./volume.ts";
+
+export type Services = {
+  readonly store: PaxosScene;
+  readonly log: MergeScene;
+  readonly volumes: VolumeScene;
+  readonly s3: S3Scene;
+  readonly operations: Operations;
+};
+
+/** The nodes of a capture elect a leader and open their volumes within this time. */
+const WARM_UP_MS = 10_000;
+/** A fault of the last step shows within this time, since leases are shorter. */
+const AFTERMATH_MS = 2_000;
+/** A service that takes longer to return stays down. A takeover or a failover takes less. */
+export const RETURN_MS = 30_000;
+const VOLUME_CLIENTS_MAX = 8;
+
+export class Workload {
+  private readonly services: Services;
+  private readonly kv: KvProbe;
+  private readonly signing: SigningProbe;
+  private readonly firstViolation: number;
+  private clients: Client[] = [];
+  /** By the volume's ID. */
+  private readonly volumes = new Map<number, VolumeProbe>();
+  private cancel: (() => void) | null = null;
+
+  constructor(services: Services) {
+    const { store, log, s3 } = services;
+    this.services = services;
+    this.firstViolation = store.world.violations.length;
+    this.kv = new KvProbe(store.story);
+    this.signing = new SigningProbe(log.story);
+    const logProbes = this.hasLog ? [new ReceiptProbe(log.story), this.signing] : [];
+    for (const probe of [this.kv, ...logProbes, new S3Probe(s3, store.story)]) this.add(probe);
+  }
+
+  /** Starts the clients, and waits until each has been served once. Returns their services. */
+  begin(): string[] {
+    const { world } = this.services.store;
+    const isAnyUp = world.nodeIds().some((id) => world.runningOn(id).length > 0);
+    this.tick();
+    if (isAnyUp) this.awaitService(world.nowMs, WARM_UP_MS);
+    for (const client of this.clients) client.beginMeasuring(world.nowMs);
+    return this.clients.map(({ probe }) => probe.service);
+  }
+
+  stop(): void {
+    this.cancel?.();
+    for (const probe of this.volumes.values()) probe.close();
+  }
+
+  /** Waits for the services, stops the clients, and looks for every acknowledged write. */
+  end(): Verdict {
+    const { world } = this.services.store;
+    const sinceMs = world.nowMs + AFTERMATH_MS;
+    this.awaitService(sinceMs, AFTERMATH_MS + RETURN_MS);
+    const outages = this.clients.map((client) => ({
+      service: client.probe.service,
+      longestMs: client.longestWaitMs(world.nowMs),
+      staysDown: !isServed(client, sinceMs),
+    }));
+    this.stop();
+    this.reviveForVolumes();
+    const findings = this.clients.map(({ probe }) => probe.check());
+    this.stop();
+    const idleCount = this.services.volumes.story.volumes.size - this.volumes.size;
+    return {
+      outages,
+      losses: findings.flatMap(({ losses }) => losses).filter(({ count }) => count > 0),
+      violations: world.violations.slice(this.firstViolation).map(({ invariant }) => invariant),
+      unchecked: [
+        ...findings.flatMap(({ unchecked }) => unchecked),
+        ...(idleCount > 0 ? [`${counted(idleCount, "further volume")}, without a client`] : []),
+        ...(this.clients.some(({ probe }) => probe === this.signing)
+          ? []
+          : ["the log, which had not been initialised"]),
+      ],
+    };
+  }
+
+  private get hasLog(): boolean {
+    return (this.services.log.story.register()?.head ?? null) !== null;
+  }
+
+  private add(probe: Probe): void {
+    const { world, nodeIds } = this.services.store.story;
+    this.clients.push(new Client(probe, world.trace, nextBelow(world.dice, nodeIds.length)));
+  }
+
+  private tick(): void {
+    const { operator } = this.services.operations;
+    this.kv.watchVersions();
+    this.signing.watchHead();
+    this.followVolumes();
+    for (const client of this.clients) client.tick(operator.world.nowMs);
+    this.cancel = operator.after(TICK_MS, "workload: timer tick", () => this.tick());
+  }
+
+  /** A volume that the plan deletes loses its client, and one that it creates gets one. */
+  private followVolumes(): void {
+    const volumes = [...this.services.volumes.story.volumes.values()];
+    for (const [id, probe] of this.volumes) {
+      if (volumes.some(({ map }) => map.id === id)) continue;
+      probe.close();
+      this.volumes.delete(id);
+      this.clients = this.clients.filter((client) => client.probe !== probe);
+    }
+    if (this.volumes.size === Math.min(volumes.length, VOLUME_CLIENTS_MAX)) return;
+    for (const volume of mostExposedFirst(volumes)) {
+      if (this.volumes.has(volume.map.id) || this.volumes.size === VOLUME_CLIENTS_MAX) continue;
+      const probe = new VolumeProbe(this.services.volumes.story, volume);
+      this.volumes.set(volume.map.id, probe);
+      this.add(probe);
+    }
+  }
+
+  private awaitService(sinceMs: number, limitMs: number): void {
+    const { world } = this.services.store;
+    const isEachServed = (): boolean => this.clients.every((each) => isServed(each, sinceMs));
+    for (const endMs = world.nowMs + limitMs; world.nowMs < endMs && !isEachServed(); )
+      runFor(world, TICK_MS);
+  }
+
+  /** Only its owner can read a volume. To tell unavailable from lost, every node is started for it. */
+  private reviveForVolumes(): void {
+    const { store } = this.services;
+    const hasOwners = (): boolean => this.volumes.values().every(({ isServed }) => isServed);
+    if (hasOwners()) return;
+    store.world.network.heal();
+    store.story.reviveNodes();
+    runFor(store.world, WARM_UP_MS, hasOwners);
+  }
+}
+
+const isServed = ({ servedMs, probe }: Client, sinceMs: number): boolean =>
+  servedMs >= sinceMs && probe.isReadable?.() !== false;
+
+/** One volume of each placement comes before any second one, and fewer clean mirrors come first. */
+function mostExposedFirst(volumes: readonly StoryVolume[]): StoryVolume[] {
+  const cleanOf = ({ map }: StoryVolume): string[] =>
+    map.mirrors.filter(({ isClean }) => isClean).map(({ node }) => node);
+  const sorted = volumes.toSorted((a, b) => cleanOf(a).length - cleanOf(b).length);
+  const alike = [...Map.groupBy(sorted, (each) => `${cleanOf(each)}/${each.map.writeQuorum}`)];
+  return [
+    ...alike.flatMap(([, same]) => same.slice(0, 1)),
+    ...alike.flatMap(([, same]) => same.slice(1)),
+  ];
+}
