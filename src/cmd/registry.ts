@@ -30,6 +30,7 @@ import { scrubCommand } from "./scrub.ts";
 import { capture, capturePart } from "./sim/capture.ts";
 import { simGrid } from "./sim/grid.ts";
 import { withLive } from "./sim/live.ts";
+import { rehearse } from "./sim/rehearse.ts";
 import { repl } from "./sim/repl.ts";
 import { simRun } from "./sim/sim.ts";
 import { tour } from "./sim/tour.ts";
@@ -68,6 +69,7 @@ export const registry: readonly CommandSpec[] = [
   configShow,
   secretRotate,
   withLive(repl, () => registry),
+  rehearse,
   capture,
   capturePart,
   simRun,

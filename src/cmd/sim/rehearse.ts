@@ -1,0 +1,110 @@
+/**
+ * `cairn rehearse PLAN`: the REPL's verb `rehearse` for scripts. Its world is a fixture, a capture, stopped
+ * nodes, or a new capture of the running cluster, which is only read.
+ */
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import type { ClusterImage } from "../../engine/assembly/image.ts";
+import { EngineError, errorTable } from "../../engine/base/errors.ts";
+import { shellWord } from "../../engine/base/text.ts";
+import type { Taking } from "../../engine/capture/take.ts";
+import { command } from "../cli/spec.ts";
+
+export const rehearse = command({
+  name: "rehearse",
+  summary:
+    "Try a plan in a simulation of the cluster, and report refusals, outages and lost writes",
+  details:
+    "Without --fixture or --from it captures the running cluster, which it never changes. The plan runs under many schedules, while clients write to every service. The outcome is the worst of ok, refused, outage (a service stays down) and loss, and the exit status is 8 unless it is ok.",
+  args: [{ name: "plan", means: "verbs of the REPL, with `; ` between them" }],
+  options: [
+    {
+      name: "fixture",
+      form: "string",
+      value: "NAME",
+      means: "rehearse on a built-in cluster of whole nodes (node-three), or on a fixture file",
+    },
+    {
+      name: "from",
+      form: "string",
+      value: "DIR|FILE",
+      many: true,
+      means: "rehearse on a file of `debug capture`, or on the directories of stopped nodes",
+    },
+    { name: "runs", form: "count", value: "N", default: "20", means: "how many schedules to try" },
+    {
+      name: "faults",
+      form: ["0", "1"],
+      value: "0|1",
+      default: "0",
+      means: "with 1, each run has one more fault: a crash, cut links or a stalled disk",
+    },
+  ],
+  errors: ["PARSE", "BAD_OPTION", "NOT_FOUND", "UNKNOWN_NODE", "UNAVAILABLE", "CAPTURE_DAMAGED"],
+  examples: [
+    'cairn rehearse "node drain b; crash b"',
+    'cairn rehearse "crash a" --fixture node-three --runs 5 --faults 1',
+  ],
+  finishesUnread: true,
+  async run(ctx) {
+    const { areas, realWorldLine } = await import("../../repl/areas.ts");
+    const { readFixture } = await import("../../repl/fixtures.ts");
+    const { replHost } = await import("../../repl/host.ts");
+    const { CommandWatch } = await import("../../repl/control.ts");
+    const { realArea } = await import("../../engine/sim/real/area.ts");
+    const { reportLines } = await import("../../engine/sim/rehearse/report.ts");
+    const { parseCalls } = await import("../../engine/sim/story/grammar.ts");
+    const { Story } = await import("../../engine/sim/story/script.ts");
+    const { fixture, from, runs, faults } = ctx.options;
+    if (fixture !== undefined && from.length > 0)
+      throw new EngineError("USAGE", "--fixture and --from both name a cluster; give one of them");
+    const isLive = fixture === undefined && from.length === 0;
+    const image = isLive ? await liveImage(ctx.cluster, ctx) : undefined;
+    if (image === null) return ctx.note("interrupted: nothing was rehearsed");
+
+    const known = image === undefined ? areas : [realArea(() => image)];
+    const story = new Story(known, { ...replHost(), keepsCheckpoints: true });
+    const worldLine =
+      fixture === undefined
+        ? realWorldLine(isLive ? ["capture"] : from)
+        : (await readFixture(fixture, areas)).worldLine;
+    for (const call of parseCalls(worldLine)) story.mustPerform(call);
+    const report = (() => {
+      using watch = new CommandWatch({ isInteractive: false, timeoutMs: null, onTimeout() {} });
+      const options = { runCount: runs, hasFault: faults === "1" };
+      return story
+        .directorOfWorld()
+        .rehearse(ctx.args.plan, options, (text) => watch.shouldStop(text));
+    })();
+    if (report === null) return;
+    if (report.outcome !== "ok") ctx.exitWith(errorTable.DIFFERENCES.exit);
+    await ctx.answer(report, reportLines(report).join("\n"));
+    if (report.outcome === "ok" || ctx.json) return;
+    const source = fixture === undefined ? from.flatMap((path) => ["--from", path]) : [fixture];
+    const start = isLive
+      ? "cairn debug capture --to FILE, then cairn repl --from FILE"
+      : `cairn repl ${source.map(shellWord).join(" ")}`;
+    ctx.note(
+      `To look into a run: ${start}; there, \`rehearse\` the plan, and \`rehearse open RUN\``,
+    );
+  },
+});
+
+/** Null if it is interrupted. The capture's file is gone when this returns. */
+async function liveImage(name: string | undefined, taking: Taking): Promise<ClusterImage | null> {
+  const { wholeCluster } = await import("../../engine/client/discover.ts");
+  const { readCapture } = await import("../../engine/capture/read.ts");
+  const { takeCapture } = await import("../../engine/capture/take.ts");
+  const cluster = await wholeCluster(name);
+  const folder = await mkdtemp(join(tmpdir(), "cairn-rehearse-"));
+  try {
+    const path = join(folder, "capture");
+    const taken = await takeCapture(cluster, path, taking);
+    for (const { id, problems } of taken?.nodes ?? [])
+      for (const problem of problems) taking.note(`${id}: ${problem}`);
+    return taken && readCapture(path);
+  } finally {
+    await rm(folder, { recursive: true, force: true });
+  }
+}
