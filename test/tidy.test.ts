@@ -107,6 +107,33 @@ describe("each rule finds a planted mistake", () => {
       ],
     ],
     [
+      "a task that is called without yield*",
+      [
+        main("../engine/log/a.ts"),
+        file("src/engine/log/b.ts", "export const pause = (ms: number): Task => until(ms);\n"),
+        file(
+          "src/engine/log/a.ts",
+          [
+            'import { pause } from "./b.ts";',
+            "class A {",
+            "  *work(): Task {",
+            "    yield* pause(1);",
+            "    pause(f(1));",
+            "    if (isLate(1)) this.work();",
+            "    spawn(this.work());",
+            "    const later = pause(2);",
+            "    return this.work();",
+            "  }",
+            "}",
+          ].join("\n"),
+        ),
+      ],
+      [
+        "src/engine/log/a.ts:8: drops the task pause, which therefore never runs",
+        "src/engine/log/a.ts:9: drops the task work, which therefore never runs",
+      ],
+    ],
+    [
       "a file that only a test reaches",
       [
         main(),

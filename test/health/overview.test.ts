@@ -1,5 +1,4 @@
 import { expect, spyOn, test } from "bun:test";
-import { avoidedStores, obstacles } from "../../src/cmd/node/drain.ts";
 import { statusLines } from "../../src/cmd/status/screen.ts";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
@@ -14,6 +13,7 @@ import { overviewMetrics } from "../../src/engine/node/overview/metrics.ts";
 import { sourceOver } from "../../src/engine/node/overview/route.ts";
 import { REAL_CLOCK } from "../../src/engine/node/task-ports.ts";
 import type { AdminNode } from "../../src/engine/operations/admin-calls.ts";
+import { avoidedStores, obstacles } from "../../src/engine/operations/drain-obstacles.ts";
 import { gather as gatherReports } from "../../src/engine/operations/gather.ts";
 import { QUIET_METRICS, s3StatusOf, statusOf, volumeOf } from "../admin/made-up.ts";
 
@@ -422,7 +422,7 @@ test("drain waits if another member answers at the node's address", async () => 
 
 test("drain waits for a gateway that does not say which chunk stores it uses", async () => {
   const health = examine(await gather(all()), new Date());
-  const silent = { node: { ...node("c"), log: null, dir: null }, value: null, error: LATE };
+  const silent = { node: "c", answer: LATE };
   expect(avoidedStores(health, "b", [silent])).toEqual([expect.stringContaining("too late")]);
 });
 

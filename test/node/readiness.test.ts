@@ -1,9 +1,10 @@
 /** What `/readyz` makes of the members that a node can call, and of those that call it. */
+
 import { expect, test } from "bun:test";
-import { Readiness } from "../../src/engine/node/daemon/readiness.ts";
+import { Future, promised } from "../../src/engine/host/task.ts";
 import { unheardKindOf } from "../../src/engine/node/join/exchange.ts";
 import { step } from "../../src/engine/operations/missing.ts";
-import { eventually } from "../cluster/eventually.ts";
+import { Readiness } from "../../src/engine/operations/readiness.ts";
 
 /** `results` are those of calling pod-8, pod-9 and pod-10. */
 async function isReady(
@@ -15,15 +16,17 @@ async function isReady(
   const missing = state === "serves" ? [] : [step("cluster", "quorum", 0, "")];
   const readiness = new Readiness({
     self,
-    s3: { openTable: () => ({ hasRefilled: true }) },
+    upMs: () => 0,
+    hasRefilled: () => true,
     replica: () => ({ isMember: () => true, voteless: () => null }),
     health: () => ({ ready: missing.length === 0, missing }),
     firstStart: () => (state === "first start" ? { isMistake: false } : null),
-    reach: async () => new Map(results.split(" ").map((each, at) => [`pod-${8 + at}`, each])),
+    reach: () =>
+      new Future().resolve(new Map(results.split(" ").map((each, at) => [`pod-${8 + at}`, each]))),
     callers: () => ({ recent: () => callers, wasCalled: callers?.length !== 0 }),
-    staleMirrors: async () => [],
+    volumes: () => new Future().resolve([]),
   });
-  return (await readiness.check()).ready;
+  return (await promised(readiness.check())).ready;
 }
 
 test("a node that waits for others to be started lets an ordered start go on", async () => {
@@ -60,28 +63,24 @@ test("a node that serves is ready only with links in both directions", async () 
 
 test("a node that was ready stays so without one outgoing link, but not without all", async () => {
   const [names, down] = [[..."abc"], new Set<string>()];
-  let checkCount = 0;
+  let nowMs = 0;
   const readiness = new Readiness({
     self: "a",
-    s3: { openTable: () => ({ hasRefilled: true }), isDown: (id) => down.has(id) },
+    upMs: () => nowMs,
+    hasRefilled: () => true,
+    isDown: (id) => down.has(id),
     replica: () => ({ isMember: () => true, voteless: () => null, memberIds: () => names }),
-    health: () => {
-      checkCount++;
-      return { ready: true, missing: [] };
-    },
-    reach: async () => new Map(names.map((id) => [id, down.has(id) ? "silent" : "answers"])),
+    health: () => ({ ready: true, missing: [] }),
+    reach: () =>
+      new Future().resolve(new Map(names.map((id) => [id, down.has(id) ? "silent" : "answers"]))),
     callers: () => ({ recent: () => ["b", "c"], wasCalled: true }),
-    staleMirrors: async () => [],
+    volumes: () => new Future().resolve([]),
   });
-  const answers = [await readiness.check()];
+  const answers = [await promised(readiness.check())];
   for (const id of "bc") {
     down.add(id);
-    answers.push(
-      await eventually(
-        () => readiness.check(),
-        () => checkCount > answers.length,
-      ),
-    );
+    nowMs += 1_000;
+    answers.push(await promised(readiness.check()));
   }
   expect(answers.map(({ ready }) => ready)).toEqual([true, true, false]);
 });

@@ -3,8 +3,10 @@
  * names only the drivers may use, and what every file needs. Each rule maps sources to findings. `test/tidy.test.ts` runs
  * them on the repository and on planted mistakes.
  */
+
 import { basename, dirname, join } from "node:path";
 import { codeOnly } from "./code-only.ts";
+import { droppedTasks } from "./dropped-tasks.ts";
 import type { Finding, Source } from "./source.ts";
 
 type Import = {
@@ -74,7 +76,12 @@ const VAGUE_NAME = /(^|[/-])(utils?|helpers?|managers?|common|misc|shared)([-./]
 export function tidy(sources: readonly Source[]): Finding[] {
   const code = sources.filter(({ path }) => /\.(tsx?|mjs)$/.test(path));
   const imports = code.flatMap(importsOf);
-  const found = [...layerRules(imports), ...cycles(imports), ...unreached(code, imports)];
+  const found = [
+    ...layerRules(imports),
+    ...cycles(imports),
+    ...unreached(code, imports),
+    ...droppedTasks(code),
+  ];
   for (const source of code)
     found.push(
       ...bannedNames(source),

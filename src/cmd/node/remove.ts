@@ -11,9 +11,11 @@ import type { ClientCluster } from "../../engine/client/cluster.ts";
 import { askStatuses } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { mustBeAsPlanned } from "../../engine/client/members-now.ts";
+import { promised } from "../../engine/host/task.ts";
+import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
+import { askToHandOver } from "../../engine/operations/drain.ts";
 import { command } from "../cli/spec.ts";
 import { mustBeSpare } from "../volume/held-volumes.ts";
-import { handOverDuties } from "./drain.ts";
 import type { Amendment } from "./log-roles.ts";
 import {
   amend,
@@ -158,7 +160,7 @@ async function handOver(waiter: Waiter, removal: Removal): Promise<void> {
   // A leader that removes itself leaves the cluster without one until the next election.
   const node = cluster.nodes.find((each) => each.id === id);
   if (isRunning && node !== undefined)
-    await handOverDuties(node).catch((error: unknown) => {
+    await promised(askToHandOver(ADMIN_PORTS, node)).catch((error: unknown) => {
       if (!(error instanceof EngineError)) throw error;
       waiter.note(`${id} handed nothing over, so clients may see a pause: ${error.message}`);
     });

@@ -15,12 +15,14 @@ import { CLIENT, type NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { promised } from "../host/task.ts";
 import type { Health, Missing } from "../http/health.ts";
+import { handOverDuties, stepAside } from "../operations/drain.ts";
 import { Finalizer, FOLLOW_FORMATS_MS } from "../operations/finalize.ts";
 import { Callers } from "../operations/join/callers.ts";
 import type { WaitReport } from "../operations/join/wait-report.ts";
 import { missingOf, step } from "../operations/missing.ts";
 import type { NodeParts } from "../operations/ports.ts";
 import type { NodeView } from "../operations/report.ts";
+import { END_RESERVATION_MS, Reservations } from "../operations/reservations.ts";
 import { attempt } from "../operations/tasks.ts";
 import { settingsOf } from "../paxos/cluster-map.ts";
 import type { LargeReads } from "../paxos/services/large-read.ts";
@@ -35,7 +37,6 @@ import { Chores } from "./daemon/chores.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
 import { nodePartsOf } from "./daemon/node-parts.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
-import { Reservations } from "./daemon/reservations.ts";
 import { Sampler } from "./daemon/sampler.ts";
 import { StallWatch } from "./daemon/stall-watch.ts";
 import type { DaemonOptions, ReadyLine } from "./daemon/start.ts";
@@ -80,13 +81,11 @@ import { birthOf } from "./store/birth.ts";
 import { type Disk, openDisk } from "./store/disk.ts";
 import { Flusher } from "./store/flusher.ts";
 import { markForRecheck } from "./store/recheck.ts";
-import { REAL_CLOCK } from "./task-ports.ts";
+import { awaited, REAL_CLOCK } from "./task-ports.ts";
 import { Volumes } from "./volume/volumes.ts";
 
 /** Requests that are open when the node is told to stop get this long to finish. */
 const GRACE_MS = 2_000;
-/** A drained node avoids the leadership for this long, or until it restarts. */
-const ASIDE_MS = 600_000;
 
 export type Daemon = {
   readonly ready: ReadyLine;
@@ -274,10 +273,10 @@ class NodeDaemon implements Daemon, AdminParts {
     this.nodeParts = parts;
     const listener = await this.listenPeers(core, replica);
     // After the volumes, which need a leader to stop, and while the peer port still answers votes.
-    this.closers.push(() => this.isPlanned && replica.stepAside(ASIDE_MS));
+    this.closers.push(() => this.isPlanned && promised(stepAside(parts)));
     await this.openEtcd(disk, replica, parts);
     this.openVolumes(disk, volumeLanes);
-    this.followCluster(replica, core);
+    this.followCluster(replica, core, parts);
     const log = await this.listenLog(disk, core);
     this.ports = { peer: listener.port, admin: admin.port, log: log.port };
     this.closers.push(() => this.s3.close()); // its requests end while the replica still runs
@@ -427,15 +426,20 @@ class NodeDaemon implements Daemon, AdminParts {
     volumes.listen(this.clients.entrance("nbd"));
   }
 
-  private followCluster(replica: Replica, log: LogHost): void {
-    const { node, s3, volumes, finalizer, events, boot: run } = this;
+  private followCluster(replica: Replica, log: LogHost, parts: NodeParts): void {
+    const { node, s3, volumes, finalizer, events } = this;
     invariant(volumes !== null && finalizer !== null, "the volumes and the etcd API open first");
     const isReady = (): boolean => this.health().ready;
     this.zones = new Zones({ node, replica, s3, log, volumes, finalizer, events });
-    this.reservations = new Reservations({ self: node.self.name, run, replica, events, isReady });
+    const reservations = new Reservations({ ...parts, isReady });
+    this.reservations = reservations;
+    const chores = new Chores(events);
+    chores.repeat(END_RESERVATION_MS, "reservation not ended", () =>
+      promised(reservations.endOwn()),
+    );
     this.closers.push(
       () => this.zones?.close(),
-      () => this.reservations?.close(),
+      () => chores.close(),
     );
   }
 
@@ -557,11 +561,16 @@ class NodeDaemon implements Daemon, AdminParts {
 
   /** Hands over the volumes, the log and the leadership, and keeps serving. */
   async drain(): Promise<void> {
-    const { replica, volumes, terms } = this;
-    if (!this.isPlanned || this.isClosing)
+    const { nodeParts, volumes, terms } = this;
+    if (!this.isPlanned || this.isClosing || nodeParts === null)
       throw new EngineError("NOT_READY", "the node is starting or stopping");
-    await Promise.all([volumes?.handOver(), this.options.merge && terms?.handOver()]);
-    await replica?.stepAside(ASIDE_MS);
+    const services = [volumes, this.options.merge ? terms : null].flatMap((each) => each ?? []);
+    await promised(
+      handOverDuties(
+        nodeParts,
+        services.map((each) => awaited(each.handOver())),
+      ),
+    );
   }
 
   private startMerge(log: LogHost): void {

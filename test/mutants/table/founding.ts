@@ -90,13 +90,13 @@ export const foundingMutants: readonly Mutant[] = [
     "true",
   ]),
   tested("ready-with-one-way-links", "node/readiness", "both directions", [
-    "node/daemon/readiness",
+    "operations/readiness",
     "reason !== null",
     "false",
   ]),
   tested("stays-ready-without-links", "node/readiness", "not without all", [
-    "node/daemon/readiness",
-    "s3.isDown(id)",
+    "operations/readiness",
+    "others.every(isDown)",
     "false",
   ]),
   seeded("admitted-by-name", [ADMISSION, "equalBytes(known, birth)", "true"]),

@@ -33,7 +33,9 @@ import type { Finalizer } from "../../operations/finalize.ts";
 import type { Callers } from "../../operations/join/callers.ts";
 import type { WaitReport } from "../../operations/join/wait-report.ts";
 import type { NodeParts } from "../../operations/ports.ts";
+import { Readiness } from "../../operations/readiness.ts";
 import { metricsOf, type NodeView, statusOf } from "../../operations/report.ts";
+import type { Reservations } from "../../operations/reservations.ts";
 import { allMembers, nonVotersOf } from "../../paxos/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import { createKey, listKeys, revokeKey, updateKey } from "../../s3/admin/keys.ts";
@@ -65,6 +67,7 @@ import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Disk } from "../store/disk.ts";
 import { mustBeClearable } from "../store/recheck.ts";
+import { awaited, REAL_CLOCK } from "../task-ports.ts";
 import type { Volumes } from "../volume/volumes.ts";
 import { BackupRoutes } from "./backup-routes.ts";
 import { captureRoute } from "./capture-route.ts";
@@ -72,8 +75,6 @@ import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
 import { MemberReach } from "./member-reach.ts";
 import { amend, formatObstacle, layoutOf } from "./member-routes.ts";
-import { Readiness } from "./readiness.ts";
-import type { Reservations } from "./reservations.ts";
 import type { Sampler } from "./sampler.ts";
 import type { ReadyLine } from "./start.ts";
 import { unfinishedHandlers } from "./unfinished-routes.ts";
@@ -151,19 +152,21 @@ export function adminView(parts: AdminParts): AdminView {
   };
   const reach = new MemberReach(config.node);
   const readiness = new Readiness({
+    ...REAL_CLOCK,
     self: config.node.self.name,
-    s3,
+    isDown: (member) => s3.isDown(member),
+    hasRefilled: () => s3.openTable().hasRefilled,
     replica: () => parts.replica,
     health: () => parts.health(),
     firstStart: () => parts.firstStart,
-    reach: () => reach.find(),
+    reach: () => awaited(reach.find()),
     callers: () => parts.callers,
-    staleMirrors: () => open(parts.volumes, "volume service").staleMirrors(),
+    volumes: () => awaited(open(parts.volumes, "volume service").list()),
   });
   const own: Omit<AdminView, keyof AdminAccess> = {
     cluster: toHex(config.node.clusterId),
     health: () => parts.health(),
-    readiness: () => readiness.check(),
+    readiness: () => promised(readiness.check()),
     status: () => ({
       ...statusOf(parts.view()),
       ...processStatus(parts),
@@ -199,7 +202,7 @@ export function adminView(parts: AdminParts): AdminView {
         open(parts.etcd).forAdmin(({ store }) => revokeToken(store, body.name)),
       "GET /health": () => healthAnswer(view.health()),
       "GET /livez": () => healthAnswer(ALIVE),
-      "GET /readyz": () => readiness.check().then(healthAnswer),
+      "GET /readyz": () => view.readiness().then(healthAnswer),
       "GET /status": () => view.status(),
       "GET /metrics": async () => {
         const ofVolumes = (await parts.volumes?.metrics()) ?? [];
@@ -227,8 +230,8 @@ export function adminView(parts: AdminParts): AdminView {
       "POST /capture": ({ body, request }) => capture(body, request.signal),
       "POST /drain": () => parts.drain().then(() => ({ id: config.node.self.name })),
       "POST /disks/use": ({ body }) => parts.dataDisks.accept(body.dir),
-      "POST /drain/reserve": ({ body }) => open(parts.reservations).reserve(body),
-      "POST /drain/cancel": ({ body }) => open(parts.reservations).cancel(body),
+      "POST /drain/reserve": ({ body }) => promised(open(parts.reservations).reserve(body)),
+      "POST /drain/cancel": ({ body }) => promised(open(parts.reservations).cancel(body)),
       "GET /finalize": () => promised(open(parts.finalizer).check()),
       "POST /finalize": () => promised(open(parts.finalizer).finalize()),
       "GET /members/config": async () => ({

@@ -59,8 +59,6 @@ const READ_GROWTH_BYTES = 1_024 * 1_024 * 1_024;
 const STUCK_MS = 4_000;
 /** A stopping node waits this long for chosen versions to reach its store. */
 const LAST_COMMIT_MS = 2_000;
-/** The core answers sooner, unless its answer waits behind a write to a hung or full disk. */
-const STEP_ASIDE_MS = 2_500;
 
 export type Replica = ReplicaView &
   Pick<Driver<Request, Answer>, "request" | "ended" | "close"> & {
@@ -75,11 +73,6 @@ export type Replica = ReplicaView &
     hold(): Pinned;
     /** Sets the one listener that is called, within the core's step, when a version is chosen. */
     onChosen(listener: () => void): void;
-    /**
-     * Hands the leadership over if it has it, lets its clients' requests finish, and ranks itself last
-     * for `forMs`. Never throws.
-     */
-    stepAside(forMs: number): Promise<void>;
     /** Reopens the links to these members, whose old disks are lost. */
     cutLinks(members: readonly NodeId[]): void;
     /** Requests a forced sync of this store. The sync rules decide whether it happens. */
@@ -168,11 +161,6 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     hold: () => applied.hold(READ_GROWTH_BYTES),
     onChosen: (listener) => {
       applied.onChosen = listener;
-    },
-    stepAside: async (forMs) => {
-      // It fails only if the core has halted, and then there is nothing to hand over.
-      const answer = request(CLIENT, { kind: "paxos.step-aside", forMs }).catch(() => {});
-      await Promise.race([answer, sleep(STEP_ASIDE_MS, undefined, { ref: false })]);
     },
     // The disk is closed once the driver has ended.
     voteless: () => (isRunning ? view.voteless() : null),

@@ -9,6 +9,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import type { Task } from "../../host/task.ts";
 import type { Metric } from "../../http/metrics.ts";
+import { handOverVolumes } from "../../operations/drain.ts";
 import type { MemberLayout } from "../../volume/host.ts";
 import { LanePlace } from "../../volume/lanes.ts";
 import { VolumeNode } from "../../volume/node.ts";
@@ -21,6 +22,7 @@ import type { Channel } from "../link/channel.ts";
 import { openStream } from "../link/link.ts";
 import type { StreamHooks } from "../link/listener.ts";
 import { addressesOf } from "../link/member-links.ts";
+import { REAL_CLOCK } from "../task-ports.ts";
 import { deleteLeftSnapshots } from "./backup-snapshots.ts";
 import { type Dial, Exports } from "./exports.ts";
 import { NodeVolumeHost } from "./host.ts";
@@ -45,7 +47,7 @@ export type VolumesOfLane = {
   metrics(): Metric[];
   deleteLeftSnapshots(only: string | null): Task;
   /** Gives each volume that this node owns to another clean mirror, if it has one. */
-  handOver(): Promise<void>;
+  handOver(): Task;
   /** The links stay open, since other lanes may still need them. */
   stop(): Promise<void>;
   end(): void;
@@ -98,7 +100,7 @@ export class VolumeLane {
         deleteLeftSnapshots(open().node, function* (hold, taker) {
           return (only ?? hold) === hold && (yield* main.call("isLeft", hold, taker));
         }),
-      handOver: () => open().handOver(),
+      handOver: () => handOverVolumes(open().node, REAL_CLOCK),
       stop: () => open().stop(),
       end: () => this.end(),
     });
@@ -170,13 +172,6 @@ class OpenVolumes {
     this.server = new NbdServer(this.exports, config.nbdAllowPlain);
     this.reviewer = setInterval(() => this.exports.review(), REVIEW_MS).unref();
     this.nameChecker = setInterval(() => this.host.disks.checkNames(), NAMES_MS).unref();
-  }
-
-  async handOver(): Promise<void> {
-    const { node } = this;
-    for (const id of [...node.owners.keys()]) node.handOver(id);
-    const untilMs = performance.now() + STOP_MS;
-    while (node.isHandingOver && performance.now() < untilMs) await Bun.sleep(REVIEW_MS / 10);
   }
 
   async stop(): Promise<void> {

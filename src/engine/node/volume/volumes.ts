@@ -109,16 +109,12 @@ export class Volumes {
     throw new EngineError("TIMEOUT", `this node's volumes gave no answer in ${waitMs} ms`);
   }
 
-  /** The volumes whose mirror on this node is not clean, as their owners see it. */
-  async staleMirrors(): Promise<string[]> {
+  /** The volumes as their owners see them. */
+  async list(): Promise<readonly VolumeAnswer[]> {
     const call = { route: "GET /volumes", target: "/volumes", name: "", snapshot: "" } as const;
     const rest = { body: {}, data: new Uint8Array(0), patienceMs: undefined };
     const { volumes } = (await this.answer({ ...call, ...rest })) as AnswerTo<"GET /volumes">;
-    const isStale = ({ node, state, isAttached }: VolumeAnswer["mirrors"][number]): boolean =>
-      node === this.config.self.name && (state !== "clean" || !isAttached);
-    return volumes
-      .filter(({ epoch, mirrors }) => epoch > 0 && mirrors.some(isStale))
-      .map(({ name }) => name);
+    return volumes;
   }
 
   /** Without those of the volumes whose lane does not answer. */

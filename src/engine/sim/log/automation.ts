@@ -48,6 +48,7 @@ export class LogAutomation {
       "GET /log/scrub": (node, { query }) =>
         this.logOf(node).scrubs.result(query.get("ticket") ?? ""),
     });
+    operations.handovers.push((node) => this.logOf(node).terms.handOver());
     cluster.daemonHooks = {
       refusalOf: (id, from, body) => {
         const log = this.startedAt(id);

@@ -6,8 +6,10 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { Future, type Task } from "../../host/task.ts";
+import { handOverDuties, handOverVolumes } from "../../operations/drain.ts";
 import { SAMPLE_EVERY_MS } from "../../operations/monitor.ts";
 import type { AdminCluster, CommandPorts, Terminal } from "../../operations/ports.ts";
+import { END_RESERVATION_MS } from "../../operations/reservations.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
@@ -52,6 +54,8 @@ export class Operations {
   readonly services: Services;
   readonly transport: AdminTransport<RunningNode>;
   readonly operator: Machine;
+  /** What a drained node hands over besides its volumes and the leadership. */
+  readonly handovers: ((node: RunningNode) => Task)[] = [];
   /** The daemon that each node runs, or ran when it was last asked for. */
   private readonly nodes = new Map<NodeId, RunningNode>();
   private readonly chores = new Map<string, Chore>();
@@ -63,9 +67,19 @@ export class Operations {
     this.operator = new Machine(world, null);
     this.transport = new AdminTransport(world, (id) => this.nodeAt(id));
     this.transport.serve(NODE_ROUTES);
+    this.transport.serve({
+      "POST /drain": (node) => this.handOver(node),
+      "POST /drain/reserve": ({ reservations }, { body }) => {
+        this.endReservations();
+        return reservations.reserve(body);
+      },
+    });
+    world.onCall.push(({ from, to }) => from !== to && this.nodes.get(to)?.callers.heard(from));
     world.afterEvent.push(() => this.sampleNodes());
     world.onStart.push(({ name, node }) => {
-      if (name === DAEMON) for (const chore of this.chores.keys()) this.arm(node, chore);
+      if (name !== DAEMON) return;
+      this.nodeAt(node);
+      for (const chore of this.chores.keys()) this.arm(node, chore);
     });
   }
 
@@ -98,6 +112,11 @@ export class Operations {
     for (const id of this.services.paxos.nodeIds) this.arm(id, name);
   }
 
+  /** Has each node end its own reservation. Until there can be one, that chore would only add events. */
+  endReservations(): void {
+    this.repeat("reservation", END_RESERVATION_MS, ({ reservations }) => reservations.endOwn());
+  }
+
   /** Starts a command on the operator's machine. */
   start<T>(
     name: string,
@@ -115,6 +134,14 @@ export class Operations {
     runFor(this.operator.world, timeoutMs + OVERRUN_MS, () => ended.isDone);
     if (!ended.isDone) throw new EngineError("TIMEOUT", "the command does not end");
     return ended.result();
+  }
+
+  private *handOver(node: RunningNode): Task<{ id: string }> {
+    const volumes = this.services.volumes
+      .lanesOf(node.self)
+      .map((number) => node.inVolumes((lane) => handOverVolumes(lane, lane.host), number));
+    yield* handOverDuties(node, [...volumes, ...this.handovers.map((start) => start(node))]);
+    return { id: node.self };
   }
 
   /** Sampling only reads the nodes, so it needs no events of its own. */

@@ -61,8 +61,8 @@ export const simulatedStatus = (node: RunningNode): Sent<typeof nodeStatus> => (
   disks: [],
   isFinalized: node.finalizer.status(),
   run: node.run,
-  reserved: null,
   canTakeOver: node.services.log.canTakeOver(node.self),
+  reserved: node.reservations.status(),
   knowsUnfinished: true,
 });
 

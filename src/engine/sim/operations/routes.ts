@@ -10,6 +10,7 @@ import type { RunningNode } from "./running-node.ts";
 
 export const NODE_ROUTES: Handlers<RunningNode> = {
   "GET /health": (node) => node.health(),
+  "GET /readyz": ({ readiness }) => readiness.check(),
   "GET /status": simulatedStatus,
   "GET /metrics": simulatedMetrics,
   "GET /s3/status": simulatedS3Status,
@@ -19,6 +20,7 @@ export const NODE_ROUTES: Handlers<RunningNode> = {
   },
   "GET /volumes": (node) => node.inVolumes(answerVolumes),
   "GET /unfinished": (node, { patienceMs }) => listUnfinished(node, patienceMs),
+  "POST /drain/cancel": ({ reservations }, { body }) => reservations.cancel(body),
   "GET /finalize": ({ finalizer }) => finalizer.check(),
   "POST /finalize": ({ finalizer }) => finalizer.finalize(),
 };

@@ -11,15 +11,19 @@ import { CALL_MS, sleep } from "../../host/host.ts";
 import { Future, Scope, type Task } from "../../host/task.ts";
 import type { Damage, Health } from "../../http/health.ts";
 import { Finalizer } from "../../operations/finalize.ts";
+import { Callers } from "../../operations/join/callers.ts";
 import { missingOf, stalledStoreSteps } from "../../operations/missing.ts";
 import { DISK_STALLED_MS, Monitor, Stall } from "../../operations/monitor.ts";
 import type { EventFields, Events, NodeParts } from "../../operations/ports.ts";
+import { Readiness } from "../../operations/readiness.ts";
 import { type ReplicaView, replicaView } from "../../operations/replica-view.ts";
-import { attempt } from "../../operations/tasks.ts";
+import { Reservations } from "../../operations/reservations.ts";
+import { attempt, together } from "../../operations/tasks.ts";
 import { allMembers } from "../../paxos/cluster-map.ts";
 import type { Reach } from "../../paxos/reach.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
 import type { VolumeNode } from "../../volume/node.ts";
+import { listVolumes } from "../../volume/operator.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import type { MergeCluster } from "../log/world.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
@@ -51,6 +55,9 @@ export class RunningNode extends Machine implements NodeParts {
   readonly monitor: Monitor;
   /** What the care of its log has found and not yet repaired. */
   logDamage: Damage | null = null;
+  readonly reservations: Reservations;
+  readonly readiness: Readiness;
+  readonly callers: Callers = new Callers(this);
   private readonly storeStall = new Stall(DISK_STALLED_MS);
   private readonly startedMs: number;
 
@@ -84,6 +91,21 @@ export class RunningNode extends Machine implements NodeParts {
       this.world.trace.say(`${this.self}: ${[message, ...texts].join(" ")}`);
     };
     this.events = { info: log, warn: log, error: log };
+    const { self, run, replica, events, ask, upMs } = this;
+    const isReady = (): boolean => this.health().ready;
+    this.reservations = new Reservations({ self, run, replica, events, ask, isReady });
+    this.readiness = new Readiness({
+      self,
+      upMs,
+      replica: () => replica,
+      isDown: (id) => s3.table.placement.isDown(id),
+      hasRefilled: () => s3.table.hasRefilled,
+      health: () => this.health(),
+      firstStart: () => null,
+      reach: () => this.probeMembers(),
+      callers: () => this.callers,
+      volumes: () => this.inVolumes(listVolumes),
+    });
   }
 
   get uptimeMs(): number {
@@ -130,13 +152,13 @@ export class RunningNode extends Machine implements NodeParts {
       }),
     );
 
-  /** Runs a task in the lane of the volume with this name, or in the first one. */
-  inVolumes<T>(work: (lane: VolumeNode) => Task<T>, name = ""): Task<T> {
+  /** Runs a task in a lane of the volumes. */
+  inVolumes<T>(work: (lane: VolumeNode) => Task<T>, laneNumber = 0): Task<T> {
     return this.awaited<T>("volumes", (done) =>
-      this.services.volumes.act(
+      this.services.volumes.actInLane(
         this.self,
         (lane) => new Scope().run(attempt(work(lane)), done),
-        name,
+        laneNumber,
       ),
     );
   }
@@ -150,6 +172,12 @@ export class RunningNode extends Machine implements NodeParts {
     if (world.network.isCut(self, member) || world.network.isCut(member, self)) return "silent";
     if (world.running(member, DAEMON) === null) return "absent";
     return world.node(member).paused ? "silent" : "answers";
+  }
+
+  private *probeMembers(): Task<Map<NodeId, Reach>> {
+    const members = this.configured();
+    const results = yield* together(members.map(this.probe));
+    return new Map(results.map((reach, at) => [members[at] as NodeId, reach]));
   }
 
   private *probing(member: NodeId): Task<Reach> {

@@ -2,24 +2,43 @@
  * The commands that a world of whole nodes runs as the program does: the same task, on the operator's
  * machine. A refusal is the command's own error.
  */
+
+import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
+import { cancelDrain, cancelledText, drain, drainedText } from "../../operations/drain.ts";
 import { finalizeCluster } from "../../operations/finalize.ts";
 import type { CommandPorts } from "../../operations/ports.ts";
+import { attempt } from "../../operations/tasks.ts";
 import type { Scene, Verb } from "../story/area.ts";
-import type { Words } from "../story/words.ts";
+import { errorLine } from "../story/verbs.ts";
+import { nodeAmong, type Words } from "../story/words.ts";
 import type { PaxosScene } from "../sync/paxos-verbs.ts";
+import { adminNodeOf } from "./admin-transport.ts";
 import { COMMAND_MS, type Operations } from "./operations.ts";
 
 export type OperatedScene = Scene & { readonly store: PaxosScene; readonly operations: Operations };
 
-/** Runs a command to its end. Returns the marks on the way, its notes, and the lines of its result. */
+/**
+ * Runs a command to its end. Returns the marks on the way, its notes, and the lines of its result. With
+ * `start`, the command goes on while time passes, and its last line becomes a line of the trace.
+ */
 export function runCommand(
-  { store, operations }: OperatedScene,
+  { store, operations, world }: OperatedScene,
   words: Words,
   task: (ports: CommandPorts) => Task<readonly string[]>,
 ): string[] {
   const timeoutMs = words.ms("timeout", COMMAND_MS);
+  const isStarted = words.flag("start");
   words.done();
+  if (isStarted) {
+    const { ended } = operations.start(words.verb, (ports) => attempt(task(ports)), timeoutMs);
+    world.trace.started.push(() => {
+      if (!ended.isDone) return null;
+      const end = ended.result();
+      return end instanceof EngineError ? errorLine(end.code, end.message) : end.join("; ");
+    });
+    return [`${words.verb}: started`];
+  }
   return store.story.told(() => {
     const command = operations.start(words.verb, task, timeoutMs);
     const lines = operations.finish(command, timeoutMs);
@@ -28,6 +47,21 @@ export function runCommand(
 }
 
 export const operatorVerbs: readonly Verb<OperatedScene>[] = [
+  {
+    name: "node drain",
+    service: "kv",
+    forms: ["NODE [cancel] [timeout=10s] [start]"],
+    example: "node drain b",
+    summary: "wait until the others can do without a node, reserve it, and hand its duties over",
+    run(scene, words) {
+      const node = adminNodeOf(nodeAmong(scene.store.story.nodeIds, words.text("node")));
+      const isCancel = words.flag("cancel");
+      return runCommand(scene, words, function* (ports) {
+        if (isCancel) return [cancelledText(yield* cancelDrain(ports, node))];
+        return [drainedText(yield* drain(ports, node))];
+      });
+    },
+  },
   {
     name: "node finalize",
     service: "kv",

@@ -6,6 +6,7 @@
 import type { NodeImage } from "../../assembly/image.ts";
 import { EngineError } from "../../base/errors.ts";
 import { sizeText } from "../../base/text.ts";
+import { reservationIn } from "../../paxos/reservation.ts";
 import { LogAutomation } from "../log/automation.ts";
 import type { NodeScene } from "../node/area.ts";
 import { Operations } from "../operations/operations.ts";
@@ -42,6 +43,8 @@ export function realSceneOf(
     if (world.eventCount % EVENTS_PER_COUNT === 0) mustFit(paxos, bytesMax);
   };
   for (const { id, wasRunning } of nodes) if (wasRunning) world.startNode(id);
+  const known = paxos.known();
+  if (reservationIn(known.view, paxos.mapIn(known)) !== null) operations.endReservations();
   return {
     world,
     paxos,

@@ -13,6 +13,8 @@ export type Command = {
   readonly spellings?: readonly string[];
   /** By default, the verb has the command's name. */
   readonly verb?: string;
+  /** It does less than the command, and is left out where the world has a verb of the command's name. */
+  readonly isFallback?: true;
   /** Only where two services have a verb of that name. */
   readonly service?: Service;
   /** The arguments as help shows them. An optional one is in brackets. */
@@ -154,11 +156,15 @@ const kv: readonly Command[] = [
   { name: "kv status", verb: "paxos status", args: "[NODE]" },
   { name: "paxos trim", verb: "trim", service: "kv" },
   { name: "node list", spellings: ["node status"], verb: "paxos status" },
+  { name: "node drain", args: "NODE", options: { "--cancel": "cancel", ...TIMEOUT } },
   {
     name: "node drain",
     verb: "drain",
+    isFallback: true,
     args: "NODE",
     example: "a",
+    summary:
+      "hand a node's leadership over, without the checks and the reservation of the real command",
     words: ([node = ""]) => [["at", node]],
   },
   { name: "doctor" },

@@ -33,9 +33,9 @@ export function withoutProgram(typed: Call): Call {
 function rowsFor(verbs: readonly VerbInfo[]): { row: Command; verb: VerbInfo }[] {
   const own = verbs.filter(({ standsFor }) => standsFor === undefined);
   // A world's own verb of a command's name replaces the rows that lead elsewhere.
-  const isReplaced = ({ name }: Command): boolean =>
+  const isReplaced = ({ name, isFallback }: Command): boolean =>
     own.some((verb) => verb.name === name) &&
-    !COMMANDS.some((row) => row.name === name && row.verb === undefined);
+    (isFallback === true || !COMMANDS.some((row) => row.name === name && row.verb === undefined));
   return COMMANDS.flatMap((row) => {
     const verb = own.find(
       ({ name, service }) =>

@@ -171,7 +171,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["[at=NODE] [start]"],
     example: "drain",
     summary:
-      "hand the leadership to another member as before a planned stop, and rank last for 60 s",
+      "hand the leadership to another member as before a planned stop, and rank last for 60 s; it checks nothing",
     run({ story }, words) {
       const { id, said } = nodeOf(story, words);
       const body: Request = { kind: "paxos.step-aside", forMs: 60_000 };

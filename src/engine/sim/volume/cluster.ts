@@ -139,11 +139,18 @@ export class VolumeCluster {
 
   /** Runs the work in a step of the node's daemon: at once, or when a paused node resumes. `name` is as for `nodeOf`. */
   act(id: NodeId, work: (node: VolumeNode) => void, name = ""): void {
+    this.actInLane(id, work, laneOfName(name, this.daemons.get(id)?.laneCount ?? 1));
+  }
+
+  /** The numbers of the node's lanes that have started. */
+  lanesOf(id: NodeId): number[] {
+    return [...(this.daemons.get(id)?.lanes.keys() ?? [])];
+  }
+
+  actInLane(id: NodeId, work: (node: VolumeNode) => void, laneNumber: number): void {
     const [process, daemon] = [this.world.running(id, DAEMON), this.daemons.get(id)];
     if (process === null || daemon === undefined) return;
-    const timer = daemon.plan("client", () =>
-      work(daemon.lane(laneOfName(name, daemon.laneCount))),
-    );
+    const timer = daemon.plan("client", () => work(daemon.lane(laneNumber)));
     this.world.inject(process, { kind: "timer", timer }, "a client's request");
   }
 

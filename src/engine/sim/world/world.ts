@@ -94,6 +94,8 @@ export class World<In, Ans, Send = In, Reply = Ans>
   readonly onEnd: ((process: Process<In, Ans, Send, Reply>) => void)[] = [];
   /** These are called after each event, and must add none. */
   readonly afterEvent: (() => void)[] = [];
+  /** These are called when a request of another process reaches a node. */
+  readonly onCall: ((frame: Frame) => void)[] = [];
   /** The wall clock at virtual time 0. */
   epochMs = EPOCH_MS;
 
@@ -357,6 +359,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     const target = this.courier.land(frame);
     if (target === null) return;
     const { client, server, requestId } = frame;
+    if (frame.toward === "server") for (const listener of this.onCall) listener(frame);
     if (frame.toward === "client")
       this.stepper.deliver(target, {
         kind: "message",

@@ -1,0 +1,74 @@
+/**
+ * Why a cluster cannot do without one of its nodes now (docs/operations.md). Pure.
+ */
+import type { AnswerTo } from "../admin/table.ts";
+import { EngineError } from "../base/errors.ts";
+import type { Assessment } from "../health/assess.ts";
+import { isSet } from "../health/members.ts";
+import { LOG_PRIMARY } from "../health/quorums.ts";
+import { METRICS } from "../http/metrics.ts";
+import { OlderRelease } from "./admin-calls.ts";
+
+/** A node votes in no election for 1.1 s after its start. */
+const STARTING_MS = 2_000;
+
+/** Why the others cannot do without the node now. */
+export function obstacles(health: Assessment, id: string): string[] {
+  const { nodes, quorums, brokenLinks, isS3Unknown } = health;
+  const { leader, volumes, s3 } = health.overview;
+  if (nodes.length === 0) return ["no node answers"];
+  if (leader === null) return ["the cluster has no leader"];
+  const reasons = quorums.flatMap(({ name, members, available, needed }) => {
+    const left = available.filter((each) => each !== id).length;
+    if (name === LOG_PRIMARY || !members.includes(id) || left >= needed) return [];
+    const missing = members.filter((each) => each !== id && !available.includes(each));
+    const why =
+      missing.length === 0 ? "it has no other member" : `${missing.join(", ")} not available`;
+    return `${name} needs ${needed} and would have ${left} (${why})`;
+  });
+  for (const node of nodes.filter(({ isReached }) => isReached)) {
+    // The node itself may be on its way down. If it is only `up`, another node has its address.
+    if (node.gap !== null && (node.id !== id || node.state === "ready" || node.state === "up"))
+      reasons.push(
+        node.state === "unreachable"
+          ? `${node.id} gives no report: ${node.detail}`
+          : `the state of ${node.id} is unknown: ${node.gap}`,
+      );
+    if (node.id !== id && (node.uptimeMs ?? STARTING_MS) < STARTING_MS)
+      reasons.push(`${node.id} has just started`);
+    const mayLackChunks =
+      isSet(node, METRICS.chunksRefilling) || isSet(node, METRICS.chunksUnchecked);
+    if (node.id !== id && mayLackChunks)
+      reasons.push(`${node.id} is checking and refilling its disks`);
+  }
+  for (const { from, to } of brokenLinks)
+    if (from !== id && to !== id) reasons.push(`${from} cannot reach ${to}`);
+  if (volumes === null) reasons.push("no node could list the volumes");
+  if (isS3Unknown) reasons.push("no node could count the chunks of S3");
+  // The copies that a node lacks while it is down cannot be made before it returns.
+  const isUp = nodes.some((node) => node.id === id && node.isReached);
+  if (isUp && (s3?.underReplicated ?? 0) + (s3?.missingCopies ?? 0) > 0)
+    reasons.push("S3 has chunks with too few copies");
+  return reasons;
+}
+
+export const isOther = ({ nodes }: Assessment, id: string, other: string): boolean =>
+  other !== id && nodes.some((node) => node.id === other && node.isReached);
+
+/** A gateway avoids a chunk store that has failed until its next probe, even if the node is back. */
+export const avoidedStores = (
+  health: Assessment,
+  id: string,
+  answers: readonly {
+    readonly node: string;
+    readonly answer: AnswerTo<"GET /s3/status"> | EngineError;
+  }[],
+): string[] =>
+  answers.flatMap(({ node, answer }) => {
+    if (answer instanceof OlderRelease) return [];
+    if (answer instanceof EngineError)
+      return `${node} does not say which chunk stores it uses: ${answer.message}`;
+    return answer.down
+      .filter((other) => isOther(health, id, other))
+      .map((other) => `${node} does not use the chunk store of ${other} yet`);
+  });

@@ -1,0 +1,179 @@
+/**
+ * `cairn node drain`: waits until the cluster can do without a node, reserves it, and has it hand over
+ * its duties (docs/operations.md). It never stops the node. Both sides are here.
+ */
+import { EngineError } from "../base/errors.ts";
+import { invariant } from "../base/invariant.ts";
+import { escapeLine } from "../base/text.ts";
+import type { Assessment } from "../health/assess.ts";
+import { reservedText } from "../health/overview.ts";
+import { sleep, within } from "../host/host.ts";
+import { spawn, type Task } from "../host/task.ts";
+import type { VolumeNode } from "../volume/node.ts";
+import type { AdminNode } from "./admin-calls.ts";
+import { MAYBE_DONE } from "./ask-in-turn.ts";
+import { avoidedStores, isOther, obstacles } from "./drain-obstacles.ts";
+import { ASK_MS, assessmentOf, sourceOf } from "./gather.ts";
+import type { AdminPorts, CommandPorts, NodeParts } from "./ports.ts";
+import { Reserver } from "./reserver.ts";
+import { attempt, together } from "./tasks.ts";
+
+const POLL_MS = 250;
+/** The node's own deadlines for its volumes, the log and the leadership add up to less. */
+const HAND_OVER_MS = 15_000;
+/** More reasons than this are counted, not named. */
+const REASONS_MAX = 5;
+/** A drained node avoids the leadership for this long, or until it restarts. */
+const ASIDE_MS = 600_000;
+/** The core answers sooner, unless its answer waits behind a write to a hung or full disk. */
+const STEP_ASIDE_MS = 2_500;
+/** A disk that finishes no sync must not hold up the rest of the handover. */
+const VOLUMES_MS = 8_000;
+const VOLUMES_POLL_MS = 10;
+
+export type Drained = {
+  readonly id: string;
+  readonly leader: string | null;
+  readonly isPrimary: boolean;
+  readonly isReserved: boolean;
+};
+export type Cancelled = { readonly id: string; readonly wasReserved: boolean };
+
+export const drainedText = ({ id }: Drained): string => `${id} can be stopped`;
+export const cancelledText = ({ id, wasReserved }: Cancelled): string =>
+  wasReserved ? `the drain of ${id} is cancelled` : `${id} is not drained`;
+
+const assessed = (ports: CommandPorts): Task<Assessment> =>
+  assessmentOf(
+    ports,
+    ports.cluster.nodes.map((node) => sourceOf(ports, node, ASK_MS)),
+  );
+
+/** Throws TIMEOUT, also when it is interrupted. It then takes back the reservation that it made. */
+export function* drain(ports: CommandPorts, node: AdminNode): Task<Drained> {
+  const { id } = node;
+  const { terminal } = ports;
+  const wait = new SpareWait(ports, id);
+  const { reserver } = wait;
+  let after: Assessment;
+  try {
+    const before = yield* wait.untilSpare();
+    const isDown = before.overview.nodes.some((each) => each.id === id && each.state === "down");
+    if (!isDown && !(yield* askToHandOver(ports, node)))
+      terminal.note(
+        `${id} runs an older release, which hands nothing over: clients will see a pause`,
+      );
+    // The log's roles may have changed.
+    after = yield* wait.untilSpare();
+  } catch (error) {
+    if ((yield* attempt(reserver.undo())) instanceof EngineError) terminal.note(reservedText(id));
+    throw error;
+  }
+  const { leader, log } = after.overview;
+  invariant(leader !== null, "a drain passes only in a cluster that has a leader");
+  if (!reserver.isHeld)
+    terminal.note(
+      `the leader runs an older release, so ${id} is not reserved: drain no other node until it is back`,
+    );
+  const isPrimary = log?.primary === id;
+  if (isPrimary)
+    terminal.note(
+      `${id} is the log's primary: while it is down, entries get receipts but are not signed`,
+    );
+  return { id, leader, isPrimary, isReserved: reserver.isHeld };
+}
+
+export function* cancelDrain(ports: CommandPorts, { id }: AdminNode): Task<Cancelled> {
+  const { nodes } = yield* assessed(ports);
+  return { id, wasReserved: yield* new Reserver(ports, id).cancel(nodes, ports.timeoutMs) };
+}
+
+/** The waits of one drain, which share its deadline. */
+class SpareWait {
+  readonly reserver: Reserver;
+  private readonly ports: CommandPorts;
+  private readonly id: string;
+  private readonly untilMs: number;
+  private noted = "";
+
+  constructor(ports: CommandPorts, id: string) {
+    this.ports = ports;
+    this.id = id;
+    this.reserver = new Reserver(ports, id);
+    this.untilMs = ports.upMs() + ports.timeoutMs;
+  }
+
+  /** Returns an assessment without obstacles, which was begun after the node was reserved. */
+  *untilSpare(): Task<Assessment> {
+    const { ports, reserver, id } = this;
+    for (; ; yield* sleep(ports, POLL_MS, "drain")) {
+      const wasHeld = reserver.isHeld;
+      const health = yield* assessed(ports);
+      const reasons = yield* this.obstaclesIn(health);
+      // Reports from before the reservation may still count on the node of the drain before.
+      if (reasons.length === 0 && reserver.isHeld && !wasHeld) continue;
+      if (reasons.length === 0) return health;
+      const more = reasons.length > REASONS_MAX ? [`${reasons.length - REASONS_MAX} more`] : [];
+      const text = [...reasons.slice(0, REASONS_MAX), ...more].join("; ");
+      if (ports.upMs() >= this.untilMs || ports.terminal.isCancelled())
+        throw new EngineError("TIMEOUT", `${id} cannot be stopped yet: ${text}`);
+      if (text !== this.noted) ports.terminal.note(escapeLine(`waiting: ${text}`));
+      this.noted = text;
+    }
+  }
+
+  /** If there is no other obstacle, it tries to reserve the node. */
+  private *obstaclesIn(health: Assessment): Task<string[]> {
+    const { ports, reserver, id } = this;
+    const others = ports.cluster.nodes.filter((each) => isOther(health, id, each.id));
+    const stores = yield* together(
+      others.map(function* (each) {
+        return {
+          node: each.id,
+          answer: yield* attempt(ports.admin(each, "GET /s3/status", ASK_MS)),
+        };
+      }),
+    );
+    const reasons = [...obstacles(health, id), ...avoidedStores(health, id, stores)];
+    const { nodes } = health;
+    const held = yield* attempt(
+      reasons.length === 0 ? reserver.reserve(nodes) : reserver.obstacle(nodes),
+    );
+    if (!(held instanceof EngineError)) return held === null ? reasons : [held, ...reasons];
+    if (!MAYBE_DONE.includes(held.code)) throw held;
+    return [`the reservation cannot be changed: ${held.message}`, ...reasons];
+  }
+}
+
+/** False if the node's release cannot hand its duties over. */
+export function* askToHandOver(ports: AdminPorts, node: AdminNode): Task<boolean> {
+  const answer = yield* attempt(ports.admin(node, "POST /drain", HAND_OVER_MS));
+  // A node that is starting or stopping has no duties to hand over.
+  if (!(answer instanceof EngineError) || answer.code === "NOT_READY") return true;
+  if (answer.code === "NOT_FOUND") return false;
+  throw answer;
+}
+
+/** `POST /drain`. The leadership goes last, because the handovers of the services need a leader. */
+export function* handOverDuties(
+  node: Pick<NodeParts, "ask" | "timer">,
+  ofServices: readonly Task[],
+): Task {
+  yield* together(ofServices);
+  yield* stepAside(node);
+}
+
+/** Hands the leadership over if the node has it, lets its clients' requests finish, and ranks it last. */
+export function* stepAside(node: Pick<NodeParts, "ask" | "timer">): Task {
+  // It fails only if the core has halted, and then there is nothing to hand over.
+  const answer = spawn(node.ask({ kind: "paxos.step-aside", forMs: ASIDE_MS }));
+  yield* within(node, STEP_ASIDE_MS, answer);
+}
+
+/** Gives each volume that a lane owns to another clean mirror, if it has one. */
+export function* handOverVolumes(lane: VolumeNode, clock: Pick<NodeParts, "timer" | "upMs">): Task {
+  for (const id of [...lane.owners.keys()]) lane.handOver(id);
+  const untilMs = clock.upMs() + VOLUMES_MS;
+  while (lane.isHandingOver && clock.upMs() < untilMs)
+    yield* sleep(clock, VOLUMES_POLL_MS, "handover");
+}

@@ -1,0 +1,132 @@
+/**
+ * `GET /readyz`: whether whoever starts the nodes in turn may go on to the next one
+ * (docs/deployment.md). That is so once this node serves, votes, reaches the others and has fetched the
+ * data that it missed. It is also so while it waits for a node that has not been started.
+ */
+
+import type { VolumeAnswer } from "../admin/answers.ts";
+import { EngineError } from "../base/errors.ts";
+import type { NodeId } from "../base/ids.ts";
+import type { Task } from "../host/task.ts";
+import { type Future, spawn } from "../host/task.ts";
+import type { Health, Missing } from "../http/health.ts";
+import { awaitsStart, type Contacts, oneWayReason } from "../paxos/reach.ts";
+import type { Callers } from "./join/callers.ts";
+import type { WaitReport } from "./join/wait-report.ts";
+import { step } from "./missing.ts";
+import type { Clock } from "./ports.ts";
+import type { ReplicaView } from "./replica-view.ts";
+
+/** Anyone may ask, so the answer is looked for no more often than this. */
+const KEEP_MS = 500;
+/** In a working cluster, even idle followers call each other within this time. */
+const IDLE_CALL_MS = 20_000;
+/** These steps may need the members that are not running. */
+const SHARED_STEPS: readonly string[] = ["quorum", "secret", "copies"];
+
+export type ReadinessParts = Pick<Clock, "upMs"> & {
+  readonly self: string;
+  replica(): Pick<ReplicaView, "isMember" | "voteless" | "memberIds"> | null;
+  /** Whether the member's chunk store failed to answer when it was last asked. */
+  isDown(member: NodeId): boolean;
+  /** Whether the node has looked for its missing chunks since its start. Throws an EngineError. */
+  hasRefilled(): boolean;
+  health(): Health;
+  /** Null unless the node waits at its first start. */
+  firstStart(): Pick<WaitReport, "isMistake"> | null;
+  reach(): Task<Contacts["reach"]>;
+  /** Null until the peer port is open. */
+  callers(): Pick<Callers, "recent" | "wasCalled"> | null;
+  /** The volumes as their owners see them. Throws an EngineError. */
+  volumes(): Task<readonly VolumeAnswer[]>;
+};
+
+export class Readiness {
+  private readonly parts: ReadinessParts;
+  private last: { untilMs: number; readonly health: Future<Health> } | null = null;
+  /** Later, a mirror that falls behind must not take the node from its clients. */
+  private hasCaughtUp = false;
+  /** Later, one member that cannot be called must not make all the others unready. */
+  private isLinkedBothWays = false;
+
+  constructor(parts: ReadinessParts) {
+    this.parts = parts;
+  }
+
+  *check(): Task<Health> {
+    const { upMs } = this.parts;
+    if (this.last !== null && upMs() < this.last.untilMs) return yield* this.last.health;
+    const last = { untilMs: Infinity, health: spawn(this.find()) };
+    this.last = last;
+    try {
+      return yield* last.health;
+    } finally {
+      last.untilMs = upMs() + KEEP_MS;
+    }
+  }
+
+  private *find(): Task<Health> {
+    const health = this.parts.health();
+    const missing = health.ready ? yield* this.lacks(health) : health.missing;
+    if (missing.length > 0) return { ...health, ready: yield* this.mayGoOn(missing), missing };
+    if (this.isLinkedBothWays && !this.doAllPingsFail()) return health;
+    const wasCalled = this.parts.callers()?.wasCalled === true;
+    const reason = oneWayReason(yield* this.contacts(IDLE_CALL_MS), { wasCalled });
+    if (reason !== null)
+      return { ...health, ready: false, missing: [step("cluster", "reach", 90, reason)] };
+    this.isLinkedBothWays = true;
+    return health;
+  }
+
+  /** The chunk stores ping each other, which shows a node that has lost all its outgoing links. */
+  private doAllPingsFail(): boolean {
+    const { self, isDown, replica } = this.parts;
+    const others = (replica()?.memberIds() ?? []).filter((id) => id !== self);
+    return others.length > 0 && others.every(isDown);
+  }
+
+  private *contacts(calledWithinMs?: number): Task<Contacts> {
+    const { self, reach, callers } = this.parts;
+    return { self, reach: yield* reach(), callers: callers()?.recent(calledWithinMs) ?? null };
+  }
+
+  /** Whether all that is missing may be due to a node that has not been started. */
+  private *mayGoOn(missing: readonly Missing[]): Task<boolean> {
+    const firstStart = this.parts.firstStart();
+    const needsOthers =
+      firstStart === null
+        ? missing.every((each) => SHARED_STEPS.includes(each.step))
+        : !firstStart.isMistake;
+    if (!needsOthers) return false;
+    return awaitsStart(yield* this.contacts(), { isFirstStart: firstStart !== null });
+  }
+
+  private *lacks({ damage = [] }: Health): Task<Missing[]> {
+    const { self, hasRefilled, volumes } = this.parts;
+    const replica = this.parts.replica();
+    const voteless = replica?.isMember() === true ? replica.voteless() : "it has not joined";
+    if (voteless !== null)
+      return [step("store", "replace", 0, `this node has no vote: ${voteless}`)];
+    if (this.hasCaughtUp) return [];
+    const copies = damage.map(({ part }) => `its ${part} is being fetched`);
+    try {
+      if (!hasRefilled()) copies.push("its chunks are being checked");
+      for (const name of staleMirrorsOf(self, yield* volumes()))
+        copies.push(`its mirror of ${name} is not clean`);
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      copies.push(error.message);
+    }
+    this.hasCaughtUp = copies.length === 0;
+    return copies.slice(0, 1).map((detail) => step("store", "copies", 95, detail));
+  }
+}
+
+/** The volumes in use whose mirror on this node is not clean. */
+function staleMirrorsOf(self: string, volumes: readonly VolumeAnswer[]): string[] {
+  const isStale = ({ node, state, isAttached }: VolumeAnswer["mirrors"][number]): boolean =>
+    node === self && (state !== "clean" || !isAttached);
+  return volumes
+    .filter(({ epoch, mirrors }) => epoch > 0 && mirrors.some(isStale))
+    .map(({ name }) => name);
+}

@@ -1,0 +1,76 @@
+/**
+ * A node's part in the reservation of a drain (docs/design/paxos.md): the routes of `cairn node drain`,
+ * and ending its own reservation once it has restarted and serves.
+ */
+
+import type { AnswerTo, BodyOf } from "../admin/table.ts";
+import { EngineError } from "../base/errors.ts";
+import { nodeId } from "../base/ids.ts";
+import type { Task } from "../host/task.ts";
+import { mustBe } from "../kv/api/routes.ts";
+import { type Reservation, reservationIn } from "../paxos/reservation.ts";
+import type { NodeParts } from "./ports.ts";
+
+/** How often a node runs `Reservations.endOwn`. */
+export const END_RESERVATION_MS = 250;
+const RUN_PATTERN = /^[0-9a-f]{0,32}$/;
+
+export type ReservationParts = Pick<NodeParts, "self" | "run" | "replica" | "events" | "ask"> & {
+  isReady(): boolean;
+};
+
+export class Reservations {
+  private readonly parts: ReservationParts;
+
+  constructor(parts: ReservationParts) {
+    this.parts = parts;
+  }
+
+  /** As far as this node's replica knows. */
+  status(): Reservation | null {
+    try {
+      return this.known();
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      return null;
+    }
+  }
+
+  /** `reserved` is the reservation that holds afterwards. It is null if the leader's release can make none. */
+  *reserve({ id, run }: BodyOf<"POST /drain/reserve">): Task<AnswerTo<"POST /drain/reserve">> {
+    if (!RUN_PATTERN.test(run)) throw new EngineError("USAGE", '"run" must be up to 32 hex digits');
+    const answer = yield* this.parts.ask({ kind: "cluster.reserve", id: nodeId(id), run });
+    const code = answer.kind === "refused" ? answer.code : null;
+    if (code !== "USAGE" && code !== "NODE_CHANGED") mustBe(answer, "cluster.is");
+    const reserved = yield* this.newest();
+    if (reserved === null && code !== "USAGE")
+      throw new EngineError("NOT_READY", "a reservation has just ended");
+    return { reserved, isNew: code === null };
+  }
+
+  /** With `run`, only the reservation of that process. */
+  *cancel({ id, run }: BodyOf<"POST /drain/cancel">): Task<AnswerTo<"POST /drain/cancel">> {
+    const held = yield* this.newest();
+    const wasReserved = held?.id === id && (run ?? held.run) === held.run;
+    if (wasReserved) mustBe(yield* this.parts.ask({ kind: "cluster.boot", id }), "cluster.booted");
+    return { wasReserved };
+  }
+
+  /** Ends the reservation of this node, once it has restarted and serves. */
+  *endOwn(): Task {
+    const { self, run, events, isReady } = this.parts;
+    const held = this.status();
+    if (held?.id !== self || held.run === run || !isReady()) return;
+    if ((yield* this.cancel(held)).wasReserved) events.info("back after a drain");
+  }
+
+  private known(): Reservation | null {
+    const { replica } = this.parts;
+    return replica.chosen((view) => reservationIn(view, replica.map()));
+  }
+
+  private *newest(): Task<Reservation | null> {
+    mustBe(yield* this.parts.ask({ kind: "cluster.read" }), "cluster.is");
+    return this.known();
+  }
+}

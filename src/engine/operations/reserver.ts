@@ -1,0 +1,100 @@
+/**
+ * The side of `cairn node drain` that reserves its node in the cluster, so that a second drain waits
+ * (docs/design/paxos.md). Only nodes of this release are asked.
+ */
+
+import { runOf } from "../admin/answers.ts";
+import type { BodyOf } from "../admin/table.ts";
+import type { Assessment } from "../health/assess.ts";
+import { isBack, reservationSeenBy } from "../health/members.ts";
+import { reservedText } from "../health/overview.ts";
+import type { Task } from "../host/task.ts";
+import type { Reservation } from "../paxos/reservation.ts";
+import type { AdminAnswer, AdminNode, AskedIf } from "./admin-calls.ts";
+import { MAYBE_DONE, tryInTurn } from "./ask-in-turn.ts";
+import type { CommandPorts } from "./ports.ts";
+
+/** Long enough for an election. */
+const RESERVE_MS = 5_000;
+
+type Route = `POST /drain/${"reserve" | "cancel"}`;
+type Nodes = Assessment["nodes"];
+
+export class Reserver {
+  /** Whether the cluster is known to have reserved the node. */
+  isHeld = false;
+  /** The reservation that this command made, as opposed to one that it found. */
+  private made: Reservation | null = null;
+  private readonly ports: CommandPorts;
+  private readonly id: string;
+  private able: readonly AdminNode[] = [];
+
+  constructor(ports: CommandPorts, id: string) {
+    this.ports = ports;
+    this.id = id;
+  }
+
+  /** What the node must wait for, as far as the reports show. */
+  *obstacle(nodes: Nodes): Task<string | null> {
+    this.choose(nodes);
+    const held = reservationSeenBy(nodes);
+    return held && (yield* this.obstacleIn(held, nodes));
+  }
+
+  /** Reserves the node, or says what it must wait for. Among earlier releases it may do neither. */
+  *reserve(nodes: Nodes): Task<string | null> {
+    const { id } = this;
+    const status = nodes.find((node) => node.id === id)?.status;
+    const wanted = { id, run: status ? runOf(status) : "" };
+    this.choose(nodes);
+    if (this.able.length === 0) return null;
+    const { reserved, isNew } = yield* this.ask("POST /drain/reserve", wanted, RESERVE_MS);
+    if (isNew) this.made = wanted;
+    const obstacle = reserved && (yield* this.obstacleIn(reserved, nodes));
+    this.isHeld = reserved !== null && obstacle === null;
+    return obstacle;
+  }
+
+  /** Whether the node was reserved. */
+  *cancel(nodes: Nodes, timeoutMs: number): Task<boolean> {
+    const reports = nodes.flatMap(({ status }) => status ?? []);
+    if (reports.length > 0 && reports.every(({ run }) => run === undefined)) return false;
+    this.choose(nodes);
+    if (this.able.length === 0) this.able = this.ports.cluster.nodes; // their errors say why
+    return (yield* this.ask("POST /drain/cancel", { id: this.id }, timeoutMs)).wasReserved;
+  }
+
+  /** Takes back the reservation that this command made. */
+  *undo(): Task {
+    if (this.made !== null) yield* this.ask("POST /drain/cancel", this.made, RESERVE_MS);
+  }
+
+  private *obstacleIn(held: Reservation, nodes: Nodes): Task<string | null> {
+    if (!isBack(nodes, held)) return held.id === this.id ? null : reservedText(held.id);
+    // A node of an earlier release does not end its reservation itself.
+    if (!this.able.some(({ id }) => id === held.id))
+      yield* this.ask("POST /drain/cancel", held, RESERVE_MS);
+    return `the reservation of ${held.id} is ending`;
+  }
+
+  private choose(nodes: Nodes): void {
+    this.able = this.ports.cluster.nodes.filter(({ id }) =>
+      nodes.some((node) => node.id === id && node.status?.run !== undefined),
+    );
+  }
+
+  /** Both requests may be repeated. */
+  private ask<R extends Route>(route: R, body: BodyOf<R>, timeoutMs: number): Task<AdminAnswer<R>> {
+    const { ports } = this;
+    return tryInTurn(
+      ports,
+      { ...ports.cluster, nodes: this.able },
+      {
+        timeoutMs,
+        tryNext: MAYBE_DONE,
+        ask: (node, leftMs) =>
+          ports.admin(node, route, leftMs, ...([{ body }] as unknown as AskedIf<R>)),
+      },
+    );
+  }
+}
