@@ -2,14 +2,14 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { LiveBlock } from "../../src/cmd/cli/live-block.ts";
-import { burn, burnText } from "../../src/cmd/merge/burn.ts";
 import { bar, colours, drawMerge } from "../../src/cmd/merge/picture.ts";
 import { explain, explainText, headLine } from "../../src/cmd/merge/status.ts";
-import { type MergeView, viewOf } from "../../src/cmd/merge/view.ts";
 import { type NodeStatus, nodeStatus } from "../../src/engine/admin/answers.ts";
 import { faultIn } from "../../src/engine/admin/shape.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { NodeAnswer } from "../../src/engine/client/cluster.ts";
+import { burn, burnText } from "../../src/engine/operations/log/burn.ts";
+import { type MergeView, viewOf } from "../../src/engine/operations/log/view.ts";
 import { statusOf } from "../admin/made-up.ts";
 
 const NOW_MS = 1_700_000_000_000;

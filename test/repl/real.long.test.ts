@@ -75,6 +75,23 @@ test("a secondary takes over from a lost primary, and no real key signs", async 
   expect(session.must("status")).not.toContain("problem");
 });
 
+test("a promotion needs the log's key, and a replacement a stopped member and a majority", () => {
+  const session = open();
+  session.must("start all; run 3s");
+  expect(session.say("log promote b")).toContain("error[NOT_FOUND]: b has no log.key");
+  expect(session.must("log promote b --key log.key")).toContain("b is the primary of epoch 2");
+  expect(session.say("node replace c")).toContain("error[NODE_RUNNING]");
+  expect(session.say("crash b c; node replace c")).toContain("error[PAXOS_NO_QUORUM]");
+});
+
+test("a replaced primary fetches its log, and signs again", () => {
+  const session = open();
+  session.must("start all; run 3s; lose-disk a; run 3s");
+  expect(session.must("node replace a")).toContain("needs your saved log.key");
+  session.must("run 5s; merge run rounds=2");
+  expect(session.must("merge status")).toContain("a: order 2, currentsize 2, signed 2");
+});
+
 test("the heads that the real key signed verify, in a node's log and in the register", () => {
   const session = open();
   session.must("start a b; run 3s");

@@ -63,6 +63,10 @@ describe("verbs", () => {
       "log checkpoint q",
       "error[UNKNOWN_NODE]: q is not a node; choose from: a, b, p, s1, s2, s3, f",
     ],
+    [
+      "merge explain --burn a",
+      "error[PARSE]: merge explain: a simulated world has no option --burn, only --k; a shell or `cairn repl --live` runs it on a real cluster",
+    ],
     ["unlatch", "error[NOT_FOUND]: merge/latch: nothing is latched"],
   ])("%s is refused by name", (line, answer) => {
     expect(last(line)).toEqual([answer]);

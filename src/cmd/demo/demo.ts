@@ -11,13 +11,15 @@ import { setTimeout } from "node:timers/promises";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
 import { askLog } from "../../engine/client/log.ts";
+import { promised } from "../../engine/host/task.ts";
 import { checkReceipt } from "../../engine/log/merge/storage/check-receipt.ts";
 import { pause } from "../../engine/node/os/pause.ts";
+import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
+import { askMerge, type MergeView, type PrimaryView } from "../../engine/operations/log/view.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { colours, drawMerge, plain } from "../merge/picture.ts";
 import { readingOf } from "../merge/quorum.ts";
-import { askMerge, type MergeView, type PrimaryView } from "../merge/view.ts";
 import { repl } from "../sim/repl.ts";
 import { type AuditShown, showAudit } from "./audit.ts";
 import { type DemoCluster, keyOf, nodeOf, startDemoCluster } from "./cluster.ts";
@@ -385,7 +387,9 @@ class Show {
   ): Promise<MergeView> {
     const deadline = performance.now() + WAIT_MS;
     for (;;) {
-      const view = await askMerge(this.cluster.client, STATUS_MS);
+      const view = await promised(
+        askMerge({ ...ADMIN_PORTS, cluster: this.cluster.client, timeoutMs: STATUS_MS }),
+      );
       if (view.merge !== null && isWanted(view, view.merge)) return view;
       if (performance.now() > deadline)
         throw new EngineError(
@@ -400,7 +404,9 @@ class Show {
     const paint = process.env["NO_COLOR"] ? plain : colours;
     while (!signal.aborted) {
       // Skip this frame; whoever is waiting reports the error.
-      const view = await askMerge(this.cluster.client, STATUS_MS).catch(() => null);
+      const view = await promised(
+        askMerge({ ...ADMIN_PORTS, cluster: this.cluster.client, timeoutMs: STATUS_MS }),
+      ).catch(() => null);
       if (view !== null && !signal.aborted)
         this.block.show(["", ...drawMerge(view, { columns: this.block.columns, paint })]);
       await pause(DRAW_EVERY_MS, signal);

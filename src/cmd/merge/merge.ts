@@ -6,10 +6,11 @@
 
 import { createInterface } from "node:readline";
 import type { StepName } from "../../engine/assembly/assemble.ts";
-import { toHex } from "../../engine/base/bytes.ts";
+import type { Snapshot } from "../../engine/base/effects.ts";
 import { EngineError, isErrorCode } from "../../engine/base/errors.ts";
-import { HASH_BYTES, type NodeId, nodeId } from "../../engine/base/ids.ts";
+import { type NodeId, nodeId } from "../../engine/base/ids.ts";
 import { primaryDir } from "../../engine/client/cluster.ts";
+import { promised, taskOf } from "../../engine/host/task.ts";
 import type { MergeConfig, StepResult } from "../../engine/log/merge/config.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
 import { LAYOUTS } from "../../engine/node/log/layout.ts";
@@ -400,26 +401,12 @@ const unlatch = command({
   },
 });
 
-type Lost = { readonly storage: string; readonly seq: number; readonly hash: string };
-
-/** Entries that storage nodes listed but no node could serve when the queue handler last ran. */
-async function lostEntries({ dir, merge }: NodeConfig): Promise<Lost[]> {
+async function readStore<T>(dir: string, work: (snap: Snapshot) => T): Promise<T> {
   const { openDisk } = await import("../../engine/node/store/disk.ts");
-  const { readCursor } = await import("../../engine/log/merge/cursor.ts");
   const disk = await openDisk(dir, { create: false });
   try {
     using snap = disk.snapshot();
-    return merge.storages.flatMap((storage) => {
-      const { seqs, hashes } = readCursor(snap, merge.log, storage)?.held ?? {
-        seqs: [],
-        hashes: new Uint8Array(0),
-      };
-      return seqs.map((seq, i) => ({
-        storage,
-        seq,
-        hash: toHex(hashes.subarray(i * HASH_BYTES, (i + 1) * HASH_BYTES)),
-      }));
-    });
+    return work(snap);
   } finally {
     await disk.close();
   }
@@ -434,32 +421,16 @@ const giveUp = command({
   examples: ["cairn merge give-up", "cairn merge give-up --yes"],
   async run(ctx) {
     const node = await openPrimary(ctx);
-    let lost = await lostEntries(node);
-    if (lost.length === 0)
-      throw new EngineError("NOT_FOUND", "no entry is lost: every listed entry could be served");
-    // the queue handler tracks a limited number at a time, and finds the next ones once these are
-    // gone
-    while (lost.length > 0) {
-      const named = lost
-        .map(({ storage, seq, hash }) => `${storage} seq ${seq}  ${hash}`)
-        .join("\n");
-      const question = `${named}\nNo node can serve these entries, so their receipts will not be honoured. Anyone who has such an entry can add it again, now or later.`;
-      if (!(await ctx.confirm(question))) return;
-      const givenUp = new Set(lost.map(({ hash }) => hash));
-      // dist tells the storage nodes
-      await runSteps({ ...ctx, options: { ...ctx.options, wait: true, warm: false } }, () => [
-        [{ step: "queue", givenUp }],
-        [{ step: "dist" }],
-      ]);
-      const askedCount = lost.length;
-      lost = await lostEntries(node);
-      const left = lost.filter(({ hash }) => givenUp.has(hash));
-      if (left.length > 0)
-        throw new EngineError(
-          "UNAVAILABLE",
-          `${left.length} of ${askedCount} entries were not given up: ${left[0]?.storage} did not confirm that they are lost`,
-        );
-    }
+    const { giveUpLost } = await import("../../engine/operations/log/give-up.ts");
+    const waiting = { ...ctx, options: { ...ctx.options, wait: true, warm: false } };
+    await promised(
+      giveUpLost({
+        config: node.merge,
+        read: (work) => taskOf(readStore(node.dir, work)),
+        confirm: (question) => taskOf(ctx.confirm(question)),
+        runSteps: (steps) => taskOf(runSteps(waiting, () => steps.map((step) => [step]))),
+      }),
+    );
   },
 });
 

@@ -5,8 +5,8 @@
  */
 
 import { escapeLine } from "../../engine/base/text.ts";
+import type { MergeView, NodeView, PrimaryView } from "../../engine/operations/log/view.ts";
 import { nextSize, readingOf, waitFor, waitText } from "./quorum.ts";
-import type { MergeView, NodeView, PrimaryView } from "./view.ts";
 
 export type Tone = "strong" | "good" | "late" | "bad" | "faint";
 export type Paint = (tone: Tone, text: string) => string;

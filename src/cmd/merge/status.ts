@@ -8,11 +8,20 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { askStatuses } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { mustBeMain } from "../../engine/client/log.ts";
+import { promised } from "../../engine/host/task.ts";
+import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
+import { burn, burnedNodes, burnText } from "../../engine/operations/log/burn.ts";
+import {
+  askMerge,
+  type MergeView,
+  type PrimaryView,
+  primaryIn,
+  viewOf,
+} from "../../engine/operations/log/view.ts";
 import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { logOption } from "../log/options.ts";
-import { burn, burnText } from "./burn.ts";
 import { colours, drawMerge, plain } from "./picture.ts";
 import {
   nextSize,
@@ -23,7 +32,6 @@ import {
   waitFor,
   waitText,
 } from "./quorum.ts";
-import { askMerge, type MergeView, type PrimaryView, viewOf } from "./view.ts";
 
 const WATCH_EVERY_MS = 200;
 /** A lagging position that has not moved for this long means that its secondary is slow or gone. */
@@ -50,7 +58,7 @@ export const mergeStatus = command({
     const cluster = await wholeCluster(ctx.cluster);
     mustBeMain(ctx.options.log, cluster.name);
     if (!ctx.options.watch) {
-      const view = await askMerge(cluster, ctx.timeoutMs);
+      const view = await promised(askMerge({ ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs }));
       return ctx.answer(
         statusRow(view),
         [headLine(view), ...drawMerge(view, { columns: PIPE_COLUMNS })].join("\n"),
@@ -172,13 +180,8 @@ export const mergeExplain = command({
   async run(ctx) {
     const cluster = await wholeCluster(ctx.cluster);
     mustBeMain(ctx.options.log, cluster.name);
-    const view = await askMerge(cluster, ctx.timeoutMs);
-    const { merge } = view;
-    if (merge === null)
-      throw new EngineError(
-        "UNAVAILABLE",
-        `primary ${view.primary ?? "unknown"} does not answer: only it knows currentsize and positions`,
-      );
+    const view = await promised(askMerge({ ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs }));
+    const merge = primaryIn(view);
     if (ctx.options.burn !== undefined) {
       if (ctx.options.k !== undefined)
         throw new EngineError("BAD_OPTION", "--burn and --k are mutually exclusive");
@@ -199,17 +202,6 @@ export const mergeExplain = command({
     );
   },
 });
-
-function burnedNodes(words: string, { nodes }: MergeView): string[] {
-  const ids = words === "none" ? [] : [...new Set(words.split(","))];
-  for (const id of ids)
-    if (!nodes.some((node) => node.id === id))
-      throw new EngineError(
-        "UNKNOWN_NODE",
-        `--burn ${id}: unknown node; the nodes are ${nodes.map((node) => node.id).join(", ")}`,
-      );
-  return ids;
-}
 
 type Explained = {
   readonly primary: string;

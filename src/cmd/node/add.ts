@@ -10,18 +10,20 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
 import { askCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import type { MapMember } from "../../engine/client/members-now.ts";
+import { promised } from "../../engine/host/task.ts";
+import { lackingRoles } from "../../engine/node/config/roles.ts";
+import type { AddPlan } from "../../engine/node/directory/add.ts";
+import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
+import { startCommand } from "../../engine/node/os/start-command.ts";
+import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
+import type { MapMember } from "../../engine/operations/members-now.ts";
 import {
   mapVoters,
   membersNow,
   namesOf,
   nextRank,
   votersIn,
-} from "../../engine/client/members-now.ts";
-import { lackingRoles } from "../../engine/node/config/roles.ts";
-import type { AddPlan } from "../../engine/node/directory/add.ts";
-import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
-import { startCommand } from "../../engine/node/os/start-command.ts";
+} from "../../engine/operations/members-now.ts";
 import { becomeOwnerFor } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
 import { amend, amendable, layoutOf, obstacleIn } from "./log-roles.ts";
@@ -76,7 +78,9 @@ export const nodeAdd = command({
     const { nodeId } = await import("../../engine/base/ids.ts");
     const cluster = await resolveCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
-    const members = await membersNow(cluster, ctx.timeoutMs);
+    const members = await promised(
+      membersNow({ ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs }),
+    );
     const member = members.find((each) => each.id === id);
     if (member !== undefined)
       throw new EngineError("NODE_EXISTS", `${id} is already a member (number ${member.number})`);

@@ -7,9 +7,11 @@ import type { Layout, MemberRoles, VolumeAnswer } from "../../engine/admin/answe
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
 import type { ClientCluster, NodeAnswer } from "../../engine/client/cluster.ts";
-import type { MapMember } from "../../engine/client/members-now.ts";
-import { membersNow, namesOf, votersIn } from "../../engine/client/members-now.ts";
+import { promised } from "../../engine/host/task.ts";
 import { checkRoleChange, lackingRoles, withRole } from "../../engine/node/config/roles.ts";
+import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
+import type { MapMember } from "../../engine/operations/members-now.ts";
+import { membersNow, namesOf, votersIn } from "../../engine/operations/members-now.ts";
 import { mirrorsText, mustBeSpare } from "../volume/held-volumes.ts";
 import { layoutOf, obstacleIn, plusRoles, type Waiter } from "./log-roles.ts";
 import type { Census } from "./move-data.ts";
@@ -70,7 +72,7 @@ export async function planRemoval(
     throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
   // A node must not decide its own removal.
   const rest = { ...given, nodes: nodes.filter((node) => node.id !== id) };
-  const members = await membersNow(rest, timeoutMs);
+  const members = await promised(membersNow({ ...ADMIN_PORTS, cluster: rest, timeoutMs }));
   const isMember = (name: string): boolean => members.some((each) => each.id === name);
   if (!isMember(id) && known === undefined && !nodes.some((node) => node.id === id))
     throw new EngineError(

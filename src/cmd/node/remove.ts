@@ -10,10 +10,10 @@ import { askCluster } from "../../engine/client/ask-in-turn.ts";
 import type { ClientCluster } from "../../engine/client/cluster.ts";
 import { askStatuses } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import { mustBeAsPlanned } from "../../engine/client/members-now.ts";
 import { promised } from "../../engine/host/task.ts";
 import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
 import { askToHandOver } from "../../engine/operations/drain.ts";
+import { mustBeAsPlanned } from "../../engine/operations/members-now.ts";
 import { command } from "../cli/spec.ts";
 import { mustBeSpare } from "../volume/held-volumes.ts";
 import type { Amendment } from "./log-roles.ts";
@@ -83,13 +83,13 @@ export const nodeRemove = command({
     const removal = await planRemoval(ctx, cluster, answers, { id, acceptsLoss, lowerQuorums });
     const { others, members } = removal;
     if (!(await ctx.confirm(planText(removal)))) return;
-    await mustBeAsPlanned(others, members, id, timeoutMs);
+    await promised(mustBeAsPlanned({ ...ADMIN_PORTS, cluster: others, timeoutMs }, members, id));
 
     const isMarked = await markLeaving(ctx, removal);
     let version: number | null = null;
     try {
       if (isMarked) await handOver(ctx, removal);
-      await mustBeAsPlanned(others, members, id, timeoutMs);
+      await promised(mustBeAsPlanned({ ...ADMIN_PORTS, cluster: others, timeoutMs }, members, id));
       const body = lowerQuorums && removal.layout !== null ? { id, lowerQuorums } : { id };
       ({ version } = await askCluster(others, "POST /members/remove", timeoutMs, { body }));
     } catch (error) {

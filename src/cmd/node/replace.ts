@@ -9,38 +9,26 @@
 import { join } from "node:path";
 import type { BodyOf } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { majorityAmong } from "../../engine/base/majority.ts";
-import { askCluster } from "../../engine/client/ask-in-turn.ts";
-import {
-  askEach,
-  askStatuses,
-  type ClientCluster,
-  type ClientNode,
-} from "../../engine/client/cluster.ts";
+import { askEach, type ClientCluster, type ClientNode } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import type { MapMember } from "../../engine/client/members-now.ts";
-import {
-  mapVoters,
-  membersNow,
-  mustBeAsPlanned,
-  namesOf,
-  nextRank,
-  votersIn,
-} from "../../engine/client/members-now.ts";
+import { promised } from "../../engine/host/task.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { endpointText } from "../../engine/node/os/endpoint.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
+import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
+import { type MapMember, mapVoters } from "../../engine/operations/members-now.ts";
+import {
+  commitReplacement,
+  mustBeStillAsPlanned,
+  planReplacement,
+} from "../../engine/operations/replace.ts";
 import { becomeOwnerFor, becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
 import { mirrorsText, volumesOn } from "../volume/held-volumes.ts";
 import { amend, amendable, layoutOf, recorded } from "./log-roles.ts";
 import { machineName } from "./machine-name.ts";
 import { remoteSibling } from "./remote-sibling.ts";
-
-/** A hung node delays the others' answers by at most this long. */
-const STATUS_MS = 1_000;
-const AGAIN_MS = 50;
 
 export const nodeReplace = command({
   name: "node replace",
@@ -100,16 +88,10 @@ export const nodeReplace = command({
         "NOT_FOUND",
         `${cluster.name}: cannot find the directory of ${id}; pass it with --dir`,
       );
-    if (known !== undefined) await mustBeStopped(known, ctx.timeoutMs);
+    const ports = { ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs };
+    const planned = await promised(planReplacement(ports, id));
+    const { members, member } = planned;
     const others = { ...cluster, nodes: cluster.nodes.filter((node) => node.id !== id) };
-    const members = await membersNow(others, ctx.timeoutMs);
-    const member = members.find((each) => each.id === id);
-    if (known === undefined && member === undefined)
-      throw new EngineError(
-        "UNKNOWN_NODE",
-        `${id} is not a member; the members are ${namesOf(members)}`,
-      );
-    await mustBeMajority(others, votersIn(members), id, ctx.timeoutMs);
     const local = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
     await using remote = hasConfig(dir) ? null : await remoteSibling(cluster, ctx.timeoutMs);
     const siblings = remote === null ? local : [remote.dir];
@@ -132,10 +114,9 @@ export const nodeReplace = command({
       ? ` Its damaged store is kept as ${join(dir, "store", "replaced.mdb")}; delete that once ${id} is ready.`
       : "";
     const moves = host === undefined ? "" : ` It moves to ${host}.`;
-    const plan = planText(id, dir, member ?? null, isNewIdentity) + moves + kept + mirrors;
+    const plan = planText(id, dir, member, isNewIdentity) + moves + kept + mirrors;
     if (!(await ctx.confirm(plan))) return;
-    await mustBeAsPlanned(others, members, id, ctx.timeoutMs);
-    if (known !== undefined) await mustBeStopped(known, ctx.timeoutMs); // it may have been started while the question waited
+    await promised(mustBeStillAsPlanned(ports, planned));
 
     await makeFolder("--dir", dir);
     const replacement = await replaceNode(dir, id, siblings, options);
@@ -150,16 +131,8 @@ export const nodeReplace = command({
     if (host !== undefined)
       await amend(others, { id, roles: recorded(roles), mayBeDown: id }, ctx.timeoutMs);
     const moved = host === undefined ? {} : { ...address, isMoved: true };
-    const body = {
-      ...changeOf(members, member ?? null),
-      id,
-      birth: birth.toHex(),
-      ...keys,
-      ...moved,
-    };
-    const map = await askCluster(others, "POST /members/change", ctx.timeoutMs, { body });
-    if (member !== undefined)
-      await untilStored(others, votersIn(members), id, map.version, ctx.timeoutMs);
+    const disk = { birth: birth.toHex(), ...keys, ...moved };
+    const version = await promised(commitReplacement(ports, planned, disk));
     // Afterwards they compare the keys with their stores. New addresses come from there alone.
     const told = { id, ...keys, isDecided: true };
     const deaf = host === undefined ? await tellKeys(others, told, ctx.timeoutMs) : [];
@@ -175,7 +148,7 @@ export const nodeReplace = command({
       ctx.note(
         `${other} has not received the new keys of ${id}: ${error.message}. It gets them from the cluster when it is back, and cannot talk to ${id} until then. If only these two nodes are left, copy the [[member]] of ${id} from the new config.toml into that of ${other}`,
       );
-    const votes = member === undefined ? "once it has the store" : `from version ${map.version} on`;
+    const votes = member === null ? "once it has the store" : `from version ${version} on`;
     const [nbd, s3] = [node.listen.nbd, node.listen.s3].map((at) => at && endpointText(at));
     if (isNewIdentity)
       ctx.note(`${id} listens for NBD on ${nbd ?? "no port"}, and for S3 on ${s3 ?? "no port"}`);
@@ -187,7 +160,7 @@ export const nodeReplace = command({
         dir,
         birth: birth.toHex(),
         was: member?.birth ?? null,
-        version: map.version,
+        version,
         isNewIdentity,
         ...keys,
         nbd,
@@ -198,95 +171,12 @@ export const nodeReplace = command({
   },
 });
 
-async function mustBeStopped(node: ClientNode, timeoutMs: number): Promise<void> {
-  const status = await askNode(node, "GET /status", timeoutMs).catch((error: unknown) => {
-    if (error instanceof EngineError && (error.code === "UNAVAILABLE" || error.code === "TIMEOUT"))
-      return null;
-    throw error;
-  });
-  if (status !== null && status.id === node.id)
-    throw new EngineError("NODE_RUNNING", `${node.id} is running at ${node.admin}: stop it first`);
-}
-
 /**
  * A config still lists nodes that left the map when a survivor was recovered. For a node known only
  * by address, membership is unknown.
  */
 const mayBeMember = (id: string, members: readonly MapMember[]): boolean =>
   id.includes(":") || members.some((member) => member.id === id);
-
-/**
- * A node that left the map when a survivor was recovered returns as a new member. Its old number is
- * never reused.
- */
-function changeOf(
-  members: readonly MapMember[],
-  member: MapMember | null,
-): Pick<BodyOf<"POST /members/change">, "what" | "rank" | "was"> {
-  return member === null
-    ? { what: "add", rank: nextRank(members) }
-    : { what: "replace", rank: member.rank, was: member.birth };
-}
-
-/**
- * A read can still succeed under expiring leases, so check that enough voters are really up. Nodes
- * may be known only by address.
- */
-async function mustBeMajority(
-  others: ClientCluster,
-  members: readonly MapMember[],
-  id: string,
-  timeoutMs: number,
-): Promise<void> {
-  const answers = await askStatuses(others, timeoutMs);
-  const up = answers.flatMap(({ value }) =>
-    ["leading", "following"].includes(value?.paxos?.phase ?? "") ? value?.id : [],
-  );
-  const rest = members.flatMap((member) => (member.id === id ? [] : [member.id]));
-  const silent = rest.filter((each) => !up.includes(each));
-  const wanted = majorityAmong(members.length);
-  if (rest.length - silent.length >= wanted) return;
-  const text = `${wanted} members other than ${id} must agree to this, but`;
-  const way = "see `cairn help node recover`";
-  if (silent.length === 0)
-    throw new EngineError(
-      "PAXOS_NO_QUORUM",
-      `${text} there is only ${rest.join(", ")}. Start ${id}; if its disk is lost, ${way}`,
-    );
-  const lacking = `${silent.join(", ")} ${silent.length === 1 ? "is" : "are"} also down, and data held only by these disks could be lost`;
-  throw new EngineError(
-    "PAXOS_NO_QUORUM",
-    `${text} ${lacking}. Start them; if their disks are lost too, ${way}`,
-  );
-}
-
-/**
- * Waits until a majority has stored the version. If the leader's disk were lost before another
- * store had it, no one would count the new disk's vote.
- */
-async function untilStored(
-  others: ClientCluster,
-  members: readonly MapMember[],
-  id: string,
-  version: number,
-  timeoutMs: number,
-): Promise<void> {
-  const wanted = majorityAmong(members.length);
-  const untilMs = performance.now() + timeoutMs;
-  const stored = new Set<unknown>();
-  while (performance.now() < untilMs) {
-    for (const { value } of await askStatuses(others, Math.min(timeoutMs, STATUS_MS)))
-      if ((value?.paxos?.applied ?? 0) >= version) stored.add(value?.id);
-    if (members.filter((member) => stored.has(member.id)).length >= wanted) return;
-    await Bun.sleep(AGAIN_MS);
-  }
-  const lacking = namesOf(members.filter((member) => member.id !== id && !stored.has(member.id)));
-  const text = `version ${version} replaces the disk of ${id}, but has not reached ${wanted} stores after ${timeoutMs} ms: it is missing on ${lacking}`;
-  throw new EngineError(
-    "TIMEOUT",
-    `${text}. Until it has, no other disk may be lost; check \`cairn kv status\` and run this again`,
-  );
-}
 
 function planText(
   id: string,

@@ -4,8 +4,8 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import { namesOf } from "../../engine/client/members-now.ts";
 import { CHANGEABLE_ROLES, checkRoleChange } from "../../engine/node/config/roles.ts";
+import { namesOf } from "../../engine/operations/members-now.ts";
 import { command } from "../cli/spec.ts";
 import {
   amend,

@@ -10,7 +10,7 @@ import { mustLack } from "../http/writes.ts";
 import { type AskReplica, mustBe } from "../kv/api/routes.ts";
 import type { Member } from "../paxos/cluster-map.ts";
 import { type PublicKeys, parsePublicKey, publicKeyTexts } from "../wire/identity.ts";
-import type { Answer, AnswerOf } from "../wire/messages.ts";
+import type { Answer, AnswerOf, Request } from "../wire/messages.ts";
 import type { Call, Handlers } from "./admin.ts";
 import type { clusterMap, mapMember } from "./answers.ts";
 import type { Sent } from "./shape.ts";
@@ -52,6 +52,9 @@ type Operation =
   | "POST /sync/force";
 type ShownMap = Sent<typeof clusterMap>;
 
+/** `addressed` is the member if the change gives its addresses, which the node's config must accept. */
+type MemberChange = { readonly request: Request; readonly addressed: NewMember | null };
+
 const BIRTH_BYTES = 8;
 /** The next higher rank is reserved for a member that ranks itself last. */
 const RANK_MAX = 2 ** 32 - 2;
@@ -63,9 +66,7 @@ export const operateHandlers = (
   // The members and their disks, from the newest cluster map (a linearizable read).
   "GET /members": async (call) => {
     const { ask, nonVoters } = open(call);
-    const map = shownMap(await ask({ kind: "cluster.read" }));
-    const others = nonVoters().map(shownMember);
-    return { ...map, nonVoters: others.length === 0 ? undefined : others };
+    return shownMembers(await ask({ kind: "cluster.read" }), nonVoters());
   },
   "POST /members/change": (call) => change(open(call), call.body),
   "POST /members/remove": (call) => remove(open(call), call.body),
@@ -86,8 +87,7 @@ export const operateHandlers = (
  * own proposal. A new node also gives its addresses; a replacement names the old disk in `"was"`.
  * With `"isMoved": true`, a node that the configs know gives the addresses of another machine.
  */
-async function change(operator: Operator, body: BodyOf<"POST /members/change">): Promise<ShownMap> {
-  const { ask, checkAdded, checkMoved } = operator;
+export function memberChangeOf(body: BodyOf<"POST /members/change">): MemberChange {
   const { what, rank = 0, peer, isMoved } = body;
   const id = nodeId(body.id);
   if (rank > RANK_MAX)
@@ -102,12 +102,21 @@ async function change(operator: Operator, body: BodyOf<"POST /members/change">):
   const was = what === "add" ? null : diskOf(body, "was");
   if (peer === undefined) {
     mustLack(body, ["log", "admin"], 'a request without "peer"');
-    return shownMap(await ask({ kind: "cluster.renew", ...node, was }));
+    return { request: { kind: "cluster.renew", ...node, was }, addressed: null };
   }
   const address = { peer, log: required(body, "log"), admin: required(body, "admin") };
-  await (isMoved ? checkMoved : checkAdded)({ id, ...publicKeyTexts(node), ...address });
-  if (isMoved) return shownMap(await ask({ kind: "cluster.move", ...node, was, address }));
-  return shownMap(await ask({ kind: "cluster.invite", ...node, address }));
+  const addressed = { id, ...publicKeyTexts(node), ...address };
+  if (isMoved) return { request: { kind: "cluster.move", ...node, was, address }, addressed };
+  return { request: { kind: "cluster.invite", ...node, address }, addressed };
+}
+
+async function change(
+  { ask, checkAdded, checkMoved }: Operator,
+  body: BodyOf<"POST /members/change">,
+): Promise<ShownMap> {
+  const { request, addressed } = memberChangeOf(body);
+  if (addressed !== null) await (body.isMoved ? checkMoved : checkAdded)(addressed);
+  return shownMap(await ask(request));
 }
 
 type Texts<Field extends string> = { readonly [F in Field]?: string | undefined };
@@ -170,7 +179,15 @@ function publicKeys(body: Texts<keyof PublicKeys<string>>): PublicKeys<Uint8Arra
   return { key: of("key"), cosignerKey: of("cosignerKey"), receiptKey: of("receiptKey") };
 }
 
-function shownMap(answer: Answer): ShownMap {
+export function shownMembers(
+  answer: Answer,
+  nonVoters: readonly Member[],
+): ShownMap & { readonly nonVoters: ShownMap["members"] | undefined } {
+  const others = nonVoters.length === 0 ? undefined : nonVoters.map(shownMember);
+  return { ...shownMap(answer), nonVoters: others };
+}
+
+export function shownMap(answer: Answer): ShownMap {
   const { version, members } = mustBe(answer, "cluster.is");
   return { version, members: members.map(shownMember) };
 }

@@ -16,6 +16,7 @@ import { type ClusterAccess, headersOf, trustCluster } from "../node/http/fetch-
 import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
+import { withNames } from "../operations/statuses.ts";
 import { environmentToken, fromAddresses, isAddressList } from "./addresses.ts";
 
 /** A node as a client sees it. Unknown fields are null. */
@@ -120,20 +121,13 @@ export async function askEach<T>(
   return await Promise.all(nodes.map(answerOf)).finally(() => clearTimeout(late));
 }
 
-/** A node that was given by its address gets its name, which is what other commands take. */
 export async function askStatuses(
   { nodes }: ClientCluster,
   timeoutMs: number,
   note?: (text: string) => void,
 ): Promise<NodeAnswer[]> {
   const answers = await askEach(nodes, (node) => askNode(node, "GET /status", timeoutMs), note);
-  const members = answers.flatMap(({ value }) => value?.members ?? []);
-  return answers.map((answer) => {
-    const { node, value } = answer;
-    if (!node.admin.endsWith(`//${node.id}`)) return answer;
-    const id = value?.id ?? members.find(({ admin }) => admin === node.admin)?.id ?? node.id;
-    return { ...answer, node: { ...node, id } };
-  });
+  return withNames(answers);
 }
 
 /** Every token may ask this. */

@@ -2,11 +2,13 @@
  * What the log of whole simulated nodes does by itself (docs/design/simulator.md). While it is on, every
  * daemon runs the chores of a real one. While it is off, a node only finishes what a command has begun.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { seedOf } from "../../log/api/promote.ts";
 import { rows } from "../../log/merge/records.ts";
 import { lacksWholeLog } from "../../log/merge/repair/scrub.ts";
+import { termToFollow } from "../../operations/log/follow.ts";
 import { refused } from "../../wire/messages.ts";
 import type { Operations } from "../operations/operations.ts";
 import type { RunningNode } from "../operations/running-node.ts";
@@ -23,8 +25,8 @@ const PROMOTION_MS = 60_000;
 
 export class LogAutomation {
   isOn = false;
-  /** Primaries on a new disk. They fetch their log even while this is off. */
-  readonly replacedPrimaries = new Set<NodeId>();
+  /** Nodes on a new disk. Even while this is off, each takes its role, and a primary fetches its log. */
+  readonly replaced = new Set<NodeId>();
   private readonly operations: Operations;
   private readonly cluster: MergeCluster;
   /** Of the daemon that each node runs, or ran when it was last asked for. */
@@ -115,15 +117,14 @@ export class LogAutomation {
     const { epoch, untilMs, daemons } = this.promotion;
     const isAsked = world.nowMs < untilMs && daemons.includes(node);
     if (isAsked && this.cluster.epochOf(self) <= epoch) return "terms";
-    if (this.replacedPrimaries.has(self) && this.hasFetchedLog(node))
-      this.replacedPrimaries.delete(self);
-    return this.replacedPrimaries.has(self) ? "terms" : "none";
+    if (this.replaced.has(self) && this.hasTakenRole(node)) this.replaced.delete(self);
+    return this.replaced.has(self) ? "terms" : "none";
   }
 
-  private hasFetchedLog({ self, services: { paxos } }: RunningNode): boolean {
+  private hasTakenRole({ self, services: { paxos } }: RunningNode): boolean {
     const [snap, config] = [paxos.snapOf(self), this.cluster.config(self)];
     const isKnown = !paxos.isCopying(self) && rows.register(snap, config.log) !== null;
-    return isKnown && !lacksWholeLog(snap, config);
+    return isKnown && termToFollow(snap, config) === null && !lacksWholeLog(snap, config);
   }
 
   private ended({ id, node, name, end }: MergeProcess): void {

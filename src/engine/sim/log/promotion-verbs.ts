@@ -11,7 +11,7 @@ export const promotionVerbs: readonly Verb<MergeScene>[] = [
     forms: ["NODE [quorum=N] [start]"],
     example: "merge promote b",
     summary:
-      "let a secondary fetch the signed head and take the next epoch; nodes change their roles only with `follow`",
+      "let a secondary fetch the signed head and take the next epoch, without the checks of `log promote`; nodes change their roles only with `follow`",
     run({ story }, words) {
       const node = member(story.nodesByRole, words.text("node"), "node");
       const backupquorum = words.count("quorum", story.config(node).backupquorum);

@@ -3,6 +3,7 @@
  * change settings or make a secondary lie, and tracks clients' adds to their receipts. The lies and
  * setting changes are implemented here; the shipped cores know nothing of them.
  */
+
 import { utf8 } from "../../base/bytes.ts";
 import type { Core } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -10,6 +11,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { bundleOf } from "../../log/format/entry.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
+import type { Term } from "../../paxos/services/register.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
@@ -76,6 +78,12 @@ export class StoryCluster extends MergeCluster {
 
   override config(self: NodeId): MergeConfig {
     return { ...super.config(self), ...this.knobs.get(self) };
+  }
+
+  /** A term writes its `backupquorum` over the one that an operator has set. */
+  protected override recordTerm(id: NodeId, term: Term): void {
+    delete this.knobs.get(id)?.backupquorum;
+    super.recordTerm(id, term);
   }
 
   snapOf(id: NodeId): DiskSnapshot {

@@ -344,7 +344,7 @@ export class MergeCluster {
     }
   }
 
-  private recordTerm(id: NodeId, term: Term): void {
+  protected recordTerm(id: NodeId, term: Term): void {
     this.terms.set(id, term);
     if (term.epoch > this.newestEpoch) Object.assign(this.open, rolesUnder(this.common, term));
     this.newestEpoch = Math.max(this.newestEpoch, term.epoch);

@@ -159,7 +159,8 @@ const storeVerbs = paxosVerbs.map((verb) =>
     : verb,
 );
 
-const flipVerbs = mergeFaultVerbs.filter(({ name }) => name === "flip");
+/** The log's other faults make a node lie, or replace its whole disk. */
+const logFaultVerbs = mergeFaultVerbs.filter(({ name }) => ["flip", "knob"].includes(name));
 
 /** Their examples name the nodes of `world merge`. */
 const allLogVerbs = [
@@ -167,7 +168,7 @@ const allLogVerbs = [
   ...promotionVerbs,
   ...latchVerbs,
   ...logVerbs,
-  ...flipVerbs,
+  ...logFaultVerbs,
 ].map((verb) => ({
   ...verb,
   example: verb.example.replace(/\bp\b/, "a").replace("s1", "b").replace(/\bf\b/, "c"),

@@ -1,21 +1,31 @@
 /**
  * The log's verbs that only whole nodes have. Those that are commands run the program's own task.
  */
-import { EngineError } from "../../base/errors.ts";
+
+import { EngineError, errorCodeOf } from "../../base/errors.ts";
+import { atOnce, spawn, type Task } from "../../host/task.ts";
+import { burn, burnedNodes, burnText } from "../../operations/log/burn.ts";
+import { giveUpLost } from "../../operations/log/give-up.ts";
+import { type KeyDelivery, promoteLog, promotionText } from "../../operations/log/promote.ts";
 import { scrubLines, scrubLogs, scrubModeOf } from "../../operations/log/scrub.ts";
+import { askMerge, primaryIn } from "../../operations/log/view.ts";
+import type { CommandPorts } from "../../operations/ports.ts";
 import type { LogAutomation } from "../log/automation.ts";
+import { shortened, stepLines } from "../log/report.ts";
+import type { MergeScene } from "../log/verbs.ts";
+import { resultOf } from "../log/world.ts";
 import { adminNodeOf } from "../operations/admin-transport.ts";
 import { type OperatedScene, runCommand } from "../operations/verbs.ts";
 import type { Verb } from "../story/area.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
 
-type LogScene = OperatedScene & { readonly auto: LogAutomation };
+type LogScene = OperatedScene & { readonly log: MergeScene; readonly auto: LogAutomation };
 
 function scrub(scene: LogScene, words: Words): string[] {
   const { paxos } = scene.operations.services;
   const isYes = (key: string): boolean => words.oneOf(key, ["yes", "no"], "no") === "yes";
   const options = { repair: isYes("repair"), rebuild: isYes("rebuild") };
-  const name = words.optional("node") ?? undefined;
+  const name = words.key("node") ?? words.next(/^(?!start$).+$/) ?? undefined;
   const id = name === undefined ? null : nodeAmong(paxos.nodeIds, name);
   const mode = scrubModeOf(name, options);
   if (id !== null && !paxos.isUp(id)) throw new EngineError("UNAVAILABLE", `${id} is down`);
@@ -23,6 +33,53 @@ function scrub(scene: LogScene, words: Words): string[] {
     const rows = yield* scrubLogs(ports, id && adminNodeOf(id), mode);
     return rows?.flatMap(scrubLines) ?? [];
   });
+}
+
+/** The default of the real command's `--timeout`. */
+const PROMOTE_MS = 120_000;
+/** A world reads no key file, and takes any for the log's. */
+const ANY_KEY: KeyDelivery = { check: () => {}, deliver: () => atOnce(() => "00".repeat(32)) };
+
+function promote(scene: LogScene, words: Words): string[] {
+  const id = nodeAmong(scene.log.story.nodeIds, words.text("node"));
+  const backupquorum = words.has("quorum") ? words.count("quorum") : undefined;
+  const key = words.key("key") === null ? null : ANY_KEY;
+  function* command(ports: CommandPorts): Task<string[]> {
+    const done = yield* promoteLog(ports, { node: adminNodeOf(id), backupquorum, key });
+    return done === null ? [] : [promotionText(done)];
+  }
+  return runCommand(scene, words, command, PROMOTE_MS);
+}
+
+function explainBurn(scene: LogScene, words: Words): string[] | null {
+  const names = words.key("burn");
+  if (names === null) return null;
+  return runCommand(scene, words, function* (ports) {
+    const view = yield* askMerge(ports);
+    const burned = burn(view, primaryIn(view), burnedNodes(names, view));
+    return burnText(burned, view.primary ?? "primary").split("\n");
+  });
+}
+
+function giveUp({ log: { story } }: LogScene, words: Words): string[] {
+  words.done();
+  const lines: string[] = [];
+  const giving = giveUpLost({
+    config: story.config(story.primary),
+    read: (work) => atOnce(() => work(story.snapOf(story.primary))),
+    confirm: (question) => atOnce(() => lines.push(...shortened(question).split("\n")) > 0),
+    runSteps: (steps) =>
+      atOnce(() => {
+        const ended = steps.flatMap((step) => story.runSteps([step]));
+        const failure = ended
+          .map((each) => resultOf(each)?.error)
+          .find((each) => each !== undefined);
+        if (failure !== undefined) throw new EngineError(errorCodeOf(failure.code), failure.detail);
+        lines.push(...ended.flatMap((each) => stepLines(each, [])).map(shortened));
+      }),
+  });
+  spawn(giving).result();
+  return lines;
 }
 
 export const wholeNodeLogVerbs: readonly Verb<LogScene>[] = [
@@ -52,5 +109,30 @@ export const wholeNodeLogVerbs: readonly Verb<LogScene>[] = [
     summary:
       "have one node or all check their logs; a node repairs what it finds, repair=yes waits for that, and rebuild=yes fetches a whole new copy",
     run: scrub,
+  },
+  {
+    name: "log promote",
+    service: "log",
+    forms: ["NODE [quorum=N] [key=FILE] [timeout=2m] [start]"],
+    example: "log promote b",
+    summary:
+      "make a secondary the primary, and let the running nodes follow it; key= stands for the log's key, and no file is read",
+    run: promote,
+  },
+  {
+    name: "merge explain",
+    service: "log",
+    forms: ["burn=NODE,…"],
+    example: "merge explain burn=a,b",
+    summary: "show what would be lost with the disks of these nodes",
+    run: explainBurn,
+  },
+  {
+    name: "merge give-up",
+    service: "log",
+    forms: [""],
+    example: "merge give-up",
+    summary: "go on without the entries that no node can serve, and revoke their receipts",
+    run: giveUp,
   },
 ];

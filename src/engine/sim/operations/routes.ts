@@ -2,8 +2,11 @@
  * The admin routes of a simulated node. Each calls what the real route calls.
  */
 
+import { memberChangeOf, shownMap, shownMembers } from "../../admin/operate.ts";
 import { answerVolumes } from "../../admin/volumes.ts";
+import { EngineError } from "../../base/errors.ts";
 import { listUnfinished, unreachedOf } from "../../operations/report.ts";
+import { nonVotersOf } from "../../paxos/cluster-map.ts";
 import type { Handlers } from "./admin-transport.ts";
 import { simulatedMetrics, simulatedS3Status, simulatedStatus } from "./reports.ts";
 import type { RunningNode } from "./running-node.ts";
@@ -21,6 +24,15 @@ export const NODE_ROUTES: Handlers<RunningNode> = {
   "GET /volumes": (node) => node.inVolumes(answerVolumes),
   "GET /unfinished": (node, { patienceMs }) => listUnfinished(node, patienceMs),
   "POST /drain/cancel": ({ reservations }, { body }) => reservations.cancel(body),
+  *"GET /members"({ ask, replica }, { patienceMs }) {
+    const answer = yield* ask({ kind: "cluster.read" }, patienceMs);
+    return shownMembers(answer, nonVotersOf(replica.map()));
+  },
+  *"POST /members/change"({ ask }, { body, patienceMs }) {
+    const { request, addressed } = memberChangeOf(body);
+    if (addressed !== null) throw new EngineError("USAGE", "a simulated node has no addresses");
+    return shownMap(yield* ask(request, patienceMs));
+  },
   "GET /finalize": ({ finalizer }) => finalizer.check(),
   "POST /finalize": ({ finalizer }) => finalizer.finalize(),
 };

@@ -26,8 +26,9 @@ export function runCommand(
   { store, operations, world }: OperatedScene,
   words: Words,
   task: (ports: CommandPorts) => Task<readonly string[]>,
+  usualTimeoutMs = COMMAND_MS,
 ): string[] {
-  const timeoutMs = words.ms("timeout", COMMAND_MS);
+  const timeoutMs = words.ms("timeout", usualTimeoutMs);
   const isStarted = words.flag("start");
   words.done();
   if (isStarted) {

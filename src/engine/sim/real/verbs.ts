@@ -7,18 +7,18 @@ import { type PlannedRecovery, planRecovery } from "../../assembly/recovery.ts";
 import { EngineError } from "../../base/errors.ts";
 import { atOnce, spawn } from "../../host/task.ts";
 import { concerns, mustBeNewest, type Surroundings } from "../../operations/recover.ts";
-import { anyMemberOf } from "../../paxos/cluster-map.ts";
+import { commitReplacement, planReplacement } from "../../operations/replace.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { chunkName, chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
+import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
+import { runCommand } from "../operations/verbs.ts";
+import { digest } from "../paxos/world.ts";
 import { traced, type Verb } from "../story/area.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
-import { answerText } from "../sync/story.ts";
 import { applyFlush } from "../world/disk.ts";
-import { runFor, runNow } from "../world/steer.ts";
+import { runNow } from "../world/steer.ts";
 import type { RealScene } from "./scene.ts";
 
-/** Longer than an election. */
-const LEADER_MS = 10_000;
 const CHUNKS_SHOWN_MAX = 20;
 
 function recover(scene: RealScene, words: Words): string[] {
@@ -73,30 +73,29 @@ function surroundingsOf({ paxos, operations }: RealScene, recovery: PlannedRecov
   };
 }
 
-function replace({ paxos, log, auto }: RealScene, words: Words): string[] {
+function replace(scene: RealScene, words: Words): string[] {
+  const { paxos, log, auto } = scene;
   words.option("yes");
   const id = nodeAmong(paxos.nodeIds, words.text("node"));
-  words.done();
-  if (paxos.isUp(id)) throw new EngineError("NODE_RUNNING", `${id} is running: \`crash ${id}\``);
-  return paxos.told(() => {
-    runFor(paxos.world, LEADER_MS, () => paxos.nodeIds.some((each) => paxos.isSettledAt(each)));
-    const leader = paxos.leader();
-    if (leader === null)
-      throw new EngineError("PAXOS_NO_QUORUM", "no leader has a majority of the nodes behind it");
-    const map = paxos.mapIn(paxos.knownAt(leader));
-    const known = anyMemberOf(map, id);
+  return runCommand(scene, words, function* (ports) {
+    const plan = yield* planReplacement(ports, id);
     const birth = paxos.freshBirth(id);
-    const what = known === null ? "add" : "replace";
-    const rank = known?.rank ?? map.lastNumber + 1;
-    const call = paxos.wait(
-      paxos.request(leader, { kind: "cluster.change", what, id, rank, birth }),
-    );
-    if (call.body?.kind !== "cluster.is") return [answerText(`node replace ${id}`, call)];
+    const keys = publicKeyTexts(publicKeysOf(digest(birth.toHex())));
+    yield* commitReplacement(ports, plan, { birth: birth.toHex(), ...keys });
     paxos.loseDisk(id, birth);
-    if (log.story.config(id).primary === id) auto.replacedPrimaries.add(id);
+    const isPrimary = log.story.register()?.primary === id;
+    if (isPrimary) log.story.keyHolders.add(id);
+    else log.story.keyHolders.delete(id);
+    auto.replaced.add(id);
     paxos.world.startNode(id);
-    runNow(paxos.world);
-    return [`${id} runs with an empty disk, and votes once it has the store`];
+    return [
+      `${id} runs with an empty disk, and votes once it has the store`,
+      ...(isPrimary
+        ? [
+            `${id} fetches the log and signs again; the real command first needs your saved log.key in its directory`,
+          ]
+        : []),
+    ];
   });
 }
 
@@ -144,7 +143,8 @@ export const realVerbs: readonly Verb<RealScene>[] = [
     name: "node replace",
     forms: ["NODE"],
     example: "node replace c",
-    summary: "give a stopped member an empty disk, tell the cluster, and start it",
+    summary:
+      "run the command's checks, give a stopped member an empty disk in place of what it has, and start it",
     run: replace,
   },
   {

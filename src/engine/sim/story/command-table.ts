@@ -206,6 +206,12 @@ const log: readonly Command[] = [
     verb: "merge promote",
     summary: "make a secondary the primary, and let the running nodes follow it",
     after: () => "run 100ms show=none; follow",
+    isFallback: true,
+  },
+  {
+    name: "log promote",
+    args: "NODE",
+    options: { "--backupquorum K": "quorum=$", "--key FILE": "key=$", ...TIMEOUT },
   },
   promote,
   { name: "log init", options: STEP },
@@ -227,7 +233,8 @@ const log: readonly Command[] = [
   { name: "merge backup", options: { ...STEP, "--secondary NODE": "$" } },
   { name: "merge dist", options: STEP },
   { name: "merge run", options: { "--rounds N": "rounds=$", "--sequential": "mode=sequence" } },
-  { name: "merge explain", options: { "--k N": "k=$" } },
+  { name: "merge explain", options: { "--k N": "k=$", "--burn NODES": "burn=$" } },
+  { name: "merge give-up" },
   { name: "merge unlatch", verb: "unlatch", options: { "--dir DIR": "$" } },
   {
     name: "scrub",

@@ -41,8 +41,19 @@ function rowsFor(verbs: readonly VerbInfo[]): { row: Command; verb: VerbInfo }[]
       ({ name, service }) =>
         name === (row.verb ?? row.name) && service === (row.service ?? service),
     );
-    return verb === undefined || isReplaced(row) ? [] : [{ row, verb }];
+    return verb === undefined || isReplaced(row) ? [] : [{ row: withOptionsOf(row, own), verb }];
   });
+}
+
+/** Leaves out the options that stand for a key which only another world's verb has. */
+function withOptionsOf(row: Command, verbs: readonly VerbInfo[]): Command {
+  if (row.options === undefined) return row;
+  const forms = verbs.flatMap(({ name, forms }) => (name === (row.verb ?? row.name) ? forms : []));
+  const isKnown = ([, template]: [string, string]): boolean => {
+    const key = /^[\w-]+=/.exec(template)?.[0];
+    return key === undefined || forms.some((form) => form.includes(key));
+  };
+  return { ...row, options: Object.fromEntries(Object.entries(row.options).filter(isKnown)) };
 }
 
 function formOf({ args, options = {} }: Command): string {

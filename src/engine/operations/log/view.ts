@@ -3,13 +3,14 @@
  * `merge explain` and the demo read.
  */
 
-import type { NodeStatus } from "../../engine/admin/answers.ts";
-import { EngineError } from "../../engine/base/errors.ts";
-import type { ClientCluster, NodeAnswer } from "../../engine/client/cluster.ts";
-import { askStatuses } from "../../engine/client/cluster.ts";
-import type { Damage } from "../../engine/http/health.ts";
-import type { PublishState } from "../../engine/log/api/publish-state.ts";
-import type { WitnessRecord } from "../../engine/log/merge/publish/witness-file.ts";
+import type { NodeStatus } from "../../admin/answers.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { Task } from "../../host/task.ts";
+import type { Damage } from "../../http/health.ts";
+import type { PublishState } from "../../log/api/publish-state.ts";
+import type { WitnessRecord } from "../../log/merge/publish/witness-file.ts";
+import type { CommandPorts } from "../ports.ts";
+import { type StatusAnswer, statusesOf } from "../statuses.ts";
 
 export type NodeView = {
   readonly id: string;
@@ -53,8 +54,9 @@ export type MergeView = {
 };
 
 /** Throws UNAVAILABLE where no node answers. */
-export async function askMerge(cluster: ClientCluster, timeoutMs: number): Promise<MergeView> {
-  const answers = await askStatuses(cluster, timeoutMs);
+export function* askMerge(ports: Omit<CommandPorts, "terminal">): Task<MergeView> {
+  const { cluster, timeoutMs } = ports;
+  const answers = yield* statusesOf(ports, cluster.nodes, timeoutMs);
   if (answers.every(({ error }) => error !== null))
     throw new EngineError(
       "UNAVAILABLE",
@@ -63,7 +65,16 @@ export async function askMerge(cluster: ClientCluster, timeoutMs: number): Promi
   return viewOf(answers);
 }
 
-export function viewOf(answers: readonly NodeAnswer[]): MergeView {
+/** Throws UNAVAILABLE unless the primary has answered. */
+export function primaryIn({ merge, primary }: MergeView): PrimaryView {
+  if (merge !== null) return merge;
+  throw new EngineError(
+    "UNAVAILABLE",
+    `primary ${primary ?? "unknown"} does not answer: only it knows currentsize and positions`,
+  );
+}
+
+export function viewOf(answers: readonly StatusAnswer[]): MergeView {
   const all = answers.flatMap(({ value }) => value?.log ?? []);
   // A deposed primary may not know it yet.
   const logs = all.filter(({ epoch }) => all.every((other) => other.epoch <= epoch));

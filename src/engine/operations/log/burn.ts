@@ -4,6 +4,7 @@
  * copy counts as far as it was verified, and an unreachable node's disk counts as intact. An
  * unsigned entry is safe while one storage node that promised it remains.
  */
+import { EngineError } from "../../base/errors.ts";
 import type { MergeView, PrimaryView } from "./view.ts";
 
 /** Entries `[from, to)`. */
@@ -98,3 +99,15 @@ export function burnText(
 
 const rangeText = ({ from, to }: Range): string =>
   to === from + 1 ? `${from}` : `${from} to ${to - 1}`;
+
+/** The value of `--burn`. Throws UNKNOWN_NODE. */
+export function burnedNodes(words: string, { nodes }: MergeView): string[] {
+  const ids = words === "none" ? [] : [...new Set(words.split(","))];
+  for (const id of ids)
+    if (!nodes.some((node) => node.id === id))
+      throw new EngineError(
+        "UNKNOWN_NODE",
+        `--burn ${id}: unknown node; the nodes are ${nodes.map((node) => node.id).join(", ")}`,
+      );
+  return ids;
+}

@@ -8,10 +8,11 @@ import type { Read } from "../admin/shape.ts";
 import { fromHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import { asFailure, askNode } from "../node/http/ask-node.ts";
-import { MAYBE_DONE, told } from "../operations/ask-in-turn.ts";
+import type { Task } from "../host/task.ts";
 import type { Member } from "../paxos/cluster-map.ts";
-import type { ClientCluster } from "./cluster.ts";
+import { MAYBE_DONE, told } from "./ask-in-turn.ts";
+import type { CommandPorts } from "./ports.ts";
+import { attempt } from "./tasks.ts";
 
 export type MapMember = Read<typeof mapMember> & { readonly votes?: false };
 
@@ -19,19 +20,18 @@ export type MapMember = Read<typeof mapMember> & { readonly votes?: false };
  * The newest cluster map, confirmed by a majority. Without one nothing can be decided, so nothing
  * should be created. A member that does not vote has `votes: false`.
  */
-export async function membersNow(
-  { nodes, name }: ClientCluster,
-  timeoutMs: number,
-): Promise<readonly MapMember[]> {
+export function* membersNow(ports: Omit<CommandPorts, "terminal">): Task<readonly MapMember[]> {
+  const { nodes, name } = ports.cluster;
   if (nodes.length === 0) throw new EngineError("UNAVAILABLE", `${name}: there is no other node`);
   const failed: EngineError[] = [];
   for (const node of nodes) {
-    try {
-      const { members, nonVoters = [] } = await askNode(node, "GET /members", timeoutMs);
-      return [...members, ...nonVoters.map((each) => ({ ...each, votes: false as const }))];
-    } catch (error) {
-      failed.push(asFailure(error));
-    }
+    const map = yield* attempt(ports.admin(node, "GET /members", ports.timeoutMs));
+    if (map instanceof EngineError) failed.push(map);
+    else
+      return [
+        ...map.members,
+        ...(map.nonVoters ?? []).map((each) => ({ ...each, votes: false as const })),
+      ];
   }
   const cause = told(failed, name);
   if (!MAYBE_DONE.includes(cause.code)) throw cause;
@@ -49,13 +49,12 @@ export async function membersNow(
  * such condition, and two invitations with the same name cannot be told apart, since neither is in
  * the map.
  */
-export async function mustBeAsPlanned(
-  cluster: ClientCluster,
+export function* mustBeAsPlanned(
+  ports: Omit<CommandPorts, "terminal">,
   planned: readonly MapMember[],
   id: string,
-  timeoutMs: number,
-): Promise<void> {
-  const [was, is] = [planned, await membersNow(cluster, timeoutMs)].map(
+): Task {
+  const [was, is] = [planned, yield* membersNow(ports)].map(
     (members) => members.find((each) => each.id === id)?.birth,
   );
   if (was !== is)

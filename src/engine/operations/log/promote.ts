@@ -1,0 +1,170 @@
+/**
+ * `cairn log promote`: checks that a secondary could sign, shows the plan, and asks it to take over
+ * (docs/design/promotion.md). The node does the work, and the other nodes follow by themselves.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import type { Promoted } from "../../log/api/promote.ts";
+import type { AdminNode } from "../admin-calls.ts";
+import type { CommandPorts } from "../ports.ts";
+import { type StatusAnswer, statusesOf } from "../statuses.ts";
+import { type NodeView, viewOf } from "./view.ts";
+
+/** A node that runs answers within milliseconds. */
+const STATUS_MS = 2_000;
+/** The other running nodes get this long to follow before the command returns. */
+const FOLLOW_MS = 10_000;
+const ASK_EVERY_MS = 100;
+
+/** The operator's copy of the log's key. */
+export type KeyDelivery = {
+  /** Throws if the key cannot reach the node unseen. */
+  check(): void;
+  /** Returns the key in hex if it goes with the request, or puts it into the node's directory. */
+  deliver(): Task<string | undefined>;
+};
+
+export type PromotionAsked = {
+  /** One of the cluster's nodes. */
+  readonly node: AdminNode;
+  /** By default it stays as it is. */
+  readonly backupquorum: number | undefined;
+  readonly key: KeyDelivery | null;
+};
+
+export type Promotion =
+  | (Omit<Promoted, "size"> & { readonly changed: false })
+  | (Promoted & { readonly was: string; readonly changed: true });
+
+export const promotionText = (done: Promotion): string =>
+  done.changed
+    ? `${done.primary} is the primary of epoch ${done.epoch}, and continues from ${done.size} signed entries`
+    : `${done.primary} is the primary already, in epoch ${done.epoch}`;
+
+/** Null if the operator declines. */
+export function* promoteLog(ports: CommandPorts, asked: PromotionAsked): Task<Promotion | null> {
+  const { cluster, terminal, timeoutMs } = ports;
+  const { node, key } = asked;
+  const answers = yield* statusesOf(ports, cluster.nodes, Math.min(timeoutMs, STATUS_MS));
+  const own = answers.find((each) => each.node.admin === node.admin);
+  if (own?.error) throw own.error;
+  const log = own?.value.log;
+  if (log == null)
+    throw new EngineError(
+      "UNAVAILABLE",
+      `${node.id} cannot be promoted now: its log is not open, or it runs an older release`,
+    );
+  const { epoch, primary, backupquorum: before } = log;
+  const backupquorum = asked.backupquorum ?? before;
+  if (primary === node.id && backupquorum === before)
+    return { primary, epoch, backupquorum, changed: false };
+  mustAllFollow(answers);
+  // A node that does know the witnesses checks its own policy.
+  if (log.needsWitnesses === undefined && answers.some(({ value }) => value?.log?.needsWitnesses))
+    throw new EngineError(
+      "UNAVAILABLE",
+      `upgrade ${node.id} first: its release would publish without the log's witnesses`,
+    );
+  const { nodes, merge } = viewOf(answers);
+  const targets = merge?.publish?.map(({ target }) => target) ?? [];
+  const plan = { id: node.id, primary, epoch, backupquorum, nodes, targets };
+  mustBePossible(plan, asked.backupquorum !== undefined);
+  key?.check();
+  if (!(yield* terminal.confirm(planText(plan)))) return null;
+
+  const body = { epoch, backupquorum, key: key === null ? undefined : yield* key.deliver() };
+  const done = yield* ports.admin(node, "POST /log/promote", timeoutMs, { body });
+  const behind = yield* untilFollowed(ports, nodes, epoch);
+  if (behind.length > 0)
+    terminal.note(`not yet following the new primary: ${behind.join(", ")}; their output says why`);
+  return { primary: node.id, backupquorum, ...done, was: primary, changed: true };
+}
+
+type Plan = {
+  readonly id: string;
+  readonly primary: string;
+  readonly epoch: number;
+  readonly backupquorum: number;
+  readonly nodes: readonly NodeView[];
+  /** Where the old primary publishes, if it answers. */
+  readonly targets: readonly string[];
+};
+
+/**
+ * A node of 0.1.0 would stay in the old epoch and refuse the new primary. Its status is the only one
+ * without a list of damage.
+ */
+function mustAllFollow(answers: readonly StatusAnswer[]): void {
+  const old = answers.filter(({ value }) => value !== null && value.damage === undefined);
+  if (old.length > 0)
+    throw new EngineError(
+      "UNAVAILABLE",
+      `upgrade ${old.map(({ node }) => node.id).join(", ")} first: a release without promotion cannot follow a new primary`,
+    );
+}
+
+/** The secondaries after the promotion. */
+const keepersOf = ({ id, primary, nodes }: Plan): NodeView[] =>
+  nodes.filter(
+    (each) => each.id !== id && (each.id === primary || each.roles.includes("secondary")),
+  );
+const isUp = ({ error }: NodeView): boolean => error === null;
+const namesOf = (nodes: readonly NodeView[]): string =>
+  nodes.map(({ id }) => id).join(", ") || "none";
+
+/** An operator who names a backupquorum accepts that signing may have to wait for it. */
+function mustBePossible(plan: Plan, isChosen: boolean): void {
+  const { id, primary, backupquorum, nodes } = plan;
+  const secondaries = nodes.filter(({ roles }) => roles.includes("secondary"));
+  if (!secondaries.some((each) => each.id === id))
+    throw new EngineError(
+      "NOT_ALLOWED",
+      `${id} is ${id === primary ? "already the primary" : "not a secondary"}; the secondaries are ${namesOf(secondaries)}`,
+    );
+  const able = isChosen ? keepersOf(plan) : keepersOf(plan).filter(isUp);
+  if (backupquorum > able.length)
+    throw new EngineError(
+      "MERGE_QUORUM_IMPOSSIBLE",
+      `backupquorum is ${backupquorum}, but the ${isChosen ? "" : "running "}secondaries would be ${namesOf(able)}: pass --backupquorum ${able.length}`,
+    );
+}
+
+function planText(plan: Plan): string {
+  const { id, primary, epoch, backupquorum, nodes, targets } = plan;
+  const keepers = keepersOf(plan);
+  const isOldUp = nodes.some((each) => each.id === primary && isUp(each));
+  const waits = keepers.filter(isUp).length < backupquorum;
+  return [
+    `${id} becomes the primary of epoch ${epoch + 1}, and keeps the log's key in its directory.`,
+    `${primary} can no longer sign, and becomes a secondary${isOldUp ? "" : " when it is back"}.`,
+    `${id} no longer cosigns, and ${primary} does: verifiers that require a cosignature of ${id} need a new policy.`,
+    backupquorum === 0
+      ? "With backupquorum 0, entries are signed before any other node has them."
+      : `Each checkpoint waits for ${backupquorum} of ${namesOf(keepers)}${waits ? ", so nothing is signed until more of them run" : ""}.`,
+    ...targets.map(
+      (target) => `${target} stays current only if the config.toml of ${id} lists it too.`,
+    ),
+  ].join("\n");
+}
+
+/**
+ * Waits, so that the next command finds the new roles on every node that was running. Returns those
+ * that are still in the old epoch.
+ */
+function* untilFollowed(
+  ports: CommandPorts,
+  before: readonly NodeView[],
+  epoch: number,
+): Task<string[]> {
+  const nodes = ports.cluster.nodes.filter(({ id }) =>
+    before.some((each) => each.id === id && isUp(each)),
+  );
+  for (const untilMs = ports.upMs() + FOLLOW_MS; ; ) {
+    const answers = yield* statusesOf(ports, nodes, STATUS_MS);
+    const behind = answers.filter(({ value }) => value?.log?.epoch === epoch);
+    if (behind.length === 0 || ports.upMs() > untilMs || ports.terminal.isCancelled())
+      return behind.map(({ node }) => node.id);
+    yield* sleep(ports, ASK_EVERY_MS, "follow");
+  }
+}

@@ -1,0 +1,155 @@
+/**
+ * What `cairn node replace` asks of the cluster (docs/operations.md). One proposal, committed without
+ * the member's vote, swaps the disk that the plan names for the new one. The driver prepares the new
+ * directory between `mustBeStillAsPlanned` and `commitReplacement`.
+ */
+import type { BodyOf } from "../admin/table.ts";
+import { EngineError } from "../base/errors.ts";
+import { majorityAmong } from "../base/majority.ts";
+import { sleep } from "../host/host.ts";
+import type { Task } from "../host/task.ts";
+import { askAny } from "./ask-in-turn.ts";
+import {
+  type MapMember,
+  membersNow,
+  mustBeAsPlanned,
+  namesOf,
+  nextRank,
+  votersIn,
+} from "./members-now.ts";
+import type { CommandPorts } from "./ports.ts";
+import { statusesOf } from "./statuses.ts";
+import { attempt } from "./tasks.ts";
+
+/** A hung node delays the others' answers by at most this long. */
+const STATUS_MS = 1_000;
+const AGAIN_MS = 50;
+
+type Ports = Omit<CommandPorts, "terminal">;
+
+export type ReplacementPlan = {
+  readonly id: string;
+  readonly members: readonly MapMember[];
+  /** Null for a node that left the map when a survivor was recovered. */
+  readonly member: MapMember | null;
+};
+
+/** The new disk's ID, the node's keys, and its addresses if it moves. */
+export type NewDisk = Omit<BodyOf<"POST /members/change">, "what" | "id" | "rank" | "was">;
+
+/** Throws NODE_RUNNING, UNKNOWN_NODE, or PAXOS_NO_QUORUM. It changes nothing. */
+export function* planReplacement(ports: Ports, id: string): Task<ReplacementPlan> {
+  yield* mustBeStopped(ports, id);
+  const others = without(ports, id);
+  const members = yield* membersNow(others);
+  const member = members.find((each) => each.id === id) ?? null;
+  if (member === null && !ports.cluster.nodes.some((node) => node.id === id))
+    throw new EngineError(
+      "UNKNOWN_NODE",
+      `${id} is not a member; the members are ${namesOf(members)}`,
+    );
+  yield* mustBeMajority(others, votersIn(members), id);
+  return { id, members, member };
+}
+
+/** The member may have been replaced or started while the plan waited for its answer. */
+export function* mustBeStillAsPlanned(ports: Ports, { id, members }: ReplacementPlan): Task {
+  yield* mustBeAsPlanned(without(ports, id), members, id);
+  yield* mustBeStopped(ports, id);
+}
+
+/** Returns the version from which the old disk can never vote. */
+export function* commitReplacement(
+  ports: Ports,
+  { id, members, member }: ReplacementPlan,
+  disk: NewDisk,
+): Task<number> {
+  const others = without(ports, id);
+  const body = { ...changeOf(members, member), id, ...disk };
+  const { version } = yield* askAny(others, "POST /members/change", { body });
+  if (member !== null) yield* untilStored(others, votersIn(members), id, version);
+  return version;
+}
+
+const without = (ports: Ports, id: string): Ports => ({
+  ...ports,
+  cluster: { ...ports.cluster, nodes: ports.cluster.nodes.filter((node) => node.id !== id) },
+});
+
+function* mustBeStopped(ports: Ports, id: string): Task {
+  const node = ports.cluster.nodes.find((each) => each.id === id);
+  if (node === undefined) return;
+  const status = yield* attempt(ports.admin(node, "GET /status", ports.timeoutMs));
+  if (status instanceof EngineError) {
+    if (status.code !== "UNAVAILABLE" && status.code !== "TIMEOUT") throw status;
+  } else if (status.id === id)
+    throw new EngineError("NODE_RUNNING", `${id} is running at ${node.admin}: stop it first`);
+}
+
+/**
+ * A node that left the map when a survivor was recovered returns as a new member. Its old number is
+ * never reused.
+ */
+function changeOf(
+  members: readonly MapMember[],
+  member: MapMember | null,
+): Pick<BodyOf<"POST /members/change">, "what" | "rank" | "was"> {
+  return member === null
+    ? { what: "add", rank: nextRank(members) }
+    : { what: "replace", rank: member.rank, was: member.birth };
+}
+
+/**
+ * A read can still succeed under expiring leases, so check that enough voters are really up. Nodes
+ * may be known only by address.
+ */
+function* mustBeMajority(ports: Ports, members: readonly MapMember[], id: string): Task {
+  const answers = yield* statusesOf(ports, ports.cluster.nodes, ports.timeoutMs);
+  const up = answers.flatMap(({ value }) =>
+    ["leading", "following"].includes(value?.paxos?.phase ?? "") ? value?.id : [],
+  );
+  const rest = members.flatMap((member) => (member.id === id ? [] : [member.id]));
+  const silent = rest.filter((each) => !up.includes(each));
+  const wanted = majorityAmong(members.length);
+  if (rest.length - silent.length >= wanted) return;
+  const text = `${wanted} members other than ${id} must agree to this, but`;
+  const way = "see `cairn help node recover`";
+  if (silent.length === 0)
+    throw new EngineError(
+      "PAXOS_NO_QUORUM",
+      `${text} there is only ${rest.join(", ")}. Start ${id}; if its disk is lost, ${way}`,
+    );
+  const lacking = `${silent.join(", ")} ${silent.length === 1 ? "is" : "are"} also down, and data held only by these disks could be lost`;
+  throw new EngineError(
+    "PAXOS_NO_QUORUM",
+    `${text} ${lacking}. Start them; if their disks are lost too, ${way}`,
+  );
+}
+
+/**
+ * Waits until a majority has stored the version. If the leader's disk were lost before another
+ * store had it, no one would count the new disk's vote.
+ */
+function* untilStored(
+  ports: Ports,
+  members: readonly MapMember[],
+  id: string,
+  version: number,
+): Task {
+  const { cluster, timeoutMs } = ports;
+  const wanted = majorityAmong(members.length);
+  const untilMs = ports.upMs() + timeoutMs;
+  const stored = new Set<unknown>();
+  while (ports.upMs() < untilMs) {
+    for (const { value } of yield* statusesOf(ports, cluster.nodes, Math.min(timeoutMs, STATUS_MS)))
+      if ((value?.paxos?.applied ?? 0) >= version) stored.add(value?.id);
+    if (members.filter((member) => stored.has(member.id)).length >= wanted) return;
+    yield* sleep(ports, AGAIN_MS, "stored");
+  }
+  const lacking = namesOf(members.filter((member) => member.id !== id && !stored.has(member.id)));
+  const text = `version ${version} replaces the disk of ${id}, but has not reached ${wanted} stores after ${timeoutMs} ms: it is missing on ${lacking}`;
+  throw new EngineError(
+    "TIMEOUT",
+    `${text}. Until it has, no other disk may be lost; check \`cairn kv status\` and run this again`,
+  );
+}

@@ -1,0 +1,42 @@
+/**
+ * Asks every node for its status, for the commands that check the cluster before they change it.
+ */
+import type { NodeStatus } from "../admin/answers.ts";
+import { EngineError } from "../base/errors.ts";
+import type { Task } from "../host/task.ts";
+import type { AdminNode } from "./admin-calls.ts";
+import type { AdminPorts } from "./ports.ts";
+import { attempt, together } from "./tasks.ts";
+
+export type StatusAnswer<Node extends AdminNode = AdminNode> = { readonly node: Node } & (
+  | { readonly value: NodeStatus; readonly error: null }
+  | { readonly value: null; readonly error: EngineError }
+);
+
+/** The answers are in the order of the nodes. A silent node yields an error. */
+export function* statusesOf(
+  ports: AdminPorts,
+  nodes: readonly AdminNode[],
+  timeoutMs: number,
+): Task<StatusAnswer[]> {
+  function* answerOf(node: AdminNode): Task<StatusAnswer> {
+    const said = yield* attempt(ports.admin(node, "GET /status", timeoutMs));
+    return said instanceof EngineError
+      ? { node, value: null, error: said }
+      : { node, value: said, error: null };
+  }
+  return withNames(yield* together(nodes.map(answerOf)));
+}
+
+/** A node that was given by its address gets its name, which is what other commands take. */
+export function withNames<Node extends AdminNode>(
+  answers: readonly StatusAnswer<Node>[],
+): StatusAnswer<Node>[] {
+  const members = answers.flatMap(({ value }) => value?.members ?? []);
+  return answers.map((answer) => {
+    const { node, value } = answer;
+    if (!node.admin.endsWith(`//${node.id}`)) return answer;
+    const id = value?.id ?? members.find(({ admin }) => admin === node.admin)?.id ?? node.id;
+    return id === node.id ? answer : { ...answer, node: { ...node, id } };
+  });
+}
