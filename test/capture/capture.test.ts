@@ -7,7 +7,7 @@ import { gunzipSync, gzipSync } from "node:zlib";
 import type { NodeImage } from "../../src/engine/assembly/image.ts";
 import { concatBytes, u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import { diskNotes, MESSAGES, maskedEvent } from "../../src/engine/capture/events.ts";
-import { SIGNATURE } from "../../src/engine/capture/format.ts";
+import { FORMAT, SIGNATURE } from "../../src/engine/capture/format.ts";
 import { Mask } from "../../src/engine/capture/mask.ts";
 import { maskedRow } from "../../src/engine/capture/mask-store.ts";
 import { readCapture } from "../../src/engine/capture/read.ts";
@@ -19,7 +19,7 @@ import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { hashOf } from "../../src/engine/store/versions.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { marksIn } from "./marks.ts";
-import { expectTroubleAndRepair } from "./world.ts";
+import { expectTroubleAndRepair, worldOf } from "./world.ts";
 
 const ROOT = join(import.meta.dir, "../..");
 const FIXTURE = join(ROOT, "fixtures/formats/capture-v1/marked.capture");
@@ -43,13 +43,14 @@ function codeFor(content: Uint8Array): string {
 
 test("a capture of format 1 opens, has the cluster's trouble, and can be repaired", () => {
   expectTroubleAndRepair(FIXTURE);
+  expect(worldOf(FIXTURE)("status")).toContain("recorded no faults of links");
 });
 
 test("a running node begins at its version, and keeps a wrong clock that the others do not follow", () => {
   const { nodes } = readCapture(FIXTURE);
   const [a, b, c] = nodes as [NodeImage, NodeImage, NodeImage];
   const wrong = { ...b, timeMs: b.timeMs + 400 * 24 * 3_600_000 };
-  const scene = realSceneOf([a, wrong, c], 1, WRITTEN_BYTES_MAX);
+  const scene = realSceneOf({ nodes: [a, wrong, c], findings: [] }, 1, WRITTEN_BYTES_MAX);
   expect(scene.paxos.world.epochMs).toBe(Math.max(a.timeMs, c.timeMs));
   const status = realStatus(scene).join("\n");
   expect(status).toMatch(/^a( b)? up at [1-9]/);
@@ -79,7 +80,7 @@ test("a file that is cut, damaged or something else gets a clear error", () => {
   ];
   const codes = [...cut, ...flipped.filter((file) => !isHarmless(file)), ...others].map(codeFor);
   expect(new Set(codes)).toEqual(new Set(["CAPTURE_DAMAGED"]));
-  expect(codeFor(gzipSync(content.with(SIGNATURE.length, 2)))).toBe("STORE_FORMAT");
+  expect(codeFor(gzipSync(content.with(SIGNATURE.length, FORMAT + 1)))).toBe("STORE_FORMAT");
 });
 
 test("unknown rows, and known ones that do not decode, are left out of a store and of its versions", () => {

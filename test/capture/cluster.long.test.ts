@@ -168,6 +168,7 @@ test("a capture is small and private, and has no marked name, value, content or 
     expect.arrayContaining(["marked-late-value (plain)", "marked-long-body (md5)"]),
   );
   expectTroubleAndRepair(to);
+  expect(readCapture(to).findings).toContain("volume vol0 is degraded");
 });
 
 test("a capture leaves a stopped node's files as they are, takes a long name, and refuses -", async () => {
@@ -250,8 +251,8 @@ test("one node without a quorum is captured over its address, and the others are
   expect(stdout).toMatch(/^a: running\nb: not captured; .*\nc: not captured; /);
   expect(problemsIn(worldOf(to)("run 3s; status"))).toEqual(
     expect.arrayContaining([
-      "node b is down",
-      "node c is down",
+      "node b is down: it does not run",
+      "node c is down: it does not run",
       "no leader has a majority of the nodes behind it",
     ]),
   );
@@ -268,5 +269,5 @@ test("a running node of an older release is left out", async () => {
   expect(await run("debug", "capture", "--to", to)).toMatch(
     /^a: running\nb: not captured; .*it runs an older release/,
   );
-  expect(problemsIn(worldOf(to)("status"))).toContain("node b is down");
+  expect(problemsIn(worldOf(to)("status"))).toContain("node b is down: it does not run");
 });

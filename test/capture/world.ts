@@ -11,6 +11,9 @@ export function worldOf(path: string): (line: string) => string {
 
 export const problemsIn = (status: string): string[] => status.match(/(?<=^problem: ).*/gm) ?? [];
 
+export const unreproducedIn = (status: string): string[] =>
+  status.match(/(?<=^not reproduced from the real cluster: ).*/gm) ?? [];
+
 export function expectTroubleAndRepair(path: string): void {
   const type = worldOf(path);
   const problems = problemsIn(type("status"));

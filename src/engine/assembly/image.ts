@@ -37,6 +37,33 @@ export type ImageSettings = {
   readonly syncMode: "full" | "delta";
 };
 
+const NO_SEED = new Uint8Array(0);
+
+/** A config that is enough to read and write the merge's rows and files. */
+export const withoutSeeds = (merge: ImageSettings["merge"]): MergeConfig => ({
+  ...merge,
+  ...{ boot: null, logSeed: null, cosignerSeed: NO_SEED, receiptSeed: NO_SEED },
+});
+
+export const DISK_STATES = [
+  "ok",
+  "full",
+  "emptying",
+  "empty",
+  "missing",
+  "foreign",
+  "failed",
+  "stalled",
+] as const;
+
+export type ImageDisk = {
+  /** `chunks` and `volumes` are the node's own folders. Any other disk takes both kinds of data. */
+  readonly dir: string;
+  readonly state: (typeof DISK_STATES)[number];
+  /** False for a plain folder in the node's directory. */
+  readonly isSeparate: boolean;
+};
+
 export type NodeImage = {
   readonly id: NodeId;
   readonly settings: ImageSettings;
@@ -54,6 +81,10 @@ export type NodeImage = {
    * `chunks/` are of all its disks together.
    */
   readonly files: ReadonlyMap<string, ImageFile>;
+  /** Empty if it keeps everything on the disk of its directory. */
+  readonly disks: readonly ImageDisk[];
+  /** The running members to which it could not open a link. */
+  readonly unreached: readonly string[];
   /** The lines of its event log, oldest first, if the source has them. */
   readonly events: readonly string[];
   /** Sentences for the user about what the image lacks, such as a disk that is not mounted. */
@@ -61,4 +92,8 @@ export type NodeImage = {
 };
 
 /** A member that has no image here is down. Disposing closes the files that are read. */
-export type ClusterImage = Disposable & { readonly nodes: readonly NodeImage[] };
+export type ClusterImage = Disposable & {
+  readonly nodes: readonly NodeImage[];
+  /** The gists of what `status` and `doctor` found. Null for a capture of format 1, which lacks them. */
+  readonly findings: readonly string[] | null;
+};

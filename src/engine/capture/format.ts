@@ -2,6 +2,7 @@
  * The format of a capture (docs/design/capture.md). The file is one gzip stream of a signature and
  * frames. A frame is a length, the number of a node and a record. Nodes send the same frames.
  */
+import type { ImageDisk } from "../assembly/image.ts";
 import { concatBytes, joinBytes, readU32be, utf8, writeU32be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { KEY_BYTES_MAX } from "../store/limits.ts";
@@ -26,8 +27,8 @@ import { BLOCK_BYTES } from "../wire/volume-messages.ts";
 
 /** The format's number follows it in one byte. */
 export const SIGNATURE = utf8("cairn capture\n");
-export const FORMAT = 1;
-const ITEMS_MAX = 2_048;
+export const FORMAT = 2;
+export const ITEMS_MAX = 2_048;
 /** Of the keyed hash that stands for a name or a log entry. */
 export const TOKEN_BYTES = 8;
 const FRAME_BYTES_MAX = 32 * 1_024 * 1_024;
@@ -41,6 +42,8 @@ const line = text(64 * 1_024);
 const name = text(128);
 const db = text(16) as Field<string> as Field<"replicated" | "local" | "accepts" | "log">;
 
+const diskState = text(16) as Field<string> as Field<ImageDisk["state"]>;
+
 const records = messages({
   /** Begins a node, and takes back whatever came of it before. */
   node: [1, { id: text(255), wasRunning: flag, events: list(line, ITEMS_MAX) }],
@@ -49,7 +52,7 @@ const records = messages({
     { db, rows: list(struct({ key: bytes(KEY_BYTES_MAX), version: u53, value: blob }), ITEMS_MAX) },
   ],
   file: [3, { path: name, content: blob }],
-  /** A node without it has no disk in the world. */
+  /** A node without it has no disk in the world. Since format 2, `json` also has its data `disks`. */
   settings: [4, { json: text(FRAME_BYTES_MAX), isBackup: flag, hasLogKey: flag, timeMs: u53 }],
   /** The tokens of the log's next entries. */
   order: [5, { tokens: blob }],
@@ -70,6 +73,18 @@ const records = messages({
   problem: [10, { what: line, code: name, detail: line }],
   /** Ends a node's answer, or the file. */
   end: [11, {}],
+  /** Since format 2: what a running node reported of its links, data disks and witnesses. */
+  faults: [
+    12,
+    {
+      unreached: list(name, ITEMS_MAX),
+      disks: list(struct({ dir: name, state: diskState, isSeparate: flag }), ITEMS_MAX),
+      witnesses: list(struct({ isFailing: flag }), ITEMS_MAX),
+      isWithheld: flag,
+    },
+  ],
+  /** Since format 2, and of no node: what `status` and `doctor` found. */
+  findings: [13, { gists: list(line, ITEMS_MAX) }],
 });
 export type CaptureRecord = MessageOf<typeof records>;
 export type RecordOf<Kind> = Extract<CaptureRecord, { kind: Kind }>;

@@ -4,7 +4,6 @@
  * reader puts in the hashes of the stand-in entries. Both use the functions here.
  */
 
-import type { ImageSettings } from "../assembly/image.ts";
 import { concatBytes, lenientText, readU64be, utf8 } from "../base/bytes.ts";
 import type { FileChange, Op, Snapshot } from "../base/effects.ts";
 import { errorCodeOf } from "../base/errors.ts";
@@ -53,11 +52,6 @@ export function resized(items: Uint8Array, from: number, to: number): Uint8Array
 export const hiddenHashes = (mask: Mask): Hashes => ({
   root: () => NO_ROOT,
   leaves: (hashes) => resized(mask.tokens(hashes), TOKEN_BYTES, 32),
-});
-
-export const withoutSeeds = (merge: ImageSettings["merge"]): MergeConfig => ({
-  ...merge,
-  ...{ boot: null, logSeed: null, cosignerSeed: NOTHING, receiptSeed: NOTHING },
 });
 
 /** The merge's view of one database and some files. */

@@ -4,6 +4,7 @@
  */
 import { statSync } from "node:fs";
 import { join } from "node:path";
+import { withoutSeeds } from "../assembly/image.ts";
 import type { Db, Snapshot } from "../base/effects.ts";
 import { EngineError, unlessDamaged } from "../base/errors.ts";
 import { LogReader } from "../log/format/reader.ts";
@@ -14,7 +15,7 @@ import type { NodeSettings } from "../node/config/config.ts";
 import { hasLogKey } from "../node/config/log-key.ts";
 import type { CapturePart } from "../node/daemon/capture-route.ts";
 import { imageSettingsOf, rowsAtRest } from "../node/directory/image.ts";
-import { furtherDisksOf } from "../node/directory/image-files.ts";
+import { disksAtRest, furtherDisksOf } from "../node/directory/image-files.ts";
 import { isBackup } from "../node/store/backup-mark.ts";
 import { fileRead } from "../node/store/file-changes.ts";
 import { isOldCopy } from "../paxos/records.ts";
@@ -25,16 +26,11 @@ import type { StoreSnapshot } from "../store/types.ts";
 import { isStored, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
 import { historyOf } from "../store/versions.ts";
 import { type CaptureRecord, grouped, NO_STORE, type RecordOf, settingsText } from "./format.ts";
-import {
-  hiddenHashes,
-  rehashedFiles,
-  rehashedRows,
-  snapshotOver,
-  withoutSeeds,
-} from "./log-rows.ts";
+import { hiddenHashes, rehashedFiles, rehashedRows, snapshotOver } from "./log-rows.ts";
 import type { Mask } from "./mask.ts";
 import { maskedRow, type StoreDb, valueIn } from "./mask-store.ts";
 import { mirrorFolders, mirrorRecords, namesIn } from "./mirror-part.ts";
+import { numberedDisks } from "./survey.ts";
 
 export type NodeReading = {
   readonly node: NodeSettings;
@@ -117,7 +113,9 @@ async function sendStore(reading: NodeReading): Promise<void> {
 }
 
 function settingsOf({ node, mask }: NodeReading, timeMs: number): CaptureRecord {
-  const settings = { ...imageSettingsOf(node), clusterId: mask.hash(node.clusterId) };
+  // The part `data` tells of a list of disks that is damaged.
+  const disks = numberedDisks(unlessDamaged(() => disksAtRest(node)) ?? []);
+  const settings = { ...imageSettingsOf(node), clusterId: mask.hash(node.clusterId), disks };
   const facts = { isBackup: isBackup(node.dir), hasLogKey: hasLogKey(node), timeMs };
   return { kind: "settings", json: settingsText(settings), ...facts };
 }

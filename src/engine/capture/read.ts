@@ -4,11 +4,20 @@
  */
 import { readFileSync, statSync } from "node:fs";
 import { gunzipSync } from "node:zlib";
-import type { ClusterImage, ImageSettings, NodeImage } from "../assembly/image.ts";
+import {
+  type ClusterImage,
+  DISK_STATES,
+  type ImageDisk,
+  type ImageFile,
+  type ImageSettings,
+  type NodeImage,
+  withoutSeeds,
+} from "../assembly/image.ts";
 import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { escapeLine, sizeText } from "../base/text.ts";
+import { witnessFile } from "../log/merge/publish/witness-file.ts";
 import { fileError } from "../node/os/write-file.ts";
 import { readAccepted } from "../paxos/records.ts";
 import { rememberedRow } from "../paxos/remembered.ts";
@@ -34,7 +43,7 @@ import { afterStep } from "./garbage.ts";
 import { type Hashes, NO_ROOT, rehashedRegister } from "./log-rows.ts";
 import { ACCEPTED_KEY, keyChars, type StoreDb, VERSION_KEY, withBatch } from "./mask-store.ts";
 import { type LateRow, type LateValue, made, packedRows } from "./packed-rows.ts";
-import { standInChunk, standInFiles } from "./stand-in-files.ts";
+import { fileOf, standInChunk, standInFiles } from "./stand-in-files.ts";
 import { type Built, StandInLog, standInLeaves } from "./stand-in-log.ts";
 
 /** Of the unpacked file. Opening it takes about five times as much memory. */
@@ -69,7 +78,8 @@ function* rowsOf(node: Captured, db: Db): Generator<CapturedRow, undefined> {
 /** Throws CAPTURE_DAMAGED, STORE_FORMAT, INPUT_TOO_LARGE, NOT_FOUND or NOT_ALLOWED. */
 export function readCapture(path: string): ClusterImage {
   try {
-    return { nodes: imagesOf(nodesIn(framesOf(path))), [Symbol.dispose]() {} };
+    const { nodes, findings } = contentOf(framesOf(path));
+    return { nodes: imagesOf(nodes), findings, [Symbol.dispose]() {} };
   } catch (cause) {
     if (!(cause instanceof Error)) throw cause;
     if ("syscall" in cause) throw fileError(path, cause);
@@ -95,21 +105,23 @@ function framesOf(path: string): Uint8Array {
   const format = content[SIGNATURE.length];
   if (format === undefined || !equalBytes(content.subarray(0, SIGNATURE.length), SIGNATURE))
     throw new Error(OTHER_FILE);
-  if (format !== FORMAT)
+  if (format < 1 || format > FORMAT)
     throw new EngineError(
       "STORE_FORMAT",
-      `${path} is a capture of format ${format}, this build reads ${FORMAT}`,
+      `${path} is a capture of format ${format}, this build reads 1 to ${FORMAT}`,
     );
   return content.subarray(SIGNATURE.length + 1);
 }
 
-function nodesIn(frames: Uint8Array): Captured[] {
+function contentOf(frames: Uint8Array): { nodes: Captured[]; findings: string[] | null } {
   const nodes = new Map<number, Captured>();
   const reader = new FrameReader();
+  let findings: string[] | null = null;
   let isEnded = false;
   for (const { node, content, frame } of reader.take(frames)) {
     if (isEnded) throw new Error("something follows its end");
     if (content.kind === "end") isEnded = true;
+    else if (content.kind === "findings") findings = content.gists.map(escapeLine);
     else if (content.kind === "node") nodes.set(node, { ...content, records: [], rowFrames: [] });
     else if (content.kind === "rows")
       nodes.get(node)?.rowFrames.push({ db: content.db, frame: new Uint8Array(frame) });
@@ -117,14 +129,39 @@ function nodesIn(frames: Uint8Array): Captured[] {
     afterStep();
   }
   if (!isEnded || reader.isInsideFrame) throw new Error(CUT_SHORT);
-  return [...nodes].sort(([a], [b]) => a - b).map(([, node]) => node);
+  return { nodes: [...nodes].sort(([a], [b]) => a - b).map(([, node]) => node), findings };
+}
+
+/** The primary's hand-over file `witnesses`, with the names that a world gives to its witnesses. */
+function witnessFiles(
+  faults: RecordOf<"faults"> | undefined,
+  { merge }: ImageSettings,
+  timeMs: number,
+): [string, ImageFile][] {
+  if (faults === undefined || !faults.witnesses.some(({ isFailing }) => isFailing)) return [];
+  const witnesses = faults.witnesses.map(({ isFailing }, at) => ({
+    name: `w${at + 1}`,
+    size: null,
+    error: isFailing ? "it failed in the real cluster" : null,
+    timeMs,
+  }));
+  const withheld = faults.isWithheld ? "too few witnesses have cosigned" : null;
+  const made = witnessFile(withoutSeeds(merge), { withheld, witnesses, note: "" });
+  return made.change === "replace" ? [[made.file, fileOf(made.bytes)]] : [];
+}
+
+function checkedDisk({ dir, state, isSeparate }: ImageDisk): ImageDisk {
+  if (!DISK_STATES.includes(state)) throw new Error("a disk has an unknown state");
+  return { dir: escapeLine(dir), state, isSeparate };
 }
 
 function imagesOf(captured: readonly Captured[]): NodeImage[] {
   const shared: Built[] = [];
   const nodes = captured.flatMap((node) =>
     allOf(node, "settings").map(({ json, isBackup, hasLogKey, timeMs }) => {
-      const settings = parseSettings(json) as ImageSettings;
+      const { disks = [], ...settings } = parseSettings(json) as ImageSettings & {
+        disks?: ImageDisk[];
+      };
       const [sizes] = allOf(node, "log");
       const order = sizes === undefined ? [] : allOf(node, "order").map(({ tokens }) => tokens);
       const log = new StandInLog(
@@ -133,7 +170,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
         sizes ?? { treeSize: 0, storedSize: 0 },
         shared,
       );
-      return { node, settings, log, facts: { isBackup, hasLogKey, timeMs } };
+      return { node, settings, log, facts: { isBackup, hasLogKey, timeMs, disks } };
     }),
   );
   // A root that is not a node's own is that of the longest log.
@@ -150,8 +187,11 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
       const value = { length: chunk.bytes, make: () => standInChunk(chunk, 0, blockBytes) };
       return chunk.isRow ? [{ key: Uint8Array.fromHex(chunk.id), version: 0, value }] : [];
     });
+    const [faults] = allOf(node, "faults");
     const image = {
       ...facts,
+      disks: (faults ?? facts).disks.map(checkedDisk),
+      unreached: faults?.unreached ?? [],
       id: settings.merge.self,
       settings,
       wasRunning: node.wasRunning,
@@ -164,6 +204,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
       },
       files: new Map([
         ...log.files(allOf(node, "file"), hashesOf(log)),
+        ...witnessFiles(faults, settings, facts.timeMs),
         ...standInFiles(node.records, blockBytes),
       ]),
       events: node.events.map(escapeLine),

@@ -2,7 +2,7 @@
  * Builds a node's `log` database from a capture (docs/design/capture.md). Each token becomes a stand-in
  * entry, so copies agree and differ where the real ones did.
  */
-import type { ImageFile, ImageSettings } from "../assembly/image.ts";
+import { type ImageFile, type ImageSettings, withoutSeeds } from "../assembly/image.ts";
 import { equalBytes, joinBytes } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
 import type { Hash } from "../base/ids.ts";
@@ -29,7 +29,6 @@ import {
   rehashedRows,
   resized,
   snapshotOver,
-  withoutSeeds,
 } from "./log-rows.ts";
 import { fileOf, piecedFile } from "./stand-in-files.ts";
 

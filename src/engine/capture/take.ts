@@ -13,6 +13,7 @@ import type { ImageSettings } from "../assembly/image.ts";
 import { concatBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { askEach, type ClientCluster, type ClientNode } from "../client/cluster.ts";
+import { surveyOf } from "../client/health.ts";
 import { CONFIG_FILE } from "../node/config/config.ts";
 import { type CapturePart, readPart } from "../node/daemon/capture-route.ts";
 import type { LoggedEvent } from "../node/events/event.ts";
@@ -30,6 +31,7 @@ import {
   SIGNATURE,
 } from "./format.ts";
 import { KEY_BYTES } from "./mask.ts";
+import { faultsRecord, findingsRecord } from "./survey.ts";
 
 export type CapturedNode = {
   readonly id: string;
@@ -44,6 +46,9 @@ export type Taking = {
   note(text: string): void;
 };
 type Write = (node: number, record: CaptureRecord) => Promise<void>;
+
+/** A node's probes of its links end sooner. An interrupted capture waits for at most this long. */
+const SURVEY_MS = 10_000;
 
 const isSilence = ({ code }: EngineError): boolean => code === "UNAVAILABLE" || code === "TIMEOUT";
 
@@ -101,8 +106,9 @@ async function takeNodes(
   // An abort from before now would send no event.
   signal.throwIfAborted();
   const asked = askEach(cluster.nodes, (node) => askNode(node, "GET /events", timeoutMs), note);
-  const answers = await Promise.race([asked, once(signal, "abort").then(() => [])]);
-  signal.throwIfAborted();
+  const surveyed = surveyOf(cluster, Math.min(timeoutMs, SURVEY_MS));
+  const aborted = once(signal, "abort").then(() => Promise.reject(signal.reason));
+  const [answers, survey] = await Promise.race([Promise.all([asked, surveyed]), aborted]);
   const sources = answers.map(({ node, value, error }, index) => {
     const isOlder = error instanceof OlderRelease;
     // A node that has not got as far as its event log counts as down.
@@ -121,6 +127,11 @@ async function takeNodes(
     await Promise.all(
       sources.filter((each) => isPrimary(each) === isLast).map((each) => each.take("data")),
     );
+  for (const [index, node] of survey.nodes.entries()) {
+    const faults = faultsRecord(node, survey);
+    if (faults !== null) await write(index, faults);
+  }
+  await write(0, findingsRecord(survey));
   const nodes = sources.map(({ result }) => result);
   if (nodes.some(({ state }) => state !== "absent")) return nodes;
   const reasons = nodes.map(({ id, problems }) => `${id}: ${problems.join(", ")}`);

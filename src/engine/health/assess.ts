@@ -37,6 +37,7 @@ import {
   LOG_SECONDARIES,
   LOG_STORAGE,
   quorumFix,
+  quorumGist,
   quorumsOf,
   quorumText,
 } from "./quorums.ts";
@@ -143,6 +144,7 @@ const UNFINISHED_UNKNOWN: Problem = {
   check: "health",
   node: null,
   text: "no node could say whether a restore or an import is unfinished",
+  gist: "unfinished restores and imports are unknown",
   fix: "if that lasts, read the nodes' event logs",
 };
 
@@ -160,6 +162,7 @@ const unexplained = (verdicts: Readonly<Record<Service, Verdict>>): Problem[] =>
       check: "health",
       node: null,
       text: `the service ${service} is ${state}: ${summary}`,
+      gist: `the service ${service} is ${state}`,
       fix: "if that lasts, compare the nodes with `cairn node list`, and read their event logs",
     }));
 
@@ -190,6 +193,7 @@ const lostQuorums = (quorums: readonly JudgedQuorum[]): Problem[] =>
     check: "quorums",
     node: null,
     text: `${quorumText(quorum)}, so ${quorum.loss}`,
+    gist: quorumGist(quorum),
     fix: quorumFix(quorum),
   }));
 
@@ -204,7 +208,10 @@ function assessKv(seen: Seen, quorums: readonly JudgedQuorum[]): Verdict {
   if (leader === null) {
     const fix =
       "if no election ends that within seconds, start the nodes that are down, and repair the links between them";
-    return { ...NO_QUORUM, problems: [{ check: "health", node: null, text: NO_LEADER, fix }] };
+    return {
+      ...NO_QUORUM,
+      problems: [{ check: "health", node: null, text: NO_LEADER, gist: NO_LEADER, fix }],
+    };
   }
   const version = Math.max(0, ...nodes.map(({ applied }) => applied ?? 0));
   return {
@@ -269,7 +276,7 @@ function assessLog(
   const failing = merge?.witnesses?.filter(({ error }) => error !== null) ?? [];
   for (const each of failing) {
     const text = `the witness ${each.name} does not cosign: ${each.error}`;
-    problems.push({ check: "log", node: null, text, fix });
+    problems.push({ check: "log", node: null, text, gist: "a witness does not cosign", fix });
   }
   if (signing.state !== "ok") {
     const text = `the log cannot sign: ${signing.reason}`;
@@ -280,7 +287,7 @@ function assessLog(
     return {
       state: "unavailable",
       summary: signing.state === "needs-init" ? "needs `cairn log init`" : `cannot sign; ${signed}`,
-      problems: [...problems, { check: "log", node: null, text, fix }],
+      problems: [...problems, { check: "log", node: null, text, gist: text, fix }],
       overview,
     };
   }
@@ -290,7 +297,10 @@ function assessLog(
     return {
       state: "unavailable",
       summary: `cannot publish; ${signed}, ${publishedSize ?? 0} published`,
-      problems: [{ check: "log", node: null, text, fix }, ...problems],
+      problems: [
+        { check: "log", node: null, text, gist: "the log cannot publish", fix },
+        ...problems,
+      ],
       overview,
     };
   }
@@ -322,9 +332,9 @@ function volumesOf(volumes: readonly VolumeAnswer[]): SeenVolume[] {
     .sort((a, b) => rank(a) - rank(b));
 }
 
-function volumeProblem(text: string, name = ""): Problem {
+function volumeProblem(gist: string, text = gist, name = ""): Problem {
   const fix = `see \`cairn volume ${name === "" ? "list" : `status ${name}`}\` and "Failures" in docs/volumes.md`;
-  return { check: "volumes", node: null, text, fix };
+  return { check: "volumes", node: null, text, gist, fix };
 }
 
 export function volumeProblems(
@@ -336,11 +346,17 @@ export function volumeProblems(
       .filter(({ state }) => state !== "clean")
       .map(({ node, state }) => `the mirror on ${node} is ${state}`);
     const why = volume.reason ?? (mirrors.join(", ") || "a mirror does not answer");
-    return volumeProblem(`volume ${volume.name} is ${volume.state}: ${why}`, volume.name);
+    const gist = `volume ${volume.name} is ${volume.state}`;
+    return volumeProblem(gist, `${gist}: ${why}`, volume.name);
   });
   const moreCount = unhealthy.length - problems.length;
   if (moreCount > 0)
-    problems.push(volumeProblem(`${counted(moreCount, "more volume")} with problems`));
+    problems.push(
+      volumeProblem(
+        "more volumes have problems",
+        `${counted(moreCount, "more volume")} with problems`,
+      ),
+    );
   return problems;
 }
 
@@ -394,8 +410,8 @@ function s3Of({ nodes }: Seen, s3: S3Counts, now: Date): S3Overview {
 function secretProblems({ nodes }: Seen): Problem[] {
   const putBack = "copy the right cluster.secret into the node's directory";
   const problems: Problem[] = [];
-  const add = (node: string | null, text: string, fix: string): void =>
-    void problems.push({ check: "s3", node, text, fix });
+  const add = (node: string | null, gist: string, text: string, fix: string): void =>
+    void problems.push({ check: "s3", node, text, gist, fix });
   const secrets = nodes.flatMap(({ id, status }) =>
     status?.secret ? { id, secret: status.secret } : [],
   );
@@ -404,12 +420,14 @@ function secretProblems({ nodes }: Seen): Problem[] {
     if (secret.isWrong)
       add(
         id,
+        `node ${id} has the wrong cluster.secret`,
         `node ${id} has the wrong cluster.secret, and serves no S3`,
         `start a node that has the right one, or ${putBack}; if it is lost, run \`cairn secret rotate --accept-loss\``,
       );
     else if (count > 0)
       add(
         id,
+        `the cluster.secret of node ${id} does not open every access key`,
         `the cluster.secret of node ${id} does not open ${counted(count, "access key")}`,
         `${putBack} and restart it, or revoke what \`cairn s3 key list\` calls unreadable`,
       );
@@ -421,6 +439,7 @@ function secretProblems({ nodes }: Seen): Problem[] {
   if (groups.length > 1)
     add(
       null,
+      "the nodes differ in cluster.secret",
       `the nodes differ in cluster.secret: ${names.join(" against ")}`,
       `${putBack} and restart it`,
     );
@@ -443,26 +462,34 @@ function assessS3(
   const { auditBacklog = 0, auditWaitMs = 0 } = s3 ?? {};
   const unlogged = `${counted(auditBacklog, "change")} to audited buckets not in the log yet`;
   const problems = [...lostQuorums(quorums), ...secretProblems(seen)];
-  const add = (text: string, fix: string): void =>
-    void problems.push({ check: "s3", node: null, text, fix });
+  const add = (gist: string, text: string, fix: string): void =>
+    void problems.push({ check: "s3", node: null, text, gist, fix });
   if (lostChunks > 0)
     add(
+      "S3 has lost objects",
       `S3 has lost objects: no intact copy is left of at least ${counted(lostChunks, "chunk")}; \`cairn s3 scrub\` names them`,
       "upload the objects that `cairn s3 scrub` names again, or delete them",
     );
   const fix = "bring back the nodes that are down or full, then run `cairn s3 scrub`";
-  if (underReplicated > 0) add(fewCopiesText(underReplicated), fix);
+  if (underReplicated > 0)
+    add("S3 has chunks with too few copies", fewCopiesText(underReplicated), fix);
   if (missingCopies > 0)
-    add(`S3 could not restore ${counted(missingCopies, "copy", "copies")} of its chunks`, fix);
+    add(
+      "S3 could not restore copies of its chunks",
+      `S3 could not restore ${counted(missingCopies, "copy", "copies")} of its chunks`,
+      fix,
+    );
   for (const { id } of seen.nodes.filter((node) => isSet(node, METRICS.chunksRefilling)))
     problems.push({
       check: "s3",
       node: id,
       text: `node ${id} is checking and refilling its disks, so chunks may have too few copies`,
+      gist: `node ${id} is refilling its disks`,
       fix: "wait for that to end before you stop another node or replace another disk",
     });
   if (auditWaitMs > AUDIT_WAIT_MS_MAX)
     add(
+      "changes to audited buckets wait for the log",
       `S3 has ${unlogged}, the oldest for ${counted(Math.floor(auditWaitMs / 60_000), "minute")}`,
       "make the log publish again: see `cairn log status`",
     );
@@ -471,7 +498,12 @@ function assessS3(
     problems.length > 0 || lacksNode(seen),
     isUnknown || lacksReport(seen),
   );
-  if (isUnknown) add("no node could count the buckets and chunks of S3", "see `cairn s3 status`");
+  if (isUnknown)
+    add(
+      "the counts of S3 are unknown",
+      "no node could count the buckets and chunks of S3",
+      "see `cairn s3 status`",
+    );
   const gateways = seen.nodes.filter((node) => node.s3?.isServing === true).length;
   return {
     state,

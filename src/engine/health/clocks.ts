@@ -8,6 +8,8 @@ import type { NodeReport } from "./reports.ts";
 export const APART_MS_MAX = 60_000;
 const FIX = "set the clock, and run a time service such as chrony or systemd-timesyncd";
 
+export const wrongClock = (id: string): string => `the clock of node ${id} is wrong`;
+
 export function clockProblems(reports: readonly Pick<NodeReport, "id" | "clock">[]): Problem[] {
   const clocks = reports
     .flatMap(({ id, clock }) => (clock === null ? [] : { id, ...clock }))
@@ -25,12 +27,12 @@ export function clockProblems(reports: readonly Pick<NodeReport, "id" | "clock">
   );
   if (usual === undefined) {
     const text = `${apart(last, first)} that of node ${first.id}, and no majority tells which is right`;
-    return [{ check: "clocks", node: null, text, fix: FIX }];
+    return [{ check: "clocks", node: null, text, gist: "the clocks disagree", fix: FIX }];
   }
   return clocks
     .filter((each) => !agree(each, usual))
     .map((each) => {
       const text = `${apart(each, usual)} those of the other nodes`;
-      return { check: "clocks", node: each.id, text, fix: FIX };
+      return { check: "clocks", node: each.id, text, gist: wrongClock(each.id), fix: FIX };
     });
 }

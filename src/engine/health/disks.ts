@@ -13,9 +13,18 @@ export function diskProblems(node: string, disks: readonly DiskOverview[]): Prob
     const { dir, state, reason, isSeparate, freeBytes, totalBytes, sameAs, isStranded } = disk;
     const problem = (what: string, fix: string): Problem[] => {
       const text = `the disk ${dir} of node ${node} ${what}`;
+      const gist = `a data disk of node ${node} is ${state}`;
       return isStranded === true
-        ? [{ check: "disk", node, text: `${text}; it is not empty yet`, fix: `${fix}; ${GIVE_UP}` }]
-        : [{ check: "disk", node, text, fix }];
+        ? [
+            {
+              check: "disk",
+              node,
+              text: `${text}; it is not empty yet`,
+              gist,
+              fix: `${fix}; ${GIVE_UP}`,
+            },
+          ]
+        : [{ check: "disk", node, text, gist, fix }];
     };
     const use = `\`cairn node use-disk ${shellWord(node)} ${shellWord(dir)}\``;
     const addDisk = "add a disk to [data] dirs";

@@ -4,7 +4,7 @@
  */
 import * as machines from "./machines.ts";
 import type { Finding, Problem } from "./overview.ts";
-import { quorumFix, quorumText } from "./quorums.ts";
+import { quorumFix, quorumGist, quorumText } from "./quorums.ts";
 
 type Survey = machines.Survey;
 type Found = machines.Found;
@@ -17,7 +17,7 @@ export function checksOf(survey: Survey): Readonly<Record<string, readonly Found
   const shared = (name: Problem["check"]): Found[] =>
     survey.health.problems
       .filter(({ check }) => check === name)
-      .map(({ node, text, fix }) => ({ node, problem: text, fix }));
+      .map(({ node, text, gist, fix }) => ({ node, problem: text, gist, fix }));
   // The nodes' own probes name addresses and causes. The margins include the lost quorums.
   const unreached = machines.reachability(survey);
   return {
@@ -37,7 +37,15 @@ export function checksOf(survey: Survey): Readonly<Record<string, readonly Found
 }
 
 export const findingsIn = (checks: ReturnType<typeof checksOf>): Finding[] =>
-  Object.entries(checks).flatMap(([check, all]) => all.map((found) => ({ check, ...found })));
+  Object.entries(checks).flatMap(([check, all]) =>
+    all.map(({ node, problem, fix }) => ({ check, node, problem, fix })),
+  );
+
+/** The gists of all that `cairn status` and `cairn doctor` report, each once. */
+export function gistsOf(survey: Survey): string[] {
+  const all = [...survey.health.problems, ...Object.values(checksOf(survey)).flat()];
+  return [...new Set(all.map(({ gist }) => gist))];
+}
 
 /** A margin of 0 is a finding, unless the service has only one node and so was never meant to have any. */
 function margins({ health }: Survey): Found[] {
@@ -47,7 +55,12 @@ function margins({ health }: Survey): Found[] {
     const margin = quorum.margin + unknown.length;
     if (margin > 0 || (margin === 0 && members.length === 1)) return [];
     const effect = margin < 0 ? `so ${loss}` : `so after one more failure ${loss}`;
-    return { node: null, problem: `${quorumText(quorum)}, ${effect}`, fix: quorumFix(quorum) };
+    return {
+      node: null,
+      problem: `${quorumText(quorum)}, ${effect}`,
+      gist: quorumGist(quorum),
+      fix: quorumFix(quorum),
+    };
   });
 }
 
@@ -57,6 +70,7 @@ const answerModes = ({ volumes }: Survey): Found[] =>
     .map(({ name }) => ({
       node: null,
       problem: `volume ${name}: ${WINDOW_RISK}`,
+      gist: `volume ${name} has the answer mode window`,
       fix: `run \`cairn volume set ${name} --answer applied\``,
     }));
 
@@ -68,6 +82,7 @@ function heldGarbage({ s3 }: Survey): Found[] {
       node: null,
       problem:
         "garbage collection is held since a restore, so deleting an object from before it frees no space",
+      gist: "garbage collection is held",
       fix: "once you are sure that no newer store will be restored, run `cairn s3 gc --release`",
     },
   ];

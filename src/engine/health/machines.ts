@@ -7,7 +7,9 @@ import type { AnswerTo } from "../admin/table.ts";
 import type { EngineError } from "../base/errors.ts";
 import { shellWord } from "../base/text.ts";
 import type { Assessment } from "./assess.ts";
-import { CERTIFICATE_MS_MIN, type Finding } from "./overview.ts";
+import { wrongClock } from "./clocks.ts";
+import { cannotReach } from "./members.ts";
+import { CERTIFICATE_MS_MIN, type Finding, type Problem } from "./overview.ts";
 import type { Gathered } from "./reports.ts";
 
 export type Surveyed = {
@@ -30,7 +32,7 @@ export type Survey = Gathered & {
 };
 
 /** A check names the node, the problem and what to do. */
-export type Found = Omit<Finding, "check">;
+export type Found = Omit<Finding, "check"> & Pick<Problem, "gist">;
 
 /** Leases depend only on the clocks' rates. Timestamps of objects and cosignatures need this. */
 const SKEW_MS_MAX = 1_000;
@@ -62,13 +64,15 @@ export function reachability({ nodes }: Survey): Found[] {
             : isDown(id)
               ? `start it with \`cairn node run --dir DIR\`, or check the way to ${admin}; if its disk is lost, run \`cairn node replace ${id}\``
               : `it is running: check listen.admin, the certificate, and firewalls on the way to ${admin}`;
-    return [{ node: id, problem: `gives no report: ${error.message}`, fix }];
+    const gist = `node ${id} ${isDown(id) ? "is down" : "gives no report"}`;
+    return [{ node: id, problem: `gives no report: ${error.message}`, gist, fix }];
   });
   const broken = links
     .filter(({ peer }) => peer.error !== null && !isDown(peer.id))
     .map(({ from, peer: { id, address, error } }) => ({
       node: from,
       problem: `cannot reach ${id} at ${address}: ${error}`,
+      gist: cannotReach(from, id),
       fix: `compare the [[member]] ${id} in ${from}'s config.toml with listen.peer in ${id}'s, and check name resolution and firewalls between them`,
     }));
   return [...silent, ...broken];
@@ -89,6 +93,7 @@ export function clocks({ nodes }: Survey): Found[] {
     return {
       node: id,
       problem: `its clock is ${seconds} s ${skewMs > 0 ? "ahead of" : "behind"} that of ${usual.id}`,
+      gist: wrongClock(id),
       fix: "run a time service such as chrony or systemd-timesyncd on every machine",
     };
   });
@@ -99,6 +104,7 @@ export function versions({ nodes }: Survey): Found[] {
   const found: Found[] = nodes.filter(isOlder).map(({ id, status }) => ({
     node: id,
     problem: `runs an older release (${status?.version}) that cannot report on its machine, so most checks leave it out`,
+    gist: `node ${id} runs an older release`,
     fix,
   }));
   const current = nodes.filter((node) => node.status !== null && !isOlder(node));
@@ -110,6 +116,7 @@ export function versions({ nodes }: Survey): Found[] {
     found.push({
       node: null,
       problem: `the nodes run different versions: ${texts.join("; ")}`,
+      gist: "the nodes run different versions",
       fix,
     });
   return found;
@@ -123,6 +130,7 @@ export const sharedDisks = ({ nodes }: Survey): Found[] =>
       .map(({ dir, sharesWith }) => ({
         node: id,
         problem: `its data directory ${dir} is on the same file system as ${sharesWith}`,
+        gist: `a data disk of node ${id} shares its file system`,
         fix: "take it out of [data] dirs, wait until it is empty, mount its disk, and list it again",
       })),
   );
@@ -138,7 +146,8 @@ export function descriptors({ nodes }: Survey): Found[] {
           ? `its clients use ${clients} of the ${clientsMax} descriptors that they may have`
           : null;
     const fix = "raise the limit to 65536 or more (LimitNOFILE, `ulimit -n`) and restart the node";
-    return problem === null ? [] : { node: id, problem, fix };
+    const gist = `node ${id} is short of file descriptors`;
+    return problem === null ? [] : { node: id, problem, gist, fix };
   });
 }
 
@@ -147,6 +156,7 @@ export const keyFiles = ({ nodes }: Survey): Found[] =>
     exposed.map(({ path, mode }) => ({
       node: id,
       problem: `${path} holds a secret and has mode ${mode}`,
+      gist: `others can read a secret of node ${id}`,
       fix: `run \`chmod 600 ${shellWord(path)}\` there, and replace the secret if others may have read it`,
     })),
   );
@@ -159,6 +169,7 @@ export function ports({ nodes, health }: Survey): Found[] {
       weaknesses(name, facts).map(([weakness, fix]) => ({
         node,
         problem: `its ${name} port ${address} is open to other machines, and ${weakness}`,
+        gist: `the ${name} port of node ${node} is not protected`,
         fix: `${fix}, or listen on 127.0.0.1`,
       })),
     );
@@ -166,6 +177,7 @@ export function ports({ nodes, health }: Survey): Found[] {
       found.push({
         node,
         problem: `it still accepts listen.${setting}`,
+        gist: `node ${node} still accepts an old token`,
         fix: "once every client has the new token, remove that setting",
       });
     // One that has expired is a problem of the health model.
@@ -174,6 +186,7 @@ export function ports({ nodes, health }: Survey): Found[] {
       found.push({
         node,
         problem: `its certificate expires at ${certificateExpires}`,
+        gist: `the certificate of node ${node} expires soon`,
         fix: "renew it, and the node takes up the new files by itself",
       });
     return found;

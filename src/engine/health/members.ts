@@ -223,6 +223,9 @@ export const hasNoInodes = ({ disk }: SeenNode): boolean =>
 
 const FIREWALL_FIX = "run `cairn doctor`, and check the peer addresses and firewalls between them";
 
+export const cannotReach = (from: string, to: string): string =>
+  `node ${from} cannot reach node ${to}`;
+
 export function nodeProblems({ nodes, leader, leaving, brokenLinks }: Seen, time: Date): Problem[] {
   const states = nodes.flatMap(({ id: node, state, detail, isReached, status, gap }): Problem[] => {
     if (detail !== null) {
@@ -231,26 +234,30 @@ export function nodeProblems({ nodes, leader, leaving, brokenLinks }: Seen, time
         status !== null
           ? "deal with the other findings first, then follow it with `cairn status --watch`"
           : "start it, or check the way to its admin port";
-      return [{ check: status !== null ? "health" : "reachability", node, text, fix }];
+      const steps = status?.missing.map(({ step }) => step).join(", ");
+      const gist = `node ${node} is ${state}${steps ? ` (${steps})` : ""}`;
+      return [{ check: status !== null ? "health" : "reachability", node, text, gist, fix }];
     }
     if (isReached && gap !== null) {
       const text = `the state of node ${node} is unknown: ${state === "up" ? "it was not asked" : gap}`;
       const fix =
         state === "up" ? "add its address to --cluster" : "if that lasts, read its event log";
-      return [{ check: "health", node, text, fix }];
+      return [{ check: "health", node, text, gist: `the state of node ${node} is unknown`, fix }];
     }
     if (isReached || leader === null) return [];
     const text = `node ${node} is cut off: it and the leader, ${leader}, do not reach each other both ways`;
-    return [{ check: "reachability", node, text, fix: FIREWALL_FIX }];
+    return [
+      { check: "reachability", node, text, gist: `node ${node} is cut off`, fix: FIREWALL_FIX },
+    ];
   });
   const links = brokenLinks.map(({ from, to }): Problem => {
-    const text = `node ${from} cannot reach node ${to}`;
-    return { check: "reachability", node: from, text, fix: FIREWALL_FIX };
+    const text = cannotReach(from, to);
+    return { check: "reachability", node: from, text, gist: text, fix: FIREWALL_FIX };
   });
   const removals = leaving.map((node): Problem => {
     const fix = `if \`cairn node remove ${shellWord(node)}\` was interrupted, run it again, or with --cancel`;
     const text = `node ${node} is being removed, and takes no new objects or log entries; ${fix}`;
-    return { check: "health", node, text, fix };
+    return { check: "health", node, text, gist: `node ${node} is being removed`, fix };
   });
   return [...states, ...links, ...removals, ...nodes.flatMap((node) => localProblems(node, time))];
 }
@@ -259,21 +266,22 @@ export function nodeProblems({ nodes, leader, leaving, brokenLinks }: Seen, time
 function localProblems(seen: SeenNode, time: Date): Problem[] {
   const { id: node, status, disk, certificateExpires } = seen;
   const problems: Problem[] = [];
-  const add = (check: Problem["check"], text: string, fix: string): void =>
-    void problems.push({ check, node, text, fix });
+  const add = (check: Problem["check"], gist: string, text: string, fix: string): void =>
+    void problems.push({ check, node, text, gist, fix });
   for (const { part, detail, repair, isRepairing } of status?.damage ?? []) {
     const next = isRepairing ? "it is being repaired" : `run \`${repair}\``;
     const text = `the ${part} of node ${node} is damaged: ${detail}; ${next}`;
-    add("health", text, `${next}; check its disk`);
+    add("health", `the ${part} of node ${node} is damaged`, text, `${next}; check its disk`);
   }
   const voteless = status?.paxos?.voteless ?? null;
   if (voteless !== null && status?.ready) {
     const text = `node ${node} has no vote: ${voteless}; see \`cairn help node replace\``;
-    add("health", text, 'see "Recovery" in docs/operations.md');
+    add("health", `node ${node} has no vote`, text, 'see "Recovery" in docs/operations.md');
   }
   if (isSet(seen, METRICS.diskStalled))
     add(
       "disk",
+      `the disk of node ${node} is stalled`,
       `the disk of node ${node} is stalled: writes to its store do not finish`,
       "check the disk and the kernel's log, or wait for `store compact` if that is running",
     );
@@ -284,6 +292,7 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
     if (isSet(seen, METRICS.dataDiskStalled, folder) && !isNamed(folder))
       add(
         "disk",
+        `the disk of node ${node} that has ${folder}/ is stalled`,
         `the disk of node ${node} that has ${folder}/ is stalled: calls on its files do not finish`,
         "check the disk and the kernel's log",
       );
@@ -291,6 +300,7 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
     const free = disk && ` (${sizeText(disk.freeBytes)} of ${sizeText(disk.totalBytes)} free)`;
     add(
       "disk",
+      `node ${node} is low on disk space`,
       `node ${node} is low on disk space${free ?? ""}, and rejects new log entries`,
       `free at least 5% and 1 GiB: enlarge the disk, or delete data and run \`cairn debug store compact ${shellWord(node)}\``,
     );
@@ -299,12 +309,18 @@ function localProblems(seen: SeenNode, time: Date): Problem[] {
   if (totalInodes > 0 && freeInodes < Math.max(INODES_MIN, totalInodes * INODES_SHARE_MIN))
     add(
       "disk",
+      `node ${node} is low on inodes`,
       `node ${node} has ${freeInodes} of ${totalInodes} inodes free; without any it cannot create files`,
       "delete files on that file system, or move the node to one with more inodes",
     );
   if (Date.parse(certificateExpires ?? "") <= time.getTime()) {
     const text = `the certificate of node ${node} expired at ${certificateExpires}`;
-    add("ports", text, "renew it, and the node takes up the new files by itself");
+    add(
+      "ports",
+      `the certificate of node ${node} has expired`,
+      text,
+      "renew it, and the node takes up the new files by itself",
+    );
   }
   return problems;
 }

@@ -47,6 +47,11 @@ export type Problem = {
   /** Null for the cluster as a whole. */
   readonly node: string | null;
   readonly text: string;
+  /**
+   * The same in few words, which stay equal for as long as the problem lasts. It may name nodes,
+   * volumes, states and error codes, but nothing private, since a capture records it.
+   */
+  readonly gist: string;
   readonly fix: string;
 };
 

@@ -148,6 +148,9 @@ export const faultyIn = ({ members, available, unknown }: JudgedQuorum): string[
 export const quorumText = ({ name, members, available, needed }: Quorum): string =>
   `${name}: ${available.length} of ${members.length} available and ${needed} needed`;
 
+export const quorumGist = (quorum: JudgedQuorum): string =>
+  `${quorum.name} has ${isLost(quorum) ? "lost its quorum" : "no node to spare"}`;
+
 /** What restores the margin. */
 export function quorumFix({ members, available, grow }: JudgedQuorum): string {
   const missing = members.filter((id) => !available.includes(id));

@@ -81,6 +81,7 @@ export function unfinishedProblems({
     check: "health",
     node: null,
     text: `the store has ${counted(imports.length, "unfinished import")}, so keys may be missing`,
+    gist: "an import is unfinished",
     fix: "if it has stopped, run the same `cairn kv import` again, from etcd after `cairn kv delete --prefix ''`; or accept the keys as they are with `cairn kv import --abandon`",
   };
   return {
@@ -89,12 +90,14 @@ export function unfinishedProblems({
       check: "volumes",
       node: null,
       text: unfinishedText(name),
+      gist: `the restore of volume ${name} is unfinished`,
       fix: `${RESUME} \`cairn volume delete ${name}\``,
     })),
     s3: buckets.map((name) => ({
       check: "s3",
       node: null,
       text: `the restore of the bucket ${name} has not finished`,
+      gist: "the restore of a bucket is unfinished",
       fix: `${RESUME} delete the bucket; to keep it as it is, remove its tag ${UNFINISHED_TAG}`,
     })),
   };

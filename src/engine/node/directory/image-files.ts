@@ -2,9 +2,17 @@
  * The plain files of a stopped node, for its image (`assembly/image.ts`): the merge's, and the
  * mirrors and chunks of all its disks. They are listed at once and read later. Never writes.
  */
-import { closeSync, fstatSync, openSync, readdirSync, readSync, statSync } from "node:fs";
+import {
+  closeSync,
+  existsSync,
+  fstatSync,
+  openSync,
+  readdirSync,
+  readSync,
+  statSync,
+} from "node:fs";
 import { isAbsolute, join } from "node:path";
-import type { ImageFile } from "../../assembly/image.ts";
+import type { ImageDisk, ImageFile } from "../../assembly/image.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { dataRangesIn, isMissing } from "../../store/os/file-system.ts";
 import type { NodeSettings } from "../config/config.ts";
@@ -120,6 +128,25 @@ export function furtherDisksOf({ dir, data, merge, clusterId }: NodeSettings): {
     else notes.push(`its disk ${base} is missing, or lacks the node's mark`);
   }
   return { bases, notes };
+}
+
+/** The disks that a node would find at its next start, as far as their marks tell. */
+export function disksAtRest(node: NodeSettings): ImageDisk[] {
+  const { dirs, useOwnDir } = node.data;
+  if (dirs.length === 0) return [];
+  const { bases } = furtherDisksOf(node);
+  const known = readKnownNow(node.dir);
+  // A directory that the node has never used gets its mark at that start.
+  const isThere = (dir: string): boolean =>
+    bases.includes(dir) || (!known.some((each) => each.dir === dir) && existsSync(dir));
+  return [
+    ...DATA_FOLDERS.map(
+      (dir): ImageDisk => ({ dir, state: useOwnDir ? "ok" : "empty", isSeparate: false }),
+    ),
+    ...dirs.map(
+      (dir): ImageDisk => ({ dir, state: isThere(dir) ? "ok" : "missing", isSeparate: true }),
+    ),
+  ];
 }
 
 /** Throws INPUT_TOO_LARGE, or what the system does. */

@@ -18,7 +18,7 @@ import { isBackup } from "../store/backup-mark.ts";
 import { JOURNAL_FILE } from "../store/journal.ts";
 import { recovered } from "../store/journal-files.ts";
 import { CLUSTER_FILE, parseCluster } from "./cluster-folder.ts";
-import { changedSince, listNodeFiles } from "./image-files.ts";
+import { changedSince, disksAtRest, listNodeFiles } from "./image-files.ts";
 
 const NO_ROWS = rankedRowsOf([]);
 const DATABASES_BY_FOLDER: Readonly<Record<string, readonly Db[]>> = {
@@ -48,7 +48,7 @@ export function readImage(paths: readonly string[]): ClusterImage {
   const dirs = new Map(paths.flatMap(nodeDirsIn).map((dir) => [realpathSync(dir), dir]));
   const nodes = [...dirs.values()].map((dir) => readNodeImage(dir, opened));
   const kept = opened.move();
-  return { nodes, [Symbol.dispose]: () => kept.dispose() };
+  return { nodes, findings: [], [Symbol.dispose]: () => kept.dispose() };
 }
 
 function nodeDirsIn(path: string): string[] {
@@ -118,6 +118,8 @@ function nodeImageOf(dir: string, opened: DisposableStack): NodeImage {
       ...{ log: log ?? NO_ROWS, small: small ?? NO_ROWS, accepts: accepts ?? NO_ROWS },
     },
     files,
+    disks: disksAtRest(node),
+    unreached: [],
     events: [],
     notes: log === undefined ? ["its log/ is missing", ...notes] : notes,
   };

@@ -20,10 +20,15 @@ const FIRST_IDS = { volume: 2 ** 30, table: 2 ** 31, repair: 2 ** 32, join: 2 **
 const ID_COUNT = 2 ** 30;
 const PAUSED_POLL_MS = 50;
 
+/** What a service can do with the disks of its node. */
+export type DiskUse = "read-write" | "nothing-new" | "none";
+
 export type SimHostOptions<Body> = {
   readonly self: NodeId;
   readonly inner: Core<Body, Answer, Body, Answer>;
   readonly files: SimFiles;
+  /** The default is `read-write`. */
+  readonly diskUse?: DiskUse;
   readonly dice: Prng;
   members(): readonly NodeId[];
   /** The node's monotonic clock. Its disk and its clients read it between steps too. */
@@ -63,7 +68,12 @@ export abstract class SimHost<Extra = never>
     this.options = options;
     this.self = options.self;
     this.files = options.files;
-    this.disks = new Disks([ownDisk(options.files, (error) => this.halt(error))]);
+    const { files, diskUse = "read-write" } = options;
+    const disk = {
+      ...ownDisk(files, (error) => this.halt(error)),
+      takesNew: diskUse === "read-write",
+    };
+    this.disks = new Disks(diskUse === "none" ? [] : [disk]);
     this.lastTicket = FIRST_IDS[service];
     this.calls = new OpenCalls<Answer>(FIRST_IDS[service], (_, reason) =>
       refused("UNAVAILABLE", reason),

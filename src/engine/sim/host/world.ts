@@ -2,15 +2,19 @@
  * A world whose nodes have files beside their databases. A power cut and a copy of a node's
  * directory include them. A node's other processes end with its daemon.
  */
+import type { ImageDisk } from "../../assembly/image.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { DAEMON, type Keep, type Process, type ProcessEnd } from "../world/process.ts";
 import { World, type WorldOptions } from "../world/world.ts";
 import { type FilesCopy, SimFiles } from "./files.ts";
+import type { DiskUse } from "./host.ts";
 
 /** A service's folder in a node's directory. */
 export type Folder = "volumes" | "chunks";
 
 export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, Send, Reply> {
+  /** The data disks of a real cluster's nodes. One disk with the files of all stands for those in use. */
+  readonly dataDisks = new Map<NodeId, readonly ImageDisk[]>();
   private readonly folders = new Map<NodeId, Map<Folder, SimFiles>>();
   private readonly copies = new Map<string, FilesCopy>();
   private readonly keep: Keep;
@@ -25,6 +29,15 @@ export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, S
     const files = folders.get(folder) ?? new SimFiles();
     folders.set(folder, files);
     return files;
+  }
+
+  /** What the node can do with its disks for this folder. */
+  diskUseOf(id: NodeId, folder: Folder): DiskUse {
+    const other: Folder = folder === "chunks" ? "volumes" : "chunks";
+    const disks = this.dataDisks.get(id)?.filter(({ dir }) => dir !== other) ?? [];
+    if (disks.length === 0 || disks.some(({ state }) => state === "ok")) return "read-write";
+    const isRead = disks.some(({ state }) => state === "full" || state === "emptying");
+    return isRead ? "nothing-new" : "none";
   }
 
   override crashNode(id: NodeId, keep: Keep = this.keep): void {
@@ -50,6 +63,7 @@ export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, S
 
   override restoreFolder(id: NodeId, name: string | null): void {
     super.restoreFolder(id, name);
+    if (name === null) this.dataDisks.delete(id);
     for (const [folder, files] of this.foldersOf(id))
       files.restore((name !== null && this.copies.get(`${id}/${name}/${folder}`)) || new Map());
   }

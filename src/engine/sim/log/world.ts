@@ -169,7 +169,8 @@ export class MergeCluster {
     this.common = this.commonConfig();
     this.newestEpoch = Math.max(...this.nodeIds.map((id) => this.epochOf(id)));
     const seedOf = (id: NodeId): Uint8Array => this.secret(id, "witness");
-    const witnesses = shape.witnesses && new Witnesses(shape.witnesses, this.common, seedOf);
+    const log = { ...this.common, ...replicas?.settings?.get(shape.primary) };
+    const witnesses = shape.witnesses && new Witnesses(shape.witnesses, log, seedOf);
     this.witnesses = witnesses ?? null;
     if (replicas === undefined) {
       // A primary without secondaries stands for a cluster of one, whose register can be rolled back.

@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { Assessment } from "../../health/assess.ts";
-import { checksOf, findingsIn } from "../../health/findings.ts";
+import { checksOf, findingsIn, gistsOf } from "../../health/findings.ts";
 import type { Finding } from "../../health/overview.ts";
 import { spawn, type Task } from "../../host/task.ts";
 import type { AdminAnswer } from "../../operations/admin-calls.ts";
@@ -34,6 +34,10 @@ export function findingsOfWorld(operations: Operations): Finding[] {
   const surveyed = atOnce(survey(operations.operator, sourcesOf(operations)));
   return findingsIn(checksOf(surveyed)).filter(({ check }) => !NOT_SIMULATED.includes(check));
 }
+
+/** The gists of the findings of both commands. */
+export const gistsOfWorld = (operations: Operations): string[] =>
+  gistsOf(atOnce(survey(operations.operator, sourcesOf(operations))));
 
 function atOnce<T>(task: Task<T>): T {
   const ended = spawn(task);

@@ -77,7 +77,8 @@ export class Operations {
     world.onCall.push(({ from, to }) => from !== to && this.nodes.get(to)?.callers.heard(from));
     world.afterEvent.push(() => this.sampleNodes());
     world.onStart.push(({ name, node }) => {
-      if (name !== DAEMON) return;
+      // A witness has a daemon too, but is no member.
+      if (name !== DAEMON || !services.paxos.nodeIds.includes(node)) return;
       this.nodeAt(node);
       for (const chore of this.chores.keys()) this.arm(node, chore);
     });

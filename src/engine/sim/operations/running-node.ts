@@ -170,6 +170,7 @@ export class RunningNode extends Machine implements NodeParts {
     const { world, self } = this;
     if (!world.nodes.has(member)) return "unresolved";
     if (world.network.isCut(self, member) || world.network.isCut(member, self)) return "silent";
+    if (world.network.areCallsBlocked(self, member)) return "silent";
     if (world.running(member, DAEMON) === null) return "absent";
     return world.node(member).paused ? "silent" : "answers";
   }

@@ -217,6 +217,7 @@ export class PaxosCluster {
           self: id,
           inner: inner as Core<never, Answer, never, Answer>,
           files: world.filesOf(id, folder),
+          diskUse: world.diskUseOf(id, folder),
           dice: world.dice,
           members: () => allMembers(core.state.map).map((member) => member.id),
           upMs: () => world.nowMs * node.clockRate,

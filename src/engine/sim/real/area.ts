@@ -45,7 +45,7 @@ export function realArea(openImage: (paths: readonly string[]) => ClusterImage):
       const bytesMax = bytesOf(words, "memory", words.key("memory") ?? String(WRITTEN_BYTES_MAX));
       const paths = [words.text("from"), ...words.rest()];
       words.done();
-      return realSceneOf(openImage(paths).nodes, seed, bytesMax);
+      return realSceneOf(openImage(paths), seed, bytesMax);
     },
     verbs: [
       ...realVerbs,

@@ -4,7 +4,7 @@
  * chain of hashes and must stay as it is, so it is signed again when it reaches another node.
  */
 import type { NodeImage } from "../../assembly/image.ts";
-import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
+import { concatBytes, equalBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import { unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { parseCheckpoint, signCheckpoint } from "../../log/format/checkpoint.ts";
@@ -18,9 +18,11 @@ import { type RankedRows, treeOver } from "../../store/ranked.ts";
 import { encodeStored, openStored, wroteAtOf } from "../../store/value.ts";
 import { StoryCluster } from "../log/story.ts";
 import type { LogSettings, MergeIn, Replicas } from "../log/world.ts";
+import { DAEMON } from "../world/process.ts";
+import { witnessShapeOf } from "./faults.ts";
 import type { RealStore } from "./store.ts";
 
-/** Outside witnesses are not simulated, so a log that has some goes on without them. */
+/** A log whose witnesses all work goes on without them. */
 const NO_WITNESSES: WitnessPolicy = { witnesses: [], quorum: null, problem: null };
 
 function replicasOf(paxos: RealStore): Replicas {
@@ -83,9 +85,10 @@ export class RealLog extends StoryCluster {
       storagequorum,
       cosign,
     };
-    super(seed, { ...shape, isPromotable: true }, replicasOf(paxos));
+    super(seed, { ...shape, ...witnessShapeOf(paxos), isPromotable: true }, replicasOf(paxos));
     this.logSeed = this.secret(primary, "log");
-    for (const id of this.nodeIds) this.acceptOldHeads(id);
+    for (const id of this.nodeIds) this.acceptOldHeads(id, this.service);
+    for (const id of this.witnesses?.ids ?? []) this.acceptOldHeads(id, DAEMON);
     for (const id of this.nodeIds) if (!paxos.memberOf(id).hasLogKey) this.keyHolders.delete(id);
     for (const { id, dbs } of nodes) {
       const log = treeOver(withHeadsSigned(dbs.log, this.config(id), this.logSeed));
@@ -93,12 +96,12 @@ export class RealLog extends StoryCluster {
     }
   }
 
-  private acceptOldHeads(id: NodeId): void {
-    const make = this.world.node(id).services.get(this.service);
+  private acceptOldHeads(id: NodeId, service: string): void {
+    const make = this.world.node(id).services.get(service);
     if (make === undefined) return;
-    this.world.setService(id, this.service, () => {
+    this.world.setService(id, service, () => {
       const core = make();
-      const config = this.config(id);
+      const config = this.config(this.shape.primary);
       const step: typeof core.step = (event, snap) =>
         core.step(
           event.kind === "request" ? { ...event, body: this.signed(event.body, config) } : event,
@@ -108,11 +111,21 @@ export class RealLog extends StoryCluster {
     });
   }
 
-  private signed(body: MergeIn, { origin, logPublicKey }: MergeConfig): MergeIn {
-    if (!("checkpoint" in body)) return body;
-    const note = parseNote(fromUtf8(body.checkpoint));
+  private signed(body: MergeIn, config: MergeConfig): MergeIn {
+    if ("checkpoint" in body)
+      return { ...body, checkpoint: this.signedNote(body.checkpoint, config) };
+    if (body.kind !== "witness.add") return body;
+    // An empty line parts the consistency proof from the checkpoint.
+    const text = fromUtf8(body.body);
+    const noteAt = text.indexOf("\n\n") + 2;
+    const note = this.signedNote(utf8(text.slice(noteAt)), config);
+    return { ...body, body: concatBytes(utf8(text.slice(0, noteAt)), note) };
+  }
+
+  private signedNote(checkpoint: Uint8Array, { origin, logPublicKey }: MergeConfig): Uint8Array {
+    const note = parseNote(fromUtf8(checkpoint));
     if (signaturesOf(note, { name: origin, type: 1, publicKey: logPublicKey }).length > 0)
-      return body;
-    return { ...body, checkpoint: signCheckpoint(parseCheckpoint(note.body), this.logSeed) };
+      return checkpoint;
+    return signCheckpoint(parseCheckpoint(note.body), this.logSeed);
   }
 }

@@ -3,7 +3,7 @@
  * in it yet, so each node is at the version where it stopped.
  */
 
-import type { NodeImage } from "../../assembly/image.ts";
+import type { ClusterImage, NodeImage } from "../../assembly/image.ts";
 import { EngineError } from "../../base/errors.ts";
 import { sizeText } from "../../base/text.ts";
 import { reservationIn } from "../../paxos/reservation.ts";
@@ -15,11 +15,16 @@ import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Scene } from "../s3/scene.ts";
 import { STORY_LIMITS } from "../volume/area.ts";
 import { VolumeStory } from "../volume/story.ts";
+import { layFaults, startWorkingWitnesses, unreproducedIn } from "./faults.ts";
 import { RealLog } from "./log.ts";
 import { membersOf } from "./members.ts";
 import { FILE_FOLDERS, RealStore } from "./store.ts";
 
-export type RealScene = NodeScene & { readonly paxos: RealStore };
+export type RealScene = NodeScene & {
+  readonly paxos: RealStore;
+  /** The findings of the real cluster that its world lacks. Null if the image cannot tell. */
+  readonly unreproduced: readonly string[] | null;
+};
 
 /** Of the rows and pages that all nodes have written. */
 export const WRITTEN_BYTES_MAX = 1_024 ** 3;
@@ -27,10 +32,22 @@ const EVENTS_PER_COUNT = 256;
 
 /** Throws USAGE or STORE_CORRUPT. */
 export function realSceneOf(
-  nodes: readonly NodeImage[],
+  { nodes, findings }: Pick<ClusterImage, "nodes" | "findings">,
   seed: number,
   bytesMax: number,
 ): RealScene {
+  const needsTrial = findings !== null && findings.length > 0;
+  const unreproduced = needsTrial
+    ? unreproducedIn(sceneOf(nodes, seed, bytesMax), findings)
+    : findings;
+  return { ...sceneOf(nodes, seed, bytesMax), unreproduced };
+}
+
+function sceneOf(
+  nodes: readonly NodeImage[],
+  seed: number,
+  bytesMax: number,
+): Omit<RealScene, "unreproduced"> {
   const paxos = new RealStore(membersOf(nodes), nodes, seed);
   const { world, real } = paxos;
   const s3 = new S3Scene({ paxos, settings: real.newest.s3 });
@@ -42,6 +59,8 @@ export function realSceneOf(
   world.guard = () => {
     if (world.eventCount % EVENTS_PER_COUNT === 0) mustFit(paxos, bytesMax);
   };
+  layFaults(paxos, nodes);
+  startWorkingWitnesses(paxos, log);
   for (const { id, wasRunning } of nodes) if (wasRunning) world.startNode(id);
   const known = paxos.known();
   if (reservationIn(known.view, paxos.mapIn(known)) !== null) operations.endReservations();

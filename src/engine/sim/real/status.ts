@@ -11,6 +11,7 @@ import { prefixes } from "../../s3/metadata/schema.ts";
 import { allMaps } from "../../volume/service.ts";
 import { mapStatus, ownerStatus } from "../../volume/status.ts";
 import { healthLines, problemLine } from "../operations/health-verbs.ts";
+import { faultLines, unreproducedLines } from "./faults.ts";
 import { diskProblems, logChores, problemsAtRest } from "./on-disk.ts";
 import type { RealScene } from "./scene.ts";
 import type { Known } from "./store.ts";
@@ -34,6 +35,8 @@ export function realStatus(scene: RealScene): string[] {
     ...(isAtRest ? problemsAtRest(scene, known).map(problemLine) : healthLines(operations)),
     ...[...diskProblems(paxos, unseen, known), ...logChores(scene)].map(problemLine),
     ...(backlogOf(new Rows(known.view, known.version)).auditBacklog > 0 ? [NO_RELAY] : []),
+    ...(paxos.world.eventCount === 0 ? faultLines(paxos, scene.log.story) : []),
+    ...unreproducedLines(scene.unreproduced),
     ...(isAllDown ? ["no node runs; `start all` or `start NODE…` starts them"] : []),
     ...(isStarting
       ? ["the nodes that were running are starting; `run 3s` lets them elect a leader"]

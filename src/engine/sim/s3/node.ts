@@ -128,7 +128,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
   }
 
   chunkSpaces(): readonly Space[] {
-    return [this.files.space()];
+    return this.disks.all.filter(({ takesNew }) => takesNew).map(({ files }) => files.space());
   }
 
   diskChanges(): number {

@@ -62,6 +62,7 @@ export class Network {
   readonly held: Frame[] = [];
   private readonly links = new Map<string, LinkFaults>();
   private readonly cuts = new Set<string>();
+  private readonly blockedCalls = new Set<string>();
   private holds: FrameMatch[] = [];
   private drops: { match: FrameMatch; left: number }[] = [];
   private readonly delivered: Frame[] = [];
@@ -90,6 +91,15 @@ export class Network {
     return this.cuts.size > 0 && this.cuts.has(routeOf(from, to));
   }
 
+  /** Stops the requests of `from`, as a firewall would. It still answers those of `to`. */
+  blockCalls(from: NodeId, to: NodeId): void {
+    if (from !== to) this.blockedCalls.add(routeOf(from, to));
+  }
+
+  areCallsBlocked(from: NodeId, to: NodeId): boolean {
+    return this.blockedCalls.size > 0 && this.blockedCalls.has(routeOf(from, to));
+  }
+
   /**
    * Repairs one direction of a link. With no arguments, removes every cut, per-link fault and drop
    * rule.
@@ -97,10 +107,12 @@ export class Network {
   heal(from?: NodeId, to?: NodeId): void {
     if (from !== undefined && to !== undefined) {
       this.cuts.delete(routeOf(from, to));
+      this.blockedCalls.delete(routeOf(from, to));
       this.links.delete(routeOf(from, to));
       return;
     }
     this.cuts.clear();
+    this.blockedCalls.clear();
     this.links.clear();
     this.drops = [];
   }
@@ -114,7 +126,9 @@ export class Network {
     const drops = this.drops.map(
       ({ match, left }) => `the next ${left} ${matchText(match)} will be lost`,
     );
-    return [...drops, ...slow, ...[...this.cuts].sort().map((route) => `${route} is cut`)];
+    const cuts = [...this.cuts].sort().map((route) => `${route} is cut`);
+    const blocked = [...this.blockedCalls].sort().map((route) => `${route} carries only answers`);
+    return [...drops, ...slow, ...cuts, ...blocked];
   }
 
   /** From now on matching frames are kept back until `release`. */
@@ -150,6 +164,8 @@ export class Network {
   /** Decides what happens to a frame that was just sent. */
   route(frame: Frame, dice: Prng): Fate {
     if (this.isCut(frame.from, frame.to)) return { fate: "cut" };
+    if (frame.toward === "server" && this.areCallsBlocked(frame.from, frame.to))
+      return { fate: "cut" };
     if (this.drops.length > 0 && this.dropped(frame)) return { fate: "lost" };
     if (this.holds.length > 0 && this.holds.some((match) => matches(match, frame))) {
       this.held.push(frame);

@@ -1,0 +1,113 @@
+/** What a capture keeps of the nodes' reports, and what the world of a capture makes of that. */
+import { expect, test } from "bun:test";
+import { join } from "node:path";
+import { EngineError } from "../../src/engine/base/errors.ts";
+import { frameOf } from "../../src/engine/capture/format.ts";
+import { faultsRecord, findingsRecord } from "../../src/engine/capture/survey.ts";
+import { examine } from "../../src/engine/health/assess.ts";
+import { checksOf, findingsIn } from "../../src/engine/health/findings.ts";
+import { QUIET_METRICS, statusOf, volumeOf } from "../admin/made-up.ts";
+import { marksIn } from "./marks.ts";
+import { problemsIn, unreproducedIn, worldOf } from "./world.ts";
+
+/** c cannot call b, and its only data disk is missing. The log's witness fails, and others can read b's key. */
+const FIXTURE = join(import.meta.dir, "../../fixtures/formats/capture-v2/troubled.capture");
+
+/** Every text that a node reports is marked. a and b answer, and c is down. */
+function markedSurvey() {
+  const disks = ["ok", "ok", "missing", "foreign", "failed", "stalled", "full"].map((state) => ({
+    ...{ dir: "/marked", state, reason: "marked", sameAs: "/marked", sharesWith: "/marked" },
+    isSeparate: true,
+  }));
+  const witnesses = [{ name: "marked", size: 0, error: "marked", timeMs: 0 }];
+  const statuses = [
+    statusOf("a", {
+      disks,
+      version: "marked",
+      paxos: { silent: ["c"], voteless: "marked" },
+      log: { merge: { witnesses, withheld: "marked" } },
+      damage: [{ part: "store", detail: "marked", repair: "marked", isRepairing: false }],
+    }),
+    statusOf("b", { ready: false, missing: [{ step: "sync", detail: "marked" }] }),
+  ];
+  const facts = {
+    peers: ["b", "c"].map((id) => ({ id, address: "marked", error: "marked" })),
+    openPorts: [{ name: "s3", address: "marked" }],
+  };
+  const common = {
+    admin: "marked",
+    metrics: QUIET_METRICS,
+    events: [],
+    unreached: [],
+    clock: null,
+  };
+  const exposed = [{ path: "/marked", mode: "0644" }];
+  const error = new EngineError("UNAVAILABLE", "marked");
+  const nodes = [
+    ...statuses.map((status) => ({
+      ...common,
+      id: status.id,
+      status,
+      facts,
+      exposed,
+      error: null,
+    })),
+    { ...common, id: "c", status: null, facts: null, exposed: [], error },
+  ];
+  const gathered = {
+    reports: nodes,
+    volumes: [{ ...volumeOf("v"), state: "degraded", reason: "marked" }],
+    s3: null,
+    unfinished: { volumes: [], buckets: ["marked"], imports: ["marked"] },
+  };
+  return { ...gathered, nodes, health: examine(gathered, new Date()) };
+}
+
+test("no text of a node's report reaches a capture", () => {
+  const survey = markedSurvey();
+  const findings = findingsIn(checksOf(survey));
+  expect(findings.filter(({ problem }) => problem.includes("marked")).length).toBeGreaterThan(20);
+  const records = [findingsRecord(survey), faultsRecord(survey.nodes[0], survey)];
+  expect(records.flatMap((record) => marksIn(frameOf(0, record), ["marked"]))).toEqual([]);
+  expect(records[0].gists).toEqual(
+    expect.arrayContaining([
+      "the store of node a is damaged",
+      "a data disk of node a is foreign",
+      "the restore of a bucket is unfinished",
+      "node b is syncing (sync)",
+    ]),
+  );
+});
+
+test("a link to a node that is down is not broken", () => {
+  const survey = markedSurvey();
+  expect(faultsRecord(survey.nodes[0], survey)?.unreached).toEqual(["b"]);
+  expect(faultsRecord(survey.nodes[2], survey)).toBeNull();
+});
+
+test("a capture of format 2 has the real faults, and names the finding that its world lacks", () => {
+  const type = worldOf(FIXTURE);
+  const opening = type("status");
+  expect(opening.match(/(?<=^as in the real cluster: ).*/gm)).toEqual([
+    "c cannot reach b; `heal` repairs the links",
+    "the disk disk-1 of node c is missing",
+    "the witness w1 fails; `start w1` repairs it",
+  ]);
+  const status = type("run 5s show=none; status");
+  for (const text of [opening, status])
+    expect(unreproducedIn(text)).toEqual(["others can read a secret of node b"]);
+  expect(problemsIn(status).join("\n")).toMatch(
+    /c cannot reach node b.*is missing.*cannot publish/s,
+  );
+  expect(status).not.toContain("b cannot reach");
+  expect(type("crash a; run 3s show=none; kv put k v at=c")).toContain("error[");
+
+  expect(
+    type("start a; heal; run 5s show=none; s3 bucket create trial; s3 put 300000 trial/x"),
+  ).toContain(": 200");
+  expect(type("run 5s show=none; scrub")).toContain("scrub at c: 0 read");
+  expect(type("merge run; status")).toContain("the log cannot publish");
+  const repaired = problemsIn(type("start w1; merge run; run 5s show=none; status")).join("\n");
+  expect(repaired).not.toMatch(/witness|publish|cannot reach/);
+  expect(type("lose-disk c; start c; run 1s show=none; status")).not.toContain("disk-1");
+});
