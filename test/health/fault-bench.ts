@@ -1,10 +1,12 @@
 /**
- * What the table of faults needs: real clients that try each service, links that can be cut, and
- * disks that can be filled.
+ * What the table of faults needs: real clients that try each service, links that can be cut, disks
+ * that can be filled, and a witness that fails.
  */
 import { readFileSync, writeFileSync } from "node:fs";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
+import { publicKeyOf } from "../../src/engine/base/ed25519.ts";
 import type { Service } from "../../src/engine/health/overview.ts";
+import { vkeyOf } from "../../src/engine/log/format/note.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 import { LOAD_BUCKET, LOAD_VOLUME, NodeClients } from "../cluster/service-load.ts";
 import { BLOCK } from "../volume/raw-nbd.ts";
@@ -92,6 +94,23 @@ export class Links implements Disposable {
     this.closers.push(() => server.close());
     return (server.address() as AddressInfo).port;
   }
+}
+
+/** `addTo` makes the log of a stopped node depend on it. */
+export function failingWitness(name: string) {
+  const refuse = (): Response => new Response(name, { status: 503 });
+  const server = Bun.serve({ hostname: "127.0.0.1", port: 0, fetch: refuse });
+  const vkey = vkeyOf(name, 4, publicKeyOf(new Uint8Array(32).fill(1)));
+  return {
+    addTo(cluster: Cluster, id: string): void {
+      const policy = `witness ${name} ${vkey} ${server.url.origin}\nquorum ${name}\n`;
+      writeFileSync(cluster.path(id, "witness.policy"), policy);
+      const path = cluster.path(id, "config.toml");
+      const setting = '[merge]\nwitnessPolicy = "witness.policy"\n';
+      writeFileSync(path, readFileSync(path, "utf8").replace("[merge]\n", setting));
+    },
+    [Symbol.asyncDispose]: () => server.stop(true),
+  };
 }
 
 /** Large enough not to be low on space. It takes memory only for what is written. */

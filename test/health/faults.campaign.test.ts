@@ -1,18 +1,36 @@
 /**
  * A table of faults on real nodes. In each row, real clients try every service. `cairn status` and
  * the cluster's metrics must call exactly the failing ones unavailable, and `cairn doctor` must name
- * the fault.
+ * the fault. The world of a capture must have the same fault, or say that it lacks it.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { appendFileSync, readFileSync, rmSync } from "node:fs";
+import {
+  appendFileSync,
+  cpSync,
+  mkdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
+import { gunzipSync } from "node:zlib";
 import type { Overview, Service } from "../../src/engine/health/overview.ts";
+import { marksIn } from "../capture/marks.ts";
+import { problemsIn, unreproducedIn, worldOf } from "../capture/world.ts";
 import { cairn, shell } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { LOAD_BUCKET, LOAD_VOLUME, NodeClients, ServiceLoad } from "../cluster/service-load.ts";
 import { chunkFiles } from "../s3/cluster.ts";
-import { failingServices, Links, launchOnOwnDisk, OBJECT, onOwnDisk } from "./fault-bench.ts";
+import {
+  failingServices,
+  failingWitness,
+  Links,
+  launchOnOwnDisk,
+  OBJECT,
+  onOwnDisk,
+} from "./fault-bench.ts";
 
 setDefaultTimeout(300_000);
 const WAIT_MS = 60_000;
@@ -24,6 +42,8 @@ type Row = {
   readonly failing: readonly Service[];
   /** In the output of both commands. Null: there is no problem. */
   readonly named: RegExp | null;
+  /** The finding that the world says it lacks. Without it, the world has the problem that is `named`. */
+  readonly unreproduced?: string;
   /** Without it, the next row goes on from this fault. */
   mend?(): unknown;
 };
@@ -55,10 +75,30 @@ async function mustShow(cluster: Cluster, { fault, failing, named }: Omit<Row, "
   await eventually(metrics, isSame, WAIT_MS, inRow);
 }
 
+async function mustBeCaptured(cluster: Cluster, { fault, failing, named, unreproduced }: Row) {
+  const to = join(cluster.bench.folder, "row.capture");
+  const statusOfWorld = async (): Promise<string> => {
+    expect((await cluster.run("debug", "capture", "--to", to, "--yes")).stderr).not.toContain(
+      "error",
+    );
+    expect(marksIn(gunzipSync(readFileSync(to)), ["marked"])).toEqual([]);
+    return worldOf(to)("run 5s show=none; status");
+  };
+  const isTrue = (status: string): boolean => {
+    const [problems, lacking] = [problemsIn(status), unreproducedIn(status)];
+    if (unreproduced !== undefined) return lacking.includes(unreproduced);
+    const unavailable = status.match(/\b(kv|log|volumes|s3)(?= unavailable)/g) ?? [];
+    const isNamed = named === null ? problems.length === 0 : named.test(`${problems}`);
+    return isNamed && `${unavailable}` === `${failing}`;
+  };
+  await eventually(statusOfWorld, isTrue, WAIT_MS, (status) => `${fault}, in its world: ${status}`);
+}
+
 async function runTable(cluster: Cluster, rows: readonly Row[]): Promise<void> {
   for (const row of rows) {
     await row.provoke();
     await mustShow(cluster, row);
+    await mustBeCaptured(cluster, row);
     if (row.mend === undefined) continue;
     await row.mend();
     await eventually(
@@ -152,6 +192,109 @@ test("nodes, links, chunks and mirrors", async () => {
   ]);
 });
 
+test("data disks, members, unfinished work and the log", async () => {
+  await using cluster = await stoppedCluster();
+  const disk = join(cluster.bench.folder, "data-disk");
+  mkdirSync(disk);
+  appendFileSync(
+    cluster.path("c", "config.toml"),
+    `\n[data]\ndirs = ["${disk}"]\nuseOwnDir = false\n`,
+  );
+  await using witness = failingWitness("marked.example");
+  await cluster.startAll();
+  const post = async (path: string, body: object): Promise<void> => {
+    using clients = new NodeClients(cluster, "a");
+    await clients.admin("POST", path, JSON.stringify(body));
+  };
+  const mustRun = async (...words: string[]): Promise<void> =>
+    expect(await cluster.run(...words)).toMatchObject({ status: 0 });
+  const importId = "5e".repeat(16);
+  await runTable(cluster, [
+    {
+      fault: "a node's only data disk is not mounted",
+      provoke: () => renameSync(disk, `${disk}.away`),
+      failing: [],
+      named: /the disk \S+ of node c is missing/,
+      mend: () => renameSync(`${disk}.away`, disk),
+    },
+    {
+      fault: "a member is being removed",
+      provoke: () => post("/members/amend", { id: "b", isLeaving: true }),
+      failing: [],
+      named: /node b is being removed/,
+      mend: () => mustRun("node", "remove", "b", "--cancel"),
+    },
+    {
+      fault: "an import has not ended",
+      provoke: () => post("/unfinished/import", { id: importId, hasEnded: false }),
+      failing: [],
+      named: /1 unfinished import/,
+      mend: () => post("/unfinished/import", { id: importId, hasEnded: true }),
+    },
+    {
+      fault: "a node misses the copy of a chunk",
+      async provoke() {
+        await cluster.stop("c");
+        using clients = new NodeClients(cluster, "a");
+        await clients.s3("PUT", `/${LOAD_BUCKET}/marked-object`, OBJECT);
+      },
+      failing: [],
+      named: /too few copies/,
+      mend: () => cluster.startAll(),
+    },
+    {
+      fault: "the merge is latched",
+      provoke() {
+        const latch = { format: 1, code: "REGISTER_CONFLICT", detail: "marked", timeMs: 1 };
+        writeFileSync(cluster.path("a", "merge", "latch"), `${JSON.stringify(latch)}\n`);
+      },
+      failing: ["log"],
+      named: /the merge stopped with REGISTER_CONFLICT/,
+    },
+    {
+      fault: "a change to an audited bucket waits for the log",
+      async provoke() {
+        await mustRun("s3", "bucket", "create", "marked-bucket");
+        await mustRun("s3", "bucket", "audit", "marked-bucket");
+        const isLate = ({ stdout }: { stdout: string }): boolean =>
+          stdout.includes("the oldest for");
+        await eventually(() => cluster.run("status"), isLate, 2 * WAIT_MS);
+      },
+      failing: ["log"],
+      named: /to audited buckets not in the log yet, the oldest/,
+      mend: () => mustRun("merge", "unlatch", "--dir", cluster.path("a"), "--yes"),
+    },
+    {
+      fault: "an old copy takes the place of a directory",
+      async provoke() {
+        const old = join(cluster.bench.folder, "old");
+        await cluster.stop(...cluster.ids);
+        cpSync(cluster.path("b"), old, { recursive: true });
+        // The next leader needs a promise of b, which the copy has not made.
+        await cluster.start("a", "b");
+        await mustRun("kv", "put", "marked-key", "marked-value");
+        await cluster.start("c");
+        await cluster.stop("b");
+        rmSync(cluster.path("b"), { recursive: true });
+        renameSync(old, cluster.path("b"));
+        cluster.launch("b");
+      },
+      failing: [],
+      named: /node b has no vote/,
+    },
+    {
+      fault: "a witness fails",
+      async provoke() {
+        await cluster.stop("a");
+        witness.addTo(cluster, "a");
+        await cluster.start("a");
+      },
+      failing: ["log"],
+      named: /the log cannot publish/,
+    },
+  ]);
+});
+
 test.skipIf(!canUnshare)("disks without space or inodes (unshare, nsenter)", async () => {
   await using cluster = await stoppedCluster();
   for (const id of cluster.ids) launchOnOwnDisk(cluster, id);
@@ -163,12 +306,14 @@ test.skipIf(!canUnshare)("disks without space or inodes (unshare, nsenter)", asy
       provoke: () => onOwnDisk(cluster, "use up inodes", "c"),
       failing: [],
       named: /node c has 0 of 2000 inodes free/,
+      unreproduced: "node c is low on inodes",
     },
     {
       fault: "no free inodes on two nodes",
       provoke: () => onOwnDisk(cluster, "use up inodes", "b"),
       failing: ["s3"],
       named: /S3: 1 of 3 available and 2 needed/,
+      unreproduced: "S3 has lost its quorum",
       mend: () => onOwnDisk(cluster, "free", "b", "c"),
     },
     {
@@ -176,12 +321,14 @@ test.skipIf(!canUnshare)("disks without space or inodes (unshare, nsenter)", asy
       provoke: () => onOwnDisk(cluster, "fill", "c"),
       failing: [],
       named: /node c is low on disk space/,
+      unreproduced: "node c is low on disk space",
     },
     {
       fault: "two full disks",
       provoke: () => onOwnDisk(cluster, "fill", "b"),
       failing: ["kv", "log", "volumes", "s3"],
       named: /Paxos: 1 of 3 available and 2 needed/,
+      unreproduced: "Paxos has lost its quorum",
       mend: () => onOwnDisk(cluster, "free", "b", "c"),
     },
     {
@@ -189,6 +336,7 @@ test.skipIf(!canUnshare)("disks without space or inodes (unshare, nsenter)", asy
       provoke: () => onOwnDisk(cluster, "use up inodes", "a"),
       failing: ["log"],
       named: /node a has 0 of 2000 inodes free/,
+      unreproduced: "node a is low on inodes",
       mend: () => onOwnDisk(cluster, "free", "a"),
     },
     { fault: "inodes are free again", provoke() {}, failing: [], named: null },
