@@ -1,10 +1,11 @@
 /**
  * `cairn node zone`: puts a member into a zone, or takes it out (docs/deployment.md).
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
-import { askCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { OlderRelease } from "../../engine/operations/admin-calls.ts";
+import { setZone, zoneText } from "../../engine/operations/zones.ts";
+import { operate } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
 
 export const nodeZone = command({
@@ -31,18 +32,7 @@ export const nodeZone = command({
     if ((zone === "") !== ctx.options.clear)
       throw new EngineError("USAGE", "pass either a zone or --clear");
     const cluster = await resolveCluster(ctx.cluster);
-    await askCluster(cluster, "POST /members/zone", ctx.timeoutMs, { body: { id, zone } }).catch(
-      explainOlder,
-    );
-    await ctx.answer(
-      { id, zone: zone || null },
-      `${id} is in ${zone === "" ? "no zone" : `zone ${zone}`}`,
-    );
+    await operate(ctx, cluster, (ports) => setZone(ports, id, zone));
+    await ctx.answer({ id, zone: zone || null }, zoneText(id, zone));
   },
 });
-
-function explainOlder(cause: unknown): never {
-  if (!(cause instanceof OlderRelease)) throw cause;
-  const text = `zones need every node to run this release: ${cause.message}`;
-  throw new EngineError("NOT_READY", text, { cause });
-}

@@ -24,6 +24,7 @@ import type { NodeParts } from "../operations/ports.ts";
 import type { NodeView } from "../operations/report.ts";
 import { END_RESERVATION_MS, Reservations } from "../operations/reservations.ts";
 import { attempt } from "../operations/tasks.ts";
+import { Zones } from "../operations/zones.ts";
 import { settingsOf } from "../paxos/cluster-map.ts";
 import type { LargeReads } from "../paxos/services/large-read.ts";
 import type { Answer } from "../wire/messages.ts";
@@ -45,7 +46,7 @@ import { StoreGuard } from "./daemon/store-guard.ts";
 import { reportToSupervisor } from "./daemon/supervisor.ts";
 import { watchTokens } from "./daemon/token-watch.ts";
 import { warnOfWeakFlush } from "./daemon/weak-flush.ts";
-import { Zones } from "./daemon/zones.ts";
+import { startZoneChores } from "./daemon/zone-chores.ts";
 import { DamageRegistry } from "./damage.ts";
 import { DataDisks } from "./data-disks/data-disks.ts";
 import { recoverLoneBackup } from "./directory/recover.ts";
@@ -427,20 +428,19 @@ class NodeDaemon implements Daemon, AdminParts {
   }
 
   private followCluster(replica: Replica, log: LogHost, parts: NodeParts): void {
-    const { node, s3, volumes, finalizer, events } = this;
+    const { node, volumes, finalizer, events } = this;
     invariant(volumes !== null && finalizer !== null, "the volumes and the etcd API open first");
     const isReady = (): boolean => this.health().ready;
-    this.zones = new Zones({ node, replica, s3, log, volumes, finalizer, events });
+    const zones = new Zones(parts, finalizer);
+    this.zones = zones;
+    this.closers.push(startZoneChores({ node, zones, replica, log, volumes, events }));
     const reservations = new Reservations({ ...parts, isReady });
     this.reservations = reservations;
     const chores = new Chores(events);
     chores.repeat(END_RESERVATION_MS, "reservation not ended", () =>
       promised(reservations.endOwn()),
     );
-    this.closers.push(
-      () => this.zones?.close(),
-      () => chores.close(),
-    );
+    this.closers.push(() => chores.close());
   }
 
   private openReplica(disk: Disk): Replica {

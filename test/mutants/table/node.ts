@@ -45,4 +45,20 @@ const automatic: readonly Mutant[] = [
   },
 ];
 
-export const nodeMutants: readonly Mutant[] = [...repeated, ...automatic];
+/** Of the operator's commands. */
+const operated: readonly Mutant[] = [
+  {
+    name: "node.drain.counts-itself",
+    area: "node",
+    edits: [
+      ["operations/drain-obstacles", "available.filter((each) => «each !== id»).length", "true"],
+    ],
+  },
+  {
+    name: "node.drain.ignores-reservation",
+    area: "node",
+    edits: [["operations/reserver", "return «held.id === this.id» ? null", "true"]],
+  },
+];
+
+export const nodeMutants: readonly Mutant[] = [...repeated, ...automatic, ...operated];

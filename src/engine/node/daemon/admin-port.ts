@@ -36,6 +36,7 @@ import type { NodeParts } from "../../operations/ports.ts";
 import { Readiness } from "../../operations/readiness.ts";
 import { metricsOf, type NodeView, statusOf } from "../../operations/report.ts";
 import type { Reservations } from "../../operations/reservations.ts";
+import type { Zones } from "../../operations/zones.ts";
 import { allMembers, nonVotersOf } from "../../paxos/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import { createKey, listKeys, revokeKey, updateKey } from "../../s3/admin/keys.ts";
@@ -78,7 +79,6 @@ import { amend, formatObstacle, layoutOf } from "./member-routes.ts";
 import type { Sampler } from "./sampler.ts";
 import type { ReadyLine } from "./start.ts";
 import { unfinishedHandlers } from "./unfinished-routes.ts";
-import type { Zones } from "./zones.ts";
 
 /** What the admin port needs of the daemon. Null parts are not open yet. */
 export type AdminParts = {
@@ -241,9 +241,7 @@ export function adminView(parts: AdminParts): AdminView {
       "GET /members/roles": ({ query }) => layoutOf(parts, query.get("mayBeDown")),
       "POST /members/amend": ({ body }) => amend(parts, body),
       "POST /members/zone": ({ body }) =>
-        open(parts.zones)
-          .set(body.id, body.zone)
-          .then(() => body),
+        promised(open(parts.zones).set(body.id, body.zone)).then(() => body),
       "GET /sync/trace": ({ request }) => answerTrace(request, open(parts.replica).trace),
       "GET /store/tree": ({ request }) => open(parts.replica).trees.answerTree(request),
       "GET /store/digests": ({ request }) => open(parts.replica).trees.answerDigests(request),

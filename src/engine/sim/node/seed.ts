@@ -1,7 +1,8 @@
 /**
  * One seed run of whole nodes. The parts of the areas `sync`, `volume`, `table` and `promotion` take
  * turns on one cluster, so each meets the faults of the others, and all their checkers run. Paxos
- * trims early: a node that was down copies a store while its volumes, chunks and log go on.
+ * trims early: a node that was down copies a store while its volumes, chunks and log go on. Every
+ * second seed also has an operator.
  */
 
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
@@ -10,6 +11,7 @@ import { failoverPart } from "../log/failover-seed.ts";
 import { promotionPart } from "../log/promotion-seed.ts";
 import { MergeRun } from "../log/run.ts";
 import { Operations } from "../operations/operations.ts";
+import { OperatorPart } from "../operations/seed-part.ts";
 import { PaxosCluster } from "../paxos/world.ts";
 import { S3Scene } from "../s3/scene.ts";
 import { drawSettings, s3Part } from "../s3/seed.ts";
@@ -26,11 +28,15 @@ const SEED_EVENTS = 15_000;
 const AUTOMATIC_SEED_EVENTS = 12_000;
 /** Of all actions. The parts fail the syncs of their own files. */
 const STORE_FSYNC_CHANCE = 0.002;
+const OPERATOR_CHANCE = 0.15;
 const BURST_COUNT = 6;
 const BURST_PAUSE_MS = 30;
 
 /** In the other seeds, the seed itself starts each step of the log. */
 const isLogAutomatic = (seed: number): boolean => seed % 3 === 0;
+
+/** The operator ends faults to get its drains through, so the other seeds go without it. */
+const hasOperator = (seed: number): boolean => seed % 2 === 0;
 
 export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const dice = prng(seed ^ 0x40de);
@@ -77,9 +83,12 @@ function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
     table,
   ];
   const turns = parts.flatMap((part) => Array<SeedPart>(1 + nextBelow(dice, 4)).fill(part));
+  const operator = hasOperator(seed) ? new OperatorPart(operations, s3.checkers, dice) : null;
+  if (operator !== null) parts.push(operator);
   return {
     act() {
-      if (nextChance(dice, STORE_FSYNC_CHANCE))
+      if (operator !== null && nextChance(dice, OPERATOR_CHANCE)) operator.act();
+      else if (nextChance(dice, STORE_FSYNC_CHANCE))
         world.node(nextOf(dice, nodeIds)).faults.failNext = 1;
       else nextOf(dice, turns).act();
     },

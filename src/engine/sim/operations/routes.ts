@@ -33,6 +33,10 @@ export const NODE_ROUTES: Handlers<RunningNode> = {
     if (addressed !== null) throw new EngineError("USAGE", "a simulated node has no addresses");
     return shownMap(yield* ask(request, patienceMs));
   },
+  *"POST /members/zone"({ zones }, { body }) {
+    yield* zones.set(body.id, body.zone);
+    return body;
+  },
   "GET /finalize": ({ finalizer }) => finalizer.check(),
   "POST /finalize": ({ finalizer }) => finalizer.finalize(),
 };

@@ -19,6 +19,7 @@ import { Readiness } from "../../operations/readiness.ts";
 import { type ReplicaView, replicaView } from "../../operations/replica-view.ts";
 import { Reservations } from "../../operations/reservations.ts";
 import { attempt, together } from "../../operations/tasks.ts";
+import { Zones } from "../../operations/zones.ts";
 import { allMembers } from "../../paxos/cluster-map.ts";
 import type { Reach } from "../../paxos/reach.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
@@ -51,6 +52,7 @@ export class RunningNode extends Machine implements NodeParts {
   /** An event is a line of the trace. */
   readonly events: Events;
   readonly finalizer: Finalizer = new Finalizer(this);
+  readonly zones: Zones = new Zones(this, this.finalizer);
   readonly s3: SimulatedNode;
   readonly monitor: Monitor;
   /** What the care of its log has found and not yet repaired. */

@@ -9,6 +9,7 @@ import { cancelDrain, cancelledText, drain, drainedText } from "../../operations
 import { finalizeCluster } from "../../operations/finalize.ts";
 import type { CommandPorts } from "../../operations/ports.ts";
 import { attempt } from "../../operations/tasks.ts";
+import { setZone, zoneText } from "../../operations/zones.ts";
 import type { Scene, Verb } from "../story/area.ts";
 import { errorLine } from "../story/verbs.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
@@ -60,6 +61,21 @@ export const operatorVerbs: readonly Verb<OperatedScene>[] = [
       return runCommand(scene, words, function* (ports) {
         if (isCancel) return [cancelledText(yield* cancelDrain(ports, node))];
         return [drainedText(yield* drain(ports, node))];
+      });
+    },
+  },
+  {
+    name: "node zone",
+    service: "kv",
+    forms: ["NODE ZONE [timeout=10s] [start]", "NODE clear=yes [timeout=10s] [start]"],
+    example: "node zone b rack-2",
+    summary: "say which rack or site a member is in",
+    run(scene, words) {
+      const id = words.text("node");
+      const zone = words.oneOf("clear", ["yes", "no"], "no") === "yes" ? "" : words.text("zone");
+      return runCommand(scene, words, function* (ports) {
+        yield* setZone(ports, id, zone);
+        return [zoneText(id, zone)];
       });
     },
   },

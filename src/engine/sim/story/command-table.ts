@@ -13,8 +13,8 @@ export type Command = {
   readonly spellings?: readonly string[];
   /** By default, the verb has the command's name. */
   readonly verb?: string;
-  /** It does less than the command, and is left out where the world has a verb of the command's name. */
-  readonly isFallback?: true;
+  /** What the verb lacks of the real command. A world's own verb of the command's name replaces such a row. */
+  readonly leavesOut?: string;
   /** Only where two services have a verb of that name. */
   readonly service?: Service;
   /** The arguments as help shows them. An optional one is in brackets. */
@@ -105,6 +105,8 @@ const member = (name: string, change: string): Command => ({
   args: "NODE",
   example: "c",
   words: (args) => [change, ...args],
+  summary: `${change} a member of Paxos`,
+  leavesOut: "the real command's checks, and its work for the log, the volumes and S3",
 });
 
 const promote: Command = {
@@ -160,14 +162,14 @@ const kv: readonly Command[] = [
   {
     name: "node drain",
     verb: "drain",
-    isFallback: true,
     args: "NODE",
     example: "a",
-    summary:
-      "hand a node's leadership over, without the checks and the reservation of the real command",
+    summary: "hand a node's leadership over",
+    leavesOut: "the real command's checks and its reservation",
     words: ([node = ""]) => [["at", node]],
   },
   { name: "doctor" },
+  { name: "node zone", args: "NODE [ZONE]", options: { "--clear": "clear=yes", ...TIMEOUT } },
   { name: "node finalize", options: TIMEOUT },
   member("node add", "add"),
   { ...member("node remove", "remove"), spellings: ["node delete"] },
@@ -206,7 +208,7 @@ const log: readonly Command[] = [
     verb: "merge promote",
     summary: "make a secondary the primary, and let the running nodes follow it",
     after: () => "run 100ms show=none; follow",
-    isFallback: true,
+    leavesOut: "the real command's checks",
   },
   {
     name: "log promote",

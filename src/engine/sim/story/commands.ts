@@ -33,9 +33,10 @@ export function withoutProgram(typed: Call): Call {
 function rowsFor(verbs: readonly VerbInfo[]): { row: Command; verb: VerbInfo }[] {
   const own = verbs.filter(({ standsFor }) => standsFor === undefined);
   // A world's own verb of a command's name replaces the rows that lead elsewhere.
-  const isReplaced = ({ name, isFallback }: Command): boolean =>
+  const isReplaced = ({ name, leavesOut }: Command): boolean =>
     own.some((verb) => verb.name === name) &&
-    (isFallback === true || !COMMANDS.some((row) => row.name === name && row.verb === undefined));
+    (leavesOut !== undefined ||
+      !COMMANDS.some((row) => row.name === name && row.verb === undefined));
   return COMMANDS.flatMap((row) => {
     const verb = own.find(
       ({ name, service }) =>
@@ -73,7 +74,7 @@ export function withCommands(verbs: readonly VerbInfo[]): VerbInfo[] {
         standsFor: verb.name,
         forms: [`${formOf(row)}${canStart ? " [start]" : ""}`.trim()],
         example: `${row.name} ${row.example ?? ""}`.trim(),
-        summary: row.summary ?? verb.summary,
+        summary: `${row.summary ?? verb.summary}${row.leavesOut ? `, without ${row.leavesOut}` : ""}`,
       };
     });
   const own = verbs.map((verb) => {

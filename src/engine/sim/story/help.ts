@@ -5,7 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { nearest } from "../../base/nearest.ts";
 import type { Area } from "./area.ts";
-import { COMMAND_WORDS } from "./command-table.ts";
+import { COMMAND_WORDS, COMMANDS } from "./command-table.ts";
 import { LIVE_POINTER, startsWithName } from "./commands.ts";
 import type { Call } from "./grammar.ts";
 import { explain, explainedWords } from "./topics/explain.ts";
@@ -110,6 +110,9 @@ export function whatIsWrong({ verbs, areas }: Offered, call: Call): string {
   const others = isCommand ? `; for any other command, ${LIVE_POINTER}` : "";
   if (home !== undefined) {
     const verb = longest(home.verbs);
+    const lack = COMMANDS.find((row) => row.name === verb && row.leavesOut)?.leavesOut;
+    if (lack !== undefined)
+      return `${verb} is not simulated in this world: ${LIVE_POINTER}; \`world off; world ${home.name}\` has it without ${lack}`;
     return `unknown verb ${verb || name} in this world; \`world off; world ${home.name}\` starts one that has it${verb === "" ? others : ""}`;
   }
   const guess = didYouMean(call[1]?.value ?? "", [...family]);

@@ -1,0 +1,49 @@
+/**
+ * Repeats a running node's work for zones and capacities (docs/deployment.md), and passes the cluster map
+ * on to the volumes and the log.
+ */
+import { promised } from "../../host/task.ts";
+import type { Zones } from "../../operations/zones.ts";
+import { type ClusterMap, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
+import type { NodeConfig } from "../config/config.ts";
+import type { EventLog } from "../events/event-log.ts";
+import type { LogHost } from "../log/log-host.ts";
+import { ZoneFile } from "../log/zone-file.ts";
+import type { Replica } from "../replica/replica.ts";
+import type { Volumes } from "../volume/volumes.ts";
+import { Chores } from "./chores.ts";
+
+const LOOK_MS = 250;
+const WEIGH_MS = 15_000;
+
+export type ZoneChoreParts = {
+  readonly node: NodeConfig;
+  readonly zones: Zones;
+  readonly replica: Replica;
+  readonly log: LogHost;
+  readonly volumes: Volumes;
+  readonly events: EventLog;
+};
+
+/** Returns a function that stops them. */
+export function startZoneChores(parts: ZoneChoreParts): () => void {
+  const { node, zones, replica, log, volumes, events } = parts;
+  const others = new ZoneFile(node, log);
+  const chores = new Chores(events);
+  let passedOn: ClusterMap | null = null;
+  const passOn = (): void => {
+    const map = replica.map();
+    if (map !== passedOn) volumes.setLayout({ places: placesOf(map), leaving: leavingOf(map) });
+    passedOn = map;
+    others.look(map);
+  };
+  passOn();
+  chores.repeat(LOOK_MS, "zones not followed", async () => passOn());
+  chores.repeat(LOOK_MS, "zones not passed to the signer", () => others.record());
+  chores.repeat(LOOK_MS, "zone not recorded", () => promised(zones.recordOwn(node.zone)));
+  chores.repeat(WEIGH_MS, "capacities not recorded", () => promised(zones.weigh()));
+  return () => {
+    chores.close();
+    others.close();
+  };
+}

@@ -1,0 +1,108 @@
+/**
+ * Records the members' zones and capacities in the cluster map (docs/deployment.md): for
+ * `cairn node zone`, for a node's own `[node] zone`, and on the leader for the sizes of the disks.
+ */
+
+import { EngineError } from "../base/errors.ts";
+import { nodeId } from "../base/ids.ts";
+import { isMisweighted, placeOf, ZONE_FORM, ZONE_PATTERN } from "../base/zones.ts";
+import type { Task } from "../host/task.ts";
+import { mustBe } from "../kv/api/routes.ts";
+import { allMembers, placesOf } from "../paxos/cluster-map.ts";
+import { isFinalized } from "../paxos/finalized.ts";
+import type { RequestOf } from "../wire/messages.ts";
+import { OlderRelease } from "./admin-calls.ts";
+import { askAny } from "./ask-in-turn.ts";
+import type { Finalizer } from "./finalize.ts";
+import type { CommandPorts, NodeParts } from "./ports.ts";
+import { attempt } from "./tasks.ts";
+
+/** A recorded capacity stays for this long after it has changed, as while a disk is exchanged. */
+const REWEIGH_MS = 600_000;
+
+type Change = RequestOf<"cluster.place">["changes"][number];
+const KEEP = { zone: null, configured: null, capacityBytes: null };
+
+export const zoneText = (id: string, zone: string): string =>
+  `${id} is in ${zone === "" ? "no zone" : `zone ${zone}`}`;
+
+/** `cairn node zone`. An empty zone stands for none. */
+export function* setZone(ports: CommandPorts, id: string, zone: string): Task {
+  const answer = yield* attempt(askAny(ports, "POST /members/zone", { body: { id, zone } }));
+  if (answer instanceof OlderRelease) {
+    const text = `zones need every node to run this release: ${answer.message}`;
+    throw new EngineError("NOT_READY", text, { cause: answer });
+  }
+  if (answer instanceof EngineError) throw answer;
+}
+
+/** A node's part. */
+export class Zones {
+  private readonly parts: NodeParts;
+  private readonly finalizer: Finalizer;
+  private misweightedSinceMs: number | null = null;
+
+  constructor(parts: NodeParts, finalizer: Finalizer) {
+    this.parts = parts;
+    this.finalizer = finalizer;
+  }
+
+  /** An empty zone stands for none. Throws BAD_OPTION, UNKNOWN_NODE, NOT_READY. */
+  *set(id: string, zone: string): Task {
+    const { replica, ask } = this.parts;
+    if (zone !== "" && !ZONE_PATTERN.test(zone))
+      throw new EngineError("BAD_OPTION", `invalid zone ${JSON.stringify(zone)}: use ${ZONE_FORM}`);
+    const { members } = mustBe(yield* ask({ kind: "cluster.read" }), "cluster.is");
+    const isMember = members.some((each) => each.id === id);
+    // A change that changes nothing must not end the way back.
+    if (isMember && placeOf(placesOf(replica.map()), id).zone === zone) return;
+    yield* this.place([{ ...KEEP, id: nodeId(id), zone }]);
+  }
+
+  /** Records the zone of this node's settings, if it has changed there. */
+  *recordOwn(zone: string | null): Task {
+    const { self: id, replica, events } = this.parts;
+    if (zone === null || !replica.isMember() || !replica.hasQuorum()) return;
+    if (placeOf(placesOf(replica.map()), id).configured === zone) return;
+    yield* this.place([{ ...KEEP, id, zone, configured: zone }]);
+    events.info("zone recorded", { zone });
+  }
+
+  /** Nobody has asked for this, so it waits until the cluster is finalized. */
+  *weigh(): Task {
+    const { replica, inS3, events, upMs } = this.parts;
+    const sinceMs = this.misweightedSinceMs ?? upMs();
+    this.misweightedSinceMs = null;
+    if (!replica.facts().isSettledLeader || !replica.chosen(isFinalized)) return;
+    const capacities = new Map<string, number>();
+    const members = allMembers(replica.map());
+    for (const { id } of members) {
+      const bytes = yield* inS3(({ upgrader }) => upgrader.capacityOf(id));
+      if (bytes === null) return;
+      capacities.set(id, bytes);
+    }
+    const places = placesOf(replica.map());
+    if (!isMisweighted(places, capacities)) return;
+    this.misweightedSinceMs = sinceMs;
+    const areKnown = members.every(({ id }) => placeOf(places, id).capacityBytes > 0);
+    if (areKnown && upMs() - sinceMs < REWEIGH_MS) return;
+    yield* this.place(
+      Array.from(capacities, ([id, capacityBytes]) => ({ ...KEEP, id, capacityBytes })),
+    );
+    events.info("capacities recorded", {
+      bytes: [...capacities].map((each) => each.join("=")).join(),
+    });
+  }
+
+  private *place(changes: readonly Change[]): Task {
+    const { replica, ask } = this.parts;
+    const readers = allMembers(replica.map()).map(({ id }) => id);
+    const doubt = yield* this.finalizer.doubtAboutAll(readers);
+    if (doubt !== null)
+      throw new EngineError(
+        "NOT_READY",
+        `zones need every node to run this release, but ${doubt}; their first use ends the way back to an earlier release`,
+      );
+    mustBe(yield* ask({ kind: "cluster.place", readers, changes }), "cluster.is");
+  }
+}

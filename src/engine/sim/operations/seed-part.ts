@@ -1,0 +1,168 @@
+/**
+ * The operator in a seed of whole nodes. It drains and restarts nodes, interrupts and cancels drains,
+ * changes zones and asks for the status, while the other parts go on with their faults.
+ */
+
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { LOG_PRIMARY } from "../../health/quorums.ts";
+import type { Task } from "../../host/task.ts";
+import { cancelDrain, drain } from "../../operations/drain.ts";
+import type { CommandPorts } from "../../operations/ports.ts";
+import { attempt } from "../../operations/tasks.ts";
+import { setZone } from "../../operations/zones.ts";
+import type { S3Checkers } from "../s3/checkers.ts";
+import { healLinks, healNode, type SeedPart } from "../seeds/seed-run.ts";
+import { DAEMON } from "../world/process.ts";
+import { runFor } from "../world/steer.ts";
+import { adminNodeOf } from "./admin-transport.ts";
+import { assessWorld } from "./assessment.ts";
+import { checkHealthy, DrainWatch } from "./checkers.ts";
+import type { Command, Operations } from "./operations.ts";
+import type { RunningNode } from "./running-node.ts";
+
+const ZONES = ["", "x", "y", "z"];
+/** Each round of a waiting drain asks every node, so a seed's drains give up early. */
+const DRAIN_MS_MAX = 800;
+const DRAINS_MAX = 2;
+/** After this long, a node no longer counts as just started. */
+const CALM_MS = 2_500;
+/** Without faults, a drain passes and a node is ready within this time. */
+const HEALED_MS = 60_000;
+
+type Drain = { readonly watch: DrainWatch; readonly command: Command<unknown> };
+
+export class OperatorPart implements SeedPart {
+  private readonly operations: Operations;
+  private readonly s3Checkers: S3Checkers;
+  private readonly dice: Prng;
+  private readonly world: Operations["operator"]["world"];
+  private readonly nodeIds: readonly NodeId[];
+  /** The drains that run, by node. */
+  private readonly drains = new Map<NodeId, Drain>();
+  /** The daemon whose drain passed last, unless that was cancelled. */
+  private drained: RunningNode | null = null;
+  /** A cancellation may take effect long after its command has given up. */
+  private readonly cancelled = new Set<NodeId>();
+
+  constructor(operations: Operations, s3Checkers: S3Checkers, dice: Prng) {
+    this.operations = operations;
+    this.s3Checkers = s3Checkers;
+    this.dice = dice;
+    this.world = operations.operator.world;
+    this.nodeIds = operations.services.paxos.nodeIds;
+    this.world.afterEvent.push(() => {
+      for (const { watch } of this.drains.values()) watch.look();
+    });
+  }
+
+  act(): void {
+    const { dice, world, drained } = this;
+    const [roll, id] = [nextBelow(dice, 100), nextOf(dice, this.nodeIds)];
+    if (roll < 25) this.startDrain(id, nextBelow(dice, DRAIN_MS_MAX));
+    else if (roll < 35) this.drainInCalm(id);
+    else if (roll < 50)
+      for (const { command } of this.drains.values()) command.isInterrupted = true;
+    else if (roll < 55) this.cancel(drained?.self ?? id);
+    else if (roll < 65) this.start((ports) => setZone(ports, id, nextOf(dice, ZONES)));
+    else if (roll < 80 && drained?.isAlive === true) this.restart(drained.self);
+    else this.report(checkHealthy(this.operations, this.s3Checkers));
+    runFor(world, 0);
+  }
+
+  /** The other parts must have recovered. One step of a rolling restart must then succeed. */
+  recover(): string | null {
+    const { operations, world } = this;
+    const runUntil = (isMet: () => boolean): boolean => runFor(world, HEALED_MS, isMet) === "met";
+    if (!runUntil(() => this.drains.size === 0)) return "O-live a drain does not end";
+    const { overview, quorums } = assessWorld(operations);
+    // A seed may have set a quorum that needs all of its members. Such a cluster can spare none.
+    if (
+      quorums.some(({ name, members, needed }) => name !== LOG_PRIMARY && needed >= members.length)
+    )
+      return checkHealthy(operations, this.s3Checkers);
+    // Whichever node is still reserved, a drain of the same node need not wait for it.
+    const id = (overview.reserved as NodeId | null) ?? nextOf(this.dice, this.nodeIds);
+    const command = this.startDrain(id, HEALED_MS);
+    const end = command && operations.finish(command, HEALED_MS);
+    if (end instanceof EngineError) return `O-live ${end.message}`;
+    this.restart(id);
+    for (const untilMs = world.nowMs + HEALED_MS; !this.isBack(id); runFor(world, 500))
+      if (world.nowMs > untilMs) return `O-live ${id} is not ready and free after its restart`;
+    return checkHealthy(operations, this.s3Checkers);
+  }
+
+  private isBack(id: NodeId): boolean {
+    const { operations } = this;
+    const asked = this.start(function* (ports) {
+      return yield* ports.admin(adminNodeOf(id), "GET /readyz", HEALED_MS);
+    });
+    const answer = operations.finish(asked);
+    const isReady = "ready" in answer && answer.ready === true;
+    return isReady && operations.nodeAt(id)?.reservations.status() === null;
+  }
+
+  private start<T>(
+    task: (ports: CommandPorts) => Task<T>,
+    timeoutMs = DRAIN_MS_MAX,
+  ): Command<T | EngineError> {
+    const command = this.operations.start("command", (ports) => attempt(task(ports)), timeoutMs);
+    command.ended.onDone(() => command.ended.result());
+    return command;
+  }
+
+  private startDrain(id: NodeId, timeoutMs: number): Command<unknown> | null {
+    const { drains, operations, world } = this;
+    if (drains.has(id) || drains.size >= DRAINS_MAX) return null;
+    const daemon = operations.nodeAt(id);
+    const watch = new DrainWatch(operations, id);
+    const before = this.drained;
+    const command = this.start((ports) => drain(ports, adminNodeOf(id)), timeoutMs);
+    drains.set(id, { watch, command });
+    command.ended.onDone(() => {
+      drains.delete(id);
+      const hasPassed = !(command.ended.result() instanceof EngineError);
+      world.trace.mark(hasPassed ? "operator.drained" : "operator.refused");
+      if (!hasPassed) return;
+      this.report(watch.verdict());
+      const other = this.drained ?? before;
+      if (other?.isAlive === true && other.self !== id && !this.cancelled.has(other.self))
+        this.report(`O-single the drain of ${id} passed while ${other.self} is drained`);
+      this.drained = daemon;
+    });
+    return command;
+  }
+
+  /** Few drains pass among the other parts' faults. So this ends all but one, and lets the drain run alone. */
+  private drainInCalm(id: NodeId): void {
+    const { dice, world, nodeIds } = this;
+    const isBroken = (): boolean => world.violations.length > 0;
+    const down = nextChance(dice, 0.5) ? nextOf(dice, nodeIds) : null;
+    healLinks(world);
+    for (const each of nodeIds) {
+      healNode(world, each);
+      if (each === down) world.crashNode(each);
+      else world.startNode(each);
+    }
+    runFor(world, CALM_MS, isBroken);
+    for (const each of [id, nextOf(dice, nodeIds)]) this.startDrain(each, DRAIN_MS_MAX);
+    runFor(world, CALM_MS, () => this.drains.size === 0 || isBroken());
+  }
+
+  private cancel(id: NodeId): void {
+    this.cancelled.add(id);
+    this.start((ports) => cancelDrain(ports, adminNodeOf(id)));
+  }
+
+  private restart(id: NodeId): void {
+    const { world } = this;
+    if (world.running(id, DAEMON) !== null) world.killByName(id, DAEMON, "all");
+    world.startNode(id);
+  }
+
+  private report(wrong: string | null): void {
+    const { violations, eventCount } = this.world;
+    if (wrong !== null) violations.push({ invariant: wrong, at: eventCount });
+  }
+}
