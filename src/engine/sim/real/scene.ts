@@ -15,7 +15,7 @@ import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Scene } from "../s3/scene.ts";
 import { STORY_LIMITS } from "../volume/area.ts";
 import { VolumeStory } from "../volume/story.ts";
-import { layFaults, startWorkingWitnesses, unreproducedIn } from "./faults.ts";
+import { layFaults, startWorkingWitnesses, unreproducedIn, unreproducedLines } from "./faults.ts";
 import { RealLog } from "./log.ts";
 import { membersOf } from "./members.ts";
 import { FILE_FOLDERS, RealStore } from "./store.ts";
@@ -40,7 +40,9 @@ export function realSceneOf(
   const unreproduced = needsTrial
     ? unreproducedIn(sceneOf(nodes, seed, bytesMax), findings)
     : findings;
-  return { ...sceneOf(nodes, seed, bytesMax), unreproduced };
+  const scene = sceneOf(nodes, seed, bytesMax);
+  scene.trial.gaps.push(...unreproducedLines(unreproduced));
+  return { ...scene, unreproduced };
 }
 
 function sceneOf(

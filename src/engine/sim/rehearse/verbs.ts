@@ -18,6 +18,8 @@ export class Trial {
   verdict: Verdict | null = null;
   /** The faults that have not ended yet. */
   faultCount = 0;
+  /** What this world lacks of its real cluster. No run can judge that. */
+  readonly gaps: string[] = [];
 
   get isAtRest(): boolean {
     return this.workload === null && this.faultCount === 0;
@@ -102,7 +104,8 @@ export const trialVerbs: readonly Verb<TrialScene>[] = [
       if (workload === null)
         throw new EngineError("NOT_READY", "verdict: no client writes; begin with `workload on`");
       runFor(world, RETURN_MS, () => trial.faultCount === 0);
-      trial.verdict = workload.end();
+      const verdict = workload.end();
+      trial.verdict = { ...verdict, unchecked: [...trial.gaps, ...verdict.unchecked] };
       trial.workload = null;
       return verdictLines(trial.verdict);
     },
