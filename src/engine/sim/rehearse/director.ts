@@ -49,7 +49,12 @@ export class Director {
   ): Report | null {
     const { prepared, whatIsWrong } = this.reader;
     const plan = planIn(text).map(prepared);
-    const rehearsal = rehearse(this.timeline, { plan, whatIsWrong, ...options }, shouldStop);
+    const rehearsal = rehearse(
+      this.timeline,
+      { plan, whatIsWrong, ...options },
+      shouldStop,
+      this.last,
+    );
     if (rehearsal === null) return null;
     this.last = rehearsal;
     return reportOf(rehearsal);
@@ -58,8 +63,8 @@ export class Director {
   answer(call: Call, shouldStop: ShouldStop): readonly string[] {
     const words = new Words(rehearseVerb.name, withKeys(call));
     if (words.flag("open")) return this.open(words, shouldStop);
-    const [text, ...more] = words.rest();
-    if (text === undefined || more.length > 0)
+    const text = words.next(/^/);
+    if (text === null || words.next(/^(?!--)/) !== null)
       throw words.refuse('the plan goes in quotes, as in `rehearse "node drain b; crash b"`');
     const runCount = words.count("runs", RUNS);
     const hasFault = words.count("faults", 0, 1) === 1;
@@ -110,7 +115,8 @@ function withKeys(call: Call): Call {
   const words: Word[] = [];
   for (let word = left.shift(); word !== undefined; word = left.shift()) {
     const [, key, value] = /^--(runs|faults)(?:=(.*))?$/.exec(word.value) ?? [];
-    words.push(key === undefined ? word : { key, value: value ?? left.shift()?.value ?? "" });
+    const given = key === undefined ? undefined : (value ?? left.shift()?.value);
+    words.push(key === undefined || given === undefined ? word : { key, value: given });
   }
   return words;
 }

@@ -59,34 +59,40 @@ const FAULT_MS = { min: 1_000, max: 8_000 };
 
 const added = (line: string): Step[] => parseCalls(line).map((call) => ({ call, isOfPlan: false }));
 
-/** Null if it is interrupted before the end of its first run. Throws if the plan is not understood. */
+/**
+ * Null if it is interrupted before the end of its first run. Throws if the plan is not understood. An
+ * `earlier` rehearsal from the same state lends its baseline.
+ */
 export function rehearse(
   timeline: Timeline,
   request: Request,
   shouldStop: ShouldStop,
+  earlier: Rehearsal | null,
 ): Rehearsal | null {
   const { plan, runCount } = request;
+  const base = timeline.done;
   mustBeRehearsable(timeline.stage, request);
   const play = (number: number, asked: Request, name: string): Run | null => {
     const stops: ShouldStop = (progress) => shouldStop(() => `${name}: ${progress()}`);
     return timeline.aside((stage) => playRun(stage, number, asked, stops), stops);
   };
+  const stepless = { ...request, plan: [], hasFault: false };
   const runs: Run[] = [];
-  let baseline: Run | null = null;
+  let baseline = earlier !== null && Bun.deepEquals(earlier.base, base) ? earlier.baseline : null;
   for (let number = 1; number <= runCount; number++) {
     const run = play(number, request, `run ${number} of ${runCount}`);
     // The first run comes before this one, so that a misspelt step is refused at once.
-    baseline ??= run && play(1, { ...request, plan: [], hasFault: false }, "without the plan");
+    baseline ??= run && (play(1, stepless, "without the plan")?.verdict ?? null);
     if (run === null || baseline === null) break;
     runs.push(run);
   }
-  return baseline && { plan, base: timeline.done, baseline: baseline.verdict, runs };
+  return baseline && { plan, base, baseline, runs };
 }
 
 function mustBeRehearsable(stage: Stage, { plan, runCount, whatIsWrong }: Request): void {
   if (!stage.area.verbs.some(({ name }) => name === "verdict"))
     throw new EngineError(
-      "NOT_ALLOWED",
+      "USAGE",
       `a rehearsal needs whole nodes, and \`world ${stage.area.name}\` has only a part of them; use the fixture node-three, or a real cluster`,
     );
   if (runCount < 1 || runCount > RUNS_MAX)
