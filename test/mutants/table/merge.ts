@@ -116,6 +116,17 @@ export const mergeMutants: readonly Mutant[] = [
     ],
   },
   {
+    name: "merge.stale-rows-are-foreign",
+    test: ["log/merge/backup.test.ts", "a currentsize that is newer than the step's snapshot"],
+    edits: [
+      [
+        "log/merge/copy/backup",
+        "current.value.size <= readEdge(snap, state.config.log).size",
+        "true",
+      ],
+    ],
+  },
+  {
     name: "merge.gate-by-size",
     test: ["scenarios.long.test.ts", "merge/gate-unsigned.txt"],
     edits: [
