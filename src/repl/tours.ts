@@ -8,6 +8,7 @@ import leaderDies from "../../fixtures/tours/leader-dies.txt";
 import lockFence from "../../fixtures/tours/lock-fence.txt";
 import merge from "../../fixtures/tours/merge.txt";
 import paxosWrite from "../../fixtures/tours/paxos-write.txt";
+import rehearse from "../../fixtures/tours/rehearse.txt";
 import repair from "../../fixtures/tours/repair.txt";
 import s3LeaderDies from "../../fixtures/tours/s3-leader-dies.txt";
 import slowSecondary from "../../fixtures/tours/slow-secondary.txt";
@@ -50,6 +51,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   "s3-leader-dies": s3LeaderDies,
   "audited-put": auditedPut,
   repair,
+  rehearse,
 };
 
 /** The names of earlier releases. */
