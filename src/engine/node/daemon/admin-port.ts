@@ -115,7 +115,8 @@ export type AdminParts = {
   relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]>;
 };
 
-type ProcessStatus = Sent<Pick<typeof nodeStatus, "pid" | "addresses" | "canTakeOver">>;
+type ProcessStatus = ReturnType<typeof statusOf> &
+  Sent<Pick<typeof nodeStatus, "pid" | "addresses" | "canTakeOver">>;
 type Patience = Pick<Call, "patienceMs">;
 
 export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
@@ -168,7 +169,6 @@ export function adminView(parts: AdminParts): AdminView {
     health: () => parts.health(),
     readiness: () => promised(readiness.check()),
     status: () => ({
-      ...statusOf(parts.view()),
       ...processStatus(parts),
       ...clients.status(),
       secret: s3.secret.status(),
@@ -267,13 +267,24 @@ export function adminView(parts: AdminParts): AdminView {
   return view;
 }
 
-function processStatus({ config: { node }, ready, listener }: AdminParts): ProcessStatus {
-  const { admin, peer, log, nbd, etcd, pid, dir } = ready;
+/** The keys keep their released order, since scripts without a JSON parser rely on it. */
+function processStatus(parts: AdminParts): ProcessStatus {
+  const { config, ready, listener } = parts;
+  const { admin, peer, log: logAddress, nbd, etcd, pid, dir } = ready;
+  const { id, cluster, version, members, log, paxos, sync, ...state } = statusOf(parts.view());
   return {
+    id,
+    cluster,
+    version,
     pid,
     dir,
-    addresses: { admin, peer, log, nbd, etcd },
-    canTakeOver: node.merge.failover === "auto" && hasLogKey(node),
+    ...state,
+    addresses: { admin, peer, log: logAddress, nbd, etcd },
+    members,
+    log,
+    paxos,
+    sync,
+    canTakeOver: config.node.merge.failover === "auto" && hasLogKey(config.node),
     links: listener?.stats() ?? null,
   };
 }
