@@ -4,9 +4,8 @@ import { join } from "node:path";
 import { messageKinds } from "../../src/engine/sim/story/words.ts";
 
 const ENGINE = join(import.meta.dir, "..", "..", "src", "engine");
-const FOLDERS = "log/merge paxos sync volume s3/metadata s3/chunks s3/audit assembly sim".split(
-  " ",
-);
+const FOLDERS =
+  "log/merge paxos sync volume s3/metadata s3/chunks s3/audit assembly operations sim".split(" ");
 const sourcesIn = (folder: string): string[] => [
   ...new Bun.Glob(`${folder}/**/*.ts`).scanSync(ENGINE),
 ];

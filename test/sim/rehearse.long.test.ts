@@ -62,7 +62,7 @@ test("the disks of a majority take keys, versions, entries, checkpoints and obje
   // c is down in this capture, so only a and b get the clients' writes.
   const report = session("world real @broken").rehearse("lose-disk a; lose-disk b");
   expect(report.outcome).toBe("loss");
-  expect(report.unchecked[0]).toContain("its world lacks any faults of links");
+  expect(report.unchecked[0]).toContain("recorded no faults of links");
   for (const noun of ["key", "version", "receipt", "object", "clean mirror"])
     expect(lostIn(report)).toMatch(new RegExp(`lost \\d+ (acknowledged )?${noun}`));
   const signed = session("world real @broken").rehearse("lose-disk a; lose-disk b; lose-disk c");

@@ -66,7 +66,6 @@ export const operatorVerbs: readonly Verb<OperatedScene>[] = [
   },
   {
     name: "node zone",
-    service: "kv",
     forms: ["NODE ZONE [timeout=10s] [start]", "NODE clear=yes [timeout=10s] [start]"],
     example: "node zone b rack-2",
     summary: "say which rack or site a member is in",
@@ -81,7 +80,6 @@ export const operatorVerbs: readonly Verb<OperatedScene>[] = [
   },
   {
     name: "node finalize",
-    service: "kv",
     forms: ["[timeout=10s]"],
     example: "node finalize",
     summary: "end an upgrade: use the new formats, and give up the earlier release",

@@ -32,8 +32,7 @@ const GROUPS: Readonly<Record<string, string>> = {
   messages: "deliver drop dup delay hold release",
   faults:
     "crash start pause resume partition heal clock disk flip folder file forge liar lose-disk mirror corrupt damage space",
-  rehearsal: "rehearse schedule workload fault verdict",
-  session: "world story save load help",
+  session: "world story save load rehearse help",
 };
 const COLUMNS_MAX = 80;
 /** So many verbs of one family fit on a line. */
@@ -161,8 +160,9 @@ function overview(offered: Offered): string[] {
     ({ name, summary }) => `${`world ${name}`.padEnd(15)} ${summary}`,
   );
   return [
-    ...(offered.area === null ? ["Begin with a world, which adds its own verbs:", ...worlds] : []),
-    "Verbs, by service and by purpose:",
+    ...(offered.area === null
+      ? ["Begin with a world, which adds its own verbs:", ...worlds, "Verbs, by purpose:"]
+      : []),
     ...groups,
     "`help VERB` gives a verb's arguments, and `help GROUP` one line for each verb.",
     `More topics: ${Object.keys(GENERAL_TOPICS).join(", ")}.`,

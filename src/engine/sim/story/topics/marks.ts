@@ -88,6 +88,8 @@ export const MARKS: Readonly<Record<string, string>> = {
   "hold.waits": "The leader puts off a hold until the trim in flight is decided.",
   "hold.was-refused": "A provider learns that its request for a hold was refused.",
 
+  "operator.healthy":
+    "In a seed, the cluster was assessed as healthy, so every copy was checked to exist.",
   "paxos.bad-batch": "A member ignores a version that it cannot decode.",
   "paxos.behind": "A member refuses a candidate that needs versions which the member has trimmed.",
   "paxos.busy": "A member refuses a request for now, because its disk is behind or has no room.",

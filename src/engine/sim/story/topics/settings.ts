@@ -7,7 +7,7 @@ export const SETTINGS: Readonly<Record<string, string>> = {
   spares: "`spares` is the number of further nodes that are not members yet.",
   seed: "`seed` decides a world's keys, its delays and the order of simultaneous events.",
   zones:
-    "`zones` names one zone for each node in order, over which chunks and mirrors spread, but which the simulated log ignores.",
+    "`zones` names one zone for each node in order, over which chunks and mirrors spread, and after `auto on` the log too.",
   from: "In `world founding`, `from` says whether the disks start empty or as prepared directories.",
   memory: "`memory` is the most that the nodes of a real cluster's world may write.",
   last: "In a `world` line, `last` is the version of the store at which the world begins.",
@@ -33,6 +33,8 @@ export const SETTINGS: Readonly<Record<string, string>> = {
   size: "In a `world` line, `size` is the number of entries with which the log begins.",
   cosign:
     "`cosign=require` publishes only checkpoints that `backupquorum` secondaries have cosigned, while `prefer` waits just briefly for them.",
+  failover:
+    "`failover=auto` lets a secondary take over from a silent primary, once `auto on` is typed.",
   init: "`init=no` leaves the log's first checkpoint to `log init`.",
   witnesses: "`witnesses` is the number of outside witnesses, which are named w1, w2 and so on.",
   needed: "`needed` is how many witnesses must cosign a checkpoint before it is published.",
