@@ -43,8 +43,15 @@ const ANY_KEY: KeyDelivery = { check: () => {}, deliver: () => atOnce(() => "00"
 function promote(scene: LogScene, words: Words): string[] {
   const id = nodeAmong(scene.log.story.nodeIds, words.text("node"));
   const backupquorum = words.has("quorum") ? words.count("quorum") : undefined;
-  const key = words.key("key") === null ? null : ANY_KEY;
+  const isKeyGiven = words.key("key") !== null;
+  // Released worlds promote without a key, so the verb assumes one and says so.
+  const isKeyAssumed = !isKeyGiven && !scene.log.story.keyHolders.has(id);
+  const key = isKeyGiven || isKeyAssumed ? ANY_KEY : null;
   function* command(ports: CommandPorts): Task<string[]> {
+    if (isKeyAssumed)
+      ports.terminal.note(
+        `${id} has no log.key: the real command needs --key, which is assumed here`,
+      );
     const done = yield* promoteLog(ports, { node: adminNodeOf(id), backupquorum, key });
     return done === null ? [] : [promotionText(done)];
   }
