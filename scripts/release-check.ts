@@ -22,8 +22,8 @@ const STEPS: Readonly<Record<string, () => Promise<string[]> | string[]>> = {
   upgrade: () => runUpgrade(BINARY),
   verbs: () => checkVerbs(TREE),
   manual: () => runTier(["ci", "test/docs/"], { MANUAL_ROOT: TREE }),
-  ci: () => runTier(["ci"]),
   campaign: () => runTier(["campaign"]),
+  ci: () => runTier(["ci"]),
 };
 
 const asked = process.argv.slice(2);

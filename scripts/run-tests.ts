@@ -19,6 +19,8 @@ import { costText, recordedTimes, recordTimes } from "./tests/times.ts";
 /** Two on one core too, because tests wait half of the time. */
 const WORKER_COUNT = Math.max(2, availableParallelism());
 const ONLY_COMPUTES = /^onlyComputes\(\);$/m;
+/** These campaign files keep two cores busy. Beside another file, nodes would take each other for silent. */
+const RUNS_ALONE = /^test\/(limits\/\w+|faults\/zones|node\/retire)\.campaign\./;
 /** At the lowest priority, a job would hardly move beside other busy programs. */
 const LOW_PRIORITY = ["nice", "-n", "10"];
 /**
@@ -69,9 +71,14 @@ const files = [...new Bun.Glob("test/**/*.test.ts").scanSync()]
   .filter((file) => positionals.length === 0 || positionals.some((part) => file.includes(part)))
   .sort()
   .sort((a, b) => secondsOf(b) - secondsOf(a));
-const { computing = [], waiting = [] } = Object.groupBy(files, (file) =>
-  ONLY_COMPUTES.test(readFileSync(file, "utf8")) ? "computing" : "waiting",
-);
+const {
+  computing = [],
+  waiting = [],
+  alone = [],
+} = Object.groupBy(files, (file) => {
+  if (RUNS_ALONE.test(file)) return "alone";
+  return ONLY_COMPUTES.test(readFileSync(file, "utf8")) ? "computing" : "waiting";
+});
 const checks = positionals.length === 0 && values.tier !== "campaign" ? CHECKS : [];
 const lowJobs = [...checks.map(checkJob), ...computing.map(fileJob)];
 const waitingJobs = waiting.map(fileJob);
@@ -83,6 +90,7 @@ await checkJob(["build", process.execPath, "scripts/build-binary/build.ts"])({
 });
 const lowPrefix = [...(waiting.length > 0 ? LOW_PRIORITY : []), ...WITHOUT_TOP_TIER];
 const waitingPrefix = values.tier === "campaign" ? [] : WITHOUT_TOP_TIER;
+await work(alone.map(fileJob), 0, waitingPrefix);
 await Promise.all(
   Array.from({ length: WORKER_COUNT }, (_, at) => [
     work(lowJobs, WORKER_COUNT + at, lowPrefix),

@@ -32,12 +32,13 @@ test("zones come from settings and from the command, and a volume's mirrors move
   await live.says("a", "first checkpoint signed");
   load = await ServiceLoad.prepare(live);
   await load.start("b");
-  const before = await overviewOnce(
+  // The volume also needs zone y for as long as a mirror lags or a node is not heard.
+  await overviewOnce(
     live,
     "a",
-    ({ zones }) => zones.flatMap(({ nodes }) => nodes).length === 4,
+    ({ zones, volumes }) =>
+      zones.flatMap(({ nodes }) => nodes).length === 4 && `${volumes?.[0]?.needsZones}` === "x",
   );
-  expect(before.volumes?.[0]?.needsZones).toEqual(["x"]);
   for (const name of ZONES.z) await ok("node", "zone", name, "z");
   expect((await live.run("node", "zone", "e", "no good")).stderr).toContain("invalid zone");
   expect((await live.run("node", "zone", "q", "z")).stderr).toContain("UNKNOWN_NODE");
