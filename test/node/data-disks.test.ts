@@ -11,11 +11,11 @@ import { TomlFile } from "../../src/engine/node/config/toml-section.ts";
 import { StallWatch } from "../../src/engine/node/daemon/stall-watch.ts";
 import { DataDisks } from "../../src/engine/node/data-disks/data-disks.ts";
 import { DISKS_FILE, MARK_FILE } from "../../src/engine/node/data-disks/marks.ts";
-import { refusalOf, type Sight } from "../../src/engine/node/data-disks/sight.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { LaneDisks } from "../../src/engine/node/host/lane-disks.ts";
 import { copyChunkFiles } from "../../src/engine/node/s3/chunk-backup.ts";
 import { Activity, TRANSFER } from "../../src/engine/node/store/activity.ts";
+import { refusalOf, type Sight } from "../../src/engine/operations/disks/sight.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { until } from "../cluster/eventually.ts";
 

@@ -1,9 +1,9 @@
 /** A node's disks, chunk lane and mirrors on real directories, in the test's own process. */
 import { join } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
+import type { DataConfig } from "../../src/engine/host/disks.ts";
 import { Pipe } from "../../src/engine/host/pipe.ts";
 import { promised, Scope, spawn } from "../../src/engine/host/task.ts";
-import type { DataConfig } from "../../src/engine/node/config/data-config.ts";
 import { DataDisks } from "../../src/engine/node/data-disks/data-disks.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { LaneDisks } from "../../src/engine/node/host/lane-disks.ts";

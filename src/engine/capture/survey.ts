@@ -6,7 +6,7 @@
 import type { ImageDisk } from "../assembly/image.ts";
 import { gistsOf } from "../health/findings.ts";
 import type { Survey, Surveyed } from "../health/machines.ts";
-import { DATA_FOLDERS } from "../node/config/data-config.ts";
+import { DATA_FOLDERS } from "../host/disks.ts";
 import { ITEMS_MAX, type RecordOf } from "./format.ts";
 
 export const findingsRecord = (survey: Survey): RecordOf<"findings"> => ({

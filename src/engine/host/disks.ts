@@ -11,6 +11,17 @@ export const DATA_DIRS_MAX = 32;
 /** As many again may be being emptied. */
 export const DISK_SLOTS = 2 * DATA_DIRS_MAX;
 
+export type DataConfig = {
+  /** Absolute paths. */
+  readonly dirs: readonly string[];
+  /** Whether the node's own directory keeps chunks and mirrors too. */
+  readonly useOwnDir: boolean;
+};
+
+/** In the node's directory, and in each of `[data] dirs`. */
+export const DATA_FOLDERS = ["chunks", "volumes"] as const;
+export type DataFolder = (typeof DATA_FOLDERS)[number];
+
 /** A disk that comes back is another object. */
 export type DataDisk = {
   /** The service's folder on it. */

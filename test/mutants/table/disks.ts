@@ -9,17 +9,17 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.unmarked-directory-filled",
     test: [MARKS, "has lost its mark"],
-    edits: [["node/data-disks/sight", "mark === null && known !== null", "false"]],
+    edits: [["operations/disks/sight", "mark === null && known !== null", "false"]],
   },
   {
     name: "disks.another-nodes-disk-taken",
     test: [MARKS, "another node or cluster"],
-    edits: [["node/data-disks/sight", "owner.node !== node", "false"]],
+    edits: [["operations/disks/sight", "owner.node !== node", "false"]],
   },
   {
     name: "disks.failed-disk-used-again",
     test: [MARKS, "has failed stays out"],
-    edits: [["node/data-disks/data-disk", "this.trouble?.isLasting === true", "false"]],
+    edits: [["operations/disks/data-disk", "this.trouble?.isLasting === true", "false"]],
   },
   {
     name: "disks.written-below-mount-point",
@@ -120,17 +120,17 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.folder-used-twice",
     test: [MARKS, "once the link is gone"],
-    edits: [["node/data-disks/data-disks", "other.sight?.folderIds.includes(id)", "false"]],
+    edits: [["operations/disks/disk-set", "other.sight?.folderIds.includes(id)", "false"]],
   },
   {
     name: "disks.broken-link-is-empty",
     test: [MARKS, "a link to nothing"],
-    edits: [["node/data-disks/sight", "sight.brokenLink !== null", "false"]],
+    edits: [["operations/disks/sight", "sight.brokenLink !== null", "false"]],
   },
   {
     name: "disks.inner-mark-ignored",
     test: [MARKS, "whose folder has the mark"],
-    edits: [["node/data-disks/sight", "sight.innerMarks", "[]"]],
+    edits: [["operations/disks/sight", "sight.innerMarks", "[]"]],
   },
   {
     name: "disks.foreign-draft-removed",
@@ -140,17 +140,17 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.emptying-disk-given-up",
     test: [MARKS, "until the operator acts"],
-    edits: [["node/data-disks/phase", 'phase.name === "emptying"', "false"]],
+    edits: [["operations/disks/phase", 'phase.name === "emptying"', "false"]],
   },
   {
     name: "disks.emptying-forgotten-at-start",
     test: [MARKS, "until the operator acts"],
-    edits: [["node/data-disks/data-disk", "known?.leaving !== undefined", "false"]],
+    edits: [["operations/disks/data-disk", "known?.leaving !== undefined", "false"]],
   },
   {
     name: "disks.stall-taken-for-loss",
     test: [MARKS, "for the second time"],
-    edits: [["node/data-disks/phase", 'state !== "stalled"', "true"]],
+    edits: [["operations/disks/phase", 'state !== "stalled"', "true"]],
   },
   {
     name: "disks.full-mirror-never-returns",
@@ -170,8 +170,6 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.mount-point-filled-through-link",
     test: [MARKS, "does not fill its mount point"],
-    edits: [
-      ["node/data-disks/data-disks", "disk.sight?.realDir === other.sight?.realDir", "false"],
-    ],
+    edits: [["operations/disks/disk-set", "disk.sight?.realDir === other.sight?.realDir", "false"]],
   },
 ];

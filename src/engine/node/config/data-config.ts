@@ -2,20 +2,9 @@
  * The `[data]` section of `config.toml` (docs/deployment.md). Every setting is optional.
  */
 import { join, resolve } from "node:path";
-import { DATA_DIRS_MAX } from "../../host/disks.ts";
+import { DATA_DIRS_MAX, DATA_FOLDERS, type DataConfig } from "../../host/disks.ts";
 import { checkedEdit } from "./checked-edit.ts";
 import { flagForm, headerIn, keyIn, listForm, type TomlSection, textForm } from "./toml-section.ts";
-
-export type DataConfig = {
-  /** Absolute paths. */
-  readonly dirs: readonly string[];
-  /** Whether the node's own directory keeps chunks and mirrors too. */
-  readonly useOwnDir: boolean;
-};
-
-/** In the node's directory, and in each of `[data] dirs`. */
-export const DATA_FOLDERS = ["chunks", "volumes"] as const;
-export type DataFolder = (typeof DATA_FOLDERS)[number];
 
 const isWithin = (path: string, dir: string): boolean => join(path, "/").startsWith(join(dir, "/"));
 

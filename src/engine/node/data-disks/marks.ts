@@ -4,8 +4,9 @@
  */
 import { open, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { faultIn, flag, list, optional, type Read, type Shape, text } from "../../admin/shape.ts";
+import { faultIn, list, type Read, type Shape } from "../../admin/shape.ts";
 import { EngineError } from "../../base/errors.ts";
+import { type KnownDisk, knownShape, type Mark, markShape } from "../../operations/disks/sight.ts";
 import { isMissing, syncFolder } from "../../store/os/file-system.ts";
 import { CONFIG_LIMIT, readText, readTextNow } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
@@ -13,16 +14,6 @@ import { replaceFile } from "../os/replace-file.ts";
 export const MARK_FILE = ".cairn-disk";
 export const DISKS_FILE = "disks.json";
 const FORMAT = 1;
-
-const markShape = { cluster: text, node: text, id: text };
-export type Mark = Read<typeof markShape>;
-
-/**
- * `dir` is absolute, or the name of a folder in the node's directory. `leaving` is `emptying` or
- * `given-up` once the disk is off the list.
- */
-const knownShape = { dir: text, id: text, isMounted: flag, leaving: optional(text) };
-export type KnownDisk = Read<typeof knownShape>;
 
 /** Null without the file. Throws STORE_CORRUPT, or what the system does. */
 async function readJson<S extends Shape>(path: string, shape: S): Promise<Read<S> | null> {

@@ -14,9 +14,9 @@ import {
 import { isAbsolute, join } from "node:path";
 import type { ImageDisk, ImageFile } from "../../assembly/image.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
+import { DATA_FOLDERS } from "../../host/disks.ts";
 import { dataRangesIn, isMissing } from "../../store/os/file-system.ts";
 import type { NodeSettings } from "../config/config.ts";
-import { DATA_FOLDERS } from "../config/data-config.ts";
 import { readKnownNow, readMarkNow } from "../data-disks/marks.ts";
 
 /** Of one node. Each takes about 400 bytes of memory. */

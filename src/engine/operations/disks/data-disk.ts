@@ -1,15 +1,13 @@
 /**
- * One of a node's data disks, on the main thread (docs/design/disks.md). Each check looks at the disk,
- * and reports what it found to `nextPhase`.
+ * One of a node's data disks (docs/design/disks.md). Each check looks at the disk, and reports what it
+ * found to `nextPhase`.
  */
-import { rm } from "node:fs/promises";
-import { join } from "node:path";
 import type { DiskOverview } from "../../health/overview.ts";
+import { Future, spawn, type Task } from "../../host/task.ts";
 import { reserveOf } from "../../s3/chunks/room.ts";
 import { codeOf, isNoSpace } from "../../store/os/file-system.ts";
 import { VOLUME_LIMITS } from "../../volume/host.ts";
-import { type Activity, FLUSH } from "../store/activity.ts";
-import { createMark, type KnownDisk, MARK_FILE } from "./marks.ts";
+import type { Clock, Events } from "../ports.ts";
 import {
   type DiskEvent,
   type DiskPhase,
@@ -19,29 +17,40 @@ import {
   UNANSWERED,
   type Use,
 } from "./phase.ts";
-import {
-  type DiskLocation,
-  draftsIn,
-  holdsData,
-  look,
-  PROBE_FILE,
-  probe,
-  refusalOf,
-  type Sight,
-} from "./sight.ts";
+import { type DiskLocation, type KnownDisk, type Mark, refusalOf, type Sight } from "./sight.ts";
 
 /** In checks. */
 const PROBE_EVERY = 10;
 /** With less room for chunks, a disk counts as full. */
 const FULL_BYTES = 1_024 * 1_024;
 
-export type DiskOwner = {
+/** The I/O behind a node's data disks. A task throws what the system does. */
+export type DiskPorts = Pick<Clock, "timer"> & {
+  /** Absolute. */
   readonly nodeDir: string;
-  readonly cluster: string;
-  readonly node: string;
+  readonly names: Omit<Mark, "id">;
+  readonly events: Events;
+  newId(): string;
+  look(place: DiskLocation, isKnown: boolean): Task<Sight>;
+  /** Fails if there is a mark. With `isDamaged` it removes that one first, and fails if there is none. */
+  writeMark(place: DiskLocation, mark: Mark, isDamaged: boolean): Task;
+  removeMark(place: DiskLocation): Task;
+  /** Writes and syncs. A disk that is only full passes. */
+  probe(place: DiskLocation): Task;
+  holdsData(place: DiskLocation): Task<boolean>;
+  draftsIn(place: DiskLocation): Task<readonly string[]>;
+  removeDraft(place: DiskLocation, draft: string): Task;
+  /** Replaces `disks.json`. */
+  saveKnown(disks: readonly KnownDisk[]): Task;
+  /** Runs a call that makes the disk count as stalled if it does not end. */
+  watched<T>(place: DiskLocation, call: Task<T>): Task<T>;
+  isStalled(place: DiskLocation): boolean;
+};
+
+type DiskOwner = {
+  readonly ports: DiskPorts;
   /** Another disk of the node that has the same mark or folder, and comes before this one. */
   twinOf(disk: NodeDisk): NodeDisk | undefined;
-  isStalled(place: DiskLocation): boolean;
   newKey(): number;
 };
 
@@ -56,21 +65,17 @@ export class NodeDisk {
   known: KnownDisk | null;
   /** As of the last check. */
   sight: Sight | null = null;
+  /** The state that the event log was last told. */
+  logged: string | null = null;
   private readonly owner: DiskOwner;
-  private readonly activity: Activity;
-  private checking: Promise<void> | null = null;
+  private checking = new Future<void>().resolve();
   private checkCount = 0;
 
-  constructor(
-    owner: DiskOwner,
-    place: DiskLocation,
-    { slot, known, activity }: Pick<NodeDisk, "slot" | "known"> & { activity: Activity },
-  ) {
+  constructor(owner: DiskOwner, place: DiskLocation, slot: number, known: KnownDisk | null) {
     this.owner = owner;
     this.place = place;
     this.slot = slot;
     this.known = known;
-    this.activity = activity;
     if (known?.leaving !== undefined) {
       const name = known.leaving === "given-up" ? "given-up" : "stranded";
       this.phase = { name, trouble: UNANSWERED };
@@ -104,12 +109,8 @@ export class NodeDisk {
     return mark == null || mark === "damaged" ? null : mark.id;
   }
 
-  get markPath(): string | null {
-    return this.seenId === null ? null : join(this.place.dir, MARK_FILE);
-  }
-
   get isChecking(): boolean {
-    return this.checking !== null;
+    return !this.checking.isDone;
   }
 
   get takesNew(): boolean {
@@ -152,12 +153,8 @@ export class NodeDisk {
   }
 
   /** Joins the check that is running. Never rejects. */
-  check({ isAccepted = false } = {}): Promise<void> {
-    this.checking ??= this.examine(isAccepted)
-      .catch((error: unknown) => this.failedCheck(error))
-      .finally(() => {
-        this.checking = null;
-      });
+  check({ isAccepted = false } = {}): Future<void> {
+    if (!this.isChecking) this.checking = spawn(this.examineOrFail(isAccepted));
     return this.checking;
   }
 
@@ -170,15 +167,15 @@ export class NodeDisk {
   }
 
   /** Uses what is there, although it has failed or lacks the mark. A foreign disk stays out. */
-  async accept(): Promise<void> {
-    await this.checking;
+  *accept(): Task {
+    yield* this.checking;
     this.apply({ kind: "accepted" });
-    await this.check({ isAccepted: true });
+    yield* this.check({ isAccepted: true });
   }
 
   /** The store's disk is never taken out of use. */
   private get isStalled(): boolean {
-    return this.isSeparate && this.owner.isStalled(this.place);
+    return this.isSeparate && this.owner.ports.isStalled(this.place);
   }
 
   private leave(trouble: Trouble): void {
@@ -194,17 +191,25 @@ export class NodeDisk {
     else if (this.use.isApart && !mayPass) this.fail(reason);
   }
 
-  private counted<T>(call: Promise<T>): Promise<T> {
-    return this.isSeparate ? this.activity.during(FLUSH, call) : call;
+  private counted<T>(call: Task<T>): Task<T> {
+    return this.isSeparate ? this.owner.ports.watched(this.place, call) : call;
   }
 
-  private async examine(isAccepted: boolean): Promise<void> {
-    const { owner, place } = this;
+  private *examineOrFail(isAccepted: boolean): Task {
+    try {
+      yield* this.examine(isAccepted);
+    } catch (error) {
+      this.failedCheck(error);
+    }
+  }
+
+  private *examine(isAccepted: boolean): Task {
+    const [{ ports }, { place }] = [this.owner, this];
     if (this.phase.name === "emptied") return;
     const before = { id: this.seenId, device: this.sight?.device };
-    const sight = await this.counted(look(owner.nodeDir, place, this.known !== null));
+    const sight = yield* this.counted(ports.look(place, this.known !== null));
     this.sight = sight;
-    const expected = { ...owner, ...place, known: this.known, isAccepted };
+    const expected = { ...ports.names, ...place, known: this.known, isAccepted };
     const refusal = this.twinTrouble() ?? refusalOf(sight, expected);
     if (refusal !== null) return this.leave(refusal);
     const isApart = !place.isOwn || sight.isMounted;
@@ -213,11 +218,11 @@ export class NodeDisk {
       return this.leave({ state: "missing", reason: "another disk has taken its place" });
     if (this.trouble?.isLasting === true) return;
     const wasInUse = this.use !== null;
-    await this.counted(isApart ? this.keepMarked(sight) : this.unmark());
+    yield* this.counted(isApart ? this.keepMarked(sight) : this.unmark());
     if (isApart && (!wasInUse || ++this.checkCount % PROBE_EVERY === 0))
-      await this.counted(probe(place)).catch(unlessFull);
-    if (!wasInUse) await this.enter(isApart);
-    else if (!this.isListed) await this.checkEmpty();
+      yield* this.counted(ports.probe(place));
+    if (!wasInUse) yield* this.enter(isApart);
+    else if (!this.isListed) yield* this.checkEmpty();
   }
 
   private twinTrouble(): Trouble | null {
@@ -231,9 +236,10 @@ export class NodeDisk {
     return { state: "foreign", reason, sameAs };
   }
 
-  private async enter(isApart: boolean): Promise<void> {
-    for (const draft of isApart ? await this.counted(draftsIn(this.place)) : [])
-      await this.counted(rm(draft, { force: true }));
+  private *enter(isApart: boolean): Task {
+    const [{ ports }, { place }] = [this.owner, this];
+    for (const draft of isApart ? yield* this.counted(ports.draftsIn(place)) : [])
+      yield* this.counted(ports.removeDraft(place, draft));
     // A second name for the same disk may have been checked side by side with this one.
     const trouble = this.isStalled ? STALLED : this.twinTrouble();
     if (trouble !== null) this.leave(trouble);
@@ -241,14 +247,13 @@ export class NodeDisk {
   }
 
   /** A full `chunks/` or `volumes/` is used without a mark until it has room for one. */
-  private async keepMarked(sight: Sight): Promise<void> {
+  private *keepMarked(sight: Sight): Task {
     const { dir, isOwn, folders } = this.place;
     if (this.seenId === null) {
-      const { cluster, node } = this.owner;
-      const mark = { cluster, node, id: crypto.randomUUID() };
+      const { ports } = this.owner;
+      const mark = { ...ports.names, id: ports.newId() };
       try {
-        if (sight.mark === "damaged") await rm(join(dir, MARK_FILE));
-        await createMark(dir, mark);
+        yield* ports.writeMark(this.place, mark, sight.mark === "damaged");
       } catch (error) {
         if (!isOwn || !isNoSpace(error)) throw error;
         this.known = null;
@@ -260,18 +265,16 @@ export class NodeDisk {
     this.known = { dir: isOwn ? (folders[0] as string) : dir, id, isMounted: sight.isMounted };
   }
 
-  private async unmark(): Promise<void> {
+  private *unmark(): Task {
     if (this.known === null) return;
-    for (const name of [PROBE_FILE, MARK_FILE])
-      await rm(join(this.place.dir, name), { force: true });
+    yield* this.owner.ports.removeMark(this.place);
     this.known = null;
     this.sight &&= { ...this.sight, mark: null };
   }
 
-  private async checkEmpty(): Promise<void> {
-    this.apply({ kind: "searched", hasData: await this.counted(holdsData(this.place)) });
-    if (this.phase.name === "emptied") await this.counted(this.unmark());
+  private *checkEmpty(): Task {
+    const hasData = yield* this.counted(this.owner.ports.holdsData(this.place));
+    this.apply({ kind: "searched", hasData });
+    if (this.phase.name === "emptied") yield* this.counted(this.unmark());
   }
 }
-
-const unlessFull = (error: unknown): unknown => isNoSpace(error) || Promise.reject(error);

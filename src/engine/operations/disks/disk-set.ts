@@ -1,0 +1,270 @@
+/**
+ * The disks on which a node keeps chunks and mirrors (docs/design/disks.md): its own `chunks/` and
+ * `volumes/`, and those of `[data] dirs`. It decides which ones the lanes use, and which ones the node
+ * remembers. Its driver passes on the config, and has each disk checked every second.
+ */
+import { isAbsolute, join, resolve } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import type { DiskOverview } from "../../health/overview.ts";
+import {
+  DATA_FOLDERS,
+  type DataConfig,
+  type DataDisk,
+  type DataFolder,
+  DISK_SLOTS,
+} from "../../host/disks.ts";
+import { within } from "../../host/host.ts";
+import { Future, lastOf, spawn, type Task } from "../../host/task.ts";
+import type { Space } from "../../store/os/file-system.ts";
+import { together } from "../tasks.ts";
+import { type DiskPorts, NodeDisk } from "./data-disk.ts";
+import type { Use } from "./phase.ts";
+import type { DiskLocation, KnownDisk } from "./sight.ts";
+
+export const CHECK_DISKS_MS = 1_000;
+/** A start, and an operator's request, wait this long for a disk to answer. */
+const ANSWER_MS = 10_000;
+/** The node looks for the return of this many disks that were given up, and forgets older ones. */
+const GIVEN_UP_MAX = 8;
+
+/** A disk that the lanes are to use. */
+export type DiskInUse = Omit<DataDisk, "files" | "fail"> & Use & Pick<NodeDisk, "place" | "seenId">;
+
+const ownPlace = (nodeDir: string, folder: DataFolder): DiskLocation => ({
+  dir: join(nodeDir, folder),
+  base: nodeDir,
+  folders: [folder],
+  isOwn: true,
+});
+const dataPlace = (dir: string): DiskLocation => ({
+  dir,
+  base: dir,
+  folders: DATA_FOLDERS,
+  isOwn: false,
+});
+
+export class DiskSet {
+  /** As `S3Ports.diskChanges`. */
+  chunkChanges = 0;
+  readonly ports: DiskPorts;
+  private readonly listeners: (() => void)[] = [];
+  private disks: readonly NodeDisk[] = [];
+  /** What the lanes and `disks.json` were last told. */
+  private readonly told = { chunks: "", volumes: "", known: "" };
+  private saving = new Future<void>().resolve();
+  private lastKey = 0;
+  private isStopped = false;
+
+  constructor(ports: DiskPorts) {
+    this.ports = ports;
+  }
+
+  /** Ends when every disk has been checked once, or is late. `known` is what `disks.json` has. */
+  *load(known: readonly KnownDisk[], data: DataConfig): Task {
+    const { nodeDir } = this.ports;
+    const knownAs = (dir: string): KnownDisk | null =>
+      known.find((each) => each.dir === dir) ?? null;
+    this.told.known = JSON.stringify(known);
+    for (const folder of DATA_FOLDERS) this.add(ownPlace(nodeDir, folder), knownAs(folder));
+    for (const each of known) if (isAbsolute(each.dir)) this.add(dataPlace(each.dir), each);
+    this.list(data);
+    // A new directory comes last, since it may be a second path to one of the others.
+    const added = this.shown().filter(({ place, known }) => !place.isOwn && known === null);
+    const others = this.shown().filter((disk) => !added.includes(disk));
+    for (const disks of [others, added])
+      yield* within(this.ports, ANSWER_MS, lastOf(disks.map((disk) => disk.check())));
+    yield* this.review();
+  }
+
+  /** Nothing is passed on or saved from now on. Is done when the last save is. */
+  stop(): Future<void> {
+    this.isStopped = true;
+    return this.saving;
+  }
+
+  /** A disk that the config no longer has is emptied, or given up if it is lost. */
+  list({ dirs, useOwnDir }: DataConfig): void {
+    for (const dir of dirs)
+      if (!this.disks.some(({ place }) => place.dir === dir)) this.add(dataPlace(dir), null);
+    for (const disk of this.disks) {
+      const isListed = disk.place.isOwn ? useOwnDir : dirs.includes(disk.place.dir);
+      disk.apply({ kind: isListed ? "listed" : "unlisted" });
+    }
+  }
+
+  /** A disk that does not answer holds up no other. */
+  *checkAll(): Task {
+    for (const disk of this.disks) disk.leaveIfStalled();
+    const checks = this.disks.flatMap((disk) => (disk.isChecking ? [] : disk.check()));
+    yield* together([new Future<void>().resolve(), ...checks].map((end) => this.reviewAfter(end)));
+  }
+
+  /** Calls back whenever `inUse` has changed. */
+  listen(changed: () => void): void {
+    this.listeners.push(changed);
+  }
+
+  inUse(folder: DataFolder): DiskInUse[] {
+    return this.disks.flatMap(({ place, use, slot, sight, isListed, takesNew, seenId }) => {
+      if (use === null || sight === null || !place.folders.includes(folder)) return [];
+      const where = { place, name: place.dir, slot, device: sight.device };
+      return { ...use, ...where, seenId, isEmptying: !isListed, takesNew };
+    });
+  }
+
+  /** A lane has dropped the disk already. */
+  failed(key: number, reason: string): void {
+    this.disks.find(({ use }) => use?.key === key)?.fail(reason);
+    this.review();
+  }
+
+  /** Of each file system that takes new data in this folder. */
+  spacesOf(folder: DataFolder): Space[] {
+    const spaces = new Map<number, Space>();
+    for (const { place, sight, takesNew } of this.disks)
+      if (takesNew && sight !== null && place.folders.includes(folder))
+        spaces.set(sight.device, sight.space);
+    return [...spaces.values()];
+  }
+
+  /** See `NodeDisk.accept`. Throws NOT_FOUND, and NOT_ALLOWED if the disk stays out of use. */
+  *useDisk(dir: string): Task<DiskOverview> {
+    const [{ nodeDir }, { node }] = [this.ports, this.ports.names];
+    const disks = this.shown().filter(({ phase }) => phase.name !== "emptied");
+    const disk = disks.find(({ place }) => place.dir === resolve(nodeDir, dir));
+    if (disk === undefined)
+      throw new EngineError(
+        "NOT_FOUND",
+        `${node} has no disk ${dir}; its disks are ${disks.map(({ place }) => place.dir).join(", ")}`,
+      );
+    yield* within(this.ports, ANSWER_MS, spawn(disk.accept()));
+    yield* this.review();
+    const shown = this.overviewOf(disk);
+    if (disk.use !== null) return shown;
+    throw new EngineError("NOT_ALLOWED", `${node} cannot use ${shown.dir}: ${shown.reason}`);
+  }
+
+  /** Empty if the node keeps everything on the disk of its directory. */
+  status(): DiskOverview[] {
+    const disks = this.shown();
+    const isPlain = disks.every(({ isSeparate, trouble }) => !isSeparate && trouble === null);
+    return isPlain ? [] : disks.map((disk) => this.overviewOf(disk));
+  }
+
+  twinOf(disk: NodeDisk): NodeDisk | undefined {
+    return this.disks.find((other) => comesBefore(other, disk));
+  }
+
+  newKey(): number {
+    return ++this.lastKey;
+  }
+
+  private shown(): NodeDisk[] {
+    return this.disks.filter(({ isGivenUp }) => !isGivenUp);
+  }
+
+  private overviewOf(disk: NodeDisk): DiskOverview {
+    const { place, sight, use, isSeparate } = disk;
+    const { freeBytes = null, totalBytes = null } = (use !== null && sight?.space) || {};
+    const sharer = this.disks
+      .slice(0, this.disks.indexOf(disk))
+      .find((other) => other.use !== null && other.sight?.device === sight?.device);
+    const shared = sight?.isMounted === false ? this.ports.nodeDir : (sharer?.place.dir ?? null);
+    const sharesWith = use === null || place.isOwn ? null : shared;
+    return {
+      dir: place.dir,
+      ...disk.status,
+      isSeparate,
+      freeBytes,
+      totalBytes,
+      sharesWith,
+      sameAs: disk.trouble?.sameAs,
+      isStranded: disk.phase.name === "stranded" && !place.isOwn,
+    };
+  }
+
+  private add(place: DiskLocation, known: KnownDisk | null): void {
+    let slot = place.isOwn ? 0 : 1;
+    while (slot > 0 && slot < DISK_SLOTS - 1 && this.disks.some((disk) => disk.slot === slot))
+      slot++;
+    this.disks = [...this.disks, new NodeDisk(this, place, slot, known)];
+  }
+
+  private *reviewAfter(check: Future<void>): Task {
+    yield* check;
+    yield* this.review();
+  }
+
+  /** Passes on what has changed. Is done when `disks.json` has it. */
+  private review(): Future<void> {
+    const { told } = this;
+    if (this.isStopped) return this.saving;
+    for (const disk of this.disks) this.log(disk);
+    this.forget();
+    const [chunks = "", volumes = ""] = DATA_FOLDERS.map((each) =>
+      JSON.stringify(this.inUse(each)),
+    );
+    const isFirst = told.chunks === "";
+    const hasChanged = chunks !== told.chunks || volumes !== told.volumes;
+    if (isFirst ? this.inUse("chunks").length > 1 : chunks !== told.chunks) this.chunkChanges++;
+    Object.assign(told, { chunks, volumes });
+    if (hasChanged) for (const changed of this.listeners) changed();
+    const known = this.disks.flatMap((disk) => disk.record ?? []);
+    if (JSON.stringify(known) === told.known) return this.saving;
+    told.known = JSON.stringify(known);
+    this.saving = spawn(this.saveAfter(this.saving, known));
+    return this.saving;
+  }
+
+  private *saveAfter(earlier: Future<void>, known: readonly KnownDisk[]): Task {
+    try {
+      yield* earlier;
+      yield* this.ports.saveKnown(known);
+    } catch (error) {
+      this.told.known = ""; // the next check tries again
+      this.ports.events.warn("list of disks not saved", { reason: (error as Error).message });
+    }
+  }
+
+  private forget(): void {
+    const idsInUse = this.disks.flatMap(({ use, seenId }) => (use === null ? [] : (seenId ?? [])));
+    for (const disk of this.disks)
+      if (disk.known !== null && idsInUse.includes(disk.known.id)) disk.apply({ kind: "moved" });
+    const oldest = this.disks.filter(({ isGivenUp }) => isGivenUp).slice(0, -GIVEN_UP_MAX);
+    this.disks = this.disks.filter((disk) => !disk.isOver && !oldest.includes(disk));
+  }
+
+  private log(disk: NodeDisk): void {
+    const { dir, reason, sharesWith, ...overview } = this.overviewOf(disk);
+    const state = disk.isGivenUp ? "given up" : overview.state;
+    const isQuiet = !disk.isSeparate || (disk.isChecking && disk.logged === null);
+    if (isQuiet || disk.logged === state) return;
+    disk.logged = state;
+    const isFine = ["ok", "emptying", "empty", "given up"].includes(state);
+    const fields = { dir, detail: reason ?? undefined };
+    this.ports.events[isFine ? "info" : "error"](`data disk ${state}`, fields);
+    if (state === "ok" && sharesWith !== null)
+      this.ports.events.warn("data disk has no file system of its own", { dir, sharesWith });
+  }
+}
+
+/**
+ * Of two directories with one mark or one folder, the one in use counts. If neither is, the node's own
+ * folder does, or the directory that had the mark before.
+ */
+const comesBefore = (other: NodeDisk, disk: NodeDisk): boolean => {
+  if (other === disk) return false;
+  if (disk.sight?.folderIds.some((id) => other.sight?.folderIds.includes(id)) === true) {
+    // A link can also join two disks that are both in use.
+    if (other.use !== null) return disk.use === null || other.slot < disk.slot;
+    if (other.place.isOwn) return disk.use === null;
+  }
+  // A link to a known disk must not take the bare mount point for a new one.
+  const isAlias = disk.known === null && disk.sight?.realDir === other.sight?.realDir;
+  if (isAlias && other.known !== null && !other.isGivenUp) return true;
+  const id = disk.seenId;
+  if (id === null || disk.use !== null) return false;
+  const hadIt = other.known?.id === id && disk.known?.id !== id;
+  if (other.sight === null) return hadIt && other.isChecking;
+  return other.seenId === id && (other.use !== null || hadIt);
+};

@@ -1,0 +1,80 @@
+/**
+ * What a node sees of a data disk and remembers of it, and whether the disk is the node's to use
+ * (docs/design/disks.md). Pure.
+ */
+import { flag, optional, type Read, text } from "../../admin/shape.ts";
+import type { DataFolder } from "../../host/disks.ts";
+import type { Space } from "../../store/os/file-system.ts";
+
+export const markShape = { cluster: text, node: text, id: text };
+export type Mark = Read<typeof markShape>;
+
+/**
+ * `dir` is absolute, or the name of a folder in the node's directory. `leaving` is `emptying` or
+ * `given-up` once the disk is off the list.
+ */
+export const knownShape = { dir: text, id: text, isMounted: flag, leaving: optional(text) };
+export type KnownDisk = Read<typeof knownShape>;
+
+/** A directory of `[data] dirs`, or the node's own `chunks/` or `volumes/`. */
+export type DiskLocation = {
+  readonly dir: string;
+  /** The directory that has `folders`. */
+  readonly base: string;
+  readonly folders: readonly DataFolder[];
+  readonly isOwn: boolean;
+};
+
+export type Sight = {
+  readonly exists: boolean;
+  /** Its path without links, which stays the same when its disk is unmounted. */
+  readonly realDir: string;
+  readonly device: number;
+  /** Whether it is on another file system than the node's directory. */
+  readonly isMounted: boolean;
+  readonly space: Space;
+  readonly hasInodes: boolean;
+  readonly mark: Mark | "damaged" | null;
+  /** What a further directory without a mark holds. */
+  readonly content: "node" | "data" | null;
+  /** The marks in its folders. A node whose own `chunks/` or `volumes/` leads there has left them. */
+  readonly innerMarks: readonly Mark[];
+  /** The name, device and inode of each of its folders that exists. */
+  readonly folderIds: readonly string[];
+  /** One of its folders that is a link to nothing, as when the link's target is not mounted. */
+  readonly brokenLink: string | null;
+};
+
+export type Refusal = { readonly state: "missing" | "foreign"; readonly reason: string };
+
+export type Expected = Pick<Mark, "cluster" | "node"> & {
+  readonly isOwn: boolean;
+  /** As the node last saw it. */
+  readonly known: Pick<KnownDisk, "isMounted"> | null;
+  /** The operator has said that the node may use what is there. */
+  readonly isAccepted: boolean;
+};
+
+/** Why the node must not use it, or null. */
+export function refusalOf(sight: Sight, expected: Expected): Refusal | null {
+  const { exists, mark, content, isMounted } = sight;
+  const { cluster, node, known, isOwn, isAccepted } = expected;
+  const missing = (reason: string): Refusal => ({ state: "missing", reason });
+  const foreign = (reason: string): Refusal => ({ state: "foreign", reason });
+  if (!exists && (!isOwn || (known !== null && !isAccepted)))
+    return missing("there is no such directory");
+  if (sight.brokenLink !== null) return missing(`the link ${sight.brokenLink} leads nowhere`);
+  if (content === "node") return foreign("it is the directory of a node");
+  for (const owner of mark === null || mark === "damaged" ? sight.innerMarks : [mark]) {
+    if (owner.cluster !== cluster)
+      return foreign(`it belongs to another cluster, ${owner.cluster.slice(0, 8)}`);
+    if (owner.node !== node) return foreign(`it belongs to node ${owner.node}`);
+  }
+  if (isAccepted) return null;
+  if (mark === "damaged") return missing("its mark is damaged");
+  // A further directory may have been used, and marked, before a disk was mounted on it.
+  if (known?.isMounted === true && !isMounted && (mark === null || !isOwn))
+    return missing("its disk is not mounted");
+  if (mark === null && known !== null) return missing("it has lost its mark");
+  return content === "data" ? missing("it has chunks or mirrors, but no mark") : null;
+}
