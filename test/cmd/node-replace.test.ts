@@ -39,8 +39,10 @@ async function refusal(
   lost: string,
   others: readonly string[],
   members: readonly string[],
+  changes: (id: string) => Record<string, object> = () => ({}),
+  ...options: string[]
 ): Promise<string> {
-  const nodes = others.map((id) => member(id, undefined, mapOf(members)));
+  const nodes = others.map((id) => member(id, () => changes(id), mapOf(members)));
   const addresses = nodes.map(({ client }) => client.admin).join(",");
   const words = [
     "node",
@@ -51,6 +53,7 @@ async function refusal(
     "--cluster",
     addresses,
     "--yes",
+    ...options,
   ];
   const child = Bun.spawn([...COMPILED, ...words], {
     stdin: "ignore",
@@ -66,6 +69,24 @@ test("nodes report their names, and two of three decide about the third", async 
   expect(await refusal("c", ["a", "b"], ["a", "b", "c"])).toContain("GET /members/config"); // the next thing that is looked for
   expect(await refusal("c", ["a"], ["a", "b", "c"])).toContain(
     "2 members other than c must agree to this, but b is also down",
+  );
+});
+
+test("a member that is in an election is waited for, and is not called down", async () => {
+  const electsFor = (requests: number) => (id: string) => {
+    const status = statusOf(id);
+    const isElecting = id === "b" && requests-- > 0;
+    return isElecting
+      ? { "GET /status": { ...status, paxos: { ...status.paxos, phase: "electing" } } }
+      : {};
+  };
+  const [others, members] = [
+    ["a", "b"],
+    ["a", "b", "c"],
+  ];
+  expect(await refusal("c", others, members, electsFor(8))).toContain("GET /members/config");
+  expect(await refusal("c", others, members, electsFor(Infinity), "--timeout", "2s")).toContain(
+    "2 members other than c must agree to this, but b is still electing",
   );
 });
 

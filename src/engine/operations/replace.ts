@@ -101,17 +101,25 @@ function changeOf(
 
 /**
  * A read can still succeed under expiring leases, so check that enough voters are really up. Nodes
- * may be known only by address.
+ * may be known only by address. Those that run may be in an election, as after a change of members.
  */
 function* mustBeMajority(ports: Ports, members: readonly MapMember[], id: string): Task {
-  const answers = yield* statusesOf(ports, ports.cluster.nodes, ports.timeoutMs);
-  const up = answers.flatMap(({ value }) =>
-    ["leading", "following"].includes(value?.paxos?.phase ?? "") ? value?.id : [],
-  );
   const rest = members.flatMap((member) => (member.id === id ? [] : [member.id]));
-  const silent = rest.filter((each) => !up.includes(each));
   const wanted = majorityAmong(members.length);
-  if (rest.length - silent.length >= wanted) return;
+  const untilMs = ports.upMs() + ports.timeoutMs;
+  let phases = yield* phasesOf(ports, rest);
+  while (phases.size >= wanted) {
+    const outside = [...phases].filter(([, phase]) => !["leading", "following"].includes(phase));
+    if (phases.size - outside.length >= wanted) return;
+    if (ports.upMs() >= untilMs)
+      throw new EngineError(
+        "PAXOS_NO_QUORUM",
+        `${wanted} members other than ${id} must agree to this, but ${outside.map(([each, phase]) => `${each} is still ${phase}`).join(", ")}`,
+      );
+    yield* sleep(ports, AGAIN_MS, "majority");
+    phases = yield* phasesOf(ports, rest);
+  }
+  const silent = rest.filter((each) => !phases.has(each));
   const text = `${wanted} members other than ${id} must agree to this, but`;
   const way = "see `cairn help node recover`";
   if (silent.length === 0)
@@ -123,6 +131,16 @@ function* mustBeMajority(ports: Ports, members: readonly MapMember[], id: string
   throw new EngineError(
     "PAXOS_NO_QUORUM",
     `${text} ${lacking}. Start them; if their disks are lost too, ${way}`,
+  );
+}
+
+/** Returns the phase of each of these nodes that answers. */
+function* phasesOf(ports: Ports, ids: readonly string[]): Task<Map<string, string>> {
+  const answers = yield* statusesOf(ports, ports.cluster.nodes, ports.timeoutMs);
+  return new Map(
+    answers.flatMap(({ value }) =>
+      value?.paxos != null && ids.includes(value.id) ? [[value.id, value.paxos.phase]] : [],
+    ),
   );
 }
 
