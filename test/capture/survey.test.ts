@@ -79,6 +79,25 @@ test("no text of a node's report reaches a capture", () => {
   );
 });
 
+test("in a capture's world, use-disk takes a missing disk into use, and the node fills it", () => {
+  const type = worldOf(FIXTURE);
+  const put = "s3 bucket create trial; s3 put 300000 trial/x; run 5s show=none";
+  expect(type(`heal; run 5s show=none; ${put}; status`)).toContain(
+    "the disk /disk-1 of node c is missing: it has lost its mark",
+  );
+  expect(type("scrub")).toContain("scrub at c: 0 read");
+  expect(type("node use-disk c disk-2")).toContain(
+    "error[NOT_FOUND]: c has no disk disk-2; its disks are /disk-1",
+  );
+  expect(type("node use-disk c disk-1")).toContain("c uses /disk-1");
+  const problems = problemsIn(type("run 10s show=none; status"));
+  // The capture's own note on what it lacks stays.
+  expect(problems.filter((text) => !text.includes("witness"))).toEqual([
+    "node c: a data disk is left out (FAILED)",
+  ]);
+  expect(type("scrub")).toMatch(/scrub at c: [1-9]\d* read, 0 damaged/);
+});
+
 test("a link to a node that is down is not broken", () => {
   const survey = markedSurvey();
   expect(faultsRecord(survey.nodes[0], survey)?.unreached).toEqual(["b"]);

@@ -90,7 +90,7 @@ export async function startMachine(root: string, data: DataConfig, stalled: Read
     halts,
     rest,
     async check(): Promise<void> {
-      await disks.check();
+      await promised(disks.check());
       await rest();
     },
     /** One round of what a node does in the background. */

@@ -64,7 +64,7 @@ class Run {
       this.machine.disks.list(this.data);
       await this.machine.check();
       if (this.stateOf(name) === "missing")
-        await this.machine.disks.accept(this.at(name)).catch(unlessRefused);
+        await promised(this.machine.disks.accept(this.at(name))).catch(unlessRefused);
     },
     unlist: (disk) => {
       if (this.stateOf(disk) !== "ok") return; // this operator never gives a disk up

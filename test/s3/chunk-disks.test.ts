@@ -29,7 +29,7 @@ function bench(nodeCount = 3) {
   const chunksAt = cluster.chunksAt.bind(cluster);
   cluster.chunksAt = (id) => {
     const stored = chunksAt(id);
-    const onMore = Object.assign(chunksAt(id), { files: more });
+    const onMore = Object.assign(chunksAt(id), { disks: [more] });
     const isIntact = stored.isIntact.bind(stored);
     stored.isIntact = (chunk) => isIntact(chunk) || (id === C && onMore.isIntact(chunk));
     return stored;

@@ -94,7 +94,7 @@ test("a failed fsync stops the node before it acknowledges, and its copy is writ
   const scene = begin();
   const { world, cluster, clients, checkers } = scene;
   const daemon = world.running(C, DAEMON);
-  cluster.chunksAt(C).files.failsNextSync = true;
+  cluster.chunksAt(C).disks[0].failsNextSync = true;
   scene.wait([clients.put(B, "x", 2 * BLOCK_BYTES)]);
   expect(daemon?.end).toMatchObject({ kind: "halted", code: "STORE_SYNC_FAILED" });
   expect(checkers.chunks.at(-1)?.holders.toSorted().join()).toBe("a,b");
@@ -115,5 +115,5 @@ test("a long chunk is synced as it grows", () => {
   });
   scene.wait([writing]);
   const stored = scene.cluster.chunksAt(C);
-  expect(stored.drafts().map((name) => stored.files.isUnsynced(`tmp/${name}`))).toEqual([false]);
+  expect(stored.drafts().map((name) => stored.disks[0].isUnsynced(`tmp/${name}`))).toEqual([false]);
 });

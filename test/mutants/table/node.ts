@@ -59,6 +59,19 @@ const operated: readonly Mutant[] = [
     area: "node",
     edits: [["operations/reserver", "return «held.id === this.id» ? null", "true"]],
   },
+  {
+    name: "node.disks.mount-point-filled",
+    area: "node",
+    edits: [
+      ["operations/disks/sight", "known?.isMounted === true", "false"],
+      ["operations/disks/sight", "mark === null && known !== null", "false"],
+    ],
+  },
+  {
+    name: "node.disks.forgotten-with-data",
+    area: "node",
+    edits: [["operations/disks/phase", "«event.hasData» ? 0", "false"]],
+  },
 ];
 
 export const nodeMutants: readonly Mutant[] = [...repeated, ...automatic, ...operated];

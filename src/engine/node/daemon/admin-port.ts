@@ -229,7 +229,7 @@ export function adminView(parts: AdminParts): AdminView {
         overview(request).then(overviewMetrics).then(metricsAnswer),
       "POST /capture": ({ body, request }) => capture(body, request.signal),
       "POST /drain": () => parts.drain().then(() => ({ id: config.node.self.name })),
-      "POST /disks/use": ({ body }) => parts.dataDisks.accept(body.dir),
+      "POST /disks/use": ({ body }) => promised(parts.dataDisks.accept(body.dir)),
       "POST /drain/reserve": ({ body }) => promised(open(parts.reservations).reserve(body)),
       "POST /drain/cancel": ({ body }) => promised(open(parts.reservations).cancel(body)),
       "GET /finalize": () => promised(open(parts.finalizer).check()),

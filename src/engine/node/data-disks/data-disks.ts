@@ -5,7 +5,6 @@
 import { rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import type { DiskOverview } from "../../health/overview.ts";
 import type { DataConfig, DataFolder } from "../../host/disks.ts";
 import { promised, taskOf } from "../../host/task.ts";
 import { type Metric, metric } from "../../http/metrics.ts";
@@ -79,20 +78,12 @@ export class DataDisks extends DiskSet {
       () => config,
       () => this.reload(),
     );
-    const timer = setInterval(() => void this.check(), CHECK_DISKS_MS).unref();
+    const timer = setInterval(() => void promised(this.check()), CHECK_DISKS_MS).unref();
     return () => {
       endWatch();
       clearInterval(timer);
       return promised(this.stop());
     };
-  }
-
-  check(): Promise<void> {
-    return promised(this.checkAll());
-  }
-
-  accept(dir: string): Promise<DiskOverview> {
-    return promised(this.useDisk(dir));
   }
 
   /** For one lane. */
@@ -136,7 +127,7 @@ export class DataDisks extends DiskSet {
     const { nodeDir, events } = this.ports;
     try {
       this.list((await loadSettings(nodeDir)).data);
-      void this.check();
+      void promised(this.check());
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       events.error("disks not reloaded, the old ones stay in use", { reason: error.message });

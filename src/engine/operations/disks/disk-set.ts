@@ -93,7 +93,7 @@ export class DiskSet {
   }
 
   /** A disk that does not answer holds up no other. */
-  *checkAll(): Task {
+  *check(): Task {
     for (const disk of this.disks) disk.leaveIfStalled();
     const checks = this.disks.flatMap((disk) => (disk.isChecking ? [] : disk.check()));
     yield* together([new Future<void>().resolve(), ...checks].map((end) => this.reviewAfter(end)));
@@ -128,7 +128,7 @@ export class DiskSet {
   }
 
   /** See `NodeDisk.accept`. Throws NOT_FOUND, and NOT_ALLOWED if the disk stays out of use. */
-  *useDisk(dir: string): Task<DiskOverview> {
+  *accept(dir: string): Task<DiskOverview> {
     const [{ nodeDir }, { node }] = [this.ports, this.ports.names];
     const disks = this.shown().filter(({ phase }) => phase.name !== "emptied");
     const disk = disks.find(({ place }) => place.dir === resolve(nodeDir, dir));
@@ -149,14 +149,6 @@ export class DiskSet {
     const disks = this.shown();
     const isPlain = disks.every(({ isSeparate, trouble }) => !isSeparate && trouble === null);
     return isPlain ? [] : disks.map((disk) => this.overviewOf(disk));
-  }
-
-  twinOf(disk: NodeDisk): NodeDisk | undefined {
-    return this.disks.find((other) => comesBefore(other, disk));
-  }
-
-  newKey(): number {
-    return ++this.lastKey;
   }
 
   private shown(): NodeDisk[] {
@@ -187,7 +179,9 @@ export class DiskSet {
     let slot = place.isOwn ? 0 : 1;
     while (slot > 0 && slot < DISK_SLOTS - 1 && this.disks.some((disk) => disk.slot === slot))
       slot++;
-    this.disks = [...this.disks, new NodeDisk(this, place, slot, known)];
+    const twinOf = (disk: NodeDisk) => this.disks.find((other) => comesBefore(other, disk));
+    const owner = { ports: this.ports, twinOf, newKey: () => ++this.lastKey };
+    this.disks = [...this.disks, new NodeDisk(owner, place, slot, known)];
   }
 
   private *reviewAfter(check: Future<void>): Task {

@@ -9,7 +9,7 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { nextBelow, nextU32, type Prng } from "../../base/prng.ts";
 import { OpenCalls } from "../../host/calls.ts";
-import { Disks, ownDisk } from "../../host/disks.ts";
+import { type DataDisk, Disks, ownDisk } from "../../host/disks.ts";
 import { CALL_MS, type Host } from "../../host/host.ts";
 import { Future } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
@@ -20,15 +20,10 @@ const FIRST_IDS = { volume: 2 ** 30, table: 2 ** 31, repair: 2 ** 32, join: 2 **
 const ID_COUNT = 2 ** 30;
 const PAUSED_POLL_MS = 50;
 
-/** What a service can do with the disks of its node. */
-export type DiskUse = "read-write" | "nothing-new" | "none";
-
 export type SimHostOptions<Body> = {
   readonly self: NodeId;
   readonly inner: Core<Body, Answer, Body, Answer>;
   readonly files: SimFiles;
-  /** The default is `read-write`. */
-  readonly diskUse?: DiskUse;
   readonly dice: Prng;
   members(): readonly NodeId[];
   /** The node's monotonic clock. Its disk and its clients read it between steps too. */
@@ -44,8 +39,10 @@ export abstract class SimHost<Extra = never>
   readonly name: string = "daemon";
   readonly self: NodeId;
   readonly files: SimFiles;
-  /** Only that of `files`. */
+  /** That of `files`. Only a whole node has other disks. */
+  readonly ownDisk: DataDisk;
   readonly disks: Disks;
+  isStarted = false;
   private readonly service: keyof typeof FIRST_IDS;
   private readonly options: SimHostOptions<Request | Extra>;
   /** By timer name. */
@@ -54,7 +51,6 @@ export abstract class SimHost<Extra = never>
   private readonly tickets = new Map<number, Future<boolean>>();
   private timerCount = 0;
   private lastTicket: number;
-  private isStarted = false;
   private turn: {
     readonly event: Event<Request | Extra, Answer>;
     readonly snap: Snapshot;
@@ -68,12 +64,8 @@ export abstract class SimHost<Extra = never>
     this.options = options;
     this.self = options.self;
     this.files = options.files;
-    const { files, diskUse = "read-write" } = options;
-    const disk = {
-      ...ownDisk(files, (error) => this.halt(error)),
-      takesNew: diskUse === "read-write",
-    };
-    this.disks = new Disks(diskUse === "none" ? [] : [disk]);
+    this.ownDisk = ownDisk(options.files, (error) => this.halt(error));
+    this.disks = new Disks([this.ownDisk]);
     this.lastTicket = FIRST_IDS[service];
     this.calls = new OpenCalls<Answer>(FIRST_IDS[service], (_, reason) =>
       refused("UNAVAILABLE", reason),

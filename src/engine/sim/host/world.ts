@@ -2,20 +2,16 @@
  * A world whose nodes have files beside their databases. A power cut and a copy of a node's
  * directory include them. A node's other processes end with its daemon.
  */
-import type { ImageDisk } from "../../assembly/image.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { DataFolder } from "../../host/disks.ts";
 import { DAEMON, type Keep, type Process, type ProcessEnd } from "../world/process.ts";
 import { World, type WorldOptions } from "../world/world.ts";
+import { Drives } from "./drives.ts";
 import { type FilesCopy, SimFiles } from "./files.ts";
-import type { DiskUse } from "./host.ts";
-
-/** A service's folder in a node's directory. */
-export type Folder = "volumes" | "chunks";
 
 export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, Send, Reply> {
-  /** The data disks of a real cluster's nodes. One disk with the files of all stands for those in use. */
-  readonly dataDisks = new Map<NodeId, readonly ImageDisk[]>();
-  private readonly folders = new Map<NodeId, Map<Folder, SimFiles>>();
+  private readonly drives = new Map<NodeId, Drives>();
+  private readonly folders = new Map<NodeId, Map<DataFolder, SimFiles>>();
   private readonly copies = new Map<string, FilesCopy>();
   private readonly keep: Keep;
 
@@ -24,25 +20,28 @@ export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, S
     this.keep = options.keep ?? "none";
   }
 
-  filesOf(id: NodeId, folder: Folder = "volumes"): SimFiles {
+  filesOf(id: NodeId, folder: DataFolder = "volumes"): SimFiles {
     const folders = this.foldersOf(id);
     const files = folders.get(folder) ?? new SimFiles();
     folders.set(folder, files);
     return files;
   }
 
-  /** What the node can do with its disks for this folder. */
-  diskUseOf(id: NodeId, folder: Folder): DiskUse {
-    const other: Folder = folder === "chunks" ? "volumes" : "chunks";
-    const disks = this.dataDisks.get(id)?.filter(({ dir }) => dir !== other) ?? [];
-    if (disks.length === 0 || disks.some(({ state }) => state === "ok")) return "read-write";
-    const isRead = disks.some(({ state }) => state === "full" || state === "emptying");
-    return isRead ? "nothing-new" : "none";
+  drivesOf(id: NodeId): Drives {
+    return this.drives.getOrInsertComputed(id, () => new Drives());
+  }
+
+  /** The folder in the node's directory, and on each of its data disks, mounted or not. */
+  allFilesOf(id: NodeId, folder: DataFolder = "volumes"): [SimFiles, ...SimFiles[]] {
+    const found = [...this.drivesOf(id).byDir.values()];
+    const drives = [...found, ...found.flatMap(({ unmounted }) => unmounted ?? [])];
+    return [this.filesOf(id, folder), ...drives.map(({ files }) => files[folder])];
   }
 
   override crashNode(id: NodeId, keep: Keep = this.keep): void {
     super.crashNode(id, keep);
-    for (const files of this.foldersOf(id).values()) files.cutPower(keep, this.dice);
+    for (const folder of this.foldersOf(id).keys())
+      for (const files of this.allFilesOf(id, folder)) files.cutPower(keep, this.dice);
   }
 
   override end(process: Process<In, Ans, Send, Reply>, end: ProcessEnd<Reply>): void {
@@ -63,13 +62,13 @@ export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, S
 
   override restoreFolder(id: NodeId, name: string | null): void {
     super.restoreFolder(id, name);
-    if (name === null) this.dataDisks.delete(id);
+    if (name === null) this.drives.delete(id);
     for (const [folder, files] of this.foldersOf(id))
       files.restore((name !== null && this.copies.get(`${id}/${name}/${folder}`)) || new Map());
   }
 
-  private foldersOf(id: NodeId): Map<Folder, SimFiles> {
-    const folders = this.folders.get(this.node(id).id) ?? new Map<Folder, SimFiles>();
+  private foldersOf(id: NodeId): Map<DataFolder, SimFiles> {
+    const folders = this.folders.get(this.node(id).id) ?? new Map<DataFolder, SimFiles>();
     this.folders.set(id, folders);
     return folders;
   }

@@ -14,6 +14,7 @@ import { promotionVerbs } from "../log/promotion-verbs.ts";
 import { StoryCluster } from "../log/story.ts";
 import { type MergeScene, mergeVerbs } from "../log/verbs.ts";
 import type { MergeShape } from "../log/world.ts";
+import { dataDiskVerbs } from "../operations/disk-verbs.ts";
 import { doctorVerb, healthLines } from "../operations/health-verbs.ts";
 import { Operations } from "../operations/operations.ts";
 import { operatorVerbs } from "../operations/verbs.ts";
@@ -232,6 +233,7 @@ export const nodeSpec: AreaSpec<NodeScene> = {
     ...verbsOf("log", allLogVerbs),
     ...verbsOf("s3", s3Verbs),
     ...operatorVerbs,
+    ...dataDiskVerbs,
     doctorVerb,
     ...trialVerbs,
     auditVerb,

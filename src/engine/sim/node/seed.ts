@@ -10,6 +10,7 @@ import { LogAutomation } from "../log/automation.ts";
 import { failoverPart } from "../log/failover-seed.ts";
 import { promotionPart } from "../log/promotion-seed.ts";
 import { MergeRun } from "../log/run.ts";
+import { diskPart } from "../operations/disk-part.ts";
 import { Operations } from "../operations/operations.ts";
 import { OperatorPart } from "../operations/seed-part.ts";
 import { PaxosCluster } from "../paxos/world.ts";
@@ -29,6 +30,7 @@ const AUTOMATIC_SEED_EVENTS = 12_000;
 /** Of all actions. The parts fail the syncs of their own files. */
 const STORE_FSYNC_CHANCE = 0.002;
 const OPERATOR_CHANCE = 0.15;
+const DISK_CHANCE = 0.15;
 const BURST_COUNT = 6;
 const BURST_PAUSE_MS = 30;
 
@@ -37,6 +39,9 @@ const isLogAutomatic = (seed: number): boolean => seed % 3 === 0;
 
 /** The operator ends faults to get its drains through, so the other seeds go without it. */
 const hasOperator = (seed: number): boolean => seed % 2 === 0;
+
+/** A quarter of the seeds, none of which has that operator. */
+const hasDataDisks = (seed: number): boolean => seed % 4 === 3;
 
 export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const dice = prng(seed ^ 0x40de);
@@ -85,9 +90,12 @@ function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
   const turns = parts.flatMap((part) => Array<SeedPart>(1 + nextBelow(dice, 4)).fill(part));
   const operator = hasOperator(seed) ? new OperatorPart(operations, s3.checkers, dice) : null;
   if (operator !== null) parts.push(operator);
+  const disks = hasDataDisks(seed) ? diskPart(operations, s3.checkers, dice) : null;
+  if (disks !== null) parts.unshift(disks);
   return {
     act() {
       if (operator !== null && nextChance(dice, OPERATOR_CHANCE)) operator.act();
+      else if (disks !== null && nextChance(dice, DISK_CHANCE)) disks.act();
       else if (nextChance(dice, STORE_FSYNC_CHANCE))
         world.node(nextOf(dice, nodeIds)).faults.failNext = 1;
       else nextOf(dice, turns).act();

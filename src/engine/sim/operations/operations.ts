@@ -6,11 +6,13 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { Future, type Task } from "../../host/task.ts";
+import { CHECK_DISKS_MS } from "../../operations/disks/disk-set.ts";
 import { handOverDuties, handOverVolumes } from "../../operations/drain.ts";
 import { SAMPLE_EVERY_MS } from "../../operations/monitor.ts";
 import type { AdminCluster, CommandPorts, Terminal } from "../../operations/ports.ts";
 import { END_RESERVATION_MS } from "../../operations/reservations.ts";
 import { attempt } from "../../operations/tasks.ts";
+import type { Drives } from "../host/drives.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { AdminTransport, adminNodeOf } from "./admin-transport.ts";
@@ -116,6 +118,15 @@ export class Operations {
   /** Has each node end its own reservation. Until there can be one, that chore would only add events. */
   endReservations(): void {
     this.repeat("reservation", END_RESERVATION_MS, ({ reservations }) => reservations.endOwn());
+  }
+
+  /** Has each node check its disks from now on. Without data disks, that chore would only add events. */
+  watchDrives(id: NodeId): Drives {
+    this.repeat("disks", CHECK_DISKS_MS, ({ disks }) => {
+      disks.list(disks.drives.config);
+      return disks.check();
+    });
+    return this.operator.world.drivesOf(id);
   }
 
   /** Starts a command on the operator's machine. */

@@ -37,6 +37,7 @@ export const NODE_ROUTES: Handlers<RunningNode> = {
     yield* zones.set(body.id, body.zone);
     return body;
   },
+  "POST /disks/use": ({ disks }, { body }) => disks.accept(body.dir),
   "GET /finalize": ({ finalizer }) => finalizer.check(),
   "POST /finalize": ({ finalizer }) => finalizer.finalize(),
 };

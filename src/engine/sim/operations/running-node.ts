@@ -33,6 +33,7 @@ import type { SimulatedNode } from "../s3/node.ts";
 import type { VolumeCluster } from "../volume/cluster.ts";
 import { DAEMON } from "../world/process.ts";
 import { Machine } from "./machine.ts";
+import { RunningDisks } from "./running-disks.ts";
 
 /** The services of a world of whole nodes. */
 export type Services = {
@@ -55,6 +56,7 @@ export class RunningNode extends Machine implements NodeParts {
   readonly zones: Zones = new Zones(this, this.finalizer);
   readonly s3: SimulatedNode;
   readonly monitor: Monitor;
+  readonly disks: RunningDisks;
   /** What the care of its log has found and not yet repaired. */
   logDamage: Damage | null = null;
   readonly reservations: Reservations;
@@ -77,8 +79,8 @@ export class RunningNode extends Machine implements NodeParts {
       read: (work) => work(paxos.snapOf(this.self)),
       refusalOf: () => undefined,
     });
-    const s3 = services.s3.nodeAt(this.self);
-    invariant(s3 !== null, "a whole node has S3");
+    const [s3, volumes] = [services.s3.nodeAt(this.self), services.volumes.daemons.get(this.self)];
+    invariant(s3 !== null && volumes !== undefined, "a whole node has S3 and volumes");
     this.s3 = s3;
     this.monitor = new Monitor({
       replica: this.replica,
@@ -93,6 +95,8 @@ export class RunningNode extends Machine implements NodeParts {
       this.world.trace.say(`${this.self}: ${[message, ...texts].join(" ")}`);
     };
     this.events = { info: log, warn: log, error: log };
+    this.disks = new RunningDisks(this, paxos.log.toHex(), { chunks: s3, volumes });
+    s3.diskChanges = () => this.disks.chunkChanges;
     const { self, run, replica, events, ask, upMs } = this;
     const isReady = (): boolean => this.health().ready;
     this.reservations = new Reservations({ self, run, replica, events, ask, isReady });

@@ -15,6 +15,7 @@ import { utf8 } from "../../base/bytes.ts";
 import type { Core } from "../../base/effects.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
+import type { DataFolder } from "../../host/disks.ts";
 import { stateOf as revisionsIn } from "../../kv/schema.ts";
 import type { Source } from "../../kv/stored.ts";
 import { type Ballot, ballotText } from "../../paxos/ballot.ts";
@@ -34,7 +35,7 @@ import { isFlagged } from "../../sync/records.ts";
 import type { SyncConfig, SyncState, Views } from "../../sync/state.ts";
 import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
 import type { SimHostOptions } from "../host/host.ts";
-import { type Folder, HostWorld } from "../host/world.ts";
+import { HostWorld } from "../host/world.ts";
 import { healNode } from "../seeds/seed-run.ts";
 import type { WireCodec } from "../world/courier.ts";
 import { describeBody } from "../world/describe.ts";
@@ -105,7 +106,7 @@ export class PaxosCluster {
   private readonly clusterId: Uint8Array;
   /** The birth of the disk that each node has now. */
   private readonly births = new Map<NodeId, Uint8Array>();
-  private readonly layers: { readonly folder: Folder; readonly wrap: Layer<never> }[] = [];
+  private readonly layers: { readonly folder: DataFolder; readonly wrap: Layer<never> }[] = [];
   private bootCount = 0;
   private viewCount = 0;
   /** Cores of the daemons that run, or ran last. */
@@ -158,7 +159,7 @@ export class PaxosCluster {
    * Adds a service to every daemon that starts from now on. Returns the world as one that carries
    * its messages.
    */
-  addLayer<Body>(folder: Folder, wrap: Layer<Body>): HostWorld<Body, Answer> {
+  addLayer<Body>(folder: DataFolder, wrap: Layer<Body>): HostWorld<Body, Answer> {
     this.layers.push({ folder, wrap: wrap as unknown as Layer<never> });
     return this.world as unknown as HostWorld<Body, Answer>;
   }
@@ -217,7 +218,6 @@ export class PaxosCluster {
           self: id,
           inner: inner as Core<never, Answer, never, Answer>,
           files: world.filesOf(id, folder),
-          diskUse: world.diskUseOf(id, folder),
           dice: world.dice,
           members: () => allMembers(core.state.map).map((member) => member.id),
           upMs: () => world.nowMs * node.clockRate,

@@ -1,7 +1,6 @@
 /**
- * The faults of a real cluster that lie outside its rows and files: broken links, data disks that are
- * out of use, and witnesses that fail (docs/design/capture.md). It also finds out which findings of
- * the real cluster its world lacks.
+ * The faults of a real cluster that lie outside its rows and files: broken links, and witnesses that
+ * fail (docs/design/capture.md). It also finds out which findings of the real cluster its world lacks.
  */
 import { type NodeImage, withoutSeeds } from "../../assembly/image.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -41,10 +40,8 @@ export function unreproducedLines(unreproduced: readonly string[] | null): strin
 }
 
 export function layFaults({ world, nodeIds }: RealStore, nodes: readonly NodeImage[]): void {
-  for (const { id, unreached, disks } of nodes) {
+  for (const { id, unreached } of nodes)
     for (const to of nodeIds) if (unreached.includes(to)) world.network.blockCalls(id, to);
-    world.dataDisks.set(id, disks);
-  }
 }
 
 /** Whether each witness failed when the primary last asked it, and whether that held back a checkpoint. */
@@ -77,7 +74,10 @@ export function startWorkingWitnesses(paxos: RealStore, { witnesses }: MergeClus
 }
 
 /** What the world has taken over, for the status with which it opens. */
-export function faultLines({ world, nodeIds }: RealStore, { witnesses }: MergeCluster): string[] {
+export function faultLines(
+  { world, nodeIds, real }: RealStore,
+  { witnesses }: MergeCluster,
+): string[] {
   const links = nodeIds.flatMap((from) => {
     const blocked = nodeIds.filter((to) => world.network.areCallsBlocked(from, to));
     return blocked.length === 0
@@ -85,7 +85,7 @@ export function faultLines({ world, nodeIds }: RealStore, { witnesses }: MergeCl
       : `${from} cannot reach ${blocked.join(", ")}; \`heal\` repairs the links`;
   });
   const disks = nodeIds.flatMap((id) =>
-    (world.dataDisks.get(id) ?? [])
+    (real.byId.get(id)?.disks ?? [])
       .filter(({ state }) => !["ok", "empty", "emptying"].includes(state))
       .map(({ dir, state }) => `the disk ${dir} of node ${id} is ${state}`),
   );

@@ -10,7 +10,10 @@ import { treeSnapshot } from "../../store/memory.ts";
 import { treeOver } from "../../store/ranked.ts";
 import { historyOf } from "../../store/versions.ts";
 
-export type RealMember = Pick<NodeImage, "isBackup" | "hasLogKey" | "notes" | "events"> & {
+export type RealMember = Pick<
+  NodeImage,
+  "isBackup" | "hasLogKey" | "notes" | "events" | "disks"
+> & {
   readonly settings: ImageSettings;
   /** False for a member whose directory is not in the image. It has an empty disk. */
   readonly hasImage: boolean;
@@ -47,12 +50,13 @@ export function membersOf(nodes: readonly NodeImage[]): RealMembers {
     const node = nodes.find((each) => each.id === id);
     const { isBackup = false, hasLogKey = false, notes = [], settings = newest } = node ?? {};
     const hasImage = node !== undefined;
-    const events = node?.events ?? [];
+    const { events = [], disks = [] } = node ?? {};
     return {
       isBackup,
       hasLogKey,
       notes,
       events,
+      disks,
       hasImage,
       settings: withMembers(settings, newest),
     };

@@ -6,6 +6,7 @@
 import type { ClusterImage, NodeImage } from "../../assembly/image.ts";
 import { EngineError } from "../../base/errors.ts";
 import { sizeText } from "../../base/text.ts";
+import { DATA_FOLDERS } from "../../host/disks.ts";
 import { reservationIn } from "../../paxos/reservation.ts";
 import { LogAutomation } from "../log/automation.ts";
 import type { NodeScene } from "../node/area.ts";
@@ -18,7 +19,7 @@ import { VolumeStory } from "../volume/story.ts";
 import { layFaults, startWorkingWitnesses, unreproducedIn, unreproducedLines } from "./faults.ts";
 import { RealLog } from "./log.ts";
 import { membersOf } from "./members.ts";
-import { FILE_FOLDERS, RealStore } from "./store.ts";
+import { RealStore } from "./store.ts";
 
 export type RealScene = NodeScene & {
   readonly paxos: RealStore;
@@ -62,6 +63,7 @@ function sceneOf(
     if (world.eventCount % EVENTS_PER_COUNT === 0) mustFit(paxos, bytesMax);
   };
   layFaults(paxos, nodes);
+  for (const { id, disks } of nodes) if (disks.length > 0) operations.watchDrives(id);
   startWorkingWitnesses(paxos, log);
   for (const { id, wasRunning } of nodes) if (wasRunning) world.startNode(id);
   const known = paxos.known();
@@ -83,7 +85,8 @@ function sceneOf(
 function mustFit({ world, nodeIds }: RealStore, bytesMax: number): void {
   let bytes = world.writes.committedBytes;
   for (const id of nodeIds)
-    for (const folder of FILE_FOLDERS) bytes += world.filesOf(id, folder).heldBytes();
+    for (const files of DATA_FOLDERS.flatMap((folder) => world.allFilesOf(id, folder)))
+      bytes += files.heldBytes();
   if (bytes > bytesMax)
     throw new EngineError(
       "INPUT_TOO_LARGE",

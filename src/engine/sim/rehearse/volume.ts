@@ -108,7 +108,7 @@ export class VolumeProbe implements Probe {
       if (!isClean || id === undefined) return false;
       const position = cluster.nodeOf(id, name)?.localMirror(name)?.open?.store.position;
       if (position !== undefined) return position.incarnation === incarnation;
-      return cluster.world.filesOf(id).list(name).length > 0;
+      return cluster.world.allFilesOf(id).some((files) => files.list(name).length > 0);
     });
   }
 

@@ -134,7 +134,7 @@ export class S3Checkers {
     return null;
   }
 
-  wasHarmed({ id }: Chunk): boolean {
+  wasHarmed({ id }: Pick<Chunk, "id">): boolean {
     return this.cluster.ids.some((node) => this.harmed.has(`${node}/${id}`));
   }
 
@@ -149,7 +149,8 @@ export class S3Checkers {
     const { ids, world } = this.cluster;
     let hasChanged = false;
     for (const id of ids) {
-      const [{ small }, { lossCount }] = [world.node(id).disk.dbs, world.filesOf(id, "chunks")];
+      const [{ small }, disks] = [world.node(id).disk.dbs, world.allFilesOf(id, "chunks")];
+      const lossCount = disks.reduce((sum, files) => sum + files.lossCount, 0);
       const known = this.disks.get(id);
       if (known?.small === small && known.lossCount === lossCount) continue;
       this.disks.set(id, { small, lossCount, intact: new Set() });

@@ -121,7 +121,7 @@ export class S3Cluster {
 
   /** A full disk has no room for chunks. Metadata still fits. */
   setFull(id: NodeId, isFull: boolean): void {
-    this.world.filesOf(id, "chunks").leaveFree(isFull ? 0 : null);
+    for (const files of this.world.allFilesOf(id, "chunks")) files.leaveFree(isFull ? 0 : null);
   }
 
   rowsAt(id: NodeId): Rows | null {

@@ -73,6 +73,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
   readonly replica: Replica;
   audit: NodeAudit | null = null;
   hasStarted = false;
+  diskChanges = (): number => 0;
   private readonly tasks = new Scope();
 
   constructor({ settings, replica, laneDelayMs, snapBetweenSteps, ...options }: NodeOptions) {
@@ -129,10 +130,6 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
 
   chunkSpaces(): readonly Space[] {
     return this.disks.all.filter(({ takesNew }) => takesNew).map(({ files }) => files.space());
-  }
-
-  diskChanges(): number {
-    return 0;
   }
 
   places(): Places {

@@ -1,5 +1,5 @@
 /**
- * The chunks on one simulated disk, seen from outside the node: for checkers and injected faults.
+ * The chunks on the disks of a simulated node, seen from outside: for checkers and injected faults.
  */
 
 import type { NodeId } from "../../base/ids.ts";
@@ -14,8 +14,11 @@ import { type NodeRequest, smallKeysIn } from "./node.ts";
 
 type Disks = HostWorld<NodeRequest, Answer>;
 
+export const sealedIn = (files: SimFiles): ChunkId[] =>
+  files.list(SEALED_FOLDER).flatMap((shard) => files.list(`${SEALED_FOLDER}/${shard}`));
+
 export class StoredChunks {
-  readonly files: SimFiles;
+  readonly disks: readonly [SimFiles, ...SimFiles[]];
   private readonly world: Disks;
   private readonly node: NodeId;
   private readonly blockBytes: number;
@@ -24,42 +27,40 @@ export class StoredChunks {
     this.world = world;
     this.node = node;
     this.blockBytes = blockBytes;
-    this.files = world.filesOf(node, "chunks");
+    this.disks = world.allFilesOf(node, "chunks");
   }
 
   ids(): ChunkId[] {
-    const { files } = this;
-    const shards = files.list(SEALED_FOLDER);
-    return [
-      ...smallKeysIn(this.snap, new Uint8Array(1)).map((key) => key.toHex()),
-      ...shards.flatMap((shard) => files.list(`${SEALED_FOLDER}/${shard}`)),
-    ];
+    const small = smallKeysIn(this.snap, new Uint8Array(1)).map((key) => key.toHex());
+    return [...small, ...this.disks.flatMap(sealedIn)];
   }
 
   drafts(): readonly string[] {
-    return this.files.list(DRAFTS_FOLDER);
+    return this.disks.flatMap((files) => files.list(DRAFTS_FOLDER));
   }
 
   has(id: ChunkId): boolean {
     const isSmall = this.snap.get("small", Uint8Array.fromHex(id)) !== undefined;
-    return isSmall || this.files.size(chunkPath(id)) > 0;
+    return isSmall || this.diskWith(id).size(chunkPath(id)) > 0;
   }
 
   /** Empty without a copy. */
-  contentOf(id: ChunkId): Uint8Array {
+  contentOf(id: ChunkId, files = this.diskWith(id)): Uint8Array {
     const row = this.snap.get("small", Uint8Array.fromHex(id));
     if (row !== undefined) return row;
-    const content = new Uint8Array(this.files.size(chunkPath(id)));
-    this.files.readNow(chunkPath(id), 0, content, 0, content.length);
+    const content = new Uint8Array(files.size(chunkPath(id)));
+    files.readNow(chunkPath(id), 0, content, 0, content.length);
     return content;
   }
 
   isIntact(chunk: Chunk): boolean {
-    const [content, stride] = [this.contentOf(chunk.id), this.blockBytes + CHECKSUM_BYTES];
-    for (let at = 0; at < content.length; at += stride)
-      if (!isBlockOf(chunk, at / stride, content.subarray(at, at + stride), this.blockBytes))
-        return false;
-    return content.length === storedBytesOf(chunk.size, this.blockBytes);
+    return this.disks.some((files) => {
+      const [content, stride] = [this.contentOf(chunk.id, files), this.blockBytes + CHECKSUM_BYTES];
+      for (let at = 0; at < content.length; at += stride)
+        if (!isBlockOf(chunk, at / stride, content.subarray(at, at + stride), this.blockBytes))
+          return false;
+      return content.length === storedBytesOf(chunk.size, this.blockBytes);
+    });
   }
 
   /** Flips a bit of one block, or removes the copy if `index` is null. False if there is none. */
@@ -74,9 +75,13 @@ export class StoredChunks {
       this.world.changeDisk(this.node, (disk) =>
         applyFlush(disk, { change: "commit", db: "small", batch: [op] }),
       );
-    } else if (index === null) this.files.remove(chunkPath(id));
-    else this.files.flip(chunkPath(id), at);
+    } else if (index === null) this.diskWith(id).remove(chunkPath(id));
+    else this.diskWith(id).flip(chunkPath(id), at);
     return true;
+  }
+
+  private diskWith(id: ChunkId): SimFiles {
+    return this.disks.find((files) => files.size(chunkPath(id)) > 0) ?? this.disks[0];
   }
 
   private get snap(): DiskSnapshot {

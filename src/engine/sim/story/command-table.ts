@@ -171,6 +171,7 @@ const kv: readonly Command[] = [
   { name: "doctor" },
   { name: "node zone", args: "NODE [ZONE]", options: { "--clear": "clear=yes", ...TIMEOUT } },
   { name: "node finalize", options: TIMEOUT },
+  { name: "node use-disk", args: "NODE DIR", options: TIMEOUT },
   member("node add", "add"),
   { ...member("node remove", "remove"), spellings: ["node delete"] },
   member("node replace", "replace"),

@@ -31,7 +31,7 @@ const GROUPS: Readonly<Record<string, string>> = {
   time: "step run continue break undo redo goto commands",
   messages: "deliver drop dup delay hold release",
   faults:
-    "crash start pause resume partition heal clock disk flip folder file forge liar lose-disk mirror corrupt damage space",
+    "crash start pause resume partition heal clock disk flip folder file forge liar lose-disk mirror corrupt damage space data-disk fault",
   session: "world story save load rehearse help",
 };
 const COLUMNS_MAX = 80;

@@ -66,7 +66,7 @@ export class VolumeCluster {
   readonly limits: VolumeLimits;
   private readonly laneCounts: readonly number[];
   /** The daemon that each node runs, or ran last. */
-  private readonly daemons = new Map<NodeId, VolumeDaemon>();
+  readonly daemons = new Map<NodeId, VolumeDaemon>();
 
   constructor({ limits, laneCounts = [], ...options }: ClusterOptions) {
     const paxos =

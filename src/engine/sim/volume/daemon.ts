@@ -47,6 +47,9 @@ export class VolumeDaemon extends SimHost<VolumeMessage> {
     this.hooks = options;
     this.laneCount = options.laneCount;
     this.tallies = newTallies(options.laneCount);
+    this.disks.onChange = () => {
+      for (const { host } of this.lanes.values()) host.disks.set(this.disks.all);
+    };
   }
 
   /** Whether no task or callback waits: for a timer, a sync, Paxos or a peer. */

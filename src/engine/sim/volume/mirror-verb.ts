@@ -3,7 +3,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { FilesCopy } from "../host/files.ts";
+import type { FilesCopy, SimFiles } from "../host/files.ts";
 import type { Verb } from "../story/area.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
 import { runNow } from "../world/steer.ts";
@@ -14,10 +14,14 @@ import type { VolumeScene, VolumeStory } from "./story.ts";
 /** Reads its arguments, and returns the function that acts. */
 type Action = (story: VolumeStory, id: NodeId, words: Words) => () => string | null;
 
+/** The first of the node's disks that has mirrors, or else its own directory. */
+const mirrorFilesOf = ({ world }: VolumeStory["cluster"], id: NodeId): SimFiles =>
+  world.allFilesOf(id).find((files) => files.list("").length > 0) ?? world.filesOf(id);
+
 function replaceFiles({ cluster }: VolumeStory, id: NodeId, copy: FilesCopy): void {
   if (cluster.isUp(id))
     throw new EngineError("NODE_RUNNING", `${id} is running; \`mirror ${id} kill\` stops it`);
-  cluster.world.filesOf(id).restore(copy);
+  mirrorFilesOf(cluster, id).restore(copy);
 }
 
 const actions: Readonly<Record<string, Action>> = {
@@ -58,13 +62,13 @@ const actions: Readonly<Record<string, Action>> = {
   full:
     ({ cluster }, id) =>
     () => {
-      cluster.world.filesOf(id).leaveFree(0);
+      mirrorFilesOf(cluster, id).leaveFree(0);
       return `${id}: the disk of its mirrors is full`;
     },
   room({ cluster }, id, words) {
     const bytes = bytesOf(words, "the room", words.text("size"));
     return () => {
-      cluster.world.filesOf(id).leaveFree(cluster.limits.reserveBytes + bytes);
+      mirrorFilesOf(cluster, id).leaveFree(cluster.limits.reserveBytes + bytes);
       return `${id}: the disk of its mirrors has ${bytes} bytes above the reserve`;
     };
   },
@@ -72,7 +76,7 @@ const actions: Readonly<Record<string, Action>> = {
     const ms = words.duration();
     if (ms === null) throw words.refuse("the time of one fsync is missing, such as 200ms");
     return () => {
-      cluster.world.filesOf(id).syncMs = [ms, ms];
+      mirrorFilesOf(cluster, id).syncMs = [ms, ms];
       return `${id}: each fsync of its mirrors takes ${ms} ms`;
     };
   },
@@ -84,8 +88,10 @@ const actions: Readonly<Record<string, Action>> = {
         world.network.heal(other, id);
       }
       gate.mute.delete(id);
-      world.filesOf(id).leaveFree(null);
-      world.filesOf(id).syncMs = [1, 1];
+      for (const files of world.allFilesOf(id)) {
+        files.leaveFree(null);
+        files.syncMs = [1, 1];
+      }
       if (world.node(id).paused) world.resumeNode(id);
       return `${id}: its faults have ended`;
     },
@@ -96,7 +102,7 @@ const actions: Readonly<Record<string, Action>> = {
       throw words.refuse(`${offset} is outside ${name}, which has ${sizeBytes} bytes`);
     return () => {
       const node = story.cluster.nodeOf(id);
-      const file = node === null ? null : rot(node, story.cluster.world.filesOf(id), name, offset);
+      const file = node === null ? null : rot(node, mirrorFilesOf(story.cluster, id), name, offset);
       if (file !== null) return `${id}: flipped a bit of byte ${offset} in ${file}`;
       throw new EngineError(
         "NOT_FOUND",
@@ -107,7 +113,7 @@ const actions: Readonly<Record<string, Action>> = {
   save:
     ({ cluster, saved }, id) =>
     () => {
-      saved.set(id, cluster.world.filesOf(id).copy());
+      saved.set(id, mirrorFilesOf(cluster, id).copy());
       return `${id}: saved a copy of its mirrors`;
     },
   restore: (story, id) => () => {

@@ -1,0 +1,52 @@
+/**
+ * The data disks of one simulated machine, and what its node's config and `disks.json` say of them.
+ * They outlive the daemon. An unmounted disk keeps its files, as after a lazy unmount.
+ */
+import type { DataConfig } from "../../host/disks.ts";
+import type { KnownDisk, Mark } from "../../operations/disks/sight.ts";
+import { SimFiles } from "./files.ts";
+
+/** The directory of every simulated node. */
+export const NODE_DIR = "/";
+export const DRIVE_ACTIONS = ["list", "unlist", "unmount", "mount", "replace", "fail"] as const;
+
+export class Drive {
+  readonly files = { chunks: new SimFiles(), volumes: new SimFiles() };
+  /** The disk of the node's directory is 0. */
+  device = 0;
+  mark: Mark | null = null;
+  fault: "failed" | "stalled" | null = null;
+  /** If this is a bare mount point, the disk that belongs there. */
+  unmounted: Drive | null = null;
+}
+
+export class Drives {
+  config: DataConfig = { dirs: [], useOwnDir: true };
+  known: readonly KnownDisk[] = [];
+  /** Of a device or a mark. */
+  lastNumber = 0;
+  readonly byDir = new Map<string, Drive>();
+
+  /** Mounts a new, empty disk. */
+  plug(dir: string): Drive {
+    const drive = Object.assign(new Drive(), { device: ++this.lastNumber });
+    this.byDir.set(dir, drive);
+    return drive;
+  }
+
+  /** A directory gets a disk when it is first listed. A node that lists none uses its own directory. */
+  change(dir: string, action: (typeof DRIVE_ACTIONS)[number]): void {
+    const isOwn = /^\/(chunks|volumes)?$/.test(dir);
+    const found = this.byDir.get(dir) ?? (isOwn ? new Drive() : this.plug(dir));
+    const disk = found.unmounted ?? found;
+    if (action === "list" || action === "unlist") {
+      const dirs = this.config.dirs.filter((each) => each !== dir);
+      if (action === "list" && !isOwn) dirs.push(dir);
+      const useOwnDir = isOwn ? action === "list" : this.config.useOwnDir;
+      this.config = { dirs, useOwnDir: useOwnDir || dirs.length === 0 };
+    } else if (action !== "unmount") disk.fault = action === "mount" ? null : "failed";
+    if (action === "unmount") this.byDir.set(dir, Object.assign(new Drive(), { unmounted: disk }));
+    if (action === "mount") this.byDir.set(dir, disk);
+    if (action === "replace") this.plug(dir);
+  }
+}

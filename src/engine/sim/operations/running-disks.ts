@@ -1,0 +1,129 @@
+/**
+ * The data disks of one simulated daemon: the real `DiskSet` over the machine's drives, and the lanes
+ * that follow it. A check takes no time. A node without data disks gets no event from here.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { DATA_FOLDERS, type DataDisk, type DataFolder } from "../../host/disks.ts";
+import { atOnce, spawn, type Task } from "../../host/task.ts";
+import type { DiskPorts } from "../../operations/disks/data-disk.ts";
+import { type DiskInUse, DiskSet } from "../../operations/disks/disk-set.ts";
+import type { DiskLocation, Sight } from "../../operations/disks/sight.ts";
+import { DRAFTS_FOLDER } from "../../s3/chunks/chunks.ts";
+import { type Drive, type Drives, NODE_DIR } from "../host/drives.ts";
+import type { SimFiles } from "../host/files.ts";
+import type { SimHost } from "../host/host.ts";
+import { sealedIn } from "../s3/stored.ts";
+import { DAEMON } from "../world/process.ts";
+import type { Machine } from "./machine.ts";
+
+type Service = Pick<SimHost, "disks" | "ownDisk" | "files" | "plan" | "isStarted">;
+type Node = Machine & Pick<DiskPorts, "events">;
+
+const NO_LINKS = { exists: true, hasInodes: true, innerMarks: [], folderIds: [], brokenLink: null };
+const brokenDisk = (): EngineError => new EngineError("FAILED", "cannot write: EIO");
+
+export const hasData = (files: SimFiles, folder: DataFolder): boolean =>
+  files.list(folder === "chunks" ? DRAFTS_FOLDER : "").length + sealedIn(files).length > 0;
+
+function portsOf({ self, world, events, timer }: Node, cluster: string, drives: Drives): DiskPorts {
+  /** The node's own folders have none, unless they are mounts. */
+  const driveAt = ({ dir }: DiskLocation): Drive | undefined => drives.byDir.get(dir);
+  const filesAt = (place: DiskLocation, folder: DataFolder): SimFiles =>
+    driveAt(place)?.files[folder] ?? world.filesOf(self, folder);
+  const write = (place: DiskLocation, change: (drive: Drive) => unknown): Task =>
+    atOnce(() => {
+      const drive = driveAt(place);
+      if (drive === undefined || drive.fault === "failed") throw brokenDisk();
+      change(drive);
+    });
+  const look = (place: DiskLocation): Sight => {
+    const { mark = null, device = 0 } = driveAt(place) ?? {};
+    const space = filesAt(place, place.folders[0] as DataFolder).space();
+    return {
+      ...NO_LINKS,
+      realDir: place.dir,
+      device,
+      isMounted: device > 0,
+      space,
+      mark,
+      content: null,
+    };
+  };
+  return {
+    nodeDir: NODE_DIR,
+    names: { cluster, node: self },
+    events,
+    timer,
+    newId: () => String(++drives.lastNumber),
+    look: (place) => atOnce(() => look(place)),
+    writeMark: (place, mark) => write(place, (drive) => Object.assign(drive, { mark })),
+    removeMark: (place) =>
+      write(place, (drive) => {
+        drive.mark = null;
+        // A file system makes the removals that came before this one durable first.
+        for (const folder of place.folders) drive.files[folder].cutPower("all", world.dice);
+      }),
+    probe: (place) => write(place, () => {}),
+    holdsData: (place) =>
+      atOnce(() => place.folders.some((folder) => hasData(filesAt(place, folder), folder))),
+    draftsIn: (place) => atOnce(() => driveAt(place)?.files.chunks.list(DRAFTS_FOLDER) ?? []),
+    removeDraft: (place, name) =>
+      write(place, ({ files }) => files.chunks.remove(`${DRAFTS_FOLDER}/${name}`)),
+    saveKnown: (known) => atOnce(() => void Object.assign(drives, { known })),
+    watched: (_, call) => call,
+    isStalled: (place) => driveAt(place)?.fault === "stalled",
+  };
+}
+
+export class RunningDisks extends DiskSet {
+  readonly drives: Drives;
+
+  constructor(node: Node, clusterId: string, services: Readonly<Record<DataFolder, Service>>) {
+    const { self, world } = node;
+    super(portsOf(node, clusterId, world.drivesOf(self)));
+    this.drives = world.drivesOf(self);
+    spawn(this.load(this.drives.known, this.drives.config)).result();
+    for (const folder of DATA_FOLDERS) {
+      const follow = (): void => this.follow(services[folder], folder);
+      if (!services[folder].isStarted) follow();
+      this.listen(() => {
+        const [daemon, timer] = [
+          world.running(self, DAEMON),
+          services[folder].plan("disks", follow),
+        ];
+        if (daemon !== null)
+          world.inject(daemon, { kind: "timer", timer }, "a change of its disks");
+      });
+    }
+  }
+
+  private follow(service: Service, folder: DataFolder): void {
+    const opened = (use: DiskInUse): DataDisk => {
+      const old = service.disks.all.find((disk) => "key" in disk && disk.key === use.key);
+      return use.isApart ? (old ?? this.open(service, folder, use)) : service.ownDisk;
+    };
+    service.disks.set(this.inUse(folder).map((use) => Object.assign(opened(use), use)));
+  }
+
+  /** The calls on a disk that has left are never done. */
+  private open(service: Service, folder: DataFolder, use: DiskInUse): DataDisk {
+    const found = this.drives.byDir.get(use.place.dir) as Drive;
+    // It may have been unmounted since its check.
+    const drive = (use.device > 0 && found.unmounted) || found;
+    const fail = ({ message }: EngineError): void => {
+      this.failed(use.key, message);
+      this.follow(service, folder);
+    };
+    const disk = { ...use, files: drive.files[folder], fail };
+    disk.files.process = {
+      halt: fail,
+      later: (name, rangeMs, work) =>
+        service.files.process.later(name, rangeMs, () => {
+          if (!service.disks.all.includes(disk)) return;
+          if (drive.fault === "failed") fail(brokenDisk());
+          else work();
+        }),
+    };
+    return disk;
+  }
+}
