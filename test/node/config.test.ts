@@ -9,7 +9,6 @@ import { nodeId } from "../../src/engine/base/ids.ts";
 import { loadNode, votersOf } from "../../src/engine/node/config/config.ts";
 import { exposedFiles } from "../../src/engine/node/config/key-files.ts";
 import {
-  ADDED_ROLES,
   type MemberText,
   withMember,
   withoutMember,
@@ -25,6 +24,7 @@ import { createCluster, readCluster } from "../../src/engine/node/directory/clus
 import { putKeys } from "../../src/engine/node/directory/replace.ts";
 import { parseEndpoint } from "../../src/engine/node/os/endpoint.ts";
 import { lockFile } from "../../src/engine/node/os/lock.ts";
+import { ADDED_ROLES } from "../../src/engine/operations/members/roles.ts";
 import { publicKeyText } from "../../src/engine/wire/identity.ts";
 
 let data: string;

@@ -7,26 +7,15 @@
 
 import { dirname, join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
-import { majorityAmong } from "../../engine/base/majority.ts";
-import { askCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { promised } from "../../engine/host/task.ts";
-import { lackingRoles } from "../../engine/node/config/roles.ts";
-import type { AddPlan } from "../../engine/node/directory/add.ts";
+import { taskOf } from "../../engine/host/task.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
-import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
-import type { MapMember } from "../../engine/operations/members-now.ts";
-import {
-  mapVoters,
-  membersNow,
-  namesOf,
-  nextRank,
-  votersIn,
-} from "../../engine/operations/members-now.ts";
+import { addMember, membersBefore } from "../../engine/operations/members/add.ts";
+import { mapVoters } from "../../engine/operations/members/members-now.ts";
 import { becomeOwnerFor } from "../../engine/store/os/owner.ts";
+import { operate } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
-import { amend, amendable, layoutOf, obstacleIn } from "./log-roles.ts";
 import { machineName } from "./machine-name.ts";
 import { remoteSibling } from "./remote-sibling.ts";
 
@@ -78,12 +67,7 @@ export const nodeAdd = command({
     const { nodeId } = await import("../../engine/base/ids.ts");
     const cluster = await resolveCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
-    const members = await promised(
-      membersNow({ ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs }),
-    );
-    const member = members.find((each) => each.id === id);
-    if (member !== undefined)
-      throw new EngineError("NODE_EXISTS", `${id} is already a member (number ${member.number})`);
+    const members = await operate(ctx, cluster, (ports) => membersBefore(ports, id));
     await using remote = await remoteSibling(cluster, ctx.timeoutMs);
     const sibling =
       remote?.dir ??
@@ -104,24 +88,12 @@ export const nodeAdd = command({
     becomeOwnerFor(dir, remote === null ? sibling : dir, ...(listedIn === null ? [] : [listedIn]));
     const plan = await planAdded(id, dir, sibling, host);
     const votes = !ctx.options["no-vote"];
-    const layout = await layoutOf(cluster, ctx.timeoutMs);
-    if (!votes) amendable(layout);
-    const staying = layout?.members.filter(({ isLeaving }) => !isLeaving) ?? [];
-    const lacking = votes && layout !== null ? lackingRoles(staying, layout) : [];
-    const obstacle = obstacleIn(layout);
-    const roles = [...(obstacle === null ? lacking : []), "frontend" as const];
-    if (!(await ctx.confirm(planText(plan, votersIn(members), votes, roles)))) return;
-
-    await makeFolder("--dir", dir);
-    const { member: added, birth, done } = await makeAdded(plan, mapVoters(members));
-    // Before the invitation, so that it cannot join without them.
-    if (obstacle === null) await amend(cluster, { id, votes, roles }, ctx.timeoutMs);
-    else if (lacking.length > 0)
-      ctx.note(
-        `${id} does not get the roles ${lacking.join(", ")}, which the cluster lacks: ${obstacle}. Use \`cairn node role ${id} add ROLE\` later`,
-      );
-    const body = { what: "add", rank: nextRank(members), birth: birth.toHex(), ...added } as const;
-    const { version } = await askCluster(cluster, "POST /members/change", ctx.timeoutMs, { body });
+    const make = () => makeFolder("--dir", dir).then(() => makeAdded(plan, mapVoters(members)));
+    const invited = await operate(ctx, cluster, (ports) =>
+      addMember(ports, members, { ...plan, votes }, () => taskOf(make())),
+    );
+    if (invited === null) return;
+    const { member: added, birth, version, roles, done } = invited;
     await done();
     const where = plan.host === null ? "" : `move ${dir} to ${plan.host}, and there `;
     await ctx.answer(
@@ -130,23 +102,3 @@ export const nodeAdd = command({
     );
   },
 });
-
-function planText(
-  { id, dir, host }: AddPlan,
-  members: readonly MapMember[],
-  votes: boolean,
-  roles: readonly string[],
-): string {
-  const count = members.length + 1;
-  const where = host === null ? "" : `, to run on ${host}`;
-  const even =
-    count % 2 === 0 ? `; ${count} members tolerate no more failures than ${count - 1}` : "";
-  const majority = votes
-    ? `Once it has copied the store, a majority is ${majorityAmong(count)} of ${count}${even}.`
-    : `It does not vote, so a majority is still ${majorityAmong(count - 1)} of ${count - 1}.`;
-  const log =
-    roles.length === 1
-      ? "It also serves the log, but does not order entries or store them for others."
-      : `In the log it has the roles ${roles.join(", ")}.`;
-  return `${id} joins ${namesOf(members)}, in ${dir}${where}. ${majority} ${log}`;
-}

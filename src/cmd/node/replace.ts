@@ -11,22 +11,19 @@ import type { BodyOf } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { askEach, type ClientCluster, type ClientNode } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
-import { promised } from "../../engine/host/task.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { endpointText } from "../../engine/node/os/endpoint.ts";
 import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
-import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
-import { type MapMember, mapVoters } from "../../engine/operations/members-now.ts";
+import { type MapMember, mapVoters } from "../../engine/operations/members/members-now.ts";
 import {
   commitReplacement,
-  mustBeStillAsPlanned,
+  confirmReplacement,
   planReplacement,
-} from "../../engine/operations/replace.ts";
+} from "../../engine/operations/members/replace.ts";
 import { becomeOwnerFor, becomeOwnerOf } from "../../engine/store/os/owner.ts";
+import { operate } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
-import { mirrorsText, volumesOn } from "../volume/held-volumes.ts";
-import { amend, amendable, layoutOf, recorded } from "./log-roles.ts";
 import { machineName } from "./machine-name.ts";
 import { remoteSibling } from "./remote-sibling.ts";
 
@@ -88,8 +85,7 @@ export const nodeReplace = command({
         "NOT_FOUND",
         `${cluster.name}: cannot find the directory of ${id}; pass it with --dir`,
       );
-    const ports = { ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs };
-    const planned = await promised(planReplacement(ports, id));
+    const planned = await operate(ctx, cluster, (ports) => planReplacement(ports, id));
     const { members, member } = planned;
     const others = { ...cluster, nodes: cluster.nodes.filter((node) => node.id !== id) };
     const local = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
@@ -103,20 +99,12 @@ export const nodeReplace = command({
     becomeOwnerFor(dir, local[0] ?? dir, ...changed);
     const options = { host, voters: mapVoters(members) };
     const { isNewIdentity, isDamaged } = await checkReplaceable(dir, id, siblings, options);
-    if (host !== undefined) amendable(await layoutOf(others, ctx.timeoutMs, id));
-    const volumes = await volumesOn(others, id, ctx.timeoutMs);
-    const mirrors = mirrorsText(
-      id,
-      volumes,
-      "are copied from the other mirrors, as far as it has lost them",
-    );
     const kept = isDamaged
       ? ` Its damaged store is kept as ${join(dir, "store", "replaced.mdb")}; delete that once ${id} is ready.`
       : "";
-    const moves = host === undefined ? "" : ` It moves to ${host}.`;
-    const plan = planText(id, dir, member, isNewIdentity) + moves + kept + mirrors;
-    if (!(await ctx.confirm(plan))) return;
-    await promised(mustBeStillAsPlanned(ports, planned));
+    const directory = { dir, host, isNewIdentity, remark: kept };
+    if (!(await operate(ctx, cluster, (ports) => confirmReplacement(ports, planned, directory))))
+      return;
 
     await makeFolder("--dir", dir);
     const replacement = await replaceNode(dir, id, siblings, options);
@@ -127,12 +115,11 @@ export const nodeReplace = command({
       log: endpointText(log),
       admin: endpointText(admin),
     };
-    // The other members rewrite its section in their configs, and take its roles from the cluster.
-    if (host !== undefined)
-      await amend(others, { id, roles: recorded(roles), mayBeDown: id }, ctx.timeoutMs);
     const moved = host === undefined ? {} : { ...address, isMoved: true };
     const disk = { birth: birth.toHex(), ...keys, ...moved };
-    const version = await promised(commitReplacement(ports, planned, disk));
+    const version = await operate(ctx, cluster, (ports) =>
+      commitReplacement(ports, planned, disk, roles),
+    );
     // Afterwards they compare the keys with their stores. New addresses come from there alone.
     const told = { id, ...keys, isDecided: true };
     const deaf = host === undefined ? await tellKeys(others, told, ctx.timeoutMs) : [];
@@ -177,20 +164,6 @@ export const nodeReplace = command({
  */
 const mayBeMember = (id: string, members: readonly MapMember[]): boolean =>
   id.includes(":") || members.some((member) => member.id === id);
-
-function planText(
-  id: string,
-  dir: string,
-  member: MapMember | null,
-  isNewIdentity: boolean,
-): string {
-  const who = isNewIdentity
-    ? "its identity is lost too, so a new one is created and written to the config.toml of every local or running member"
-    : "its identity is kept";
-  if (member === null)
-    return `${id}, which is no longer a member, rejoins in ${dir} with an empty disk; ${who}.`;
-  return `${id}, member ${member.number}, starts again in ${dir} with an empty disk; ${who}. The old disk (ID ${member.birth}) can never rejoin. The other members commit this change without ${id}.`;
-}
 
 /**
  * Sends the keys to the running nodes, which update their own configs, also on other machines.

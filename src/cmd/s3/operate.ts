@@ -7,18 +7,15 @@ import type { JobReport } from "../../engine/admin/answers.ts";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { escapeLine, sizeText } from "../../engine/base/text.ts";
 import { askCluster } from "../../engine/client/ask-in-turn.ts";
-import {
-  askEach,
-  type ClientNode,
-  mustHaveAnswered,
-  resolveCluster,
-} from "../../engine/client/cluster.ts";
+import { askEach, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
 import { wholeCluster } from "../../engine/client/discover.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
+import type { AdminNode } from "../../engine/operations/admin-calls.ts";
+import { type Ran, runJob } from "../../engine/operations/s3-jobs.ts";
+import { operate } from "../cli/operate.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { formatDuration } from "../cli/units.ts";
-import { type Ran, runJob } from "./jobs.ts";
 
 const errors = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
 
@@ -62,7 +59,7 @@ export const s3Status = command({
   },
 });
 
-const failureOf = ({ id }: ClientNode, { code, message }: EngineError): object => ({
+const failureOf = ({ id }: AdminNode, { code, message }: EngineError): object => ({
   id,
   error: { code, message },
 });
@@ -127,7 +124,7 @@ export const s3Gc = command({
       if (release) await askCluster(cluster, "POST /s3/release-gc", ctx.timeoutMs);
       const text = ({ versions, uploads }: JobReport<"expire">): string =>
         `${versions} versions and ${uploads} uploads expired`;
-      const ran = await runJob(ctx, cluster, { name: "expire" }, text);
+      const ran = await operate(ctx, cluster, (ports) => runJob(ports, { name: "expire" }, text));
       const total = { versions: 0, uploads: 0 };
       for (const { result } of ran) {
         if (result instanceof EngineError) continue;
@@ -137,11 +134,12 @@ export const s3Gc = command({
       if (total.versions + total.uploads > 0) ctx.note(text(total));
       failures = ran.filter(({ result }) => result instanceof EngineError);
     }
-    const ran = await runJob(
-      ctx,
-      cluster,
-      { name: "collect", graceMs, isDryRun },
-      ({ live, deleted }) => `${tallyText(live)} live, ${tallyText(deleted)} garbage so far`,
+    const ran = await operate(ctx, cluster, (ports) =>
+      runJob(
+        ports,
+        { name: "collect", graceMs, isDryRun },
+        ({ live, deleted }) => `${tallyText(live)} live, ${tallyText(deleted)} garbage so far`,
+      ),
     );
     // An older release reports no held chunks.
     const isHeld = ran.some(({ result }) => "live" in result && result.held?.chunks);
@@ -180,11 +178,12 @@ export const s3Scrub = command({
   errors: [...errors, "CHUNK_UNREADABLE", "LOG_BUSY"],
   examples: ["cairn s3 scrub"],
   async run(ctx) {
-    const ran = await runJob(
-      ctx,
-      await wholeCluster(ctx.cluster),
-      { name: "scrub" },
-      (report) => `${tallyText(report)} read, ${report.damaged} damaged so far`,
+    const ran = await operate(ctx, await wholeCluster(ctx.cluster), (ports) =>
+      runJob(
+        ports,
+        { name: "scrub" },
+        (report) => `${tallyText(report)} read, ${report.damaged} damaged so far`,
+      ),
     );
     const reports = ran.flatMap(({ result }) => (result instanceof EngineError ? [] : result));
     for (const line of lostLines(reports)) ctx.note(line);

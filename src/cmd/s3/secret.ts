@@ -6,9 +6,10 @@ import { askInTurn } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { askNode } from "../../engine/node/http/ask-node.ts";
 import { NOT_DONE } from "../../engine/operations/ask-in-turn.ts";
+import { runJob } from "../../engine/operations/s3-jobs.ts";
 import type { ResealReport } from "../../engine/s3/api/data/reseal.ts";
+import { operate } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
-import { runJob } from "./jobs.ts";
 
 export const secretRotate = command({
   name: "secret rotate",
@@ -58,7 +59,9 @@ export const secretRotate = command({
       );
     const text = ({ keys, objects }: ResealReport): string =>
       `sealed with the new secret: access keys ${keys}, encrypted objects and uploads ${objects}`;
-    const ran = await runJob(ctx, { ...cluster, nodes: [node] }, { name: "reseal" }, text);
+    const ran = await operate(ctx, { ...cluster, nodes: [node] }, (ports) =>
+      runJob(ports, { name: "reseal" }, text),
+    );
     for (const { result } of ran) {
       if (result instanceof EngineError) {
         ctx.note(

@@ -4,11 +4,14 @@
 
 import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import type { VolumeClient } from "../../engine/client/volume.ts";
+import { isFilled, moveMirror } from "../../engine/operations/mirrors.ts";
 import { checkMove } from "../../engine/volume/edits.ts";
 import { defaultQuorum } from "../../engine/volume/map.ts";
+import { operate } from "../cli/operate.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { clientOf, nameArg } from "./arguments.ts";
 import { awaitResync } from "./resync.ts";
+import { progress } from "./view.ts";
 
 const ERRORS = [
   "NOT_FOUND",
@@ -23,11 +26,8 @@ const change = (
   client: VolumeClient,
   name: string,
   action: "add" | "remove",
-  body: { readonly node: string; readonly keepWriteQuorum?: true },
+  body: { readonly node: string },
 ): Promise<VolumeAnswer> => client.ask(`POST /volumes/:name/${action}-mirror`, { name, body });
-
-const isFilled = ({ mirrors }: VolumeAnswer, node: string): boolean =>
-  mirrors.some(({ id, state }) => id === node && state === "clean");
 
 /** The clean mirrors other than this node's. */
 const cleanCount = ({ mirrors }: VolumeAnswer, node: string): number =>
@@ -41,17 +41,6 @@ function report(ctx: Pick<Context, "answer">, status: VolumeAnswer): Promise<voi
     status,
     `${status.name}: mirrors on ${nodes.join(", ")}, write quorum ${status.writeQuorum}`,
   );
-}
-
-/** Removes the old mirror only once the new one is clean. */
-export async function moveMirror(
-  client: VolumeClient,
-  { name, from, to }: Readonly<Record<"name" | "from" | "to", string>>,
-  how: Pick<Context, "timeoutMs" | "note">,
-): Promise<VolumeAnswer> {
-  const added = await change(client, name, "add", { node: to });
-  if (!isFilled(added, to)) await awaitResync(client, name, to, how);
-  return change(client, name, "remove", { node: from, keepWriteQuorum: true });
 }
 
 const add = command({
@@ -116,7 +105,10 @@ const move = command({
       (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
     const nodes = before.mirrors.map(({ id }) => id);
     checkMove({ name, from, to }, nodes, ctx.options.resume);
-    await report(ctx, await moveMirror(client, { name, from, to }, ctx));
+    const moved = await operate(ctx, client.cluster, (ports) =>
+      moveMirror({ ...ports, progress: () => progress(ctx.note) }, { name, from, to }),
+    );
+    await report(ctx, moved);
   },
 });
 

@@ -3,52 +3,23 @@
  * and can wait for the end and report how much was copied.
  */
 
-import type { VolumeAnswer } from "../../engine/admin/answers.ts";
-import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
+import { promised } from "../../engine/host/task.ts";
+import { type Mirror, untilResynced } from "../../engine/operations/mirrors.ts";
 import { command } from "../cli/spec.ts";
 import { progress } from "./view.ts";
 
-const POLL_MS = 100;
-
-type Mirror = VolumeAnswer["mirrors"][number];
-
-const isWhole = ({ state, isAttached, reason }: Mirror): boolean =>
-  state === "clean" && isAttached && reason === null;
-
-/** Waits as long as the copy makes progress, and `timeoutMs` without any. Throws TIMEOUT. */
-export async function awaitResync(
-  client: VolumeClient,
+/** `how.timeoutMs` limits the time without progress. Throws TIMEOUT. */
+export function awaitResync(
+  { ports }: VolumeClient,
   name: string,
   mirror: string | undefined,
-  how: { timeoutMs: number; note: (text: string) => void },
+  { timeoutMs, note }: { timeoutMs: number; note: (text: string) => void },
 ): Promise<Mirror[]> {
-  using shown = progress(how.note);
-  let [untilMs, lastSign] = [0, ""];
-  let leastBytes = Number.POSITIVE_INFINITY;
-  for (;;) {
-    const status = await client.ask("POST /volumes/:name/resync", { name, body: { mirror } });
-    const mirrors = status.mirrors.filter(({ id }) => mirror === undefined || id === mirror);
-    const [behind] = mirrors.filter((each) => !isWhole(each));
-    if (behind === undefined && status.reason === null) return mirrors;
-    if (behind === undefined && mirror !== undefined) return mirrors;
-    const running = behind?.state === "resyncing" ? behind.resync : null;
-    // A resumed resync also advances by skipping what the mirror has.
-    leastBytes = Math.min(leastBytes, running?.changedBytes || leastBytes);
-    const sign = `${status.counters.resyncBytes} ${leastBytes}`;
-    if (sign !== lastSign) [untilMs, lastSign] = [performance.now() + how.timeoutMs, sign];
-    const why =
-      behind === undefined
-        ? status.reason
-        : `mirror ${behind.id} is ${behind.state}${behind.reason === null ? "" : `: ${behind.reason}`}`;
-    if (performance.now() >= untilMs)
-      throw new EngineError("TIMEOUT", `${name}: no progress for ${how.timeoutMs} ms; ${why}`);
-    if (running === null) shown.show(`waiting for ${name}: ${why}`, 0, 0);
-    else shown.show(`resyncing ${name} on ${behind?.id}`, running.sentBytes, running.changedBytes);
-    await Bun.sleep(POLL_MS);
-  }
+  const waiter = { ...ports, terminal: { note }, progress: () => progress(note) };
+  return promised(untilResynced(waiter, name, mirror, timeoutMs));
 }
 
 export const volumeResync = command({

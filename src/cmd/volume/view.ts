@@ -4,6 +4,7 @@
 
 import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import { sizeText } from "../../engine/base/text.ts";
+import type { Progress } from "../../engine/operations/waiting.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { longWork } from "../cli/long-work.ts";
 import { formatTable } from "../cli/table.ts";
@@ -61,10 +62,6 @@ export function statusText(status: VolumeAnswer): string {
     ),
   ].join("\n");
 }
-
-export type Progress = Disposable & {
-  show(what: string, doneBytes: number, totalBytes: number): void;
-};
 
 /** One line that is redrawn on a terminal. Elsewhere, a line on stderr every few seconds. */
 export function progress(note: (text: string) => void): Progress {

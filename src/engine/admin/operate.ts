@@ -6,6 +6,7 @@
 import { fromHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { nodeId } from "../base/ids.ts";
+import { promised, type Task, taskOf } from "../host/task.ts";
 import { mustLack } from "../http/writes.ts";
 import { type AskReplica, mustBe } from "../kv/api/routes.ts";
 import type { Member } from "../paxos/cluster-map.ts";
@@ -69,7 +70,11 @@ export const operateHandlers = (
     return shownMembers(await ask({ kind: "cluster.read" }), nonVoters());
   },
   "POST /members/change": (call) => change(open(call), call.body),
-  "POST /members/remove": (call) => remove(open(call), call.body),
+  "POST /members/remove": (call) => {
+    const { ask, checkRemoved } = open(call);
+    const check = (id: string, mayLower: boolean) => taskOf(checkRemoved(id, mayLower));
+    return promised(answerRemove((request) => taskOf(ask(request)), check, call.body));
+  },
   "POST /members/keys": (call) => tell(open(call), call.body),
   "POST /paxos/trim": async (call) => {
     const answer = await open(call).ask({ kind: "paxos.trim" });
@@ -142,14 +147,15 @@ function diskOf(body: Texts<"birth" | "was">, field: "birth" | "was"): Uint8Arra
  * Takes `{"id", "lowerQuorums"}`. First the member stops voting, then the others stop connecting to it. If
  * interrupted in between, a repeated request finishes the job.
  */
-async function remove(
-  { ask, checkRemoved }: Operator,
+export function* answerRemove(
+  ask: (request: Request) => Task<Answer>,
+  checkRemoved: (id: string, mayLower: boolean) => Task<boolean>,
   body: BodyOf<"POST /members/remove">,
-): Promise<ShownMap> {
+): Task<ShownMap> {
   const id = nodeId(body.id);
-  mustBe(await ask({ kind: "cluster.read" }), "cluster.is"); // the check needs the newest map
-  const isKnown = await checkRemoved(id, body.lowerQuorums === true);
-  const said = await ask({
+  mustBe(yield* ask({ kind: "cluster.read" }), "cluster.is"); // the check needs the newest map
+  const isKnown = yield* checkRemoved(id, body.lowerQuorums === true);
+  const said = yield* ask({
     kind: "cluster.change",
     what: "remove",
     id,
@@ -158,7 +164,7 @@ async function remove(
   });
   if (!isKnown || said.kind !== "refused" || said.code !== "UNKNOWN_NODE")
     mustBe(said, "cluster.is");
-  return shownMap(await ask({ kind: "cluster.forget", id }));
+  return shownMap(yield* ask({ kind: "cluster.forget", id }));
 }
 
 /**

@@ -81,14 +81,12 @@ export function volumeHandlers(
 }
 
 export function answerVolumeCall(node: VolumeNode, call: VolumeCall): object {
-  const handler = handlersOf(node, call.data)[call.route] as (call: object) => object;
-  return handler({ ...call, query: splitTarget(call.target).query });
+  const handler = volumeTasks(node, call.data)[call.route] as (call: object) => Task<object>;
+  return promised(handler({ ...call, query: splitTarget(call.target).query }));
 }
 
 type LaneHandlers = {
-  readonly [R in VolumeRoute]: (
-    call: Omit<Call<R>, "request" | "caller">,
-  ) => Result<R> | Promise<Result<R>>;
+  readonly [R in VolumeRoute]: (call: Omit<Call<R>, "request" | "caller">) => Task<Result<R>>;
 };
 
 /** The owner makes a status, and does not know of a restore. */
@@ -104,32 +102,31 @@ export function* answerVolumes(node: VolumeNode): Task<{ volumes: VolumeStatus[]
   return { volumes: statuses.map((each) => each.result()) };
 }
 
-function handlersOf(node: VolumeNode, data: Uint8Array): LaneHandlers {
-  const run = <T>(call: Named, task: (asking: Asking) => Task<T>): Promise<T> => {
+export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(0)): LaneHandlers {
+  const run = <T>(call: Named, task: (asking: Asking) => Task<T>): Task<T> => {
     const timeoutMs = volumeCallMs(call);
-    return promised(task({ node, name: call.name, snapshot: call.snapshot, timeoutMs }));
+    return task({ node, name: call.name, snapshot: call.snapshot, timeoutMs });
   };
-  const edit = (call: Named, change: Edit): Promise<VolumeStatus> =>
+  const edit = (call: Named, change: Edit): Task<VolumeStatus> =>
     run(call, ({ node, name, timeoutMs }) => editVolume(node, name, change, timeoutMs));
   /** The owner's answer is passed on as it is. The client checks it. */
-  const ofOwner = <T>(call: Named, command: OwnerCommand): Promise<T> =>
+  const ofOwner = <T>(call: Named, command: OwnerCommand): Task<T> =>
     run(
       call,
       ({ node, name, timeoutMs }) => commandOwner(node, name, command, timeoutMs) as Task<T>,
     );
-  const withRestore = (status: VolumeStatus): Promise<VolumeStatus> =>
-    promised(addRestore(node, status));
   return {
-    "GET /volumes": () => promised(answerVolumes(node)),
-    "POST /volumes": async (call) => {
+    "GET /volumes": () => answerVolumes(node),
+    *"POST /volumes"(call) {
       const { sizeBytes = 0, ifUnused = false, restore } = call.body;
       const draft = { ...draftOf(call.body), sizeBytes, ifUnused, restore };
-      return (await run(call, ({ node, timeoutMs }) => createVolume(node, draft, timeoutMs))) ?? {};
+      return (
+        (yield* run(call, ({ node, timeoutMs }) => createVolume(node, draft, timeoutMs))) ?? {}
+      );
     },
-    "GET /volumes/:name": (call) =>
-      run(call, ({ node, name, timeoutMs }) => volumeStatus(node, name, timeoutMs)).then(
-        withRestore,
-      ),
+    *"GET /volumes/:name"(call) {
+      return yield* addRestore(node, yield* volumeStatus(node, call.name, volumeCallMs(call)));
+    },
     "DELETE /volumes/:name": (call) =>
       run(call, ({ node, name, timeoutMs }) =>
         deleteVolume(node, name, timeoutMs, call.query.get("snapshots") === "true"),
@@ -168,12 +165,12 @@ function handlersOf(node: VolumeNode, data: Uint8Array): LaneHandlers {
     },
     "POST /volumes/:name/resize": (call) =>
       edit(call, { kind: "resize", sizeBytes: call.body.sizeBytes ?? 0 }),
-    "PUT /volumes/:name/data": async (call) => {
+    *"PUT /volumes/:name/data"(call) {
       const offset = bytesIn(call.query, "offset");
       const restore = call.query.get("restore");
       return jsonAnswer(
         200,
-        await run(call, (asking) => writeBytes(asking, offset, data, restore)),
+        yield* run(call, (asking) => writeBytes(asking, offset, data, restore)),
       );
     },
     "POST /volumes/:name/finish-restore": (call) =>
@@ -181,9 +178,9 @@ function handlersOf(node: VolumeNode, data: Uint8Array): LaneHandlers {
     "GET /volumes/:name/snapshots": (call) =>
       run(call, (asking) => listSnapshots(asking, call.query.get("space") === "true")),
     "POST /volumes/:name/flatten": (call) => run(call, flattenVolume),
-    "POST /volumes/:name/snapshots": async (call) => {
-      await run(call, mustBeFinished);
-      return run({ ...call, snapshot: call.body.name ?? "" }, takeSnapshot);
+    *"POST /volumes/:name/snapshots"(call) {
+      yield* run(call, mustBeFinished);
+      return yield* run({ ...call, snapshot: call.body.name ?? "" }, takeSnapshot);
     },
     "DELETE /volumes/:name/snapshots/:snapshot": (call) => run(call, deleteSnapshot),
     "POST /volumes/:name/snapshots/:snapshot/rollback": (call) => run(call, rollBack),
@@ -193,10 +190,10 @@ function handlersOf(node: VolumeNode, data: Uint8Array): LaneHandlers {
       run(call, (asking) =>
         changedRanges(asking, bytesIn(call.query, "offset"), call.query.get("since")),
       ),
-    "GET /volumes/:name/snapshots/:snapshot/data": (call) =>
-      run(call, (asking) =>
-        readBytes(asking, bytesIn(call.query, "offset"), bytesIn(call.query, "length")),
-      ).then(bytesAnswer),
+    *"GET /volumes/:name/snapshots/:snapshot/data"(call) {
+      const [offset, length] = [bytesIn(call.query, "offset"), bytesIn(call.query, "length")];
+      return bytesAnswer(yield* run(call, (asking) => readBytes(asking, offset, length)));
+    },
   };
 }
 

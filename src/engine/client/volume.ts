@@ -5,20 +5,21 @@
 import type { VolumeAnswer } from "../admin/answers.ts";
 import type { AnswerTo, JsonRoute } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
-import { askNode } from "../node/http/ask-node.ts";
+import { promised } from "../host/task.ts";
+import { ADMIN_PORTS } from "../node/task-ports.ts";
 import type { Asked } from "../operations/admin-calls.ts";
-import { passingFor } from "../operations/ask-in-turn.ts";
+import { askVolumes } from "../operations/mirrors.ts";
+import type { CommandPorts } from "../operations/ports.ts";
 import { VOLUME_NAME } from "../volume/map.ts";
-import { askInTurn } from "./ask-in-turn.ts";
 import type { ClientCluster } from "./cluster.ts";
 
 export class VolumeClient {
   readonly cluster: ClientCluster;
-  private readonly timeoutMs: number;
+  readonly ports: Omit<CommandPorts, "terminal">;
 
   constructor(cluster: ClientCluster, timeoutMs: number) {
     this.cluster = cluster;
-    this.timeoutMs = timeoutMs;
+    this.ports = { ...ADMIN_PORTS, cluster, timeoutMs };
   }
 
   async list(): Promise<readonly VolumeAnswer[]> {
@@ -34,11 +35,6 @@ export class VolumeClient {
     const { name } = asked as { readonly name?: string };
     if (name !== undefined && !VOLUME_NAME.test(name))
       throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}`);
-    return await askInTurn(this.cluster, {
-      timeoutMs: this.timeoutMs,
-      tryNext: passingFor(route),
-      ifOlder: "UNAVAILABLE",
-      ask: (node, leftMs) => askNode(node, route, leftMs, asked),
-    });
+    return await promised(askVolumes(this.ports, route, asked));
   }
 }

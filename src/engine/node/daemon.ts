@@ -19,13 +19,13 @@ import { handOverDuties, stepAside } from "../operations/drain.ts";
 import { Finalizer, FOLLOW_FORMATS_MS } from "../operations/finalize.ts";
 import { Callers } from "../operations/join/callers.ts";
 import type { WaitReport } from "../operations/join/wait-report.ts";
+import { entriesRefusal } from "../operations/members/settings.ts";
 import { missingOf, step } from "../operations/missing.ts";
 import type { NodeParts } from "../operations/ports.ts";
 import type { NodeView } from "../operations/report.ts";
 import { END_RESERVATION_MS, Reservations } from "../operations/reservations.ts";
 import { attempt } from "../operations/tasks.ts";
 import { Zones } from "../operations/zones.ts";
-import { settingsOf } from "../paxos/cluster-map.ts";
 import type { LargeReads } from "../paxos/services/large-read.ts";
 import type { Answer } from "../wire/messages.ts";
 import type { NodeConfig } from "./config/config.ts";
@@ -404,7 +404,7 @@ class NodeDaemon implements Daemon, AdminParts {
       reads: this.reads,
       clients: this.clients,
       isReady: () => this.health().ready,
-      doubtAbout: (members) => this.s3.doubtAbout(members, null),
+      doubtAbout: (members) => this.s3.doubtAbout(members),
       mayUseNewest: (members) => promised(finalizer.mayUseNewest(members)),
     });
     this.etcd = etcd;
@@ -476,12 +476,9 @@ class NodeDaemon implements Daemon, AdminParts {
     const { node } = this;
     const { guard } = core;
     const ask = async (body: DaemonRequest): Promise<DaemonAnswer> => {
-      // no one would fetch the entries for which it issues receipts
-      if (body.kind === "add" && this.replica?.isMember() === false)
-        throw new EngineError("NOT_READY", `${node.self.name} is not a member of the cluster`);
-      const map = body.kind === "add" ? this.replica?.map() : undefined;
-      if (map !== undefined && settingsOf(map, node.self.name).refusesEntries)
-        throw new EngineError("NOT_READY", `${node.self.name} is giving up the storage role`);
+      const refusal =
+        body.kind === "add" && this.replica && entriesRefusal(this.replica, node.self.name);
+      if (refusal) throw new EngineError("NOT_READY", refusal);
       return core.request(CLIENT, body);
     };
     this.logPort = { node, disk, ask, guard };

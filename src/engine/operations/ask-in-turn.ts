@@ -43,12 +43,12 @@ export type InTurn<Node, T> = {
 
 /** Asks each node in turn until one answers. */
 export const askAny = <R extends JsonRoute>(
-  ports: Omit<CommandPorts, "terminal">,
+  ports: Omit<CommandPorts, "terminal"> & { readonly ifOlder?: ErrorCode },
   route: R,
   ...asked: AskedIf<R>
 ): Task<AnswerTo<R>> =>
   tryInTurn(ports, ports.cluster, {
-    timeoutMs: ports.timeoutMs,
+    ...ports,
     tryNext: passingFor(route),
     ask: (node, leftMs) => ports.admin(node, route, leftMs, ...asked) as Task<AnswerTo<R>>,
   });

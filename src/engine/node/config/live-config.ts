@@ -10,14 +10,20 @@ import type { MemberKeys, NewMember } from "../../admin/operate.ts";
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import {
+  ADDED_ROLES,
+  areSameRoles,
+  checkRoleChange,
+  type RoleHolder,
+  rolesAroundRemoval,
+} from "../../operations/members/roles.ts";
 import type { Term } from "../../paxos/services/register.ts";
 import { type PublicKeys, publicKeyText } from "../../wire/identity.ts";
 import { allowedOf } from "../link/member-links.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
 import { CONFIG_FILE, loadNode, loadSettings, type Member, type NodeConfig } from "./config.ts";
-import { ADDED_ROLES, withKeys, withMember, withoutMember } from "./member-text.ts";
-import { areSameRoles, checkRoleChange } from "./roles.ts";
+import { withKeys, withMember, withoutMember } from "./member-text.ts";
 import { ALL_TOKEN_NAMES } from "./security-config.ts";
 import { type Roles, withReachableQuorums, withTerm } from "./term-text.ts";
 
@@ -158,31 +164,21 @@ export class LiveConfig {
     await this.check((text) => withMember(text, { name, roles, ...texts }));
   }
 
-  /**
-   * Throws whatever a start without this member would throw, and returns whether the member exists.
-   * A node that is not among the `current` members is also on its way out of the config, so a role that only those two
-   * have would be left empty. Or that node awaits replacement after `node recover`, which must then
-   * come first.
-   */
+  /** Throws whatever a start without this member would throw, and returns whether the member exists. */
   async checkRemoved(id: string, current: readonly string[], mayLower = false): Promise<boolean> {
-    const { members, self } = this.node;
-    if (id === self.name)
-      throw new EngineError("NOT_ALLOWED", `${id} is this node: ask another one to remove it`);
-    const member = members.find(({ name }) => name === id);
-    if (member?.roles.includes("primary") === true)
-      throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
-    const stays = ({ name, roles }: Member): boolean =>
-      name !== id && (current.includes(name) || name === self.name || roles.includes("primary"));
-    const leaving = members.filter((each) => !stays(each));
-    const holders = members.map(({ name, roles }) => ({ id: name, roles }));
-    const after = holders.filter((each) => !leaving.some(({ name }) => name === each.id));
-    const before = [...after, ...holders.filter((each) => each.id === id)];
+    const members = roleHoldersOf(this.node);
+    const { before, after } = rolesAroundRemoval(
+      { self: this.node.self.name, members },
+      id,
+      current,
+    );
+    const leaving = members.filter((each) => !after.includes(each));
     await this.check((text) => {
-      const rest = leaving.reduce((edited, { name }) => withoutMember(edited, name), text);
+      const rest = leaving.reduce((edited, each) => withoutMember(edited, each.id), text);
       return mayLower ? withReachableQuorums(rest) : rest;
     });
     checkRoleChange({ before, after, quorums: this.node.merge, mayLower });
-    return member !== undefined;
+    return before.length > after.length;
   }
 
   private async check(edit: EditConfig): Promise<void> {
@@ -233,6 +229,9 @@ export class LiveConfig {
     return changed;
   }
 }
+
+export const roleHoldersOf = ({ members }: Pick<NodeConfig, "members">): RoleHolder[] =>
+  members.map(({ name, roles }) => ({ id: name, roles }));
 
 export const sameKeys = (a: PublicKeys<Uint8Array>, b: PublicKeys<Uint8Array>): boolean =>
   equalBytes(a.key, b.key) &&

@@ -25,12 +25,6 @@ export type MemberText = {
   readonly birth?: string;
 };
 
-/**
- * An invited node serves the log and has no other role in it. The roles that count towards quorums
- * come from the cluster map, once it has joined.
- */
-export const ADDED_ROLES: readonly Role[] = ["frontend"];
-
 export const textOf = ({ name, roles, voter, ...member }: Member): MemberText => ({
   name,
   roles,

@@ -3,11 +3,11 @@
  * `backupquorum` if it has changed. Also lowers the quorums after a change of roles. Does no I/O.
  */
 import { EngineError } from "../../base/errors.ts";
+import { QUORUMS } from "../../operations/members/roles.ts";
 import type { Term } from "../../paxos/services/register.ts";
 import { withValues } from "./checked-edit.ts";
 import type { NodeConfig, Role } from "./config.ts";
 import { withRoles } from "./member-text.ts";
-import { QUORUMS } from "./roles.ts";
 
 export type Roles = Pick<Term, "epoch" | "primary" | "backupquorum">;
 

@@ -32,6 +32,7 @@ import { ScrubRoute } from "../../log/api/scrub.ts";
 import type { Finalizer } from "../../operations/finalize.ts";
 import type { Callers } from "../../operations/join/callers.ts";
 import type { WaitReport } from "../../operations/join/wait-report.ts";
+import { answerAmend, answerLayout, formatObstacle } from "../../operations/members/settings.ts";
 import type { NodeParts } from "../../operations/ports.ts";
 import { Readiness } from "../../operations/readiness.ts";
 import { metricsOf, type NodeView, statusOf } from "../../operations/report.ts";
@@ -75,7 +76,7 @@ import { captureRoute } from "./capture-route.ts";
 import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
 import { MemberReach } from "./member-reach.ts";
-import { amend, formatObstacle, layoutOf } from "./member-routes.ts";
+import { settingsPartsOf } from "./member-routes.ts";
 import type { Sampler } from "./sampler.ts";
 import type { ReadyLine } from "./start.ts";
 import { unfinishedHandlers } from "./unfinished-routes.ts";
@@ -238,8 +239,9 @@ export function adminView(parts: AdminParts): AdminView {
         config: await portableConfig(config.node),
         witnessPolicy: witnessPolicyBytes(config.node)?.toBase64() ?? null,
       }),
-      "GET /members/roles": ({ query }) => layoutOf(parts, query.get("mayBeDown")),
-      "POST /members/amend": ({ body }) => amend(parts, body),
+      "GET /members/roles": ({ query }) =>
+        promised(answerLayout(settingsPartsOf(parts), query.get("mayBeDown"))),
+      "POST /members/amend": ({ body }) => promised(answerAmend(settingsPartsOf(parts), body)),
       "POST /members/zone": ({ body }) =>
         promised(open(parts.zones).set(body.id, body.zone)).then(() => body),
       "GET /sync/trace": ({ request }) => answerTrace(request, open(parts.replica).trace),
@@ -336,7 +338,7 @@ function operatorOf(parts: AdminParts, replica: Replica, disk: Disk, ask: AskRep
       return config.checkRemoved(id, members, mayLower);
     },
     checkMoved: async (member) => {
-      const obstacle = await formatObstacle(parts, member.id);
+      const obstacle = await promised(formatObstacle(settingsPartsOf(parts), member.id));
       if (obstacle !== null) throw new EngineError("NOT_READY", obstacle);
       await config.checkAdded(member);
     },

@@ -12,6 +12,7 @@ import type { NewMember } from "../../admin/operate.ts";
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { ADDED_ROLES } from "../../operations/members/roles.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
 import {
@@ -21,7 +22,7 @@ import {
   loadSettings,
   type Member,
 } from "../config/config.ts";
-import { ADDED_ROLES, textOf } from "../config/member-text.ts";
+import { textOf } from "../config/member-text.ts";
 import { copyWitnessPolicy } from "../config/witness-config.ts";
 import { isLoopback } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";

@@ -14,16 +14,17 @@ import {
   getsLogKey,
   votersFor,
 } from "../../operations/join/admission.ts";
+import { ADDED_ROLES, CHANGEABLE_ROLES } from "../../operations/members/roles.ts";
+import { answerAmend, answerLayout } from "../../operations/members/settings.ts";
 import type { Report } from "../../paxos/founding.ts";
 import { parsePublicKey } from "../../wire/identity.ts";
 import { withValues } from "../config/checked-edit.ts";
 import { readLogSeed, SERVICE_PORTS } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
-import { ADDED_ROLES, textOf, withMember } from "../config/member-text.ts";
+import { textOf, withMember } from "../config/member-text.ts";
 import { portableConfig } from "../config/portable.ts";
-import { CHANGEABLE_ROLES } from "../config/roles.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
-import { amend, layoutOf, type MemberParts, replicaOf } from "../daemon/member-routes.ts";
+import { type MemberParts, replicaOf, settingsPartsOf } from "../daemon/member-routes.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { parseEndpoint } from "../os/endpoint.ts";
 import { random } from "../os/random.ts";
@@ -116,9 +117,10 @@ function askBack({ config }: Parts, address: string): Promise<Report> {
 
 /** A voter gets the roles of a founder, since a load balancer sends log entries to any node. */
 async function setRoles(parts: Parts, { name: id, votes }: Entry): Promise<void> {
-  const layout = await layoutOf(parts, null);
+  const layout = await promised(answerLayout(settingsPartsOf(parts), null));
   if (layout.obstacle !== null && votes) return;
-  await amend(parts, { id, votes, roles: votes ? [...CHANGEABLE_ROLES] : ["frontend"] });
+  const roles = votes ? [...CHANGEABLE_ROLES] : ["frontend" as const];
+  await promised(answerAmend(settingsPartsOf(parts), { id, votes, roles }));
 }
 
 async function welcomeOf(parts: Parts, entry: Entry): Promise<Welcome> {

@@ -6,30 +6,29 @@
  */
 
 import { join } from "node:path";
-import type { MemberKeys, NewMember } from "../../admin/operate.ts";
+import type { MemberKeys } from "../../admin/operate.ts";
 import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 import {
+  addressOf,
+  changedRoles,
+  LOOK_EVERY_MS,
+  removedIn,
+} from "../../operations/members/decided.ts";
+import { ADDED_ROLES } from "../../operations/members/roles.ts";
+import {
   anyMemberOf,
   type ClusterMap,
   decodeMap,
-  memberAddressRow,
   memberKeysRow,
   settingsOf,
 } from "../../paxos/cluster-map.ts";
 import { BEHIND_NAMES, replicatedKeys } from "../../store/keys.ts";
 import { publicKeyText, publicKeyTexts } from "../../wire/identity.ts";
 import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";
-import { type EditConfig, sameKeys } from "../config/live-config.ts";
-import {
-  ADDED_ROLES,
-  withKeys,
-  withMember,
-  withoutMember,
-  withRoles,
-} from "../config/member-text.ts";
-import { areSameRoles, decidedRoles } from "../config/roles.ts";
+import { type EditConfig, roleHoldersOf, sameKeys } from "../config/live-config.ts";
+import { withKeys, withMember, withoutMember, withRoles } from "../config/member-text.ts";
 import { withReachableQuorums } from "../config/term-text.ts";
 import { putClusterNode } from "../directory/cluster-folder.ts";
 import { describeFailure } from "../driver.ts";
@@ -37,11 +36,6 @@ import type { Note } from "../events/event-log.ts";
 import { endpointText } from "../os/endpoint.ts";
 import type { Disk } from "../store/disk.ts";
 
-/**
- * How often the decided members are checked. Until then, a new member or one with a new identity is
- * not recognised.
- */
-const LOOK_EVERY_MS = 1_000;
 /** A removed member stays connected for this many checks, so that it can learn of its removal. */
 const FAREWELL_LOOKS = 5;
 
@@ -106,20 +100,16 @@ export function watchDecidedMembers(
     );
   };
   const takeRoles = async (map: ClusterMap): Promise<void> => {
-    const changed = node.members.flatMap(({ name, roles: configured }) => {
-      const decided = anyMemberOf(map, name) && settingsOf(map, name).roles;
-      const roles = decided === null ? configured : decidedRoles(configured, decided);
-      return areSameRoles(roles, configured) ? [] : [{ name, roles }];
-    });
+    const changed = changedRoles(map, roleHoldersOf(node));
     if (changed.length === 0) return;
     const { epoch } = node.merge;
     await hooks.take((text) => {
       if (node.merge.epoch !== epoch) return text; // a promotion came first: look again
-      const edited = changed.reduce((all, { name, roles }) => withRoles(all, name, roles), text);
+      const edited = changed.reduce((all, { id, roles }) => withRoles(all, id, roles), text);
       return withReachableQuorums(edited);
     });
-    for (const { name, roles } of changed)
-      hooks.note(`the roles of ${name} are now: ${roles.join(", ") || "none"}`, "info");
+    for (const { id, roles } of changed)
+      hooks.note(`the roles of ${id} are now: ${roles.join(", ") || "none"}`, "info");
   };
   const letGo = async (id: NodeId, mayLower: boolean): Promise<void> => {
     const looks = (farewells.get(id) ?? 0) + 1;
@@ -184,13 +174,11 @@ function decidedIn(snap: Snapshot, node: Watched): Decided {
   const map = decodeMap(raw);
   const known = node.members.map(({ name }) => name);
   const others = [...new Set([...known, ...addressed(snap)])].filter((id) => id !== node.self.name);
-  const isRemoved = (id: NodeId): boolean =>
-    known.includes(id) && anyMemberOf(map, id) === null && addressOf(snap, id) === null;
   return {
     map,
     isMember: anyMemberOf(map, node.self.name) !== null,
     taken: others.flatMap((id) => takenOf(snap, node, id, map) ?? []),
-    removed: others.filter(isRemoved),
+    removed: removedIn(snap, map, node.self.name, known),
   };
 }
 
@@ -227,14 +215,6 @@ function takenOf(
       : withMember(text, { name: id, roles, ...address, ...texts });
   return { member: { id, ...texts }, isNew: known === undefined, edit };
 }
-
-/** Null if the member was removed. Undefined if its address is the one in the config. */
-function addressOf(snap: Snapshot, id: NodeId): Address | null | undefined {
-  const row = snap.get("replicated", replicatedKeys.memberAddress(id));
-  return row === undefined ? undefined : memberAddressRow.decode(row).address;
-}
-
-type Address = Pick<NewMember, "peer" | "log" | "admin">;
 
 /** Every member that was ever added or removed. */
 function addressed(snap: Snapshot): NodeId[] {

@@ -219,8 +219,8 @@ export class S3Host {
   }
 
   /** Why these members are not all known to run this release, or null. */
-  async doubtAbout(members: readonly NodeId[], mayBeDown: string | null): Promise<string | null> {
-    return promised(this.openTable().upgrader.doubtAbout(members, mayBeDown));
+  async doubtAbout(members: readonly NodeId[]): Promise<string | null> {
+    return promised(this.openTable().upgrader.doubtAbout(members, null));
   }
 
   /** Throws NOT_READY while the node is starting or stopping. */

@@ -7,7 +7,7 @@ import { type PlannedRecovery, planRecovery } from "../../assembly/recovery.ts";
 import { EngineError } from "../../base/errors.ts";
 import { atOnce, spawn } from "../../host/task.ts";
 import { concerns, mustBeNewest, type Surroundings } from "../../operations/recover.ts";
-import { commitReplacement, planReplacement } from "../../operations/replace.ts";
+import { commitReplacement, planReplacement } from "../../operations/members/replace.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { chunkName, chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
 import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";

@@ -3,38 +3,29 @@
  * at all. It changes nothing.
  */
 
-import type { Layout, MemberRoles, VolumeAnswer } from "../../engine/admin/answers.ts";
-import { EngineError } from "../../engine/base/errors.ts";
-import { majorityAmong } from "../../engine/base/majority.ts";
-import type { ClientCluster, NodeAnswer } from "../../engine/client/cluster.ts";
-import { promised } from "../../engine/host/task.ts";
-import { checkRoleChange, lackingRoles, withRole } from "../../engine/node/config/roles.ts";
-import { ADMIN_PORTS } from "../../engine/node/task-ports.ts";
-import type { MapMember } from "../../engine/operations/members-now.ts";
-import { membersNow, namesOf, votersIn } from "../../engine/operations/members-now.ts";
-import { mirrorsText, mustBeSpare } from "../volume/held-volumes.ts";
-import { layoutOf, obstacleIn, plusRoles, type Waiter } from "./log-roles.ts";
-import type { Census } from "./move-data.ts";
-import {
-  censusOf,
-  chunksText,
-  hasMirrorOn,
-  lastCopiesText,
-  mirrorTarget,
-  volumesIn,
-} from "./move-data.ts";
+import type { Layout, MemberRoles, VolumeAnswer } from "../../admin/answers.ts";
+import { EngineError } from "../../base/errors.ts";
+import { majorityAmong } from "../../base/majority.ts";
+import type { Task } from "../../host/task.ts";
+import type { StatusAnswer } from "../statuses.ts";
+import { among, type Waiter } from "../waiting.ts";
+import { hasMirrorOn, mirrorsText, mustBeSpare, volumesIn } from "./held-volumes.ts";
+import { layoutOf, obstacleIn, plusRoles } from "./log-roles.ts";
+import { type MapMember, membersNow, namesOf, votersIn } from "./members-now.ts";
+import { type Census, censusOf, chunksText, lastCopiesText, mirrorTarget } from "./move-data.ts";
+import { checkRoleChange, lackingRoles, withRole } from "./roles.ts";
 
-type Asked = {
+export type RemovalRequest = {
   readonly id: string;
   readonly acceptsLoss: boolean;
   readonly lowerQuorums: boolean;
 };
 
-export type Removal = Asked & {
-  /** Every node, under the name that it reports. */
-  readonly cluster: ClientCluster;
-  /** The other members that are serving. */
-  readonly others: ClientCluster;
+export type Removal = RemovalRequest & {
+  /** The ports for every node, under the name that it reports. */
+  readonly all: Waiter;
+  /** The ports for the other members that are serving. */
+  readonly others: Waiter;
   readonly members: readonly MapMember[];
   readonly layout: Layout | null;
   /** Null for a node that is only invited, or that a recovery took out of the map. */
@@ -57,22 +48,21 @@ export type Removal = Asked & {
 };
 
 /** `answers` are the nodes' `/status`. Throws if the member must stay. */
-export async function planRemoval(
-  waiter: Waiter,
-  given: ClientCluster,
-  answers: readonly NodeAnswer[],
-  asked: Asked,
-): Promise<Removal> {
+export function* planRemoval(
+  ports: Waiter,
+  answers: readonly StatusAnswer[],
+  asked: RemovalRequest,
+): Task<Removal> {
   const { id, acceptsLoss, lowerQuorums } = asked;
-  const { timeoutMs } = waiter;
   const nodes = answers.map(({ node, value }) => ({ ...node, id: value?.id ?? node.id }));
+  const all = { ...ports, cluster: { ...ports.cluster, nodes } };
   const configured = answers.flatMap(({ value }) => value?.members ?? []);
   const known = configured.findLast((each) => each.id === id);
   if (known?.roles.includes("primary"))
     throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
   // A node must not decide its own removal.
-  const rest = { ...given, nodes: nodes.filter((node) => node.id !== id) };
-  const members = await promised(membersNow({ ...ADMIN_PORTS, cluster: rest, timeoutMs }));
+  const rest = among(all, (node) => node.id !== id);
+  const members = yield* membersNow(rest);
   const isMember = (name: string): boolean => members.some((each) => each.id === name);
   if (!isMember(id) && known === undefined && !nodes.some((node) => node.id === id))
     throw new EngineError(
@@ -80,15 +70,15 @@ export async function planRemoval(
       `${id} is not a member; the members are ${namesOf(members)}`,
     );
   const running = nodes.filter((node, at) => answers[at]?.value != null && isMember(node.id));
-  const others = { ...given, nodes: running.filter((node) => node.id !== id) };
+  const others = among(rest, (node) => running.includes(node));
   const isRunning = running.some((node) => node.id === id);
 
-  const layout = await layoutOf(others, timeoutMs, id);
+  const layout = yield* layoutOf(others, id);
   const obstacle = obstacleIn(layout);
   const member = layout?.members.find((each) => each.id === id) ?? null;
   const before = layout?.members.filter((each) => each.id !== id && !each.isLeaving) ?? [];
   const candidates = before.flatMap(
-    (each) => others.nodes.find((node) => node.id === each.id)?.id ?? [],
+    (each) => others.cluster.nodes.find((node) => node.id === each.id)?.id ?? [],
   );
   const isMoving = member !== null && obstacle === null;
   const staying =
@@ -103,8 +93,8 @@ export async function planRemoval(
           mayLower: lowerQuorums,
         });
 
-  const census = await censusOf(waiter, others, id);
-  const volumes = await volumesIn(others, timeoutMs);
+  const census = yield* censusOf(others, id);
+  const volumes = yield* volumesIn(others);
   const held = volumes.filter((volume) => hasMirrorOn(volume, id));
   const isRead = isMoving && isRunning;
   const moved = held.filter((each) => isRead && mirrorTarget(each, volumes, candidates));
@@ -114,10 +104,9 @@ export async function planRemoval(
   if (loss !== null && !acceptsLoss)
     throw new EngineError("NODE_HAS_DATA", `${id} stays a member: ${loss}`);
   const heirs = staying.filter((each) => !before.includes(each));
-  const cluster = { ...given, nodes };
   const roles = { layout, member, obstacle, staying, heirs, lowered };
   const data = { candidates, census, moved, left, loss };
-  return { ...asked, cluster, others, members, isRunning, ...roles, ...data };
+  return { ...asked, all, others, members, isRunning, ...roles, ...data };
 }
 
 /** Gives the leaving member's roles to running voters, for as long as the cluster lacks them. */

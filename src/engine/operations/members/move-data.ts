@@ -3,17 +3,18 @@
  * volume mirrors to the members that stay. The nodes do the copying; this starts it and watches.
  */
 
-import type { JobReport, VolumeAnswer } from "../../engine/admin/answers.ts";
-import { EngineError } from "../../engine/base/errors.ts";
-import { sizeText } from "../../engine/base/text.ts";
-import type { ClientCluster } from "../../engine/client/cluster.ts";
-import { VolumeClient } from "../../engine/client/volume.ts";
-import { OlderRelease } from "../../engine/operations/admin-calls.ts";
-import { ADDED_REASON } from "../../engine/volume/edits.ts";
-import { runJob } from "../s3/jobs.ts";
-import { mayHoldLastCopy } from "../volume/held-volumes.ts";
-import { moveMirror } from "../volume/mirror.ts";
-import { statusesOf, type Waiter } from "./log-roles.ts";
+import type { JobReport, VolumeAnswer } from "../../admin/answers.ts";
+import { EngineError } from "../../base/errors.ts";
+import { sizeText } from "../../base/text.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { ADDED_REASON } from "../../volume/edits.ts";
+import { OlderRelease } from "../admin-calls.ts";
+import { moveMirror } from "../mirrors.ts";
+import { runJob } from "../s3-jobs.ts";
+import { among, type Waiter } from "../waiting.ts";
+import { hasMirrorOn, mayHoldLastCopy, volumesIn } from "./held-volumes.ts";
+import { statusesByName } from "./log-roles.ts";
 
 const AGAIN_MS = 200;
 
@@ -23,16 +24,12 @@ export const chunksText = (count: number, bytes: number): string =>
   `${count} S3 ${count === 1 ? "chunk" : "chunks"} (${sizeText(bytes)})`;
 
 /** By the first node that can tell. Null if all that answer run an older release. */
-export async function censusOf(
-  waiter: Waiter,
-  others: ClientCluster,
-  id: string,
-): Promise<Census | null> {
+export function* censusOf(others: Waiter, id: string): Task<Census | null> {
   const failures: EngineError[] = [];
-  for (const node of others.nodes) {
-    const one = { ...others, nodes: [node] };
+  for (const node of others.cluster.nodes) {
+    const one = among(others, (each) => each === node);
     const progress = ({ chunks }: Census): string => `${chunks} chunks of ${id} counted`;
-    for (const { result } of await runJob(waiter, one, { name: "census", node: id }, progress))
+    for (const { result } of yield* runJob(one, { name: "census", node: id }, progress))
       if (result instanceof EngineError) failures.push(result);
       else return result;
   }
@@ -41,19 +38,6 @@ export async function censusOf(
     return null;
   throw failures[0] ?? new EngineError("UNAVAILABLE", "no other member is serving");
 }
-
-/** All volumes. A release without volumes has none. */
-export const volumesIn = (
-  cluster: ClientCluster,
-  timeoutMs: number,
-): Promise<readonly VolumeAnswer[]> =>
-  new VolumeClient(cluster, timeoutMs).list().catch((error: unknown) => {
-    if (error instanceof OlderRelease) return [];
-    throw error;
-  });
-
-export const hasMirrorOn = ({ mirrors }: VolumeAnswer, id: string): boolean =>
-  mirrors.some(({ node }) => node === id);
 
 /** What may exist only on this member, or null. */
 export function lastCopiesText(
@@ -74,31 +58,30 @@ export function lastCopiesText(
  * Returns what could not be done, or null. A member that is down adds no copy by staying, so its
  * chunks only need one elsewhere.
  */
-export async function moveChunks(
-  waiter: Waiter,
-  others: ClientCluster,
+export function* moveChunks(
+  others: Waiter,
   { id, isRunning }: { readonly id: string; readonly isRunning: boolean },
-): Promise<string | null> {
+): Task<string | null> {
   let [untilMs, leastCount] = [0, Number.POSITIVE_INFINITY];
   for (;;) {
     const progress = ({ copied }: JobReport<"relieve">): string =>
       `${copied} chunks of ${id} copied`;
-    const ran = await runJob(waiter, others, { name: "relieve", node: id }, progress);
+    const ran = yield* runJob(others, { name: "relieve", node: id }, progress);
     const failing = ran.flatMap(({ node, result }) => {
       if (result instanceof EngineError) return [`${node.id}: ${result.message}`];
       return result.failed > 0 ? [`${node.id} could not copy ${result.failed} chunks`] : [];
     });
-    const census = await censusOf(waiter, others, id);
+    const census = yield* censusOf(others, id);
     if (census === null) return null;
     const { short, shortBytes, last } = census;
     if (failing.length === 0 && last === 0 && (short === 0 || !isRunning)) return null;
-    if (short < leastCount) [untilMs, leastCount] = [performance.now() + waiter.timeoutMs, short];
-    if (performance.now() >= untilMs) {
+    if (short < leastCount) [untilMs, leastCount] = [others.upMs() + others.timeoutMs, short];
+    if (others.upMs() >= untilMs) {
       const why = failing.join("; ") || "a member that should have them is down or full";
       const count = short > 0 ? `${chunksText(short, shortBytes)} would have too few copies` : null;
       return `${lastCopiesText(id, census, []) ?? count ?? "some of its chunks have no intact copy elsewhere"} (${why})`;
     }
-    await Bun.sleep(AGAIN_MS);
+    yield* sleep(others, AGAIN_MS, "chunks");
   }
 }
 
@@ -123,18 +106,12 @@ export function mirrorTarget(
 }
 
 /** Moves each mirror that has somewhere to go, also of volumes that are created meanwhile. */
-export async function moveMirrors(
-  waiter: Waiter,
-  cluster: ClientCluster,
-  id: string,
-  candidates: readonly string[],
-): Promise<void> {
-  const client = new VolumeClient(cluster, waiter.timeoutMs);
-  const [status] = (await statusesOf(cluster)).values();
+export function* moveMirrors(others: Waiter, id: string, candidates: readonly string[]): Task {
+  const [status] = (yield* statusesByName(others)).values();
   const zones = new Map(Object.entries(status?.paxos?.zones ?? {}));
   for (let isMoved = true; isMoved; ) {
     isMoved = false;
-    const volumes = [...(await volumesIn(cluster, waiter.timeoutMs))];
+    const volumes = [...(yield* volumesIn(others))];
     for (const [at, volume] of volumes.entries()) {
       const neighboursOf = (spare: string): number =>
         volume.mirrors.filter(
@@ -144,8 +121,8 @@ export async function moveMirrors(
         ? mirrorTarget(volume, volumes, candidates, neighboursOf)
         : undefined;
       if (to === undefined) continue;
-      waiter.note(`moving the mirror of ${volume.name} from ${id} to ${to}`);
-      volumes[at] = await moveMirror(client, { name: volume.name, from: id, to }, waiter);
+      others.terminal.note(`moving the mirror of ${volume.name} from ${id} to ${to}`);
+      volumes[at] = yield* moveMirror(others, { name: volume.name, from: id, to });
       isMoved = true;
     }
   }

@@ -1,14 +1,20 @@
 /**
  * What `cairn node replace` asks of the cluster (docs/operations.md). One proposal, committed without
  * the member's vote, swaps the disk that the plan names for the new one. The driver prepares the new
- * directory between `mustBeStillAsPlanned` and `commitReplacement`.
+ * directory between `confirmReplacement` and `commitReplacement`.
  */
-import type { BodyOf } from "../admin/table.ts";
-import { EngineError } from "../base/errors.ts";
-import { majorityAmong } from "../base/majority.ts";
-import { sleep } from "../host/host.ts";
-import type { Task } from "../host/task.ts";
-import { askAny } from "./ask-in-turn.ts";
+import type { BodyOf } from "../../admin/table.ts";
+import { EngineError } from "../../base/errors.ts";
+import { majorityAmong } from "../../base/majority.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { askAny } from "../ask-in-turn.ts";
+import type { CommandPorts } from "../ports.ts";
+import { statusesOf } from "../statuses.ts";
+import { attempt } from "../tasks.ts";
+import { among, type Waiter } from "../waiting.ts";
+import { mirrorsText, volumesIn, volumesOn } from "./held-volumes.ts";
+import { amend, amendable, layoutOf, recorded, STATUS_MS } from "./log-roles.ts";
 import {
   type MapMember,
   membersNow,
@@ -17,15 +23,11 @@ import {
   nextRank,
   votersIn,
 } from "./members-now.ts";
-import type { CommandPorts } from "./ports.ts";
-import { statusesOf } from "./statuses.ts";
-import { attempt } from "./tasks.ts";
+import type { Role } from "./roles.ts";
 
-/** A hung node delays the others' answers by at most this long. */
-const STATUS_MS = 1_000;
 const AGAIN_MS = 50;
-
-type Ports = Omit<CommandPorts, "terminal">;
+/** The plan does without its sentence on mirrors if the volumes take longer to answer. */
+const LIST_MS = 3_000;
 
 export type ReplacementPlan = {
   readonly id: string;
@@ -34,11 +36,20 @@ export type ReplacementPlan = {
   readonly member: MapMember | null;
 };
 
+type NewDirectory = {
+  readonly dir: string;
+  /** The machine that the node moves to. */
+  readonly host?: string | undefined;
+  readonly isNewIdentity: boolean;
+  /** A further sentence of the plan, with a leading space. */
+  readonly remark?: string;
+};
+
 /** The new disk's ID, the node's keys, and its addresses if it moves. */
 export type NewDisk = Omit<BodyOf<"POST /members/change">, "what" | "id" | "rank" | "was">;
 
 /** Throws NODE_RUNNING, UNKNOWN_NODE, or PAXOS_NO_QUORUM. It changes nothing. */
-export function* planReplacement(ports: Ports, id: string): Task<ReplacementPlan> {
+export function* planReplacement(ports: Waiter, id: string): Task<ReplacementPlan> {
   yield* mustBeStopped(ports, id);
   const others = without(ports, id);
   const members = yield* membersNow(others);
@@ -52,31 +63,61 @@ export function* planReplacement(ports: Ports, id: string): Task<ReplacementPlan
   return { id, members, member };
 }
 
-/** The member may have been replaced or started while the plan waited for its answer. */
-export function* mustBeStillAsPlanned(ports: Ports, { id, members }: ReplacementPlan): Task {
-  yield* mustBeAsPlanned(without(ports, id), members, id);
+/** Shows the plan, and returns whether the operator agrees. It changes nothing. */
+export function* confirmReplacement(
+  ports: CommandPorts,
+  plan: ReplacementPlan,
+  directory: NewDirectory,
+): Task<boolean> {
+  const { id, members } = plan;
+  const { host, remark = "" } = directory;
+  const others = without(ports, id);
+  if (host !== undefined) amendable(yield* layoutOf(others, id));
+  const volumes = yield* attempt(
+    volumesIn({ ...others, timeoutMs: Math.min(ports.timeoutMs, LIST_MS) }),
+  );
+  const mirrors = mirrorsText(
+    id,
+    volumes instanceof EngineError ? [] : volumesOn(volumes, id),
+    "are copied from the other mirrors, as far as it has lost them",
+  );
+  const moves = host === undefined ? "" : ` It moves to ${host}.`;
+  if (!(yield* ports.terminal.confirm(planText(plan, directory) + moves + remark + mirrors)))
+    return false;
+  // The member may have been replaced or started while the plan waited for its answer.
+  yield* mustBeAsPlanned(others, members, id);
   yield* mustBeStopped(ports, id);
+  return true;
 }
 
-/** Returns the version from which the old disk can never vote. */
+function planText({ id, member }: ReplacementPlan, { dir, isNewIdentity }: NewDirectory): string {
+  const who = isNewIdentity
+    ? "its identity is lost too, so a new one is created and written to the config.toml of every local or running member"
+    : "its identity is kept";
+  if (member === null)
+    return `${id}, which is no longer a member, rejoins in ${dir} with an empty disk; ${who}.`;
+  return `${id}, member ${member.number}, starts again in ${dir} with an empty disk; ${who}. The old disk (ID ${member.birth}) can never rejoin. The other members commit this change without ${id}.`;
+}
+
+/** Returns the version from which the old disk can never vote. A node that moves needs its `roles`. */
 export function* commitReplacement(
-  ports: Ports,
+  ports: Waiter,
   { id, members, member }: ReplacementPlan,
   disk: NewDisk,
+  roles: readonly Role[] = [],
 ): Task<number> {
   const others = without(ports, id);
+  // The other members rewrite its section in their configs, and take its roles from the cluster.
+  if (disk.isMoved) yield* amend(others, { id, roles: recorded(roles), mayBeDown: id });
   const body = { ...changeOf(members, member), id, ...disk };
   const { version } = yield* askAny(others, "POST /members/change", { body });
   if (member !== null) yield* untilStored(others, votersIn(members), id, version);
   return version;
 }
 
-const without = (ports: Ports, id: string): Ports => ({
-  ...ports,
-  cluster: { ...ports.cluster, nodes: ports.cluster.nodes.filter((node) => node.id !== id) },
-});
+const without = (ports: Waiter, id: string): Waiter => among(ports, (node) => node.id !== id);
 
-function* mustBeStopped(ports: Ports, id: string): Task {
+function* mustBeStopped(ports: Waiter, id: string): Task {
   const node = ports.cluster.nodes.find((each) => each.id === id);
   if (node === undefined) return;
   const status = yield* attempt(ports.admin(node, "GET /status", ports.timeoutMs));
@@ -103,7 +144,7 @@ function changeOf(
  * A read can still succeed under expiring leases, so check that enough voters are really up. Nodes
  * may be known only by address. Those that run may be in an election, as after a change of members.
  */
-function* mustBeMajority(ports: Ports, members: readonly MapMember[], id: string): Task {
+function* mustBeMajority(ports: Waiter, members: readonly MapMember[], id: string): Task {
   const rest = members.flatMap((member) => (member.id === id ? [] : [member.id]));
   const wanted = majorityAmong(members.length);
   const untilMs = ports.upMs() + ports.timeoutMs;
@@ -135,7 +176,7 @@ function* mustBeMajority(ports: Ports, members: readonly MapMember[], id: string
 }
 
 /** Returns the phase of each of these nodes that answers. */
-function* phasesOf(ports: Ports, ids: readonly string[]): Task<Map<string, string>> {
+function* phasesOf(ports: Waiter, ids: readonly string[]): Task<Map<string, string>> {
   const answers = yield* statusesOf(ports, ports.cluster.nodes, ports.timeoutMs);
   return new Map(
     answers.flatMap(({ value }) =>
@@ -149,7 +190,7 @@ function* phasesOf(ports: Ports, ids: readonly string[]): Task<Map<string, strin
  * store had it, no one would count the new disk's vote.
  */
 function* untilStored(
-  ports: Ports,
+  ports: Waiter,
   members: readonly MapMember[],
   id: string,
   version: number,

@@ -3,16 +3,16 @@
  * returns only an answer that a majority backs. Read-only.
  */
 
-import type { mapMember } from "../admin/answers.ts";
-import type { Read } from "../admin/shape.ts";
-import { fromHex } from "../base/bytes.ts";
-import { EngineError } from "../base/errors.ts";
-import type { NodeId } from "../base/ids.ts";
-import type { Task } from "../host/task.ts";
-import type { Member } from "../paxos/cluster-map.ts";
-import { MAYBE_DONE, told } from "./ask-in-turn.ts";
-import type { CommandPorts } from "./ports.ts";
-import { attempt } from "./tasks.ts";
+import type { mapMember } from "../../admin/answers.ts";
+import type { Read } from "../../admin/shape.ts";
+import { fromHex } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
+import type { Member } from "../../paxos/cluster-map.ts";
+import { MAYBE_DONE, told } from "../ask-in-turn.ts";
+import type { CommandPorts } from "../ports.ts";
+import { attempt } from "../tasks.ts";
 
 export type MapMember = Read<typeof mapMember> & { readonly votes?: false };
 

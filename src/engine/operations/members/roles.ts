@@ -2,15 +2,22 @@
  * The rules for changing the log's roles (docs/operations.md): which roles a cluster lacks, and which
  * changes would lower a quorum. Pure; shared by the nodes and the membership commands.
  */
+import type { MemberRoles } from "../../admin/answers.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { Role } from "./config.ts";
 
+export type Role = MemberRoles["roles"][number];
 export type Quorums = { readonly backupquorum: number; readonly storagequorum: number };
 export type RoleHolder = { readonly id: string; readonly roles: readonly Role[] };
 
 /** The roles that an operator gives and takes. The primary changes by promotion. */
 export const CHANGEABLE_ROLES = ["secondary", "storage", "frontend"] as const;
 export type ChangeableRole = (typeof CHANGEABLE_ROLES)[number];
+
+/**
+ * An invited node serves the log and has no other role in it. The roles that count towards quorums
+ * come from the cluster map, once it has joined.
+ */
+export const ADDED_ROLES: readonly Role[] = ["frontend"];
 
 /** Each quorum, the role that it counts, and its default in a cluster with enough nodes. */
 export const QUORUMS = [
@@ -65,4 +72,26 @@ export function checkRoleChange({ before, after, quorums, mayLower }: RoleChange
       `this would lower ${lowered.join(" and ")}; pass --lower-quorums if that is intended`,
     );
   return lowered;
+}
+
+/**
+ * The roles in the config of the node `self` before and after a removal. A node that is not among the
+ * `current` members is also on its way out, or awaits its replacement after `node recover`, so it
+ * counts on neither side. Throws NOT_ALLOWED or MERGE_PRIMARY_STAYS.
+ */
+export function rolesAroundRemoval(
+  { self, members }: { readonly self: string; readonly members: readonly RoleHolder[] },
+  id: string,
+  current: readonly string[],
+): Pick<RoleChange, "before" | "after"> {
+  if (id === self)
+    throw new EngineError("NOT_ALLOWED", `${id} is this node: ask another one to remove it`);
+  if (withRole(members, "primary").includes(id))
+    throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
+  const after = members.filter(
+    (each) =>
+      each.id !== id &&
+      (current.includes(each.id) || each.id === self || each.roles.includes("primary")),
+  );
+  return { before: [...after, ...members.filter((each) => each.id === id)], after };
 }

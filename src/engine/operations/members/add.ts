@@ -1,0 +1,80 @@
+/**
+ * `cairn node add` (docs/operations.md). The cluster commits the new node's roles, and then invites its
+ * disk. Once it is started, the node copies the store and joins by itself.
+ */
+import type { NewMember } from "../../admin/operate.ts";
+import { EngineError } from "../../base/errors.ts";
+import { majorityAmong } from "../../base/majority.ts";
+import type { Task } from "../../host/task.ts";
+import { askAny } from "../ask-in-turn.ts";
+import type { CommandPorts } from "../ports.ts";
+import { amend, amendable, layoutOf, obstacleIn } from "./log-roles.ts";
+import { type MapMember, membersNow, namesOf, nextRank, votersIn } from "./members-now.ts";
+import { type ChangeableRole, lackingRoles } from "./roles.ts";
+
+type Newcomer = {
+  readonly id: string;
+  readonly votes: boolean;
+  readonly dir: string;
+  /** Null for the machine that runs the command. */
+  readonly host: string | null;
+};
+
+type Directory = { readonly member: NewMember; readonly birth: Uint8Array };
+type Invited = { readonly version: number; readonly roles: readonly ChangeableRole[] };
+
+/** Returns the members. Throws NODE_EXISTS if the node is one. */
+export function* membersBefore(ports: CommandPorts, id: string): Task<readonly MapMember[]> {
+  const members = yield* membersNow(ports);
+  const member = members.find((each) => each.id === id);
+  if (member === undefined) return members;
+  throw new EngineError("NODE_EXISTS", `${id} is already a member (number ${member.number})`);
+}
+
+/** `makeDirectory` must return the same disk when the command is run again. Null if the operator declines. */
+export function* addMember<Made extends Directory>(
+  ports: CommandPorts,
+  members: readonly MapMember[],
+  newcomer: Newcomer,
+  makeDirectory: () => Task<Made>,
+): Task<(Made & Invited) | null> {
+  const { id, votes } = newcomer;
+  const layout = yield* layoutOf(ports);
+  if (!votes) amendable(layout);
+  const staying = layout?.members.filter(({ isLeaving }) => !isLeaving) ?? [];
+  const lacking = votes && layout !== null ? lackingRoles(staying, layout) : [];
+  const obstacle = obstacleIn(layout);
+  const roles = [...(obstacle === null ? lacking : []), "frontend" as const];
+  if (!(yield* ports.terminal.confirm(planText(newcomer, votersIn(members), roles)))) return null;
+
+  const made = yield* makeDirectory();
+  // Before the invitation, so that it cannot join without them.
+  if (obstacle === null) yield* amend(ports, { id, votes, roles });
+  else if (lacking.length > 0)
+    ports.terminal.note(
+      `${id} does not get the roles ${lacking.join(", ")}, which the cluster lacks: ${obstacle}. Use \`cairn node role ${id} add ROLE\` later`,
+    );
+  const disk = { birth: made.birth.toHex(), ...made.member };
+  const body = { what: "add", rank: nextRank(members), ...disk } as const;
+  const { version } = yield* askAny(ports, "POST /members/change", { body });
+  return { ...made, version, roles };
+}
+
+function planText(
+  { id, dir, host, votes }: Newcomer,
+  members: readonly MapMember[],
+  roles: readonly string[],
+): string {
+  const count = members.length + 1;
+  const where = host === null ? "" : `, to run on ${host}`;
+  const even =
+    count % 2 === 0 ? `; ${count} members tolerate no more failures than ${count - 1}` : "";
+  const majority = votes
+    ? `Once it has copied the store, a majority is ${majorityAmong(count)} of ${count}${even}.`
+    : `It does not vote, so a majority is still ${majorityAmong(count - 1)} of ${count - 1}.`;
+  const log =
+    roles.length === 1
+      ? "It also serves the log, but does not order entries or store them for others."
+      : `In the log it has the roles ${roles.join(", ")}.`;
+  return `${id} joins ${namesOf(members)}, in ${dir}${where}. ${majority} ${log}`;
+}

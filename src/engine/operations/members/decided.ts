@@ -1,0 +1,48 @@
+/**
+ * Finds the roles and removals that the cluster has committed and a node's config still lacks. Every
+ * member reads them from its replicated store, even one that was down.
+ */
+import type { NewMember } from "../../admin/operate.ts";
+import type { Snapshot } from "../../base/effects.ts";
+import type { NodeId } from "../../base/ids.ts";
+import {
+  anyMemberOf,
+  type ClusterMap,
+  memberAddressRow,
+  settingsOf,
+} from "../../paxos/cluster-map.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import { areSameRoles, decidedRoles, type RoleHolder } from "./roles.ts";
+
+/**
+ * How often the decided members are checked. Until then, a new member or one with a new identity is
+ * not recognised.
+ */
+export const LOOK_EVERY_MS = 1_000;
+
+/** The members whose roles in the config are not the decided ones, with those. */
+export const changedRoles = (map: ClusterMap, members: readonly RoleHolder[]): RoleHolder[] =>
+  members.flatMap(({ id, roles: configured }) => {
+    const decided = anyMemberOf(map, id) && settingsOf(map, id).roles;
+    const roles = decided === null ? configured : decidedRoles(configured, decided);
+    return areSameRoles(roles, configured) ? [] : [{ id, roles }];
+  });
+
+/** `known` are the members in the config of `self`, which never drops itself. */
+export const removedIn = (
+  snap: Snapshot,
+  map: ClusterMap,
+  self: NodeId,
+  known: readonly NodeId[],
+): NodeId[] =>
+  known.filter(
+    (id) => id !== self && anyMemberOf(map, id) === null && addressOf(snap, id) === null,
+  );
+
+/** Null if the member was removed. Undefined if its address is the one in the config. */
+export function addressOf(snap: Snapshot, id: NodeId): Address | null | undefined {
+  const row = snap.get("replicated", replicatedKeys.memberAddress(id));
+  return row === undefined ? undefined : memberAddressRow.decode(row).address;
+}
+
+type Address = Pick<NewMember, "peer" | "log" | "admin">;

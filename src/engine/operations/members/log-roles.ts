@@ -1,0 +1,211 @@
+/**
+ * The log's side of the membership commands: reads and changes the members' roles, and waits until
+ * the log no longer depends on a node that is about to lose one.
+ */
+
+import type { Layout, MemberRoles, NodeStatus } from "../../admin/answers.ts";
+import type { BodyOf } from "../../admin/table.ts";
+import { EngineError } from "../../base/errors.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { OlderRelease } from "../admin-calls.ts";
+import { askAny } from "../ask-in-turn.ts";
+import { statusesOf } from "../statuses.ts";
+import { attempt } from "../tasks.ts";
+import { among, occasionally, type Waiter } from "../waiting.ts";
+import { namesOf } from "./members-now.ts";
+import {
+  areSameRoles,
+  CHANGEABLE_ROLES,
+  type ChangeableRole,
+  checkRoleChange,
+  decidedRoles,
+  type Role,
+  type RoleHolder,
+  withRole,
+} from "./roles.ts";
+
+const POLL_MS = 100;
+/** A hung node delays the others' answers by at most this long. */
+export const STATUS_MS = 1_000;
+
+/** Null if the node that answers runs an older release. `mayBeDown` need not report its release. */
+export function* layoutOf(ports: Waiter, mayBeDown?: string): Task<Layout | null> {
+  const answer = yield* attempt(askAny(ports, "GET /members/roles", { query: { mayBeDown } }));
+  if (!(answer instanceof EngineError)) return answer;
+  if (answer instanceof OlderRelease) return null;
+  throw answer;
+}
+
+/** Why the members' settings cannot be changed now, or null. */
+export const obstacleIn = (layout: Layout | null): string | null =>
+  layout === null ? "a member runs an older release" : layout.obstacle;
+
+/** Throws NOT_READY unless the settings can be changed. */
+export function amendable(layout: Layout | null): Layout {
+  if (layout?.obstacle === null) return layout;
+  throw new EngineError("NOT_READY", obstacleIn(layout) ?? "");
+}
+
+export const amend = (ports: Waiter, body: BodyOf<"POST /members/amend">) =>
+  askAny(ports, "POST /members/amend", { body });
+
+/** Roles as the cluster map records them. A primary that is replaced becomes a secondary. */
+export const recorded = (roles: readonly Role[]): ChangeableRole[] =>
+  roles.map((role) => (role === "primary" ? "secondary" : role));
+
+export const plusRoles = (member: MemberRoles, roles: readonly Role[]): MemberRoles => ({
+  ...member,
+  roles: decidedRoles(member.roles, [...member.roles, ...roles]),
+});
+
+/** The `/status` of the nodes that answer, by name. */
+export function* statusesByName(ports: Waiter): Task<ReadonlyMap<string, NodeStatus>> {
+  const answers = yield* statusesOf(ports, ports.cluster.nodes, STATUS_MS);
+  return new Map(answers.flatMap(({ value }) => (value ? [[value.id, value]] : [])));
+}
+
+/** What is still missing, or null. The timeout starts again whenever that text changes. */
+type Missing = () => Task<string | null>;
+
+function* until(ports: Waiter, missing: Missing): Task {
+  const { timeoutMs } = ports;
+  const tell = occasionally(ports);
+  let [untilMs, last] = [0, ""];
+  for (let what = yield* missing(); what !== null; what = yield* missing()) {
+    if (what !== last) [untilMs, last] = [ports.upMs() + timeoutMs, what];
+    if (ports.upMs() >= untilMs)
+      throw new EngineError("TIMEOUT", `no progress for ${timeoutMs} ms: ${what}`);
+    tell(() => `waiting: ${last}`);
+    yield* sleep(ports, POLL_MS, "roles");
+  }
+}
+
+/** Waits until every serving member has these roles in its config. */
+export function untilApplied(ports: Waiter, changed: readonly MemberRoles[]): Task {
+  const hasAll = ({ members }: NodeStatus): boolean =>
+    changed.every(({ id, roles }) =>
+      members.some((each) => each.id === id && areSameRoles(recorded(each.roles), recorded(roles))),
+    );
+  return until(ports, function* () {
+    const statuses = [...(yield* statusesByName(ports))];
+    const late = statuses.filter(([, status]) => status.ready && !hasAll(status));
+    return late.length === 0
+      ? null
+      : `the new roles are not in the config.toml of ${late.map(([id]) => id).join(", ")}`;
+  });
+}
+
+/** Waits until enough of these members are secondaries that have verified all that is signed now. */
+export function* untilBackedUp(
+  ports: Waiter,
+  staying: readonly MemberRoles[],
+  backupquorum: number,
+): Task {
+  const statuses = [...(yield* statusesByName(ports)).values()];
+  const signedSize = Math.max(0, ...statuses.map((status) => status.log?.publishedSize ?? 0));
+  const secondaries = withRole(staying, "secondary");
+  const wanted = Math.min(backupquorum, secondaries.length);
+  yield* until(ports, function* () {
+    const now = yield* statusesByName(ports);
+    const behind = secondaries.filter((id) => (now.get(id)?.log?.verifiedSize ?? 0) < signedSize);
+    if (secondaries.length - behind.length >= wanted) return null;
+    const sizes = behind.map((id) =>
+      now.has(id) ? `${id} has ${now.get(id)?.log?.storedSize ?? 0}` : `${id} does not answer`,
+    );
+    return `${wanted} of the remaining secondaries must verify ${signedSize} entries, but ${sizes.join(", ")}`;
+  });
+}
+
+/** Waits until the entries that a storage node has taken are signed. It must take no new ones. */
+export function* untilSigned(ports: Waiter, id: string): Task {
+  const only = among(ports, (node) => node.id === id);
+  let wanted: number | undefined;
+  yield* until(ports, function* () {
+    const layout = yield* layoutOf(only);
+    if (layout?.entries == null) return `${id} cannot read its log`;
+    const { stored, signed } = layout.entries;
+    // What still arrives is a copy of an entry that another storage node has.
+    if (wanted === undefined || layout.storagequorum === 1) wanted = stored;
+    return signed >= wanted
+      ? null
+      : `${wanted - signed} log entries that ${id} has taken are not signed yet (see \`cairn log status\`)`;
+  });
+}
+
+type RoleEdit = { readonly action: "add" | "remove"; readonly role: ChangeableRole };
+
+export const rolesText = ({ id, roles }: RoleHolder): string =>
+  `${id} has ${roles.length === 0 ? "no role in the log" : `the roles ${roles.join(", ")}`}`;
+
+/** Reads the command's words. Throws USAGE. */
+export function roleEditOf(action: string, name: string): RoleEdit {
+  const role = CHANGEABLE_ROLES.find((each) => each === name);
+  if (action !== "add" && action !== "remove")
+    throw new EngineError(
+      "USAGE",
+      `unknown action ${JSON.stringify(action)}: expected add or remove`,
+    );
+  if (role === undefined)
+    throw new EngineError(
+      "USAGE",
+      `cannot ${action} the role ${JSON.stringify(name)}: expected ${CHANGEABLE_ROLES.join(", ")}; \`cairn log promote NODE\` changes the primary`,
+    );
+  return { action, role };
+}
+
+/** `cairn node role`. */
+export function* changeRole(
+  ports: Waiter,
+  id: string,
+  { action, role }: RoleEdit,
+  lowerQuorums: boolean,
+): Task<RoleHolder & { readonly version: number }> {
+  const layout = amendable(yield* layoutOf(ports));
+  const member = layout.members.find((each) => each.id === id);
+  if (member === undefined)
+    throw new EngineError(
+      "UNKNOWN_NODE",
+      `${JSON.stringify(id)} is not a member; the members are ${namesOf(layout.members)}. A node that was added is one once it has started and copied the store`,
+    );
+  if (role === "secondary" && member.roles.includes("primary"))
+    throw new EngineError(
+      "MERGE_PRIMARY_STAYS",
+      `${id} orders and signs the log, so it is no secondary`,
+    );
+  const changed =
+    action === "add"
+      ? plusRoles(member, [role])
+      : { ...member, roles: member.roles.filter((each) => each !== role) };
+  const before = layout.members.filter(({ isLeaving }) => !isLeaving);
+  const after = before.map((each) => (each === member ? changed : each));
+  const lowered = checkRoleChange({ before, after, quorums: layout, mayLower: lowerQuorums });
+
+  const isLost = changed.roles.length < member.roles.length;
+  const isDrained = isLost && (yield* statusesByName(ports)).has(id);
+  let { version: ifVersion } = layout;
+  if (isDrained && role === "secondary") yield* untilBackedUp(ports, after, layout.backupquorum);
+  if (isDrained && role === "storage") {
+    const closed = yield* amend(ports, { id, refusesEntries: true, ifVersion });
+    ifVersion = closed.version;
+    const failure = yield* attempt(untilSigned(ports, id));
+    if (failure instanceof EngineError) {
+      yield* amend(ports, { id, refusesEntries: member.isLeaving });
+      throw failure;
+    }
+  }
+  const roles = recorded(changed.roles);
+  // Until its config has followed, a node that loses the storage role must still refuse entries.
+  const reopens = action === "add" && role === "storage" && !member.isLeaving;
+  const change = {
+    id,
+    roles,
+    ifVersion,
+    lowerQuorums,
+    ...(reopens && { refusesEntries: false }),
+  };
+  const { version } = yield* amend(ports, change);
+  yield* untilApplied(ports, [changed]);
+  if (lowered.length > 0) ports.terminal.note(`lowered ${lowered.join(" and ")}`);
+  return { id, roles: changed.roles, version };
+}

@@ -1,0 +1,108 @@
+/**
+ * `cairn node remove` (docs/operations.md). The member's roles, chunks and mirrors go to the other members
+ * first. They then commit the removal. Every step may be repeated, so an interrupted run is finished by
+ * the next one.
+ */
+
+import { EngineError } from "../../base/errors.ts";
+import type { Task } from "../../host/task.ts";
+import { askAny } from "../ask-in-turn.ts";
+import { askToHandOver } from "../drain.ts";
+import type { CommandPorts } from "../ports.ts";
+import type { StatusAnswer } from "../statuses.ts";
+import { attempt } from "../tasks.ts";
+import type { Waiter } from "../waiting.ts";
+import { mustBeSpare, volumesIn, volumesOn } from "./held-volumes.ts";
+import { amend, recorded, untilApplied, untilBackedUp, untilSigned } from "./log-roles.ts";
+import { mustBeAsPlanned } from "./members-now.ts";
+import { chunksText, lastCopiesText, moveChunks, moveMirrors } from "./move-data.ts";
+import { planRemoval, planText, type Removal, type RemovalRequest } from "./removal-plan.ts";
+
+/** `version` is null if an earlier run removed it. `isChecked` means that its chunks are known to be elsewhere. */
+type Removed = { readonly version: number | null; readonly isChecked: boolean };
+
+export const keptText = (id: string): string => `${id} stays a member, and takes new data again`;
+
+/** `--cancel`. */
+export const keepMember = (ports: Waiter, id: string): Task<{ readonly version: number }> =>
+  amend(ports, { id, isLeaving: false, refusesEntries: false });
+
+/** `answers` are the nodes' `/status`. Null if the operator declines. */
+export function* removeMember(
+  ports: CommandPorts & Waiter,
+  answers: readonly StatusAnswer[],
+  asked: RemovalRequest,
+): Task<Removed | null> {
+  const { id, lowerQuorums } = asked;
+  const removal = yield* planRemoval(ports, answers, asked);
+  const { others, members } = removal;
+  if (!(yield* ports.terminal.confirm(planText(removal)))) return null;
+  yield* mustBeAsPlanned(others, members, id);
+
+  const isMarked = yield* markLeaving(removal);
+  let version: number | null = null;
+  try {
+    if (isMarked) yield* handOver(removal);
+    yield* mustBeAsPlanned(others, members, id);
+    const body = lowerQuorums && removal.layout !== null ? { id, lowerQuorums } : { id };
+    ({ version } = yield* askAny(others, "POST /members/remove", { body }));
+  } catch (error) {
+    // A listed node that is unknown to the cluster was removed by an earlier run.
+    const isGone = error instanceof EngineError && error.code === "UNKNOWN_NODE";
+    if (isMarked && !isGone && (yield* attempt(keepMember(others, id))) instanceof EngineError)
+      ports.terminal.note(`${id} may still be marked as leaving: run this again, or with --cancel`);
+    if (!isGone || !ports.cluster.nodes.some((node) => node.id === id)) throw error;
+  }
+  return { version, isChecked: isMarked || removal.census?.chunks === 0 };
+}
+
+/** Gives its roles to the heirs, and stops new data from going to it. False if it cannot be marked. */
+function* markLeaving(removal: Removal): Task<boolean> {
+  const { id, others, member, heirs, obstacle, lowerQuorums } = removal;
+  if (member === null || obstacle !== null) return false;
+  for (const heir of heirs)
+    yield* amend(others, {
+      id: heir.id,
+      roles: recorded(heir.roles),
+      ...(heir.roles.includes("storage") && { refusesEntries: false }),
+      mayBeDown: id,
+    });
+  yield* untilApplied(others, heirs);
+  yield* amend(others, { id, isLeaving: true, refusesEntries: true, lowerQuorums, mayBeDown: id });
+  return true;
+}
+
+/** Throws NODE_HAS_DATA, or whatever keeps a mirror or the log from moving. */
+function* handOver(removal: Removal): Task {
+  const { id, all, others, member, layout, census, isRunning, acceptsLoss } = removal;
+  const { terminal } = all;
+  const refuse = (why: string | null): void => {
+    if (why === null) return;
+    if (!acceptsLoss) throw new EngineError("NODE_HAS_DATA", `${id} stays a member: ${why}`);
+    terminal.note(`going ahead, although ${why}`);
+  };
+  function* insist(work: Task): Task {
+    const failure = yield* attempt(work);
+    if (!(failure instanceof EngineError)) return;
+    if (!acceptsLoss) throw failure;
+    refuse(failure.message);
+  }
+  if (census !== null && census.short > 0)
+    terminal.note(`copying ${chunksText(census.short, census.shortBytes)} to the other members`);
+  refuse(yield* moveChunks(others, removal));
+  if (isRunning) {
+    yield* insist(moveMirrors(others, id, removal.candidates));
+    if (layout !== null && member?.roles.includes("secondary") === true)
+      yield* insist(untilBackedUp(all, removal.staying, layout.backupquorum));
+    if (member?.roles.includes("storage") === true) yield* insist(untilSigned(all, id));
+  }
+  const left = volumesOn(yield* volumesIn(others), id);
+  if (!acceptsLoss) mustBeSpare(id, left);
+  refuse(lastCopiesText(id, null, left));
+  // A leader that removes itself leaves the cluster without one until the next election.
+  const node = all.cluster.nodes.find((each) => each.id === id);
+  if (!isRunning || node === undefined) return;
+  const answer = yield* attempt(askToHandOver(all, node));
+  if (answer instanceof EngineError)
+    terminal.note(`${id} handed nothing over, so clients may see a pause: ${answer.message}`);
+}

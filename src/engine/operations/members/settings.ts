@@ -1,0 +1,121 @@
+/**
+ * A node's side of `GET /members/roles` and `POST /members/amend` (docs/reference/http-api.md): the members
+ * with their roles in the log, and changes to their settings in the cluster map. A change is checked
+ * against the newest map, and is committed only if that map is still the newest.
+ */
+
+import type { Layout, MemberRoles } from "../../admin/answers.ts";
+import type { AnswerTo, BodyOf } from "../../admin/table.ts";
+import { EngineError } from "../../base/errors.ts";
+import { type NodeId, nodeId } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
+import { mustBe } from "../../kv/api/routes.ts";
+import {
+  allMembers,
+  type ClusterMap,
+  isNonVoter,
+  type MemberSettings,
+  SETTINGS_FORMAT,
+  settingsOf,
+} from "../../paxos/cluster-map.ts";
+import { clusterFormatOf } from "../../paxos/finalized.ts";
+import type { NodeParts } from "../ports.ts";
+import type { ReplicaView } from "../replica-view.ts";
+import {
+  ADDED_ROLES,
+  checkRoleChange,
+  decidedRoles,
+  type Quorums,
+  type RoleHolder,
+} from "./roles.ts";
+
+export type SettingsParts = Pick<NodeParts, "replica" | "ask" | "inS3"> & {
+  /** What the node's own config says now. */
+  config(): Quorums & { readonly members: readonly RoleHolder[] };
+  entries(): Layout["entries"];
+};
+
+/** Why a node takes no log entries from clients, or null. Nobody would fetch those of a former member. */
+export function entriesRefusal(replica: ReplicaView, self: NodeId): string | null {
+  if (!replica.isMember()) return `${self} is not a member of the cluster`;
+  return settingsOf(replica.map(), self).refusesEntries
+    ? `${self} is giving up the storage role`
+    : null;
+}
+
+/** A linearizable read. */
+function* newestMap(parts: SettingsParts): Task<ClusterMap> {
+  mustBe(yield* parts.ask({ kind: "cluster.read" }), "cluster.is");
+  return parts.replica.map();
+}
+
+/** A config follows the map a second later, so the map comes first. */
+const membersOf = (map: ClusterMap, members: readonly RoleHolder[]): MemberRoles[] =>
+  allMembers(map).map(({ id }) => {
+    const settings = settingsOf(map, id);
+    const configured = members.find((each) => each.id === id)?.roles ?? ADDED_ROLES;
+    const roles = decidedRoles(configured, settings.roles ?? configured);
+    return { ...settings, votes: !isNonVoter(map, id), roles };
+  });
+
+/** An older release cannot read a map with settings. */
+export function* formatObstacle(
+  parts: SettingsParts,
+  mayBeDown: string | null,
+): Task<string | null> {
+  const { replica } = parts;
+  if (replica.chosen(clusterFormatOf) >= SETTINGS_FORMAT) return null;
+  const ids = allMembers(replica.map()).map(({ id }) => id);
+  const doubt = yield* parts.inS3(({ upgrader }) => upgrader.doubtAbout(ids, mayBeDown));
+  return doubt && `every member must be known to run this release, but ${doubt}`;
+}
+
+export function* answerLayout(parts: SettingsParts, mayBeDown: string | null): Task<Layout> {
+  const map = yield* newestMap(parts);
+  const config = parts.config();
+  const { backupquorum, storagequorum } = config;
+  return {
+    version: map.version,
+    members: membersOf(map, config.members),
+    backupquorum,
+    storagequorum,
+    entries: parts.entries(),
+    obstacle: yield* formatObstacle(parts, mayBeDown),
+  };
+}
+
+export function* answerAmend(
+  parts: SettingsParts,
+  asked: BodyOf<"POST /members/amend">,
+): Task<AnswerTo<"POST /members/amend">> {
+  const id = nodeId(asked.id);
+  const map = yield* newestMap(parts);
+  const obstacle = yield* formatObstacle(parts, asked.mayBeDown ?? null);
+  if (obstacle !== null) throw new EngineError("NOT_READY", obstacle);
+  const config = parts.config();
+  const members = membersOf(map, config.members);
+  const member = members.find((each) => each.id === id);
+  if (member !== undefined && asked.votes !== undefined)
+    throw new EngineError("NODE_EXISTS", `${id} is already a member, so its vote cannot change`);
+  if (member === undefined && (asked.isLeaving ?? asked.refusesEntries) !== undefined)
+    throw new EngineError("UNKNOWN_NODE", `${id} is not a member`);
+  if (asked.isLeaving === true && member?.roles.includes("primary") === true)
+    throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
+  const known = settingsOf(map, id);
+  const settings: MemberSettings = {
+    id,
+    votes: asked.votes ?? known.votes,
+    roles: asked.roles === undefined ? known.roles : [...new Set(asked.roles)],
+    isLeaving: asked.isLeaving ?? known.isLeaving,
+    refusesEntries: asked.refusesEntries ?? known.refusesEntries,
+  };
+  const others = map.settings?.filter((each) => each.id !== id) ?? [];
+  const next = membersOf({ ...map, settings: [...others, settings] }, config.members);
+  const stays = ({ isLeaving }: MemberRoles): boolean => !isLeaving;
+  const [before, after] = [members.filter(stays), next.filter(stays)];
+  checkRoleChange({ before, after, quorums: config, mayLower: asked.lowerQuorums === true });
+  // The settings of a node that has not joined affect no other.
+  const ifVersion = asked.ifVersion ?? (member === undefined ? null : map.version);
+  const answer = yield* parts.ask({ kind: "cluster.amend", ...settings, ifVersion });
+  return { version: mustBe(answer, "cluster.is").version };
+}

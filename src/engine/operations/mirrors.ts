@@ -1,0 +1,81 @@
+/**
+ * What commands ask of the volumes: a call that any node may answer, the wait for a resync, and the move
+ * of a mirror.
+ */
+import type { VolumeAnswer } from "../admin/answers.ts";
+import type { AnswerTo, JsonRoute } from "../admin/table.ts";
+import { EngineError } from "../base/errors.ts";
+import { sleep } from "../host/host.ts";
+import type { Task } from "../host/task.ts";
+import type { Asked, AskedIf } from "./admin-calls.ts";
+import { askAny } from "./ask-in-turn.ts";
+import type { CommandPorts } from "./ports.ts";
+import type { Waiter } from "./waiting.ts";
+
+const POLL_MS = 100;
+
+export type Mirror = VolumeAnswer["mirrors"][number];
+
+const isWhole = ({ state, isAttached, reason }: Mirror): boolean =>
+  state === "clean" && isAttached && reason === null;
+
+export const isFilled = ({ mirrors }: VolumeAnswer, node: string): boolean =>
+  mirrors.some(({ id, state }) => id === node && state === "clean");
+
+/** A node of an older release is passed over. */
+export const askVolumes = <R extends JsonRoute>(
+  ports: Omit<CommandPorts, "terminal">,
+  route: R,
+  asked: Asked<R>,
+): Task<AnswerTo<R>> =>
+  askAny({ ...ports, ifOlder: "UNAVAILABLE" }, route, ...([asked] as AskedIf<R>));
+
+/** Waits as long as the copy makes progress, and `timeoutMs` without any. Throws TIMEOUT. */
+export function* untilResynced(
+  ports: Waiter,
+  name: string,
+  mirror: string | undefined,
+  timeoutMs = ports.timeoutMs,
+): Task<Mirror[]> {
+  using shown = ports.progress?.();
+  let [untilMs, lastSign] = [0, ""];
+  let leastBytes = Number.POSITIVE_INFINITY;
+  for (;;) {
+    const status = yield* askVolumes(ports, "POST /volumes/:name/resync", {
+      name,
+      body: { mirror },
+    });
+    const mirrors = status.mirrors.filter(({ id }) => mirror === undefined || id === mirror);
+    const [behind] = mirrors.filter((each) => !isWhole(each));
+    if (behind === undefined && status.reason === null) return mirrors;
+    if (behind === undefined && mirror !== undefined) return mirrors;
+    const running = behind?.state === "resyncing" ? behind.resync : null;
+    // A resumed resync also advances by skipping what the mirror has.
+    leastBytes = Math.min(leastBytes, running?.changedBytes || leastBytes);
+    const sign = `${status.counters.resyncBytes} ${leastBytes}`;
+    if (sign !== lastSign) [untilMs, lastSign] = [ports.upMs() + timeoutMs, sign];
+    const why =
+      behind === undefined
+        ? status.reason
+        : `mirror ${behind.id} is ${behind.state}${behind.reason === null ? "" : `: ${behind.reason}`}`;
+    if (ports.upMs() >= untilMs)
+      throw new EngineError("TIMEOUT", `${name}: no progress for ${timeoutMs} ms; ${why}`);
+    if (running === null) shown?.show(`waiting for ${name}: ${why}`, 0, 0);
+    else shown?.show(`resyncing ${name} on ${behind?.id}`, running.sentBytes, running.changedBytes);
+    yield* sleep(ports, POLL_MS, "resync");
+  }
+}
+
+/** Removes the old mirror only once the new one is clean. */
+export function* moveMirror(
+  ports: Waiter,
+  { name, from, to }: Readonly<Record<"name" | "from" | "to", string>>,
+): Task<VolumeAnswer> {
+  const added = yield* askVolumes(ports, "POST /volumes/:name/add-mirror", {
+    name,
+    body: { node: to },
+  });
+  if (!isFilled(added, to)) yield* untilResynced(ports, name, to);
+  const body = { node: from, keepWriteQuorum: true };
+  return yield* askVolumes(ports, "POST /volumes/:name/remove-mirror", { name, body });
+}

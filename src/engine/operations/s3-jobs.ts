@@ -1,0 +1,47 @@
+/**
+ * Starts a long-running S3 job on nodes through their admin ports, and polls it. A job goes on if the
+ * command is interrupted.
+ */
+
+import { JOB_REPORTS, type JobName, type JobReport } from "../admin/answers.ts";
+import type { BodyOf } from "../admin/table.ts";
+import { EngineError } from "../base/errors.ts";
+import { sleep } from "../host/host.ts";
+import type { Task } from "../host/task.ts";
+import { type AdminNode, mustFit } from "./admin-calls.ts";
+import { attempt, together } from "./tasks.ts";
+import { occasionally, type Waiter } from "./waiting.ts";
+
+const POLL_MS = 50;
+
+export type Ran<Report> = { readonly node: AdminNode; readonly result: Report | EngineError };
+
+/** Runs a job on every node at once, and waits for all of them. */
+export function runJob<Name extends JobName>(
+  ports: Waiter,
+  body: BodyOf<"POST /s3/job"> & { readonly name: Name },
+  progress: (report: JobReport<Name>) => string,
+): Task<Ran<JobReport<Name>>[]> {
+  const { cluster, timeoutMs } = ports;
+  function* run(node: AdminNode): Task<JobReport<Name>> {
+    const tell = occasionally(ports);
+    let state = yield* ports.admin(node, "POST /s3/job", timeoutMs, { body });
+    for (; state.name === body.name; state = yield* ports.admin(node, "GET /s3/job", timeoutMs)) {
+      const report = mustFit(
+        node.id,
+        "GET /s3/job",
+        JOB_REPORTS[body.name],
+        state.report,
+      ) as JobReport<Name>;
+      if (state.isDone) return report;
+      tell(() => `${node.id}: ${progress(report)}`);
+      yield* sleep(ports, POLL_MS, "job");
+    }
+    throw new EngineError("LOG_BUSY", `${node.id} has begun another job`);
+  }
+  return together(
+    cluster.nodes.map(function* (node) {
+      return { node, result: yield* attempt(run(node)) };
+    }),
+  );
+}
