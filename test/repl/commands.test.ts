@@ -58,6 +58,8 @@ describe("the registry", () => {
             short,
             expect.stringMatching(new RegExp(`(has no option |unexpected argument ")--${option}`)),
           ]);
+      // The later examples name the node that has gone.
+      if (short === "node remove") sessions.set(home, new InMemory(home));
     }
   });
 

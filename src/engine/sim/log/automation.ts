@@ -5,10 +5,12 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
 import { seedOf } from "../../log/api/promote.ts";
 import { rows } from "../../log/merge/records.ts";
 import { lacksWholeLog } from "../../log/merge/repair/scrub.ts";
 import { termToFollow } from "../../operations/log/follow.ts";
+import { entriesRefusal } from "../../operations/members/settings.ts";
 import { refused } from "../../wire/messages.ts";
 import type { Operations } from "../operations/operations.ts";
 import type { RunningNode } from "../operations/running-node.ts";
@@ -27,6 +29,8 @@ export class LogAutomation {
   isOn = false;
   /** Nodes on a new disk. Even while this is off, each takes its role, and a primary fetches its log. */
   readonly replaced = new Set<NodeId>();
+  /** The commands that run now and wait for the log. */
+  private waiterCount = 0;
   private readonly operations: Operations;
   private readonly cluster: MergeCluster;
   /** Of the daemon that each node runs, or ran when it was last asked for. */
@@ -53,6 +57,9 @@ export class LogAutomation {
     operations.handovers.push((node) => this.logOf(node).terms.handOver());
     cluster.daemonHooks = {
       refusalOf: (id, from, body) => {
+        const replica = body.kind === "add" ? operations.nodeAt(id)?.replica : undefined;
+        const why = replica && entriesRefusal(replica, id);
+        if (why) return refused("NOT_READY", why);
         const log = this.startedAt(id);
         if (body.kind === "storage.ready") log?.hint(from);
         const refusal = log?.care.refusalOf(from, body) ?? null;
@@ -84,6 +91,18 @@ export class LogAutomation {
     }
   }
 
+  /** The log works by itself while this command runs, even if it is off. */
+  *during<T>(command: Task<T>): Task<T> {
+    this.waiterCount++;
+    this.turn(this.isOn);
+    try {
+      return yield* command;
+    } finally {
+      this.waiterCount--;
+      this.turn(this.isOn);
+    }
+  }
+
   logOf(node: RunningNode): RunningLog {
     const admin = this.operations.transport.portsOf(node);
     const log = this.startedAt(node.self) ?? new RunningLog(node, admin, () => this.choresOf(node));
@@ -112,7 +131,7 @@ export class LogAutomation {
   }
 
   private choresOf(node: RunningNode): Chores {
-    if (this.isOn) return "all";
+    if (this.isOn || this.waiterCount > 0) return "all";
     const { self, world } = node;
     const { epoch, untilMs, daemons } = this.promotion;
     const isAsked = world.nowMs < untilMs && daemons.includes(node);

@@ -13,6 +13,7 @@ import type { AddAnswer, Head } from "../../log/merge/config.ts";
 import { readCurrentSize, readLatch, readPosition, readSth } from "../../log/merge/files.ts";
 import { readEdge, rows } from "../../log/merge/records.ts";
 import { heldEntries } from "../../log/merge/storage/storage.ts";
+import type { Quorums } from "../../operations/members/roles.ts";
 import type { RegisterRow } from "../../paxos/services/register.ts";
 import { logKeys } from "../../store/keys.ts";
 import { treeIterate } from "../../store/tree.ts";
@@ -165,16 +166,26 @@ export class MergeCheckers {
     return null;
   }
 
+  /** The nodes that may count for a quorum, and the least that it may need. */
+  private quorum(role: "storages" | "secondaries", setting: keyof Quorums): [NodeId[], number] {
+    const all = [this.cluster.shape, ...this.cluster.pastRosters];
+    return [
+      [...new Set(all.flatMap((each) => each[role]))],
+      Math.min(...all.map((each) => each[setting])),
+    ];
+  }
+
   private unkept(hash: Hash): string | null {
-    const { shape, world } = this.cluster;
+    const { world } = this.cluster;
+    const [storages, storagequorum] = this.quorum("storages", "storagequorum");
     const text = toHex(hash);
     if (this.everOrdered.has(text)) return null;
-    const holders = shape.storages.filter(
+    const holders = storages.filter(
       (id) =>
         this.holds(id, world.node(id).disk, text) || this.keptBefore.get(id)?.has(text) === true,
     );
-    if (holders.length >= shape.storagequorum) return null;
-    return `receipt of ${text.slice(0, 12)}: on ${holders.join(", ") || "no disk"}, storagequorum is ${shape.storagequorum}`;
+    if (holders.length >= storagequorum) return null;
+    return `receipt of ${text.slice(0, 12)}: on ${holders.join(", ") || "no disk"}, storagequorum is ${storagequorum}`;
   }
 
   private holds(id: NodeId, disk: DiskImage, text: string): boolean {
@@ -341,8 +352,8 @@ export class MergeCheckers {
     const last = this.final.get(this.finalMax);
     if (last !== undefined && this.finalMax > 0 && !this.signerExtends(id, head, last))
       return `I2 signed ${head.size} does not extend ${this.finalMax}`;
-    const { secondaries, backupquorum } = this.cluster.shape; // it follows the newest term
-    const able = secondaries.filter((each) => this.canProduce(each, head));
+    const [secondaries, backupquorum] = this.quorum("secondaries", "backupquorum");
+    const able = secondaries.filter((each) => each !== id && this.canProduce(each, head));
     if (able.length < backupquorum)
       return `I1 signed ${head.size}: only ${able.join(", ") || "nobody"} can produce it, backupquorum is ${backupquorum}`;
     this.final.set(head.size, toHex(head.root));

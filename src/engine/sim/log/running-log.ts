@@ -33,7 +33,7 @@ import type { RunningNode } from "../operations/running-node.ts";
 import { fileOf, setFile } from "../world/disk.ts";
 import { intactRowsOf, isRebuilding, withEmptyLog } from "./log-files.ts";
 import { startRepair } from "./repair.ts";
-import { type MergeCluster, type MergeProcess, resultOf } from "./world.ts";
+import { type MergeCluster, type MergeProcess, type Roster, resultOf } from "./world.ts";
 
 /** `all` is what a real node does. `terms` only follows a new primary, and notices a missing log. */
 export type Chores = "all" | "terms" | "none";
@@ -47,7 +47,7 @@ export class RunningLog {
   private readonly chores: () => Chores;
   private readonly probe: MemberProbe;
   private readonly zones: OtherZones;
-  private loop: { readonly epoch: number; readonly schedule: MergeLoop } | null = null;
+  private loop: { epoch: number; roster: Roster | undefined; schedule: MergeLoop } | null = null;
   private isLookPlanned = false;
 
   constructor(node: RunningNode, admin: AdminPorts, chores: () => Chores) {
@@ -85,7 +85,10 @@ export class RunningLog {
     const { node, cluster, care } = this;
     const isAll = this.chores() === "all";
     const mayMerge = isAll && !care.isClosed && !cluster.stoppedLogs.has(node.self);
-    if (!mayMerge || this.loop?.epoch !== cluster.epochOf(node.self)) this.endLoop();
+    const isOutdated =
+      this.loop?.epoch !== cluster.epochOf(node.self) ||
+      this.loop.roster !== cluster.rosters.get(node.self);
+    if (!mayMerge || isOutdated) this.endLoop();
     if (mayMerge && this.loop === null && this.config.primary === node.self) this.startLoop();
     if (isAll) this.zones.look(node.replica.map());
     cluster.elsewhere.set(node.self, isAll ? this.zones.answering : []);
@@ -124,7 +127,7 @@ export class RunningLog {
       upMs,
       start: (name) => this.startLoopStep(schedule, name),
     });
-    this.loop = { epoch: config.epoch, schedule };
+    this.loop = { epoch: config.epoch, roster: this.cluster.rosters.get(config.self), schedule };
     schedule.start();
   }
 

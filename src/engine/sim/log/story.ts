@@ -24,6 +24,7 @@ import {
   type MergeReply,
   type MergeShape,
   type Replicas,
+  type Roster,
 } from "./world.ts";
 
 /** Settings that a story may change. The node restarts, as after an edit of its config.toml. */
@@ -84,6 +85,13 @@ export class StoryCluster extends MergeCluster {
   protected override recordTerm(id: NodeId, term: Term): void {
     delete this.knobs.get(id)?.backupquorum;
     super.recordTerm(id, term);
+  }
+
+  /** A roster is made from the quorums that an operator has set. */
+  override takeRoster(id: NodeId, roster: Roster): void {
+    delete this.knobs.get(id)?.backupquorum;
+    delete this.knobs.get(id)?.storagequorum;
+    super.takeRoster(id, roster);
   }
 
   snapOf(id: NodeId): DiskSnapshot {

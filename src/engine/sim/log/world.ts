@@ -105,6 +105,8 @@ export type DaemonHooks = {
 };
 
 type Roles = Pick<MergeConfig, "primary" | "secondaries" | "backupquorum">;
+/** The roles and quorums in a node's config. */
+export type Roster = Roles & Pick<MergeConfig, "storages" | "frontends" | "storagequorum">;
 
 /** The new primary leaves the secondaries, and the previous one joins them. */
 function rolesUnder({ primary, secondaries }: Roles, term: Term): Roles {
@@ -141,11 +143,15 @@ export class MergeCluster {
   readonly stoppedLogs = new Set<NodeId>();
   /** What each node's `log.damaged/` holds. */
   readonly setAsideLogs = new Map<NodeId, Tree>();
+  /** Of the nodes whose config a change of the members has rewritten. */
+  readonly rosters = new Map<NodeId, Roster>();
+  /** Nodes learn of such a change one by one, so the checkers allow for each roster that there was. */
+  readonly pastRosters: Roster[] = [];
   protected readonly open: OpenShape;
   /** The term that each node follows, once there is one. */
   private readonly terms = new Map<NodeId, Term>();
   private newestEpoch: number;
-  readonly nodeIds: readonly NodeId[];
+  readonly nodeIds: NodeId[];
   readonly world: MergeWorld;
   readonly witnesses: Witnesses | null;
   /** The name of the process that has a node's storage role and its copy of the log. */
@@ -162,9 +168,8 @@ export class MergeCluster {
     this.service = replicas === undefined ? DAEMON : LOG;
     this.seed = seed;
     this.open = { ...shape };
-    this.nodeIds = [
-      ...new Set([...shape.storages, shape.primary, ...shape.secondaries, ...shape.frontends]),
-    ].sort();
+    const holders = [...shape.storages, shape.primary, ...shape.secondaries, ...shape.frontends];
+    this.nodeIds = [...new Set([...holders, ...(replicas?.paxos.nodeIds ?? [])])].sort();
     this.keyHolders = new Set(this.nodeIds);
     this.common = this.commonConfig();
     this.newestEpoch = Math.max(...this.nodeIds.map((id) => this.epochOf(id)));
@@ -200,15 +205,23 @@ export class MergeCluster {
     if (shape.isPromotable === true) this.world.courier.registerNode = REGISTER_NODE;
   }
 
+  takeRoster(id: NodeId, roster: Roster): void {
+    this.pastRosters.push({ ...this.open }, roster);
+    this.rosters.set(id, roster);
+    if (this.isPrimary(id)) Object.assign(this.open, roster);
+  }
+
   private daemonOf(id: NodeId): MergeCore {
     const { elsewhere } = this;
-    const core = assembleDaemon({
+    const config = {
       ...this.config(id),
       get elsewhere() {
         return elsewhere.get(id) ?? [];
       },
-    }) as MergeCore;
+    };
+    const core = assembleDaemon(config) as MergeCore;
     const step: MergeCore["step"] = (event, snap) => {
+      Object.assign(config, this.rosters.get(id));
       const hooks = this.daemonHooks;
       const refusal = event.kind === "request" && hooks?.refusalOf(id, event.from, event.body);
       if (refusal) return [{ kind: "answer", id: event.id, body: refusal }];
@@ -347,15 +360,18 @@ export class MergeCluster {
 
   protected recordTerm(id: NodeId, term: Term): void {
     this.terms.set(id, term);
-    if (term.epoch > this.newestEpoch) Object.assign(this.open, rolesUnder(this.common, term));
+    const roster = this.rosters.get(id);
+    const roles = rolesUnder(roster ?? this.common, term);
+    if (term.epoch > this.newestEpoch) Object.assign(this.open, roles);
     this.newestEpoch = Math.max(this.newestEpoch, term.epoch);
+    if (roster !== undefined) this.takeRoster(id, { ...roster, ...roles });
   }
 
   /** This node's equivalent of config.toml. Keys are derived from the seed and the name. */
   config(self: NodeId): MergeConfig {
     const term = this.terms.get(self);
     const own = { ...this.common, ...this.replicas?.settings?.get(self) };
-    const roles = term === undefined ? own : rolesUnder(own, term);
+    const roles = this.rosters.get(self) ?? (term === undefined ? own : rolesUnder(own, term));
     return {
       ...own,
       ...roles,

@@ -16,6 +16,8 @@ import { type MergeScene, mergeVerbs } from "../log/verbs.ts";
 import type { MergeShape } from "../log/world.ts";
 import { dataDiskVerbs } from "../operations/disk-verbs.ts";
 import { doctorVerb, healthLines } from "../operations/health-verbs.ts";
+import { memberVerbs } from "../operations/member-verbs.ts";
+import { Members } from "../operations/members.ts";
 import { Operations } from "../operations/operations.ts";
 import { operatorVerbs } from "../operations/verbs.ts";
 import { Trial, trialVerbs } from "../rehearse/verbs.ts";
@@ -60,6 +62,7 @@ export type NodeScene = Scene & {
   readonly audit: SimulatedAudit;
   readonly auto: LogAutomation;
   readonly operations: Operations;
+  readonly members: Members;
   readonly trial: Trial;
 };
 type PartName = "store" | "log" | "volumes" | "s3";
@@ -106,11 +109,13 @@ function makeWorld(words: Words): NodeScene {
   log.begin(0);
   if (last > 1) paxos.extend(last, laggards);
   const operations = new Operations({ paxos, s3: s3.cluster, volumes: volumes.cluster, log });
+  const auto = new LogAutomation(operations);
   return {
     world,
     s3,
     audit: new SimulatedAudit(s3, log),
-    auto: new LogAutomation(operations),
+    auto,
+    members: new Members(operations, auto, [paxos, log.checkers, s3.checkers]),
     operations,
     trial: new Trial(),
     store: { world, story: paxos },
@@ -234,6 +239,7 @@ export const nodeSpec: AreaSpec<NodeScene> = {
     ...verbsOf("s3", s3Verbs),
     ...operatorVerbs,
     ...dataDiskVerbs,
+    ...memberVerbs,
     doctorVerb,
     ...trialVerbs,
     auditVerb,

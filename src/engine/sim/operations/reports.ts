@@ -8,7 +8,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { metricsText } from "../../http/metrics.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { damagedMetric, metricsOf, type NodeView, statusOf } from "../../operations/report.ts";
-import { s3Metrics, s3StatusOf } from "../../s3/admin/routes.ts";
+import { s3Metrics } from "../../s3/admin/routes.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import type { RunningNode } from "./running-node.ts";
 
@@ -24,6 +24,12 @@ function rolesOf(id: NodeId, config: MergeConfig): NodeView["members"][number]["
   return holders.flatMap(([role, ids]) => (ids.includes(id) ? [role] : []));
 }
 
+/** The members in the node's config. */
+export function membersOf(node: RunningNode): NodeView["members"] {
+  const config = node.services.log.config(node.self);
+  return node.configured().map((id) => ({ ...adminNodeOf(id), roles: rolesOf(id, config) }));
+}
+
 function viewOf(node: RunningNode): NodeView {
   const { self, world, services } = node;
   const config = services.log.config(self);
@@ -36,7 +42,7 @@ function viewOf(node: RunningNode): NodeView {
     uptimeMs: node.uptimeMs,
     timeMs: node.timeMs(),
     roles: rolesOf(self, config),
-    members: node.configured().map((id) => ({ ...adminNodeOf(id), roles: rolesOf(id, config) })),
+    members: membersOf(node),
     health: node.health(),
     log: services.log.statusOf(self),
     replica: node.replica,
@@ -76,6 +82,3 @@ export function simulatedMetrics(node: RunningNode): string {
     ...node.monitor.metrics(node.upMs()),
   ]);
 }
-
-export const simulatedS3Status = (node: RunningNode): ReturnType<typeof s3StatusOf> =>
-  s3StatusOf(node.s3.table, { url: SIMULATED, health: node.health(), isSecretWrong: false });

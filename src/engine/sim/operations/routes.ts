@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import { listUnfinished, unreachedOf } from "../../operations/report.ts";
 import { nonVotersOf } from "../../paxos/cluster-map.ts";
 import type { Handlers } from "./admin-transport.ts";
-import { simulatedMetrics, simulatedS3Status, simulatedStatus } from "./reports.ts";
+import { simulatedMetrics, simulatedStatus } from "./reports.ts";
 import type { RunningNode } from "./running-node.ts";
 
 export const NODE_ROUTES: Handlers<RunningNode> = {
@@ -16,7 +16,7 @@ export const NODE_ROUTES: Handlers<RunningNode> = {
   "GET /readyz": ({ readiness }) => readiness.check(),
   "GET /status": simulatedStatus,
   "GET /metrics": simulatedMetrics,
-  "GET /s3/status": simulatedS3Status,
+  "GET /s3/status": ({ s3Admin }) => s3Admin.status(),
   "GET /events": () => ({ events: [] }),
   *"GET /peers"(node) {
     return { unreached: yield* node.inS3(({ ports }) => unreachedOf(ports, node.configured())) };

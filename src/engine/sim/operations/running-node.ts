@@ -22,6 +22,7 @@ import { attempt, together } from "../../operations/tasks.ts";
 import { Zones } from "../../operations/zones.ts";
 import { allMembers } from "../../paxos/cluster-map.ts";
 import type { Reach } from "../../paxos/reach.ts";
+import { S3Admin } from "../../s3/admin/routes.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { listVolumes } from "../../volume/operator.ts";
@@ -62,6 +63,13 @@ export class RunningNode extends Machine implements NodeParts {
   readonly reservations: Reservations;
   readonly readiness: Readiness;
   readonly callers: Callers = new Callers(this);
+  readonly s3Admin: S3Admin = new S3Admin({
+    url: () => "simulated",
+    health: () => this.health(),
+    table: () => this.s3.table,
+    secret: { keyring: () => null, isWrong: () => false },
+    random: (length) => new Uint8Array(length),
+  });
   private readonly storeStall = new Stall(DISK_STALLED_MS);
   private readonly startedMs: number;
 

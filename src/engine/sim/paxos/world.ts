@@ -96,7 +96,8 @@ const nameAt = (at: number): NodeId => String.fromCharCode(97 + at) as NodeId;
 
 export class PaxosCluster {
   readonly world: PaxosWorld;
-  readonly nodeIds: readonly NodeId[];
+  /** The other services share this list, which changes with the members. */
+  readonly nodeIds: NodeId[];
   /** Members of version 0. */
   readonly members: readonly Member[];
   readonly keepCount: number;

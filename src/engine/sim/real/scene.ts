@@ -10,6 +10,7 @@ import { DATA_FOLDERS } from "../../host/disks.ts";
 import { reservationIn } from "../../paxos/reservation.ts";
 import { LogAutomation } from "../log/automation.ts";
 import type { NodeScene } from "../node/area.ts";
+import { Members } from "../operations/members.ts";
 import { Operations } from "../operations/operations.ts";
 import { Trial } from "../rehearse/verbs.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
@@ -68,12 +69,14 @@ function sceneOf(
   for (const { id, wasRunning } of nodes) if (wasRunning) world.startNode(id);
   const known = paxos.known();
   if (reservationIn(known.view, paxos.mapIn(known)) !== null) operations.endReservations();
+  const auto = new LogAutomation(operations);
   return {
     world,
     paxos,
     s3,
     audit: new SimulatedAudit(s3, log),
-    auto: new LogAutomation(operations),
+    auto,
+    members: new Members(operations, auto, []),
     operations,
     trial: new Trial(),
     store: { world, story: paxos },

@@ -1,18 +1,14 @@
 /**
- * The verbs that only the world of a real cluster has: starting several nodes, and the operator's
- * repairs after disks are lost.
+ * The verbs that only the world of a real cluster has: starting several nodes, and the recovery
+ * after most disks are lost.
  */
 
 import { type PlannedRecovery, planRecovery } from "../../assembly/recovery.ts";
 import { EngineError } from "../../base/errors.ts";
 import { atOnce, spawn } from "../../host/task.ts";
 import { concerns, mustBeNewest, type Surroundings } from "../../operations/recover.ts";
-import { commitReplacement, planReplacement } from "../../operations/members/replace.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { chunkName, chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
-import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
-import { runCommand } from "../operations/verbs.ts";
-import { digest } from "../paxos/world.ts";
 import { traced, type Verb } from "../story/area.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
 import { applyFlush } from "../world/disk.ts";
@@ -73,32 +69,6 @@ function surroundingsOf({ paxos, operations }: RealScene, recovery: PlannedRecov
   };
 }
 
-function replace(scene: RealScene, words: Words): string[] {
-  const { paxos, log, auto } = scene;
-  words.option("yes");
-  const id = nodeAmong(paxos.nodeIds, words.text("node"));
-  return runCommand(scene, words, function* (ports) {
-    const plan = yield* planReplacement(ports, id);
-    const birth = paxos.freshBirth(id);
-    const keys = publicKeyTexts(publicKeysOf(digest(birth.toHex())));
-    yield* commitReplacement(ports, plan, { birth: birth.toHex(), ...keys });
-    paxos.loseDisk(id, birth);
-    const isPrimary = log.story.register()?.primary === id;
-    if (isPrimary) log.story.keyHolders.add(id);
-    else log.story.keyHolders.delete(id);
-    auto.replaced.add(id);
-    paxos.world.startNode(id);
-    return [
-      `${id} runs with an empty disk, and votes once it has the store`,
-      ...(isPrimary
-        ? [
-            `${id} fetches the log and signs again; the real command first needs your saved log.key in its directory`,
-          ]
-        : []),
-    ];
-  });
-}
-
 function chunkLines({ paxos }: RealScene): string[] {
   const { view, version } = paxos.known();
   const rows = new Rows(view, version);
@@ -138,14 +108,6 @@ export const realVerbs: readonly Verb<RealScene>[] = [
     example: "node recover a",
     summary: "go on from one stopped survivor after most disks are lost, as the command does",
     run: recover,
-  },
-  {
-    name: "node replace",
-    forms: ["NODE"],
-    example: "node replace c",
-    summary:
-      "run the command's checks, give a stopped member an empty disk in place of what it has, and start it",
-    run: replace,
   },
   {
     name: "chunks",

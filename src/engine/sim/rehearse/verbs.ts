@@ -36,7 +36,7 @@ function fault({ store, operations, trial }: TrialScene, words: Words): string[]
   const name = words.text("kind");
   const kind = FAULT_KINDS.find((each) => each === name);
   if (kind === undefined) throw words.refuse(`${name}: expected ${FAULT_KINDS.join(", ")}`);
-  const id = nodeAmong(store.story.nodeIds, words.text("node"));
+  const id = nodeAmong(store.world.nodeIds(), words.text("node"));
   const [afterMs, forMs] = [words.ms("after", 0), words.ms("for", FAULT_MS)];
   words.done();
   const { operator } = operations;

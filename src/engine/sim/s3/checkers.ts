@@ -145,6 +145,11 @@ export class S3Checkers {
     return true;
   }
 
+  /** Call before the node's disk is lost. */
+  diskReplaced(node: NodeId): void {
+    for (const id of this.cluster.chunksAt(node).ids()) this.harmed.add(`${node}/${id}`);
+  }
+
   private readDisks(): boolean {
     const { ids, world } = this.cluster;
     let hasChanged = false;

@@ -172,6 +172,18 @@ const kv: readonly Command[] = [
   { name: "node zone", args: "NODE [ZONE]", options: { "--clear": "clear=yes", ...TIMEOUT } },
   { name: "node finalize", options: TIMEOUT },
   { name: "node use-disk", args: "NODE DIR", options: TIMEOUT },
+  {
+    name: "node remove",
+    spellings: ["node delete"],
+    args: "NODE",
+    options: { ...passed("--accept-loss", "--lower-quorums", "--cancel"), ...TIMEOUT },
+  },
+  {
+    name: "node role",
+    args: "NODE ACTION ROLE",
+    options: { ...passed("--lower-quorums"), ...TIMEOUT },
+  },
+  { name: "node replace", args: "NODE", options: TIMEOUT },
   member("node add", "add"),
   { ...member("node remove", "remove"), spellings: ["node delete"] },
   member("node replace", "replace"),

@@ -28,7 +28,7 @@ export type Offered = {
 const GROUPS: Readonly<Record<string, string>> = {
   ...Object.fromEntries([...SERVICES, "cluster"].map((group) => [group, ""])),
   look: "status queue trace why events diagram diff ls cat",
-  time: "step run continue break undo redo goto commands",
+  time: "step run continue break undo redo goto commands schedule",
   messages: "deliver drop dup delay hold release",
   faults:
     "crash start pause resume partition heal clock disk flip folder file forge liar lose-disk mirror corrupt damage space data-disk fault",

@@ -155,6 +155,8 @@ export type SimNode<In, Ans, Send, Reply> = {
   clockRate: number;
   /** Stopped as by SIGSTOP: its agenda items are parked. */
   paused: boolean;
+  /** Nothing starts on a node whose directory was deleted. */
+  hasDirectory: boolean;
   /** How often its power was cut, also while it was down. */
   crashCount: number;
 };

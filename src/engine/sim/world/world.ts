@@ -138,8 +138,11 @@ export class World<In, Ans, Send = In, Reply = Ans>
 
   /** Starts those of a node's services that are not running. */
   startNode(id: NodeId): void {
-    for (const [name, make] of this.node(id).services)
-      if (!this.node(id).running.has(name)) this.startProcess(id, name, make());
+    const { hasDirectory, services, running } = this.node(id);
+    if (!hasDirectory) this.trace.say(`${id}: cannot start, because its directory is deleted`);
+    else
+      for (const [name, make] of services)
+        if (!running.has(name)) this.startProcess(id, name, make());
   }
 
   /**

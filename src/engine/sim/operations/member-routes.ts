@@ -1,0 +1,59 @@
+/**
+ * The routes of a simulated node that the changes of members need. Each calls what the real route calls.
+ */
+import { answerRemove } from "../../admin/operate.ts";
+import { volumeTasks } from "../../admin/volumes.ts";
+import { atOnce, type Task } from "../../host/task.ts";
+import { readCounters } from "../../log/merge/storage/state.ts";
+import { checkRoleChange, rolesAroundRemoval } from "../../operations/members/roles.ts";
+import {
+  answerAmend,
+  answerLayout,
+  type SettingsParts,
+} from "../../operations/members/settings.ts";
+import { allMembers } from "../../paxos/cluster-map.ts";
+import type { Handlers } from "./admin-transport.ts";
+import { membersOf } from "./reports.ts";
+import type { RunningNode } from "./running-node.ts";
+
+function settingsPartsOf(node: RunningNode): SettingsParts {
+  const { self, replica, ask, inS3, services } = node;
+  const config = () => ({ ...services.log.config(self), members: membersOf(node) });
+  const entries = () => {
+    const { nextSeq, settledSeq } = readCounters(services.paxos.snapOf(self), config());
+    return { stored: nextSeq, signed: settledSeq };
+  };
+  return { replica, ask, inS3, config, entries };
+}
+
+function checkRemoved(node: RunningNode, id: string, mayLower: boolean): boolean {
+  const config = settingsPartsOf(node).config();
+  const current = allMembers(node.replica.map()).map((member) => member.id);
+  const { before, after } = rolesAroundRemoval({ ...config, self: node.self }, id, current);
+  checkRoleChange({ before, after, quorums: config, mayLower });
+  return before.length > after.length;
+}
+
+const inLane = (route: keyof ReturnType<typeof volumeTasks>) => (node: RunningNode, call: object) =>
+  node.inVolumes((lane) => volumeTasks(lane)[route](call as never) as Task<never>);
+
+/** `onChange` is called before a request that may change what the configs must say. */
+export const memberRoutes = (onChange: () => void): Handlers<RunningNode> => ({
+  "GET /members/roles": (node, { query }) =>
+    answerLayout(settingsPartsOf(node), query.get("mayBeDown")),
+  "POST /members/amend"(node, { body }) {
+    onChange();
+    return answerAmend(settingsPartsOf(node), body);
+  },
+  "POST /members/remove"(node, { body }) {
+    onChange();
+    const check = (id: string, mayLower: boolean) => atOnce(() => checkRemoved(node, id, mayLower));
+    return answerRemove(node.ask, check, body);
+  },
+  "POST /s3/job": ({ inS3, s3Admin }, { body: { name, node, graceMs, isDryRun } }) =>
+    inS3(() => atOnce(() => s3Admin.startJob({ name, node, graceMs, isDryRun }))),
+  "GET /s3/job": ({ s3Admin }) => s3Admin.jobStatus(),
+  "POST /volumes/:name/add-mirror": inLane("POST /volumes/:name/add-mirror"),
+  "POST /volumes/:name/remove-mirror": inLane("POST /volumes/:name/remove-mirror"),
+  "POST /volumes/:name/resync": inLane("POST /volumes/:name/resync"),
+});

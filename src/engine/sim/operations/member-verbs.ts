@@ -1,0 +1,71 @@
+/**
+ * The verbs that change the members of a world of whole nodes. Each runs the program's command, and then
+ * starts or stops the node, as the command tells its operator to.
+ */
+import { changeRole, roleEditOf, rolesText } from "../../operations/members/log-roles.ts";
+import { keepMember, keptText } from "../../operations/members/remove.ts";
+import type { LogAutomation } from "../log/automation.ts";
+import type { Verb } from "../story/area.ts";
+import { nodeAmong } from "../story/words.ts";
+import type { Members } from "./members.ts";
+import { type OperatedScene, runCommand } from "./verbs.ts";
+
+type MemberScene = OperatedScene & { readonly auto: LogAutomation; readonly members: Members };
+
+export const memberVerbs: readonly Verb<MemberScene>[] = [
+  {
+    name: "node remove",
+    service: "kv",
+    forms: ["NODE [--accept-loss] [--lower-quorums] [--cancel] [timeout=10s] [start]"],
+    example: "node remove c",
+    summary:
+      "move a member's roles and data to the others, remove it, stop it and delete its directory",
+    run(scene, words) {
+      const acceptsLoss = words.option("accept-loss");
+      const lowerQuorums = words.option("lower-quorums");
+      const isCancel = words.option("cancel");
+      const id = words.node("node");
+      return runCommand(scene, words, function* (ports) {
+        if (isCancel) {
+          yield* keepMember(ports, id);
+          return [keptText(id)];
+        }
+        yield* scene.members.remove(ports, { id, acceptsLoss, lowerQuorums });
+        return [`${id} is no longer a member; it is stopped, and its directory is deleted`];
+      });
+    },
+  },
+  {
+    name: "node role",
+    service: "log",
+    forms: ["NODE add|remove ROLE [--lower-quorums] [timeout=10s] [start]"],
+    example: "node role c remove storage",
+    summary: "give a member the role secondary, storage or frontend in the log, or take it away",
+    run(scene, words) {
+      const lowerQuorums = words.option("lower-quorums");
+      const id = words.text("node");
+      const edit = roleEditOf(words.text("action"), words.text("role"));
+      return runCommand(scene, words, function* (ports) {
+        return [rolesText(yield* scene.auto.during(changeRole(ports, id, edit, lowerQuorums)))];
+      });
+    },
+  },
+  {
+    name: "node replace",
+    forms: ["NODE [timeout=10s] [start]"],
+    example: "node replace c",
+    summary: "give a stopped member an empty disk in place of what it has, and start it",
+    run(scene, words) {
+      const { paxos, log } = scene.operations.services;
+      const id = nodeAmong(paxos.nodeIds, words.text("node"));
+      return runCommand(scene, words, function* (ports) {
+        yield* scene.members.replace(ports, id);
+        const signs = `${id} fetches the log and signs again; the real command first needs your saved log.key in its directory`;
+        return [
+          `${id} runs with an empty disk, and votes once it has the store`,
+          ...(log.register()?.primary === id ? [signs] : []),
+        ];
+      });
+    },
+  },
+];
