@@ -72,6 +72,11 @@ const operated: readonly Mutant[] = [
     area: "node",
     edits: [["operations/disks/phase", "«event.hasData» ? 0", "false"]],
   },
+  {
+    name: "node.remove.drops-last-mirror",
+    area: "node",
+    edits: [["operations/members/held-volumes", "epoch > 0 && «isAlone» && clean", "false"]],
+  },
 ];
 
 export const nodeMutants: readonly Mutant[] = [...repeated, ...automatic, ...operated];

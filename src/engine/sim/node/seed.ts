@@ -2,7 +2,7 @@
  * One seed run of whole nodes. The parts of the areas `sync`, `volume`, `table` and `promotion` take
  * turns on one cluster, so each meets the faults of the others, and all their checkers run. Paxos
  * trims early: a node that was down copies a store while its volumes, chunks and log go on. Every
- * second seed also has an operator.
+ * second seed also has an operator, and in every twelfth the members change.
  */
 
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
@@ -11,6 +11,8 @@ import { failoverPart } from "../log/failover-seed.ts";
 import { promotionPart } from "../log/promotion-seed.ts";
 import { MergeRun } from "../log/run.ts";
 import { diskPart } from "../operations/disk-part.ts";
+import { memberPart } from "../operations/member-part.ts";
+import { Members } from "../operations/members.ts";
 import { Operations } from "../operations/operations.ts";
 import { OperatorPart } from "../operations/seed-part.ts";
 import { PaxosCluster } from "../paxos/world.ts";
@@ -43,6 +45,9 @@ const hasOperator = (seed: number): boolean => seed % 2 === 0;
 /** A quarter of the seeds, none of which has that operator. */
 const hasDataDisks = (seed: number): boolean => seed % 4 === 3;
 
+/** These have an automatic log, no drains, and a node that they can spare. */
+const changesMembers = (seed: number): boolean => seed % 12 === 9;
+
 export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const dice = prng(seed ^ 0x40de);
   const drawnCount = nextOf(dice, [3, 3, 3, 4, 5]);
@@ -50,7 +55,7 @@ export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const paxos = new PaxosCluster({
     ...members,
     ...ALL_MESSAGES,
-    nodeCount: how.nodeCount ?? drawnCount,
+    nodeCount: how.nodeCount ?? (changesMembers(seed) ? 4 : drawnCount),
     timing: { ...members.timing, ...FAST_PAXOS },
   });
   drawClockRates(paxos.world, dice);
@@ -75,23 +80,25 @@ function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
   const log = new MergeRun({ seed, shape, recording: false, replicas });
   const operations = new Operations({ paxos, s3: s3.cluster, volumes, log: log.cluster });
   // The volume recovers first, because it ends with a power cut that the others must survive too.
-  const parts = [
-    volumePart(volumes, dice, { isAlone: false }),
-    store,
-    inBursts(
-      isLogAutomatic(seed)
-        ? failoverPart(log, new LogAutomation(operations), dice)
-        : promotionPart(log, dice),
-      paxos,
-      dice,
-    ),
-    table,
-  ];
+  const volume = volumePart(volumes, dice, { isAlone: false });
+  const auto = isLogAutomatic(seed) ? new LogAutomation(operations) : null;
+  const logPart = auto === null ? promotionPart(log, dice) : failoverPart(log, auto, dice);
+  const parts = [volume, store, inBursts(logPart, paxos, dice), table];
   const turns = parts.flatMap((part) => Array<SeedPart>(1 + nextBelow(dice, 4)).fill(part));
   const operator = hasOperator(seed) ? new OperatorPart(operations, s3.checkers, dice) : null;
   if (operator !== null) parts.push(operator);
   const disks = hasDataDisks(seed) ? diskPart(operations, s3.checkers, dice) : null;
   if (disks !== null) parts.unshift(disks);
+  if (auto !== null && changesMembers(seed)) {
+    const checkers = [store.checkers, store.faults.checkers, log.checkers, s3.checkers];
+    const members = new Members(operations, auto, checkers);
+    const part = memberPart({ operations, members, s3Checkers: s3.checkers, dice }, () => {
+      volume.faults.endAll();
+      for (const id of nodeIds) s3.cluster.setFull(id, false);
+    });
+    parts.unshift(part);
+    turns.push(part);
+  }
   return {
     act() {
       if (operator !== null && nextChance(dice, OPERATOR_CHANCE)) operator.act();

@@ -24,7 +24,7 @@ type Quorum = {
 };
 
 /** The newest maps that a running node knows to be chosen. */
-function volumeMapsOf(operations: Operations): VolumeMap[] {
+export function volumeMapsOf(operations: Operations): VolumeMap[] {
   const { s3, paxos } = operations.services;
   const id = s3.newest();
   return paxos.isCopying(id) ? [] : (operations.nodeAt(id)?.replica.chosen(allMaps) ?? []);

@@ -78,7 +78,7 @@ export type SyncFaultOptions = {
 export class SyncFaults {
   private readonly cluster: PaxosCluster;
   private readonly dice: Prng;
-  private readonly checkers: SyncCheckers;
+  readonly checkers: SyncCheckers;
   private readonly paxos: PaxosCheckers;
   private readonly replayed: readonly string[];
   /** Only a few seeds corrupt a copy, because chunks are no longer compared afterwards. */

@@ -113,7 +113,7 @@ export class SyncPart implements SeedPart {
   private readonly cluster: PaxosCluster;
   private readonly isAlone: boolean;
   private readonly clients: PaxosClients;
-  private readonly faults: SyncFaults;
+  readonly faults: SyncFaults;
   private readonly moves: MemberMoves;
   private readonly swap: DiskSwap;
   private readonly faultShare: number;

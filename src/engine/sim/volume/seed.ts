@@ -122,7 +122,7 @@ export function volumePart(
   cluster: VolumeCluster,
   dice: Prng,
   { isAlone, hasSnapshots = false }: { readonly isAlone: boolean; readonly hasSnapshots?: boolean },
-): SeedPart {
+): VolumePart {
   const { nodeIds } = cluster;
   const regions = drawRegions(dice);
   const mirrors = nextChance(dice, 0.7) ? nodeIds.length : 1 + nextBelow(dice, nodeIds.length);
@@ -150,7 +150,7 @@ type Setting = {
 class VolumePart implements SeedPart {
   private readonly setting: Setting;
   private readonly workload: Workload;
-  private readonly faults: VolumeFaults;
+  readonly faults: VolumeFaults;
   private readonly audit: Audit;
   private readonly keeper: Keeper | null;
   /** In percent of all actions. */

@@ -1,0 +1,103 @@
+/**
+ * The operator who changes the members in a seed of whole nodes. It replaces a lost disk or removes a node,
+ * and interrupts and repeats that command while the other parts go on with their faults.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { sleep, within } from "../../host/host.ts";
+import { type Future, Scope, spawn, type Task } from "../../host/task.ts";
+import { keepMember } from "../../operations/members/remove.ts";
+import { askVolumes } from "../../operations/mirrors.ts";
+import type { CommandPorts } from "../../operations/ports.ts";
+import { attempt } from "../../operations/tasks.ts";
+import type { S3Checkers } from "../s3/checkers.ts";
+import type { SeedPart } from "../seeds/seed-run.ts";
+import { runFor } from "../world/steer.ts";
+import { volumeMapsOf } from "./checkers.ts";
+import type { Members } from "./members.ts";
+import type { Operations } from "./operations.ts";
+
+/** Enough for an election and a takeover. */
+const CALM_MS = 1_500;
+const HEALED_MS = 120_000;
+const REFUSAL = /NOT_FOUND|NODE_HAS_DATA|VOLUME_CONFLICT|MERGE_/;
+
+type Parts = { operations: Operations; members: Members; s3Checkers: S3Checkers; dice: Prng };
+
+/** It must recover before the other parts, which expect every node to be a member. */
+export function memberPart(parts: Parts, endFaults: () => void): SeedPart {
+  const { operations, dice } = parts;
+  const { paxos, volumes } = operations.services;
+  const id = nextOf(dice, paxos.nodeIds.slice(1));
+  endFaults();
+  if (nextChance(dice, 0.4)) volumes.create({ name: "lone", sizeBytes: 4_096, on: [id] });
+  let ended: Future<string | null> | null = null;
+  const calm = (ms: number): void => {
+    endFaults();
+    runFor(paxos.world, ms, () => ended?.isDone === true || paxos.world.violations.length > 0);
+  };
+  return {
+    act() {
+      if (ended?.isDone !== true) calm(CALM_MS);
+      ended ??= operations.start("members", (ports) => change(parts, ports, id)).ended;
+    },
+    recover() {
+      if (ended === null) return null;
+      calm(HEALED_MS);
+      return ended.isDone ? ended.result() : `O-live the change of ${id} does not end`;
+    },
+  };
+}
+
+/** Returns what is wrong. */
+function* change(parts: Parts, ports: CommandPorts, id: NodeId): Task<string | null> {
+  const { operations, members, dice } = parts;
+  const repeat = (command: () => Task<unknown>) => repeated(ports, dice, command);
+  if (nextChance(dice, 0.6) && mayLose(parts, id)) {
+    members.deleteDirectory(id);
+    yield* repeat(() => members.replace(ports, id));
+    return null;
+  }
+  if (nextChance(dice, 0.5)) operations.operator.world.crashNode(id);
+  const asked = { id, acceptsLoss: false, lowerQuorums: false };
+  if (!(yield* repeat(() => members.remove(ports, asked))))
+    return (yield* repeat(() => keepMember(ports, id))) ? null : `O-live ${id} is not kept`;
+  for (const { name, mirrors } of volumeMapsOf(operations)) {
+    if (!mirrors.some(({ node, isClean }) => isClean && node !== id))
+      return `O-removed ${id} had the last clean mirror of ${name}`;
+    // A mirror that had nowhere to go would stay stale.
+    const mirror = { name, body: { node: id } };
+    if (mirrors.some(({ node }) => node === id))
+      yield* repeat(() => askVolumes(ports, "POST /volumes/:name/remove-mirror", mirror));
+  }
+  return null;
+}
+
+/** Returns false after a refusal. As a real one, an interrupted command cleans nothing up. */
+function* repeated(ports: CommandPorts, dice: Prng, command: () => Task<unknown>): Task<boolean> {
+  for (let limitMs = 100; ; limitMs *= 2) {
+    const scope = new Scope();
+    const run = spawn(attempt(command()), scope);
+    const isOver = yield* within(ports, 1 + nextBelow(dice, Math.min(limitMs, HEALED_MS)), run);
+    scope.stop();
+    const end = isOver ? run.result() : null;
+    if (isOver && !(end instanceof EngineError)) return true;
+    if (end instanceof EngineError && REFUSAL.test(end.code)) return false;
+    yield* sleep(ports, nextBelow(dice, 300), "again");
+  }
+}
+
+/** Whether the others have all that this disk has, even if one more copy of a chunk is damaged. */
+function mayLose({ operations, s3Checkers }: Parts, id: NodeId): boolean {
+  const { paxos, volumes, log } = operations.services;
+  const areVolumesSafe = volumeMapsOf(operations).every(
+    (map) => volumes.isWhole(map.id) && map.writeQuorum > 1 && map.writeQuorum < map.mirrors.length,
+  );
+  return (
+    areVolumesSafe &&
+    log.register()?.primary !== id &&
+    paxos.nodeIds.every((each) => paxos.isWhole(each)) &&
+    s3Checkers.chunks.every(({ holders }) => holders.filter((each) => each !== id).length > 1)
+  );
+}
