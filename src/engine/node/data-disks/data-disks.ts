@@ -9,7 +9,7 @@ import type { DataConfig, DataFolder } from "../../host/disks.ts";
 import { promised, taskOf } from "../../host/task.ts";
 import { type Metric, metric } from "../../http/metrics.ts";
 import { CHECK_DISKS_MS, DiskSet } from "../../operations/disks/disk-set.ts";
-import type { DiskLocation, Mark } from "../../operations/disks/sight.ts";
+import type { DiskLocation } from "../../operations/disks/sight.ts";
 import { CONFIG_FILE, loadSettings, type NodeSettings } from "../config/config.ts";
 import { watchFiles } from "../config/file-watch.ts";
 import type { StallWatch } from "../daemon/stall-watch.ts";
@@ -27,11 +27,6 @@ type Node = Pick<NodeSettings, "dir" | "clusterId"> & {
 /** What `StallWatch` calls it. */
 const labelOf = ({ isOwn, folders, dir }: DiskLocation): string =>
   isOwn ? (folders[0] as string) : dir;
-
-async function writeMark(dir: string, mark: Mark, isDamaged: boolean): Promise<void> {
-  if (isDamaged) await rm(join(dir, MARK_FILE));
-  await createMark(dir, mark);
-}
 
 async function removeMark(dir: string): Promise<void> {
   for (const name of [PROBE_FILE, MARK_FILE]) await rm(join(dir, name), { force: true });
@@ -51,7 +46,7 @@ export class DataDisks extends DiskSet {
       timer: REAL_CLOCK.timer,
       newId: () => crypto.randomUUID(),
       look: (place, isKnown) => taskOf(look(nodeDir, place, isKnown)),
-      writeMark: ({ dir }, mark, isDamaged) => taskOf(writeMark(dir, mark, isDamaged)),
+      writeMark: ({ dir }, mark, isDamaged) => taskOf(createMark(dir, mark, isDamaged)),
       removeMark: ({ dir }) => taskOf(removeMark(dir)),
       probe: (place) => taskOf(probe(place).catch(unlessFull)),
       holdsData: (place) => taskOf(holdsData(place)),

@@ -51,9 +51,10 @@ export const readMark = (dir: string): Promise<Mark | null> =>
 export const readMarkNow = (dir: string): Mark | null =>
   readJsonNow(join(dir, MARK_FILE), markShape);
 
-/** Fails with EEXIST if there is one, so two nodes cannot both take a disk. */
-export async function createMark(dir: string, mark: Mark): Promise<void> {
+/** Fails with EEXIST if there is one that it does not replace, so two nodes cannot both take a disk. */
+export async function createMark(dir: string, mark: Mark, replaces = false): Promise<void> {
   const path = join(dir, MARK_FILE);
+  if (replaces) await rm(path);
   await using file = await open(path, "wx", 0o600);
   try {
     await file.writeFile(lineOf(mark));

@@ -27,7 +27,6 @@ const ANSWER_MS = 10_000;
 /** The node looks for the return of this many disks that were given up, and forgets older ones. */
 const GIVEN_UP_MAX = 8;
 
-/** A disk that the lanes are to use. */
 export type DiskInUse = Omit<DataDisk, "files" | "fail"> & Use & Pick<NodeDisk, "place" | "seenId">;
 
 const ownPlace = (nodeDir: string, folder: DataFolder): DiskLocation => ({

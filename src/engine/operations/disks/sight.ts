@@ -5,6 +5,7 @@
 import { flag, optional, type Read, text } from "../../admin/shape.ts";
 import type { DataFolder } from "../../host/disks.ts";
 import type { Space } from "../../store/os/file-system.ts";
+import type { Trouble } from "./phase.ts";
 
 export const markShape = { cluster: text, node: text, id: text };
 export type Mark = Read<typeof markShape>;
@@ -45,8 +46,6 @@ export type Sight = {
   readonly brokenLink: string | null;
 };
 
-export type Refusal = { readonly state: "missing" | "foreign"; readonly reason: string };
-
 export type Expected = Pick<Mark, "cluster" | "node"> & {
   readonly isOwn: boolean;
   /** As the node last saw it. */
@@ -56,11 +55,11 @@ export type Expected = Pick<Mark, "cluster" | "node"> & {
 };
 
 /** Why the node must not use it, or null. */
-export function refusalOf(sight: Sight, expected: Expected): Refusal | null {
+export function refusalOf(sight: Sight, expected: Expected): Trouble | null {
   const { exists, mark, content, isMounted } = sight;
   const { cluster, node, known, isOwn, isAccepted } = expected;
-  const missing = (reason: string): Refusal => ({ state: "missing", reason });
-  const foreign = (reason: string): Refusal => ({ state: "foreign", reason });
+  const missing = (reason: string): Trouble => ({ state: "missing", reason });
+  const foreign = (reason: string): Trouble => ({ state: "foreign", reason });
   if (!exists && (!isOwn || (known !== null && !isAccepted)))
     return missing("there is no such directory");
   if (sight.brokenLink !== null) return missing(`the link ${sight.brokenLink} leads nowhere`);

@@ -32,7 +32,6 @@ const AUTOMATIC_SEED_EVENTS = 12_000;
 /** Of all actions. The parts fail the syncs of their own files. */
 const STORE_FSYNC_CHANCE = 0.002;
 const OPERATOR_CHANCE = 0.15;
-const DISK_CHANCE = 0.15;
 const BURST_COUNT = 6;
 const BURST_PAUSE_MS = 30;
 
@@ -102,7 +101,7 @@ function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
   return {
     act() {
       if (operator !== null && nextChance(dice, OPERATOR_CHANCE)) operator.act();
-      else if (disks !== null && nextChance(dice, DISK_CHANCE)) disks.act();
+      else if (disks !== null && nextChance(dice, OPERATOR_CHANCE)) disks.act();
       else if (nextChance(dice, STORE_FSYNC_CHANCE))
         world.node(nextOf(dice, nodeIds)).faults.failNext = 1;
       else nextOf(dice, turns).act();

@@ -48,7 +48,7 @@ export function diskPart(operations: Operations, checkers: S3Checkers, dice: Prn
       return false;
     const chunks = sealedIn(files.chunks);
     if (chunks.some((chunk) => checkers.wasHarmed({ id: chunk }))) return false;
-    return chunks.every((chunk) => checkers.harm(id, chunk, null));
+    return chunks.every((chunk) => checkers.harm(id, chunk, null, files.chunks));
   };
   for (const id of ids) {
     for (const dir of DIRS) operations.watchDrives(id).change(dir, "list");

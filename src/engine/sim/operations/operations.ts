@@ -120,12 +120,13 @@ export class Operations {
     this.repeat("reservation", END_RESERVATION_MS, ({ reservations }) => reservations.endOwn());
   }
 
-  /** Has each node check its disks from now on. Without data disks, that chore would only add events. */
+  /** Has each node check and empty its disks from now on. Without any, that would only add events. */
   watchDrives(id: NodeId): Drives {
     this.repeat("disks", CHECK_DISKS_MS, ({ disks }) => {
       disks.list(disks.drives.config);
       return disks.check();
     });
+    this.repeat("settle", CHECK_DISKS_MS, ({ inS3 }) => inS3((table) => table.settleDisks()));
     return this.operator.world.drivesOf(id);
   }
 

@@ -27,6 +27,7 @@ import {
 } from "../../s3/metadata/schema.ts";
 import { countedOn, UNCOUNTED, usageOf } from "../../s3/metadata/usage.ts";
 import type { Tree } from "../../store/tree.ts";
+import type { SimFiles } from "../host/files.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
 
 export const liveChunks = (rows: Rows): Chunk[] =>
@@ -139,8 +140,8 @@ export class S3Checkers {
   }
 
   /** Flips a bit of one block on a node's disk, or removes the copy if `index` is null. */
-  harm(node: NodeId, id: ChunkId, index: number | null): boolean {
-    if (!this.cluster.chunksAt(node).harm(id, index)) return false;
+  harm(node: NodeId, id: ChunkId, index: number | null, disk?: SimFiles): boolean {
+    if (!this.cluster.chunksAt(node).harm(id, index, disk)) return false;
     this.harmed.add(`${node}/${id}`);
     return true;
   }

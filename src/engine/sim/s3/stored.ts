@@ -64,8 +64,8 @@ export class StoredChunks {
   }
 
   /** Flips a bit of one block, or removes the copy if `index` is null. False if there is none. */
-  harm(id: ChunkId, index: number | null): boolean {
-    const [key, content] = [Uint8Array.fromHex(id), this.contentOf(id)];
+  harm(id: ChunkId, index: number | null, files = this.diskWith(id)): boolean {
+    const [key, content] = [Uint8Array.fromHex(id), this.contentOf(id, files)];
     const at = (index ?? 0) * (this.blockBytes + CHECKSUM_BYTES);
     if (at >= content.length) return false;
     if (this.snap.get("small", key) !== undefined) {
@@ -75,8 +75,8 @@ export class StoredChunks {
       this.world.changeDisk(this.node, (disk) =>
         applyFlush(disk, { change: "commit", db: "small", batch: [op] }),
       );
-    } else if (index === null) this.diskWith(id).remove(chunkPath(id));
-    else this.diskWith(id).flip(chunkPath(id), at);
+    } else if (index === null) files.remove(chunkPath(id));
+    else files.flip(chunkPath(id), at);
     return true;
   }
 
