@@ -14,6 +14,7 @@ class Merging extends Cluster {
 /** Each command, and the code of its refusal. */
 const STEPS: readonly (readonly [string, string | null])[] = [
   ["node remove a", "MERGE_PRIMARY_STAYS"],
+  ["node add c", "NODE_EXISTS"],
   ["node remove z", "UNKNOWN_NODE"],
   ["node role z add storage", "UNKNOWN_NODE"],
   ["node role a remove secondary", "MERGE_PRIMARY_STAYS"],
@@ -33,7 +34,7 @@ const gistOf = (output: string): string[] =>
     /error\[\w+\].*|\w+ has the roles .*|lowered .*|moving the mirror .*|copying .*|\w+ stays a member.*|\w+ is no longer a member/g,
   ) ?? [];
 
-test("a world and real nodes agree on roles, removals and their refusals", async () => {
+test("a world and real nodes agree on additions, roles, removals and their refusals", async () => {
   await using cluster = new Merging();
   await cluster.open();
   await cluster.stopUp();
@@ -62,8 +63,10 @@ test("a world and real nodes agree on roles, removals and their refusals", async
   }
 
   await cluster.stop("b");
+  await add(cluster, "e");
+  expect(type("node add e; run 10s")).toContain("e is invited");
   const { members } = await layoutAt(cluster, "a");
-  expect(members.map(({ id }) => id)).toEqual(["a", "c", "d"]);
+  expect(members.map(({ id }) => id)).toEqual(["a", "c", "d", "e"]);
   // A role that the member has already only shows its roles, also those that it has inherited.
   for (const { id, roles } of members)
     expect(type(`node role ${id} add frontend`)).toContain(

@@ -79,7 +79,7 @@ export type Replicas = {
   readonly paxos: PaxosCluster;
   readonly checkers: Pick<PaxosCheckers, "newest" | "valueAt">;
   /** Of the nodes of a real cluster. They take the place of the shape. */
-  readonly settings?: ReadonlyMap<NodeId, LogSettings>;
+  readonly settings?: Map<NodeId, LogSettings>;
 };
 /** A node's own config, without keys. */
 export type LogSettings = Omit<
@@ -186,11 +186,7 @@ export class MergeCluster {
       this.world = replicas.paxos.world as unknown as MergeWorld;
       this.world.courier.serviceOf = ({ kind }) => (LOG_REQUEST.test(kind) ? LOG : DAEMON);
     }
-    for (const id of this.nodeIds)
-      this.world.setService(id, this.service, () => {
-        this.boots.set(id, (this.boots.get(id) ?? 0) + 1);
-        return this.daemonOf(id);
-      });
+    for (const id of this.nodeIds) this.serveOn(id);
     for (const id of witnesses?.ids ?? []) {
       this.world.addNode(id, {});
       this.world.setService(id, DAEMON, () => witnesses?.coreOf(id) as MergeCore);
@@ -203,6 +199,28 @@ export class MergeCluster {
       () => simulatedRegister(this.config(registerNode)) as MergeCore,
     );
     if (shape.isPromotable === true) this.world.courier.registerNode = REGISTER_NODE;
+  }
+
+  /** Gives the log to a new machine. Its config is a copy of the sibling's. */
+  addMachine(id: NodeId, sibling: NodeId): void {
+    const [term, settings] = [this.terms.get(sibling), this.replicas?.settings?.get(sibling)];
+    if (term !== undefined) this.terms.set(id, term);
+    if (settings !== undefined) this.replicas?.settings?.set(id, settings);
+    Object.assign(this.common.cosignerKeys, { [id]: publicKeyOf(this.secret(id, "cosigner")) });
+    Object.assign(this.common.receiptKeys, { [id]: publicKeyOf(this.secret(id, "receipt")) });
+    const { primary, secondaries, storages, frontends, backupquorum, storagequorum } =
+      this.config(sibling);
+    const roles = { primary, secondaries, storages, frontends: [...new Set([...frontends, id])] };
+    this.takeRoster(id, { ...roles, backupquorum, storagequorum });
+    this.nodeIds.push(id);
+    this.serveOn(id);
+  }
+
+  private serveOn(id: NodeId): void {
+    this.world.setService(id, this.service, () => {
+      this.boots.set(id, (this.boots.get(id) ?? 0) + 1);
+      return this.daemonOf(id);
+    });
   }
 
   takeRoster(id: NodeId, roster: Roster): void {

@@ -1,6 +1,6 @@
 /**
  * The operator who changes the members in a seed of whole nodes. It replaces a lost disk or removes a node,
- * and interrupts and repeats that command while the other parts go on with their faults.
+ * often after adding one. It interrupts and repeats these commands while the other parts go on with their faults.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -59,6 +59,8 @@ function* change(parts: Parts, ports: CommandPorts, id: NodeId): Task<string | n
     yield* repeat(() => members.replace(ports, id));
     return null;
   }
+  if (nextChance(dice, 0.5) && !(yield* repeat(() => members.add(ports, "new" as NodeId, true))))
+    return "O-live no node is added";
   if (nextChance(dice, 0.5)) operations.operator.world.crashNode(id);
   const asked = { id, acceptsLoss: false, lowerQuorums: false };
   if (!(yield* repeat(() => members.remove(ports, asked))))

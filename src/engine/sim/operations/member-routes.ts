@@ -1,7 +1,7 @@
 /**
  * The routes of a simulated node that the changes of members need. Each calls what the real route calls.
  */
-import { answerRemove } from "../../admin/operate.ts";
+import { answerRemove, memberChangeOf, shownMap } from "../../admin/operate.ts";
 import { volumeTasks } from "../../admin/volumes.ts";
 import { atOnce, type Task } from "../../host/task.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
@@ -44,6 +44,11 @@ export const memberRoutes = (onChange: () => void): Handlers<RunningNode> => ({
   "POST /members/amend"(node, { body }) {
     onChange();
     return answerAmend(settingsPartsOf(node), body);
+  },
+  *"POST /members/change"({ ask }, { body, patienceMs }) {
+    const { request, addressed } = memberChangeOf(body);
+    if (addressed !== null) onChange();
+    return shownMap(yield* ask(request, patienceMs));
   },
   "POST /members/remove"(node, { body }) {
     onChange();

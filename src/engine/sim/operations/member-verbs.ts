@@ -14,6 +14,22 @@ type MemberScene = OperatedScene & { readonly auto: LogAutomation; readonly memb
 
 export const memberVerbs: readonly Verb<MemberScene>[] = [
   {
+    name: "node add",
+    forms: ["NODE [--no-vote] [timeout=10s] [start]"],
+    example: "node add d",
+    summary: "invite a new member, and start it on a machine of its own",
+    run(scene, words) {
+      const votes = !words.option("no-vote");
+      const id = words.node("node");
+      return runCommand(scene, words, function* (ports) {
+        yield* scene.members.add(ports, id, votes);
+        return [
+          `${id} is invited and runs, and ${votes ? "votes" : "serves"} once it has the store`,
+        ];
+      });
+    },
+  },
+  {
     name: "node remove",
     service: "kv",
     forms: ["NODE [--accept-loss] [--lower-quorums] [--cancel] [timeout=10s] [start]"],

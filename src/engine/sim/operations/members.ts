@@ -3,9 +3,13 @@
  * tasks. This does what a real operator does with directories and processes, and what a real node does
  * with its config.
  */
+
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { atOnce, type Task } from "../../host/task.ts";
+import { addMember, membersBefore } from "../../operations/members/add.ts";
 import { changedRoles, LOOK_EVERY_MS, removedIn } from "../../operations/members/decided.ts";
+import { mapVoters } from "../../operations/members/members-now.ts";
 import type { RemovalRequest } from "../../operations/members/removal-plan.ts";
 import { removeMember } from "../../operations/members/remove.ts";
 import {
@@ -13,12 +17,14 @@ import {
   confirmReplacement,
   planReplacement,
 } from "../../operations/members/replace.ts";
-import { QUORUMS, type Role, withRole } from "../../operations/members/roles.ts";
+import { ADDED_ROLES, QUORUMS, type Role, withRole } from "../../operations/members/roles.ts";
 import type { CommandPorts } from "../../operations/ports.ts";
 import { statusesOf } from "../../operations/statuses.ts";
+import { invitedIn } from "../../paxos/services/cluster.ts";
 import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
 import type { LogAutomation } from "../log/automation.ts";
 import { digest } from "../paxos/world.ts";
+import { adminNodeOf } from "./admin-transport.ts";
 import { memberRoutes } from "./member-routes.ts";
 import type { Operations } from "./operations.ts";
 import { membersOf } from "./reports.ts";
@@ -27,10 +33,14 @@ import type { RunningNode, Services } from "./running-node.ts";
 /** It must learn of a disk's loss before that happens. */
 type Checker = { diskReplaced(id: NodeId): void };
 
+const keysOf = (birth: Uint8Array) => publicKeyTexts(publicKeysOf(digest(birth.toHex())));
+
 export class Members {
   private readonly services: Services;
   private readonly auto: LogAutomation;
   private readonly checkers: readonly Checker[];
+  /** The disks that `node add` has made, until their nodes are invited. */
+  private readonly prepared = new Map<NodeId, Uint8Array>();
 
   constructor(operations: Operations, auto: LogAutomation, checkers: readonly Checker[]) {
     this.services = operations.services;
@@ -41,14 +51,39 @@ export class Members {
     operations.transport.serve(memberRoutes(onChange));
   }
 
+  /** Runs `node add`, and starts the node on a new machine. */
+  *add(ports: CommandPorts, id: NodeId, votes: boolean): Task {
+    const { paxos, log, s3 } = this.services;
+    const isTaken = (): boolean => paxos.world.nodes.get(id)?.hasDirectory === true;
+    const members = yield* membersBefore(ports, id);
+    if (isTaken()) throw new EngineError("NODE_EXISTS", `./${id} already belongs to node ${id}`);
+    const birth = this.prepared.get(id) ?? paxos.freshBirth(id);
+    this.prepared.set(id, birth);
+    const { admin } = adminNodeOf(id);
+    const member = { id, ...keysOf(birth), peer: admin, log: admin, admin };
+    const newcomer = { id, votes, dir: `./${id}`, host: null };
+    const invited = yield* addMember(ports, members, newcomer, () =>
+      atOnce(() => ({ member, birth })),
+    );
+    if (invited === null || isTaken()) return;
+    this.prepared.delete(id);
+    const sibling = s3.newest();
+    paxos.addMachine(id, mapVoters(members));
+    log.addMachine(id, sibling);
+    this.startEmpty(id, birth);
+  }
+
   /** Runs `node replace` as if the node's directory were moved aside, and starts the node. */
   *replace(ports: CommandPorts, id: NodeId): Task {
-    const { paxos, log } = this.services;
     const plan = yield* planReplacement(ports, id);
     if (!(yield* confirmReplacement(ports, plan, { dir: `./${id}`, isNewIdentity: true }))) return;
-    const birth = paxos.freshBirth(id);
-    const keys = publicKeyTexts(publicKeysOf(digest(birth.toHex())));
-    yield* commitReplacement(ports, plan, { birth: birth.toHex(), ...keys });
+    const birth = this.services.paxos.freshBirth(id);
+    yield* commitReplacement(ports, plan, { birth: birth.toHex(), ...keysOf(birth) });
+    this.startEmpty(id, birth);
+  }
+
+  private startEmpty(id: NodeId, birth: Uint8Array): void {
+    const { paxos, log } = this.services;
     this.loseDisk(id, birth);
     if (log.register()?.primary === id) log.keyHolders.add(id);
     else log.keyHolders.delete(id);
@@ -85,9 +120,13 @@ function followDecided(node: RunningNode): void {
   if (paxos.isCopying(self)) return;
   const map = node.replica.map();
   const removed = removedIn(paxos.snapOf(self), map, self, node.configured());
-  const before = membersOf(node);
+  const known = membersOf(node);
+  const invited = node.replica
+    .chosen(invitedIn)
+    .filter((id) => !known.some((member) => member.id === id));
+  const before = [...known, ...invited.map((id) => ({ id, roles: ADDED_ROLES }))];
   const changed = changedRoles(map, before);
-  if (changed.length + removed.length === 0) return;
+  if (invited.length + changed.length + removed.length === 0) return;
   const after = before
     .filter(({ id }) => !removed.includes(id as NodeId))
     .map((member) => changed.find(({ id }) => id === member.id) ?? member);

@@ -2,9 +2,8 @@
  * The admin routes of a simulated node. Each calls what the real route calls.
  */
 
-import { memberChangeOf, shownMap, shownMembers } from "../../admin/operate.ts";
+import { shownMembers } from "../../admin/operate.ts";
 import { answerVolumes } from "../../admin/volumes.ts";
-import { EngineError } from "../../base/errors.ts";
 import { listUnfinished, unreachedOf } from "../../operations/report.ts";
 import { nonVotersOf } from "../../paxos/cluster-map.ts";
 import type { Handlers } from "./admin-transport.ts";
@@ -27,11 +26,6 @@ export const NODE_ROUTES: Handlers<RunningNode> = {
   *"GET /members"({ ask, replica }, { patienceMs }) {
     const answer = yield* ask({ kind: "cluster.read" }, patienceMs);
     return shownMembers(answer, nonVotersOf(replica.map()));
-  },
-  *"POST /members/change"({ ask }, { body, patienceMs }) {
-    const { request, addressed } = memberChangeOf(body);
-    if (addressed !== null) throw new EngineError("USAGE", "a simulated node has no addresses");
-    return shownMap(yield* ask(request, patienceMs));
   },
   *"POST /members/zone"({ zones }, { body }) {
     yield* zones.set(body.id, body.zone);

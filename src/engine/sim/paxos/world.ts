@@ -98,6 +98,8 @@ export class PaxosCluster {
   readonly world: PaxosWorld;
   /** The other services share this list, which changes with the members. */
   readonly nodeIds: NodeId[];
+  /** The machines that `node add` has made, with the voters that their configs list. */
+  protected readonly added = new Map<NodeId, readonly Member[]>();
   /** Members of version 0. */
   readonly members: readonly Member[];
   readonly keepCount: number;
@@ -156,6 +158,13 @@ export class PaxosCluster {
     for (const id of this.nodeIds) this.world.addNode(id, { daemon: () => this.start(id) });
   }
 
+  /** Adds a machine that is down, or uses that of a removed node again. */
+  addMachine(id: NodeId, voters: readonly Member[]): void {
+    if (!this.world.nodes.has(id)) this.world.addNode(id, { daemon: () => this.start(id) });
+    this.added.set(id, voters);
+    this.nodeIds.push(id);
+  }
+
   /**
    * Adds a service to every daemon that starts from now on. Returns the world as one that carries
    * its messages.
@@ -206,7 +215,7 @@ export class PaxosCluster {
         : assembleMember({
             paxos,
             registers,
-            sync: this.syncConfigOf(paxos, sync),
+            sync: withAdded(this.syncConfigOf(paxos, sync), this.added),
             views: this.viewsOf(id),
             isCrowded: () => this.world.node(id).faults.full !== false,
           });
@@ -279,7 +288,7 @@ export class PaxosCluster {
       cluster: this.clusterId,
       self,
       birth: this.birthOf(self),
-      members: this.members,
+      members: this.added.get(self) ?? this.members,
       timing: { ...PAXOS_TIMING, ...timing },
       keepCount: this.keepCount,
       lagCount,
@@ -369,6 +378,14 @@ export class PaxosCluster {
     return this.world.request(id, body, DAEMON, from);
   }
 }
+
+/** A running node may copy the store of one that was added after it had started. */
+const withAdded = (config: SyncConfig, added: ReadonlyMap<NodeId, unknown>): SyncConfig => ({
+  ...config,
+  get members() {
+    return [...new Set([...config.members, ...added.keys()])];
+  },
+});
 
 /** Fields that are the same in every message of a world. */
 const OMITTED = ["cluster", "birth", "hash"];

@@ -96,6 +96,11 @@ export class RealLog extends StoryCluster {
     }
   }
 
+  override addMachine(id: NodeId, sibling: NodeId): void {
+    super.addMachine(id, sibling);
+    this.acceptOldHeads(id, this.service);
+  }
+
   private acceptOldHeads(id: NodeId, service: string): void {
     const make = this.world.node(id).services.get(service);
     if (make === undefined) return;

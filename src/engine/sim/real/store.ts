@@ -38,6 +38,15 @@ const CLUSTER_BYTES = 8;
 const MERGE_FILE_BYTES_MAX = 1_024 ** 3;
 /** The data disk that gets the files is in the first of these states that occurs. */
 const HOLDING = ["ok", "full", "emptying", "stalled", "failed"];
+/** A node that `node add` has made. */
+const ADDED = {
+  hasImage: true,
+  isBackup: false,
+  hasLogKey: false,
+  notes: [],
+  events: [],
+  disks: [],
+};
 
 /** The newest state that any store has. */
 export type Known = { readonly id: NodeId; readonly version: number; readonly view: View };
@@ -85,7 +94,7 @@ export class RealStore extends PaxosStory {
   }
 
   memberOf(id: NodeId): RealMember {
-    return this.real.byId.get(this.world.node(id).id) as RealMember;
+    return this.real.byId.get(this.world.node(id).id) ?? { ...ADDED, settings: this.real.newest };
   }
 
   isBackup(id: NodeId): boolean {
@@ -125,7 +134,7 @@ export class RealStore extends PaxosStory {
     return {
       ...super.configOf(self),
       cluster: clusterId.slice(0, CLUSTER_BYTES),
-      members: founders,
+      members: this.added.get(self) ?? founders,
       isBackup: this.isBackup(self),
       foundingOps: [PUT_FINALIZED],
     };

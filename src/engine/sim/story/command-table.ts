@@ -172,6 +172,7 @@ const kv: readonly Command[] = [
   { name: "node zone", args: "NODE [ZONE]", options: { "--clear": "clear=yes", ...TIMEOUT } },
   { name: "node finalize", options: TIMEOUT },
   { name: "node use-disk", args: "NODE DIR", options: TIMEOUT },
+  { name: "node add", args: "NODE", options: { ...passed("--no-vote"), ...TIMEOUT } },
   {
     name: "node remove",
     spellings: ["node delete"],
