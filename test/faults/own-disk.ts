@@ -1,7 +1,8 @@
 /** A disk of its own for a node's folder, which a test can make hang. */
 import { mkdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
-import { tool, type VolumeCluster } from "../volume/volume-cluster.ts";
+import type { Cluster } from "../cluster/cluster.ts";
+import { tool } from "../volume/volume-cluster.ts";
 
 export const canFreeze = process.getuid?.() === 0 && Bun.which("fsfreeze") !== null;
 
@@ -16,11 +17,7 @@ async function mountNew(image: string, size: string, folder: string): Promise<vo
  * Puts a folder, with what it holds, on a device of its own. A frozen file system blocks every change at
  * once. If the one below the device is frozen instead, it takes writes and finishes no sync.
  */
-export async function ownDisk(
-  cluster: VolumeCluster,
-  folder: string,
-  hangs: "device" | "file system",
-) {
+export async function ownDisk(cluster: Cluster, folder: string, hangs: "device" | "file system") {
   const stack = new AsyncDisposableStack();
   const below = join(cluster.bench.folder, "below");
   const old = join(cluster.bench.folder, "old");

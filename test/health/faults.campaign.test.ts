@@ -1,122 +1,18 @@
 /**
- * A table of faults on real nodes. In each row, real clients try every service. `cairn status` and
- * the cluster's metrics must call exactly the failing ones unavailable, and `cairn doctor` must name
- * the fault. The world of a capture must have the same fault, or say that it lacks it.
+ * A table of faults on real nodes. `fault-table.ts` says what must hold in each row, and
+ * `machine-faults.campaign.test.ts` has the other rows.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import {
-  appendFileSync,
-  cpSync,
-  mkdirSync,
-  readFileSync,
-  renameSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { appendFileSync, cpSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { gunzipSync } from "node:zlib";
-import type { Overview, Service } from "../../src/engine/health/overview.ts";
-import { marksIn } from "../capture/marks.ts";
-import { problemsIn, unreproducedIn, worldOf } from "../capture/world.ts";
-import { cairn, shell } from "../cli/run-cairn.ts";
-import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
-import { LOAD_BUCKET, LOAD_VOLUME, NodeClients, ServiceLoad } from "../cluster/service-load.ts";
+import { LOAD_BUCKET, LOAD_VOLUME, NodeClients } from "../cluster/service-load.ts";
 import { chunkFiles } from "../s3/cluster.ts";
-import {
-  failingServices,
-  failingWitness,
-  Links,
-  launchOnOwnDisk,
-  OBJECT,
-  onOwnDisk,
-} from "./fault-bench.ts";
+import { failingWitness, Links, launchOnOwnDisk, OBJECT, onOwnDisk } from "./fault-bench.ts";
+import { runTable, stoppedCluster, WAIT_MS } from "./fault-table.ts";
 
 setDefaultTimeout(300_000);
-const WAIT_MS = 60_000;
 const canUnshare = Bun.spawnSync(["unshare", "-rm", "nsenter", "--version"]).exitCode === 0;
-
-type Row = {
-  readonly fault: string;
-  provoke(): unknown;
-  readonly failing: readonly Service[];
-  /** In the output of both commands. Null: there is no problem. */
-  readonly named: RegExp | null;
-  /** The finding that the world says it lacks. Without it, the world has the problem that is `named`. */
-  readonly unreproduced?: string;
-  /** Without it, the next row goes on from this fault. */
-  mend?(): unknown;
-};
-
-async function mustShow(cluster: Cluster, { fault, failing, named }: Omit<Row, "provoke">) {
-  const look = async () => {
-    const status = await cluster.run("status", "--json");
-    const { services, problems } = JSON.parse(status.stdout) as Overview;
-    const unavailable = Object.entries(services).filter(([, { state }]) => state === "unavailable");
-    return { exit: status.status, unavailable: unavailable.map(([name]) => name), problems };
-  };
-  const inRow = (found: unknown): string => `${fault}: ${JSON.stringify(found)}`;
-  const isSame = (services: readonly string[]): boolean => `${services}` === `${failing}`;
-  const isTrue = ({ exit, unavailable, problems }: Awaited<ReturnType<typeof look>>): boolean =>
-    isSame(unavailable) && (named === null ? exit === 0 : exit !== 0 && named.test(`${problems}`));
-  await eventually(look, isTrue, WAIT_MS, inRow);
-  await eventually(() => failingServices(cluster), isSame, WAIT_MS, inRow);
-  await eventually(
-    () => cluster.run("doctor"),
-    ({ status, stdout }) => (named === null ? status === 0 : status === 8 && named.test(stdout)),
-    WAIT_MS,
-    inRow,
-  );
-  const via = cluster.ids.findLast((id) => cluster.isRunning(id))!;
-  const metrics = async (): Promise<string[]> => {
-    const text = await (await fetch(`${cluster.admin(via)}/overview/metrics`)).text();
-    return [...text.matchAll(/service_state\{service="(\w+)"\} 2/g)].map(([, name]) => name!);
-  };
-  await eventually(metrics, isSame, WAIT_MS, inRow);
-}
-
-async function mustBeCaptured(cluster: Cluster, { fault, failing, named, unreproduced }: Row) {
-  const to = join(cluster.bench.folder, "row.capture");
-  const statusOfWorld = async (): Promise<string> => {
-    expect((await cluster.run("debug", "capture", "--to", to, "--yes")).stderr).not.toContain(
-      "error",
-    );
-    expect(marksIn(gunzipSync(readFileSync(to)), ["marked"])).toEqual([]);
-    return worldOf(to)("run 5s show=none; status");
-  };
-  const isTrue = (status: string): boolean => {
-    const [problems, lacking] = [problemsIn(status), unreproducedIn(status)];
-    if (unreproduced !== undefined) return lacking.includes(unreproduced);
-    const unavailable = status.match(/\b(kv|log|volumes|s3)(?= unavailable)/g) ?? [];
-    const isNamed = named === null ? problems.length === 0 : named.test(`${problems}`);
-    return isNamed && `${unavailable}` === `${failing}`;
-  };
-  await eventually(statusOfWorld, isTrue, WAIT_MS, (status) => `${fault}, in its world: ${status}`);
-}
-
-async function runTable(cluster: Cluster, rows: readonly Row[]): Promise<void> {
-  for (const row of rows) {
-    await row.provoke();
-    await mustShow(cluster, row);
-    await mustBeCaptured(cluster, row);
-    if (row.mend === undefined) continue;
-    await row.mend();
-    await eventually(
-      () => cluster.run("status"),
-      ({ status }) => status === 0,
-      WAIT_MS,
-    );
-  }
-}
-
-async function stoppedCluster(): Promise<Cluster> {
-  const cluster = await new Cluster().open();
-  expect((await cluster.run("volume", "delete", "vol0", "--yes")).status).toBe(0);
-  await ServiceLoad.prepare(cluster);
-  await cluster.stopUp();
-  cluster.runsMerge = true;
-  return cluster;
-}
 
 test("nodes, links, chunks and mirrors", async () => {
   using links = new Links();
@@ -341,47 +237,4 @@ test.skipIf(!canUnshare)("disks without space or inodes (unshare, nsenter)", asy
     },
     { fault: "inodes are free again", provoke() {}, failing: [], named: null },
   ]);
-});
-
-test.skipIf(Bun.which("openssl") === null)("an expired certificate (openssl)", async () => {
-  await using cluster = await new Cluster().open();
-  await cluster.stopUp();
-  const folder = cluster.bench.data;
-  const newKey = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
-  const made = await shell(
-    `set -e; openssl req -x509 ${newKey} -subj /CN=CA -keyout ca.key -out ca.crt
-    for node in a:30 b:30 c:0; do id=\${node%:*}; cp ca.crt $id
-      openssl req ${newKey} -subj /CN=$id -addext subjectAltName=IP:127.0.0.1 -keyout $id/tls.key |
-        openssl x509 -req -CA ca.crt -CAkey ca.key -copy_extensions copy -days \${node#*:} -out $id/tls.crt
-    done`,
-    { folder },
-  );
-  expect(made.status).toBe(0);
-  for (const id of cluster.ids) {
-    const tls = '\n[tls]\ncert = "tls.crt"\nkey = "tls.key"\nca = "ca.crt"\n';
-    appendFileSync(cluster.path(id, "config.toml"), tls);
-    cluster.launch(id);
-  }
-  const ca = join(folder, "ca.crt");
-  const ask = (id: string, path: string, method = "GET"): Promise<string> =>
-    fetch(cluster.admin(id).replace("http", "https") + path, {
-      method,
-      tls: { ca: readFileSync(ca) },
-    }).then(
-      (answer) => answer.text(),
-      (error: { code: string }) => error.code,
-    );
-  const shows = (get: () => Promise<string>, wanted: RegExp): Promise<string> =>
-    eventually(get, (text) => wanted.test(text), WAIT_MS);
-  const run = async (command: string): Promise<string> => {
-    const { status, stdout } = await cairn([command, "--cluster", cluster.path("a")], {
-      env: { CAIRN_CA: ca },
-    });
-    return `${stdout}exit ${status}`;
-  };
-  await shows(() => ask("a", "/kv/k", "PUT"), /"version"/);
-  await shows(() => ask("c", "/kv/k", "PUT"), /CERT_HAS_EXPIRED/);
-  await shows(() => run("status"), /2 gateways serving.*node c is unreachable: .*expired.*exit 8/s);
-  await shows(() => run("doctor"), /reachability: c: .*expired.*exit 8/s);
-  await shows(() => ask("a", "/metrics"), /^cairn_certificate_expiry_timestamp_seconds \d{10}$/m);
 });
