@@ -50,7 +50,8 @@ test("a running node begins at its version, and keeps a wrong clock that the oth
   const { nodes } = readCapture(FIXTURE);
   const [a, b, c] = nodes as [NodeImage, NodeImage, NodeImage];
   const wrong = { ...b, timeMs: b.timeMs + 400 * 24 * 3_600_000 };
-  const scene = realSceneOf({ nodes: [a, wrong, c], findings: [] }, 1, WRITTEN_BYTES_MAX);
+  const image = { nodes: [a, wrong, c], findings: [], isMasked: true };
+  const scene = realSceneOf(image, 1, WRITTEN_BYTES_MAX);
   expect(scene.paxos.world.epochMs).toBe(Math.max(a.timeMs, c.timeMs));
   const status = realStatus(scene).join("\n");
   expect(status).toMatch(/^a( b)? up at [1-9]/);

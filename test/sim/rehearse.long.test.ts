@@ -69,6 +69,32 @@ test("the disks of a majority take keys, versions, entries, checkpoints and obje
   expect(lostIn(signed)).toContain("lost 1 signed checkpoint");
 });
 
+test("flushed writes that read as older data are a loss", () => {
+  const losing = "crash c; run 3s; crash a b; mirror a wipe; mirror b wipe";
+  const recovering = "start a; start b; start c; run 5s; volume recover v";
+  const report = session("world node").rehearse(`${losing}; ${recovering}`);
+  expect(lostIn(report)).toMatch(/volume v lost \d+ flushed write/);
+});
+
+test("S3 stays down while a chunk is only on a stopped node, and has lost it without that copy", () => {
+  const { type, rehearse } = session(
+    "world node; s3 put 2500 docs/x; run 3s; damage x a lose; damage x b lose",
+  );
+  expect(downIn(rehearse("crash c"))).toEqual(["s3"]);
+  type("crash c");
+  expect(lostIn(rehearse("damage x c lose"))).toContain("s3 lost 1 chunk");
+});
+
+test("what a step leaves out of its real command is listed as not checked", () => {
+  const { type, rehearse } = session("world real @broken; run 3s");
+  expect(type("s3 scrub").at(-1)).toContain("stand-ins for the objects");
+  expect(rehearse("s3 scrub; log scrub; log promote b").unchecked.slice(1)).toEqual([
+    expect.stringContaining("stand-ins for the objects"),
+    expect.stringContaining("stand-ins for the log"),
+    expect.stringContaining("the real command needs --key"),
+  ]);
+});
+
 test("what was lost before is not the plan's doing", () => {
   const { rehearse } = session(
     "world node; volume create solo --on c; write solo fua; crash c; mirror c wipe; start c",

@@ -71,6 +71,8 @@ export type NodeImage = {
   readonly wasRunning: boolean;
   /** Its store is marked as a backup. */
   readonly isBackup: boolean;
+  /** Its store lacks rows that were damaged. */
+  readonly lacksDamagedRows: boolean;
   /** It holds the log's key, so it may become the primary. */
   readonly hasLogKey: boolean;
   /** When it stopped, or when the image was taken, in milliseconds since 1970. */
@@ -96,4 +98,6 @@ export type ClusterImage = Disposable & {
   readonly nodes: readonly NodeImage[];
   /** The gists of what `status` and `doctor` found. Null for a capture of format 1, which lacks them. */
   readonly findings: readonly string[] | null;
+  /** Whether its entries, chunks and blocks are stand-ins, as those of a capture are. */
+  readonly isMasked: boolean;
 };

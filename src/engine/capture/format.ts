@@ -36,6 +36,8 @@ const HEADER_BYTES = 5;
 
 /** After this problem, the rows of the node's store and journal do not count. */
 export const NO_STORE = "its store is left out";
+/** The beginning of a problem, which their number follows. */
+export const DAMAGED_ROWS = "the damaged rows of its store are left out";
 
 const blob = bytes(FRAME_BYTES_MAX);
 const line = text(64 * 1_024);

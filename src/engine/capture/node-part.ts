@@ -25,7 +25,14 @@ import { treeOver } from "../store/ranked.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { isStored, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
 import { historyOf } from "../store/versions.ts";
-import { type CaptureRecord, grouped, NO_STORE, type RecordOf, settingsText } from "./format.ts";
+import {
+  type CaptureRecord,
+  DAMAGED_ROWS,
+  grouped,
+  NO_STORE,
+  type RecordOf,
+  settingsText,
+} from "./format.ts";
 import { hiddenHashes, rehashedFiles, rehashedRows, snapshotOver } from "./log-rows.ts";
 import type { Mask } from "./mask.ts";
 import { maskedRow, type StoreDb, valueIn } from "./mask-store.ts";
@@ -142,7 +149,7 @@ function* storeRecords(mask: Mask, db: StoreDb, store: StoreSnapshot): Generator
     });
     yield { kind: "rows", db, rows: masked };
   }
-  const what = `the damaged rows of its store are left out: ${damagedCount}`;
+  const what = `${DAMAGED_ROWS}: ${damagedCount}`;
   if (damagedCount > 0) yield { kind: "problem", what, code: "STORE_CORRUPT", detail: "" };
 }
 

@@ -31,6 +31,7 @@ import { diskNotes } from "./events.ts";
 import {
   type CapturedRow,
   type CaptureRecord,
+  DAMAGED_ROWS,
   FORMAT,
   FrameReader,
   NO_STORE,
@@ -79,7 +80,7 @@ function* rowsOf(node: Captured, db: Db): Generator<CapturedRow, undefined> {
 export function readCapture(path: string): ClusterImage {
   try {
     const { nodes, findings } = contentOf(framesOf(path));
-    return { nodes: imagesOf(nodes), findings, [Symbol.dispose]() {} };
+    return { nodes: imagesOf(nodes), findings, isMasked: true, [Symbol.dispose]() {} };
   } catch (cause) {
     if (!(cause instanceof Error)) throw cause;
     if ("syscall" in cause) throw fileError(path, cause);
@@ -195,6 +196,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
       id: settings.merge.self,
       settings,
       wasRunning: node.wasRunning,
+      lacksDamagedRows: allOf(node, "problem").some(({ what }) => what.startsWith(DAMAGED_ROWS)),
       dbs: {
         replicated: packedRows(stores.rowsOf(node, "replicated")),
         local: packedRows(stores.rowsOf(node, "local")),

@@ -48,7 +48,7 @@ export function readImage(paths: readonly string[]): ClusterImage {
   const dirs = new Map(paths.flatMap(nodeDirsIn).map((dir) => [realpathSync(dir), dir]));
   const nodes = [...dirs.values()].map((dir) => readNodeImage(dir, opened));
   const kept = opened.move();
-  return { nodes, findings: [], [Symbol.dispose]: () => kept.dispose() };
+  return { nodes, findings: [], isMasked: false, [Symbol.dispose]: () => kept.dispose() };
 }
 
 function nodeDirsIn(path: string): string[] {
@@ -112,6 +112,7 @@ function nodeImageOf(dir: string, opened: DisposableStack): NodeImage {
     wasRunning: false,
     isBackup: isBackup(dir),
     hasLogKey: hasLogKey(node),
+    lacksDamagedRows: false,
     timeMs: Math.ceil(Math.max(...times)),
     dbs: {
       ...{ replicated, local },

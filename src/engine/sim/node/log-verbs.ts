@@ -16,10 +16,15 @@ import type { MergeScene } from "../log/verbs.ts";
 import { resultOf } from "../log/world.ts";
 import { adminNodeOf } from "../operations/admin-transport.ts";
 import { type OperatedScene, runCommand } from "../operations/verbs.ts";
+import type { Trial } from "../rehearse/verbs.ts";
 import type { Verb } from "../story/area.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
 
-type LogScene = OperatedScene & { readonly log: MergeScene; readonly auto: LogAutomation };
+type LogScene = OperatedScene & {
+  readonly log: MergeScene;
+  readonly auto: LogAutomation;
+  readonly trial: Trial;
+};
 
 function scrub(scene: LogScene, words: Words): string[] {
   const { paxos } = scene.operations.services;
@@ -48,10 +53,11 @@ function promote(scene: LogScene, words: Words): string[] {
   const isKeyAssumed = !isKeyGiven && !scene.log.story.keyHolders.has(id);
   const key = isKeyGiven || isKeyAssumed ? ANY_KEY : null;
   function* command(ports: CommandPorts): Task<string[]> {
-    if (isKeyAssumed)
-      ports.terminal.note(
-        `${id} has no log.key: the real command needs --key, which is assumed here`,
-      );
+    if (isKeyAssumed) {
+      const caveat = `${id} has no log.key: the real command needs --key, which is assumed here`;
+      ports.terminal.note(caveat);
+      scene.trial.gaps.push(caveat);
+    }
     const done = yield* promoteLog(ports, { node: adminNodeOf(id), backupquorum, key });
     return done === null ? [] : [promotionText(done)];
   }

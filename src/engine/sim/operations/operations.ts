@@ -58,6 +58,8 @@ export class Operations {
   readonly operator: Machine;
   /** What a drained node hands over besides its volumes and the leadership. */
   readonly handovers: ((node: RunningNode) => Task)[] = [];
+  /** The name that a node's next daemon takes, because it stands for a real process. */
+  readonly nextRuns = new Map<NodeId, string>();
   /** The daemon that each node runs, or ran when it was last asked for. */
   private readonly nodes = new Map<NodeId, RunningNode>();
   private readonly chores = new Map<string, Chore>();
@@ -101,7 +103,8 @@ export class Operations {
     const daemon = this.services.paxos.world.running(id, DAEMON);
     if (daemon === null) return null;
     if (this.nodes.get(id)?.process !== daemon.id)
-      this.nodes.set(id, new RunningNode(this.services, daemon));
+      this.nodes.set(id, new RunningNode(this.services, daemon, this.nextRuns.get(id)));
+    this.nextRuns.delete(id);
     return this.nodes.get(id) ?? null;
   }
 

@@ -73,14 +73,18 @@ export class RunningNode extends Machine implements NodeParts {
   private readonly storeStall = new Stall(DISK_STALLED_MS);
   private readonly startedMs: number;
 
-  constructor(services: Services, daemon: { id: number; node: NodeId; startedMs: number }) {
+  constructor(
+    services: Services,
+    daemon: { id: number; node: NodeId; startedMs: number },
+    run = daemon.id.toString(16),
+  ) {
     const { paxos } = services;
     super(paxos.world, daemon);
     const core = paxos.coreOf(this.self);
     invariant("sync" in core, "a whole node has store sync");
     this.services = services;
     this.startedMs = daemon.startedMs;
-    this.run = daemon.id.toString(16);
+    this.run = run;
     this.replica = replicaView({
       core: core as MemberCore,
       upMs: this.upMs,
@@ -105,7 +109,7 @@ export class RunningNode extends Machine implements NodeParts {
     this.events = { info: log, warn: log, error: log };
     this.disks = new RunningDisks(this, paxos.log.toHex(), { chunks: s3, volumes });
     s3.diskChanges = () => this.disks.chunkChanges;
-    const { self, run, replica, events, ask, upMs } = this;
+    const { self, replica, events, ask, upMs } = this;
     const isReady = (): boolean => this.health().ready;
     this.reservations = new Reservations({ self, run, replica, events, ask, isReady });
     this.readiness = new Readiness({

@@ -8,6 +8,7 @@ import { nodeSpec } from "../node/area.ts";
 import { type Area, defineArea, type Scene, type Verb } from "../story/area.ts";
 import { paxosVerbs } from "../sync/paxos-verbs.ts";
 import { bytesOf } from "../volume/io-verbs.ts";
+import { withCaveats } from "./caveats.ts";
 import { type RealScene, realSceneOf, WRITTEN_BYTES_MAX } from "./scene.ts";
 import { realStatus } from "./status.ts";
 import { realVerbs } from "./verbs.ts";
@@ -51,7 +52,7 @@ export function realArea(openImage: (paths: readonly string[]) => ClusterImage):
       ...realVerbs,
       ...borrowedVerbs,
       ...shared.verbs.filter(({ name }) => !LEFT_OUT.test(name)),
-    ],
+    ].map(withCaveats),
     status: realStatus,
   });
 }

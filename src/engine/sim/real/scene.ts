@@ -24,6 +24,7 @@ import { RealStore } from "./store.ts";
 
 export type RealScene = NodeScene & {
   readonly paxos: RealStore;
+  readonly isMasked: ClusterImage["isMasked"];
   /** The findings of the real cluster that its world lacks. Null if the image cannot tell. */
   readonly unreproduced: readonly string[] | null;
 };
@@ -34,7 +35,7 @@ const EVENTS_PER_COUNT = 256;
 
 /** Throws USAGE or STORE_CORRUPT. */
 export function realSceneOf(
-  { nodes, findings }: Pick<ClusterImage, "nodes" | "findings">,
+  { nodes, findings, isMasked }: Omit<ClusterImage, keyof Disposable>,
   seed: number,
   bytesMax: number,
 ): RealScene {
@@ -43,15 +44,16 @@ export function realSceneOf(
     ? unreproducedIn(sceneOf(nodes, seed, bytesMax), findings)
     : findings;
   const scene = sceneOf(nodes, seed, bytesMax);
-  scene.trial.gaps.push(...unreproducedLines(unreproduced));
-  return { ...scene, unreproduced };
+  const lacking = nodes.flatMap(({ id, notes }) => notes.map((note) => `node ${id}: ${note}`));
+  scene.trial.gaps.push(...unreproducedLines(unreproduced), ...lacking);
+  return { ...scene, isMasked, unreproduced };
 }
 
 function sceneOf(
   nodes: readonly NodeImage[],
   seed: number,
   bytesMax: number,
-): Omit<RealScene, "unreproduced"> {
+): Omit<RealScene, "isMasked" | "unreproduced"> {
   const paxos = new RealStore(membersOf(nodes), nodes, seed);
   const { world, real } = paxos;
   const s3 = new S3Scene({ paxos, settings: real.newest.s3 });
@@ -66,9 +68,14 @@ function sceneOf(
   layFaults(paxos, nodes);
   for (const { id, disks } of nodes) if (disks.length > 0) operations.watchDrives(id);
   startWorkingWitnesses(paxos, log);
-  for (const { id, wasRunning } of nodes) if (wasRunning) world.startNode(id);
   const known = paxos.known();
-  if (reservationIn(known.view, paxos.mapIn(known)) !== null) operations.endReservations();
+  const reserved = reservationIn(known.view, paxos.mapIn(known));
+  for (const { id } of nodes.filter(({ wasRunning }) => wasRunning)) {
+    // Under another name, the drained process would count as restarted. A node that was down has none.
+    if (reserved?.id === id && reserved.run !== "") operations.nextRuns.set(id, reserved.run);
+    world.startNode(id);
+  }
+  if (reserved !== null) operations.endReservations();
   const auto = new LogAutomation(operations);
   return {
     world,

@@ -18,8 +18,10 @@ import type { PaxosConfig } from "../../paxos/config.ts";
 import { PUT_FINALIZED } from "../../paxos/finalized.ts";
 import type { RegisterOwner } from "../../paxos/services/log.ts";
 import { type View, viewAt } from "../../paxos/services/view.ts";
-import { localKeys } from "../../store/keys.ts";
+import { acceptsKeys, localKeys } from "../../store/keys.ts";
 import { type RankedRows, treeOver } from "../../store/ranked.ts";
+import { historyIn, storedNumber } from "../../store/versions.ts";
+import { syncRows } from "../../sync/records.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
 import { VOLUME_LIMITS } from "../../volume/host.ts";
 import { baseFilesOf } from "../host/base-files.ts";
@@ -28,7 +30,7 @@ import { ALL_MESSAGES } from "../node/cluster.ts";
 import { storeAtRest } from "../paxos/store-at-rest.ts";
 import type { SyncProfile } from "../paxos/world.ts";
 import { PaxosStory } from "../sync/story.ts";
-import type { DiskImage } from "../world/disk.ts";
+import { applyFlush, type DiskImage } from "../world/disk.ts";
 import type { RealMember, RealMembers } from "./members.ts";
 
 /** As on a real node. */
@@ -80,6 +82,7 @@ export class RealStore extends PaxosStory {
       if (node.wasRunning && Math.abs(aheadMs) > APART_MS_MAX) world.skewClock(node.id, aheadMs);
       const disk = diskOver(node);
       world.changeDisk(node.id, () => disk);
+      if (node.lacksDamagedRows) this.demandCopy(node.id);
       layDisks(this, node);
     }
     this.hasRevisions = revisionsIn(this.known().view) !== null;
@@ -149,6 +152,16 @@ export class RealStore extends PaxosStory {
 
   protected override registerOwnerOf(self: NodeId): RegisterOwner {
     return this.memberOf(self).settings.merge;
+  }
+
+  /** A real node that finds damage neither votes nor serves until it has copied another's store. */
+  private demandCopy(id: NodeId): void {
+    const snap = this.snapOf(id);
+    const applied = storedNumber(snap.get("accepts", acceptsKeys.applied())) ?? 0;
+    const flag = { provider: "", transfer: new Uint8Array(8), isForced: false, isCleared: true };
+    const floor = Math.max(applied, historyIn(snap).last);
+    const batch = [syncRows.putFlag(flag), syncRows.putFloor(floor)];
+    this.world.changeDisk(id, (disk) => applyFlush(disk, { change: "commit", db: "local", batch }));
   }
 }
 

@@ -18,7 +18,7 @@ export class Trial {
   verdict: Verdict | null = null;
   /** The faults that have not ended yet. */
   faultCount = 0;
-  /** What this world lacks of its real cluster. No run can judge that. */
+  /** What this world lacks of its real cluster, and what its verbs have left out. No run can judge that. */
   readonly gaps: string[] = [];
 
   get isAtRest(): boolean {
@@ -105,7 +105,7 @@ export const trialVerbs: readonly Verb<TrialScene>[] = [
         throw new EngineError("NOT_READY", "verdict: no client writes; begin with `workload on`");
       runFor(world, RETURN_MS, () => trial.faultCount === 0);
       const verdict = workload.end();
-      trial.verdict = { ...verdict, unchecked: [...trial.gaps, ...verdict.unchecked] };
+      trial.verdict = { ...verdict, unchecked: [...new Set(trial.gaps), ...verdict.unchecked] };
       trial.workload = null;
       return verdictLines(trial.verdict);
     },

@@ -437,7 +437,7 @@ const volume: readonly Command[] = [
     ...named,
     options: { "--deep": "", "--repair": "repair" },
   },
-  { name: "volume recover", verb: "recover", ...named, options: { "--accept-loss": "" } },
+  { name: "volume recover", verb: "recover", ...named, options: passed("--accept-loss") },
   {
     name: "volume diff",
     verb: "diff",

@@ -47,6 +47,11 @@ export class Words {
     return this.key(name) ?? this.bare.shift() ?? null;
   }
 
+  /** What `optional` would return. It is not consumed. */
+  peek(name: string): string | null {
+    return this.keyed.get(name) ?? this.bare[0] ?? null;
+  }
+
   /** Only as `name=value`. */
   key(name: string): string | null {
     const value = this.keyed.get(name) ?? null;

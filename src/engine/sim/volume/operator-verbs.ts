@@ -237,6 +237,7 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
     summary:
       "restart a suspended volume from the best mirror that answers; flushed writes may be lost",
     run({ story }, words) {
+      words.option("accept-loss");
       const volume = story.volume(words.text("volume"));
       const { name } = volume.map;
       function* recover(node: VolumeNode): Task {
