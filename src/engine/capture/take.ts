@@ -12,7 +12,12 @@ import { gzipSync } from "node:zlib";
 import type { ImageSettings } from "../assembly/image.ts";
 import { concatBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { askEach, type ClientCluster, type ClientNode } from "../client/cluster.ts";
+import {
+  askEach,
+  type ClientCluster,
+  type ClientNode,
+  mustHaveAnswered,
+} from "../client/cluster.ts";
 import { surveyOf } from "../client/health.ts";
 import { CONFIG_FILE } from "../node/config/config.ts";
 import { type CapturePart, readPart } from "../node/daemon/capture-route.ts";
@@ -51,6 +56,8 @@ type Write = (node: number, record: CaptureRecord) => Promise<void>;
 const SURVEY_MS = 10_000;
 
 const isSilence = ({ code }: EngineError): boolean => code === "UNAVAILABLE" || code === "TIMEOUT";
+/** The node runs, but cannot be asked, as when its certificate has expired. */
+const isUntrusted = (error: EngineError | null): boolean => error?.code === "TLS_UNTRUSTED";
 
 /**
  * Replaces the file once the capture is whole. Null if it was interrupted. Throws STORE_FULL, a node's
@@ -109,11 +116,13 @@ async function takeNodes(
   const surveyed = surveyOf(cluster, Math.min(timeoutMs, SURVEY_MS));
   const aborted = once(signal, "abort").then(() => Promise.reject(signal.reason));
   const [answers, survey] = await Promise.race([Promise.all([asked, surveyed]), aborted]);
+  // If no node is trusted, the cause is more likely the caller's certificate authority.
+  if (answers.every(({ error }) => isUntrusted(error))) mustHaveAnswered(answers);
   const sources = answers.map(({ node, value, error }, index) => {
-    const isOlder = error instanceof OlderRelease;
+    const runs = error instanceof OlderRelease || isUntrusted(error);
     // A node that has not got as far as its event log counts as down.
-    if (error !== null && !isOlder && !isSilence(error) && error.code !== "NOT_READY") throw error;
-    const events = isOlder
+    if (error !== null && !runs && !isSilence(error) && error.code !== "NOT_READY") throw error;
+    const events = runs
       ? []
       : value?.events.map((event) => maskedEvent(event as object as LoggedEvent));
     return new Source(node, events ?? null, { key, timeoutMs, signal }, (record) =>
@@ -143,7 +152,7 @@ const OLDER =
 
 type Asking = Pick<Taking, "timeoutMs" | "signal"> & { readonly key: string };
 
-/** One node. If it stops answering, its capture begins again from its directory. */
+/** One node. If it stops answering or is not trusted, its capture begins again from its directory. */
 class Source {
   readonly result: CapturedNode;
   /** Null until its store is taken. */
@@ -152,6 +161,8 @@ class Source {
   private readonly events: readonly string[];
   private readonly asking: Asking;
   private readonly write: (record: CaptureRecord) => Promise<void>;
+  /** Why its admin port is not used, although it runs. */
+  private distrust: EngineError | null = null;
 
   /** `events` is null if the node does not answer. */
   constructor(
@@ -178,9 +189,10 @@ class Source {
       this.asking.signal.throwIfAborted();
       const error = asFailure(cause);
       const isOlder = error instanceof OlderRelease;
-      if (!isOlder && !isSilence(error)) throw error;
-      if (!isOlder && result.state === "running") {
-        result.state = "down";
+      if (!isOlder && !isSilence(error) && !isUntrusted(error)) throw error;
+      if (!isOlder && this.isAsked) {
+        if (isUntrusted(error)) this.distrust = error;
+        else result.state = "down";
         await this.take("store");
         if (part === "data") await this.take("data");
         return;
@@ -191,16 +203,18 @@ class Source {
     }
   }
 
-  private begin(): Promise<void> {
-    const { result, events } = this;
+  private get isAsked(): boolean {
+    return this.result.state === "running" && this.distrust === null;
+  }
+
+  private async begin(): Promise<void> {
+    const { result, events, distrust } = this;
+    const wasRunning = result.state === "running";
     this.merge = null;
     result.problems = [];
-    return this.write({
-      kind: "node",
-      id: result.id,
-      wasRunning: result.state === "running",
-      events,
-    });
+    await this.write({ kind: "node", id: result.id, wasRunning, events });
+    if (wasRunning && distrust !== null)
+      await this.tell("its report and its events are left out", distrust.code, distrust.message);
   }
 
   private async copy(part: CapturePart): Promise<void> {
@@ -213,14 +227,17 @@ class Source {
         if (content.kind === "problem") await this.tell(content.what, content.code, content.detail);
         else await this.write(content);
       }
-    throw new EngineError("UNAVAILABLE", "the process that read its directory ended early");
+    throw new EngineError(
+      "UNAVAILABLE",
+      "the process that read its directory fell silent or ended early",
+    );
   }
 
   private frames(part: CapturePart): AsyncIterable<Uint8Array> {
     const { node } = this;
     const { key, timeoutMs, signal } = this.asking;
     const body = { key, part };
-    if (this.result.state === "running")
+    if (this.isAsked)
       return streamNode(
         node,
         "POST /capture",
@@ -230,6 +247,7 @@ class Source {
       );
     if (node.dir !== null && existsSync(join(node.dir, CONFIG_FILE)))
       return readPart(node.dir, body, signal, timeoutMs);
+    if (this.distrust !== null) throw this.distrust;
     throw new EngineError("UNAVAILABLE", "it does not answer, and its directory is not known here");
   }
 

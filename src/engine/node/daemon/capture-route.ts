@@ -28,15 +28,21 @@ export async function* readPart(
     ...{ env: { ...selfEnvironment(), BUN_FEATURE_FLAG_NO_ORPHANS: "1" }, signal },
     killSignal: "SIGKILL",
   });
-  const silence = new Silence(silenceMs, () => child.kill("SIGKILL"));
+  const reader = child.stdout.getReader();
+  // A child that waits for a stalled disk outlives even SIGKILL, so its output would never end.
+  const stopReading = (): void => void reader.cancel();
+  const silence = new Silence(silenceMs, stopReading);
+  signal.addEventListener("abort", stopReading);
   try {
-    for await (const piece of child.stdout) {
+    for (let read = await reader.read(); !read.done; read = await reader.read()) {
       silence.pause();
-      yield piece;
+      yield read.value;
       silence.heard();
     }
   } finally {
+    signal.removeEventListener("abort", stopReading);
     silence.end();
+    stopReading();
     child.kill("SIGKILL");
   }
 }
