@@ -4,6 +4,7 @@ import { auditMutants } from "./table/audit.ts";
 import { backupMutants } from "./table/backup.ts";
 import { captureMutants } from "./table/capture.ts";
 import { diskMutants } from "./table/disks.ts";
+import { drainMutants } from "./table/drain.ts";
 import { foundingMutants } from "./table/founding.ts";
 import { guardMutants } from "./table/guards.ts";
 import { healthMutants } from "./table/health.ts";
@@ -12,6 +13,7 @@ import { laneMutants } from "./table/lanes.ts";
 import { mergeMutants } from "./table/merge.ts";
 import { nodeMutants } from "./table/node.ts";
 import { paxosMutants } from "./table/paxos.ts";
+import { rehearseMutants } from "./table/rehearse.ts";
 import { s3Mutants } from "./table/s3.ts";
 import { expiryMutants } from "./table/s3-expiry.ts";
 import { lockMutants } from "./table/s3-lock.ts";
@@ -41,6 +43,8 @@ export const mutants: readonly Mutant[] = [
   ...captureMutants,
   ...guardMutants,
   ...healthMutants,
+  ...drainMutants,
+  ...rehearseMutants,
   ...nodeMutants,
   ...kvMutants,
   ...laneMutants,

@@ -2,9 +2,31 @@
 import type { Mutant } from "../mutant.ts";
 
 const FILE = "health/overview.test.ts";
+const WHOLE_NODES = "operations/whole-nodes.test.ts";
 const MISSING = [FILE, "a missing report is no good news"] as const;
 
 export const healthMutants: readonly Mutant[] = [
+  {
+    name: "health.leader-is-enough",
+    area: "node",
+    edits: [["health/assess", '«problems.length > 0» ? "degraded"', "false"]],
+  },
+  {
+    name: "health.volumes-not-judged",
+    test: [WHOLE_NODES, "before a stale mirror is clean"],
+    edits: [
+      [
+        "health/assess",
+        'assessVolumes(seen, volumes, of("volumes"))',
+        "assessVolumes(seen, [], [])",
+      ],
+    ],
+  },
+  {
+    name: "health.owed-copies-not-judged",
+    test: [WHOLE_NODES, "before a chunk has all its copies"],
+    edits: [["health/assess", "if («underReplicated > 0»)", "false"]],
+  },
   {
     name: "health.lost-disk-is-no-refill",
     test: ["s3/chunk-disks.test.ts", "says that it is refilling"],

@@ -1,0 +1,69 @@
+/** Each of these removes one guard of `cairn node drain`. `node.ts` has those that seeds catch. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const DRAIN = "operations/drain";
+const OBSTACLES = "operations/drain-obstacles";
+const RESERVER = "operations/reserver";
+
+const WAITS = "a drain waits, and reserves nothing";
+const TAKES_BACK = "takes back only its own reservation";
+const IS_DOWN = "a node that is down is drained";
+const OLDER = "are not asked to reserve or to cancel";
+const NEVER_ANSWERS = "does not hold up the handover";
+
+const bug = (name: string, title: string, edit: Edit): Mutant => ({
+  name: `drain.${name}`,
+  test: ["operations/drain.test.ts", title],
+  edits: [edit],
+});
+
+export const drainMutants: readonly Mutant[] = [
+  bug("needs-no-leader", WAITS, [OBSTACLES, "if («leader === null»)", "false"]),
+  bug("counts-starting-node", WAITS, [
+    OBSTACLES,
+    "(node.uptimeMs ?? STARTING_MS) < STARTING_MS",
+    "false",
+  ]),
+  bug("ignores-links", WAITS, [OBSTACLES, "from !== id && to !== id", "false"]),
+  bug("ignores-avoided-stores", WAITS, [DRAIN, "avoidedStores(health, id, stores)", "[]"]),
+  bug("reserves-at-once", WAITS, [DRAIN, "«reasons.length === 0» ? reserver.reserve", "true"]),
+  bug("trusts-earlier-reports", "just before the reservation", [DRAIN, "!wasHeld", "false"]),
+  bug("looks-only-before-handover", TAKES_BACK, [
+    DRAIN,
+    "after = «yield* wait.untilSpare()»",
+    "before",
+  ]),
+  bug("keeps-reservation", TAKES_BACK, [RESERVER, "this.made !== null", "false"]),
+  bug("takes-back-any-reservation", TAKES_BACK, [RESERVER, "if («isNew»)", "true"]),
+  bug("hides-kept-reservation", "cannot take its reservation back", [
+    DRAIN,
+    "terminal.note(reservedText(id))",
+    "null",
+  ]),
+  bug("ignores-interruption", "an interrupted drain", [
+    DRAIN,
+    "ports.terminal.isCancelled()",
+    "false",
+  ]),
+  bug("waits-after-refusal", "a refused one an error", [
+    DRAIN,
+    "!MAYBE_DONE.includes(held.code)",
+    "false",
+  ]),
+  bug("asks-node-that-is-down", IS_DOWN, [DRAIN, "!isDown", "true"]),
+  bug("waits-for-copies-of-node-that-is-down", IS_DOWN, [OBSTACLES, "if («isUp» &&", "true"]),
+  bug("stopping-node-must-hand-over", "need not hand over", [
+    DRAIN,
+    'answer.code === "NOT_READY"',
+    "false",
+  ]),
+  bug("asks-older-release", OLDER, [RESERVER, "node.status?.run !== undefined", "true"]),
+  bug("cancels-on-older-release", OLDER, [RESERVER, "reports.length > 0", "false"]),
+  bug("older-release-stays-reserved", "ends the reservation of a restarted node", [
+    RESERVER,
+    "!this.able.some(({ id }) => id === held.id)",
+    "false",
+  ]),
+  bug("waits-for-replica", NEVER_ANSWERS, [DRAIN, "within(node, STEP_ASIDE_MS, answer)", "answer"]),
+  bug("waits-for-volumes", NEVER_ANSWERS, [DRAIN, "clock.upMs() < untilMs", "true"]),
+];

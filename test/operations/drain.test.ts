@@ -1,0 +1,227 @@
+/** The guards of `cairn node drain`, against made-up nodes and a clock that leaps from timer to timer. */
+import { expect, test } from "bun:test";
+import { EngineError } from "../../src/engine/base/errors.ts";
+import { Future, spawn, type Task } from "../../src/engine/host/task.ts";
+import {
+  cancelDrain,
+  drain,
+  handOverVolumes,
+  stepAside,
+} from "../../src/engine/operations/drain.ts";
+import type { CommandPorts } from "../../src/engine/operations/ports.ts";
+import { attempt } from "../../src/engine/operations/tasks.ts";
+import type { Reservation } from "../../src/engine/paxos/reservation.ts";
+import type { VolumeNode } from "../../src/engine/volume/node.ts";
+import { QUIET_METRICS, s3StatusOf, statusOf } from "../admin/made-up.ts";
+
+const TIMEOUT_MS = 5_000;
+/** No task here waits for so long. */
+const ENDLESS_MS = 60_000;
+const NODES = ["a", "b", "c"].map((id) => ({ id, admin: `http://${id}`, token: null }));
+const B = NODES[1]!;
+
+class MadeUpCluster {
+  nowMs = 0;
+  reserved: Reservation | null = null;
+  isInterrupted = false;
+  readonly notes: string[] = [];
+  /** Every write, as `b POST /drain`. */
+  readonly writes: string[] = [];
+  /** Changes to the nodes' `/status`, by node. */
+  readonly statuses: Record<string, object> = {};
+  /** Other answers, by route or by node and route. An error is thrown. */
+  readonly answers: Record<string, unknown> = {};
+  /** What happens right after a route was called. */
+  readonly after: Record<string, () => void> = {};
+  private readonly timers = new Set<{ readonly atMs: number; work(): void }>();
+
+  readonly ports = {
+    cluster: { name: "made up", nodes: NODES },
+    timeoutMs: TIMEOUT_MS,
+    terminal: {
+      note: (text: string) => this.notes.push(text),
+      isCancelled: () => this.isInterrupted,
+    },
+    upMs: () => this.nowMs,
+    timeMs: () => this.nowMs,
+    timer: (ms: number, _: string, work: () => void) => {
+      const timer = { atMs: this.nowMs + ms, work };
+      this.timers.add(timer);
+      return () => this.timers.delete(timer);
+    },
+    admin: ({ id }, route, _, asked) => this.admin(id, route, asked?.body),
+  } as unknown as CommandPorts;
+
+  /** The task's result, or the message of its error. */
+  run<T>(task: Task<T>): T | string {
+    const ended = spawn(attempt(task));
+    while (!ended.isDone) {
+      const [next] = [...this.timers].sort((a, b) => a.atMs - b.atMs);
+      if (next === undefined || next.atMs > ENDLESS_MS) throw new Error("the task does not end");
+      this.timers.delete(next);
+      this.nowMs = next.atMs;
+      next.work();
+    }
+    const end = ended.result();
+    return end instanceof EngineError ? end.message : end;
+  }
+
+  drainB() {
+    return this.run(drain(this.ports, B));
+  }
+
+  cutLinkFromAToC = (): void => {
+    this.answers["a GET /peers"] = { unreached: ["c"] };
+  };
+
+  private *admin(id: string, route: string, body: Reservation): Task<unknown> {
+    if (route.startsWith("POST")) this.writes.push(`${id} ${route}`);
+    const answer =
+      this.answers[`${id} ${route}`] ?? this.answers[route] ?? this.usualAnswer(id, route, body);
+    this.after[route]?.();
+    if (answer instanceof EngineError) throw answer;
+    return yield* new Future().resolve(answer);
+  }
+
+  private usualAnswer(id: string, route: string, body: Reservation): unknown {
+    const { reserved } = this;
+    switch (route) {
+      case "GET /status":
+        return statusOf(id, { run: "1", reserved, ...this.statuses[id] });
+      case "GET /metrics":
+        return QUIET_METRICS;
+      case "GET /s3/status":
+        return s3StatusOf(id);
+      case "POST /drain/reserve":
+        this.reserved ??= body;
+        return { reserved: this.reserved, isNew: reserved === null };
+      case "POST /drain/cancel":
+        if (reserved?.id === body.id) this.reserved = null;
+        return { wasReserved: reserved?.id === body.id };
+      default:
+        return { events: [], unreached: [], volumes: [] };
+    }
+  }
+}
+
+const OLDER = { run: undefined, reserved: undefined, pid: 2 };
+const refusal = (code: EngineError["code"]): EngineError => new EngineError(code, `a ${code}`);
+
+test("a drain reserves its node, and has it hand over", () => {
+  const cluster = new MadeUpCluster();
+  expect(cluster.drainB()).toEqual({ id: "b", leader: "a", isPrimary: false, isReserved: true });
+  expect([cluster.reserved, cluster.notes]).toEqual([{ id: "b", run: "1" }, []]);
+  expect(cluster.writes).toContain("b POST /drain");
+});
+
+test.each<[string, (cluster: MadeUpCluster) => unknown]>([
+  ["no node answers", ({ answers }) => (answers["GET /status"] = refusal("UNAVAILABLE"))],
+  [
+    "the cluster has no leader",
+    ({ statuses }) => {
+      for (const { id } of NODES) statuses[id] = { paxos: { leader: null } };
+    },
+  ],
+  ["c has just started", ({ statuses }) => (statuses["c"] = { uptimeMs: 1_000 })],
+  ["a cannot reach c", (cluster) => cluster.cutLinkFromAToC()],
+  [
+    "a does not use the chunk store of c yet",
+    ({ answers }) => (answers["a GET /s3/status"] = s3StatusOf("a", { down: ["c"] })),
+  ],
+])("a drain waits, and reserves nothing, while %s", (reason, provoke) => {
+  const cluster = new MadeUpCluster();
+  provoke(cluster);
+  expect(cluster.drainB()).toContain(reason);
+  expect(cluster.writes).toEqual([]);
+});
+
+test("a fault just before the reservation stops the drain before anything is handed over", () => {
+  const cluster = new MadeUpCluster();
+  cluster.after["POST /drain/reserve"] = cluster.cutLinkFromAToC;
+  expect(cluster.drainB()).toContain("a cannot reach c");
+  expect(cluster.writes).not.toContain("b POST /drain");
+});
+
+test("a fault during the handover fails the drain, which takes back only its own reservation", () => {
+  for (const found of [null, { id: "b", run: "1" }]) {
+    const cluster = new MadeUpCluster();
+    cluster.reserved = found;
+    cluster.after["POST /drain"] = cluster.cutLinkFromAToC;
+    expect(cluster.drainB()).toContain("a cannot reach c");
+    expect(cluster.reserved).toBe(found);
+  }
+});
+
+test("a drain that cannot take its reservation back says so", () => {
+  const cluster = new MadeUpCluster();
+  cluster.answers["POST /drain"] = refusal("FAILED");
+  cluster.answers["POST /drain/cancel"] = refusal("PAXOS_NO_QUORUM");
+  expect(cluster.drainB()).toBe("a FAILED");
+  expect(cluster.notes).toEqual([expect.stringContaining("cairn node drain b --cancel")]);
+});
+
+test("an interrupted drain stops waiting", () => {
+  const cluster = new MadeUpCluster();
+  cluster.cutLinkFromAToC();
+  cluster.isInterrupted = true;
+  expect([cluster.drainB(), cluster.nowMs]).toEqual([expect.stringContaining("cannot be"), 0]);
+});
+
+test("a reservation whose outcome is unknown is an obstacle, and a refused one an error", () => {
+  const endWith = (code: EngineError["code"]): unknown => {
+    const cluster = new MadeUpCluster();
+    cluster.answers["POST /drain/reserve"] = refusal(code);
+    return cluster.drainB();
+  };
+  expect(endWith("PAXOS_OUTCOME_UNKNOWN")).toContain("the reservation cannot be changed");
+  expect(endWith("UNKNOWN_NODE")).toBe("a UNKNOWN_NODE");
+});
+
+test("a node that is down is drained without a handover, although chunks lack its copies", () => {
+  const cluster = new MadeUpCluster();
+  cluster.statuses["a"] = { paxos: { silent: ["b"] } };
+  cluster.answers["b GET /status"] = refusal("UNAVAILABLE");
+  cluster.answers["GET /s3/status"] = s3StatusOf("a", { underReplicated: 1, down: ["b"] });
+  expect(cluster.drainB()).toMatchObject({ isReserved: true });
+  expect(cluster.writes).not.toContain("b POST /drain");
+});
+
+test("a node that is stopping, or of an older release, need not hand over", () => {
+  const notesWith = (code: EngineError["code"]): string[] => {
+    const cluster = new MadeUpCluster();
+    cluster.answers["POST /drain"] = refusal(code);
+    expect(cluster.drainB()).toMatchObject({ id: "b" });
+    return cluster.notes;
+  };
+  expect(notesWith("NOT_READY")).toEqual([]);
+  expect(notesWith("NOT_FOUND")).toEqual([expect.stringContaining("hands nothing over")]);
+});
+
+test("nodes of an older release are not asked to reserve or to cancel, and the drain says so", () => {
+  const cluster = new MadeUpCluster();
+  for (const { id } of NODES) cluster.statuses[id] = OLDER;
+  expect(cluster.drainB()).toMatchObject({ isReserved: false });
+  expect(cluster.run(cancelDrain(cluster.ports, B))).toEqual({ id: "b", wasReserved: false });
+  expect(cluster.writes).toEqual(["b POST /drain"]);
+  expect(cluster.notes).toEqual([expect.stringContaining("b is not reserved")]);
+});
+
+test("a drain ends the reservation of a restarted node only if that runs an older release", () => {
+  const endWith = (status: object): unknown => {
+    const cluster = new MadeUpCluster();
+    cluster.reserved = { id: "c", run: "1" };
+    cluster.statuses["c"] = status;
+    return cluster.drainB();
+  };
+  expect(endWith(OLDER)).toMatchObject({ isReserved: true });
+  expect(endWith({ run: "2" })).toContain("the reservation of c is ending");
+});
+
+test("a replica or a volume that never answers does not hold up the handover", () => {
+  const cluster = new MadeUpCluster();
+  const ask = () => new Future<never>()[Symbol.iterator]();
+  cluster.run(stepAside({ ...cluster.ports, ask }));
+  const lane = { owners: new Map(), isHandingOver: true } as unknown as VolumeNode;
+  cluster.run(handOverVolumes(lane, cluster.ports));
+  expect(cluster.nowMs).toBeLessThan(15_000);
+});

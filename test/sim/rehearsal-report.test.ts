@@ -1,0 +1,51 @@
+/** How the verdicts of a rehearsal's runs become its outcome. */
+import { expect, test } from "bun:test";
+import type { Run } from "../../src/engine/sim/rehearse/rehearsal.ts";
+import { reportOf } from "../../src/engine/sim/rehearse/report.ts";
+import type { Verdict } from "../../src/engine/sim/rehearse/verdict.ts";
+
+const QUIET: Verdict = { outages: [], losses: [], violations: [], unchecked: [] };
+const DOWN = { outages: [{ service: "kv", longestMs: 9_000, staysDown: true }] };
+const lost = (count: number, noun = "key", service = "kv") => ({
+  losses: [{ service, noun, count, why: "it is gone" }],
+});
+
+type Ended = Partial<Verdict> & Partial<Pick<Run, "refusal">>;
+
+const reportOn = (ends: readonly Ended[], baseline: Partial<Verdict> = {}) =>
+  reportOf({
+    plan: [],
+    base: [],
+    baseline: { ...QUIET, ...baseline },
+    runs: ends.map(({ refusal = null, ...verdict }, at) => ({
+      number: at + 1,
+      calls: [],
+      fault: null,
+      refusal,
+      verdict: { ...QUIET, ...verdict },
+    })),
+  });
+
+test("the first of the worst runs decides, and a run counts with the worst that it found", () => {
+  const refusal = { step: "node drain b", code: "TIMEOUT", message: "" } as const;
+  const worst = { refusal, ...DOWN, ...lost(1) };
+  expect(reportOn([{}, { refusal }, { refusal, ...DOWN }, worst, worst, {}])).toMatchObject({
+    outcome: "loss",
+    outcomes: { ok: 2, refused: 1, outage: 1, loss: 2 },
+    worstRun: { number: 4 },
+  });
+});
+
+test("a broken invariant is a loss", () => {
+  expect(reportOn([{ violations: ["P-agree"] }])).toMatchObject({
+    outcome: "loss",
+    losses: [{ text: "an invariant broke: P-agree" }],
+  });
+});
+
+test("an earlier loss excuses only as much of the same", () => {
+  const outcomes = [lost(2), lost(3), lost(1, "version"), lost(1, "key", "s3")].map(
+    (run) => reportOn([run], lost(2)).outcome,
+  );
+  expect(outcomes).toEqual(["ok", "loss", "loss", "loss"]);
+});
