@@ -18,7 +18,8 @@ import {
   type ClientNode,
   mustHaveAnswered,
 } from "../client/cluster.ts";
-import { surveyOf } from "../client/health.ts";
+import { gatherFrom, surveyOf } from "../client/health.ts";
+import type { Gathered } from "../health/reports.ts";
 import { CONFIG_FILE } from "../node/config/config.ts";
 import { type CapturePart, readPart } from "../node/daemon/capture-route.ts";
 import type { LoggedEvent } from "../node/events/event.ts";
@@ -50,10 +51,18 @@ export type Taking = {
   readonly signal: AbortSignal;
   note(text: string): void;
 };
+type Taken = {
+  readonly nodes: readonly CapturedNode[];
+  /** A mirror may follow an owner that the stores, which were read earlier, do not know. */
+  readonly isTorn: boolean;
+};
 type Write = (node: number, record: CaptureRecord) => Promise<void>;
 
 /** A node's probes of its links end sooner. An interrupted capture waits for at most this long. */
 const SURVEY_MS = 10_000;
+const TRIES_MAX = 3;
+const TORN =
+  "a volume changed its owner during each try, so it may be suspended in the world of this capture";
 
 const isSilence = ({ code }: EngineError): boolean => code === "UNAVAILABLE" || code === "TIMEOUT";
 /** The node runs, but cannot be asked, as when its certificate has expired. */
@@ -74,7 +83,7 @@ export async function takeCapture(
     if (!isNoSpace(cause)) throw fileError(path, cause);
     throw new EngineError("STORE_FULL", `${path}: the disk has no room for the capture`, { cause });
   };
-  await using file = await open(draft, "wx", 0o600).catch(failed);
+  await using file = await open(draft, "ax", 0o600).catch(failed);
   let bytes = 0;
   let written = Promise.resolve();
   // Members of gzip may follow each other, so each frame is one.
@@ -84,15 +93,22 @@ export async function takeCapture(
     written = written.then(() => file.appendFile(packed).catch(failed));
     return written;
   };
-  try {
+  const takeFromStart = async (): Promise<Taken> => {
+    await file.truncate(0).catch(failed);
+    bytes = 0;
     await append(concatBytes(SIGNATURE, Uint8Array.of(FORMAT)));
-    const nodes = await takeNodes(cluster, taking, (node, record) => append(frameOf(node, record)));
+    return takeNodes(cluster, taking, (node, record) => append(frameOf(node, record)));
+  };
+  try {
+    let taken = await takeFromStart();
+    for (let tries = 1; taken.isTorn && tries < TRIES_MAX; tries++) taken = await takeFromStart();
+    if (taken.isTorn) taking.note(TORN);
     await append(frameOf(0, { kind: "end" }));
     await file.sync().catch(failed);
     signal.throwIfAborted();
     await rename(draft, path).catch(failed);
     await syncFolder(dirname(path));
-    return { nodes, bytes };
+    return { nodes: taken.nodes, bytes };
   } catch (error) {
     await rm(draft, { force: true });
     if (signal.aborted) return null;
@@ -100,11 +116,7 @@ export async function takeCapture(
   }
 }
 
-async function takeNodes(
-  cluster: ClientCluster,
-  taking: Taking,
-  write: Write,
-): Promise<CapturedNode[]> {
+async function takeNodes(cluster: ClientCluster, taking: Taking, write: Write): Promise<Taken> {
   const { timeoutMs, note } = taking;
   const ended = new AbortController();
   using _ = { [Symbol.dispose]: () => ended.abort() };
@@ -142,10 +154,16 @@ async function takeNodes(
   }
   await write(0, findingsRecord(survey));
   const nodes = sources.map(({ result }) => result);
-  if (nodes.some(({ state }) => state !== "absent")) return nodes;
+  if (nodes.some(({ state }) => state !== "absent"))
+    return { nodes, isTorn: hasNewEpoch(survey, await gatherFrom(cluster, timeoutMs)) };
   const reasons = nodes.map(({ id, problems }) => `${id}: ${problems.join(", ")}`);
   throw new EngineError("UNAVAILABLE", `no node can be read (${reasons.join("; ")})`);
 }
+
+const hasNewEpoch = (before: Gathered, after: Gathered): boolean =>
+  (after.volumes ?? []).some(
+    ({ name, epoch }) => !before.volumes?.some((old) => old.name === name && old.epoch === epoch),
+  );
 
 const OLDER =
   "it runs an older release, which cannot make a capture; upgrade it, or stop it and run this command where its directory is";
