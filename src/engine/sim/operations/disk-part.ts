@@ -59,8 +59,9 @@ export function diskPart(operations: Operations, checkers: S3Checkers, dice: Prn
     act() {
       const [id, dir, action] = [nextOf(dice, ids), nextOf(dice, DIRS), nextOf(dice, ACTIONS)];
       const drive = world.drivesOf(id).byDir.get(dir) as Drive;
-      // A node cannot know that a directory lacks a disk which it has not marked.
-      if (action === "unmount" && drive.mark === null) return;
+      // A node cannot know that a directory lacks a disk which it has not marked, or has emptied.
+      const isKnown = world.drivesOf(id).known.some((each) => each.dir === dir);
+      if (action === "unmount" && (drive.mark === null || !isKnown)) return;
       if (action === "replace" && !giveUp(id, drive.unmounted ?? drive)) return;
       world.trace.say(`fault: ${action} ${dir} of ${id}`);
       if (action !== "use-disk") operations.watchDrives(id).change(dir, action);
