@@ -58,6 +58,21 @@ test("a volume whose only mirror is stopped is unavailable, and lost once that m
   expect(lostIn(wiped)).toMatch(/^volume solo lost 1 clean mirror[^\n]*$/);
 });
 
+test("a recovery from a stale mirror is a loss, although no client could write before it", () => {
+  const stale = "volume create db --on c,b; crash b; run 5s; write db fill=22 fua";
+  const report = session(`world node; ${stale}; crash c; start b; run 8s`).rehearse(
+    "volume recover db --accept-loss",
+  );
+  expect(report).toMatchObject({ outcome: "loss", refusals: [], earlierLosses: [] });
+  expect(lostIn(report)).toMatch(/^volume db lost 1 clean mirror.*stale/);
+});
+
+test("S3 stays down while no disk takes chunks, although the stores take small objects", () => {
+  const on = (step: string) => ["a", "b", "c"].map((id) => `data-disk ${id} ${step}`).join("; ");
+  const { rehearse } = session(`world node; ${on("/one list")}; ${on("/ unlist")}; run 20s`);
+  expect(downIn(rehearse(on("/one fail")))).toContain("s3");
+});
+
 test("the disks of a majority take keys, versions, entries, checkpoints and objects with them", () => {
   // c is down in this capture, so only a and b get the clients' writes.
   const report = session("world real @broken").rehearse("lose-disk a; lose-disk b");

@@ -35,7 +35,12 @@ export type ImageSettings = {
     "resyncBytesPerSecond" | "spreadBytesPerSecond" | "replaceMs"
   >;
   readonly syncMode: "full" | "delta";
+  /** The ports for clients that it does not open. A capture of format 1 does not say. */
+  readonly closedPorts?: readonly ClientPort[];
 };
+
+export const CLIENT_PORTS = ["s3", "nbd"] as const;
+export type ClientPort = (typeof CLIENT_PORTS)[number];
 
 const NO_SEED = new Uint8Array(0);
 

@@ -5,7 +5,12 @@
  */
 import { existsSync, readdirSync, realpathSync, statSync } from "node:fs";
 import { join } from "node:path";
-import type { ClusterImage, ImageSettings, NodeImage } from "../../assembly/image.ts";
+import {
+  CLIENT_PORTS,
+  type ClusterImage,
+  type ImageSettings,
+  type NodeImage,
+} from "../../assembly/image.ts";
 import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { openRankedFile } from "../../store/lmdb/ranked-file.ts";
@@ -39,6 +44,7 @@ export function imageSettingsOf(node: NodeSettings): ImageSettings {
     s3,
     volumes: node.volumes,
     syncMode: node.syncMode,
+    closedPorts: CLIENT_PORTS.filter((port) => node.listen[port] === null),
   };
 }
 

@@ -5,12 +5,17 @@
 import { changeRole, roleEditOf, rolesText } from "../../operations/members/log-roles.ts";
 import { keepMember, keptText } from "../../operations/members/remove.ts";
 import type { LogAutomation } from "../log/automation.ts";
+import type { Trial } from "../rehearse/verbs.ts";
 import type { Verb } from "../story/area.ts";
 import { nodeAmong } from "../story/words.ts";
 import type { Members } from "./members.ts";
 import { type OperatedScene, runCommand } from "./verbs.ts";
 
-type MemberScene = OperatedScene & { readonly auto: LogAutomation; readonly members: Members };
+type MemberScene = OperatedScene & {
+  readonly auto: LogAutomation;
+  readonly members: Members;
+  readonly trial: Trial;
+};
 
 export const memberVerbs: readonly Verb<MemberScene>[] = [
   {
@@ -77,10 +82,9 @@ export const memberVerbs: readonly Verb<MemberScene>[] = [
       return runCommand(scene, words, function* (ports) {
         yield* scene.members.replace(ports, id);
         const signs = `${id} fetches the log and signs again; the real command first needs your saved log.key in its directory`;
-        return [
-          `${id} runs with an empty disk, and votes once it has the store`,
-          ...(log.register()?.primary === id ? [signs] : []),
-        ];
+        const caveats = log.register()?.primary === id ? [signs] : [];
+        scene.trial.gaps.push(...caveats);
+        return [`${id} runs with an empty disk, and votes once it has the store`, ...caveats];
       });
     },
   },

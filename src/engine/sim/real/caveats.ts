@@ -27,6 +27,10 @@ const CAVEATS: Readonly<Record<string, Caveat>> = {
   scrub: readsStandIns("objects' chunks"),
   verify: readsStandIns("volumes' blocks"),
   "node replace": discardsStore,
+  "node remove": (_, words) =>
+    words.option("cancel")
+      ? null
+      : "disks are large here, so the real members may lack room for the data",
   recover: (_, words) =>
     words.option("accept-loss")
       ? null

@@ -3,7 +3,7 @@
  * its image.
  */
 import { resolve } from "node:path";
-import type { ImageDisk, NodeImage } from "../../assembly/image.ts";
+import type { ClientPort, ImageDisk, NodeImage } from "../../assembly/image.ts";
 import { mapOf } from "../../assembly/recovery.ts";
 import { compareBytes, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -102,6 +102,19 @@ export class RealStore extends PaxosStory {
 
   isBackup(id: NodeId): boolean {
     return this.memberOf(id).isBackup && !this.unmarked.has(id);
+  }
+
+  override hasUnseenDisk(id: NodeId): boolean {
+    return !this.memberOf(id).hasImage && !this.unmarked.has(id);
+  }
+
+  /** If no node opens the port, all take its clients, so that a rehearsal still looks for losses. */
+  override nodesWithPort(port: ClientPort): readonly NodeId[] {
+    const open = this.nodeIds.filter((id) => {
+      const member = this.real.byId.get(id);
+      return member?.hasImage !== true || member.settings.closedPorts?.includes(port) !== true;
+    });
+    return open.length > 0 ? open : this.nodeIds;
   }
 
   override birthOf(id: NodeId): Uint8Array {

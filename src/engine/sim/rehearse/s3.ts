@@ -2,6 +2,7 @@
  * S3 in a rehearsal: a new object for each write, in a bucket of its own, and the chunks of all buckets.
  */
 import type { NodeId } from "../../base/ids.ts";
+import { SMALL_BYTES_MAX } from "../../s3/chunks/ports.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import {
@@ -20,7 +21,7 @@ import type { Attempt, Findings, Probe } from "./client.ts";
 import { decidingStores } from "./kv.ts";
 
 const BUCKET = "rehearsal";
-/** An object is this much larger than an inline one, so that it has a chunk. */
+/** An object is this much larger than those that a store keeps, so that it needs a disk for chunks. */
 const EXTRA_BYTES = 500;
 /** The limit applies to the oldest chunks, and again to those that lack a copy. */
 const CHECKED_CHUNKS_MAX = 10_000;
@@ -37,7 +38,7 @@ export class S3Probe implements Probe {
   }
 
   nodes(): readonly NodeId[] {
-    return this.s3.cluster.ids;
+    return this.paxos.nodesWithPort("s3");
   }
 
   write(via: NodeId): Attempt {
@@ -49,7 +50,9 @@ export class S3Probe implements Probe {
       return () => (outcomeOf(created) === null ? "waiting" : "failed");
     }
     const key = String(world.nowMs);
-    const asked = clients.put(via, key, cluster.settings.inlineBytes + EXTRA_BYTES);
+    const { inlineBytes, blockBytes } = cluster.settings;
+    const keptBytes = Math.max(inlineBytes, Math.min(blockBytes, SMALL_BYTES_MAX));
+    const asked = clients.put(via, key, keptBytes + EXTRA_BYTES);
     return () => {
       if (outcomeOf(asked) === null) return "waiting";
       if ((clients.histories.get(key)?.stamp ?? 0) === 0) return "failed";
@@ -95,10 +98,12 @@ export class S3Probe implements Probe {
     return this.holdersOf(chunk).some((node) => this.s3.cluster.chunksAt(node).isIntact(chunk));
   }
 
-  /** The nodes that have a copy, whether or not the row lists them. */
-  private holdersOf({ id }: Chunk): NodeId[] {
+  /** The nodes that have a copy, whether or not the row lists them. Of an unseen disk, the row is believed. */
+  private holdersOf({ id, holders }: Chunk): NodeId[] {
     const { cluster } = this.s3;
-    return cluster.ids.filter((node) => cluster.chunksAt(node).has(id));
+    return cluster.ids.filter((node) =>
+      this.paxos.hasUnseenDisk(node) ? holders.includes(node) : cluster.chunksAt(node).has(id),
+    );
   }
 
   private checkedChunks(): { chunks: Chunk[]; isAll: boolean } {

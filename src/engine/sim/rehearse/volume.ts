@@ -4,6 +4,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { cleanNodes, wasActivated } from "../../volume/map.ts";
 import { BLOCK_BYTES, DATA, DATA_BLOCKS_MAX, type VolumeMap } from "../../wire/volume-messages.ts";
+import type { PaxosStory } from "../sync/story.ts";
 import { AttachedClient } from "../volume/attached.ts";
 import { ClientHistory } from "../volume/client-history.ts";
 import { type Io, type IoRequest, sectorsOf } from "../volume/connection.ts";
@@ -19,28 +20,31 @@ export class VolumeProbe implements Probe {
   readonly service: string;
   private readonly volume: StoryVolume;
   private readonly story: VolumeStory;
+  private readonly paxos: PaxosStory;
   /** The ledger judges the reads, so this history reports nothing. */
   private readonly history = new ClientHistory(() => {});
   private connection: AttachedClient | null = null;
   /** The newest that it has seen. The nodes that are left at the end may know only an older one. */
   private map: VolumeMap;
+  /** The clean mirrors that a recovery has left behind, all at once. */
+  private abandonedCount = 0;
   private writeCount = 0;
   /** By block: the number of the newest acknowledged write to it. */
   private readonly acknowledged = new Map<number, number>();
 
-  constructor(story: VolumeStory, volume: StoryVolume) {
+  constructor(story: VolumeStory, paxos: PaxosStory, volume: StoryVolume) {
     this.service = `volume ${volume.map.name}`;
     this.story = story;
+    this.paxos = paxos;
     this.volume = volume;
     this.map = volume.map;
   }
 
   nodes(): readonly NodeId[] {
-    return this.story.cluster.nodeIds;
+    return this.paxos.nodesWithPort("nbd");
   }
 
   write(via: NodeId): Attempt {
-    this.followMap();
     if (!this.story.cluster.isUp(via)) return () => "failed";
     const number = this.writeCount++;
     const blockCount = this.volume.map.sizeBytes / BLOCK_BYTES;
@@ -58,7 +62,14 @@ export class VolumeProbe implements Probe {
   }
 
   check(): Findings {
-    const { service } = this;
+    const { service, abandonedCount } = this;
+    if (abandonedCount > 0) {
+      const why = "the volume went on from a stale one";
+      return {
+        losses: [{ service, noun: "clean mirror", count: abandonedCount, why }],
+        unchecked: [],
+      };
+    }
     const lostCount = this.isServed ? this.lostWriteCount() : null;
     if (lostCount !== null) {
       const why = "their blocks read as older data";
@@ -81,9 +92,15 @@ export class VolumeProbe implements Probe {
     this.connection = null;
   }
 
-  private followMap(): void {
-    const map = this.story.mapOf(this.volume);
-    if (map.version > this.map.version) this.map = map;
+  /** Only a recovery starts an epoch from nothing, on mirrors that were all stale. */
+  followMap(): void {
+    const [old, map] = [this.map, this.story.mapOf(this.volume)];
+    if (map.version <= old.version) return;
+    this.map = map;
+    const isForced = map.history.some(({ epoch, from }) => epoch > old.epoch && from.epoch === 0);
+    const wereClean = cleanNodes(old);
+    if (isForced && wasActivated(old) && !cleanNodes(map).some((id) => wereClean.includes(id)))
+      this.abandonedCount += wereClean.length;
   }
 
   /** Null if the volume does not answer. */
@@ -106,6 +123,7 @@ export class VolumeProbe implements Probe {
     return mirrors.some(({ node, isClean, incarnation }) => {
       const id = cluster.nodeIds.find((each) => each === node);
       if (!isClean || id === undefined) return false;
+      if (this.paxos.hasUnseenDisk(id)) return true;
       const position = cluster.nodeOf(id, name)?.localMirror(name)?.open?.store.position;
       if (position !== undefined) return position.incarnation === incarnation;
       return cluster.world.allFilesOf(id).some((files) => files.list(name).length > 0);

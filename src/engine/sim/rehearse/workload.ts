@@ -111,6 +111,7 @@ export class Workload {
     this.kv.watchVersions();
     this.signing.watchHead();
     this.followVolumes();
+    for (const probe of this.volumes.values()) probe.followMap();
     for (const client of this.clients) client.tick(operator.world.nowMs);
     this.cancel = operator.after(TICK_MS, "workload: timer tick", () => this.tick());
   }
@@ -127,7 +128,7 @@ export class Workload {
     if (this.volumes.size === Math.min(volumes.length, VOLUME_CLIENTS_MAX)) return;
     for (const volume of mostExposedFirst(volumes)) {
       if (this.volumes.has(volume.map.id) || this.volumes.size === VOLUME_CLIENTS_MAX) continue;
-      const probe = new VolumeProbe(this.services.volumes.story, volume);
+      const probe = new VolumeProbe(this.services.volumes.story, this.services.store.story, volume);
       this.volumes.set(volume.map.id, probe);
       this.add(probe);
     }

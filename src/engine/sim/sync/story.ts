@@ -3,6 +3,7 @@
  * tracks client requests to their replies. A verb's output lists actions, marks and outcomes or,
  * with `trace on`, every message.
  */
+import type { ClientPort } from "../../assembly/image.ts";
 import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -60,6 +61,15 @@ export class PaxosStory extends PaxosCluster {
       () => checkers.check() ?? this.clients.check() ?? this.watched?.check() ?? null,
     );
     this.world.addCheck(() => this.tend());
+  }
+
+  /** Whether the real node has a disk that its world lacks. */
+  hasUnseenDisk(_id: NodeId): boolean {
+    return false;
+  }
+
+  nodesWithPort(_port: ClientPort): readonly NodeId[] {
+    return this.nodeIds;
   }
 
   /** The timer of a real node (node/kv/host.ts): whoever believes that it leads expires leases. */
