@@ -178,3 +178,9 @@ test.each([
 ])("%s is refused", (line, error) => {
   expect(session("world node").type(line).at(-1)).toMatch(error);
 });
+
+test("a cancelled removal keeps its member in the world of a capture", () => {
+  const said = session("world real @broken; run 5s").type("node remove b --cancel").join("\n");
+  expect(said).toContain("b stays a member");
+  expect(said).not.toContain("room");
+});

@@ -7,8 +7,8 @@ import type { Verb } from "../story/area.ts";
 import type { Words } from "../story/words.ts";
 import type { RealScene } from "./scene.ts";
 
-/** Null if this call leaves nothing out. It is asked before the verb runs. */
-type Caveat = (scene: RealScene, words: Words) => string | null;
+/** Null if this call leaves nothing out. It is asked before the verb runs, and consumes no word. */
+type Caveat = (scene: RealScene, words: Pick<Words, "peek" | "hasOption">) => string | null;
 
 const readsStandIns =
   (what: string): Caveat =>
@@ -28,11 +28,11 @@ const CAVEATS: Readonly<Record<string, Caveat>> = {
   verify: readsStandIns("volumes' blocks"),
   "node replace": discardsStore,
   "node remove": (_, words) =>
-    words.option("cancel")
+    words.hasOption("cancel")
       ? null
       : "disks are large here, so the real members may lack room for the data",
   recover: (_, words) =>
-    words.option("accept-loss")
+    words.hasOption("accept-loss")
       ? null
       : "the real command needs --accept-loss, which is assumed here",
 };

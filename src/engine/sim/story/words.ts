@@ -78,6 +78,11 @@ export class Words {
     return at >= 0;
   }
 
+  /** What `option` would return. It is not consumed. */
+  hasOption(name: string): boolean {
+    return this.bare.includes(`--${name}`);
+  }
+
   /** The value of `name=VALUE`, `--name VALUE` or `--name=VALUE`. */
   optionValue(name: string): string | null {
     const at = this.bare.findIndex((word) => word.split("=", 1)[0] === `--${name}`);
