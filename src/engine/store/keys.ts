@@ -101,6 +101,8 @@ export const localKeys = {
   syncFloor: fixed("sync/floor"),
   /** How far the copy is durable. */
   syncCursor: fixed("sync/cursor"),
+  /** Where some background work stands (host/note.ts). */
+  note: (name: string) => utf8(`node/note/${name}`),
 } as const;
 
 /** The `accepts` database: the state behind this member's vote. Each commit costs one fsync. */

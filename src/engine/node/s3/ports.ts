@@ -5,7 +5,8 @@
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Places } from "../../base/zones.ts";
-import { type Future, futureOf } from "../../host/task.ts";
+import type { NoteRows } from "../../host/note.ts";
+import type { Future } from "../../host/task.ts";
 import { allMembers, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
 import type { S3Ports, S3Settings, SmallRows } from "../../s3/chunks/ports.ts";
 import { SMALL_BYTES_MAX } from "../../s3/chunks/ports.ts";
@@ -18,6 +19,7 @@ import type { DataDisks } from "../data-disks/data-disks.ts";
 import { type HostOptions, NodeHost } from "../host/host.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Disk } from "../store/disk.ts";
+import { commitOn, notesOn } from "../store/service-rows.ts";
 
 type Options = Pick<HostOptions, "mark" | "halt"> &
   Pick<S3Ports, "isGateOpen" | "setServing"> & {
@@ -32,6 +34,7 @@ type Options = Pick<HostOptions, "mark" | "halt"> &
 export class NodeS3Ports extends NodeHost implements S3Ports {
   readonly settings: S3Settings;
   readonly small: SmallRows;
+  readonly notes: NoteRows;
   readonly isGateOpen: S3Ports["isGateOpen"];
   readonly setServing: S3Ports["setServing"];
   private readonly replica: Replica;
@@ -42,6 +45,7 @@ export class NodeS3Ports extends NodeHost implements S3Ports {
     super({ ...options, folder: "small", request: options.replica.request });
     this.settings = options.config.s3;
     this.small = smallChunksOn(options.disk, (error) => this.halt(error));
+    this.notes = notesOn(options.disk, (error) => this.halt(error));
     this.isGateOpen = options.isGateOpen;
     this.setServing = options.setServing;
     this.replica = options.replica;
@@ -85,11 +89,6 @@ export class NodeS3Ports extends NodeHost implements S3Ports {
 }
 
 export function smallChunksOn(disk: Disk, halt: (error: EngineError) => void): SmallRows {
-  const failed = (error: unknown): false => {
-    if (error instanceof EngineError && error.code === "STORE_FULL") return false;
-    if (error instanceof EngineError && error.code === "STORE_SYNC_FAILED") halt(error);
-    throw error;
-  };
   return {
     bytesMax: SMALL_BYTES_MAX,
     get(key) {
@@ -97,7 +96,7 @@ export function smallChunksOn(disk: Disk, halt: (error: EngineError) => void): S
       return unlessDamaged(() => snap.get("small", key));
     },
     keys: (from, countMax) => disk.smallKeys(from, LAST_KEY, countMax),
-    commit: (batch) => futureOf(disk.write({ db: "small", batch }).then(() => true, failed)),
+    commit: (batch) => commitOn(disk, "small", batch, halt),
     freePageBytes: () => disk.environmentStat().small?.freeBytes ?? 0,
   };
 }

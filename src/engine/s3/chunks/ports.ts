@@ -9,6 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Places } from "../../base/zones.ts";
 import { type Host, sleep } from "../../host/host.ts";
+import type { NoteRows } from "../../host/note.ts";
 import type { Future, Task } from "../../host/task.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import { type Answer, refusalError } from "../../wire/messages.ts";
@@ -63,6 +64,7 @@ export type SmallRows = {
 export type S3Ports = Host & {
   readonly settings: S3Settings;
   readonly small: SmallRows;
+  readonly notes: NoteRows;
   /** Reads the newest chosen state that this node knows. Throws NOT_READY during a store sync. */
   read<T>(work: (rows: Rows) => T): T;
   /** Of each file system that takes new chunk files. */

@@ -11,6 +11,7 @@ import { nextBelow, nextU32, type Prng } from "../../base/prng.ts";
 import { OpenCalls } from "../../host/calls.ts";
 import { type DataDisk, Disks, ownDisk } from "../../host/disks.ts";
 import { CALL_MS, type Host } from "../../host/host.ts";
+import type { NoteRows } from "../../host/note.ts";
 import { Future } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { SimFiles } from "./files.ts";
@@ -171,6 +172,14 @@ export abstract class SimHost<Extra = never>
 
   protected emit(effect: Effect<Request | Extra, Answer>): void {
     this.now.own.push(effect);
+  }
+
+  /** `snapOf` gives the databases, also between two steps. */
+  protected notesIn(snapOf: () => Snapshot): NoteRows {
+    return {
+      get: (key) => snapOf().get("local", key),
+      commit: (batch) => this.commit("local", batch),
+    };
   }
 
   /** Commits a batch to a database. Gives false if the disk is full. */

@@ -9,6 +9,7 @@ import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Places } from "../../base/zones.ts";
 import { sleep } from "../../host/host.ts";
+import type { NoteRows } from "../../host/note.ts";
 import { type Letter, Pipe } from "../../host/pipe.ts";
 import { Future, Scope, type Task } from "../../host/task.ts";
 import { allMembers, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
@@ -70,6 +71,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
   isServing = true;
   /** A chunk of one block is small. */
   readonly small: SmallRows;
+  readonly notes: NoteRows;
   readonly replica: Replica;
   audit: NodeAudit | null = null;
   hasStarted = false;
@@ -90,6 +92,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
       commit: (batch) => this.commit("small", batch),
       freePageBytes: () => 0,
     };
+    this.notes = this.notesIn(() => this.newestSnap());
     const toLane: Pipe<ChunksOfLane> = new Pipe(this.postman(() => toMain));
     const toMain: Pipe<ChunksOfMain> = new Pipe(this.postman(() => toLane));
     this.laneDelayMs = laneDelayMs;
@@ -121,7 +124,7 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
   }
 
   read<T>(work: (rows: Rows) => T): T {
-    return work(this.rows(this.isInStep ? this.snap : this.snapBetweenSteps()));
+    return work(this.rows(this.newestSnap()));
   }
 
   leader(): NodeId | null {
@@ -160,6 +163,10 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
     } finally {
       yield* this.hop();
     }
+  }
+
+  private newestSnap(): Snapshot {
+    return this.isInStep ? this.snap : this.snapBetweenSteps();
   }
 
   private *hop(): Task {

@@ -1,0 +1,74 @@
+/**
+ * A row of the `local` database in which background work keeps its position across restarts. A note
+ * only saves work: without it, the work begins again.
+ */
+import { equalBytes } from "../base/bytes.ts";
+import type { Batch } from "../base/effects.ts";
+import { unlessDamaged } from "../base/errors.ts";
+import { localKeys } from "../store/keys.ts";
+import type { RecordCodec } from "../wire/record.ts";
+import type { Future, Task } from "./task.ts";
+
+/** A restart repeats at most this much of the work. */
+const SAVE_MS = 10_000;
+
+export type NoteRows = {
+  get(key: Uint8Array): Uint8Array | undefined;
+  /** Done when the batch is durable. Gives false if the disk is full. */
+  commit(batch: Batch): Future<boolean>;
+};
+
+export type NotePorts = { readonly notes: NoteRows; upMs(): number };
+
+export class Note<T> {
+  private readonly ports: NotePorts;
+  private readonly key: Uint8Array;
+  private readonly codec: RecordCodec<T>;
+  private readonly blank: T;
+  private known: T | null = null;
+  private saved: Uint8Array = new Uint8Array(0);
+  private savedMs = Number.NEGATIVE_INFINITY;
+
+  /** `blank` stands for a row that is missing or unreadable. */
+  constructor(ports: NotePorts, name: string, codec: RecordCodec<T>, blank: T) {
+    this.ports = ports;
+    this.key = localKeys.note(name);
+    this.codec = codec;
+    this.blank = blank;
+  }
+
+  get value(): T {
+    if (this.known === null) {
+      this.known = unlessDamaged(() => this.read()) ?? this.blank;
+      this.saved = this.codec.encode(this.known);
+    }
+    return this.known;
+  }
+
+  /** Changes it in memory. The next save has the change. */
+  set(change: Partial<T>): void {
+    this.known = { ...this.value, ...change };
+  }
+
+  /** Returns when the change is durable, or at once if the disk is full. */
+  *save(change: Partial<T> = {}): Task {
+    this.set(change);
+    const value = this.codec.encode(this.value);
+    if (equalBytes(value, this.saved)) return;
+    this.savedMs = this.ports.upMs();
+    this.saved = value;
+    if (!(yield* this.ports.notes.commit([{ op: "put", key: this.key, value }])))
+      this.saved = new Uint8Array(0);
+  }
+
+  /** For progress, which is saved only now and then. */
+  *advance(change: Partial<T>): Task {
+    this.set(change);
+    if (this.ports.upMs() - this.savedMs >= SAVE_MS) yield* this.save();
+  }
+
+  private read(): T | undefined {
+    const raw = this.ports.notes.get(this.key);
+    return raw && this.codec.decode(raw);
+  }
+}

@@ -1,0 +1,33 @@
+/** The rows that a service's tasks write beside the replica's: small chunks, and notes. */
+import type { Batch } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NoteRows } from "../../host/note.ts";
+import { type Future, futureOf } from "../../host/task.ts";
+import type { Disk } from "./disk.ts";
+
+type Halt = (error: EngineError) => void;
+
+/** Gives false if the disk is full. A failed sync calls `halt`. */
+export function commitOn(
+  disk: Pick<Disk, "write">,
+  db: "small" | "local",
+  batch: Batch,
+  halt: Halt,
+): Future<boolean> {
+  const failed = (error: unknown): false => {
+    if (error instanceof EngineError && error.code === "STORE_FULL") return false;
+    if (error instanceof EngineError && error.code === "STORE_SYNC_FAILED") halt(error);
+    throw error;
+  };
+  return futureOf(disk.write({ db, batch }).then(() => true, failed));
+}
+
+export function notesOn(disk: Pick<Disk, "snapshot" | "write">, halt: Halt): NoteRows {
+  return {
+    get(key) {
+      using snap = disk.snapshot();
+      return snap.get("local", key);
+    },
+    commit: (batch) => commitOn(disk, "local", batch, halt),
+  };
+}
