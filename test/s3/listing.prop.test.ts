@@ -9,7 +9,11 @@ import { expire } from "../../src/engine/s3/chunks/expiry.ts";
 import type { S3Ports } from "../../src/engine/s3/chunks/ports.ts";
 import { commit } from "../../src/engine/s3/chunks/ports.ts";
 import { deletionOf } from "../../src/engine/s3/metadata/commands.ts";
-import { DAY_MS, type LifecycleRule } from "../../src/engine/s3/metadata/lifecycle.ts";
+import {
+  DAY_MS,
+  expiringPrefixes,
+  type LifecycleRule,
+} from "../../src/engine/s3/metadata/lifecycle.ts";
 import {
   listObjects,
   listVersions,
@@ -183,6 +187,18 @@ test("lifecycle rules expire a current version, then the noncurrent ones, then t
     "kept marker",
     "kept",
   ]);
+});
+
+test("expiry reads below each outermost prefix of the rules that can expire a version", () => {
+  const none = { days: null, dateMs: null, noncurrentDays: null, noncurrentKept: null };
+  const rules = [
+    { prefix: "logs/old/", days: 1 },
+    { prefix: "tmp/", noncurrentKept: 0 },
+    { prefix: "logs/", expiresMarkers: true },
+    { prefix: "logs0", dateMs: 0 },
+    { prefix: "", abortDays: 1 },
+  ].map((rule) => ({ ...none, ...rule }));
+  expect(expiringPrefixes(rules)).toEqual(["logs/", "logs0", "tmp/"]);
 });
 
 test("the expiry of a noncurrent version spares it if it has become current again", () => {

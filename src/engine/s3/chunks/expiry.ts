@@ -14,6 +14,7 @@ import {
   applies,
   DAY_MS,
   daysAfter,
+  expiringPrefixes,
   expiryOf,
   type LifecycleRule,
   lifecycleOf,
@@ -61,7 +62,10 @@ export function* expire(
       const rules = ports.read((rows) => lifecycleOf(rows, row.id));
       const bucket = { ...row, name: keyParts.name(key), rules };
       buckets.set(row.id, bucket);
-      if (rules.length > 0 && nowMs > 0) yield* expireVersions(ports, clock, bucket, nowMs, report);
+      for (const [at, prefix] of nowMs > 0 ? expiringPrefixes(rules).entries() : []) {
+        if (at > 0) yield* sleep(ports, 1, "expire");
+        yield* expireVersions(ports, clock, { ...bucket, prefix }, nowMs, report);
+      }
     }
   });
   const open = new Set<number>();
@@ -141,13 +145,13 @@ function* sweepParts(ports: S3Ports, isClosed: (upload: number) => boolean): Tas
 function* expireVersions(
   ports: S3Ports,
   clock: AgreedClock,
-  bucket: Ruled,
+  bucket: Ruled & { readonly prefix: string },
   nowMs: number,
   report: ExpiryReport,
 ): Task<void> {
-  const { id: bucketId, name } = bucket;
+  const { id: bucketId, name, prefix } = bucket;
   const newer: Newer = { key: "", noncurrentCount: 0, modifiedMs: 0 };
-  const fixed = { bucket: bucketId, prefix: "", delimiter: "", countMax: PAGE_VERSIONS };
+  const fixed = { bucket: bucketId, prefix, delimiter: "", countMax: PAGE_VERSIONS };
   for (let query: Query = { ...fixed, marker: "", stampMarker: null }; ; ) {
     const { items, next } = ports.read((rows) => {
       const page = listVersions(rows, query);

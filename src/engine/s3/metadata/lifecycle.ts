@@ -33,6 +33,20 @@ export function settingOf<T>(rows: Rows, bucket: number, name: SettingName): T |
 export const lifecycleOf = (rows: Rows, bucket: number): readonly LifecycleRule[] =>
   (settingOf<LifecycleRule[]>(rows, bucket, "lifecycle") ?? []).filter((rule) => rule.isEnabled);
 
+/** The prefixes below which these rules can expire a version. None begins with another. */
+export function expiringPrefixes(rules: readonly LifecycleRule[]): string[] {
+  const expires = (rule: LifecycleRule): boolean =>
+    (rule.days ?? rule.dateMs ?? rule.noncurrentDays ?? rule.noncurrentKept) !== null ||
+    rule.expiresMarkers === true;
+  const sorted = rules.flatMap((rule) => (expires(rule) ? [rule.prefix] : [])).sort();
+  const outermost: string[] = [];
+  for (const prefix of sorted) {
+    const last = outermost.at(-1);
+    if (last === undefined || !prefix.startsWith(last)) outermost.push(prefix);
+  }
+  return outermost;
+}
+
 export const daysAfter = (ms: number, days: number): number =>
   Math.ceil((ms + days * DAY_MS) / DAY_MS) * DAY_MS;
 
