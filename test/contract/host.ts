@@ -68,6 +68,7 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
       expect([files.readNow("x/f", 0, into, 0, 4), yield* files.read("x/f", 0, into)]).toEqual([
         0, 0,
       ]);
+      expect(yield* files.listLater("x/y")).toEqual([]);
       files.remove("x/f");
       files.removeFolder("x");
       yield* files.punch("x/f", 0, 4_096);
@@ -88,6 +89,7 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
         expect(files.readNow("x/y/f", 3, into, 6, 2)).toBe(2);
         expect([...into.subarray(5)]).toEqual([9, 99, 100]);
         expect([files.list(""), files.list("x"), files.size("x/y/f")]).toEqual([["x"], ["y"], 5]);
+        expect(yield* files.listLater("x/y")).toEqual(["f"]);
       },
     );
 

@@ -15,6 +15,7 @@ import { nodeMutants } from "./table/node.ts";
 import { paxosMutants } from "./table/paxos.ts";
 import { rehearseMutants } from "./table/rehearse.ts";
 import { s3Mutants } from "./table/s3.ts";
+import { backgroundMutants } from "./table/s3-background.ts";
 import { expiryMutants } from "./table/s3-expiry.ts";
 import { lockMutants } from "./table/s3-lock.ts";
 import { snapshotMutants } from "./table/snapshot.ts";
@@ -35,6 +36,7 @@ export const mutants: readonly Mutant[] = [
   ...s3Mutants,
   ...auditMutants,
   ...lockMutants,
+  ...backgroundMutants,
   ...expiryMutants,
   ...volumeMutants,
   ...volumeSyncMutants,

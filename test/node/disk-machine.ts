@@ -96,8 +96,9 @@ export async function startMachine(root: string, data: DataConfig, stalled: Read
     /** One round of what a node does in the background. */
     async work(): Promise<void> {
       skippedMs += ROUND_MS;
-      for (const id of lane.chunks.shards().flatMap((shard) => lane.chunks.misplaced(shard)))
-        await promised(toLane.call("settle", id, null, ["a"])).catch(unlessRefused);
+      for (const shard of lane.chunks.shards())
+        for (const id of (await promised(lane.chunks.list(shard))).misplaced)
+          await promised(toLane.call("settle", id, null, ["a"])).catch(unlessRefused);
       mirrors.check();
       await rest();
     },

@@ -8,6 +8,7 @@ import { chunkPath, SEALED_FOLDER } from "../../src/engine/s3/chunks/chunks.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/clients.ts";
+import { smallKeysIn } from "../../src/engine/sim/s3/node.ts";
 import { S3Scene } from "../../src/engine/sim/s3/scene.ts";
 import { DAEMON } from "../../src/engine/sim/world/process.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
@@ -69,7 +70,7 @@ function bench(nodeCount = 3) {
   const isAllOnOwn = (): boolean =>
     scene.checkers.chunks.every((chunk) => chunksAt(C).isIntact(chunk));
   const until = (holds: () => boolean): void => expect(runFor(world, 90_000, holds)).toBe("met");
-  const settle = (): void => finish(node.table.settleDisks());
+  const settle = (): void => finish(node.table.settler.run());
   const detach = (): void => act(() => set([ownUse]));
   return {
     scene,
@@ -87,6 +88,33 @@ function bench(nodeCount = 3) {
     act,
   };
 }
+
+test("small chunks go to the data disks once the rows have format 5, and the earlier ones move there", () => {
+  const { scene, node, own, more, attach, settle } = bench();
+  const putSmall = (prefix: string): void => {
+    scene.wait(Array.from({ length: COUNT }, (_, at) => scene.clients.put(A, prefix + at, 500)));
+    runFor(scene.world, 1_000);
+  };
+  const fileCount = (): number => idsOn(own).length + idsOn(more).length;
+  attach();
+  putSmall("early");
+  settle();
+  expect(fileCount()).toBe(0);
+  scene.useQueue();
+  runFor(scene.world, 1_000);
+  putSmall("late");
+  expect([fileCount(), idsOn(more).length > 0]).toEqual([COUNT, true]);
+  settle();
+  expect([fileCount(), smallKeysIn(scene.cluster.snapOf(C), new Uint8Array(1))]).toEqual([
+    2 * COUNT,
+    [],
+  ]);
+  const get = scene.clients.get(C, "early0");
+  scene.wait([get]);
+  expect([outcomeOf(get)?.slice(0, 3), node.table.store.suspects.size]).toEqual(["200", 0]);
+  scene.world.crashNode(C, "none");
+  expect(scene.world.violations).toEqual([]);
+});
 
 test("chunks spread over the disks, and pass over one that is full", () => {
   const { own, more, attach, fill, put } = bench();
@@ -210,10 +238,10 @@ test("a node says that it is refilling from the loss of a disk until its last co
   const { node, attach, detach, fill, isAllOnOwn, until } = bench();
   attach();
   fill();
-  expect([node.table.isRefilling, isAllOnOwn()]).toEqual([false, false]);
+  expect([node.table.check.isRefilling, isAllOnOwn()]).toEqual([false, false]);
   detach();
   until(() => node.disks.all.length === 1);
-  until(() => !node.table.isRefilling);
+  until(() => !node.table.check.isRefilling);
   expect(isAllOnOwn()).toBe(true);
 });
 
@@ -224,7 +252,7 @@ test("a node is also refilling while it fetches copies that went without a chang
   const changes = node.diskChanges();
   node.diskChanges = () => changes;
   detach();
-  until(() => node.table.isRefilling);
-  until(() => !node.table.isRefilling);
+  until(() => node.table.check.isRefilling);
+  until(() => !node.table.check.isRefilling);
   expect(isAllOnOwn()).toBe(true);
 });

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
 import { Future, spawn } from "../../src/engine/host/task.ts";
-import { PUT_FINALIZED, RELEASE_FORMAT } from "../../src/engine/paxos/finalized.ts";
+import { PUT_FINALIZED, RELEASE_FORMAT, ZONES_FORMAT } from "../../src/engine/paxos/finalized.ts";
 import { emptyLayer, lay } from "../../src/engine/paxos/services/layer.ts";
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
@@ -195,13 +195,15 @@ test("only a finalized cluster without an older member gets the newest format by
   };
   expect(formatAfter([], newest)).toBe(3);
   expect(formatAfter([PUT_FINALIZED], [3])).toBe(3);
-  expect(formatAfter([PUT_FINALIZED], newest)).toBe(4);
+  expect(formatAfter([PUT_FINALIZED], newest)).toBe(S3_FORMAT);
+  expect(formatAfter([PUT_FINALIZED], [4, ZONES_FORMAT])).toBe(4);
+  expect(formatAfter([{ ...PUT_FINALIZED, value: Uint8Array.of(ZONES_FORMAT) }], newest)).toBe(4);
 });
 
 test("a doubt about the release names each member that is older or silent", () => {
   const upgrader = upgraderOf(new Master(), { a: [S3_FORMAT, RELEASE_FORMAT], b: [3], c: "down" });
   const doubts = [1, 3].map((count) =>
-    spawn(upgrader.doubtAboutRelease(MEMBERS.slice(0, count))).result(),
+    spawn(upgrader.doubtAboutRelease(MEMBERS.slice(0, count), RELEASE_FORMAT)).result(),
   );
   expect(doubts).toEqual([null, "b runs an older one, and c does not answer"]);
 });

@@ -134,3 +134,14 @@ test("format 4 of S3: a key that was taken over, a newer policy and checksum, an
   await s3.putObject({ Bucket, Key: "open", Body: "x" });
   expect(await outcomeOf(finishUpload())).toBe("412 PreconditionFailed");
 });
+
+test("format 5 of S3: queued garbage is collected, and the notes of the background work are read", async () => {
+  await using bench = await UpBench.open();
+  const { dir, textOf, collect, s3 } = await start(bench, "s3-v5");
+  expect(await textOf("small")).toBe("s".repeat(5_000));
+  expect(await textOf("large")).toBe("l".repeat(70_000));
+  expect(await outcomeOf(s3.headObject({ Bucket, Key: "queued" }))).toStartWith("404");
+  expect(chunkFiles(dir)).toHaveLength(2);
+  await collect();
+  expect(chunkFiles(dir)).toHaveLength(1);
+});

@@ -145,7 +145,7 @@ test("a write that misses the other zone is refused while a store answers there,
 test("existing chunks are counted by the zone that alone has them, and then spread", () => {
   const { scene, name, put, holders } = begun(5);
   const { cluster, world } = scene;
-  const confined = () => cluster.nodeAt(A)?.table.lastSurvey?.confined.get("x") ?? 0;
+  const confined = () => cluster.nodeAt(A)?.table.rebalancer.lastSurvey?.confined.get("x") ?? 0;
   scene.wait(Array.from({ length: 30 }, put));
   const inX = holders().filter((each) => each === "abc").length;
   expect(inX).toBeGreaterThan(0);

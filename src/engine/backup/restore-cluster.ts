@@ -65,6 +65,8 @@ const LEFT_BEHIND = [
   prefixes.boot,
   prefixes.node,
   prefixes.owed,
+  prefixes.garbage,
+  prefixes.collected,
   prefixes.gcHold,
 ];
 

@@ -132,6 +132,8 @@ export function maskedS3Row(mask: Mask, key: Uint8Array): MaskedRow | null {
     case "chunkShares":
     case "manifestShares":
     case "owed":
+    case "garbage":
+    case "collected":
     case "boot":
     case "node":
     case "gcHold":

@@ -41,6 +41,7 @@ import {
   quorumsOf,
   quorumText,
 } from "./quorums.ts";
+import { refillText } from "./refill.ts";
 import type { Gathered, S3Counts } from "./reports.ts";
 import { signingOf } from "./signing.ts";
 import { unfinishedProblems } from "./unfinished.ts";
@@ -479,11 +480,11 @@ function assessS3(
       `S3 could not restore ${counted(missingCopies, "copy", "copies")} of its chunks`,
       fix,
     );
-  for (const { id } of seen.nodes.filter((node) => isSet(node, METRICS.chunksRefilling)))
+  for (const { id, metrics } of seen.nodes.filter((node) => isSet(node, METRICS.chunksRefilling)))
     problems.push({
       check: "s3",
       node: id,
-      text: `node ${id} is checking and refilling its disks, so chunks may have too few copies`,
+      text: `node ${id} is checking and refilling its disks, so chunks may have too few copies${refillText(metrics)}`,
       gist: `node ${id} is refilling its disks`,
       fix: "wait for that to end before you stop another node or replace another disk",
     });

@@ -22,6 +22,8 @@ import type { Future } from "./task.ts";
 export type Files = {
   /** The names in a folder, sorted. Empty if it does not exist. */
   list(folder: string): readonly string[];
+  /** The same for a folder that may be large, in any order. */
+  listLater(folder: string): Future<readonly string[]>;
   /** 0 without a file. */
   size(file: string): number;
   /** Equal for two paths to one file, also those of two disks. Null without a file. */

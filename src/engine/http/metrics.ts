@@ -39,6 +39,8 @@ export const METRICS = {
   chunkCopiesMissing: "cairn_chunk_copies_missing",
   chunksUnchecked: "cairn_chunks_unchecked",
   chunksRefilling: "cairn_chunks_refilling",
+  refillRatio: "cairn_refill_progress_ratio",
+  refillRemaining: "cairn_refill_remaining_seconds",
 } as const;
 export type MetricName = (typeof METRICS)[keyof typeof METRICS];
 

@@ -9,9 +9,15 @@ import type { Task } from "../host/task.ts";
 import { mustBe } from "../kv/api/routes.ts";
 import { KV_FORMAT, stateOf } from "../kv/schema.ts";
 import { allMembers } from "../paxos/cluster-map.ts";
-import { clusterFormatOf, isFinalized, RELEASE_FORMAT } from "../paxos/finalized.ts";
+import {
+  clusterFormatOf,
+  finalizedFormatOf,
+  isFinalized,
+  RELEASE_FORMAT,
+  ZONES_FORMAT,
+} from "../paxos/finalized.ts";
 import { invitedIn } from "../paxos/services/cluster.ts";
-import { isUsed, S3_FORMAT } from "../s3/metadata/format.ts";
+import { allowedFormatOf, isUsed } from "../s3/metadata/format.ts";
 import { OlderRelease } from "./admin-calls.ts";
 import { askAny } from "./ask-in-turn.ts";
 import type { CommandPorts, NodeParts } from "./ports.ts";
@@ -75,26 +81,29 @@ export class Finalizer {
     return { wasFinalized: isFinalized };
   }
 
+  /** Whether the keys may have their newest format. */
   *mayUseNewest(members: readonly NodeId[]): Task<boolean> {
-    return this.parts.replica.chosen(isFinalized) && (yield* this.doubtAbout(members)) === null;
+    if (this.parts.replica.chosen(finalizedFormatOf) < ZONES_FORMAT) return false;
+    return (yield* this.doubtAbout(members, ZONES_FORMAT)) === null;
   }
 
   /** Why the members and the invited nodes are not all known to read this release's cluster map, or null. */
   *doubtAboutAll(members: readonly NodeId[]): Task<string | null> {
-    if (this.parts.replica.chosen(clusterFormatOf) >= RELEASE_FORMAT) return null;
-    return this.invitedDoubt() ?? (yield* this.doubtAbout(members));
+    if (this.parts.replica.chosen(clusterFormatOf) >= ZONES_FORMAT) return null;
+    return this.invitedDoubt() ?? (yield* this.doubtAbout(members, ZONES_FORMAT));
   }
 
   /** The leader raises the formats that are left behind after a restore or an interruption. */
   *follow(): Task {
     const { replica } = this.parts;
-    if (replica.facts().isSettledLeader && replica.chosen(isFinalized)) yield* this.raiseFormats();
+    if (replica.facts().isSettledLeader && replica.chosen(finalizedFormatOf) >= ZONES_FORMAT)
+      yield* this.raiseFormats();
   }
 
-  /** Why these members are not all known to read every format of this release, or null. */
-  private *doubtAbout(members: readonly NodeId[]): Task<string | null> {
-    if (this.parts.replica.chosen(clusterFormatOf) >= RELEASE_FORMAT) return null;
-    return yield* this.parts.inS3(({ upgrader }) => upgrader.doubtAboutRelease(members));
+  /** Why these members are not all known to read every format of a release, or null. */
+  private *doubtAbout(members: readonly NodeId[], release: number): Task<string | null> {
+    if (this.parts.replica.chosen(clusterFormatOf) >= release) return null;
+    return yield* this.parts.inS3(({ upgrader }) => upgrader.doubtAboutRelease(members, release));
   }
 
   private invitedDoubt(): string | null {
@@ -108,7 +117,7 @@ export class Finalizer {
     mustBe(yield* this.parts.ask({ kind: "cluster.read" }), "cluster.is");
     const readers = allMembers(replica.map()).map(({ id }) => id);
     if (replica.chosen(isFinalized)) return { isFinalized: true, obstacle: null, readers };
-    const doubt = this.invitedDoubt() ?? (yield* this.doubtAbout(readers));
+    const doubt = this.invitedDoubt() ?? (yield* this.doubtAbout(readers, RELEASE_FORMAT));
     return { isFinalized: false, obstacle: doubt && obstacleOf(doubt), readers };
   }
 
@@ -117,12 +126,12 @@ export class Finalizer {
     const { replica } = this.parts;
     if (replica.chosen(stateOf)?.headsAfter === null) {
       const readers = allMembers(replica.map()).map(({ id }) => id);
-      const doubt = yield* this.doubtAbout(readers);
+      const doubt = yield* this.doubtAbout(readers, ZONES_FORMAT);
       if (doubt !== null) throw new EngineError("NOT_READY", obstacleOf(doubt));
       mustBe(yield* this.parts.ask({ kind: "kv.upgrade", readers, format: KV_FORMAT }), "kv.done");
     }
     yield* this.parts.inS3(function* ({ ports, upgrader }) {
-      if (ports.read(isUsed)) yield* upgrader.require(S3_FORMAT, "finalizing");
+      if (ports.read(isUsed)) yield* upgrader.require(ports.read(allowedFormatOf), "finalizing");
     });
   }
 }

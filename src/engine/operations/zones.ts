@@ -9,7 +9,7 @@ import { isMisweighted, placeOf, ZONE_FORM, ZONE_PATTERN } from "../base/zones.t
 import type { Task } from "../host/task.ts";
 import { mustBe } from "../kv/api/routes.ts";
 import { allMembers, placesOf } from "../paxos/cluster-map.ts";
-import { isFinalized } from "../paxos/finalized.ts";
+import { finalizedFormatOf, ZONES_FORMAT } from "../paxos/finalized.ts";
 import type { RequestOf } from "../wire/messages.ts";
 import { OlderRelease } from "./admin-calls.ts";
 import { askAny } from "./ask-in-turn.ts";
@@ -73,7 +73,8 @@ export class Zones {
     const { replica, inS3, events, upMs } = this.parts;
     const sinceMs = this.misweightedSinceMs ?? upMs();
     this.misweightedSinceMs = null;
-    if (!replica.facts().isSettledLeader || !replica.chosen(isFinalized)) return;
+    if (!replica.facts().isSettledLeader || replica.chosen(finalizedFormatOf) < ZONES_FORMAT)
+      return;
     const capacities = new Map<string, number>();
     const members = allMembers(replica.map());
     for (const { id } of members) {

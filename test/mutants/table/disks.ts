@@ -34,7 +34,7 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.lost-chunks-not-audited",
     test: [CHUNKS, "are made again"],
-    edits: [["s3/chunks/node", "changes !== this.disksSeen.audited", "false"]],
+    edits: [["s3/chunks/check", "changes !== this.changes.begun || disks !== was.disks", "false"]],
   },
   {
     name: "disks.damaged-twin-kept",
@@ -44,7 +44,7 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.late-upload-left",
     test: [CHUNKS, "an upload that began before"],
-    edits: [["s3/chunks/settle", '!(yield* lane.call("isEmptying"))', "true"]],
+    edits: [["s3/chunks/settle", '!(yield* this.store.lane.call("isEmptying"))', "true"]],
   },
   {
     name: "disks.full-mirror-stays",

@@ -52,12 +52,12 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "s3.old-cluster-gets-newest-format",
     test: ["s3/commands.test.ts", "only a finalized cluster"],
-    edits: [["s3/chunks/upgrade", "ports.read(isFinalized)", "true"]],
+    edits: [["s3/chunks/upgrade", "ports.read(allowedFormatOf)", "S3_FORMAT"]],
   },
   {
     name: "s3.newest-format-beside-older-member",
     test: ["s3/commands.test.ts", "only a finalized cluster"],
-    edits: [["s3/chunks/upgrade", "older.length === 0", "true"]],
+    edits: [["s3/chunks/upgrade", "Math.min(«common»,", "S3_FORMAT"]],
   },
   {
     name: "finalize.without-readers",

@@ -30,7 +30,7 @@ export const healthMutants: readonly Mutant[] = [
   {
     name: "health.lost-disk-is-no-refill",
     test: ["s3/chunk-disks.test.ts", "says that it is refilling"],
-    edits: [["s3/chunks/node", "return «ports.diskChanges() !== this.disksSeen.audited»", "false"]],
+    edits: [["s3/chunks/check", "return «ports.diskChanges() !== this.changes.checked»", "false"]],
   },
   {
     name: "health.unfinished-unknown-is-none",

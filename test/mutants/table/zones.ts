@@ -45,7 +45,7 @@ export const zoneMutants: readonly Mutant[] = [
   {
     name: "zones.earlier-release-not-asked",
     test: ["paxos/finalized.test.ts", "the first zone needs"],
-    edits: [["paxos/services/cluster", "clusterFormatOf(view) < RELEASE_FORMAT", "false"]],
+    edits: [["paxos/services/cluster", "clusterFormatOf(view) < ZONES_FORMAT", "false"]],
   },
   {
     name: "zones.two-reservations",

@@ -16,7 +16,7 @@ export type S3Config = S3Settings & {
 };
 
 export function readS3(section: TomlSection): S3Config {
-  const duration = (name: "gcGraceMs" | "goneAfterMs" | "uploadExpiryMs", min: number): number =>
+  const duration = (name: keyof S3Settings & `${string}Ms`, min: number): number =>
     section.takeOr(name, countForm(min, YEAR_MS), DEFAULT_SETTINGS[name]);
   const config: S3Config = {
     blockBytes: DEFAULT_SETTINGS.blockBytes,
@@ -37,6 +37,7 @@ export function readS3(section: TomlSection): S3Config {
     gcGraceMs: duration("gcGraceMs", 0),
     goneAfterMs: duration("goneAfterMs", 1_000),
     uploadExpiryMs: duration("uploadExpiryMs", 1_000),
+    scrubPeriodMs: duration("scrubPeriodMs", 1_000),
   };
   section.end();
   return config;

@@ -22,7 +22,7 @@ import {
   unlinkSync,
   writeSync,
 } from "node:fs";
-import { mkdir, rename, unlink } from "node:fs/promises";
+import { mkdir, readdir, rename, unlink } from "node:fs/promises";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -131,6 +131,11 @@ export class DiskFiles implements Files {
 
   list(folder: string): readonly string[] {
     return this.orMissing(folder, [], (path) => readdirSync(path).sort());
+  }
+
+  listLater(folder: string): Future<readonly string[]> {
+    const listing = this.transferring(() => readdir(join(this.root, folder)));
+    return this.futureOf(listing, (cause) => this.unlessMissing(folder, cause) && []);
   }
 
   size(file: string): number {

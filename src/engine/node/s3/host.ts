@@ -151,7 +151,7 @@ export class S3Host {
     const table: S3Node = new S3Node(ports, ends);
     this.ports = ports;
     this.table = table;
-    const settling = table.every(SETTLE_MS, () => table.settleDisks());
+    const settling = table.every(SETTLE_MS, () => table.settler.run());
     for (const work of [...table.start(), settling, ...startAudits(this.gateway.servicesOf(table))])
       promised(work).catch(fail);
     this.upgradeRows(table).catch((error) => this.failed(error));

@@ -8,7 +8,7 @@ import type { Places } from "../../base/zones.ts";
 import type { NoteRows } from "../../host/note.ts";
 import type { Future } from "../../host/task.ts";
 import { allMembers, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
-import type { S3Ports, S3Settings, SmallRows } from "../../s3/chunks/ports.ts";
+import type { S3Ports, S3Settings, SmallRows, UsedDisk } from "../../s3/chunks/ports.ts";
 import { SMALL_BYTES_MAX } from "../../s3/chunks/ports.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
@@ -37,6 +37,7 @@ export class NodeS3Ports extends NodeHost implements S3Ports {
   readonly notes: NoteRows;
   readonly isGateOpen: S3Ports["isGateOpen"];
   readonly setServing: S3Ports["setServing"];
+  rowReadCount = 0;
   private readonly replica: Replica;
   private readonly dataDisks: DataDisks;
   private readonly answer: Options["answer"];
@@ -72,11 +73,20 @@ export class NodeS3Ports extends NodeHost implements S3Ports {
 
   read<T>(work: (rows: Rows) => T): T {
     if (this.isOver) throw new EngineError("NOT_READY", `${this.self} is stopping`);
-    return this.replica.chosen((view, version) => work(new Rows(view, version)));
+    return this.replica.chosen((view, version) => {
+      const rows = new Rows(view, version);
+      const result = work(rows);
+      this.rowReadCount += rows.readCount;
+      return result;
+    });
   }
 
   chunkSpaces(): readonly Space[] {
     return this.dataDisks.spacesOf("chunks");
+  }
+
+  chunkDisks(): readonly UsedDisk[] {
+    return this.dataDisks.inUse("chunks");
   }
 
   diskChanges(): number {

@@ -1,4 +1,6 @@
-/** The rows that a service's tasks write beside the replica's: small chunks, and notes. */
+/**
+ * The rows that a service's tasks write beside the replica's: small chunks, and notes.
+ */
 import type { Batch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NoteRows } from "../../host/note.ts";

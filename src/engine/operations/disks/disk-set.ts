@@ -199,7 +199,7 @@ export class DiskSet {
     );
     const isFirst = told.chunks === "";
     const hasChanged = chunks !== told.chunks || volumes !== told.volumes;
-    if (isFirst ? this.inUse("chunks").length > 1 : chunks !== told.chunks) this.chunkChanges++;
+    if (!isFirst && chunks !== told.chunks) this.chunkChanges++;
     Object.assign(told, { chunks, volumes });
     if (hasChanged) for (const changed of this.listeners) changed();
     const known = this.disks.flatMap((disk) => disk.record ?? []);

@@ -32,7 +32,7 @@ import {
   SETTINGS_FORMAT,
   settingsOf,
 } from "../cluster-map.ts";
-import { clusterFormatOf, PUT_FINALIZED, RELEASE_FORMAT } from "../finalized.ts";
+import { clusterFormatOf, PUT_FINALIZED, RELEASE_FORMAT, ZONES_FORMAT } from "../finalized.ts";
 import { bootNumberOf, putReservation, reservationIn } from "../reservation.ts";
 import type { Command } from "./command.ts";
 import { behind, type Effected, type Service } from "./services.ts";
@@ -190,7 +190,7 @@ function place(
   view: View,
   version: number,
 ): Effected {
-  if (clusterFormatOf(view) < RELEASE_FORMAT && !areAll(readers, map, view))
+  if (clusterFormatOf(view) < ZONES_FORMAT && !areAll(readers, map, view))
     return { ops: [], outcome: MEMBERS_CHANGED };
   let places = placesOf(map);
   for (const { id, zone, configured, capacityBytes } of changes) {
@@ -207,7 +207,7 @@ function place(
     places = [...places.filter((each) => each.id !== id), next];
   }
   const next = { ...map, version, places };
-  return { ops: [putMap(next), raiseFormat(view, RELEASE_FORMAT)], outcome: said(next) };
+  return { ops: [putMap(next), raiseFormat(view, ZONES_FORMAT)], outcome: said(next) };
 }
 
 /** The second step of a removal. It does nothing if the name was invited again since the first. */

@@ -195,13 +195,14 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
   const { ready, missing } = health;
   const count = (rows: Rows, prefix: Uint8Array): number =>
     rows.page(prefix, prefix, COUNTED_MAX).length;
+  const confined = ready ? table.rebalancer.confined : null;
   const counts = (rows: Rows): Counts => ({
     version: rows.version,
     buckets: count(rows, prefixes.bucket),
     uploads: count(rows, prefixes.upload),
     underReplicated: count(rows, prefixes.owed),
     isGcHeld: rows.has(rowKeys.gcHold()),
-    confined: table.confined && Object.fromEntries(table.confined),
+    confined: confined && Object.fromEntries(confined),
     ...backlogOf(rows),
     audited: auditedIn(rows),
   });
@@ -231,10 +232,17 @@ export function s3Metrics(
     const [operation = "", status = ""] = counted.split(" ");
     return { labels: { operation, status }, value };
   });
+  const { progress } = table.check;
   const states = Object.entries(table.lastCollect ?? {});
   return [
     gauge(METRICS.s3Listening, "1 while the S3 port is open.", isListening),
     metric("counter", METRICS.s3Requests, "S3 requests answered.", requests),
+    metric(
+      "counter",
+      "cairn_s3_rows_read_total",
+      "Rows of S3's metadata that requests and background work have read here.",
+      [{ value: table.ports.rowReadCount ?? 0 }],
+    ),
     gauge("cairn_s3_transfers", "Uploads and downloads in progress.", table.mover.transferCount),
     metric(
       "gauge",
@@ -275,7 +283,19 @@ export function s3Metrics(
     gauge(
       METRICS.chunksRefilling,
       "1 while this node looks for and fetches copies that its disks lack.",
-      table.isRefilling,
+      table.check.isRefilling,
+    ),
+    metric(
+      "gauge",
+      METRICS.refillRatio,
+      "The share of the chunks that a refill has passed.",
+      progress === null ? [] : [{ value: progress.share }],
+    ),
+    metric(
+      "gauge",
+      METRICS.refillRemaining,
+      "The time that it still needs at its pace so far.",
+      progress?.remainingMs == null ? [] : [{ value: progress.remainingMs / 1_000 }],
     ),
     gauge("cairn_chunk_suspects", "Copies reported as bad and not checked yet.", suspects.size),
   ];

@@ -5,12 +5,15 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { DataDisk, Disks } from "../../host/disks.ts";
+import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { ChunkId } from "../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "./blocks.ts";
-import { type ChunkDraft, type ChunkPorts, chunkPath, DiskChunks } from "./chunks.ts";
+import { type ChunkDraft, type ChunkPorts, chunkPath, DiskChunks, isChunkId } from "./chunks.ts";
 import { diskFull, ROOMY_BYTES } from "./room.ts";
 import { SpareBlocks } from "./spare-blocks.ts";
+
+const NAMES_PER_TURN = 8_192;
 
 type Ports = Pick<ChunkPorts, "upMs" | "timer" | "settings"> & { readonly disks: Disks };
 export type ChunkDisk = { readonly disk: DataDisk; readonly chunks: DiskChunks };
@@ -89,18 +92,23 @@ export class ChunkDisks {
     return this.fromAll((chunks) => chunks.shards());
   }
 
-  list(shard: string): ChunkId[] {
-    return this.fromAll((chunks) => chunks.list(shard));
+  /** The chunks in this folder of any disk, and those that are on two disks or on one that is being emptied. */
+  *list(shard: string): Task<Record<"all" | "misplaced", ChunkId[]>> {
+    const [all, misplaced] = [new Set<ChunkId>(), new Set<ChunkId>()];
+    for (const each of this.all) {
+      const names = yield* attemptLater(each, [], each.chunks.namesIn(shard));
+      for (const [at, name] of names.entries()) {
+        if (at % NAMES_PER_TURN === NAMES_PER_TURN - 1) yield* sleep(this.ports, 0, "list");
+        if (!isChunkId(name)) continue;
+        if (each.disk.isEmptying || all.has(name)) misplaced.add(name);
+        all.add(name);
+      }
+    }
+    return { all: [...all], misplaced: [...misplaced] };
   }
 
-  /** The chunks that are on two disks, or on one that is being emptied. */
-  misplaced(shard: string): ChunkId[] {
-    const seen = new Set<ChunkId>();
-    const found = new Set<ChunkId>();
-    for (const each of this.all)
-      for (const id of attempt(each, [], (chunks) => chunks.list(shard)))
-        (each.disk.isEmptying || seen.has(id) ? found : seen).add(id);
-    return [...found];
+  *syncRemovals(): Task {
+    for (const each of this.all) yield* attemptLater(each, undefined, each.chunks.syncRemovals());
   }
 
   *adopt(id: ChunkId): Task {
@@ -174,5 +182,15 @@ function attempt<T>({ disk, chunks }: ChunkDisk, absent: T, work: (chunks: DiskC
     if (!disk.isApart || !(error instanceof EngineError) || error.code !== "FAILED") throw error;
     disk.fail(error);
     return absent;
+  }
+}
+
+function* attemptLater<T>(each: ChunkDisk, absent: T, work: Task<T>): Task<T> {
+  try {
+    return yield* work;
+  } catch (error) {
+    return attempt(each, absent, () => {
+      throw error;
+    });
   }
 }

@@ -56,6 +56,9 @@ export class DiskChunks {
   private draftCount = 0;
   /** The work that `abandon` ends. */
   private readonly open = new Set<Future<unknown>>();
+  /** The folders from which chunks were removed, with `removedCount` at the last removal. */
+  private readonly unsynced = new Map<string, number>();
+  private removedCount = 0;
   isLost = false;
 
   constructor(ports: ChunkPorts, lane = 0, spare?: SpareBlocks) {
@@ -149,8 +152,9 @@ export class DiskChunks {
     return this.ports.files.list(SEALED_FOLDER).filter(isShardName);
   }
 
-  list(shard: string): ChunkId[] {
-    return this.ports.files.list(`${SEALED_FOLDER}/${shard}`).filter(isChunkId);
+  /** In any order. Files of other programs are among them. */
+  *namesIn(shard: string): Task<readonly string[]> {
+    return yield* this.unlessLost(this.ports.files.listLater(`${SEALED_FOLDER}/${shard}`));
   }
 
   /** Makes a chunk that was found here durable. Its writer may have died right after the rename. */
@@ -158,15 +162,29 @@ export class DiskChunks {
     yield* this.unlessLost(this.ports.files.syncNames(folderOf(chunkPath(id))));
   }
 
-  /** Nothing is synced: a file that comes back after a power cut is collected again. */
+  /** Makes the removals durable, also of files that an earlier process had removed already. */
+  *syncRemovals(): Task {
+    for (const [folder, count] of [...this.unsynced]) {
+      yield* this.unlessLost(this.ports.files.syncNames(folder));
+      if (this.unsynced.get(folder) === count) this.unsynced.delete(folder);
+    }
+  }
+
+  /** A power cut before `syncRemovals` may bring the files back. */
   remove(ids: readonly ChunkId[]): void {
     for (const id of ids) this.ports.files.remove(chunkPath(id));
+    this.noteRemoved(ids);
   }
 
   /** The same off the event loop, so that a disk which stalls holds up no other. */
   *removeLater(ids: readonly ChunkId[]): Task {
     const { files } = this.ports;
     yield* this.unlessLost(lastOf(ids.map((id) => files.removeLater(chunkPath(id)))));
+    this.noteRemoved(ids);
+  }
+
+  private noteRemoved(ids: readonly ChunkId[]): void {
+    for (const id of ids) this.unsynced.set(folderOf(chunkPath(id)), ++this.removedCount);
   }
 }
 

@@ -5,30 +5,43 @@
  * period only protects downloads in progress; safety does not depend on it. A recovered store may be
  * older than the chunks, so their garbage from before the recovery is held until the operator
  * releases it. A backup holds whatever becomes garbage while it runs.
+ *
+ * A round looks only at the queue of garbage and at the chunks that it watches: new ones that did not
+ * become live. A sweep lists the disks, and finds what those two have missed.
  */
 
 import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
 import { sleep } from "../../host/host.ts";
+import { Note } from "../../host/note.ts";
 import type { Task } from "../../host/task.ts";
+import { nullable, struct, text, u53 } from "../../wire/codec.ts";
+import { record } from "../../wire/record.ts";
 import { isAboveFloor } from "../metadata/change.ts";
+import { formatOf, QUEUE_FORMAT } from "../metadata/format.ts";
 import type { Rows } from "../metadata/rows.ts";
 import {
   bootOf,
+  type Chunk,
   type ChunkId,
   COPY_COUNT,
   chunkName,
-  chunkRow,
   gcHoldRow,
   rowKeys,
   versionOf,
 } from "../metadata/schema.ts";
-import type { S3Ports } from "./ports.ts";
+import { storedBytesOf } from "./blocks.ts";
+import { chunkAt } from "./chunk-rows.ts";
+import { GarbageQueue, type Queued } from "./garbage-queue.ts";
+import { digestOf, disksText, PAGE_ROWS, type S3Ports } from "./ports.ts";
 import type { Repairer } from "./repair.ts";
-import type { ChunkPage, ChunkStore } from "./store.ts";
+import type { ChunkStore } from "./store.ts";
 
-/** Garbage that waits for its grace period is tracked in memory. The rest waits for room. */
-const WAITING_COUNT_MAX = 1_000_000;
+/** A sweep that finds more is repeated in each round. */
+const WATCHED_COUNT_MAX = 1_000_000;
 const HOLD_COUNT_MAX = 64;
+/** Between the pages of a sweep that nobody waits for. */
+const SWEEP_PAUSE_MS = 20;
 
 /** `pending`: not referenced, but a command that is on its way could still reference it. */
 export type ChunkState = "live" | "pending" | "dead" | "surplus";
@@ -47,13 +60,40 @@ export function emptyCollect(): CollectReport {
   return { live: tally(), pending: tally(), waiting: tally(), held: tally(), deleted: tally() };
 }
 
+const tally = struct({ chunks: u53, bytes: u53 });
+const collectorRow = record("collector", {
+  /** With which the last sweep began. Empty if a sweep is due anyway. */
+  basis: text(16),
+  /** The sweep that has not ended, and what it has counted before `from`. */
+  sweep: nullable(struct({ from: text(32), stored: tally, held: tally })),
+  /** All copies: what the last sweep counted, with those that have come and gone since. */
+  stored: tally,
+  held: tally,
+});
+type CollectorRow = ReturnType<typeof collectorRow.decode>;
+const NONE: Tally = { chunks: 0, bytes: 0 };
+
+const plus = (a: Tally, b: Tally, sign = 1): Tally => ({
+  chunks: Math.max(0, a.chunks + sign * b.chunks),
+  bytes: Math.max(0, a.bytes + sign * b.bytes),
+});
+const keptIn = ({ live, pending, waiting, held }: CollectReport): Tally =>
+  [pending, waiting, held].reduce((sum, each) => plus(sum, each), live);
+
+/** `sinceMs` is when it was first known as garbage, or null. */
+type Candidate = { readonly id: ChunkId; readonly sinceMs: number | null };
+
 export class Collector {
   /** Set when the last pass kept a copy only because this node had not fenced its own commands. */
   wantsFence = false;
   private readonly ports: S3Ports;
   private readonly repairer: Repairer;
   private readonly store: ChunkStore;
-  private garbageSinceMs = new Map<ChunkId, number>();
+  private readonly queue: GarbageQueue;
+  private readonly note: Note<CollectorRow>;
+  /** The `sinceMs` of stored chunks that are not live. */
+  private readonly watched = new Map<ChunkId, number | null>();
+  private diskChanges = 0;
   /** Of the backups that are running, by their IDs. */
   private readonly holds = new Map<
     string,
@@ -64,6 +104,14 @@ export class Collector {
     this.ports = ports;
     this.repairer = repairer;
     this.store = store;
+    this.queue = new GarbageQueue(ports, store);
+    const blank = { basis: "", sweep: null, stored: NONE, held: NONE };
+    this.note = new Note<CollectorRow>(ports, "s3/collector", collectorRow, blank);
+  }
+
+  /** It is exact after a sweep, and misses the last minutes before each restart since. */
+  get storedBytes(): number {
+    return this.note.value.stored.bytes;
   }
 
   /** Keeps the chunks that are not yet known to be garbage, until `forMs` after the last call. */
@@ -85,8 +133,7 @@ export class Collector {
       if (untilMs <= this.ports.upMs()) this.holds.delete(id);
   }
 
-  stateOf(rows: Rows, id: ChunkId): ChunkState {
-    const row = rows.get(rowKeys.chunk(id), chunkRow);
+  stateOf(rows: Rows, id: ChunkId, row: Chunk | null = chunkAt(rows, id)): ChunkState {
     if (row === null) {
       // A replica that has not reached the writer's boot yet knows nothing about this chunk.
       if (rows.version < versionOf(bootOf(id))) return "pending";
@@ -99,53 +146,191 @@ export class Collector {
     return "pending";
   }
 
-  *pass(report: CollectReport, options: CollectOptions): Task<void> {
-    const { ports } = this;
-    const waiting = new Map<ChunkId, number>();
-    this.wantsFence = false;
-    const isOver = (rows: Rows, id: ChunkId): boolean =>
-      rows.has(rowKeys.chunk(id)) || this.stateOf(rows, id) === "dead";
-    if (!options.isDryRun)
-      yield* this.store.sweep((ids) => ports.read((rows) => ids.filter((id) => isOver(rows, id))));
-    const collect = (page: ChunkPage): Task =>
-      this.repairer.lock.hold(this.collect(page, report, options, waiting));
-    yield* this.store.eachPage(function* (page) {
-      yield* collect(page);
-      yield* sleep(ports, 1, "collect");
-    });
-    this.garbageSinceMs = waiting;
+  /** Watches the new chunks that are not live. */
+  *watchSealed(): Task {
+    const { ports, note } = this;
+    const sealed = yield* this.store.takeSealed();
+    const bytes = sealed.reduce((sum, each) => sum + each.bytes, 0);
+    note.set({ stored: plus(note.value.stored, { chunks: sealed.length, bytes }) });
+    for (const { id } of sealed) this.watch({ id, sinceMs: null });
+    for (let at = 0; at < sealed.length; at += PAGE_ROWS) {
+      if (at > 0) yield* sleep(ports, 1, "collect");
+      ports.read((rows) => {
+        for (const { id } of sealed.slice(at, at + PAGE_ROWS))
+          if (chunkAt(rows, id)?.holders.includes(ports.self) === true) this.watched.delete(id);
+      });
+    }
   }
 
-  private *collect(
-    page: ChunkPage,
-    report: CollectReport,
-    { graceMs, isDryRun }: CollectOptions,
-    waiting: Map<ChunkId, number>,
-  ): Task<void> {
-    const { ports } = this;
-    const nowMs = ports.upMs();
-    const states = ports.read((rows) =>
-      page.ids.map((id) => [id, this.stateOf(rows, id)] as const),
-    );
-    const heldBelow = ports.read((rows) => rows.get(rowKeys.gcHold(), gcHoldRow)?.version ?? 0);
-    this.endHolds();
-    const backupSinceMs = Math.min(...Array.from(this.holds.values(), ({ sinceMs }) => sinceMs));
-    const doomed: ChunkId[] = [];
-    for (const [at, [id, state]] of states.entries()) {
-      const sinceMs = this.garbageSinceMs.get(id) ?? nowMs;
-      const isGarbage = state === "dead" || state === "surplus";
-      const isDue = nowMs - sinceMs >= graceMs && sinceMs < backupSinceMs;
-      const isHeld = versionOf(bootOf(id)) < heldBelow;
-      const fate = isHeld ? "held" : isDue ? "deleted" : "waiting";
-      const tally = report[isGarbage ? fate : state];
-      tally.chunks++;
-      tally.bytes += page.bytes[at] ?? 0;
-      if (!isGarbage || isHeld) continue;
-      if (isDue && !isDryRun) {
-        doomed.push(id);
-        ports.mark("table.collected", `${state} chunk ${chunkName(id)} is deleted`);
-      } else if (waiting.size < WAITING_COUNT_MAX) waiting.set(id, sinceMs);
+  /** The next round begins with a sweep. */
+  *sweepSoon(): Task {
+    yield* this.note.save({ basis: "" });
+  }
+
+  /** A sweep at full speed, for the operator. */
+  *pass(report: CollectReport, options: CollectOptions): Task {
+    this.wantsFence = false;
+    if (!options.isDryRun) yield* this.discardDrafts();
+    const { ports, repairer } = this;
+    const collect = (ids: readonly ChunkId[]): Task<unknown> =>
+      this.collectWatching(ids, report, options);
+    yield* this.store.eachPage("", function* ({ ids }) {
+      yield* repairer.lock.hold(collect(ids));
+      yield* sleep(ports, 1, "collect");
+    });
+    if (!options.isDryRun) this.note.set({ stored: keptIn(report), held: { ...report.held } });
+  }
+
+  /** The periodic work. */
+  *round(report: CollectReport, options: CollectOptions): Task {
+    const { ports, note } = this;
+    this.wantsFence = false;
+    yield* this.discardDrafts();
+    yield* this.watchSealed();
+    const isQueued = ports.read(formatOf) >= QUEUE_FORMAT;
+    yield* this.sweepIfDue(report.deleted, options, isQueued);
+    const ids = [...this.watched.keys()];
+    for (let at = 0; at < ids.length; at += PAGE_ROWS) {
+      const page = ids.slice(at, at + PAGE_ROWS);
+      yield* this.repairer.lock.hold(this.collectWatching(page, report, options));
+      yield* sleep(ports, 1, "collect");
     }
-    if (doomed.length > 0) yield* page.remove(doomed);
+    if (isQueued) yield* this.queue.drain((chunks) => this.collectQueued(chunks, report, options));
+    report.held = { ...note.value.held };
+    report.live = plus(note.value.stored, keptIn({ ...report, live: NONE }), -1);
+    yield* note.save();
+  }
+
+  /** Without the queue, each round sweeps. */
+  private *sweepIfDue(deleted: Tally, options: CollectOptions, isQueued: boolean): Task {
+    const { ports, note, repairer } = this;
+    const [changes, basis] = [
+      ports.diskChanges(),
+      digestOf([disksText(ports), this.heldBelow(), isQueued]),
+    ];
+    const isNew = changes !== this.diskChanges || basis !== note.value.basis || this.queue.hasGap;
+    if (isNew || (!isQueued && note.value.sweep === null))
+      yield* note.save({ basis, sweep: { from: "", stored: NONE, held: NONE } });
+    this.diskChanges = changes;
+    const { sweep } = note.value;
+    if (sweep === null) return;
+    const found = { ...emptyCollect(), deleted };
+    const counted = () => ({
+      stored: plus(sweep.stored, keptIn(found)),
+      held: plus(sweep.held, found.held),
+    });
+    const collect = (ids: readonly ChunkId[]): Task<boolean> =>
+      this.collectWatching(ids, found, options);
+    let isComplete = true;
+    yield* this.store.eachPage(sweep.from, function* ({ ids, position }) {
+      if (position !== null) yield* note.advance({ sweep: { from: position, ...counted() } });
+      if (!(yield* repairer.lock.hold(collect(ids)))) isComplete = false;
+      yield* sleep(ports, SWEEP_PAUSE_MS, "collect");
+    });
+    yield* note.save({ sweep: null, ...counted(), ...(isComplete ? {} : { basis: "" }) });
+  }
+
+  private *discardDrafts(): Task {
+    const isOver = (rows: Rows, id: ChunkId): boolean =>
+      rows.has(rowKeys.chunk(id)) || this.stateOf(rows, id) === "dead";
+    yield* this.store.discardDrafts((ids) =>
+      this.ports.read((rows) => ids.filter((id) => isOver(rows, id))),
+    );
+  }
+
+  /** Returns false if there is no room to watch all that stay. */
+  private *collectWatching(
+    ids: readonly ChunkId[],
+    report: CollectReport,
+    options: CollectOptions,
+  ): Task<boolean> {
+    const candidates = ids.map((id) => ({ id, sinceMs: this.watched.get(id) ?? null }));
+    const kept = yield* this.collect(candidates, report, options);
+    for (const id of ids) this.watched.delete(id);
+    return kept.filter((each) => !this.watch(each)).length === 0;
+  }
+
+  private *collectQueued(
+    chunks: readonly Queued[],
+    report: CollectReport,
+    options: CollectOptions,
+  ): Task<Queued[]> {
+    const [due, kept] = [[] as Queued[], [] as Queued[]];
+    for (const chunk of chunks)
+      if (this.watched.has(chunk.id)) kept.push(chunk);
+      else if (this.isDue(chunk.sinceMs, options)) due.push(chunk);
+      else {
+        kept.push(chunk);
+        report.waiting.chunks++;
+        report.waiting.bytes += storedBytesOf(chunk.size, this.ports.settings.blockBytes);
+      }
+    if (due.length === 0) return kept;
+    return [...kept, ...(yield* this.repairer.lock.hold(this.collect(due, report, options)))];
+  }
+
+  /** Deletes the garbage that is due. Returns the copies that may be due later. The caller holds the lock. */
+  private *collect<T extends Candidate>(
+    candidates: readonly T[],
+    report: CollectReport,
+    options: CollectOptions,
+  ): Task<T[]> {
+    const { ports, store, note } = this;
+    const others: (T & { readonly state: ChunkState })[] = [];
+    ports.read((rows) => {
+      for (const each of candidates) {
+        const row = chunkAt(rows, each.id);
+        const state = this.stateOf(rows, each.id, row);
+        if (state !== "live") others.push({ ...each, state });
+        else {
+          report.live.chunks++;
+          report.live.bytes += storedBytesOf(row?.size ?? 0, ports.settings.blockBytes);
+        }
+      }
+    });
+    const [heldBelow, nowMs] = [this.heldBelow(), ports.upMs()];
+    const sizes = yield* store.bytesOf(others.map(({ id }) => id));
+    const [doomed, kept] = [[] as ChunkId[], [] as T[]];
+    for (const [at, each] of others.entries()) {
+      const { id, state } = each;
+      const [bytes = 0, sinceMs] = [sizes[at], each.sinceMs ?? nowMs];
+      const isHeld = versionOf(bootOf(id)) < heldBelow;
+      // An empty file, or a damaged row, serves no download.
+      const isDue = bytes === 0 || this.isDue(sinceMs, options);
+      const fate = state === "pending" ? state : isHeld ? "held" : isDue ? "deleted" : "waiting";
+      const isDeleted = fate === "deleted" && !options.isDryRun;
+      if (isDeleted) doomed.push(id);
+      if (bytes === 0) continue;
+      report[fate].chunks++;
+      report[fate].bytes += bytes;
+      if (isDeleted) {
+        note.set({ stored: plus(note.value.stored, { chunks: 1, bytes }, -1) });
+        ports.mark("table.collected", `${state} chunk ${chunkName(id)} is deleted`);
+      } else if (fate !== "held")
+        kept.push({ ...each, sinceMs: fate === "pending" ? null : sinceMs });
+    }
+    const isListed = (rows: Rows, id: ChunkId): boolean =>
+      chunkAt(rows, id)?.holders.includes(ports.self) === true;
+    invariant(
+      doomed.length === 0 || !ports.read((rows) => doomed.some((id) => isListed(rows, id))),
+      "garbage does not become live while the collector has the lock",
+    );
+    yield* store.remove(doomed);
+    return kept;
+  }
+
+  private watch({ id, sinceMs }: Candidate): boolean {
+    const hasRoom = this.watched.size < WATCHED_COUNT_MAX;
+    if (hasRoom) this.watched.set(id, sinceMs);
+    return hasRoom;
+  }
+
+  private isDue(sinceMs: number, { graceMs }: CollectOptions): boolean {
+    this.endHolds();
+    const isHeld = this.holds.values().some((hold) => hold.sinceMs <= sinceMs);
+    return this.ports.upMs() - sinceMs >= graceMs && !isHeld;
+  }
+
+  private heldBelow(): number {
+    return this.ports.read((rows) => rows.get(rowKeys.gcHold(), gcHoldRow)?.version ?? 0);
   }
 }

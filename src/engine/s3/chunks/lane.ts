@@ -31,10 +31,15 @@ import { readBlock } from "./reader.ts";
 export const LANE_CHUNK = chunkIdOf(0, 1);
 /** Unsealed chunks at one time: one for each connection of 16 gateways. */
 const STAGED_COUNT_MAX = 65_536;
+/** New chunks that the collector has not asked for yet. The walk finds the garbage among further ones. */
+export const SEALED_COUNT_MAX = 65_536;
 export const ACK: Answer = { kind: "chunk.ack" };
 
-/** How a copy is checked: by its size, or by reading it, at a limited rate. */
+/** How a copy is checked: by its size, or by reading it, perhaps at a limited rate. */
 export type Depth = { readonly reads: boolean; readonly bytesPerMs?: number };
+
+/** A chunk, and its bytes on disk. */
+export type Stored = { readonly id: ChunkId; readonly bytes: number };
 
 /** The bytes that a thread's chunk store took and gave. The main thread reads those of the lanes. */
 export type Traffic = Float64Array;
@@ -67,6 +72,7 @@ export class ChunkLane {
   private readonly ports: LanePorts;
   private readonly main: Pipe<ChunksOfMain>;
   private readonly staging = new Map<ChunkId, Staging>();
+  private readonly sealed: Stored[] = [];
 
   constructor(ports: LanePorts, main: Pipe<ChunksOfMain>) {
     this.ports = ports;
@@ -116,13 +122,15 @@ export class ChunkLane {
         for (const id of ids) this.discard(id);
       },
       shards: () => chunks.shards(),
-      list: (shard: string) => chunks.list(shard),
+      list: (shard: string, which: "all" | "misplaced") => this.list(shard, which),
+      takeSealed: () => this.sealed.splice(0),
+      write: (body: RequestOf<"chunk.write">) => this.write(body),
+      syncRemovals: () => chunks.syncRemovals(),
       bytesOf: (ids: readonly ChunkId[]) => ids.map((id) => chunks.bytesOf(id)),
       remove: (ids: readonly ChunkId[]) => chunks.remove(ids),
       isWhole: (chunk: Sized, depth: Depth) => this.isWhole(chunk, depth),
       copy: (chunk: Sized, sources: readonly NodeId[]) => this.copy(chunk, sources),
       isEmptying: () => this.ports.disks.all.some(({ isEmptying }) => isEmptying),
-      misplaced: (shard: string) => chunks.misplaced(shard),
       settle: (id: ChunkId, size: number | null, sources: readonly NodeId[]) =>
         this.settle(id, size, sources),
       adopt: (id: ChunkId) => chunks.adopt(id),
@@ -130,6 +138,11 @@ export class ChunkLane {
       markDamaged: (id: ChunkId) => chunks.markDamaged(id),
       unmarkDamaged: (id: ChunkId) => chunks.unmarkDamaged(id),
     };
+  }
+
+  /** The IDs come as one text, which costs the main thread far less than a long array. */
+  private *list(shard: string, which: "all" | "misplaced"): Task<string> {
+    return (yield* this.chunks.list(shard))[which].join("");
   }
 
   private discard(id: ChunkId): void {
@@ -165,6 +178,8 @@ export class ChunkLane {
     }
     this.staging.delete(id);
     yield* (staging?.file ?? this.chunks.stage(id)).seal(index, block);
+    const bytes = index * (this.ports.settings.blockBytes + CHECKSUM_BYTES) + block.length;
+    if (this.sealed.length < SEALED_COUNT_MAX) this.sealed.push({ id, bytes });
   }
 
   /** Leaves one intact copy of a chunk, on a disk that stays. `size` is null if no row tells it. */

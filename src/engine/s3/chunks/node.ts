@@ -6,51 +6,43 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { hasZones } from "../../base/zones.ts";
 import { within } from "../../host/host.ts";
 import { Future, spawn, spawnQueued, type Task } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { formatNeededBy, isUpgraded, isUsed } from "../metadata/format.ts";
-import { COPY_COUNT, chunkRow, rowKeys } from "../metadata/schema.ts";
+import { chunkRow, rowKeys } from "../metadata/schema.ts";
 import type { Done } from "../metadata/service.ts";
+import { CopyCheck } from "./check.ts";
 import { AgreedClock } from "./clock.ts";
 import { type CollectOptions, Collector, type CollectReport, emptyCollect } from "./collector.ts";
 import { type ExpiryReport, expire } from "./expiry.ts";
 import { findLostObjects } from "./lost.ts";
 import { Mover } from "./mover.ts";
+import { OwedCopies } from "./owed.ts";
 import { PendingWrite } from "./pending.ts";
 import { Placement } from "./placement.ts";
 import { catchUp, type Router, type S3Ports } from "./ports.ts";
 import { Manifests } from "./reader.ts";
-import { type Census, rebalance, surveyZones, takeCensus, type ZoneSurvey } from "./rebalance.ts";
+import { type Census, Rebalancer, takeCensus } from "./rebalance.ts";
 import { emptyRepair, Repairer, type RepairReport } from "./repair.ts";
 import { Sessions } from "./sessions.ts";
-import { settleChunks } from "./settle.ts";
+import { Settler } from "./settle.ts";
 import type { LaneEnds } from "./store.ts";
 import { ChunkStore } from "./store.ts";
 import { FORMAT_CHUNK, Upgrader } from "./upgrade.ts";
+import { Walk } from "./walk.ts";
 
 const PROBE_DOWN_MS = 1_000;
 const PROBE_ALL_MS = 15_000;
 const DEDICATE_MS = 1_000;
 const WITHDRAW_AFTER_MS = 5_000;
 const REPAIR_MS = 2_000;
-/** A pass that could not repair everything is repeated after this long. */
-const RETRY_MS = 30_000;
 const REBALANCE_MS = 5_000;
-/** After a survey of the zones, a node rests this long, or this multiple of the time that it took. */
-const SURVEY_MS = 5_000;
-const SURVEY_REST_FACTOR = 100;
-/** The check after a start counts as a refill once it has taken this long: it may be resuming one. */
-const CHECK_MS_MAX = 10_000;
+const WALK_MS = 10_000;
 const FLOOR_MS = 60_000;
 const COLLECT_MS = 600_000;
 const EXPIRE_MS = 600_000;
-const AUDIT_MS = 6 * 3_600_000;
-const SCRUB_MS = 7 * 86_400_000;
-/** 16 MiB/s. */
-const SCRUB_BYTES_PER_MS = 16_777;
 
 type PeriodMs = number | (() => number);
 
@@ -71,15 +63,11 @@ export class S3Node {
   isWithdrawn = false;
   private leadsSinceMs = 0;
   readonly repairer: Repairer;
-  private reviewedMs = 0;
-  private audited = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
-  /** The walk over all chunks that has begun and not ended. */
-  private auditing: { readonly report: RepairReport; readonly sinceMs: number } | null = null;
-  private balanced = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
-  /** The counts of disk changes that the repair and `settleDisks` have dealt with. */
-  private readonly disksSeen = { audited: 0, settled: 0, tried: 0, triedMs: 0 };
-  /** Null without zones. */
-  lastSurvey: (ZoneSurvey & { layout: string; dueMs: number }) | null = null;
+  readonly check: CopyCheck;
+  readonly walk: Walk;
+  readonly rebalancer: Rebalancer;
+  readonly settler: Settler;
+  private readonly owed: OwedCopies;
 
   constructor(ports: S3Ports, lanes: LaneEnds) {
     const placement = new Placement(ports);
@@ -98,27 +86,18 @@ export class S3Node {
     this.upgrader = new Upgrader(ports);
     this.clock = new AgreedClock(ports);
     this.sessions = new Sessions(ports);
-    this.repairer = new Repairer(ports, this.placement, this.sessions, this.store);
+    this.repairer = new Repairer(this);
     this.collector = new Collector(ports, this.repairer, this.store);
+    this.owed = new OwedCopies(this);
+    this.check = new CopyCheck(this);
+    this.walk = new Walk(ports, this.repairer);
+    this.rebalancer = new Rebalancer(this);
+    this.settler = new Settler(ports, this.store, this.repairer.lock);
   }
 
   /** Whether it has looked for its missing copies since its start, and fetched those that it could. */
   get hasRefilled(): boolean {
-    return this.audited.nodes !== "" || !this.ports.read(isUsed);
-  }
-
-  /** Whether it is fetching copies that it lacks, or has yet to find out what a change of its disks cost. */
-  get isRefilling(): boolean {
-    const { ports, auditing } = this;
-    if (auditing !== null && auditing.report.damaged + auditing.report.copied > 0) return true;
-    if (this.audited.nodes !== "") return ports.diskChanges() !== this.disksSeen.audited;
-    return auditing !== null && ports.upMs() - auditing.sinceMs > CHECK_MS_MAX;
-  }
-
-  /** See `ZoneSurvey`. Null until the chunks have been surveyed with the present members and zones. */
-  get confined(): ReadonlyMap<string, number> | null {
-    if (!this.ports.read(isUsed)) return new Map();
-    return this.lastSurvey?.layout === this.layout() ? this.lastSurvey.confined : null;
+    return (this.check.hasChecked && this.owed.hasPaid) || !this.ports.read(isUsed);
   }
 
   /** Answers a `chunk.*` request. */
@@ -164,14 +143,15 @@ export class S3Node {
     yield* this.sessions.raiseFloor();
   }
 
-  *collect(report: CollectReport, options: CollectOptions): Task<void> {
+  /** The operator's collection is a `pass` over all chunks, and the periodic one a `round`. */
+  *collect(report: CollectReport, options: CollectOptions, how: "pass" | "round" = "pass"): Task {
     yield* catchUp(this.ports);
-    yield* this.collector.pass(report, options);
+    yield* this.collector[how](report, options);
     if (this.collector.wantsFence && !options.isDryRun) {
       yield* this.sessions.booted();
       yield* this.sessions.raiseFloor();
       Object.assign(report, { ...emptyCollect(), deleted: report.deleted });
-      yield* this.collector.pass(report, options);
+      yield* this.collector[how](report, options);
     }
     if (!options.isDryRun) this.lastCollect = report;
   }
@@ -183,8 +163,12 @@ export class S3Node {
   *scrub(report: RepairReport): Task<void> {
     yield* catchUp(this.ports);
     yield* this.placement.probe(this.ports.members());
+    const { schedule } = this.walk;
+    const beganMs = schedule.nowMs();
     yield* this.repairer.pass(report, { reads: true });
-    yield* this.repairer.review(null);
+    yield* this.afterWalk();
+    yield* schedule.finish(beganMs);
+    this.repairer.forgetDeleted();
     const lost = new Set(this.repairer.failures(true));
     if (lost.size > 0) Object.assign(report, yield* findLostObjects(this.ports, lost));
   }
@@ -200,7 +184,7 @@ export class S3Node {
   *relieve(node: NodeId, report: RepairReport): Task<void> {
     yield* catchUp(this.ports);
     yield* this.placement.probe(this.ports.members());
-    yield* this.repairer.passOver(node, report);
+    yield* this.repairer.pass(report, { reads: false }, node);
   }
 
   /** Starts the background work. A future that fails shows a bug. */
@@ -219,12 +203,18 @@ export class S3Node {
       this.every(PROBE_DOWN_MS, () => placement.probe(down())),
       this.every(PROBE_ALL_MS, () => placement.probe(ports.members())),
       this.every(REPAIR_MS, () => this.repair()),
-      this.every(REBALANCE_MS, () => this.rebalance()),
+      this.every(REPAIR_MS, () => this.check.run()),
+      this.every(REBALANCE_MS, () => this.rebalancer.run()),
       this.every(FLOOR_MS, () => this.sessions.raiseFloor()),
-      this.every(collectMs, () => this.collect(emptyCollect(), { graceMs, isDryRun: false })),
+      this.every(collectMs, () =>
+        this.collect(emptyCollect(), { graceMs, isDryRun: false }, "round"),
+      ),
       this.every(EXPIRE_MS, () => this.expireAtLeader()),
-      this.every(SCRUB_MS, () =>
-        repairer.pass(emptyRepair(), { reads: true, bytesPerMs: SCRUB_BYTES_PER_MS }),
+      this.every(Math.min(WALK_MS, ports.settings.scrubPeriodMs), () =>
+        this.walk.run(
+          () => this.collector.storedBytes,
+          () => this.afterWalk(),
+        ),
       ),
     ];
   }
@@ -301,77 +291,20 @@ export class S3Node {
     yield* expire(this.ports, this.clock, this.isGone, { versions: 0, uploads: 0 });
   }
 
-  /** All that the homes of chunks depend on, as text to compare. */
-  private layout(): string {
-    return JSON.stringify([this.placement.staying(), this.ports.places()]);
-  }
-
-  private *survey(): Task<void> {
-    const { ports, lastSurvey } = this;
-    if (!hasZones(ports.places())) {
-      this.lastSurvey = null;
-      return;
-    }
-    const layout = this.layout();
-    const startMs = ports.upMs();
-    if (lastSurvey?.layout === layout && startMs < lastSurvey.dueMs) return;
-    const survey = yield* surveyZones(this);
-    const restMs = Math.max(SURVEY_MS, SURVEY_REST_FACTOR * (ports.upMs() - startMs));
-    this.lastSurvey = { ...survey, layout, dueMs: ports.upMs() + Math.min(restMs, AUDIT_MS) };
-  }
-
-  /** Runs after a start, when the layout changes, when a survey asks for it, and every few hours. */
-  private *rebalance(): Task<void> {
-    const { ports, placement, repairer, store, balanced } = this;
-    const staying = placement.staying();
-    const nodes = this.layout();
-    const restMs = this.lastSurvey?.isWanted === true ? RETRY_MS : AUDIT_MS;
-    if (staying.length <= COPY_COUNT || ports.settings.rebalanceBytesPerSecond === 0) return;
-    if (nodes === balanced.nodes && ports.upMs() - balanced.atMs < restMs) return;
-    if (!placement.isSettled || !store.isRoomy) return;
-    yield* catchUp(ports);
-    if (this.lastSurvey !== null) this.lastSurvey.isWanted = false;
-    const isComplete = yield* rebalance({ ports, placement, repairer, store });
-    this.balanced = { nodes, atMs: ports.upMs() - (isComplete ? 0 : AUDIT_MS - RETRY_MS) };
-  }
-
-  /** Walks all chunks after a start, when the usable nodes or disks change, and every few hours. */
-  private *repair(): Task<void> {
-    const { ports, repairer } = this;
+  /** The work that a failed copy, a reader or a write has left. */
+  private *repair(): Task {
     const report = emptyRepair();
-    const changes = ports.diskChanges();
-    const areDisksNew = changes !== this.disksSeen.audited;
-    const isReviewDue = areDisksNew || ports.upMs() - this.reviewedMs >= RETRY_MS;
-    if (isReviewDue) this.reviewedMs = ports.upMs();
-    yield* repairer.review(isReviewDue ? emptyRepair() : null);
-    yield* repairer.checkSuspects(report);
-    yield* repairer.payOwed(report);
-    yield* this.survey();
-    const usable = ports.members().filter((node) => !this.isGone(node));
-    const nodes = `${usable} ${ports.leaving()}`;
-    const isSame = nodes === this.audited.nodes && !areDisksNew;
-    if (isSame && ports.upMs() - this.audited.atMs < AUDIT_MS) return;
-    yield* catchUp(ports);
-    this.auditing ??= { report: emptyRepair(), sinceMs: ports.upMs() };
-    const found = this.auditing.report;
-    yield* repairer.pass(found, { reads: false });
-    this.auditing = null;
-    // A chunk that a lost disk had acknowledged may get its row only after this pass.
-    const isRepeated = report.failed + found.failed > 0 || areDisksNew;
-    this.audited = { nodes, atMs: ports.upMs() - (isRepeated ? AUDIT_MS - RETRY_MS : 0) };
-    this.disksSeen.audited = changes;
+    yield* this.repairer.review(report);
+    yield* this.repairer.checkSuspects(report);
+    yield* this.collector.watchSealed();
+    yield* this.owed.pay();
+    yield* this.check.checkLate();
+    yield* this.rebalancer.survey();
   }
 
-  /** Runs after the disks have changed, until a repeated pass finds nothing to do. */
-  *settleDisks(): Task<void> {
-    const { ports, disksSeen } = this;
-    const changes = ports.diskChanges();
-    const isRepeated = changes === disksSeen.tried;
-    if (changes === disksSeen.settled) return;
-    if (isRepeated && ports.upMs() - disksSeen.triedMs < RETRY_MS) return;
-    const isDone = yield* settleChunks(ports, this.store, this.repairer.lock);
-    disksSeen.tried = changes;
-    disksSeen.triedMs = ports.upMs();
-    if (isDone && isRepeated) disksSeen.settled = changes;
+  private *afterWalk(): Task {
+    yield* this.collector.sweepSoon();
+    yield* this.rebalancer.balanceSoon();
+    yield* this.settler.settleSoon();
   }
 }

@@ -64,6 +64,17 @@ export class Placement {
     return this.crowded.size > 0 && this.ports.members().some((node) => this.crowded.has(node));
   }
 
+  /** All that `order` depends on, as text to compare. */
+  get situation(): string {
+    const states = this.staying().map((node) => [
+      node,
+      this.isDown(node),
+      this.isGone(node),
+      this.crowded.has(node),
+    ]);
+    return JSON.stringify([states, this.ports.places(), this.dedicatedLeader()]);
+  }
+
   /** The members that are not being removed, or all of them if none would be left. */
   staying(): readonly NodeId[] {
     const [members, leaving] = [this.ports.members(), this.ports.leaving()];
@@ -110,6 +121,10 @@ export class Placement {
 
   isDown(node: NodeId): boolean {
     return this.downSinceMs.has(node);
+  }
+
+  isCrowded(node: NodeId): boolean {
+    return this.crowded.has(node);
   }
 
   /** Removed from the cluster, or unreachable for so long that its chunks are copied elsewhere. */
@@ -173,6 +188,14 @@ export class Placement {
     const rankOf = (node: NodeId): number =>
       node === self ? 0 : 1 + (this.isDown(node) ? 2 : 0) + (node === leader ? 1 : 0);
     return holders.toSorted((a, b) => rankOf(a) - rankOf(b));
+  }
+
+  /** The order for a background copy, which spreads the reads over all holders that answer. */
+  copySources(id: ChunkId, holders: readonly NodeId[]): NodeId[] {
+    const leader = this.dedicatedLeader();
+    const rankOf = (node: NodeId): number =>
+      (this.isDown(node) ? 2 : 0) + (node === leader ? 1 : 0);
+    return byScore(this.ports.places(), holders, id).sort((a, b) => rankOf(a) - rankOf(b));
   }
 
   /** If `holders` lie in one zone, those of `nodes` that are up in another. */

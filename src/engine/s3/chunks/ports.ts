@@ -8,8 +8,10 @@ import type { Batch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Places } from "../../base/zones.ts";
+import type { DataDisk } from "../../host/disks.ts";
 import { type Host, sleep } from "../../host/host.ts";
 import type { NoteRows } from "../../host/note.ts";
+import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import type { Future, Task } from "../../host/task.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import { type Answer, refusalError } from "../../wire/messages.ts";
@@ -32,6 +34,8 @@ export type S3Settings = {
   readonly inlineBytes: number;
   /** The rate at which a node takes over its share of existing chunks. 0: it takes none. */
   readonly rebalanceBytesPerSecond: number;
+  /** A node begins to read all its chunks this often. */
+  readonly scrubPeriodMs: number;
   readonly blockBytes: number;
 };
 
@@ -42,6 +46,7 @@ export const DEFAULT_SETTINGS: S3Settings = {
   uploadExpiryMs: 7 * 86_400_000,
   inlineBytes: 4_096,
   rebalanceBytesPerSecond: 16 * 1_024 * 1_024,
+  scrubPeriodMs: SCRUB_PERIOD_MS,
   blockBytes: 256 * 1_024,
 };
 
@@ -60,6 +65,11 @@ export type SmallRows = {
   freePageBytes(): number;
 };
 
+/** `seenId` is that of its mark. */
+export type UsedDisk = Pick<DataDisk, "name" | "isApart" | "isEmptying"> & {
+  readonly seenId?: string | null;
+};
+
 /** `files` is on the disk of the small chunks. `call` also reaches this node's own chunk store. */
 export type S3Ports = Host & {
   readonly settings: S3Settings;
@@ -67,9 +77,13 @@ export type S3Ports = Host & {
   readonly notes: NoteRows;
   /** Reads the newest chosen state that this node knows. Throws NOT_READY during a store sync. */
   read<T>(work: (rows: Rows) => T): T;
+  /** Of all calls of `read`. The simulator does not count. */
+  readonly rowReadCount?: number;
   /** Of each file system that takes new chunk files. */
   chunkSpaces(): readonly Space[];
-  /** Rises when a disk for chunks comes, goes or begins to be emptied. 0 if there has been only one. */
+  /** Those in use. */
+  chunkDisks(): readonly UsedDisk[];
+  /** Begins at 0, and rises when a disk for chunks comes, goes or begins to be emptied. */
   diskChanges(): number;
   leader(): NodeId | null;
   /** The members that are being removed. */
@@ -122,15 +136,16 @@ const unexpected = (answer: Answer): EngineError =>
     : new EngineError("FAILED", `unexpected answer ${answer.kind}`);
 
 /** Rows read in one turn of the event loop by a background scan. */
-const PAGE_ROWS = 256;
+export const PAGE_ROWS = 256;
 
 /** Scans all rows with a prefix, a page at a time, and lets other work run between pages. */
 export function* scanPages(
   ports: S3Ports,
   prefix: Uint8Array,
   work: (page: readonly Row[]) => Task<void>,
+  first: Uint8Array = prefix,
 ): Task<void> {
-  for (let from = prefix; ; ) {
+  for (let from = first; ; ) {
     const page = ports.read((rows) => rows.page(prefix, from, PAGE_ROWS));
     yield* work(page);
     const last = page[PAGE_ROWS - 1];
@@ -139,6 +154,18 @@ export function* scanPages(
     yield* sleep(ports, 1, "scan");
   }
 }
+
+/** Differs for another set of disks. */
+export function disksText(ports: S3Ports): string {
+  const disks = ports
+    .chunkDisks()
+    .map(({ name, seenId, isEmptying }) => [name, seenId, isEmptying]);
+  return digestOf(disks);
+}
+
+/** A short text that differs for other facts. */
+export const digestOf = (facts: unknown): string =>
+  Bun.hash.xxHash3(JSON.stringify(facts)).toString(16);
 
 /** What the writers and readers of chunks need, in any thread. */
 export type MoverPorts = Pick<Host, "self" | "call" | "timer" | "upMs" | "mark"> & {

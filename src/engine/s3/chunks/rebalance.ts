@@ -3,18 +3,44 @@
  * it, at a limited rate, and `node remove` asks what still depends on a member. A chunk moves as a
  * repair copies it: the new copy is durable before it is listed in the place of an old one.
  */
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { placeOf, zoneCount } from "../../base/zones.ts";
+import { hasZones, placeOf, zoneCount } from "../../base/zones.ts";
 import { sleep } from "../../host/host.ts";
+import { Note } from "../../host/note.ts";
 import type { Task } from "../../host/task.ts";
-import { COPY_COUNT, chunkRow, keyParts, prefixes } from "../metadata/schema.ts";
+import { flag, nullable, struct, text } from "../../wire/codec.ts";
+import { record } from "../../wire/record.ts";
+import { chunkId } from "../../wire/s3-messages.ts";
+import { changedAt, isUsed } from "../metadata/format.ts";
+import {
+  type Chunk,
+  COPY_COUNT,
+  chunkRow,
+  FIRST_CHUNK,
+  keyParts,
+  prefixes,
+} from "../metadata/schema.ts";
+import { BATCH_BYTES_MAX, batchesOf, scanChunks } from "./chunk-rows.ts";
 import type { Placement } from "./placement.ts";
-import { type S3Ports, scanPages } from "./ports.ts";
-import { emptyRepair, type Repairer } from "./repair.ts";
+import { catchUp, digestOf, type S3Ports, scanPages } from "./ports.ts";
+import { emptyRepair, RETRY_MS, type Repairer } from "./repair.ts";
 import type { ChunkStore } from "./store.ts";
 
-/** Each move is a commit and several fsyncs, so a smaller chunk counts as this much. */
+/** Each move is a row to commit and a file to sync, so a smaller chunk counts as this much. */
 const MOVE_BYTES_MIN = 64 * 1_024;
+/** After a survey of the zones, a node rests this long, or this multiple of the time that it took. */
+const SURVEY_MS = 5_000;
+const SURVEY_REST_FACTOR = 100;
+/** The rest after a survey, and after a pass that left chunks elsewhere, grows to at most this. */
+const REST_MS_MAX = 6 * 3_600_000;
+
+const balanceRow = record("rebalancing", {
+  /** With which the last pass began. Empty if a pass is due anyway. */
+  layout: text(16),
+  pass: nullable(struct({ from: chunkId, hasMissed: flag })),
+});
+type BalanceRow = ReturnType<typeof balanceRow.decode>;
 
 type Parts = {
   readonly ports: S3Ports;
@@ -23,39 +49,121 @@ type Parts = {
   readonly store: ChunkStore;
 };
 
-/** One pass over all chunks. Returns false if some that belong here are still elsewhere. */
-export function* rebalance({ ports, placement, repairer, store }: Parts): Task<boolean> {
-  const report = emptyRepair();
-  let isComplete = true;
-  yield* scanPages(ports, prefixes.chunk, function* (page) {
-    for (const { key, value } of page) {
-      const [id, { holders, size }] = [keyParts.chunk(key), chunkRow.decode(value)];
-      if (holders.includes(ports.self) || !placement.homes(id).includes(ports.self)) continue;
-      if (holders.length < COPY_COUNT) continue; // repair adds those copies, at full speed
-      if (!placement.isSettled || !store.isRoomy) {
-        isComplete = false;
-        continue;
-      }
-      if (!(yield* repairer.takeOver(id, report))) isComplete = false;
-      const seconds = Math.max(size, MOVE_BYTES_MIN) / ports.settings.rebalanceBytesPerSecond;
+export class Rebalancer {
+  /** Null without zones. `facts` are all that its result depends on. */
+  lastSurvey: (ZoneSurvey & { layout: string; facts: string; dueMs: number }) | null = null;
+  private readonly parts: Parts;
+  private readonly note: Note<BalanceRow>;
+  private rest = { untilMs: 0, nextMs: RETRY_MS, layout: "" };
+
+  constructor(parts: Parts) {
+    this.parts = parts;
+    this.note = new Note<BalanceRow>(parts.ports, "s3/balance", balanceRow, {
+      layout: "",
+      pass: null,
+    });
+  }
+
+  /** See `ZoneSurvey`. Null until the chunks have been surveyed with the present members and zones. */
+  get confined(): ReadonlyMap<string, number> | null {
+    if (!this.parts.ports.read(isUsed)) return new Map();
+    return this.lastSurvey?.layout === this.layout() ? this.lastSurvey.confined : null;
+  }
+
+  *balanceSoon(): Task {
+    yield* this.note.save({ layout: "" });
+  }
+
+  *survey(): Task {
+    const { lastSurvey } = this;
+    const { ports, placement } = this.parts;
+    if (!hasZones(ports.places())) {
+      this.lastSurvey = null;
+      return;
+    }
+    const [layout, startMs] = [this.layout(), ports.upMs()];
+    const down = ports.members().filter((node) => placement.isDown(node));
+    const facts = `${ports.read(changedAt)} ${down}`;
+    if (lastSurvey?.layout === layout && (startMs < lastSurvey.dueMs || facts === lastSurvey.facts))
+      return;
+    const survey = yield* surveyZones(this.parts);
+    const restMs = Math.max(SURVEY_MS, SURVEY_REST_FACTOR * (ports.upMs() - startMs));
+    const dueMs = ports.upMs() + Math.min(restMs, REST_MS_MAX);
+    this.lastSurvey = { ...survey, layout, facts, dueMs };
+  }
+
+  /** Runs when the layout has changed, when a survey asks for it, and after each walk. */
+  *run(): Task {
+    const { note, rest } = this;
+    const { ports, placement } = this.parts;
+    const layout = this.layout();
+    if (placement.staying().length <= COPY_COUNT) return;
+    if (!this.mayMove() || (layout === rest.layout && ports.upMs() < rest.untilMs)) return;
+    const isWanted = this.lastSurvey?.isWanted === true && note.value.pass === null;
+    if (layout !== note.value.layout || isWanted) {
+      if (this.lastSurvey !== null) this.lastSurvey.isWanted = false;
+      yield* note.save({ layout, pass: { from: FIRST_CHUNK, hasMissed: false } });
+    }
+    if (note.value.pass === null) return;
+    yield* catchUp(ports);
+    yield* scanChunks(ports, (batch) => this.takeShareOf(batch), note.value.pass.from);
+    const hasMissed = note.value.pass?.hasMissed === true;
+    yield* note.save({ pass: null, ...(hasMissed ? { layout: "" } : {}) });
+    const restMs = hasMissed && layout === rest.layout ? rest.nextMs : RETRY_MS;
+    this.rest = {
+      layout,
+      untilMs: ports.upMs() + restMs,
+      nextMs: Math.min(2 * restMs, REST_MS_MAX),
+    };
+  }
+
+  /** All that the homes of chunks depend on, as text to compare. */
+  private layout(): string {
+    return digestOf([this.parts.placement.staying(), this.parts.ports.places()]);
+  }
+
+  private mayMove(): boolean {
+    const { ports, placement, store } = this.parts;
+    return ports.settings.rebalanceBytesPerSecond > 0 && placement.isSettled && store.isRoomy;
+  }
+
+  /** Throws UNAVAILABLE while chunks may not move. The pass then goes on from here. */
+  private *takeShareOf(chunks: readonly [Chunk, ...Chunk[]]): Task {
+    const { note } = this;
+    const { ports, placement, repairer } = this.parts;
+    const pass = { from: chunks[0].id, hasMissed: note.value.pass?.hasMissed === true };
+    yield* note.advance({ pass });
+    // Repair adds the copies of chunks with too few, at full speed.
+    const belongsHere = ({ id, holders }: Chunk): boolean =>
+      holders.length >= COPY_COUNT &&
+      !holders.includes(ports.self) &&
+      placement.homes(id).includes(ports.self);
+    const rate = ports.settings.rebalanceBytesPerSecond;
+    const costOf = ({ size }: Chunk): number => Math.max(size, MOVE_BYTES_MIN);
+    for (const batch of batchesOf(
+      chunks.filter(belongsHere),
+      Math.min(rate, BATCH_BYTES_MAX),
+      costOf,
+    )) {
+      if (!this.mayMove())
+        throw new EngineError("UNAVAILABLE", "chunks move only while all answer and there is room");
+      if (!(yield* repairer.takeOver(batch, emptyRepair())))
+        note.set({ pass: { ...pass, hasMissed: true } });
+      const seconds = batch.reduce((sum, chunk) => sum + costOf(chunk), 0) / rate;
       yield* sleep(ports, Math.ceil(1_000 * seconds), "rebalance");
     }
-  });
-  return isComplete;
+  }
 }
 
 /** What a pass over the chunk rows finds in a cluster with zones. */
-export type ZoneSurvey = {
+type ZoneSurvey = {
   /** By zone, the chunks that have no copy on a store that answers outside it. */
   readonly confined: Map<string, number>;
   /** Whether some chunk that belongs here lies in fewer zones than it could. */
   isWanted: boolean;
 };
 
-export function* surveyZones({
-  ports,
-  placement,
-}: Pick<Parts, "ports" | "placement">): Task<ZoneSurvey> {
+function* surveyZones({ ports, placement }: Pick<Parts, "ports" | "placement">): Task<ZoneSurvey> {
   const survey: ZoneSurvey = { confined: new Map(), isWanted: false };
   yield* scanPages(ports, prefixes.chunk, function* (page) {
     const places = ports.places();

@@ -1,33 +1,33 @@
 /**
- * Re-replication and scrub on one node. There is no job queue: each node reads the chunk rows of its
- * own replica, and copies what it should hold. A new copy is made durable first and listed after.
- * A damaged copy is replaced in place, block by block, from whichever holder has that block intact.
+ * Checks this node's copies of given chunks, and makes those that it should hold. A new copy is made
+ * durable first and listed after. A damaged copy is replaced in place, block by block, from whichever
+ * holder has that block intact. Copies that fail are remembered, and tried again by themselves.
  */
 
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
 import { eachOf, Lock, type Task } from "../../host/task.ts";
 import { isAboveFloor } from "../metadata/change.ts";
-import type { Row, Rows } from "../metadata/rows.ts";
-import {
-  type Chunk,
-  type ChunkId,
-  chunkName,
-  chunkRow,
-  keyParts,
-  prefixes,
-  rowKeys,
-} from "../metadata/schema.ts";
+import type { Rows } from "../metadata/rows.ts";
+import { type Chunk, type ChunkId, chunkName, rowKeys } from "../metadata/schema.ts";
+import { storedBytesOf } from "./blocks.ts";
+import { batchesOf, chunkAt, scanChunks } from "./chunk-rows.ts";
 import type { Depth } from "./lane.ts";
+import type { Mover } from "./mover.ts";
 import type { Placement } from "./placement.ts";
-import { commit, type S3Ports, scanPages } from "./ports.ts";
+import { commit, PAGE_ROWS, type S3Ports } from "./ports.ts";
 import type { Sessions } from "./sessions.ts";
 import type { ChunkStore } from "./store.ts";
 
-/** Chunks that are copied at the same time. */
-const COPY_WIDTH = 8;
-/** Further failed copies are not remembered. Each pass finds them again. */
+/** Chunks that are copied at the same time: while clients move data through this node, and otherwise. */
+const COPY_WIDTH = { busy: 8, idle: 32 };
+const READ_WIDTH = 8;
+/** `placed` commands that are sent together. The leader commits them in a version or two. */
+const LIST_WIDTH = 64;
+/** Further failed copies are not remembered. A check finds them again once there is room. */
 const UNRESTORED_MAX = 10_000;
+export const RETRY_MS = 30_000;
 
 export type RepairReport = {
   /** Chunks that this node is listed for, and their size. */
@@ -51,6 +51,19 @@ export const emptyRepair = (): RepairReport => ({
   failed: 0,
 });
 
+/** `isLost`: no holder has an intact copy. */
+type Failure = { readonly isLost: boolean; readonly triedMs: number };
+/** Copies in the place of other holders: of one where it does not belong, or of one that lacks its copy. */
+type Move = { readonly lacking?: NodeId };
+
+type Parts = {
+  readonly ports: S3Ports;
+  readonly placement: Placement;
+  readonly sessions: Sessions;
+  readonly store: ChunkStore;
+  readonly mover: Pick<Mover, "transferCount">;
+};
+
 export class Repairer {
   /** Held while chunks are copied or deleted, so that the collector never races a copy. */
   readonly lock = new Lock();
@@ -58,16 +71,19 @@ export class Repairer {
   private readonly placement: Placement;
   private readonly sessions: Sessions;
   private readonly store: ChunkStore;
-  /** Copies that this node should have and could not make. True: no holder has an intact one. */
-  private readonly unrestored = new Map<ChunkId, boolean>();
+  private readonly mover: Parts["mover"];
+  /** Copies that this node should have and could not make. `review` takes them in turn. */
+  private readonly unrestored = new Map<ChunkId, Failure>();
+  private hasOverflowed = false;
   /** Of the newest `placed` command that this process sent. */
   private lastGuard: ChunkId | null = null;
 
-  constructor(ports: S3Ports, placement: Placement, sessions: Sessions, store: ChunkStore) {
+  constructor({ ports, placement, sessions, store, mover }: Parts) {
     this.ports = ports;
     this.placement = placement;
     this.sessions = sessions;
     this.store = store;
+    this.mover = mover;
   }
 
   /**
@@ -82,46 +98,106 @@ export class Repairer {
 
   /** The chunks that this node failed to copy: those that are lost, or else the others. */
   failures(isLost: boolean): ChunkId[] {
-    return [...this.unrestored].filter(([, lost]) => lost === isLost).map(([id]) => id);
+    return [...this.unrestored].filter(([, each]) => each.isLost === isLost).map(([id]) => id);
   }
 
-  /** Takes up the damage that earlier processes found. The pass after a start checks only sizes. */
+  /** True once, when failures that were not remembered would have room again. */
+  takeOverflow(): boolean {
+    const isDue = this.hasOverflowed && this.unrestored.size <= UNRESTORED_MAX / 2;
+    if (isDue) this.hasOverflowed = false;
+    return isDue;
+  }
+
+  /** Takes up the failures of earlier processes. */
   *recall(): Task {
-    for (const id of yield* this.store.lane.call("markedDamaged")) {
-      this.unrestored.set(id, false);
-      this.store.suspect(id);
-    }
+    for (const id of yield* this.store.lane.call("markedDamaged"))
+      this.unrestored.set(id, { isLost: false, triedMs: -RETRY_MS });
+    this.hasOverflowed ||= this.unrestored.size >= UNRESTORED_MAX;
   }
 
-  /** Forgets the failed copies of deleted chunks. With `report`, tries the others again. */
-  *review(report: RepairReport | null): Task<void> {
-    for (const id of [...this.unrestored.keys()])
-      if (this.chunkOf(id) === null) this.forget(id);
-      else if (report !== null) yield* this.visitChunk(id, report, { reads: true });
+  /** Forgets the failed copies of deleted chunks. */
+  forgetDeleted(): void {
+    this.chunksOf([...this.unrestored.keys()]);
   }
 
-  /** Adds the copies that PUTs could not make. */
-  *payOwed(report: RepairReport): Task<void> {
-    yield* scanPages(this.ports, prefixes.owed, (page) => this.visit(page, report, null));
+  /** Does so for the next page of the failed copies, and tries those again that have rested. */
+  *review(report: RepairReport): Task {
+    const page = this.unrestored.entries().take(PAGE_ROWS).toArray();
+    for (const [id, failure] of page)
+      if (this.unrestored.delete(id)) this.unrestored.set(id, failure);
+    const restedMs = this.ports.upMs() - RETRY_MS;
+    const hasRested = ({ id }: Chunk): boolean =>
+      (this.unrestored.get(id)?.triedMs ?? restedMs) <= restedMs;
+    const chunks = this.chunksOf(page.map(([id]) => id));
+    yield* this.visit(chunks.filter(hasRested), report, { reads: true });
   }
 
   /** Checks the copies that readers reported. */
-  *checkSuspects(report: RepairReport): Task<void> {
+  *checkSuspects(report: RepairReport): Task {
     for (const id of [...this.store.suspects]) {
-      yield* this.visitChunk(id, report, { reads: true });
+      yield* this.visit(this.chunksOf([id]), report, { reads: true });
       yield* this.standIn(id, report);
       this.store.suspects.delete(id);
     }
   }
 
+  /** Whether this node lacks a copy of these chunks, and did not know. */
+  *lacksAny(chunks: readonly Chunk[]): Task<boolean> {
+    const isOwn = ({ id, holders }: Chunk): boolean =>
+      holders.includes(this.ports.self) && !this.unrestored.has(id);
+    const lacking = yield* this.store.lacking(chunks.filter(isOwn));
+    return this.chunksOf(lacking.map(({ id }) => id)).some(isOwn);
+  }
+
+  /** Walks all chunks, or those that are listed on one node. */
+  *pass(report: RepairReport, depth: Depth, node?: NodeId): Task {
+    const isChosen = ({ holders }: Chunk): boolean => node === undefined || holders.includes(node);
+    yield* scanChunks(this.ports, (batch) => this.visit(batch.filter(isChosen), report, depth));
+  }
+
+  /** Copies the chunks that lack a copy here. With `depth`, also replaces this node's bad copies. */
+  *visit(
+    chunks: readonly Chunk[],
+    report: RepairReport,
+    depth: Depth | null,
+    readWidth = READ_WIDTH,
+  ): Task {
+    const [own, wanted] = [[] as Chunk[], [] as Chunk[]];
+    for (const chunk of chunks)
+      if (chunk.holders.includes(this.ports.self)) own.push(chunk);
+      else if (this.shouldCopy(chunk)) wanted.push(chunk);
+      else this.forget(chunk.id);
+    if (depth !== null) wanted.push(...(yield* this.badAmong(own, report, depth, readWidth)));
+    for (const batch of batchesOf(wanted)) yield* this.lock.hold(this.restore(batch, report, null));
+  }
+
+  /**
+   * Copies chunks to this node, each in the place of a holder where it does not belong. Returns false
+   * if that failed, or if another node took such a place first.
+   */
+  *takeOver(chunks: readonly Chunk[], report: RepairReport): Task<boolean> {
+    yield* this.lock.hold(this.restore(chunks, report, {}));
+    const now = this.chunksOf(chunks.map(({ id }) => id));
+    return now.every(({ holders }) => holders.includes(this.ports.self));
+  }
+
+  /** The chunks that still have a row. */
+  chunksOf(ids: readonly ChunkId[]): Chunk[] {
+    const chunks =
+      ids.length === 0 ? [] : this.ports.read((rows) => ids.map((id) => chunkAt(rows, id)));
+    for (const [at, id] of ids.entries()) if (chunks[at] === null) this.forget(id);
+    return chunks.filter((chunk) => chunk !== null);
+  }
+
   /** A holder that has no room to restore its copy reports the chunk to a node that could take its place. */
-  private *standIn(id: ChunkId, report: RepairReport): Task<void> {
+  private *standIn(id: ChunkId, report: RepairReport): Task {
     const { ports } = this;
-    const holders = this.chunkOf(id)?.holders ?? [];
-    for (const node of holders.includes(ports.self) ? [] : holders) {
+    const [chunk] = this.chunksOf([id]);
+    if (chunk === undefined || chunk.holders.includes(ports.self)) return;
+    for (const node of chunk.holders) {
       const answer = yield* ports.call(node, { kind: "chunk.read", id, index: 0 });
       if (answer.kind === "chunk.block" && answer.block === null)
-        return yield* this.lock.hold(this.restore(id, report, true, node));
+        return yield* this.lock.hold(this.restore([chunk], report, { lacking: node }));
     }
   }
 
@@ -133,78 +209,28 @@ export class Repairer {
       ports.call(other, { kind: "chunk.suspect", id });
   }
 
-  /** Walks all chunks: replaces this node's bad copies, and copies those of lost nodes. */
-  *pass(report: RepairReport, depth: Depth): Task<void> {
-    yield* scanPages(this.ports, prefixes.chunk, (page) => this.visit(page, report, depth));
-  }
-
-  /** The same for the chunks that are listed on one node, whose copies are about to go. */
-  *passOver(node: NodeId, report: RepairReport): Task<void> {
-    const isListed = ({ value }: Row): boolean => chunkRow.decode(value).holders.includes(node);
-    yield* scanPages(this.ports, prefixes.chunk, (page) =>
-      this.visit(page.filter(isListed), report, { reads: false }),
-    );
-  }
-
-  /**
-   * Copies a chunk to this node, in the place of a holder where it does not belong. Returns false if
-   * that failed, or if another node took that place first.
-   */
-  *takeOver(id: ChunkId, report: RepairReport): Task<boolean> {
-    yield* this.lock.hold(this.restore(id, report, true));
-    return this.chunkOf(id)?.holders.includes(this.ports.self) ?? true;
-  }
-
-  private visit(page: readonly Row[], report: RepairReport, depth: Depth | null): Task<void> {
-    const width = depth?.bytesPerMs === undefined ? COPY_WIDTH : 1;
-    const ids = page.map(({ key }) => keyParts.chunk(key));
-    return this.visitAll(ids, width, report, depth);
-  }
-
-  private *visitChunk(id: ChunkId, report: RepairReport, depth: Depth): Task<void> {
-    yield* this.visitAll([id], 1, report, depth);
-  }
-
-  private *visitAll(
-    ids: readonly ChunkId[],
-    width: number,
+  private *badAmong(
+    own: readonly Chunk[],
     report: RepairReport,
-    depth: Depth | null,
-  ): Task<void> {
-    const wanted: ChunkId[] = [];
-    yield* eachOf(ids, width, (id) => this.examine(id, report, depth, wanted));
-    if (wanted.length > 0)
-      yield* this.lock.hold(eachOf(wanted, COPY_WIDTH, (id) => this.restore(id, report)));
-  }
-
-  private *examine(
-    id: ChunkId,
-    report: RepairReport,
-    depth: Depth | null,
-    wanted: ChunkId[],
-  ): Task<void> {
-    const chunk = this.chunkOf(id);
-    if (chunk === null) return;
-    if (!chunk.holders.includes(this.ports.self)) {
-      if (this.shouldCopy(chunk)) wanted.push(id);
-      else this.forget(id);
-      return;
-    }
-    if (depth === null) return;
-    report.chunks++;
-    report.bytes += chunk.size;
-    if ((yield* this.store.isWhole(chunk, depth)) || this.chunkOf(id) === null) {
-      if (depth.reads) this.forget(id);
-      return;
-    }
-    report.damaged++;
-    this.ports.mark("table.bad-copy", `the copy of ${chunkName(id)} is damaged or missing`);
-    wanted.push(id);
-  }
-
-  private chunkOf(id: ChunkId): Chunk | null {
-    const row = this.ports.read((rows) => rows.get(rowKeys.chunk(id), chunkRow));
-    return row && { id, ...row };
+    depth: Depth,
+    readWidth: number,
+  ): Task<Chunk[]> {
+    const { ports, store } = this;
+    const doubted = depth.reads ? [] : yield* store.lacking(own);
+    const forget = (id: ChunkId): void => this.forget(id);
+    yield* eachOf(depth.reads ? own : [], readWidth, function* (chunk) {
+      if (yield* store.isWhole(chunk, depth)) forget(chunk.id);
+      else doubted.push(chunk);
+    });
+    report.chunks += own.length;
+    for (const { size } of own) report.bytes += size;
+    // The collector may have deleted a copy since its row was read.
+    const current = this.chunksOf(doubted.map(({ id }) => id));
+    const bad = current.filter(({ holders }) => holders.includes(ports.self));
+    report.damaged += bad.length;
+    for (const { id } of bad)
+      ports.mark("table.bad-copy", `the copy of ${chunkName(id)} is damaged or missing`);
+    return bad;
   }
 
   /** Whether the chunk lacks copies, and this node is among the best places for them. */
@@ -215,44 +241,68 @@ export class Repairer {
     return placement.order(id, holders).slice(0, lacking).includes(ports.self);
   }
 
-  private *restore(
-    id: ChunkId,
-    report: RepairReport,
-    isMove = false,
-    lacking?: NodeId,
-  ): Task<void> {
-    const { ports } = this;
-    const chunk = this.chunkOf(id);
-    if (chunk === null) return;
+  /** The caller holds the lock. */
+  private *restore(wanted: readonly Chunk[], report: RepairReport, move: Move | null): Task {
+    const isOwn = ({ holders }: Chunk): boolean => holders.includes(this.ports.self);
+    const bad = new Set(wanted.filter(isOwn).map(({ id }) => id));
+    // Other work may have listed a copy while this waited for the lock.
+    const chunks = this.chunksOf(wanted.map(({ id }) => id)).filter(
+      (chunk) => isOwn(chunk) === bad.has(chunk.id),
+    );
+    const durable: Chunk[] = [];
+    const width = this.mover.transferCount > 0 ? COPY_WIDTH.busy : COPY_WIDTH.idle;
+    yield* eachOf(chunks, width, (chunk) => {
+      const work = isOwn(chunk) ? this.replace(chunk, report) : this.obtain(chunk, durable);
+      return this.attempt(work, chunk, report, move);
+    });
+    yield* eachOf(durable, LIST_WIDTH, (chunk) =>
+      this.attempt(this.list(chunk, report, move), chunk, report, move),
+    );
+  }
+
+  private *attempt(work: Task, chunk: Chunk, report: RepairReport, move: Move | null): Task {
     try {
-      if (chunk.holders.includes(ports.self)) {
-        if (isMove) return;
-        yield* this.copy(chunk);
-        this.forget(id);
-        report.repaired++;
-        ports.mark("table.repaired", `the copy of ${chunkName(id)} is replaced`);
-        return;
-      }
-      if (yield* this.store.isWhole(chunk, { reads: true })) yield* this.store.adopt(chunk);
-      else yield* this.copy(chunk);
-      yield* this.list(chunk, isMove, lacking);
-      this.forget(id);
-      report.copied++;
-      ports.mark("table.copied", `${chunkName(id)} has a new copy here`);
+      yield* work;
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       report.failed++;
       if (error.code === "CHUNK_FULL") this.askStandIn(chunk);
-      if (!isMove) yield* this.remember(chunk, error.code === "CHUNK_UNREADABLE");
-      ports.mark("table.repair-failed", error.message);
+      if (move === null) yield* this.remember(chunk, error.code === "CHUNK_UNREADABLE");
+      this.ports.mark("table.repair-failed", error.message);
     }
   }
 
-  private *remember({ id, holders }: Chunk, isLost: boolean): Task<void> {
+  private *replace(chunk: Chunk, report: RepairReport): Task {
+    yield* this.copy(chunk);
+    this.forget(chunk.id);
+    report.repaired++;
+    this.ports.mark("table.repaired", `the copy of ${chunkName(chunk.id)} is replaced`);
+  }
+
+  private *obtain(chunk: Chunk, durable: Chunk[]): Task {
+    if (yield* this.store.isWhole(chunk, { reads: true })) yield* this.store.adopt(chunk);
+    else {
+      yield* this.copy(chunk);
+      const bytes = storedBytesOf(chunk.size, this.ports.settings.blockBytes);
+      this.store.noteSealed({ id: chunk.id, bytes });
+    }
+    durable.push(chunk);
+  }
+
+  private *remember({ id }: Chunk, isLost: boolean): Task {
     const isNew = !this.unrestored.has(id);
-    if (isNew && this.unrestored.size >= UNRESTORED_MAX) return;
-    this.unrestored.set(id, isLost);
-    if (isNew && holders.includes(this.ports.self)) yield* this.store.lane.call("markDamaged", id);
+    if (isNew && this.unrestored.size >= UNRESTORED_MAX) {
+      this.hasOverflowed = true;
+      return;
+    }
+    this.unrestored.set(id, { isLost, triedMs: this.ports.upMs() });
+    // The row of an owed chunk outlasts this process anyway.
+    if (isNew && !this.ports.read((rows) => rows.has(rowKeys.owed(id)) && !this.isListed(rows, id)))
+      yield* this.store.lane.call("markDamaged", id);
+  }
+
+  private isListed(rows: Rows, id: ChunkId): boolean {
+    return chunkAt(rows, id)?.holders.includes(this.ports.self) === true;
   }
 
   private forget(id: ChunkId): void {
@@ -260,29 +310,33 @@ export class Repairer {
     if (this.unrestored.delete(id)) this.store.lane.call("unmarkDamaged", id);
   }
 
-  private *copy(chunk: Chunk): Task<void> {
+  private *copy(chunk: Chunk): Task {
     const { ports, placement } = this;
     // This node's own copy comes last: it may have the only intact version of some block.
     const isOther = (node: NodeId): boolean =>
       node !== ports.self && ports.members().includes(node);
-    const others = placement.sources(chunk.holders.filter(isOther));
+    const others = placement.copySources(chunk.id, chunk.holders.filter(isOther));
     const sources = chunk.holders.includes(ports.self) ? [...others, ports.self] : others;
     yield* this.store.copy(chunk, sources);
   }
 
-  private *list({ id, holders }: Chunk, isMove: boolean, lacking?: NodeId): Task<void> {
+  private *list({ id, holders }: Chunk, report: RepairReport, move: Move | null): Task {
+    const { ports, placement } = this;
+    invariant(!holders.includes(ports.self), "only a node without a listed copy asks to be listed");
     const guard = yield* this.sessions.open();
+    invariant((this.lastGuard ?? "") < guard, "the floor passes the newest guard last");
     this.lastGuard = guard;
-    const { placement } = this;
-    const gone = holders.filter((node) => node === lacking || placement.isGone(node));
+    const gone = holders.filter((node) => node === move?.lacking || placement.isGone(node));
     const leaving = holders.filter((node) => !placement.staying().includes(node));
-    const spare = isMove ? placement.displaced(id, holders) : leaving;
+    const spare = move === null ? leaving : placement.displaced(id, holders);
     // A copy that can still be read is given up last.
     const replaces = gone.length > 0 ? gone : spare;
-    const node = this.ports.self;
     yield* this.sessions.commit(
       guard,
-      commit(this.ports, { kind: "placed", guard, chunk: id, node, replaces }),
+      commit(ports, { kind: "placed", guard, chunk: id, node: ports.self, replaces }),
     );
+    this.forget(id);
+    report.copied++;
+    ports.mark("table.copied", `${chunkName(id)} has a new copy here`);
   }
 }

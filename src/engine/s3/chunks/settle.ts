@@ -1,41 +1,116 @@
 /**
- * Leaves each chunk file on one disk of the node, and none on a disk that is being emptied
- * (docs/design/disks.md). No metadata changes for that.
+ * Leaves each chunk on one disk of the node, none on a disk that is being emptied, and no small one in
+ * the node's directory while it has data disks (docs/design/disks.md). No metadata changes for that.
  */
 import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
+import { Note } from "../../host/note.ts";
 import { eachOf, type Lock, type Task } from "../../host/task.ts";
-import { type ChunkId, chunkRow, rowKeys } from "../metadata/schema.ts";
-import type { S3Ports } from "./ports.ts";
+import { text } from "../../wire/codec.ts";
+import { record } from "../../wire/record.ts";
+import type { ChunkId } from "../metadata/schema.ts";
+import { CHECKSUM_BYTES } from "./blocks.ts";
+import { chunkAt } from "./chunk-rows.ts";
+import { disksText, type S3Ports } from "./ports.ts";
+import { RETRY_MS } from "./repair.ts";
 import type { ChunkStore } from "./store.ts";
 
 /** Chunks that move at the same time, while the repair and the collector wait. */
-const WIDTH = 4;
+const WIDTH = { files: 4, rows: 32 };
 
-/**
- * Returns whether it found nothing to do, and no upload can still end on a disk that is being emptied.
- * `lock` keeps the collector from racing a copy.
- */
-export function* settleChunks(ports: S3Ports, { lane }: ChunkStore, lock: Lock): Task<boolean> {
-  let isDone = !(yield* lane.call("isEmptying"));
-  function* settle(id: ChunkId): Task {
-    // One without a row moves too: its command may be on its way, or a backup may hold it.
-    const row = ports.read((rows) => rows.get(rowKeys.chunk(id), chunkRow));
-    const others = ports.members().filter((node) => node !== ports.self);
-    const holders = others.filter((node) => row?.holders.includes(node));
-    try {
-      yield* lane.call("settle", id, row?.size ?? null, [ports.self, ...holders]);
-    } catch (error) {
-      if (!(error instanceof EngineError)) throw error;
-      ports.mark("table.work-postponed", error.message);
-    }
+/** `disks` are those that were last found settled. */
+const settledRow = record("settled disks", { disks: text(16) });
+
+export class Settler {
+  private readonly ports: S3Ports;
+  private readonly store: ChunkStore;
+  /** It keeps the collector from racing a copy. */
+  private readonly lock: Lock;
+  private readonly note: Note<{ disks: string }>;
+  /** The count of disk changes at the last pass, and when that ended. */
+  private tried: { readonly changes: number; readonly atMs: number } | null = null;
+  private rowsTriedMs = -RETRY_MS;
+
+  constructor(ports: S3Ports, store: ChunkStore, lock: Lock) {
+    this.ports = ports;
+    this.store = store;
+    this.lock = lock;
+    this.note = new Note(ports, "s3/settled", settledRow, { disks: "" });
   }
-  for (const shard of yield* lane.call("shards")) {
-    const ids = yield* lane.call("misplaced", shard);
-    isDone &&= ids.length === 0;
-    for (let at = 0; at < ids.length; at += WIDTH)
-      yield* lock.hold(eachOf(ids.slice(at, at + WIDTH), WIDTH, settle));
+
+  *settleSoon(): Task {
+    if (this.ports.chunkDisks().length > 1) yield* this.note.save({ disks: "" });
+  }
+
+  *run(): Task {
+    if (!this.store.takesRows && this.ports.upMs() - this.rowsTriedMs >= RETRY_MS) {
+      yield* this.moveRows();
+      this.rowsTriedMs = this.ports.upMs();
+    }
+    yield* this.settleFiles();
+  }
+
+  /** Runs after the disks have changed, until a repeated pass finds nothing to do. */
+  private *settleFiles(): Task {
+    const { ports, note, tried } = this;
+    const [changes, disks] = [ports.diskChanges(), disksText(ports)];
+    const isRepeated = changes === tried?.changes;
+    if (changes === 0 && ports.chunkDisks().length <= 1) return;
+    if (disks === note.value.disks && changes === (tried?.changes ?? 0)) return;
+    if (isRepeated && ports.upMs() - tried.atMs < RETRY_MS) return;
+    yield* note.save({ disks: "" });
+    // An upload can still end on a disk that is being emptied.
+    let isDone = !(yield* this.store.lane.call("isEmptying"));
+    const move = (ids: readonly ChunkId[]): Task =>
+      this.moveAll(ids, WIDTH.files, (id) => this.settle(id));
+    yield* this.store.eachFilePage("misplaced", "", ({ ids }) => {
+      isDone = false;
+      return move(ids);
+    });
+    this.tried = { changes, atMs: ports.upMs() };
+    if (isDone && isRepeated) yield* note.save({ disks });
+  }
+
+  private *moveRows(): Task {
+    for (const ids of this.store.small.pages())
+      yield* this.moveAll(ids, WIDTH.rows, (id) => this.moveRow(id));
+  }
+
+  private *moveAll(ids: readonly ChunkId[], width: number, move: (id: ChunkId) => Task): Task {
+    const { ports } = this;
+    function* attempt(id: ChunkId): Task {
+      try {
+        yield* move(id);
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+        ports.mark("table.work-postponed", error.message);
+      }
+    }
+    for (let at = 0; at < ids.length; at += width)
+      yield* this.lock.hold(eachOf(ids.slice(at, at + width), width, attempt));
     yield* sleep(ports, 1, "settle");
   }
-  return isDone;
+
+  private *settle(id: ChunkId): Task {
+    const { size, sources } = this.copiesOf(id);
+    yield* this.store.lane.call("settle", id, size, sources);
+  }
+
+  private *moveRow(id: ChunkId): Task {
+    const { store } = this;
+    const { size, sources } = this.copiesOf(id);
+    const bytes = size ?? (store.small.read(id)?.length ?? 0) - CHECKSUM_BYTES;
+    if (bytes > 0 && store.small.has(id)) yield* store.copy({ id, size: bytes }, sources);
+  }
+
+  /** One without a row moves too: its command may be on its way, or a backup may hold it. */
+  private copiesOf(id: ChunkId): { readonly size: number | null; readonly sources: NodeId[] } {
+    const { ports } = this;
+    const row = ports.read((rows) => chunkAt(rows, id));
+    const others = ports
+      .members()
+      .filter((node) => node !== ports.self && row?.holders.includes(node));
+    return { size: row?.size ?? null, sources: [ports.self, ...others] };
+  }
 }

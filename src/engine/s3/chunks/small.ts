@@ -1,10 +1,10 @@
 /**
- * The small chunks of a node. Each is one row of the database `small`, where many share an fsync.
+ * The small chunks of a node without data disks. Each is one row of the database `small`, where many share an fsync.
  * They stay with the main thread, which has that database.
  */
 import type { Task } from "../../host/task.ts";
 import { after } from "../metadata/rows.ts";
-import type { ChunkId } from "../metadata/schema.ts";
+import { type ChunkId, FIRST_CHUNK } from "../metadata/schema.ts";
 import type { S3Ports, SmallRows } from "./ports.ts";
 import { diskFull, Room } from "./room.ts";
 
@@ -32,9 +32,14 @@ export class SmallChunks {
     if (!(yield* this.rows.commit([put]))) throw diskFull();
   }
 
+  /** Also true of a damaged row. */
+  has(id: ChunkId): boolean {
+    return this.rows.keys(Uint8Array.fromHex(id), 1)[0]?.toHex() === id;
+  }
+
   /** Chunks that are written meanwhile may be missed. */
-  *pages(): Generator<readonly ChunkId[]> {
-    for (let from: Uint8Array = new Uint8Array(1); ; ) {
+  *pages(first: ChunkId = FIRST_CHUNK): Generator<readonly ChunkId[]> {
+    for (let from: Uint8Array = Uint8Array.fromHex(first); ; ) {
       const keys = this.rows.keys(from, PAGE_COUNT);
       const last = keys.at(-1);
       if (last === undefined) return;

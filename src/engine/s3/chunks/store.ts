@@ -1,5 +1,5 @@
 /**
- * The chunk store of a node, as its main thread sees it. It keeps the small chunks itself, and passes
+ * The chunk store of a node, as its main thread sees it. It keeps the rows of small chunks, and passes
  * all work on files to the lanes (`lane.ts`). It never looks at metadata and never deletes a sealed
  * chunk by itself; the collector does that.
  */
@@ -7,13 +7,15 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sumOf } from "../../host/disks.ts";
-import { sleep } from "../../host/host.ts";
+import { CALL_MS, sleep } from "../../host/host.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { eachOf, type Task } from "../../host/task.ts";
 import type { Space } from "../../store/os/file-system.ts";
-import { type Answer, type Request, refused } from "../../wire/messages.ts";
-import type { ChunkId } from "../metadata/schema.ts";
+import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
+import { formatOf, QUEUE_FORMAT } from "../metadata/format.ts";
+import { type ChunkId, counterOf, FIRST_CHUNK } from "../metadata/schema.ts";
 import { isBlockOf, mustBeIntact, type Sized, storedBytesOf } from "./blocks.ts";
+import { isShardName } from "./chunks.ts";
 import {
   ACK,
   type ChunksOfLane,
@@ -21,6 +23,8 @@ import {
   type Depth,
   isSmallWrite,
   READ,
+  SEALED_COUNT_MAX,
+  type Stored,
   type Traffic,
   WRITTEN,
 } from "./lane.ts";
@@ -32,13 +36,14 @@ import { PAGE_COUNT, SmallChunks } from "./small.ts";
 /** Further reports are dropped; the next read or scrub finds those chunks again. */
 const SUSPECT_COUNT_MAX = 4_096;
 
-/** Some stored chunks, all small or all files. */
-export type ChunkPage = {
-  readonly ids: readonly ChunkId[];
-  /** Of each on disk. */
-  readonly bytes: readonly number[];
-  remove(ids: readonly ChunkId[]): Task;
-};
+const ID_BYTES = FIRST_CHUNK.length / 2;
+/** A lane may seal a chunk this long after its last block has come. */
+const SEAL_MS = CALL_MS;
+/** The lane looks at this many files in one turn. */
+const SIZED_COUNT = 64;
+
+/** Some stored chunks. `position` is set where a listing can go on after a restart. */
+export type ChunkPage = { readonly ids: readonly ChunkId[]; readonly position: string | null };
 
 export type LaneEnd = { readonly pipe: Pipe<ChunksOfLane>; readonly traffic: Traffic };
 /** The lanes that are running. The driver adds further ones. */
@@ -47,13 +52,17 @@ export type LaneEnds = readonly [LaneEnd, ...LaneEnd[]];
 export class ChunkStore {
   /** Chunks that a reader or the scrubber found damaged or missing here. */
   readonly suspects = new Set<ChunkId>();
+  readonly small: SmallChunks;
   /** Of the node's directory. */
   private readonly room: Room;
   private readonly ports: S3Ports;
   private readonly lanes: LaneEnds;
   private readonly router: Router;
-  private readonly small: SmallChunks;
   private readonly ownTraffic = new Float64Array(2);
+  private readonly sealed: Stored[] = [];
+  /** By lane: what it had written at the last look, and since when. */
+  private readonly written: { readonly bytes: number; readonly atMs: number }[] = [];
+  private mayUseFiles = false;
 
   constructor(ports: S3Ports, lanes: LaneEnds, router: Router) {
     this.lanes = lanes;
@@ -66,6 +75,18 @@ export class ChunkStore {
   /** It does the background work on files. */
   get lane(): Pipe<ChunksOfLane> {
     return this.lanes[0].pipe;
+  }
+
+  /** Whether a new small chunk becomes a row. With data disks it is a file, as a large one is. */
+  get takesRows(): boolean {
+    const disks = this.ports.chunkDisks();
+    if (disks.length === 1 && disks[0]?.isApart === false && !disks[0].isEmptying) return true;
+    try {
+      this.mayUseFiles ||= this.ports.read(formatOf) >= QUEUE_FORMAT;
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+    }
+    return !this.mayUseFiles;
   }
 
   get isRoomy(): boolean {
@@ -104,9 +125,7 @@ export class ChunkStore {
     try {
       switch (body.kind) {
         case "chunk.write":
-          mustBeIntact(body, this.ports.settings.blockBytes);
-          count(this.ownTraffic, WRITTEN, body.block.length);
-          yield* this.small.write(body.id, body.block);
+          yield* this.writeSmall(body);
           return ACK;
         case "chunk.read": {
           const block = this.small.read(body.id);
@@ -131,37 +150,91 @@ export class ChunkStore {
   }
 
   /** Discards the unsealed chunks that their writers are done with. Time tells nothing: a client may be slow. */
-  *sweep(overOf: (ids: readonly ChunkId[]) => readonly ChunkId[]): Task {
+  *discardDrafts(overOf: (ids: readonly ChunkId[]) => readonly ChunkId[]): Task {
     for (const { pipe } of this.lanes)
       yield* pipe.call("discard", overOf(yield* pipe.call("staged")));
   }
 
-  /** Runs `work` on every stored chunk. Those that are sealed meanwhile may be missed. */
-  *eachPage(work: (page: ChunkPage) => Task): Task {
-    const { small, lane } = this;
-    for (const ids of small.pages()) {
-      const bytes = ids.map((id) => small.read(id)?.length ?? 0);
-      yield* work({ ids, bytes, remove: (some) => small.remove(some) });
+  /** The chunks that were stored since the last call. Lanes that have written nothing are not woken. */
+  *takeSealed(): Task<Stored[]> {
+    const sealed = this.sealed.splice(0);
+    for (const [at, { pipe, traffic }] of this.lanes.entries()) {
+      const [bytes = 0, seen] = [
+        traffic[WRITTEN],
+        this.written[at] ?? { bytes: 0, atMs: -SEAL_MS },
+      ];
+      this.written[at] = bytes === seen.bytes ? seen : { bytes, atMs: this.ports.upMs() };
+      if (this.ports.upMs() - this.written[at].atMs >= SEAL_MS) continue;
+      for (const each of yield* pipe.call("takeSealed")) sealed.push(each);
     }
-    function* remove(ids: readonly ChunkId[]): Task {
-      yield* lane.call("remove", ids);
-    }
-    for (const shard of yield* lane.call("shards")) {
-      const all = yield* lane.call("list", shard);
-      for (let at = 0; at < all.length; at += PAGE_COUNT) {
-        const ids = all.slice(at, at + PAGE_COUNT);
-        yield* work({ ids, bytes: yield* lane.call("bytesOf", ids), remove });
+    return sealed;
+  }
+
+  /** Tells the collector of a new copy. */
+  noteSealed(stored: Stored): void {
+    if (this.sealed.length < SEALED_COUNT_MAX) this.sealed.push(stored);
+  }
+
+  /**
+   * Runs `work` on every stored chunk, the rows first. Those that are sealed meanwhile may be missed.
+   * `from` is empty, or the position of a page.
+   */
+  *eachPage(from: string, work: (page: ChunkPage) => Task): Task {
+    const firstShard = isShardName(from) ? from : "";
+    for (const ids of firstShard === "" ? this.small.pages(from || undefined) : [])
+      yield* work({ ids, position: ids[0] ?? null });
+    yield* this.eachFilePage("all", firstShard, work);
+  }
+
+  *eachFilePage(which: "all" | "misplaced", from: string, work: (page: ChunkPage) => Task): Task {
+    const pageLength = PAGE_COUNT * FIRST_CHUNK.length;
+    for (const shard of (yield* this.lane.call("shards")).filter((each) => each >= from)) {
+      const joined = yield* this.lane.call("list", shard, which);
+      for (let at = 0; at < joined.length; at += pageLength) {
+        // The round trip through bytes makes each ID a text of its own, and no view of the long one.
+        const bytes = Uint8Array.fromHex(joined.slice(at, at + pageLength));
+        const ids = Array.from({ length: bytes.length / ID_BYTES }, (_, index) =>
+          bytes.subarray(index * ID_BYTES, (index + 1) * ID_BYTES).toHex(),
+        );
+        yield* work({ ids, position: at === 0 ? shard : null });
       }
     }
   }
 
+  /** Of each copy on disk; 0 without one. */
+  *bytesOf(ids: readonly ChunkId[]): Task<number[]> {
+    const bytes = ids.map((id) => this.small.read(id)?.length ?? 0);
+    const inFiles = ids.flatMap((id, at) => (bytes[at] === 0 ? [{ id, at }] : []));
+    for (let from = 0; from < inFiles.length; from += SIZED_COUNT) {
+      const some = inFiles.slice(from, from + SIZED_COUNT);
+      const sizes = yield* this.lane.call(
+        "bytesOf",
+        some.map(({ id }) => id),
+      );
+      for (const [index, { at }] of some.entries()) bytes[at] = sizes[index] ?? 0;
+    }
+    return bytes;
+  }
+
+  /** The removal of a file is durable only after the lane's `syncRemovals`. */
+  *remove(ids: readonly ChunkId[]): Task {
+    const rows = ids.filter((id) => this.small.has(id));
+    if (rows.length > 0) yield* this.small.remove(rows);
+    if (ids.length > 0) yield* this.lane.call("remove", ids);
+  }
+
+  /** The chunks whose copy is missing, or has the wrong size. */
+  *lacking<T extends Sized>(chunks: readonly T[]): Task<T[]> {
+    const bytes = yield* this.bytesOf(chunks.map(({ id }) => id));
+    const { blockBytes } = this.ports.settings;
+    return chunks.filter(({ size }, at) => bytes[at] !== storedBytesOf(size, blockBytes));
+  }
+
   *isWhole(chunk: Sized, depth: Depth): Task<boolean> {
     const { ports } = this;
-    const { blockBytes } = ports.settings;
-    if (!this.isSmall(chunk)) return yield* this.lane.call("isWhole", chunk, depth);
-    const block = this.small.read(chunk.id);
-    if (block?.length !== storedBytesOf(chunk.size, blockBytes)) return false;
-    if (depth.reads && !isBlockOf(chunk, 0, block, blockBytes)) return false;
+    const block = this.isSmall(chunk) ? this.small.read(chunk.id) : null;
+    if (block === null) return yield* this.laneOf(chunk).call("isWhole", chunk, depth);
+    if (!isBlockOf(chunk, 0, block, ports.settings.blockBytes)) return false;
     if (depth.bytesPerMs !== undefined)
       yield* sleep(ports, Math.ceil(block.length / depth.bytesPerMs), "scrub");
     return true;
@@ -170,17 +243,37 @@ export class ChunkStore {
   /** Makes a durable copy, each block from the first of these nodes that has it intact. */
   *copy(chunk: Sized, sources: readonly NodeId[]): Task {
     const { ports, small } = this;
-    if (!this.isSmall(chunk)) return yield* this.lane.call("copy", chunk, sources);
+    if (!this.isSmall(chunk)) return yield* this.laneOf(chunk).call("copy", chunk, sources);
+    // A damaged copy of the other kind would hide the new one.
+    if (!this.takesRows) {
+      yield* this.laneOf(chunk).call("copy", chunk, sources);
+      if (small.has(chunk.id)) yield* small.remove([chunk.id]);
+      return;
+    }
     if (!small.room.has(storedBytesOf(chunk.size, ports.settings.blockBytes))) throw diskFull();
     yield* small.write(chunk.id, yield* readBlock(ports, this.router, chunk, 0, sources));
+    yield* this.lane.call("remove", [chunk.id]);
   }
 
   /** Makes a chunk that was found here durable. Any lane may have renamed it and not synced that yet. */
   *adopt(chunk: Sized): Task {
-    const lanes = this.isSmall(chunk) ? [] : this.lanes;
+    const lanes = this.isSmall(chunk) && this.small.has(chunk.id) ? [] : this.lanes;
     yield* eachOf(lanes, lanes.length, function* ({ pipe }) {
       yield* pipe.call("adopt", chunk.id);
     });
+  }
+
+  private laneOf({ id }: Pick<Sized, "id">): Pipe<ChunksOfLane> {
+    return (this.lanes[counterOf(id) % this.lanes.length] ?? this.lanes[0]).pipe;
+  }
+
+  private *writeSmall(body: RequestOf<"chunk.write">): Task {
+    if (!this.takesRows) return yield* this.laneOf(body).call("write", body);
+    mustBeIntact(body, this.ports.settings.blockBytes);
+    count(this.ownTraffic, WRITTEN, body.block.length);
+    const stored = { id: body.id, bytes: body.block.length };
+    yield* this.small.write(body.id, body.block);
+    this.noteSealed(stored);
   }
 
   private isSmall({ size }: Sized): boolean {

@@ -12,8 +12,8 @@ import { eachOf, type Future, spawn, type Task } from "../../host/task.ts";
 import { RELEASE_FORMAT } from "../../paxos/finalized.ts";
 import {
   AUTOMATIC_FORMAT,
+  allowedFormatOf,
   formatOf,
-  isFinalized,
   isUpgraded,
   S3_FORMAT,
 } from "../metadata/format.ts";
@@ -27,8 +27,8 @@ const ANSWER_MS = 2_000;
 /** Requests reuse a failed attempt for this long. */
 const RETRY_MS = 1_000;
 
-/** `faults` name the members that are not known to read a format, and `older` those of an earlier release. */
-type Poll = { readonly faults: string[]; readonly older: string[] };
+/** `faults` name the members that are not known to read a format. All that answer read `common`. */
+type Poll = { readonly faults: string[]; common: number };
 
 export class Upgrader {
   private readonly ports: S3Ports;
@@ -86,18 +86,18 @@ export class Upgrader {
     return faults.sort().join(", and ") || null;
   }
 
-  /** Why these nodes are not all known to read every format of this release, or null. */
-  *doubtAboutRelease(nodes: readonly NodeId[]): Task<string | null> {
-    const { faults, older } = yield* this.poll(nodes, 0, null);
-    return [...faults, ...older].sort().join(", and ") || null;
+  /** Why these nodes are not all known to read every format of a release, or null. */
+  *doubtAboutRelease(nodes: readonly NodeId[], release: number): Task<string | null> {
+    const { faults } = yield* this.poll(nodes, 0, null, release);
+    return faults.sort().join(", and ") || null;
   }
 
   private *upgrade(wanted: number): Task<string | null> {
     const { ports } = this;
     const readers = ports.members();
-    const { faults, older } = yield* this.poll(readers, wanted, null);
+    const { faults, common } = yield* this.poll(readers, wanted, null);
     if (faults.length === 0) {
-      const format = ports.read(isFinalized) && older.length === 0 ? S3_FORMAT : wanted;
+      const format = Math.max(wanted, Math.min(common, ports.read(allowedFormatOf)));
       const { error } = yield* commit(ports, { kind: "upgrade", format, readers });
       if (error === "") return null;
       faults.push("the members have just changed");
@@ -106,9 +106,14 @@ export class Upgrader {
     return faults.sort().join(", and ");
   }
 
-  private *poll(nodes: readonly NodeId[], format: number, mayBeDown: string | null): Task<Poll> {
+  private *poll(
+    nodes: readonly NodeId[],
+    format: number,
+    mayBeDown: string | null,
+    releaseMin = 0,
+  ): Task<Poll> {
     const { ports } = this;
-    const poll: Poll = { faults: [], older: [] };
+    const poll: Poll = { faults: [], common: S3_FORMAT };
     yield* eachOf(nodes, nodes.length, function* (node) {
       const call = ports.call(node, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
       const answer = (yield* within(ports, ANSWER_MS, call)) ? call.result() : null;
@@ -117,8 +122,8 @@ export class Upgrader {
         return;
       }
       const [reads = 0, release = 0] = answer.block ?? [];
-      if (reads < format) poll.faults.push(`${node} runs an older one`);
-      if (release < RELEASE_FORMAT) poll.older.push(`${node} runs an older one`);
+      if (reads < format || release < releaseMin) poll.faults.push(`${node} runs an older one`);
+      poll.common = Math.min(poll.common, reads);
     });
     return poll;
   }

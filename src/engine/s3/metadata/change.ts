@@ -7,6 +7,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { allMembers, decodeMap, leavingOf } from "../../paxos/cluster-map.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { type Cause, Trail } from "../audit/trail.ts";
+import { formatOf, QUEUE_FORMAT } from "./format.ts";
 import { manifestRow, type PartList } from "./manifest.ts";
 import { Refusal } from "./refusal.ts";
 import { NO_VALUE, type Rows } from "./rows.ts";
@@ -18,6 +19,7 @@ import {
   COPY_COUNT,
   chunkRow,
   counterOf,
+  garbageRow,
   rowKeys,
   sharesRow,
 } from "./schema.ts";
@@ -48,6 +50,8 @@ export class Change {
   /** Of the command's bucket. */
   readonly meter: Meter;
   readonly trail: Trail;
+  /** The chunks that this command takes from their holders. */
+  readonly garbage: Chunk[] = [];
   /** Chunks that this command may still release. It bounds the work of every node. */
   private dropBudget = FREED_COUNT_MAX;
 
@@ -88,8 +92,16 @@ export class Change {
     if (id === null) return;
     this.dropBudget--;
     if (this.addShares(rowKeys.chunkShares(id), -1)) return;
+    const row = this.rows.get(rowKeys.chunk(id), chunkRow);
+    if (row !== null) this.garbage.push({ id, ...row });
     this.rows.delete(rowKeys.chunk(id));
     this.settleOwed(id);
+  }
+
+  /** Ends the command. */
+  queueGarbage(): void {
+    if (this.garbage.length > 0 && formatOf(this.rows) >= QUEUE_FORMAT)
+      this.rows.put(rowKeys.garbage(this.stamp), garbageRow.encode({ chunks: this.garbage }));
   }
 
   settleOwed(id: ChunkId): void {

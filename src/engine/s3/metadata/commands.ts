@@ -195,6 +195,8 @@ export const commands = messages({
   hold: [33, { ...inBucket, key: objectKey, versionId, isHeld: flag }],
   /** What is null stays as it is. An empty name removes the name. */
   "update-key": [40, { accessKey, grants: nullable(grants), name: nullable(keyName) }],
+  /** The node has durably deleted its garbage of the queue's rows below this stamp. */
+  collected: [41, { node: nodeName, below: u53 }],
 });
 
 export type S3Command = MessageOf<typeof commands>;

@@ -3,7 +3,7 @@
  * which it cannot read (paxos/formats.ts). So the format is raised by a command of its own, once every
  * member reads it, and until then the leader refuses every command that would write a newer row.
  */
-import { RELEASE_FORMAT } from "../../paxos/finalized.ts";
+import { RELEASE_FORMAT, ZONES_FORMAT } from "../../paxos/finalized.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RecordCodec } from "../../wire/record.ts";
 import type { S3Command } from "./commands.ts";
@@ -18,7 +18,9 @@ import {
 } from "./schema.ts";
 
 /** The newest format that this build reads. docs/design/s3.md lists what each one adds. */
-export const S3_FORMAT = 4;
+export const S3_FORMAT = 5;
+/** With it, garbage is queued and small chunks lie on the data disks. */
+export const QUEUE_FORMAT = 5;
 /** The cluster raises its rows to this format by itself. A later one waits for its first use, or `node finalize`. */
 export const AUTOMATIC_FORMAT = 3;
 
@@ -37,8 +39,15 @@ export const formatOf = (rows: Rows): number => rows.get(FORMAT_KEY, formatRow) 
 
 export const isUpgraded = (rows: Rows): boolean => formatOf(rows) >= AUTOMATIC_FORMAT;
 
-export const isFinalized = (rows: Rows): boolean =>
-  (rows.get(replicatedKeys.finalized(), formatRow) ?? 0) >= RELEASE_FORMAT;
+/** The newest format of the release under which the cluster was finalized, or 0. */
+export function allowedFormatOf(rows: Rows): number {
+  const release = rows.get(replicatedKeys.finalized(), formatRow) ?? 0;
+  return release >= RELEASE_FORMAT ? S3_FORMAT : release >= ZONES_FORMAT ? 4 : 0;
+}
+
+/** The version that last changed a row of S3. */
+export const changedAt = (rows: Rows): number =>
+  rows.writtenAt(replicatedKeys.serviceLast("table")) ?? 0;
 
 /** The version since which the rows have at least format 3. */
 const upgradedAt = (rows: Rows): number =>
@@ -64,6 +73,7 @@ export const parseUploadId = (id: string): number | null => parseStampId(id.repl
 
 /** The format that the rows must have before this command, or 0 if any will do. */
 export function formatNeededBy(command: S3Command): number {
+  if (command.kind === "collected") return QUEUE_FORMAT;
   return needsFormat4(command) ? 4 : needsFormat3(command) ? 3 : 0;
 }
 

@@ -46,6 +46,8 @@ export class Rows {
   readonly version: number;
   /** Of the keys and values that were written. */
   writtenBytes = 0;
+  /** The lookups, and the rows that scans have passed. */
+  readCount = 0;
   private readonly written = emptyLayer();
   private readonly view: View;
   /** By their tails' prefix: the stubs that may have lost their last row. */
@@ -57,6 +59,7 @@ export class Rows {
   }
 
   has(key: Uint8Array): boolean {
+    this.readCount++;
     return this.view.get(storedKey(key)) !== null;
   }
 
@@ -66,6 +69,7 @@ export class Rows {
   }
 
   get<T>(key: Uint8Array, codec: RecordCodec<T>): T | null {
+    this.readCount++;
     const found = this.view.get(storedKey(key));
     return found === null ? null : codec.decode(found.value);
   }
@@ -77,6 +81,7 @@ export class Rows {
     const isLong = low.length > SPLIT_BYTES;
     const storedHigh = high.length > SPLIT_BYTES ? after(stubOf(high)) : high;
     for (const row of this.view.range(isLong ? stubOf(low) : low, storedHigh)) {
+      this.readCount++;
       if (row.key.length <= SPLIT_BYTES) yield row;
       else yield* this.longRows(row.key.slice(0, SPLIT_BYTES), low, high);
     }

@@ -23,7 +23,7 @@ import {
   u53,
 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
-import { chunkId, hex } from "../../wire/s3-messages.ts";
+import { chunkId, DELETE_COUNT_MAX, hex } from "../../wire/s3-messages.ts";
 import { sealedSizeOf } from "./segments.ts";
 
 export const OBJECT_KEY_BYTES_MAX = 1_024;
@@ -71,6 +71,8 @@ export function parseStampId(id: string): number | null {
 export type ChunkId = string;
 export const chunkIdOf = (boot: number, counter: number): ChunkId =>
   stampId(boot) + stampId(counter);
+/** No chunk sorts before it. */
+export const FIRST_CHUNK = chunkIdOf(0, 0);
 export const bootOf = (id: ChunkId): number => Number.parseInt(id.slice(0, 16), 16);
 export const counterOf = (id: ChunkId): number => Number.parseInt(id.slice(16), 16);
 export const chunkName = (id: ChunkId): string => `${stampText(bootOf(id))}/${counterOf(id)}`;
@@ -217,6 +219,10 @@ export const completedRow = record("completed upload", {
 
 export const chunkRow = record("chunk", { size: u53, holders });
 export type Chunk = ReturnType<typeof chunkRow.decode> & { readonly id: ChunkId };
+/** The chunks that one command freed or moved, each with the nodes that no longer need their copy. */
+export const garbageRow = record("garbage", {
+  chunks: list(struct({ id: chunkId, size: u53, holders }), 4 * DELETE_COUNT_MAX),
+});
 /** How many references a chunk or a manifest has besides its first. No row means none. */
 export const sharesRow = record("shares", { count: u53 });
 
@@ -321,6 +327,8 @@ export const prefixes = {
   auditWork: prefixOf("l"),
   record: prefixOf("j"),
   tail: prefixOf("t"),
+  garbage: prefixOf("G"),
+  collected: prefixOf("C"),
 } as const;
 
 /** Ends an object key inside a row key. Object keys contain no NUL, so the order is kept. */
@@ -355,11 +363,17 @@ export const rowKeys = {
   /** A manifest that no object uses any more, and whose chunk rows are still to be deleted. */
   dropped: (upload: number) => concatBytes(prefixes.dropped, u64be(upload)),
   chunk: (id: ChunkId) => concatBytes(prefixes.chunk, Uint8Array.fromHex(id)),
+  chunksOf: (boot: number) => concatBytes(prefixes.chunk, u64be(boot)),
   chunkShares: (id: ChunkId) => concatBytes(prefixes.chunkShares, Uint8Array.fromHex(id)),
   manifestShares: (upload: number) => concatBytes(prefixes.manifestShares, u64be(upload)),
   usage: (bucket: number) => concatBytes(prefixes.usage, u64be(bucket)),
   /** A chunk with fewer copies than wanted. */
   owed: (id: ChunkId) => concatBytes(prefixes.owed, Uint8Array.fromHex(id)),
+  garbage: (stamp: number) => concatBytes(prefixes.garbage, u64be(stamp)),
+  /** The stamp below which a node has collected the queued garbage. */
+  collected: (node: NodeId) => concatBytes(prefixes.collected, utf8(node)),
+  /** The stamp below which the queue is erased. No node has an empty name. */
+  erased: () => prefixes.collected,
   boot: (boot: number) => concatBytes(prefixes.boot, u64be(boot)),
   /** The newest boot number of a node. */
   node: (node: string) => concatBytes(prefixes.node, utf8(node)),

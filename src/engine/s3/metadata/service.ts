@@ -13,6 +13,7 @@ import { Change, isAboveFloor, NO_RESULT } from "./change.ts";
 import type { CommandOf, S3Command } from "./commands.ts";
 import { dateOf, decodeDated } from "./dated.ts";
 import { AUTOMATIC_FORMAT, formatNeededBy, formatOf, raiseFormat, S3_FORMAT } from "./format.ts";
+import { noteCollected } from "./garbage.ts";
 import { ruleText } from "./locks.ts";
 import {
   adoptVersions,
@@ -84,6 +85,7 @@ export const s3Service: Service = {
       const outcome = { ...done, timeMs: dateMs, ...apply(change, command) };
       if (!change.meter.settle()) throw new Refusal("QuotaExceeded");
       change.trail.settle();
+      change.queueGarbage();
       const ops = change.rows.ops();
       if (ops.length > 0 || isFirst !== true) return { ops, outcome };
       // Its answer must not name a version that nothing makes, and that a later read would wait for.
@@ -135,6 +137,9 @@ function apply(change: Change, command: S3Command): Outcome {
       return {};
     case "placed":
       place(change, command);
+      return {};
+    case "collected":
+      noteCollected(rows, change.members(), command);
       return {};
     case "drop-manifest":
       sweepUpload(change, command.upload);
@@ -309,6 +314,7 @@ function place(change: Change, { guard, chunk: id, node, replaces }: CommandOf<"
   const leaving = isComplete ? chunk.holders.find((each) => replaces.includes(each)) : null;
   if (leaving === undefined) return;
   const holders = [...chunk.holders.filter((each) => each !== leaving), node];
+  if (leaving !== null) change.garbage.push({ id, size: chunk.size, holders: [leaving] });
   change.settleOwed(id);
   change.putChunk({ id, size: chunk.size, holders });
 }

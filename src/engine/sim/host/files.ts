@@ -106,6 +106,10 @@ export class SimFiles implements Files {
     return [...new Set([...own, ...(this.base?.files.list(folder, this.base.taken) ?? [])])].sort();
   }
 
+  listLater(folder: string): Future<readonly string[]> {
+    return this.later("list", this.transferMs, () => this.list(folder));
+  }
+
   size(file: string): number {
     return this.contentOf(file)?.size ?? 0;
   }

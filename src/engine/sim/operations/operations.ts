@@ -129,7 +129,7 @@ export class Operations {
       disks.list(disks.drives.config);
       return disks.check();
     });
-    this.repeat("settle", CHECK_DISKS_MS, ({ inS3 }) => inS3((table) => table.settleDisks()));
+    this.repeat("settle", CHECK_DISKS_MS, ({ inS3 }) => inS3((table) => table.settler.run()));
     return this.operator.world.drivesOf(id);
   }
 

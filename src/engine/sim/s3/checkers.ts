@@ -5,10 +5,12 @@
  *   S-usage    the running counts of the bucket are what its rows add up to
  *   S-copies   a committed chunk lists at least two holders
  *   S-holders  a listed holder has the whole chunk on disk, unless a fault was injected there
+ *   S-queue    a node has no copy of a freed chunk whose row of the queue it has reported as collected
  * And once the faults have ended and the operator's commands have run:
  *   S-clean    every chunk has all its copies, intact, and the disks hold nothing else
  */
 import type { NodeId } from "../../base/ids.ts";
+import { collectedBelow } from "../../s3/metadata/garbage.ts";
 import { manifestRow } from "../../s3/metadata/manifest.ts";
 import type { Rows } from "../../s3/metadata/rows.ts";
 import {
@@ -17,6 +19,7 @@ import {
   COPY_COUNT,
   chunkName,
   chunkRow,
+  garbageRow,
   isInline,
   keyParts,
   objectRow,
@@ -24,11 +27,14 @@ import {
   prefixes,
   rowKeys,
   sharesRow,
+  stampText,
 } from "../../s3/metadata/schema.ts";
 import { countedOn, UNCOUNTED, usageOf } from "../../s3/metadata/usage.ts";
 import type { Tree } from "../../store/tree.ts";
 import type { SimFiles } from "../host/files.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
+
+const FREED_COUNT_MAX = 32;
 
 export const liveChunks = (rows: Rows): Chunk[] =>
   Array.from(rows.scan(prefixes.chunk), ({ key, value }) => ({
@@ -86,6 +92,9 @@ export class S3Checkers {
   chunks: readonly Chunk[] = [];
   private readonly cluster: S3Cluster;
   private version = 0;
+  /** The newest copies that the queue has named, of chunks that have no row. */
+  private readonly freed: { node: NodeId; id: ChunkId; stamp: number; isCollected: boolean }[] = [];
+  private queuedBelow = 0;
   /** `node/chunk` of the copies that a fault has damaged or removed. */
   private readonly harmed = new Set<string>();
   /** The copies that were found intact, while the disk has not lost anything since. */
@@ -103,7 +112,7 @@ export class S3Checkers {
     const newest = cluster.newest();
     const rows = cluster.versionAt(newest) > this.version ? cluster.rowsAt(newest) : null;
     const haveDisksChanged = this.readDisks();
-    if (rows === null) return haveDisksChanged ? this.checkHolders() : null;
+    if (rows === null) return haveDisksChanged ? (this.checkHolders() ?? this.checkFreed()) : null;
     this.version = rows.version;
     this.chunks = liveChunks(rows);
     const fault = referenceFault(rows);
@@ -114,7 +123,13 @@ export class S3Checkers {
     );
     if (thin !== undefined)
       return `S-copies ${chunkName(thin.id)} is committed on ${thin.holders} alone`;
-    return this.checkHolders();
+    this.readQueue(rows);
+    return this.checkHolders() ?? this.checkFreed();
+  }
+
+  checkQueueIsEmpty(): string | null {
+    const row = this.cluster.rowsAt(this.cluster.newest())?.first(prefixes.garbage) ?? null;
+    return row && `S-clean the queue still has the row ${stampText(keyParts.number(row.key))}`;
   }
 
   checkClean(): string | null {
@@ -149,6 +164,31 @@ export class S3Checkers {
   /** Call before the node's disk is lost. */
   diskReplaced(node: NodeId): void {
     for (const id of this.cluster.chunksAt(node).ids()) this.harmed.add(`${node}/${id}`);
+  }
+
+  private readQueue(rows: Rows): void {
+    if (rows.has(rowKeys.gcHold())) return;
+    for (const { key, value } of rows.scan(prefixes.garbage, rowKeys.garbage(this.queuedBelow))) {
+      const stamp = keyParts.number(key);
+      this.queuedBelow = stamp + 1;
+      for (const { id, holders } of garbageRow.decode(value).chunks)
+        for (const node of rows.has(rowKeys.chunk(id)) ? [] : holders)
+          this.freed.push({ node, id, stamp, isCollected: false });
+    }
+    this.freed.splice(0, this.freed.length - FREED_COUNT_MAX);
+    for (const each of this.freed)
+      each.isCollected ||= each.stamp < collectedBelow(rows, each.node);
+  }
+
+  /** A data disk that was away keeps its garbage until a sweep, and a power cut can undo an injected loss. */
+  private checkFreed(): string | null {
+    for (const { node, id, isCollected } of this.freed) {
+      if (!isCollected || !this.cluster.ids.includes(node)) continue;
+      const stored = this.cluster.chunksAt(node);
+      if (!this.harmed.has(`${node}/${id}`) && stored.disks.length === 1 && stored.has(id))
+        return `S-queue ${node} has reported ${chunkName(id)} as collected, and still has it`;
+    }
+    return null;
   }
 
   private readDisks(): boolean {

@@ -26,6 +26,7 @@ import {
   type S3Settings,
   SMALL_BYTES_MAX,
   type SmallRows,
+  type UsedDisk,
 } from "../../s3/chunks/ports.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
@@ -133,6 +134,10 @@ export class SimulatedNode extends SimHost<Job> implements S3Ports, LanePorts {
 
   chunkSpaces(): readonly Space[] {
     return this.disks.all.filter(({ takesNew }) => takesNew).map(({ files }) => files.space());
+  }
+
+  chunkDisks(): readonly UsedDisk[] {
+    return this.disks.all;
   }
 
   places(): Places {

@@ -4,9 +4,11 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { counted, escapeLine, sizeText } from "../../base/text.ts";
+import { sleep } from "../../host/host.ts";
 import { readUsage, type UsagePage } from "../../s3/admin/usage.ts";
 import { emptyCollect } from "../../s3/chunks/collector.ts";
 import { emptyRepair } from "../../s3/chunks/repair.ts";
+import { QUEUE_FORMAT } from "../../s3/metadata/format.ts";
 import { runFor } from "../world/steer.ts";
 import { S3Checkers } from "./checkers.ts";
 import { type Asked, bucketsIn, outcomeOf, S3Clients } from "./clients.ts";
@@ -14,6 +16,7 @@ import { type ClusterOptions, S3Cluster } from "./cluster.ts";
 
 /** Longer than any request stays without an answer. */
 const ANSWER_MS = 30_000;
+const UPGRADE_RETRY_MS = 100;
 const USAGE_NOUNS = { current: "object", older: "old version", parts: "part" };
 
 export class S3Scene {
@@ -72,6 +75,27 @@ export class S3Scene {
       const { live, pending, deleted } = report;
       return `${live.chunks} live, ${pending.chunks} pending, ${deleted.chunks} deleted`;
     });
+  }
+
+  /** Runs the collector's periodic round now. */
+  round(id: NodeId, isStale = false, graceMs = 0): Asked {
+    return this.clients.operate(id, "gc", function* (table) {
+      const [report, options] = [emptyCollect(), { graceMs, isDryRun: false }];
+      yield* isStale
+        ? table.collector.round(report, options)
+        : table.collect(report, options, "round");
+      return `${report.waiting.chunks} waiting, ${report.deleted.chunks} deleted`;
+    });
+  }
+
+  /** Raises the rows to the format that has the queue of garbage. */
+  useQueue(): void {
+    const upgrade = this.clients.operate(this.cluster.newest(), "upgrade", function* (table) {
+      while ((yield* table.upgrader.obstacle(QUEUE_FORMAT)) !== null)
+        yield* sleep(table.ports, UPGRADE_RETRY_MS, "upgrade");
+      return `format ${QUEUE_FORMAT}`;
+    });
+    this.wait([upgrade]);
   }
 
   /** Counts what these buckets hold below the prefix. */

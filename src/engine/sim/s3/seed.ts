@@ -6,13 +6,14 @@
 
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import type { S3Settings } from "../../s3/chunks/ports.ts";
 import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { placing, zonesOfSeed } from "../seeds/zones.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { outcomeOf } from "./clients.ts";
+import { type Asked, outcomeOf } from "./clients.ts";
 import { S3Scene } from "./scene.ts";
 
 const EVENTS_MAX = 4_000;
@@ -60,6 +61,7 @@ export const drawSettings = (dice: Prng): Partial<S3Settings> => ({
   blockBytes: BLOCK_BYTES,
   inlineBytes: nextOf(dice, [0, 8, 8, 24]),
   goneAfterMs: nextOf(dice, [500, 3_000, 600_000]),
+  scrubPeriodMs: nextOf(dice, [3_000, SCRUB_PERIOD_MS, SCRUB_PERIOD_MS]),
 });
 
 /** Starts the nodes and creates the bucket. */
@@ -67,17 +69,22 @@ export function s3Part(scene: S3Scene, dice: Prng): SeedPart {
   scene.cluster.begin();
   const laneMs = nextOf(dice, [0, 2, 40]);
   if (laneMs > 0) scene.cluster.laneDelayMs = () => nextBelow(dice, laneMs + 1);
-  const actions = new Actions(scene, dice);
-  return { act: () => actions.act(), recover: () => recover(scene) };
+  const isQueued = nextChance(dice, 0.7);
+  if (isQueued) scene.useQueue();
+  const actions = new Actions(scene, dice, isQueued ? 0.9 : 0.3);
+  return { act: () => actions.act(), recover: () => recover(scene, nextChance(dice, 0.5)) };
 }
 
 class Actions {
   private readonly scene: S3Scene;
   private readonly dice: Prng;
   private readonly weighted: readonly ((id: NodeId, key: string) => unknown)[];
+  /** Of the collections that are periodic rounds, and not the operator's. */
+  private readonly roundShare: number;
   private onceCount = 0;
 
-  constructor(scene: S3Scene, dice: Prng) {
+  constructor(scene: S3Scene, dice: Prng, roundShare: number) {
+    this.roundShare = roundShare;
     this.scene = scene;
     this.dice = dice;
     const { clients, cluster, world } = scene;
@@ -92,7 +99,7 @@ class Actions {
       [2, () => this.race(size())],
       [5, (id) => this.upload(id, size())],
       [3, (id) => scene.expire(id)],
-      [4, () => cluster.ids.map((id) => scene.collect(id, nextChance(dice, 0.7)))],
+      [4, () => cluster.ids.map((id) => this.collect(id, nextChance(dice, 0.7)))],
       [1, (id) => scene.scrub(id)],
       [2, () => this.harm()],
       [2, (id) => this.crash(id)],
@@ -112,6 +119,11 @@ class Actions {
   act(): void {
     const { dice, scene } = this;
     nextOf(dice, this.weighted)(nextOf(dice, scene.cluster.ids), nextOf(dice, KEYS));
+  }
+
+  private collect(id: NodeId, isStale: boolean): Asked {
+    const isRound = nextChance(this.dice, this.roundShare);
+    return isRound ? this.scene.round(id, isStale) : this.scene.collect(id, isStale);
   }
 
   private race(size: number): void {
@@ -177,7 +189,7 @@ class Actions {
     if (frames.length > 0) {
       runFor(world, 5_500);
       scene.wait([scene.expire(id)]);
-      scene.wait(cluster.ids.map((each) => scene.collect(each)));
+      scene.wait(cluster.ids.map((each) => this.collect(each, false)));
     }
     for (const frame of frames) world.courier.launch(frame, 1);
   }
@@ -196,7 +208,7 @@ class Actions {
     scene.scrub(id);
     runFor(world, 6_000, () => world.network.held.length > 0);
     const frames = world.network.release(match);
-    scene.wait([scene.collect(id, nextChance(dice, 0.5))]);
+    scene.wait([this.collect(id, nextChance(dice, 0.5))]);
     for (const frame of frames) world.courier.launch(frame, 1);
     world.startNode(victim);
   }
@@ -213,13 +225,13 @@ class Actions {
     runFor(world, 3_000, () => cluster.isGateOpen(writer));
     world.network.cut(leader, id);
     scene.wait([scene.clients.put(writer, "k3", size)]);
-    scene.collect(id, true);
+    this.collect(id, true);
   }
 }
 
-/** Ends all faults. Returns what is wrong afterwards. */
-function recover(scene: S3Scene): string | null {
-  const { world, cluster, clients, checkers } = scene;
+/** Ends all faults. Returns what is wrong afterwards. With `byRounds`, the periodic collection must suffice. */
+function recover(scene: S3Scene, byRounds: boolean): string | null {
+  const { world, cluster } = scene;
   const { ids } = cluster;
   healLinks(world);
   for (const id of ids) {
@@ -231,14 +243,25 @@ function recover(scene: S3Scene): string | null {
   runFor(world, SETTLE_MS);
   if (runFor(world, READY_MS, () => ids.every((id) => cluster.isGateOpen(id))) !== "met")
     return "S-live some gate stays shut after the faults have ended";
+  // Rebalancing follows a scrub, and a chunk that is moving has a draft or a copy too many.
+  const { rebalanceBytesPerSecond } = cluster.settings;
+  Object.assign(cluster.settings, { rebalanceBytesPerSecond: 0 });
+  const fault = tidy(scene, byRounds);
+  Object.assign(cluster.settings, { rebalanceBytesPerSecond });
+  return fault;
+}
+
+function tidy(scene: S3Scene, byRounds: boolean): string | null {
+  const { cluster, clients, checkers } = scene;
+  const { ids } = cluster;
   scene.wait(ids.map((id) => scene.scrub(id)));
   scene.wait(ids.map((id) => scene.expire(id)));
-  scene.wait(ids.map((id) => scene.collect(id)));
+  scene.wait(ids.map((id) => (byRounds ? scene.round(id) : scene.collect(id))));
   const gets = [...clients.histories.keys()].map((key, at) =>
     clients.get(ids[at % ids.length] as NodeId, key),
   );
   scene.wait(gets);
   const failed = gets.find((get) => !/^(200|404)/.test(outcomeOf(get) ?? ""));
   if (failed !== undefined) return `S-live ${failed.text}: ${outcomeOf(failed)}`;
-  return checkers.checkClean();
+  return checkers.checkClean() ?? (byRounds ? checkers.checkQueueIsEmpty() : null);
 }

@@ -167,7 +167,7 @@ export class FolderCopy {
       removeLater: removed,
       // Only a mirror without a state removes its folder.
       removeFolder: null,
-      ...{ list: null, size: null, identity: null, nextData: null, space: null },
+      ...{ list: null, listLater: null, size: null, identity: null, nextData: null, space: null },
       ...{ read: null, readNow: null, readCached: null, release: null, releaseFolder: null },
       ...{ sync: null, syncAll: null, syncData: null, syncNames: null },
       ...{ syncAtOnce: null, canSyncAtOnce: null },

@@ -62,6 +62,7 @@ export const CONFIG_KEYS: Readonly<Record<string, readonly string[]>> = {
     "rebalanceBytesPerSecond",
     "goneAfterMs",
     "uploadExpiryMs",
+    "scrubPeriodMs",
   ],
   publish: ["endpoint", "region", "accessKey", "secretKey"],
   sync: ["mode"],

@@ -1,0 +1,14 @@
+/**
+ * How far the refill of a node's disks has come, for people.
+ */
+import { spanText } from "../base/text.ts";
+import { METRICS, metricSum } from "../http/metrics.ts";
+
+/** Empty until the node has counted its chunks. */
+export function refillText(metrics: Parameters<typeof metricSum>[0]): string {
+  const share = metricSum(metrics, METRICS.refillRatio);
+  const seconds = metricSum(metrics, METRICS.refillRemaining);
+  if (share === null) return "";
+  const left = seconds === null ? "" : `, about ${spanText(1_000 * seconds)} left`;
+  return ` (${Math.floor(100 * share)}% done${left})`;
+}

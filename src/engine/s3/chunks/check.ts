@@ -1,0 +1,186 @@
+/**
+ * Finds the copies that a node lacks after its disks or the members have changed, at full speed, and
+ * goes on after a restart. A node whose disks are the same checks only a sample of its chunks, after
+ * its start and every hour. A copy that is missing there counts as a change of the disks.
+ */
+
+import { Note } from "../../host/note.ts";
+import { eachOf, type Task } from "../../host/task.ts";
+import { flag, nullable, struct, text } from "../../wire/codec.ts";
+import { record } from "../../wire/record.ts";
+import { chunkId } from "../../wire/s3-messages.ts";
+import {
+  bootOf,
+  type Chunk,
+  type ChunkId,
+  COPY_COUNT,
+  FIRST_CHUNK,
+  keyParts,
+  prefixes,
+  rowKeys,
+} from "../metadata/schema.ts";
+import { floorsIn, sampleChunks, scanChunks } from "./chunk-rows.ts";
+import type { Placement } from "./placement.ts";
+import { catchUp, digestOf, disksText, type S3Ports, scanPages } from "./ports.ts";
+import { emptyRepair, RETRY_MS, type Repairer, type RepairReport } from "./repair.ts";
+
+const SAMPLE_MS = 3_600_000;
+/** The check after a start counts as a refill once it has taken this long: it may be resuming one. */
+const CHECK_MS_MAX = 10_000;
+
+const checkRow = record("check of chunks", {
+  /** With which the last check began. */
+  disks: text(16),
+  members: text(16),
+  /** Null once it has ended. Without `looksAtDisks`, it only adds copies to chunks with too few. */
+  pass: nullable(struct({ from: chunkId, looksAtDisks: flag })),
+});
+type CheckRow = ReturnType<typeof checkRow.decode>;
+
+/** `share` is from 0 to 1. `remainingMs` is null until the check has a pace. */
+export type Progress = { readonly share: number; readonly remainingMs: number | null };
+
+type Running = {
+  readonly report: RepairReport;
+  readonly sinceMs: number;
+  /** Of the rows: those that this process has passed, and once they are counted, those before and all. */
+  passedCount: number;
+  counts: { readonly before: number; readonly all: number } | null;
+};
+
+type Parts = {
+  readonly ports: S3Ports;
+  readonly placement: Placement;
+  readonly repairer: Repairer;
+};
+
+export class CopyCheck {
+  /** Whether it has looked for its missing copies since its start, and fetched those that it could. */
+  hasChecked = false;
+  private readonly parts: Parts;
+  private readonly note: Note<CheckRow>;
+  private running: Running | null = null;
+  /** The counts of disk changes with which the last check began, and the last complete one. */
+  private readonly changes = { begun: 0, checked: 0 };
+  private sampledMs = -SAMPLE_MS;
+  private goneSeen = "";
+  /** A chunk that a lost disk had acknowledged may get its row only after the check has passed it. */
+  private late: { readonly floors: readonly ChunkId[]; readonly dueMs: number } | null = null;
+
+  constructor(parts: Parts) {
+    this.parts = parts;
+    this.note = new Note(parts.ports, "s3/check", checkRow, { disks: "", members: "", pass: null });
+  }
+
+  /** Whether it is fetching copies that it lacks, or has yet to find out what a change of its disks cost. */
+  get isRefilling(): boolean {
+    const { running } = this;
+    const { ports } = this.parts;
+    if (running !== null && running.report.damaged + running.report.copied > 0) return true;
+    if (this.hasChecked) return ports.diskChanges() !== this.changes.checked;
+    return running !== null && ports.upMs() - running.sinceMs > CHECK_MS_MAX;
+  }
+
+  /** Null unless a check is running and has counted the chunks. */
+  get progress(): Progress | null {
+    if (this.running?.counts == null) return null;
+    const { counts, passedCount, sinceMs } = this.running;
+    const leftCount = Math.max(0, counts.all - counts.before - passedCount);
+    const eachMs = (this.parts.ports.upMs() - sinceMs) / passedCount;
+    const remainingMs = passedCount === 0 ? null : Math.round(leftCount * eachMs);
+    return { share: 1 - leftCount / Math.max(1, counts.all), remainingMs };
+  }
+
+  *run(): Task {
+    yield* this.beginIfDue();
+    const { pass } = this.note.value;
+    if (pass?.looksAtDisks !== true) this.hasChecked = true;
+    if (pass === null) return;
+    const { ports } = this.parts;
+    yield* catchUp(ports);
+    const report = this.running?.report ?? emptyRepair();
+    const running: Running = { report, sinceMs: ports.upMs(), passedCount: 0, counts: null };
+    this.running = running;
+    yield* eachOf([this.count(running, pass.from), this.walk(running, pass)], 2, (task) => task);
+    yield* this.note.save({ pass: null });
+    this.running = null;
+    this.changes.checked = this.changes.begun;
+    this.hasChecked = true;
+  }
+
+  *checkLate(): Task {
+    const { late } = this;
+    const { ports, repairer } = this.parts;
+    if (late === null || ports.upMs() < late.dueMs) return;
+    yield* catchUp(ports);
+    for (const floor of late.floors)
+      yield* scanChunks(
+        ports,
+        (batch) => repairer.visit(batch, emptyRepair(), { reads: false }),
+        floor,
+        rowKeys.chunksOf(bootOf(floor)),
+      );
+    if (this.late === late) this.late = null;
+  }
+
+  private *beginIfDue(): Task {
+    const { ports, repairer } = this.parts;
+    const isSampleDue = ports.upMs() - this.sampledMs >= SAMPLE_MS;
+    if (isSampleDue) yield* catchUp(ports);
+    const was = this.note.value;
+    const [changes, disks, gone] = [ports.diskChanges(), disksText(ports), this.goneText()];
+    const members = digestOf([ports.members(), ports.leaving()]);
+    let areDisksNew = changes !== this.changes.begun || disks !== was.disks;
+    // A check that goes on will come to the later chunks anyway.
+    const isPassed = ({ id }: Chunk): boolean =>
+      was.pass?.looksAtDisks !== true || id < was.pass.from;
+    if (isSampleDue && !areDisksNew)
+      areDisksNew = yield* repairer.lacksAny((yield* sampleChunks(ports)).filter(isPassed));
+    const looksAtDisks = repairer.takeOverflow() || areDisksNew;
+    if (looksAtDisks || members !== was.members || (gone !== "" && gone !== this.goneSeen)) {
+      const pass = {
+        from: FIRST_CHUNK,
+        looksAtDisks: looksAtDisks || was.pass?.looksAtDisks === true,
+      };
+      yield* this.note.save({ disks, members, pass });
+    }
+    if (areDisksNew && was.disks !== "")
+      this.late = { floors: ports.read(floorsIn), dueMs: ports.upMs() + RETRY_MS };
+    if (isSampleDue) this.sampledMs = ports.upMs();
+    this.changes.begun = changes;
+    this.goneSeen = gone;
+  }
+
+  /** Empty unless some member's chunks can be copied elsewhere. */
+  private goneText(): string {
+    const { ports, placement } = this.parts;
+    const members = ports.members();
+    const gone = members.filter((node) => placement.isGone(node));
+    if (gone.length === 0 || members.length <= COPY_COUNT) return "";
+    return `${gone} ${members.filter((node) => placement.isCrowded(node))}`;
+  }
+
+  private *walk(running: Running, pass: NonNullable<CheckRow["pass"]>): Task {
+    const { note } = this;
+    const { ports, repairer } = this.parts;
+    const depth = pass.looksAtDisks ? { reads: false } : null;
+    yield* scanChunks(
+      ports,
+      function* (batch) {
+        yield* note.advance({ pass: { ...pass, from: batch[0].id } });
+        yield* repairer.visit(batch, running.report, depth);
+        running.passedCount += batch.length;
+      },
+      pass.from,
+    );
+  }
+
+  private *count(running: Running, from: ChunkId): Task {
+    const counts = { before: 0, all: 0 };
+    yield* scanPages(this.parts.ports, prefixes.chunk, function* (page) {
+      counts.all += page.length;
+      counts.before += page.filter(({ key }) => keyParts.chunk(key) < from).length;
+    });
+    running.counts = counts;
+  }
+}

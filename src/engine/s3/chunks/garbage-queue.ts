@@ -1,0 +1,90 @@
+/**
+ * One node's way through the queue of garbage (metadata/garbage.ts). It hands the chunks whose grace
+ * period is over to the collector, and reports its position once their removal is durable.
+ */
+import { invariant } from "../../base/invariant.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { collectedBelow, erasable, erasedBelow } from "../metadata/garbage.ts";
+import {
+  type Chunk,
+  garbageRow,
+  keyParts,
+  prefixes,
+  rowKeys,
+  versionOf,
+} from "../metadata/schema.ts";
+import { commit, PAGE_ROWS, type S3Ports } from "./ports.ts";
+import type { ChunkStore } from "./store.ts";
+
+/** Of the rows that are read in one turn. */
+const PAGE_BYTES = 16 * 1_024;
+/** A restart repeats at most this many pages. */
+const PAGES_PER_REPORT = 256;
+
+/** A chunk of the queue, and when this process first knew of its row. */
+export type Queued = Chunk & { readonly stamp: number; readonly sinceMs: number };
+
+export class GarbageQueue {
+  private readonly ports: S3Ports;
+  private readonly store: ChunkStore;
+  /** When each round began, and the version that the replica had. No clock of another node is used. */
+  private rounds: { readonly version: number; readonly atMs: number }[] = [];
+
+  constructor(ports: S3Ports, store: ChunkStore) {
+    this.ports = ports;
+    this.store = store;
+  }
+
+  /** Whether rows were erased that this node has not read. */
+  get hasGap(): boolean {
+    return this.ports.read((rows) => collectedBelow(rows, this.ports.self) < erasedBelow(rows));
+  }
+
+  /** `collect` returns those of the chunks that it must see again. */
+  *drain(collect: (chunks: readonly Queued[]) => Task<readonly Queued[]>): Task {
+    const { ports } = this;
+    const version = ports.read((rows) => rows.version);
+    let below = ports.read((rows) => Math.max(collectedBelow(rows, ports.self), erasedBelow(rows)));
+    this.rounds = this.rounds.filter((round) => round.version >= versionOf(below));
+    this.rounds.push({ version, atMs: ports.upMs() });
+    let isStuck = false;
+    for (let from = below, count = 1; ; count++) {
+      const start = rowKeys.garbage(from);
+      const page = ports
+        .read((rows) => rows.page(prefixes.garbage, start, PAGE_ROWS, PAGE_BYTES))
+        .map(({ key, value }) => ({ stamp: keyParts.number(key), value }))
+        .filter(({ stamp }) => versionOf(stamp) <= version);
+      const last = page.at(-1);
+      if (last === undefined) break;
+      const kept = yield* collect(page.flatMap(({ stamp, value }) => this.ownIn(stamp, value)));
+      from = last.stamp + 1;
+      if (!isStuck) below = Math.min(from, ...kept.map(({ stamp }) => stamp));
+      isStuck ||= kept.length > 0;
+      if (count % PAGES_PER_REPORT === 0) yield* this.report(below);
+      yield* sleep(ports, 1, "collect");
+    }
+    if (!isStuck) this.rounds = [];
+    yield* this.report(below);
+  }
+
+  private ownIn(stamp: number, value: Uint8Array): Queued[] {
+    const round = this.rounds.find(({ version }) => version >= versionOf(stamp));
+    invariant(round !== undefined, "a round reads no row that is newer than its start");
+    return garbageRow
+      .decode(value)
+      .chunks.filter(({ holders }) => holders.includes(this.ports.self))
+      .map((chunk) => ({ ...chunk, stamp, sinceMs: round.atMs }));
+  }
+
+  /** Each command also erases some rows that all members have passed. */
+  private *report(below: number): Task {
+    const { ports } = this;
+    const isNew = (): boolean => ports.read((rows) => below > collectedBelow(rows, ports.self));
+    if (isNew()) yield* this.store.lane.call("syncRemovals");
+    while (isNew() || ports.read((rows) => erasable(rows, ports.members(), 1)).length > 0) {
+      const { error } = yield* commit(ports, { kind: "collected", node: ports.self, below });
+      if (error !== "") return;
+    }
+  }
+}

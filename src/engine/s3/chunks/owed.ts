@@ -1,0 +1,61 @@
+/**
+ * Adds the copies that PUTs could not make. Their rows may be many while a node is down, and then are
+ * that node's work. So a round over them goes at full speed only when the stores that answer have
+ * changed, or while it finds work. Otherwise it reads a page in each turn, and rests until S3 changes.
+ */
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
+import { changedAt } from "../metadata/format.ts";
+import { after } from "../metadata/rows.ts";
+import { keyParts, prefixes } from "../metadata/schema.ts";
+import type { Placement } from "./placement.ts";
+import { catchUp, PAGE_ROWS, type S3Ports } from "./ports.ts";
+import { emptyRepair, type Repairer } from "./repair.ts";
+
+type Parts = {
+  readonly ports: S3Ports;
+  readonly placement: Placement;
+  readonly repairer: Repairer;
+};
+
+export class OwedCopies {
+  /** Whether it has tried every copy that this node missed before its start. */
+  hasPaid = false;
+  private readonly parts: Parts;
+  /** Null between two rounds. */
+  private from: Uint8Array | null = null;
+  private isHurried = false;
+  /** What the last round began with. The version is null if the round must be repeated. */
+  private seen: { readonly situation: string; version: number | null } | null = null;
+
+  constructor(parts: Parts) {
+    this.parts = parts;
+  }
+
+  *pay(): Task {
+    const { ports, placement, repairer } = this.parts;
+    if (!this.hasPaid) yield* catchUp(ports);
+    const [{ situation }, version] = [placement, ports.read(changedAt)];
+    const isNew = situation !== this.seen?.situation;
+    if (this.seen === null || isNew || (this.from === null && version !== this.seen.version)) {
+      this.seen = { situation, version };
+      this.from = prefixes.owed;
+      this.isHurried = isNew;
+    }
+    for (let { from } = this; from !== null; { from } = this) {
+      const [start, report] = [from, emptyRepair()];
+      const page = ports.read((rows) => rows.page(prefixes.owed, start, PAGE_ROWS));
+      yield* repairer.visit(
+        repairer.chunksOf(page.map(({ key }) => keyParts.chunk(key))),
+        report,
+        null,
+      );
+      const last = page[PAGE_ROWS - 1];
+      this.from = last === undefined ? null : after(last.key);
+      if (report.failed > 0) this.seen.version = null;
+      if (this.from === null) this.hasPaid = true;
+      else if (this.isHurried || report.copied > 0) yield* sleep(ports, 1, "scan");
+      else return;
+    }
+  }
+}

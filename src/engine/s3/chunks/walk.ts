@@ -1,0 +1,50 @@
+/**
+ * The walk reads all of a node's copies once in each period, at a pace that leaves the disks to the
+ * clients, and goes on after a restart. It repairs what is damaged or lacking. The node then looks
+ * for orphans and misplaced chunks.
+ */
+import { ScrubSchedule } from "../../host/scrub-schedule.ts";
+import type { Task } from "../../host/task.ts";
+import { FIRST_CHUNK } from "../metadata/schema.ts";
+import { scanChunks } from "./chunk-rows.ts";
+import { catchUp, type S3Ports } from "./ports.ts";
+import { emptyRepair, type Repairer } from "./repair.ts";
+
+/** Each stream reads 16 MiB/s. The walk has enough of them to end within half its period. */
+const STREAM_BYTES_PER_MS = 16_777;
+const STREAM_COUNT_MAX = 64;
+
+export const streamCountFor = (bytes: number, periodMs: number): number =>
+  Math.min(STREAM_COUNT_MAX, Math.ceil((2 * bytes) / periodMs / STREAM_BYTES_PER_MS) || 1);
+
+export class Walk {
+  readonly schedule: ScrubSchedule;
+  private readonly ports: S3Ports;
+  private readonly repairer: Repairer;
+
+  constructor(ports: S3Ports, repairer: Repairer) {
+    this.ports = ports;
+    this.repairer = repairer;
+    this.schedule = new ScrubSchedule(ports, "chunks", ports.settings.scrubPeriodMs);
+  }
+
+  /** Reads the copies if that is due, and then runs `afterwards`, which a restart may repeat. */
+  *run(storedBytes: () => number, afterwards: () => Task): Task {
+    const { ports, repairer, schedule } = this;
+    const position = yield* schedule.due();
+    if (position === null) return;
+    yield* catchUp(ports);
+    const depth = { reads: true, bytesPerMs: STREAM_BYTES_PER_MS };
+    yield* scanChunks(
+      ports,
+      function* (batch) {
+        yield* schedule.reached(Uint8Array.fromHex(batch[0].id));
+        const width = streamCountFor(storedBytes(), ports.settings.scrubPeriodMs);
+        yield* repairer.visit(batch, emptyRepair(), depth, width);
+      },
+      position.toHex() || FIRST_CHUNK,
+    );
+    yield* afterwards();
+    yield* schedule.finish();
+  }
+}

@@ -1,0 +1,44 @@
+/**
+ * The queue of garbage (docs/design/s3.md). A command that frees or moves chunks leaves a row that
+ * names them. Each member reads the rows in order and reports how far it has come, and the rows that
+ * all have passed are erased. A row is only a hint: the collector decides by the chunk's own row.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { CommandOf } from "./commands.ts";
+import type { Rows } from "./rows.ts";
+import { keyParts, prefixes, rowKeys, stampRow, versionOf } from "./schema.ts";
+
+/** The queue waits this many versions for a member. One that is further behind lists its disks instead. */
+export const QUEUED_VERSIONS_MAX = 10_000_000;
+/** Of the rows that one command erases. */
+const ERASED_COUNT_MAX = 500;
+const ERASED_BYTES_MAX = 1_024 * 1_024;
+
+export const collectedBelow = (rows: Rows, node: NodeId): number =>
+  rows.get(rowKeys.collected(node), stampRow)?.stamp ?? 0;
+
+export const erasedBelow = (rows: Rows): number => rows.get(rowKeys.erased(), stampRow)?.stamp ?? 0;
+
+/** The stamps of the first rows, as far as they may be erased. */
+export function erasable(rows: Rows, members: readonly NodeId[], countMax: number): number[] {
+  const marks = members.map((node) => collectedBelow(rows, node));
+  const [slowest, fastest] = [Math.min(...marks), Math.max(...marks)];
+  const isOld = (stamp: number): boolean => versionOf(stamp) < rows.version - QUEUED_VERSIONS_MAX;
+  return rows
+    .page(prefixes.garbage, prefixes.garbage, countMax, ERASED_BYTES_MAX)
+    .map(({ key }) => keyParts.number(key))
+    .filter((stamp) => stamp < fastest && (stamp < slowest || isOld(stamp)));
+}
+
+export function noteCollected(
+  rows: Rows,
+  members: readonly NodeId[],
+  { node, below }: CommandOf<"collected">,
+): void {
+  if (below > collectedBelow(rows, node))
+    rows.put(rowKeys.collected(node), stampRow.encode({ stamp: below }));
+  const stamps = erasable(rows, members, ERASED_COUNT_MAX);
+  for (const stamp of stamps) rows.delete(rowKeys.garbage(stamp));
+  const last = stamps.at(-1);
+  if (last !== undefined) rows.put(rowKeys.erased(), stampRow.encode({ stamp: last + 1 }));
+}
