@@ -23,6 +23,7 @@ import { runArm64 } from "../test/node/arm64-run.ts";
 import { runLanes } from "../test/node/lanes-run.ts";
 import { runLeaderRestarts, runUpgrade } from "../test/node/rolling.ts";
 import { auditSpeed } from "../test/s3/audit/speed-run.ts";
+import { runScale } from "../test/s3/scale-run.ts";
 import { runS3Speed } from "../test/s3/speed-run.ts";
 import { travelCampaign, undoCampaign } from "../test/sim/travel-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
@@ -192,6 +193,12 @@ const campaigns: readonly Campaign[] = [
     name: "sync-trim",
     means: `an hour of virtual time, and ${TRIM_MINUTES} minutes of real processes (or: sync-trim MINUTES), with nodes away in turn`,
     run: syncTrim,
+  },
+  {
+    name: "s3-scale",
+    means:
+      "what a restart, a return and an idle hour touch with 100,000 and a million objects (or: s3-scale COUNT MINUTES)",
+    run: ([count = "1000000", minutes = "60"]) => runScale(Number(count), Number(minutes)),
   },
   ...volumeCampaigns(outcomeOf),
   ...backupCampaigns(outcomeOf),
