@@ -4,6 +4,7 @@ import { utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { assess, examine } from "../../src/engine/health/assess.ts";
 import { type Overview, ZONE_SERVICES } from "../../src/engine/health/overview.ts";
+import { LOG_PRIMARY, LOG_SECONDARIES } from "../../src/engine/health/quorums.ts";
 import { promised } from "../../src/engine/host/task.ts";
 import { METRICS, metricsText } from "../../src/engine/http/metrics.ts";
 import { Sampler, type SamplerOptions } from "../../src/engine/node/daemon/sampler.ts";
@@ -206,6 +207,21 @@ test.each([
     expect(await obstaclesTo("c", ...cluster)).toEqual([]);
   },
 );
+
+test("while the log's primary is away, a drain leaves one secondary to take its place", async () => {
+  const health = examine(await gather(all()), new Date());
+  const obstaclesWith = (primaryMargin: number, needed: number): string[] => {
+    const members = ["b", "c", "d", "e"];
+    const quorums = [
+      { name: LOG_PRIMARY, members: ["a"], available: [], needed: 1, margin: primaryMargin },
+      { name: LOG_SECONDARIES, members, available: members, needed, margin: 4 - needed },
+    ];
+    return obstacles({ ...health, quorums } as typeof health, "b");
+  };
+  expect(obstaclesWith(0, 3)).toEqual([]);
+  expect(obstaclesWith(-1, 2)).toEqual([]);
+  expect(obstaclesWith(-1, 3)).toEqual([expect.stringContaining("needs 3 and would have 2")]);
+});
 
 test("one upgraded node tells what is unfinished, and its silence is no good news", async () => {
   const withAnswer = (answer: object): Promise<Overview> =>

@@ -5,7 +5,7 @@ import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import type { Assessment } from "../health/assess.ts";
 import { isSet } from "../health/members.ts";
-import { LOG_PRIMARY } from "../health/quorums.ts";
+import { LOG_PRIMARY, LOG_SECONDARIES } from "../health/quorums.ts";
 import { METRICS } from "../http/metrics.ts";
 import { OlderRelease } from "./admin-calls.ts";
 
@@ -18,9 +18,14 @@ export function obstacles(health: Assessment, id: string): string[] {
   const { leader, volumes, s3 } = health.overview;
   if (nodes.length === 0) return ["no node answers"];
   if (leader === null) return ["the cluster has no leader"];
+  const lacksPrimary = quorums.some(({ name, margin }) => name === LOG_PRIMARY && margin < 0);
   const reasons = quorums.flatMap(({ name, members, available, needed }) => {
     const left = available.filter((each) => each !== id).length;
-    if (name === LOG_PRIMARY || !members.includes(id) || left >= needed) return [];
+    if (name === LOG_PRIMARY || !members.includes(id)) return [];
+    // The node that takes over may be promoted already, and still be listed as a secondary.
+    if (name === LOG_SECONDARIES && lacksPrimary && left === needed)
+      return `${name} needs ${needed} and would have ${left - 1} once one of them replaces the primary`;
+    if (left >= needed) return [];
     const missing = members.filter((each) => each !== id && !available.includes(each));
     const why =
       missing.length === 0 ? "it has no other member" : `${missing.join(", ")} not available`;

@@ -24,6 +24,11 @@ export const drainMutants: readonly Mutant[] = [
     "(node.uptimeMs ?? STARTING_MS) < STARTING_MS",
     "false",
   ]),
+  {
+    name: "drain.counts-next-primary",
+    test: ["health/overview.test.ts", "a drain leaves one secondary to take its place"],
+    edits: [[OBSTACLES, "«lacksPrimary» && left === needed", "false"]],
+  },
   bug("ignores-links", WAITS, [OBSTACLES, "from !== id && to !== id", "false"]),
   bug("ignores-avoided-stores", WAITS, [DRAIN, "avoidedStores(health, id, stores)", "[]"]),
   bug("reserves-at-once", WAITS, [DRAIN, "«reasons.length === 0» ? reserver.reserve", "true"]),
