@@ -15,7 +15,11 @@ import { applyAll, config, replicaOn } from "./replica-bench.ts";
 const NOW = 1_000_000;
 const [B, C] = [2, 3];
 
-function trimAt(state: Partial<PaxosState>, leading: Partial<Leading> = {}): unknown {
+function trimAt(
+  state: Partial<PaxosState>,
+  leading: Partial<Leading> = {},
+  isAsked = false,
+): unknown {
   const held = new Map([B, C].map((number) => [number, NOW + 1]));
   const leads = {
     ownVersion: 1,
@@ -24,11 +28,13 @@ function trimAt(state: Partial<PaxosState>, leading: Partial<Leading> = {}): unk
     reached: new Map(),
     heardAtVersion: new Map(),
     heldUntilMs: held,
+    nearAtBytes: new Map(),
     ...leading,
   } as Leading;
   const facts = trimFacts(
     { ...replicaOn().state, first: 1, last: 1_200, applied: 1_200, ...state, leading: leads },
     NOW,
+    isAsked,
   );
   return facts === null ? null : [facts.next, facts.by];
 }
@@ -68,6 +74,45 @@ test("a new leader keeps everything for a silent member until it has chosen as m
     trimAt({}, { ownVersion, reached: new Map([[B, 1_200]]) });
   expect(ledFrom(700)).toEqual([1, "c"]);
   expect(ledFrom(699)).toEqual([501, "count"]);
+});
+
+const MIB = 1_024 ** 2;
+const LONG = { last: 90_000, applied: 90_000, storeBytes: 400 * MIB };
+/** C left at version 200, when the leader had proposed 50 MiB. */
+const missing = (missedMiB: number): Partial<Leading> => ({
+  reached: new Map([
+    [B, LONG.last],
+    [C, 200],
+  ]),
+  proposedBytes: (50 + missedMiB) * MIB,
+  nearAtBytes: new Map([[C, 50 * MIB]]),
+});
+
+test("what a member has missed is kept up to a quarter of the store, unless the store is small", () => {
+  expect(trimAt(LONG, missing(100))).toEqual([201, "c"]);
+  expect(trimAt(LONG, missing(101))).toEqual([501, "count"]);
+  expect(trimAt({ ...LONG, storeBytes: 15 * MIB }, missing(1))).toEqual([501, "count"]);
+});
+
+test("what a member has missed is kept within the room of the leader and of each follower", () => {
+  expect(trimAt({ ...LONG, roomBytes: 800 * MIB }, missing(100))).toEqual([201, "c"]);
+  expect(trimAt({ ...LONG, roomBytes: 799 * MIB }, missing(100))).toEqual([501, "count"]);
+  const rooms = new Map([[B, 799 * MIB]]);
+  expect(trimAt({ ...LONG, rooms }, missing(100))).toEqual([501, "count"]);
+});
+
+test("nothing is kept for a member that a trim has passed, or against an operator's trim", () => {
+  expect(trimAt({ ...LONG, first: 202 }, missing(1))).toEqual([702, "count"]);
+  expect(trimAt(LONG, missing(1), true)).toEqual([501, "count"]);
+});
+
+test("a new leader estimates what a silent member has missed, and gives it up only once", () => {
+  const reached = new Map([[B, LONG.last]]);
+  const tenth = (proposedMiB: number, trimVersion = 0): unknown =>
+    trimAt(LONG, { ownVersion: 81_001, reached, proposedBytes: proposedMiB * MIB, trimVersion });
+  expect(tenth(10)).toEqual([1, "c"]);
+  expect(tenth(11)).toEqual([501, "count"]);
+  expect(tenth(10, 89_000)).toEqual([501, "count"]);
 });
 
 test("nothing is trimmed beside another trim, by a leader that is not settled, or by one without a majority's leases", () => {

@@ -55,6 +55,8 @@ export type MemberOptions = {
   readonly isWatched?: () => boolean;
 };
 
+/** Versions between two measurements of the store. */
+const MEASURE_COUNT = 128;
 const PAXOS = 0;
 const SYNC = 1;
 type Effects = readonly [paxos: MemberEffect[], sync: MemberEffect[]];
@@ -123,6 +125,7 @@ class Member {
     first: 0,
   };
   private toldApplied = 0;
+  private measuredVersion = Number.NEGATIVE_INFINITY;
 
   constructor(options: MemberOptions) {
     this.options = options;
@@ -147,6 +150,7 @@ class Member {
       this.options.isWatched?.() === true || waitsForStore(this.sync),
     );
     this.replica.state.roomBytes = this.options.roomBytes?.() ?? Number.POSITIVE_INFINITY;
+    this.measureStore();
     const part = partFor(event, PARTS, partOf);
     const own = unnumbered(event, PARTS);
     if (part !== SYNC) this.stepPart(PAXOS, own, snap, out);
@@ -170,6 +174,14 @@ class Member {
     for (const effect of effects)
       if (effect.kind !== "answer" || effect.id !== NOBODY)
         out[part === SYNC ? SYNC : PAXOS].push(numbered(effect, part, PARTS));
+  }
+
+  /** The store's size decides how much history a leader keeps. */
+  private measureStore(): void {
+    const { state } = this.replica;
+    if (state.leading === null || state.applied - this.measuredVersion < MEASURE_COUNT) return;
+    this.measuredVersion = state.applied;
+    state.storeBytes = this.options.views.stat().liveBytes;
   }
 
   private tell(body: SyncCall, { timeMs, upMs }: MemberEvent, snap: Snapshot, out: Effects): void {

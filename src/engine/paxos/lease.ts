@@ -20,6 +20,7 @@ import { putVote } from "./records.ts";
 import { firstOrRoom, hearRoom } from "./space.ts";
 import { demote, ELECT_TIMER, fall, RENEW_TIMER, see } from "./standing.ts";
 import { enter, type Leading, type PaxosState, type Turn } from "./state.ts";
+import { isNear } from "./trim.ts";
 
 /**
  * A leader steps down after this many lease periods without a majority's leases, so that another
@@ -182,6 +183,7 @@ export function onLeaseAck(
   if (!birthCounts(map, member.number, body.birth))
     return mark(turn, "paxos.old-birth", `a lease of another disk of ${from} does not count`);
   leading.heardAtVersion.set(member.number, state.last);
+  if (isNear(state, body.last)) leading.nearAtBytes.set(member.number, leading.proposedBytes);
   const { leaseMs } = state.config.timing;
   const untilMs = sentMs + leaseMs * (1 - CLOCK_MARGIN);
   leading.heldUntilMs.set(

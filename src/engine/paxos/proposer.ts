@@ -104,6 +104,8 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
     leases: new Map(),
     reached: new Map(),
     heardAtVersion: new Map(),
+    proposedBytes: 0,
+    nearAtBytes: new Map(),
     lastHeldMs: upMs,
     bystanders: new Set(),
     away: new Set(),
@@ -161,6 +163,7 @@ function propose(
   ];
   const entry = entryOf(version, leading.ballot, encodeBatch(batch, prev), { batch, prev });
   useRoom(state, entry.batch.length);
+  leading.proposedBytes += entry.batch.length;
   awaitVersion(turn, entry, outcomes);
   begin(turn, leading, entry);
 }
@@ -315,7 +318,7 @@ const hasTrimRoom = ({ last }: PaxosState, leading: Leading): boolean =>
 export function onTrim(turn: Turn, id: number) {
   const { state, upMs } = turn;
   const { leading, config } = state;
-  const facts = trimFacts(state, upMs);
+  const facts = trimFacts(state, upMs, true);
   if (leading === null || facts === null) {
     const text = `${config.self} does not lead with a majority's leases: ${state.leader === null ? silenceText(state, upMs) : `it follows ${state.leader}`}`;
     return answer(turn, id, refused("PAXOS_NO_QUORUM", text, { retry: true }));

@@ -80,6 +80,10 @@ export type Leading = {
    * have in memory.
    */
   readonly heardAtVersion: Map<number, number>;
+  /** The bytes of all versions that this leader has proposed. */
+  proposedBytes: number;
+  /** `proposedBytes` when each member last answered and was not far behind (`absence.ts`). */
+  readonly nearAtBytes: Map<number, number>;
   lastHeldMs: number;
   /** Followers that a proposal is not sent to at once (`bystanders.ts`). */
   readonly bystanders: Set<NodeId>;
@@ -217,6 +221,8 @@ export type PaxosState = {
   roomBytes: number;
   /** The same by member number, for followers that reported little room (`space.ts`). */
   readonly rooms: Map<number, number>;
+  /** Bytes that the store holds, as a leader last measured them. */
+  storeBytes: number;
   /** Versions up to this one did not fit in the store, and no apply has succeeded since. */
   refusedUpTo: number | null;
   map: ClusterMap;
@@ -361,6 +367,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     isFull: false,
     roomBytes: Number.POSITIVE_INFINITY,
     rooms: new Map(),
+    storeBytes: 0,
     refusedUpTo: null,
     map: configMap(config.members),
     quietUntilMs: 0,

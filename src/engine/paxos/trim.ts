@@ -2,13 +2,15 @@
  * Trimming of old versions (docs/design/paxos.md). A committed proposal erases `[first, t)` of
  * Paxos and of every service's history in one batch. `t` is computed from committed state only. It
  * keeps the newest `keepCount` versions and removes at most 500 at a time. It never passes a live
- * hold, or a current or just-departed follower that can still catch up. A long backlog is spread
+ * hold, or a current or just-departed follower that can still catch up. Unless an operator asks, it
+ * also keeps what a member has missed, within the limits of `absence.ts`. A long backlog is spread
  * over several store commits.
  */
 import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { NUMBERED_MAX, putNumber } from "../store/versions.ts";
+import { keptFor } from "./absence.ts";
 import { isFirstReign, isSettled, leasesHold } from "./queries.ts";
 import { firstRowSince, historyVersion, type Service } from "./services/services.ts";
 import { type View, viewAt } from "./services/view.ts";
@@ -18,11 +20,11 @@ import type { PaxosState, Turn } from "./state.ts";
 /** A trim is worth a proposal only once this many versions beyond `keepCount` exist. */
 const slackOf = (keepCount: number): number => Math.ceil(keepCount / 2);
 export const TRIM_COUNT_MAX = 500;
-/**
- * Trimming does not wait for a member that lags by more than this plus `lagCount`: it will have to
- * sync.
- */
+/** A member that lags by more than this plus `lagCount` is far behind. */
 const CATCH_UP_COUNT_MAX = 1_000;
+
+export const isNear = ({ last, config }: PaxosState, reached: number): boolean =>
+  last - reached <= config.lagCount + CATCH_UP_COUNT_MAX;
 
 /**
  * Whether one more trim would make the next commit erase more rows than it can delete one by one;
@@ -48,13 +50,17 @@ export const trimInFlight = ({ leading, last }: PaxosState): boolean =>
 function trimLimit(
   state: PaxosState,
   upMs: number,
+  isAsked: boolean,
 ): { readonly limit: number; readonly by: string } {
   const { leading, last, applied, config, held, first } = state;
   const best = { limit: last + 1 - config.keepCount, by: "keep" };
   lower(best, first + (isMajorityTight(state, upMs) ? TIGHT_COUNT : TRIM_COUNT_MAX), "count");
   lower(best, applied + 1, "apply");
   if (held !== null) lower(best, held, "hold");
-  for (const { id, number } of state.map.members) {
+  for (const member of state.map.members) {
+    const { id, number } = member;
+    if (!isAsked && leading !== null && id !== config.self)
+      lower(best, keptFor(state, leading, member) ?? best.limit, id);
     const reached = leading?.reached.get(number);
     if (reached === undefined) {
       // The member may have gone down along with the previous leader, or been that leader.
@@ -71,8 +77,7 @@ function trimLimit(
     // Its unapplied versions died with its process. That alone should not force a sync.
     const hasJustLeft =
       reached + 1 >= first && (leading?.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
-    if ((isJoined || hasJustLeft) && last - reached <= config.lagCount + CATCH_UP_COUNT_MAX)
-      lower(best, reached + 1, id);
+    if ((isJoined || hasJustLeft) && isNear(state, reached)) lower(best, reached + 1, id);
   }
   if (hasErasedEnough(state)) lower(best, first, "commit");
   return best;
@@ -101,13 +106,13 @@ export type TrimFacts = {
   readonly waitMs: number;
 };
 
-export function trimFacts(state: PaxosState, upMs: number): TrimFacts | null {
+export function trimFacts(state: PaxosState, upMs: number, isAsked = false): TrimFacts | null {
   const { leading, first } = state;
   if (leading === null || !isSettled(state) || !leasesHold(state, upMs)) return null;
   const waitMs = trimWaitMs(state, upMs);
   if (waitMs > 0) return { first, next: first, by: "new-leader", waitMs };
   if (trimInFlight(state)) return { first, next: first, by: "trim", waitMs: 0 };
-  const { limit, by } = trimLimit(state, upMs);
+  const { limit, by } = trimLimit(state, upMs, isAsked);
   return { first, next: Math.max(first, limit), by, waitMs: 0 };
 }
 
@@ -120,7 +125,7 @@ export function dueTrim(turn: Turn, isAsked = false): Op[] | null {
   const { first, last, config } = state;
   if (!isAsked && last - first < config.keepCount + slackOf(config.keepCount)) return null;
   if (state.applied < first) return null; // the usual case on a busy leader
-  const limit = trimFacts(state, upMs)?.next ?? first;
+  const limit = trimFacts(state, upMs, isAsked)?.next ?? first;
   if (limit === first) return null;
   // committed state only: what is merely proposed may never be chosen
   const view = viewAt(turn, last);

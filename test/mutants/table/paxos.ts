@@ -56,6 +56,21 @@ export const paxosMutants: readonly Mutant[] = [
     edits: [["paxos/trim", "limit: last + 1 - «config.keepCount»", "Math.ceil($& / 2)"]],
   },
   {
+    name: "paxos.absence-without-limit",
+    test: ["sync/absence.test.ts", "a member that misses more than a quarter"],
+    edits: [["paxos/proposer", "leading.proposedBytes += entry.batch.length;", ";"]],
+  },
+  {
+    name: "paxos.absence-counts-earlier-versions",
+    test: ["sync/absence.test.ts", "a member that misses many small versions"],
+    edits: [["paxos/lease", "if («isNear(state, body.last)»)", "false"]],
+  },
+  {
+    name: "paxos.absence-ignores-room",
+    test: ["paxos/trim.test.ts", "what a member has missed is kept within the room"],
+    edits: [["paxos/absence", "Math.min(roomBytes, ...rooms.values())", "roomBytes"]],
+  },
+  {
     name: "paxos.trim-uncommitted-first",
     area: "sync",
     edits: [
