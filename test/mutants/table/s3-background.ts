@@ -27,6 +27,11 @@ export const backgroundMutants: readonly Mutant[] = [
     "from",
   ]),
   seeded("queue-never-erased", ["s3/metadata/garbage", "«stamp < slowest» ||", "false"]),
+  tested("lifecycle-rests-past-midnight", "s3/expiry-rests.test.ts", "again at midnight", [
+    "s3/chunks/expiry-rests",
+    "daysAfter(nowMs + 1, 0)",
+    "Infinity",
+  ]),
   seeded("walk-without-sweep", ["s3/chunks/node", "yield* this.collector.sweepSoon();", ";"]),
   tested("queue-erased-early", QUEUE, "for a node that is down", [
     "s3/metadata/garbage",

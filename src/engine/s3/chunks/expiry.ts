@@ -36,6 +36,7 @@ import {
   versionOf,
 } from "../metadata/schema.ts";
 import type { AgreedClock } from "./clock.ts";
+import { ExpiryRests } from "./expiry-rests.ts";
 import { commit, type S3Ports, scanPages } from "./ports.ts";
 
 const PAGE_VERSIONS = 256;
@@ -52,9 +53,11 @@ export function* expire(
   clock: AgreedClock,
   isGone: (node: NodeId) => boolean,
   report: ExpiryReport,
+  rests = new ExpiryRests(),
 ): Task<void> {
   const knownVersion = ports.read(({ version }) => version);
   const nowMs = yield* passedMs(ports, clock);
+  rests.passTo(nowMs);
   const buckets = new Map<number, Ruled>();
   yield* scanPages(ports, prefixes.bucket, function* (page) {
     for (const { key, value } of page) {
@@ -62,10 +65,13 @@ export function* expire(
       const rules = ports.read((rows) => lifecycleOf(rows, row.id));
       const bucket = { ...row, name: keyParts.name(key), rules };
       buckets.set(row.id, bucket);
-      for (const [at, prefix] of nowMs > 0 ? expiringPrefixes(rules).entries() : []) {
+      if (nowMs === 0 || rests.isResting(bucket)) continue;
+      let keptCount = 0;
+      for (const [at, prefix] of expiringPrefixes(rules).entries()) {
         if (at > 0) yield* sleep(ports, 1, "expire");
-        yield* expireVersions(ports, clock, { ...bucket, prefix }, nowMs, report);
+        keptCount += yield* expireVersions(ports, clock, { ...bucket, prefix }, nowMs, report);
       }
+      rests.scanned(bucket, nowMs, keptCount);
     }
   });
   const open = new Set<number>();
@@ -142,23 +148,26 @@ function* sweepParts(ports: S3Ports, isClosed: (upload: number) => boolean): Tas
   }
 }
 
+/** Returns how many versions it has read and left, or zero if a deletion was refused. */
 function* expireVersions(
   ports: S3Ports,
   clock: AgreedClock,
   bucket: Ruled & { readonly prefix: string },
   nowMs: number,
   report: ExpiryReport,
-): Task<void> {
+): Task<number> {
   const { id: bucketId, name, prefix } = bucket;
+  let keptCount = 0;
   const newer: Newer = { key: "", noncurrentCount: 0, modifiedMs: 0 };
   const fixed = { bucket: bucketId, prefix, delimiter: "", countMax: PAGE_VERSIONS };
   for (let query: Query = { ...fixed, marker: "", stampMarker: null }; ; ) {
-    const { items, next } = ports.read((rows) => {
+    const { items, next, count } = ports.read((rows) => {
       const page = listVersions(rows, query);
       const due = (entry: ListedVersion): Deletion[] =>
         dueDeletion(rows, bucket, entry, newer, nowMs);
-      return { items: page.entries.flatMap(due), next: page.next };
+      return { items: page.entries.flatMap(due), next: page.next, count: page.entries.length };
     });
+    keptCount += count - items.length;
     while (items.length > 0) {
       const done = yield* clock.commit({
         kind: "delete",
@@ -169,11 +178,11 @@ function* expireVersions(
         agreedMs: null,
         bypasses: null,
       });
-      if (done.error !== "") return;
+      if (done.error !== "") return 0;
       report.versions += done.items.filter(({ error }) => error === "").length;
       items.splice(0, done.items.length);
     }
-    if (next === null) return;
+    if (next === null) return keptCount;
     query = { ...fixed, marker: next.marker, stampMarker: next.entry?.head.stamp ?? null };
     yield* sleep(ports, 1, "expire");
   }

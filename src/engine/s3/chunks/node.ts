@@ -17,6 +17,7 @@ import { CopyCheck } from "./check.ts";
 import { AgreedClock } from "./clock.ts";
 import { type CollectOptions, Collector, type CollectReport, emptyCollect } from "./collector.ts";
 import { type ExpiryReport, expire } from "./expiry.ts";
+import { ExpiryRests } from "./expiry-rests.ts";
 import { findLostObjects } from "./lost.ts";
 import { Mover } from "./mover.ts";
 import { OwedCopies } from "./owed.ts";
@@ -68,6 +69,7 @@ export class S3Node {
   readonly rebalancer: Rebalancer;
   readonly settler: Settler;
   private readonly owed: OwedCopies;
+  private readonly expiryRests = new ExpiryRests();
 
   constructor(ports: S3Ports, lanes: LaneEnds) {
     const placement = new Placement(ports);
@@ -288,7 +290,13 @@ export class S3Node {
 
   private *expireAtLeader(): Task<void> {
     if (this.ports.leader() !== this.ports.self) return;
-    yield* expire(this.ports, this.clock, this.isGone, { versions: 0, uploads: 0 });
+    yield* expire(
+      this.ports,
+      this.clock,
+      this.isGone,
+      { versions: 0, uploads: 0 },
+      this.expiryRests,
+    );
   }
 
   /** The work that a failed copy, a reader or a write has left. */

@@ -1,0 +1,37 @@
+/**
+ * How often lifecycle reads a large bucket. Rules that count days fall due at midnight UTC, so a scan
+ * is repeated on each new day and after a change of the rules. Otherwise it rests in proportion to
+ * the versions that it has read.
+ */
+import { daysAfter, type LifecycleRule } from "../metadata/lifecycle.ts";
+import { digestOf } from "./ports.ts";
+
+/** Up to 60,000 versions, the rest is over before the next round. */
+const REST_MS_EACH = 10;
+
+type Ruled = { readonly id: number; readonly rules: readonly LifecycleRule[] };
+
+export class ExpiryRests {
+  private readonly rests = new Map<number, { rules: string; fromMs: number; untilMs: number }>();
+  private readonly restMsEach: number;
+
+  constructor(restMsEach = REST_MS_EACH) {
+    this.restMsEach = restMsEach;
+  }
+
+  /** Forgets the rests that are over. A date before a rest's beginning shows that a clock was wrong. */
+  passTo(nowMs: number): void {
+    for (const [id, { fromMs, untilMs }] of this.rests)
+      if (nowMs < fromMs || nowMs >= untilMs) this.rests.delete(id);
+  }
+
+  isResting({ id, rules }: Ruled): boolean {
+    return this.rests.get(id)?.rules === digestOf(rules);
+  }
+
+  /** `keptCount` versions were read and not expired, by the date `nowMs`. */
+  scanned({ id, rules }: Ruled, nowMs: number, keptCount: number): void {
+    const untilMs = Math.min(nowMs + keptCount * this.restMsEach, daysAfter(nowMs + 1, 0));
+    if (keptCount > 0) this.rests.set(id, { rules: digestOf(rules), fromMs: nowMs, untilMs });
+  }
+}
