@@ -2,7 +2,7 @@
  * The chunks that a backup's rows name, each with evidence of its content (docs/design/backup.md).
  * A chunk's ID proves nothing, because a cluster that is put back to an older copy gives it out again.
  */
-import { readU64be, viewOf, writeU64be } from "../base/bytes.ts";
+import { readU64be, u64be, viewOf, writeU32be, writeU64be } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
 import { manifestRow } from "../s3/metadata/manifest.ts";
 import {
@@ -15,6 +15,7 @@ import {
   prefixes,
   uploadRow,
 } from "../s3/metadata/schema.ts";
+import { Entries, KeyedEntries, Scratch } from "./repository/scratch.ts";
 
 /** An entry is an ID, a size and the evidence. Part of the format. */
 const ID_BYTES = 16;
@@ -22,6 +23,8 @@ const SIZE_AT = 16;
 const EVIDENCE_AT = 24;
 const ENTRY_BYTES = 32;
 const PAGE_ENTRIES = 4_096;
+/** The origin of an upload follows its key. */
+const UPLOAD_KEY_BYTES = 12;
 
 /** No row says what the chunk holds, so it is read every time. */
 export const NO_EVIDENCE = 0n;
@@ -46,14 +49,27 @@ export function* chunksIn(page: Uint8Array): Generator<ListedChunk> {
 const originOf = (timeMs: number, encryption: Encryption | null): string =>
   `${timeMs} ${encryption?.sealedKey.toHex() ?? ""}`;
 
-/** Holds millions of chunks in little memory, in the order of their IDs. */
+/** A hash of the upload's number, which spreads the keys, and then the number. */
+function uploadKey(upload: number): Uint8Array {
+  const key = new Uint8Array(UPLOAD_KEY_BYTES);
+  writeU32be(key, 0, Bun.hash.xxHash32(u64be(upload)));
+  writeU64be(key, 4, upload);
+  return key;
+}
+
+/** Holds any number of chunks in scratch space, in the order of their IDs. */
 export class ChunkList implements Iterable<ListedChunk> {
   /** The sum of their sizes. */
   bytes = 0;
-  private readonly filled: Uint8Array[] = [];
-  private count = 0;
+  private readonly entries: Entries;
   /** The hashed origins of multipart objects and open uploads, by upload. */
-  private readonly origins = new Map<number, bigint>();
+  private readonly origins: KeyedEntries;
+
+  constructor(scratch = new Scratch()) {
+    const size = { keyBytes: UPLOAD_KEY_BYTES, entryBytes: UPLOAD_KEY_BYTES + 8 };
+    this.entries = new Entries(ENTRY_BYTES, scratch);
+    this.origins = new KeyedEntries(size, scratch);
+  }
 
   /** Takes the store's rows in key order: a chunk comes before its objects, and those before their parts. */
   note(key: Uint8Array, value: Uint8Array): void {
@@ -65,22 +81,22 @@ export class ChunkList implements Iterable<ListedChunk> {
       if (chunk === null && manifest === null) return;
       const origin = Bun.hash.xxHash3(originOf(modifiedMs, encryption));
       if (manifest === null) this.vouch({ chunk, etag }, origin);
-      else if (!this.origins.has(manifest)) this.origins.set(manifest, origin);
+      else if (this.originAt(manifest) === undefined) this.setOrigin(manifest, origin);
     } else if (hasPrefix(key, prefixes.upload)) {
       const { begunMs, encryption } = uploadRow.decode(value);
-      this.origins.set(keyParts.upload(key), Bun.hash.xxHash3(originOf(begunMs, encryption)));
+      this.setOrigin(keyParts.upload(key), Bun.hash.xxHash3(originOf(begunMs, encryption)));
     } else if (hasPrefix(key, prefixes.part))
-      this.vouch(partRow.decode(value), this.origins.get(keyParts.number(key)));
+      this.vouch(partRow.decode(value), this.originAt(keyParts.number(key)));
     else if (hasPrefix(key, prefixes.manifest))
       for (const part of manifestRow.decode(value).parts)
-        this.vouch(part, this.origins.get(keyParts.number(key)));
+        this.vouch(part, this.originAt(keyParts.number(key)));
   }
 
   /** The entries as they are stored. `chunksIn` reads each page. */
-  pages(): Uint8Array[] {
-    return this.filled.map((page, at) =>
-      page.subarray(0, (this.count - at * PAGE_ENTRIES) * ENTRY_BYTES),
-    );
+  *pages(): Generator<Uint8Array> {
+    const { entries } = this;
+    for (let at = 0; at < entries.count; at += PAGE_ENTRIES)
+      yield entries.at(at, Math.min(PAGE_ENTRIES, entries.count - at));
   }
 
   *[Symbol.iterator](): Generator<ListedChunk> {
@@ -89,10 +105,9 @@ export class ChunkList implements Iterable<ListedChunk> {
 
   private add(id: ChunkId, size: number): void {
     const raw = Uint8Array.fromHex(id);
-    invariant(this.count === 0 || this.compare(this.count - 1, raw) < 0, "chunks come in order");
-    if (this.count % PAGE_ENTRIES === 0)
-      this.filled.push(new Uint8Array(PAGE_ENTRIES * ENTRY_BYTES));
-    const entry = this.entry(this.count++);
+    const { count } = this.entries;
+    invariant(count === 0 || this.entries.compare(count - 1, raw) < 0, "chunks come in order");
+    const entry = this.entries.add();
     entry.set(raw);
     writeU64be(entry, SIZE_AT, size);
     this.bytes += size;
@@ -105,37 +120,26 @@ export class ChunkList implements Iterable<ListedChunk> {
   ): void {
     if (chunk === null || origin === undefined) return;
     const raw = Uint8Array.fromHex(chunk);
+    const { entries } = this;
     let from = 0;
-    for (let to = this.count; from < to; ) {
+    for (let to = entries.count; from < to; ) {
       const middle = (from + to) >>> 1;
-      if (this.compare(middle, raw) < 0) from = middle + 1;
+      if (entries.compare(middle, raw) < 0) from = middle + 1;
       else to = middle;
     }
-    if (from === this.count || this.compare(from, raw) !== 0) return;
-    const view = viewOf(this.entry(from));
+    if (from === entries.count || entries.compare(from, raw) !== 0) return;
+    const view = viewOf(entries.at(from));
     if (view.getBigUint64(EVIDENCE_AT) === NO_EVIDENCE)
       view.setBigUint64(EVIDENCE_AT, Bun.hash.xxHash3(`${etag} ${origin}`));
   }
 
-  /** Hot path: it makes no view of the entry. */
-  private compare(index: number, id: Uint8Array): number {
-    const page = this.pageOf(index);
-    const start = (index % PAGE_ENTRIES) * ENTRY_BYTES;
-    for (let at = 0; at < ID_BYTES; at++) {
-      const difference = (page[start + at] ?? 0) - (id[at] ?? 0);
-      if (difference !== 0) return difference;
-    }
-    return 0;
+  private setOrigin(upload: number, origin: bigint): void {
+    viewOf(this.origins.add(uploadKey(upload))).setBigUint64(UPLOAD_KEY_BYTES, origin);
   }
 
-  private entry(index: number): Uint8Array {
-    const start = (index % PAGE_ENTRIES) * ENTRY_BYTES;
-    return this.pageOf(index).subarray(start, start + ENTRY_BYTES);
-  }
-
-  private pageOf(index: number): Uint8Array {
-    const page = this.filled[Math.floor(index / PAGE_ENTRIES)];
-    invariant(page !== undefined, "every entry has its page");
-    return page;
+  private originAt(upload: number): bigint | undefined {
+    const found = this.origins.find(uploadKey(upload));
+    if (found < 0) return undefined;
+    return viewOf(this.origins.entries.at(found)).getBigUint64(UPLOAD_KEY_BYTES);
   }
 }

@@ -15,9 +15,10 @@ import type { VolumeMap } from "../wire/volume-messages.ts";
 import { ChunkList, hasPrefix } from "./chunk-list.ts";
 import type { Advance } from "./progress.ts";
 import type { Blobs } from "./repository/blobs.ts";
-import type { BlobId } from "./repository/keys.ts";
+import { type BlobId, ID_BYTES } from "./repository/keys.ts";
 import { readList, writeList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
+import { Entries } from "./repository/scratch.ts";
 import type { Source } from "./source.ts";
 
 const PAGE_BYTES_MEAN = 4_096;
@@ -134,11 +135,12 @@ export async function savedContents(
   blobs: Blobs,
   { store }: Manifest,
 ): Promise<{ readonly buckets: string[]; readonly unfinished: Unfinished }> {
-  const pages = await Array.fromAsync(readList(blobs, store.list));
+  const pages = new Entries(ID_BYTES);
+  for await (const id of readList(blobs, store.list)) pages.add().setFromHex(id);
   const read = new Map<number, Promise<Put[]>>();
   const rowsAt = (at: number): Promise<Put[]> =>
     read.getOrInsertComputed(at, async () =>
-      (await Array.fromAsync(blobs.read(pages.slice(at, at + 1)))).flatMap(
+      (await Array.fromAsync(blobs.read([pages.at(at).toHex()]))).flatMap(
         (page) => decodeBatch(page).batch as readonly Put[],
       ),
     );
@@ -146,13 +148,13 @@ export async function savedContents(
   for (const prefix of TELLING) {
     // The pages are in the order of their keys, so a binary search finds the first with the prefix.
     let from = 0;
-    for (let to = pages.length; from < to; ) {
+    for (let to = pages.count; from < to; ) {
       const middle = (from + to) >>> 1;
       if ((await rowsAt(middle)).every(({ key }) => compareBytes(key, prefix) < 0))
         from = middle + 1;
       else to = middle;
     }
-    for (let at = from; at < pages.length; at++) {
+    for (let at = from; at < pages.count; at++) {
       const rows = await rowsAt(at);
       found.push(...rows.filter(({ key }) => hasPrefix(key, prefix)));
       if (found.at(-1) !== rows.at(-1)) break;

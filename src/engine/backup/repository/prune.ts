@@ -14,6 +14,7 @@ import { isFull } from "./lock.ts";
 import { BACKUPS, listsOf } from "./manifest.ts";
 import { DAMAGED, INDEX_PATH, PACK_PATH, packPath } from "./pack-format.ts";
 import { damageIn, PRUNED, type Repository } from "./repository.ts";
+import { Scratch } from "./scratch.ts";
 
 /** A pack with less than this share in use is rewritten. */
 const USED_SHARE_MIN = 0.75;
@@ -67,15 +68,13 @@ async function checkedPlan(
   doomed: readonly number[],
 ): Promise<PrunePlan> {
   const { index, files } = blobs;
-  const neededBy = async (
-    number: number,
-    into = new Uint8Array(index.count),
-  ): Promise<Uint8Array> => {
+  const scratch = new Scratch();
+  const neededBy = async (number: number, into: Uint8Array): Promise<Uint8Array> => {
     for await (const entry of entriesIn(blobs, listsOf(await repository.manifest(number))))
       into[entry] = 1;
     return into;
   };
-  const isUsed = new Uint8Array(index.count);
+  const isUsed = scratch.take(index.count);
   for (const number of repository.numbers)
     if (!doomed.includes(number)) await neededBy(number, isUsed);
   const usedIn = (pack: Pack): number[] => entriesOf(pack).filter((entry) => isUsed[entry] === 1);
@@ -87,9 +86,11 @@ async function checkedPlan(
   );
 
   // Damage to a blob that all the doomed backups need too is no reason to keep them.
-  const isDoubtful = new Uint8Array(index.count);
+  const [isDoubtful, flags] = [scratch.take(index.count), scratch.take(index.count)];
   for (const number of doomed) {
-    const needed = await neededBy(number).catch((error: unknown) => void damageIn(error));
+    const needed = await neededBy(number, flags.fill(0)).catch(
+      (error: unknown) => void damageIn(error),
+    );
     for (const [entry, isNeeded] of needed?.entries() ?? [])
       if (isNeeded === 0) isDoubtful[entry] = 1;
   }

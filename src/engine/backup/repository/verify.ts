@@ -12,6 +12,7 @@ import { entriesIn } from "./lists.ts";
 import { BACKUPS, listsOf } from "./manifest.ts";
 import { DAMAGED, PACK_PATH, packPath, readTable } from "./pack-format.ts";
 import { damageIn, PRUNED, type Repository } from "./repository.ts";
+import { Scratch } from "./scratch.ts";
 
 const READS_MAX = 2;
 
@@ -32,7 +33,7 @@ export async function verify(repository: Repository, progress: Progress): Promis
   const { index } = blobs;
   const faults = new Set(blobs.damaged.map((path) => `${target.name}: ${path} is damaged`));
   const packs = new Map(index.packs.map((pack) => [packPath(pack.name), pack]));
-  const isBad = new Uint8Array(index.count);
+  const isBad = new Scratch().take(index.count);
   let bytes = 0;
   const paths = [...blobs.files.keys()].filter((path) => PACK_PATH.test(path));
   const advance = progress(

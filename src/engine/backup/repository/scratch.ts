@@ -1,0 +1,152 @@
+/**
+ * Room for the tables of a backup command that grow with the data (docs/design/backup.md). A small
+ * table is in memory. A large one goes on in temporary files that are mapped and have no name, so the
+ * system keeps as much of it in memory as it can spare, and frees it when the command ends.
+ */
+import { closeSync, ftruncateSync, openSync, rmSync, unlinkSync, writeSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { comparePieces, readU32be } from "../../base/bytes.ts";
+import { invariant } from "../../base/invariant.ts";
+import { random } from "../../node/os/random.ts";
+
+/** What one table may take of the command's own memory. */
+const MEMORY_BYTES_MAX = 8 * 1_024 * 1_024;
+/** The least size of a file, since a process can have only some 65,000 mappings. */
+const FILE_BYTES_MIN = 16 * 1_024 * 1_024;
+const ZEROS_BYTES = 64 * 1_024;
+const SEGMENT_ENTRIES = 4_096;
+
+export class Scratch {
+  /** How much of what was taken is in the command's own memory. */
+  memoryBytes = 0;
+  private readonly memoryBytesMax: number;
+  /** The rest of the newest file. */
+  private spare: Uint8Array = new Uint8Array(0);
+
+  constructor(memoryBytesMax = MEMORY_BYTES_MAX) {
+    this.memoryBytesMax = memoryBytesMax;
+  }
+
+  /** Zeros. Without room for temporary files, they are in memory whatever the limit. */
+  take(bytes: number): Uint8Array {
+    const fitsMemory = this.memoryBytes + bytes <= this.memoryBytesMax;
+    if (!fitsMemory && this.spare.length < bytes)
+      this.spare = mappedZeros(Math.max(bytes, FILE_BYTES_MIN)) ?? this.spare;
+    if (fitsMemory || this.spare.length < bytes) {
+      this.memoryBytes += bytes;
+      return new Uint8Array(bytes);
+    }
+    const taken = this.spare.subarray(0, bytes);
+    this.spare = this.spare.subarray(bytes);
+    return taken;
+  }
+}
+
+/** Null if the file cannot be made. */
+function mappedZeros(bytes: number): Uint8Array | null {
+  const path = join(tmpdir(), `cairn-scratch-${random(8).toHex()}`);
+  let fd: number | null = null;
+  try {
+    fd = openSync(path, "wx", 0o600);
+    ftruncateSync(fd, bytes);
+    const mapped = Bun.mmap(path);
+    unlinkSync(path);
+    // On a full disk, the first write to a hole in a mapped file would end the process.
+    const zeros = new Uint8Array(ZEROS_BYTES);
+    for (let at = 0; at < bytes; ) at += writeSync(fd, zeros.subarray(0, bytes - at));
+    return mapped;
+  } catch {
+    if (fd !== null) rmSync(path, { force: true });
+    if (fd !== null) ftruncateSync(fd, 0); // its mapping would keep the space
+    return null;
+  } finally {
+    if (fd !== null) closeSync(fd);
+  }
+}
+
+/** A list of entries of one size. */
+export class Entries {
+  count = 0;
+  private readonly segments: Uint8Array[] = [];
+  private readonly entryBytes: number;
+  private readonly scratch: Scratch;
+
+  constructor(entryBytes: number, scratch = new Scratch()) {
+    this.entryBytes = entryBytes;
+    this.scratch = scratch;
+  }
+
+  /** The new entry, which is all zeros. */
+  add(): Uint8Array {
+    if (this.count % SEGMENT_ENTRIES === 0)
+      this.segments.push(this.scratch.take(SEGMENT_ENTRIES * this.entryBytes));
+    return this.at(this.count++);
+  }
+
+  /** A view of the entries `[index, index + count)`. They must not cross a multiple of 4,096. */
+  at(index: number, count = 1): Uint8Array {
+    const start = (index % SEGMENT_ENTRIES) * this.entryBytes;
+    return this.segmentOf(index).subarray(start, start + count * this.entryBytes);
+  }
+
+  /** The order of an entry's first bytes and the key. Hot path: it makes no view of the entry. */
+  compare(index: number, key: Uint8Array): number {
+    const start = (index % SEGMENT_ENTRIES) * this.entryBytes;
+    return comparePieces(this.segmentOf(index), start, start + key.length, key, 0, key.length);
+  }
+
+  private segmentOf(index: number): Uint8Array {
+    const segment = this.segments[Math.floor(index / SEGMENT_ENTRIES)];
+    invariant(segment !== undefined && index < this.count, "only an entry that was added is read");
+    return segment;
+  }
+}
+
+/** Finds entries by the key that they begin with. Its first four bytes must be evenly spread. */
+export class KeyedEntries {
+  readonly entries: Entries;
+  private readonly keyBytes: number;
+  private readonly scratch: Scratch;
+  /** An open hash table of entry numbers plus one. At most half full. */
+  private slots: Uint32Array = new Uint32Array(1_024);
+
+  constructor(size: { keyBytes: number; entryBytes: number }, scratch: Scratch) {
+    this.entries = new Entries(size.entryBytes, scratch);
+    this.keyBytes = size.keyBytes;
+    this.scratch = scratch;
+  }
+
+  /** The new entry. An earlier one with this key is no longer found, unless it is to be preferred. */
+  add(key: Uint8Array, prefersEarlier = false): Uint8Array {
+    if (2 * this.entries.count >= this.slots.length) this.grow();
+    const slot = this.slotOf(key);
+    const entry = this.entries.add();
+    entry.set(key);
+    if (!prefersEarlier || this.slots[slot] === 0) this.slots[slot] = this.entries.count;
+    return entry;
+  }
+
+  /** The entry's number, or -1. */
+  find(key: Uint8Array): number {
+    return (this.slots[this.slotOf(key)] ?? 0) - 1;
+  }
+
+  /** The slot that has this key, or the free one where it belongs. */
+  private slotOf(key: Uint8Array): number {
+    const mask = this.slots.length - 1;
+    for (let slot = readU32be(key, 0) & mask; ; slot = (slot + 1) & mask) {
+      const found = this.slots[slot] ?? 0;
+      if (found === 0 || this.entries.compare(found - 1, key) === 0) return slot;
+    }
+  }
+
+  private grow(): void {
+    const old = this.slots;
+    const { buffer, byteOffset } = this.scratch.take(2 * old.byteLength);
+    this.slots = new Uint32Array(buffer, byteOffset, 2 * old.length);
+    for (const found of old)
+      if (found > 0)
+        this.slots[this.slotOf(this.entries.at(found - 1).subarray(0, this.keyBytes))] = found;
+  }
+}

@@ -1,0 +1,96 @@
+/** The tables of a backup command beyond their share of memory, which is turned down here. */
+import { afterEach, beforeEach, expect, test } from "bun:test";
+import { mkdtempSync, readdirSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import fc from "fast-check";
+import { ChunkList } from "../../src/engine/backup/chunk-list.ts";
+import { BlobIndex } from "../../src/engine/backup/repository/blob-index.ts";
+import { KeyedEntries, Scratch } from "../../src/engine/backup/repository/scratch.ts";
+import { readU32be, writeU32be } from "../../src/engine/base/bytes.ts";
+import {
+  chunkIdOf,
+  chunkRow,
+  partRow,
+  rowKeys,
+  uploadRow,
+} from "../../src/engine/s3/metadata/schema.ts";
+
+const usual = tmpdir();
+let folder: string;
+beforeEach(() => {
+  folder = mkdtempSync(join(usual, "cairn-scratch-test-"));
+  process.env["TMPDIR"] = folder;
+});
+afterEach(() => {
+  process.env["TMPDIR"] = usual;
+  rmSync(folder, { recursive: true });
+});
+
+test("an index beyond its share of memory finds every blob, and leaves no file", () => {
+  const scratch = new Scratch(200_000);
+  const index = new BlobIndex(scratch);
+  const idOf = (n: number): string => Bun.MD5.hash(String(n), "hex");
+  index.beginPack("only");
+  for (let n = 0; n < 30_000; n++) index.add(idOf(n), 10);
+  Bun.gc(true);
+  const found = Array.from({ length: 31_000 }, (_, n) => index.find(idOf(n)));
+  expect(found).toEqual(found.map((_, n) => (n < 30_000 ? n : -1)));
+  expect(index.placeAt(29_999)).toMatchObject({ from: 299_990, to: 300_000 });
+  expect(scratch.memoryBytes).toBeWithin(1, 200_001);
+  expect(readdirSync(folder)).toEqual([]);
+});
+
+test("the list of chunks is the same in memory and in files", () => {
+  const COUNT = 9_000;
+  const listIn = (scratch: Scratch): ChunkList => {
+    const list = new ChunkList(scratch);
+    const each = Array.from({ length: COUNT }, (_, at) => ({ at, chunk: chunkIdOf(1, at) }));
+    const upload = { isReduced: false, headers: [], tags: [], algorithm: "", isFullObject: false };
+    const absent = { acl: null, encryption: null, retention: null, isHeld: null, conditions: null };
+    for (const { at, chunk } of each)
+      list.note(rowKeys.chunk(chunk), chunkRow.encode({ size: at, holders: [] }));
+    for (const { at } of each) {
+      const row = uploadRow.encode({ ...upload, ...absent, begunMs: at, activeMs: 0 });
+      list.note(rowKeys.upload(1, "k", at * 65_536), row);
+    }
+    for (const { at, chunk } of each) {
+      const part = { number: 1, size: at, etag: "e", checksum: null, chunk, modifiedMs: 0 };
+      list.note(rowKeys.part(at * 65_536, 1), partRow.encode({ ...part, digests: null }));
+    }
+    return list;
+  };
+  const none = new Scratch(0);
+  const [inFiles, inMemory] = [[...listIn(none)], [...listIn(new Scratch())]];
+  expect(Bun.deepEquals(inFiles, inMemory)).toBe(true);
+  expect(none.memoryBytes).toBe(0);
+  // Earlier backups have this evidence, so it must not change.
+  const evidenceOf = (at: number) => Bun.hash.xxHash3(`e ${Bun.hash.xxHash3(`${at} `)}`);
+  const wrong = inFiles.filter(({ evidence }, at) => evidence !== evidenceOf(at));
+  expect([inFiles.length, wrong]).toEqual([COUNT, []]);
+});
+
+test("without a folder for temporary files, a table stays in memory", () => {
+  process.env["TMPDIR"] = join(folder, "missing");
+  const scratch = new Scratch(0);
+  expect([scratch.take(100), scratch.memoryBytes]).toEqual([new Uint8Array(100), 100]);
+});
+
+test("property: keyed entries answer as a Map does, however their keys collide", () => {
+  const keyOf = (n: number): Uint8Array => Uint8Array.of(0, 0, n % 7, 255, n >> 8, n);
+  const adds = fc.array(fc.tuple(fc.nat(999), fc.boolean()), { maxLength: 1_200, size: "max" });
+  fc.assert(
+    fc.property(adds, (all) => {
+      const table = new KeyedEntries({ keyBytes: 6, entryBytes: 10 }, new Scratch());
+      const model = new Map<number, number>();
+      for (const [at, [n, prefersEarlier]] of all.entries()) {
+        writeU32be(table.add(keyOf(n), prefersEarlier), 6, at);
+        if (!prefersEarlier || !model.has(n)) model.set(n, at);
+      }
+      const found = Array.from({ length: 1_000 }, (_, n) => table.find(keyOf(n)));
+      expect(found).toEqual(found.map((_, n) => model.get(n) ?? -1));
+      for (const at of model.values()) expect(readU32be(table.entries.at(at), 6)).toBe(at);
+    }),
+    { numRuns: 20, seed: 1 },
+  );
+});
