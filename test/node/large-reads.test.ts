@@ -66,7 +66,7 @@ class Bench {
       lanes: { first, laneAt: (number) => (number === 0 ? first : null) },
       replica: {
         hold,
-        store: { pin: hold },
+        pinDump: hold,
         unapplied: (spans) => unappliedIn(this.layers, spans, 9),
       },
       onDamage: ({ message }) => void this.damage.push(message),

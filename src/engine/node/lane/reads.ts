@@ -27,7 +27,7 @@ type Reader = { readonly pipe: Pipe<ReadsOfLane>; readonly steps: Slots; count: 
 export type ReadParts = {
   readonly lanes: Pick<Lanes, "first" | "laneAt">;
   readonly disk: Pick<Disk, "switching">;
-  readonly replica: Pick<Replica, "unapplied" | "hold"> & { store: Pick<Replica["store"], "pin"> };
+  readonly replica: Pick<Replica, "unapplied" | "hold" | "pinDump">;
   onDamage(error: EngineError): void;
 };
 
@@ -50,7 +50,7 @@ export class LaneReads {
     const unapplied = replica.unapplied(read.spansOf?.(ask) ?? []);
     // A compaction waits until no snapshot is open. No row changes meanwhile.
     if (disk.switching !== null) await disk.switching;
-    const pinned = read.spansOf === null ? replica.store.pin() : replica.hold();
+    const pinned = read.spansOf === null ? replica.pinDump() : replica.hold();
     try {
       const location = pinned.rows.location?.();
       // With `--paranoid`, the copy in memory that checks each read is in this thread.

@@ -28,7 +28,6 @@ import { type RowSpan, type Unapplied, unappliedIn } from "../../paxos/services/
 import { layersOf } from "../../paxos/services/view.ts";
 import type { PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
-import { hasGrown } from "../../sync/provider.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import { type Member, type NodeConfig, votersOf } from "../config/config.ts";
@@ -38,6 +37,13 @@ import { random } from "../os/random.ts";
 import { isBackup } from "../store/backup-mark.ts";
 import { BIRTH_BYTES, birthOf } from "../store/birth.ts";
 import type { Disk } from "../store/disk.ts";
+import {
+  CLIENT_READ,
+  COMPARISON,
+  dumpLimits,
+  type HoldLimits,
+  holdSnapshot,
+} from "./held-snapshot.ts";
 import { withRecentRows } from "./recent-rows.ts";
 import { ReplicaTrace } from "./trace.ts";
 
@@ -53,8 +59,6 @@ const NONCE_BYTES = 8;
 const WOKEN_MAX = 16;
 /** Maximum snapshots open for comparisons. Each pins the pages that later commits free. */
 const PINNED_MAX = 4;
-/** A client's long read outlasts heavy writes, which cannot reuse the pages of its snapshot. */
-const READ_GROWTH_BYTES = 1_024 * 1_024 * 1_024;
 /** Longer than an election. */
 const STUCK_MS = 4_000;
 /** A stopping node waits this long for chosen versions to reach its store. */
@@ -71,6 +75,8 @@ export type Replica = ReplicaView &
     unapplied(spans: readonly RowSpan[]): Unapplied;
     /** Like `store.pin`, for a caller that limits its own snapshots. */
     hold(): Pinned;
+    /** Like `store.pin`, for a read of every row, which may take any time. */
+    pinDump(): Pinned;
     /** Sets the one listener that is called, within the core's step, when a version is chosen. */
     onChosen(listener: () => void): void;
     /** Reopens the links to these members, whose old disks are lost. */
@@ -158,7 +164,8 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
         const { state } = core;
         return unappliedIn(layersOf({ state, snap }, state.last), spans, state.last);
       }),
-    hold: () => applied.hold(READ_GROWTH_BYTES),
+    hold: () => applied.hold(CLIENT_READ),
+    pinDump: () => applied.pin(dumpLimits(() => disk.storeRoomBytes())),
     onChosen: (listener) => {
       applied.onChosen = listener;
     },
@@ -218,13 +225,13 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     return performance.now() - this.followedMs > STUCK_MS ? hindranceOf(this.core.state) : null;
   }
 
-  pin(): Pinned {
+  pin(limits = COMPARISON): Pinned {
     if (this.pinned >= PINNED_MAX)
       throw new EngineError(
         "LOG_BUSY",
         `too many store comparisons are running on this node (limit ${PINNED_MAX})`,
       );
-    const held = this.hold();
+    const held = this.hold(limits);
     this.pinned++;
     const close = (): void => {
       this.pinned--;
@@ -233,25 +240,14 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     return { ...held, close };
   }
 
-  /** The store may grow by at least `growthBytes` meanwhile. */
-  hold(growthBytes = 0): Pinned {
+  hold(limits: HoldLimits): Pinned {
     this.mustBeWhole();
-    const views = this.disk.views();
-    const view = views.open();
-    const [sinceMs, fileBytes] = [performance.now(), views.fileBytes()];
+    const held = holdSnapshot(this.disk.views(), limits, () => performance.now());
     const stepped = (): void => {
       this.mustBeOpen();
-      const ageMs = performance.now() - sinceMs;
-      const grownBytes = views.fileBytes() - fileBytes;
-      const hasOutgrown = grownBytes > growthBytes && hasGrown(fileBytes, grownBytes);
-      if (ageMs > SYNC_TIMING.snapshotAgeMaxMs || hasOutgrown)
-        throw new EngineError(
-          "TIMEOUT",
-          `the snapshot that is read is ${Math.round(ageMs / 1_000)} s old, and the store has since grown by ${grownBytes} bytes`,
-        );
-      views.read(view);
+      held.stepped();
     };
-    return { rows: views.read(view), stepped, close: () => views.close(view) };
+    return { ...held, stepped };
   }
 
   mustBeOpen(): void {

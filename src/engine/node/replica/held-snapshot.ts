@@ -1,0 +1,47 @@
+/**
+ * How long a reader may keep a snapshot of the store, which pins the pages that later commits free.
+ * The limits are checked at each step of the read. A reader that takes no further step loses its
+ * connection, and with it the snapshot.
+ */
+import type { Pinned } from "../../admin/store-rows.ts";
+import { EngineError } from "../../base/errors.ts";
+import { hasGrown } from "../../sync/provider.ts";
+import { SYNC_TIMING, type Views } from "../../sync/state.ts";
+
+export type HoldLimits = {
+  /** The store may grow by at least this much meanwhile. */
+  growthBytes(): number;
+  /** Whether the limit on the snapshot's age counts from its last step. */
+  readonly isRenewed: boolean;
+};
+
+/** `stepped` throws TIMEOUT beyond the limits. */
+export function holdSnapshot(views: Views, limits: HoldLimits, upMs: () => number): Pinned {
+  const view = views.open();
+  const [openedMs, fileBytes] = [upMs(), views.fileBytes()];
+  let sinceMs = openedMs;
+  const stepped = (): void => {
+    const nowMs = upMs();
+    const grownBytes = views.fileBytes() - fileBytes;
+    const hasOutgrown = hasGrown(fileBytes, grownBytes) && grownBytes > limits.growthBytes();
+    if (nowMs - sinceMs > SYNC_TIMING.snapshotAgeMaxMs || hasOutgrown)
+      throw new EngineError(
+        "TIMEOUT",
+        `the snapshot that is read is ${Math.round((nowMs - openedMs) / 1_000)} s old, and the store has since grown by ${grownBytes} bytes`,
+      );
+    if (limits.isRenewed) sinceMs = nowMs;
+    views.read(view);
+  };
+  return { rows: views.read(view), stepped, close: () => views.close(view) };
+}
+
+export const COMPARISON: HoldLimits = { growthBytes: () => 0, isRenewed: false };
+
+/** A client's long read outlasts heavy writes, which cannot reuse the pages of its snapshot. */
+export const CLIENT_READ: HoldLimits = { growthBytes: () => 1_024 ** 3, isRenewed: false };
+
+/** A dump goes on while it makes progress, until the store has taken half of the free space. */
+export const dumpLimits = (roomBytes: () => number): HoldLimits => ({
+  growthBytes: roomBytes,
+  isRenewed: true,
+});
