@@ -23,6 +23,7 @@ import { storeMutants } from "./table/store.ts";
 import { syncMutants } from "./table/sync.ts";
 import { volumeMutants } from "./table/volume.ts";
 import { volumeSyncMutants } from "./table/volume-syncs.ts";
+import { wallMutants } from "./table/walls.ts";
 import { witnessMutants } from "./table/witness.ts";
 import { zoneMutants } from "./table/zones.ts";
 
@@ -52,4 +53,5 @@ export const mutants: readonly Mutant[] = [
   ...laneMutants,
   ...diskMutants,
   ...zoneMutants,
+  ...wallMutants,
 ];

@@ -81,7 +81,7 @@ export type Row = { readonly value: Uint8Array; readonly wroteAt: number };
 
 /**
  * Read access for one step: the databases as of one commit, and the files. Returned bytes are
- * copies, except from `peek`.
+ * copies, except from `peek` and `glance`.
  */
 export interface Snapshot {
   get(db: Db, key: Uint8Array): Uint8Array | undefined;
@@ -90,6 +90,8 @@ export interface Snapshot {
    * For values that are scanned once.
    */
   peek(db: Db, key: Uint8Array): Uint8Array | undefined;
+  /** Reads only bytes `[from, to)` of a value. They are borrowed, and the caller must check them. */
+  glance?(db: Db, key: Uint8Array, from: number, to: number): Uint8Array | undefined;
   /** `get` and `wroteAt` in one lookup. */
   row(db: Db, key: Uint8Array): Row | undefined;
   /** The version kept with the value of this key, or undefined where there is no such key. */

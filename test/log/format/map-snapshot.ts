@@ -12,6 +12,8 @@ export class MapSnapshot implements Snapshot {
   private sorted: string[] | null = null;
   getCount = 0;
   rangeCount = 0;
+  /** Of the values that were read by their keys. */
+  readBytes = 0;
   private lent: Uint8Array | undefined;
 
   apply(batch: Batch): void {
@@ -51,6 +53,13 @@ export class MapSnapshot implements Snapshot {
     return value;
   }
 
+  glance(_db: Db, key: Uint8Array, from: number, to: number): Uint8Array | undefined {
+    this.spoilLent();
+    this.lent = this.rows.get(nameOf(key))?.slice(from, to);
+    this.readBytes += this.lent?.length ?? 0;
+    return this.lent;
+  }
+
   private spoilLent(): void {
     this.lent?.fill(0xdd);
     this.lent = undefined;
@@ -60,7 +69,9 @@ export class MapSnapshot implements Snapshot {
     this.spoilLent();
     if (db !== "log") throw new Error(`no such database here: ${db}`);
     this.getCount++;
-    return this.rows.get(nameOf(key))?.slice();
+    const value = this.rows.get(nameOf(key));
+    this.readBytes += value?.length ?? 0;
+    return value?.slice();
   }
 
   *range(

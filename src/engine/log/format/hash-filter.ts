@@ -2,8 +2,8 @@
  * The Bloom filter of one sorted run of the hash index. At 16 bits per record it rules out all but
  * about one new hash in a thousand. It has 64-byte blocks, selected by the hash's leading bits, so
  * a run written in hash order fills its filter front to back and a merge can stop after any record.
- * Each row stores 252 blocks. Filters of finished runs are cached up to a limit; eviction costs
- * reads but never changes a result.
+ * Each row stores 252 blocks. Rows of finished runs are cached up to a limit. Beyond it a look-up
+ * reads one piece of a row, which never changes a result.
  */
 import type { Op, Snapshot } from "../../base/effects.ts";
 
@@ -18,17 +18,21 @@ const BLOCK_BITS = BLOCK_BYTES * 8;
 const PROBE_COUNT = 8;
 /** Blocks per row: four store pages, minus the store's own overhead. */
 const ROW_BLOCKS = 252;
-/**
- * Enough for the filters of thirty million records. Beyond that, the least recently used filter is
- * evicted and reread on demand.
- */
+const ROW_BYTES = ROW_BLOCKS * BLOCK_BYTES;
+/** Blocks that one look-up beyond the cache reads. Their checksums take 10 MB per billion records. */
+const PIECE_BLOCKS = 12;
+const PIECE_BYTES = PIECE_BLOCKS * BLOCK_BYTES;
+/** Enough for the filters of thirty million records. */
 const FILTER_CACHE_BYTES_MAX = 64 * 1_024 * 1_024;
+/** Far more than the runs of a log. Those that another process has merged away leave by this limit. */
+const FILTER_COUNT_MAX = 256;
 
 /** The number of 64-byte blocks for this many records. */
 export const filterBlocks = (recordCount: number): number =>
   Math.max(1, Math.ceil((recordCount * BITS_PER_RECORD) / BLOCK_BITS));
-const rowBytes = (blockCount: number, row: number): number =>
-  Math.min(ROW_BLOCKS, blockCount - row * ROW_BLOCKS) * BLOCK_BYTES;
+/** A row to which no record has mapped is not stored. */
+const emptyRow = (blockCount: number, row: number): Uint8Array =>
+  new Uint8Array(Math.min(ROW_BLOCKS, blockCount - row * ROW_BLOCKS) * BLOCK_BYTES);
 
 /** The parts of a hash that the filters use. */
 export type Probe = {
@@ -97,7 +101,7 @@ export class FilterWriter {
   }
 
   private open(n: number): Uint8Array {
-    const row = this.snap.get("log", this.keyOf(n)) ?? new Uint8Array(rowBytes(this.blockCount, n));
+    const row = this.snap.get("log", this.keyOf(n)) ?? emptyRow(this.blockCount, n);
     this.rows.set(n, row);
     return row;
   }
@@ -107,35 +111,66 @@ export class FilterWriter {
   }
 }
 
-/** The filter of a finished run. Its rows are read on demand. */
+/** Never 0, which stands for a piece that has not been read. */
+const sumOf = (piece: Uint8Array): number => Bun.hash.xxHash32(piece) || 1;
+
+/**
+ * The filter of a finished run. Its rows are read on demand, and the first `keptRows` stay in memory.
+ * Of the others only a checksum of each piece stays, since the store can check only whole rows.
+ */
 class Filter {
-  private readonly rows: (Uint8Array | undefined)[] = [];
   readonly blockCount: number;
-  bytes = 0;
+  private readonly rows: (Uint8Array | undefined)[] = [];
+  private keptRows = 0;
+  private sums: Uint32Array | null = null;
 
   constructor(blockCount: number) {
     this.blockCount = blockCount;
+  }
+
+  get bytes(): number {
+    return this.rows.reduce((sum, row) => sum + (row?.length ?? 0), 0);
+  }
+
+  /** Returns the bytes that its rows may take from now on. */
+  keepWithin(bytesMax: number): number {
+    const bytes = this.blockCount * BLOCK_BYTES;
+    this.keptRows = bytes <= bytesMax ? Infinity : Math.floor(bytesMax / ROW_BYTES);
+    this.rows.length = Math.min(this.rows.length, this.keptRows);
+    return Math.min(bytes, this.keptRows * ROW_BYTES);
   }
 
   /** Whether the run may hold a record of this hash. */
   mayHold(snap: Snapshot, keyOf: (row: number) => Uint8Array, probe: Probe): boolean {
     const block = blockOf(probe.lead, this.blockCount);
     const n = Math.floor(block / ROW_BLOCKS);
-    const row = this.rows[n] ?? this.read(snap, keyOf(n), n);
-    return hasBits(row, (block - n * ROW_BLOCKS) * BLOCK_BYTES, probe);
+    if (n >= this.keptRows)
+      return hasBits(
+        this.piece(snap, keyOf(n), block),
+        (block % PIECE_BLOCKS) * BLOCK_BYTES,
+        probe,
+      );
+    this.rows[n] ??= snap.get("log", keyOf(n)) ?? emptyRow(this.blockCount, n);
+    return hasBits(this.rows[n], (block - n * ROW_BLOCKS) * BLOCK_BYTES, probe);
   }
 
-  private read(snap: Snapshot, key: Uint8Array, n: number): Uint8Array {
-    // No record mapped to this row.
-    const row = snap.get("log", key) ?? new Uint8Array(rowBytes(this.blockCount, n));
-    this.rows[n] = row;
-    this.bytes += row.length;
-    return row;
+  /** The piece that has this block. Its row is read whole the first time, and in case of doubt. */
+  private piece(snap: Snapshot, key: Uint8Array, block: number): Uint8Array {
+    this.sums ??= new Uint32Array(Math.ceil(this.blockCount / PIECE_BLOCKS));
+    const number = Math.floor(block / PIECE_BLOCKS);
+    const [sum, from] = [this.sums[number], (number * PIECE_BYTES) % ROW_BYTES];
+    const piece = sum === 0 ? undefined : snap.glance?.("log", key, from, from + PIECE_BYTES);
+    if (piece !== undefined && sumOf(piece) === sum) return piece;
+    const row = snap.peek("log", key) ?? emptyRow(this.blockCount, Math.floor(block / ROW_BLOCKS));
+    for (let at = 0; at < row.length; at += PIECE_BYTES)
+      this.sums[number + (at - from) / PIECE_BYTES] = sumOf(row.subarray(at, at + PIECE_BYTES));
+    return row.subarray(from, from + PIECE_BYTES);
   }
 }
 
 /**
  * Filters by run name, least recently used first. A name identifies the content: see `Run.stamp`.
+ * Every look-up asks every filter, so the smallest ones get the memory: they save the most reads for it.
  */
 export class FilterCache {
   private readonly filters = new Map<string, Filter>();
@@ -146,10 +181,11 @@ export class FilterCache {
   }
 
   filter(name: string, blockCount: number): Filter {
-    const known = this.filters.get(name) ?? new Filter(blockCount);
-    this.filters.delete(name);
-    this.filters.set(name, known);
-    return known;
+    const filter = this.filters.get(name) ?? new Filter(blockCount);
+    const isKnown = this.filters.delete(name);
+    this.filters.set(name, filter);
+    if (!isKnown) this.shareOut();
+    return filter;
   }
 
   drop(name: string): void {
@@ -163,13 +199,11 @@ export class FilterCache {
     return total;
   }
 
-  /** Evicts the least recently used filters until the cache fits. */
-  shrink(): void {
-    let total = this.bytes;
-    for (const [name, filter] of this.filters) {
-      if (total <= this.bytesMax) return;
-      total -= filter.bytes;
-      this.filters.delete(name);
-    }
+  private shareOut(): void {
+    const [oldest = ""] = this.filters.keys();
+    if (this.filters.size > FILTER_COUNT_MAX) this.drop(oldest);
+    let roomBytes = this.bytesMax;
+    for (const filter of [...this.filters.values()].sort((a, b) => a.blockCount - b.blockCount))
+      roomBytes -= filter.keepWithin(roomBytes);
   }
 }

@@ -75,7 +75,6 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
       // small runs first: an entry listed by two storage nodes was usually ordered just now
       for (const run of [...runs].sort((a, b) => a.level - b.level || b.id - a.id))
         searchRun(snap, at, cache, run, ordered);
-      cache.shrink();
       return search.found;
     },
 

@@ -54,6 +54,10 @@ export class DiskSnapshot implements KeyedSnapshot, Disposable {
     return this.store(db)?.peek(key);
   }
 
+  glance(db: Db, key: Uint8Array, from: number, to: number): Uint8Array | undefined {
+    return this.store(db)?.glance?.(key, from, to);
+  }
+
   row(db: Db, key: Uint8Array): Row | undefined {
     this.pages.asked();
     return this.store(db)?.row(key);

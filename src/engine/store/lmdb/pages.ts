@@ -138,8 +138,8 @@ export class PageFile {
     closeSync(this.fd);
   }
 
-  read(into: Uint8Array, page: number, bytes = into.length): void {
-    const at = page * this.pageBytes;
+  read(into: Uint8Array, page: number, bytes = into.length, offset = 0): void {
+    const at = page * this.pageBytes + offset;
     if (!Number.isSafeInteger(at) || readSync(this.fd, into, 0, bytes, at) < bytes)
       throw this.damaged(page, "it is beyond the end of the file");
   }
@@ -187,6 +187,15 @@ export class PageFile {
     if (this.large.length < end) this.large = new Uint8Array(2 ** Math.ceil(Math.log2(end)));
     this.read(this.large, u64(leaf, at), end);
     return this.large.subarray(PAGE_HEADER_BYTES, end);
+  }
+
+  /** Bytes `[from, to)` of that value, cut at its end. The rest of a large one is not read. */
+  partOf(leaf: Uint8Array, node: number, from: number, to: number): Uint8Array {
+    if (!isLarge(leaf, node)) return this.valueOf(leaf, node).subarray(from, to);
+    const length = Math.max(0, Math.min(to, u32(leaf, node)) - from);
+    if (this.large.length < length) this.large = new Uint8Array(length);
+    this.read(this.large, u64(leaf, keyEndOf(leaf, node)), length, PAGE_HEADER_BYTES + from);
+    return this.large.subarray(0, length);
   }
 
   damaged(page: number, why: string): EngineError {

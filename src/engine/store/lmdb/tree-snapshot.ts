@@ -8,6 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { RowBlock } from "../row-block.ts";
 import { StoredSnapshot } from "../stored-snapshot.ts";
 import type { RangeOptions, SnapshotLocation } from "../types.ts";
+import { STORED_HEADER_BYTES } from "../value.ts";
 import { PageFile, rootIn, rowCountIn, type TreeRoot } from "./pages.ts";
 import { TreeCursor } from "./tree.ts";
 
@@ -44,6 +45,17 @@ export abstract class TreeSnapshot extends StoredSnapshot {
   }
   override rowCount(): number {
     return rowCountIn(this.record());
+  }
+  glance(key: Uint8Array, from: number, to: number): Uint8Array | undefined {
+    this.checkPagesKept();
+    try {
+      const cursor = this.takeCursor();
+      const part = cursor.part(key, STORED_HEADER_BYTES + from, STORED_HEADER_BYTES + to);
+      this.giveBack(cursor);
+      return part;
+    } catch (error) {
+      throw this.failed(error);
+    }
   }
   protected override failed(error: unknown): unknown {
     if (error instanceof EngineError && error.code === "STORE_CORRUPT") this.place.onDamage(error);

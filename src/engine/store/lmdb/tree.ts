@@ -195,6 +195,11 @@ export class TreeCursor {
     return this.file.valueOf(this.leaf.bytes, this.node);
   }
 
+  /** Bytes `[from, to)` of the key's stored value, unchecked. */
+  part(key: Uint8Array, from: number, to: number): Uint8Array | undefined {
+    return this.find(key) ? this.file.partOf(this.leaf.bytes, this.node, from, to) : undefined;
+  }
+
   /** Throws unless the current row's key is the one that was written. */
   checkRow(): void {
     const { file, node } = this;
